@@ -48,6 +48,16 @@ fn every_operation_works_and_cleans_up() {
 }
 
 #[test]
+fn callers_can_share_streams() {
+    let daemon = daemon();
+    for operation in ["locks", "queue", "consume"] {
+        let report = report_of(&daemon, &[operation, "--session", "--callers", "12", "--names", "3"]);
+        assert_eq!(report["failed"], json!({}), "{report}");
+        assert!(report["done"].as_u64().unwrap() > 0, "{report}");
+    }
+}
+
+#[test]
 fn callers_can_compete_for_one_lock() {
     let report = report_of(&daemon(), &["locks", "--callers", "8", "--names", "1"]);
     assert_eq!((&report["names"], &report["failed"]), (&json!(1), &json!({})), "{report}");

@@ -4,6 +4,7 @@
 pub mod generator;
 mod operation;
 
+use std::collections::BTreeMap;
 use std::io::{self, IsTerminal as _};
 use std::time::Duration;
 
@@ -19,7 +20,7 @@ use crate::client::{Daemons, Session};
 use crate::runtime::system;
 use crate::types::limits;
 use generator::{LoadReport, Plan, Progress};
-use operation::{Caller, Operation, Target};
+use operation::{Caller, Operation, SharedConsumer, Target};
 
 const CALLERS_MAX: i64 = 100_000;
 const CONNECTIONS_MAX: i64 = 1_024;
@@ -65,7 +66,8 @@ pub struct BenchArgs {
     #[arg(long, default_value_t = 4, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=CONNECTIONS_MAX))]
     connections: u32,
 
-    /// Send the calls of each connection over one stream, a session. For `locks` and `queue`
+    /// Send the calls of each connection over one stream, a session. For `locks`, `queue` and `consume`,
+    /// whose callers then also share one stream of items
     #[arg(long)]
     session: bool,
 
@@ -124,9 +126,10 @@ fn parse_payload(text: &str) -> Result<usize, String> {
 impl BenchArgs {
     /// Runs the load test and prints the report. Returns the exit code.
     pub async fn run(self) -> u8 {
-        if self.session && !matches!(self.operation, Operation::Locks | Operation::Queue) {
+        if self.session && !matches!(self.operation, Operation::Locks | Operation::Queue | Operation::Consume)
+        {
             eprintln!(
-                "majorityd: a session carries the calls of `locks` and `queue` only: leave out --session"
+                "majorityd: a session carries the calls of `locks`, `queue` and `consume` only: leave out --session"
             );
             return EXIT_USAGE;
         }
@@ -158,13 +161,20 @@ impl BenchArgs {
         for channel in channels.iter().filter(|_| self.session) {
             sessions.push(Session::over(channel.clone(), &runtime).await?);
         }
+        let mut consumers = BTreeMap::<_, SharedConsumer>::new();
         let callers = (0..u64::from(self.callers))
             .map(|number| {
                 let connection = number as usize % channels.len();
                 let session = sessions.get(connection).cloned();
-                Caller::new(self.operation, number, &target, channels[connection].clone(), session)
+                let consumer = match self.session {
+                    true => consumers.entry((connection, number % target.names)).or_default().clone(),
+                    false => SharedConsumer::default(),
+                };
+                Caller::new(self.operation, number, &target, channels[connection].clone(), session, consumer)
             })
             .collect();
+        // A stream counts its callers by its references.
+        drop(consumers);
         let plan = Plan { warm_up: self.warm_up, duration: self.duration, rate: self.rate };
         // With JSON output a script reads the result: print progress only if a person sees stderr.
         let show = io::stderr().is_terminal() || self.output == Output::Text;

@@ -1,10 +1,12 @@
 //! The operations of a load test.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use clap::ValueEnum;
 use futures::channel::mpsc;
+use tokio::sync::Mutex;
 use tonic::{Request, Response, Status, Streaming};
 use tonic_health::pb::HealthCheckRequest;
 use tonic_health::pb::health_client::HealthClient;
@@ -48,6 +50,8 @@ impl Operation {
 const WAIT: Duration = Duration::from_secs(30);
 /// The length of a lease. Short, so that locks are free again soon after a load test was killed.
 const LEASE: Duration = Duration::from_secs(30);
+/// The most items that the API lets a stream have in flight.
+const IN_FLIGHT_MAX: usize = 1_000;
 /// The TTL of keys, so that they disappear even if the load test is killed.
 const KEY_TTL: Duration = Duration::from_secs(600);
 
@@ -118,7 +122,7 @@ pub(super) struct Caller {
     keys: KvServiceClient<Connection>,
     queues: QueueServiceClient<Connection>,
     health: HealthClient<Connection>,
-    consumer: Option<Consumer>,
+    consumer: SharedConsumer,
     /// Carries the calls for locks and queues, if there is one.
     session: Option<Session>,
 }
@@ -130,6 +134,7 @@ impl Caller {
         target: &Target,
         channel: Connection,
         session: Option<Session>,
+        consumer: SharedConsumer,
     ) -> Self {
         Self {
             operation,
@@ -139,7 +144,7 @@ impl Caller {
             keys: KvServiceClient::new(channel.clone()),
             queues: QueueServiceClient::new(channel.clone()),
             health: HealthClient::new(channel),
-            consumer: None,
+            consumer,
             session,
         }
     }
@@ -254,15 +259,16 @@ impl Caller {
 
     /// The same over a `Consume` stream, which is opened at the first call.
     async fn put_and_consume(&mut self) -> Result<(), String> {
-        if self.consumer.is_none() {
-            self.consumer = Some(Consumer::open(&mut self.queues, self.target.name(self.next)).await?);
-        }
         let queue = self.target.name(self.next);
         self.put(&queue).await?;
-        let consumer = self.consumer.as_mut().expect("the consumer was opened above");
+        let mut stream = self.consumer.0.lock().await;
+        let consumer = match &mut *stream {
+            Some(consumer) => consumer,
+            None => stream.insert(Consumer::open(&mut self.queues, queue, self.consumer.callers()).await?),
+        };
         let done = consumer.take_and_ack().await;
         if done.is_err() {
-            self.consumer = None;
+            *stream = None;
         }
         done
     }
@@ -288,16 +294,31 @@ impl Work for Caller {
     }
 }
 
-/// A stream of items, one in flight at a time.
+/// The stream of one caller, or of several that take turns reading it.
+#[derive(Clone, Default)]
+pub(super) struct SharedConsumer(Arc<Mutex<Option<Consumer>>>);
+
+impl SharedConsumer {
+    fn callers(&self) -> usize {
+        Arc::strong_count(&self.0)
+    }
+}
+
+/// A stream of items, with one in flight for each caller.
 struct Consumer {
     commands: mpsc::UnboundedSender<v1::ConsumeRequest>,
     events: Streaming<v1::ConsumeResponse>,
 }
 
 impl Consumer {
-    async fn open(queues: &mut QueueServiceClient<Connection>, queue: String) -> Result<Self, String> {
+    async fn open(
+        queues: &mut QueueServiceClient<Connection>,
+        queue: String,
+        callers: usize,
+    ) -> Result<Self, String> {
         let (commands, sent) = mpsc::unbounded();
-        let open = consume_request::Open { queue, lease_ttl: Some(to_proto(LEASE)), ..Default::default() };
+        let max_in_flight = i32::try_from(callers.min(IN_FLIGHT_MAX)).ok();
+        let open = consume_request::Open { queue, lease_ttl: Some(to_proto(LEASE)), max_in_flight };
         let opened = Self::send(&commands, Command::Open(open));
         let events = queues.consume(sent).await.map_err(why)?.into_inner();
         opened.map(|()| Self { commands, events })

@@ -51,7 +51,7 @@ fn every_operation_works_and_cleans_up() {
 fn callers_can_share_streams() {
     let daemon = daemon();
     for operation in ["locks", "queue", "consume"] {
-        let report = report_of(&daemon, &[operation, "--session", "--callers", "12", "--names", "3"]);
+        let report = report_of(&daemon, &[operation, "--session", "--callers", "48", "--names", "3"]);
         assert_eq!(report["failed"], json!({}), "{report}");
         assert!(report["done"].as_u64().unwrap() > 0, "{report}");
     }

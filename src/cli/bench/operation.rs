@@ -292,6 +292,11 @@ impl Work for Caller {
             Operation::Ping => self.ping().await,
         }
     }
+
+    /// Another stream may have taken the item of this caller's last put.
+    fn needs_others(&self) -> bool {
+        self.operation == Operation::Consume
+    }
 }
 
 /// The stream of one caller, or of several that take turns reading it.

@@ -10,6 +10,7 @@
 mod tally;
 
 use std::future::Future;
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -23,12 +24,19 @@ pub use tally::{LoadReport, Progress};
 
 /// How often progress is reported.
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(1);
+/// How long after the test a call is given up that [needs other callers](Work::needs_others).
+const GIVE_UP_AFTER: Duration = Duration::from_secs(1);
 
 /// The operation of one caller.
 pub trait Work: Send + 'static {
     /// Runs the operation once. Failures are counted by the returned text, so it should be short
     /// and without names.
     fn once(&mut self) -> impl Future<Output = Result<(), String>> + Send;
+
+    /// Whether a call may never end once the other callers have stopped. It is given up soon after the test.
+    fn needs_others(&self) -> bool {
+        false
+    }
 }
 
 /// The length and the rate of a load test.
@@ -85,8 +93,12 @@ pub async fn run<W: Work>(
             });
             let caller = Caller { runtime: runtime.clone(), tally: tally.clone(), window, schedule };
             let (sender, ended) = oneshot::channel::<()>();
+            let given_up = match work.needs_others() {
+                true => runtime.clock.sleep_until(window.until + GIVE_UP_AFTER).boxed(),
+                false => future::pending().boxed(),
+            };
             let task = async move {
-                caller.run(work).await;
+                future::select(pin!(caller.run(work)), given_up).await;
                 // This fails only if `run` was dropped.
                 let _ = sender.send(());
             };

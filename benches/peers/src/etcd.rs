@@ -2,8 +2,8 @@
 
 use clap::ValueEnum;
 use etcd_client::{Client, LockOptions};
-use majorityd::cli::bench::generator::{LoadReport, Work};
 
+use crate::generator::{LoadReport, Work};
 use crate::{Error, LEASE, Load};
 
 /// Operation that each caller repeats.

@@ -2,6 +2,10 @@
 //! service. `benches/compare` starts it and reads its JSON output.
 
 mod etcd;
+// By path, so that this package need not compile the daemon once more.
+#[path = "../../../src/cli/bench/generator/mod.rs"]
+#[allow(dead_code)]
+mod generator;
 mod nats;
 mod rabbitmq;
 mod rslock;
@@ -10,8 +14,8 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use clap::{Args, Parser, Subcommand};
-use majorityd::cli::bench::generator::{self, LoadReport, Plan, Work};
-use majorityd::runtime::system;
+use generator::{LoadReport, Plan, Work};
+use majorityd_runtime::{self as runtime, system};
 use serde_json::json;
 use tokio::net::TcpListener;
 use tokio_stream::wrappers::TcpListenerStream;

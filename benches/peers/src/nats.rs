@@ -7,8 +7,8 @@ use async_nats::jetstream::consumer::pull::Config as ConsumerConfig;
 use async_nats::jetstream::stream::{Config as StreamConfig, RetentionPolicy, StorageType};
 use async_nats::jetstream::{self, Context};
 use futures::StreamExt;
-use majorityd::cli::bench::generator::{LoadReport, Work};
 
+use crate::generator::{LoadReport, Work};
 use crate::{Error, Load};
 
 const SUBJECT: &str = "bench";

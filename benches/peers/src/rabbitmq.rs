@@ -7,8 +7,8 @@ use lapin::options::{
 };
 use lapin::types::{AMQPValue, FieldTable};
 use lapin::{BasicProperties, Channel, Connection, ConnectionProperties, Consumer};
-use majorityd::cli::bench::generator::{LoadReport, Work};
 
+use crate::generator::{LoadReport, Work};
 use crate::{Error, Load};
 
 /// Delivery mode in BasicProperties: persistent.

@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use majorityd::cli::bench::generator::{LoadReport, Work};
 use rslock::LockManager;
 
+use crate::generator::{LoadReport, Work};
 use crate::{LEASE, Load};
 
 /// Maximum random pause between attempts, as in its documentation.

@@ -8,6 +8,7 @@ use register_model::bounds::{Bounds, Role, attempt, copied, forgotten, joining, 
 use register_model::explore;
 use register_model::model::{Action, Keeps};
 use register_model::mutants::Mutant;
+use register_model::resize::{self, ResizeMutant};
 
 use Role::{Clear, NoChange, RetryOf, Write};
 
@@ -267,4 +268,33 @@ fn model_holds_from_the_mutants_starting_points() {
         assert_eq!(explored.violation, None, "{mutant:?}");
         assert!(explored.is_done, "{mutant:?}");
     }
+}
+
+/// The voters of successive lists, one bit for each node.
+const GROWING: &[u8] = &[0b00111, 0b01111, 0b11111];
+const SHRINKING: &[u8] = &[0b11111, 0b01111, 0b00111];
+const REPLACING: &[u8] = &[0b00111, 0b01111, 0b01110];
+const FROM_ONE: &[u8] = &[0b001, 0b011, 0b111, 0b110, 0b100];
+
+#[test]
+fn model_changes_of_size() {
+    let data = [GROWING, SHRINKING, REPLACING, FROM_ONE].map(|lists| resize::data::explore(lists, None));
+    for explored in data.into_iter().chain([resize::lists::explore(None)]) {
+        println!("{explored:?}");
+        assert!(explored.violation.is_none() && explored.completes, "{explored:?}");
+    }
+}
+
+#[test]
+fn model_finds_every_mutant_of_a_resize() {
+    let data = [
+        (ResizeMutant::AddedEmpty, GROWING),
+        (ResizeMutant::RemovedUndrained, REPLACING),
+        (ResizeMutant::DrainIgnoresPromises, REPLACING),
+        (ResizeMutant::VotesKept, REPLACING),
+    ];
+    for (mutant, lists) in data {
+        assert!(resize::data::explore(lists, Some(mutant)).violation.is_some(), "{mutant:?} shows nothing");
+    }
+    assert!(resize::lists::explore(Some(ResizeMutant::PlanUncommitted)).violation.is_some());
 }

@@ -9,6 +9,7 @@
 //! - [`data`], [`members`], [`garbage_collection`]: what daemons do.
 //! - [`properties`]: the rules that must hold. [`mutants`]: mechanisms that can be switched off to
 //!   see the rules broken.
+//! - [`resize`]: models of their own for a cluster that grows and shrinks.
 
 pub mod bounds;
 pub mod data;
@@ -18,6 +19,7 @@ pub mod model;
 pub mod mutants;
 pub mod node;
 pub mod properties;
+pub mod resize;
 pub mod state;
 
 use std::time::{Duration, Instant};

@@ -25,7 +25,7 @@ const CONFIGURATION: &str = include_str!("../docs/reference/configuration.md");
 const SETTINGS: &str = include_str!("../deploy/majorityd.toml");
 
 /// The ports that the documents name. The test replaces each by a free one.
-const PORTS: &[&str] = &["7480", "7481", "6391", "6392", "6393"];
+const PORTS: &[&str] = &["7480", "7481", "6391", "6392", "6393", "6394", "6395", "6396"];
 
 /// Defines `in_daemon_terminal`, which stops the command that it started before, starts another
 /// one, and waits until a quorum is available. At the end everything is stopped, Redis servers
@@ -207,6 +207,13 @@ fn tutorial_commands_run() {
         "NO_QUORUM",
     ];
     assert_shows(&output, &expected);
+}
+
+#[test]
+fn resizing_commands_run() {
+    let guide = include_str!("../docs/guides/resizing.md");
+    let Some(output) = run("docs/guides/resizing.md", guide, &["redis-server"]) else { return };
+    assert_shows(&output, &["4 nodes tolerate no more", "still here", "Update nodes.addresses"]);
 }
 
 /// All documents, by their path from the top folder.

@@ -54,7 +54,10 @@ const DAEMON: Modules = &[
         "grpc",
         &[SERVICES, CLUSTER_STATE, &["consensus::register::RegisterError", "proto", "security", "session"]],
     ),
-    ("console", &[SERVICES, CLUSTER_STATE, &["consensus::Cluster", "node::batch::Batcher", "security"]]),
+    (
+        "console",
+        &[SERVICES, CLUSTER_STATE, &["consensus::Cluster", "consensus::connections::NodeLink", "security"]],
+    ),
     (
         "server",
         &[SERVICES, &["client", "config", "consensus", "console", "grpc", "node", "redis", "security"]],
@@ -97,6 +100,8 @@ const CLUSTER_STATE: &[&str] = &[
     "consensus::Tolerance",
     "consensus::BootstrapError",
     "consensus::UpgradeError",
+    "consensus::ResizeError",
+    "consensus::NodeChange",
 ];
 
 /// Files that are pure: no input but their arguments.
@@ -107,6 +112,7 @@ const PURE: &[&str] = &[
     "engine/consensus/members/lease_limits.rs",
     "engine/consensus/members/list.rs",
     "engine/consensus/members/list_state.rs",
+    "engine/consensus/members/resize.rs",
     "engine/consensus/register/ages.rs",
     "engine/consensus/register/agreement.rs",
     "engine/consensus/register/proposer/",

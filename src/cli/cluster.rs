@@ -7,6 +7,7 @@ use super::config_flags::{ConfigFlags, print_problems};
 use super::connect::ClientFlags;
 use super::exit_code::{EXIT_CONFIG, EXIT_FAILURE, EXIT_OK};
 use super::failure::Failed;
+use super::nodes::NodesCommand;
 use super::output::{Output, json_of, print_json, print_line, table};
 use crate::client::{CALL_TIMEOUT, ClusterStub, Daemons};
 use crate::config::validate::NodesFrom;
@@ -17,11 +18,14 @@ use crate::server::migration::{self, KeptFormat, MigrationOutcome, RegisterCount
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:
+  majorityd cluster ls
+  majorityd cluster add redis://redis-4:6379
   majorityd cluster bootstrap
   majorityd cluster migrate --check --config /etc/majorityd.toml
   majorityd cluster upgrade
 
-docs/guides/installing.md describes `bootstrap`, and docs/guides/upgrading.md the other commands.")]
+docs/guides/installing.md describes `bootstrap`, docs/guides/upgrading.md `migrate` and `upgrade`,
+and docs/guides/resizing.md the other commands.")]
 pub struct ClusterArgs {
     /// The command to run.
     #[command(subcommand)]
@@ -30,6 +34,8 @@ pub struct ClusterArgs {
 
 #[derive(Debug, Subcommand)]
 enum ClusterCommand {
+    #[command(flatten)]
+    Nodes(NodesCommand),
     /// Let a new cluster grant locks at once
     ///
     /// Run this once after you have started a new cluster. Its servers are empty, and a daemon can't tell
@@ -133,6 +139,7 @@ impl ClusterArgs {
     /// Runs the command. Returns the exit code.
     pub async fn run(self) -> u8 {
         match self.command {
+            ClusterCommand::Nodes(command) => command.run().await,
             ClusterCommand::Bootstrap(command) => command.run().await,
             ClusterCommand::Migrate(command) => command.run().await,
             ClusterCommand::Upgrade(command) => command.run().await,

@@ -24,6 +24,7 @@ pub mod leased_command;
 pub mod lock;
 pub mod man;
 pub mod message;
+pub mod nodes;
 pub mod once;
 pub mod output;
 pub mod queue;
@@ -118,7 +119,7 @@ pub enum Command {
     /// one daemon, which answers even when it reaches no quorum of nodes. To check the Redis
     /// servers without a daemon, use `majorityd check`.
     Status(status::StatusArgs),
-    /// Maintain the cluster: migrate its data after an upgrade
+    /// List, add, remove and replace Redis servers; bootstrap and upgrade the cluster
     Cluster(cluster::ClusterArgs),
     /// Create a bearer token for a client
     ///

@@ -107,7 +107,7 @@ impl StatusArgs {
         let end = clock.now() + self.wait.unwrap_or_default();
         let mut first: Option<v1::ClusterStatus> = None;
         loop {
-            let answer = self.ask(daemons).await;
+            let answer = ask(daemons, self.events).await;
             let is_over = clock.now() >= end;
             match answer {
                 Ok(status) => {
@@ -133,13 +133,6 @@ impl StatusArgs {
             }
             clock.sleep_until(end.min(clock.now() + WAIT_INTERVAL)).await;
         }
-    }
-
-    async fn ask(&self, daemons: &mut Daemons) -> Result<v1::ClusterStatus, tonic::Status> {
-        let message = v1::GetStatusRequest { events_max: Some(self.events) };
-        let call = |mut client: ClusterStub, request| async move { client.get_status(request).await };
-        let answer = daemons.ask(Daemons::cluster, message, CALL_TIMEOUT, call);
-        whole(answer.await?.status)
     }
 
     /// Prints each status of a stream. Returns an exit code if stdout is closed.
@@ -178,6 +171,13 @@ impl StatusArgs {
     }
 }
 
+/// Asks a daemon for the status, with this many events.
+pub(super) async fn ask(daemons: &mut Daemons, events: u32) -> Result<v1::ClusterStatus, tonic::Status> {
+    let message = v1::GetStatusRequest { events_max: Some(events) };
+    let call = |mut client: ClusterStub, request| async move { client.get_status(request).await };
+    whole(daemons.ask(Daemons::cluster, message, CALL_TIMEOUT, call).await?.status)
+}
+
 /// Returns false if stdout is closed.
 fn write(text: &str) -> bool {
     let mut stdout = io::stdout().lock();
@@ -194,7 +194,7 @@ fn proposer_id(status: &v1::ClusterStatus) -> &str {
 }
 
 fn exit_code(status: &v1::ClusterStatus) -> u8 {
-    let all = status.nodes.iter().all(|node| node.counts);
+    let all = status.nodes.iter().all(|node| node.counts || node.change() == v1::NodeChange::Adding);
     match (status.serves, status.grants_locks, all) {
         (false, _, _) => EXIT_DOWN,
         (true, false, _) => EXIT_STARTING,
@@ -251,11 +251,7 @@ fn render(status: &v1::ClusterStatus) -> String {
         ),
         String::new(),
     ];
-    let rows: Vec<Vec<String>> = status.nodes.iter().map(row).collect();
-    lines.push(table(&TITLES, &rows));
-    for node in status.nodes.iter().filter(|node| !node.problem.is_empty()) {
-        lines.push(format!("node {}: {}", node.index, node.problem));
-    }
+    lines.push(nodes_table(status));
     lines.extend(status.level.as_ref().and_then(level_line));
     if !status.events.is_empty() {
         lines.extend([String::new(), "Events:".to_owned()]);
@@ -264,6 +260,22 @@ fn render(status: &v1::ClusterStatus) -> String {
         let kind = word(event.kind().as_str_name(), "CLUSTER_EVENT_KIND_");
         let node = event.node.map_or(String::new(), |node| format!("node {node}: "));
         lines.push(format!("  {}  {kind}  {node}{}", or_dash(event.time), event.text));
+    }
+    printable(&lines.join("\n"))
+}
+
+/// The nodes with their problems.
+pub(super) fn nodes_table(status: &v1::ClusterStatus) -> String {
+    let rows: Vec<Vec<String>> = status.nodes.iter().map(row).collect();
+    let mut lines = vec![table(&TITLES, &rows)];
+    for node in status.nodes.iter().filter(|node| !node.problem.is_empty()) {
+        lines.push(format!("node {}: {}", node.index, node.problem));
+    }
+    if let Some(configuration) = &status.outdated_configuration {
+        let outdated = configuration.addresses.join(", ");
+        lines.push(format!(
+            "Update nodes.addresses of this daemon. These servers have left the cluster: {outdated}"
+        ));
     }
     printable(&lines.join("\n"))
 }
@@ -303,7 +315,10 @@ fn row(node: &v1::NodeStatus) -> Vec<String> {
 
 /// The member state, with the progress of a join. A member that has lost its memory is marked.
 fn member(node: &v1::NodeStatus) -> String {
-    let state = word(node.member().as_str_name(), "MEMBER_STATE_");
+    let state = match node.change {
+        Some(_) => word(node.change().as_str_name(), "NODE_CHANGE_"),
+        None => word(node.member().as_str_name(), "MEMBER_STATE_"),
+    };
     match &node.join {
         Some(v1::JoinProgress { wiping: true, .. }) => format!("{state}, wiping"),
         Some(v1::JoinProgress { merged_records, expected_records: Some(expected), .. }) => {

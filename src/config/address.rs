@@ -3,7 +3,7 @@
 use std::fmt;
 use std::path::PathBuf;
 
-use percent_encoding::percent_decode_str;
+use percent_encoding::{AsciiSet, CONTROLS, percent_decode_str, utf8_percent_encode};
 use serde::{Deserializer, Serialize, Serializer, de};
 use url::Url;
 
@@ -113,6 +113,19 @@ impl NodeAddress {
             "rediss" => parse_tcp(&url, true),
             "redis+unix" | "unix" => parse_unix(&url),
             _ => Err(InvalidAddress::Scheme),
+        }
+    }
+
+    /// Server and database, without credentials and without the choice of TLS. [`NodeAddress::parse`] reads
+    /// it.
+    pub fn location(&self) -> String {
+        match (&self.server, self.database) {
+            (server, 0) => server.to_string(),
+            (server @ NodeServer::Tcp { .. }, database) => format!("{server}/{database}"),
+            (server @ NodeServer::Unix { .. }, database) => {
+                const SPECIAL: &AsciiSet = &CONTROLS.add(b'%').add(b'?').add(b'#');
+                format!("unix://{}?db={database}", utf8_percent_encode(&server.to_string(), SPECIAL))
+            }
         }
     }
 

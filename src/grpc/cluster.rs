@@ -13,8 +13,8 @@ use super::reason::{Reason, Retry};
 use super::status::{ServiceError, bounded};
 use super::violation::Invalid;
 use crate::consensus::{
-    ClusterEvent, ClusterStatus, DaemonFacts, EventKind, JoinProgress, LevelStatus, MemberState,
-    NodeConnection, NodeStatus,
+    ClusterEvent, ClusterStatus, DaemonFacts, EventKind, JoinProgress, LevelStatus, MemberState, NodeChange,
+    NodeConnection, NodeStatus, ResizeError,
 };
 use crate::proto::v1;
 use crate::types::level::Level;
@@ -73,6 +73,24 @@ pub async fn upgrade_cluster(
     Ok(v1::UpgradeClusterResponse { level: level.0, previous_level: before.0 })
 }
 
+/// Begins to add, remove or replace a server.
+pub async fn resize_cluster(
+    call: Call<'_>,
+    request: v1::ResizeClusterRequest,
+) -> Result<v1::ResizeClusterResponse, Status> {
+    let started = match [&*request.add, &*request.remove]
+        .map(|address| Some(address).filter(|address| !address.is_empty()))
+    {
+        [None, None] => {
+            Err(ResizeError::Address { field: "add", rule: "is missing: set `add`, `remove` or both".into() })
+        }
+        [add, remove] => call.api.observer.resize(add, remove, call.deadline()).await,
+    };
+    let started = started.map_err(|error| error.status(Retry::Safe))?;
+    let [added, removed] = [started.added, started.removed].map(|node| node.map(|node| node.0.into()));
+    Ok(v1::ResizeClusterResponse { added, removed })
+}
+
 /// How many events the answer may have.
 fn events_max(asked: Option<u32>) -> usize {
     asked.map_or(EVENTS_DEFAULT, |asked| usize::try_from(asked).unwrap_or(usize::MAX).min(EVENTS_MAX))
@@ -108,6 +126,9 @@ fn cluster_status(status: &ClusterStatus, events_max: usize) -> v1::ClusterStatu
         events: events.iter().map(cluster_event).collect(),
         daemon: Some(daemon_status(&status.daemon)),
         level: status.level.as_ref().map(cluster_level),
+        outdated_configuration: (!status.outdated_addresses.is_empty()).then(|| v1::OutdatedConfiguration {
+            addresses: status.outdated_addresses.iter().map(|address| bounded(address)).collect(),
+        }),
     }
 }
 
@@ -129,6 +150,10 @@ fn node_status(node: &NodeStatus) -> v1::NodeStatus {
         address: bounded(&node.address),
         connection: connection_state(node.connection).into(),
         member: member_state(node.listed).into(),
+        change: node.change.map(|change| match change {
+            NodeChange::Adding => v1::NodeChange::Adding.into(),
+            NodeChange::Removing => v1::NodeChange::Removing.into(),
+        }),
         counts: node.counts,
         problem: node.problem.as_deref().map(bounded).unwrap_or_default(),
         has_listed_memory: node.has_listed_memory,
@@ -167,6 +192,7 @@ fn cluster_event(event: &ClusterEvent) -> v1::ClusterEvent {
         EventKind::Founded => v1::ClusterEventKind::Founded,
         EventKind::MemoryLost => v1::ClusterEventKind::MemoryLost,
         EventKind::Joined => v1::ClusterEventKind::Joined,
+        EventKind::Resized => v1::ClusterEventKind::Resized,
         EventKind::PutOut => v1::ClusterEventKind::PutOut,
         EventKind::ClockJumped => v1::ClusterEventKind::ClockJumped,
         EventKind::Recovered => v1::ClusterEventKind::Recovered,
@@ -230,6 +256,7 @@ mod tests {
             measured_unix_ms: 1_001,
         };
         let node = NodeStatus {
+            change: None,
             index: NodeIndex(0),
             address: "redis://a:6379".into(),
             connection: NodeConnection::Ready,
@@ -259,6 +286,7 @@ mod tests {
             settings: vec![("cluster.name".into(), "blue".into())],
         };
         let status = ClusterStatus {
+            outdated_addresses: Vec::new(),
             size: ClusterSize::new(1).unwrap(),
             counting: 0,
             serves: false,

@@ -219,6 +219,9 @@ methods! {
     unary("ClusterService/UpgradeCluster", UpgradeClusterRequest => UpgradeClusterResponse,
         cluster::upgrade_cluster)
         needs(MANAGE_CLUSTER, |_| vec![]);
+    unary("ClusterService/ResizeCluster", ResizeClusterRequest => ResizeClusterResponse,
+        cluster::resize_cluster)
+        needs(MANAGE_CLUSTER, |_| vec![]);
 
     exchange("SessionService/Session", SessionRequest => SessionResponse, session::session)
         needs(Entrance::Session, |_| vec![]);
@@ -313,8 +316,8 @@ mod tests {
     }
 
     /// Text fields of requests that are not the name of a lock, queue or key, nor a prefix of names.
-    const NOT_NAMES: [&str; 8] =
-        ["id", "ids", "lease_id", "owner", "page_token", "reason", "request_id", "text"];
+    const NOT_NAMES: [&str; 10] =
+        ["add", "remove", "id", "ids", "lease_id", "owner", "page_token", "reason", "request_id", "text"];
 
     pub(super) fn names_of(request: &impl ApiRequest) -> Vec<String> {
         let names = request.resources().into_iter().map(|resource| match resource.scope {

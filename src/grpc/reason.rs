@@ -290,6 +290,12 @@ reasons! {
     /// Some daemons must be upgraded before the cluster's level can be raised.
     DaemonsOutdated = "DAEMONS_OUTDATED", FailedPrecondition, NotApplied, NEVER,
         "Operators: upgrade the daemons that the message names, then run the command again.";
+    /// The address of a Redis server is missing or invalid.
+    InvalidAddress = "INVALID_ADDRESS", InvalidArgument, NotApplied, NEVER,
+        "Send an address such as `redis://host:6379`, without user and password.";
+    /// The cluster or the server does not allow this resize now.
+    ResizeRefused = "RESIZE_REFUSED", FailedPrecondition, NotApplied, NEVER,
+        "Operators: correct what the message names. `majorityd cluster ls` shows the nodes.";
     /// A record is damaged or was written by a newer version.
     UnreadableRecord = "UNREADABLE_RECORD", Internal, NotApplied, NEVER,
         "Operators: if a newer version wrote the record, upgrade this daemon. If the record is \

@@ -43,7 +43,7 @@ pub use self::options::RedisOptions;
 
 use self::client::{Connected, Failure};
 use crate::node::handshake::{self, ServerRefusal, Welcome};
-use crate::node::keyspace::{RECORD_PREFIX, changes_channel, daemon_channel};
+use crate::node::keyspace::{MEMBERS_KEY, changes_channel, daemon_channel};
 use crate::node::plain_read::{PlainRead, PlainReadReply};
 use crate::node::storage::MemoryUse;
 use crate::node::wire::Batch;
@@ -74,6 +74,11 @@ struct Run {
 }
 
 impl ServerRuns {
+    /// A server may get another index after its node was dropped.
+    fn forget_dropped(&self) {
+        self.0.lock().retain(|run| run.node.strong_count() > 0);
+    }
+
     /// Registers the `run_id` of a node. If two nodes have the same, the one with the higher index
     /// is refused, whichever connected first.
     fn claim(&self, index: NodeIndex, run_id: &Arc<str>, node: Weak<Shared>) -> Result<(), ServerRefusal> {
@@ -440,7 +445,7 @@ impl Shared {
             client::mark_earlier_node(client, earlier::mark(&self.identity, self.index)).await;
             return Ok(());
         };
-        let is_founded = client::get(client, &format!("{RECORD_PREFIX}m:")).await?.is_some();
+        let is_founded = client::get(client, MEMBERS_KEY).await?.is_some();
         earlier::judge(&record, is_founded).map_err(Failure::Refused)
     }
 
@@ -467,6 +472,7 @@ impl Shared {
         handshake::inspect(&found).map_err(Failure::Refused)?;
         let version = found.version().into();
         let run_id: Arc<str> = found.run_id.unwrap_or_default().into();
+        self.runs.forget_dropped();
         self.runs.claim(self.index, &run_id, self.this.clone()).map_err(Failure::Refused)?;
         Ok((version, run_id, found.replication_id.unwrap_or_default()))
     }

@@ -8,6 +8,7 @@ use super::client::{self, Connected, Failure};
 use super::handshake::{self, Welcome};
 use super::options::RedisOptions;
 use super::survey::{self, Survey};
+use crate::node::connector::ServerContent;
 use crate::node::keyspace::FORMAT;
 use crate::node::operation::Record;
 use crate::node::{DaemonIdentity, NodeState, earlier, keyspace, wire};
@@ -64,6 +65,31 @@ pub async fn probe(
     probe
 }
 
+/// Reads what a server has of majorityd.
+///
+/// # Errors
+/// Why a daemon can't reach or use the server.
+pub async fn content(options: &RedisOptions, runtime: &Runtime) -> Result<ServerContent, String> {
+    let read = async {
+        let connected = client::connect(options).await?;
+        let client = &connected.client;
+        let (found, _) = client::inspect(client, options.assume_noeviction).await?;
+        handshake::inspect(&found).map_err(Failure::Refused)?;
+        let members = client::get(client, keyspace::MEMBERS_KEY).await?;
+        if let Some(record) = client::earlier_node(client).await? {
+            earlier::judge(&record, members.is_some()).map_err(Failure::Refused)?;
+        }
+        let node = client::get(client, keyspace::NODE_KEY).await?;
+        Ok(ServerContent::of(found.run_id.unwrap_or_default(), node, members))
+    };
+    in_time(options, runtime, read).await.ok_or("it does not answer in time")?.map_err(
+        |failure| match failure {
+            Failure::Refused(refusal) => refusal.to_string(),
+            Failure::Unreachable(reason) => reason.to_string(),
+        },
+    )
+}
+
 async fn in_time<T>(options: &RedisOptions, runtime: &Runtime, work: impl Future<Output = T>) -> Option<T> {
     let timer = runtime.clock.sleep_until(runtime.clock.now() + options.connect_timeout);
     futures::pin_mut!(work);
@@ -84,7 +110,7 @@ async fn find(
     handshake::inspect(&found).map_err(Failure::Refused)?;
     let version = found.version();
     let run = found.run_id.unwrap_or_default() + &found.replication_id.unwrap_or_default();
-    let members = client::get(client, &format!("{}m:", keyspace::RECORD_PREFIX)).await?;
+    let members = client::get(client, keyspace::MEMBERS_KEY).await?;
     let earlier = client::earlier_node(client).await?;
     if let Some(record) = &earlier {
         earlier::judge(record, members.is_some()).map_err(Failure::Refused)?;

@@ -1,10 +1,13 @@
 //! Runs `majorityd check`: connects to every server and inspects it without changing anything.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use crate::config::Settings;
+use crate::consensus::maintenance::discovery;
 use crate::consensus::members::list_state::{ListAnswer, ListState, cluster_of_quorum, clusters};
 use crate::consensus::members::{MemberList, MemberState};
+use crate::node::connector::Connector;
 use crate::node::handshake::{ServerRefusal, Welcome};
 use crate::node::{DaemonIdentity, KnownCluster, NodeState};
 use crate::redis::probe::{Probe, probe};
@@ -12,6 +15,7 @@ use crate::runtime::system;
 use crate::types::ids::{NodeIndex, ProposerId};
 use crate::types::quorum::ClusterSize;
 
+use super::connector::RedisConnector;
 use super::findings::{self, Finding, FindingKind, Severity};
 use super::settings::redis_options;
 
@@ -43,22 +47,33 @@ pub struct NodeCheck {
 pub async fn check(settings: &Settings) -> CheckReport {
     let runtime = system::runtime();
     let Ok(size) = ClusterSize::new(settings.nodes.addresses.len()) else { return CheckReport::default() };
-    let identity = DaemonIdentity {
+    let mut identity = DaemonIdentity {
         cluster: settings.cluster.name.as_str().into(),
         nodes: size.nodes(),
         daemon: ProposerId(0),
         known: KnownCluster::default(),
     };
-    let probes = size.indexes().zip(redis_options(settings)).map(|(index, options)| {
+    let mut report = CheckReport::default();
+    let connector = RedisConnector::new(settings, Arc::new(|_, _| {}), &runtime);
+    let (size, servers): (_, Vec<_>) =
+        match discovery::find(&connector, &connector.configured(), &identity).await {
+            None => (size, redis_options(settings).collect()),
+            Some((_, list)) => {
+                identity.nodes = DaemonIdentity::ANY_SIZE;
+                report.findings.extend(of_outdated(&list.servers.unlisted(connector.configured())));
+                let options = |node| connector.options(list.servers.location(node)?);
+                (list.size(), list.size().indexes().filter_map(options).collect())
+            }
+        };
+    let probes = size.indexes().zip(servers).map(|(index, options)| {
         let (identity, runtime) = (identity.clone(), runtime.clone());
         async move { (options.address.to_string(), probe(&options, &identity, index, &runtime).await) }
     });
     let mut probes = futures::future::join_all(probes).await;
-    refuse_duplicates(&mut probes);
+    refuse_duplicates(&mut probes, size);
     refuse_other_clusters(&mut probes, size);
     let answered = answered(&probes, size);
     let judgement = ListState::of(&answered, size);
-    let mut report = CheckReport::default();
     report.findings.extend(of_cluster(&judgement));
     let memory =
         size.indexes().zip(&probes).filter_map(|(node, (_, probe))| Some((node.0, probe.survey.memory?)));
@@ -101,6 +116,12 @@ fn of_probe(node: NodeIndex, address: &str, probe: &Probe, settings: &Settings) 
         NodeState::Unreachable(reason) => return vec![findings::unreachable(node, address, reason)],
     };
     state.into_iter().chain(findings::surveyed(node, &probe.survey, settings)).collect()
+}
+
+fn of_outdated(outdated: &[String]) -> Option<Finding> {
+    let found = format!("nodes.addresses has servers that are not in the cluster: {}", outdated.join(", "));
+    let advice = "update it with the addresses that majorityd cluster ls shows";
+    (!outdated.is_empty()).then(|| Finding::overall(Severity::Warning, FindingKind::Member, found, advice))
 }
 
 fn is_founded(judgement: &ListState) -> bool {
@@ -151,17 +172,19 @@ fn of_cluster(judgement: &ListState) -> Option<Finding> {
 }
 
 /// If two addresses lead to the same server, refuses the second one.
-fn refuse_duplicates(probes: &mut [(String, Probe)]) {
+fn refuse_duplicates(probes: &mut [(String, Probe)], size: ClusterSize) {
     let run_of = |probe: &Probe| match &probe.state {
         NodeState::Ready(welcome) => Some(welcome.run_id().to_owned()),
         NodeState::Unreachable(_) | NodeState::Refused(_) => None,
     };
     for later in 1..probes.len() {
         let Some(run_id) = run_of(&probes[later].1) else { continue };
-        if let Some(other) =
-            probes[..later].iter().position(|(_, probe)| run_of(probe).as_ref() == Some(&run_id))
+        if let Some((other, _)) = size
+            .indexes()
+            .zip(&probes[..later])
+            .find(|(_, (_, probe))| run_of(probe).as_ref() == Some(&run_id))
         {
-            let refusal = ServerRefusal::Duplicate { other: other as u8, run_id };
+            let refusal = ServerRefusal::Duplicate { other: other.0, run_id };
             probes[later].1.state = NodeState::Refused(refusal);
         }
     }
@@ -172,7 +195,8 @@ fn refuse_other_clusters(probes: &mut [(String, Probe)], size: ClusterSize) {
     let clusters = clusters(&answered(probes, size));
     let Some(ours) = cluster_of_quorum(&clusters, size) else { return };
     for (node, found) in clusters.into_iter().filter(|(_, id)| *id != ours) {
-        probes[usize::from(node.0)].1.state = NodeState::Refused(ServerRefusal::OtherCluster { found, ours });
+        let position = size.indexes().take_while(|other| *other < node).count();
+        probes[position].1.state = NodeState::Refused(ServerRefusal::OtherCluster { found, ours });
     }
 }
 
@@ -265,6 +289,7 @@ mod tests {
             loss: RecoveryLoss::None,
             before: Vec::new(),
             level: Default::default(),
+            servers: Default::default(),
         };
         let ballot = Ballot { token: Token::new(5).unwrap(), proposer: ProposerId(1) };
         let record = Record {

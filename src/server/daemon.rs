@@ -6,17 +6,19 @@ use std::time::Duration;
 use futures::FutureExt;
 use tokio::sync::watch;
 
+use super::connector::RedisConnector;
 use super::hints::HintRouter;
-use super::settings::{key_settings, lock_settings, maintenance_settings, queue_settings, redis_options};
+use super::settings::{key_settings, lock_settings, maintenance_settings, queue_settings};
 use crate::config::Settings;
+use crate::consensus::connections::Connections;
 use crate::consensus::maintenance::{self, Sweeps};
 use crate::consensus::{Cluster, DaemonFacts, KnownDaemon, Observer, Serving};
 use crate::kv::Keys;
 use crate::lock::Locks;
+use crate::node::connector::Connector;
 use crate::node::embedded::{EmbeddedNode, EmbeddedServer};
 use crate::node::{DaemonIdentity, HintSink, KnownCluster, Node};
 use crate::queue::Queues;
-use crate::redis::{RedisNode, ServerRuns};
 use crate::runtime::Runtime;
 use crate::types::ids::{NodeIndex, ProposerId};
 use crate::types::level::Level;
@@ -52,6 +54,15 @@ impl Daemon {
         size: usize,
         nodes: impl FnOnce(&DaemonIdentity, HintSink) -> Vec<Arc<dyn Node>>,
     ) -> Result<Self, InvalidSize> {
+        Self::start_with(settings, runtime, size, |identity, hints| (nodes(identity, hints), None))
+    }
+
+    fn start_with(
+        settings: &Settings,
+        runtime: &Runtime,
+        size: usize,
+        nodes: impl FnOnce(&DaemonIdentity, HintSink) -> (Vec<Arc<dyn Node>>, Option<Arc<dyn Connector>>),
+    ) -> Result<Self, InvalidSize> {
         let size = ClusterSize::new(size)?;
         let proposer = ProposerId(runtime.entropy.next_u64());
         let identity = DaemonIdentity {
@@ -61,8 +72,9 @@ impl Daemon {
             known: KnownCluster::default(),
         };
         let hints = Arc::new(HintRouter::default());
-        let nodes = nodes(&identity, hints.sink());
-        let cluster = Arc::new(Cluster::new(size, nodes, proposer, runtime.clone()));
+        let (nodes, connector) = nodes(&identity, hints.sink());
+        let connections = Connections::new(size, nodes, connector, runtime.clone());
+        let cluster = Arc::new(Cluster::over(connections, proposer, runtime.clone()));
 
         let locks = Locks::new(cluster.clone(), lock_settings(settings));
         let keys = Keys::new(cluster.clone(), key_settings(settings));
@@ -82,15 +94,9 @@ impl Daemon {
     /// # Errors
     /// See [`Daemon::start`].
     pub fn on_redis(settings: &Settings, runtime: &Runtime) -> Result<Self, InvalidSize> {
-        let options: Vec<_> = redis_options(settings).collect();
-        Self::start(settings, runtime, options.len(), |identity, hints| {
-            let runs = Arc::new(ServerRuns::default());
-            let nodes = (0..).zip(options).map(|(index, options)| {
-                let (runs, hints) = (runs.clone(), hints.clone());
-                let node = RedisNode::new(NodeIndex(index), options, identity.clone(), runs, hints, runtime);
-                Arc::new(node) as Arc<dyn Node>
-            });
-            nodes.collect()
+        Self::start_with(settings, runtime, settings.nodes.addresses.len(), |identity, hints| {
+            let connector = RedisConnector::new(settings, hints, runtime);
+            (connector.configured_nodes(identity), Some(Arc::new(connector)))
         })
     }
 
@@ -154,7 +160,7 @@ async fn watch_quorum(cluster: Arc<Cluster>, hints: Arc<HintRouter>, sender: wat
             cluster.views.request_refresh();
         }
         let available = cluster.reachable();
-        let serving = Serving::of(cluster.size, available, cluster.reachable_with_memory());
+        let serving = Serving::of(cluster.size(), available, cluster.reachable_with_memory());
         if sender.send_if_modified(|now| std::mem::replace(now, serving) != serving) {
             log_serving(&cluster, serving, available);
         }
@@ -163,7 +169,7 @@ async fn watch_quorum(cluster: Arc<Cluster>, hints: Arc<HintRouter>, sender: wat
 }
 
 fn log_serving(cluster: &Cluster, serving: Serving, available: usize) {
-    let (nodes, needed) = (cluster.size.nodes(), cluster.size.quorum());
+    let (nodes, needed) = (cluster.size().nodes(), cluster.size().quorum());
     match serving {
         Serving::All => tracing::info!(available, nodes, needed, "quorum available"),
         Serving::NothingNew => tracing::error!(

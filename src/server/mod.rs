@@ -6,6 +6,7 @@
 //! the nodes without starting a daemon.
 
 pub mod check;
+mod connector;
 mod daemon;
 pub mod findings;
 mod hints;
@@ -139,7 +140,7 @@ pub async fn run(
 
     listening(&settings);
     let (tls, rules) = (live_files.tls.is_some(), live_files.access.is_some());
-    let nodes = daemon.cluster.size.nodes();
+    let nodes = daemon.cluster.size().nodes();
     tracing::info!(listen = %settings.grpc.listen, tls, rules, cluster = settings.cluster.name, nodes, "serving gRPC");
     if let Some(listen) = settings.http.listen {
         tracing::info!(%listen, "serving operators over HTTP");

@@ -2,9 +2,11 @@
 //! nodes. Faults kill and restart them.
 
 use majorityd_engine::consensus::Cluster;
+use majorityd_engine::consensus::connections::Connections;
 use majorityd_engine::consensus::maintenance::comparison::ComparisonSettings;
 use majorityd_engine::consensus::maintenance::membership::MembershipSettings;
 use majorityd_engine::consensus::maintenance::{self, MaintenanceSettings, Sweeps};
+use majorityd_engine::consensus::members::View;
 use majorityd_engine::consensus::register::Registers;
 use majorityd_engine::kv::{KeySettings, Keys};
 use majorityd_engine::lock::{LockSettings, Locks};
@@ -24,6 +26,7 @@ use futures::future::{AbortHandle, Abortable};
 use futures::{FutureExt, StreamExt, channel::mpsc, stream::BoxStream};
 
 use super::cell::CellKind;
+use super::connector::SimConnector;
 use super::host::Host;
 use super::network::{NetworkFaults, NetworkLink, SimNode};
 use super::options::RunOptions;
@@ -130,6 +133,7 @@ pub struct SimDaemons {
     skew_ms: u64,
     slots: Mutex<Vec<Arc<SimDaemon>>>,
     started: AtomicU32,
+    latest: Mutex<Option<Arc<View>>>,
 }
 
 impl SimDaemons {
@@ -150,6 +154,7 @@ impl SimDaemons {
             skew_ms: options.skew.as_millis() as u64,
             slots: Mutex::default(),
             started: AtomicU32::new(0),
+            latest: Mutex::default(),
         };
         for _ in 0..options.daemons {
             let daemon = daemons.launch(random);
@@ -158,7 +163,7 @@ impl SimDaemons {
         Arc::new(daemons)
     }
 
-    /// Number of nodes and quorum.
+    /// Number of nodes and quorum at the start.
     pub fn size(&self) -> ClusterSize {
         self.size
     }
@@ -174,17 +179,35 @@ impl SimDaemons {
         (!living.is_empty()).then(|| living[random.index(living.len())].clone())
     }
 
+    /// The latest member list that a daemon has used.
+    pub fn latest_view(&self) -> Option<Arc<View>> {
+        let views = self.living().into_iter().filter_map(|daemon| daemon.cluster.views.current());
+        let mut latest = self.latest.lock();
+        *latest = views.chain(latest.take()).max_by_key(|view| view.vid);
+        latest.clone()
+    }
+
+    /// The nodes of that list, each with the number of its host.
+    pub fn listed_hosts(&self) -> Vec<(NodeIndex, usize)> {
+        match self.latest_view().filter(|view| !view.list.servers.are_configured()) {
+            Some(view) => {
+                view.list.servers.iter().map(|(node, host)| (node, host.parse().expect("a number"))).collect()
+            }
+            None => self.size.indexes().zip(0..).collect(),
+        }
+    }
+
     /// Whether a node is up and still has every write that it accepted: its memory id is that of a
-    /// member in the list that some daemon uses.
-    pub fn is_whole(&self, node: usize) -> bool {
-        let index = NodeIndex(node as u8);
-        let memory = self.hosts[node].memory();
-        let lists = self.living().into_iter().filter_map(|daemon| daemon.cluster.views.current());
-        self.hosts[node].server.is_up() && lists.into_iter().any(|view| view.list.counts(index, memory))
+    /// member in the latest list.
+    pub fn is_whole(&self, (node, host): (NodeIndex, usize)) -> bool {
+        let host = &self.hosts[host];
+        host.server.is_up() && self.latest_view().is_some_and(|view| view.list.counts(node, host.memory()))
     }
 
     /// Kills a daemon. It can be at any of its `await`s.
     pub fn kill(&self, daemon: &SimDaemon) {
+        // Remembers a list that only this daemon has read.
+        self.latest_view();
         daemon.alive.store(false, Ordering::Relaxed);
         self.world.kill(daemon.actor);
         drop(daemon.room.lock().take());
@@ -210,6 +233,16 @@ impl SimDaemons {
         }
     }
 
+    /// The servers in the configuration of a new daemon. After a resize they are often out of date.
+    fn configuration(&self, random: &mut Random) -> Vec<usize> {
+        let is_resized = self.latest_view().is_some_and(|view| !view.list.servers.are_configured());
+        if !is_resized || random.chance(50) {
+            return (0..self.size.nodes()).collect();
+        }
+        let hosts = self.listed_hosts();
+        hosts.iter().rev().take((hosts.len() - 1) | 1).map(|(_, host)| *host).collect()
+    }
+
     fn launch(&self, random: &mut Random) -> Arc<SimDaemon> {
         let actor = Actor(self.started.fetch_add(1, Ordering::Relaxed) + 1);
         // Clock rates up to the allowed limit of 0.1 %, and wall clocks as wrong as on machines
@@ -220,9 +253,11 @@ impl SimDaemons {
         };
         let runtime = self.world.runtime(actor, clock);
         let proposer = ProposerId(random.bits());
+        let configured = self.configuration(random);
+        let size = ClusterSize::new(configured.len()).expect("an odd number");
         let identity = DaemonIdentity {
             cluster: "sim".into(),
-            nodes: self.size.nodes(),
+            nodes: size.nodes(),
             daemon: proposer,
             known: Default::default(),
         };
@@ -230,11 +265,28 @@ impl SimDaemons {
         let alive = Arc::new(AtomicBool::new(true));
         let hints = hint_sink(room.clone(), alive.clone());
         let links: Vec<Arc<NetworkLink>> = self.hosts.iter().map(|_| Arc::default()).collect();
-        let nodes = (0..).zip(self.hosts.iter().zip(&links)).map(|(index, (host, link))| {
-            let (index, network, link) = (NodeIndex(index), self.network.clone(), link.clone());
-            as_node(SimNode::new(&self.world, host, &identity, index, hints.clone(), network, link))
-        });
-        let cluster = Arc::new(Cluster::new(self.size, nodes.collect(), proposer, runtime.clone()));
+        let (world, hosts, network, to_hosts) =
+            (self.world.clone(), self.hosts.clone(), self.network.clone(), links.clone());
+        let connect = move |host: usize, index, identity| {
+            as_node(SimNode::new(
+                &world,
+                &hosts[host],
+                &identity,
+                index,
+                hints.clone(),
+                network.clone(),
+                to_hosts[host].clone(),
+            ))
+        };
+        let nodes = size
+            .indexes()
+            .zip(&configured)
+            .map(|(index, host)| connect(*host, index, identity.clone()))
+            .collect();
+        let servers = self.hosts.iter().map(|host| host.server.clone()).collect();
+        let connector = Arc::new(SimConnector { servers, configured, connect });
+        let connections = Connections::new(size, nodes, Some(connector), runtime.clone());
+        let cluster = Arc::new(Cluster::over(connections, proposer, runtime));
         let locks = Locks::new(cluster.clone(), LockSettings::default());
         let keys = Keys::new(cluster.clone(), KeySettings::default());
         let queues = Queues::new(cluster.clone(), QueueSettings::default());

@@ -9,7 +9,7 @@
 use majorityd_engine::node::embedded::Keyspace;
 use majorityd_engine::types::ids::MemoryId;
 use parking_lot::Mutex;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -56,7 +56,8 @@ pub struct FaultInjector {
 impl FaultInjector {
     /// Injects faults for the time that the options give, and then repairs everything.
     pub async fn run(mut self) {
-        let fewer = self.daemons.size().quorum() - 1;
+        let fewer = self.options.nodes_min() / 2;
+        let mut struck = BTreeSet::new();
         let may_jump = self.random.pick(self.hosts.len(), fewer);
         let end = self.world.now() + self.options.faults_for;
         self.keep_snapshots();
@@ -66,13 +67,15 @@ impl FaultInjector {
             let pause = self.random.below(self.options.fault_every.as_millis() as u64);
             self.world.sleep(Duration::from_millis(pause)).await;
             let fault = self.options.faults[self.random.index(self.options.faults.len())];
+            let forgets = matches!(fault, FaultKind::Crash | FaultKind::Copy | FaultKind::FlushAll);
             let nodes = match fault {
                 FaultKind::Jump => &may_jump,
-                FaultKind::Crash | FaultKind::Copy | FaultKind::FlushAll => &self.may_forget(),
-                _ => &(0..self.hosts.len()).collect::<Vec<_>>(),
+                _ if forgets => &self.may_forget(&struck),
+                _ => &self.daemons.listed_hosts().into_iter().map(|(_, host)| host).collect(),
             };
             if !nodes.is_empty() {
                 let node = nodes[self.random.index(nodes.len())];
+                struck.extend(forgets.then_some(node));
                 self.strike(fault, node);
             }
         }
@@ -80,17 +83,24 @@ impl FaultInjector {
         self.heal();
     }
 
-    /// Nodes that may lose their memory now without exceeding the tolerated number.
-    fn may_forget(&self) -> Vec<usize> {
-        let all = 0..self.hosts.len();
+    /// Nodes that may lose their memory now without exceeding the tolerated number. One that is being
+    /// added counts as lost only if a fault has `struck` it.
+    fn may_forget(&self, struck: &BTreeSet<usize>) -> Vec<usize> {
+        let all = self.daemons.listed_hosts();
+        let adding = self.daemons.latest_view().and_then(|view| view.list.servers.adding());
         let on_its_way_out = |node| {
             let unreached = self.unreached.lock();
             unreached.get(&node).is_some_and(|memory| *memory == self.hosts[node].memory())
         };
-        let lost: Vec<usize> =
-            all.clone().filter(|node| !self.daemons.is_whole(*node) || on_its_way_out(*node)).collect();
-        let quorum = self.daemons.size().quorum();
-        all.filter(|node| lost.len() + usize::from(!lost.contains(node)) < quorum).collect()
+        let counted =
+            all.iter().copied().filter(|(node, host)| Some(*node) != adding || struck.contains(host));
+        let lost: Vec<_> =
+            counted.filter(|node| !self.daemons.is_whole(*node) || on_its_way_out(node.1)).collect();
+        let tolerated = self.options.nodes_min() / 2;
+        all.iter()
+            .filter(|node| lost.len() + usize::from(!lost.contains(node)) <= tolerated)
+            .map(|(_, host)| *host)
+            .collect()
     }
 
     /// Records nodes that were unreachable for so long that they may be put `out`. The change of
@@ -98,16 +108,20 @@ impl FaultInjector {
     /// its memory until it gets a new memory id, even if daemons reach it again meanwhile.
     fn note_unreached(&self) {
         let (world, hosts, unreached) = (self.world.clone(), self.hosts.clone(), self.unreached.clone());
-        let quorum = self.daemons.size().quorum();
+        let daemons = self.daemons.clone();
         let looks = self.options.faults_for.as_millis() / UNREACHED_LOOK.as_millis();
         let task = async move {
             for _ in 0..looks {
-                let told: Vec<Vec<Duration>> = hosts.iter().map(|host| host.unreached()).collect();
-                for (node, host) in hosts.iter().enumerate() {
-                    let long =
-                        told.iter().filter(|told| told.get(node).is_some_and(|length| *length >= OUT_AFTER));
+                let listed = daemons.listed_hosts();
+                let quorum = listed.len().div_ceil(2);
+                let told: Vec<Vec<Duration>> =
+                    listed.iter().map(|(_, host)| hosts[*host].unreached()).collect();
+                for (node, host) in listed {
+                    let long = told.iter().filter(|told| {
+                        told.get(usize::from(node.0)).is_some_and(|length| *length >= OUT_AFTER)
+                    });
                     if long.count() >= quorum {
-                        unreached.lock().insert(node, host.memory());
+                        unreached.lock().insert(host, hosts[host].memory());
                     }
                 }
                 world.sleep(UNREACHED_LOOK).await;
@@ -255,7 +269,9 @@ impl FaultInjector {
     fn minority(&mut self) {
         let Some(daemon) = self.a_daemon() else { return };
         let length = self.length(CUT_MS_MAX);
-        let cut = self.random.pick(self.hosts.len(), self.daemons.size().quorum());
+        let listed = self.daemons.listed_hosts();
+        let cut: Vec<_> =
+            self.random.pick(listed.len(), listed.len() / 2 + 1).into_iter().map(|at| listed[at].1).collect();
         self.log(format_args!("daemon {} is cut off from nodes {cut:?} for {length:?}", daemon.actor.0));
         self.cut_for(&daemon, &cut, (true, true), length);
     }

@@ -16,6 +16,8 @@ use super::world::Stalls;
 pub struct RunOptions {
     /// Number of nodes (N).
     pub nodes: usize,
+    /// Number of further servers, with which an operator resizes the cluster; 0 in most runs.
+    pub spares: usize,
     /// Number of daemons.
     pub daemons: usize,
     /// Number of lock clients.
@@ -260,7 +262,13 @@ impl RunOptions {
         options.locks = LockWorkload::draw(&mut random_locks, &mut options.faults);
         options.keys = KeyOptions::draw(&mut Random::new(!random.clone().bits()));
         options.queues = QueueWorkload::draw(&mut Random::new(random.clone().bits().rotate_left(32)));
+        options.spares = if Random::new(random.clone().bits().rotate_left(48)).chance(30) { 8 } else { 0 };
         options
+    }
+
+    /// The smallest size of the cluster during the run. The faults stay within what it tolerates.
+    pub fn nodes_min(&self) -> usize {
+        if self.spares > 0 { self.nodes.min(3) } else { self.nodes }
     }
 
     fn draw_the_rest(random: &mut Random) -> Self {
@@ -272,6 +280,7 @@ impl RunOptions {
         let faults = FaultKind::ALL.into_iter().filter(|fault| random.chance(often(*fault))).collect();
         Self {
             nodes: [1, 3, 3, 3, 3, 3, 3, 5, 5, 7][random.index(10)],
+            spares: 0,
             daemons: 1 + random.index(3),
             clients: 2 + random.below(6) as u32,
             names: 1 + random.below(3),
@@ -313,6 +322,9 @@ impl fmt::Display for RunOptions {
             self.stalls,
             self.skew
         )?;
+        if self.spares > 0 {
+            write!(f, "; resized")?;
+        }
         if *locks != LockWorkload::default() {
             write!(f, "; {locks:?}")?;
         }

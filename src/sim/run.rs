@@ -31,6 +31,7 @@ use super::options::{KeyOptions, RunOptions};
 use super::producers::Producer;
 use super::queues::{self, SimQueueClient};
 use super::random::Random;
+use super::resizer;
 use super::watchers::Watcher;
 use super::world::{ENVIRONMENT, World};
 
@@ -81,15 +82,16 @@ fn run_with(world: &World, options: RunOptions, mut random: Random) -> RunReport
     let judge = Arc::new(Judge::new(world));
     judge.log(format_args!("{options}"));
     let rate = |random: &mut Random| [-1_000, 0, 0, 1_000][random.index(4)];
-    let hosts: Vec<Arc<Host>> =
-        (0..options.nodes).map(|name| Host::new(world, name as u64, rate(&mut random))).collect();
+    let hosts: Vec<Arc<Host>> = (0..options.nodes + options.spares)
+        .map(|name| Host::new(world, name as u64, rate(&mut random)))
+        .collect();
     let network = Arc::new(NetworkFaults::default());
     let daemons = SimDaemons::start(world, &options, &hosts, &network, &mut random);
     let founded = || daemons.living().iter().all(|daemon| serves(daemon));
     if !world.run(world.now() + FOUNDING, founded) {
         judge.violated("the daemons did not found the cluster in time".to_owned());
     }
-    let idle: usize = daemons.living().iter().map(|daemon| world.tasks(daemon.actor)).max().unwrap_or(0);
+    let idle: usize = daemons.living().iter().map(|daemon| tasks(world, daemon)).max().unwrap_or(0);
 
     let clients = Arc::new(LockClients {
         world: world.clone(),
@@ -114,6 +116,9 @@ fn run_with(world: &World, options: RunOptions, mut random: Random) -> RunReport
     }
     let unwatched = start_keys(world, &options.keys, &daemons, &clients);
     start_queues(world, &clients);
+    if options.spares > 0 {
+        world.spawn(ENVIRONMENT, resizer::operate(clients.clone(), world.fork()).boxed());
+    }
     let (faults_for, skew) = (options.faults_for, options.skew);
     let rage = FaultInjector {
         world: world.clone(),
@@ -143,6 +148,7 @@ fn run_with(world: &World, options: RunOptions, mut random: Random) -> RunReport
     if !judge.is_violated() {
         drain_queues(world, &clients);
     }
+    let hosts = if judge.is_violated() { hosts } else { final_hosts(world, &hosts, &clients) };
     if !judge.is_violated() {
         check_leftovers(world, &hosts, &daemons, clients.options.names, &judge, idle);
     }
@@ -307,6 +313,27 @@ fn check_keys_forgotten(world: &World, hosts: &[Arc<Host>], clients: &Arc<LockCl
     }
 }
 
+/// The number of a daemon's tasks, without the one that it has for each node.
+fn tasks(world: &World, daemon: &SimDaemon) -> usize {
+    world.tasks(daemon.actor).saturating_sub(daemon.cluster.batchers().len())
+}
+
+/// Checks that all joins and resizes end. Returns the hosts that are in the cluster then.
+fn final_hosts(world: &World, hosts: &[Arc<Host>], clients: &LockClients) -> Vec<Arc<Host>> {
+    let LockClients { daemons, judge, .. } = clients;
+    world.run_until(world.now() + CLEARING);
+    let whole = || {
+        daemons.latest_view().is_some_and(|view| view.list.servers.resize.is_none())
+            && daemons.listed_hosts().into_iter().all(|node| daemons.is_whole(node))
+    };
+    if !world.run(world.now() + JOINING, whole) {
+        let lists: Vec<_> =
+            daemons.living().iter().map(|daemon| daemon.cluster.describe_problems()).collect();
+        judge.violated(format!("not all nodes are members at the end: {lists:?}"));
+    }
+    daemons.listed_hosts().into_iter().map(|(_, host)| hosts[host].clone()).collect()
+}
+
 fn serves(daemon: &SimDaemon) -> bool {
     daemon.cluster.views.current().is_some_and(|view| view.grants)
 }
@@ -321,13 +348,7 @@ fn check_leftovers(
     judge: &Arc<Judge>,
     idle: usize,
 ) {
-    world.run_until(world.now() + CLEARING);
     let living = daemons.living();
-    let whole = || (0..daemons.size().nodes()).all(|node| daemons.is_whole(node));
-    if !world.run(world.now() + JOINING, whole) {
-        let lists: Vec<_> = living.iter().map(|daemon| daemon.cluster.describe_problems()).collect();
-        judge.violated(format!("not all nodes are members at the end: {lists:?}"));
-    }
     let locks = || hosts.iter().flat_map(|host| host.records(KIND_LOCK)).collect::<BTreeSet<_>>();
     if !world.run(world.now() + SWEEPING, || locks().is_empty()) {
         judge.violated(format!("locks without clients are still stored on nodes: {:?}", locks()));
@@ -356,7 +377,7 @@ fn check_leftovers(
     // Tasks that these calls started may need some time to end.
     world.run_until(world.now() + SETTLING);
     let tasks_of = |daemon: u32| {
-        living.iter().find(|d| d.actor.0 == daemon).map_or(0, |d| world.tasks(d.actor).saturating_sub(idle))
+        living.iter().find(|d| d.actor.0 == daemon).map_or(0, |d| tasks(world, d).saturating_sub(idle))
     };
     let remaining: Vec<Remaining> = receiver
         .try_iter()

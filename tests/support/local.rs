@@ -72,7 +72,7 @@ impl LocalDaemon {
     }
 
     fn nodes(&self) -> usize {
-        self.daemon.cluster.size.nodes()
+        self.daemon.cluster.size().nodes()
     }
 }
 

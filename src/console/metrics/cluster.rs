@@ -4,8 +4,8 @@ use std::fmt;
 
 use super::MetricSources;
 use super::page::{Labels, Page, label, with};
+use crate::consensus::connections::NodeLink;
 use crate::consensus::{ClusterStatus, EventKind, Figures, MemberState, NodeConnection, NodeStatus};
-use crate::node::batch::Batcher;
 use crate::telemetry::counters::NodeMeter;
 
 pub(super) fn write(page: &mut Page<'_>, sources: &MetricSources) -> fmt::Result {
@@ -13,7 +13,7 @@ pub(super) fn write(page: &mut Page<'_>, sources: &MetricSources) -> fmt::Result
     write_daemon(page, &status)?;
     write_quorum(page, &status)?;
     write_nodes(page, &status.nodes)?;
-    write_queues(page, sources.cluster.batchers())?;
+    write_queues(page, &sources.cluster.batchers())?;
     let count = |kind| (label("kind", event_name(kind)), sources.cluster.history.count(kind));
     let help = "Events of the cluster that this daemon has seen, by kind.";
     page.counters("majorityd_cluster_events", help, EventKind::ALL.map(count))
@@ -28,7 +28,7 @@ fn write_daemon(page: &mut Page<'_>, status: &ClusterStatus) -> fmt::Result {
 
 fn write_quorum(page: &mut Page<'_>, status: &ClusterStatus) -> fmt::Result {
     let (nodes, quorum, counting) = (status.size.nodes(), status.size.quorum(), status.counting);
-    page.gauge("majorityd_cluster_nodes", "Number of configured nodes.", nodes as f64)?;
+    page.gauge("majorityd_cluster_nodes", "Number of nodes in the cluster.", nodes as f64)?;
     page.gauge("majorityd_cluster_quorum", "Number of nodes needed for a quorum.", quorum as f64)?;
     page.gauge(
         "majorityd_cluster_counting",
@@ -82,8 +82,8 @@ fn write_nodes(page: &mut Page<'_>, nodes: &[NodeStatus]) -> fmt::Result {
     page.gauges("majorityd_node_join_records", help, merged)
 }
 
-fn write_queues(page: &mut Page<'_>, batchers: &[Batcher]) -> fmt::Result {
-    let node = |batcher: &Batcher| label("node", batcher.node().index());
+fn write_queues(page: &mut Page<'_>, batchers: &[NodeLink]) -> fmt::Result {
+    let node = |batcher: &NodeLink| label("node", batcher.node().index());
     let batches = batchers.iter().map(|batcher| (node(batcher), batcher.meter().batches.snapshot()));
     page.histograms("majorityd_node_batch_seconds", "Duration of batches that the node answered.", batches)?;
     let sizes = batchers.iter().map(|batcher| (node(batcher), batcher.meter().operations.snapshot()));
@@ -130,6 +130,7 @@ fn event_name(kind: EventKind) -> &'static str {
         EventKind::Founded => "founded",
         EventKind::MemoryLost => "memory_lost",
         EventKind::Joined => "joined",
+        EventKind::Resized => "resized",
         EventKind::PutOut => "put_out",
         EventKind::ClockJumped => "clock_jumped",
         EventKind::Recovered => "recovered",

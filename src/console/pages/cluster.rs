@@ -147,6 +147,7 @@ fn event_name(kind: EventKind) -> &'static str {
         EventKind::Founded => "founded",
         EventKind::MemoryLost => "memory lost",
         EventKind::Joined => "joined",
+        EventKind::Resized => "resized",
         EventKind::PutOut => "put out",
         EventKind::ClockJumped => "clock jumped",
         EventKind::Recovered => "recovered",

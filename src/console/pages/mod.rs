@@ -242,6 +242,7 @@ pub(super) mod testing {
 
     pub fn node(index: u8) -> NodeStatus {
         NodeStatus {
+            change: None,
             index: NodeIndex(index),
             address: format!("redis-{index}:6379"),
             connection: NodeConnection::Ready,
@@ -264,6 +265,7 @@ pub(super) mod testing {
     /// A healthy cluster of three nodes.
     pub fn status() -> ClusterStatus {
         ClusterStatus {
+            outdated_addresses: Vec::new(),
             size: ClusterSize::new(3).unwrap(),
             counting: 3,
             serves: true,

@@ -1,18 +1,17 @@
 //! [`Cluster`]: the nodes as one daemon reaches them, with the member list that it uses.
 
-use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use futures::future::{self, Either};
 
+use super::connections::{Connections, NodeLink};
 use super::idle::IdleRegisters;
 use super::machine::{Context, FreeMemory};
 use super::members::{ClusterHistory, EventKind, MemberState, View, Views};
 use super::rules;
 use crate::counters::Meter;
-use crate::node::batch::{Batcher, OperationOutcome, memory_of};
-use crate::node::clocks::NodeClocks;
+use crate::node::batch::{OperationOutcome, memory_of};
 use crate::node::operation::{Answer, Operation};
 use crate::node::storage::Storage;
 use crate::node::wire::Encoded;
@@ -29,8 +28,8 @@ pub(super) const ROUND_TIMEOUT: Duration = Duration::from_millis(1_500);
 
 /// The nodes of one cluster, as one daemon reaches them.
 pub struct Cluster {
-    /// N and q.
-    pub size: ClusterSize,
+    /// The servers that this daemon is connected to.
+    pub connections: Connections,
     /// The member list that this daemon uses.
     pub views: Views,
     /// Events and problems of the nodes, for operators.
@@ -47,20 +46,18 @@ pub struct Cluster {
     pub proposer: ProposerId,
     /// What this daemon tells others about itself ([`super::KnownDaemon`]). Unset: nothing.
     pub introduction: OnceLock<String>,
-    batchers: Vec<Batcher>,
-    /// How many callers of [`Cluster::watch`] have not called [`Cluster::unwatch`] yet.
-    watchers: AtomicUsize,
 }
 
 impl Cluster {
     /// Creates a cluster of these nodes, which must be in the order of their indexes.
     pub fn new(size: ClusterSize, nodes: Vec<Arc<dyn Node>>, proposer: ProposerId, runtime: Runtime) -> Self {
-        assert_eq!(nodes.len(), size.nodes(), "one node per index");
-        assert!(nodes.iter().zip(size.indexes()).all(|(node, index)| node.index() == index), "in order");
-        let clocks = Arc::new(NodeClocks::new(size));
-        let batchers = nodes.into_iter().map(|node| Batcher::new(node, &runtime, clocks.clone())).collect();
+        Self::over(Connections::new(size, nodes, None, runtime.clone()), proposer, runtime)
+    }
+
+    /// Creates a cluster of the nodes behind these connections.
+    pub fn over(connections: Connections, proposer: ProposerId, runtime: Runtime) -> Self {
         Self {
-            size,
+            connections,
             views: Views::default(),
             history: ClusterHistory::default(),
             idle: IdleRegisters::default(),
@@ -69,19 +66,30 @@ impl Cluster {
             tokens: TokenClock::default(),
             proposer,
             introduction: OnceLock::new(),
-            batchers,
-            watchers: AtomicUsize::new(0),
         }
     }
 
-    /// The batch queues of the nodes, by node index.
-    pub fn batchers(&self) -> &[Batcher] {
-        &self.batchers
+    /// N and q at this moment. Answers must be counted by the list that they were given under instead.
+    pub fn size(&self) -> ClusterSize {
+        match self.views.current() {
+            Some(view) => view.list.size(),
+            None => self.connections.listed().unwrap_or(self.connections.configured),
+        }
+    }
+
+    /// The batch queues of the nodes, in the order of their indexes.
+    pub fn batchers(&self) -> Arc<Vec<NodeLink>> {
+        self.connections.links()
+    }
+
+    /// The batch queue of a node; `None` if it has left the cluster.
+    pub fn batcher(&self, node: NodeIndex) -> Option<NodeLink> {
+        self.batchers().iter().find(|link| link.index() == node).cloned()
     }
 
     /// The cluster id that this daemon expects. All nodes share it.
     pub fn known(&self) -> &KnownCluster {
-        &self.batchers[0].node().identity().known
+        &self.connections.identity.known
     }
 
     /// Returns a ballot above all that this daemon has made or seen.
@@ -110,16 +118,12 @@ impl Cluster {
 
     /// Subscribes to the changes that daemons announce. Every call needs one [`Cluster::unwatch`].
     pub fn watch(&self) {
-        if self.watchers.fetch_add(1, Ordering::AcqRel) == 0 {
-            self.batchers.iter().for_each(|batcher| batcher.node().watch_changes(true));
-        }
+        self.connections.watch(true);
     }
 
     /// Ends one subscription of [`Cluster::watch`].
     pub fn unwatch(&self) {
-        if self.watchers.fetch_sub(1, Ordering::AcqRel) == 1 {
-            self.batchers.iter().for_each(|batcher| batcher.node().watch_changes(false));
-        }
+        self.connections.watch(false);
     }
 }
 
@@ -127,10 +131,10 @@ impl Cluster {
 impl Cluster {
     /// Whether the members have memory left for new data.
     pub fn free_memory(&self) -> FreeMemory {
-        if self.batchers.iter().all(|batcher| batcher.storage() != Storage::Full) {
+        if self.batchers().iter().all(|batcher| batcher.storage() != Storage::Full) {
             return FreeMemory::Everywhere;
         }
-        let quorum = self.size.quorum();
+        let quorum = self.size().quorum();
         // Without a quorum, the missing quorum is the error to report, and not the memory.
         if self.reachable() < quorum || self.reachable_with_memory() >= quorum {
             FreeMemory::Quorum
@@ -142,20 +146,21 @@ impl Cluster {
     /// The number of [reachable](Cluster::is_reachable) members that can store new data.
     pub fn reachable_with_memory(&self) -> usize {
         let Some(view) = self.views.current() else { return 0 };
-        let counted = self.batchers.iter().filter(|batcher| self.is_reachable(&view, batcher.node().index()));
+        let batchers = self.batchers();
+        let counted = batchers.iter().filter(|batcher| self.is_reachable(&view, batcher.node().index()));
         counted.filter(|batcher| batcher.storage() == Storage::Ready).count()
     }
 
     /// The number of [reachable](Cluster::is_reachable) members.
     pub fn reachable(&self) -> usize {
         let Some(view) = self.views.current() else { return 0 };
-        self.size.indexes().filter(|node| self.is_reachable(&view, *node)).count()
+        self.size().indexes().filter(|node| self.is_reachable(&view, *node)).count()
     }
 
     /// Whether a node is connected, can store something, and is a member with the memory that the
     /// list names.
     pub fn is_reachable(&self, view: &View, node: NodeIndex) -> bool {
-        let batcher = &self.batchers[usize::from(node.0)];
+        let Some(batcher) = self.batcher(node) else { return false };
         let NodeState::Ready(welcome) = batcher.node().state() else { return false };
         !batcher.storage().refuses_writes()
             && view.counts(node, memory_of(&welcome, batcher.last_reply().as_ref()))
@@ -164,15 +169,16 @@ impl Cluster {
     /// Whether a node's `maxmemory` is far too small for the data of the other members.
     pub fn is_too_small(&self, node: NodeIndex) -> bool {
         let Some(view) = self.views.current() else { return false };
-        let of = |node: NodeIndex| self.batchers[usize::from(node.0)].node().memory_use();
-        let others = self.size.indexes().filter(|other| *other != node && self.is_reachable(&view, *other));
+        let of = |node: NodeIndex| self.batcher(node)?.node().memory_use();
+        let others = self.size().indexes().filter(|other| *other != node && self.is_reachable(&view, *other));
         let needed = others.filter_map(|other| Some(of(other)?.used)).min();
         of(node).zip(needed).is_some_and(|(memory, needed)| !memory.has_space_for(needed))
     }
 
     /// Lists the nodes that are out of memory, for error messages.
     pub fn full_nodes(&self) -> String {
-        let full = self.batchers.iter().filter(|batcher| batcher.storage() == Storage::Full);
+        let batchers = self.batchers();
+        let full = batchers.iter().filter(|batcher| batcher.storage() == Storage::Full);
         let named =
             full.map(|batcher| format!("node {} at {}", batcher.node().index(), batcher.node().address()));
         named.collect::<Vec<_>>().join(", ")
@@ -181,20 +187,22 @@ impl Cluster {
     /// Describes why nodes are not available, for error messages.
     pub fn describe_problems(&self) -> String {
         let view = self.views.current();
-        let problems = self.batchers.iter().filter_map(|batcher| {
-            let node = batcher.node();
-            let problem = match (node.state(), &view, batcher.storage().problem()) {
-                (NodeState::Unreachable(reason), ..) => reason.to_string(),
-                (NodeState::Refused(refusal), ..) => format!("refused: {refusal}"),
-                (NodeState::Ready(_), _, Some(problem)) => problem.to_owned(),
-                (NodeState::Ready(_), None, None) => return None,
-                (NodeState::Ready(_), Some(view), None) if !self.is_reachable(view, node.index()) => {
-                    "it lost its memory (was it restarted?) and must rejoin first".to_owned()
-                }
-                (NodeState::Ready(_), Some(_), None) => return None,
-            };
-            Some(format!("node {} at {}: {problem}", node.index(), node.address()))
-        });
+        let (batchers, size) = (self.batchers(), self.size());
+        let problems =
+            batchers.iter().filter(|batcher| size.contains(batcher.index())).filter_map(|batcher| {
+                let node = batcher.node();
+                let problem = match (node.state(), &view, batcher.storage().problem()) {
+                    (NodeState::Unreachable(reason), ..) => reason.to_string(),
+                    (NodeState::Refused(refusal), ..) => format!("refused: {refusal}"),
+                    (NodeState::Ready(_), _, Some(problem)) => problem.to_owned(),
+                    (NodeState::Ready(_), None, None) => return None,
+                    (NodeState::Ready(_), Some(view), None) if !self.is_reachable(view, node.index()) => {
+                        "it lost its memory (was it restarted?) and must rejoin first".to_owned()
+                    }
+                    (NodeState::Ready(_), Some(_), None) => return None,
+                };
+                Some(format!("node {} at {}: {problem}", node.index(), node.address()))
+            });
         let problems: Vec<_> = problems.collect();
         let refused = self.views.lease_refused();
         match (self.history.problem(), view) {
@@ -215,7 +223,8 @@ impl Cluster {
     /// have answered or failed, and leaves out those that failed.
     pub async fn ask_all(&self, operation: &Operation) -> Vec<(NodeIndex, Option<MemoryId>, Answer)> {
         let encoded = operation.encode();
-        self.ask(self.size.indexes().map(|node| (node, encoded.clone()))).await
+        let nodes: Vec<_> = self.batchers().iter().map(NodeLink::index).collect();
+        self.ask(nodes.into_iter().map(|node| (node, encoded.clone()))).await
     }
 
     /// Like [`Cluster::ask_all`], with an operation of its own for each node.
@@ -230,10 +239,10 @@ impl Cluster {
     /// Sends one operation to the members of a list. Returns only answers that count under it.
     pub async fn ask_members(&self, view: &View, operation: &Operation) -> Vec<(NodeIndex, Answer)> {
         let encoded = operation.encode();
-        let members = self
-            .size
-            .indexes()
-            .filter(|node| view.list.entry(*node).is_some_and(|entry| entry.state == MemberState::Member));
+        let members =
+            view.list.size().indexes().filter(|node| {
+                view.list.entry(*node).is_some_and(|entry| entry.state == MemberState::Member)
+            });
         let answers = self.ask_under(view.vid, members.map(|node| (node, encoded.clone()))).await;
         let counted = answers.into_iter().filter(|(node, memory, _)| view.counts(*node, *memory));
         counted.map(|(node, _, answer)| (node, answer)).collect()
@@ -246,11 +255,22 @@ impl Cluster {
         list: Ballot,
         operations: impl Iterator<Item = (NodeIndex, Encoded)>,
     ) -> Vec<(NodeIndex, Option<MemoryId>, Answer)> {
-        let replies = Inbox::with_capacity(self.size.nodes());
+        self.ask_over(&self.batchers(), list, operations).await
+    }
+
+    /// The same over these links, for a caller that must know which servers have answered.
+    pub(super) async fn ask_over(
+        &self,
+        links: &[NodeLink],
+        list: Ballot,
+        operations: impl Iterator<Item = (NodeIndex, Encoded)>,
+    ) -> Vec<(NodeIndex, Option<MemoryId>, Answer)> {
+        let replies = Inbox::with_capacity(links.len());
         let mut outstanding = 0;
         for (node, operation) in operations {
+            let Some(link) = links.iter().find(|link| link.index() == node) else { continue };
             outstanding += 1;
-            self.batchers[usize::from(node.0)].submit(list, operation, 0, &replies.slot());
+            link.submit(list, operation, 0, &replies.slot());
         }
         let mut timer = self.runtime.clock.sleep_until(self.runtime.clock.now() + ROUND_TIMEOUT);
         let mut answers = Vec::with_capacity(outstanding);

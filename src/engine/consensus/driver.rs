@@ -8,7 +8,6 @@
 //! with the same ballot, to all nodes again.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use event_listener::EventListener;
 use futures::FutureExt;
@@ -25,7 +24,7 @@ use crate::node::wire::Encoded;
 use crate::runtime::Moment;
 use crate::runtime::inbox::Inbox;
 use crate::types::ids::NodeIndex;
-use crate::types::limits::NODES_MAX;
+use crate::types::limits::NODE_INDEXES;
 use crate::types::quorum::ClusterSize;
 
 /// Runs a machine until it has finished, or until `deadline`.
@@ -72,7 +71,7 @@ pub(super) async fn drive_on<M: Machine>(
             drive.round.request = Some(Request::Operation(operation));
             // If no other list can be read in time, the round ends as if no node had answered.
             machine.on_resend();
-            drive.round.outstanding = cluster.size.indexes().fold(0, |nodes, node| nodes | 1 << node.0);
+            drive.round.outstanding = drive.size().indexes().fold(0, |nodes, node| nodes | 1 << node.0);
             drive.alarm = Some((drive.now() + ROUND_TIMEOUT, Alarm::Round));
             drive.on_gated(machine)
         }
@@ -126,7 +125,7 @@ struct Drive<'a> {
     replies: Inbox<Reply>,
     round: Round,
     /// For tracing, a span for each node whose reply is outstanding.
-    node_spans: [tracing::Span; NODES_MAX],
+    node_spans: [tracing::Span; NODE_INDEXES],
     /// When to wake up, and why.
     alarm: Option<(Moment, Alarm)>,
     /// Completes at the alarm or the deadline, whichever comes first. Kept until that moment
@@ -160,7 +159,7 @@ impl Round {
     /// agree, or too many do not.
     fn replies_needed(&self, size: ClusterSize) -> usize {
         let least = size.quorum().min(size.nodes() - size.quorum() + 1);
-        let replied = size.nodes() - self.outstanding.count_ones() as usize;
+        let replied = size.nodes().saturating_sub(self.outstanding.count_ones() as usize);
         least.saturating_sub(replied).max(1)
     }
 }
@@ -180,9 +179,9 @@ enum Input {
 
 impl<'a> Drive<'a> {
     fn new(cluster: &'a Cluster, deadline: Moment) -> Self {
-        let replies = Inbox::with_capacity(cluster.size.nodes());
+        let replies = Inbox::with_capacity(cluster.size().nodes());
         let round = Round { number: 0, request: None, view: None, outstanding: 0, list_refreshed: None };
-        let node_spans = [const { tracing::Span::none() }; NODES_MAX];
+        let node_spans = [const { tracing::Span::none() }; NODE_INDEXES];
         Self { cluster, deadline, replies, round, node_spans, alarm: None, timer: None }
     }
 
@@ -196,18 +195,18 @@ impl<'a> Drive<'a> {
             match action {
                 Action::Done(outcome) => return outcome,
                 Action::Send(operation) => {
-                    if !self.send_operation(&operation, operation.encode(), machine.lease()) {
+                    if !self.send_operation(&operation, operation.encode(), machine) {
                         return machine.give_up();
                     }
                 }
                 Action::Add(operation) => {
-                    if !self.send_operation(&operation, operation.encode().adding(), machine.lease()) {
+                    if !self.send_operation(&operation, operation.encode().adding(), machine) {
                         return machine.give_up();
                     }
                 }
                 Action::BatchRead(keys) => {
                     self.round.request = Some(Request::PlainRead(PlainRead::about(&keys)));
-                    self.send(self.cluster.views.current(), Duration::ZERO);
+                    self.send(self.cluster.views.current(), machine);
                 }
                 Action::Wait(limit) => {
                     if let Some(limit) = limit {
@@ -235,14 +234,24 @@ impl<'a> Drive<'a> {
 
     /// Sends an operation to all members. Returns `false`, and sends nothing, for an accept that
     /// relies on promises from before a recovery: those may be lost.
-    fn send_operation(&mut self, operation: &Operation, encoded: Encoded, lease: Duration) -> bool {
+    fn send_operation(
+        &mut self,
+        operation: &Operation,
+        encoded: Encoded,
+        machine: &mut impl Machine,
+    ) -> bool {
         let view = self.cluster.views.current();
         if matches!(operation, Operation::Accept(_)) && self.has_recovered(view.as_deref()) {
             return false;
         }
         self.round.request = Some(Request::Operation(encoded));
-        self.send(view, lease);
+        self.send(view, machine);
         true
+    }
+
+    /// N and q of the latest round.
+    fn size(&self) -> ClusterSize {
+        self.round.view.as_ref().map_or_else(|| self.cluster.size(), |view| view.list.size())
     }
 
     fn now(&self) -> Moment {
@@ -282,7 +291,8 @@ impl<'a> Drive<'a> {
     ///
     /// If the request begins a longer lease than the list allows, it goes to no node, and the
     /// machine sees a refusal from each. It can try again when the list has been changed.
-    fn send(&mut self, view: Option<Arc<View>>, lease: Duration) {
+    fn send(&mut self, view: Option<Arc<View>>, machine: &mut impl Machine) {
+        let lease = machine.lease();
         self.round.number += 1;
         self.round.list_refreshed = None;
         let is_allowed = view.as_ref().is_none_or(|view| view.list.leases.allow(lease));
@@ -296,8 +306,10 @@ impl<'a> Drive<'a> {
         let request = self.round.request.as_ref().expect("it is set before it is sent");
         let is_traced = !tracing::Span::current().is_none();
         let slot = self.replies.slot();
-        for batcher in self.cluster.batchers() {
-            let node = batcher.node().index();
+        let (size, batchers) = (self.size(), self.cluster.batchers());
+        machine.on_send(size);
+        for node in size.indexes() {
+            let batcher = batchers.iter().find(|batcher| batcher.index() == node);
             self.round.outstanding |= 1 << node.0;
             if is_traced {
                 self.node_spans[usize::from(node.0)] = self.node_span(node);
@@ -305,8 +317,8 @@ impl<'a> Drive<'a> {
             let is_member =
                 |view: &View| view.list.entry(node).is_some_and(|entry| entry.state == MemberState::Member);
             let number = self.round.number;
-            match self.round.view.as_ref().filter(|view| may_send && is_member(view)) {
-                Some(view) => match request {
+            match self.round.view.as_ref().filter(|view| may_send && is_member(view)).zip(batcher) {
+                Some((view, batcher)) => match request {
                     Request::Operation(operation) => {
                         batcher.submit(view.vid, operation.clone(), number, &slot);
                     }
@@ -339,7 +351,7 @@ impl<'a> Drive<'a> {
             return Action::Done(machine.give_up());
         }
         machine.on_resend();
-        self.send(view, machine.lease());
+        self.send(view, machine);
         Action::Wait(None)
     }
 
@@ -359,7 +371,7 @@ impl<'a> Drive<'a> {
     }
 
     async fn first_input(&mut self, timer: &mut BoxFuture<'static, ()>, wake_at: Moment) -> Input {
-        let needed = self.round.replies_needed(self.cluster.size);
+        let needed = self.round.replies_needed(self.size());
         let mut list_refreshed = match &mut self.round.list_refreshed {
             Some(listener) => Either::Left(listener),
             None => Either::Right(future::pending()),
@@ -429,8 +441,10 @@ impl<'a> Drive<'a> {
 
 #[cfg(test)]
 mod tests {
+    use std::time::Duration;
+
     use super::*;
-    use crate::consensus::members::{LeaseLimits, MemberList, RecoveryLoss};
+    use crate::consensus::members::{LeaseLimits, Member, MemberList, RecoveryLoss};
     use crate::node::embedded::{EmbeddedNode, EmbeddedServer};
     use crate::node::operation::{Accept, RegisterKey, Stamp};
     use crate::node::{DaemonIdentity, Node};
@@ -443,6 +457,8 @@ mod tests {
 
     impl Machine for Sender {
         type Outcome = &'static str;
+
+        fn on_send(&mut self, _: ClusterSize) {}
 
         fn start(&mut self, _: &Context<'_>) -> Action<Self::Outcome> {
             Action::Send(self.0.take().expect("started once"))
@@ -470,7 +486,7 @@ mod tests {
         };
         let list = MemberList {
             id: crate::types::ids::ClusterId(std::num::NonZeroU64::MIN),
-            entries: Vec::new(),
+            entries: vec![Member::NONE],
             founding: false,
             ttl_max_ms: 0,
             leases: LeaseLimits::default(),
@@ -479,6 +495,7 @@ mod tests {
             loss: RecoveryLoss::None,
             before: Vec::new(),
             level: Default::default(),
+            servers: Default::default(),
         };
         View { vid: Ballot::ZERO, list, grants: true }
     }

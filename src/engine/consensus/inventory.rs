@@ -92,7 +92,7 @@ impl Cluster {
                 _ => None,
             })
             .collect();
-        (answers.len() >= self.size.quorum()).then(|| ClusterInventory::merge(&answers))
+        (answers.len() >= view.list.size().quorum()).then(|| ClusterInventory::merge(&answers))
     }
 }
 

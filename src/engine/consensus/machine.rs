@@ -10,6 +10,7 @@ use std::time::Duration;
 use crate::node::operation::{Answer, Operation, RegisterKey};
 use crate::runtime::Moment;
 use crate::types::ids::NodeIndex;
+use crate::types::quorum::ClusterSize;
 use crate::types::token::Token;
 
 /// One node's reply to the operation that was sent last.
@@ -91,6 +92,10 @@ pub trait Machine: Send {
     /// The driver sends the latest operation once more, because the member list has changed.
     /// Replies under the old list must not count together with those under the new one.
     fn on_resend(&mut self);
+
+    /// The driver is about to send the latest operation to these nodes. If the cluster had others so far,
+    /// the machine counts the replies by the new size.
+    fn on_send(&mut self, size: ClusterSize);
 
     /// The deadline has passed. Returns what is certain by now.
     fn give_up(&mut self) -> Self::Outcome;

@@ -35,7 +35,7 @@
 //!
 //! * [`register`]: changes and reads of registers. `register::proposer` is the round above.
 //! * [`machine`], [`driver`]: protocol state machines are pure, and the driver does their I/O.
-//! * [`cluster`]: the nodes as this daemon reaches them.
+//! * [`cluster`], [`connections`]: the nodes as this daemon reaches them.
 //! * [`members`]: the member list, which says whose answers count.
 //! * [`maintenance`]: background tasks that keep the nodes consistent.
 //! * [`status`], [`observer`], `inventory`: the state of the cluster, for operators.
@@ -44,6 +44,7 @@
 //! lock, an item or a key is. `docs/internals/protocol.md` explains the whole protocol.
 
 pub mod cluster;
+pub mod connections;
 pub mod driver;
 pub mod idle;
 mod inventory;
@@ -53,14 +54,17 @@ pub mod members;
 pub mod observer;
 pub mod register;
 mod rules;
+mod scan;
 pub mod status;
 
 pub use cluster::Cluster;
 pub use inventory::{ClusterInventory, KnownDaemon};
 pub use maintenance::bootstrap::BootstrapError;
+pub use maintenance::resize::{ResizeError, ResizeStart};
 pub use maintenance::upgrade::UpgradeError;
 pub use members::{ClusterEvent, EventKind, JoinProgress, MemberState};
 pub use observer::Observer;
 pub use status::{
-    ClusterStatus, DaemonFacts, Figures, LevelStatus, NodeConnection, NodeStatus, Serving, Tolerance,
+    ClusterStatus, DaemonFacts, Figures, LevelStatus, NodeChange, NodeConnection, NodeStatus, Serving,
+    Tolerance,
 };

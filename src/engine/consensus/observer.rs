@@ -8,6 +8,7 @@ use futures::{Stream, future, stream};
 
 use super::cluster::Cluster;
 use super::maintenance::bootstrap::{self, BootstrapError};
+use super::maintenance::resize::{self, ResizeError, ResizeStart};
 use super::maintenance::upgrade::{self, UpgradeError};
 use super::status::{ClusterStatus, DaemonFacts, NodeFacts};
 use crate::runtime::Moment;
@@ -35,7 +36,10 @@ impl Observer {
     pub fn status(&self) -> ClusterStatus {
         let cluster = &*self.cluster;
         let view = cluster.views.current();
-        let nodes = cluster.batchers().iter().map(|batcher| {
+        let (size, batchers) =
+            (view.as_ref().map_or_else(|| cluster.size(), |view| view.list.size()), cluster.batchers());
+        let is_listed = |node| view.as_ref().is_none_or(|view| view.list.entry(node).is_some());
+        let nodes = batchers.iter().filter(|batcher| is_listed(batcher.index())).map(|batcher| {
             let node = batcher.node();
             let index = node.index();
             NodeFacts {
@@ -53,7 +57,23 @@ impl Observer {
         let nodes = nodes.collect();
         let wait = cluster.views.time_until_grants(cluster.runtime.clock.now());
         let daemon = self.daemon.clone();
-        ClusterStatus::new(cluster.size, view.as_deref(), wait, nodes, &cluster.history, daemon)
+        let status = ClusterStatus::new(size, view.as_deref(), wait, nodes, &cluster.history, daemon);
+        let outdated_addresses =
+            view.map(|view| cluster.connections.outdated(&view.list.servers)).unwrap_or_default();
+        ClusterStatus { outdated_addresses, ..status }
+    }
+
+    /// Begins to add a server, to remove one, or both in this order. The status shows the progress.
+    ///
+    /// # Errors
+    /// A [`ResizeError`].
+    pub async fn resize(
+        &self,
+        add: Option<&str>,
+        remove: Option<&str>,
+        deadline: Moment,
+    ) -> Result<ResizeStart, ResizeError> {
+        resize::begin(&self.cluster, add, remove, deadline).await
     }
 
     /// Lets a new cluster grant locks at once. `false` if it does so already.

@@ -58,6 +58,8 @@ pub struct ClusterStatus {
     pub events: Vec<ClusterEvent>,
     /// What daemons may store; `None` until this daemon has read the member list.
     pub level: Option<LevelStatus>,
+    /// The servers in this daemon's configuration that have left the cluster.
+    pub outdated_addresses: Vec<String>,
     /// The daemon that reports this status.
     pub daemon: Arc<DaemonFacts>,
 }
@@ -84,7 +86,7 @@ pub struct Tolerance {
 /// The status of a node.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct NodeStatus {
-    /// Its position in the configured list.
+    /// Its position in the member list.
     pub index: NodeIndex,
     /// Its address, without secrets.
     pub address: String,
@@ -92,6 +94,8 @@ pub struct NodeStatus {
     pub connection: NodeConnection,
     /// Its state in the member list; `None` until this daemon has read the list.
     pub listed: Option<MemberState>,
+    /// Whether it is being added or removed.
+    pub change: Option<NodeChange>,
     /// Whether it is available: its answers count.
     pub counts: bool,
     /// Whether it is out of memory, so that it stores nothing new.
@@ -108,6 +112,15 @@ pub struct NodeStatus {
     pub figures: Option<Figures>,
     /// The version of the server; `None` if it is not connected.
     pub version: Option<Arc<str>>,
+}
+
+/// The part of a node in a resize.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum NodeChange {
+    /// It becomes one of the N nodes when it has its copy.
+    Adding,
+    /// It is one of the N nodes until the others can do without it.
+    Removing,
 }
 
 /// The state of the connection to a node.
@@ -153,7 +166,7 @@ pub struct DaemonFacts {
 /// Facts about a node, from which [`NodeStatus`] is concluded.
 #[derive(Clone, Debug)]
 pub struct NodeFacts {
-    /// Its position in the configured list.
+    /// Its position in the member list.
     pub index: NodeIndex,
     /// Its address, without secrets.
     pub address: String,
@@ -184,7 +197,6 @@ impl ClusterStatus {
         history: &ClusterHistory,
         daemon: Arc<DaemonFacts>,
     ) -> Self {
-        assert_eq!(nodes.len(), size.nodes(), "there are facts about every node");
         let nodes: Vec<_> = nodes.into_iter().map(|facts| NodeStatus::new(facts, view)).collect();
         let counting = nodes.iter().filter(|node| node.counts).count();
         let with_memory = nodes.iter().filter(|node| node.counts && !node.is_full).count();
@@ -195,8 +207,19 @@ impl ClusterStatus {
         let level =
             view.map(|view| LevelStatus { level: view.list.level.number, outdated: history.outdated() });
         let (summary, events) = (String::new(), history.events());
-        let mut status =
-            Self { size, counting, serves, grants, tolerates, summary, nodes, events, level, daemon };
+        let mut status = Self {
+            size,
+            counting,
+            serves,
+            grants,
+            tolerates,
+            summary,
+            nodes,
+            events,
+            level,
+            outdated_addresses: Vec::new(),
+            daemon,
+        };
         status.summary = match (view, history.problem()) {
             (None, Some(problem)) => format!("DOWN: {problem}"),
             _ => status.summarize(view, wait, serving, with_memory),
@@ -284,16 +307,16 @@ impl ClusterStatus {
 
 impl Tolerance {
     /// Service needs q available nodes. Acknowledged data is on at least q of the nodes that were
-    /// members at the time, so it is safe as long as fewer than q nodes have lost their memory.
+    /// members at the time, so it is safe as long as q nodes have their memory.
     fn of(size: ClusterSize, nodes: &[NodeStatus]) -> Self {
         let with_memory = nodes.iter().filter(|node| node.counts && !node.is_full).count();
         let has_lost_memory = |node: &&NodeStatus| {
             node.listed != Some(MemberState::Member) || node.has_listed_memory == Some(false)
         };
-        let lost = nodes.iter().filter(has_lost_memory).count();
+        let lost = nodes.iter().filter(|node| size.contains(node.index)).filter(has_lost_memory).count();
         Self {
             stops: with_memory.saturating_sub(size.quorum()),
-            memory_losses: (size.quorum() - 1).saturating_sub(lost),
+            memory_losses: (size.nodes() - size.quorum()).saturating_sub(lost),
         }
     }
 }
@@ -317,9 +340,15 @@ impl NodeStatus {
         let memory = welcome.as_ref().map(|welcome| memory_of(welcome, last.as_ref()));
         let has_listed_memory = memory.zip(entry).map(|(memory, entry)| memory == Some(entry.memory));
         let is_full = facts.storage == Storage::Full;
+        let change = match view.and_then(|view| view.list.servers.resize) {
+            Some(resize) if resize.adding == Some(facts.index) => Some(NodeChange::Adding),
+            Some(resize) if resize.removing == Some(facts.index) => Some(NodeChange::Removing),
+            Some(_) | None => None,
+        };
         let problem = failure
             .or_else(|| facts.storage.problem().map(str::to_owned))
             .or_else(|| facts.is_too_small.then(|| TOO_SMALL.to_owned()))
+            .or_else(|| (change == Some(NodeChange::Adding)).then(|| BEING_ADDED.to_owned()))
             .or_else(|| (!facts.counts).then(|| reason_not_available(listed, has_listed_memory).to_owned()))
             .or_else(|| facts.memory.and_then(nearly_full));
         Self {
@@ -327,6 +356,7 @@ impl NodeStatus {
             address: facts.address,
             connection,
             listed,
+            change,
             counts: facts.counts,
             is_full,
             problem,
@@ -339,6 +369,7 @@ impl NodeStatus {
     }
 }
 
+const BEING_ADDED: &str = "it is being added, and counts when it has a copy of the data";
 const TOO_SMALL: &str =
     "its maxmemory is too small for the data of the other nodes: raise it, or the node can't join";
 /// From this percentage of `maxmemory` on, the status of a node has a warning.
@@ -414,6 +445,7 @@ mod tests {
             loss: RecoveryLoss::None,
             before: Vec::new(),
             level: Default::default(),
+            servers: Default::default(),
         };
         View { vid: Ballot::ZERO, list, grants: true }
     }

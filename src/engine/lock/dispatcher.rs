@@ -56,7 +56,7 @@ enum Next {
 impl LockCore {
     /// A node passed on a wake-up: the lock may have been offered to this daemon.
     pub fn on_wake(&self, node: NodeIndex, name: &str) {
-        let quorum = self.registers.cluster().size.quorum();
+        let quorum = self.registers.cluster().size().quorum();
         if let Some(queue) = self.wait_queues.lock().get_mut(name) {
             queue.hints.add(node, quorum, self.runtime(), &queue.wake);
         }

@@ -7,9 +7,11 @@
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
+use parking_lot::Mutex;
+
 use crate::runtime::Moment;
 use crate::types::ids::NodeIndex;
-use crate::types::limits::NODES_MAX;
+use crate::types::limits::NODE_INDEXES;
 use crate::types::quorum::ClusterSize;
 
 /// A node that is less than this behind needs no correction: the limit is a day.
@@ -18,16 +20,21 @@ const BEHIND_MIN: Duration = Duration::from_secs(3_600);
 /// The clocks of all nodes, as one daemon has seen them.
 #[derive(Debug)]
 pub struct NodeClocks {
-    size: ClusterSize,
+    size: Mutex<ClusterSize>,
     /// The time of each node's clock at [`Moment::ZERO`], in Unix milliseconds; 0 before its first
     /// reply.
-    at_start: [AtomicU64; NODES_MAX],
+    at_start: [AtomicU64; NODE_INDEXES],
 }
 
 impl NodeClocks {
     /// Creates the clocks, before any node has replied.
     pub fn new(size: ClusterSize) -> Self {
-        Self { size, at_start: std::array::from_fn(|_| AtomicU64::new(0)) }
+        Self { size: Mutex::new(size), at_start: std::array::from_fn(|_| AtomicU64::new(0)) }
+    }
+
+    /// Counts the clocks of these nodes from now on.
+    pub fn resize(&self, size: ClusterSize) {
+        *self.size.lock() = size;
     }
 
     /// Records the time in a node's latest reply, in Unix milliseconds.
@@ -38,14 +45,16 @@ impl NodeClocks {
 
     /// The time of a quorum, if the clock of this node is at least an hour behind it.
     pub fn correction(&self, node: NodeIndex, now: Moment) -> Option<u64> {
-        let mut clocks = [0; NODES_MAX];
-        for (clock, at_start) in clocks.iter_mut().zip(&self.at_start) {
-            *clock = at_start.load(Ordering::Relaxed);
+        let mut clocks = [0; NODE_INDEXES];
+        let size = *self.size.lock();
+        let clock_of = |node: NodeIndex| self.at_start[usize::from(node.0)].load(Ordering::Relaxed);
+        for (clock, node) in clocks.iter_mut().zip(size.indexes()) {
+            *clock = clock_of(node);
         }
-        let own = clocks[usize::from(node.0)];
+        let own = clock_of(node);
         clocks.sort_unstable_by(|a, b| b.cmp(a));
         // Up to q - 1 wrong clocks can't move the q-th latest.
-        let agreed = clocks[self.size.quorum() - 1];
+        let agreed = clocks[size.quorum() - 1];
         (agreed >= own + BEHIND_MIN.as_millis() as u64).then(|| agreed + since_start(now))
     }
 }

@@ -269,6 +269,14 @@ pub fn memory_of(record: &[u8], run: &str) -> Option<MemoryId> {
     fields.memory().filter(|_| of_this_run)
 }
 
+/// The name of the cluster in a stored node record.
+pub fn cluster_of(record: &[u8]) -> Option<&[u8]> {
+    let mut fields = Fields(record);
+    fields.array();
+    fields.number();
+    fields.text()
+}
+
 /// Whether a stored node record has no memory id, neither current nor kept aside.
 pub fn is_blank(record: &[u8]) -> bool {
     let mut fields = Fields(record);
@@ -305,8 +313,8 @@ fn identify(
         return Err(mismatch("cluster", cluster, identity.cluster.to_string(), advice));
     }
     let nodes = fields.number();
-    if nodes != Some(identity.nodes as u64) {
-        let advice = "the number of nodes can't change after a cluster was created, so list as many addresses as before, the same in every daemon";
+    if identity.nodes != DaemonIdentity::ANY_SIZE && nodes != Some(identity.nodes as u64) {
+        let advice = "list as many addresses as before, the same in every daemon, and change the number of nodes with majorityd cluster add or remove";
         let found = nodes.map(|nodes| nodes.to_string());
         return Err(mismatch("number of nodes", found, identity.nodes.to_string(), advice));
     }

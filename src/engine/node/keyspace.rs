@@ -54,7 +54,7 @@
 //!
 //! | field | content | set by |
 //! | --- | --- | --- |
-//! | 1 to 4 | format, cluster name, number of nodes, index | the first handshake |
+//! | 1 to 4 | format, cluster name, number of nodes (0 if the member list names the servers), index | the first handshake |
 //! | 5 `id` | id of the cluster; empty until the node has a memory id | `found`, `begin_join` |
 //! | 6 `run` | `run_id` and `master_replid` of the server that has the memory | the handshake |
 //! | 7 `memory` | memory id, 8 bytes; empty for none | `found`, `begin_join`; emptied by a handshake after a restart |
@@ -74,6 +74,8 @@ use crate::types::ids::ProposerId;
 
 /// Key of the node record.
 pub const NODE_KEY: &str = "{majorityd}:node";
+/// Key of the record of the member list.
+pub const MEMBERS_KEY: &str = "{majorityd}:r:m:";
 /// Key of the floor: the highest promise of any deleted record.
 pub const FLOOR_KEY: &str = "{majorityd}:floor";
 /// Key of the number of batches that have changed something.

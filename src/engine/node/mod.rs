@@ -4,12 +4,14 @@
 //! * [`batch`]: sends the operations of all callers together.
 //! * [`handshake`]: checks which server is behind a new connection. [`earlier`] recognises data of
 //!   earlier formats.
+//! * [`connector`]: reaches servers that are not in the configuration.
 //! * [`plain_read`]: reads records without the script.
 //! * [`embedded`] runs the Lua scripts inside this process. The daemon's module `redis` connects to a
 //!   Redis server.
 
 pub mod batch;
 pub mod clocks;
+pub mod connector;
 pub mod earlier;
 pub mod embedded;
 pub mod handshake;
@@ -34,7 +36,7 @@ use crate::types::ids::{ClusterId, MemoryId, NodeIndex, ProposerId};
 
 /// The connection to one node.
 pub trait Node: Send + Sync + 'static {
-    /// Position in the configured list.
+    /// Position in the member list.
     fn index(&self) -> NodeIndex;
 
     /// The address without secrets, for messages.
@@ -150,12 +152,18 @@ pub type HintSink = Arc<dyn Fn(NodeIndex, Hint) + Send + Sync>;
 pub struct DaemonIdentity {
     /// Configured name of the cluster. Part of the script's text.
     pub cluster: Arc<str>,
-    /// Configured number of nodes.
+    /// Configured number of nodes, or [`DaemonIdentity::ANY_SIZE`].
     pub nodes: usize,
     /// The daemon's id. The node subscribes to its channel.
     pub daemon: ProposerId,
     /// Id of the cluster that this daemon serves. Servers of other clusters are refused.
     pub known: KnownCluster,
+}
+
+impl DaemonIdentity {
+    /// The daemon has the node from the member list, so the number of nodes in its record is of no
+    /// interest.
+    pub const ANY_SIZE: usize = 0;
 }
 
 /// The id of the cluster, once the daemon has learned it from a quorum. Clones share the value.

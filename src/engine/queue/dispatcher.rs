@@ -93,7 +93,7 @@ impl QueueCore {
         if let Some(waiting) = self.wait_queues.lock().get_mut(queue) {
             waiting.note_news(author == cluster.proposer.to_string(), self.now());
             if !waiting.waiters.is_empty() {
-                waiting.hints.add(node, cluster.size.quorum(), self.runtime(), &waiting.wake);
+                waiting.hints.add(node, cluster.size().quorum(), self.runtime(), &waiting.wake);
             }
         }
     }
@@ -251,7 +251,7 @@ impl Dispatcher {
         let core = &self.core;
         let (next_due, found) = (claimed.next_due, claimed.items.len());
         let is_full = found >= plan.wanted;
-        let is_crowded = claimed.is_contested(core.items.cluster().size);
+        let is_crowded = claimed.is_contested(core.items.cluster().size());
         let places: Vec<_> = claimed.items.iter().map(|item| place_of(&item.member)).collect();
         let chosen = self.choose(claimed);
         // A single node may not know of all items, and items that are left to other daemons may
@@ -300,7 +300,7 @@ impl Dispatcher {
     /// the one that the first node has given its promise to.
     fn choose(&self, claimed: ClaimResult) -> VecDeque<ChosenItem> {
         let ClaimResult { items, contended, first, .. } = claimed;
-        let quorum = self.core.items.cluster().size.quorum();
+        let quorum = self.core.items.cluster().size().quorum();
         let chosen = items.into_iter().filter_map(|item| {
             let is_contended = contended && item.promised.records.len() < quorum;
             let has_first_node = item.promised.records.iter().any(|(node, _)| *node == first);

@@ -84,7 +84,7 @@ impl Leasing {
         if chosen.is_contended && !self.is_still_ready(&id).await {
             return None;
         }
-        let is_prepared = promised.records.len() >= self.core.items.cluster().size.quorum();
+        let is_prepared = promised.records.len() >= promised.view.list.size().quorum();
         let options =
             if outbid && !is_prepared { ChangeOptions::default() } else { ChangeOptions::promised(promised) };
         self.lease(id, self.core.new_lease_id(), options).await.ok()

@@ -386,6 +386,25 @@ mutants! {
     /// The items of one put are sent in the wrong order. Order only. Section: Queues.
     PutsScattered = "puts-scattered",
 
+    // Growing and shrinking.
+    /// A node leaves without a drain. Breaks: an acknowledged write is never lost. Section: Growing and
+    /// shrinking.
+    RemovedUndrained = "removed-undrained",
+    /// A drain compares accepted ballots, but no promises. Breaks: an acknowledged write is never lost.
+    /// Section: Growing and shrinking.
+    DrainIgnoresPromises = "drain-ignores-promises",
+    /// A drain leaves the floors as they are. Breaks: tokens only grow. Section: Growing and shrinking.
+    DrainIgnoresFloors = "drain-ignores-floors",
+    /// A round counts by the size that the cluster had when it began. Breaks: an acknowledged write is
+    /// never lost. Section: Growing and shrinking.
+    RoundKeepsSize = "round-keeps-size",
+    /// A new node is one of the N before it has its copy. One failure then stops a cluster of three.
+    /// Liveness only. Section: Growing and shrinking.
+    NewNodeCountedEarly = "new-node-counted-early",
+    /// A resize replaces one that is under way, so that a node without a copy is one of the N. Liveness
+    /// only. Section: Growing and shrinking.
+    ResizesOverlap = "resizes-overlap",
+
     // Keys.
 
     /// A read trusts the first answer. It may then miss an acknowledged write. Section: Reading.

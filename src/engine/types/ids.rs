@@ -17,7 +17,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::types::limits;
 
-/// Position of a node in `nodes.addresses`, from 0. The same for all daemons.
+/// Position of a node in the member list, from 0. In a new cluster that is its position in
+/// `nodes.addresses`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct NodeIndex(pub u8);
 

@@ -24,10 +24,13 @@ impl Level {
     /// Names and owners may have joiners and other invisible characters. Version `6917baf` can't read
     /// locks with such owners.
     pub const INVISIBLE_CHARACTERS: Self = Self(1);
+    /// The member list may name the servers, and their number may change. Version 0.2.0 would count
+    /// by its configuration.
+    pub const RESIZING: Self = Self(2);
     /// The highest level that this version supports. New clusters have it.
-    pub const LATEST: Self = Self::INVISIBLE_CHARACTERS;
+    pub const LATEST: Self = Self::RESIZING;
     /// The first version that supports [`Level::LATEST`].
-    pub const LATEST_SINCE: &'static str = "0.2.0";
+    pub const LATEST_SINCE: &'static str = "0.3.0";
 
     /// The level that a name or an owner needs.
     pub fn of_name(name: &str) -> Self {

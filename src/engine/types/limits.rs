@@ -80,6 +80,8 @@ pub const ITEMS_PAGE_SIZE_MAX: usize = 500;
 /// Number of nodes in a cluster. With more than seven, each round trip costs more than the
 /// redundancy is worth.
 pub const NODES_MAX: usize = 7;
+/// Number of node indexes. A new node joins before the one that it replaces leaves.
+pub const NODE_INDEXES: usize = NODES_MAX + 1;
 /// Default minimum TTL. Below a second, a pause of the client's garbage collector could lose the
 /// lease.
 pub const TTL_MIN: Duration = Duration::from_secs(1);

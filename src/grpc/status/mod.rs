@@ -20,7 +20,7 @@ use super::budget::{BudgetScope, Exceeded, Resource};
 use super::reason::{Reason, Retry};
 use super::violation::{Invalid, Violation};
 use crate::consensus::register::RegisterError;
-use crate::consensus::{BootstrapError, UpgradeError};
+use crate::consensus::{BootstrapError, ResizeError, UpgradeError};
 use crate::kv::KvError;
 use crate::lock::LockError;
 use crate::queue::QueueError;
@@ -103,6 +103,30 @@ impl ServiceError for UpgradeError {
                 build(Reason::DaemonsOutdated, retry, &self.to_string(), &metadata, None)
             }
             UpgradeError::Unconfirmed { .. } => build(Reason::NoQuorum, retry, &self.to_string(), &[], None),
+        }
+    }
+}
+
+impl ServiceError for ResizeError {
+    fn status(&self, retry: Retry) -> Status {
+        let refused = |metadata: &[_]| build(Reason::ResizeRefused, retry, &self.to_string(), metadata, None);
+        match self {
+            ResizeError::Address { field, rule } => {
+                let (reason, description) = (Reason::InvalidAddress, rule.clone());
+                invalid(&Invalid::new(vec![Violation {
+                    element: None,
+                    field,
+                    reason,
+                    description,
+                    values: vec![],
+                }]))
+            }
+            ResizeError::Embedded | ResizeError::Refused(_) => refused(&[]),
+            ResizeError::Unfit { location, .. } => refused(&[("address", location.as_str())]),
+            ResizeError::TooFewLeft { available, needed } => {
+                refused(&[("available", &*available.to_string()), ("needed", &*needed.to_string())])
+            }
+            ResizeError::Register(error) => error.status(retry),
         }
     }
 }

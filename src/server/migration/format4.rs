@@ -121,6 +121,7 @@ impl MemberList4 {
             before: self.before,
             // Earlier daemons can't serve the cluster any more.
             level: ClusterLevel::latest(),
+            servers: Default::default(),
         }
     }
 }

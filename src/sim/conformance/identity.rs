@@ -37,6 +37,7 @@ fn list_of(cluster: u64, ballot: Ballot) -> Operation {
         loss: RecoveryLoss::None,
         before: Vec::new(),
         level: Default::default(),
+        servers: Default::default(),
     };
     let accept = accept(RegisterKey::members(), ballot, "");
     Operation::Accept(Arc::new(Accept { value: list.encode().into(), ..accept }))

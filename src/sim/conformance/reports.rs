@@ -103,7 +103,8 @@ pub(super) async fn short_report_changes_nothing_else(subject: &dyn Subject) {
     for nodes in [Vec::new(), vec![heard], vec![heard; NODES + 1]] {
         let reached = nodes.len();
         let reported = connection.report(DaemonReport { nodes, ..DaemonReport::default() }).await.nodes;
-        assert_eq!(reported.len(), NODES);
+        // A report about more nodes comes from a cluster that has grown.
+        assert_eq!(reported.len(), NODES.max(reached));
         for (i, reported) in reported.into_iter().enumerate() {
             let unreached = if i < reached { 0 } else { 5 };
             let expected =

@@ -47,7 +47,7 @@ pub async fn end_wait(cluster: &Cluster) -> Result<bool, BootstrapError> {
     loop {
         // Listen before looking at the list, so that no new one is missed.
         let refreshed = cluster.views.refreshed();
-        let has_quorum = cluster.reachable() >= cluster.size.quorum();
+        let has_quorum = cluster.reachable() >= cluster.size().quorum();
         if let Some(view) = cluster.views.current().filter(|_| has_quorum) {
             if view.grants {
                 if has_ended_wait {

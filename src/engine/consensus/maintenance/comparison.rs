@@ -17,19 +17,16 @@ use std::time::Duration;
 use bytes::Bytes;
 
 use super::repair::{RepairResult, repair};
-use super::{rounds, rules};
+use super::rules;
 use crate::consensus::cluster::Cluster;
 use crate::consensus::members::MemberState;
 use crate::consensus::register::Sweep;
 use crate::node::operation::{Answer, Operation, PageRequest, RecordSummary, RegisterKey};
 use crate::runtime::Moment;
 use crate::types::ids::NodeIndex;
-use crate::types::kind::KIND_MEMBERS;
 use crate::types::limits;
 use crate::types::token::Ballot;
 
-/// How many keys a page has.
-const PAGE_COUNT: usize = 200;
 /// How long after the first check to check differences again.
 const RECHECK_AFTER: Duration = Duration::from_secs(1);
 
@@ -93,7 +90,7 @@ impl Comparison {
             let pause = runtime.entropy.jitter(self.settings.interval * 2);
             runtime.clock.sleep_until(runtime.clock.now() + pause).await;
             let mut result = ComparisonResult::default();
-            for source in self.cluster.size.indexes() {
+            for source in self.cluster.size().indexes() {
                 self.walk(source, &mut result).await;
             }
             self.cluster.meter.maintenance.walks.inc();
@@ -171,20 +168,8 @@ impl Comparison {
     async fn page(&self, source: NodeIndex, cursor: Bytes) -> Option<(Vec<RegisterKey>, Bytes)> {
         let view = self.cluster.views.current()?;
         view.list.entry(source).filter(|entry| entry.state == MemberState::Member)?;
-        let page = Operation::Page(PageRequest {
-            cursor,
-            count: PAGE_COUNT,
-            bytes: 0,
-            recovery: None,
-            with_values: false,
-            keys: Vec::new(),
-        });
-        let Some((_, Answer::Page(page))) = rounds::ask_one(&self.cluster, source, &page).await else {
-            return None;
-        };
-        // The membership task keeps the member list.
-        let is_list = |key: &RegisterKey| key.parts().is_some_and(|(kind, _)| kind == KIND_MEMBERS);
-        let keys = page.rows.into_iter().map(|(key, _)| key).filter(|key| !is_list(key)).collect();
+        let page = self.cluster.page_of_keys(&view, source, cursor).await?;
+        let keys = page.rows.into_iter().map(|(key, _)| key).collect();
         Some((keys, page.cursor))
     }
 
@@ -212,7 +197,7 @@ impl Comparison {
             answered = answered.min(all.len().max(1));
             all.into_iter().enumerate().for_each(|(at, one)| summaries.entry(at).or_default().push(one));
         }
-        let quorum = self.cluster.size.quorum();
+        let quorum = view.list.size().quorum();
         let needs = keys[..answered].iter().enumerate().filter_map(|(at, key)| {
             let summaries = summaries.get(&at).filter(|summaries| summaries.len() >= quorum)?;
             Some((key.clone(), need_of(summaries, quorum)))

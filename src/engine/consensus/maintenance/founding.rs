@@ -27,25 +27,33 @@ impl Membership {
         let jitter = runtime.entropy.jitter(JITTER);
         runtime.clock.sleep_until(runtime.clock.now() + jitter).await;
         let answers = rounds::read(&self.cluster).await;
-        let state = ListState::of(&answers, self.cluster.size);
+        let state = ListState::of(&answers, self.cluster.connections.configured);
         let is_clean = matches!(state, ListState::Absent { new_cluster: true });
         if is_clean && !self.has_lost_everything() {
             self.seen_clean = Some(runtime.clock.now());
         }
-        if is_clean != stuck.is_none() {
+        if is_clean != stuck.is_none() || self.cluster.connections.listed().is_some() {
             return;
         }
         let ballot = self.cluster.next_ballot();
         let promised = rounds::promises(&self.cluster, ballot).await;
-        let all = founding_size(self.cluster.size);
+        let all = founding_size(self.cluster.connections.configured);
         if promised.len() < all {
             return;
         }
         // Check again with the promises of all N nodes. From here on no other founding can give out
         // a memory.
-        let Some(base) = ListState::of(&promised, self.cluster.size).founding_base() else { return };
+        let Some(base) = ListState::of(&promised, self.cluster.connections.configured).founding_base() else {
+            return;
+        };
         let (kept, base) = base.unzip();
-        let fresh = self.cluster.size.indexes().map(|_| rounds::fresh_memory(&self.cluster)).collect();
+        let fresh = self
+            .cluster
+            .connections
+            .configured
+            .indexes()
+            .map(|_| rounds::fresh_memory(&self.cluster))
+            .collect();
         let has_lost_everything =
             kept.as_ref().map_or(self.has_lost_everything(), |kept| kept.loss == RecoveryLoss::Everything);
         // `cluster.bootstrap` means that no client can hold a lock. That is true for clean nodes.
@@ -88,7 +96,7 @@ impl Membership {
             return;
         }
         if rounds::change(&self.cluster, Some(MemberChange::ConfirmFounding)).await {
-            let nodes = self.cluster.size.nodes();
+            let nodes = self.cluster.connections.configured.nodes();
             tracing::info!(nodes, waiting = !grants_at_once, "a new cluster was founded");
             let text = format!("a cluster of {nodes} nodes was founded");
             self.cluster.record_event(EventKind::Founded, None, text);

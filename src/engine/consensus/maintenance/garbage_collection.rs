@@ -75,11 +75,11 @@ impl GarbageCollector {
         }
     }
 
-    /// The current view, unless a node is joining.
+    /// The current view, unless a node is joining or being removed.
     fn view(&self) -> Option<Arc<View>> {
         let view = self.cluster.views.current()?;
         let is_joining = view.list.entries.iter().any(|entry| entry.state == MemberState::Joining);
-        rules::may_collect(is_joining).then_some(view)
+        rules::may_collect(is_joining || view.list.servers.removing().is_some()).then_some(view)
     }
 
     /// The first step: asks all members for the ballots of these registers.
@@ -94,13 +94,13 @@ impl GarbageCollector {
                 _ => None,
             })
             .collect();
-        if summaries.len() < rules::answers_needed(members, self.cluster.size) {
+        if summaries.len() < rules::answers_needed(members, view.list.size()) {
             return self.put_back(&keys);
         }
         // If records are large, a member answers for the first ones only.
         let answered = summaries.iter().map(Vec::len).min().unwrap_or(0).min(keys.len());
         self.put_back(&keys.split_off(answered));
-        let quorum = self.cluster.size.quorum();
+        let quorum = view.list.size().quorum();
         let mut records = Vec::new();
         for (at, key) in keys.into_iter().enumerate() {
             if must_be_kept(summaries.iter().map(|summaries| summaries[at])) {

@@ -82,8 +82,10 @@ impl Join {
             recovery: None,
             on_page: &on_page,
         };
-        let (needed, mut complete) = (rules::sources_needed(self.cluster.size), 0);
-        for source in self.cluster.size.indexes().filter(|source| *source != self.node) {
+        // The sources must be a quorum of one list, even if the size changes meanwhile.
+        let Some(size) = self.current_view().map(|view| view.list.size()) else { return false };
+        let (needed, mut complete) = (rules::sources_needed(size), 0);
+        for source in size.indexes().filter(|source| *source != self.node) {
             if complete == needed {
                 break;
             }

@@ -15,6 +15,7 @@ use std::time::Duration;
 
 use futures::{FutureExt, future};
 
+use super::drain::Drains;
 use super::join::Join;
 use super::lease_tracker::LeaseTracker;
 use super::recovery::{self, Recovery, RecoveryMode};
@@ -58,6 +59,7 @@ pub struct Membership {
     /// Memory ids that this daemon has made for joins which it has not begun yet.
     unbegun_joins: BTreeSet<MemoryId>,
     stalled_joins: StalledJoins,
+    drains: Drains,
     recovery: Recovery,
     /// The last recovery after which locks were granted again: q nodes said that the wait was over.
     /// This daemon remembers it, because nodes that join later have held the stamp for less long.
@@ -89,6 +91,7 @@ impl Membership {
             seen_clean: None,
             unbegun_joins: BTreeSet::new(),
             stalled_joins: StalledJoins::default(),
+            drains: Drains::default(),
             recovery,
             recovered: None,
             leases: LeaseTracker::new(started),
@@ -129,7 +132,7 @@ impl Membership {
     async fn update(&mut self) -> NextRead {
         self.follow_founding();
         let answers = rounds::read(&self.cluster).await;
-        let state = ListState::of(&answers, self.cluster.size);
+        let state = ListState::of(&answers, self.cluster.connections.configured);
         self.cluster.history.set_problem(None);
         self.has_seen_list |= !matches!(state, ListState::Absent { .. });
         match state {
@@ -140,12 +143,16 @@ impl Membership {
             ListState::TooFew { counted, founding_stuck, list, .. } => {
                 self.on_too_few(counted, founding_stuck, &list, &answers).await
             }
+            ListState::Absent { .. } if self.cluster.connections.listed().is_some() => {
+                self.on_list_missing(answers.len());
+                NextRead::Soon
+            }
             ListState::Absent { new_cluster: true } if self.may_found() => {
                 self.found(None).await;
                 NextRead::Soon
             }
             ListState::Absent { .. } => {
-                let (answered, nodes) = (answers.len(), self.cluster.size.nodes());
+                let (answered, nodes) = (answers.len(), self.cluster.size().nodes());
                 self.warn(format!(
                     "there is no member list yet: a new cluster is founded when all {nodes} nodes answer, and \
                      {answered} do: {}",
@@ -153,7 +160,7 @@ impl Membership {
                 ));
                 // If fewer than q nodes have answered, the next one to become reachable may have a
                 // list.
-                if answered < self.cluster.size.quorum() { NextRead::Later } else { NextRead::Soon }
+                if answered < self.cluster.size().quorum() { NextRead::Later } else { NextRead::Soon }
             }
             ListState::Unreadable(error) => {
                 self.warn(format!(
@@ -172,16 +179,31 @@ impl Membership {
         }
     }
 
+    /// A cluster that was resized is not founded again: its daemons may be configured with different
+    /// servers, and each group would found a cluster of its own.
+    fn on_list_missing(&mut self, answered: usize) {
+        if answered < self.cluster.size().nodes() {
+            return self.warn(format!(
+                "no node has answered with a member list: {}",
+                self.cluster.describe_problems()
+            ));
+        }
+        let problem = "all nodes are empty: to found a new cluster, stop all daemons, and start them with the same nodes.addresses";
+        self.cluster.history.set_problem(Some(problem.to_owned()));
+        self.warn(problem.to_owned());
+    }
+
     /// If a quorum of the nodes has moved to a new cluster, this daemon follows. All nodes had lost
     /// everything then, and another daemon has founded the new cluster.
     fn follow_founding(&self) {
-        let refused = self.cluster.batchers().iter().filter_map(|batcher| match batcher.node().state() {
+        let batchers = self.cluster.batchers();
+        let refused = batchers.iter().filter_map(|batcher| match batcher.node().state() {
             NodeState::Refused(ServerRefusal::OtherCluster { found, .. }) => {
                 Some((batcher.node().index(), found))
             }
             _ => None,
         });
-        if cluster_of_quorum(&refused.collect::<Vec<_>>(), self.cluster.size).is_some() {
+        if cluster_of_quorum(&refused.collect::<Vec<_>>(), self.cluster.size()).is_some() {
             self.cluster.known().set(None);
         }
     }
@@ -202,7 +224,7 @@ impl Membership {
             // over.
             if self.has_waited(PATIENCE) {
                 let all_count = answers.iter().all(|answer| list.counts(answer.node, answer.memory));
-                if all_count || answers.len() < self.cluster.size.nodes() {
+                if all_count || answers.len() < self.cluster.size().nodes() {
                     rounds::change(&self.cluster, Some(MemberChange::ConfirmFounding)).await;
                 } else {
                     self.found(Some(&list)).await;
@@ -223,6 +245,7 @@ impl Membership {
         if self.cluster.views.current().as_deref() != Some(&view) {
             self.install(&view, wait);
         }
+        self.cluster.connections.keep_only(&view.list);
         self.begin_joins(&view);
         let mut next = NextRead::Later;
         if !behind.is_empty() {
@@ -236,7 +259,8 @@ impl Membership {
         let stalled = self.stalled_joins.find(&self.cluster, &view.list, answers, &self.unbegun_joins).await;
         let limits =
             self.leases.next_change(&self.cluster, &self.settings, &record, &view.list, answers).await;
-        if let Some(change) = self.member_change(&view.list, answers, stalled).or(limits) {
+        let takeover = self.drains.tend(&self.cluster, &view.list, self.settings.join_rate).await;
+        if let Some(change) = self.member_change(&view.list, answers, stalled).or(takeover).or(limits) {
             if let MemberChange::Rejoin { fresh, .. } = &change {
                 // Remember the id before the change is sent. Only the daemon that made an id may
                 // begin the join.
@@ -277,6 +301,7 @@ impl Membership {
         }
         self.last_warning.clear();
         self.record_events(view);
+        self.record_resize(view);
         self.cluster.views.install(view.clone());
     }
 
@@ -307,7 +332,7 @@ impl Membership {
 
     /// Begins the joins whose ids this daemon has made, each once.
     fn begin_joins(&mut self, view: &View) {
-        for (node, entry) in self.cluster.size.indexes().zip(&view.list.entries) {
+        for (node, entry) in view.list.nodes() {
             if entry.state == MemberState::Joining && self.unbegun_joins.remove(&entry.memory) {
                 let join = Join {
                     cluster: self.cluster.clone(),
@@ -324,7 +349,12 @@ impl Membership {
     /// Records what a new list changes for the nodes, for operators.
     fn record_events(&self, view: &View) {
         let before = self.cluster.views.current();
-        for (node, entry) in self.cluster.size.indexes().zip(&view.list.entries) {
+        for (node, entry) in view.list.nodes() {
+            if !view.list.size().contains(node)
+                || before.as_ref().is_some_and(|before| !before.list.size().contains(node))
+            {
+                continue;
+            }
             let was = before.as_ref().and_then(|before| before.list.entry(node)).copied();
             let (kind, text) = match (was.map(|was| was.state), entry.state) {
                 (was, MemberState::Joining) if was != Some(MemberState::Joining) => (
@@ -346,6 +376,37 @@ impl Membership {
         let is_new_recovery = before.is_none_or(|before| before.list.recovery != view.list.recovery);
         if view.list.loss != RecoveryLoss::None && is_new_recovery {
             recovery::report_loss(&self.cluster, view.list.loss, &view.list);
+        }
+    }
+
+    /// Records which nodes a new list adds or removes, and warns if the configuration is out of date now.
+    fn record_resize(&self, view: &View) {
+        let (before, size) =
+            (self.cluster.views.current().map(|before| before.list.size()), view.list.size());
+        if before == Some(size) {
+            return;
+        }
+        let before = before.unwrap_or(size);
+        for node in before
+            .indexes()
+            .chain(size.indexes())
+            .filter(|node| before.contains(*node) != size.contains(*node))
+        {
+            let change = if size.contains(node) { "added" } else { "removed" };
+            tracing::info!(%node, nodes = size.nodes(), "a node was {change}");
+            self.cluster.history.note(node, |notes| notes.join = None);
+            self.cluster.record_event(
+                EventKind::Resized,
+                Some(node),
+                format!("it was {change}; the size of the cluster is {}", size.nodes()),
+            );
+        }
+        let outdated = self.cluster.connections.outdated(&view.list.servers).join(", ");
+        if !outdated.is_empty() {
+            tracing::warn!(
+                outdated,
+                "nodes.addresses has servers that are not in the cluster: update it with those of `majorityd cluster ls`"
+            );
         }
     }
 
@@ -385,10 +446,10 @@ impl Membership {
         if !list.founding || list.is_recovering() {
             return self.recover(list, answers).await;
         }
-        let quorum = self.cluster.size.quorum();
+        let quorum = self.cluster.size().quorum();
         self.warn(format!(
             "{counted} of {} nodes have their memory, and {quorum} are needed: {}",
-            self.cluster.size.nodes(),
+            self.cluster.size().nodes(),
             self.cluster.describe_problems()
         ));
         NextRead::Soon
@@ -406,9 +467,8 @@ impl Membership {
     }
 
     fn on_mixed(&mut self, clusters: &[(NodeIndex, ClusterId)]) {
-        let places = clusters.iter().map(|(index, id)| {
-            let node = self.cluster.batchers()[usize::from(index.0)].node();
-            format!("node {index} at {} to {id}", node.address())
+        let places = clusters.iter().filter_map(|(index, id)| {
+            Some(format!("node {index} at {} to {id}", self.cluster.batcher(*index)?.node().address()))
         });
         let problem = format!(
             "the nodes belong to different clusters ({}), and no cluster has a majority of them: correct \

@@ -3,6 +3,8 @@
 //! * [`membership`]: keeps the member list. With `founding`, `lease_tracker` and `stalled_joins`.
 //! * [`join`]: copies the cluster's data to a node that has lost its memory, and makes it a member
 //!   again.
+//! * [`resize`]: begins to add or remove a node. A join completes the one, and `drain` the other.
+//!   [`discovery`] finds the servers afterwards.
 //! * [`recovery`]: recovers the cluster after too many nodes have lost their memory.
 //! * [`reports`]: brings to nodes the changes that they have missed, and puts out nodes that are
 //!   gone.
@@ -14,6 +16,8 @@
 pub mod bootstrap;
 pub mod comparison;
 pub mod copy;
+pub mod discovery;
+mod drain;
 mod founding;
 pub mod garbage_collection;
 pub mod join;
@@ -23,6 +27,7 @@ pub mod persistence;
 pub mod recovery;
 pub mod repair;
 pub mod reports;
+pub mod resize;
 pub mod rounds;
 mod rules;
 mod settings;

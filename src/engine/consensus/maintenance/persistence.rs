@@ -50,9 +50,10 @@ impl PersistenceCheck {
             *self = Self { mark: list.leases.mark, idle: BTreeMap::new() };
         }
         let (mut saved, mut at_once) = (0, 0);
-        for answer in answers {
-            let node = cluster.batchers()[usize::from(answer.node.0)].node();
-            let Some(persistence) = node.persistence().await else { continue };
+        let size = list.size();
+        for answer in answers.iter().filter(|answer| size.contains(answer.node)) {
+            let Some(batcher) = cluster.batcher(answer.node) else { continue };
+            let Some(persistence) = batcher.node().persistence().await else { continue };
             let now = cluster.runtime.clock.now();
             let has_list = answer.record.as_ref().is_some_and(|held| held.ballot == record.ballot);
             let is_saved = match persistence {
@@ -68,6 +69,6 @@ impl PersistenceCheck {
             };
             saved += usize::from(is_saved && has_list && list.counts(answer.node, answer.memory));
         }
-        Saved { by_quorum: saved >= cluster.size.quorum(), at_once: at_once == cluster.size.nodes() }
+        Saved { by_quorum: saved >= size.quorum(), at_once: at_once == size.nodes() }
     }
 }

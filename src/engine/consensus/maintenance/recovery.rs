@@ -20,6 +20,7 @@ use crate::node::Persistence;
 use crate::node::operation::{Answer, DaemonReport, Operation, ReportAnswer, Stamp};
 use crate::runtime::Moment;
 use crate::types::ids::{MemoryId, NodeIndex};
+use crate::types::quorum::ClusterSize;
 use crate::types::token::Ballot;
 
 /// How long to wait before a recovery. Nodes that restart together need a moment until all of them
@@ -75,7 +76,9 @@ impl Recovery {
     pub async fn step(&mut self, list: &MemberList, answers: &[ListAnswer]) -> Option<String> {
         let now = self.now();
         let waited = now.since(*self.since.get_or_insert(now));
-        let (nodes, quorum) = (self.cluster.size.nodes(), self.cluster.size.quorum());
+        let size = list.size();
+        let (nodes, quorum) = (size.nodes(), size.quorum());
+        let answers: Vec<_> = answers.iter().filter(|answer| size.contains(answer.node)).collect();
         let counted = answers.iter().filter(|answer| list.counts(answer.node, answer.memory)).count();
         let problems = self.cluster.describe_problems();
         let answered = answers.len();
@@ -113,21 +116,23 @@ impl Recovery {
         }
         let runtime = &self.cluster.runtime;
         runtime.clock.sleep_until(self.now() + runtime.entropy.jitter(JITTER)).await;
-        let failed = self.run(answered).await.err();
+        let failed = self.run(size, answered).await.err();
         // After a failure, give other daemons some time.
         self.since = Some(self.now());
         failed.map(|reason| format!("a recovery failed and will be started over: {reason}"))
     }
 
-    /// Recovers the cluster, if at least `answered` nodes take part.
-    async fn run(&self, answered: usize) -> Result<(), &'static str> {
+    /// Recovers the cluster, if at least `answered` of its nodes take part.
+    async fn run(&self, size: ClusterSize, answered: usize) -> Result<(), &'static str> {
         let cluster = &self.cluster;
         let ballot = cluster.next_ballot();
-        let promised = rounds::promises(cluster, ballot).await;
+        let mut promised = rounds::promises(cluster, ballot).await;
+        let state = ListState::of(&promised, cluster.connections.configured);
+        promised.retain(|answer| size.contains(answer.node));
         if promised.len() < answered {
             return Err("not all nodes gave a promise");
         }
-        let (record, list) = match ListState::of(&promised, cluster.size) {
+        let (record, mut list) = match state {
             ListState::TooFew { record, list, .. } => (record, list),
             ListState::Unfinished { record, list } | ListState::Committed { record, list, .. }
                 if list.is_recovering() =>
@@ -137,6 +142,11 @@ impl Recovery {
             // Another daemon was faster.
             _ => return Ok(()),
         };
+        if list.size() != size {
+            return Err("the size of the cluster has changed");
+        }
+        // A join or drain for it may rely on data that is lost.
+        list.cancel_resize();
         if list.founding && !list.is_recovering() {
             return Err("the cluster was never completely founded");
         }
@@ -151,17 +161,17 @@ impl Recovery {
         }
         let intact = witnesses.iter().filter(|witness| has_kept_all(witness, &list, &witnesses));
         let intact: Vec<NodeIndex> = intact.map(|witness| witness.node).collect();
-        let are_enough = intact.len() >= cluster.size.quorum();
+        let are_enough = intact.len() >= size.quorum();
         let sources =
             if are_enough { intact } else { witnesses.iter().map(|witness| witness.node).collect() };
-        let loss = match (witnesses.len() < cluster.size.nodes(), are_enough) {
+        let loss = match (witnesses.len() < size.nodes(), are_enough) {
             (true, _) => RecoveryLoss::NotAsked,
             (false, true) => RecoveryLoss::LatestWrites,
             (false, false) => RecoveryLoss::Anything,
         };
         // The list limits the length of the leases that may be running. If too few nodes write to
         // disk, or if some have lost more than they know, the list itself may be too old for that.
-        let is_recorded = are_enough && self.count_persistent(&sources).await >= cluster.size.quorum();
+        let is_recorded = are_enough && self.count_persistent(&sources).await >= size.quorum();
         let new = self.new_list(&list, &sources, &witnesses, (loss, is_recorded), ballot);
         tracing::error!(
             sources = sources.len(),
@@ -170,7 +180,12 @@ impl Recovery {
         );
         let accept = Operation::Accept(Arc::new(rounds::accept_of(ballot, ballot, Some(&record), &new)));
         let accepted = cluster.ask_all(&accept).await;
-        if accepted.iter().filter(|(_, _, answer)| *answer == Answer::Accepted).count() < promised.len() {
+        if accepted
+            .iter()
+            .filter(|(node, _, answer)| size.contains(*node) && *answer == Answer::Accepted)
+            .count()
+            < promised.len()
+        {
             return Err("not all nodes accepted the member list");
         }
         self.merge(&new, &sources, ballot).await?;
@@ -197,7 +212,7 @@ impl Recovery {
             true => LeaseLimits { mark, ..old.leases },
             false => old.leases.uncertain(Duration::from_millis(old.ttl_max_ms), mark),
         };
-        let entries = self.cluster.size.indexes().map(|node| {
+        let entries = (0..old.entries.len() as u8).map(NodeIndex).map(|node| {
             let has_answered = witnesses.iter().any(|witness| witness.node == node);
             let state = match (sources.contains(&node), has_answered) {
                 (true, _) => MemberState::Member,
@@ -216,6 +231,7 @@ impl Recovery {
             wait_ms: is_recorded.then_some(leases.running_ms),
             loss: loss.max(if old.is_recovering() { old.loss } else { RecoveryLoss::None }),
             level: old.level.clone(),
+            servers: old.servers.clone(),
             before: if old.is_recovering() { old.before.clone() } else { old.entries.clone() },
         }
     }
@@ -225,7 +241,8 @@ impl Recovery {
     async fn count_persistent(&self, nodes: &[NodeIndex]) -> usize {
         let mut count = 0;
         for node in nodes {
-            let persistence = self.cluster.batchers()[usize::from(node.0)].node().persistence().await;
+            let Some(batcher) = self.cluster.batcher(*node) else { continue };
+            let persistence = batcher.node().persistence().await;
             count += usize::from(matches!(
                 persistence,
                 Some(Persistence::Always | Persistence::EverySecond { .. })

@@ -32,10 +32,10 @@ pub async fn repair(cluster: &Cluster, key: &RegisterKey) -> RepairResult {
             _ => None,
         })
         .collect();
-    if records.len() < cluster.size.quorum() {
+    if records.len() < view.list.size().quorum() {
         return RepairResult::NotNow;
     }
-    let agreement = agree(records.iter().map(|(_, record)| record.as_ref()), cluster.size);
+    let agreement = agree(records.iter().map(|(_, record)| record.as_ref()), view.list.size());
     let Some(highest) = agreement.highest else { return RepairResult::Unneeded };
     if agreement.committed {
         let has_value =
@@ -64,13 +64,13 @@ pub async fn repair(cluster: &Cluster, key: &RegisterKey) -> RepairResult {
 /// Whether a node is out of memory and would need more for the value. A later comparison repairs
 /// it.
 fn must_wait(cluster: &Cluster, node: NodeIndex, record: Option<&Record>, highest: &Record) -> bool {
-    let is_full = cluster.batchers()[usize::from(node.0)].storage() == Storage::Full;
+    let is_full = cluster.batcher(node).is_some_and(|batcher| batcher.storage() == Storage::Full);
     is_full && highest.listed && highest.value.len() > record.map_or(0, |record| record.value.len())
 }
 
 /// Writes the current value again, under a new ballot.
-async fn write_again(cluster: &Cluster, view: &View, key: &RegisterKey) -> RepairResult {
-    let (ballot, quorum) = (cluster.next_ballot(), cluster.size.quorum());
+pub(super) async fn write_again(cluster: &Cluster, view: &View, key: &RegisterKey) -> RepairResult {
+    let (ballot, quorum) = (cluster.next_ballot(), view.list.size().quorum());
     let prepare = Operation::Prepare { key: key.clone(), ballot, soft: false };
     let promised: Vec<Record> = cluster
         .ask_members(view, &prepare)
@@ -84,7 +84,7 @@ async fn write_again(cluster: &Cluster, view: &View, key: &RegisterKey) -> Repai
     if promised.len() < quorum {
         return RepairResult::NotNow;
     }
-    let Some(highest) = agree(promised.iter().map(Some), cluster.size).highest else {
+    let Some(highest) = agree(promised.iter().map(Some), view.list.size()).highest else {
         return RepairResult::Unneeded;
     };
     let accept = Operation::Accept(Arc::new(accept_of(key, ballot, highest)));

@@ -60,7 +60,12 @@ impl Reporter {
     fn report(&self, view: &View) -> DaemonReport {
         let daemon = self.cluster.introduction.get().cloned().unwrap_or_default();
         let mut report = DaemonReport { daemon, ..DaemonReport::default() };
-        for (batcher, entry) in self.cluster.batchers().iter().zip(&view.list.entries) {
+        for index in (0..view.list.entries.len() as u8).map(NodeIndex) {
+            let Some((batcher, entry)) = self.cluster.batcher(index).zip(view.list.entry(index)) else {
+                // Otherwise the next node with this index would seem to be gone for long.
+                report.nodes.push(NodeReport { reached: true, ..NodeReport::default() });
+                continue;
+            };
             let node = batcher.node();
             let last = batcher.last_reply();
             report.nodes.push(NodeReport {
@@ -85,10 +90,10 @@ impl Reporter {
 
     /// Puts out nodes that no daemon has reached for long.
     async fn put_out(&self, view: &View, reports: &[(NodeIndex, ReportAnswer)]) {
-        let quorum = self.cluster.size.quorum();
-        for (node, entry) in self.cluster.size.indexes().zip(&view.list.entries) {
-            let state = self.cluster.batchers()[usize::from(node.0)].node().state();
-            if entry.state == MemberState::Out || matches!(state, NodeState::Ready(_)) {
+        let quorum = view.list.size().quorum();
+        for (node, entry) in view.list.nodes() {
+            let state = self.cluster.batcher(node).map(|batcher| batcher.node().state());
+            if entry.state == MemberState::Out || matches!(state, Some(NodeState::Ready(_))) {
                 continue;
             }
             let is_out = |reported: &ReportAnswer| {
@@ -96,7 +101,7 @@ impl Reporter {
                 peer.is_some_and(|peer| rules::is_out(peer.unreached, self.out_after))
             };
             if reports.iter().filter(|(_, reported)| is_out(reported)).count() >= quorum {
-                let change = MemberChange::PutOut { node, was: *entry, quorum };
+                let change = MemberChange::PutOut { node, was: *entry };
                 if rounds::change(&self.cluster, Some(change)).await {
                     tracing::warn!(
                         %node,
@@ -110,7 +115,7 @@ impl Reporter {
 
     /// Repairs some of the registers that each reachable member has missed a change of.
     async fn repair_missed(&self, view: &View, reports: &[(NodeIndex, ReportAnswer)]) {
-        for (node, entry) in self.cluster.size.indexes().zip(&view.list.entries) {
+        for (node, entry) in (0..).map(NodeIndex).zip(&view.list.entries) {
             let missed_by = |reported: &ReportAnswer| {
                 reported.nodes.get(usize::from(node.0)).map_or(0, |peer| peer.notes)
             };

@@ -4,6 +4,7 @@ use std::num::NonZeroU64;
 use std::sync::Arc;
 use std::time::Duration;
 
+use super::discovery;
 use crate::consensus::cluster::Cluster;
 use crate::consensus::members::MemberList;
 use crate::consensus::members::change::MemberChange;
@@ -14,9 +15,13 @@ use crate::types::limits;
 use crate::types::token::{Ballot, Token};
 
 /// Sends a read or prepare of the list to all nodes. Leaves out nodes that fail or refuse. If a
-/// quorum belongs to one cluster, also leaves out the nodes of others.
+/// quorum belongs to one cluster, also leaves out the nodes of others. Returns no answers if the
+/// latest list names other servers than were asked; the next round asks those.
 pub async fn ask(cluster: &Cluster, operation: &Operation) -> Vec<ListAnswer> {
-    let answers = cluster.ask_all(operation).await.into_iter();
+    let (links, encoded) = (cluster.batchers(), operation.encode());
+    let list = cluster.views.current().map_or(Ballot::ZERO, |view| view.vid);
+    let operations: Vec<_> = links.iter().map(|link| (link.index(), encoded.clone())).collect();
+    let answers = cluster.ask_over(&links, list, operations.into_iter()).await.into_iter();
     let mut answers: Vec<_> = answers
         .filter_map(|(node, memory, answer)| match answer {
             Answer::Record(record) => Some(ListAnswer { node, memory, record }),
@@ -24,15 +29,21 @@ pub async fn ask(cluster: &Cluster, operation: &Operation) -> Vec<ListAnswer> {
             _ => None,
         })
         .collect();
-    let clusters = clusters(&answers);
-    let Some(ours) = cluster_of_quorum(&clusters, cluster.size) else { return answers };
+    drop_other_clusters(cluster, &mut answers);
+    if discovery::follow(cluster, &links, &answers).await { answers } else { Vec::new() }
+}
+
+fn drop_other_clusters(cluster: &Cluster, answers: &mut Vec<ListAnswer>) {
+    let clusters = clusters(answers);
+    let Some(ours) = cluster_of_quorum(&clusters, cluster.size()) else { return };
     cluster.known().set(Some(ours));
     for (node, _) in clusters.iter().filter(|(_, id)| *id != ours) {
         answers.retain(|answer| answer.node != *node);
         // The next handshake refuses the node, and reports why.
-        cluster.batchers()[usize::from(node.0)].node().reset("it belongs to another cluster");
+        if let Some(batcher) = cluster.batcher(*node) {
+            batcher.node().reset("it belongs to another cluster");
+        }
     }
-    answers
 }
 
 /// Reads the list on all nodes.
@@ -76,7 +87,7 @@ pub async fn change(cluster: &Cluster, change: Option<MemberChange>) -> bool {
     let ballot = cluster.next_ballot();
     let promised = promises(cluster, ballot).await;
     let (ListState::Committed { record, list, .. } | ListState::Unfinished { record, list }) =
-        ListState::of(&promised, cluster.size)
+        ListState::of(&promised, cluster.connections.configured)
     else {
         return false;
     };
@@ -91,7 +102,7 @@ pub async fn change(cluster: &Cluster, change: Option<MemberChange>) -> bool {
     let accepted = answers
         .iter()
         .filter(|(node, memory, answer)| *answer == Answer::Accepted && list.counts(*node, *memory));
-    is_changed && accepted.count() >= cluster.size.quorum()
+    is_changed && accepted.count() >= list.size().quorum()
 }
 
 /// An accept of a list. `vid` is the ballot that made the list, and `base` the record that it

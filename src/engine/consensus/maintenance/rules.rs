@@ -68,6 +68,23 @@ pub(super) async fn copy_everything(
     copy.all(source, memory, &[target]).await
 }
 
+// ---- Drains
+
+/// A node leaves only after a quorum has everything.
+pub(super) fn must_drain() -> bool {
+    !mutant::is_on(Mutant::RemovedUndrained)
+}
+
+/// A daemon may use a promise much later, so the remaining nodes have to keep it.
+pub(super) fn promise_to_spread(highest: Ballot) -> Ballot {
+    if mutant::is_on(Mutant::DrainIgnoresPromises) { Ballot::ZERO } else { highest }
+}
+
+/// The same holds for the promises that the floors stand for.
+pub(super) fn must_spread_floor() -> bool {
+    !mutant::is_on(Mutant::DrainIgnoresFloors)
+}
+
 // ---- Recovery
 
 /// A recovery waits for all nodes, unless the settings say otherwise.

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use super::rounds;
 use crate::consensus::cluster::Cluster;
+use crate::consensus::inventory::KnownDaemon;
 use crate::consensus::members::ClusterLevel;
 use crate::consensus::members::change::MemberChange;
 use crate::types::level::Level;
@@ -31,12 +32,16 @@ pub enum UpgradeError {
     },
 }
 
+/// The daemons that have reported lately. `None` without a quorum.
+pub(super) async fn running_daemons(cluster: &Cluster) -> Option<Vec<KnownDaemon>> {
+    let daemons = cluster.inventory(DAEMONS_MAX).await?.daemons;
+    Some(daemons.into_iter().filter(|(_, ago)| *ago < RUNNING).map(|(daemon, _)| daemon).collect())
+}
+
 /// Running daemons that don't support the latest level. `None` without a quorum.
 pub async fn outdated_daemons(cluster: &Cluster) -> Option<Vec<String>> {
-    let inventory = cluster.inventory(DAEMONS_MAX).await?;
-    let outdated =
-        inventory.daemons.into_iter().filter(|(daemon, ago)| *ago < RUNNING && daemon.level < Level::LATEST);
-    Some(outdated.map(|(daemon, _)| format!("{} (version {})", daemon.host, daemon.version)).collect())
+    let outdated = running_daemons(cluster).await?.into_iter().filter(|daemon| daemon.level < Level::LATEST);
+    Some(outdated.map(|daemon| format!("{} (version {})", daemon.host, daemon.version)).collect())
 }
 
 /// Raises the level to the latest one. Returns the level before.

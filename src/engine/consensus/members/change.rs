@@ -4,10 +4,11 @@ use std::time::Duration;
 
 use crate::node::operation::Stamp;
 use crate::types::duration::duration_as_text;
-use crate::types::ids::{ClusterId, MemoryId, NodeIndex};
+use crate::types::ids::{ClusterId, MemoryId, NodeIndex, ProposerId};
 
 use super::list_state::ListAnswer;
-use super::{ClusterLevel, LeaseLimits, Member, MemberList, MemberState, RecoveryLoss, rules};
+use super::resize::ResizeRequest;
+use super::{ClusterLevel, LeaseLimits, Member, MemberList, MemberState, RecoveryLoss, Resize, rules};
 
 /// A change of the member list. It names the entry that it was meant for and applies to no other,
 /// so a repeat is harmless.
@@ -38,9 +39,18 @@ pub enum MemberChange {
         node: NodeIndex,
         /// The entry that the change was meant for.
         was: Member,
-        /// q, the number of other members that must be left.
-        quorum: usize,
     },
+    /// Plans to add or remove a node, or cancels such a plan.
+    Plan(ResizeRequest),
+    /// Gives the drain of a plan to another daemon.
+    TakeOver {
+        /// The plan that the change was meant for.
+        was: Resize,
+        /// The daemon that runs the drain from now on.
+        daemon: ProposerId,
+    },
+    /// Removes a node: the drain for this plan is complete.
+    Remove(Resize),
     /// Confirms a recovery: q nodes have all the data that was kept.
     ConfirmRecovery {
         /// The entries of the list that the recovery made.
@@ -74,6 +84,11 @@ impl std::fmt::Display for MemberChange {
             MemberChange::Rejoin { node, .. } => write!(f, "node {node} must rejoin"),
             MemberChange::Promote { node, .. } => write!(f, "node {node} is a member"),
             MemberChange::PutOut { node, .. } => write!(f, "node {node} is out"),
+            MemberChange::Plan(_) => f.write_str("a resize was planned or canceled"),
+            MemberChange::TakeOver { daemon, .. } => {
+                write!(f, "daemon {daemon} goes on with the removal of a node")
+            }
+            MemberChange::Remove(_) => f.write_str("a node was removed"),
             MemberChange::ConfirmRecovery { .. } => f.write_str("recovery confirmed"),
             MemberChange::EndWait { .. } => f.write_str("the cluster is new and grants locks"),
             MemberChange::RaiseLevel(level) => write!(f, "the cluster has level {}", level.number),
@@ -106,16 +121,28 @@ impl MemberChange {
                 let entry = list.entries.get_mut(usize::from(node.0))?;
                 if *entry == (Member { state: MemberState::Joining, memory: *memory }) {
                     entry.state = MemberState::Member;
+                    if let Some(resize) = list.servers.resize.take_if(|resize| resize.adding == Some(*node)) {
+                        list.servers.resize = resize.removing.map(|_| Resize { adding: None, ..resize });
+                    }
                 }
             }
-            MemberChange::PutOut { node, was, quorum } => {
-                let others = list.entries.iter().enumerate().filter(|(index, entry)| {
-                    *index != usize::from(node.0) && entry.state == MemberState::Member
-                });
-                let leaves_quorum = rules::leaves_quorum(others.count(), *quorum);
+            MemberChange::PutOut { node, was } => {
+                let leaves_quorum = rules::leaves_quorum(list.members_besides(*node), list.size().quorum());
                 let entry = list.entries.get_mut(usize::from(node.0))?;
                 if entry == was && leaves_quorum {
                     entry.state = MemberState::Out;
+                }
+            }
+            MemberChange::Plan(_) if list.founding => return None,
+            MemberChange::Plan(request) => list = request.plan(old).ok()?,
+            MemberChange::TakeOver { was, daemon } => {
+                list.servers.resize.as_mut().filter(|resize| *resize == was)?.daemon = *daemon;
+            }
+            MemberChange::Remove(was) => {
+                let node = list.servers.resize.take_if(|resize| resize.mark == was.mark)?.removing?;
+                list.remove(node);
+                if !rules::leaves_quorum(list.members_besides(node), list.size().quorum()) {
+                    return None;
                 }
             }
             MemberChange::ConfirmRecovery { entries } => {
@@ -189,6 +216,7 @@ pub fn founding_list(
         loss: RecoveryLoss::None,
         before: Vec::new(),
         level: ClusterLevel::latest(),
+        servers: Default::default(),
     }
 }
 
@@ -218,7 +246,7 @@ mod tests {
         assert_eq!(promote(8).apply(&joined), None, "a repeat does nothing");
         let put_out = |index: u8, list: &MemberList| {
             let was = list.entries[usize::from(index)];
-            MemberChange::PutOut { node: NodeIndex(index), was, quorum: 2 }.apply(list)
+            MemberChange::PutOut { node: NodeIndex(index), was }.apply(list)
         };
         let out = put_out(1, &joining).unwrap();
         assert_eq!(out.entries[1].state, MemberState::Out);

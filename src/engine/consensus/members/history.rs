@@ -30,11 +30,13 @@ pub enum EventKind {
     Recovered,
     /// Acknowledged writes may be lost, or removed data may be back.
     PossibleLoss,
+    /// A node was added to the cluster, or removed from it.
+    Resized,
 }
 
 impl EventKind {
     /// All kinds.
-    pub const ALL: [Self; 7] = [
+    pub const ALL: [Self; 8] = [
         Self::Founded,
         Self::MemoryLost,
         Self::Joined,
@@ -42,6 +44,7 @@ impl EventKind {
         Self::ClockJumped,
         Self::Recovered,
         Self::PossibleLoss,
+        Self::Resized,
     ];
 }
 

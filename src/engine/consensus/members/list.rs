@@ -6,13 +6,15 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use crate::node::operation::Stamp;
-use crate::types::ids::{ClusterId, MemoryId, NodeIndex};
+use crate::types::ids::{ClusterId, MemoryId, NodeIndex, ProposerId};
 use crate::types::level::Level;
+use crate::types::limits::NODE_INDEXES;
+use crate::types::quorum::ClusterSize;
 
 use super::{LeaseLimits, rules};
 
 /// How MessagePack begins an array with as many elements as [`MemberList`] has fields.
-const FIELDS_HEADER: u8 = 0x90 + 10;
+const FIELDS_HEADER: u8 = 0x90 + 11;
 /// The same for the longest array that has a header of one byte.
 const SHORT_ARRAY_MAX: u8 = 0x9f;
 
@@ -35,6 +37,11 @@ pub struct Member {
     pub state: MemberState,
     /// Names one unbroken memory of the node. Its answers count only with this memory.
     pub memory: MemoryId,
+}
+
+impl Member {
+    /// The entry of a free index.
+    pub const NONE: Self = Self { state: MemberState::Out, memory: MemoryId(0) };
 }
 
 /// The member list, with one entry for each node index. The order of the fields is part of the
@@ -66,6 +73,68 @@ pub struct MemberList {
     /// is left out.
     #[serde(default, skip_serializing_if = "ClusterLevel::is_first")]
     pub level: ClusterLevel,
+    /// Where the nodes are. Left out until the first resize, which needs [`Level::RESIZING`].
+    #[serde(default, skip_serializing_if = "Servers::are_configured")]
+    pub servers: Servers,
+}
+
+/// The servers of a cluster that was resized.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Servers {
+    /// The [location](crate::node::connector) for each entry. `None` for an index that is free; its entry
+    /// is `out`.
+    pub locations: Vec<Option<String>>,
+    /// The resize that is under way.
+    pub resize: Option<Resize>,
+}
+
+impl Servers {
+    /// Whether the cluster was never resized, so that each daemon has the servers from its configuration.
+    pub fn are_configured(&self) -> bool {
+        self.locations.is_empty()
+    }
+
+    /// The nodes with their locations.
+    pub fn iter(&self) -> impl Iterator<Item = (NodeIndex, &str)> {
+        (0..)
+            .zip(&self.locations)
+            .filter_map(|(index, location)| Some((NodeIndex(index), location.as_deref()?)))
+    }
+
+    /// The location of a node.
+    pub fn location(&self, node: NodeIndex) -> Option<&str> {
+        self.locations.get(usize::from(node.0))?.as_deref()
+    }
+
+    /// Those of the configured locations that are no longer in the cluster.
+    pub fn unlisted(&self, mut configured: Vec<String>) -> Vec<String> {
+        configured
+            .retain(|location| !self.are_configured() && self.iter().all(|(_, listed)| listed != location));
+        configured
+    }
+
+    /// The node that is being added.
+    pub fn adding(&self) -> Option<NodeIndex> {
+        self.resize?.adding
+    }
+
+    /// The node that is being removed.
+    pub fn removing(&self) -> Option<NodeIndex> {
+        self.resize?.removing
+    }
+}
+
+/// The plan to add a node, to remove one, or both in this order.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Resize {
+    /// Not one of the N nodes until it has joined.
+    pub adding: Option<NodeIndex>,
+    /// One of the N nodes until the drain has ended.
+    pub removing: Option<NodeIndex>,
+    /// The daemon that runs the drain.
+    pub daemon: ProposerId,
+    /// Random, so that a drain completes the plan that it began under, and no later one.
+    pub mark: u64,
 }
 
 /// The cluster's level, and what a daemon needs that does not support it.
@@ -119,9 +188,39 @@ impl fmt::Display for RecoveryLoss {
 }
 
 impl MemberList {
-    /// The entry of a node; `None` if the list has no such index.
+    /// The entry of a node; `None` if the list has no node with this index.
     pub fn entry(&self, node: NodeIndex) -> Option<&Member> {
-        self.entries.get(usize::from(node.0))
+        let is_used = self.servers.are_configured() || self.servers.location(node).is_some();
+        self.entries.get(usize::from(node.0)).filter(|_| is_used)
+    }
+
+    /// All nodes with their entries, including one that is being added.
+    pub fn nodes(&self) -> impl Iterator<Item = (NodeIndex, &Member)> {
+        (0..self.entries.len() as u8).map(NodeIndex).filter_map(|node| Some((node, self.entry(node)?)))
+    }
+
+    /// The nodes that quorums are made of.
+    pub fn size(&self) -> ClusterSize {
+        let adding = rules::not_counted_yet(self.servers.adding());
+        ClusterSize::of(self.nodes().map(|(node, _)| node).filter(|node| Some(*node) != adding))
+    }
+
+    /// The number of members besides this node.
+    pub fn members_besides(&self, node: NodeIndex) -> usize {
+        self.nodes().filter(|(other, entry)| *other != node && entry.state == MemberState::Member).count()
+    }
+
+    /// Takes a node out of the list, and frees its index.
+    pub(super) fn remove(&mut self, node: NodeIndex) {
+        self.servers.locations[usize::from(node.0)] = None;
+        self.entries[usize::from(node.0)] = Member::NONE;
+    }
+
+    /// Gives up the resize that is under way. The N nodes stay as they are.
+    pub fn cancel_resize(&mut self) {
+        if let Some(adding) = self.servers.resize.take().and_then(|resize| resize.adding) {
+            self.remove(adding);
+        }
     }
 
     /// Whether an answer of this node counts, if it gave the answer with this memory.
@@ -164,7 +263,14 @@ impl MemberList {
         if let Some(header @ (FIELDS_HEADER..=SHORT_ARRAY_MAX)) = bytes.first_mut() {
             *header = FIELDS_HEADER;
         }
-        rmp_serde::from_slice(&bytes).map_err(|error| error.to_string())
+        let list: Self = rmp_serde::from_slice(&bytes).map_err(|error| error.to_string())?;
+        let (entries, servers) = (list.entries.len(), &list.servers);
+        let mut resized = servers.adding().into_iter().chain(servers.removing());
+        let is_consistent = entries <= NODE_INDEXES
+            && [0, entries].contains(&servers.locations.len())
+            && resized.all(|node| servers.location(node).is_some())
+            && list.size().nodes() > 0;
+        if is_consistent { Ok(list) } else { Err("its servers don't match its entries".to_owned()) }
     }
 }
 
@@ -192,6 +298,7 @@ pub(super) mod testing {
             loss: RecoveryLoss::None,
             before: Vec::new(),
             level: ClusterLevel::default(),
+            servers: Default::default(),
         }
     }
 }
@@ -207,6 +314,9 @@ mod tests {
         assert_eq!(bytes[0], 0x99, "version 6917baf reads nine fields and no more");
         assert_eq!(MemberList::decode(&bytes), Ok(list.clone()));
         let raised = MemberList { level: ClusterLevel::latest(), ..list };
+        assert_eq!(raised.encode()[0], 0x9a, "a cluster that was never resized has no servers in its list");
+        let servers = Servers { locations: vec![Some("a:1".into()), None, None], resize: None };
+        let raised = MemberList { servers, ..raised };
         let mut bytes = raised.encode();
         assert_eq!((bytes[0], MemberList::decode(&bytes)), (FIELDS_HEADER, Ok(raised.clone())));
         // A later version has added a field.

@@ -1,8 +1,9 @@
 //! [`ListState`]: the state of the member list, by the answers of a round. Pure.
 //!
 //! The list decides whose answers count, also for its own register: the value with the highest
-//! ballot says which nodes those are. That is safe because N and q never change, and only one entry
-//! changes at a time. So any q nodes that count under one list share a node with any q that count
+//! ballot says which nodes those are. That is safe because only one entry changes at a time, and N
+//! only by one, after a plan for that was committed.
+//! So any q nodes that count under one list share a node with any q that count
 //! under the next.
 
 use std::time::Duration;
@@ -97,7 +98,8 @@ pub enum ListState {
 }
 
 impl ListState {
-    /// Evaluates the answers of one round of reads or prepares.
+    /// Evaluates the answers of one round of reads or prepares. `size` is the configured one, which
+    /// applies unless the list names its servers.
     pub fn of(answers: &[ListAnswer], size: ClusterSize) -> Self {
         let clusters = clusters(answers);
         if clusters.iter().any(|(_, id)| *id != clusters[0].1) {
@@ -112,10 +114,11 @@ impl ListState {
         };
         let list = match MemberList::decode(&record.value) {
             Ok(list) if list.level.number > Level::LATEST => return Self::TooNew(list.level),
-            Ok(list) if list.entries.len() == size.nodes() => list,
+            Ok(list) if !list.servers.are_configured() || list.entries.len() == size.nodes() => list,
             Ok(list) => return Self::Unreadable(format!("it has {} nodes", list.entries.len())),
             Err(error) => return Self::Unreadable(error),
         };
+        let size = list.size();
         let counting: Vec<_> =
             answers.iter().filter(|answer| list.counts(answer.node, answer.memory)).collect();
         if counting.len() < size.quorum() {
@@ -129,7 +132,8 @@ impl ListState {
         if !rules::is_agreed(agreed.count(), size) {
             return Self::Unfinished { record, list };
         }
-        let is_behind = |answer: &&ListAnswer| answer.ballot() < record.ballot;
+        let is_behind =
+            |answer: &&ListAnswer| answer.ballot() < record.ballot && list.entry(answer.node).is_some();
         let behind = answers.iter().filter(is_behind).map(|answer| answer.node).collect();
         let wait = list.recovery.map_or(Duration::ZERO, |stamp| {
             let mut ages: Vec<_> =

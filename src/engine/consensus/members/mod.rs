@@ -6,6 +6,7 @@
 //! * [`list`]: the value, [`MemberList`]. Pure.
 //! * [`list_state`]: the state of the list, by the answers of a round. Pure.
 //! * [`change`]: how the list changes. Pure.
+//! * [`resize`]: which requests to add or remove a node are allowed. Pure.
 //! * [`lease_limits`]: how long leases may be. Pure.
 //! * [`view`]: the list that this daemon uses at the moment. "View" is the term for that in the
 //!   literature on group membership.
@@ -19,10 +20,11 @@ pub mod history;
 pub mod lease_limits;
 pub mod list;
 pub mod list_state;
+pub mod resize;
 mod rules;
 pub mod view;
 
 pub use history::{ClusterEvent, ClusterHistory, EventKind, JoinProgress, NodeNotes};
 pub use lease_limits::LeaseLimits;
-pub use list::{ClusterLevel, Member, MemberList, MemberState, RecoveryLoss};
+pub use list::{ClusterLevel, Member, MemberList, MemberState, RecoveryLoss, Resize, Servers};
 pub use view::{View, Views};

@@ -45,3 +45,13 @@ pub(super) fn may_grant_longer(is_saved: bool) -> bool {
 pub(super) fn may_lower(have_expired: bool) -> bool {
     have_expired || mutant::is_on(Mutant::LowersTooSoon)
 }
+
+/// A node that is being added is not one of the N, so it raises no quorum while it can't answer.
+pub(super) fn not_counted_yet(adding: Option<NodeIndex>) -> Option<NodeIndex> {
+    adding.filter(|_| !mutant::is_on(Mutant::NewNodeCountedEarly))
+}
+
+/// One resize runs at a time.
+pub(super) fn must_wait(is_resizing: bool) -> bool {
+    is_resizing && !mutant::is_on(Mutant::ResizesOverlap)
+}

@@ -27,10 +27,12 @@ use crate::runtime::inbox::{Inbox, Slot};
 use crate::runtime::{self, Moment};
 use crate::types::ids::NodeIndex;
 use crate::types::limits;
+use crate::types::quorum::ClusterSize;
 
 /// Rounds whose accepts are under way together.
 struct Group<K: Kind> {
     view: Arc<View>,
+    size: ClusterSize,
     accepts: Arc<AcceptGroup>,
     /// In the order of the accepts; `None` if the round has ended or runs apart.
     rounds: Vec<Option<GroupedRound<K>>>,
@@ -113,21 +115,23 @@ impl<K: Kind> RoundRunner<K> {
     /// for each of the others.
     fn begin_group(self: &Arc<Self>, names: &[Arc<str>]) -> Option<Group<K>> {
         let view = self.cluster.views.current();
+        let size = view.as_ref().map_or_else(|| self.cluster.size(), |view| view.list.size());
         let (mut rounds, mut accepts) = (Vec::with_capacity(names.len()), Vec::with_capacity(names.len()));
         for name in names {
-            let Some((round, action)) = self.begin(name) else { continue };
+            let Some((mut round, action)) = self.begin(name) else { continue };
             match view.as_ref().and_then(|view| self.accept_of(&round, &action, view)) {
                 Some(accept) => {
+                    round.proposer.on_send(size);
                     accepts.push(accept);
                     rounds.push(Some(GroupedRound { round, wake_at: None, gated: 0 }));
                 }
                 None => self.finish_apart(round, Resume::Action(action)),
             }
         }
-        let (open, silent) = (rounds.len(), self.cluster.size.indexes().collect());
+        let (open, silent) = (rounds.len(), size.indexes().collect());
         view.filter(|_| open > 0).map(|view| {
             let accepts = Arc::new(AcceptGroup::new(view.vid, accepts));
-            Group { view, accepts, rounds, open, silent }
+            Group { view, size, accepts, rounds, open, silent }
         })
     }
 
@@ -164,12 +168,12 @@ impl<K: Kind> RoundRunner<K> {
     /// Sends the accepts of a group, and takes the answers until each round has ended or runs apart.
     async fn run_group(self: &Arc<Self>, mut group: Group<K>) {
         let (cluster, clock) = (&*self.cluster, &*self.cluster.runtime.clock);
-        let replies = Inbox::with_capacity(cluster.size.nodes());
+        let replies = Inbox::with_capacity(group.size.nodes());
         group.send(cluster, &replies.slot());
         let times_out_at = clock.now() + ROUND_TIMEOUT;
         let mut timer = (times_out_at, clock.sleep_until(times_out_at));
         // The other nodes' answers are not needed if these agree.
-        let spare = cluster.size.nodes() - cluster.size.quorum();
+        let spare = group.size.nodes() - group.size.quorum();
         while group.open > 0 {
             let needed = group.silent.len().saturating_sub(spare).max(1);
             match future::select(replies.next(needed), &mut timer.1).await {
@@ -270,7 +274,7 @@ impl<K: Kind> RoundRunner<K> {
                     grouped.wake_at = Some(self.now() + limit);
                 }
                 // Nodes with another member list don't matter while the others can form a quorum.
-                let spare = self.cluster.size.nodes() - self.cluster.size.quorum();
+                let spare = group.size.nodes() - group.size.quorum();
                 let may_end = grouped.gated <= spare && !group.silent.is_empty();
                 if grouped.gated == 0 || may_end {
                     return;
@@ -296,9 +300,10 @@ impl<K: Kind> RoundRunner<K> {
 
 impl<K: Kind> Group<K> {
     fn send(&self, cluster: &Cluster, replies: &Slot<GroupReply>) {
-        for batcher in cluster.batchers() {
-            let node = batcher.node().index();
-            if self.view.list.entry(node).is_some_and(|entry| entry.state == MemberState::Member) {
+        for node in self.size.indexes() {
+            if self.view.list.entry(node).is_some_and(|entry| entry.state == MemberState::Member)
+                && let Some(batcher) = cluster.batcher(node)
+            {
                 batcher.submit_group(self.accepts.clone(), replies);
             } else {
                 let outcomes = vec![OperationOutcome::Unsent("not a member".into()); self.rounds.len()];

@@ -105,6 +105,12 @@ impl Machine for BatchRead {
         }
     }
 
+    fn on_send(&mut self, size: ClusterSize) {
+        if self.size != size {
+            (self.size, self.tally) = (size, Tally::new(size));
+        }
+    }
+
     fn give_up(&mut self) -> Self::Outcome {
         None
     }

@@ -4,6 +4,7 @@
 
 use std::time::Duration;
 
+use crate::consensus::cluster::Cluster;
 use crate::types::level::Level;
 
 /// Why a change or read of a register failed.
@@ -72,4 +73,17 @@ pub enum RegisterError {
         /// Describes the problem.
         detail: String,
     },
+}
+
+impl RegisterError {
+    /// A [`RegisterError::NoQuorum`] that describes the current problems of the nodes.
+    pub fn no_quorum(cluster: &Cluster) -> Self {
+        let size = cluster.size();
+        Self::NoQuorum {
+            reachable: cluster.reachable(),
+            nodes: size.nodes(),
+            quorum: size.quorum(),
+            detail: cluster.describe_problems(),
+        }
+    }
 }

@@ -65,15 +65,12 @@ impl<K: Kind> Registers<K> {
         let (runner, cluster) = (&self.runner, self.cluster());
         let deadline = deadline.min(runner.now() + runner.patience);
         loop {
-            let view = cluster.views.current();
-            let answers = cluster.ask_all(question).await.into_iter();
-            let counted = answers.filter_map(|(node, memory, answer)| {
-                view.as_ref().filter(|view| view.counts(node, memory))?;
-                pick(answer)
-            });
-            let counted: Vec<_> = counted.collect();
-            if counted.len() >= cluster.size.quorum() {
-                return Ok(counted);
+            if let Some(view) = cluster.views.current() {
+                let answers = cluster.ask_members(&view, question).await;
+                let counted: Vec<_> = answers.into_iter().filter_map(|(_, answer)| pick(answer)).collect();
+                if counted.len() >= view.list.size().quorum() {
+                    return Ok(counted);
+                }
             }
             if runner.now() >= deadline {
                 return Err(runner.no_quorum());

@@ -139,6 +139,10 @@ impl Machine for Claimer {
         self.answers.answers.clear();
     }
 
+    fn on_send(&mut self, size: ClusterSize) {
+        (self.answers.size, self.tally) = (size, Tally::new(size));
+    }
+
     fn give_up(&mut self) -> Self::Outcome {
         None
     }
@@ -241,6 +245,7 @@ mod tests {
             loss: RecoveryLoss::None,
             before: Vec::new(),
             level: Default::default(),
+            servers: Default::default(),
         };
         Arc::new(View { vid: Ballot::ZERO, list, grants: true })
     }

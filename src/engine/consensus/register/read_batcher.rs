@@ -234,7 +234,7 @@ impl<K: Kind> ReadBatcher<K> {
         let latest = reads.iter().map(|(read, _)| read.deadline).max().expect("a round is not empty");
         let deadline = latest.min(started + PATIENCE);
         let span = round_span(reads.iter().map(|(read, _)| &read.span));
-        let mut machine = BatchRead::new(keys.into(), may_be_large, self.cluster.size);
+        let mut machine = BatchRead::new(keys.into(), may_be_large, self.cluster.size());
         let result = drive(&self.cluster, &mut machine, deadline).instrument(span).await;
         if result.is_some() {
             let meter = self.cluster.meter.kinds.of(K::LETTER);

@@ -301,7 +301,7 @@ impl<K: Kind> Registers<K> {
     pub async fn read(&self, name: &str, deadline: Moment) -> Result<Observed<K::Value>, RegisterError> {
         let (runner, cluster) = (&self.runner, &**self.cluster());
         let key = RegisterKey::new(K::LETTER, name);
-        let mut reader = Proposer::<K>::new(key, cluster.size, cluster.proposer, Vec::new(), None);
+        let mut reader = Proposer::<K>::new(key, cluster.size(), cluster.proposer, Vec::new(), None);
         let started = runner.now();
         let result = drive(cluster, &mut reader, deadline.min(started + runner.patience)).await;
         match result.agreed {
@@ -329,7 +329,7 @@ impl<K: Kind> Registers<K> {
     pub async fn claim(&self, request: ClaimRequest, deadline: Moment) -> Result<ClaimResult, RegisterError> {
         let (runner, cluster) = (&self.runner, &**self.cluster());
         let deadline = deadline.min(runner.now() + runner.patience);
-        let mut claimer = Claimer::new(request, cluster.size);
+        let mut claimer = Claimer::new(request, cluster.size());
         let (answers, view) = drive_from(cluster, &mut claimer, deadline, None).await;
         let result = answers.zip(view).map(|(answers, view)| answers.under(view));
         result.ok_or_else(|| runner.no_quorum())
@@ -339,7 +339,8 @@ impl<K: Kind> Registers<K> {
     /// daemon gets which items. `None` if it does not answer.
     pub async fn claim_at_first(&self, request: ClaimRequest) -> Option<ClaimResult> {
         let cluster = self.cluster();
-        let (view, size, ballot) = (cluster.views.current()?, cluster.size, request.ballot);
+        let view = cluster.views.current()?;
+        let (size, ballot) = (view.list.size(), request.ballot);
         let first = size.indexes().find(|node| cluster.is_reachable(&view, *node))?;
         let operation = Operation::Claim(request).encode();
         let answers = cluster.ask_under(view.vid, std::iter::once((first, operation))).await;

@@ -82,7 +82,8 @@ impl<K: Kind> RoundRunner<K> {
         let (changes, callers): (Vec<_>, Vec<_>) =
             changes.into_iter().map(|change| (change.grouped, (change.result, change.options))).unzip();
         let key = RegisterKey::new(K::LETTER, name);
-        let mut proposer = Proposer::<K>::new(key, cluster.size, cluster.proposer, changes, warm);
+        let size = promises.as_ref().map_or_else(|| cluster.size(), |promises| promises.view.list.size());
+        let mut proposer = Proposer::<K>::new(key, size, cluster.proposer, changes, warm);
         if let Some(first) = unknown_since {
             proposer = proposer.after_unknown(first);
         }
@@ -167,18 +168,13 @@ impl<K: Kind> RoundRunner<K> {
     /// The error for a change that began to wait at this moment, had no answer by its deadline, and
     /// was not sent.
     pub(super) fn not_sent(&self, began: Moment) -> RegisterError {
-        if self.cluster.reachable() < self.cluster.size.quorum() {
+        if self.cluster.reachable() < self.cluster.size().quorum() {
             return self.no_quorum();
         }
         RegisterError::DeadlineExceeded { waited: self.now().since(began) }
     }
 
     pub(super) fn no_quorum(&self) -> RegisterError {
-        RegisterError::NoQuorum {
-            reachable: self.cluster.reachable(),
-            nodes: self.cluster.size.nodes(),
-            quorum: self.cluster.size.quorum(),
-            detail: self.cluster.describe_problems(),
-        }
+        RegisterError::no_quorum(&self.cluster)
     }
 }

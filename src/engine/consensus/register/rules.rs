@@ -107,3 +107,8 @@ pub(super) fn after_use<T>(promise: Option<T>) -> Option<T> {
 pub(super) fn is_claimed(is_promised: bool) -> bool {
     is_promised || !mutant::is_on(Mutant::OutbidLeftOut)
 }
+
+/// A round counts answers by the size of the list that they were given under.
+pub(super) fn counts_by_new_size() -> bool {
+    !mutant::is_on(Mutant::RoundKeepsSize)
+}

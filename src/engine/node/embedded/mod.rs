@@ -26,8 +26,9 @@ use self::interpreter::Interpreter;
 pub use self::interpreter::Shortage;
 pub use self::keyspace::{Keyspace, StoredValue};
 pub use self::sorted_set::SortedSet;
+use super::connector::ServerContent;
 use super::handshake::{self, Inspection, Welcome};
-use super::keyspace::{changes_channel, daemon_channel};
+use super::keyspace::{MEMBERS_KEY, NODE_KEY, changes_channel, daemon_channel};
 use super::plain_read::{PlainRead, PlainReadReply};
 use super::wire::Batch;
 use super::{CallError, DaemonIdentity, Hint, HintSink, Node, NodeState, SCRIPT_MISSING, script};
@@ -120,6 +121,15 @@ impl EmbeddedServer {
     /// A copy of the data.
     pub fn keyspace(&self) -> Keyspace {
         self.inner().interpreter.store().keyspace.clone()
+    }
+
+    /// What the server has of majorityd; `None` if it is stopped.
+    pub fn content(&self) -> Option<ServerContent> {
+        let get = |key: &str| match self.inner().interpreter.store().keyspace.get(key.as_bytes()) {
+            Some(StoredValue::Bytes(value)) => Some(value.clone()),
+            Some(StoredValue::Sorted(_)) | None => None,
+        };
+        self.is_up().then(|| ServerContent::of(self.run_id(), get(NODE_KEY), get(MEMBERS_KEY)))
     }
 
     /// Changes the data directly, as an operator could with `redis-cli`. For FLUSHALL, use

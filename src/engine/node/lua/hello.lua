@@ -34,7 +34,9 @@ if node and node[MEMORY] == '' and node[ASIDE] == '' and not redis.call('GET', '
   node = nil
 end
 if node then
-  if node[1] == FORMAT and node[2] == CLUSTER and node[3] == NODES and node[4] == INDEX and node[RUN] ~= run then
+  -- NODES is 0 if the daemon has the servers from the member list.
+  local is_same_size = NODES == 0 or node[3] == NODES
+  if node[1] == FORMAT and node[2] == CLUSTER and is_same_size and node[4] == INDEX and node[RUN] ~= run then
     if node[RUN] ~= ARGV[1] or not was_no_replica then
       if node[MEMORY] ~= '' and node[PHASE] == 0 then
         node[ASIDE] = node[MEMORY]

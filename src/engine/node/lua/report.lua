@@ -10,10 +10,10 @@ local NOTES_MAX = 100000
 
 -- Returns for each node: when a daemon last reached it (by this node's clock), its memory id, and
 -- its count of writes.
-local function load_seen()
+local function load_seen(count)
   local raw = redis.call('GET', SEEN_KEY)
   local seen = raw and unpack_all(raw) or {}
-  for i = 1, NODES do
+  for i = 1, math.max(NODES, #seen, count) do
     seen[i] = seen[i] or { now_us, '', 0 }
     seen[i][1] = math.min(seen[i][1], now_us)
   end
@@ -38,8 +38,8 @@ end
 -- notes, …], memory id kept aside, own writes, phase of the own join, merged records, microseconds
 -- since its last progress}.
 OTHERS[REPORT] = function(news, missed, daemon)
-  local seen, answer = load_seen(), {}
-  for i = 1, NODES do
+  local seen, answer = load_seen(#news / 3), {}
+  for i = 1, #seen do
     local reached, id, writes = news[3 * i - 2], news[3 * i - 1], news[3 * i]
     if reached == 1 then
       seen[i][1] = now_us
@@ -59,7 +59,7 @@ OTHERS[REPORT] = function(news, missed, daemon)
   if daemon ~= '' then
     note_daemon(daemon)
   end
-  for i = 1, NODES do
+  for i = 1, #seen do
     answer[4 * i - 3], answer[4 * i - 2], answer[4 * i - 1] = now_us - seen[i][1], seen[i][2], seen[i][3]
     answer[4 * i] = redis.call('ZCARD', NOTES .. i - 1)
   end

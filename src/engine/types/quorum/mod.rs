@@ -1,8 +1,8 @@
 //! Quorum sizes, and counting votes.
 //!
-//! N is odd, and a quorum is `q = N/2 + 1` of the N *configured* nodes, not of those that are
-//! reachable now. Two quorums have at least one node in common, because `2q = N + 1`. So whatever q
-//! nodes have accepted, any other q nodes include one that knows it.
+//! A quorum is `q = N/2 + 1` of the N nodes of the cluster, not of those that are reachable now. Two
+//! quorums have at least one node in common, because `2q > N`. So whatever q nodes have accepted, any
+//! other q nodes include one that knows it.
 
 pub mod size;
 pub mod tally;

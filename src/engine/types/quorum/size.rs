@@ -4,7 +4,7 @@ use crate::runtime::mutant::{self, Mutant};
 use crate::types::ids::NodeIndex;
 use crate::types::limits;
 
-/// The configured number of nodes: 1, 3, 5 or 7.
+/// The nodes that quorums are made of, one bit for each index.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ClusterSize(u8);
 
@@ -16,7 +16,7 @@ pub struct ClusterSize(u8);
 pub struct InvalidSize(pub usize);
 
 impl ClusterSize {
-    /// Checks the number of nodes.
+    /// The nodes of a new cluster: 1, 3, 5 or 7.
     ///
     /// # Errors
     /// [`InvalidSize`] for 0, an even number, or more than [`limits::NODES_MAX`].
@@ -24,12 +24,22 @@ impl ClusterSize {
         if nodes.is_multiple_of(2) || nodes > limits::NODES_MAX {
             return Err(InvalidSize(nodes));
         }
-        Ok(Self(nodes as u8))
+        Ok(Self::of((0..nodes as u8).map(NodeIndex)))
+    }
+
+    /// These nodes. A cluster that was resized may have an even number, and gaps between the indexes.
+    pub fn of(nodes: impl Iterator<Item = NodeIndex>) -> Self {
+        Self(nodes.fold(0, |bits, node| bits | 1 << node.0))
+    }
+
+    /// Whether this is one of the N nodes.
+    pub fn contains(self, node: NodeIndex) -> bool {
+        self.0 >> node.0 & 1 == 1
     }
 
     /// The number of nodes, N.
     pub fn nodes(self) -> usize {
-        usize::from(self.0)
+        self.0.count_ones() as usize
     }
 
     /// The number of nodes that must agree, q.
@@ -39,7 +49,7 @@ impl ClusterSize {
 
     /// The indexes of all nodes, in order.
     pub fn indexes(self) -> impl Iterator<Item = NodeIndex> {
-        (0..self.0).map(NodeIndex)
+        (0..limits::NODE_INDEXES as u8).map(NodeIndex).filter(move |node| self.contains(*node))
     }
 }
 

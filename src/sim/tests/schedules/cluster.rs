@@ -22,6 +22,7 @@ use futures::future::{AbortHandle, BoxFuture, abortable};
 use futures::task::LocalSpawnExt;
 use futures::{Future, FutureExt};
 use majorityd_engine::consensus::Cluster;
+use majorityd_engine::consensus::connections::Connections;
 use majorityd_engine::consensus::maintenance::comparison::{Comparison, ComparisonSettings};
 use majorityd_engine::consensus::maintenance::garbage_collection::{GarbageCollector, search_indexes};
 use majorityd_engine::consensus::maintenance::membership::{Membership, MembershipSettings};
@@ -37,9 +38,10 @@ use majorityd_engine::node::wire::Batch;
 use majorityd_engine::node::{CallError, DaemonIdentity, Node, NodeState, Persistence};
 use majorityd_engine::queue::{QueueSettings, Queues};
 use majorityd_engine::runtime::{Clock, Entropy, Moment, Runtime, Spawn};
-use majorityd_engine::types::ids::{LockName, NodeIndex, Owner, ProposerId};
+use majorityd_engine::types::ids::{LockName, Owner, ProposerId};
 use majorityd_engine::types::quorum::ClusterSize;
 use majorityd_engine::types::token::Ballot;
+use majorityd_sim::connector::SimConnector;
 use majorityd_sim::proxy::{NodeProxy, Pending, ProxiedRequest, as_node};
 
 use super::nodes::{Append, Numbers, TestNodes, first_list, founding};
@@ -277,7 +279,7 @@ impl TestCluster {
     }
 
     /// A daemon of these servers that knows no member list.
-    fn stranger(&self, id: u64, clocks: ClockError, servers: &[u8]) -> Daemon {
+    pub fn stranger(&self, id: u64, clocks: ClockError, servers: &[u8]) -> Daemon {
         let size = ClusterSize::new(servers.len()).expect("an odd number");
         let tasks = Arc::new(DaemonTasks { calls_left: AtomicI64::new(i64::MAX), aborts: Mutex::default() });
         let place = Arc::new(TestRuntime {
@@ -296,23 +298,31 @@ impl TestCluster {
             daemon: proposer,
             known: Default::default(),
         };
-        let connection = |(index, server): (u8, &u8)| {
+        let (all, of_daemon) = (self.nodes.servers.clone(), tasks.clone());
+        let connection = move |server: usize, index, identity| {
             let hints = Arc::new(|_, _| {});
-            let server = self.nodes.servers[usize::from(*server)].clone();
-            let inner = EmbeddedNode::new(server, identity.clone(), NodeIndex(index), hints);
+            let inner = EmbeddedNode::new(all[server].clone(), identity, index, hints);
             let links = Mutex::new((BTreeMap::new(), Link::Open));
             Arc::new(TestConnection {
                 inner,
-                tasks: tasks.clone(),
+                tasks: of_daemon.clone(),
                 links,
                 held: Mutex::default(),
                 plain_reads: Mutex::default(),
                 persistence: Mutex::new(Persistence::Uncertain),
             })
         };
-        let connections: Vec<Arc<TestConnection>> = (0..).zip(servers).map(connection).collect();
+        let configured: Vec<usize> = servers.iter().copied().map(usize::from).collect();
+        let connections: Vec<Arc<TestConnection>> = size
+            .indexes()
+            .zip(&configured)
+            .map(|(index, server)| connection(*server, index, identity.clone()))
+            .collect();
         let nodes = connections.iter().map(|connection| as_node(connection.clone())).collect();
-        let cluster = Arc::new(Cluster::new(size, nodes, proposer, runtime));
+        let connect = move |server, index, identity| as_node(connection(server, index, identity));
+        let connector = Arc::new(SimConnector { servers: self.nodes.servers.clone(), configured, connect });
+        let links = Connections::new(size, nodes, Some(connector), runtime.clone());
+        let cluster = Arc::new(Cluster::over(links, proposer, runtime));
         let locks = Locks::new(cluster.clone(), LockSettings::default());
         let keys = Keys::new(cluster.clone(), KeySettings::default());
         let queues = Queues::new(cluster.clone(), QueueSettings::default());

@@ -45,4 +45,5 @@ mod own_items;
 mod queues;
 mod recovery;
 mod register;
+mod resizing;
 mod time;

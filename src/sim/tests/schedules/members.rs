@@ -173,7 +173,7 @@ fn no_node_is_put_out_below_a_quorum() {
         let entries = first_list(3).entries;
         let joining = MemberChange::Rejoin { node: NodeIndex(1), was: entries[1], fresh: MemoryId(9) };
         let joining = joining.apply(&first_list(3)).expect("it was a member");
-        let out = MemberChange::PutOut { node: NodeIndex(2), was: entries[2], quorum: 2 }.apply(&joining);
+        let out = MemberChange::PutOut { node: NodeIndex(2), was: entries[2] }.apply(&joining);
         let list = out.unwrap_or(joining);
         let vid = ballot(50, 9);
         cluster.all().into_iter().for_each(|node| cluster.put_list(node, vid, &list));

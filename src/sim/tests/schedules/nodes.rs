@@ -93,6 +93,7 @@ pub fn first_list(nodes: usize) -> MemberList {
         loss: RecoveryLoss::None,
         before: vec![],
         level: Default::default(),
+        servers: Default::default(),
     }
 }
 

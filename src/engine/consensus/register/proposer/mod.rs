@@ -189,6 +189,19 @@ impl<K: Kind> Machine for Proposer<K> {
         }
     }
 
+    fn on_send(&mut self, size: ClusterSize) {
+        if self.size == size || !register_rules::counts_by_new_size() {
+            return;
+        }
+        self.size = size;
+        match &mut self.phase {
+            Phase::Idle | Phase::BeforeRead => {}
+            Phase::Reading { tally, .. }
+            | Phase::Preparing(Preparing { tally, .. })
+            | Phase::Accepting { tally, .. } => *tally = Tally::new(size),
+        }
+    }
+
     fn give_up(&mut self) -> RoundResult<K> {
         self.result(if !self.sent.is_empty() {
             ChangeOutcome::Unknown

@@ -631,6 +631,7 @@ fn given(nodes: &[u8], record: &Record) -> Promises {
         loss: crate::consensus::members::RecoveryLoss::None,
         before: Vec::new(),
         level: Default::default(),
+        servers: Default::default(),
     };
     let view = std::sync::Arc::new(crate::consensus::members::View { vid: Ballot::ZERO, list, grants: true });
     let records = nodes.iter().map(|node| (NodeIndex(*node), record.clone())).collect();

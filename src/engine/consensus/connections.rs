@@ -1,0 +1,162 @@
+//! [`Connections`]: the servers that a daemon is connected to.
+//!
+//! At first these are the configured ones. In a cluster that was resized they follow the member list.
+
+use std::ops::Deref;
+use std::sync::Arc;
+
+use arc_swap::ArcSwap;
+use parking_lot::Mutex;
+
+use super::members::{MemberList, Servers};
+use crate::node::batch::Batcher;
+use crate::node::clocks::NodeClocks;
+use crate::node::connector::Connector;
+use crate::node::handshake::ServerRefusal;
+use crate::node::{DaemonIdentity, Node, NodeState};
+use crate::runtime::{Moment, Runtime};
+use crate::types::ids::NodeIndex;
+use crate::types::quorum::ClusterSize;
+
+/// The batch queue of a node, and where its server is.
+#[derive(Clone)]
+pub struct NodeLink {
+    /// The server's [location](crate::node::connector).
+    pub location: Arc<str>,
+    batcher: Arc<Batcher>,
+}
+
+impl Deref for NodeLink {
+    type Target = Batcher;
+
+    fn deref(&self) -> &Batcher {
+        &self.batcher
+    }
+}
+
+impl NodeLink {
+    /// The index of the node.
+    pub fn index(&self) -> NodeIndex {
+        self.node().index()
+    }
+
+    /// Whether the link was made from the configuration, and the server's node record contradicts it.
+    pub fn is_misconfigured(&self) -> bool {
+        self.node().identity().nodes != DaemonIdentity::ANY_SIZE
+            && matches!(self.node().state(), NodeState::Refused(ServerRefusal::Mismatch { .. }))
+    }
+}
+
+/// The servers that a daemon is connected to.
+pub struct Connections {
+    /// The size by the configuration.
+    pub configured: ClusterSize,
+    /// Reaches further servers. A daemon with embedded nodes has none.
+    pub connector: Option<Arc<dyn Connector>>,
+    /// The identity of the daemon and its cluster.
+    pub identity: DaemonIdentity,
+    /// When the configured servers may be searched for a member list again.
+    pub(super) next_search: Mutex<Moment>,
+    links: ArcSwap<Vec<NodeLink>>,
+    /// Locked while the links change.
+    state: Mutex<State>,
+    clocks: Arc<NodeClocks>,
+    runtime: Runtime,
+}
+
+struct State {
+    /// The number of subscribers to changes.
+    watchers: usize,
+    /// The size by the list that the links follow, if they do.
+    listed: Option<ClusterSize>,
+}
+
+impl Connections {
+    /// Starts with the configured nodes, which must be in the order of their indexes.
+    pub fn new(
+        size: ClusterSize,
+        nodes: Vec<Arc<dyn Node>>,
+        connector: Option<Arc<dyn Connector>>,
+        runtime: Runtime,
+    ) -> Self {
+        assert!(nodes.iter().map(|node| node.index()).eq(size.indexes()), "one node per index, in order");
+        let (clocks, identity) = (Arc::new(NodeClocks::new(size)), nodes[0].identity().clone());
+        let mut locations = connector.iter().flat_map(|connector| connector.configured());
+        let links = nodes.into_iter().map(|node| NodeLink {
+            location: locations.next().unwrap_or_default().into(),
+            batcher: Arc::new(Batcher::new(node, &runtime, clocks.clone())),
+        });
+        let links = ArcSwap::from_pointee(links.collect());
+        let state = Mutex::new(State { watchers: 0, listed: None });
+        Self {
+            configured: size,
+            connector,
+            identity,
+            next_search: Mutex::default(),
+            links,
+            state,
+            clocks,
+            runtime,
+        }
+    }
+
+    /// All links, in the order of their indexes.
+    pub fn links(&self) -> Arc<Vec<NodeLink>> {
+        self.links.load_full()
+    }
+
+    /// The size by the member list that the links follow; `None` while they are the configured ones.
+    pub fn listed(&self) -> Option<ClusterSize> {
+        self.state.lock().listed
+    }
+
+    /// Connects to the servers that a list names. The list need not be committed, so other links stay. A
+    /// link to another server is replaced only if `may_replace` is set.
+    pub fn follow(&self, list: &MemberList, may_replace: bool) {
+        let Some(connector) = &self.connector else { return };
+        let mut state = self.state.lock();
+        let mut links = Vec::clone(&self.links.load());
+        for (node, location) in list.servers.iter() {
+            let is_right = |link: &NodeLink| {
+                link.index() == node && *link.location == *location && !link.is_misconfigured()
+            };
+            let is_in_the_way = |link: &NodeLink| link.index() == node || *link.location == *location;
+            if links.iter().any(is_right) || !may_replace && links.iter().any(is_in_the_way) {
+                continue;
+            }
+            links.retain(|link| !is_in_the_way(link));
+            let identity = DaemonIdentity { nodes: DaemonIdentity::ANY_SIZE, ..self.identity.clone() };
+            let Some(node) = connector.connect(location, node, identity) else { continue };
+            node.watch_changes(state.watchers > 0);
+            let batcher = Arc::new(Batcher::new(node, &self.runtime, self.clocks.clone()));
+            links.push(NodeLink { location: location.into(), batcher });
+        }
+        links.sort_by_key(NodeLink::index);
+        self.links.store(Arc::new(links));
+        state.listed = Some(list.size());
+    }
+
+    /// Closes the links to nodes that a committed list does not have.
+    pub fn keep_only(&self, list: &MemberList) {
+        let mut state = self.state.lock();
+        let mut links = Vec::clone(&self.links.load());
+        links.retain(|link| list.entry(link.index()).is_some());
+        self.links.store(Arc::new(links));
+        self.clocks.resize(list.size());
+        state.listed = (!list.servers.are_configured()).then(|| list.size());
+    }
+
+    /// The configured servers that are no longer nodes of the cluster.
+    pub fn outdated(&self, servers: &Servers) -> Vec<String> {
+        self.connector.as_ref().map(|connector| servers.unlisted(connector.configured())).unwrap_or_default()
+    }
+
+    /// Adds a subscriber to the changes that daemons announce, or removes one.
+    pub fn watch(&self, on: bool) {
+        let mut state = self.state.lock();
+        state.watchers = if on { state.watchers + 1 } else { state.watchers - 1 };
+        if state.watchers == usize::from(on) {
+            self.links.load().iter().for_each(|link| link.node().watch_changes(on));
+        }
+    }
+}

@@ -1,0 +1,219 @@
+//! [`Drain`]: prepares the removal of a node, and then removes it.
+//!
+//! A value that two of three nodes accepted is on two of four after a node was added. If one of these two
+//! left, a quorum of the other three could miss it. So the drain first brings every value and every
+//! promise to a quorum of the present nodes. "Growing and shrinking" in `docs/internals/protocol.md` has
+//! the reasons.
+
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use futures::{FutureExt, future};
+
+use super::repair::{RepairResult, write_again};
+use super::{rounds, rules, upgrade};
+use crate::consensus::cluster::Cluster;
+use crate::consensus::members::change::MemberChange;
+use crate::consensus::members::{MemberList, Resize, View};
+use crate::node::operation::{Answer, Operation, PageRequest, RecordSummary, RegisterKey};
+use crate::runtime::Moment;
+use crate::types::ids::{MemoryId, NodeIndex};
+use crate::types::token::Ballot;
+
+/// How often other daemons check that the daemon of a drain still runs.
+const CHECK_INTERVAL: Duration = Duration::from_secs(15);
+/// How long a step is tried. Then the drain starts over, perhaps with other members.
+const PATIENCE: Duration = Duration::from_secs(5);
+/// Pause before a step is tried again.
+const PAUSE: Duration = Duration::from_millis(20);
+/// How many registers are written at a time. Their values are in memory together.
+const WRITES_AT_ONCE: usize = 32;
+
+/// Starts the drains of this daemon, and takes over those of daemons that have died.
+#[derive(Default)]
+pub(super) struct Drains {
+    running: Weak<Drain>,
+    /// Another daemon's plan, and when that daemon last seemed to run.
+    watched: Option<(Resize, Moment)>,
+}
+
+impl Drains {
+    /// Acts on a committed list. Returns a change if this daemon should take over.
+    pub(super) async fn tend(
+        &mut self,
+        cluster: &Arc<Cluster>,
+        list: &MemberList,
+        rate: usize,
+    ) -> Option<MemberChange> {
+        let resize = list.servers.resize.filter(|resize| resize.adding.is_none())?;
+        if resize.daemon == cluster.proposer {
+            if self.running.strong_count() == 0 {
+                let drain = Arc::new(Drain::new(cluster, resize, rate)?);
+                self.running = Arc::downgrade(&drain);
+                cluster.runtime.spawner.spawn(async move { drain.run().await }.boxed());
+            }
+            return None;
+        }
+        let now = cluster.runtime.clock.now();
+        self.watched.take_if(|(watched, _)| *watched != resize);
+        if now.since(self.watched.get_or_insert((resize, now)).1) < CHECK_INTERVAL {
+            return None;
+        }
+        self.watched = None;
+        let is_gone =
+            upgrade::running_daemons(cluster).await?.iter().all(|daemon| daemon.proposer != resize.daemon);
+        is_gone.then_some(MemberChange::TakeOver { was: resize, daemon: cluster.proposer })
+    }
+}
+
+/// One attempt to remove a node.
+struct Drain {
+    cluster: Arc<Cluster>,
+    resize: Resize,
+    /// A quorum. Between them, these members know of everything that was agreed on or promised.
+    sources: Vec<(NodeIndex, MemoryId)>,
+    /// How many records to compare each second; zero for no limit.
+    rate: usize,
+}
+
+/// The records of one register on all sources.
+type Summaries = Vec<Option<RecordSummary>>;
+
+impl Drain {
+    fn new(cluster: &Arc<Cluster>, resize: Resize, rate: usize) -> Option<Self> {
+        let view = cluster.views.current()?;
+        let quorum = view.list.size().quorum();
+        let reachable = view.list.nodes().filter(|(node, _)| cluster.is_reachable(&view, *node));
+        let sources: Vec<_> = reachable.map(|(node, entry)| (node, entry.memory)).take(quorum).collect();
+        (sources.len() == quorum).then(|| Self { cluster: cluster.clone(), resize, sources, rate })
+    }
+
+    async fn run(&self) {
+        let node = self.resize.removing.map(|node| node.0);
+        tracing::info!(node, "a node is being removed: the others get the records that they lack");
+        let is_drained = !rules::must_drain() || self.spread_all().await.is_some();
+        if is_drained && self.retry(|view| self.remove(view)).await.is_some() {
+            self.cluster.views.request_refresh();
+        } else if self
+            .cluster
+            .views
+            .current()
+            .is_some_and(|view| view.list.servers.resize == Some(self.resize))
+        {
+            let problems = self.cluster.describe_problems();
+            tracing::warn!(node, problems, "the removal of a node failed; it will be started over");
+        }
+    }
+
+    /// Removes the node, unless the others could not serve without it at the moment.
+    async fn remove(&self, view: Arc<View>) -> Option<()> {
+        let change = MemberChange::Remove(self.resize);
+        let size = change.apply(&view.list)?.size();
+        let available = size.indexes().filter(|node| self.cluster.is_reachable(&view, *node)).count();
+        (available >= size.quorum() && rounds::change(&self.cluster, Some(change)).await).then_some(())
+    }
+
+    async fn spread_all(&self) -> Option<()> {
+        let (cluster, clock) = (&*self.cluster, &self.cluster.runtime.clock);
+        let page_of = |node, cursor: bytes::Bytes| {
+            self.retry(move |view| {
+                let cursor = cursor.clone();
+                async move { cluster.page_of_keys(&view, node, cursor).await }
+            })
+        };
+        // From its first answer on, a source has the plan. So it takes no rounds under earlier lists, and
+        // forgets nothing.
+        let mut floor = Ballot::ZERO;
+        for (node, _) in &self.sources {
+            floor = floor.max(page_of(*node, PageRequest::START).await?.floor);
+        }
+        if rules::must_spread_floor() {
+            self.retry(|view| async move { cluster.raise_floor(&view, floor.token).await.then_some(()) })
+                .await?;
+        }
+        for (node, _) in &self.sources {
+            let mut cursor = PageRequest::START;
+            loop {
+                let (began, page) = (clock.now(), page_of(*node, cursor).await?);
+                let keys: Vec<_> = page.rows.into_iter().map(|(key, _)| key).collect();
+                let length = Duration::from_secs(keys.len() as u64).checked_div(self.rate as u32);
+                self.spread(keys, floor).await?;
+                cursor = page.cursor;
+                if cursor == PageRequest::START {
+                    break;
+                }
+                clock.sleep_until(began + length.unwrap_or_default()).await;
+            }
+        }
+        Some(())
+    }
+
+    /// Brings what the sources have of these registers to a quorum.
+    async fn spread(&self, keys: Vec<RegisterKey>, floor: Ballot) -> Option<()> {
+        let first = self.summaries(&keys).await?;
+        let uneven: Vec<_> =
+            keys.into_iter().zip(first).filter(|(_, first)| !is_spread(first, first, floor)).collect();
+        for some in uneven.chunks(WRITES_AT_ONCE) {
+            let writes = some.iter().map(|(key, first)| {
+                self.retry(move |view| async move {
+                    // Most differences are writes in progress, which another round would only disturb.
+                    let now = self.summaries(std::slice::from_ref(key)).await?.pop()?;
+                    let is_done = is_spread(first, &now, floor)
+                        || write_again(&self.cluster, &view, key).await != RepairResult::NotNow;
+                    is_done.then_some(())
+                })
+            });
+            future::join_all(writes).await.into_iter().collect::<Option<()>>()?;
+        }
+        Some(())
+    }
+
+    async fn summaries(&self, keys: &[RegisterKey]) -> Option<Vec<Summaries>> {
+        let mut all = Vec::with_capacity(keys.len());
+        // If records are large, members answer for the first ones only.
+        while all.len() < keys.len() {
+            let rest = &keys[all.len()..];
+            all.extend(self.retry(|view| self.first_summaries(view, rest)).await?);
+        }
+        Some(all)
+    }
+
+    async fn first_summaries(&self, view: Arc<View>, keys: &[RegisterKey]) -> Option<Vec<Summaries>> {
+        let question = Operation::Ballots { keys: keys.to_vec() }.encode();
+        let questions: Vec<_> = self.sources.iter().map(|(node, _)| (*node, question.clone())).collect();
+        let answers = self.cluster.ask_under(view.vid, questions.into_iter()).await;
+        let counted = answers.into_iter().filter_map(|(node, memory, answer)| match answer {
+            Answer::Ballots(summaries) if view.counts(node, memory) => Some(summaries),
+            _ => None,
+        });
+        let counted: Vec<_> = counted.collect();
+        let answered = counted.iter().map(Vec::len).min().filter(|_| counted.len() == self.sources.len())?;
+        Some((0..answered).map(|at| counted.iter().map(|summaries| summaries[at]).collect()).collect())
+    }
+
+    /// Tries a step under the current list, as long as that has the plan and the sources.
+    async fn retry<T, F: Future<Output = Option<T>>>(&self, step: impl Fn(Arc<View>) -> F) -> Option<T> {
+        let runtime = &self.cluster.runtime;
+        let deadline = runtime.clock.now() + PATIENCE;
+        while runtime.clock.now() < deadline {
+            let view = self.cluster.views.current().filter(|view| {
+                view.list.servers.resize == Some(self.resize)
+                    && self.sources.iter().all(|(node, memory)| view.counts(*node, Some(*memory)))
+            })?;
+            if let Some(result) = step(view).await {
+                return Some(result);
+            }
+            runtime.clock.sleep_until(runtime.clock.now() + PAUSE + runtime.entropy.jitter(PAUSE)).await;
+        }
+        None
+    }
+}
+
+/// Whether each source `now` has at least the ballot and the promise that any of them had at `first`. A
+/// source without a record may have promised anything up to the highest floor.
+fn is_spread(first: &Summaries, now: &Summaries, floor: Ballot) -> bool {
+    let Some(ballot) = first.iter().flatten().map(|record| record.ballot).max() else { return true };
+    let promises = first.iter().map(|record| record.map_or(floor, |record| record.promise));
+    let promise = rules::promise_to_spread(promises.fold(Ballot::ZERO, Ballot::max));
+    now.iter().all(|record| record.is_some_and(|record| record.ballot >= ballot && record.promise >= promise))
+}

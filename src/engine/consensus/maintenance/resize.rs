@@ -1,0 +1,163 @@
+//! Begins a resize: checks the operator's request, and writes the plan into the member list. The daemons
+//! then carry it out by themselves.
+
+use std::time::Duration;
+
+use futures::future::{self, Either};
+
+use super::rounds;
+use crate::consensus::cluster::Cluster;
+use crate::consensus::members::change::MemberChange;
+use crate::consensus::members::resize::{ResizeRefusal, ResizeRequest};
+use crate::consensus::members::{Resize, View};
+use crate::consensus::register::RegisterError;
+use crate::node::NodeState;
+use crate::node::connector::Connector;
+use crate::runtime::Moment;
+use crate::types::ids::NodeIndex;
+use crate::types::level::Level;
+use crate::types::quorum::ClusterSize;
+
+/// Time between two attempts to change the list.
+const RETRY: Duration = Duration::from_millis(200);
+
+/// The nodes that a request is about.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct ResizeStart {
+    /// The index of the new server.
+    pub added: Option<NodeIndex>,
+    /// The index of the old server; `None` if it has left already.
+    pub removed: Option<NodeIndex>,
+}
+
+/// Why a resize has not begun.
+#[derive(Debug, thiserror::Error)]
+pub enum ResizeError {
+    /// An address is invalid.
+    #[error("{field} {rule}")]
+    Address {
+        /// `add` or `remove`.
+        field: &'static str,
+        /// The rule that it breaks.
+        rule: String,
+    },
+    /// The daemon has no Redis servers.
+    #[error("the nodes of `majorityd dev` are in its memory and can't be changed")]
+    Embedded,
+    /// The member list does not allow it.
+    #[error(transparent)]
+    Refused(#[from] ResizeRefusal),
+    /// The new server can't be a node.
+    #[error("{location} can't be added: {problem}")]
+    Unfit {
+        /// The server.
+        location: String,
+        /// What is wrong with it.
+        problem: String,
+    },
+    /// The cluster would stop serving.
+    #[error(
+        "only {available} of the remaining nodes are available, and {needed} are needed; repair or remove the others first"
+    )]
+    TooFewLeft {
+        /// Available nodes after the resize.
+        available: usize,
+        /// The quorum after the resize.
+        needed: usize,
+    },
+    /// The level is too low, or the nodes could not agree.
+    #[error(transparent)]
+    Register(#[from] RegisterError),
+}
+
+/// Plans to add a server, to remove one, or both. Returns when this daemon uses a list with the plan.
+///
+/// # Errors
+/// A [`ResizeError`].
+pub async fn begin(
+    cluster: &Cluster,
+    add: Option<&str>,
+    remove: Option<&str>,
+    deadline: Moment,
+) -> Result<ResizeStart, ResizeError> {
+    let connector = cluster.connections.connector.as_deref().ok_or(ResizeError::Embedded)?;
+    let locate = |field, address: Option<&str>| {
+        address
+            .map(|address| connector.locate(address))
+            .transpose()
+            .map_err(|rule| ResizeError::Address { field, rule })
+    };
+    let request = ResizeRequest {
+        add: locate("add", add)?,
+        remove: locate("remove", remove)?,
+        configured: connector.configured(),
+        daemon: cluster.proposer,
+        mark: rounds::fresh_memory(cluster).0,
+    };
+    let view = cluster.views.current().filter(|view| cluster.reachable() >= view.list.size().quorum());
+    let view = view.ok_or_else(|| RegisterError::no_quorum(cluster))?;
+    if view.list.level.number < Level::RESIZING {
+        return Err(
+            RegisterError::LevelTooLow { level: view.list.level.number, needed: Level::RESIZING }.into()
+        );
+    }
+    if let Some(resize) =
+        request.plan(&view.list)?.servers.resize.filter(|resize| resize.mark == request.mark)
+    {
+        check_remaining(cluster, &view, resize)?;
+        if let Some(location) = &request.add {
+            let checked = check_server(cluster, connector, location).await;
+            checked.map_err(|problem| ResizeError::Unfit { location: location.clone(), problem })?;
+        }
+    }
+    let writing = std::pin::pin!(write_plan(cluster, &request));
+    match future::select(writing, cluster.runtime.clock.sleep_until(deadline)).await {
+        Either::Left((added, _)) => {
+            Ok(ResizeStart { added: added?, removed: request.index_of(&request.remove, &view.list) })
+        }
+        Either::Right(_) => Err(RegisterError::OutcomeUnknown.into()),
+    }
+}
+
+/// Changes the list until this daemon reads it with the plan. Returns the index of the new server.
+async fn write_plan(cluster: &Cluster, request: &ResizeRequest) -> Result<Option<NodeIndex>, ResizeError> {
+    let clock = &cluster.runtime.clock;
+    loop {
+        let view = cluster.views.current().ok_or(RegisterError::OutcomeUnknown)?;
+        match request.plan(&view.list) {
+            Ok(planned) if planned == view.list => return Ok(request.index_of(&request.add, &planned)),
+            Ok(_) => {}
+            Err(ResizeRefusal::NoSuchNode(_)) if request.add.is_none() => return Ok(None),
+            // Another request came in between. It may also have canceled this one.
+            Err(_) => return Err(RegisterError::OutcomeUnknown.into()),
+        }
+        // An earlier attempt may have been agreed on and canceled, so each has a mark of its own.
+        let attempt = ResizeRequest { mark: rounds::fresh_memory(cluster).0, ..request.clone() };
+        rounds::change(cluster, Some(MemberChange::Plan(attempt))).await;
+        cluster.views.request_refresh();
+        clock.sleep_until(clock.now() + RETRY).await;
+    }
+}
+
+fn check_remaining(cluster: &Cluster, view: &View, resize: Resize) -> Result<(), ResizeError> {
+    let staying = || view.list.size().indexes().filter(|node| Some(*node) != resize.removing);
+    let available = staying().filter(|node| cluster.is_reachable(view, *node)).chain(resize.adding).count();
+    let needed = ClusterSize::of(staying().chain(resize.adding)).quorum();
+    if available >= needed { Ok(()) } else { Err(ResizeError::TooFewLeft { available, needed }) }
+}
+
+/// A join removes what a server has of majorityd, so a new server must have nothing.
+async fn check_server(cluster: &Cluster, connector: &dyn Connector, location: &str) -> Result<(), String> {
+    let content = connector.inspect(location).await?;
+    for link in cluster.batchers().iter() {
+        if matches!(link.node().state(), NodeState::Ready(welcome) if welcome.run_id() == content.run_id) {
+            return Err(format!("it is the same server as node {}", link.index()));
+        }
+    }
+    match content.members {
+        None => Ok(()),
+        Some(_) => {
+            Err("it has data of a cluster; if no cluster needs that any more, run FLUSHDB on it".to_owned())
+        }
+    }
+}

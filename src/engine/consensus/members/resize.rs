@@ -1,0 +1,154 @@
+//! [`ResizeRequest`]: turns an operator's request into the plan in the member list. Pure.
+//!
+//! A plan leaves the N nodes as they are. They change when a join or a drain ends, and those begin only
+//! under a committed plan. "Growing and shrinking" in `docs/internals/protocol.md` has the reasons.
+
+use super::{Member, MemberList, MemberState, Resize, rules};
+use crate::types::ids::{MemoryId, NodeIndex, ProposerId};
+use crate::types::limits::NODES_MAX;
+
+/// A request to add a server, to remove one, or to replace one by another.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ResizeRequest {
+    /// The location of the new server.
+    pub add: Option<String>,
+    /// The location of the old server.
+    pub remove: Option<String>,
+    /// The daemon's configured servers. The first resize writes them into the list.
+    pub configured: Vec<String>,
+    /// See [`Resize::daemon`].
+    pub daemon: ProposerId,
+    /// See [`Resize::mark`].
+    pub mark: u64,
+}
+
+/// Why the member list does not allow a request.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum ResizeRefusal {
+    /// The server to remove is not in the list.
+    #[error("{0} is not a node of the cluster")]
+    NoSuchNode(String),
+    /// The server that should replace another one is in the list.
+    #[error("{0} is a node of the cluster already, so it can't replace one")]
+    KnownNode(String),
+    /// This server is being added.
+    #[error("{0} is still being added; wait for that, or cancel it by removing this server")]
+    StillAdding(String),
+    /// This server is being removed.
+    #[error("{0} is still being removed; wait for that, or cancel it by adding this server")]
+    StillRemoving(String),
+    /// The cluster has its largest size.
+    #[error("a cluster can't have more than {NODES_MAX} nodes")]
+    TooMany,
+    /// The cluster has one node.
+    #[error("the last node can't be removed")]
+    LastNode,
+}
+
+impl ResizeRequest {
+    /// The list with the plan. It is the old one if the request is fulfilled or under way. The opposite of
+    /// the plan that is under way cancels it.
+    ///
+    /// # Errors
+    /// A [`ResizeRefusal`].
+    pub fn plan(&self, old: &MemberList) -> Result<MemberList, ResizeRefusal> {
+        let mut list = old.clone();
+        if list.servers.are_configured() {
+            list.servers.locations = self.configured.iter().cloned().map(Some).collect();
+        }
+        let (known, removing) = (self.index_of(&self.add, old), self.index_of(&self.remove, old));
+        let planned = (list.servers.adding(), list.servers.removing());
+        match (&self.add, &self.remove) {
+            (Some(_), None) if known.is_some() && known == planned.1 => list.cancel_resize(),
+            (None, Some(_)) if removing.is_some() && removing == planned.0 => list.cancel_resize(),
+            (Some(_), _) if known.is_some() && (removing.is_none() || removing == planned.1) => {
+                return Ok(old.clone());
+            }
+            (Some(add), _) if known.is_some() => return Err(ResizeRefusal::KnownNode(add.clone())),
+            (_, Some(remove)) if removing.is_none() => return Err(ResizeRefusal::NoSuchNode(remove.clone())),
+            (None, _) if removing == planned.1 => return Ok(old.clone()),
+            _ => self.begin(&mut list, removing)?,
+        }
+        Ok(list)
+    }
+
+    /// The index that a server has in a list.
+    pub fn index_of(&self, location: &Option<String>, list: &MemberList) -> Option<NodeIndex> {
+        let wanted = location.as_ref()?;
+        let index = match list.servers.are_configured() {
+            true => self.configured.iter().position(|other| other == wanted),
+            false => list.servers.locations.iter().position(|other| other == location),
+        };
+        index.map(|index| NodeIndex(index as u8))
+    }
+
+    fn begin(&self, list: &mut MemberList, removing: Option<NodeIndex>) -> Result<(), ResizeRefusal> {
+        let servers = &list.servers;
+        if rules::must_wait(servers.resize.is_some()) {
+            let location = |node: Option<NodeIndex>| Some(servers.location(node?)?.to_owned());
+            return Err(match location(servers.adding()) {
+                Some(adding) => ResizeRefusal::StillAdding(adding),
+                None => ResizeRefusal::StillRemoving(location(servers.removing()).unwrap_or_default()),
+            });
+        }
+        match list.size().nodes() + usize::from(self.add.is_some()) - usize::from(removing.is_some()) {
+            0 => return Err(ResizeRefusal::LastNode),
+            1..=NODES_MAX => {}
+            _ => return Err(ResizeRefusal::TooMany),
+        }
+        let adding = self.add.as_ref().map(|location| self.insert(list, location));
+        list.servers.resize = Some(Resize { adding, removing, daemon: self.daemon, mark: self.mark });
+        Ok(())
+    }
+
+    /// Gives a server the lowest free index. It is `out`, so it joins as soon as a daemon reaches it.
+    fn insert(&self, list: &mut MemberList, location: &str) -> NodeIndex {
+        let index = list.servers.locations.iter().position(Option::is_none).unwrap_or_else(|| {
+            list.servers.locations.push(None);
+            list.entries.push(Member::NONE);
+            list.entries.len() - 1
+        });
+        list.servers.locations[index] = Some(location.to_owned());
+        list.entries[index] = Member { state: MemberState::Out, memory: MemoryId(self.mark) };
+        NodeIndex(index as u8)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::list::testing::list;
+    use super::*;
+
+    fn plan(old: &MemberList, add: &str, remove: &str) -> Result<MemberList, ResizeRefusal> {
+        let [add, remove] = [add, remove].map(|text| (!text.is_empty()).then(|| text.to_owned()));
+        let configured = ('a'..).take(old.entries.len()).map(String::from).collect();
+        ResizeRequest { add, remove, configured, daemon: ProposerId(1), mark: 7 }.plan(old)
+    }
+
+    #[test]
+    fn plans_keep_the_size_and_can_be_repeated_or_canceled() {
+        for ((add, remove), cancel) in
+            [(("x", ""), ("", "x")), (("", "a"), ("a", "")), (("x", "a"), ("", "x"))]
+        {
+            let planned = plan(&list(), add, remove).unwrap();
+            assert!(planned.servers.resize.is_some() && planned.size() == list().size());
+            assert_eq!(plan(&planned, add, remove).as_ref(), Ok(&planned));
+            let canceled = plan(&planned, cancel.0, cancel.1).unwrap();
+            assert_eq!((canceled.servers.resize, canceled.nodes().count()), (None, 3));
+        }
+        assert_eq!(plan(&list(), "a", ""), Ok(list()));
+    }
+
+    #[test]
+    fn impossible_requests_are_refused() {
+        let of_size = |nodes| MemberList { entries: vec![list().entries[0]; nodes], ..list() };
+        let (adding, removing) = (plan(&list(), "x", "").unwrap(), plan(&list(), "", "a").unwrap());
+        assert_eq!(plan(&adding, "", "b"), Err(ResizeRefusal::StillAdding("x".into())));
+        assert_eq!(plan(&removing, "x", ""), Err(ResizeRefusal::StillRemoving("a".into())));
+        assert_eq!(plan(&list(), "x", "y"), Err(ResizeRefusal::NoSuchNode("y".into())));
+        assert_eq!(plan(&list(), "a", "b"), Err(ResizeRefusal::KnownNode("a".into())));
+        assert_eq!(plan(&of_size(1), "", "a"), Err(ResizeRefusal::LastNode));
+        assert_eq!(plan(&of_size(7), "x", ""), Err(ResizeRefusal::TooMany));
+        assert_eq!(plan(&of_size(7), "x", "a").unwrap().servers.adding(), Some(NodeIndex(7)));
+    }
+}

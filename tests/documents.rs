@@ -1,7 +1,7 @@
-//! Keeps the documents true: runs every command of the README and the tutorial, parses the commands
-//! in the guides, and checks links and settings.
+//! Keeps the documents true: runs every command of the README, the tutorial and the guides to backups
+//! and resizing, parses the commands in the other guides, and checks links and settings.
 //!
-//! In the README and the tutorial, a block that starts with ```` ```sh ```` is for the reader's
+//! In the documents that are run, a block that starts with ```` ```sh ```` is for the reader's
 //! main terminal. A block that starts with ```` ```sh daemon ```` is for another terminal and runs
 //! until the next such block, or until the end: the reader stops it with Ctrl-C, and this test does
 //! the same.
@@ -214,6 +214,13 @@ fn resizing_commands_run() {
     let guide = include_str!("../docs/guides/resizing.md");
     let Some(output) = run("docs/guides/resizing.md", guide, &["redis-server"]) else { return };
     assert_shows(&output, &["4 nodes tolerate no more", "still here", "Update nodes.addresses"]);
+}
+
+#[test]
+fn backup_commands_run() {
+    let guide = include_str!("../docs/guides/backup.md");
+    let Some(output) = run("docs/guides/backup.md", guide, &["redis-server"]) else { return };
+    assert_shows(&output, &["restored: hello alice", "the rate is 19", "from the files"]);
 }
 
 /// All documents, by their path from the top folder.

@@ -30,6 +30,7 @@ const ENGINE: Modules = &[
     ("lock", &[REGISTERS]),
     ("queue", &[REGISTERS]),
     ("kv", &[REGISTERS]),
+    ("backup", &[REGISTERS, &["kv", "lock", "queue"]]),
     ("session", &[&["runtime"]]),
 ];
 
@@ -52,7 +53,11 @@ const DAEMON: Modules = &[
     ("redis", &[&["config", "node", "runtime", "security", "types"]]),
     (
         "grpc",
-        &[SERVICES, CLUSTER_STATE, &["consensus::register::RegisterError", "proto", "security", "session"]],
+        &[
+            SERVICES,
+            CLUSTER_STATE,
+            &["backup", "consensus::register::RegisterError", "proto", "security", "session"],
+        ],
     ),
     (
         "console",

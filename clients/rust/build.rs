@@ -8,7 +8,8 @@ use prost::Message;
 
 /// A link to the `proto/` of the repository, which packages of this crate contain as a copy.
 const ROOT: &str = "proto";
-const FILES: [&str; 6] = [
+const FILES: [&str; 7] = [
+    "majority/v1/backup.proto",
     "majority/v1/cluster.proto",
     "majority/v1/common.proto",
     "majority/v1/kv.proto",

@@ -7,6 +7,7 @@
 //! their error messages. `leased_command` runs the commands of `majorityd lock` and `majorityd
 //! queue work`.
 
+pub mod backup;
 pub mod bench;
 pub mod check;
 pub mod cluster;
@@ -121,6 +122,16 @@ pub enum Command {
     Status(status::StatusArgs),
     /// List, add, remove and replace Redis servers; bootstrap and upgrade the cluster
     Cluster(cluster::ClusterArgs),
+    /// Write keys, queues, items and the tokens of locks to a backup file
+    ///
+    /// The cluster keeps serving. The file has every record that exists during the whole export, each as
+    /// of the moment when it was read. docs/guides/backup.md describes the file.
+    Export(backup::ExportArgs),
+    /// Read a backup file into a cluster
+    ///
+    /// Stores the records that the cluster lacks, so you can repeat the command. Stop all clients first:
+    /// a backup has no leases.
+    Import(backup::ImportArgs),
     /// Create a bearer token for a client
     ///
     /// Prints the token, then the `token_sha256` line to add to the daemon's access.file. The token
@@ -191,6 +202,8 @@ fn run(arguments: impl IntoIterator<Item = OsString>) -> u8 {
         Command::Queue(command) => block_on(command.run()),
         Command::Status(command) => block_on(command.run()),
         Command::Cluster(command) => block_on(command.run()),
+        Command::Export(command) => block_on(command.run()),
+        Command::Import(command) => block_on(command.run()),
         Command::Token(command) => block_on(command.run()),
         Command::Bench(command) => block_on_few(command.run()),
         Command::Completions(command) => command.run(Cli::command()),

@@ -5,6 +5,7 @@
 //!
 //! A module imports only modules below it.
 //!
+//! * [`backup`]: exports and imports the data of all services.
 //! * [`session`]: the leases that a session's heartbeats extend.
 //! * [`lock`], [`queue`], [`kv`]: the rules of each service, and the service around them.
 //! * [`extension`]: when the daemon extends leases for its clients.
@@ -12,6 +13,7 @@
 //! * [`node`]: the operations of a node, their Lua script, and an embedded node.
 //! * [`counters`], [`types`], [`runtime`]: used by all others.
 
+pub mod backup;
 pub mod consensus;
 pub mod counters;
 pub mod extension;

@@ -10,14 +10,14 @@ use prost::Message;
 use tonic::body::Body;
 
 use super::access::names::{
-    ApiRequest, NamedResource, canceled, consumed, each, name, prefix, watched, written,
+    ApiRequest, NamedResource, canceled, consumed, each, exported, imported, name, prefix, watched, written,
 };
 use super::handler::{ExchangeHandler, ExchangeRequest, Handler, StreamHandler, StreamRequest, UnaryRequest};
 use super::method::{Entrance, Method};
 use super::reason::Reason;
 use super::routes::Routes;
 use super::unary::Answer;
-use super::{cluster, kv, lock, queue, session};
+use super::{backup, cluster, kv, lock, queue, session};
 use crate::proto::v1;
 use crate::security::access::{Need, Right, Service};
 use crate::telemetry::calls::CallMeter;
@@ -222,6 +222,11 @@ methods! {
     unary("ClusterService/ResizeCluster", ResizeClusterRequest => ResizeClusterResponse,
         cluster::resize_cluster)
         needs(MANAGE_CLUSTER, |_| vec![]);
+
+    stream("BackupService/Export", ExportRequest => ExportResponse, backup::export::export)
+        needs(READ_CLUSTER, exported);
+    unary("BackupService/Import", ImportRequest => ImportResponse, backup::import::import)
+        needs(MANAGE_CLUSTER, |r| r.records.iter().flat_map(imported).collect());
 
     exchange("SessionService/Session", SessionRequest => SessionResponse, session::session)
         needs(Entrance::Session, |_| vec![]);

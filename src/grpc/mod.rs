@@ -12,8 +12,9 @@
 //! requests, [`reason`] all errors. Nothing here decides anything about locks, queues or keys.
 
 pub mod access;
+pub mod backup;
 pub mod budget;
-pub mod call;
+mod call;
 mod call_record;
 mod cluster;
 pub mod deadline;

@@ -4,6 +4,7 @@
 #![expect(clippy::unwrap_used, reason = "a test that can't go on fails")]
 
 mod access;
+mod backup;
 mod bench;
 #[path = "../support/certificates.rs"]
 mod certificates;

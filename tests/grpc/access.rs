@@ -142,7 +142,9 @@ fn naming(path: &str, name: &str) -> Bytes {
     let named = text(name.as_bytes());
     match path.rsplit('/').next().unwrap() {
         "BatchSet" | "Consume" => text(&named),
-        "GetStatus" | "WatchStatus" | "BootstrapCluster" | "UpgradeCluster" => Vec::new(),
+        "GetStatus" | "WatchStatus" | "BootstrapCluster" | "UpgradeCluster" | "Export" | "Import" => {
+            Vec::new()
+        }
         _ => named,
     }
     .into()
@@ -351,6 +353,39 @@ async fn every_name_in_a_request_is_checked() {
     assert!(seen.iter().all(|key| key.key.starts_with("mine/")), "{seen:?}");
     // An invalid request for a name that is not granted reveals neither.
     denied(within(kv.get(v1::GetRequest { key: String::new() })).await, "");
+}
+
+#[tokio::test]
+async fn backups_require_rights_on_their_data() {
+    use v1::backup_record::Record;
+    let grants = [
+        grant("\"cluster\"", "\"\"", "\"read\", \"admin\""),
+        grant("\"locks\", \"queues\", \"keys\"", "\"mine/\"", "\"read\", \"use\""),
+        grant("\"queues\"", "\"mine/\"", "\"admin\""),
+    ];
+    let served = Guarded::new(&identity("me", &grants.each_ref().map(String::as_str))).cluster.daemon().await;
+    let mut client = v1::backup_service_client::BackupServiceClient::new(known(&served, "me").await);
+    for (name, is_refused) in [("mine/a", false), ("mine", true), ("other/a", true)] {
+        let name = || name.to_owned();
+        for export in [
+            v1::ExportRequest { lock_prefix: Some(name()), ..Default::default() },
+            v1::ExportRequest { queue_prefix: Some(name()), ..Default::default() },
+            v1::ExportRequest { key_prefix: Some(name()), ..Default::default() },
+        ] {
+            let result = client.export(export.clone()).await;
+            assert_eq!(result.is_err_and(|status| is_refusal(&status)), is_refused, "{export:?}");
+        }
+        for record in [
+            Record::Lock(v1::BackupLock { name: name(), ..Default::default() }),
+            Record::Key(v1::BackupKey { name: name(), ..Default::default() }),
+            Record::Queue(v1::BackupQueue { name: name(), ..Default::default() }),
+            Record::Item(v1::BackupItem { queue: name(), ..Default::default() }),
+        ] {
+            let records = vec![v1::BackupRecord { record: Some(record.clone()) }];
+            let result = client.import(v1::ImportRequest { records, overwrite: false }).await;
+            assert_eq!(result.is_err_and(|status| is_refusal(&status)), is_refused, "{record:?}");
+        }
+    }
 }
 
 #[tokio::test]

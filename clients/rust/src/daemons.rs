@@ -12,6 +12,7 @@ use super::call::{may_succeed_elsewhere, request};
 use super::error::ClientError;
 use super::security::{Bearer, Security};
 use crate::limits;
+use crate::proto::v1::backup_service_client::BackupServiceClient;
 use crate::proto::v1::cluster_service_client::ClusterServiceClient;
 use crate::proto::v1::kv_service_client::KvServiceClient;
 use crate::proto::v1::lock_service_client::LockServiceClient;
@@ -143,6 +144,11 @@ impl Daemons {
     /// The cluster service of the current daemon.
     pub fn cluster(&self) -> ClusterStub {
         ClusterServiceClient::new(self.connection())
+    }
+
+    /// The backup service of the current daemon.
+    pub fn backup(&self) -> BackupServiceClient<Connection> {
+        BackupServiceClient::new(self.connection()).max_decoding_message_size(ANSWER_BYTES_MAX)
     }
 
     /// Makes a call, and repeats it at the next daemon while the current one can't be reached. Each

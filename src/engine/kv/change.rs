@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-use super::value::{CompletedRequest, Expiry, KeyValue, Stored, StoredEffect, millis};
+use super::value::{CompletedRequest, Expiry, KeyBackup, KeyValue, Stored, StoredEffect, millis};
 use super::{Effect, Entry, Fence, Mutation, Precondition, Write, Written, rules};
 use crate::consensus::register::{Attempt, Kind, Publish, Verdict};
 use crate::node::operation::{Record, Stamp};
@@ -37,6 +37,13 @@ pub enum KeyChange {
     Write(Mutation),
     /// Remove what has expired. Background work sends this for keys that no client reads.
     Tidy,
+    /// Store an exported value. Answers like a write that requires an absent key.
+    Restore {
+        /// The value.
+        backup: KeyBackup,
+        /// Also if the key has another value.
+        overwrite: bool,
+    },
 }
 
 /// The answer to a [`KeyChange`].
@@ -103,6 +110,20 @@ impl Kind for KeyKind {
             KeyChange::Tidy => {
                 let answer = KeyAnswer::Read(read(&current, attempt));
                 (current, answer)
+            }
+            KeyChange::Restore { backup, overwrite } => {
+                let is_wanted = *overwrite || current.stored.is_none();
+                match is_wanted {
+                    true => {
+                        let new = restored(backup, current, attempt);
+                        let effect = Effect::Set { version: new.version, ttl: backup.entry.remaining };
+                        (new, KeyAnswer::Written(Written { effect, previous: None, repeated: false }))
+                    }
+                    false => {
+                        let refused = WriteRefusal::Precondition(Some(current.version));
+                        (current, KeyAnswer::Refused(refused))
+                    }
+                }
             }
             KeyChange::Write(mutation) => match write(mutation, &current, attempt) {
                 Ok((new, written)) => (new, KeyAnswer::Written(written)),
@@ -193,6 +214,18 @@ fn store(value: &mut KeyValue, data: Bytes, expiry: Option<Expiry>, attempt: &At
     count_write(value, attempt);
 }
 
+/// The key with an exported value. Of two fences of a lock the higher one stays.
+fn restored(backup: &KeyBackup, mut value: KeyValue, attempt: &Attempt<'_>) -> KeyValue {
+    let expiry =
+        backup.entry.remaining.map(|ttl| Expiry { stamp: stamp(EXPIRY_STAMP, attempt), ttl_ms: millis(ttl) });
+    store(&mut value, backup.entry.data.clone(), expiry, attempt);
+    let own = std::mem::take(&mut value.fences);
+    for (lock, token) in backup.fences.iter().chain(&own) {
+        note_fence(lock, *token, &mut value, attempt);
+    }
+    value
+}
+
 /// Each write and removal gets a new version.
 fn count_write(value: &mut KeyValue, attempt: &Attempt<'_>) {
     value.writes += 1;
@@ -211,7 +244,7 @@ fn write(
     let mut new = old.clone();
     let effect = carry_out(&mutation.write, &mut new, attempt)?;
     if let Some(fence) = &mutation.fence {
-        note_fence(fence, &mut new, attempt);
+        note_fence(fence.lock.as_str(), fence.token, &mut new, attempt);
     }
     if let Some(id) = mutation.request
         && rules::must_remember(&effect)
@@ -261,10 +294,10 @@ fn check_fence(fence: Option<&Fence>, old: &KeyValue) -> Result<(), WriteRefusal
 
 /// Remembers the token. The latest fence is the last one. If there are too many, the first goes: no
 /// client has written under that lock for longest.
-fn note_fence(fence: &Fence, new: &mut KeyValue, attempt: &Attempt<'_>) {
-    let known = new.fences.iter().position(|(lock, _)| lock == fence.lock.as_str());
+fn note_fence(lock: &str, token: Token, new: &mut KeyValue, attempt: &Attempt<'_>) {
+    let known = new.fences.iter().position(|(known, _)| known == lock);
     let highest = known.map_or(Token::ZERO, |at| new.fences.remove(at).1);
-    new.fences.push((fence.lock.as_str().to_owned(), fence.token.max(highest)));
+    new.fences.push((lock.to_owned(), token.max(highest)));
     let surplus = new.fences.len().saturating_sub(limits::FENCES_MAX);
     new.fences.drain(..surplus);
     if new.stored.is_none() {

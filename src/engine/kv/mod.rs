@@ -11,6 +11,7 @@
 //!
 //! This file has the requests and answers of that interface.
 
+mod backup;
 pub mod change;
 mod core;
 pub mod error;
@@ -31,6 +32,7 @@ use bytes::Bytes;
 pub use self::core::KeySettings;
 pub use error::KvError;
 pub use keys::Keys;
+pub use value::KeyBackup;
 
 use crate::types::ids::{Key, LockName, RequestId};
 use crate::types::token::Token;

@@ -33,6 +33,15 @@ pub struct KeyValue {
     pub fences_stamp: Option<Stamp>,
 }
 
+/// What an export keeps of a key.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct KeyBackup {
+    /// Value, version and the rest of the TTL.
+    pub entry: Entry,
+    /// As in [`KeyValue::fences`].
+    pub fences: Vec<(String, Token)>,
+}
+
 /// The value of a key.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Stored {

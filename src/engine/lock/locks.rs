@@ -7,11 +7,13 @@ use std::time::Duration;
 use futures::FutureExt;
 use futures::future::{self, BoxFuture};
 
+use super::change::LockKind;
 use super::change::{LockAnswer, LockChange};
 use super::core::{LockCore, LockSettings};
 use super::value::LockValue;
 use super::{Lease, LockError, LockPage, LockView, TokenCheck, WaitingClient, rules};
 use crate::consensus::Cluster;
+use crate::consensus::register::Registers;
 use crate::consensus::register::{Observed, Sweep};
 use crate::runtime::Moment;
 use crate::types::ids::{LeaseId, LockName, NodeIndex, Owner};
@@ -189,6 +191,13 @@ impl Locks {
         while !self.core.wait_queues.is_empty() && clock.now() < until {
             clock.sleep_until(clock.now() + SETTLE_INTERVAL).await;
         }
+    }
+}
+
+impl Locks {
+    /// The registers, for export and import: a backup has only the tokens of locks.
+    pub(crate) fn registers(&self) -> &Registers<LockKind> {
+        &self.core.registers
     }
 }
 

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-use super::value::{Item, ItemValue, QueueValue, StoredState, Timer, millis};
+use super::value::{Item, ItemBackup, ItemValue, QueueValue, StoredState, Timer, millis};
 use super::{Edited, ItemContent, ItemState, QueueOptions, QueueOptionsPatch, Settled, rules};
 use crate::consensus::register::{Attempt, Kind, Publish, Verdict};
 use crate::node::operation::{QueuePosition, Record, Stamp};
@@ -26,6 +26,8 @@ pub struct ItemKind;
 pub enum ItemChange {
     /// Put the item into the queue, unless its id is known.
     Put(PutItem),
+    /// Store an exported item, unless its id is known. Answers like a put.
+    Restore(Box<ItemBackup>),
     /// Lease the item. If it has used up its attempts, bury it instead; if it has expired, remove
     /// it.
     Lease {
@@ -174,6 +176,7 @@ impl Kind for ItemKind {
     fn apply(change: &ItemChange, old: &ItemValue, attempt: &Attempt<'_>) -> ItemVerdict {
         match change {
             ItemChange::Put(put) => apply_put(put, old, attempt),
+            ItemChange::Restore(backup) => apply_restore(backup, old, attempt),
             ItemChange::Lease { lease_id, ttl, max_attempts, retention } => {
                 apply_lease((*lease_id, *ttl), *max_attempts, *retention, old, attempt)
             }
@@ -406,6 +409,36 @@ fn apply_put(put: &PutItem, old: &ItemValue, attempt: &Attempt<'_>) -> ItemVerdi
     }
 }
 
+fn apply_restore(backup: &ItemBackup, old: &ItemValue, attempt: &Attempt<'_>) -> ItemVerdict {
+    if old.item.as_ref().is_some_and(|item| rules::is_duplicate(item, attempt.ages)) {
+        return Verdict::Unchanged(ItemAnswer::Known);
+    }
+    let ItemBackup { view, order } = backup;
+    let remaining = view.remaining.unwrap_or_default();
+    let item = Item {
+        state: StoredState::Ready,
+        content: view.content.clone(),
+        order: *order,
+        put_by: attempt.ballot.proposer,
+        put_unix_ms: view.put_unix_ms,
+        attempts: view.attempts,
+        token: view.token,
+        reason: view.reason.clone(),
+        expiry: view
+            .content
+            .expires_after
+            .map(|after| timer_of(view.expires_in.unwrap_or(remaining + after), attempt)),
+    };
+    let item = match view.state {
+        // No consumer has a lease of this cluster, so it is as if the lease had expired.
+        ItemState::Ready | ItemState::Leased => item,
+        ItemState::Delayed => Item { state: ready_after(remaining, attempt), ..item },
+        ItemState::Dead => Item { state: StoredState::Dead, ..item },
+        ItemState::Done => done(&item, remaining, attempt),
+    };
+    changed(item, ItemAnswer::Put)
+}
+
 fn apply_lease(
     lease: (LeaseId, Duration),
     max_attempts: u32,
@@ -478,6 +511,13 @@ pub struct QueueKind;
 pub enum QueueChange {
     /// Change some settings. Creates the queue if it does not exist.
     Configure(QueueOptionsPatch),
+    /// Store exported settings. Answers with those from before.
+    Restore {
+        /// The settings.
+        options: QueueOptions,
+        /// Also if the queue exists.
+        overwrite: bool,
+    },
     /// Pause or resume the queue, if it exists.
     Pause(bool),
     /// Delete the queue's settings, and with them the queue.
@@ -514,6 +554,13 @@ impl Kind for QueueKind {
             QueueChange::Configure(patch) => {
                 let options = patch.applied_to(old.options.clone().unwrap_or_default());
                 with_options(old, options)
+            }
+            QueueChange::Restore { options, overwrite } => {
+                let answer = old.options.clone().map_or(QueueAnswer::NoSuchQueue, QueueAnswer::Options);
+                match *overwrite || old.options.is_none() {
+                    true => Verdict::Changed(QueueValue { options: Some(options.clone()) }, answer),
+                    false => Verdict::Unchanged(answer),
+                }
             }
             QueueChange::Pause(is_paused) => match old.options.clone() {
                 Some(options) => with_options(old, QueueOptions { is_paused: *is_paused, ..options }),
@@ -554,7 +601,8 @@ fn with_options(old: &QueueValue, options: QueueOptions) -> Verdict<QueueValue, 
 }
 
 impl QueueOptionsPatch {
-    fn applied_to(&self, old: QueueOptions) -> QueueOptions {
+    /// These settings with the changes.
+    pub fn applied_to(&self, old: QueueOptions) -> QueueOptions {
         QueueOptions {
             lease_ttl: self.lease_ttl.unwrap_or(old.lease_ttl),
             max_attempts: self.max_attempts.unwrap_or(old.max_attempts),

@@ -18,6 +18,7 @@
 //! This file has the requests and answers of that interface.
 
 mod admin;
+mod backup;
 mod census;
 pub mod change;
 mod consume;
@@ -47,6 +48,7 @@ pub use self::core::QueueSettings;
 pub use content::ItemContent;
 pub use error::QueueError;
 pub use queues::Queues;
+pub use value::ItemBackup;
 
 pub use crate::node::operation::MemberPosition;
 use crate::runtime::Moment;

@@ -97,6 +97,22 @@ impl OptionsCache {
         }
     }
 
+    /// Stores exported settings. Returns whether it did.
+    pub async fn restore(
+        &self,
+        queue: &QueueName,
+        options: QueueOptions,
+        overwrite: bool,
+        deadline: Moment,
+    ) -> Result<bool, RegisterError> {
+        let before = self
+            .registers
+            .change(queue.as_str(), QueueChange::Restore { options, overwrite }, deadline)
+            .await?;
+        self.cached.lock().remove(queue);
+        Ok(overwrite || before.answer == QueueAnswer::NoSuchQueue)
+    }
+
     /// Pauses or resumes a queue. Returns whether it exists.
     pub async fn pause(
         &self,

@@ -41,6 +41,15 @@ pub struct Item {
     pub expiry: Option<Timer>,
 }
 
+/// What an export keeps of an item.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ItemBackup {
+    /// The item. For one that is done, `remaining` is how long its id is still remembered.
+    pub view: ItemView,
+    /// As in [`Item::order`].
+    pub order: Token,
+}
+
 /// The state of an item as it is stored. A delay or lease that has expired stays in the value until
 /// the next change: see [`Item::state`].
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -405,6 +405,13 @@ mutants! {
     /// only. Section: Growing and shrinking.
     ResizesOverlap = "resizes-overlap",
 
+    // Export and import.
+    /// An export reads the keys of one member. Breaks: it has every acknowledged write. Section: Export
+    /// and import.
+    ExportsFromOne = "exports-from-one",
+    /// An import relies on the clock for new tokens. Breaks: tokens only grow. Section: Export and import.
+    ImportIgnoresTokens = "import-ignores-tokens",
+
     // Keys.
 
     /// A read trusts the first answer. It may then miss an acknowledged write. Section: Reading.

@@ -84,3 +84,37 @@ pub fn consumed(request: &v1::ConsumeRequest) -> Vec<NamedResource<'_>> {
         Some(Command::Ack(_) | Command::Nack(_)) | None => vec![],
     }
 }
+
+/// An export reads everything under its prefixes.
+pub fn exported(request: &v1::ExportRequest) -> Vec<NamedResource<'_>> {
+    let v1::ExportRequest { lock_prefix, queue_prefix, key_prefix } = request;
+    let prefixes =
+        [(Service::Locks, lock_prefix), (Service::Queues, queue_prefix), (Service::Keys, key_prefix)];
+    let resources = prefixes.into_iter().filter_map(|(service, prefix)| {
+        Some(NamedResource {
+            need: Some(Need { service, right: Right::Read }),
+            scope: AccessScope::Prefix(prefix.as_ref()?),
+        })
+    });
+    resources.collect()
+}
+
+/// A record needs the rights of the call that would have stored it.
+pub fn imported(record: &v1::BackupRecord) -> Vec<NamedResource<'_>> {
+    use v1::backup_record::Record;
+    let to_use = |service, name| also(Need { service, right: Right::Use }, name);
+    match &record.record {
+        Some(Record::Lock(lock)) => vec![to_use(Service::Locks, &lock.name)],
+        Some(Record::Key(key)) => key
+            .fences
+            .iter()
+            .map(|fence| also(READ_LOCK, &fence.lock))
+            .chain([to_use(Service::Keys, &key.name)])
+            .collect(),
+        Some(Record::Queue(queue)) => {
+            vec![also(Need { service: Service::Queues, right: Right::Admin }, &queue.name)]
+        }
+        Some(Record::Item(item)) => vec![to_use(Service::Queues, &item.queue)],
+        Some(Record::HighestToken(_)) | None => vec![],
+    }
+}

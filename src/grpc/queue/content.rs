@@ -11,7 +11,7 @@ use crate::queue::{ItemContent, NewItem};
 use crate::types::limits;
 
 impl Fields<'_> {
-    pub(super) fn new_item(&mut self, item: v1::NewItem) -> Option<NewItem> {
+    pub(in crate::grpc) fn new_item(&mut self, item: v1::NewItem) -> Option<NewItem> {
         let id = match &item.id {
             None => Some(None),
             Some(id) => self.item_id("id", id).map(Some),

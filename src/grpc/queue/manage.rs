@@ -80,6 +80,15 @@ fn parse_configure(
 ) -> Result<(QueueName, QueueOptionsPatch), Invalid> {
     let mut fields = Fields::new(limits);
     let queue = fields.queue("queue", &request.queue);
+    let patch = patch(&mut fields, &request);
+    fields.finish(queue.zip(patch))
+}
+
+/// The settings in a request.
+pub(in crate::grpc) fn patch(
+    fields: &mut Fields<'_>,
+    request: &v1::ConfigureQueueRequest,
+) -> Option<QueueOptionsPatch> {
     let lease_ttl = fields.lease_ttl("lease_ttl", request.lease_ttl.as_ref());
     let max_attempts = match request.max_attempts {
         None => Some(None),
@@ -97,22 +106,18 @@ fn parse_configure(
     };
     let retention = request.done_retention.as_ref();
     let done_retention = fields.delay_within("done_retention", retention, limits::DONE_RETENTION_MAX);
-    let parsed = || {
-        let patch = QueueOptionsPatch {
-            lease_ttl: lease_ttl?,
-            max_attempts: max_attempts?,
-            backoff_min: backoff_min?,
-            backoff_max: backoff_max?,
-            max_items: max_items?,
-            done_retention: done_retention?,
-        };
-        Some((queue?, patch))
-    };
-    fields.finish(parsed())
+    Some(QueueOptionsPatch {
+        lease_ttl: lease_ttl?,
+        max_attempts: max_attempts?,
+        backoff_min: backoff_min?,
+        backoff_max: backoff_max?,
+        max_items: max_items?,
+        done_retention: done_retention?,
+    })
 }
 
 /// All settings of a queue.
-fn options(options: &QueueOptions) -> v1::QueueSettings {
+pub(in crate::grpc) fn options(options: &QueueOptions) -> v1::QueueSettings {
     v1::QueueSettings {
         lease_ttl: Some(duration(options.lease_ttl)),
         max_attempts: options.max_attempts,

@@ -17,7 +17,7 @@ use crate::types::ids::{ItemId, QueueName};
 use crate::types::limits;
 
 impl Fields<'_> {
-    fn queue(&mut self, field: &'static str, text: &str) -> Option<QueueName> {
+    pub(super) fn queue(&mut self, field: &'static str, text: &str) -> Option<QueueName> {
         self.name_of(field, text, QueueName::parse)
     }
 

@@ -17,6 +17,7 @@
 mod accept_batcher;
 pub mod ages;
 pub mod agreement;
+pub mod backup;
 pub mod batch_read;
 pub mod cancellation;
 mod change_queue;

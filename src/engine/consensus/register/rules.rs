@@ -7,7 +7,7 @@ use std::time::Duration;
 use crate::node::operation::Stamp;
 use crate::runtime::mutant::{self, Mutant};
 use crate::types::quorum::{ClusterSize, QuorumStatus, Tally};
-use crate::types::token::Ballot;
+use crate::types::token::{Ballot, Token};
 
 // ---- What answers show
 
@@ -111,4 +111,14 @@ pub(super) fn is_claimed(is_promised: bool) -> bool {
 /// A round counts answers by the size of the list that they were given under.
 pub(super) fn counts_by_new_size() -> bool {
     !mutant::is_on(Mutant::RoundKeepsSize)
+}
+
+/// An export reads the keys of a quorum, because any member may have missed a register.
+pub(super) fn members_to_scan(size: ClusterSize) -> usize {
+    if mutant::is_on(Mutant::ExportsFromOne) { 1 } else { size.quorum() }
+}
+
+/// Tokens continue above those of an import, whatever the clocks say.
+pub(super) fn imported_token(token: Token) -> Token {
+    if mutant::is_on(Mutant::ImportIgnoresTokens) { Token::ZERO } else { token }
 }

@@ -22,6 +22,7 @@
 //! Two mechanisms have no schedule: that only the memory id whose `end_join` succeeded becomes a
 //! member, and the delay before a record is removed, on which no guarantee depends.
 
+mod backup;
 mod batch_reads;
 mod client_events;
 mod cluster;

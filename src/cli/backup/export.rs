@@ -1,0 +1,162 @@
+//! `majorityd export`.
+
+use std::fs::{self, File};
+use std::io::{self, BufWriter, IsTerminal as _, Write};
+use std::path::{Path, PathBuf};
+use std::time::{Duration, UNIX_EPOCH};
+
+use clap::{Args, ValueEnum};
+use serde_json::json;
+use tonic::{Request, Status};
+
+use super::format::{FORMAT, Frame, write_line};
+use super::progress::RecordCounter;
+use crate::cli::connect::ClientFlags;
+use crate::cli::exit_code::{EXIT_FAILURE, EXIT_OK};
+use crate::cli::failure::Failed;
+use crate::cli::output::{Output, dynamic, print_json, print_line};
+use crate::client::{CALL_TIMEOUT, Connection, Daemons};
+use crate::proto::v1;
+use crate::proto::v1::backup_service_client::BackupServiceClient;
+use crate::runtime::system;
+
+/// The command line of `majorityd export`.
+#[derive(Debug, Args)]
+#[command(after_help = "\
+Examples:
+  majorityd export backup.jsonl
+  majorityd export --service keys --prefix billing/ | gzip > billing.jsonl.gz
+
+Exit codes:
+  0   the backup is complete
+  1   the file can't be written, or access was denied
+  64  invalid command line
+  69  no daemon answers, or it has no quorum")]
+pub struct ExportArgs {
+    /// The file to write; - for stdout. It is replaced only by a complete backup
+    #[arg(default_value = "-")]
+    file: PathBuf,
+
+    /// Export only locks, queues and keys whose names start with this
+    #[arg(long, default_value = "", hide_default_value = true, value_name = "TEXT")]
+    prefix: String,
+
+    /// Export only these services, separated by commas [default: all]
+    #[arg(long, value_enum, value_delimiter = ',')]
+    service: Vec<Service>,
+
+    /// The daemons to call.
+    #[command(flatten)]
+    client: ClientFlags,
+
+    /// Format of the summary
+    #[arg(long, short, value_enum, default_value_t)]
+    output: Output,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+enum Service {
+    Locks,
+    Queues,
+    #[value(alias = "kv")]
+    Keys,
+}
+
+#[derive(Debug, thiserror::Error)]
+enum ExportError {
+    #[error(transparent)]
+    Call(#[from] Status),
+    #[error(transparent)]
+    Write(#[from] io::Error),
+}
+
+impl ExportArgs {
+    /// Runs the command. Returns the exit code.
+    pub async fn run(self) -> u8 {
+        let mut daemons = match self.client.connect() {
+            Ok(client) => client.daemons(),
+            Err(code) => return code,
+        };
+        let code = match self.export(&mut daemons).await {
+            Ok(()) => return EXIT_OK,
+            Err(ExportError::Call(status)) => Failed::Call(status).print(&daemons),
+            Err(ExportError::Write(error)) => {
+                eprintln!("majorityd: can't write to {:?}: {error}", self.file);
+                EXIT_FAILURE
+            }
+        };
+        eprintln!("majorityd: the export has failed, so there is no new backup");
+        code
+    }
+
+    async fn export(&self, daemons: &mut Daemons) -> Result<(), ExportError> {
+        if self.file == Path::new("-") || self.file == Path::new("/dev/stdout") {
+            return self.write(daemons, io::stdout()).await.map(drop);
+        }
+        let records = match fs::metadata(&self.file) {
+            // A pipe or a device must not be replaced.
+            Ok(found) if !found.is_file() => self.write(daemons, File::create(&self.file)?).await?,
+            _ => self.replace_file(daemons).await?,
+        };
+        match self.output {
+            Output::Json => print_json(&json!({ "records": records })),
+            Output::Text => print_line(&format!("Exported {records} records to {}.", self.file.display())),
+        }
+        Ok(())
+    }
+
+    /// Writes a file beside the wanted one, and renames it when it is complete and on disk.
+    async fn replace_file(&self, daemons: &mut Daemons) -> Result<u64, ExportError> {
+        let path = fs::canonicalize(&self.file).or_else(|_| std::path::absolute(&self.file))?;
+        let folder = path.parent().unwrap_or(&path);
+        let partial = tempfile::Builder::new().prefix("majorityd-").suffix(".partial").tempfile_in(folder)?;
+        let records = self.write(daemons, partial.as_file()).await?;
+        partial.as_file().sync_all()?;
+        partial.persist(&path).map_err(io::Error::from)?;
+        File::open(folder)?.sync_all()?;
+        Ok(records)
+    }
+
+    /// Returns the number of records.
+    async fn write(&self, daemons: &mut Daemons, out: impl Write) -> Result<u64, ExportError> {
+        let prefix = |service| {
+            (self.service.is_empty() || self.service.contains(&service)).then(|| self.prefix.clone())
+        };
+        let message = v1::ExportRequest {
+            lock_prefix: prefix(Service::Locks),
+            queue_prefix: prefix(Service::Queues),
+            key_prefix: prefix(Service::Keys),
+        };
+        // Without the request's deadline, which would apply to the whole export.
+        let call = |mut client: BackupServiceClient<Connection>, request: Request<_>| async move {
+            client.export(request.into_inner()).await
+        };
+        let mut stream = daemons.ask(Daemons::backup, message, CALL_TIMEOUT, call).await?;
+        let (mut out, mut counter, mut records) = (BufWriter::new(out), RecordCounter::new(), 0);
+        let is_shown = self.file == Path::new("-") && io::stdout().is_terminal();
+        let now = UNIX_EPOCH + Duration::from_millis(system::runtime().clock.wall_unix_ms());
+        write_line(
+            &mut out,
+            &Frame::Backup { format: FORMAT, time: humantime::format_rfc3339_seconds(now).to_string() },
+        )?;
+        // Only the last message proves the end: a stream may also be cut off without an error.
+        let mut is_last = false;
+        while !is_last {
+            let response = stream
+                .message()
+                .await?
+                .ok_or_else(|| Status::unavailable("the daemon ended the export early"))?;
+            is_last = response.last;
+            let record = response.record.filter(|record| record.record.is_some());
+            let record = record.ok_or_else(|| Status::failed_precondition("the daemon has data that this command does not know: use the daemon's version of majorityd"))?;
+            write_line(&mut out, &dynamic(&record))?;
+            records += 1;
+            if !is_shown {
+                counter.show(records);
+            }
+        }
+        write_line(&mut out, &Frame::End { records })?;
+        out.flush()?;
+        Ok(records)
+    }
+}

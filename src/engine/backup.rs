@@ -1,0 +1,251 @@
+//! [`Backups`]: exports and imports the data of all services, while the cluster serves. "Export and import"
+//! in `docs/internals/protocol.md` has the reasons.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::stream::{self, BoxStream};
+use futures::{StreamExt, TryStreamExt, future};
+
+use crate::consensus::register::RegisterError;
+use crate::consensus::register::backup::RegisterScan;
+pub use crate::consensus::register::backup::Restored;
+use crate::kv::{KeyBackup, Keys};
+use crate::lock::Locks;
+use crate::node::operation::RegisterKey;
+use crate::queue::{ItemBackup, QueueOptions, Queues};
+use crate::runtime::Moment;
+use crate::types::ids::{Key, LockName, QueueName};
+use crate::types::kind::{KIND_ITEM, KIND_KEY, KIND_LOCK};
+use crate::types::token::Token;
+
+/// How long a step of an export is tried. A long export should outlast the failure of a node.
+const PATIENCE: Duration = Duration::from_secs(10);
+/// The most registers that are read or written at a time: one batch for each node.
+const AT_ONCE: usize = 128;
+/// About how many bytes of values are read at a time.
+const READ_BYTES: usize = 4 << 20;
+
+/// One record of a backup.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum BackupRecord {
+    /// No register without a record has had a higher token.
+    HighestToken(Token),
+    /// A lock and its highest fencing token.
+    Lock(LockName, Token),
+    /// A key with a value.
+    Key(Key, KeyBackup),
+    /// The settings of a queue.
+    Queue(QueueName, QueueOptions),
+    /// An item of a queue.
+    Item(QueueName, ItemBackup),
+}
+
+/// For each service the prefix of the names to export; `None` to leave it out.
+#[derive(Clone, Debug, Default)]
+pub struct Selection {
+    /// For locks.
+    pub locks: Option<String>,
+    /// For queues, with their items.
+    pub queues: Option<String>,
+    /// For keys.
+    pub keys: Option<String>,
+}
+
+impl Selection {
+    fn contains(&self, key: &RegisterKey) -> bool {
+        let (prefix, name) = match key.parts() {
+            Some((KIND_LOCK, name)) => (&self.locks, name),
+            Some((KIND_ITEM, name)) => (&self.queues, name),
+            Some((KIND_KEY, name)) => (&self.keys, name),
+            Some(_) | None => return false,
+        };
+        prefix.as_ref().is_some_and(|prefix| name.starts_with(prefix))
+    }
+}
+
+/// The services of a daemon.
+#[derive(Clone)]
+pub struct Backups {
+    /// Has the tokens.
+    pub locks: Locks,
+    /// Has settings and items.
+    pub queues: Queues,
+    /// Has the values.
+    pub keys: Keys,
+}
+
+/// An export that is under way.
+struct Export {
+    backups: Backups,
+    selection: Selection,
+    stage: Stage,
+    scan: RegisterScan,
+    /// Registers that the scan has found.
+    unread: Vec<RegisterKey>,
+    /// How many of them to read next. It follows the size of their values.
+    step: usize,
+}
+
+enum Stage {
+    Start,
+    /// The queues after this name are next.
+    Queues(String),
+    Registers,
+    End,
+}
+
+impl Backups {
+    /// All records of a selection. The stream ends after an error.
+    pub fn export(self, selection: Selection) -> BoxStream<'static, Result<BackupRecord, RegisterError>> {
+        let scan = RegisterScan::new(Arc::clone(self.locks.registers().cluster()));
+        let export =
+            Export { backups: self, selection, stage: Stage::Start, scan, unread: Vec::new(), step: 1 };
+        // Each step ends before its records are sent, so no round waits for a slow client.
+        let steps = stream::try_unfold(export, |mut export| async move {
+            let records = export.next().await?;
+            Ok::<_, RegisterError>(records.map(|records| (stream::iter(records).map(Ok), export)))
+        });
+        steps.try_flatten().boxed()
+    }
+
+    /// Stores the records that the cluster lacks; with `overwrite`, all keys and settings.
+    ///
+    /// # Errors
+    /// The first [`RegisterError`]. Other records may be stored. It is safe to repeat the call.
+    pub async fn import(
+        &self,
+        records: Vec<BackupRecord>,
+        overwrite: bool,
+        deadline: Moment,
+    ) -> Result<Vec<Restored>, RegisterError> {
+        // An item would create its queue with default settings.
+        let (items, others): (Vec<_>, Vec<_>) =
+            records.into_iter().partition(|record| matches!(record, BackupRecord::Item(..)));
+        let mut results = Vec::new();
+        for records in [others, items] {
+            let imports = stream::iter(records).map(|record| self.import_one(record, overwrite, deadline));
+            results.extend(imports.buffer_unordered(AT_ONCE).try_collect::<Vec<_>>().await?);
+        }
+        Ok(results)
+    }
+
+    async fn import_one(
+        &self,
+        record: BackupRecord,
+        overwrite: bool,
+        deadline: Moment,
+    ) -> Result<Restored, RegisterError> {
+        let locks = self.locks.registers();
+        match record {
+            BackupRecord::HighestToken(token) => {
+                locks.raise_floor(token, deadline).await.map(|()| Restored::Stored)
+            }
+            BackupRecord::Lock(name, token) => {
+                locks.raise_promise(name.as_str(), token, deadline).await.map(|()| Restored::Stored)
+            }
+            BackupRecord::Key(key, backup) => self.keys.import(&key, backup, overwrite, deadline).await,
+            BackupRecord::Queue(queue, options) => {
+                self.queues.import_settings(&queue, options, overwrite, deadline).await
+            }
+            BackupRecord::Item(queue, backup) => self.queues.import_item(&queue, backup, deadline).await,
+        }
+    }
+
+    async fn read(&self, key: &RegisterKey, deadline: Moment) -> Result<Option<BackupRecord>, RegisterError> {
+        let Some((kind, name)) = key.parts() else { return Ok(None) };
+        loop {
+            match self.read_once(kind, name, deadline).await {
+                Err(RegisterError::NoQuorum { .. }) if self.now() < deadline => {}
+                Err(RegisterError::Unreadable { detail }) => {
+                    return Err(RegisterError::Unreadable { detail: format!("{kind}:{name:?}: {detail}") });
+                }
+                result => return result,
+            }
+        }
+    }
+
+    async fn read_once(
+        &self,
+        kind: char,
+        name: &str,
+        deadline: Moment,
+    ) -> Result<Option<BackupRecord>, RegisterError> {
+        if kind == KIND_ITEM {
+            Ok(self
+                .queues
+                .export_item(name, deadline)
+                .await?
+                .map(|(queue, item)| BackupRecord::Item(queue, item)))
+        } else if kind == KIND_KEY
+            && let Ok(key) = Key::parse(name)
+        {
+            Ok(self.keys.export(&key, deadline).await?.map(|backup| BackupRecord::Key(key, backup)))
+        } else if kind == KIND_LOCK
+            && let Ok(lock) = LockName::parse(name)
+        {
+            let token = self.locks.registers().read(name, deadline).await?.value.highest_token;
+            Ok((token != Token::ZERO).then_some(BackupRecord::Lock(lock, token)))
+        } else {
+            Ok(None)
+        }
+    }
+
+    fn now(&self) -> Moment {
+        self.locks.registers().cluster().runtime.clock.now()
+    }
+}
+
+impl Export {
+    /// The next records, perhaps none. `None` at the end.
+    async fn next(&mut self) -> Result<Option<Vec<BackupRecord>>, RegisterError> {
+        let deadline = self.backups.now() + PATIENCE;
+        let records = match (&self.stage, &self.selection.queues) {
+            (Stage::Start, _) => self.highest_token(Stage::Queues(String::new()), deadline).await?,
+            (Stage::Queues(after), Some(prefix)) => {
+                let (queues, next) = self.backups.queues.export_settings(prefix, after, deadline).await?;
+                self.stage = next.map_or(Stage::Registers, Stage::Queues);
+                queues.into_iter().map(|(queue, options)| BackupRecord::Queue(queue, options)).collect()
+            }
+            (Stage::Queues(_) | Stage::Registers, _) => self.registers(deadline).await?,
+            (Stage::End, _) => return Ok(None),
+        };
+        Ok(Some(records))
+    }
+
+    /// Sent at the start for a file that is cut off, and at the end for locks that were forgotten meanwhile.
+    async fn highest_token(
+        &mut self,
+        next: Stage,
+        deadline: Moment,
+    ) -> Result<Vec<BackupRecord>, RegisterError> {
+        self.stage = next;
+        Ok(vec![BackupRecord::HighestToken(self.backups.locks.registers().highest_token(deadline).await?)])
+    }
+
+    async fn registers(&mut self, deadline: Moment) -> Result<Vec<BackupRecord>, RegisterError> {
+        if self.unread.is_empty() {
+            match self.scan.next(|key| self.selection.contains(key), deadline).await? {
+                Some(keys) => self.unread = keys,
+                None => return self.highest_token(Stage::End, deadline).await,
+            }
+            return Ok(Vec::new());
+        }
+        let keys = self.unread.split_off(self.unread.len().saturating_sub(self.step));
+        let records = future::try_join_all(keys.iter().map(|key| self.backups.read(key, deadline))).await?;
+        let records: Vec<_> = records.into_iter().flatten().collect();
+        let bytes: usize = records.iter().map(BackupRecord::bytes).sum();
+        self.step = (READ_BYTES * keys.len() / bytes.max(1)).clamp(1, AT_ONCE.min(2 * self.step));
+        Ok(records)
+    }
+}
+
+impl BackupRecord {
+    fn bytes(&self) -> usize {
+        match self {
+            Self::Key(_, backup) => backup.entry.data.len(),
+            Self::Item(_, backup) => backup.view.content.payload.len(),
+            Self::HighestToken(_) | Self::Lock(..) | Self::Queue(..) => 0,
+        }
+    }
+}

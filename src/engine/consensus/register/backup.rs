@@ -1,0 +1,192 @@
+//! What export and import need of the registers, whatever their kind.
+
+use std::collections::{BTreeSet, HashSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use ring::digest;
+
+use super::error::RegisterError;
+use super::kind::Kind;
+use super::registers::{ChangeResult, Registers};
+use super::rules;
+use crate::consensus::cluster::Cluster;
+use crate::consensus::members::View;
+use crate::node::operation::{Answer, Operation, PageRequest, RegisterKey};
+use crate::runtime::Moment;
+use crate::types::ids::{MemoryId, NodeIndex};
+use crate::types::quorum::ClusterSize;
+use crate::types::token::Token;
+
+/// Pause before the nodes are asked again.
+const RETRY_PAUSE: Duration = Duration::from_millis(50);
+
+/// What became of an imported record.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Restored {
+    /// It was stored.
+    Stored,
+    /// The cluster had it, and keeps what it had.
+    Existing,
+    /// Its time is over.
+    Expired,
+}
+
+/// Finds each register that exists all the time, once. It goes over the keys of a quorum, one member after
+/// the other. The indexes would not do: an item moves in them when its state changes.
+pub struct RegisterScan {
+    cluster: Arc<Cluster>,
+    /// The nodes that `complete` must become a quorum of.
+    size: ClusterSize,
+    complete: BTreeSet<NodeIndex>,
+    /// The member that is being read, and its next page.
+    source: Option<(NodeIndex, MemoryId, Bytes)>,
+    /// Digests of the keys so far, which take less memory than the keys.
+    found: HashSet<[u8; 16]>,
+}
+
+impl RegisterScan {
+    /// Begins a scan.
+    pub fn new(cluster: Arc<Cluster>) -> Self {
+        Self { size: cluster.size(), cluster, complete: BTreeSet::new(), source: None, found: HashSet::new() }
+    }
+
+    /// The next registers that are wanted, perhaps none. `None` at the end.
+    ///
+    /// # Errors
+    /// [`RegisterError::NoQuorum`].
+    pub async fn next(
+        &mut self,
+        is_wanted: impl Fn(&RegisterKey) -> bool,
+        deadline: Moment,
+    ) -> Result<Option<Vec<RegisterKey>>, RegisterError> {
+        while self.complete.len() < rules::members_to_scan(self.size) {
+            if let Some(view) = self.cluster.views.current()
+                && let Some(mut keys) = self.page(&view).await
+            {
+                keys.retain(|key| is_wanted(key) && self.found.insert(digest_of(key)));
+                return Ok(Some(keys));
+            }
+            pause(&self.cluster, deadline).await?;
+        }
+        Ok(None)
+    }
+
+    async fn page(&mut self, view: &View) -> Option<Vec<RegisterKey>> {
+        if view.list.size() != self.size {
+            (self.size, self.complete, self.source) = (view.list.size(), BTreeSet::new(), None);
+        }
+        let is_usable =
+            |node, memory| view.counts(node, Some(memory)) && self.cluster.is_reachable(view, node);
+        if !self.source.as_ref().is_some_and(|(node, memory, _)| is_usable(*node, *memory)) {
+            let mut unread = view.list.nodes().filter(|(node, _)| !self.complete.contains(node));
+            let (node, entry) = unread.find(|(node, entry)| is_usable(*node, entry.memory))?;
+            self.source = Some((node, entry.memory, PageRequest::START));
+        }
+        let (node, _, cursor) = self.source.as_mut()?;
+        let page = self.cluster.page_of_keys(view, *node, cursor.clone()).await?;
+        *cursor = page.cursor;
+        if *cursor == PageRequest::START {
+            self.complete.insert(*node);
+            self.source = None;
+        }
+        Some(page.rows.into_iter().map(|(key, _)| key).collect())
+    }
+}
+
+fn digest_of(key: &RegisterKey) -> [u8; 16] {
+    *digest::digest(&digest::SHA256, key.as_bytes()).as_ref().first_chunk().expect("SHA-256 has 32 bytes")
+}
+
+/// Waits for the next attempt, if there is time for one.
+async fn pause(cluster: &Cluster, deadline: Moment) -> Result<(), RegisterError> {
+    let clock = &cluster.runtime.clock;
+    if clock.now() + RETRY_PAUSE >= deadline {
+        return Err(RegisterError::no_quorum(cluster));
+    }
+    cluster.views.request_refresh();
+    clock.sleep_until(clock.now() + RETRY_PAUSE).await;
+    Ok(())
+}
+
+impl<K: Kind> Registers<K> {
+    /// A token above those of all registers that have no record any more, of any kind.
+    ///
+    /// # Errors
+    /// [`RegisterError::NoQuorum`].
+    pub async fn highest_token(&self, deadline: Moment) -> Result<Token, RegisterError> {
+        // Each page has the node's floor, and a daemon's tokens are above all that it has seen.
+        let page = PageRequest {
+            cursor: PageRequest::START,
+            count: 1,
+            bytes: 0,
+            recovery: None,
+            with_values: false,
+            keys: Vec::new(),
+        };
+        self.ask_quorum(
+            &Operation::Page(page),
+            |answer| matches!(answer, Answer::Page(_)).then_some(()),
+            deadline,
+        )
+        .await?;
+        Ok(self.cluster().next_ballot().token)
+    }
+
+    /// Makes the tokens of all registers without a record, of any kind, continue above this one.
+    ///
+    /// # Errors
+    /// [`RegisterError::NoQuorum`].
+    pub async fn raise_floor(&self, token: Token, deadline: Moment) -> Result<(), RegisterError> {
+        let cluster = self.cluster();
+        loop {
+            if let Some(view) = cluster.views.current()
+                && cluster.raise_floor(&view, rules::imported_token(token)).await
+            {
+                return Ok(());
+            }
+            pause(cluster, deadline).await?;
+        }
+    }
+
+    /// Makes the tokens of one register continue above this one.
+    ///
+    /// # Errors
+    /// [`RegisterError::NoQuorum`].
+    pub async fn raise_promise(
+        &self,
+        name: &str,
+        token: Token,
+        deadline: Moment,
+    ) -> Result<(), RegisterError> {
+        let (cluster, key) = (self.cluster(), RegisterKey::new(K::LETTER, name));
+        cluster.tokens.observe(rules::imported_token(token));
+        cluster.idle.add(&key, self.runner.now());
+        let prepare = Operation::Prepare { key, ballot: cluster.next_ballot(), soft: false };
+        // A conflict means that the node has promised even more.
+        let is_raised =
+            |answer| matches!(answer, Answer::Promised { .. } | Answer::Conflict { .. }).then_some(());
+        self.ask_quorum(&prepare, is_raised, deadline).await.map(drop)
+    }
+
+    /// Changes a register under a ballot above this token.
+    ///
+    /// # Errors
+    /// A [`RegisterError`], which says whether the change may have happened.
+    pub async fn change_above(
+        &self,
+        name: &str,
+        change: K::Change,
+        token: Token,
+        deadline: Moment,
+    ) -> ChangeResult<K::Answer> {
+        self.cluster().tokens.observe(rules::imported_token(token));
+        // This daemon may have the promise for a lower ballot.
+        let is_in_use = self.runner.shards.lock(name).queues.contains_key(name);
+        if is_in_use {
+            self.raise_promise(name, token, deadline).await?;
+        }
+        self.change(name, change, deadline).await
+    }
+}

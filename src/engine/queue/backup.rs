@@ -1,0 +1,93 @@
+//! Export and import of the settings of queues, and of items.
+
+use std::time::Duration;
+
+use futures::future;
+
+use super::change::{ItemAnswer, ItemChange};
+use super::queues::Queues;
+use super::value::{ItemBackup, name_of, split};
+use super::{ItemState, ItemView, QueueOptions};
+use crate::consensus::register::RegisterError;
+use crate::consensus::register::backup::Restored;
+use crate::runtime::Moment;
+use crate::types::ids::{ItemId, QueueName};
+
+/// How many queues are read at a time.
+const PAGE: usize = 64;
+
+impl Queues {
+    /// The next queues with a prefix, and the name after which there may be more.
+    pub(crate) async fn export_settings(
+        &self,
+        prefix: &str,
+        after: &str,
+        deadline: Moment,
+    ) -> Result<(Vec<(QueueName, QueueOptions)>, Option<String>), RegisterError> {
+        let options = &self.core.options;
+        let mut page = options.names(prefix, after, PAGE, deadline).await?;
+        let queues: Vec<_> = page.names.iter().filter_map(|name| QueueName::parse(name).ok()).collect();
+        let settings =
+            future::try_join_all(queues.iter().map(|queue| options.current(queue, deadline))).await?;
+        let existing =
+            queues.into_iter().zip(settings).filter_map(|(queue, settings)| Some((queue, settings?)));
+        Ok((existing.collect(), page.names.pop().filter(|_| page.more)))
+    }
+
+    /// The item in the register with this name; `None` if there is nothing to remember.
+    pub(crate) async fn export_item(
+        &self,
+        name: &str,
+        deadline: Moment,
+    ) -> Result<Option<(QueueName, ItemBackup)>, RegisterError> {
+        let parsed =
+            split(name).and_then(|(queue, id)| QueueName::parse(queue).ok().zip(ItemId::parse(id).ok()));
+        let Some((queue, id)) = parsed else { return Ok(None) };
+        let read = self.core.items.read(name, deadline).await?;
+        let Some(item) = read.value.item else { return Ok(None) };
+        let view = item.view(id, &read.ages);
+        let timer = item.state.timer().filter(|_| matches!(view.state, ItemState::Delayed | ItemState::Done));
+        let view = ItemView {
+            remaining: timer.map(|timer| read.ages.remaining(timer.stamp, timer.length())),
+            ..view
+        };
+        Ok((!has_expired(&view)).then_some((queue, ItemBackup { view, order: item.order })))
+    }
+
+    pub(crate) async fn import_settings(
+        &self,
+        queue: &QueueName,
+        options: QueueOptions,
+        overwrite: bool,
+        deadline: Moment,
+    ) -> Result<Restored, RegisterError> {
+        let is_stored = self.core.options.restore(queue, options, overwrite, deadline).await?;
+        Ok(if is_stored { Restored::Stored } else { Restored::Existing })
+    }
+
+    pub(crate) async fn import_item(
+        &self,
+        queue: &QueueName,
+        backup: ItemBackup,
+        deadline: Moment,
+    ) -> Result<Restored, RegisterError> {
+        if has_expired(&backup.view) {
+            return Ok(Restored::Expired);
+        }
+        let core = &self.core;
+        core.options.of_created(queue, deadline).await?;
+        let (name, token) = (name_of(queue, &backup.view.id), backup.order.max(backup.view.token));
+        let changed =
+            core.items.change_above(&name, ItemChange::Restore(Box::new(backup)), token, deadline).await;
+        core.wait_queues.note_change(queue);
+        Ok(if changed?.answer == ItemAnswer::Put { Restored::Stored } else { Restored::Existing })
+    }
+}
+
+fn has_expired(view: &ItemView) -> bool {
+    match view.state {
+        ItemState::Ready | ItemState::Delayed | ItemState::Leased => view.expires_in == Some(Duration::ZERO),
+        ItemState::Dead => false,
+        ItemState::Done => view.remaining.unwrap_or_default().is_zero(),
+    }
+}

@@ -1,0 +1,187 @@
+//! `Import`.
+
+use std::time::Duration;
+
+use prost_types::Timestamp;
+use tonic::Status;
+
+use crate::backup::{BackupRecord, Restored};
+use crate::grpc::call::{Call, failed};
+use crate::grpc::fields::Fields;
+use crate::grpc::queue::manage;
+use crate::grpc::reason::Reason;
+use crate::kv::{Entry, KeyBackup};
+use crate::proto::v1;
+use crate::proto::v1::backup_record::Record;
+use crate::queue::{ItemBackup, ItemState, ItemView, QueueOptions};
+use crate::types::ids::{Key, LockName};
+use crate::types::limits;
+use crate::types::token::Token;
+
+/// How far a token may be ahead of the daemon's clock, in milliseconds. The daemon continues above it, and
+/// nodes refuse all its rounds from a day on.
+const TOKEN_AHEAD_MS_MAX: u64 = 12 * 3_600_000;
+/// Longest reason of an item: that of a nack, with the words that the daemon adds when it buries the item.
+const REASON_BYTES_MAX: usize = 2 * limits::NACK_REASON_BYTES_MAX;
+
+/// Stores the records that the cluster lacks.
+pub async fn import(call: Call<'_>, request: v1::ImportRequest) -> Result<v1::ImportResponse, Status> {
+    let now_unix_ms = call.api.clock.wall_unix_ms();
+    let records = call.parse(request.records, |records, limits| {
+        let mut fields = Fields::new(limits);
+        let parsed = fields.count("records", records.len()).and_then(|()| {
+            fields.each("records", records, |fields, record| Parser { fields, now_unix_ms }.record(record))
+        });
+        fields.finish(parsed)
+    })?;
+    let results =
+        call.api.backups().import(records, request.overwrite, call.deadline()).await.map_err(failed)?;
+    let count = |wanted| results.iter().filter(|result| **result == wanted).count() as u64;
+    Ok(v1::ImportResponse {
+        stored: count(Restored::Stored),
+        existing: count(Restored::Existing),
+        expired: count(Restored::Expired),
+    })
+}
+
+struct Parser<'a, 'b> {
+    fields: &'a mut Fields<'b>,
+    now_unix_ms: u64,
+}
+
+impl Parser<'_, '_> {
+    fn record(&mut self, record: v1::BackupRecord) -> Option<BackupRecord> {
+        match record.record {
+            None => self.missing("record", Reason::InvalidValue),
+            Some(Record::HighestToken(token)) => {
+                self.token("highest_token", token).map(BackupRecord::HighestToken)
+            }
+            Some(Record::Lock(lock)) => Some(BackupRecord::Lock(
+                self.fields.name(&lock.name)?,
+                self.token("highest_token", lock.highest_token)?,
+            )),
+            Some(Record::Key(key)) => self.key(key),
+            Some(Record::Queue(queue)) => self.queue(queue),
+            Some(Record::Item(item)) => self.item(item),
+        }
+    }
+
+    fn key(&mut self, key: v1::BackupKey) -> Option<BackupRecord> {
+        let name = self.fields.name_of("name", &key.name, Key::parse)?;
+        let data = match key.content {
+            Some(v1::backup_key::Content::Value(value)) => value,
+            Some(v1::backup_key::Content::Text(text)) => text.into(),
+            None => return self.missing("value", Reason::InvalidValue),
+        };
+        self.fields.bytes_within(
+            "value",
+            data.len(),
+            self.fields.limits.value_bytes_max,
+            ["value_bytes", "value_bytes_max"],
+        )?;
+        if key.fences.len() > limits::FENCES_MAX {
+            return self.fields.too_large(
+                "fences",
+                "entries",
+                key.fences.len(),
+                limits::FENCES_MAX,
+                ["fences", "fences_max"],
+            );
+        }
+        let fences = key.fences.into_iter().map(|fence| {
+            self.fields.name_of("fences.lock", &fence.lock, LockName::parse)?;
+            Some((fence.lock, self.fields.fencing_token("fences.token", fence.token)?))
+        });
+        let fences = fences.collect::<Option<_>>()?;
+        let entry = Entry {
+            data,
+            version: self.token("version", key.version)?,
+            remaining: self.until(key.expire_time),
+        };
+        Some(BackupRecord::Key(name, KeyBackup { entry, fences }))
+    }
+
+    fn queue(&mut self, queue: v1::BackupQueue) -> Option<BackupRecord> {
+        let name = self.fields.queue("name", &queue.name)?;
+        let Some(settings) = queue.settings else { return self.missing("settings", Reason::InvalidValue) };
+        let defaults = QueueOptions { is_paused: settings.paused, ..QueueOptions::default() };
+        let request = v1::ConfigureQueueRequest {
+            queue: queue.name,
+            // A queue may have the default even if that is longer than clients may ask for.
+            lease_ttl: settings.lease_ttl.filter(|ttl| Some(*ttl) != manage::options(&defaults).lease_ttl),
+            max_attempts: Some(settings.max_attempts),
+            backoff_min: settings.backoff_min,
+            backoff_max: settings.backoff_max,
+            max_items: Some(settings.max_items),
+            done_retention: settings.done_retention,
+        };
+        Some(BackupRecord::Queue(name, manage::patch(self.fields, &request)?.applied_to(defaults)))
+    }
+
+    fn item(&mut self, item: v1::BackupItem) -> Option<BackupRecord> {
+        let queue = self.fields.queue("queue", &item.queue)?;
+        let state = match item.state() {
+            v1::ItemState::Unspecified => return self.missing("state", Reason::InvalidState),
+            v1::ItemState::Ready => ItemState::Ready,
+            v1::ItemState::Delayed => ItemState::Delayed,
+            v1::ItemState::Leased => ItemState::Leased,
+            v1::ItemState::Dead => ItemState::Dead,
+            v1::ItemState::Done => ItemState::Done,
+        };
+        self.fields.bytes_within(
+            "reason",
+            item.reason.len(),
+            REASON_BYTES_MAX,
+            ["reason_bytes", "reason_bytes_max"],
+        )?;
+        let new = self.fields.new_item(v1::NewItem {
+            id: Some(item.id),
+            content: item.content.map(|content| match content {
+                v1::backup_item::Content::Payload(payload) => v1::new_item::Content::Payload(payload),
+                v1::backup_item::Content::Text(text) => v1::new_item::Content::Text(text),
+            }),
+            attributes: item.attributes,
+            priority: item.priority,
+            expires_after: item.expires_after,
+            delay: None,
+        })?;
+        let view = ItemView {
+            id: new.id?,
+            state,
+            content: new.content,
+            attempts: item.attempts,
+            put_unix_ms: item.put_time.map_or(self.now_unix_ms, unix_ms),
+            remaining: self.until(item.due_time),
+            token: self.token("fencing_token", item.fencing_token)?,
+            reason: item.reason,
+            expires_in: self.until(item.expire_time),
+        };
+        Some(BackupRecord::Item(queue, ItemBackup { view, order: self.token("order", item.order)? }))
+    }
+
+    fn token(&mut self, field: &'static str, value: u64) -> Option<Token> {
+        let max = Token::at_unix_ms(self.now_unix_ms + TOKEN_AHEAD_MS_MAX);
+        Token::new(value).filter(|token| *token <= max).or_else(|| {
+            let rule = format!(
+                "is {value}, but must be at most {max}: it is more than 12 hours ahead of the daemon's clock"
+            );
+            let values = vec![("fencing_token", value.to_string()), ("fencing_token_max", max.to_string())];
+            self.fields.refuse(field, Reason::InvalidFencingToken, rule, values)
+        })
+    }
+
+    /// The time from now until then; zero if that is over. Nothing lasts longer than the longest TTL.
+    fn until(&self, time: Option<Timestamp>) -> Option<Duration> {
+        Some(Duration::from_millis(unix_ms(time?).saturating_sub(self.now_unix_ms)).min(limits::KEY_TTL_MAX))
+    }
+
+    fn missing<T>(&mut self, field: &'static str, reason: Reason) -> Option<T> {
+        self.fields.refuse(field, reason, "is missing".to_owned(), vec![])
+    }
+}
+
+fn unix_ms(time: Timestamp) -> u64 {
+    /// The end of the year 9999, and of what a timestamp may say.
+    const SECONDS_MAX: i64 = 253_402_300_799;
+    time.seconds.clamp(0, SECONDS_MAX) as u64 * 1_000 + (time.nanos / 1_000_000).clamp(0, 999) as u64
+}

@@ -271,12 +271,7 @@ pub(super) fn nodes_table(status: &v1::ClusterStatus) -> String {
     for node in status.nodes.iter().filter(|node| !node.problem.is_empty()) {
         lines.push(format!("node {}: {}", node.index, node.problem));
     }
-    if let Some(configuration) = &status.outdated_configuration {
-        let outdated = configuration.addresses.join(", ");
-        lines.push(format!(
-            "Update nodes.addresses of this daemon. These servers have left the cluster: {outdated}"
-        ));
-    }
+    lines.extend(status.outdated_addresses.clone());
     printable(&lines.join("\n"))
 }
 

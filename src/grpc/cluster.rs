@@ -126,9 +126,7 @@ fn cluster_status(status: &ClusterStatus, events_max: usize) -> v1::ClusterStatu
         events: events.iter().map(cluster_event).collect(),
         daemon: Some(daemon_status(&status.daemon)),
         level: status.level.as_ref().map(cluster_level),
-        outdated_configuration: (!status.outdated_addresses.is_empty()).then(|| v1::OutdatedConfiguration {
-            addresses: status.outdated_addresses.iter().map(|address| bounded(address)).collect(),
-        }),
+        outdated_addresses: status.outdated_addresses.clone(),
     }
 }
 
@@ -286,7 +284,7 @@ mod tests {
             settings: vec![("cluster.name".into(), "blue".into())],
         };
         let status = ClusterStatus {
-            outdated_addresses: Vec::new(),
+            outdated_addresses: None,
             size: ClusterSize::new(1).unwrap(),
             counting: 0,
             serves: false,

@@ -241,9 +241,12 @@ impl RedisNode {
     }
 }
 
+/// Why a node is unreachable that the daemon no longer needs. That is no cause for a warning.
+const DROPPED: &str = "the node was dropped";
+
 impl Drop for RedisNode {
     fn drop(&mut self) {
-        self.shared.give_up("the node was dropped");
+        self.shared.give_up(DROPPED);
         self.shared.order(Order::Stop);
     }
 }
@@ -639,6 +642,7 @@ impl Shared {
                 return;
             }
             _ if before == state => return,
+            (_, NodeState::Unreachable(reason)) if reason.as_ref() == DROPPED => {}
             (_, NodeState::Unreachable(reason)) => {
                 warn!(node, address, reason = reason.as_ref(), "node is unreachable");
             }

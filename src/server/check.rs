@@ -60,7 +60,7 @@ pub async fn check(settings: &Settings) -> CheckReport {
             None => (size, redis_options(settings).collect()),
             Some((_, list)) => {
                 identity.nodes = DaemonIdentity::ANY_SIZE;
-                report.findings.extend(of_outdated(&list.servers.unlisted(connector.configured())));
+                report.findings.extend(list.servers.problem_of(connector.configured()).map(of_outdated));
                 let options = |node| connector.options(list.servers.location(node)?);
                 (list.size(), list.size().indexes().filter_map(options).collect())
             }
@@ -118,10 +118,9 @@ fn of_probe(node: NodeIndex, address: &str, probe: &Probe, settings: &Settings) 
     state.into_iter().chain(findings::surveyed(node, &probe.survey, settings)).collect()
 }
 
-fn of_outdated(outdated: &[String]) -> Option<Finding> {
-    let found = format!("nodes.addresses has servers that are not in the cluster: {}", outdated.join(", "));
+fn of_outdated(problem: String) -> Finding {
     let advice = "update it with the addresses that majorityd cluster ls shows";
-    (!outdated.is_empty()).then(|| Finding::overall(Severity::Warning, FindingKind::Member, found, advice))
+    Finding::overall(Severity::Warning, FindingKind::Member, format!("nodes.addresses {problem}"), advice)
 }
 
 fn is_founded(judgement: &ListState) -> bool {

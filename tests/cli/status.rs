@@ -194,7 +194,7 @@ fn healthy() -> v1::ClusterStatus {
     };
     v1::ClusterStatus {
         cluster: "blue".into(),
-        outdated_configuration: None,
+        outdated_addresses: None,
         node_count: 3,
         quorum: 2,
         counting: 3,

@@ -265,7 +265,7 @@ pub(super) mod testing {
     /// A healthy cluster of three nodes.
     pub fn status() -> ClusterStatus {
         ClusterStatus {
-            outdated_addresses: Vec::new(),
+            outdated_addresses: None,
             size: ClusterSize::new(3).unwrap(),
             counting: 3,
             serves: true,

@@ -146,9 +146,10 @@ impl Connections {
         state.listed = (!list.servers.are_configured()).then(|| list.size());
     }
 
-    /// The configured servers that are no longer nodes of the cluster.
-    pub fn outdated(&self, servers: &Servers) -> Vec<String> {
-        self.connector.as_ref().map(|connector| servers.unlisted(connector.configured())).unwrap_or_default()
+    /// Advice for operators, if the configured servers should be updated.
+    pub fn outdated(&self, servers: &Servers) -> Option<String> {
+        let problem = servers.problem_of(self.connector.as_ref()?.configured())?;
+        Some(format!("Update nodes.addresses of this daemon: it {problem}"))
     }
 
     /// Adds a subscriber to the changes that daemons announce, or removes one.

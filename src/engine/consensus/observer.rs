@@ -58,8 +58,7 @@ impl Observer {
         let wait = cluster.views.time_until_grants(cluster.runtime.clock.now());
         let daemon = self.daemon.clone();
         let status = ClusterStatus::new(size, view.as_deref(), wait, nodes, &cluster.history, daemon);
-        let outdated_addresses =
-            view.map(|view| cluster.connections.outdated(&view.list.servers)).unwrap_or_default();
+        let outdated_addresses = view.and_then(|view| cluster.connections.outdated(&view.list.servers));
         ClusterStatus { outdated_addresses, ..status }
     }
 

@@ -58,8 +58,8 @@ pub struct ClusterStatus {
     pub events: Vec<ClusterEvent>,
     /// What daemons may store; `None` until this daemon has read the member list.
     pub level: Option<LevelStatus>,
-    /// The servers in this daemon's configuration that have left the cluster.
-    pub outdated_addresses: Vec<String>,
+    /// Why the addresses in this daemon's configuration should be updated, if they should.
+    pub outdated_addresses: Option<String>,
     /// The daemon that reports this status.
     pub daemon: Arc<DaemonFacts>,
 }
@@ -217,7 +217,7 @@ impl ClusterStatus {
             nodes,
             events,
             level,
-            outdated_addresses: Vec::new(),
+            outdated_addresses: None,
             daemon,
         };
         status.summary = match (view, history.problem()) {

@@ -401,12 +401,8 @@ impl Membership {
                 format!("it was {change}; the size of the cluster is {}", size.nodes()),
             );
         }
-        let outdated = self.cluster.connections.outdated(&view.list.servers).join(", ");
-        if !outdated.is_empty() {
-            tracing::warn!(
-                outdated,
-                "nodes.addresses has servers that are not in the cluster: update it with those of `majorityd cluster ls`"
-            );
+        if let Some(advice) = self.cluster.connections.outdated(&view.list.servers) {
+            tracing::warn!("{advice}");
         }
     }
 

@@ -106,11 +106,17 @@ impl Servers {
         self.locations.get(usize::from(node.0))?.as_deref()
     }
 
-    /// Those of the configured locations that are no longer in the cluster.
-    pub fn unlisted(&self, mut configured: Vec<String>) -> Vec<String> {
-        configured
-            .retain(|location| !self.are_configured() && self.iter().all(|(_, listed)| listed != location));
-        configured
+    /// What is wrong with a configuration that has these locations, as a sentence without its subject.
+    pub fn problem_of(&self, configured: Vec<String>) -> Option<String> {
+        let (listed, left): (Vec<_>, Vec<_>) =
+            configured.into_iter().partition(|location| self.iter().any(|(_, listed)| listed == location));
+        let (listed, all) = (listed.len(), self.iter().count());
+        if !self.are_configured() && !left.is_empty() {
+            return Some(format!("names servers that have left the cluster: {}", left.join(", ")));
+        }
+        (2 * listed < all).then(|| {
+            format!("names only {listed} of {all} servers; a daemon that finds those empty founds a second cluster")
+        })
     }
 
     /// The node that is being added.

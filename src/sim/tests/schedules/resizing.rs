@@ -192,3 +192,12 @@ fn removal_that_would_stop_the_cluster_is_refused() {
     let refused = begin(&cluster, &daemon, None, Some(0)).ended();
     assert!(matches!(refused, Some(Err(ResizeError::TooFewLeft { available: 1, needed: 2 }))), "{refused:?}");
 }
+
+#[test]
+fn configuration_with_a_minority_of_the_servers_is_reported() {
+    let (cluster, daemon) = founded(&[0]);
+    let advice = || daemon.cluster.connections.outdated(&daemon.view().list.servers);
+    assert_eq!(advice(), None);
+    (1..3).for_each(|server| resize(&cluster, &daemon, Some(server), None));
+    assert!(advice().expect("one address is too few").contains("only 1 of 3 servers"));
+}

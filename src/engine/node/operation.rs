@@ -229,7 +229,7 @@ pub struct ClaimRequest {
     pub used: Duration,
     /// The ballot to promise for each item.
     pub ballot: Ballot,
-    /// Claim only items that come before this place.
+    /// Claim only items that come before this place, unless items of a later priority are ready.
     pub before: Option<ItemOrder>,
 }
 

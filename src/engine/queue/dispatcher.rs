@@ -17,6 +17,7 @@ use super::QueueOptions;
 use super::core::QueueCore;
 use super::leasing::{ChosenItem, Leasing};
 use super::rules;
+use super::value::parse_member;
 use super::wait_queue::{ItemWaitQueue, ItemWaiter};
 use crate::consensus::register::RegisterError;
 use crate::consensus::register::queue_claim::ClaimResult;
@@ -249,11 +250,11 @@ impl Dispatcher {
         options: &QueueOptions,
     ) -> Next {
         let core = &self.core;
-        let (next_due, found) = (claimed.next_due, claimed.items.len());
+        let (next_due, found, is_contended) = (claimed.next_due, claimed.items.len(), claimed.contended);
         let is_full = found >= plan.wanted;
         let is_crowded = claimed.is_contested(core.items.cluster().size());
         let places: Vec<_> = claimed.items.iter().map(|item| place_of(&item.member)).collect();
-        let chosen = self.choose(claimed);
+        let mut chosen = self.choose(claimed);
         // A single node may not know of all items, and items that are left to other daemons may
         // stay.
         let is_all = !is_full && !is_from_single_node && chosen.len() == found;
@@ -263,8 +264,10 @@ impl Dispatcher {
         places.into_iter().flatten().for_each(|place| waiting.own.remove(place));
         let claim = Arc::new(());
         waiting.add_claim(asked, &claim, chosen.len() < found);
-        self.start_leasing(waiting, chosen, options, &claim);
-        if is_all && waiting.changes() == plan.changes {
+        waiting.note_claimed(is_contended, found, core.now());
+        self.start_leasing(waiting, &mut chosen, options, &claim);
+        let is_outdated = waiting.changes() != plan.changes;
+        if is_all && chosen.is_empty() && !is_outdated {
             let until = |longest: Duration| asked + next_due.map_or(longest, |due| due.min(longest));
             waiting.set_empty(until(core.settings.poll_interval * EMPTY_FOR_POLLS), until(RECENT));
             while let Some((waiter, items)) = waiting.take_own(core.now()) {
@@ -284,9 +287,9 @@ impl Dispatcher {
         if waiting.waiters.is_empty() {
             return Next::Idle;
         }
-        // If the claim was full, more items are probably ready.
+        // If the claim was full, more items are probably ready. If its result is outdated, own items wait.
         match waiting.news_due() {
-            _ if is_full => Next::Again,
+            _ if is_full || (is_outdated && plan.before.is_some()) => Next::Again,
             Some(due) => Next::Sleep(due.since(core.now())),
             None => Next::Sleep(self.pause(next_due)),
         }
@@ -315,13 +318,17 @@ impl Dispatcher {
     fn start_leasing(
         &self,
         waiting: &mut ItemWaitQueue,
-        mut items: VecDeque<ChosenItem>,
+        items: &mut VecDeque<ChosenItem>,
         options: &QueueOptions,
         claim: &Arc<()>,
     ) {
         while !items.is_empty() {
             let Some(waiter) = waiting.waiters.pop_front() else { break };
-            let count = share_of(&waiter, &items);
+            let count = share_of(&waiter, items);
+            for (order, id) in items.iter().take(count).filter_map(|chosen| parse_member(&chosen.item.member))
+            {
+                waiting.own.note_leased(order, id);
+            }
             let leasing = Leasing {
                 core: self.core.clone(),
                 queue: self.queue.clone(),

@@ -1,15 +1,22 @@
 //! [`OwnItems`]: the ready items of one queue that this daemon has put. Plain data.
 //!
-//! The put has left a promise for each of them, so the daemon leases them without a claim.
+//! The put has left a promise for each of them, so the daemon leases them without a claim. They were
+//! put after all other items that the daemon knows of. So a claim that finds nothing before the first of them
+//! shows that nothing comes between them either.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
+use super::rules;
+use super::value::parse_order;
 use crate::node::operation::ItemOrder;
 use crate::types::ids::ItemId;
 use crate::types::limits;
+use crate::types::token::Token;
 
 /// The most items that are remembered. A claim finds the others.
 const ITEMS_MAX: usize = 10_000;
+/// The most items of which the daemon remembers that it has leased them after a claim.
+const LEASED_MAX: usize = 256;
 
 /// An item that this daemon has put.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -23,8 +30,16 @@ pub(super) struct OwnItem {
 #[derive(Default)]
 pub(super) struct OwnItems {
     items: BTreeMap<ItemOrder, OwnItem>,
-    /// Items from this place on were left out, so no later ones are added.
-    left_out_from: Option<ItemOrder>,
+    /// The token of the latest put.
+    latest: Token,
+    /// Items up to this token are left to claims.
+    given_up: Token,
+    /// A claim may find an item before the answer to its put arrives.
+    leased: BTreeSet<(Token, ItemId)>,
+}
+
+fn token_of(place: ItemOrder) -> Token {
+    parse_order(place).map_or(Token::ZERO, |(_, token)| token)
 }
 
 impl OwnItems {
@@ -37,19 +52,51 @@ impl OwnItems {
         self.items.first_key_value().map(|(order, _)| *order)
     }
 
-    pub fn add(&mut self, order: ItemOrder, item: OwnItem) {
-        if self.items.is_empty() {
-            self.left_out_from = None;
+    /// Whether an item was put before this token.
+    pub fn has_before(&self, token: Token) -> bool {
+        self.items.keys().any(|place| token_of(*place) < token)
+    }
+
+    /// Adds an item. `false` if a claim has to find it.
+    pub fn add(&mut self, place: ItemOrder, item: OwnItem) -> bool {
+        let token = token_of(place);
+        self.latest = self.latest.max(token);
+        if self.leased.last().is_some_and(|(last, _)| token <= *last)
+            && self.leased.remove(&(token, item.id.clone()))
+        {
+            return true;
         }
-        if self.left_out_from.is_none_or(|from| order < from) {
-            self.items.insert(order, item);
+        if self.items.len() >= ITEMS_MAX {
+            self.give_up();
         }
-        if self.items.len() > ITEMS_MAX {
-            self.left_out_from = self.items.pop_last().map(|(order, _)| order);
+        let is_kept = token > self.given_up;
+        self.items.extend(is_kept.then_some((place, item)));
+        is_kept
+    }
+
+    /// Leaves all items that were put so far to claims.
+    pub fn give_up(&mut self) {
+        if rules::gives_up_own() {
+            self.items.clear();
+            self.given_up = self.latest;
         }
     }
 
-    /// Removes an item that was leased after a claim.
+    /// The same, after a put of an item that is not added.
+    pub fn give_up_with(&mut self, place: ItemOrder) {
+        self.latest = self.latest.max(token_of(place));
+        self.give_up();
+    }
+
+    /// An item of this daemon or another one is leased after a claim.
+    pub fn note_leased(&mut self, order: Token, id: ItemId) {
+        self.leased.insert((order, id));
+        if self.leased.len() > LEASED_MAX {
+            self.leased.pop_first();
+        }
+    }
+
+    /// Removes an item that a claim has found.
     pub fn remove(&mut self, order: ItemOrder) {
         self.items.remove(&order);
     }

@@ -255,7 +255,7 @@ impl QueueCore {
         if !ready.is_empty() {
             if let Some(waiting) = self.wait_queues.lock().get_mut(queue) {
                 for (order, item, at) in ready {
-                    if at <= now { waiting.add_own(order, item, now) } else { waiting.note_due(at) }
+                    waiting.note_put(order, item, at, now);
                 }
             }
             self.lease_own(queue);

@@ -77,6 +77,11 @@ pub fn may_lease_own(comes_first: bool) -> bool {
     comes_first || mutant::is_on(Mutant::OwnItemsFirst)
 }
 
+/// If another item may have come between the items that this daemon has put, claims find them all.
+pub fn gives_up_own() -> bool {
+    !mutant::is_on(Mutant::OwnItemsKept)
+}
+
 /// Nodes keep only those marks of this daemon that are as young as its oldest claim in use. All
 /// other marks end, so that no later item overtakes a marked one.
 pub fn marks_to_keep(in_use_for: Duration, mark_ttl: Duration) -> Duration {

@@ -23,8 +23,10 @@ use crate::runtime::Moment;
 use crate::types::ids::QueueName;
 use crate::types::token::Token;
 
-/// How long items that another daemon has announced may be passed by items that this daemon has put. Most
-/// are leased by then, by a consumer at the other daemon.
+/// For how long after a sign of them a queue counts as having consumers at other daemons.
+const SHARED_FOR: Duration = Duration::from_secs(1);
+/// In such a queue: how long items that another daemon has announced may be passed by items that this daemon
+/// has put. Most are leased by then, by a consumer at the other daemon.
 const OTHERS_WAIT: Duration = Duration::from_millis(50);
 /// A daemon that has put an item this recently leaves the latest items to others even if it has none of its
 /// own: the next put is near.
@@ -64,6 +66,8 @@ pub(super) struct ItemWaitQueue {
     last_conflict: Option<Moment>,
     /// Until this moment they are not leased without a claim.
     claims_until: Moment,
+    /// Until this moment the queue counts as having consumers at other daemons.
+    shared_until: Moment,
     /// When other daemons first and last announced a ready item that no claim has looked for yet.
     news: Option<(Moment, Moment)>,
     /// Until this moment the announcements of this daemon count, too: it does not know the outcome of a put.
@@ -273,7 +277,7 @@ impl ItemWaitQueue {
     /// Whether no ready item comes before those that this daemon has put, as far as it knows.
     fn comes_first(&self, now: Moment) -> bool {
         let Stock::Empty { until, .. } = self.stock else { return false };
-        now < until && now >= self.claims_until && self.news_due().is_none_or(|due| now < due)
+        now < until && self.news_due().is_none_or(|due| now < due)
     }
 
     /// An item that this daemon had put is no longer ready. That may be true of the others, too, so claims
@@ -282,7 +286,8 @@ impl ItemWaitQueue {
         if self.last_conflict.replace(now).is_some_and(|last| now < last + CLAIMS_FOR) {
             self.claims_until = now + CLAIMS_FOR;
         }
-        self.own = OwnItems::default();
+        self.shared_until = now + SHARED_FOR;
+        self.own.give_up();
         self.changes += 1;
         if let Stock::Empty { .. } = self.stock {
             self.stock = Stock::OfOthers;
@@ -299,25 +304,37 @@ impl ItemWaitQueue {
         if now < self.claims_until {
             return None;
         }
-        let first = match self.own.first() {
-            Some(first) if self.stock == Stock::Unknown => return Some(first),
-            Some(first) => first,
-            None => self.next_put(now)?,
-        };
+        let latest = Token::at_unix_ms(unix_ms.saturating_sub(millis(OTHERS_WAIT)));
+        if news.is_some() && self.own.has_before(latest) {
+            self.give_up_own();
+        }
+        let first = self.own.first().or_else(|| self.next_put(now))?;
         // The consumers of the other daemons get the latest items. The next claim looks for those. The last
         // one has no limit in time, because the clocks of daemons differ.
         self.news = news.filter(|(_, last)| now < *last + OTHERS_WAIT).map(|(_, last)| (now, last));
-        if self.news.is_none() {
+        if self.news.is_none() || self.stock == Stock::Unknown {
             return Some(first);
         }
-        let latest = Token::at_unix_ms(unix_ms.saturating_sub(millis(OTHERS_WAIT)));
         Some(first.min(first.with_token(latest)))
+    }
+
+    /// Other daemons have consumers if they claim, too, or for as long as their items go without this one.
+    pub fn note_claimed(&mut self, is_contended: bool, found: usize, now: Moment) {
+        if is_contended || (found == 0 && self.news.is_some() && now < self.shared_until) {
+            self.shared_until = now + SHARED_FOR;
+        }
+    }
+
+    /// Another item may have come between those that this daemon has put.
+    fn give_up_own(&mut self) {
+        self.own.give_up();
+        self.note_change();
     }
 
     /// This daemon does not know whether an item that it was putting is ready, or will be.
     pub fn note_doubt(&mut self, until: Moment) {
         self.hears_itself_until = until;
-        self.note_change();
+        self.give_up_own();
     }
 
     /// About the place of the next item that this daemon puts, if that is worth waiting for.
@@ -327,10 +344,15 @@ impl ItemWaitQueue {
         (now < at + PUTS_FOR).then(|| place.with_token(Token::MAX))
     }
 
-    /// Adds an item that this daemon has put.
-    pub fn add_own(&mut self, place: ItemOrder, item: OwnItem, now: Moment) {
-        self.last_put = Some((now, place));
-        self.own.add(place, item);
+    /// This daemon has put an item that is ready from a moment on.
+    pub fn note_put(&mut self, place: ItemOrder, item: OwnItem, ready_at: Moment, now: Moment) {
+        if now < ready_at.max(self.claims_until) {
+            self.own.give_up_with(place);
+        } else if self.own.add(place, item) {
+            self.last_put = Some((now, place));
+            return;
+        }
+        self.note_change();
     }
 
     /// When an item that another daemon has announced should have found a consumer there.
@@ -349,6 +371,9 @@ impl ItemWaitQueue {
     pub fn note_news(&mut self, is_own: bool, now: Moment) {
         if is_own && now >= self.hears_itself_until {
             return;
+        }
+        if now >= self.shared_until {
+            return self.give_up_own();
         }
         self.news = Some((self.news.map_or(now, |(first, _)| first), now));
         // Waiting consumers get it, unless this daemon's own items are enough for them.

@@ -383,6 +383,9 @@ mutants! {
     /// A daemon leases items that it has put although others may come first. They then overtake an item
     /// that was given back. Order only. Section: Queues.
     OwnItemsFirst = "own-items-first",
+    /// A daemon goes on leasing the items that it has put when another item has come between them. Order
+    /// only. Section: Queues.
+    OwnItemsKept = "own-items-kept",
     /// The items of one put are sent in the wrong order. Order only. Section: Queues.
     PutsScattered = "puts-scattered",
 

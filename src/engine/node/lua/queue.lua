@@ -108,7 +108,8 @@ end
 -- claim: prepares the first ready items of a queue under one ballot. Ends after `count` items, or
 -- when their records exceed `max_bytes`. Each item is marked for `mark_ms`. Of this daemon's own
 -- marks, only those of the last `used_ms` count. If `before` is not '', only items that come before this
--- place in the order are claimed. Whether an item may really be leased is decided by quorum, not here.
+-- place in the order are claimed, unless the last ready item has another priority: the daemon may not
+-- know of that one. Whether an item may really be leased is decided by quorum, not here.
 --
 -- Answers: {CLAIMED, [priority and order, record, …], floor, milliseconds until the next item is due
 -- or -1, 1 if other daemons have marks else 0}. An item with a higher promise is not prepared, but
@@ -123,6 +124,12 @@ OTHERS[CLAIM] = function(queue, count, max_bytes, mark_ms, used_ms, ballot, befo
   local mark = text(mark_score(now_ms + mark_ms) + owner)
   local rows, size, changed = {}, 0, {}
   local members = redis.call('ZRANGEBYSCORE', set, '0', '0', 'LIMIT', 0, 2 * count)
+  if before ~= '' and #members > 0 then
+    local rank = redis.call('ZCOUNT', set, '-inf', '0') - 1
+    if sub(redis.call('ZRANGE', set, rank, rank)[1], 1, PRIORITY_LENGTH) ~= sub(before, 1, PRIORITY_LENGTH) then
+      before = ''
+    end
+  end
   while before ~= '' and #members > 0 and not below(members[#members], before, #before) do
     members[#members] = nil
   end

@@ -1,15 +1,17 @@
 //! A daemon leases the items that it has put without a claim.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use majorityd_engine::node::operation::{Answer, Operation, RegisterKey};
 use majorityd_engine::queue::{ItemContent, Leased, Nack, NewItem, ReserveRequest, Reserved, Settled};
 use majorityd_engine::runtime::mutant::Mutant;
-use majorityd_engine::types::ids::{NodeIndex, ProposerId};
+use majorityd_engine::types::ids::{ItemId, NodeIndex, ProposerId};
 use majorityd_engine::types::token::Ballot;
+use majorityd_sim::random::Random;
 
 use super::cluster::{ACCEPT, CLAIM, ClockError, Daemon, EXACT, Link, TestCluster};
-use super::nodes::{fails_only_without, guarantee};
+use super::nodes::{ScheduleResult, fails_only_without, guarantee};
 use super::queues::{ack, cluster, done, put, putting, queue, relies, reserve, reserving};
 
 /// A daemon whose consumer has just emptied the queue.
@@ -90,7 +92,7 @@ fn item_whose_lease_has_expired_comes_before_own_ones() {
 fn own_items_come_in_order() {
     let (cluster, daemon) = with_queue();
     let item = |(id, priority): (&str, i32)| NewItem {
-        id: Some(majorityd_engine::types::ids::ItemId::parse(id).expect("a good id")),
+        id: Some(ItemId::parse(id).expect("a good id")),
         content: ItemContent { priority, ..ItemContent::default() },
         delay: Duration::ZERO,
     };
@@ -103,13 +105,123 @@ fn own_items_come_in_order() {
     assert_eq!(got, ["last of its priority", "a", "b", "c"]);
 }
 
+/// Puts an item with a priority and a delay, without letting time pass.
+fn put_with(cluster: &TestCluster, daemon: &Daemon, id: &str, priority: i32, delay_ms: u64) {
+    let content = ItemContent { priority, ..ItemContent::default() };
+    let item = NewItem { id: ItemId::parse(id).ok(), content, delay: Duration::from_millis(delay_ms) };
+    let (queues, deadline) = (daemon.queues.clone(), daemon.deadline());
+    assert!(cluster.call(async move { queues.put(&queue(), vec![item], deadline).await }).ended().is_some());
+}
+
+fn comes_in_order(cluster: &TestCluster, daemon: &Daemon) -> ScheduleResult {
+    let got = [(); 3].map(|()| id(reserve_now(cluster, daemon)));
+    guarantee(got == ["a", "b", "c"], &format!("the items came as {got:?}"))
+}
+
+/// The daemon learns that the other one has a consumer, because that takes one of its items.
+fn share(cluster: &TestCluster, daemon: &Daemon, other: &Daemon, item: &str) {
+    put_now(cluster, daemon, item);
+    cluster.advance(1);
+    assert_eq!(id(reserve_now(cluster, other)), item);
+    let late = reserving(cluster, daemon, 30);
+    cluster.advance(100);
+    assert_eq!(late.ended().expect("it is answered by now").expect("q nodes answer"), []);
+}
+
+#[test]
+fn backlog_comes_between_own_items_of_other_priorities() {
+    let cluster = cluster();
+    let daemon = cluster.daemon(1, EXACT);
+    ["0", "b"].iter().for_each(|id| put_with(&cluster, &daemon, id, 5, 0));
+    assert_eq!(id(reserve_now(&cluster, &daemon)), "0");
+    put_with(&cluster, &daemon, "a", 0, 0);
+    put_with(&cluster, &daemon, "c", 9, 0);
+    assert_eq!(comes_in_order(&cluster, &daemon), Ok(()));
+}
+
+#[test]
+fn delayed_item_comes_between_own_ones() {
+    fails_only_without(Mutant::OwnItemsKept, || {
+        let (cluster, daemon) = with_queue();
+        for (id, delay_ms) in [("a", 0), ("b", 100), ("c", 0)] {
+            put_with(&cluster, &daemon, id, 0, delay_ms);
+        }
+        cluster.advance(200);
+        comes_in_order(&cluster, &daemon)
+    });
+}
+
+#[test]
+fn item_of_another_daemon_comes_between_own_ones() {
+    for has_consumer in [false, true] {
+        fails_only_without(Mutant::OwnItemsKept, || {
+            let (cluster, daemon) = with_queue();
+            let other = cluster.daemon(2, EXACT);
+            if has_consumer {
+                share(&cluster, &daemon, &other, "taken");
+            }
+            for (at, author, id) in [(&daemon, 1, "a"), (&other, 2, "b"), (&daemon, 1, "c")] {
+                put_now(&cluster, at, id);
+                announce(&daemon, author);
+                cluster.advance(2);
+            }
+            cluster.advance(if has_consumer { 100 } else { 0 });
+            comes_in_order(&cluster, &daemon)
+        });
+    }
+}
+
+/// One producer and one consumer, who take turns at random, must see the order of a sorted list.
+#[test]
+fn single_consumer_gets_the_first_ready_item() {
+    for seed in 1..=20 {
+        let (cluster, daemon) = with_queue();
+        let other = cluster.daemon(2, EXACT);
+        let (mut random, mut waiting) = (Random::new(seed), BTreeSet::new());
+        for step in 0..60 {
+            if random.chance(55) {
+                let priority = if random.chance(20) { random.below(3) as i32 } else { 1 };
+                let steps = if random.chance(10) { 4 } else { 0 };
+                let (at, author) = if random.chance(15) { (&other, 2) } else { (&daemon, 1) };
+                put_with(&cluster, at, &format!("item {step}"), priority, steps * 9);
+                announce(&daemon, author);
+                waiting.insert((priority, step, step + steps));
+            } else {
+                let first = waiting.iter().copied().find(|(.., due)| *due <= step);
+                let expected =
+                    first.and_then(|first| waiting.take(&first)).map(|(_, put, _)| format!("item {put}"));
+                let got = reserve_now(&cluster, &daemon).map(|item| item.id.to_string());
+                assert_eq!(got, expected, "seed {seed}, step {step}");
+            }
+            cluster.advance(10);
+        }
+    }
+}
+
+/// After two conflicts the daemon claims all items. A claim that has just found nothing must not delay the
+/// next one.
+#[test]
+fn waiter_gets_own_item_at_once_after_conflicts() {
+    let (cluster, daemon) = with_queue();
+    let other = cluster.daemon(2, EXACT);
+    ["x", "y"].iter().for_each(|item| share(&cluster, &daemon, &other, item));
+    put_now(&cluster, &daemon, "a");
+    let request =
+        ReserveRequest { queue: queue(), max_items: 8, lease_ttl: None, wait: Duration::from_secs(60) };
+    let (queues, deadline) = (daemon.queues.clone(), daemon.deadline());
+    let waiting = cluster.call(async move { queues.reserve(request, deadline).await });
+    assert_eq!(id(waiting.ended().expect("without time passing").expect("q nodes answer").pop()), "a");
+}
+
 /// Consumers at other daemons have 50 ms to take an item. After that it is served in its order.
 #[test]
 fn items_of_other_daemons_are_not_passed_for_long() {
     let (cluster, daemon) = with_queue();
     let other = cluster.daemon(2, EXACT);
+    share(&cluster, &daemon, &other, "taken");
     put_now(&cluster, &other, "theirs");
     announce(&daemon, 2);
+    cluster.advance(1);
     for own in ["a", "b", "c"] {
         put_now(&cluster, &daemon, own);
     }
@@ -128,6 +240,7 @@ fn item_of_a_daemon_with_another_clock_is_found() {
     put(&cluster, &daemon, "0");
     done(&cluster, &daemon);
     assert_eq!(reserve(&cluster, &daemon, 30), None);
+    share(&cluster, &daemon, &other, "taken");
     put_now(&cluster, &daemon, "own");
     assert_eq!(id(reserve_now(&cluster, &daemon)), "own");
     put_now(&cluster, &other, "theirs");

@@ -29,7 +29,7 @@ const READ_BYTES: usize = 4 << 20;
 /// One record of a backup.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum BackupRecord {
-    /// No register without a record has had a higher token.
+    /// An upper bound for the tokens of registers that have no record.
     HighestToken(Token),
     /// A lock and its highest fencing token.
     Lock(LockName, Token),

@@ -1,4 +1,4 @@
-//! An operator who adds, removes and replaces servers while the faults of a run go on.
+//! Adds, removes and replaces servers while the faults of a run go on.
 
 use std::sync::Arc;
 use std::time::Duration;

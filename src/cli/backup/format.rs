@@ -54,7 +54,7 @@ impl<R: BufRead> BackupReader<R> {
     /// The next record; `None` after a proper end. Several backups may follow each other.
     ///
     /// # Errors
-    /// What is wrong, with the number of the line.
+    /// The problem, with the number of the line.
     pub(super) fn next(&mut self) -> Result<Option<v1::BackupRecord>, String> {
         loop {
             let mut line = Vec::new();

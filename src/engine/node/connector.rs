@@ -30,7 +30,7 @@ pub trait Connector: Send + Sync + 'static {
     fn inspect(&self, location: &str) -> BoxFuture<'static, Result<ServerContent, String>>;
 }
 
-/// What a server has of majorityd.
+/// The data of majorityd on a server.
 #[derive(Clone, Debug, Default)]
 pub struct ServerContent {
     /// The server's `run_id`.

@@ -92,7 +92,11 @@ impl QueueCore {
     pub fn on_ready(&self, node: NodeIndex, queue: &QueueName, author: &str) {
         let cluster = self.items.cluster();
         if let Some(waiting) = self.wait_queues.lock().get_mut(queue) {
-            waiting.note_news(author == cluster.proposer.to_string(), self.now());
+            let is_own = author == cluster.proposer.to_string();
+            if !is_own {
+                waiting.own.note_token(cluster.next_ballot().token);
+            }
+            waiting.note_news(is_own, self.now());
             if !waiting.waiters.is_empty() {
                 waiting.hints.add(node, cluster.size().quorum(), self.runtime(), &waiting.wake);
             }

@@ -38,7 +38,8 @@ pub(super) struct OwnItems {
     leased: BTreeSet<(Token, ItemId)>,
 }
 
-fn token_of(place: ItemOrder) -> Token {
+/// The token that the put of an item drew.
+pub(super) fn token_of(place: ItemOrder) -> Token {
     parse_order(place).map_or(Token::ZERO, |(_, token)| token)
 }
 
@@ -60,7 +61,7 @@ impl OwnItems {
     /// Adds an item. `false` if a claim has to find it.
     pub fn add(&mut self, place: ItemOrder, item: OwnItem) -> bool {
         let token = token_of(place);
-        self.latest = self.latest.max(token);
+        self.note_token(token);
         if self.leased.last().is_some_and(|(last, _)| token <= *last)
             && self.leased.remove(&(token, item.id.clone()))
         {
@@ -82,10 +83,9 @@ impl OwnItems {
         }
     }
 
-    /// The same, after a put of an item that is not added.
-    pub fn give_up_with(&mut self, place: ItemOrder) {
-        self.latest = self.latest.max(token_of(place));
-        self.give_up();
+    /// Items up to this token count as put, although their answers may come later.
+    pub fn note_token(&mut self, token: Token) {
+        self.latest = self.latest.max(token);
     }
 
     /// An item of this daemon or another one is leased after a claim.

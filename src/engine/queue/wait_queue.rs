@@ -13,7 +13,7 @@ use std::time::Duration;
 use event_listener::Event;
 use futures::channel::oneshot;
 
-use super::own_items::{OwnItem, OwnItems};
+use super::own_items::{OwnItem, OwnItems, token_of};
 use super::value::millis;
 use super::{Reserved, rules};
 use crate::consensus::register::RegisterError;
@@ -347,7 +347,8 @@ impl ItemWaitQueue {
     /// This daemon has put an item that is ready from a moment on.
     pub fn note_put(&mut self, place: ItemOrder, item: OwnItem, ready_at: Moment, now: Moment) {
         if now < ready_at.max(self.claims_until) {
-            self.own.give_up_with(place);
+            self.own.note_token(token_of(place));
+            self.own.give_up();
         } else if self.own.add(place, item) {
             self.last_put = Some((now, place));
             return;

@@ -52,7 +52,7 @@ pub enum ResizeError {
     Unfit {
         /// The server.
         location: String,
-        /// What is wrong with it.
+        /// Its problem.
         problem: String,
     },
     /// The cluster would stop serving.

@@ -106,7 +106,7 @@ impl Servers {
         self.locations.get(usize::from(node.0))?.as_deref()
     }
 
-    /// What is wrong with a configuration that has these locations, as a sentence without its subject.
+    /// The problem of a configuration that has these locations, as a sentence without its subject.
     pub fn problem_of(&self, configured: Vec<String>) -> Option<String> {
         let (listed, left): (Vec<_>, Vec<_>) =
             configured.into_iter().partition(|location| self.iter().any(|(_, listed)| listed == location));

@@ -123,7 +123,7 @@ impl EmbeddedServer {
         self.inner().interpreter.store().keyspace.clone()
     }
 
-    /// What the server has of majorityd; `None` if it is stopped.
+    /// The data of majorityd on the server; `None` if it is stopped.
     pub fn content(&self) -> Option<ServerContent> {
         let get = |key: &str| match self.inner().interpreter.store().keyspace.get(key.as_bytes()) {
             Some(StoredValue::Bytes(value)) => Some(value.clone()),

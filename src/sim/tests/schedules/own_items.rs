@@ -171,7 +171,26 @@ fn item_of_another_daemon_comes_between_own_ones() {
     }
 }
 
-/// One producer and one consumer, who take turns at random, must see the order of a sorted list.
+#[test]
+fn item_that_is_announced_during_a_put_keeps_its_place() {
+    let (cluster, daemon) = with_queue();
+    let other = cluster.daemon(2, EXACT);
+    (0..3).for_each(|node| daemon.link_for(node, ACCEPT, Link::HoldReply));
+    let slow = putting(&cluster, &daemon, "a");
+    cluster.advance(2);
+    put_now(&cluster, &other, "b");
+    announce(&daemon, 2);
+    for node in 0..3 {
+        daemon.link_for(node, ACCEPT, Link::Open);
+        daemon.deliver_held_replies(node);
+    }
+    cluster.advance(2);
+    assert!(slow.ended().is_some());
+    put_now(&cluster, &daemon, "c");
+    assert_eq!(comes_in_order(&cluster, &daemon), Ok(()));
+}
+
+/// Random puts and reserves, one at a time, must see the order of a sorted list.
 #[test]
 fn single_consumer_gets_the_first_ready_item() {
     for seed in 1..=20 {

@@ -257,15 +257,16 @@ fn of_queue() -> impl Strategy<Value = Operation> {
     // Ballots that rise, because low ones are mostly refused.
     let at = (0u64..40, 1u64..4).prop_map(|(token, proposer)| ballot(token, proposer));
     let used = prop_oneof![1 => Just(Duration::ZERO), 1 => mark.clone()];
-    let claim = (queue.clone(), 1usize..4, bytes, mark, used, at.clone());
-    let claim = claim.prop_map(|(queue, count, bytes, mark, used, ballot)| ClaimRequest {
+    let claim =
+        (queue.clone(), 1usize..4, bytes, mark, used, at.clone(), prop::option::weighted(0.2, 0usize..5));
+    let claim = claim.prop_map(|(queue, count, bytes, mark, used, ballot, before)| ClaimRequest {
         queue,
         count,
         bytes,
         mark,
         used,
         ballot,
-        before: None,
+        before: before.map(order),
     });
     let set = prop_oneof![Just('r'), Just('w'), Just('l'), Just('d'), Just('x')];
     let moved = (1usize..4, at, stamps(), standing()).prop_map(|(number, at, stamps, (set, order, due))| {
@@ -576,7 +577,8 @@ fn on_general_path(mut batch: Batch) -> Batch {
 #[test]
 fn quick_path_equals_the_general_one() {
     let config = ProptestConfig { cases: 120, failure_persistence: None, ..ProptestConfig::default() };
-    let mut runner = proptest::test_runner::TestRunner::new(config);
+    let seeded = proptest::test_runner::TestRng::deterministic_rng(config.rng_algorithm);
+    let mut runner = proptest::test_runner::TestRunner::new_with_rng(config, seeded);
     let accepted = AtomicUsize::new(0);
     let batches = prop::collection::vec((item_accepts(), 0u64..20), 1..12);
     let result = runner.run(&batches, |batches| {

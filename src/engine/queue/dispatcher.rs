@@ -79,6 +79,8 @@ struct ClaimPlan {
     oldest_claim: Option<Moment>,
     /// Claim only items that come before this place: those from there on are this daemon's own.
     before: Option<ItemOrder>,
+    /// The place of the first item that this daemon has put.
+    first_own: Option<ItemOrder>,
 }
 
 impl QueueCore {
@@ -205,6 +207,7 @@ impl Dispatcher {
         }
         if let Some(recent_until) = waiting.recently_empty_until(now)
             && waiting.has_tried_all()
+            && waiting.own.is_empty()
         {
             return Err(Next::Sleep(recent_until.since(now)));
         }
@@ -217,6 +220,7 @@ impl Dispatcher {
             changes: waiting.changes(),
             oldest_claim: waiting.oldest_claim(now, MARK_TTL),
             before: waiting.begin_claim(now, unix_ms),
+            first_own: waiting.own.first(),
         })
     }
 
@@ -260,8 +264,8 @@ impl Dispatcher {
         let places: Vec<_> = claimed.items.iter().map(|item| place_of(&item.member)).collect();
         let mut chosen = self.choose(claimed);
         // A single node may not know of all items, and items that are left to other daemons may
-        // stay.
-        let is_all = !is_full && !is_from_single_node && chosen.len() == found;
+        // stay. Own items don't wait for those.
+        let is_all = !is_full && !is_from_single_node && (chosen.len() == found || plan.first_own.is_some());
         let mut queues = core.wait_queues.lock();
         let Some(waiting) = queues.get_mut(&self.queue) else { return Next::Idle };
         waiting.last_error = None;
@@ -271,31 +275,52 @@ impl Dispatcher {
         waiting.note_claimed(is_contended, found, core.now());
         self.start_leasing(waiting, &mut chosen, options, &claim);
         let is_outdated = waiting.changes() != plan.changes;
-        if is_all && chosen.is_empty() && !is_outdated {
-            let until = |longest: Duration| asked + next_due.map_or(longest, |due| due.min(longest));
-            waiting.set_empty(until(core.settings.poll_interval * EMPTY_FOR_POLLS), until(RECENT));
-            while let Some((waiter, items)) = waiting.take_own(core.now()) {
-                core.start_leasing_own(&self.queue, waiter, items);
-            }
+        if is_all && chosen.is_empty() {
+            self.note_empty(waiting, plan, asked, next_due);
         }
         if is_crowded {
             waiting.single_node_until = core.now() + SINGLE_NODE_FOR;
         } else if !(is_from_single_node && is_full) {
             waiting.single_node_until = Moment::ZERO;
         }
-        if is_from_single_node && !is_full {
-            // The other nodes may know of more items.
+        let hides_items =
+            plan.before.is_some() && (is_outdated || waiting.has_last_try() || !waiting.own.is_empty());
+        if (is_from_single_node && !is_full) || hides_items {
+            // The other nodes may know of more items, or there may be some behind the claim's limit.
             return if waiting.waiters.is_empty() { Next::Idle } else { Next::Again };
         }
         waiting.finish_claim();
         if waiting.waiters.is_empty() {
             return Next::Idle;
         }
-        // If the claim was full, more items are probably ready. If its result is outdated, own items wait.
+        // If the claim was full, more items are probably ready.
         match waiting.news_due() {
-            _ if is_full || (is_outdated && plan.before.is_some()) => Next::Again,
+            _ if is_full => Next::Again,
             Some(due) => Next::Sleep(due.since(core.now())),
             None => Next::Sleep(self.pause(next_due)),
+        }
+    }
+
+    /// A claim has left no item before those that this daemon has put, so the waiters get these. Otherwise a
+    /// change during each claim could keep them waiting for ever.
+    fn note_empty(
+        &self,
+        waiting: &mut ItemWaitQueue,
+        plan: &ClaimPlan,
+        asked: Moment,
+        next_due: Option<Duration>,
+    ) {
+        let (core, is_outdated) = (&self.core, waiting.changes() != plan.changes);
+        if is_outdated && waiting.own.first() != plan.first_own {
+            return;
+        }
+        let until = |longest: Duration| asked + next_due.map_or(longest, |due| due.min(longest));
+        waiting.set_empty(until(core.settings.poll_interval * EMPTY_FOR_POLLS), until(RECENT));
+        while let Some((waiter, items)) = waiting.take_own(core.now()) {
+            core.start_leasing_own(&self.queue, waiter, items);
+        }
+        if is_outdated {
+            waiting.note_change();
         }
     }
 

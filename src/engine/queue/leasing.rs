@@ -60,7 +60,8 @@ impl Leasing {
     async fn run_own(self, waiter: ItemWaiter, items: Vec<OwnItem>) {
         let leased = self.lease_own(items.into_iter().map(|item| (item.id, self.core.new_lease_id()))).await;
         if leased.is_empty() && !waiter.answer.is_canceled() {
-            return self.core.requeue(&self.queue, waiter);
+            self.core.requeue(&self.queue, waiter);
+            return self.core.lease_own(&self.queue);
         }
         self.core.deliver(&self.queue, waiter, leased);
     }
@@ -70,7 +71,8 @@ impl Leasing {
         let leases = items.map(|(id, lease_id)| self.lease(id, lease_id, ChangeOptions::default()));
         let results = future::join_all(leases).await;
         if results.iter().any(|result| matches!(result, Err(NotLeased::Taken))) {
-            self.core.wait_queues.note_conflict(&self.queue, self.core.now());
+            let unix_ms = self.core.runtime().clock.wall_unix_ms();
+            self.core.wait_queues.note_conflict(&self.queue, self.core.now(), unix_ms);
         }
         if results.iter().any(|result| matches!(result, Err(NotLeased::Other))) {
             self.core.wait_queues.note_change(&self.queue);

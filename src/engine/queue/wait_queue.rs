@@ -31,9 +31,6 @@ const OTHERS_WAIT: Duration = Duration::from_millis(50);
 /// A daemon that has put an item this recently leaves the latest items to others even if it has none of its
 /// own: the next put is near.
 const PUTS_FOR: Duration = Duration::from_millis(100);
-/// If other daemons have leased two items that this one had put within this time, it claims all items for as
-/// long. Daemons that claim get different items.
-const CLAIMS_FOR: Duration = Duration::from_millis(250);
 
 /// All wait queues of this daemon.
 #[derive(Default)]
@@ -62,10 +59,6 @@ pub(super) struct ItemWaitQueue {
     pub own: OwnItems,
     /// When this daemon last put an item, and its place.
     last_put: Option<(Moment, ItemOrder)>,
-    /// When another daemon last took one of them.
-    last_conflict: Option<Moment>,
-    /// Until this moment they are not leased without a claim.
-    claims_until: Moment,
     /// Until this moment the queue counts as having consumers at other daemons.
     shared_until: Moment,
     /// When other daemons first and last announced a ready item that no claim has looked for yet.
@@ -84,9 +77,6 @@ enum Stock {
     /// There may be some.
     #[default]
     Unknown,
-    /// There may be some, but only other daemons can have made them ready since the last claim that found
-    /// none.
-    OfOthers,
     /// A claim found none that come before those that this daemon has put, and this daemon has made none
     /// ready since.
     Empty {
@@ -133,6 +123,11 @@ pub(super) struct Wanted {
     pub lease_ttl: Option<Duration>,
     /// When its wait ends.
     pub until: Moment,
+}
+
+/// Items from this token on were put within [`OTHERS_WAIT`].
+fn latest_from(unix_ms: u64) -> Token {
+    Token::at_unix_ms(unix_ms.saturating_sub(millis(OTHERS_WAIT)))
 }
 
 impl ItemWaitQueues {
@@ -188,9 +183,9 @@ impl ItemWaitQueues {
     }
 
     /// See [`ItemWaitQueue::note_conflict`].
-    pub fn note_conflict(&self, queue: &QueueName, now: Moment) {
+    pub fn note_conflict(&self, queue: &QueueName, now: Moment, unix_ms: u64) {
         if let Some(waiting) = self.lock().get_mut(queue) {
-            waiting.note_conflict(now);
+            waiting.note_conflict(now, unix_ms);
         }
     }
 
@@ -247,6 +242,11 @@ impl ItemWaitQueue {
         self.waiters.iter().all(|waiter| waiter.has_tried)
     }
 
+    /// Whether a waiter leaves after the next claim.
+    pub fn has_last_try(&self) -> bool {
+        self.waiters.iter().any(|waiter| waiter.is_last_try)
+    }
+
     /// A claim has ended. Waiters that wait only for one claim leave without an item.
     pub fn finish_claim(&mut self) {
         self.waiters.retain(|waiter| !waiter.is_last_try);
@@ -280,42 +280,28 @@ impl ItemWaitQueue {
         now < until && self.news_due().is_none_or(|due| now < due)
     }
 
-    /// An item that this daemon had put is no longer ready. That may be true of the others, too, so claims
-    /// find out which ones are left.
-    pub fn note_conflict(&mut self, now: Moment) {
-        if self.last_conflict.replace(now).is_some_and(|last| now < last + CLAIMS_FOR) {
-            self.claims_until = now + CLAIMS_FOR;
-        }
+    /// An item that this daemon had put is no longer ready. If the others have waited for long, that is
+    /// probably true of them, too, so claims find out which ones are left.
+    pub fn note_conflict(&mut self, now: Moment, unix_ms: u64) {
         self.shared_until = now + SHARED_FOR;
-        self.own.give_up();
-        self.changes += 1;
-        if let Stock::Empty { .. } = self.stock {
-            self.stock = Stock::OfOthers;
+        if self.own.has_before(latest_from(unix_ms)) {
+            self.give_up_own();
         }
     }
 
     /// A claim is about to be made. Returns the place before which it has to look for items; `None` for all
     /// items.
     pub fn begin_claim(&mut self, now: Moment, unix_ms: u64) -> Option<ItemOrder> {
-        let news = self.news.take();
-        if let Stock::Empty { .. } = self.stock {
-            self.stock = Stock::OfOthers;
-        }
-        if now < self.claims_until {
-            return None;
-        }
-        let latest = Token::at_unix_ms(unix_ms.saturating_sub(millis(OTHERS_WAIT)));
+        let (news, latest) = (self.news.take(), latest_from(unix_ms));
+        self.stock = Stock::Unknown;
         if news.is_some() && self.own.has_before(latest) {
-            self.give_up_own();
+            self.own.give_up();
         }
         let first = self.own.first().or_else(|| self.next_put(now))?;
         // The consumers of the other daemons get the latest items. The next claim looks for those. The last
         // one has no limit in time, because the clocks of daemons differ.
         self.news = news.filter(|(_, last)| now < *last + OTHERS_WAIT).map(|(_, last)| (now, last));
-        if self.news.is_none() || self.stock == Stock::Unknown {
-            return Some(first);
-        }
-        Some(first.min(first.with_token(latest)))
+        Some(if self.news.is_some() { first.min(first.with_token(latest)) } else { first })
     }
 
     /// Other daemons have consumers if they claim, too, or for as long as their items go without this one.
@@ -339,18 +325,18 @@ impl ItemWaitQueue {
 
     /// About the place of the next item that this daemon puts, if that is worth waiting for.
     fn next_put(&self, now: Moment) -> Option<ItemOrder> {
-        let can_wait = self.stock != Stock::Unknown && self.waiters.iter().all(|waiter| !waiter.is_last_try);
+        let can_wait = now < self.shared_until && !self.has_last_try();
         let (at, place) = self.last_put.filter(|_| can_wait)?;
         (now < at + PUTS_FOR).then(|| place.with_token(Token::MAX))
     }
 
     /// This daemon has put an item that is ready from a moment on.
     pub fn note_put(&mut self, place: ItemOrder, item: OwnItem, ready_at: Moment, now: Moment) {
-        if now < ready_at.max(self.claims_until) {
+        self.last_put = (ready_at <= now).then_some((now, place)).or(self.last_put);
+        if now < ready_at {
             self.own.note_token(token_of(place));
             self.own.give_up();
         } else if self.own.add(place, item) {
-            self.last_put = Some((now, place));
             return;
         }
         self.note_change();
@@ -364,7 +350,7 @@ impl ItemWaitQueue {
     /// Until when the waiters need no claim, because only other daemons have announced items, and their
     /// consumers get those first.
     pub fn waits_for_put(&self, now: Moment) -> Option<Moment> {
-        let due = self.news_due().filter(|due| now < *due && self.has_tried_all())?;
+        let due = self.news_due().filter(|due| now < *due && self.comes_first(now))?;
         self.next_put(now).map(|_| due)
     }
 
@@ -421,7 +407,7 @@ impl ItemWaitQueue {
             {
                 Some(recent_until)
             }
-            Stock::Empty { .. } | Stock::OfOthers | Stock::Unknown => None,
+            Stock::Empty { .. } | Stock::Unknown => None,
         }
     }
 

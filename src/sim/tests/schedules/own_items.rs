@@ -217,8 +217,30 @@ fn single_consumer_gets_the_first_ready_item() {
     }
 }
 
-/// After two conflicts the daemon claims all items. A claim that has just found nothing must not delay the
-/// next one.
+#[test]
+fn change_during_a_claim_hides_no_own_item() {
+    let (cluster, daemon) = with_queue();
+    put_now(&cluster, &daemon, "a");
+    cluster.advance(4_000);
+    (0..3).for_each(|node| daemon.link_for(node, CLAIM, Link::HoldReply));
+    let first = reserving(&cluster, &daemon, 30);
+    announce(&daemon, 2);
+    (0..3).for_each(|node| daemon.link_for(node, CLAIM, Link::Open));
+    (0..3).for_each(|node| daemon.deliver_held_replies(node));
+    cluster.advance(100);
+    assert_eq!(id(first.ended().expect("it is answered by now").expect("q nodes answer").pop()), "a");
+}
+
+#[test]
+fn waiter_gets_the_next_own_item_if_the_first_is_taken() {
+    let (cluster, daemon) = with_queue();
+    let other = cluster.daemon(2, EXACT);
+    ["a", "b", "c"].iter().for_each(|id| put_now(&cluster, &daemon, id));
+    cluster.advance(1);
+    assert_eq!([(); 2].map(|()| id(reserve_now(&cluster, &other))), ["a", "b"]);
+    assert_eq!(id(reserve(&cluster, &daemon, 30)), "c");
+}
+
 #[test]
 fn waiter_gets_own_item_at_once_after_conflicts() {
     let (cluster, daemon) = with_queue();

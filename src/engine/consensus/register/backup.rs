@@ -9,7 +9,7 @@ use ring::digest;
 
 use super::error::RegisterError;
 use super::kind::Kind;
-use super::registers::{ChangeResult, Registers};
+use super::registers::{ChangeOptions, ChangeResult, Registers};
 use super::rules;
 use crate::consensus::cluster::Cluster;
 use crate::consensus::members::View;
@@ -187,6 +187,7 @@ impl<K: Kind> Registers<K> {
         if is_in_use {
             self.raise_promise(name, token, deadline).await?;
         }
-        self.change(name, change, deadline).await
+        let pending = self.enqueue_with(name, change, ChangeOptions::cold(), deadline)?;
+        self.wait(pending, deadline).await
     }
 }

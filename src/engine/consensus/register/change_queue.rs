@@ -56,6 +56,8 @@ pub struct ChangeOptions {
     unknown_since: Option<Ballot>,
     /// Memory that the change uses while it waits and is written.
     reservation: Option<WriteReservation>,
+    /// See [`ChangeOptions::cold`].
+    pub(super) is_cold: bool,
 }
 
 /// A reason why a round needs no prepare.
@@ -84,6 +86,11 @@ impl ChangeOptions {
     /// and unless the nodes can rule that out, the outcome stays unknown.
     pub fn after_unknown(first: Ballot) -> Self {
         Self { unknown_since: Some(first), ..Self::default() }
+    }
+
+    /// For a change that no other is likely to follow. The daemon keeps no warm promise, which saves memory.
+    pub fn cold() -> Self {
+        Self { is_cold: true, ..Self::default() }
     }
 
     /// The bytes that the change holds on to.

@@ -119,6 +119,7 @@ impl<K: Kind> RoundRunner<K> {
             let key = RegisterKey::new(K::LETTER, &name);
             self.cluster.idle.add(&key, now + K::retention(warm.value()));
         }
+        let is_cold = callers.iter().all(|(_, options)| options.is_cold);
         for (outcome, (result, _options)) in outcomes.into_iter().zip(callers) {
             // If the caller has gone away, nothing waits for the result.
             let _ = result.send(self.result_of(outcome));
@@ -126,7 +127,7 @@ impl<K: Kind> RoundRunner<K> {
         let mut shard = self.shards.lock(&name);
         self.meter().rounds.observe_duration(now.since(started));
         let queue = shard.queues.get_mut(&name).expect("its queue stays while a round runs");
-        queue.warm = warm.filter(|warm| !K::is_final(warm.value()));
+        queue.warm = warm.filter(|warm| !is_cold && !K::is_final(warm.value()));
         queue.ended = now;
         if !queue.waiting.is_empty() {
             return Some(name);

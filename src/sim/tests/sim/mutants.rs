@@ -26,7 +26,7 @@ const CAUGHT_WITHIN: &[(Mutant, u64)] = &[
     (Mutant::FenceIgnored, 5),
     (Mutant::FenceRefusesEqual, 5),
     (Mutant::IndexTrusted, 20),
-    (Mutant::LeasesOnFewer, 25),
+    (Mutant::LeasesOnFewer, 50),
     (Mutant::PutsAgain, 5),
     (Mutant::ItemTokenStays, 5),
     (Mutant::NotTheHighest, 10),

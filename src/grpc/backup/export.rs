@@ -11,6 +11,7 @@ use crate::backup::{BackupRecord, Selection};
 use crate::grpc::call::{StreamCall, failed, stopped};
 use crate::grpc::fields::{Fields, ValidationLimits, duration, timestamp};
 use crate::grpc::handler::Events;
+use crate::grpc::queue::items::state;
 use crate::grpc::queue::manage;
 use crate::grpc::reason::Reason;
 use crate::grpc::violation::Invalid;
@@ -18,7 +19,7 @@ use crate::kv::KeyBackup;
 use crate::lock::LockError;
 use crate::proto::v1;
 use crate::proto::v1::backup_record::Record;
-use crate::queue::{ItemBackup, ItemState};
+use crate::queue::ItemBackup;
 use crate::types::ids::LockName;
 
 /// Sends all records. If the daemon stops before the last one, the stream ends with an error.
@@ -96,15 +97,5 @@ fn record(record: BackupRecord, now_unix_ms: u64) -> Record {
             expires_after: view.content.expires_after.map(duration),
             expire_time: view.expires_in.map(after),
         }),
-    }
-}
-
-fn state(state: ItemState) -> v1::ItemState {
-    match state {
-        ItemState::Ready => v1::ItemState::Ready,
-        ItemState::Delayed => v1::ItemState::Delayed,
-        ItemState::Leased => v1::ItemState::Leased,
-        ItemState::Dead => v1::ItemState::Dead,
-        ItemState::Done => v1::ItemState::Done,
     }
 }

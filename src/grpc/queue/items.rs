@@ -235,7 +235,7 @@ fn item_view(view: ItemView) -> v1::Item {
     }
 }
 
-fn state(state: ItemState) -> v1::ItemState {
+pub(in crate::grpc) fn state(state: ItemState) -> v1::ItemState {
     match state {
         ItemState::Ready => v1::ItemState::Ready,
         ItemState::Delayed => v1::ItemState::Delayed,

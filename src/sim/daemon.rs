@@ -239,7 +239,12 @@ impl SimDaemons {
         if !is_resized || random.chance(50) {
             return (0..self.size.nodes()).collect();
         }
-        let hosts = self.listed_hosts();
+        // A daemon that knows only a server which has not joined yet would found a second cluster on it.
+        let adding = self.latest_view().and_then(|view| view.list.servers.adding());
+        let mut hosts = self.listed_hosts();
+        if hosts.len() == 2 {
+            hosts.retain(|(node, _)| Some(*node) != adding);
+        }
         hosts.iter().rev().take((hosts.len() - 1) | 1).map(|(_, host)| *host).collect()
     }
 

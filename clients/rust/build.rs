@@ -8,13 +8,14 @@ use prost::Message;
 
 /// A link to the `proto/` of the repository, which packages of this crate contain as a copy.
 const ROOT: &str = "proto";
-const FILES: [&str; 7] = [
+const FILES: [&str; 8] = [
     "majority/v1/backup.proto",
     "majority/v1/cluster.proto",
     "majority/v1/common.proto",
     "majority/v1/kv.proto",
     "majority/v1/lock.proto",
     "majority/v1/queue.proto",
+    "majority/v1/schedule.proto",
     "majority/v1/session.proto",
 ];
 /// Messages with a lease id, which must not be logged. `src/proto.rs` implements `Debug` for them.

@@ -17,7 +17,18 @@ const RENAMED: [(&str, &str); 4] = [
     ("start_time", "started"),
 ];
 /// Fields that were missing if they had no value. Others were null.
-const OPTIONAL: [&str; 3] = ["remaining", "previous", "expires_in"];
+const OPTIONAL: [&str; 10] = [
+    "remaining",
+    "previous",
+    "expires_in",
+    "group",
+    "result",
+    "blocked",
+    "max_in_flight",
+    "rate_limit",
+    "rate_period",
+    "idle_expiry",
+];
 /// Texts that were null instead of empty.
 const NULL_IF_EMPTY: [&str; 2] = ["problem", "server_version"];
 /// Durations in microseconds.

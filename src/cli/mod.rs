@@ -114,6 +114,10 @@ pub enum Command {
     Kv(kv::KvArgs),
     /// Put items into queues, process them, and manage queues
     Queue(queue::QueueArgs),
+    /// Put an item into a queue at certain times
+    ///
+    /// Each occurrence puts exactly one item, however many daemons run, start or die.
+    Schedule(queue::schedule::ScheduleArgs),
     /// Show cluster status
     ///
     /// Shows the nodes, whether the cluster serves requests, and how many more nodes may fail. Asks
@@ -122,7 +126,7 @@ pub enum Command {
     Status(status::StatusArgs),
     /// List, add, remove and replace Redis servers; bootstrap and upgrade the cluster
     Cluster(cluster::ClusterArgs),
-    /// Write keys, queues, items and the tokens of locks to a backup file
+    /// Write keys, queues, items, schedules and the tokens of locks to a backup file
     ///
     /// The cluster keeps serving. The file has every record that exists during the whole export, each as
     /// of the moment when it was read. docs/guides/backup.md describes the file.
@@ -200,6 +204,7 @@ fn run(arguments: impl IntoIterator<Item = OsString>) -> u8 {
         Command::Elect(command) => block_on(command.run()),
         Command::Kv(command) => block_on(command.run()),
         Command::Queue(command) => block_on(command.run()),
+        Command::Schedule(command) => block_on(command.run()),
         Command::Status(command) => block_on(command.run()),
         Command::Cluster(command) => block_on(command.run()),
         Command::Export(command) => block_on(command.run()),

@@ -17,13 +17,13 @@ use super::viewer::Denial;
 use crate::lock::LockError;
 use crate::queue::{Edited, ItemState, QueueError};
 use crate::security::access::{Need, Right, Service};
-use crate::types::ids::{ItemId, LockName, QueueName};
+use crate::types::ids::{ItemId, LockName, QueueName, ScheduleName};
 use crate::types::token::Token;
 
 /// The fields of all actions.
 #[derive(Debug, Deserialize)]
 pub(super) struct ActionForm {
-    /// The lock or queue.
+    /// The lock, queue or schedule.
     name: String,
     /// The item, for actions on one.
     #[serde(default)]
@@ -53,6 +53,9 @@ pub(super) enum Action {
     Redrive,
     DeliverNow,
     Delete,
+    PauseSchedule,
+    ResumeSchedule,
+    RunSchedule,
 }
 
 impl FromStr for Action {
@@ -68,6 +71,9 @@ impl FromStr for Action {
             "redrive" => Self::Redrive,
             "deliver-now" => Self::DeliverNow,
             "delete" => Self::Delete,
+            "pause-schedule" => Self::PauseSchedule,
+            "resume-schedule" => Self::ResumeSchedule,
+            "run-schedule" => Self::RunSchedule,
             _ => return Err(()),
         })
     }
@@ -119,7 +125,11 @@ impl Action {
     pub fn need(self) -> Need {
         let (service, right) = match self {
             Action::Release => (Service::Locks, Right::Force),
-            Action::Pause | Action::Resume => (Service::Queues, Right::Admin),
+            Action::Pause
+            | Action::Resume
+            | Action::PauseSchedule
+            | Action::ResumeSchedule
+            | Action::RunSchedule => (Service::Queues, Right::Admin),
             Action::DeliverNow | Action::Delete => (Service::Queues, Right::Use),
             Action::RedriveAll | Action::PurgeDead | Action::Redrive => (Service::Queues, Right::Force),
         };
@@ -135,11 +145,15 @@ impl Action {
         }
         let queue = QueueName::parse(&form.name).map_err(|error| Failure::Name(error.to_string()))?;
         let item = || ItemId::parse(&form.id).map_err(|error| Failure::Name(error.to_string()));
+        let schedule = || ScheduleName::parse(&form.name).map_err(|error| Failure::Name(error.to_string()));
         let queues = &console.queues;
         Ok(match self {
             Action::Release => unreachable!("handled above"),
             Action::Pause => queues.pause(&queue, deadline).await.map(|()| true)?,
             Action::Resume => queues.resume(&queue, deadline).await.map(|()| true)?,
+            Action::PauseSchedule => queues.pause_schedule(&schedule()?, deadline).await.map(|_| true)?,
+            Action::ResumeSchedule => queues.resume_schedule(&schedule()?, deadline).await.map(|_| true)?,
+            Action::RunSchedule => queues.run_schedule(&schedule()?, deadline).await.map(|_| true)?,
             Action::RedriveAll => queues.redrive(&queue, &[], deadline).await? > 0,
             Action::PurgeDead => queues.purge(&queue, &[ItemState::Dead], deadline).await? > 0,
             Action::Redrive => queues.redrive(&queue, &[item()?], deadline).await? > 0,
@@ -181,13 +195,16 @@ pub(super) async fn act(
     let Ok(action) = Action::from_str(&path) else {
         return respond(StatusCode::NOT_FOUND, TEXT, "there is no such action\n");
     };
-    let (page, tab) = match action {
-        Action::Release => ("../lock", Tab::Locks),
-        _ => ("../queue", Tab::Queues),
+    let (page, field, tab) = match action {
+        Action::Release => ("../lock", "name", Tab::Locks),
+        Action::PauseSchedule | Action::ResumeSchedule | Action::RunSchedule => {
+            ("../schedules", "prefix", Tab::Schedules)
+        }
+        _ => ("../queue", "name", Tab::Queues),
     };
     let back = |more: &[(&str, &str)]| {
         let state = Some(("state", form.state.as_str())).filter(|(_, state)| !state.is_empty());
-        link(page, &[&[("name", form.name.as_str())], state.as_slice(), more].concat())
+        link(page, &[&[(field, form.name.as_str())], state.as_slice(), more].concat())
     };
     let frame = console.frame(tab, &console.access.viewer(&headers), "");
     let explain =

@@ -15,7 +15,7 @@ use serde::Deserialize;
 
 use super::actions::{self, Action};
 use super::metrics::Format;
-use super::pages::{self, Frame, Tab, cluster, denied, locks, overview, queue, queues, unread};
+use super::pages::{self, Frame, Tab, cluster, denied, locks, overview, queue, queues, schedules, unread};
 use super::responses::{self, HTML, TEXT, respond};
 use super::viewer::{Denial, Viewer, is_embedded_elsewhere};
 use super::{Console, STOPPING};
@@ -43,6 +43,7 @@ pub(super) fn router(console: Arc<Console>) -> Router {
         .route("/lock", get(show_lock))
         .route("/queues", get(list_queues))
         .route("/queue", get(show_queue))
+        .route("/schedules", get(list_schedules))
         .route("/cluster", get(show_cluster))
         .route("/sign-in", get(sign_in))
         .route("/console.css", get(style))
@@ -248,6 +249,28 @@ async fn list_queues(State(console): State<Arc<Console>>, headers: HeaderMap, qu
         },
     };
     answer(&frame, "Queues", &queues::list_top(&asked.prefix), &live)
+}
+
+async fn list_schedules(
+    State(console): State<Arc<Console>>,
+    headers: HeaderMap,
+    query: AskedQuery,
+) -> Response {
+    let (asked, viewer) = (asked(query), console.access.viewer(&headers));
+    let frame = console.frame(Tab::Schedules, &viewer, &asked.did);
+    let may_manage = |name: &str| console.access.offers(&viewer, Action::RunSchedule.need(), name);
+    let live = match viewer.may(READ_QUEUES, AccessScope::Prefix(&asked.prefix)) {
+        Err(denial) => denied_list(&denial),
+        Ok(()) => match console
+            .queues
+            .list_schedules(&asked.prefix, PAGE_SIZE, &asked.after, console.deadline())
+            .await
+        {
+            Ok((page, next)) => schedules::list(&frame, &page, &asked.prefix, next.as_deref(), may_manage),
+            Err(_) => unread(),
+        },
+    };
+    answer(&frame, "Schedules", &schedules::list_top(&asked.prefix), &live)
 }
 
 async fn show_queue(State(console): State<Arc<Console>>, headers: HeaderMap, query: AskedQuery) -> Response {

@@ -13,10 +13,10 @@ pub use crate::consensus::register::backup::Restored;
 use crate::kv::{KeyBackup, Keys};
 use crate::lock::Locks;
 use crate::node::operation::RegisterKey;
-use crate::queue::{ItemBackup, QueueOptions, Queues};
+use crate::queue::{ItemBackup, QueueOptions, Queues, Schedule};
 use crate::runtime::Moment;
-use crate::types::ids::{Key, LockName, QueueName};
-use crate::types::kind::{KIND_ITEM, KIND_KEY, KIND_LOCK};
+use crate::types::ids::{Key, LockName, QueueName, ScheduleName};
+use crate::types::kind::{KIND_ITEM, KIND_KEY, KIND_LOCK, KIND_SCHEDULE};
 use crate::types::token::Token;
 
 /// How long a step of an export is tried. A long export should outlast the failure of a node.
@@ -39,6 +39,8 @@ pub enum BackupRecord {
     Queue(QueueName, QueueOptions),
     /// An item of a queue.
     Item(QueueName, ItemBackup),
+    /// A schedule.
+    Schedule(ScheduleName, Schedule),
 }
 
 /// For each service the prefix of the names to export; `None` to leave it out.
@@ -46,7 +48,7 @@ pub enum BackupRecord {
 pub struct Selection {
     /// For locks.
     pub locks: Option<String>,
-    /// For queues, with their items.
+    /// For queues with their items, and for schedules.
     pub queues: Option<String>,
     /// For keys.
     pub keys: Option<String>,
@@ -56,7 +58,7 @@ impl Selection {
     fn contains(&self, key: &RegisterKey) -> bool {
         let (prefix, name) = match key.parts() {
             Some((KIND_LOCK, name)) => (&self.locks, name),
-            Some((KIND_ITEM, name)) => (&self.queues, name),
+            Some((KIND_ITEM | KIND_SCHEDULE, name)) => (&self.queues, name),
             Some((KIND_KEY, name)) => (&self.keys, name),
             Some(_) | None => return false,
         };
@@ -120,8 +122,9 @@ impl Backups {
         deadline: Moment,
     ) -> Result<Vec<Restored>, RegisterError> {
         // An item would create its queue with default settings.
-        let (items, others): (Vec<_>, Vec<_>) =
-            records.into_iter().partition(|record| matches!(record, BackupRecord::Item(..)));
+        let (items, others): (Vec<_>, Vec<_>) = records
+            .into_iter()
+            .partition(|record| matches!(record, BackupRecord::Item(..) | BackupRecord::Schedule(..)));
         let mut results = Vec::new();
         for records in [others, items] {
             let imports = stream::iter(records).map(|record| self.import_one(record, overwrite, deadline));
@@ -147,6 +150,9 @@ impl Backups {
             BackupRecord::Key(key, backup) => self.keys.import(&key, backup, overwrite, deadline).await,
             BackupRecord::Queue(queue, options) => {
                 self.queues.import_settings(&queue, options, overwrite, deadline).await
+            }
+            BackupRecord::Schedule(name, schedule) => {
+                self.queues.import_schedule(&name, schedule, overwrite, deadline).await
             }
             BackupRecord::Item(queue, backup) => self.queues.import_item(&queue, backup, deadline).await,
         }
@@ -181,6 +187,14 @@ impl Backups {
             && let Ok(key) = Key::parse(name)
         {
             Ok(self.keys.export(&key, deadline).await?.map(|backup| BackupRecord::Key(key, backup)))
+        } else if kind == KIND_SCHEDULE
+            && let Ok(name) = ScheduleName::parse(name)
+        {
+            Ok(self
+                .queues
+                .read_schedule(&name, deadline)
+                .await?
+                .map(|schedule| BackupRecord::Schedule(name, schedule)))
         } else if kind == KIND_LOCK
             && let Ok(lock) = LockName::parse(name)
         {
@@ -245,6 +259,7 @@ impl BackupRecord {
         match self {
             Self::Key(_, backup) => backup.entry.data.len(),
             Self::Item(_, backup) => backup.view.content.payload.len(),
+            Self::Schedule(_, schedule) => schedule.spec.item.content.payload.len(),
             Self::HighestToken(_) | Self::Lock(..) | Self::Queue(..) => 0,
         }
     }

@@ -9,7 +9,9 @@
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use crate::types::kind::{KIND_ITEM, KIND_KEY, KIND_LOCK, KIND_QUEUE};
+use crate::types::kind::{
+    KIND_GROUP, KIND_ITEM, KIND_KEY, KIND_LIMITER, KIND_LOCK, KIND_QUEUE, KIND_SCHEDULE,
+};
 
 /// Upper bounds of the buckets in microseconds: from a round trip inside one machine to the default
 /// maximum of a lease.
@@ -192,14 +194,22 @@ pub struct Meter {
 /// The counters for each kind of register.
 #[derive(Debug)]
 pub struct Kinds {
-    known: [(char, &'static str, KindMeter); 4],
+    known: [(char, &'static str, KindMeter); 7],
     /// For kinds that only tests use. Not published.
     other: KindMeter,
 }
 
 impl Default for Kinds {
     fn default() -> Self {
-        let names = [(KIND_LOCK, "lock"), (KIND_ITEM, "item"), (KIND_KEY, "key"), (KIND_QUEUE, "queue")];
+        let names = [
+            (KIND_LOCK, "lock"),
+            (KIND_ITEM, "item"),
+            (KIND_KEY, "key"),
+            (KIND_QUEUE, "queue"),
+            (KIND_GROUP, "group"),
+            (KIND_LIMITER, "limiter"),
+            (KIND_SCHEDULE, "schedule"),
+        ];
         let known = names.map(|(letter, name)| (letter, name, KindMeter::default()));
         Self { known, other: KindMeter::default() }
     }
@@ -298,6 +308,18 @@ pub struct QueueMeter {
     pub expired: Counter,
     /// Leased items that were returned because the consumer had left.
     pub returned: Counter,
+    /// Effects of acks and schedules that this daemon has carried out.
+    pub effects_applied: Counter,
+    /// Increments that had become impossible after their ack.
+    pub effects_refused: Counter,
+    /// Occurrences of schedules that were on time.
+    pub occurrences_put: Counter,
+    /// Times that a schedule had missed one or more occurrences.
+    pub occurrences_missed: Counter,
+    /// Chores that failed and will be tried again.
+    pub chores_failed: Counter,
+    /// Times that consumers had to wait because of the limits of a queue.
+    pub limited: Counter,
     /// Calls and streams that wait for items.
     pub waiters: Gauge,
     /// Waiting times for items.

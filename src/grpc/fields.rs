@@ -101,12 +101,14 @@ pub(super) struct Fields<'a> {
     pub(super) limits: &'a ValidationLimits,
     /// The list and the position of the element that is being parsed.
     element: Option<(&'static str, usize)>,
+    /// See [`Violation::parent`].
+    parent: &'static str,
     violations: Vec<Violation>,
 }
 
 impl<'a> Fields<'a> {
     pub(super) fn new(limits: &'a ValidationLimits) -> Self {
-        Self { limits, element: None, violations: Vec::new() }
+        Self { limits, element: None, parent: "", violations: Vec::new() }
     }
 
     /// The parsed request, or all violations. `parsed` is `None` only if a field was refused.
@@ -124,7 +126,14 @@ impl<'a> Fields<'a> {
         description: String,
         values: Vec<(&'static str, String)>,
     ) -> Option<T> {
-        self.violations.push(Violation { element: self.element, field, reason, description, values });
+        self.violations.push(Violation {
+            element: self.element,
+            parent: self.parent,
+            field,
+            reason,
+            description,
+            values,
+        });
         None
     }
 
@@ -402,6 +411,14 @@ impl<'a> Fields<'a> {
             return Some(());
         }
         self.too_large("items", unit, bytes, max, ["batch_bytes", "batch_bytes_max"])
+    }
+
+    /// Parses the fields of an inner message. `parent` is its path, with a dot at the end.
+    pub(super) fn inside<T>(&mut self, parent: &'static str, parse: impl FnOnce(&mut Self) -> T) -> T {
+        let outer = std::mem::replace(&mut self.parent, parent);
+        let parsed = parse(self);
+        self.parent = outer;
+        parsed
     }
 
     /// Parses each element of a list. A violation names the position of its element.

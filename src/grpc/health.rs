@@ -16,16 +16,17 @@ use tonic_reflection::pb::{v1, v1alpha};
 use crate::consensus::Serving;
 use crate::proto::v1::{
     backup_service_server, cluster_service_server, kv_service_server, lock_service_server,
-    queue_service_server, session_service_server,
+    queue_service_server, schedule_service_server, session_service_server,
 };
 
 /// The daemon as a whole. It is healthy while every call can be served.
 const DAEMON: &str = "";
 /// The services that need a quorum. They stay healthy while the nodes are out of memory, so a load
 /// balancer that checks them still sends the calls that free memory and extend leases.
-const WITH_QUORUM: [&str; 5] = [
+const WITH_QUORUM: [&str; 6] = [
     lock_service_server::SERVICE_NAME,
     queue_service_server::SERVICE_NAME,
+    schedule_service_server::SERVICE_NAME,
     kv_service_server::SERVICE_NAME,
     session_service_server::SERVICE_NAME,
     backup_service_server::SERVICE_NAME,

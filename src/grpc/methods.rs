@@ -10,7 +10,8 @@ use prost::Message;
 use tonic::body::Body;
 
 use super::access::names::{
-    ApiRequest, NamedResource, canceled, consumed, each, exported, imported, name, prefix, watched, written,
+    ApiRequest, NamedResource, acked, canceled, consumed, each, exported, imported, name, prefix, scheduled,
+    watched, written,
 };
 use super::handler::{ExchangeHandler, ExchangeRequest, Handler, StreamHandler, StreamRequest, UnaryRequest};
 use super::method::{Entrance, Method};
@@ -160,10 +161,14 @@ methods! {
         needs(USE_QUEUE, |r| name(&r.queue)) unlimited;
     unary("QueueService/Ack", AckRequest => AckResponse, queue::lease::ack)
         needs(USE_QUEUE, |r| name(&r.queue));
+    unary("QueueService/AckThen", AckThenRequest => AckThenResponse, queue::effects::ack_then)
+        needs(USE_QUEUE, acked);
     unary("QueueService/Nack", NackRequest => NackResponse, queue::lease::nack)
         needs(USE_QUEUE, |r| name(&r.queue));
     unary("QueueService/GetItem", GetItemRequest => GetItemResponse, queue::items::get_item)
         needs(READ_QUEUE, |r| name(&r.queue));
+    unary("QueueService/WaitForItem", WaitForItemRequest => WaitForItemResponse, queue::items::wait_for_item)
+        needs(READ_QUEUE, |r| name(&r.queue)) waits;
     unary("QueueService/ListItems", ListItemsRequest => ListItemsResponse, queue::items::list_items)
         needs(READ_QUEUE, |r| name(&r.queue));
     unary("QueueService/ListDead", ListDeadRequest => ListDeadResponse, queue::items::list_dead)
@@ -189,6 +194,21 @@ methods! {
         needs(MANAGE_QUEUE, |r| name(&r.queue));
     unary("QueueService/DeleteQueue", DeleteQueueRequest => DeleteQueueResponse, queue::manage::delete_queue)
         needs(FORCE_QUEUE, |r| name(&r.queue));
+
+    unary("ScheduleService/PutSchedule", PutScheduleRequest => PutScheduleResponse, queue::schedule::put)
+        needs(MANAGE_QUEUE, |r| scheduled(&r.name, &r.queue));
+    unary("ScheduleService/GetSchedule", GetScheduleRequest => GetScheduleResponse, queue::schedule::get)
+        needs(READ_QUEUE, |r| name(&r.name));
+    unary("ScheduleService/ListSchedules", ListSchedulesRequest => ListSchedulesResponse, queue::schedule::list)
+        needs(READ_QUEUE, |r| prefix(&r.prefix));
+    unary("ScheduleService/PauseSchedule", PauseScheduleRequest => PauseScheduleResponse, queue::schedule::pause)
+        needs(MANAGE_QUEUE, |r| name(&r.name));
+    unary("ScheduleService/ResumeSchedule", ResumeScheduleRequest => ResumeScheduleResponse, queue::schedule::resume)
+        needs(MANAGE_QUEUE, |r| name(&r.name));
+    unary("ScheduleService/RunSchedule", RunScheduleRequest => RunScheduleResponse, queue::schedule::run)
+        needs(MANAGE_QUEUE, |r| name(&r.name));
+    unary("ScheduleService/DeleteSchedule", DeleteScheduleRequest => DeleteScheduleResponse, queue::schedule::delete)
+        needs(MANAGE_QUEUE, |r| name(&r.name));
 
     unary("KvService/Get", GetRequest => GetResponse, kv::read::get)
         needs(READ_KEY, |r| name(&r.key));
@@ -321,8 +341,23 @@ mod tests {
     }
 
     /// Text fields of requests that are not the name of a lock, queue or key, nor a prefix of names.
-    const NOT_NAMES: [&str; 10] =
-        ["add", "remove", "id", "ids", "lease_id", "owner", "page_token", "reason", "request_id", "text"];
+    const NOT_NAMES: [&str; 15] = [
+        "cron",
+        "group",
+        "next_local_times",
+        "result_text",
+        "zone",
+        "add",
+        "remove",
+        "id",
+        "ids",
+        "lease_id",
+        "owner",
+        "page_token",
+        "reason",
+        "request_id",
+        "text",
+    ];
 
     pub(super) fn names_of(request: &impl ApiRequest) -> Vec<String> {
         let names = request.resources().into_iter().map(|resource| match resource.scope {

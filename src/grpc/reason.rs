@@ -142,6 +142,9 @@ reasons! {
     /// A number of items, attempts or locks is out of range.
     InvalidCount = "INVALID_COUNT", InvalidArgument, NotApplied, NEVER,
         "Choose a number of items, attempts or locks within the range that the message names.";
+    /// The times of a schedule are missing or invalid.
+    InvalidSchedule = "INVALID_SCHEDULE", InvalidArgument, NotApplied, NEVER,
+        "Set either `cron`, with five fields and optionally a `zone` such as `Europe/Berlin`, or `every`.";
     /// No item state is given, or one that this call does not accept.
     InvalidState = "INVALID_STATE", InvalidArgument, NotApplied, NEVER,
         "Name at least one of the states that the `.proto` file lists for the call.";
@@ -224,6 +227,10 @@ reasons! {
     NoSuchItem = "NO_SUCH_ITEM", NotFound, NotApplied, NEVER,
         "Check the id. The item was never put, or it was done and its `done_retention` has \
          passed.";
+    /// There is no schedule with this name.
+    NoSuchSchedule = "NO_SUCH_SCHEDULE", NotFound, NotApplied, NEVER,
+        "Check the name with `majorityd schedule ls`. After a retry of `DeleteSchedule`, this error can \
+         mean that the first attempt succeeded.";
     /// Too few nodes are available.
     NoQuorum = "NO_QUORUM", Unavailable, NotApplied, after_ms(1000),
         "Retry later. Operators: too few nodes are available; the message names their number \

@@ -125,6 +125,12 @@ impl Session {
                 }
                 Answer::Ack(self.call(request, time).await?)
             }
+            Asked::AckThen(request) => {
+                if let Some(lease) = &request.lease {
+                    self.forget_item(&request.queue, &lease.id, &lease.lease_id);
+                }
+                Answer::AckThen(self.call(request, time).await?)
+            }
             Asked::Nack(request) => {
                 for item in &request.items {
                     self.forget_item(&request.queue, &item.id, &item.lease_id);

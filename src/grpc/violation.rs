@@ -10,6 +10,8 @@ pub struct Violation {
     /// The list and the position (from 0) of the element that has the field; `None` for a field of
     /// the request.
     pub element: Option<(&'static str, usize)>,
+    /// The messages around the field, such as `put.item.`; usually empty.
+    pub parent: &'static str,
     /// The field's name in the `.proto` file; empty for a whole element.
     pub field: &'static str,
     /// The kind of rule.
@@ -24,10 +26,11 @@ pub struct Violation {
 impl Violation {
     /// The path of the field from the request, such as `items[3].ttl`.
     pub fn path(&self) -> Cow<'static, str> {
+        let parent = self.parent;
         match (self.element, self.field) {
-            (None, field) => field.into(),
+            (None, field) => format!("{parent}{field}").into(),
             (Some((list, at)), "") => format!("{list}[{at}]").into(),
-            (Some((list, at)), field) => format!("{list}[{at}].{field}").into(),
+            (Some((list, at)), field) => format!("{list}[{at}].{parent}{field}").into(),
         }
     }
 }

@@ -78,7 +78,8 @@ impl Daemon {
 
         let locks = Locks::new(cluster.clone(), lock_settings(settings));
         let keys = Keys::new(cluster.clone(), key_settings(settings));
-        let queues = Queues::new(cluster.clone(), queue_settings(settings));
+        let queues = Queues::new(cluster.clone(), keys.clone(), queue_settings(settings));
+        queues.start_chores();
         hints.connect(locks.clone(), queues.clone(), keys.clone());
 
         let observer = Observer::new(cluster.clone(), facts(settings, &cluster), hints.node_changed.clone());

@@ -7,7 +7,7 @@ use crate::lock::Locks;
 use crate::node::{Hint, HintSink};
 use crate::queue::Queues;
 use crate::types::ids::NodeIndex;
-use crate::types::kind::{KIND_ITEM, KIND_KEY, KIND_LOCK};
+use crate::types::kind::{KIND_ITEM, KIND_KEY, KIND_LIMITER, KIND_LOCK};
 
 /// Nodes need a place to send hints to when they are created, and the services need the nodes. So
 /// the router comes first and learns the services later. Hints that arrive earlier are dropped,
@@ -39,6 +39,7 @@ impl HintRouter {
             }
             (Hint::Changed(key), Some((locks, queues, keys))) => match kind_and_name(key) {
                 Some((KIND_LOCK, name)) => locks.on_changed(name),
+                Some((KIND_LIMITER, name)) => queues.on_room(name),
                 Some((KIND_ITEM, name)) => queues.on_ready(node, name),
                 Some((KIND_KEY, name)) => keys.on_changed(name),
                 Some(_) | None => {}

@@ -14,7 +14,7 @@ use majorityd_engine::node::{DaemonIdentity, Hint, HintSink};
 use majorityd_engine::queue::{QueueSettings, Queues};
 use majorityd_engine::runtime::Moment;
 use majorityd_engine::types::ids::{NodeIndex, ProposerId};
-use majorityd_engine::types::kind::{KIND_ITEM, KIND_KEY, KIND_LOCK};
+use majorityd_engine::types::kind::{KIND_ITEM, KIND_KEY, KIND_LIMITER, KIND_LOCK};
 use majorityd_engine::types::quorum::ClusterSize;
 use parking_lot::Mutex;
 use std::sync::Arc;
@@ -294,7 +294,8 @@ impl SimDaemons {
         let cluster = Arc::new(Cluster::over(connections, proposer, runtime));
         let locks = Locks::new(cluster.clone(), LockSettings::default());
         let keys = Keys::new(cluster.clone(), KeySettings::default());
-        let queues = Queues::new(cluster.clone(), QueueSettings::default());
+        let queues = Queues::new(cluster.clone(), keys.clone(), QueueSettings::default());
+        queues.start_chores();
         *room.lock() = Some((locks.clone(), keys.clone(), queues.clone()));
         let cells = Registers::new(cluster.clone(), LockSettings::default().patience);
         let membership = MembershipSettings {
@@ -330,6 +331,7 @@ fn hint_sink(room: Room, alive: Arc<AtomicBool>) -> HintSink {
             Hint::Changed(key) => match parse(&key) {
                 Some((KIND_LOCK, name)) => locks.on_changed(&name),
                 Some((KIND_KEY, name)) => keys.on_changed(&name),
+                Some((KIND_LIMITER, name)) => queues.on_room(&name),
                 Some((KIND_ITEM, name)) => queues.on_ready(node, &name),
                 Some(_) | None => {}
             },

@@ -158,6 +158,8 @@ pub fn outcome_of<T>(error: &QueueError) -> Outcome<T> {
             Outcome::Unknown("outcome unknown".into())
         }
         QueueError::NoSuchQueue { .. }
+        | QueueError::NoSuchSchedule { .. }
+        | QueueError::Effect(_)
         | QueueError::NoSuchItem { .. }
         | QueueError::QueueFull { .. }
         | QueueError::TooManyWaiters { .. }

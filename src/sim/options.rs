@@ -246,7 +246,7 @@ impl QueueWorkload {
                 // Otherwise an item could be put and leased again while a client still relies on
                 // its lease of the purged item.
                 done_retention: seconds(if purges { 15 } else { [0, 3, 3, 15][random.index(4)] }),
-                is_paused: false,
+                ..QueueOptions::default()
             },
         }
     }

@@ -322,15 +322,8 @@ impl SimQueueClient {
 
 /// Gives each queue its settings before any fault is injected.
 pub async fn configure(daemon: Arc<SimDaemon>, judge: Arc<Judge>, work: QueueWorkload) {
-    let QueueOptions {
-        lease_ttl,
-        max_attempts,
-        backoff_min,
-        backoff_max,
-        max_items,
-        done_retention,
-        is_paused: _,
-    } = work.options;
+    let QueueOptions { lease_ttl, max_attempts, backoff_min, backoff_max, max_items, done_retention, .. } =
+        work.options;
     for queue in (0..work.queues).map(name) {
         let patch = QueueOptionsPatch {
             lease_ttl: Some(lease_ttl),
@@ -339,6 +332,7 @@ pub async fn configure(daemon: Arc<SimDaemon>, judge: Arc<Judge>, work: QueueWor
             backoff_max: Some(backoff_max),
             max_items: Some(max_items),
             done_retention: Some(done_retention),
+            ..QueueOptionsPatch::default()
         };
         let (queues, deadline) = (daemon.queues.clone(), daemon.now() + PATIENCE);
         let call = async move { queues.configure(&queue, patch, deadline).await };

@@ -706,3 +706,36 @@ async fn invalid_new_rules_are_reported_and_not_used() {
     assert_eq!(status.code(), Code::Unauthenticated, "an empty file is valid and permits nothing");
     assert_eq!(Scrape::of(&served).await.sum("majorityd_reload_stale", &[]), 0.0);
 }
+
+#[tokio::test]
+async fn effects_and_schedules_need_the_rights_of_their_targets() {
+    use majorityd::client::Then;
+    let rules = identity("ann", &[&grant("\"queues\"", "\"mine/\"", "\"use\", \"admin\"")]);
+    let served = Guarded::new(&rules).cluster.daemon().await;
+    let ann = known(&served, "ann").await;
+    let mut queues = v1::queue_service_client::QueueServiceClient::new(ann.clone());
+    let then = || Then::default().put("mine/b", "");
+    for (then, is_allowed) in [
+        (then(), true),
+        (then().put("yours", ""), false),
+        (then().set("mine/k", ""), false),
+        (then().increment("mine/k", 1), false),
+        (then().delete("mine/k"), false),
+    ] {
+        let request = then.request("mine/a", v1::ItemLease { id: "i".into(), lease_id: "0".repeat(32) });
+        let code = within(queues.ack_then(request)).await.err().map(|status| status.code());
+        assert_eq!(code, (!is_allowed).then_some(Code::PermissionDenied));
+    }
+    let mut schedules = v1::schedule_service_client::ScheduleServiceClient::new(ann);
+    for (queue, code) in
+        [("mine/a", None), ("yours", Some(Code::PermissionDenied)), ("", Some(Code::InvalidArgument))]
+    {
+        let request = v1::PutScheduleRequest {
+            name: "mine/s".into(),
+            queue: queue.into(),
+            cron: "@yearly".into(),
+            ..Default::default()
+        };
+        assert_eq!(within(schedules.put_schedule(request)).await.err().map(|status| status.code()), code);
+    }
+}

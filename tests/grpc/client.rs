@@ -8,7 +8,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use futures::FutureExt as _;
-use majorityd::client::{Client, ClientError, Daemons, KeyStub, LockOptions, Loss, Refused};
+use majorityd::client::{Client, ClientError, Daemons, KeyStub, LockOptions, Loss, Refused, Then};
 use majorityd::proto::v1;
 use majorityd::proto::v1::ItemState;
 
@@ -289,4 +289,27 @@ async fn items_without_an_id_are_put_once() {
     let put = within(client.put("q", vec![item("", "x"), item("y", "x")])).await.unwrap();
     let ids: Vec<_> = put.into_iter().map(|put| put.unwrap().id).collect();
     assert!(ids[0].len() == 32 && ids[1] == "y", "{ids:?}");
+}
+
+#[tokio::test]
+async fn handlers_ack_with_effects_and_results() {
+    let (_cluster, served, _) = alone().await;
+    let client = &client_of(&[&served]);
+    client.put("steps", vec![item("first", "first")]).await.unwrap();
+    let handler = |step: v1::ReservedItem| async move {
+        let mut then = Then::default().increment("steps", 1).result(step.payload.clone());
+        if step.id == "first" {
+            let put = v1::effect::Put { queue: "steps".into(), item: Some(item("last", "42")) };
+            then = then.effect(v1::effect::Effect::Put(put));
+        }
+        assert_eq!(client.ack_then("steps", &step, then).await.unwrap(), v1::LeaseOutcome::Ok);
+        Ok(())
+    };
+    let answered = async {
+        let last = client.wait_for_item("steps", "last", Duration::from_secs(600)).await.unwrap();
+        assert_eq!(last.result(), b"42");
+    };
+    within(client.work("steps", 1, handler, answered)).await.unwrap();
+    let count = client.keys().get(v1::GetRequest { key: "steps".into() }).await.unwrap().into_inner();
+    assert_eq!(count.key_value.unwrap().value, "2");
 }

@@ -128,6 +128,7 @@ async fn queue_settings_apply_at_every_daemon() {
         max_items: 0,
         done_retention: seconds(60),
         paused: false,
+        ..Default::default()
     };
     assert_eq!(made, defaults);
     let asked = v1::ConfigureQueueRequest {

@@ -420,6 +420,20 @@ impl QueueService for Shared {
         Err(Status::unimplemented("not used"))
     }
 
+    async fn ack_then(
+        &self,
+        _: Request<v1::AckThenRequest>,
+    ) -> Result<Response<v1::AckThenResponse>, Status> {
+        Err(Status::unimplemented("not used"))
+    }
+
+    async fn wait_for_item(
+        &self,
+        _: Request<v1::WaitForItemRequest>,
+    ) -> Result<Response<v1::WaitForItemResponse>, Status> {
+        Err(Status::unimplemented("not used"))
+    }
+
     async fn get_item(
         &self,
         _: Request<v1::GetItemRequest>,

@@ -1,6 +1,6 @@
 //! [`Client`]: what locks, workers and single calls share.
 
-use super::daemons::{Daemons, KeyStub, LockStub, QueueStub};
+use super::daemons::{Daemons, KeyStub, LockStub, QueueStub, ScheduleStub};
 use super::error::ClientError;
 use super::security::Security;
 use crate::runtime::{Runtime, system};
@@ -69,6 +69,11 @@ impl Client {
     /// The queue service of the first daemon.
     pub fn queues(&self) -> QueueStub {
         self.daemons.queues()
+    }
+
+    /// The schedule service of the first daemon.
+    pub fn schedules(&self) -> ScheduleStub {
+        self.daemons.schedules()
     }
 
     /// The key service of the first daemon.

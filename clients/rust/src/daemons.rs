@@ -17,6 +17,7 @@ use crate::proto::v1::cluster_service_client::ClusterServiceClient;
 use crate::proto::v1::kv_service_client::KvServiceClient;
 use crate::proto::v1::lock_service_client::LockServiceClient;
 use crate::proto::v1::queue_service_client::QueueServiceClient;
+use crate::proto::v1::schedule_service_client::ScheduleServiceClient;
 
 /// A connection to a daemon. It sends the client's token with every call, if there is one.
 pub type Connection = InterceptedService<Channel, Bearer>;
@@ -25,6 +26,8 @@ pub type Connection = InterceptedService<Channel, Bearer>;
 pub type LockStub = LockServiceClient<Connection>;
 /// The generated client of the queue service.
 pub type QueueStub = QueueServiceClient<Connection>;
+/// The generated client of the schedule service.
+pub type ScheduleStub = ScheduleServiceClient<Connection>;
 /// The generated client of the key service.
 pub type KeyStub = KvServiceClient<Connection>;
 /// The generated client of the cluster service.
@@ -134,6 +137,11 @@ impl Daemons {
     /// The queue service of the current daemon.
     pub fn queues(&self) -> QueueStub {
         QueueServiceClient::new(self.connection()).max_decoding_message_size(ANSWER_BYTES_MAX)
+    }
+
+    /// The schedule service of the current daemon.
+    pub fn schedules(&self) -> ScheduleStub {
+        ScheduleServiceClient::new(self.connection())
     }
 
     /// The key service of the current daemon.

@@ -4,6 +4,7 @@
 //! * [`Lock`]: a lock that is extended in the background until it is released or lost.
 //! * [`Client::lead`]: leader election.
 //! * [`Client::put`] and [`Client::work`]: puts items into a queue, and calls a handler for each.
+//! * [`Client::ack_then`] and [`Client::wait_for_item`]: what follows an item, and its result.
 //! * [`Session`]: many calls over one stream, for programs with a lot to do.
 //! * [`Client::update`]: changes a key with a function of its value.
 //!
@@ -16,6 +17,7 @@
 //! lease     when a lease expires and when to extend it, for locks and items
 //! lock      acquires a lock; one task extends it
 //! lead, put, update   one method of the client each
+//! then      effects and results
 //! session   calls over one stream
 //! text      text files as people save them
 //! work      the worker: a Consume stream, calls beside it, and the jobs in flight
@@ -41,13 +43,16 @@ mod put;
 mod security;
 mod session;
 pub mod text;
+mod then;
 pub mod tls;
 mod update;
 mod work;
 
 pub use self::core::Client;
 pub use call::{CALL_TIMEOUT, from_proto, item_error, request, to_proto};
-pub use daemons::{ClusterStub, Connection, Daemons, KeyStub, LockStub, QueueStub, parse_address};
+pub use daemons::{
+    ClusterStub, Connection, Daemons, KeyStub, LockStub, QueueStub, ScheduleStub, parse_address,
+};
 pub use error::ClientError;
 pub use keeper::{LockEvent, Released};
 pub use lease::{LeaseState, Loss};
@@ -57,5 +62,6 @@ pub use majorityd_runtime as runtime;
 pub use put::PutResults;
 pub use security::{Bearer, ClientCertificate, Security};
 pub use session::Session;
+pub use then::Then;
 pub use update::request_id;
 pub use work::{Refused, Settlement, WorkEvent, WorkOptions};

@@ -136,6 +136,8 @@ impl Session {
         extend_items: ExtendItems(QueueServiceExtendRequest) -> QueueServiceExtendResponse;
         /// Finishes items.
         ack: Ack(AckRequest) -> AckResponse;
+        /// Finishes an item, with what follows.
+        ack_then: AckThen(AckThenRequest) -> AckThenResponse;
         /// Gives items back.
         nack: Nack(NackRequest) -> NackResponse;
     }

@@ -45,7 +45,7 @@ pub struct ImportArgs {
     /// A file from `majorityd export`; - for stdin
     file: PathBuf,
 
-    /// Also replace keys and queue settings that exist
+    /// Also replace keys, queue settings and schedules that exist
     #[arg(long)]
     overwrite: bool,
 

@@ -47,10 +47,21 @@ where
     daemons.ask(Daemons::queues, message, timeout, call).await
 }
 
-/// Whether an operator has paused the queue. `false` if no daemon says so.
-pub(super) async fn is_paused(daemons: &mut Daemons, queue: &str) -> bool {
+/// Why a queue has delivered nothing, as far as a daemon says.
+pub(super) async fn why_no_item(daemons: &mut Daemons, queue: &str) -> String {
     let message = v1::GetQueueRequest { queue: queue.to_owned() };
     let call = |mut client: QueueStub, message| async move { client.get_queue(message).await };
-    let settings = ask(daemons, message, call).await.ok().and_then(|answer| answer.queue?.settings);
-    settings.is_some_and(|settings| settings.paused)
+    let state = ask(daemons, message, call).await.ok().and_then(|answer| answer.queue).unwrap_or_default();
+    let settings = state.settings.unwrap_or_default();
+    if settings.paused {
+        format!("the queue {queue:?} is paused. To resume it: majorityd queue resume {queue:?}")
+    } else if state.ready > 0 && settings.max_in_flight.or(settings.rate_limit).is_some() {
+        format!(
+            "the queue {queue:?} has ready items, but its limits allow no delivery now; --wait waits for one"
+        )
+    } else if let Some(blocked) = state.blocked {
+        format!("the queue {queue:?} has no ready item; blocked by an earlier one of their group: {blocked}")
+    } else {
+        format!("the queue {queue:?} has no ready item")
+    }
 }

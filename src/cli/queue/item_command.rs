@@ -149,6 +149,7 @@ impl Commands {
                 v1::ItemState::Dead => "the item is dead",
                 v1::ItemState::Ready
                 | v1::ItemState::Delayed
+                | v1::ItemState::Blocked
                 | v1::ItemState::Leased
                 | v1::ItemState::Unspecified => "the item is delivered again",
             },
@@ -213,7 +214,10 @@ impl Commands {
         for (name, _) in std::env::vars_os().filter(|(name, _)| is_attribute(name)) {
             command.env_remove(name);
         }
-        command.env_remove("MAJORITYD_LOCK_NAME").envs(environment(&self.queue, item));
+        command
+            .env_remove("MAJORITYD_LOCK_NAME")
+            .env_remove("MAJORITYD_GROUP")
+            .envs(environment(&self.queue, item));
     }
 }
 
@@ -250,7 +254,11 @@ fn environment(queue: &str, item: &v1::ReservedItem) -> Vec<(String, String)> {
         ("MAJORITYD_PRIORITY", item.priority.to_string()),
         ("MAJORITYD_FENCING_TOKEN", item.fencing_token.to_string()),
     ];
-    own.into_iter().map(|(name, value)| (name.to_owned(), value)).chain(attributes).collect()
+    own.into_iter()
+        .chain(item.group.clone().map(|group| ("MAJORITYD_GROUP", group)))
+        .map(|(name, value)| (name.to_owned(), value))
+        .chain(attributes)
+        .collect()
 }
 
 fn is_attribute(name: &OsStr) -> bool {

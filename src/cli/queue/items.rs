@@ -1,18 +1,17 @@
 //! The subcommands of `majorityd queue` for single items: `items`, `item`, `redrive`, `reschedule`
 //! and `cancel`.
 
-use std::io::{self, Write as _};
 use std::time::Duration;
 
 use clap::{Args, ValueEnum};
 use tonic::Status;
 
 use super::core::{End, SWEEP_TIMEOUT, ask, ask_for};
-use super::show::{item_result_text, item_text, items_table};
+use super::show::{item_result_text, item_text, items_table, state_name};
 use crate::cli::exit_code::EXIT_FAILURE;
 use crate::cli::failure::Failed;
-use crate::cli::output::{Output, print_line, print_message, printable};
-use crate::client::{Daemons, QueueStub, to_proto};
+use crate::cli::output::{Output, print_bytes, print_line, print_message, printable};
+use crate::client::{CALL_TIMEOUT, Daemons, QueueStub, to_proto};
 use crate::proto::v1;
 use crate::types::limits;
 
@@ -21,6 +20,7 @@ use crate::types::limits;
 pub(super) enum State {
     Ready,
     Delayed,
+    Blocked,
     Leased,
     Dead,
 }
@@ -61,6 +61,12 @@ pub(super) struct OneItem {
     /// Write only the payload, as exact bytes
     #[arg(long, conflicts_with_all = ["output", "json"])]
     raw: bool,
+    /// Write only the result, as exact bytes; fails if the item has none
+    #[arg(long, conflicts_with_all = ["output", "json", "raw"])]
+    result: bool,
+    /// Wait up to this long until the item is done or dead; exit code 75 if it is not
+    #[arg(long, value_name = "DURATION", value_parser = humantime::parse_duration)]
+    wait: Option<Duration>,
 }
 
 #[derive(Debug, Args)]
@@ -104,6 +110,7 @@ impl State {
         match self {
             Self::Ready => v1::ItemState::Ready.into(),
             Self::Delayed => v1::ItemState::Delayed.into(),
+            Self::Blocked => v1::ItemState::Blocked.into(),
             Self::Leased => v1::ItemState::Leased.into(),
             Self::Dead => v1::ItemState::Dead.into(),
         }
@@ -151,20 +158,42 @@ impl From<Dead> for Items {
 
 impl OneItem {
     pub(super) async fn run(self, daemons: &mut Daemons, output: Output) -> Result<End, Failed> {
-        let message = v1::GetItemRequest { queue: self.queue, id: self.id };
-        let call = |mut client: QueueStub, message| async move { client.get_item(message).await };
-        let answer = ask(daemons, message, call).await?;
+        let answer = match self.wait {
+            None => {
+                let call = |mut client: QueueStub, message| async move { client.get_item(message).await };
+                ask(daemons, v1::GetItemRequest { queue: self.queue, id: self.id }, call).await?
+            }
+            Some(wait) => {
+                let message = v1::WaitForItemRequest {
+                    queue: self.queue,
+                    id: self.id,
+                    wait_timeout: Some(to_proto(wait)),
+                };
+                let call =
+                    |mut client: QueueStub, message| async move { client.wait_for_item(message).await };
+                v1::GetItemResponse {
+                    item: ask_for(daemons, wait.saturating_add(CALL_TIMEOUT), message, call).await?.item,
+                }
+            }
+        };
         let item = answer.item.as_ref();
         let item = item.ok_or_else(|| Status::internal("the daemon's answer contains no item"))?;
         match output {
-            _ if self.raw => {
-                // A closed pipe is not an error.
-                let _ = io::stdout().lock().write_all(&item.payload);
-            }
+            _ if self.raw => print_bytes(&item.payload),
+            _ if self.result => print_bytes(item.result()),
             Output::Json => print_message(&answer),
             Output::Text => print_line(&item_text(item)),
         }
-        Ok(End::Done)
+        let (id, state) = (&item.id, state_name(item.state()));
+        Ok(match matches!(item.state(), v1::ItemState::Done | v1::ItemState::Dead) {
+            false if self.result || self.wait.is_some() => {
+                End::Nothing(format!("the item {id:?} is still {state}"))
+            }
+            true if self.result && item.result.is_none() => {
+                End::Refused(format!("the item {id:?} is {state} and has no result"))
+            }
+            _ => End::Done,
+        })
     }
 }
 

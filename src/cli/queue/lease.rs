@@ -5,11 +5,12 @@ use std::time::Duration;
 use clap::Args;
 use tonic::Status;
 
-use super::core::{End, ask, ask_for, is_paused};
+use super::core::{End, ask, ask_for, why_no_item};
 use super::show::{outcome_text, reserved_text};
 use crate::cli::failure::Failed;
+use crate::cli::input::parse_pair;
 use crate::cli::output::{Output, print_line, print_message};
-use crate::client::{CALL_TIMEOUT, Daemons, QueueStub, from_proto, item_error, to_proto};
+use crate::client::{CALL_TIMEOUT, Daemons, QueueStub, Then, from_proto, item_error, to_proto};
 use crate::proto::v1;
 use crate::proto::v1::queue_service_extend_response::result::Outcome as Extended;
 use crate::proto::v1::settle_result::Result as Settled;
@@ -38,6 +39,33 @@ pub(super) struct ItemLease {
     id: String,
     /// Lease id (a secret) that `reserve` printed
     lease_id: String,
+}
+
+#[derive(Debug, Args)]
+pub(super) struct Ack {
+    /// The lease to end.
+    #[command(flatten)]
+    lease: ItemLease,
+    /// Keep this result for the queue's `done retention`
+    #[arg(long, value_name = "TEXT", allow_hyphen_values = true)]
+    result: Option<String>,
+    /// Then put an item (repeatable)
+    #[arg(long, value_name = "QUEUE=PAYLOAD", value_parser = parse_pair)]
+    put: Vec<(String, String)>,
+    /// Then set a key (repeatable)
+    #[arg(long, value_name = "KEY=VALUE", value_parser = parse_pair)]
+    set: Vec<(String, String)>,
+    /// Then add a number to a key, by default 1 (repeatable)
+    #[arg(long, value_name = "KEY[=NUMBER]", value_parser = parse_increment)]
+    increment: Vec<(String, i64)>,
+    /// Then remove a key (repeatable)
+    #[arg(long, value_name = "KEY")]
+    delete: Vec<String>,
+}
+
+fn parse_increment(text: &str) -> Result<(String, i64), &'static str> {
+    let (key, delta) = text.rsplit_once('=').unwrap_or((text, "1"));
+    Ok((key.to_owned(), delta.parse().map_err(|_| "expected KEY or KEY=NUMBER")?))
 }
 
 #[derive(Debug, Args)]
@@ -85,13 +113,7 @@ impl Reserve {
             Output::Text => print_line(&items.iter().map(reserved_text).collect::<Vec<_>>().join("\n\n")),
         }
         if items.is_empty() {
-            let queue = &self.queue;
-            return Ok(End::Nothing(match is_paused(daemons, queue).await {
-                true => {
-                    format!("the queue {queue:?} is paused. To resume it: majorityd queue resume {queue:?}")
-                }
-                false => format!("the queue {queue:?} has no ready item"),
-            }));
+            return Ok(End::Nothing(why_no_item(daemons, &self.queue).await));
         }
         Ok(End::Done)
     }
@@ -102,7 +124,7 @@ impl ItemLease {
         v1::ItemLease { id: self.id.clone(), lease_id: self.lease_id.clone() }
     }
 
-    pub(super) async fn ack(self, daemons: &mut Daemons, output: Output) -> Result<End, Failed> {
+    async fn ack(self, daemons: &mut Daemons, output: Output) -> Result<End, Failed> {
         let message = v1::AckRequest { queue: self.queue.clone(), leases: vec![self.lease()] };
         let call = |mut client: QueueStub, message| async move { client.ack(message).await };
         let answer = ask(daemons, message, call).await?;
@@ -136,6 +158,23 @@ impl ItemLease {
             | v1::LeaseOutcome::NoSuchItem
             | v1::LeaseOutcome::Unspecified => End::Refused(outcome_text(outcome).to_owned()),
         }
+    }
+}
+
+impl Ack {
+    pub(super) async fn run(self, daemons: &mut Daemons, output: Output) -> Result<End, Failed> {
+        let then = self.result.into_iter().fold(Then::default(), Then::result);
+        let then = self.set.into_iter().fold(then, |then, (key, value)| then.set(&key, value));
+        let then = self.increment.into_iter().fold(then, |then, (key, delta)| then.increment(&key, delta));
+        let then = self.delete.into_iter().fold(then, |then, key| then.delete(&key));
+        let then = self.put.into_iter().fold(then, |then, (queue, payload)| then.put(&queue, payload));
+        let message = then.request(&self.lease.queue, self.lease.lease());
+        // A plain ack works with daemons and clusters of all versions.
+        if message.effects.is_empty() && message.content.is_none() {
+            return self.lease.ack(daemons, output).await;
+        }
+        let call = |mut client: QueueStub, message| async move { client.ack_then(message).await };
+        Ok(self.lease.print(ask(daemons, message, call).await?.outcome(), output))
     }
 }
 

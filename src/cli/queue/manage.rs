@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use clap::{Args, ValueEnum};
+use clap::Args;
 use serde_json::json;
 
 use super::core::{End, SWEEP_TIMEOUT, ask, ask_for};
@@ -55,16 +55,29 @@ struct Settings {
     /// Maximum number of items in the queue; 0 for no limit
     #[arg(long, value_name = "COUNT")]
     max_items: Option<u64>,
-    /// How long the ids of finished items are kept, to detect duplicates
+    /// How long the ids and results of finished items are kept
     #[arg(long, value_name = "DURATION", value_parser = humantime::parse_duration)]
     done_retention: Option<Duration>,
+    /// Maximum number of items that consumers have at a time, over all daemons; 0 for no limit
+    #[arg(long, value_name = "COUNT")]
+    max_in_flight: Option<u32>,
+    /// Maximum number of deliveries in each rate period, over all daemons; 0 for no limit
+    #[arg(long, value_name = "COUNT")]
+    rate_limit: Option<u32>,
+    /// The time that the rate limit is for; 1s in a new queue
+    #[arg(long, value_name = "DURATION", value_parser = humantime::parse_duration)]
+    rate_period: Option<Duration>,
+    /// Delete the queue when it is empty and was not used for this long; 0s for never
+    #[arg(long, value_name = "DURATION", value_parser = humantime::parse_duration)]
+    idle_expiry: Option<Duration>,
 }
 
 #[derive(Debug, Args)]
 pub(super) struct Purge {
     /// The queue
     queue: String,
-    /// Delete only items in this state; repeatable, or separated by commas [default: all states]
+    /// Delete only items in this state; repeatable, or separated by commas; `ready` includes
+    /// `blocked` [default: all states]
     #[arg(long = "state", value_enum, value_delimiter = ',')]
     states: Vec<State>,
     /// Confirm that the items are to be deleted
@@ -151,8 +164,18 @@ impl List {
 
 impl Configure {
     pub(super) async fn run(self, daemons: &mut Daemons, output: Output) -> Result<End, Failed> {
-        let Settings { lease_ttl, max_attempts, backoff_min, backoff_max, max_items, done_retention } =
-            self.settings;
+        let Settings {
+            lease_ttl,
+            max_attempts,
+            backoff_min,
+            backoff_max,
+            max_items,
+            done_retention,
+            max_in_flight,
+            rate_limit,
+            rate_period,
+            idle_expiry,
+        } = self.settings;
         let message = v1::ConfigureQueueRequest {
             queue: self.queue,
             lease_ttl: lease_ttl.map(to_proto),
@@ -161,6 +184,10 @@ impl Configure {
             backoff_max: backoff_max.map(to_proto),
             max_items,
             done_retention: done_retention.map(to_proto),
+            max_in_flight,
+            rate_limit,
+            rate_period: rate_period.map(to_proto),
+            idle_expiry: idle_expiry.map(to_proto),
         };
         let call = |mut client: QueueStub, message| async move { client.configure_queue(message).await };
         let answer = ask(daemons, message, call).await?;
@@ -174,7 +201,9 @@ impl Configure {
 
 impl Purge {
     pub(super) async fn run(self, daemons: &mut Daemons, output: Output) -> Result<End, Failed> {
-        let states = if self.states.is_empty() { State::value_variants() } else { &self.states };
+        // `ready` includes `blocked`, which earlier daemons would refuse.
+        let all = [State::Ready, State::Delayed, State::Leased, State::Dead];
+        let states = if self.states.is_empty() { &all[..] } else { &self.states };
         let states = states.iter().map(|state| state.proto()).collect();
         let message = v1::PurgeRequest { queue: self.queue, states };
         let call = |mut client: QueueStub, message| async move { client.purge(message).await };

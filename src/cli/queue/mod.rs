@@ -9,6 +9,7 @@
 //! * `work.rs`: `work`, which runs a command for each item
 //! * `items.rs`: `items`, `item`, `redrive`, `reschedule` and `cancel`
 //! * `manage.rs`: everything for whole queues
+//! * `schedule.rs`: `majorityd schedule`
 
 mod core;
 mod item_command;
@@ -16,6 +17,7 @@ mod items;
 mod lease;
 mod manage;
 mod put;
+pub mod schedule;
 mod show;
 mod work;
 
@@ -79,10 +81,14 @@ Example:
   majorityd queue reserve mail --max 10 --wait 30s -o json")]
     Reserve(lease::Reserve),
     /// Mark an item as done
+    ///
+    /// The flags say what follows. It happens exactly once if this ack succeeds, and otherwise not at
+    /// all: first the changes of keys, then the puts.
     #[command(after_help = "\
-Example:
-  majorityd queue ack mail ITEM_ID LEASE_ID")]
-    Ack(lease::ItemLease),
+Examples:
+  majorityd queue ack mail ITEM_ID LEASE_ID
+  majorityd queue ack charge ITEM_ID LEASE_ID --put ship=order-7 --increment charged --result ok")]
+    Ack(lease::Ack),
     /// Return an item to the queue, to be delivered again
     #[command(after_help = "\
 Example:
@@ -96,7 +102,8 @@ Example:
     /// Run a command for each item
     ///
     /// COMMAND gets the payload on stdin and these environment variables: MAJORITYD_QUEUE,
-    /// MAJORITYD_ITEM_ID, MAJORITYD_ATTEMPT, MAJORITYD_PRIORITY, MAJORITYD_FENCING_TOKEN, and
+    /// MAJORITYD_ITEM_ID, MAJORITYD_ATTEMPT, MAJORITYD_PRIORITY, MAJORITYD_FENCING_TOKEN,
+    /// MAJORITYD_GROUP if the item has a group, and
     /// MAJORITYD_ATTRIBUTE_NAME for each attribute (in upper case, with _ for other characters than
     /// letters and digits). Exit code 0 marks the item as done. With any other exit code, the item
     /// is delivered again after the queue's back-off.
@@ -130,8 +137,9 @@ Example:
     Ls(manage::List),
     /// Show an item and its payload
     #[command(after_help = "\
-Example:
-  majorityd queue item mail ITEM_ID")]
+Examples:
+  majorityd queue item mail ITEM_ID
+  majorityd queue item mail ITEM_ID --wait 30s --result          wait for its result")]
     Item(items::OneItem),
     /// List the items in one state
     #[command(after_help = "\
@@ -233,7 +241,7 @@ async fn run(
     match command {
         QueueCommand::Put(put) => put.run(daemons, output).await,
         QueueCommand::Reserve(reserve) => reserve.run(daemons, output).await,
-        QueueCommand::Ack(lease) => lease.ack(daemons, output).await,
+        QueueCommand::Ack(ack) => ack.run(daemons, output).await,
         QueueCommand::Nack(nack) => nack.run(daemons, output).await,
         QueueCommand::Extend(extend) => extend.run(daemons, output).await,
         QueueCommand::Work(work) => work.run(client).await,

@@ -37,6 +37,17 @@ pub(super) struct Put {
     /// [default: random]
     #[arg(long, conflicts_with = "lines")]
     id: Option<String>,
+    /// The other properties of the items.
+    #[command(flatten)]
+    item: ItemFlags,
+}
+
+/// The flags that `queue put` and `schedule put` share.
+#[derive(Debug, Args)]
+pub(super) struct ItemFlags {
+    /// Items of one group are delivered in order, one at a time
+    #[arg(long)]
+    group: Option<String>,
     /// Items with a lower number are delivered first
     #[arg(long, default_value_t = 0, allow_hyphen_values = true)]
     priority: i32,
@@ -50,6 +61,20 @@ pub(super) struct Put {
     /// Attribute to deliver with the item (repeatable)
     #[arg(long = "attribute", value_name = "KEY=VALUE", value_parser = parse_pair)]
     attributes: Vec<(String, String)>,
+}
+
+impl ItemFlags {
+    pub(super) fn item(&self, content: Content) -> v1::NewItem {
+        v1::NewItem {
+            group: self.group.clone(),
+            content: Some(content),
+            priority: self.priority,
+            delay: self.delay.map(to_proto),
+            expires_after: self.expires_after.map(to_proto),
+            attributes: self.attributes.iter().cloned().collect(),
+            ..Default::default()
+        }
+    }
 }
 
 impl Put {
@@ -97,17 +122,8 @@ impl Put {
         })
     }
 
-    #[allow(clippy::needless_update, reason = "a new field needs no change here")]
     fn item(&self, content: Content) -> v1::NewItem {
-        v1::NewItem {
-            id: self.id.clone(),
-            content: Some(content),
-            priority: self.priority,
-            delay: self.delay.map(to_proto),
-            expires_after: self.expires_after.map(to_proto),
-            attributes: self.attributes.iter().cloned().collect(),
-            ..Default::default()
-        }
+        v1::NewItem { id: self.id.clone(), ..self.item.item(content) }
     }
 
     /// Puts lines in batches. A batch ends when reading would block, so that slow input is not
@@ -139,6 +155,13 @@ impl Put {
             }
             if results.iter().any(Result::is_err) {
                 code = Some(print_failures(daemons, &results, |at| format!("line {}: ", before + at + 1)));
+                if self.item.group.is_some() {
+                    eprintln!(
+                        "majorityd: stopped after line {}, to keep the order of the group",
+                        before + count
+                    );
+                    return Ok(code.map_or(End::Done, End::Code));
+                }
             }
             before += count;
             match ending {

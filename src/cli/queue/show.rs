@@ -26,15 +26,17 @@ fn seconds(length: Duration) -> String {
 }
 
 /// A duration in the format in which settings are written, such as `1m 30s`.
-fn setting(length: Option<prost_types::Duration>) -> String {
+pub(super) fn setting(length: Option<prost_types::Duration>) -> String {
     humantime::format_duration(from_proto(length)).to_string()
 }
 
-fn time(time: Option<&prost_types::Timestamp>) -> String {
+pub(super) fn time(time: Option<&prost_types::Timestamp>) -> String {
     time.map_or("-".to_owned(), ToString::to_string)
 }
 
-fn attributes(attributes: &BTreeMap<String, String>) -> impl Iterator<Item = (&'static str, String)> {
+pub(super) fn attributes(
+    attributes: &BTreeMap<String, String>,
+) -> impl Iterator<Item = (&'static str, String)> {
     attributes.iter().map(|(name, value)| ("attribute", format!("{name}={value}")))
 }
 
@@ -50,6 +52,7 @@ pub(super) fn reserved_text(item: &v1::ReservedItem) -> String {
         ("ttl", seconds(from_proto(item.ttl))),
         ("remaining", seconds(from_proto(item.remaining))),
     ];
+    rows.extend(item.group.clone().map(|group| ("group", group)));
     rows.extend(attributes(&item.attributes));
     rows.push(("payload", text_of(&item.payload)));
     block(&rows)
@@ -60,6 +63,7 @@ pub(super) fn state_name(state: v1::ItemState) -> &'static str {
         v1::ItemState::Unspecified => "unknown",
         v1::ItemState::Ready => "ready",
         v1::ItemState::Delayed => "delayed",
+        v1::ItemState::Blocked => "blocked",
         v1::ItemState::Leased => "leased",
         v1::ItemState::Dead => "dead",
         v1::ItemState::Done => "done",
@@ -75,8 +79,10 @@ pub(super) fn item_text(item: &v1::Item) -> String {
     rows.push(("put", time(item.put_time.as_ref())));
     rows.push(("fencing token", token(item.fencing_token)));
     rows.extend(Some(("reason", item.reason.clone())).filter(|(_, reason)| !reason.is_empty()));
+    rows.extend(item.group.clone().map(|group| ("group", group)));
     rows.extend(attributes(&item.attributes));
     rows.push(("payload", text_of(&item.payload)));
+    rows.extend(item.result.as_ref().map(|result| ("result", text_of(result))));
     block(&rows)
 }
 
@@ -86,6 +92,8 @@ fn token(token: u64) -> String {
 
 pub(super) fn items_table(items: &[v1::Item], with_payloads: bool) -> String {
     let mut titles = vec!["ID", "ATTEMPTS", "PRIORITY", "PUT", "REMAINING", "REASON"];
+    let has_groups = items.iter().any(|item| item.group.is_some());
+    titles.extend(has_groups.then_some("GROUP"));
     titles.extend(with_payloads.then_some("PAYLOAD"));
     let row = |item: &v1::Item| {
         let mut row = vec![
@@ -96,6 +104,7 @@ pub(super) fn items_table(items: &[v1::Item], with_payloads: bool) -> String {
             item.remaining.map_or("-".to_owned(), |left| seconds(from_proto(Some(left)))),
             if item.reason.is_empty() { "-".to_owned() } else { one_line(&item.reason) },
         ];
+        row.extend(has_groups.then(|| item.group.clone().unwrap_or("-".to_owned())));
         row.extend(with_payloads.then(|| text_of(&item.payload)));
         row
     };
@@ -137,6 +146,7 @@ pub(super) fn queue_text(queue: &v1::Queue) -> String {
         ("done", queue.done.to_string()),
         ("done per second", queue.done_per_second.map_or("-".to_owned(), |rate| format!("{rate:.1}"))),
     ];
+    rows.extend(queue.blocked.map(|count| ("blocked", count.to_string())));
     rows.extend(settings_rows(&queue.settings.unwrap_or_default()));
     block(&rows)
 }
@@ -145,9 +155,10 @@ fn is_paused(queue: &v1::Queue) -> bool {
     queue.settings.is_some_and(|settings| settings.paused)
 }
 
-/// The last column is only there if a queue is paused.
+/// The last columns are only there if a queue is paused, or has blocked items.
 pub(super) fn queue_table(queues: &[v1::Queue]) -> String {
     let has_paused = queues.iter().any(is_paused);
+    let has_blocked = queues.iter().any(|queue| queue.blocked.is_some());
     let row = |queue: &v1::Queue| {
         let mut row = vec![
             queue.name.clone(),
@@ -159,11 +170,13 @@ pub(super) fn queue_table(queues: &[v1::Queue]) -> String {
             queue.done.to_string(),
         ];
         row.extend(has_paused.then(|| delivery(queue)));
+        row.extend(has_blocked.then(|| queue.blocked().to_string()));
         row
     };
     let rows: Vec<_> = queues.iter().map(row).collect();
     let mut titles = vec!["NAME", "READY", "OLDEST", "DELAYED", "LEASED", "DEAD", "DONE"];
     titles.extend(has_paused.then_some("DELIVERY"));
+    titles.extend(has_blocked.then_some("BLOCKED"));
     table(&titles, &rows)
 }
 
@@ -173,14 +186,20 @@ fn limit(count: u64) -> String {
 }
 
 pub(super) fn settings_rows(settings: &v1::QueueSettings) -> Vec<(&'static str, String)> {
-    vec![
+    let mut rows = vec![
         ("lease ttl", setting(settings.lease_ttl)),
         ("max attempts", limit(settings.max_attempts.into())),
         ("backoff min", setting(settings.backoff_min)),
         ("backoff max", setting(settings.backoff_max)),
         ("max items", limit(settings.max_items)),
         ("done retention", setting(settings.done_retention)),
-    ]
+    ];
+    rows.extend(settings.max_in_flight.map(|max| ("max in flight", max.to_string())));
+    rows.extend(
+        settings.rate_limit.map(|max| ("rate limit", format!("{max} per {}", setting(settings.rate_period)))),
+    );
+    rows.extend(settings.idle_expiry.map(|after| ("idle expiry", setting(Some(after)))));
+    rows
 }
 
 /// Why a put changed nothing: the queue has `item` already. `None` if it has just been forgotten.
@@ -192,7 +211,12 @@ pub(super) fn duplicate_text(queue: &str, id: &str, item: Option<&v1::Item>) -> 
         Some(v1::ItemState::Done) => format!(
             "had the item {id:?}, which is done or was removed: nothing was put. To put it again, use another id, or wait until the queue forgets this one (its `done retention`)"
         ),
-        Some(state @ (v1::ItemState::Ready | v1::ItemState::Delayed | v1::ItemState::Leased)) => {
+        Some(
+            state @ (v1::ItemState::Ready
+            | v1::ItemState::Delayed
+            | v1::ItemState::Leased
+            | v1::ItemState::Blocked),
+        ) => {
             format!("already has the item {id:?}, which is {}: nothing was put", state_name(state))
         }
         Some(v1::ItemState::Unspecified) | None => format!("already has the item {id:?}: nothing was put"),

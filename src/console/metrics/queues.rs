@@ -16,6 +16,7 @@ pub(super) fn write(page: &mut Page<'_>, sizes: &Sizes, most: usize) -> fmt::Res
         [
             ("ready", counts.ready),
             ("delayed", counts.delayed),
+            ("blocked", counts.blocked),
             ("leased", counts.leased),
             ("dead", counts.dead),
         ]

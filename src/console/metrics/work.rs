@@ -20,6 +20,7 @@ pub(super) fn write(page: &mut Page<'_>, sources: &MetricSources) -> fmt::Result
     write_waits(page, meter, sources.locks.waiters(), sources.limits)?;
     write_locks(page, &meter.locks)?;
     write_items(page, &meter.queues)?;
+    write_workflows(page, &meter.queues)?;
     let written = [("item", sources.queues.writes_bytes()), ("key", sources.keys.writes_bytes())];
     write_budgets(page, written)?;
     write_maintenance(page, &meter.maintenance)
@@ -192,6 +193,27 @@ fn write_items(page: &mut Page<'_>, queues: &QueueMeter) -> fmt::Result {
     page.counters("majorityd_queue_item_events", help, events.clone())?;
     let help = "Superseded by majorityd_queue_item_events_total, which has the same values.";
     page.untyped("majorityd_queue_items_total", help, events)
+}
+
+fn write_workflows(page: &mut Page<'_>, queues: &QueueMeter) -> fmt::Result {
+    let effects = [("applied", &queues.effects_applied), ("refused", &queues.effects_refused)];
+    let help = "Effects of acks and schedules at this daemon. refused: an increment whose key was changed during the ack so that it was impossible.";
+    page.counters(
+        "majorityd_queue_effects",
+        help,
+        effects.map(|(outcome, count)| (label("outcome", outcome), count.get())),
+    )?;
+    let occurrences = [("on_time", &queues.occurrences_put), ("missed", &queues.occurrences_missed)];
+    let help = "Occurrences of schedules that this daemon handled. Missed ones in a row count once.";
+    page.counters(
+        "majorityd_schedule_occurrences",
+        help,
+        occurrences.map(|(outcome, count)| (label("outcome", outcome), count.get())),
+    )?;
+    let help = "Failed attempts to finish effects, run a schedule or expire a queue. Each is tried again.";
+    page.counter("majorityd_chore_failures", help, queues.chores_failed.get())?;
+    let help = "Times that consumers found a queue at its max_in_flight or rate_limit.";
+    page.counter("majorityd_queue_limit_waits", help, queues.limited.get())
 }
 
 fn write_budgets(page: &mut Page<'_>, written: [(&str, (usize, usize)); 2]) -> fmt::Result {

@@ -10,6 +10,7 @@ pub(super) mod locks;
 pub(super) mod overview;
 pub(super) mod queue;
 pub(super) mod queues;
+pub(super) mod schedules;
 
 use std::time::Duration;
 
@@ -25,16 +26,18 @@ pub(super) enum Tab {
     Overview,
     Locks,
     Queues,
+    Schedules,
     Cluster,
 }
 
 /// The default name of a cluster, which is not worth showing.
 const DEFAULT_NAME: &str = "majorityd";
 
-const TABS: [(Tab, &str, &str); 4] = [
+const TABS: [(Tab, &str, &str); 5] = [
     (Tab::Overview, "./", "Overview"),
     (Tab::Locks, "locks", "Locks"),
     (Tab::Queues, "queues", "Queues"),
+    (Tab::Schedules, "schedules", "Schedules"),
     (Tab::Cluster, "cluster", "Cluster"),
 ];
 

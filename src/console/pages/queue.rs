@@ -14,9 +14,10 @@ const PAYLOAD_SHOWN: usize = 4_096;
 const BEGINNING_SHOWN: usize = 100;
 
 /// The states whose items can be listed, with their names in links.
-pub(in crate::console) const STATES: [(ItemState, &str, &str); 4] = [
+pub(in crate::console) const STATES: [(ItemState, &str, &str); 5] = [
     (ItemState::Ready, "ready", "Ready"),
     (ItemState::Delayed, "delayed", "Delayed"),
+    (ItemState::Blocked, "blocked", "Blocked"),
     (ItemState::Leased, "leased", "Leased"),
     (ItemState::Dead, "dead", "Dead"),
 ];
@@ -53,6 +54,7 @@ pub(in crate::console) fn queue(frame: &Frame, shown: &OneQueue<'_>) -> Markup {
         section.tiles aria-label="Items" {
             (tile("Ready", &counts.ready.to_string(), drawn("ready items", |sample| sample.ready as f64)))
             (tile("Delayed", &counts.delayed.to_string(), drawn("delayed items", |sample| sample.delayed as f64)))
+            @if counts.blocked > 0 { (tile("Blocked by their group", &counts.blocked.to_string(), None)) }
             (tile("Leased", &counts.leased.to_string(), drawn("leased items", |sample| sample.leased as f64)))
             (tile("Dead", &counts.dead.to_string(), drawn("dead items", |sample| sample.dead as f64)))
             (tile("Done per second", &queue.done_rate.map_or("–".to_owned(), short), drawn("done items per second", |sample| sample.done_rate)))
@@ -63,7 +65,10 @@ pub(in crate::console) fn queue(frame: &Frame, shown: &OneQueue<'_>) -> Markup {
             @if settings.max_attempts > 0 {
                 "An item is dead after " (count(settings.max_attempts.into(), "attempt", "attempts")) ". "
             }
-            @if settings.max_items > 0 { "The queue takes at most " (count(settings.max_items, "item", "items")) "." }
+            @if settings.max_items > 0 { "The queue takes at most " (count(settings.max_items, "item", "items")) ". " }
+            @if settings.max_in_flight > 0 { "Consumers have at most " (count(settings.max_in_flight.into(), "item", "items")) " in flight. " }
+            @if settings.rate_limit > 0 { "The rate limit is " (count(settings.rate_limit.into(), "item", "items")) " in " (span(settings.rate_period)) ". " }
+            @if !settings.idle_expiry.is_zero() { "The queue is deleted when it is empty and was not used for " (span(settings.idle_expiry)) "." }
         }
         (queue_actions(shown))
         section {
@@ -147,6 +152,8 @@ fn item_details(frame: &Frame, queue: &str, item: &ItemView, rights: QueueRights
             dl {
                 @if let Some(remaining) = item.remaining { dt { "Time left" } dd { (span(remaining)) } }
                 @if let Some(left) = item.expires_in { dt { "Expires in" } dd { (span(left)) } }
+                @if let Some(group) = &item.content.group { dt { "Group" } dd { (group) } }
+                @if let Some(result) = &item.result { dt { "Result" } dd { pre { (payload(result)) } } }
                 @if item.content.priority != 0 { dt { "Priority" } dd { (item.content.priority) } }
                 @for (name, value) in &item.content.attributes { dt { (name) } dd { (value) } }
             }
@@ -224,6 +231,7 @@ mod tests {
             token: Token::ZERO,
             reason: format!("no such user {ODD}"),
             expires_in: None,
+            result: None,
         };
         let next = Some(MemberPosition { member: "0 1".into(), due_unix_ms: 7 });
         let queue_view = QueueView {

@@ -45,6 +45,7 @@ fn row(frame: &Frame, queue: &QueueView, history: &[QueueSample]) -> Markup {
             td {
                 a href=(link("queue", &[("name", name)])) { (name) }
                 @if queue.options.is_paused { " " span.tag.warning { "paused" } }
+                @if queue.counts.blocked > 0 { " " a.tag href=(to("blocked")) { (queue.counts.blocked) " blocked" } }
             }
             td.number { (queue.counts.ready) }
             td.wide { (chart("ready items", frame.now, ready)) }

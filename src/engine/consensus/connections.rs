@@ -60,7 +60,8 @@ pub struct Connections {
     links: ArcSwap<Vec<NodeLink>>,
     /// Locked while the links change.
     state: Mutex<State>,
-    clocks: Arc<NodeClocks>,
+    /// The time at the nodes.
+    pub clocks: Arc<NodeClocks>,
     runtime: Runtime,
 }
 

@@ -15,12 +15,14 @@ use crate::consensus::register::{Attempt, Kind, Publish, Verdict};
 use crate::node::operation::{Record, Stamp};
 use crate::types::kind::KIND_KEY;
 use crate::types::limits;
+use crate::types::ticket::Ticket;
 use crate::types::token::{Ballot, Token};
 
 /// Ordinals that tell the stamps of one attempt apart.
 const EXPIRY_STAMP: u8 = 0;
 const REQUESTS_STAMP: u8 = 1;
 const FENCES_STAMP: u8 = 2;
+const TICKETS_STAMP: u8 = 3;
 /// The length of the longest decimal number of 64 bits.
 const COUNTER_BYTES_MAX: usize = 20;
 
@@ -37,6 +39,12 @@ pub enum KeyChange {
     Write(Mutation),
     /// Remove what has expired. Background work sends this for keys that no client reads.
     Tidy,
+    /// Add a ticket, unless the write would be refused now. Answers like a read otherwise.
+    Stage(Ticket, Write),
+    /// Write if the key has the ticket, and remove the ticket. Answers like a read otherwise.
+    Redeem(Ticket, Write),
+    /// Remove a ticket. Answers like a read.
+    Discard(Ticket),
     /// Store an exported value. Answers like a write that requires an absent key.
     Restore {
         /// The value.
@@ -101,16 +109,13 @@ impl Kind for KeyKind {
     }
 
     fn apply(change: &KeyChange, old: &KeyValue, attempt: &Attempt<'_>) -> KeyVerdict {
-        let current = without_expired(old, attempt);
-        let (new, answer) = match change {
+        let mut current = without_expired(old, attempt);
+        let (mut new, answer) = match change {
             KeyChange::Get => {
                 let answer = KeyAnswer::Read(read(&current, attempt));
                 (rules::value_after_read(old, current), answer)
             }
-            KeyChange::Tidy => {
-                let answer = KeyAnswer::Read(read(&current, attempt));
-                (current, answer)
-            }
+            KeyChange::Tidy => with_reading(current, attempt),
             KeyChange::Restore { backup, overwrite } => {
                 let is_wanted = *overwrite || current.stored.is_none();
                 match is_wanted {
@@ -125,12 +130,26 @@ impl Kind for KeyKind {
                     }
                 }
             }
-            KeyChange::Write(mutation) => match write(mutation, &current, attempt) {
-                Ok((new, written)) => (new, KeyAnswer::Written(written)),
+            KeyChange::Write(mutation) => with_write(mutation, current, attempt),
+            KeyChange::Stage(ticket, write) => match carry_out(write, &mut current.clone(), attempt) {
+                Ok(_) => {
+                    current.tickets.push(*ticket);
+                    with_reading(current, attempt)
+                }
                 Err(refused) => (current, KeyAnswer::Refused(refused)),
             },
+            KeyChange::Redeem(ticket, write) => match ticket.redeem(&mut current.tickets) {
+                true => with_write(&write.clone().into(), current, attempt),
+                false => with_reading(current, attempt),
+            },
+            KeyChange::Discard(ticket) => {
+                current.tickets.retain(|other| other != ticket);
+                with_reading(current, attempt)
+            }
         };
-        if new == *old { Verdict::Unchanged(answer) } else { Verdict::Changed(new, answer) }
+        new.tickets_stamp =
+            (!new.tickets.is_empty()).then(|| old.tickets_stamp.unwrap_or(stamp(TICKETS_STAMP, attempt)));
+        Verdict::of(old, new, answer)
     }
 
     fn is_soft(change: &KeyChange) -> bool {
@@ -163,7 +182,8 @@ impl Kind for KeyKind {
     fn adds(old: &KeyValue, new: &KeyValue) -> bool {
         let length =
             |value: &KeyValue| value.stored.as_ref().map(|stored| stored.data.len().max(COUNTER_BYTES_MAX));
-        length(new) > length(old)
+        // The memory for an effect was granted with its ticket: it must not be refused after the ack.
+        length(new) > length(old) && old.tickets.iter().all(|ticket| new.tickets.contains(ticket))
     }
 
     fn publish(old: &KeyValue, new: &KeyValue) -> Publish {
@@ -180,6 +200,18 @@ fn stamp(ordinal: u8, attempt: &Attempt<'_>) -> Stamp {
 
 fn read(value: &KeyValue, attempt: &Attempt<'_>) -> KeyReading {
     KeyReading { entry: value.entry(attempt.ages), version: value.version, writes: value.writes }
+}
+
+fn with_reading(value: KeyValue, attempt: &Attempt<'_>) -> (KeyValue, KeyAnswer) {
+    let answer = KeyAnswer::Read(read(&value, attempt));
+    (value, answer)
+}
+
+fn with_write(mutation: &Mutation, value: KeyValue, attempt: &Attempt<'_>) -> (KeyValue, KeyAnswer) {
+    match write(mutation, &value, attempt) {
+        Ok((new, written)) => (new, KeyAnswer::Written(written)),
+        Err(refused) => (value, KeyAnswer::Refused(refused)),
+    }
 }
 
 /// The value without anything that has expired.

@@ -6,7 +6,7 @@ use crate::types::token::Token;
 
 /// Why a call failed, and whether it may have changed anything. One variant for each case that a
 /// client handles differently.
-#[derive(Debug, thiserror::Error)]
+#[derive(Clone, Debug, thiserror::Error)]
 pub enum KvError {
     /// The precondition of the write is not met. Nothing happened.
     #[error("the precondition is not met: {key} {}; nothing happened", match current {

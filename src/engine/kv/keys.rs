@@ -166,11 +166,11 @@ impl Keys {
 }
 
 impl Sweep for Keys {
-    fn letter(&self) -> char {
-        KIND_KEY
+    fn letters(&self) -> &'static [char] {
+        &[KIND_KEY]
     }
 
-    fn sweep<'a>(&'a self, name: &'a str) -> BoxFuture<'a, bool> {
+    fn sweep<'a>(&'a self, _: char, name: &'a str) -> BoxFuture<'a, bool> {
         let deadline = self.core.now() + self.core.settings.patience;
         self.tidy(name, deadline).map(|tidied| tidied.unwrap_or(false)).boxed()
     }
@@ -184,7 +184,7 @@ fn size_of(write: &Write) -> usize {
     }
 }
 
-fn error_of(key: &Key, mutation: &Mutation, refused: WriteRefusal) -> KvError {
+pub(super) fn error_of(key: &Key, mutation: &Mutation, refused: WriteRefusal) -> KvError {
     let key = key.clone();
     let fence = || mutation.fence.clone().expect("only a write with a fence is refused because of it");
     match refused {

@@ -7,6 +7,7 @@ use super::value::{CompletedRequest, Expiry, KeyValue, Stored, StoredEffect};
 use crate::consensus::register::stored::{self, StoredForm};
 use crate::node::operation::Record;
 use crate::types::ids::RequestId;
+use crate::types::ticket::Ticket;
 use crate::types::token::Ballot;
 
 #[derive(Clone, PartialEq, Message)]
@@ -30,6 +31,9 @@ struct StoredKey {
     fences: Vec<StoredFence>,
     #[prost(uint32, optional, tag = "9")]
     fences_stamp: Option<u32>,
+    /// Their stamp is the first.
+    #[prost(bytes = "bytes", tag = "10")]
+    tickets: Bytes,
 }
 
 #[derive(Clone, PartialEq, Message)]
@@ -90,6 +94,7 @@ impl KeyValue {
             ttl_ms: expiry.map(|expiry| expiry.ttl_ms),
             ttl_stamp: expiry.map_or(0, |expiry| form.position(expiry.stamp)),
             version: form.distance(self.version),
+            tickets: Ticket::encode_all(&self.tickets),
             writes: self.writes,
             requests: self.requests.iter().map(request).collect(),
             requests_stamp: self.requests_stamp.map(|stamp| form.position(stamp)),
@@ -131,6 +136,8 @@ impl StoredKey {
             requests_stamp: stamp(self.requests_stamp)?,
             fences: self.fences.into_iter().map(fence).collect::<Option<_>>()?,
             fences_stamp: stamp(self.fences_stamp)?,
+            tickets: Ticket::decode_all(&self.tickets)?,
+            tickets_stamp: stamp((!self.tickets.is_empty()).then_some(0))?,
         })
     }
 }

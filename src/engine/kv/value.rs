@@ -9,6 +9,7 @@ use crate::consensus::register::Ages;
 use crate::node::operation::Stamp;
 use crate::types::ids::RequestId;
 use crate::types::limits;
+use crate::types::ticket::Ticket;
 use crate::types::token::Token;
 
 /// The state of a key. The default is a key without a record: it has no value, and never had one as
@@ -31,6 +32,10 @@ pub struct KeyValue {
     /// Set only while there is no value. The fences are removed when this stamp is older than
     /// [`limits::FENCES_KEPT`].
     pub fences_stamp: Option<Stamp>,
+    /// The effects that are planned for this key.
+    pub tickets: Vec<Ticket>,
+    /// Set while there are tickets, so that the comparison finds those that were left behind.
+    pub tickets_stamp: Option<Stamp>,
 }
 
 /// What an export keeps of a key.
@@ -139,12 +144,16 @@ impl KeyValue {
         let expiry = expiry.map(|expiry| (expiry.stamp, expiry.ttl()));
         let requests = self.requests_stamp.map(|stamp| (stamp, limits::REQUESTS_KEPT));
         let fences = self.fences_stamp.map(|stamp| (stamp, limits::FENCES_KEPT));
-        expiry.into_iter().chain(requests).chain(fences).collect()
+        let tickets = self.tickets_stamp.map(|stamp| (stamp, limits::RECHECK_AFTER));
+        tickets.into_iter().chain(expiry).chain(requests).chain(fences).collect()
     }
 
     /// Whether the record has to be kept. A version alone can be forgotten, because the nodes never
     /// accept a lower ballot afterwards.
     pub fn has_content(&self) -> bool {
-        self.stored.is_some() || !self.requests.is_empty() || !self.fences.is_empty()
+        self.stored.is_some()
+            || !self.requests.is_empty()
+            || !self.fences.is_empty()
+            || !self.tickets.is_empty()
     }
 }

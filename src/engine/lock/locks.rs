@@ -202,11 +202,11 @@ impl Locks {
 }
 
 impl Sweep for Locks {
-    fn letter(&self) -> char {
-        KIND_LOCK
+    fn letters(&self) -> &'static [char] {
+        &[KIND_LOCK]
     }
 
-    fn sweep<'a>(&'a self, name: &'a str) -> BoxFuture<'a, bool> {
+    fn sweep<'a>(&'a self, _: char, name: &'a str) -> BoxFuture<'a, bool> {
         let core = &self.core;
         let change = LockChange::Tidy { grace: core.settings.offer_grace };
         let swept = core.registers.change(name, change, core.now() + core.settings.patience);

@@ -45,17 +45,30 @@ impl NodeClocks {
 
     /// The time of a quorum, if the clock of this node is at least an hour behind it.
     pub fn correction(&self, node: NodeIndex, now: Moment) -> Option<u64> {
+        let (own, agreed) = (self.at_start_of(node), self.agreed_at_start());
+        (agreed >= own + BEHIND_MIN.as_millis() as u64).then(|| agreed + since_start(now))
+    }
+
+    /// The time that the clocks of a quorum have reached, in Unix milliseconds; `None` until a quorum
+    /// has replied.
+    pub fn unix_ms(&self, now: Moment) -> Option<u64> {
+        let agreed = self.agreed_at_start();
+        (agreed > 0).then(|| agreed + since_start(now))
+    }
+
+    fn agreed_at_start(&self) -> u64 {
         let mut clocks = [0; NODE_INDEXES];
         let size = *self.size.lock();
-        let clock_of = |node: NodeIndex| self.at_start[usize::from(node.0)].load(Ordering::Relaxed);
         for (clock, node) in clocks.iter_mut().zip(size.indexes()) {
-            *clock = clock_of(node);
+            *clock = self.at_start_of(node);
         }
-        let own = clock_of(node);
         clocks.sort_unstable_by(|a, b| b.cmp(a));
         // Up to q - 1 wrong clocks can't move the q-th latest.
-        let agreed = clocks[size.quorum() - 1];
-        (agreed >= own + BEHIND_MIN.as_millis() as u64).then(|| agreed + since_start(now))
+        clocks[size.quorum() - 1]
+    }
+
+    fn at_start_of(&self, node: NodeIndex) -> u64 {
+        self.at_start[usize::from(node.0)].load(Ordering::Relaxed)
     }
 }
 

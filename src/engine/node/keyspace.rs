@@ -8,9 +8,14 @@
 //! | `{majorityd}:r:k:NAME` | string | record of a key | the same | the same |
 //! | `{majorityd}:r:q:QUEUE\x1fID` | string | record of a queue item | the same, `claim` | the same |
 //! | `{majorityd}:r:c:QUEUE` | string | record of the settings of a queue | as for locks | the same |
+//! | `{majorityd}:r:g:QUEUE\x1fGROUP` | string | record of a group | the same | the same |
+//! | `{majorityd}:r:f:QUEUE` | string | record of the limiter of a queue | the same | the same |
+//! | `{majorityd}:r:s:NAME` | string | record of a schedule | the same | the same |
+//! | `{majorityd}:r:q:\x01\x1fID` | string | record of a chore | as for items | the same |
 //! | `{majorityd}:i:l` | sorted set | names of locks with a holder or waiters | `accept`, `merge`, `forget` | a join |
 //! | `{majorityd}:i:k` | sorted set | names of keys with a value, request ids or fences | the same | the same |
 //! | `{majorityd}:i:c` | sorted set | names of queues with settings | the same | the same |
+//! | `{majorityd}:i:g`, `:i:f`, `:i:s` | sorted set | names of groups, limiters and schedules | the same | the same |
 //! | `{majorityd}:i:q:QUEUE` | sorted set | the items of a queue (below) | the same, `claim`, `census` | the same |
 //! | `{majorityd}:i:d:QUEUE` | sorted set | the delayed items of a queue by priority (below) | the same | the same |
 //! | `{majorityd}:floor` | string | highest promise of any deleted record, 16 bytes | `forget`, `merge` | `begin_join` |
@@ -45,6 +50,8 @@
 //! | 2 × 2^50 on | `l`, leased: plus the time when the lease ends |
 //! | 3 × 2^50 | `d`, dead |
 //! | 4 × 2^50 on | `x`, done: plus the time when its id is forgotten |
+//! | 5 × 2^50 on | `b`, blocked: plus 40 bits of the digest of its group. 32 more are in the place of the priority |
+//! | 6 × 2^50 | `h`, hidden: done or absent, but the record has tickets |
 //!
 //! Delayed items are in a second set. Its members begin with the priority (4 bytes) and the time when the
 //! item is ready (6 bytes, milliseconds); the rest is as in the first set. So an urgent item that is due is

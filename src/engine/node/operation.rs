@@ -245,7 +245,8 @@ pub struct QueuePosition {
     pub set: char,
     /// Its place among the items in this state.
     pub order: ItemOrder,
-    /// The item is ready again this long after its first stamp; zero means never.
+    /// The item is ready again this long after its first stamp; zero means never. For a blocked item it is a
+    /// part of the digest of its group.
     pub due: Duration,
 }
 
@@ -471,6 +472,8 @@ pub struct Census {
     pub delayed: u64,
     /// Items that a consumer is working on.
     pub leased: u64,
+    /// Items that wait for an earlier one of their group.
+    pub blocked: u64,
     /// Items that failed too often.
     pub dead: u64,
     /// Finished items whose ids are remembered.

@@ -98,7 +98,7 @@ impl Queues {
     pub async fn delete(&self, queue: &QueueName, deadline: Moment) -> Result<u64, QueueError> {
         let core = &self.core;
         core.check_exists(queue, deadline).await?;
-        let all = States { ready: true, delayed: true, leased: true, dead: true };
+        let all = States { ready: true, blocked: true, delayed: true, leased: true, dead: true };
         let purge = ItemChange::Purge { states: all, retention: Duration::ZERO };
         let removed = core.purge(queue, &purge, deadline).await?;
         let after = |error: QueueError| error.after(queue, removed);
@@ -137,8 +137,14 @@ impl QueueCore {
         // The index has a set for each state, and one for items that were claimed a moment ago.
         // Items whose delay or lease has expired are in the set of ready items.
         let open = states.ready || states.delayed || states.leased;
-        let sets =
-            [('r', open), ('m', open), ('w', states.delayed), ('l', states.leased), ('d', states.dead)];
+        let sets = [
+            ('b', states.blocked),
+            ('r', open),
+            ('m', open),
+            ('w', states.delayed),
+            ('l', states.leased),
+            ('d', states.dead),
+        ];
         for (set, _) in sets.into_iter().filter(|(_, wanted)| *wanted) {
             let changed = self.change_all(queue, set, purge, deadline).await;
             removed += changed.map_err(|error| error.after(queue, removed))?;
@@ -192,6 +198,8 @@ impl States {
         let has = |state| states.contains(&state);
         Self {
             ready: has(ItemState::Ready),
+            // Otherwise each would become ready during the purge, and be removed or not by chance.
+            blocked: has(ItemState::Blocked) || has(ItemState::Ready),
             delayed: has(ItemState::Delayed),
             leased: has(ItemState::Leased),
             dead: has(ItemState::Dead),

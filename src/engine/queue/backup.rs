@@ -5,6 +5,7 @@ use std::time::Duration;
 use futures::future;
 
 use super::change::{ItemAnswer, ItemChange};
+use super::group::GroupNews;
 use super::queues::Queues;
 use super::value::{ItemBackup, name_of, split};
 use super::{ItemState, ItemView, QueueOptions};
@@ -12,6 +13,7 @@ use crate::consensus::register::RegisterError;
 use crate::consensus::register::backup::Restored;
 use crate::runtime::Moment;
 use crate::types::ids::{ItemId, QueueName};
+use crate::types::level::Level;
 
 /// How many queues are read at a time.
 const PAGE: usize = 64;
@@ -46,7 +48,10 @@ impl Queues {
         let read = self.core.items.read(name, deadline).await?;
         let Some(item) = read.value.item else { return Ok(None) };
         let view = item.view(id, &read.ages);
-        let timer = item.state.timer().filter(|_| matches!(view.state, ItemState::Delayed | ItemState::Done));
+        let timer = item
+            .state
+            .timer()
+            .filter(|_| matches!(view.state, ItemState::Delayed | ItemState::Done | ItemState::Blocked));
         let view = ItemView {
             remaining: timer.map(|timer| read.ages.remaining(timer.stamp, timer.length())),
             ..view
@@ -61,7 +66,9 @@ impl Queues {
         overwrite: bool,
         deadline: Moment,
     ) -> Result<Restored, RegisterError> {
-        let is_stored = self.core.options.restore(queue, options, overwrite, deadline).await?;
+        self.core.options.check_level(&options, deadline).await?;
+        let is_stored = self.core.options.restore(queue, options.clone(), overwrite, deadline).await?;
+        self.core.watch_expiry(queue, &options, deadline).await;
         Ok(if is_stored { Restored::Stored } else { Restored::Existing })
     }
 
@@ -75,18 +82,29 @@ impl Queues {
             return Ok(Restored::Expired);
         }
         let core = &self.core;
+        let (group, order) = (backup.view.content.group.clone(), backup.order);
+        if group.is_some() || backup.view.result.is_some() {
+            core.items.require(Level::WORKFLOWS, deadline).await?;
+        }
+        let group = group.filter(|_| !matches!(backup.view.state, ItemState::Dead | ItemState::Done));
         core.options.of_created(queue, deadline).await?;
         let (name, token) = (name_of(queue, &backup.view.id), backup.order.max(backup.view.token));
         let changed =
             core.items.change_above(&name, ItemChange::Restore(Box::new(backup)), token, deadline).await;
         core.wait_queues.note_change(queue);
+        if let (Some(group), Ok(_)) = (group, &changed) {
+            let advanced = core.group(queue, &group, deadline).advance(&GroupNews::Imported(order)).await;
+            advanced.map_err(|_| RegisterError::OutcomeUnknown)?;
+        }
         Ok(if changed?.answer == ItemAnswer::Put { Restored::Stored } else { Restored::Existing })
     }
 }
 
 fn has_expired(view: &ItemView) -> bool {
     match view.state {
-        ItemState::Ready | ItemState::Delayed | ItemState::Leased => view.expires_in == Some(Duration::ZERO),
+        ItemState::Ready | ItemState::Delayed | ItemState::Leased | ItemState::Blocked => {
+            view.expires_in == Some(Duration::ZERO)
+        }
         ItemState::Dead => false,
         ItemState::Done => view.remaining.unwrap_or_default().is_zero(),
     }

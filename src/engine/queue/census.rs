@@ -36,6 +36,13 @@ fn first_of(censuses: Vec<Census>) -> Option<String> {
     firsts.into_iter().nth(median).flatten()
 }
 
+pub(super) fn census_in(answer: Answer) -> Option<Census> {
+    match answer {
+        Answer::Census(census) => Some(census),
+        _ => None,
+    }
+}
+
 impl QueueCore {
     pub async fn check_exists(
         &self,
@@ -85,12 +92,26 @@ impl QueueCore {
         let counts = QueueCounts {
             ready: median(|census| census.ready),
             delayed: median(|census| census.delayed),
+            blocked: median(|census| census.blocked),
             leased: median(|census| census.leased),
             dead: median(|census| census.dead),
             done: median(|census| census.done),
         };
         let kept = median(|census| census.kept);
         Ok(QueueCensus { counts, kept, first: first_of(censuses) })
+    }
+
+    /// Whether no index of a quorum has an item that is not done.
+    pub async fn is_empty(&self, queue: &QueueName, deadline: Moment) -> Result<bool, RegisterError> {
+        let request = CensusRequest {
+            queue: queue.to_string(),
+            set: 'r',
+            limit: 0,
+            after: None,
+            kept_for: Duration::ZERO,
+        };
+        let censuses = self.ask_census(request, deadline).await?;
+        Ok(censuses.iter().all(|of| of.ready + of.delayed + of.blocked + of.leased + of.dead == 0))
     }
 
     /// Calls `found` with the names of done items that need not be remembered any more.
@@ -143,11 +164,7 @@ impl QueueCore {
         request: CensusRequest,
         deadline: Moment,
     ) -> Result<Vec<Census>, RegisterError> {
-        let census = |answer| match answer {
-            Answer::Census(census) => Some(census),
-            _ => None,
-        };
-        self.items.ask_quorum(&Operation::Census(request), census, deadline).await
+        self.items.ask_quorum(&Operation::Census(request), census_in, deadline).await
     }
 }
 

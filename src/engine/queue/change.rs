@@ -1,4 +1,4 @@
-//! How an item and the settings of a queue change: pure functions from one value to the next, and
+//! How an item changes: pure functions from one value to the next, and
 //! an answer (section "Queues" of `docs/internals/protocol.md`).
 //!
 //! Whether a lease or a delay has expired is decided from the ages in the answers to the change's
@@ -9,12 +9,14 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-use super::value::{Item, ItemBackup, ItemValue, QueueValue, StoredState, Timer, millis};
-use super::{Edited, ItemContent, ItemState, QueueOptions, QueueOptionsPatch, Settled, rules};
+use super::value::{Item, ItemBackup, ItemValue, Standing, StoredState, Timer, millis};
+use super::{Edited, ItemContent, ItemState, Settled, rules};
 use crate::consensus::register::{Attempt, Kind, Publish, Verdict};
 use crate::node::operation::{QueuePosition, Record, Stamp};
-use crate::types::ids::{LeaseId, ProposerId};
-use crate::types::kind::{KIND_ITEM, KIND_QUEUE};
+use crate::types::ids::{GroupName, LeaseId, ProposerId};
+use crate::types::kind::KIND_ITEM;
+use crate::types::limits;
+use crate::types::ticket::Ticket;
 use crate::types::token::{Ballot, Token};
 
 /// The kind of register that stores an item.
@@ -54,6 +56,17 @@ pub enum ItemChange {
         /// How long the id is remembered.
         retention: Duration,
     },
+    /// An ack with a result or with effects.
+    AckThen {
+        /// Must be the current lease id of the item.
+        lease_id: LeaseId,
+        /// How long the id and the result are remembered.
+        retention: Duration,
+        /// For the client that waits for the item.
+        result: Option<Bytes>,
+        /// Commits the plan with the effects.
+        commit: Option<Ticket>,
+    },
     /// The consumer gives the item back.
     Nack {
         /// Must be the current lease id of the item.
@@ -72,6 +85,22 @@ pub enum ItemChange {
         /// Must be the current lease id of the item.
         lease_id: LeaseId,
     },
+    /// Read the value.
+    Inspect,
+    /// End the lease if it has expired, so that it can't be extended any more.
+    Revoke {
+        /// The lease.
+        lease_id: LeaseId,
+    },
+    /// Add a ticket for a put.
+    Stage(Ticket),
+    /// Put the item if the value has the ticket, and remove the ticket. Otherwise the answer is
+    /// [`ItemAnswer::NotReady`].
+    Redeem(Ticket, Box<PutItem>),
+    /// Remove a ticket.
+    Discard(Ticket),
+    /// Change the [`Standing`] of the item if it has this entry.
+    Turn(TurnStep, Token),
     /// Make a dead item ready again.
     Redrive,
     /// Deliver the item after this delay. Not while a consumer has it.
@@ -91,6 +120,17 @@ pub enum ItemChange {
         /// How long the id is remembered.
         retention: Duration,
     },
+}
+
+/// A step in the turn of an item.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub enum TurnStep {
+    /// The group has given it the turn. It gets this place in the queue.
+    Begin(Token),
+    /// An earlier item was imported. This one is blocked again, unless a consumer has it.
+    Yield,
+    /// The group has passed the turn on.
+    End,
 }
 
 /// An item that is put into a queue.
@@ -126,6 +166,8 @@ pub enum Delay {
 pub struct States {
     /// [`ItemState::Ready`]
     pub ready: bool,
+    /// [`ItemState::Blocked`]
+    pub blocked: bool,
     /// [`ItemState::Delayed`]
     pub delayed: bool,
     /// [`ItemState::Leased`]
@@ -155,6 +197,17 @@ pub enum ItemAnswer {
     Settled(Settled),
     /// The result of a change by an operator; `None` if there is no such item.
     Edited(Option<Edited>),
+    /// The value after the change.
+    Value(Box<ItemValue>),
+    /// The caller has to see to it that an item of the group has the turn.
+    InGroup {
+        /// The answer to the change.
+        answer: Box<ItemAnswer>,
+        /// The group of the item.
+        group: GroupName,
+        /// The entry of the item, if its turn has ended.
+        ended: Option<Token>,
+    },
 }
 
 type ItemVerdict = Verdict<ItemValue, ItemAnswer>;
@@ -174,68 +227,18 @@ impl Kind for ItemKind {
     }
 
     fn apply(change: &ItemChange, old: &ItemValue, attempt: &Attempt<'_>) -> ItemVerdict {
-        match change {
-            ItemChange::Put(put) => apply_put(put, old, attempt),
-            ItemChange::Restore(backup) => apply_restore(backup, old, attempt),
-            ItemChange::Lease { lease_id, ttl, max_attempts, retention } => {
-                apply_lease((*lease_id, *ttl), *max_attempts, *retention, old, attempt)
+        match apply_to_item(change, old, attempt) {
+            Verdict::Unchanged(answer) => Verdict::Unchanged(with_group(change, old, answer)),
+            Verdict::Changed(mut new, answer) => {
+                update_waiting(old, &mut new, attempt);
+                let answer = with_group(change, &new, answer);
+                Verdict::Changed(new, answer)
             }
-            ItemChange::Extend { lease_id, ttl } => match leased_item(*lease_id, old) {
-                Err(lost) => Verdict::Unchanged(ItemAnswer::Settled(lost)),
-                Ok((item, timer)) => {
-                    let length = ttl.unwrap_or(timer.length());
-                    let state = StoredState::Leased(*lease_id, timer_of(length, attempt));
-                    changed(Item { state, ..item.clone() }, ItemAnswer::Extended(length))
-                }
-            },
-            ItemChange::Ack { lease_id, retention } => match leased_item(*lease_id, old) {
-                Err(lost) => Verdict::Unchanged(ItemAnswer::Settled(lost)),
-                Ok((item, _)) => changed(done(item, *retention, attempt), ItemAnswer::Settled(Settled::Done)),
-            },
-            ItemChange::Nack { lease_id, delay, max_attempts, reason, without_attempt } => {
-                let item = match leased_item(*lease_id, old) {
-                    Err(lost) => return Verdict::Unchanged(ItemAnswer::Settled(lost)),
-                    Ok((item, _)) => Item { reason: reason.clone(), ..item.clone() },
-                };
-                if !without_attempt && *max_attempts > 0 && item.attempts >= *max_attempts {
-                    let dead = Item { state: StoredState::Dead, ..item };
-                    return changed(dead, ItemAnswer::Settled(Settled::Buried));
-                }
-                let state = ready_after(delay.length(item.attempts), attempt);
-                let attempts = match without_attempt {
-                    true => rules::attempts_without_last(item.attempts),
-                    false => item.attempts,
-                };
-                changed(Item { state, attempts, ..item }, ItemAnswer::Settled(Settled::Done))
-            }
-            ItemChange::Return { lease_id } => match leased_item(*lease_id, old) {
-                Err(lost) => Verdict::Unchanged(ItemAnswer::Settled(lost)),
-                Ok((item, _)) => {
-                    let attempts = rules::attempts_without_last(item.attempts);
-                    changed(
-                        Item { state: StoredState::Ready, attempts, ..item.clone() },
-                        ItemAnswer::Settled(Settled::Done),
-                    )
-                }
-            },
-            ItemChange::Redrive => edit(old, attempt, |item, state| {
-                (state == ItemState::Dead).then(|| rescheduled(item, Duration::ZERO, attempt))
-            }),
-            ItemChange::Reschedule { delay } => edit(old, attempt, |item, state| match state {
-                ItemState::Ready | ItemState::Delayed | ItemState::Dead => {
-                    Some(rescheduled(item, *delay, attempt))
-                }
-                ItemState::Leased | ItemState::Done => None,
-            }),
-            ItemChange::Purge { states, retention } => edit(old, attempt, |item, state| {
-                states.contain(state).then(|| done(item, *retention, attempt))
-            }),
-            ItemChange::Tidy { retention } => edit(old, attempt, |item, state| {
-                let is_waiting = matches!(state, ItemState::Ready | ItemState::Delayed);
-                let is_over = is_waiting && rules::has_expired(item, attempt.ages);
-                is_over.then(|| done(item, *retention, attempt))
-            }),
         }
+    }
+
+    fn is_read(change: &ItemChange) -> bool {
+        matches!(change, ItemChange::Inspect | ItemChange::Revoke { .. })
     }
 
     fn is_soft(_: &ItemChange) -> bool {
@@ -243,17 +246,20 @@ impl Kind for ItemKind {
     }
 
     fn stamps(value: &ItemValue) -> Vec<(Stamp, Duration)> {
-        value.item.as_ref().map_or_else(Vec::new, Item::stamps)
+        value.stamps()
     }
 
     /// A lease needs no guard, because items have no soft changes. Maintenance needs one, to see
     /// when a done item may be forgotten, or when an item has probably expired.
     fn is_guarded(value: &ItemValue) -> bool {
-        !Self::retention(value).is_zero() || value.expiry().is_some()
+        !Self::retention(value).is_zero() || value.expiry().is_some() || value.waits_since.is_some()
     }
 
     /// The first stamp may be that of a delay or lease, which began later than the expiry.
     fn guard(value: &ItemValue, first: Duration) -> Duration {
+        if value.waits_since.is_some() {
+            return limits::RECHECK_AFTER;
+        }
         value.expiry().map_or(first, |expiry| expiry.length().max(first))
     }
 
@@ -262,7 +268,7 @@ impl Kind for ItemKind {
     }
 
     fn is_listed(value: &ItemValue) -> bool {
-        value.alive().is_some()
+        value.alive().is_some() || value.waits_since.is_some()
     }
 
     fn is_final(value: &ItemValue) -> bool {
@@ -290,30 +296,183 @@ impl Kind for ItemKind {
             | ItemAnswer::NotReady
             | ItemAnswer::Expired
             | ItemAnswer::Settled(_)
-            | ItemAnswer::Edited(_) => Duration::ZERO,
+            | ItemAnswer::Edited(_)
+            | ItemAnswer::Value(_)
+            | ItemAnswer::InGroup { .. } => Duration::ZERO,
         }
     }
 
     fn publish(old: &ItemValue, new: &ItemValue) -> Publish {
         // Waiting consumers want to know of items that are ready now or later.
         let is_upcoming = |value: &ItemValue| {
-            value
-                .item
-                .as_ref()
-                .is_some_and(|item| matches!(item.state, StoredState::Ready | StoredState::Delayed(_)))
+            value.item.as_ref().is_some_and(|item| {
+                !item.is_blocked() && matches!(item.state, StoredState::Ready | StoredState::Delayed(_))
+            })
         };
         Publish { announce: is_upcoming(new) && old != new, wake: Vec::new() }
     }
 }
 
-fn changed(item: Item, answer: ItemAnswer) -> ItemVerdict {
-    Verdict::Changed(ItemValue { item: Some(item) }, answer)
+fn apply_to_item(change: &ItemChange, old: &ItemValue, attempt: &Attempt<'_>) -> ItemVerdict {
+    match change {
+        ItemChange::Put(put) => apply_put(put, old, attempt),
+        ItemChange::Restore(backup) => apply_restore(backup, old, attempt),
+        ItemChange::Lease { lease_id, ttl, max_attempts, retention } => {
+            apply_lease((*lease_id, *ttl), *max_attempts, *retention, old, attempt)
+        }
+        ItemChange::Extend { lease_id, ttl } => match leased_item(*lease_id, old) {
+            Err(lost) => Verdict::Unchanged(ItemAnswer::Settled(lost)),
+            Ok((item, timer)) => {
+                let length = ttl.unwrap_or(timer.length());
+                let state = StoredState::Leased(*lease_id, timer_of(length, attempt));
+                changed(old, Item { state, ..item.clone() }, ItemAnswer::Extended(length))
+            }
+        },
+        ItemChange::Ack { lease_id, retention } => match leased_item(*lease_id, old) {
+            Err(lost) => Verdict::Unchanged(ItemAnswer::Settled(lost)),
+            Ok((item, _)) => {
+                changed(old, done(item, *retention, attempt), ItemAnswer::Settled(Settled::Done))
+            }
+        },
+        ItemChange::AckThen { lease_id, retention, result, commit } => match leased_item(*lease_id, old) {
+            Err(lost) => Verdict::Unchanged(ItemAnswer::Settled(lost)),
+            Ok((item, _)) => {
+                let item = Some(Item { result: result.clone(), ..done(item, *retention, attempt) });
+                let tickets = old.tickets.iter().copied().chain(*commit).collect();
+                Verdict::Changed(ItemValue { item, tickets, ..*old }, ItemAnswer::Settled(Settled::Done))
+            }
+        },
+        ItemChange::Nack { lease_id, delay, max_attempts, reason, without_attempt } => {
+            match leased_item(*lease_id, old) {
+                Err(lost) => Verdict::Unchanged(ItemAnswer::Settled(lost)),
+                Ok((item, _)) => {
+                    let (item, settled) = nacked(item, *delay, *max_attempts, *without_attempt, attempt);
+                    changed(old, Item { reason: reason.clone(), ..item }, ItemAnswer::Settled(settled))
+                }
+            }
+        }
+        ItemChange::Return { lease_id } => match leased_item(*lease_id, old) {
+            Err(lost) => Verdict::Unchanged(ItemAnswer::Settled(lost)),
+            Ok((item, _)) => {
+                let attempts = rules::attempts_without_last(item.attempts);
+                changed(
+                    old,
+                    Item { state: StoredState::Ready, attempts, ..item.clone() },
+                    ItemAnswer::Settled(Settled::Done),
+                )
+            }
+        },
+        ItemChange::Inspect => Verdict::Unchanged(ItemAnswer::Value(Box::new(old.clone()))),
+        ItemChange::Revoke { lease_id } => {
+            let verdict = updated_item(old, |item| {
+                if old.has_lease(*lease_id) && item.state(attempt.ages) == ItemState::Ready {
+                    item.state = StoredState::Ready;
+                }
+            });
+            rules::revocation(verdict)
+        }
+        ItemChange::Stage(ticket) => updated(old, |new| new.tickets.push(*ticket)),
+        ItemChange::Redeem(ticket, put) => apply_redeem(*ticket, put, old, attempt),
+        ItemChange::Discard(ticket) => updated(old, |new| new.tickets.retain(|other| other != ticket)),
+        ItemChange::Turn(step, entry) => updated_item(old, |item| apply_turn(*step, *entry, item, attempt)),
+        ItemChange::Redrive => edit(old, attempt, |item, state| {
+            (state == ItemState::Dead).then(|| rescheduled(item, Duration::ZERO, attempt))
+        }),
+        ItemChange::Reschedule { delay } => edit(old, attempt, |item, state| match state {
+            ItemState::Ready | ItemState::Delayed | ItemState::Dead | ItemState::Blocked => {
+                Some(rescheduled(item, *delay, attempt))
+            }
+            ItemState::Leased | ItemState::Done => None,
+        }),
+        ItemChange::Purge { states, retention } => {
+            edit(old, attempt, |item, state| states.contain(state).then(|| done(item, *retention, attempt)))
+        }
+        ItemChange::Tidy { retention } => edit(old, attempt, |item, state| {
+            let is_waiting = matches!(state, ItemState::Ready | ItemState::Delayed | ItemState::Blocked);
+            let is_over = is_waiting && rules::has_expired(item, attempt.ages);
+            is_over.then(|| done(item, *retention, attempt))
+        }),
+    }
+}
+
+/// An item enters its group when it is put or redriven. If it is removed before its turn, it leaves.
+fn update_waiting(old: &ItemValue, new: &mut ItemValue, attempt: &Attempt<'_>) {
+    if let Some(item) = new.item.as_mut().filter(|item| item.content.group.is_some()) {
+        if rules::enters_group(old.item.as_ref(), item) {
+            item.standing = Standing::Blocked { entry: attempt.token() };
+        } else if item.is_finished() && item.is_blocked() {
+            item.standing = Standing::Outside;
+        }
+    }
+    let waits =
+        !new.tickets.is_empty() || new.must_pass_turn() || matches!(new.standing(), Standing::Blocked { .. });
+    new.waits_since = waits.then(|| old.waits_since.unwrap_or(attempt.stamp()));
+}
+
+/// Adds to the answer that the item's group needs attention, if it does.
+fn with_group(change: &ItemChange, value: &ItemValue, answer: ItemAnswer) -> ItemAnswer {
+    use ItemChange::{Ack, AckThen, Discard, Lease, Nack, Purge, Redrive, Reschedule, Tidy};
+    let Some(group) = value.item.as_ref().and_then(|item| item.content.group.clone()) else { return answer };
+    let may_end_turn = matches!(
+        change,
+        Lease { .. } | Ack { .. } | AckThen { .. } | Nack { .. } | Purge { .. } | Tidy { .. } | Discard(_)
+    );
+    let ended = match value.standing() {
+        Standing::First { entry, .. } if may_end_turn && value.must_pass_turn() => Some(entry),
+        Standing::Blocked { .. } if matches!(change, Redrive | Reschedule { .. } | Tidy { .. }) => None,
+        Standing::First { .. } | Standing::Blocked { .. } | Standing::Outside => return answer,
+    };
+    ItemAnswer::InGroup { answer: Box::new(answer), group, ended }
+}
+
+/// Changes the value in place, and answers with the result.
+fn updated(old: &ItemValue, update: impl FnOnce(&mut ItemValue)) -> ItemVerdict {
+    let mut new = old.clone();
+    update(&mut new);
+    Verdict::of(old, new.clone(), ItemAnswer::Value(Box::new(new)))
+}
+
+fn updated_item(old: &ItemValue, update: impl FnOnce(&mut Item)) -> ItemVerdict {
+    updated(old, |new| {
+        if let Some(item) = &mut new.item {
+            update(item);
+        }
+    })
+}
+
+fn changed(old: &ItemValue, item: Item, answer: ItemAnswer) -> ItemVerdict {
+    Verdict::Changed(
+        ItemValue { item: Some(item), tickets: old.tickets.clone(), waits_since: old.waits_since },
+        answer,
+    )
+}
+
+fn apply_redeem(ticket: Ticket, put: &PutItem, old: &ItemValue, attempt: &Attempt<'_>) -> ItemVerdict {
+    let mut new = old.clone();
+    if !ticket.redeem(&mut new.tickets) {
+        return Verdict::Unchanged(ItemAnswer::NotReady);
+    }
+    match apply_put(put, &new, attempt) {
+        Verdict::Unchanged(answer) => Verdict::of(old, new, answer),
+        changed @ Verdict::Changed(..) => changed,
+    }
+}
+
+fn apply_turn(step: TurnStep, entry: Token, item: &mut Item, attempt: &Attempt<'_>) {
+    let is_first = matches!(item.standing, Standing::First { entry: own, .. } if own == entry);
+    let is_waiting = matches!(item.state, StoredState::Ready | StoredState::Delayed(_));
+    item.standing = match step {
+        TurnStep::Begin(place) if item.standing == (Standing::Blocked { entry }) => {
+            Standing::First { entry, place: rules::place_in_turn(item, place) }
+        }
+        TurnStep::Yield if is_first && is_waiting => Standing::Blocked { entry: attempt.token() },
+        TurnStep::End if is_first && item.is_finished() => Standing::Outside,
+        TurnStep::Begin(_) | TurnStep::Yield | TurnStep::End => return,
+    };
 }
 
 fn timer_of(length: Duration, attempt: &Attempt<'_>) -> Timer {
-    // A round can apply several changes. The ordinal tells their timers apart.
-    let ordinal = u8::try_from(attempt.place).unwrap_or(u8::MAX);
-    Timer { stamp: Stamp { ballot: attempt.ballot, ordinal }, length_ms: millis(length) }
+    Timer { stamp: attempt.stamp(), length_ms: millis(length) }
 }
 
 fn ready_after(delay: Duration, attempt: &Attempt<'_>) -> StoredState {
@@ -332,11 +491,30 @@ fn edit(
     let answer = |is_changed, state| ItemAnswer::Edited(Some(Edited { is_changed, state }));
     match change(item, state) {
         Some(new) => {
-            let state = new.state(attempt.ages);
-            changed(new, answer(true, state))
+            let state = match new.state {
+                StoredState::Done(_) => ItemState::Done,
+                _ if new.content.group.is_some() && item.is_finished() => ItemState::Blocked,
+                _ => new.state(attempt.ages),
+            };
+            changed(old, new, answer(true, state))
         }
         None => Verdict::Unchanged(answer(false, state)),
     }
+}
+
+fn nacked(
+    item: &Item,
+    delay: Delay,
+    max_attempts: u32,
+    without_attempt: bool,
+    attempt: &Attempt<'_>,
+) -> (Item, Settled) {
+    if !without_attempt && max_attempts > 0 && item.attempts >= max_attempts {
+        return (Item { state: StoredState::Dead, ..item.clone() }, Settled::Buried);
+    }
+    let state = ready_after(delay.length(item.attempts), attempt);
+    let attempts = if without_attempt { rules::attempts_without_last(item.attempts) } else { item.attempts };
+    (Item { state, attempts, standing: rules::standing_after_nack(item), ..item.clone() }, Settled::Done)
 }
 
 /// The item as if it had been put again now, with this delay.
@@ -361,7 +539,11 @@ fn done(item: &Item, retention: Duration, attempt: &Attempt<'_>) -> Item {
     let timer = (!retention.is_zero()).then(|| timer_of(retention, attempt));
     Item {
         state: StoredState::Done(timer),
-        content: ItemContent { priority: item.content.priority, ..ItemContent::default() },
+        content: ItemContent {
+            priority: item.content.priority,
+            group: item.content.group.clone(),
+            ..ItemContent::default()
+        },
         expiry: None,
         ..item.clone()
     }
@@ -396,6 +578,8 @@ fn apply_put(put: &PutItem, old: &ItemValue, attempt: &Attempt<'_>) -> ItemVerdi
         content: put.content.clone(),
         order: put.order,
         put_by: put.put_by,
+        standing: Standing::Outside,
+        result: None,
         put_unix_ms: put.now_unix_ms,
         attempts: 0,
         // If the id was used before, the fencing tokens must keep growing.
@@ -404,8 +588,8 @@ fn apply_put(put: &PutItem, old: &ItemValue, attempt: &Attempt<'_>) -> ItemVerdi
         expiry: expiry_of(put.delay, &put.content, attempt),
     };
     match put.lease {
-        None => changed(item, ItemAnswer::Put),
-        Some(lease) => leased(&item, lease, attempt),
+        None => changed(old, item, ItemAnswer::Put),
+        Some(lease) => leased(old, &item, lease, attempt),
     }
 }
 
@@ -419,6 +603,8 @@ fn apply_restore(backup: &ItemBackup, old: &ItemValue, attempt: &Attempt<'_>) ->
         state: StoredState::Ready,
         content: view.content.clone(),
         order: *order,
+        standing: Standing::Outside,
+        result: view.result.clone(),
         put_by: attempt.ballot.proposer,
         put_unix_ms: view.put_unix_ms,
         attempts: view.attempts,
@@ -432,11 +618,11 @@ fn apply_restore(backup: &ItemBackup, old: &ItemValue, attempt: &Attempt<'_>) ->
     let item = match view.state {
         // No consumer has a lease of this cluster, so it is as if the lease had expired.
         ItemState::Ready | ItemState::Leased => item,
-        ItemState::Delayed => Item { state: ready_after(remaining, attempt), ..item },
+        ItemState::Delayed | ItemState::Blocked => Item { state: ready_after(remaining, attempt), ..item },
         ItemState::Dead => Item { state: StoredState::Dead, ..item },
         ItemState::Done => done(&item, remaining, attempt),
     };
-    changed(item, ItemAnswer::Put)
+    changed(old, item, ItemAnswer::Put)
 }
 
 fn apply_lease(
@@ -448,7 +634,7 @@ fn apply_lease(
 ) -> ItemVerdict {
     let Some(item) = &old.item else { return Verdict::Unchanged(ItemAnswer::NotReady) };
     // This also refuses an item that another change has leased in the same round.
-    if !rules::may_lease(&item.state, attempt.ages) {
+    if item.is_blocked() || !rules::may_lease(&item.state, attempt.ages) {
         return Verdict::Unchanged(ItemAnswer::NotReady);
     }
     if max_attempts > 0 && item.attempts >= max_attempts {
@@ -457,16 +643,21 @@ fn apply_lease(
             "" => format!("its lease expired {} times", item.attempts),
             last => format!("{} attempts; the last nack said: {last}", item.attempts),
         };
-        return changed(Item { state: StoredState::Dead, reason, ..item.clone() }, ItemAnswer::Buried);
+        return changed(old, Item { state: StoredState::Dead, reason, ..item.clone() }, ItemAnswer::Buried);
     }
     if rules::has_expired(item, attempt.ages) {
-        return changed(done(item, retention, attempt), ItemAnswer::Expired);
+        return changed(old, done(item, retention, attempt), ItemAnswer::Expired);
     }
-    leased(item, lease, attempt)
+    leased(old, item, lease, attempt)
 }
 
 /// The item with a new lease.
-fn leased(item: &Item, (lease_id, ttl): (LeaseId, Duration), attempt: &Attempt<'_>) -> ItemVerdict {
+fn leased(
+    old: &ItemValue,
+    item: &Item,
+    (lease_id, ttl): (LeaseId, Duration),
+    attempt: &Attempt<'_>,
+) -> ItemVerdict {
     let leased = Item {
         state: StoredState::Leased(lease_id, timer_of(ttl, attempt)),
         attempts: item.attempts.saturating_add(1),
@@ -474,7 +665,7 @@ fn leased(item: &Item, (lease_id, ttl): (LeaseId, Duration), attempt: &Attempt<'
         ..item.clone()
     };
     let answer = ItemAnswer::Leased(Box::new(leased.clone()));
-    changed(leased, answer)
+    changed(old, leased, answer)
 }
 
 impl Delay {
@@ -495,122 +686,10 @@ impl States {
         match state {
             ItemState::Ready => self.ready,
             ItemState::Delayed => self.delayed,
+            ItemState::Blocked => self.blocked,
             ItemState::Leased => self.leased,
             ItemState::Dead => self.dead,
             ItemState::Done => false,
-        }
-    }
-}
-
-/// The kind of register that stores the settings of a queue.
-#[derive(Debug)]
-pub struct QueueKind;
-
-/// A change of a queue's settings, as data.
-#[derive(Clone, Debug, PartialEq)]
-pub enum QueueChange {
-    /// Change some settings. Creates the queue if it does not exist.
-    Configure(QueueOptionsPatch),
-    /// Store exported settings. Answers with those from before.
-    Restore {
-        /// The settings.
-        options: QueueOptions,
-        /// Also if the queue exists.
-        overwrite: bool,
-    },
-    /// Pause or resume the queue, if it exists.
-    Pause(bool),
-    /// Delete the queue's settings, and with them the queue.
-    Remove,
-}
-
-/// The answer to a [`QueueChange`].
-#[derive(Clone, Debug, PartialEq)]
-pub enum QueueAnswer {
-    /// The settings after the change.
-    Options(QueueOptions),
-    /// The queue does not exist.
-    NoSuchQueue,
-    /// Whether the queue existed.
-    Removed(bool),
-}
-
-impl Kind for QueueKind {
-    const LETTER: char = KIND_QUEUE;
-    type Value = QueueValue;
-    type Change = QueueChange;
-    type Answer = QueueAnswer;
-
-    fn encode(value: &QueueValue, _: Ballot) -> Bytes {
-        value.encode()
-    }
-
-    fn decode(record: &Record) -> Result<QueueValue, String> {
-        QueueValue::decode(record)
-    }
-
-    fn apply(change: &QueueChange, old: &QueueValue, _: &Attempt<'_>) -> Verdict<QueueValue, QueueAnswer> {
-        match change {
-            QueueChange::Configure(patch) => {
-                let options = patch.applied_to(old.options.clone().unwrap_or_default());
-                with_options(old, options)
-            }
-            QueueChange::Restore { options, overwrite } => {
-                let answer = old.options.clone().map_or(QueueAnswer::NoSuchQueue, QueueAnswer::Options);
-                match *overwrite || old.options.is_none() {
-                    true => Verdict::Changed(QueueValue { options: Some(options.clone()) }, answer),
-                    false => Verdict::Unchanged(answer),
-                }
-            }
-            QueueChange::Pause(is_paused) => match old.options.clone() {
-                Some(options) => with_options(old, QueueOptions { is_paused: *is_paused, ..options }),
-                None => Verdict::Unchanged(QueueAnswer::NoSuchQueue),
-            },
-            QueueChange::Remove if old.options.is_some() => {
-                Verdict::Changed(QueueValue::default(), QueueAnswer::Removed(true))
-            }
-            QueueChange::Remove => Verdict::Unchanged(QueueAnswer::Removed(false)),
-        }
-    }
-
-    fn is_soft(_: &QueueChange) -> bool {
-        false
-    }
-
-    fn stamps(_: &QueueValue) -> Vec<(Stamp, Duration)> {
-        Vec::new()
-    }
-
-    fn is_guarded(_: &QueueValue) -> bool {
-        false
-    }
-
-    fn is_listed(value: &QueueValue) -> bool {
-        value.options.is_some()
-    }
-
-    fn publish(_: &QueueValue, _: &QueueValue) -> Publish {
-        Publish::default()
-    }
-}
-
-fn with_options(old: &QueueValue, options: QueueOptions) -> Verdict<QueueValue, QueueAnswer> {
-    let new = QueueValue { options: Some(options.clone()) };
-    let answer = QueueAnswer::Options(options);
-    if new == *old { Verdict::Unchanged(answer) } else { Verdict::Changed(new, answer) }
-}
-
-impl QueueOptionsPatch {
-    /// These settings with the changes.
-    pub fn applied_to(&self, old: QueueOptions) -> QueueOptions {
-        QueueOptions {
-            lease_ttl: self.lease_ttl.unwrap_or(old.lease_ttl),
-            max_attempts: self.max_attempts.unwrap_or(old.max_attempts),
-            backoff_min: self.backoff_min.unwrap_or(old.backoff_min),
-            backoff_max: self.backoff_max.unwrap_or(old.backoff_max),
-            max_items: self.max_items.unwrap_or(old.max_items),
-            done_retention: self.done_retention.unwrap_or(old.done_retention),
-            is_paused: old.is_paused,
         }
     }
 }

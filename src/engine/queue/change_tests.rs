@@ -5,9 +5,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-use super::change::{
-    Delay, ItemAnswer, ItemChange, ItemKind, PutItem, QueueAnswer, QueueChange, QueueKind, States,
-};
+use super::change::{Delay, ItemAnswer, ItemChange, ItemKind, PutItem, States};
+use super::settings::{QueueAnswer, QueueChange, QueueKind};
 use super::value::{Item, ItemValue, QueueValue, StoredState, Timer};
 use super::{Edited, ItemContent, ItemState, QueueOptions, QueueOptionsPatch, Settled};
 use crate::consensus::register::stored::record_of;
@@ -52,11 +51,13 @@ fn item(state: StoredState) -> Item {
         token: if leased { ballot(5).token } else { Token::ZERO },
         reason: String::new(),
         expiry: None,
+        result: None,
+        standing: Default::default(),
     }
 }
 
 fn some(item: Item) -> ItemValue {
-    ItemValue { item: Some(item) }
+    ItemValue { item: Some(item), ..Default::default() }
 }
 
 fn ready() -> ItemValue {
@@ -336,7 +337,7 @@ fn redrive_makes_ready_and_purge_removes() {
 
     let purge = |states| ItemChange::Purge { states, retention: Duration::ZERO };
     let (none, open) = (States::default(), States { ready: true, ..States::default() });
-    let all = States { ready: true, delayed: true, leased: true, dead: true };
+    let all = States { ready: true, delayed: true, leased: true, dead: true, blocked: true };
     assert_eq!(apply(&purge(all), &ItemValue::default(), 0).1, ItemAnswer::Edited(None));
     for (old, states, held_s, removed) in [
         (ready(), none, 0, false),

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-use crate::types::ids::Attributes;
+use crate::types::ids::{Attributes, GroupName};
 
 /// The part of an item that its producer chooses. Consumers and operators get it unchanged.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -18,4 +18,6 @@ pub struct ItemContent {
     /// The item is removed if no consumer gets it within this time after it became ready; `None` for
     /// never. The nodes store whole milliseconds.
     pub expires_after: Option<Duration>,
+    /// The items of a group are delivered in the order of their puts, one at a time.
+    pub group: Option<GroupName>,
 }

@@ -5,17 +5,23 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
+use event_listener::Event;
 use futures::FutureExt;
 
 use super::change::{Delay, ItemAnswer, ItemChange, ItemKind};
+use super::chore::value::ChoreKind;
+use super::group::value::GroupKind;
+use super::limiter::value::LimiterKind;
 use super::options::OptionsCache;
-use super::value::{Item, name_of};
+use super::schedule::value::ScheduleKind;
+use super::value::{Item, ItemValue, name_of};
 use super::wait_queue::ItemWaitQueues;
 use super::{Extended, ItemView, Leased, Nack, QueueError, Reserved, Settled};
 use crate::consensus::Cluster;
 use crate::consensus::register::registers::ChangeResult;
 use crate::consensus::register::{Leases, RegisterError, Registers, WriteBudget};
 use crate::counters::{Counter, QueueMeter};
+use crate::kv::Keys;
 use crate::runtime::shutdown::Shutdown;
 use crate::runtime::{Moment, Runtime};
 use crate::types::ids::{ItemId, LeaseId, QueueName};
@@ -26,6 +32,9 @@ use crate::types::limits;
 const RETURN_FOR: Duration = Duration::from_secs(30);
 /// The longest pause between two such tries.
 const RETURN_PAUSE: Duration = Duration::from_millis(500);
+
+/// The longest pause before a step with an unknown outcome is repeated.
+const REPEAT_PAUSE: Duration = Duration::from_millis(20);
 
 /// The settings of all queues at this daemon.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -55,6 +64,14 @@ impl Default for QueueSettings {
 pub(super) struct QueueCore {
     pub items: Registers<ItemKind>,
     pub options: OptionsCache,
+    pub groups: Registers<GroupKind>,
+    pub limiters: Registers<LimiterKind>,
+    pub schedules: Registers<ScheduleKind>,
+    pub chores: Registers<ChoreKind>,
+    /// Notified when this daemon has added a chore that is due at once.
+    pub new_chore: Event,
+    /// For the effects of acks.
+    pub keys: Keys,
     pub leases: Leases,
     /// The calls of this daemon that wait for items.
     pub wait_queues: ItemWaitQueues,
@@ -67,10 +84,16 @@ pub(super) struct QueueCore {
 }
 
 impl QueueCore {
-    pub fn new(cluster: Arc<Cluster>, settings: QueueSettings) -> Self {
+    pub fn new(cluster: Arc<Cluster>, keys: Keys, settings: QueueSettings) -> Self {
         Self {
             items: Registers::new(cluster.clone(), settings.patience),
             options: OptionsCache::new(Registers::new(cluster.clone(), settings.patience)),
+            groups: Registers::new(cluster.clone(), settings.patience),
+            limiters: Registers::new(cluster.clone(), settings.patience),
+            schedules: Registers::new(cluster.clone(), settings.patience),
+            chores: Registers::new(cluster.clone(), settings.patience),
+            new_chore: Event::new(),
+            keys,
             leases: Leases::new(cluster),
             wait_queues: ItemWaitQueues::default(),
             settings,
@@ -107,7 +130,42 @@ impl QueueCore {
         change: ItemChange,
         deadline: Moment,
     ) -> ChangeResult<ItemAnswer> {
-        self.items.change(&name_of(queue, id), change, deadline).await
+        let mut changed = self.items.change(&name_of(queue, id), change, deadline).await?;
+        changed.answer = self.follow_up(queue, id, changed.answer, deadline).await;
+        Ok(changed)
+    }
+
+    /// Reads the value of an item, after the changes that this daemon has under way.
+    pub async fn inspect(
+        &self,
+        queue: &QueueName,
+        id: &ItemId,
+        deadline: Moment,
+    ) -> Result<ItemValue, RegisterError> {
+        match self.items.query(&name_of(queue, id), ItemChange::Inspect, deadline).await?.answer {
+            ItemAnswer::Value(value) => Ok(*value),
+            other => unreachable!("a read does not answer {other:?}"),
+        }
+    }
+
+    /// Repeats a step for as long as its outcome is unknown, up to the deadline. After any error, an earlier
+    /// try may have happened.
+    pub async fn persist<T, F>(&self, deadline: Moment, step: impl Fn() -> F) -> Result<T, RegisterError>
+    where
+        F: Future<Output = Result<T, RegisterError>>,
+    {
+        loop {
+            match step().await {
+                Err(RegisterError::OutcomeUnknown) if self.now() + REPEAT_PAUSE < deadline => {}
+                result => return result,
+            }
+            self.runtime().clock.sleep_until(self.now() + self.runtime().entropy.jitter(REPEAT_PAUSE)).await;
+        }
+    }
+
+    /// The error of a step that clients can't see. Whatever became of it, nothing happened for them.
+    pub fn harmless(&self, error: RegisterError) -> RegisterError {
+        if error == RegisterError::OutcomeUnknown { self.items.no_quorum() } else { error }
     }
 
     /// Extends one lease.
@@ -153,10 +211,11 @@ impl QueueCore {
         deadline: Moment,
     ) -> Result<Settled, QueueError> {
         self.check_open()?;
-        let retention = self.options.or_default(queue, deadline).await?.done_retention;
-        let change = ItemChange::Ack { lease_id: lease.lease_id, retention };
+        let options = self.options.or_default(queue, deadline).await?;
+        let change = ItemChange::Ack { lease_id: lease.lease_id, retention: options.done_retention };
         let settled = settled(self.change(queue, &lease.id, change, deadline).await?.answer)?;
         self.count_end(lease.lease_id, settled, &self.meter().acked);
+        self.free_slot(queue, lease, &options, deadline).await;
         Ok(settled)
     }
 
@@ -172,11 +231,12 @@ impl QueueCore {
         self.wait_queues.note_change(queue);
         let settled = settled(changed?.answer)?;
         self.count_end(lease_id, settled, &self.meter().nacked);
+        self.free_slot(queue, &Leased { id, lease_id }, &options, deadline).await;
         Ok(settled)
     }
 
     /// Counts the result of an ack or a nack. `done` is the counter for success.
-    fn count_end(&self, lease_id: LeaseId, settled: Settled, done: &Counter) {
+    pub fn count_end(&self, lease_id: LeaseId, settled: Settled, done: &Counter) {
         let meter = self.meter();
         match settled {
             Settled::Done => done.inc(),
@@ -238,7 +298,7 @@ impl QueueCore {
     }
 }
 
-fn settled(answer: ItemAnswer) -> Result<Settled, QueueError> {
+pub(super) fn settled(answer: ItemAnswer) -> Result<Settled, QueueError> {
     match answer {
         ItemAnswer::Settled(settled) => Ok(settled),
         other => unreachable!("an ack or nack does not answer {other:?}"),

@@ -16,6 +16,7 @@ use futures::future;
 use super::QueueOptions;
 use super::core::QueueCore;
 use super::leasing::{ChosenItem, Leasing};
+use super::limiter::CHECK_INTERVAL;
 use super::rules;
 use super::value::parse_member;
 use super::wait_queue::{ItemWaitQueue, ItemWaiter};
@@ -50,6 +51,9 @@ const FAILED_PAUSE: Duration = Duration::from_millis(250);
 /// When a delay or lease expires, the next claim follows within this time. The exact moment is
 /// random, so that daemons do not all claim at once.
 const AFTER_DUE: Duration = Duration::from_millis(10);
+
+/// In a queue with limits: the pause until the limiter has counted the items of the last claim.
+const LEASING_PAUSE: Duration = Duration::from_millis(1);
 
 /// The task of one wait queue.
 struct Dispatcher {
@@ -180,10 +184,14 @@ impl Dispatcher {
             Err(error) => return self.fail(Some(error)),
         };
         if options.is_paused {
-            return self.pause_waiters();
+            return self.pause_waiters(None);
         }
+        let room = match self.room(&options, deadline).await {
+            Ok(room) => room,
+            Err(next) => return next,
+        };
         let asked = core.now();
-        let plan = match self.plan_claim(asked) {
+        let plan = match self.plan_claim(asked, room) {
             Ok(plan) => plan,
             Err(next) => return next,
         };
@@ -195,13 +203,36 @@ impl Dispatcher {
         }
     }
 
+    /// How many items may be claimed. The error says what to do instead, if the limits allow none.
+    async fn room(&self, options: &QueueOptions, deadline: Moment) -> Result<usize, Next> {
+        let core = &self.core;
+        if !options.is_limited() {
+            return Ok(CLAIM_MAX);
+        }
+        if let Some(waiting) = core.wait_queues.lock().get_mut(&self.queue) {
+            if waiting.is_leasing() {
+                return Err(Next::Sleep(LEASING_PAUSE));
+            }
+            waiting.give_up_own();
+        }
+        let room = core
+            .room(&self.queue, options, deadline)
+            .await
+            .map_err(|error| self.fail(Some(core.harmless(error))))?;
+        if room.items == 0 {
+            core.meter().limited.inc();
+            return Err(self.pause_waiters(Some(room.wait.unwrap_or(CHECK_INTERVAL))));
+        }
+        Ok(CLAIM_MAX.min(room.items as usize))
+    }
+
     /// Decides what to claim. The error says what to do instead, if no claim is needed.
-    fn plan_claim(&self, now: Moment) -> Result<ClaimPlan, Next> {
+    fn plan_claim(&self, now: Moment, room: usize) -> Result<ClaimPlan, Next> {
         let unix_ms = self.core.runtime().clock.wall_unix_ms();
         let mut queues = self.core.wait_queues.lock();
         let Some(waiting) = queues.get_mut(&self.queue) else { return Err(Next::Idle) };
         waiting.hints.clear();
-        let wanted = waiting.wanted().min(CLAIM_MAX);
+        let wanted = waiting.wanted().min(room);
         if wanted == 0 {
             return Err(Next::Idle);
         }
@@ -263,6 +294,9 @@ impl Dispatcher {
         let is_crowded = claimed.is_contested(core.items.cluster().size());
         let places: Vec<_> = claimed.items.iter().map(|item| place_of(&item.member)).collect();
         let mut chosen = self.choose(claimed);
+        if options.is_limited() {
+            chosen.truncate(plan.wanted);
+        }
         // A single node may not know of all items, and items that are left to other daemons may
         // stay. Own items don't wait for those.
         let is_all = !is_full && !is_from_single_node && (chosen.len() == found || plan.first_own.is_some());
@@ -369,13 +403,13 @@ impl Dispatcher {
         }
     }
 
-    /// The queue is paused: calls wait as if it were empty.
-    fn pause_waiters(&self) -> Next {
+    /// The queue is paused, or at its limit: calls wait as if it were empty.
+    fn pause_waiters(&self, length: Option<Duration>) -> Next {
         if let Some(waiting) = self.core.wait_queues.lock().get_mut(&self.queue) {
             waiting.last_error = None;
             waiting.finish_claim();
         }
-        Next::Sleep(self.pause(None))
+        Next::Sleep(self.pause(length))
     }
 
     /// No item can be leased now.

@@ -74,7 +74,7 @@ impl QueueCore {
         let mut ready: Vec<usize> = (0..items.len()).filter(|at| items[*at].delay.is_zero()).collect();
         ready.sort_by_key(|at| items[*at].content.priority);
         let may_lease = self.leases.check_grants().is_ok();
-        let max = if may_lease && !options.is_paused { ready.len() } else { 0 };
+        let max = if may_lease && options.allows_shortcuts() { ready.len() } else { 0 };
         let waiters = self.wait_queues.take_for_handoff(queue, max, self.now());
         for (at, waiter) in ready.into_iter().zip(waiters) {
             let ttl = waiter.lease_ttl.unwrap_or(options.lease_ttl);

@@ -10,7 +10,7 @@ use futures::{StreamExt, stream};
 use super::change::{ItemAnswer, ItemChange, States};
 use super::core::QueueCore;
 use super::queues::Queues;
-use super::value::{millis, parse_member};
+use super::value::{blocked_position, millis, parse_member};
 use super::{
     Edited, ItemContent, ItemListRequest, ItemPage, ItemState, ItemView, MemberPosition, QueueError,
 };
@@ -19,6 +19,7 @@ use crate::node::operation::{CensusRequest, NameList};
 use crate::runtime::Moment;
 use crate::types::ids::{ItemId, QueueName};
 use crate::types::limits;
+use crate::types::token::Token;
 
 /// How many items are read at the same time, and about how many bytes. A node answers nothing else
 /// while it sends them.
@@ -57,11 +58,19 @@ impl Queues {
                     page.next = last;
                     return Ok(page);
                 }
+
+                let now_unix_ms = core.runtime().clock.wall_unix_ms();
+                let group = view.as_ref().and_then(|view| view.content.group.clone());
                 // The index may be out of date, and the item in another state by now.
                 let view = view.filter(|view| view.state == request.state);
                 let remaining = view.as_ref().and_then(|view| view.remaining);
-                let now_unix_ms = core.runtime().clock.wall_unix_ms();
-                last = Some(position(request.state, member, remaining, last.as_ref(), now_unix_ms));
+                last = Some(match group.filter(|_| request.state == ItemState::Blocked) {
+                    Some(group) => MemberPosition {
+                        member: member.clone(),
+                        due_unix_ms: millis(blocked_position(&group, Token::ZERO).due),
+                    },
+                    None => position(request.state, member, remaining, last.as_ref(), now_unix_ms),
+                });
                 let shown = |view: ItemView| match request.with_payloads {
                     true => view,
                     false => {
@@ -126,7 +135,7 @@ impl Queues {
         deadline: Moment,
     ) -> Result<Vec<Result<Edited, QueueError>>, QueueError> {
         let retention = self.core.options.or_default(queue, deadline).await?.done_retention;
-        let states = States { ready: true, delayed: true, dead: true, leased: even_if_leased };
+        let states = States { ready: true, blocked: true, delayed: true, dead: true, leased: even_if_leased };
         Ok(self.edit_each(queue, ids, &ItemChange::Purge { states, retention }, deadline).await)
     }
 
@@ -169,6 +178,7 @@ impl QueueCore {
                 merge_names(full_lists(indexes, *page_size), *page_size).0
             }
             ItemState::Dead => merge_names(full_lists(in_set('d').await?, *page_size), *page_size).0,
+            ItemState::Blocked => merge_by_rank(in_set('b').await?, *page_size),
             ItemState::Delayed => merge_by_rank(in_set('w').await?, *page_size),
             ItemState::Leased => merge_by_rank(in_set('l').await?, *page_size),
             ItemState::Done => Names { names: Vec::new(), more: false },
@@ -241,6 +251,7 @@ fn position(
 ) -> MemberPosition {
     let due_unix_ms = match (state, remaining) {
         (ItemState::Ready | ItemState::Dead | ItemState::Done, _) => 0,
+        (ItemState::Blocked, _) => last.map_or(0, |last| last.due_unix_ms),
         (ItemState::Delayed | ItemState::Leased, Some(remaining)) => now_unix_ms + millis(remaining),
         (ItemState::Delayed | ItemState::Leased, None) => last.map_or(now_unix_ms, |last| last.due_unix_ms),
     };
@@ -262,7 +273,7 @@ fn merge_by_rank(indexes: Vec<Vec<String>>, limit: usize) -> Names {
 }
 
 /// A list with as many names as were asked for may have more after the last one.
-fn full_lists(lists: Vec<Vec<String>>, limit: usize) -> Vec<NameList> {
+pub(super) fn full_lists(lists: Vec<Vec<String>>, limit: usize) -> Vec<NameList> {
     let full =
         |names: Vec<String>| NameList { last: names.last().filter(|_| names.len() >= limit).cloned(), names };
     lists.into_iter().map(full).collect()

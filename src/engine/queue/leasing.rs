@@ -12,7 +12,7 @@ use super::core::{QueueCore, reserved};
 use super::own_items::OwnItem;
 use super::value::{name_of, parse_member};
 use super::wait_queue::{ItemWaiter, Wanted};
-use super::{ItemState, QueueOptions, Reserved};
+use super::{ItemState, Leased, QueueOptions, Reserved};
 use crate::consensus::register::queue_claim::ClaimedItem;
 use crate::consensus::register::registers::ChangeOptions;
 use crate::consensus::register::{Leases, RegisterError};
@@ -114,7 +114,7 @@ impl Leasing {
             }
             Err(_) => return Err(NotLeased::Other),
         };
-        let item = match committed.answer {
+        let item = match core.follow_up(&self.queue, &id, committed.answer, deadline).await {
             ItemAnswer::Leased(item) => item,
             ItemAnswer::Buried => {
                 core.meter().buried.inc();
@@ -127,6 +127,12 @@ impl Leasing {
             ItemAnswer::NotReady => return Err(NotLeased::Taken),
             other => unreachable!("a lease does not answer {other:?}"),
         };
+        if self.options.is_limited() {
+            let lease = Leased { id: id.clone(), lease_id };
+            if !Box::pin(core.pass_limiter(&self.queue, lease, &self.options, deadline)).await {
+                return Err(NotLeased::Other);
+            }
+        }
         let from = committed.first_sent.expect("a change that leases an item was sent");
         Ok(reserved(id, *item, lease_id, ttl, Leases::valid_until(from, ttl)))
     }
@@ -137,8 +143,9 @@ impl Leasing {
         let pause = core.runtime().entropy.jitter(CONTENDED_PAUSE);
         core.runtime().clock.sleep_until(core.now() + pause).await;
         let deadline = core.now() + core.settings.patience;
-        let view = core.view(&self.queue, id, deadline).await;
-        view.is_ok_and(|view| view.is_some_and(|view| view.state == ItemState::Ready))
+        let Ok(read) = core.items.read(&name_of(&self.queue, id), deadline).await else { return false };
+        read.value.must_pass_turn()
+            || read.value.item.is_some_and(|item| item.state(&read.ages) == ItemState::Ready)
     }
 }
 
@@ -165,7 +172,9 @@ impl QueueCore {
             return Vec::new();
         }
         let options = self.options.or_default(queue, self.now() + self.settings.patience).await;
-        let Some(options) = options.ok().filter(|options| !options.is_paused) else { return Vec::new() };
+        let Some(options) = options.ok().filter(|options| options.allows_shortcuts()) else {
+            return Vec::new();
+        };
         let items = self.wait_queues.take_own_at_once(queue, wanted, self.now());
         let leases = items.into_iter().map(|item| (item.id, self.new_lease_id())).collect();
         let mut undelivered = Undelivered { core: self, queue, leases };
@@ -207,7 +216,7 @@ impl QueueCore {
         let task = async move {
             let deadline = core.now() + core.settings.patience;
             let options = match core.options.or_default(&queue, deadline).await {
-                Ok(options) if !options.is_paused => options,
+                Ok(options) if options.allows_shortcuts() => options,
                 // The dispatcher knows what to do.
                 Ok(_) | Err(_) => return core.put_back(&queue, waiter),
             };

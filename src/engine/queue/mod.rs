@@ -15,27 +15,43 @@
 //! * [`queues`] is the interface for callers, with `put`, `reserve`, `consume`, `items` and `admin`
 //!   in files of their own. `census` counts items.
 //!
+//! Beside items, queues use other registers. Each has a folder: `value` there has the pure rules, and
+//! `mod.rs` the steps.
+//!
+//! * `group`: which item of a group has the turn.
+//! * `limiter`: the items in flight, and recent deliveries.
+//! * `chore`: work that any daemon does when it is due. `effects` keeps its plans there.
+//! * `schedule`: items that are put at certain times.
+//! * `settings`, a single file: the settings of a queue.
+//!
 //! This file has the requests and answers of that interface.
 
 mod admin;
 mod backup;
 mod census;
 pub mod change;
+mod chore;
 mod consume;
 mod content;
 mod core;
 mod dispatcher;
+mod effects;
 pub mod error;
+mod group;
 mod handoff;
 mod items;
 mod leasing;
+mod limiter;
 mod options;
 mod own_items;
 mod put;
 pub mod queues;
 mod reserve;
 mod rules;
+mod schedule;
+mod settings;
 mod stored;
+mod sweep;
 pub mod value;
 mod wait_queue;
 
@@ -44,10 +60,16 @@ mod change_tests;
 
 use std::time::Duration;
 
+use bytes::Bytes;
+
 pub use self::core::QueueSettings;
 pub use content::ItemContent;
+pub use effects::plan::AckEffect;
 pub use error::QueueError;
 pub use queues::Queues;
+pub use schedule::timing::{InvalidTiming, Timing};
+pub use schedule::value::{Schedule, ScheduleSpec};
+pub use settings::QueueKind;
 pub use value::ItemBackup;
 
 pub use crate::node::operation::MemberPosition;
@@ -217,6 +239,8 @@ pub enum ItemState {
     Ready,
     /// It becomes ready after a delay.
     Delayed,
+    /// It waits for an earlier item of its group.
+    Blocked,
     /// A consumer has it.
     Leased,
     /// It used up its attempts. It stays until it is redriven or purged.
@@ -246,6 +270,8 @@ pub struct ItemView {
     pub reason: String,
     /// The least time until the item is removed unless a consumer gets it; `None` for never.
     pub expires_in: Option<Duration>,
+    /// What its ack left as the result.
+    pub result: Option<Bytes>,
 }
 
 /// The result of changing one item by its id.
@@ -275,6 +301,26 @@ pub struct QueueOptions {
     pub done_retention: Duration,
     /// Whether items stay in the queue instead of going to consumers.
     pub is_paused: bool,
+    /// The most items that consumers have at a time, over all daemons; 0 for no limit.
+    pub max_in_flight: u32,
+    /// The most deliveries in any `rate_period`, over all daemons; 0 for no limit.
+    pub rate_limit: u32,
+    /// The time that `rate_limit` is for.
+    pub rate_period: Duration,
+    /// The queue is deleted if it is empty and no client has used it for this long; zero for never.
+    pub idle_expiry: Duration,
+}
+
+impl QueueOptions {
+    /// Whether each delivery has to pass the limiter.
+    fn is_limited(&self) -> bool {
+        self.max_in_flight > 0 || self.rate_limit > 0
+    }
+
+    /// Whether items may go to consumers without the dispatcher.
+    fn allows_shortcuts(&self) -> bool {
+        !self.is_paused && !self.is_limited()
+    }
 }
 
 impl Default for QueueOptions {
@@ -287,6 +333,10 @@ impl Default for QueueOptions {
             max_items: 0,
             done_retention: Duration::from_secs(60),
             is_paused: false,
+            max_in_flight: 0,
+            rate_limit: 0,
+            rate_period: Duration::from_secs(1),
+            idle_expiry: Duration::ZERO,
         }
     }
 }
@@ -306,6 +356,14 @@ pub struct QueueOptionsPatch {
     pub max_items: Option<u64>,
     /// See [`QueueOptions::done_retention`].
     pub done_retention: Option<Duration>,
+    /// See [`QueueOptions::max_in_flight`].
+    pub max_in_flight: Option<u32>,
+    /// See [`QueueOptions::rate_limit`].
+    pub rate_limit: Option<u32>,
+    /// See [`QueueOptions::rate_period`].
+    pub rate_period: Option<Duration>,
+    /// See [`QueueOptions::idle_expiry`].
+    pub idle_expiry: Option<Duration>,
 }
 
 /// The number of items of a queue by state, from the indexes of a quorum. Exact if no item changes
@@ -316,6 +374,8 @@ pub struct QueueCounts {
     pub ready: u64,
     /// [`ItemState::Delayed`]
     pub delayed: u64,
+    /// [`ItemState::Blocked`]
+    pub blocked: u64,
     /// [`ItemState::Leased`]
     pub leased: u64,
     /// [`ItemState::Dead`]
@@ -327,8 +387,8 @@ pub struct QueueCounts {
 impl QueueCounts {
     /// The number of items that are not done.
     pub fn alive(&self) -> u64 {
-        let Self { ready, delayed, leased, dead, done: _ } = self;
-        ready + delayed + leased + dead
+        let Self { ready, delayed, blocked, leased, dead, done: _ } = self;
+        ready + blocked + delayed + leased + dead
     }
 }
 

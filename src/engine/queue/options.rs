@@ -7,12 +7,13 @@ use parking_lot::Mutex;
 use std::collections::HashMap;
 use std::time::Duration;
 
-use super::change::{QueueAnswer, QueueChange, QueueKind};
+use super::settings::{QueueAnswer, QueueChange, QueueKind};
 use super::{QueueOptions, QueueOptionsPatch};
 use crate::consensus::register::Names;
 use crate::consensus::register::{RegisterError, Registers};
 use crate::runtime::Moment;
 use crate::types::ids::QueueName;
+use crate::types::level::Level;
 
 /// After this time all daemons use changed settings.
 const MAX_AGE: Duration = Duration::from_secs(2);
@@ -25,6 +26,10 @@ pub(super) struct OptionsCache {
     /// The settings, and when they were read; `None` for a queue that does not exist. Never
     /// iterated over, so the order does not matter.
     cached: Mutex<HashMap<QueueName, (Option<QueueOptions>, Moment)>>,
+}
+
+fn can_expire(options: Option<&QueueOptions>) -> bool {
+    options.is_some_and(|options| !options.idle_expiry.is_zero())
 }
 
 impl OptionsCache {
@@ -42,8 +47,61 @@ impl OptionsCache {
         let cached = self.cached.lock().get(queue).cloned();
         match cached {
             Some((options, read)) if now < read + MAX_AGE => Ok(options),
-            Some(_) | None => self.current(queue, deadline).await,
+            Some(_) | None => Box::pin(self.refresh(queue, deadline)).await,
         }
+    }
+
+    /// Reads the settings, and notes that the queue is in use if it can expire.
+    async fn refresh(
+        &self,
+        queue: &QueueName,
+        deadline: Moment,
+    ) -> Result<Option<QueueOptions>, RegisterError> {
+        let now = self.now();
+        let mut options = self.current(queue, deadline).await?;
+        if can_expire(options.as_ref()) {
+            match self.registers.change(queue.as_str(), QueueChange::Touch, deadline).await {
+                Ok(touched) => {
+                    options = options.filter(|_| touched.answer != QueueAnswer::NoSuchQueue);
+                    self.store(queue, options.clone(), now);
+                }
+                // The next call tries again.
+                Err(error) => tracing::debug!(%queue, %error, "could not note the use of a queue"),
+            }
+        }
+        Ok(options)
+    }
+
+    /// Refuses settings that older daemons in the cluster would drop.
+    pub async fn check_level(&self, options: &QueueOptions, deadline: Moment) -> Result<(), RegisterError> {
+        let is_new = options.is_limited()
+            || can_expire(Some(options))
+            || options.rate_period != QueueOptions::default().rate_period;
+        if is_new { self.registers.require(Level::WORKFLOWS, deadline).await } else { Ok(()) }
+    }
+
+    /// Deletes the queue if it has expired. Returns when to check again; `None` for never.
+    pub async fn expire(
+        &self,
+        queue: &QueueName,
+        is_empty: impl Future<Output = Result<bool, RegisterError>>,
+        deadline: Moment,
+    ) -> Result<Option<Duration>, RegisterError> {
+        let read = self.registers.read(queue.as_str(), deadline).await?;
+        let Some((used, options)) = read.value.used.zip(read.value.options) else { return Ok(None) };
+        // A daemon notes no use while it has the settings in its cache.
+        let length = options.idle_expiry + MAX_AGE;
+        if !read.ages.is_older_than(used, length) {
+            return Ok(Some(read.ages.remaining(used, length).max(MAX_AGE)));
+        }
+        if is_empty.await?
+            && self.registers.change(queue.as_str(), QueueChange::Expire(used), deadline).await?.answer
+                == QueueAnswer::Removed(true)
+        {
+            tracing::info!(%queue, "an unused queue has expired");
+            return Ok(None);
+        }
+        Ok(Some(length))
     }
 
     /// The same, or the defaults if the queue does not exist.
@@ -55,7 +113,7 @@ impl OptionsCache {
         Ok(self.recent(queue, deadline).await?.unwrap_or_default())
     }
 
-    /// The settings, read from a quorum.
+    /// The settings, read from a quorum. This does not count as a use of the queue.
     pub async fn current(
         &self,
         queue: &QueueName,
@@ -64,7 +122,9 @@ impl OptionsCache {
         let now = self.now();
         let observed = self.registers.read(queue.as_str(), deadline).await?;
         let options = observed.value.options;
-        self.store(queue, options.clone(), now);
+        if !can_expire(options.as_ref()) {
+            self.store(queue, options.clone(), now);
+        }
         Ok(options)
     }
 
@@ -87,6 +147,7 @@ impl OptionsCache {
         deadline: Moment,
     ) -> Result<QueueOptions, RegisterError> {
         let now = self.now();
+        self.check_level(&patch.applied_to(QueueOptions::default()), deadline).await?;
         let change = QueueChange::Configure(patch);
         match self.registers.change(queue.as_str(), change, deadline).await?.answer {
             QueueAnswer::Options(options) => {

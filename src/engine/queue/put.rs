@@ -13,14 +13,15 @@ use super::items::ITEM_BYTES;
 use super::own_items::OwnItem;
 use super::queues::Queues;
 use super::value::name_of;
-use super::{NewItem, Put, QueueError};
+use super::{ItemContent, NewItem, Put, QueueError, QueueOptions};
 use crate::consensus::register::registers::{ChangeOptions, ChangeResult, OrderedRounds, PendingChange};
 use crate::consensus::register::write_budget::{WriteBudgetFull, WriteReservation};
 use crate::consensus::register::{Committed, RegisterError};
 use crate::node::operation::ItemOrder;
 use crate::runtime::Moment;
 use crate::types::ids::{ItemId, QueueName};
-use crate::types::token::Ballot;
+use crate::types::level::Level;
+use crate::types::token::{Ballot, Token};
 
 /// The longest pause before a put with an unknown outcome is tried again.
 const REPEAT_PAUSE: Duration = Duration::from_millis(100);
@@ -38,53 +39,33 @@ impl Queues {
     pub async fn put(
         &self,
         queue: &QueueName,
-        items: Vec<NewItem>,
+        mut items: Vec<NewItem>,
         deadline: Moment,
     ) -> Result<Vec<Result<Put, QueueError>>, QueueError> {
         let core = &self.core;
         core.check_open()?;
+        let has_groups = items.iter().any(|item| item.content.group.is_some());
+        if has_groups {
+            core.items.require(Level::WORKFLOWS, deadline).await?;
+        }
         let options = core.options.of_created(queue, deadline).await?;
-        let mut space = match options.max_items {
-            0 => None,
-            max => Some((core.census(queue, Duration::ZERO, deadline).await?.counts.alive(), max)),
+        let max = options.max_items;
+        let alive =
+            if max == 0 { 0 } else { core.census(queue, Duration::ZERO, deadline).await?.counts.alive() };
+        let room =
+            if max == 0 { items.len() } else { max.saturating_sub(alive).min(items.len() as u64) as usize };
+        let surplus = items.split_off(room);
+        let mut results = if has_groups {
+            Box::pin(core.put_by_group(queue, items, &options, deadline)).await
+        } else {
+            core.put_together(queue, items, &options, deadline).await
         };
-        let mut handoffs = core.plan_handoffs(queue, &items, &options);
-        // The items are sent together and in order, so a consumer that reserves meanwhile gets the
-        // first ones.
-        let mut rounds = OrderedRounds::default();
-        let mut puts = Vec::with_capacity(items.len());
-        for (item, handoff) in items.into_iter().zip(&mut handoffs) {
-            let put = match &mut space {
-                Some((alive, max)) if *alive >= *max => {
-                    let full = QueueError::QueueFull { queue: queue.clone(), items: *alive, max: *max };
-                    Start::Full(item.id, full)
-                }
-                space => {
-                    if let Some((alive, _)) = space {
-                        *alive += 1;
-                    }
-                    Start::Put(core.start_put(&mut rounds, queue, item, handoff.take(), deadline))
-                }
-            };
-            puts.push(put);
-        }
-        core.items.start_ordered(rounds);
-        let doubt = Doubt { core, queue };
-        // These waiters were to receive items that did not fit into the queue.
-        handoffs.into_iter().flatten().for_each(|handoff| core.put_back(queue, handoff.waiter));
-        let puts = puts.into_iter().map(|put| async move {
-            match put {
-                Start::Put(started) => core.finish_put(queue, started?, deadline).await,
-                Start::Full(id, full) => {
-                    core.refuse(queue, id, full, deadline).await.map(|put| FinishedPut { put, ready: None })
-                }
-            }
-        });
-        let finished = future::join_all(puts).await;
-        if !finished.iter().any(is_unknown) {
-            std::mem::forget(doubt);
-        }
-        Ok(core.note_put(queue, finished))
+        let full = || QueueError::QueueFull { queue: queue.clone(), items: alive.max(max), max };
+        results.extend(
+            future::join_all(surplus.into_iter().map(|item| core.refuse(queue, item.id, full(), deadline)))
+                .await,
+        );
+        Ok(results)
     }
 }
 
@@ -94,9 +75,16 @@ fn is_unknown(result: &Result<FinishedPut, QueueError>) -> bool {
 
 /// Tells the wait queue when it is dropped that items may become ready of which this call does not know:
 /// the outcome of a put is unknown, or the call has ended early.
-struct Doubt<'a> {
-    core: &'a QueueCore,
-    queue: &'a QueueName,
+pub(super) struct Doubt<'a> {
+    pub core: &'a QueueCore,
+    pub queue: &'a QueueName,
+}
+
+impl Doubt<'_> {
+    /// The outcome is known.
+    pub fn resolve(self) {
+        std::mem::forget(self);
+    }
 }
 
 impl Drop for Doubt<'_> {
@@ -116,13 +104,6 @@ struct FinishedPut {
     ready: Option<(ItemOrder, OwnItem, Moment)>,
 }
 
-/// How the put of one item starts.
-enum Start {
-    Put(Result<StartedPut, QueueError>),
-    /// The queue is full. Not an error if the item with this id is in the queue already.
-    Full(Option<ItemId>, QueueError),
-}
-
 /// A put that has been enqueued.
 struct StartedPut {
     id: ItemId,
@@ -134,10 +115,14 @@ impl StartedPut {
     /// The item as it waits in the queue from now on.
     fn ready(&self, now: Moment) -> (ItemOrder, OwnItem, Moment) {
         let PutItem { content, order, delay, .. } = &self.put;
-        let attributes = content.attributes.iter().map(|(key, value)| key.len() + value.len());
-        let bytes = ITEM_BYTES + content.payload.len() + attributes.sum::<usize>();
-        (ItemOrder::new(content.priority, *order), OwnItem { id: self.id.clone(), bytes }, now + *delay)
+        (ItemOrder::new(content.priority, *order), own_item(&self.id, content), now + *delay)
     }
+}
+
+fn own_item(id: &ItemId, content: &ItemContent) -> OwnItem {
+    let attributes = content.attributes.iter().map(|(key, value)| key.len() + value.len());
+    let group = content.group.as_ref().map_or(0, |group| group.as_str().len());
+    OwnItem { id: id.clone(), bytes: ITEM_BYTES + content.payload.len() + group + attributes.sum::<usize>() }
 }
 
 /// Where the result of the first attempt comes from.
@@ -149,11 +134,71 @@ enum FirstResult {
 }
 
 impl QueueCore {
+    /// Puts items without a group. They are sent together and in order, so a consumer that reserves meanwhile
+    /// gets the first ones.
+    pub async fn put_together(
+        self: &Arc<Self>,
+        queue: &QueueName,
+        items: Vec<NewItem>,
+        options: &QueueOptions,
+        deadline: Moment,
+    ) -> Vec<Result<Put, QueueError>> {
+        let handoffs = self.plan_handoffs(queue, &items, options);
+        let mut rounds = OrderedRounds::default();
+        let start = |(item, handoff)| self.start_put(&mut rounds, queue, item, None, handoff, deadline);
+        let puts: Vec<_> = items.into_iter().zip(handoffs).map(start).collect();
+        self.items.start_ordered(rounds);
+        let doubt = Doubt { core: self, queue };
+        let puts =
+            puts.into_iter().map(|started| async move { self.finish_put(queue, started?, deadline).await });
+        let finished = future::join_all(puts).await;
+        if !finished.iter().any(is_unknown) {
+            doubt.resolve();
+        }
+        self.note_put(queue, finished)
+    }
+
+    /// Puts an item with the order that its group has drawn.
+    pub async fn put_blocked(
+        self: &Arc<Self>,
+        queue: &QueueName,
+        item: NewItem,
+        order: Token,
+        deadline: Moment,
+    ) -> Result<Put, QueueError> {
+        let mut rounds = OrderedRounds::default();
+        let started = self.start_put(&mut rounds, queue, item, Some(order), None, deadline);
+        self.items.start_ordered(rounds);
+        Ok(self.finish_put(queue, started?, deadline).await?.put)
+    }
+
+    /// Tells the wait queue of an item that this daemon has just added to the end of the queue.
+    pub fn note_ready(
+        &self,
+        queue: &QueueName,
+        id: &ItemId,
+        content: &ItemContent,
+        place: Token,
+        delay: Duration,
+    ) {
+        let now = self.now();
+        if let Some(waiting) = self.wait_queues.lock().get_mut(queue) {
+            waiting.note_put(
+                ItemOrder::new(content.priority, place),
+                own_item(id, content),
+                now + delay,
+                now,
+            );
+        }
+        self.wait_queues.wake_for_waiters(queue);
+    }
+
     fn start_put(
         self: &Arc<Self>,
         rounds: &mut OrderedRounds,
         queue: &QueueName,
         item: NewItem,
+        order: Option<Token>,
         handoff: Option<Handoff>,
         deadline: Moment,
     ) -> Result<StartedPut, QueueError> {
@@ -163,7 +208,7 @@ impl QueueCore {
         let ballot = cluster.next_ballot();
         let put = PutItem {
             content: item.content,
-            order: ballot.token,
+            order: order.unwrap_or(ballot.token),
             put_by: ballot.proposer,
             now_unix_ms: self.runtime().clock.wall_unix_ms(),
             delay: item.delay,
@@ -273,8 +318,12 @@ impl QueueCore {
         deadline: Moment,
     ) -> Result<Put, QueueError> {
         if let Some(id) = id
-            && self.view(queue, &id, deadline).await?.is_some()
+            && let Some(view) = self.view(queue, &id, deadline).await?
         {
+            // The first put may have ended before this step.
+            if let Some(group) = &view.content.group {
+                Box::pin(self.advance_group(queue, group, deadline)).await?;
+            }
             return Ok(Put { id, duplicate: true });
         }
         Err(full)

@@ -4,21 +4,22 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures::FutureExt;
-use futures::future::{self, BoxFuture};
+use futures::future;
 
-use super::change::ItemChange;
 use super::core::{QueueCore, QueueSettings};
-use super::value::split;
+use super::value::{name_of, split};
 use super::{Extended, ItemView, Leased, Nack, QueueError, QueueOptions, QueueOptionsPatch, Settled};
 use crate::consensus::Cluster;
-use crate::consensus::register::Sweep;
+use crate::kv::Keys;
 use crate::runtime::Moment;
 use crate::types::ids::{ItemId, NodeIndex, QueueName};
-use crate::types::kind::KIND_ITEM;
 
 /// How often [`Queues::settled`] checks whether all items have been given back.
 const SETTLE_INTERVAL: Duration = Duration::from_millis(10);
+
+/// The shortest and the longest pause between two reads of an item that a client waits for. In between, it is
+/// an eighth of the wait so far.
+const RESULT_PAUSES: (Duration, Duration) = (Duration::from_millis(5), Duration::from_millis(500));
 
 /// The queues of a cluster. Cheap to clone.
 ///
@@ -29,9 +30,9 @@ pub struct Queues {
 }
 
 impl Queues {
-    /// The queues of this cluster.
-    pub fn new(cluster: Arc<Cluster>, settings: QueueSettings) -> Self {
-        Self { core: Arc::new(QueueCore::new(cluster, settings)) }
+    /// The queues of this cluster. The effects of acks write `keys`.
+    pub fn new(cluster: Arc<Cluster>, keys: Keys, settings: QueueSettings) -> Self {
+        Self { core: Arc::new(QueueCore::new(cluster, keys, settings)) }
     }
 
     /// Restarts leases, with another length if `ttl` is given. Returns one result for each, in
@@ -82,6 +83,35 @@ impl Queues {
         found.ok_or_else(|| QueueError::NoSuchItem { queue: queue.clone(), id: id.clone() })
     }
 
+    /// One item, as soon as it is dead, or done with all its effects. After `wait`, in whatever state it is.
+    ///
+    /// # Errors
+    /// [`QueueError::NoSuchItem`] if there is none after the wait: an effect may still put it meanwhile.
+    /// [`QueueError::Register`] without a quorum.
+    pub async fn wait_for_item(
+        &self,
+        queue: &QueueName,
+        id: &ItemId,
+        wait: Duration,
+        deadline: Moment,
+    ) -> Result<ItemView, QueueError> {
+        let (core, name, started) = (&self.core, name_of(queue, id), self.core.now());
+        let (shortest, longest) = RESULT_PAUSES;
+        // The last read needs time, too.
+        let until = (started + wait).min(deadline - (wait / 8).min(longest));
+        loop {
+            core.check_open()?;
+            let read = core.items.read(&name, deadline).await?;
+            if read.value.is_complete() || core.now() >= until {
+                let view = read.value.item.map(|item| item.view(id.clone(), &read.ages));
+                return view.ok_or_else(|| QueueError::NoSuchItem { queue: queue.clone(), id: id.clone() });
+            }
+            drop(read);
+            let pause = (core.now().since(started) / 8).clamp(shortest, longest);
+            core.runtime().clock.sleep_until(until.min(core.now() + pause)).await;
+        }
+    }
+
     /// Changes the settings of a queue, and creates the queue if it does not exist. Other daemons
     /// use the new settings within seconds.
     ///
@@ -95,7 +125,17 @@ impl Queues {
         deadline: Moment,
     ) -> Result<QueueOptions, QueueError> {
         self.core.check_open()?;
-        Ok(self.core.options.configure(queue, patch, deadline).await?)
+        let options = self.core.options.configure(queue, patch, deadline).await?;
+        self.core.watch_expiry(queue, &options, deadline).await;
+        self.core.wait_queues.wake_for_waiters(queue);
+        Ok(options)
+    }
+
+    /// A node passed on that a queue with `max_in_flight` has room again.
+    pub fn on_room(&self, queue: &str) {
+        if let Ok(queue) = QueueName::parse(queue) {
+            self.core.wait_queues.wake_for_waiters(&queue);
+        }
     }
 
     /// A node passed on that an item may be ready. `hint` has the queue and the daemon that changed the item,
@@ -132,36 +172,5 @@ impl Queues {
         while self.core.is_returning() && clock.now() < until {
             clock.sleep_until(clock.now() + SETTLE_INTERVAL).await;
         }
-    }
-}
-
-impl Sweep for Queues {
-    fn letter(&self) -> char {
-        KIND_ITEM
-    }
-
-    /// Removes the item if it has expired.
-    fn sweep<'a>(&'a self, name: &'a str) -> BoxFuture<'a, bool> {
-        let core = &self.core;
-        let removed = async move {
-            let (queue, id) = split(name)?;
-            let (queue, id) = (QueueName::parse(queue).ok()?, ItemId::parse(id).ok()?);
-            let deadline = core.now() + core.settings.patience;
-            let retention = core.options.or_default(&queue, deadline).await.ok()?.done_retention;
-            let removed = core.change_each(&queue, vec![id], &ItemChange::Tidy { retention }, deadline).await;
-            removed.ok().filter(|removed| *removed > 0)
-        };
-        async move {
-            let is_removed = removed.await.is_some();
-            core.meter().expired.add(u64::from(is_removed));
-            is_removed
-        }
-        .boxed()
-    }
-
-    /// Finds done items whose ids need not be remembered any more.
-    fn find_unused<'a>(&'a self, found: &'a (dyn Fn(&str) + Send + Sync)) -> BoxFuture<'a, ()> {
-        // After an error, the next search finds the rest.
-        self.core.find_forgotten(found).map(drop).boxed()
     }
 }

@@ -6,16 +6,20 @@ use std::time::Duration;
 use bytes::Bytes;
 use prost::Message;
 
-use super::value::{Item, ItemValue, QueueValue, StoredState, Timer, millis, parse_order};
+use super::value::{Item, ItemValue, QueueValue, Standing, StoredState, Timer, millis, parse_order};
 use super::{ItemContent, QueueOptions};
 use crate::consensus::register::stored::{self, StoredForm};
 use crate::node::operation::Record;
-use crate::types::ids::{LeaseId, ProposerId};
-use crate::types::token::Ballot;
+use crate::types::ids::{GroupName, LeaseId, ProposerId};
+use crate::types::ticket::Ticket;
+use crate::types::token::{Ballot, Token};
+
+/// The state of a value that has only tickets.
+const ABSENT: u32 = 5;
 
 #[derive(Clone, PartialEq, Message)]
 struct StoredItem {
-    /// 0 ready, 1 delayed, 2 leased, 3 dead, 4 done.
+    /// 0 ready, 1 delayed, 2 leased, 3 dead, 4 done, or [`ABSENT`].
     #[prost(uint32, tag = "1")]
     state: u32,
     #[prost(message, optional, tag = "2")]
@@ -42,6 +46,55 @@ struct StoredItem {
     expiry: Option<StoredTimer>,
     #[prost(uint64, tag = "12")]
     expires_after_ms: u64,
+    #[prost(message, optional, boxed, tag = "13")]
+    group: Option<Box<StoredMember>>,
+    #[prost(bytes = "bytes", optional, tag = "14")]
+    result: Option<Bytes>,
+    #[prost(bytes = "bytes", tag = "15")]
+    tickets: Bytes,
+    #[prost(uint32, optional, tag = "16")]
+    waits_since: Option<u32>,
+}
+
+/// An item of a group. Its position in the index does not always show its priority and order.
+#[derive(Clone, PartialEq, Message)]
+struct StoredMember {
+    #[prost(string, tag = "1")]
+    group: String,
+    #[prost(sint32, tag = "2")]
+    priority: i32,
+    #[prost(uint64, tag = "3")]
+    order: u64,
+    #[prost(uint64, optional, tag = "4")]
+    entry: Option<u64>,
+    #[prost(bool, tag = "5")]
+    is_first: bool,
+}
+
+impl StoredMember {
+    fn of(item: &Item) -> Option<Box<Self>> {
+        let group = item.content.group.as_ref()?.to_string();
+        let (entry, is_first) = match item.standing {
+            Standing::Outside => (None, false),
+            Standing::Blocked { entry } => (Some(entry.get()), false),
+            Standing::First { entry, .. } => (Some(entry.get()), true),
+        };
+        Some(Box::new(Self {
+            group,
+            priority: item.content.priority,
+            order: item.order.get(),
+            entry,
+            is_first,
+        }))
+    }
+
+    fn standing(&self, place: Token) -> Option<Standing> {
+        Some(match self.entry.map(Token::new) {
+            None => Standing::Outside,
+            Some(entry) if self.is_first => Standing::First { entry: entry?, place },
+            Some(entry) => Standing::Blocked { entry: entry? },
+        })
+    }
 }
 
 #[derive(Clone, Copy, PartialEq, Message)]
@@ -68,13 +121,35 @@ struct StoredOptions {
     done_retention_ms: u64,
     #[prost(bool, tag = "7")]
     is_paused: bool,
+    #[prost(uint32, tag = "8")]
+    max_in_flight: u32,
+    #[prost(uint32, tag = "9")]
+    rate_limit: u32,
+    /// Absent for the default.
+    #[prost(uint64, optional, tag = "10")]
+    rate_period_ms: Option<u64>,
+    #[prost(uint64, tag = "11")]
+    idle_expiry_ms: u64,
 }
 
 impl ItemValue {
     /// The stored bytes, for a value that is made under this ballot.
     pub fn encode(&self, vid: Ballot) -> Bytes {
-        let Some(item) = &self.item else { return Bytes::new() };
-        let form = StoredForm::new(vid, item.stamps().into_iter().map(|(stamp, _)| stamp));
+        let form = StoredForm::new(vid, self.stamps().into_iter().map(|(stamp, _)| stamp));
+        let (tickets, waits_since) =
+            (Ticket::encode_all(&self.tickets), self.waits_since.map(|stamp| form.position(stamp)));
+        let item = match &self.item {
+            Some(item) => item,
+            None if tickets.is_empty() => return Bytes::new(),
+            None => {
+                return stored::write(&StoredItem {
+                    state: ABSENT,
+                    tickets,
+                    waits_since,
+                    ..StoredItem::default()
+                });
+            }
+        };
         let timer =
             |timer: &Timer| StoredTimer { stamp: form.position(timer.stamp), length_ms: timer.length_ms };
         let (state, lease_id) = match &item.state {
@@ -102,6 +177,10 @@ impl ItemValue {
             reason: item.reason.clone(),
             expiry: item.expiry.as_ref().map(timer),
             expires_after_ms: item.content.expires_after.map_or(0, millis),
+            group: StoredMember::of(item),
+            result: item.result.clone(),
+            tickets,
+            waits_since,
         })
     }
 
@@ -111,16 +190,25 @@ impl ItemValue {
     /// A description of the damage, for log and error messages.
     pub fn decode(record: &Record) -> Result<Self, String> {
         let what = "an item";
-        let item = match stored::read::<StoredItem>(record, what)? {
-            None => None,
-            Some(item) => Some(item.load(record).ok_or_else(|| stored::damaged(what))?),
-        };
-        Ok(Self { item })
+        match stored::read::<StoredItem>(record, what)? {
+            None => Ok(Self::default()),
+            Some(item) => item.load_value(record).ok_or_else(|| stored::damaged(what)),
+        }
     }
 }
 
 impl StoredItem {
-    /// `None` if the item is damaged.
+    /// `None` if the value is damaged.
+    fn load_value(self, record: &Record) -> Option<ItemValue> {
+        let tickets = Ticket::decode_all(&self.tickets)?;
+        let waits_since = match self.waits_since {
+            None => None,
+            Some(position) => Some(StoredForm::of(record).stamp(position)?),
+        };
+        let item = if self.state == ABSENT { None } else { Some(self.load(record)?) };
+        Some(ItemValue { item, tickets, waits_since })
+    }
+
     fn load(self, record: &Record) -> Option<Item> {
         let form = StoredForm::of(record);
         let load =
@@ -137,7 +225,16 @@ impl StoredItem {
             (4, Some(timer)) => StoredState::Done(Some(timer?)),
             _ => return None,
         };
-        let (priority, order) = parse_order(record.place.as_ref()?.order)?;
+        let (priority, place) = parse_order(record.place.as_ref()?.order)?;
+        let (group, priority, order, standing) = match self.group {
+            None => (None, priority, place, Standing::Outside),
+            Some(member) => (
+                Some(GroupName::parse(&member.group).ok()?),
+                member.priority,
+                Token::new(member.order)?,
+                member.standing(place)?,
+            ),
+        };
         let pair = |pair: &[String]| Some((pair.first()?.clone(), pair.get(1)?.clone()));
         let expiry = match self.expiry {
             None => None,
@@ -145,6 +242,7 @@ impl StoredItem {
         };
         let content = ItemContent {
             payload: self.payload,
+            group,
             attributes: self.attributes.chunks(2).map(pair).collect::<Option<_>>()?,
             priority,
             expires_after: expiry.map(|_| Duration::from_millis(self.expires_after_ms)),
@@ -158,6 +256,8 @@ impl StoredItem {
             attempts: self.attempts,
             token: form.token(self.token)?,
             reason: self.reason,
+            standing,
+            result: self.result,
             expiry,
         })
     }
@@ -175,6 +275,11 @@ impl QueueValue {
             max_items: options.max_items,
             done_retention_ms: millis(options.done_retention),
             is_paused: options.is_paused,
+            max_in_flight: options.max_in_flight,
+            rate_limit: options.rate_limit,
+            rate_period_ms: (options.rate_period != QueueOptions::default().rate_period)
+                .then(|| millis(options.rate_period)),
+            idle_expiry_ms: millis(options.idle_expiry),
         })
     }
 
@@ -192,7 +297,13 @@ impl QueueValue {
             max_items: stored.max_items,
             done_retention: Duration::from_millis(stored.done_retention_ms),
             is_paused: stored.is_paused,
+            max_in_flight: stored.max_in_flight,
+            rate_limit: stored.rate_limit,
+            rate_period: stored
+                .rate_period_ms
+                .map_or(QueueOptions::default().rate_period, Duration::from_millis),
+            idle_expiry: Duration::from_millis(stored.idle_expiry_ms),
         });
-        Ok(Self { options })
+        Ok(Self { options, used: StoredForm::of(record).stamp(0) })
     }
 }

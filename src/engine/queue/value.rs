@@ -3,17 +3,29 @@
 
 use std::time::Duration;
 
+use bytes::Bytes;
+use ring::digest;
+
 use super::{ItemContent, ItemState, ItemView, QueueOptions};
 use crate::consensus::register::Ages;
 use crate::node::operation::{ItemOrder, QueuePosition, Stamp};
-use crate::types::ids::{ItemId, LeaseId, ProposerId, QueueName};
+use crate::types::ids::{GroupName, ItemId, LeaseId, ProposerId, QueueName};
+use crate::types::limits;
+use crate::types::ticket::Ticket;
 use crate::types::token::Token;
+
+/// If a finished item still has the turn of its group after this time, claims find it.
+const PASS_WITHIN: Duration = Duration::from_secs(2);
 
 /// The state of one id. The default is an id without an item.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ItemValue {
     /// The item. It may be done.
     pub item: Option<Item>,
+    /// For planned puts of this id, and for an ack whose effects have not all happened.
+    pub tickets: Vec<Ticket>,
+    /// Set while the value waits for a change of another register, so that the comparison finds it.
+    pub waits_since: Option<Stamp>,
 }
 
 /// An item of a queue.
@@ -39,6 +51,31 @@ pub struct Item {
     /// When the item is removed if no consumer gets it; `None` for never. Lasts as long as its first delay
     /// and `expires_after` together.
     pub expiry: Option<Timer>,
+    /// Whether it has the turn of its group.
+    pub standing: Standing,
+    /// What its ack left as the result.
+    pub result: Option<Bytes>,
+}
+
+/// Where an item stands in its group. `entry` is new each time that the item enters the group, so a turn
+/// that has ended never begins again.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Standing {
+    /// It has no group, or has left it.
+    #[default]
+    Outside,
+    /// It waits for the turn.
+    Blocked {
+        /// The token of the change that blocked it.
+        entry: Token,
+    },
+    /// It has the turn, or has finished and not passed it on yet.
+    First {
+        /// As while it was blocked.
+        entry: Token,
+        /// Takes the place of [`Item::order`] in the queue, so that groups take turns.
+        place: Token,
+    },
 }
 
 /// What an export keeps of an item.
@@ -103,6 +140,7 @@ impl Item {
     /// The state of the item now. If its delay or lease has expired, it is ready.
     pub fn state(&self, ages: &Ages) -> ItemState {
         match &self.state {
+            _ if self.is_blocked() => ItemState::Blocked,
             StoredState::Ready => ItemState::Ready,
             StoredState::Delayed(timer) if !timer.has_expired(ages) => ItemState::Delayed,
             StoredState::Leased(_, timer) if !timer.has_expired(ages) => ItemState::Leased,
@@ -110,6 +148,16 @@ impl Item {
             StoredState::Dead => ItemState::Dead,
             StoredState::Done(_) => ItemState::Done,
         }
+    }
+
+    /// Whether it waits for the turn of its group.
+    pub fn is_blocked(&self) -> bool {
+        matches!(self.standing, Standing::Blocked { .. })
+    }
+
+    /// Whether it is done or dead.
+    pub fn is_finished(&self) -> bool {
+        matches!(self.state, StoredState::Done(_) | StoredState::Dead)
     }
 
     /// The stamps in the value, with the age at which each has expired. That of the state comes
@@ -137,6 +185,7 @@ impl Item {
             remaining,
             token: self.token,
             reason: self.reason.clone(),
+            result: self.result.clone(),
             expires_in: self.expiry.map(|expiry| ages.remaining(expiry.stamp, expiry.length())),
         }
     }
@@ -151,7 +200,12 @@ impl Item {
             StoredState::Dead => ('d', Duration::ZERO),
             StoredState::Done(timer) => ('x', timer.map_or(Duration::ZERO, |timer| timer.length())),
         };
-        QueuePosition { set, order: ItemOrder::new(self.content.priority, self.order), due }
+        let at = |token| QueuePosition { set, order: ItemOrder::new(self.content.priority, token), due };
+        match (self.standing, &self.content.group) {
+            (Standing::Blocked { .. }, Some(group)) => blocked_position(group, self.order),
+            (Standing::First { place, .. }, _) => at(place),
+            (Standing::Outside | Standing::Blocked { .. }, _) => at(self.order),
+        }
     }
 }
 
@@ -169,7 +223,54 @@ impl ItemValue {
 
     /// Its position in the index of its queue.
     pub fn position(&self) -> Option<QueuePosition> {
-        self.item.as_ref().map(Item::position)
+        let position = self.item.as_ref().map(Item::position);
+        let order = position.map(|position| position.order).unwrap_or_default();
+        if self.must_pass_turn() {
+            Some(QueuePosition { set: 'l', order, due: PASS_WITHIN })
+        } else if self.alive().is_none() && !self.tickets.is_empty() {
+            Some(QueuePosition { set: 'h', order, due: Duration::ZERO })
+        } else {
+            position
+        }
+    }
+
+    /// The stamps of the item, then its own.
+    pub fn stamps(&self) -> Vec<(Stamp, Duration)> {
+        let mut stamps = self.item.as_ref().map_or_else(Vec::new, Item::stamps);
+        let own = self.waits_since.filter(|own| stamps.iter().all(|(stamp, _)| stamp != own));
+        stamps.extend(own.map(|stamp| (stamp, limits::RECHECK_AFTER)));
+        stamps
+    }
+
+    /// Whether the item is leased under this id. The lease may have expired.
+    pub fn has_lease(&self, lease_id: LeaseId) -> bool {
+        matches!(self.item, Some(Item { state: StoredState::Leased(current, _), .. }) if current == lease_id)
+    }
+
+    /// Whether the item is done or dead, and all effects of its ack have happened.
+    pub fn is_complete(&self) -> bool {
+        self.item.as_ref().is_some_and(Item::is_finished) && !self.tickets.iter().any(Ticket::is_commit)
+    }
+
+    /// Where the item stands in its group.
+    pub fn standing(&self) -> Standing {
+        self.item.as_ref().map_or(Standing::Outside, |item| item.standing)
+    }
+
+    /// Whether the next item of its group may still wait for this one, although it is complete.
+    pub fn must_pass_turn(&self) -> bool {
+        matches!(self.standing(), Standing::First { .. }) && self.is_complete()
+    }
+}
+
+/// The position of a blocked item. 72 bits of a digest keep the items of a group together, in their order.
+pub(super) fn blocked_position(group: &GroupName, order: Token) -> QueuePosition {
+    let digest = digest::digest(&digest::SHA256, group.as_str().as_bytes());
+    let bits = u128::from_be_bytes(*digest.as_ref().first_chunk().expect("SHA-256 has 32 bytes"));
+    QueuePosition {
+        set: 'b',
+        order: ItemOrder::new(bits as i32, order),
+        due: Duration::from_millis((bits >> 88) as u64),
     }
 }
 
@@ -178,6 +279,8 @@ impl ItemValue {
 pub struct QueueValue {
     /// `None` if the queue does not exist.
     pub options: Option<QueueOptions>,
+    /// The last use of a queue that can expire.
+    pub used: Option<Stamp>,
 }
 
 pub(super) fn millis(length: Duration) -> u64 {
@@ -212,7 +315,7 @@ pub(super) fn parse_member(member: &str) -> Option<(Token, ItemId)> {
 mod tests {
     use bytes::Bytes;
 
-    use super::super::change::{ItemKind, QueueKind};
+    use super::super::{QueueKind, change::ItemKind};
     use super::*;
     use crate::consensus::register::stored::record_of;
     use crate::node::operation::Record;
@@ -262,6 +365,7 @@ mod tests {
                     attributes: vec![("a".into(), "b".into())],
                     priority: -3,
                     expires_after: Some(Duration::from_millis(4)),
+                    group: None,
                 },
                 order: ballot.token,
                 put_by: ballot.proposer,
@@ -270,8 +374,10 @@ mod tests {
                 token: ballot.token,
                 reason: "r".into(),
                 expiry: Some(timer(2)),
+                result: None,
+                standing: Default::default(),
             };
-            let value = ItemValue { item: Some(item) };
+            let value = ItemValue { item: Some(item), ..Default::default() };
             let record = record_of::<ItemKind>(ballot, &value);
             assert_eq!(ItemValue::decode(&record), Ok(value));
             let damaged =
@@ -284,7 +390,7 @@ mod tests {
             );
         }
         let options = QueueOptions { max_items: 7, ..QueueOptions::default() };
-        let value = QueueValue { options: Some(options) };
+        let value = QueueValue { options: Some(options), ..Default::default() };
         assert_eq!(QueueValue::decode(&record_of::<QueueKind>(ballot, &value)), Ok(value));
     }
 }

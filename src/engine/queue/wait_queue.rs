@@ -54,6 +54,8 @@ pub(super) struct ItemWaitQueue {
     pub last_error: Option<RegisterError>,
     /// Until this moment only one node is asked, because daemons claimed the same items.
     pub single_node_until: Moment,
+    /// When the slots of the queue's limiter may be checked again.
+    pub slots_check: Moment,
     stock: Stock,
     /// The ready items that this daemon has put.
     pub own: OwnItems,
@@ -312,7 +314,7 @@ impl ItemWaitQueue {
     }
 
     /// Another item may have come between those that this daemon has put.
-    fn give_up_own(&mut self) {
+    pub fn give_up_own(&mut self) {
         self.own.give_up();
         self.note_change();
     }
@@ -414,6 +416,11 @@ impl ItemWaitQueue {
     /// Notes a claim whose items are being leased, for as long as `leasing` exists.
     pub fn add_claim(&mut self, made: Moment, leasing: &Arc<()>, has_leftovers: bool) {
         self.claims.push_back(ClaimInUse { made, leasing: Arc::downgrade(leasing), has_leftovers });
+    }
+
+    /// Whether claimed items are being leased.
+    pub fn is_leasing(&self) -> bool {
+        self.claims.iter().any(|claim| claim.leasing.strong_count() > 0)
     }
 
     /// When the oldest claim was made that is in use. Nodes drop all marks after `mark_ttl`.

@@ -415,6 +415,58 @@ mutants! {
     /// An import relies on the clock for new tokens. Breaks: tokens only grow. Section: Export and import.
     ImportIgnoresTokens = "import-ignores-tokens",
 
+    // Effects, schedules, groups and limits.
+
+    /// An effect needs no ticket. Breaks: each effect happens once.
+    /// Section: Effects.
+    EffectsWithoutTicket = "effects-without-ticket",
+    /// The effects of a failed ack are carried out. Breaks: a failed ack has no effects.
+    /// Section: Effects.
+    EffectsWithoutCommit = "effects-without-commit",
+    /// A plan is dropped while its ack may still succeed. Breaks: each effect happens once.
+    /// Section: Effects.
+    OpenPlansDropped = "open-plans-dropped",
+    /// The comparison removes tickets of plans that exist. Breaks: each effect happens once.
+    /// Section: Effects.
+    LiveTicketsSwept = "live-tickets-swept",
+    /// No daemon finishes what another one began. Breaks: each effect happens once.
+    /// Section: Chores.
+    NoChores = "no-chores",
+    /// A schedule commits an occurrence that another daemon has put. Breaks: one item for each occurrence.
+    /// Section: Schedules.
+    OccurrenceUnchecked = "occurrence-unchecked",
+    /// A daemon's clock decides whether an occurrence is due. Breaks: no occurrence is early.
+    /// Section: Schedules.
+    ScheduleByOwnClock = "schedule-by-own-clock",
+    /// The turn is passed on although another daemon has done so. Breaks: one item of a group at a time.
+    /// Section: Groups.
+    TurnUnchecked = "turn-unchecked",
+    /// An item that was given back loses its turn. Breaks: order within a group.
+    /// Section: Groups.
+    TurnEndsAtNack = "turn-ends-at-nack",
+    /// The next item does not wait for the effects of an ack. Breaks: order within a group.
+    /// Section: Groups.
+    TurnEndsBeforeEffects = "turn-ends-before-effects",
+    /// The daemons' clocks order the items of a group. Breaks: order within a group.
+    /// Section: Groups.
+    OrderByClock = "order-by-clock",
+    /// The next item of a group is taken from one scan of the indexes. Breaks: order within a group.
+    /// Section: Groups.
+    FirstScanTrusted = "first-scan-trusted",
+    /// An item that gets the turn keeps the place of its put. Breaks: groups take turns.
+    /// Section: Groups.
+    TurnKeepsPlace = "turn-keeps-place",
+    /// A redriven item does not wait for the turn. Breaks: one item of a group at a time.
+    /// Section: Groups.
+    RedriveKeepsTurn = "redrive-keeps-turn",
+    /// Only the read before a claim checks the limits of a queue. Breaks: limits hold over all daemons.
+    /// Section: Limits of a queue.
+    LimitsUnchecked = "limits-unchecked",
+    /// The slot of an expired lease is freed while the lease can be extended. Breaks: limits hold over all
+    /// daemons.
+    /// Section: Limits of a queue.
+    ExpiredLeaseStays = "expired-lease-stays",
+
     // Keys.
 
     /// A read trusts the first answer. It may then miss an acknowledged write. Section: Reading.

@@ -204,6 +204,13 @@ names! {
     /// Id of an item, unique within its queue. The rules are those of [`LockName`].
     pub struct ItemId, limits::NAME_BYTES_MAX;
 
+    /// Name of a group of items, within their queue. The rules are those of [`LockName`].
+    pub struct GroupName, limits::NAME_BYTES_MAX;
+
+    /// Name of a schedule. The rules are those of [`LockName`], with up to
+    /// [`limits::SCHEDULE_NAME_BYTES_MAX`] bytes.
+    pub struct ScheduleName, limits::SCHEDULE_NAME_BYTES_MAX;
+
     /// The client that holds a lease, by its own account. Two calls with the same owner count as the
     /// same holder. The rules are those of [`LockName`], with up to [`limits::OWNER_BYTES_MAX`] bytes.
     #[derive(Serialize, Deserialize)]

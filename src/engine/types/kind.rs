@@ -11,3 +11,9 @@ pub const KIND_KEY: char = 'k';
 pub const KIND_ITEM: char = 'q';
 /// The settings of a queue.
 pub const KIND_QUEUE: char = 'c';
+/// A group of items.
+pub const KIND_GROUP: char = 'g';
+/// What counts towards the limits of a queue.
+pub const KIND_LIMITER: char = 'f';
+/// A schedule.
+pub const KIND_SCHEDULE: char = 's';

@@ -27,10 +27,22 @@ impl Level {
     /// The member list may name the servers, and their number may change. Version 0.2.0 would count
     /// by its configuration.
     pub const RESIZING: Self = Self(2);
+    /// Groups, limits and expiry of queues, effects, results and schedules. Version 0.3.0 would drop their
+    /// fields.
+    pub const WORKFLOWS: Self = Self(3);
     /// The highest level that this version supports. New clusters have it.
-    pub const LATEST: Self = Self::RESIZING;
+    pub const LATEST: Self = Self::WORKFLOWS;
     /// The first version that supports [`Level::LATEST`].
-    pub const LATEST_SINCE: &'static str = "0.3.0";
+    pub const LATEST_SINCE: &'static str = "0.4.0";
+
+    /// What this level allows, for error messages.
+    pub fn purpose(self) -> &'static str {
+        match self {
+            Self::WORKFLOWS => "groups, limits and expiry of queues, effects, results and schedules",
+            Self::RESIZING => "adding and removing servers",
+            _ => "joiners and other invisible characters in names and owners",
+        }
+    }
 
     /// The level that a name or an owner needs.
     pub fn of_name(name: &str) -> Self {

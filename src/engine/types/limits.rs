@@ -74,6 +74,40 @@ pub const ATTEMPTS_MAX: u32 = 1_000_000;
 /// Highest maximum number of items that a queue may have: the largest number that Lua counts
 /// exactly.
 pub const QUEUE_ITEMS_MAX: u64 = (1 << 53) - 1;
+/// Number of effects of one ack. They are carried out one after the other.
+pub const EFFECTS_MAX: usize = 16;
+
+/// Size of the effects and the result of one ack, and of the item of a schedule, in bytes. One record
+/// holds them all.
+pub const EFFECTS_BYTES_MAX: usize = 64 << 10;
+
+/// Highest limit of items in flight. One record names them all, and each delivery rewrites it.
+pub const IN_FLIGHT_MAX: u32 = 1_000;
+
+/// Highest rate limit, in items per period: a day of what one record can count.
+pub const RATE_MAX: u32 = 1_000_000_000;
+
+/// Shortest and longest period of a rate limit. Quotas of other services are per second up to per day.
+pub const RATE_PERIODS: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(86_400));
+
+/// Shortest and longest time after which an unused queue can expire. Daemons report its use every few
+/// seconds.
+pub const QUEUE_EXPIRIES: (Duration, Duration) = (Duration::from_secs(10), Duration::from_secs(365 * 86_400));
+
+/// Length of the name of a schedule, in bytes. With a time, it is the id of the schedule's items.
+pub const SCHEDULE_NAME_BYTES_MAX: usize = NAME_BYTES_MAX - 32;
+
+/// Shortest and longest interval of a schedule. The ids of its items count whole seconds.
+pub const SCHEDULE_INTERVALS: (Duration, Duration) =
+    (Duration::from_secs(1), Duration::from_secs(365 * 86_400));
+
+/// Number of schedules on a page. With the largest items, they fit into a message that clients accept.
+pub const SCHEDULES_PAGE_SIZE_MAX: usize = 50;
+
+/// Age from which the comparison checks a register that waits for a change of another one. Calls and
+/// chores have long finished by then, unless their daemon died.
+pub const RECHECK_AFTER: Duration = Duration::from_secs(30);
+
 /// Number of dead items on a page. With the largest attributes and reasons, they still fit into a
 /// message that clients accept.
 pub const ITEMS_PAGE_SIZE_MAX: usize = 500;

@@ -7,4 +7,5 @@ pub mod kind;
 pub mod level;
 pub mod limits;
 pub mod quorum;
+pub mod ticket;
 pub mod token;

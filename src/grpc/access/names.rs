@@ -26,6 +26,9 @@ pub trait ApiRequest: Message + Default + Clone + 'static {
 
 const READ_LOCK: Need = Need { service: Service::Locks, right: Right::Read };
 const FORCE_QUEUE: Need = Need { service: Service::Queues, right: Right::Force };
+const USE_QUEUE: Need = Need { service: Service::Queues, right: Right::Use };
+const MANAGE_QUEUE: Need = Need { service: Service::Queues, right: Right::Admin };
+const USE_KEY: Need = Need { service: Service::Keys, right: Right::Use };
 const READ_KEY: Need = Need { service: Service::Keys, right: Right::Read };
 
 fn named(name: &str) -> NamedResource<'_> {
@@ -63,6 +66,24 @@ pub fn written<'a>(key: &'a str, fence: &'a Option<v1::Fence>, previous: bool) -
 pub fn canceled(queue: &str, even_if_leased: bool) -> Vec<NamedResource<'_>> {
     let force = even_if_leased.then(|| also(FORCE_QUEUE, queue));
     [Some(named(queue)), force].into_iter().flatten().collect()
+}
+
+/// Each effect of an ack needs the right of the call that does the same.
+pub fn acked(request: &v1::AckThenRequest) -> Vec<NamedResource<'_>> {
+    use v1::effect::{Delete, Effect, Increment, Set};
+    let effects = request.effects.iter().flat_map(|effect| &effect.effect).map(|effect| match effect {
+        Effect::Put(put) => also(USE_QUEUE, &put.queue),
+        Effect::Set(Set { key, .. })
+        | Effect::Increment(Increment { key, .. })
+        | Effect::Delete(Delete { key }) => also(USE_KEY, key),
+    });
+    std::iter::once(named(&request.queue)).chain(effects).collect()
+}
+
+/// A schedule puts items on behalf of its author. Its handler refuses a request without a queue.
+pub fn scheduled<'a>(name: &'a str, queue: &'a str) -> Vec<NamedResource<'a>> {
+    let queue = (!queue.is_empty()).then(|| also(USE_QUEUE, queue));
+    std::iter::once(also(MANAGE_QUEUE, name)).chain(queue).collect()
 }
 
 /// The key or the prefix of a `Watch`. Its handler refuses a request without either.
@@ -112,8 +133,9 @@ pub fn imported(record: &v1::BackupRecord) -> Vec<NamedResource<'_>> {
             .chain([to_use(Service::Keys, &key.name)])
             .collect(),
         Some(Record::Queue(queue)) => {
-            vec![also(Need { service: Service::Queues, right: Right::Admin }, &queue.name)]
+            vec![also(MANAGE_QUEUE, &queue.name)]
         }
+        Some(Record::Schedule(schedule)) => scheduled(&schedule.name, &schedule.queue),
         Some(Record::Item(item)) => vec![to_use(Service::Queues, &item.queue)],
         Some(Record::HighestToken(_)) | None => vec![],
     }

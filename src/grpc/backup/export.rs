@@ -12,7 +12,7 @@ use crate::grpc::call::{StreamCall, failed, stopped};
 use crate::grpc::fields::{Fields, ValidationLimits, duration, timestamp};
 use crate::grpc::handler::Events;
 use crate::grpc::queue::items::state;
-use crate::grpc::queue::manage;
+use crate::grpc::queue::{manage, schedule};
 use crate::grpc::reason::Reason;
 use crate::grpc::violation::Invalid;
 use crate::kv::KeyBackup;
@@ -64,6 +64,7 @@ fn record(record: BackupRecord, now_unix_ms: u64) -> Record {
         BackupRecord::Lock(name, token) => {
             Record::Lock(v1::BackupLock { name: name.as_str().to_owned(), highest_token: token.get() })
         }
+        BackupRecord::Schedule(name, stored) => Record::Schedule(schedule::view(&name, stored)),
         BackupRecord::Queue(name, options) => Record::Queue(v1::BackupQueue {
             name: name.as_str().to_owned(),
             settings: Some(manage::options(&options)),
@@ -92,6 +93,8 @@ fn record(record: BackupRecord, now_unix_ms: u64) -> Record {
             attempts: view.attempts,
             fencing_token: view.token.get(),
             reason: view.reason,
+            group: view.content.group.map(|group| group.to_string()),
+            result: view.result,
             put_time: Some(timestamp(view.put_unix_ms)),
             due_time: view.remaining.map(after),
             expires_after: view.content.expires_after.map(duration),

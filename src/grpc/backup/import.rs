@@ -13,7 +13,7 @@ use crate::grpc::reason::Reason;
 use crate::kv::{Entry, KeyBackup};
 use crate::proto::v1;
 use crate::proto::v1::backup_record::Record;
-use crate::queue::{ItemBackup, ItemState, ItemView, QueueOptions};
+use crate::queue::{ItemBackup, ItemState, ItemView, QueueOptions, Schedule};
 use crate::types::ids::{Key, LockName};
 use crate::types::limits;
 use crate::types::token::Token;
@@ -63,6 +63,7 @@ impl Parser<'_, '_> {
             Some(Record::Key(key)) => self.key(key),
             Some(Record::Queue(queue)) => self.queue(queue),
             Some(Record::Item(item)) => self.item(item),
+            Some(Record::Schedule(schedule)) => self.schedule(schedule),
         }
     }
 
@@ -114,6 +115,10 @@ impl Parser<'_, '_> {
             backoff_max: settings.backoff_max,
             max_items: Some(settings.max_items),
             done_retention: settings.done_retention,
+            max_in_flight: settings.max_in_flight,
+            rate_limit: settings.rate_limit,
+            rate_period: settings.rate_period,
+            idle_expiry: settings.idle_expiry,
         };
         Some(BackupRecord::Queue(name, manage::patch(self.fields, &request)?.applied_to(defaults)))
     }
@@ -124,6 +129,7 @@ impl Parser<'_, '_> {
             v1::ItemState::Unspecified => return self.missing("state", Reason::InvalidState),
             v1::ItemState::Ready => ItemState::Ready,
             v1::ItemState::Delayed => ItemState::Delayed,
+            v1::ItemState::Blocked => ItemState::Blocked,
             v1::ItemState::Leased => ItemState::Leased,
             v1::ItemState::Dead => ItemState::Dead,
             v1::ItemState::Done => ItemState::Done,
@@ -143,8 +149,10 @@ impl Parser<'_, '_> {
             attributes: item.attributes,
             priority: item.priority,
             expires_after: item.expires_after,
+            group: item.group,
             delay: None,
         })?;
+        self.fields.result_bytes(item.result.as_ref().map_or(0, |result| result.len()))?;
         let view = ItemView {
             id: new.id?,
             state,
@@ -154,9 +162,34 @@ impl Parser<'_, '_> {
             remaining: self.until(item.due_time),
             token: self.token("fencing_token", item.fencing_token)?,
             reason: item.reason,
+            result: item.result,
             expires_in: self.until(item.expire_time),
         };
         Some(BackupRecord::Item(queue, ItemBackup { view, order: self.token("order", item.order)? }))
+    }
+
+    fn schedule(&mut self, schedule: v1::Schedule) -> Option<BackupRecord> {
+        let v1::Schedule { name, queue, item, cron, zone, every, skip_missed, paused, runs, .. } = schedule;
+        let (name, spec) = self.fields.schedule(v1::PutScheduleRequest {
+            name,
+            queue,
+            item,
+            cron,
+            zone,
+            every,
+            skip_missed,
+        })?;
+        let next =
+            schedule.next_times.first().copied().map(unix_ms).or_else(|| spec.timing.after(self.now_unix_ms));
+        Some(BackupRecord::Schedule(
+            name,
+            Schedule {
+                spec,
+                next_unix_ms: next.filter(|_| !paused),
+                last_unix_ms: schedule.last_time.map(unix_ms),
+                runs,
+            },
+        ))
     }
 
     fn token(&mut self, field: &'static str, value: u64) -> Option<Token> {

@@ -17,7 +17,7 @@ use crate::types::token::Token;
 const CONCURRENT_KEYS_MAX: usize = 64;
 
 impl Fields<'_> {
-    fn key(&mut self, text: &str) -> Option<Key> {
+    pub(super) fn key(&mut self, text: &str) -> Option<Key> {
         self.name_of("key", text, Key::parse)
     }
 

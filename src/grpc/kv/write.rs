@@ -171,13 +171,16 @@ pub fn parse_batch_set(
 impl Fields<'_> {
     /// `None` if the field is invalid, `Some(None)` if it is absent. The nodes store whole
     /// milliseconds.
-    fn key_ttl(&mut self, value: Option<&prost_types::Duration>) -> Option<Option<Duration>> {
+    pub(in crate::grpc) fn key_ttl(
+        &mut self,
+        value: Option<&prost_types::Duration>,
+    ) -> Option<Option<Duration>> {
         let ttl = self.ttl_within("ttl", value, (self.limits.key_ttl_min, self.limits.key_ttl_max))?;
         let whole = |ttl: Duration| Duration::new(ttl.as_secs(), ttl.subsec_millis() * 1_000_000);
         Some(ttl.map(whole))
     }
 
-    fn content(&mut self, content: Option<v1::set_request::Content>) -> Option<Bytes> {
+    pub(in crate::grpc) fn content(&mut self, content: Option<v1::set_request::Content>) -> Option<Bytes> {
         use v1::set_request::Content;
         let (field, data) = match content {
             Some(Content::Value(value)) => ("value", value),

@@ -8,6 +8,7 @@ use crate::grpc::fields::Fields;
 use crate::grpc::reason::Reason;
 use crate::proto::v1;
 use crate::queue::{ItemContent, NewItem};
+use crate::types::ids::GroupName;
 use crate::types::limits;
 
 impl Fields<'_> {
@@ -21,8 +22,13 @@ impl Fields<'_> {
         let expiry = (limits::EXPIRY_MIN, limits::DELAY_MAX);
         let expires_after = self.time_within("expires_after", item.expires_after.as_ref(), expiry);
         let attributes = self.attributes(item.attributes);
+        let group = match &item.group {
+            None => Some(None),
+            Some(group) => self.name_of("group", group, GroupName::parse).map(Some),
+        };
         let content = ItemContent {
             payload: payload?,
+            group: group?,
             attributes: attributes?,
             priority: item.priority,
             expires_after: expires_after?.map(whole_milliseconds),
@@ -55,23 +61,34 @@ pub(super) fn size_of(item: &v1::NewItem) -> usize {
         None => 0,
     };
     let attributes: usize = item.attributes.iter().map(|(key, value)| key.len() + value.len()).sum();
-    item.id.as_ref().map_or(0, String::len) + content + attributes
+    item.id.as_ref().map_or(0, String::len)
+        + item.group.as_ref().map_or(0, String::len)
+        + content
+        + attributes
 }
 
-fn whole_milliseconds(length: Duration) -> Duration {
+pub(super) fn whole_milliseconds(length: Duration) -> Duration {
     Duration::new(length.as_secs(), length.subsec_millis() * 1_000_000)
 }
 
 /// The content for a consumer, in a message without anything else.
 pub(super) fn reserved_item(content: ItemContent) -> v1::ReservedItem {
-    let ItemContent { payload, attributes, priority, expires_after: _ } = content;
-    v1::ReservedItem { payload, attributes: attributes.into_iter().collect(), priority, ..Default::default() }
+    let ItemContent { payload, attributes, priority, group, expires_after: _ } = content;
+    let group = group.as_ref().map(GroupName::to_string);
+    v1::ReservedItem {
+        payload,
+        attributes: attributes.into_iter().collect(),
+        group,
+        priority,
+        ..Default::default()
+    }
 }
 
 /// The content for operators, in a message without anything else.
 pub(super) fn listed_item(content: ItemContent) -> v1::Item {
-    let ItemContent { payload, attributes, priority, expires_after: _ } = content;
-    v1::Item { payload, attributes: attributes.into_iter().collect(), priority, ..Default::default() }
+    let ItemContent { payload, attributes, priority, group, expires_after: _ } = content;
+    let group = group.as_ref().map(GroupName::to_string);
+    v1::Item { payload, attributes: attributes.into_iter().collect(), group, priority, ..Default::default() }
 }
 
 #[cfg(test)]
@@ -125,6 +142,7 @@ mod tests {
                 attributes: vec![("kind".to_owned(), "bulk".to_owned())],
                 priority: i32::MIN,
                 expires_after: Some(Duration::from_secs(1)),
+                group: None,
             },
             delay: Duration::from_secs(7 * 86_400),
         };

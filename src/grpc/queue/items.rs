@@ -25,6 +25,22 @@ pub async fn get_item(call: Call<'_>, request: v1::GetItemRequest) -> Result<v1:
     Ok(v1::GetItemResponse { item: Some(item_view(item)) })
 }
 
+/// The same as soon as the item is done or dead.
+pub async fn wait_for_item(
+    call: Call<'_>,
+    request: v1::WaitForItemRequest,
+) -> Result<v1::WaitForItemResponse, Status> {
+    let ((queue, id), mut wait) = call.parse(request, |request, limits| {
+        let mut fields = Fields::new(limits);
+        let item = fields.queue("queue", &request.queue).zip(fields.item_id("id", &request.id));
+        let wait = request.wait_timeout.map_or(Some(limits.wait_max), |wait| fields.wait(Some(&wait)));
+        fields.finish(item.zip(wait))
+    })?;
+    let deadline = call.deadline_with(&mut wait);
+    let item = call.api.queues.wait_for_item(&queue, &id, wait, deadline).await.map_err(failed)?;
+    Ok(v1::WaitForItemResponse { item: Some(item_view(item)) })
+}
+
 /// The items of a queue that are in one state.
 pub async fn list_items(
     call: Call<'_>,
@@ -174,11 +190,12 @@ impl Fields<'_> {
         let rule = match v1::ItemState::try_from(value) {
             Ok(v1::ItemState::Ready) => return Some(ItemState::Ready),
             Ok(v1::ItemState::Delayed) => return Some(ItemState::Delayed),
+            Ok(v1::ItemState::Blocked) => return Some(ItemState::Blocked),
             Ok(v1::ItemState::Leased) => return Some(ItemState::Leased),
             Ok(v1::ItemState::Dead) => return Some(ItemState::Dead),
             Ok(v1::ItemState::Done) => "done items have no content and are forgotten by themselves",
             Ok(v1::ItemState::Unspecified) | Err(_) => {
-                "use ITEM_STATE_READY, ITEM_STATE_DELAYED, ITEM_STATE_LEASED or ITEM_STATE_DEAD"
+                "use ITEM_STATE_READY, ITEM_STATE_DELAYED, ITEM_STATE_BLOCKED, ITEM_STATE_LEASED or ITEM_STATE_DEAD"
             }
         };
         self.refuse(
@@ -230,6 +247,7 @@ fn item_view(view: ItemView) -> v1::Item {
         remaining: view.remaining.map(duration),
         fencing_token: view.token.get(),
         reason: view.reason,
+        result: view.result,
         expires_in: view.expires_in.map(duration),
         ..listed_item(view.content)
     }
@@ -239,6 +257,7 @@ pub(in crate::grpc) fn state(state: ItemState) -> v1::ItemState {
     match state {
         ItemState::Ready => v1::ItemState::Ready,
         ItemState::Delayed => v1::ItemState::Delayed,
+        ItemState::Blocked => v1::ItemState::Blocked,
         ItemState::Leased => v1::ItemState::Leased,
         ItemState::Dead => v1::ItemState::Dead,
         ItemState::Done => v1::ItemState::Done,
@@ -304,6 +323,7 @@ mod tests {
             token: Token::ZERO,
             reason: "broke".to_owned(),
             expires_in: None,
+            result: None,
         }
     }
 

@@ -1,7 +1,10 @@
 //! Methods for whole queues.
 
+use std::time::Duration;
+
 use tonic::Status;
 
+use super::content::whole_milliseconds;
 use super::queue_name;
 use crate::grpc::call::{Call, failed};
 use crate::grpc::fields::{Fields, ListRequest, ValidationLimits, duration, page_token_from};
@@ -90,22 +93,19 @@ pub(in crate::grpc) fn patch(
     request: &v1::ConfigureQueueRequest,
 ) -> Option<QueueOptionsPatch> {
     let lease_ttl = fields.lease_ttl("lease_ttl", request.lease_ttl.as_ref());
-    let max_attempts = match request.max_attempts {
-        None => Some(None),
-        Some(count) => fields
-            .count_within("max_attempts", count, (0, limits::ATTEMPTS_MAX.into()))
-            .map(|count| u32::try_from(count).ok()),
-    };
+    let max_attempts = fields.limit("max_attempts", request.max_attempts, limits::ATTEMPTS_MAX);
     let backoff_min = fields.delay_within("backoff_min", request.backoff_min.as_ref(), limits::BACKOFF_MAX);
     let backoff_max = fields.delay_within("backoff_max", request.backoff_max.as_ref(), limits::BACKOFF_MAX);
-    let max_items = match request.max_items {
-        None => Some(None),
-        Some(count) => fields
-            .count_within("max_items", count, (0, limits::QUEUE_ITEMS_MAX.into()))
-            .map(|count| u64::try_from(count).ok()),
-    };
+    let max_items = fields.limit("max_items", request.max_items, limits::QUEUE_ITEMS_MAX);
     let retention = request.done_retention.as_ref();
     let done_retention = fields.delay_within("done_retention", retention, limits::DONE_RETENTION_MAX);
+    let max_in_flight = fields.limit("max_in_flight", request.max_in_flight, limits::IN_FLIGHT_MAX);
+    let rate_limit = fields.limit("rate_limit", request.rate_limit, limits::RATE_MAX);
+    let rate_period = fields.time_within("rate_period", request.rate_period.as_ref(), limits::RATE_PERIODS);
+    let idle_expiry = match &request.idle_expiry {
+        Some(prost_types::Duration { seconds: 0, nanos: 0 }) => Some(Some(Duration::ZERO)),
+        length => fields.time_within("idle_expiry", length.as_ref(), limits::QUEUE_EXPIRIES),
+    };
     Some(QueueOptionsPatch {
         lease_ttl: lease_ttl?,
         max_attempts: max_attempts?,
@@ -113,6 +113,10 @@ pub(in crate::grpc) fn patch(
         backoff_max: backoff_max?,
         max_items: max_items?,
         done_retention: done_retention?,
+        max_in_flight: max_in_flight?,
+        rate_limit: rate_limit?,
+        rate_period: rate_period?.map(whole_milliseconds),
+        idle_expiry: idle_expiry?.map(whole_milliseconds),
     })
 }
 
@@ -126,6 +130,11 @@ pub(in crate::grpc) fn options(options: &QueueOptions) -> v1::QueueSettings {
         max_items: options.max_items,
         done_retention: Some(duration(options.done_retention)),
         paused: options.is_paused,
+        max_in_flight: Some(options.max_in_flight).filter(|max| *max > 0),
+        rate_limit: Some(options.rate_limit).filter(|max| *max > 0),
+        rate_period: (options.rate_limit > 0 || options.rate_period != QueueOptions::default().rate_period)
+            .then(|| duration(options.rate_period)),
+        idle_expiry: (!options.idle_expiry.is_zero()).then(|| duration(options.idle_expiry)),
     }
 }
 
@@ -136,6 +145,7 @@ fn queue_view(view: &QueueView) -> v1::Queue {
         settings: Some(options(&view.options)),
         ready: view.counts.ready,
         delayed: view.counts.delayed,
+        blocked: Some(view.counts.blocked).filter(|count| *count > 0),
         leased: view.counts.leased,
         dead: view.counts.dead,
         done: view.counts.done,
@@ -185,6 +195,7 @@ mod tests {
             backoff_max: Some(Duration::ZERO),
             max_items: Some((1 << 53) - 1),
             done_retention: Some(Duration::from_secs(7 * 86_400)),
+            ..Default::default()
         };
         assert_eq!(parse_configure(largest, &limits).unwrap().1, expected);
         let none = v1::ConfigureQueueRequest { max_attempts: Some(0), max_items: Some(0), ..bare };
@@ -198,6 +209,7 @@ mod tests {
             backoff_max: wire(-1, 0),
             max_items: Some(1 << 53),
             done_retention: wire(7 * DAY, 1),
+            ..Default::default()
         };
         let expected = [
             ("queue", Reason::InvalidName),
@@ -216,7 +228,7 @@ mod tests {
         let queue = QueueView {
             queue: QueueName::parse("mail").unwrap(),
             options: QueueOptions::default(),
-            counts: QueueCounts { ready: 1, delayed: 2, leased: 3, dead: 4, done: 5 },
+            counts: QueueCounts { ready: 1, delayed: 2, leased: 3, dead: 4, done: 5, blocked: 0 },
             oldest_ready_age: Some(Duration::from_secs(7)),
             done_rate: Some(1.5),
         };

@@ -1,12 +1,14 @@
-//! `QueueService`, over [`Queues`](crate::queue::Queues). This file has the fields that several requests
+//! `QueueService` and `ScheduleService`, over [`Queues`](crate::queue::Queues). This file has the fields that several requests
 //! share.
 
 pub mod consume;
 mod content;
+pub mod effects;
 pub mod items;
 pub mod lease;
 pub mod manage;
 pub mod put;
+pub mod schedule;
 
 use std::time::Duration;
 
@@ -69,6 +71,16 @@ impl Fields<'_> {
                 ("count_max", max.to_string()),
             ],
         )
+    }
+
+    /// A limit of a queue. `None` if the field is invalid, `Some(None)` if it is absent.
+    fn limit<T: Copy + Into<i128>>(
+        &mut self,
+        field: &'static str,
+        value: Option<T>,
+        max: T,
+    ) -> Option<Option<T>> {
+        self.count_within(field, value.map_or(0, T::into), (0, max.into())).map(|_| value)
     }
 
     /// How many items a consumer wants.

@@ -119,6 +119,7 @@ impl ServiceError for ResizeError {
                     reason,
                     description,
                     values: vec![],
+                    parent: "",
                 }]))
             }
             ResizeError::Embedded | ResizeError::Refused(_) => refused(&[]),
@@ -173,6 +174,8 @@ impl ServiceError for QueueError {
     fn status(&self, retry: Retry) -> Status {
         let with = |reason, metadata: &[_]| build(reason, retry, &self.to_string(), metadata, None);
         match self {
+            QueueError::NoSuchSchedule { name } => with(Reason::NoSuchSchedule, &[("name", name.as_str())]),
+            QueueError::Effect(error) => error.status(retry),
             QueueError::NoSuchQueue { queue } => with(Reason::NoSuchQueue, &[("queue", queue.as_str())]),
             QueueError::NoSuchItem { queue, id } => {
                 with(Reason::NoSuchItem, &[("queue", queue.as_str()), ("id", id.as_str())])

@@ -19,9 +19,9 @@ use crate::lock::change::LockKind;
 use crate::lock::value::{Holder, LockValue};
 use crate::node::operation::{Accept, RegisterKey, Stamp};
 use crate::node::wire::earlier::{Record4, StoredRegister};
-use crate::queue::change::{ItemKind, QueueKind};
 use crate::queue::value::{Item, ItemValue, QueueValue, StoredState, Timer};
 use crate::queue::{ItemContent, QueueOptions};
+use crate::queue::{QueueKind, change::ItemKind};
 use crate::types::ids::{Attributes, ClusterId, LeaseId, Owner, ProposerId, RequestId};
 use crate::types::kind::{KIND_ITEM, KIND_KEY, KIND_LOCK, KIND_QUEUE};
 use crate::types::token::{Ballot, Token};
@@ -233,6 +233,7 @@ impl KeyValue4 {
             requests_stamp: self.requests_stamp,
             fences: self.fences,
             fences_stamp: self.fences_stamp,
+            ..Default::default()
         }
     }
 }
@@ -302,7 +303,10 @@ impl ItemValue4 {
                 token: item.token,
                 reason: item.reason,
                 expiry: None,
+                result: None,
+                standing: Default::default(),
             }),
+            ..Default::default()
         }
     }
 }
@@ -333,7 +337,8 @@ impl QueueValue4 {
             max_items: options.max_items,
             done_retention: ms(options.done_retention_ms),
             is_paused: false,
+            ..Default::default()
         };
-        QueueValue { options: self.options.map(options) }
+        QueueValue { options: self.options.map(options), ..Default::default() }
     }
 }

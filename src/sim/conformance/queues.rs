@@ -534,8 +534,17 @@ pub(super) async fn census_counts_all_and_lists_the_first(subject: &dyn Subject)
     connection.stand(ballot(1, 1), 'x', 6, "x", seconds(9)).await;
     connection.stand(ballot(1, 1), 'x', 7, "forgotten", Duration::ZERO).await;
     let first = Some(member(1, "a"));
-    let expected =
-        Census { ready: 3, delayed: 1, leased: 1, dead: 2, done: 1, kept: 1, first, members: Vec::new() };
+    let expected = Census {
+        ready: 3,
+        delayed: 1,
+        leased: 1,
+        dead: 2,
+        done: 1,
+        kept: 1,
+        first,
+        members: Vec::new(),
+        blocked: 0,
+    };
     let shows = |set, limit, members: Vec<String>| (set, limit, Census { members, ..expected.clone() });
     for (set, limit, expected) in [
         shows('r', 0, vec![]),

@@ -168,8 +168,9 @@ impl Calls {
         );
     }
 
-    /// Counts the ready items of the queue.
-    pub(super) fn count(&mut self) {
+    /// Counts the ready items of the queue. Blocked items count, too, while the worker `has_jobs`: their acks
+    /// may make them ready.
+    pub(super) fn count(&mut self, has_jobs: bool) {
         let message = v1::GetQueueRequest { queue: self.queue.clone() };
         let (runtime, mut queues) = (self.runtime.clone(), self.daemons.queues());
         self.is_counting = true;
@@ -178,7 +179,9 @@ impl Calls {
                 let limit = runtime.clock.now() + CALL_TIMEOUT;
                 let answer = before(&runtime, limit, queues.get_queue(request(message, CALL_TIMEOUT))).await;
                 Answer::Counted(match answer.map(Response::into_inner) {
-                    Ok(v1::GetQueueResponse { queue: Some(queue) }) => Ok(queue.ready),
+                    Ok(v1::GetQueueResponse { queue: Some(queue) }) => {
+                        Ok(queue.ready + if has_jobs { queue.blocked() } else { 0 })
+                    }
                     Ok(v1::GetQueueResponse { queue: None }) => Err(no_result()),
                     // A queue that does not exist has no items.
                     Err(status) if status.code() == Code::NotFound => Ok(0),

@@ -509,7 +509,7 @@ where
         let is_due =
             self.options.drain && self.stop.is_none() && self.stream.is_open() && now >= self.count_at;
         if is_due && !is_busy && self.calls.can_count() {
-            self.calls.count();
+            self.calls.count(!self.jobs.is_empty());
         }
     }
 

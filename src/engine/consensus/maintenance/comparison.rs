@@ -144,11 +144,13 @@ impl Comparison {
     /// Removes expired data from a register. Returns whether that changed anything.
     async fn sweep(&self, key: &RegisterKey) -> bool {
         let Some((kind, name)) = key.parts() else { return false };
-        let sweep = self.sweeps.iter().find(|sweep| sweep.letter() == kind);
-        match sweep.filter(|_| rules::may_sweep()) {
-            Some(sweep) => sweep.sweep(name).await,
-            None => false,
+        let mut is_changed = false;
+        for sweep in &self.sweeps {
+            if sweep.letters().contains(&kind) && rules::may_sweep() {
+                is_changed |= sweep.sweep(kind, name).await;
+            }
         }
+        is_changed
     }
 
     /// How long the comparison of this many keys should take.

@@ -35,7 +35,8 @@ pub async fn search_indexes(cluster: Arc<Cluster>, sweeps: Sweeps) {
     loop {
         clock.sleep_until(clock.now() + entropy.jitter(SEARCH_INTERVAL * 2)).await;
         for sweep in &sweeps {
-            let found = |name: &str| cluster.idle.found(&RegisterKey::new(sweep.letter(), name), clock.now());
+            let found =
+                |name: &str| cluster.idle.found(&RegisterKey::new(sweep.letters()[0], name), clock.now());
             sweep.find_unused(&found).await;
         }
     }

@@ -59,7 +59,8 @@ pub enum RegisterError {
     },
     /// The change needs a higher level of the cluster. Nothing happened.
     #[error(
-        "the cluster has level {level}, but {needed} is needed for joiners and other invisible characters in names and owners: run majorityd cluster upgrade when all daemons are upgraded; nothing happened"
+        "the cluster has level {level}, but {needed} is needed for {}: run majorityd cluster upgrade when all daemons are upgraded; nothing happened",
+        needed.purpose()
     )]
     LevelTooLow {
         /// The cluster's level.

@@ -140,6 +140,11 @@ impl<'a> Attempt<'a> {
         Self { ballot, ages, place: 0 }
     }
 
+    /// A stamp for this change alone.
+    pub fn stamp(&self) -> Stamp {
+        Stamp { ballot: self.ballot, ordinal: u8::try_from(self.place).unwrap_or(u8::MAX) }
+    }
+
     /// A token for this change alone, above those of all earlier changes of the register: the
     /// ballot's own token for the first change of a group, and the ones after it for the others.
     /// The proposer makes sure that no later ballot uses them.
@@ -155,4 +160,11 @@ pub enum Verdict<V, A> {
     Unchanged(A),
     /// The change makes a new value.
     Changed(V, A),
+}
+
+impl<V: PartialEq, A> Verdict<V, A> {
+    /// The verdict for a value that may be the same as before.
+    pub fn of(old: &V, new: V, answer: A) -> Self {
+        if new == *old { Self::Unchanged(answer) } else { Self::Changed(new, answer) }
+    }
 }

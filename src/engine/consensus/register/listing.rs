@@ -3,6 +3,9 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use futures::StreamExt;
+use futures::stream::FuturesUnordered;
+
 use super::error::RegisterError;
 use super::kind::Kind;
 use super::registers::Registers;
@@ -51,6 +54,33 @@ impl<K: Kind> Registers<K> {
         }
     }
 
+    /// Like [`Registers::ask_quorum`], but does not wait for slow nodes once q have answered.
+    ///
+    /// # Errors
+    /// [`RegisterError::NoQuorum`].
+    pub async fn ask_fastest<T>(
+        &self,
+        question: &Operation,
+        pick: impl Fn(Answer) -> Option<T>,
+        deadline: Moment,
+    ) -> Result<Vec<T>, RegisterError> {
+        let cluster = self.cluster();
+        if let Some(view) = cluster.views.current() {
+            let (size, encoded) = (view.list.size(), question.encode());
+            let ask = |node| cluster.ask_under(view.vid, std::iter::once((node, encoded.clone())));
+            let mut replies: FuturesUnordered<_> = size.indexes().map(ask).collect();
+            let mut counted = Vec::new();
+            while let Some(mut reply) = replies.next().await {
+                let answer = reply.pop().filter(|(node, memory, _)| view.counts(*node, *memory));
+                counted.extend(answer.and_then(|(.., answer)| pick(answer)));
+                if counted.len() >= size.quorum() {
+                    return Ok(counted);
+                }
+            }
+        }
+        self.ask_quorum(question, pick, deadline).await
+    }
+
     /// Asks all nodes a question that changes nothing, until at least q members have answered it.
     /// Each answer shows the state of one node only.
     ///
@@ -72,12 +102,19 @@ impl<K: Kind> Registers<K> {
                     return Ok(counted);
                 }
             }
-            if runner.now() >= deadline {
-                return Err(runner.no_quorum());
-            }
-            cluster.views.request_refresh();
-            cluster.runtime.clock.sleep_until(runner.now() + RETRY_PAUSE).await;
+            self.pause(deadline).await?;
         }
+    }
+
+    /// Waits for the next attempt, if there is time for one.
+    pub(super) async fn pause(&self, deadline: Moment) -> Result<(), RegisterError> {
+        let (runner, cluster) = (&self.runner, self.cluster());
+        if runner.now() >= deadline {
+            return Err(runner.no_quorum());
+        }
+        cluster.views.request_refresh();
+        cluster.runtime.clock.sleep_until(runner.now() + RETRY_PAUSE).await;
+        Ok(())
     }
 }
 

@@ -223,6 +223,22 @@ impl<K: Kind> Registers<K> {
         if needed == Level::FIRST {
             return Ok(());
         }
+        self.check_known_level(needed)
+    }
+
+    /// Checks the cluster's level before the first step of a call that changes several registers.
+    ///
+    /// # Errors
+    /// [`RegisterError::LevelTooLow`], or [`RegisterError::NoQuorum`] if the level can't be read.
+    pub async fn require(&self, needed: Level, deadline: Moment) -> Result<(), RegisterError> {
+        let (cluster, deadline) = (self.cluster(), deadline.min(self.runner.now() + self.runner.patience));
+        while cluster.views.current().is_none() {
+            self.pause(deadline).await?;
+        }
+        self.check_known_level(needed)
+    }
+
+    fn check_known_level(&self, needed: Level) -> Result<(), RegisterError> {
         match self.cluster().views.current() {
             Some(view) if view.list.level.number < needed => {
                 Err(RegisterError::LevelTooLow { level: view.list.level.number, needed })

@@ -8,15 +8,16 @@
 use futures::FutureExt;
 use futures::future::{self, BoxFuture};
 
-/// Removes what has expired from registers of one kind.
+/// Removes what has expired from the registers of one service.
 pub trait Sweep: Send + Sync {
-    /// The letter that begins the keys of this kind ([`crate::types::kind`]).
-    fn letter(&self) -> char;
+    /// The letters that begin the keys of its kinds ([`crate::types::kind`]). [`Sweep::find_unused`] is
+    /// about the first.
+    fn letters(&self) -> &'static [char];
 
     /// Removes from a register what the next change would remove, and nothing else. Returns whether
     /// that changed anything. On failure it returns `false`, and a later comparison finds the
     /// register again.
-    fn sweep<'a>(&'a self, name: &'a str) -> BoxFuture<'a, bool>;
+    fn sweep<'a>(&'a self, letter: char, name: &'a str) -> BoxFuture<'a, bool>;
 
     /// Calls `found` with the names of registers that garbage collection can remove, if the nodes'
     /// indexes tell. A comparison finds all others, but may be slower than they come.

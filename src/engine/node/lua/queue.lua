@@ -200,7 +200,7 @@ end
 -- census: counts the items of a queue by this node's index, and lists some members in one state.
 --
 -- Answers: {CENSUS_OF, ready, delayed, leased, dead, done, done items that are remembered for more
--- than `kept_ms`, first ready member or '', [member, …]}.
+-- than `kept_ms`, first ready member or '', [member, …], blocked}.
 OTHERS[CENSUS] = function(queue, state, limit, after, due_ms, kept_ms)
   local set = INDEX_OF .. 'q:' .. queue
   advance(queue, state == READY and math.max(limit, 1) or 1)
@@ -213,6 +213,6 @@ OTHERS[CENSUS] = function(queue, state, limit, after, due_ms, kept_ms)
     CENSUS_OF, count(-2 ^ 53, STATE_SIZE + now_ms), count(STATE_SIZE + now_ms, 2 * STATE_SIZE),
     count(scores_of(LEASED)), count(scores_of(DEAD)),
     count(done_from + now_ms + 1, done_to), count(done_from + now_ms + kept_ms + 1, done_to), first,
-    members_after(set, state, limit, after, due_ms),
+    members_after(set, state, limit, after, due_ms), count(scores_of(BLOCKED)),
   }
 end

@@ -22,14 +22,15 @@ local INDEX_OF = '{majorityd}:i:'
 -- ready, otherwise STATE_SIZE (2^50) for each state after that, plus the time when it is due, in
 -- milliseconds. So a change of state is one command. The members begin with priority and time of the
 -- put, so ready items are in the order of the queue.
-local READY, DELAYED, LEASED, DEAD, DONE = 1, 2, 3, 4, 5
+local READY, DELAYED, LEASED, DEAD, DONE, BLOCKED = 1, 2, 3, 4, 5, 6
 local STATE_SIZE = 1125899906842624
 -- By set of the index: scores and members to add.
 local additions = {}
 
--- The score of an item in this state since a moment, for `due` milliseconds; 0 for ever.
+-- The score of an item in this state since a moment, for `due` milliseconds; 0 for ever. For a
+-- blocked item, `due` is no time: it keeps the items of a group together.
 local function score_at(state, due, since_us)
-  if due > 0 then
+  if due > 0 and state ~= BLOCKED then
     -- Rounded up, so that the time is over by this node's clock when the item is due.
     due = due + math.floor(since_us / 1000) + 1
   end

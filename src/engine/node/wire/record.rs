@@ -5,7 +5,7 @@
 //! | 1 to 16 | the promise: token and proposer, the highest byte first |
 //! | 17 to 32 | the ballot of the value; zeros if there is only a promise |
 //! | 33 | [`FORMAT`] |
-//! | 34 | state in the index: 0 not there, 1 listed, 2 not listed; for an item 1 ready, 2 delayed, 3 leased, 4 dead, 5 done. Plus 32 for the member list, 64 for an item, 128 if the value was copied from another node |
+//! | 34 | state in the index: 0 not there, 1 listed, 2 not listed; for an item 1 ready, 2 delayed, 3 leased, 4 dead, 5 done, 6 blocked, 7 hidden. Plus 32 for the member list, 64 for an item, 128 if the value was copied from another node |
 //! | 35 to 39 | the guard in milliseconds: for how long after the first stamp a soft prepare only shows the record; 0 for none |
 //! | 40 to 41 | the number of stamps |
 //! | 42 on | for an item, 16 bytes: priority and time of its put ([`ItemOrder`]), and the milliseconds after the first stamp when it is ready again. For the member list, 32 bytes: its vid and the cluster's id. Otherwise nothing |
@@ -44,7 +44,7 @@ const LIST: u8 = 32;
 const ITEM: u8 = 64;
 const COPIED: u8 = 128;
 /// The letters of [`QueuePosition::set`], in the order of their numbers, from 1.
-const SETS: &[u8] = b"rwldx";
+const SETS: &[u8] = b"rwldxbh";
 
 /// A reply or a record has another format than expected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]

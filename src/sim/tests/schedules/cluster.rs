@@ -325,7 +325,7 @@ impl TestCluster {
         let cluster = Arc::new(Cluster::over(links, proposer, runtime));
         let locks = Locks::new(cluster.clone(), LockSettings::default());
         let keys = Keys::new(cluster.clone(), KeySettings::default());
-        let queues = Queues::new(cluster.clone(), QueueSettings::default());
+        let queues = Queues::new(cluster.clone(), keys.clone(), QueueSettings::default());
         Daemon { cluster, locks, keys, queues, connections, tasks }
     }
 

@@ -26,6 +26,7 @@ class ItemState(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
     ITEM_STATE_LEASED: _ClassVar[ItemState]
     ITEM_STATE_DEAD: _ClassVar[ItemState]
     ITEM_STATE_DONE: _ClassVar[ItemState]
+    ITEM_STATE_BLOCKED: _ClassVar[ItemState]
 LEASE_OUTCOME_UNSPECIFIED: LeaseOutcome
 LEASE_OUTCOME_OK: LeaseOutcome
 LEASE_OUTCOME_BURIED: LeaseOutcome
@@ -38,9 +39,10 @@ ITEM_STATE_DELAYED: ItemState
 ITEM_STATE_LEASED: ItemState
 ITEM_STATE_DEAD: ItemState
 ITEM_STATE_DONE: ItemState
+ITEM_STATE_BLOCKED: ItemState
 
 class ReservedItem(_message.Message):
-    __slots__ = ("id", "payload", "attributes", "priority", "attempt", "put_time", "lease_id", "fencing_token", "ttl", "remaining")
+    __slots__ = ("id", "payload", "attributes", "priority", "attempt", "put_time", "lease_id", "fencing_token", "ttl", "remaining", "group")
     class AttributesEntry(_message.Message):
         __slots__ = ("key", "value")
         KEY_FIELD_NUMBER: _ClassVar[int]
@@ -58,6 +60,7 @@ class ReservedItem(_message.Message):
     FENCING_TOKEN_FIELD_NUMBER: _ClassVar[int]
     TTL_FIELD_NUMBER: _ClassVar[int]
     REMAINING_FIELD_NUMBER: _ClassVar[int]
+    GROUP_FIELD_NUMBER: _ClassVar[int]
     id: str
     payload: bytes
     attributes: _containers.ScalarMap[str, str]
@@ -68,7 +71,8 @@ class ReservedItem(_message.Message):
     fencing_token: int
     ttl: _duration_pb2.Duration
     remaining: _duration_pb2.Duration
-    def __init__(self, id: _Optional[str] = ..., payload: _Optional[bytes] = ..., attributes: _Optional[_Mapping[str, str]] = ..., priority: _Optional[int] = ..., attempt: _Optional[int] = ..., put_time: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., lease_id: _Optional[str] = ..., fencing_token: _Optional[int] = ..., ttl: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., remaining: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ...) -> None: ...
+    group: str
+    def __init__(self, id: _Optional[str] = ..., payload: _Optional[bytes] = ..., attributes: _Optional[_Mapping[str, str]] = ..., priority: _Optional[int] = ..., attempt: _Optional[int] = ..., put_time: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., lease_id: _Optional[str] = ..., fencing_token: _Optional[int] = ..., ttl: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., remaining: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., group: _Optional[str] = ...) -> None: ...
 
 class ItemLease(_message.Message):
     __slots__ = ("id", "lease_id")
@@ -93,7 +97,7 @@ class ItemNack(_message.Message):
     def __init__(self, id: _Optional[str] = ..., lease_id: _Optional[str] = ..., delay: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., reason: _Optional[str] = ..., without_attempt: bool = ...) -> None: ...
 
 class Item(_message.Message):
-    __slots__ = ("id", "state", "payload", "attributes", "priority", "attempts", "put_time", "remaining", "fencing_token", "reason", "expires_in")
+    __slots__ = ("id", "state", "payload", "attributes", "priority", "attempts", "put_time", "remaining", "fencing_token", "reason", "expires_in", "group", "result")
     class AttributesEntry(_message.Message):
         __slots__ = ("key", "value")
         KEY_FIELD_NUMBER: _ClassVar[int]
@@ -112,6 +116,8 @@ class Item(_message.Message):
     FENCING_TOKEN_FIELD_NUMBER: _ClassVar[int]
     REASON_FIELD_NUMBER: _ClassVar[int]
     EXPIRES_IN_FIELD_NUMBER: _ClassVar[int]
+    GROUP_FIELD_NUMBER: _ClassVar[int]
+    RESULT_FIELD_NUMBER: _ClassVar[int]
     id: str
     state: ItemState
     payload: bytes
@@ -123,10 +129,12 @@ class Item(_message.Message):
     fencing_token: int
     reason: str
     expires_in: _duration_pb2.Duration
-    def __init__(self, id: _Optional[str] = ..., state: _Optional[_Union[ItemState, str]] = ..., payload: _Optional[bytes] = ..., attributes: _Optional[_Mapping[str, str]] = ..., priority: _Optional[int] = ..., attempts: _Optional[int] = ..., put_time: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., remaining: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., fencing_token: _Optional[int] = ..., reason: _Optional[str] = ..., expires_in: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ...) -> None: ...
+    group: str
+    result: bytes
+    def __init__(self, id: _Optional[str] = ..., state: _Optional[_Union[ItemState, str]] = ..., payload: _Optional[bytes] = ..., attributes: _Optional[_Mapping[str, str]] = ..., priority: _Optional[int] = ..., attempts: _Optional[int] = ..., put_time: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., remaining: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., fencing_token: _Optional[int] = ..., reason: _Optional[str] = ..., expires_in: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., group: _Optional[str] = ..., result: _Optional[bytes] = ...) -> None: ...
 
 class QueueSettings(_message.Message):
-    __slots__ = ("lease_ttl", "max_attempts", "backoff_min", "backoff_max", "max_items", "done_retention", "paused")
+    __slots__ = ("lease_ttl", "max_attempts", "backoff_min", "backoff_max", "max_items", "done_retention", "paused", "max_in_flight", "rate_limit", "rate_period", "idle_expiry")
     LEASE_TTL_FIELD_NUMBER: _ClassVar[int]
     MAX_ATTEMPTS_FIELD_NUMBER: _ClassVar[int]
     BACKOFF_MIN_FIELD_NUMBER: _ClassVar[int]
@@ -134,6 +142,10 @@ class QueueSettings(_message.Message):
     MAX_ITEMS_FIELD_NUMBER: _ClassVar[int]
     DONE_RETENTION_FIELD_NUMBER: _ClassVar[int]
     PAUSED_FIELD_NUMBER: _ClassVar[int]
+    MAX_IN_FLIGHT_FIELD_NUMBER: _ClassVar[int]
+    RATE_LIMIT_FIELD_NUMBER: _ClassVar[int]
+    RATE_PERIOD_FIELD_NUMBER: _ClassVar[int]
+    IDLE_EXPIRY_FIELD_NUMBER: _ClassVar[int]
     lease_ttl: _duration_pb2.Duration
     max_attempts: int
     backoff_min: _duration_pb2.Duration
@@ -141,10 +153,14 @@ class QueueSettings(_message.Message):
     max_items: int
     done_retention: _duration_pb2.Duration
     paused: bool
-    def __init__(self, lease_ttl: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., max_attempts: _Optional[int] = ..., backoff_min: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., backoff_max: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., max_items: _Optional[int] = ..., done_retention: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., paused: bool = ...) -> None: ...
+    max_in_flight: int
+    rate_limit: int
+    rate_period: _duration_pb2.Duration
+    idle_expiry: _duration_pb2.Duration
+    def __init__(self, lease_ttl: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., max_attempts: _Optional[int] = ..., backoff_min: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., backoff_max: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., max_items: _Optional[int] = ..., done_retention: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., paused: bool = ..., max_in_flight: _Optional[int] = ..., rate_limit: _Optional[int] = ..., rate_period: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., idle_expiry: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ...) -> None: ...
 
 class Queue(_message.Message):
-    __slots__ = ("name", "settings", "ready", "delayed", "leased", "dead", "done", "oldest_ready_age", "done_per_second")
+    __slots__ = ("name", "settings", "ready", "delayed", "leased", "dead", "done", "oldest_ready_age", "done_per_second", "blocked")
     NAME_FIELD_NUMBER: _ClassVar[int]
     SETTINGS_FIELD_NUMBER: _ClassVar[int]
     READY_FIELD_NUMBER: _ClassVar[int]
@@ -154,6 +170,7 @@ class Queue(_message.Message):
     DONE_FIELD_NUMBER: _ClassVar[int]
     OLDEST_READY_AGE_FIELD_NUMBER: _ClassVar[int]
     DONE_PER_SECOND_FIELD_NUMBER: _ClassVar[int]
+    BLOCKED_FIELD_NUMBER: _ClassVar[int]
     name: str
     settings: QueueSettings
     ready: int
@@ -163,10 +180,11 @@ class Queue(_message.Message):
     done: int
     oldest_ready_age: _duration_pb2.Duration
     done_per_second: float
-    def __init__(self, name: _Optional[str] = ..., settings: _Optional[_Union[QueueSettings, _Mapping]] = ..., ready: _Optional[int] = ..., delayed: _Optional[int] = ..., leased: _Optional[int] = ..., dead: _Optional[int] = ..., done: _Optional[int] = ..., oldest_ready_age: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., done_per_second: _Optional[float] = ...) -> None: ...
+    blocked: int
+    def __init__(self, name: _Optional[str] = ..., settings: _Optional[_Union[QueueSettings, _Mapping]] = ..., ready: _Optional[int] = ..., delayed: _Optional[int] = ..., leased: _Optional[int] = ..., dead: _Optional[int] = ..., done: _Optional[int] = ..., oldest_ready_age: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., done_per_second: _Optional[float] = ..., blocked: _Optional[int] = ...) -> None: ...
 
 class NewItem(_message.Message):
-    __slots__ = ("id", "payload", "text", "priority", "delay", "attributes", "expires_after")
+    __slots__ = ("id", "payload", "text", "priority", "delay", "attributes", "expires_after", "group")
     class AttributesEntry(_message.Message):
         __slots__ = ("key", "value")
         KEY_FIELD_NUMBER: _ClassVar[int]
@@ -181,6 +199,7 @@ class NewItem(_message.Message):
     DELAY_FIELD_NUMBER: _ClassVar[int]
     ATTRIBUTES_FIELD_NUMBER: _ClassVar[int]
     EXPIRES_AFTER_FIELD_NUMBER: _ClassVar[int]
+    GROUP_FIELD_NUMBER: _ClassVar[int]
     id: str
     payload: bytes
     text: str
@@ -188,7 +207,8 @@ class NewItem(_message.Message):
     delay: _duration_pb2.Duration
     attributes: _containers.ScalarMap[str, str]
     expires_after: _duration_pb2.Duration
-    def __init__(self, id: _Optional[str] = ..., payload: _Optional[bytes] = ..., text: _Optional[str] = ..., priority: _Optional[int] = ..., delay: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., attributes: _Optional[_Mapping[str, str]] = ..., expires_after: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ...) -> None: ...
+    group: str
+    def __init__(self, id: _Optional[str] = ..., payload: _Optional[bytes] = ..., text: _Optional[str] = ..., priority: _Optional[int] = ..., delay: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., attributes: _Optional[_Mapping[str, str]] = ..., expires_after: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., group: _Optional[str] = ...) -> None: ...
 
 class PutRequest(_message.Message):
     __slots__ = ("queue", "items")
@@ -346,6 +366,70 @@ class AckResponse(_message.Message):
     results: _containers.RepeatedCompositeFieldContainer[SettleResult]
     def __init__(self, results: _Optional[_Iterable[_Union[SettleResult, _Mapping]]] = ...) -> None: ...
 
+class Effect(_message.Message):
+    __slots__ = ("put", "set", "increment", "delete")
+    class Put(_message.Message):
+        __slots__ = ("queue", "item")
+        QUEUE_FIELD_NUMBER: _ClassVar[int]
+        ITEM_FIELD_NUMBER: _ClassVar[int]
+        queue: str
+        item: NewItem
+        def __init__(self, queue: _Optional[str] = ..., item: _Optional[_Union[NewItem, _Mapping]] = ...) -> None: ...
+    class Set(_message.Message):
+        __slots__ = ("key", "value", "text", "ttl")
+        KEY_FIELD_NUMBER: _ClassVar[int]
+        VALUE_FIELD_NUMBER: _ClassVar[int]
+        TEXT_FIELD_NUMBER: _ClassVar[int]
+        TTL_FIELD_NUMBER: _ClassVar[int]
+        key: str
+        value: bytes
+        text: str
+        ttl: _duration_pb2.Duration
+        def __init__(self, key: _Optional[str] = ..., value: _Optional[bytes] = ..., text: _Optional[str] = ..., ttl: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ...) -> None: ...
+    class Increment(_message.Message):
+        __slots__ = ("key", "delta", "ttl")
+        KEY_FIELD_NUMBER: _ClassVar[int]
+        DELTA_FIELD_NUMBER: _ClassVar[int]
+        TTL_FIELD_NUMBER: _ClassVar[int]
+        key: str
+        delta: int
+        ttl: _duration_pb2.Duration
+        def __init__(self, key: _Optional[str] = ..., delta: _Optional[int] = ..., ttl: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ...) -> None: ...
+    class Delete(_message.Message):
+        __slots__ = ("key",)
+        KEY_FIELD_NUMBER: _ClassVar[int]
+        key: str
+        def __init__(self, key: _Optional[str] = ...) -> None: ...
+    PUT_FIELD_NUMBER: _ClassVar[int]
+    SET_FIELD_NUMBER: _ClassVar[int]
+    INCREMENT_FIELD_NUMBER: _ClassVar[int]
+    DELETE_FIELD_NUMBER: _ClassVar[int]
+    put: Effect.Put
+    set: Effect.Set
+    increment: Effect.Increment
+    delete: Effect.Delete
+    def __init__(self, put: _Optional[_Union[Effect.Put, _Mapping]] = ..., set: _Optional[_Union[Effect.Set, _Mapping]] = ..., increment: _Optional[_Union[Effect.Increment, _Mapping]] = ..., delete: _Optional[_Union[Effect.Delete, _Mapping]] = ...) -> None: ...
+
+class AckThenRequest(_message.Message):
+    __slots__ = ("queue", "lease", "effects", "result", "result_text")
+    QUEUE_FIELD_NUMBER: _ClassVar[int]
+    LEASE_FIELD_NUMBER: _ClassVar[int]
+    EFFECTS_FIELD_NUMBER: _ClassVar[int]
+    RESULT_FIELD_NUMBER: _ClassVar[int]
+    RESULT_TEXT_FIELD_NUMBER: _ClassVar[int]
+    queue: str
+    lease: ItemLease
+    effects: _containers.RepeatedCompositeFieldContainer[Effect]
+    result: bytes
+    result_text: str
+    def __init__(self, queue: _Optional[str] = ..., lease: _Optional[_Union[ItemLease, _Mapping]] = ..., effects: _Optional[_Iterable[_Union[Effect, _Mapping]]] = ..., result: _Optional[bytes] = ..., result_text: _Optional[str] = ...) -> None: ...
+
+class AckThenResponse(_message.Message):
+    __slots__ = ("outcome",)
+    OUTCOME_FIELD_NUMBER: _ClassVar[int]
+    outcome: LeaseOutcome
+    def __init__(self, outcome: _Optional[_Union[LeaseOutcome, str]] = ...) -> None: ...
+
 class NackRequest(_message.Message):
     __slots__ = ("queue", "items")
     QUEUE_FIELD_NUMBER: _ClassVar[int]
@@ -369,6 +453,22 @@ class GetItemRequest(_message.Message):
     def __init__(self, queue: _Optional[str] = ..., id: _Optional[str] = ...) -> None: ...
 
 class GetItemResponse(_message.Message):
+    __slots__ = ("item",)
+    ITEM_FIELD_NUMBER: _ClassVar[int]
+    item: Item
+    def __init__(self, item: _Optional[_Union[Item, _Mapping]] = ...) -> None: ...
+
+class WaitForItemRequest(_message.Message):
+    __slots__ = ("queue", "id", "wait_timeout")
+    QUEUE_FIELD_NUMBER: _ClassVar[int]
+    ID_FIELD_NUMBER: _ClassVar[int]
+    WAIT_TIMEOUT_FIELD_NUMBER: _ClassVar[int]
+    queue: str
+    id: str
+    wait_timeout: _duration_pb2.Duration
+    def __init__(self, queue: _Optional[str] = ..., id: _Optional[str] = ..., wait_timeout: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ...) -> None: ...
+
+class WaitForItemResponse(_message.Message):
     __slots__ = ("item",)
     ITEM_FIELD_NUMBER: _ClassVar[int]
     item: Item
@@ -405,7 +505,7 @@ class ListQueuesResponse(_message.Message):
     def __init__(self, queues: _Optional[_Iterable[_Union[Queue, _Mapping]]] = ..., next_page_token: _Optional[str] = ...) -> None: ...
 
 class ConfigureQueueRequest(_message.Message):
-    __slots__ = ("queue", "lease_ttl", "max_attempts", "backoff_min", "backoff_max", "max_items", "done_retention")
+    __slots__ = ("queue", "lease_ttl", "max_attempts", "backoff_min", "backoff_max", "max_items", "done_retention", "max_in_flight", "rate_limit", "rate_period", "idle_expiry")
     QUEUE_FIELD_NUMBER: _ClassVar[int]
     LEASE_TTL_FIELD_NUMBER: _ClassVar[int]
     MAX_ATTEMPTS_FIELD_NUMBER: _ClassVar[int]
@@ -413,6 +513,10 @@ class ConfigureQueueRequest(_message.Message):
     BACKOFF_MAX_FIELD_NUMBER: _ClassVar[int]
     MAX_ITEMS_FIELD_NUMBER: _ClassVar[int]
     DONE_RETENTION_FIELD_NUMBER: _ClassVar[int]
+    MAX_IN_FLIGHT_FIELD_NUMBER: _ClassVar[int]
+    RATE_LIMIT_FIELD_NUMBER: _ClassVar[int]
+    RATE_PERIOD_FIELD_NUMBER: _ClassVar[int]
+    IDLE_EXPIRY_FIELD_NUMBER: _ClassVar[int]
     queue: str
     lease_ttl: _duration_pb2.Duration
     max_attempts: int
@@ -420,7 +524,11 @@ class ConfigureQueueRequest(_message.Message):
     backoff_max: _duration_pb2.Duration
     max_items: int
     done_retention: _duration_pb2.Duration
-    def __init__(self, queue: _Optional[str] = ..., lease_ttl: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., max_attempts: _Optional[int] = ..., backoff_min: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., backoff_max: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., max_items: _Optional[int] = ..., done_retention: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ...) -> None: ...
+    max_in_flight: int
+    rate_limit: int
+    rate_period: _duration_pb2.Duration
+    idle_expiry: _duration_pb2.Duration
+    def __init__(self, queue: _Optional[str] = ..., lease_ttl: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., max_attempts: _Optional[int] = ..., backoff_min: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., backoff_max: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., max_items: _Optional[int] = ..., done_retention: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., max_in_flight: _Optional[int] = ..., rate_limit: _Optional[int] = ..., rate_period: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., idle_expiry: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ...) -> None: ...
 
 class ConfigureQueueResponse(_message.Message):
     __slots__ = ("settings",)

@@ -22,7 +22,7 @@ class SessionResponse(_message.Message):
     def __init__(self, answers: _Optional[_Iterable[_Union[SessionAnswer, _Mapping]]] = ...) -> None: ...
 
 class SessionCall(_message.Message):
-    __slots__ = ("id", "timeout", "heartbeat", "acquire", "extend", "release", "put", "reserve", "extend_items", "ack", "nack")
+    __slots__ = ("id", "timeout", "heartbeat", "acquire", "extend", "release", "put", "reserve", "extend_items", "ack", "nack", "ack_then")
     class Heartbeat(_message.Message):
         __slots__ = ()
         def __init__(self) -> None: ...
@@ -37,6 +37,7 @@ class SessionCall(_message.Message):
     EXTEND_ITEMS_FIELD_NUMBER: _ClassVar[int]
     ACK_FIELD_NUMBER: _ClassVar[int]
     NACK_FIELD_NUMBER: _ClassVar[int]
+    ACK_THEN_FIELD_NUMBER: _ClassVar[int]
     id: int
     timeout: _duration_pb2.Duration
     heartbeat: SessionCall.Heartbeat
@@ -48,10 +49,11 @@ class SessionCall(_message.Message):
     extend_items: _queue_pb2.QueueServiceExtendRequest
     ack: _queue_pb2.AckRequest
     nack: _queue_pb2.NackRequest
-    def __init__(self, id: _Optional[int] = ..., timeout: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., heartbeat: _Optional[_Union[SessionCall.Heartbeat, _Mapping]] = ..., acquire: _Optional[_Union[_lock_pb2.AcquireRequest, _Mapping]] = ..., extend: _Optional[_Union[_lock_pb2.ExtendRequest, _Mapping]] = ..., release: _Optional[_Union[_lock_pb2.ReleaseRequest, _Mapping]] = ..., put: _Optional[_Union[_queue_pb2.PutRequest, _Mapping]] = ..., reserve: _Optional[_Union[_queue_pb2.ReserveRequest, _Mapping]] = ..., extend_items: _Optional[_Union[_queue_pb2.QueueServiceExtendRequest, _Mapping]] = ..., ack: _Optional[_Union[_queue_pb2.AckRequest, _Mapping]] = ..., nack: _Optional[_Union[_queue_pb2.NackRequest, _Mapping]] = ...) -> None: ...
+    ack_then: _queue_pb2.AckThenRequest
+    def __init__(self, id: _Optional[int] = ..., timeout: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., heartbeat: _Optional[_Union[SessionCall.Heartbeat, _Mapping]] = ..., acquire: _Optional[_Union[_lock_pb2.AcquireRequest, _Mapping]] = ..., extend: _Optional[_Union[_lock_pb2.ExtendRequest, _Mapping]] = ..., release: _Optional[_Union[_lock_pb2.ReleaseRequest, _Mapping]] = ..., put: _Optional[_Union[_queue_pb2.PutRequest, _Mapping]] = ..., reserve: _Optional[_Union[_queue_pb2.ReserveRequest, _Mapping]] = ..., extend_items: _Optional[_Union[_queue_pb2.QueueServiceExtendRequest, _Mapping]] = ..., ack: _Optional[_Union[_queue_pb2.AckRequest, _Mapping]] = ..., nack: _Optional[_Union[_queue_pb2.NackRequest, _Mapping]] = ..., ack_then: _Optional[_Union[_queue_pb2.AckThenRequest, _Mapping]] = ...) -> None: ...
 
 class SessionAnswer(_message.Message):
-    __slots__ = ("id", "error", "heartbeat", "acquire", "extend", "release", "put", "reserve", "extend_items", "ack", "nack")
+    __slots__ = ("id", "error", "heartbeat", "acquire", "extend", "release", "put", "reserve", "extend_items", "ack", "nack", "ack_then")
     class Beat(_message.Message):
         __slots__ = ("extended", "remaining", "failures", "replaced")
         EXTENDED_FIELD_NUMBER: _ClassVar[int]
@@ -92,6 +94,7 @@ class SessionAnswer(_message.Message):
     EXTEND_ITEMS_FIELD_NUMBER: _ClassVar[int]
     ACK_FIELD_NUMBER: _ClassVar[int]
     NACK_FIELD_NUMBER: _ClassVar[int]
+    ACK_THEN_FIELD_NUMBER: _ClassVar[int]
     id: int
     error: _error_pb2.Status
     heartbeat: SessionAnswer.Beat
@@ -103,4 +106,5 @@ class SessionAnswer(_message.Message):
     extend_items: _queue_pb2.QueueServiceExtendResponse
     ack: _queue_pb2.AckResponse
     nack: _queue_pb2.NackResponse
-    def __init__(self, id: _Optional[int] = ..., error: _Optional[_Union[_error_pb2.Status, _Mapping]] = ..., heartbeat: _Optional[_Union[SessionAnswer.Beat, _Mapping]] = ..., acquire: _Optional[_Union[_lock_pb2.AcquireResponse, _Mapping]] = ..., extend: _Optional[_Union[_lock_pb2.ExtendResponse, _Mapping]] = ..., release: _Optional[_Union[_lock_pb2.ReleaseResponse, _Mapping]] = ..., put: _Optional[_Union[_queue_pb2.PutResponse, _Mapping]] = ..., reserve: _Optional[_Union[_queue_pb2.ReserveResponse, _Mapping]] = ..., extend_items: _Optional[_Union[_queue_pb2.QueueServiceExtendResponse, _Mapping]] = ..., ack: _Optional[_Union[_queue_pb2.AckResponse, _Mapping]] = ..., nack: _Optional[_Union[_queue_pb2.NackResponse, _Mapping]] = ...) -> None: ...
+    ack_then: _queue_pb2.AckThenResponse
+    def __init__(self, id: _Optional[int] = ..., error: _Optional[_Union[_error_pb2.Status, _Mapping]] = ..., heartbeat: _Optional[_Union[SessionAnswer.Beat, _Mapping]] = ..., acquire: _Optional[_Union[_lock_pb2.AcquireResponse, _Mapping]] = ..., extend: _Optional[_Union[_lock_pb2.ExtendResponse, _Mapping]] = ..., release: _Optional[_Union[_lock_pb2.ReleaseResponse, _Mapping]] = ..., put: _Optional[_Union[_queue_pb2.PutResponse, _Mapping]] = ..., reserve: _Optional[_Union[_queue_pb2.ReserveResponse, _Mapping]] = ..., extend_items: _Optional[_Union[_queue_pb2.QueueServiceExtendResponse, _Mapping]] = ..., ack: _Optional[_Union[_queue_pb2.AckResponse, _Mapping]] = ..., nack: _Optional[_Union[_queue_pb2.NackResponse, _Mapping]] = ..., ack_then: _Optional[_Union[_queue_pb2.AckThenResponse, _Mapping]] = ...) -> None: ...

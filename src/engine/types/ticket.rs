@@ -1,0 +1,47 @@
+//! [`Ticket`]: makes an effect happen exactly once ("Effects" in `docs/internals/protocol.md`).
+
+use bytes::Bytes;
+
+use crate::runtime::mutant::{self, Mutant};
+
+/// In the register that an effect changes: the effect has not happened yet. In the register that causes
+/// the effects: they must happen.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Ticket {
+    /// The random id of the plan that has the effects.
+    pub plan: u128,
+    /// The position of the effect in the plan.
+    pub step: u8,
+}
+
+impl Ticket {
+    /// The ticket that commits a plan.
+    pub fn commit(plan: u128) -> Self {
+        Self { plan, step: u8::MAX }
+    }
+
+    /// Whether it commits its plan.
+    pub fn is_commit(&self) -> bool {
+        *self == Self::commit(self.plan)
+    }
+
+    /// Removes the ticket. Returns whether its effect may happen now.
+    pub fn redeem(self, tickets: &mut Vec<Ticket>) -> bool {
+        let is_unused = tickets.contains(&self);
+        tickets.retain(|ticket| *ticket != self);
+        is_unused || mutant::is_on(Mutant::EffectsWithoutTicket)
+    }
+
+    /// The stored bytes, 17 for each.
+    pub fn encode_all(tickets: &[Ticket]) -> Bytes {
+        tickets.iter().flat_map(|ticket| ticket.plan.to_be_bytes().into_iter().chain([ticket.step])).collect()
+    }
+
+    /// `None` if the bytes are damaged.
+    pub fn decode_all(bytes: &[u8]) -> Option<Vec<Ticket>> {
+        let one = |bytes: &[u8]| {
+            Some(Self { plan: u128::from_be_bytes(*bytes.first_chunk()?), step: *bytes.get(16)? })
+        };
+        bytes.chunks(17).map(one).collect()
+    }
+}

@@ -8,11 +8,11 @@ use super::cluster::{ClockError, Daemon, EXACT, Link, TestCluster};
 use super::nodes::{fails_only_without, guarantee};
 use super::queues::{cluster, put, reserve};
 
-fn backups(daemon: &Daemon) -> Backups {
+pub fn backups(daemon: &Daemon) -> Backups {
     Backups { locks: daemon.locks.clone(), queues: daemon.queues.clone(), keys: daemon.keys.clone() }
 }
 
-fn everything() -> Selection {
+pub fn everything() -> Selection {
     Selection { locks: Some(String::new()), queues: Some(String::new()), keys: Some(String::new()) }
 }
 

@@ -68,6 +68,7 @@ pub const PREPARE: u8 = 2;
 pub const ACCEPT: u8 = 16;
 pub const END_JOIN: u8 = 44;
 pub const CLAIM: u8 = 50;
+pub const CENSUS: u8 = 51;
 
 /// A message that is held back, and what delivers it.
 enum HeldMessage {
@@ -382,8 +383,10 @@ impl TestCluster {
     pub fn start_comparison(&self, daemon: &Daemon) {
         let settings =
             ComparisonSettings { interval: Duration::from_secs(10), ..ComparisonSettings::default() };
-        let (cluster, sweeps) =
-            (daemon.cluster.clone(), vec![Arc::new(daemon.locks.clone()) as Arc<dyn Sweep>]);
+        let (cluster, sweeps) = (
+            daemon.cluster.clone(),
+            vec![Arc::new(daemon.locks.clone()) as Arc<dyn Sweep>, Arc::new(daemon.queues.clone())],
+        );
         let task = Comparison { cluster, settings, sweeps }.run();
         daemon.cluster.runtime.spawner.spawn(task.boxed());
     }
@@ -482,6 +485,34 @@ impl TestCluster {
         lock(&self.shared.spawned).push(task.boxed());
         self.run_ready();
         Call { result, abort }
+    }
+
+    /// Starts a call of the queue service as a task of the daemon, so that it dies with it.
+    pub fn begin<T: Send + 'static, F>(
+        &self,
+        daemon: &Daemon,
+        call: impl FnOnce(Queues, Moment) -> F,
+    ) -> Call<T>
+    where
+        F: Future<Output = T> + Send + 'static,
+    {
+        let call = self.call(call(daemon.queues.clone(), daemon.deadline()));
+        lock(&daemon.tasks.aborts).push(call.abort.clone());
+        call
+    }
+
+    /// The same, and lets time pass until the call has ended.
+    pub fn ask<T: Send + 'static, F>(&self, daemon: &Daemon, call: impl FnOnce(Queues, Moment) -> F) -> T
+    where
+        F: Future<Output = T> + Send + 'static,
+    {
+        let call = self.begin(daemon, call);
+        (0..1_000)
+            .find_map(|_| {
+                self.advance(10);
+                call.ended()
+            })
+            .expect("it has ended by now")
     }
 
     /// A client acquires the lock.

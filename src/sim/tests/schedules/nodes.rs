@@ -18,7 +18,7 @@ use futures::FutureExt;
 use majorityd_engine::consensus::machine::{Action, Context, FreeMemory, Machine, NodeReply};
 use majorityd_engine::consensus::members::list_state::ListAnswer;
 use majorityd_engine::consensus::members::{
-    LeaseLimits, Member, MemberList, MemberState, RecoveryLoss, View,
+    ClusterLevel, LeaseLimits, Member, MemberList, MemberState, RecoveryLoss, View,
 };
 use majorityd_engine::consensus::register::proposer::{
     Cancellation, ChangeOutcome, GroupedChange, Proposer, RoundResult, WarmPromise,
@@ -49,6 +49,15 @@ pub fn guarantee(kept: bool, broken: &str) -> ScheduleResult {
 /// missing.
 pub fn fails_only_without(mutant: Mutant, schedule: impl Fn() -> ScheduleResult) {
     each_is_enough(&[mutant], schedule);
+}
+
+/// Checks mechanisms that one schedule needs all of.
+pub fn fails_without_any(mutants: &[Mutant], schedule: impl Fn() -> ScheduleResult) {
+    assert_eq!(schedule(), Ok(()), "the schedule breaks a guarantee of the real code");
+    for mutant in mutants {
+        let _out = mutant::switch_on(*mutant);
+        assert!(schedule().is_err(), "the schedule must break a guarantee with {mutant}");
+    }
 }
 
 /// Checks mechanisms that back each other up: the schedule is harmless with any one of them, and
@@ -92,7 +101,7 @@ pub fn first_list(nodes: usize) -> MemberList {
         wait_ms: None,
         loss: RecoveryLoss::None,
         before: vec![],
-        level: Default::default(),
+        level: ClusterLevel::latest(),
         servers: Default::default(),
     }
 }

@@ -99,12 +99,12 @@ pub fn done(cluster: &TestCluster, daemon: &Daemon) {
 }
 
 /// Sets how long the ids of done items are remembered, in seconds.
-fn remember(cluster: &TestCluster, daemon: &Daemon, seconds: u64) {
+pub fn remember(cluster: &TestCluster, daemon: &Daemon, seconds: u64) {
     let done_retention = Some(Duration::from_secs(seconds));
     configure(cluster, daemon, QueueOptionsPatch { done_retention, ..QueueOptionsPatch::default() });
 }
 
-fn configure(cluster: &TestCluster, daemon: &Daemon, patch: QueueOptionsPatch) {
+pub fn configure(cluster: &TestCluster, daemon: &Daemon, patch: QueueOptionsPatch) {
     let (queues, deadline) = (daemon.queues.clone(), daemon.deadline());
     let call = cluster.call(async move { queues.configure(&queue(), patch, deadline).await });
     cluster.advance(500);

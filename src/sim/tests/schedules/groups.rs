@@ -1,0 +1,243 @@
+//! Order within groups. The first letter of an item's id is its group.
+
+use std::time::Duration;
+
+use futures::TryStreamExt;
+use majorityd_engine::backup::BackupRecord;
+use majorityd_engine::queue::{ItemListRequest, ItemState, Nack, NewItem, QueueOptionsPatch, Reserved};
+use majorityd_engine::runtime::mutant::Mutant;
+use majorityd_engine::types::ids::{GroupName, ItemId};
+
+use super::backup::{backups, everything};
+use super::cluster::{ACCEPT, CENSUS, ClockError, Daemon, EXACT, Link, TestCluster};
+use super::effects::{acking, at_every_message, count, count_up, drain, lease};
+use super::nodes::{fails_only_without, fails_without_any, guarantee};
+use super::queues::{Putting, ack, cluster, configure, new_item, queue, reserve};
+
+fn putting(cluster: &TestCluster, daemon: &Daemon, ids: &str) -> Putting {
+    let item = |id: &str| {
+        let mut item = new_item(Some(id), "");
+        item.content.group = GroupName::parse(&id[..1]).ok();
+        item
+    };
+    let items: Vec<NewItem> = ids.split(' ').map(item).collect();
+    cluster.begin(daemon, |queues, deadline| async move { queues.put(&queue(), items, deadline).await })
+}
+
+fn put(cluster: &TestCluster, daemon: &Daemon, ids: &str) {
+    let putting = putting(cluster, daemon, ids);
+    cluster.advance(200);
+    assert!(putting.ended().expect("it is put by now").expect("q nodes answer").iter().all(Result::is_ok));
+}
+
+fn take(cluster: &TestCluster, daemon: &Daemon) -> Reserved {
+    reserve(cluster, daemon, 60).expect("an item is ready")
+}
+
+fn nacking(cluster: &TestCluster, daemon: &Daemon, item: &Reserved) {
+    let nack = Nack {
+        lease: lease(item),
+        delay: Some(Duration::from_secs(5)),
+        reason: String::new(),
+        without_attempt: false,
+    };
+    cluster
+        .begin(daemon, |queues, deadline| async move { queues.nack(&queue(), vec![nack], deadline).await });
+}
+
+fn two() -> (TestCluster, Daemon, Daemon) {
+    let cluster = cluster();
+    let (a, b) = (cluster.daemon(1, EXACT), cluster.daemon(2, EXACT));
+    (cluster, a, b)
+}
+
+#[test]
+fn groups_take_turns() {
+    fails_only_without(Mutant::TurnKeepsPlace, || {
+        let (cluster, a, _) = two();
+        put(&cluster, &a, "a1 a2 a3 a4");
+        put(&cluster, &a, "b1 b2");
+        guarantee(drain(&cluster, &a) == ["a1", "b1", "a2", "b2", "a3", "a4"], "a busy group comes first")
+    });
+}
+
+#[test]
+fn order_does_not_depend_on_clocks() {
+    fails_only_without(Mutant::OrderByClock, || {
+        let (cluster, a, _) = two();
+        let slow = cluster.daemon(3, ClockError { behind_ms: 60_000, ..EXACT });
+        put(&cluster, &slow, "a1");
+        put(&cluster, &a, "a2");
+        put(&cluster, &slow, "a3");
+        guarantee(drain(&cluster, &a) == ["a1", "a2", "a3"], "a later put comes first")
+    });
+}
+
+#[test]
+fn failed_item_holds_up_its_group() {
+    fails_only_without(Mutant::TurnEndsAtNack, || {
+        let (cluster, a, b) = two();
+        put(&cluster, &a, "a1");
+        nacking(&cluster, &a, &take(&cluster, &a));
+        put(&cluster, &b, "a2 b1");
+        let first = drain(&cluster, &b);
+        cluster.advance(5_000);
+        guarantee([first, drain(&cluster, &b)].concat() == ["b1", "a1", "a2"], "an item has overtaken")
+    });
+}
+
+#[test]
+fn redriven_item_waits_for_the_turn() {
+    fails_only_without(Mutant::RedriveKeepsTurn, || {
+        let (cluster, a, b) = two();
+        configure(&cluster, &a, QueueOptionsPatch { max_attempts: Some(1), ..Default::default() });
+        put(&cluster, &a, "a1 a2 a3");
+        nacking(&cluster, &a, &take(&cluster, &a));
+        let second = take(&cluster, &a);
+        cluster
+            .ask(&b, |queues, deadline| async move { queues.redrive(&queue(), &[], deadline).await })
+            .expect("q nodes answer");
+        guarantee(reserve(&cluster, &b, 30).is_none(), "two items of a group are in flight")?;
+        ack(&cluster, &a, &second);
+        assert_eq!(drain(&cluster, &b), ["a1", "a3"]);
+        Ok(())
+    });
+}
+
+/// Neither chores nor a comparison run.
+#[test]
+fn group_goes_on_wherever_the_daemon_dies() {
+    let result = at_every_message(|calls| {
+        let (cluster, a, b) = two();
+        put(&cluster, &a, "a1 a2 a3");
+        let first = reserve(&cluster, &a, 1).expect("it is ready");
+        a.pause_after_calls(calls);
+        acking(&cluster, &a, &first, vec![]);
+        a.kill();
+        cluster.advance(3_000);
+        let first = drain(&cluster, &b);
+        cluster.advance(3_000);
+        (
+            a.is_paused(),
+            guarantee(
+                [first, drain(&cluster, &b)].concat().join(" ").ends_with("a2 a3"),
+                "the group is stuck",
+            ),
+        )
+    });
+    assert_eq!(result, Ok(()));
+}
+
+/// A put passes the turn on while the daemon with the ack is slow.
+#[test]
+fn next_item_comes_alone_and_after_the_effects() {
+    fails_without_any(&[Mutant::TurnUnchecked, Mutant::TurnEndsBeforeEffects], || {
+        at_every_message(|calls| {
+            let (cluster, a, b) = two();
+            put(&cluster, &a, "a1 a2");
+            let first = take(&cluster, &a);
+            a.pause_after_calls(3 * calls);
+            acking(&cluster, &a, &first, vec![count_up()]);
+            let was_stopped = a.is_paused();
+            put(&cluster, &b, "a3");
+            let early = reserve(&cluster, &b, 60);
+            let is_in_time = early.is_none() || count(&cluster, &b) == "1";
+            a.resume();
+            cluster.advance(1_000);
+            let in_flight = early.into_iter().chain(std::iter::from_fn(|| reserve(&cluster, &b, 60))).count();
+            (was_stopped, guarantee(is_in_time && in_flight == 1, "an item came too early"))
+        })
+    });
+}
+
+/// Node 0 answers a scan before two items are put. Node 1 answers it afterwards, and has missed the first.
+#[test]
+fn scan_does_not_skip_an_item() {
+    fails_only_without(Mutant::FirstScanTrusted, || {
+        let (cluster, a, b) = two();
+        put(&cluster, &a, "a1");
+        let first = take(&cluster, &a);
+        a.link(2, Link::Cut);
+        a.link_for(1, CENSUS, Link::HoldRequest);
+        acking(&cluster, &a, &first, vec![]);
+
+        (0..3).for_each(|node| b.link_for(node, CENSUS, Link::HoldRequest));
+        b.link_for(1, ACCEPT, Link::Cut);
+        putting(&cluster, &b, "a2 a3");
+        cluster.advance(100);
+        // This read brings the second item to node 1.
+        let (c, id) = (cluster.daemon(3, EXACT), ItemId::parse("a3").expect("a good id"));
+        c.link(2, Link::Cut);
+        cluster
+            .ask(&c, |queues, deadline| async move { queues.get_item(&queue(), &id, deadline).await })
+            .expect("it is put");
+
+        a.link(1, Link::Open);
+        a.deliver_held(1);
+        cluster.advance(300);
+        guarantee(drain(&cluster, &a) == ["a2", "a3"], "an item has overtaken")
+    });
+}
+
+#[test]
+fn outdated_index_does_not_stop_a_group() {
+    let (cluster, a, _) = two();
+    put(&cluster, &a, "a1 a2 a3 a4 a5 a6 a7 a8 a9");
+    a.link(0, Link::Cut);
+    (0..7).for_each(|_| _ = ack(&cluster, &a, &take(&cluster, &a)));
+    a.link(0, Link::Open);
+    assert_eq!(drain(&cluster, &a), ["a8", "a9"]);
+}
+
+#[test]
+fn blocked_items_are_counted_listed_and_removed() {
+    let (cluster, a, _) = two();
+    put(&cluster, &a, "a1 a2 a3 b1 b2 b3 c1 c2");
+    cluster.ask(&a, |queues, deadline| async move {
+        let counts = async || {
+            queues.get(&queue(), deadline).await.map(|view| (view.counts.ready, view.counts.blocked)).unwrap()
+        };
+        assert_eq!(counts().await, (3, 5));
+        let mut request = ItemListRequest {
+            queue: queue(),
+            state: ItemState::Blocked,
+            page_size: 2,
+            after: None,
+            bytes_max: 1 << 20,
+            with_payloads: false,
+        };
+        let mut ids = Vec::new();
+        for _ in 0..3 {
+            let page = queues.list_items(&request, deadline).await.unwrap();
+            ids.extend(page.items.iter().map(|item| item.id.to_string()));
+            request.after = page.next;
+        }
+        ids.sort();
+        assert_eq!((ids.join(" "), request.after), ("a2 a3 b2 b3 c2".to_owned(), None));
+        let ids = ["a1", "a2"].map(|id| ItemId::parse(id).unwrap());
+        queues.cancel(&queue(), ids.into(), false, deadline).await.unwrap();
+        assert_eq!(counts().await, (3, 3));
+        assert_eq!(queues.purge(&queue(), &[ItemState::Ready], deadline).await.unwrap(), 6);
+    });
+    put(&cluster, &a, "a4");
+    assert_eq!(drain(&cluster, &a), ["a4"]);
+}
+
+#[test]
+fn import_in_any_order_keeps_the_order() {
+    let ((old, a, _), (new, b, _)) = (two(), two());
+    put(&old, &a, "a1 a2 a3 a4");
+    let mut records: Vec<_> =
+        old.ask(&a, |_, _| backups(&a).export(everything()).try_collect()).expect("q nodes answer");
+    records.sort_by_key(|record| match record {
+        BackupRecord::Item(_, item) => Some(std::cmp::Reverse(item.order)),
+        _ => None,
+    });
+    for record in records {
+        let backups = backups(&b);
+        new.ask(&b, |_, deadline| async move { backups.import(vec![record], false, deadline).await })
+            .expect("q nodes answer");
+    }
+    put(&new, &b, "a5");
+    assert_eq!(drain(&new, &b), ["a1", "a2", "a3", "a4", "a5"]);
+}

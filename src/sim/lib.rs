@@ -45,4 +45,5 @@ pub mod sessions;
 mod several_locks;
 pub mod timeline;
 pub mod watchers;
+pub mod workflows;
 pub mod world;

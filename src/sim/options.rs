@@ -34,6 +34,8 @@ pub struct RunOptions {
     pub keys: KeyOptions,
     /// Workload on queues.
     pub queues: QueueWorkload,
+    /// Whether clients use groups, limits, effects and a schedule.
+    pub workflows: bool,
     /// Whether the operator has declared the cluster new (`cluster.bootstrap`).
     pub bootstrap: bool,
     /// How long faults are injected.
@@ -262,6 +264,7 @@ impl RunOptions {
         options.locks = LockWorkload::draw(&mut random_locks, &mut options.faults);
         options.keys = KeyOptions::draw(&mut Random::new(!random.clone().bits()));
         options.queues = QueueWorkload::draw(&mut Random::new(random.clone().bits().rotate_left(32)));
+        options.workflows = Random::new(random.clone().bits().rotate_left(8)).chance(35);
         options.spares = if Random::new(random.clone().bits().rotate_left(48)).chance(30) { 8 } else { 0 };
         options
     }
@@ -289,6 +292,7 @@ impl RunOptions {
             locks: LockWorkload::default(),
             keys: KeyOptions::default(),
             queues: QueueWorkload::default(),
+            workflows: false,
             bootstrap: random.chance(80),
             faults_for: Duration::from_secs(10 + random.below(30)),
             fault_every: Duration::from_millis(500 + random.below(4_000)),

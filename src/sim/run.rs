@@ -33,6 +33,7 @@ use super::queues::{self, SimQueueClient};
 use super::random::Random;
 use super::resizer;
 use super::watchers::Watcher;
+use super::workflows::Workflows;
 use super::world::{ENVIRONMENT, World};
 
 /// Longest time that founding the cluster takes, with the wait after a start without `bootstrap`.
@@ -78,6 +79,21 @@ pub fn run(seed: u64) -> RunReport {
     run_with(&world, options, random)
 }
 
+/// Simulates the faults of one seed with groups, limits, effects and a schedule, and little else.
+pub fn run_workflows(seed: u64) -> RunReport {
+    let world = World::new(seed);
+    let mut random = world.fork();
+    let options = RunOptions {
+        workflows: true,
+        clients: 1,
+        cell_clients: 0,
+        keys: Default::default(),
+        queues: Default::default(),
+        ..RunOptions::draw(&mut random)
+    };
+    run_with(&world, options, random)
+}
+
 fn run_with(world: &World, options: RunOptions, mut random: Random) -> RunReport {
     let judge = Arc::new(Judge::new(world));
     judge.log(format_args!("{options}"));
@@ -116,6 +132,10 @@ fn run_with(world: &World, options: RunOptions, mut random: Random) -> RunReport
     }
     let unwatched = start_keys(world, &options.keys, &daemons, &clients);
     start_queues(world, &clients);
+    let workflows = options.workflows.then(|| Workflows::new(&clients));
+    if let Some(workflows) = &workflows {
+        run_task(world, FOUNDING, workflows.clone().start());
+    }
     if options.spares > 0 {
         world.spawn(ENVIRONMENT, resizer::operate(clients.clone(), world.fork()).boxed());
     }
@@ -149,6 +169,11 @@ fn run_with(world: &World, options: RunOptions, mut random: Random) -> RunReport
         drain_queues(world, &clients);
     }
     let hosts = if judge.is_violated() { hosts } else { final_hosts(world, &hosts, &clients) };
+    if let Some(workflows) = workflows.filter(|_| !judge.is_violated())
+        && !run_task(world, DRAINING + SWEEPING, workflows.clone().finish(hosts.clone()))
+    {
+        judge.violated(format!("workflows do not end; nodes still store: {:?}", workflows.records(&hosts)));
+    }
     if !judge.is_violated() {
         check_leftovers(world, &hosts, &daemons, clients.options.names, &judge, idle);
     }

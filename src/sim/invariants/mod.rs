@@ -13,6 +13,7 @@ pub mod tokens;
 pub mod versions;
 pub mod wait_order;
 pub mod watches;
+pub mod workflows;
 
 use std::fmt;
 use std::time::Duration;

@@ -8,7 +8,7 @@
 //! `SIM_SEED=7` selects the seed, `SIM_MUTANT=expired-by-one` switches a mechanism off, and
 //! `SIM_LOG=1` adds the daemons' logs. `SIM_SEEDS=1000` sets how many seeds
 //! `seeds_keep_all_invariants` runs, from `SIM_FROM` on. `tests/seeds` does that with optimised
-//! code.
+//! code. With `SIM_WORKFLOWS=1`, every run has groups, limits, effects and a schedule.
 
 mod mutants;
 mod queues;
@@ -17,7 +17,7 @@ use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use majorityd_engine::runtime::mutant::{Mutant, switch_on};
-use majorityd_sim::run::run;
+use majorityd_sim::judge::RunReport;
 
 /// Most allocations of a run are Lua garbage, which mimalloc handles faster.
 #[global_allocator]
@@ -27,8 +27,18 @@ fn number(name: &str, otherwise: u64) -> u64 {
     std::env::var(name).ok().and_then(|text| text.parse().ok()).unwrap_or(otherwise)
 }
 
+fn run(seed: u64) -> RunReport {
+    match number("SIM_WORKFLOWS", 0) {
+        0 => majorityd_sim::run::run(seed),
+        _ => majorityd_sim::run::run_workflows(seed),
+    }
+}
+
 fn replay(seed: u64) -> String {
-    format!("replay: SIM_SEED={seed} cargo test --package majorityd-sim --test sim one_seed -- --nocapture")
+    let mode = if number("SIM_WORKFLOWS", 0) == 0 { "" } else { "SIM_WORKFLOWS=1 " };
+    format!(
+        "replay: {mode}SIM_SEED={seed} cargo test --package majorityd-sim --test sim one_seed -- --nocapture"
+    )
 }
 
 #[test]

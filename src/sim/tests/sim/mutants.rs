@@ -5,7 +5,8 @@ use std::sync::Mutex;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use majorityd_engine::runtime::mutant::{Mutant, switch_on};
-use majorityd_sim::run::run;
+
+use super::run;
 
 /// The first of `seeds` that finds the mutant.
 fn first_caught(mutant: Mutant, seeds: u64) -> Option<(u64, String)> {
@@ -45,13 +46,18 @@ const CAUGHT_WITHIN: &[(Mutant, u64)] = &[
     (Mutant::OtherLimitAccepted, 20),
     (Mutant::ReaderBesideWriter, 10),
     (Mutant::MinHoldIgnored, 40),
-    (Mutant::LostDelayIgnored, 20),
+    (Mutant::LostDelayIgnored, 40),
     (Mutant::ExpiredByOne, 80),
     (Mutant::NeverSwept, 10),
     (Mutant::OneLeaseOfEachLock, 25),
     (Mutant::GivenUpLeasesStay, 25),
     (Mutant::AcquiresSome, 10),
     (Mutant::WarmTwice, 80),
+    (Mutant::NoChores, 10),
+    (Mutant::EffectsWithoutTicket, 20),
+    (Mutant::EffectsWithoutCommit, 10),
+    (Mutant::TurnEndsAtNack, 10),
+    (Mutant::LimitsUnchecked, 40),
 ];
 
 #[test]

@@ -8,9 +8,11 @@
 """
 
 from majorityd import aio
-from majorityd._blocking import Client, Item, Kv, Lock, Queue, Term, Worker
+from majorityd._blocking import Client, Item, Kv, Lock, Queue, Schedules, Term, Worker
 from majorityd._items import ItemId, NewItem
 from majorityd._queue import Counts, ItemResult, StoredItem
+from majorityd._schedule import Schedule
+from majorityd._then import Then
 from majorityd._values import Entry
 from majorityd.errors import (
     AccessDenied,
@@ -49,8 +51,11 @@ __all__ = [
     "PreconditionFailed",
     "Queue",
     "Retry",
+    "Schedule",
+    "Schedules",
     "StoredItem",
     "Term",
+    "Then",
     "Unavailable",
     "Worker",
     "aio",

@@ -24,6 +24,7 @@ from majorityd._kv import Kv as AsyncKv
 from majorityd._kv import unchanged
 from majorityd._loop import Blocking, blocking, finish, in_thread, iterating, loop, run
 from majorityd._queue import Queue as AsyncQueue
+from majorityd._schedule import Schedules as AsyncSchedules
 from majorityd._signals import exit_at_sigterm, handled
 from majorityd._work import BaseItem, Work, run_all
 from majorityd.errors import PreconditionFailed
@@ -123,6 +124,7 @@ class Queue(Blocking[AsyncQueue]):
     _put_many = blocking(AsyncQueue.put_many)
     counts = blocking(AsyncQueue.counts)
     item = blocking(AsyncQueue.item)
+    wait_for_item = blocking(AsyncQueue.wait_for_item)
     items = iterating(AsyncQueue.items)
     dead = iterating(AsyncQueue.dead)
     cancel = blocking(AsyncQueue.cancel)
@@ -138,6 +140,17 @@ class Queue(Blocking[AsyncQueue]):
         return self._put_many(list(items))
 
     put_many.__doc__ = AsyncQueue.put_many.__doc__
+
+
+class Schedules(Blocking[AsyncSchedules]):
+    __doc__ = AsyncSchedules.__doc__
+    put = blocking(AsyncSchedules.put)
+    get = blocking(AsyncSchedules.get)
+    pause = blocking(AsyncSchedules.pause)
+    resume = blocking(AsyncSchedules.resume)
+    run = blocking(AsyncSchedules.run)
+    delete = blocking(AsyncSchedules.delete)
+    list = iterating(AsyncSchedules.list)
 
 
 class Worker(Generic[Result]):
@@ -201,6 +214,10 @@ class Client(BaseClient[Lock]):
     @property
     def kv(self) -> Kv:
         return Kv(AsyncKv(self._daemons))
+
+    @property
+    def schedules(self) -> Schedules:
+        return Schedules(AsyncSchedules(self._daemons))
 
     def queue(self, name: str) -> Queue:
         return Queue(AsyncQueue(self._daemons, name))

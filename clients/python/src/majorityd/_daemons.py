@@ -46,7 +46,7 @@ class Daemon(Connection):
         except Error as error:
             if error.reason:
                 self.heard = now()
-            if type(error) is OutcomeUnknown and method.partition("/")[2].startswith(("Get", "List")):
+            if type(error) is OutcomeUnknown and method.partition("/")[2].startswith(("Get", "List", "Wait")):
                 # It would have changed nothing.
                 raise Unavailable(str(error), code=error.code) from None
             raise

@@ -39,6 +39,8 @@ class NewItem:
     attributes: Mapping[str, str] = field(default_factory=dict)
     #: Remove the item if no worker gets it within this many seconds after it became ready. By default, never.
     expires_after: float | None = None
+    #: The items of a group are delivered in order, one at a time.
+    group: str | None = None
 
     def __post_init__(self) -> None:
         if self.id is None:

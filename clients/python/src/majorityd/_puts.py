@@ -20,7 +20,7 @@ BATCH_ITEMS, BATCH_BYTES = 1_000, 3 << 20
 REPEATED_WITHIN = 600.0
 
 
-def _to_proto(item: NewItem, place: str) -> queue_pb2.NewItem:
+def to_proto(item: NewItem, place: str) -> queue_pb2.NewItem:
     """`place` begins the names of arguments in errors, for example `items[3].`."""
     return queue_pb2.NewItem(
         id=text(f"{place}id", item.id),
@@ -29,13 +29,22 @@ def _to_proto(item: NewItem, place: str) -> queue_pb2.NewItem:
         delay=duration(f"{place}delay", item.delay),
         attributes=mapping(f"{place}attributes", item.attributes),
         expires_after=duration(f"{place}expires_after", item.expires_after),
+        group=None if item.group is None else text(f"{place}group", item.group),
     )
+
+
+def to_template(item: NewItem) -> queue_pb2.NewItem:
+    """An item that the cluster puts later. It chooses the id, unless the caller has."""
+    message = to_proto(item, "")
+    if isinstance(item.id, _RandomId):
+        message.ClearField("id")
+    return message
 
 
 async def put(daemons: Daemons, queue: str, item: NewItem) -> ItemId:
     put: dict[str, ItemId] = {}
     try:
-        await _put_batch(daemons, queue, [_to_proto(item, "")], put)
+        await _put_batch(daemons, queue, [to_proto(item, "")], put)
     except Error as error:
         raise _with_items(error, [item], put) from error.__cause__
     return _result(item, put)
@@ -44,7 +53,7 @@ async def put(daemons: Daemons, queue: str, item: NewItem) -> ItemId:
 async def put_many(daemons: Daemons, queue: str, given: Iterable[NewItem | Value]) -> list[ItemId]:
     items = [item if isinstance(item, NewItem) else NewItem(item) for item in given]
     # An invalid item is noticed before the first one is put.
-    messages = [_to_proto(item, f"items[{index}].") for index, item in enumerate(items)]
+    messages = [to_proto(item, f"items[{index}].") for index, item in enumerate(items)]
     if ids := _ids_of_failed_call(daemons, queue, items, messages):
         items = [replace(item, id=id) for item, id in zip(items, ids, strict=True)]
         for message, id in zip(messages, ids, strict=True):

@@ -2,24 +2,27 @@
 
 from __future__ import annotations
 
+import math
 from collections.abc import AsyncGenerator, Iterable, Mapping
 from dataclasses import dataclass
 from typing import Literal, get_args
 
 from google.protobuf.message import Message
 
-from majorityd._arguments import UINT32, UINT64, Value, duration, integer, text
+from majorityd._arguments import UINT32, UINT64, Value, duration, integer, number, text
 from majorityd._daemons import Daemon, Daemons
 from majorityd._items import ItemId, NewItem
-from majorityd._lease import seconds
+from majorityd._lease import now, seconds
 from majorityd._proto import queue_pb2
 from majorityd._puts import put, put_many
-from majorityd.errors import from_status
+from majorityd.errors import NotFound, from_status
 
-State = Literal["ready", "delayed", "leased", "dead", "done"]
+State = Literal["ready", "delayed", "blocked", "leased", "dead", "done"]
 
 # How long a call may take that changes all items of a queue. A repeated call continues.
 BULK_TIMEOUT = 300.0
+# The longest wait of one call. Daemons allow a day.
+WAIT_STEP = 3_600.0
 
 
 @dataclass(frozen=True)
@@ -39,6 +42,9 @@ class StoredItem:
     remaining: float | None = None
     #: Seconds until the item is removed if no worker gets it, or None if it does not expire.
     expires_in: float | None = None
+    group: str | None = None
+    #: The value from `item.then.result`, once the item is done.
+    result: bytes | None = None
 
 
 @dataclass(frozen=True)
@@ -63,6 +69,8 @@ class Counts:
     dead: int
     done: int
     paused: bool = False
+    #: Items that wait for an earlier one of their group.
+    blocked: int = 0
 
 
 class Queue:
@@ -83,12 +91,14 @@ class Queue:
         priority: int = 0,
         attributes: Mapping[str, str] | None = None,
         expires_after: float | None = None,
+        group: str | None = None,
     ) -> ItemId:
         """Puts an item, and returns its id.
 
         An id that is in the queue, or was done recently, changes nothing. Then `duplicate` of the returned id is true.
+        The items of a `group` are delivered in order, one at a time.
         """
-        item = NewItem(data, id, delay, priority, attributes or {}, expires_after)  # type: ignore[arg-type]
+        item = NewItem(data, id, delay, priority, attributes or {}, expires_after, group)  # type: ignore[arg-type]
         return await put(self._daemons, self.name, item)
 
     async def put_many(self, items: Iterable[NewItem | Value]) -> list[ItemId]:
@@ -103,7 +113,9 @@ class Queue:
         """Returns the number of items, by state. Raises NotFound if there is no such queue."""
         request = queue_pb2.GetQueueRequest(queue=self.name)
         queue = (await self._daemons.call("QueueService/GetQueue", request, queue_pb2.GetQueueResponse)).queue
-        return Counts(queue.ready, queue.delayed, queue.leased, queue.dead, queue.done, queue.settings.paused)
+        return Counts(
+            queue.ready, queue.delayed, queue.leased, queue.dead, queue.done, queue.settings.paused, queue.blocked
+        )
 
     async def item(self, id: str) -> StoredItem:
         """Returns an item. Raises NotFound if there is none, or if it was done long ago."""
@@ -111,8 +123,34 @@ class Queue:
         item = (await self._daemons.call("QueueService/GetItem", request, queue_pb2.GetItemResponse)).item
         return _stored_item(item, None if item.state == queue_pb2.ITEM_STATE_DONE else item.payload)
 
+    async def wait_for_item(self, id: str, wait: float = math.inf) -> StoredItem:
+        """Returns an item with its `result` as soon as it is done or dead, or as it is after `wait` seconds.
+
+        Raises NotFound if there is no such item by then.
+        """
+        until = now() + number("wait", wait)
+        request = queue_pb2.WaitForItemRequest(queue=self.name, id=text("id", id))
+
+        async def attempt(daemon: Daemon, seconds: float) -> queue_pb2.Item:
+            step = max(min(until - now(), WAIT_STEP), 0)
+            request.wait_timeout.FromNanoseconds(math.ceil(step * 1e9))
+            reply = queue_pb2.WaitForItemResponse
+            return (await daemon.call("QueueService/WaitForItem", request, reply, step + seconds)).item
+
+        while True:
+            try:
+                item = await self._daemons.repeat(attempt, timeout=max(until - now(), 0) + self._daemons.timeout)
+            except NotFound:
+                if now() < until:
+                    continue
+                raise
+            if item.state == queue_pb2.ITEM_STATE_DONE:
+                return _stored_item(item, None)
+            if item.state == queue_pb2.ITEM_STATE_DEAD or now() >= until:
+                return _stored_item(item, item.payload)
+
     async def items(self, state: State, *, payloads: bool = False) -> AsyncGenerator[StoredItem, None]:
-        """The items in this state: ready, delayed, leased or dead. The list is not a snapshot."""
+        """The items in this state: ready, delayed, blocked, leased or dead. The list is not a snapshot."""
         request = queue_pb2.ListItemsRequest(queue=self.name, state=_to_proto(state), with_payloads=payloads)
         while True:
             page = await self._daemons.call("QueueService/ListItems", request, queue_pb2.ListItemsResponse)
@@ -166,7 +204,10 @@ class Queue:
         return answer.redriven
 
     async def purge(self, *states: State) -> int:
-        """Removes the items in these states: ready, delayed, leased or dead. Returns their number."""
+        """Removes the items in these states: ready (with blocked), delayed, blocked, leased or dead.
+
+        Returns their number.
+        """
         request = queue_pb2.PurgeRequest(queue=self.name, states=[_to_proto(state) for state in states])
         answer = await self._daemons.call(
             "QueueService/Purge", request, queue_pb2.PurgeResponse, timeout=BULK_TIMEOUT, attempt_timeout=BULK_TIMEOUT
@@ -192,6 +233,10 @@ class Queue:
         backoff_max: float | None = None,
         max_items: int | None = None,
         done_retention: float | None = None,
+        max_in_flight: int | None = None,
+        rate_limit: int | None = None,
+        rate_period: float | None = None,
+        idle_expiry: float | None = None,
     ) -> None:
         """Changes the given settings, for all clients. docs/guides/queues.md describes them."""
         request = queue_pb2.ConfigureQueueRequest(
@@ -202,6 +247,10 @@ class Queue:
             backoff_max=duration("backoff_max", backoff_max),
             max_items=integer("max_items", max_items, UINT64),
             done_retention=duration("done_retention", done_retention),
+            max_in_flight=integer("max_in_flight", max_in_flight, UINT32),
+            rate_limit=integer("rate_limit", rate_limit, UINT32),
+            rate_period=duration("rate_period", rate_period),
+            idle_expiry=duration("idle_expiry", idle_expiry),
         )
         await self._daemons.call("QueueService/ConfigureQueue", request, queue_pb2.ConfigureQueueResponse)
 
@@ -227,4 +276,6 @@ def _stored_item(item: queue_pb2.Item, data: bytes | None) -> StoredItem:
         attributes=dict(item.attributes),
         remaining=seconds(item.remaining) if item.HasField("remaining") else None,
         expires_in=seconds(item.expires_in) if item.HasField("expires_in") else None,
+        group=item.group or None,
+        result=item.result if item.HasField("result") else None,
     )

@@ -24,6 +24,7 @@ FIELDS = {
     "QueueService/Reserve": "reserve",
     "QueueService/Extend": "extend_items",
     "QueueService/Ack": "ack",
+    "QueueService/AckThen": "ack_then",
     "QueueService/Nack": "nack",
 }
 

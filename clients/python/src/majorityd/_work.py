@@ -20,6 +20,7 @@ from majorityd._endpoints import Metadata
 from majorityd._functions import NotRunError
 from majorityd._lease import Event, Lease, describe, end_in_spite_of_cancellation, log, now, seconds
 from majorityd._proto import queue_pb2
+from majorityd._then import Then
 from majorityd.errors import Error, LockLost, Retry, from_status, is_temporary
 
 # How long a daemon may take to end a stream that the worker has closed.
@@ -37,6 +38,9 @@ class BaseItem(Lease[Event]):
     attempt: int
     priority: int
     attributes: Mapping[str, str]
+    group: str | None
+    #: What follows when the function returns.
+    then: Then
 
     _event: type[Event]
 
@@ -44,6 +48,8 @@ class BaseItem(Lease[Event]):
         self.lost = self._event()
         self.id, self.data, self.token = reserved.id, reserved.payload, reserved.fencing_token
         self.attempt, self.priority, self.attributes = reserved.attempt, reserved.priority, dict(reserved.attributes)
+        self.group = reserved.group or None
+        self.then = self._then = Then()
         self._daemons, self._queue = daemons, queue
         self._lease = queue_pb2.ItemLease(id=reserved.id, lease_id=reserved.lease_id)
         # The event may have been on its way for a while. So trust only a part of the lease; it is extended soon.
@@ -239,10 +245,7 @@ class Work(Generic[AnyItem]):
     async def _return_unbegun(self, item: AnyItem, delivery: Delivery) -> None:
         # On an open stream, the daemon could deliver the item here again.
         await delivery.ended.wait()
-        nack = _nack(item, "the worker was stopped", delay=0)
-        # Nothing is wrong with the item.
-        nack.without_attempt = True
-        await self._settle(item, nack, delivery)
+        await self._settle(item, _stopped(item), delivery)
 
     async def _handle(self, item: AnyItem, extending: asyncio.Task[LockLost], delivery: Delivery) -> None:
         if extending.done():
@@ -254,8 +257,7 @@ class Work(Generic[AnyItem]):
             working.cancel()
             await asyncio.wait({working})
             # A thread can't be cancelled, so its function may have finished.
-            stopped = _nack(item, "the worker was stopped", delay=0)
-            await self._settle(item, stopped if working.cancelled() else _result(item, working), delivery)
+            await self._settle(item, _stopped(item) if working.cancelled() else _result(item, working), delivery)
 
         try:
             await asyncio.wait({working, extending}, return_when=asyncio.FIRST_COMPLETED)
@@ -285,10 +287,29 @@ class Work(Generic[AnyItem]):
         log.warning("%s", problem)
         await self._settle(item, _nack(item, str(problem), delay=0), delivery)
 
+    async def _ack_then(self, item: AnyItem) -> Command:
+        """Acks with effects. Returns what frees the item's place on the stream: an ack only if the lease has ended."""
+        request = queue_pb2.AckThenRequest(queue=self._queue, lease=item._lease)
+        request.MergeFrom(item._then._request)
+        timeout = max(item._until - now(), self._daemons.timeout)
+        try:
+            await self._daemons.call(
+                "QueueService/AckThen", request, queue_pb2.AckThenResponse, timeout=timeout, is_lasting=True
+            )
+        except Exception as error:
+            log.error("%s is returned, because its ack has failed: %s", item, error)
+            may_pass = isinstance(error, Error) and (
+                is_temporary(error) or error.reason in ("QUEUE_FULL", "OUT_OF_MEMORY")
+            )
+            return _nack(item, describe(error), without_attempt=may_pass)
+        return item._lease
+
     async def _settle(self, item: AnyItem, command: Command, delivery: Delivery) -> None:
         def attempt(daemon: Daemon, seconds: float) -> Awaitable[queue_pb2.LeaseOutcome]:
             return _settle_by_call(daemon, self._queue, command, seconds)
 
+        if isinstance(command, queue_pb2.ItemLease) and item._then._request.ListFields():
+            command = await self._ack_then(item)
         outcome = await delivery.settle(command)
         try:
             if outcome is None:
@@ -336,12 +357,22 @@ def _result(item: AnyItem, working: asyncio.Future[object]) -> Command:
     if error is None:
         return item._lease
     if isinstance(error, Retry):
-        return _nack(item, str(error), delay=error.delay)
+        return _nack(item, str(error), delay=error.delay, without_attempt=error.without_attempt)
     log.error("%s failed in attempt %d", item, item.attempt, exc_info=error)
     return _nack(item, describe(error))
 
 
-def _nack(item: AnyItem, reason: str, delay: float | None = None) -> queue_pb2.ItemNack:
+def _stopped(item: AnyItem) -> queue_pb2.ItemNack:
+    return _nack(item, "the worker was stopped", delay=0, without_attempt=True)
+
+
+def _nack(item: AnyItem, reason: str, delay: float | None = None, without_attempt: bool = False) -> queue_pb2.ItemNack:
     # Text such as the name of a file may have characters that UTF-8 lacks.
     reason = reason.encode(errors="replace")[:REASON_MAX].decode(errors="ignore")
-    return queue_pb2.ItemNack(id=item.id, lease_id=item._lease.lease_id, reason=reason, delay=duration("delay", delay))
+    return queue_pb2.ItemNack(
+        id=item.id,
+        lease_id=item._lease.lease_id,
+        reason=reason,
+        delay=duration("delay", delay),
+        without_attempt=without_attempt,
+    )

@@ -27,11 +27,12 @@ from majorityd._daemons import Daemons
 from majorityd._hold import Hold, LockOptions
 from majorityd._kv import Kv
 from majorityd._queue import Queue
+from majorityd._schedule import Schedules
 from majorityd._signals import exit_at_sigterm, handled_by_loop
 from majorityd._work import BaseItem, Work, run_all
 from majorityd.errors import LockLost
 
-__all__ = ["Client", "Item", "Kv", "Lock", "Queue", "Term", "Worker", "connect"]
+__all__ = ["Client", "Item", "Kv", "Lock", "Queue", "Schedules", "Term", "Worker", "connect"]
 
 Result = TypeVar("Result")
 
@@ -169,6 +170,10 @@ class Client(BaseClient[Lock]):
     @property
     def kv(self) -> Kv:
         return Kv(self._daemons)
+
+    @property
+    def schedules(self) -> Schedules:
+        return Schedules(self._daemons)
 
     def queue(self, name: str) -> Queue:
         return Queue(self._daemons, name)

@@ -61,7 +61,7 @@ class Fenced(Error):
 
 
 class NotFound(Error):
-    """There is no such queue or item."""
+    """There is no such queue, item or schedule."""
 
 
 class InvalidArgument(Error, ValueError):
@@ -81,12 +81,17 @@ class OutcomeUnknown(Unavailable):
 
 
 class Retry(Exception):
-    """Raise it in a worker's function to get the item again after `delay` seconds, instead of the queue's back-off."""
+    """Raise it in a worker's function to get the item again after `delay` seconds, instead of the queue's back-off.
 
-    def __init__(self, delay: float, reason: str = "") -> None:
+    With `without_attempt`, this delivery does not count towards `max_attempts`: use it if the item is not at fault.
+    """
+
+    without_attempt = False
+
+    def __init__(self, delay: float, reason: str = "", *, without_attempt: bool = False) -> None:
         duration("delay", delay)
         super().__init__(reason)
-        self.delay = delay
+        self.delay, self.without_attempt = delay, without_attempt
 
 
 _BY_REASON: dict[str, type[Error]] = {

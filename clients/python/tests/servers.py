@@ -41,10 +41,15 @@ class Server:
 
     def __init__(self, stack: contextlib.ExitStack, command: list[str], ready: str) -> None:
         self._log = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="majorityd-test-"))) / "log"
-        with self._log.open("w") as file:
-            self._process = subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=file, stderr=file)
+        self._command, self._ready = command, ready
         stack.callback(self.kill)
-        self.ready = until(lambda: self._find(ready))[0]
+        self.start()
+
+    def start(self) -> None:
+        """Starts the server, also again after `kill`, at the same address."""
+        with self._log.open("w") as file:
+            self._process = subprocess.Popen(self._command, stdin=subprocess.DEVNULL, stdout=file, stderr=file)
+        self.ready = until(lambda: self._find(self._ready))[0]
 
     def _find(self, pattern: str) -> list[str]:
         text = self._log.read_text()
@@ -75,6 +80,7 @@ class Daemon(Server):
         fixed = ["grpc.listen=127.0.0.1:0", "http.listen=off", "cluster.bootstrap=true", "log.format=text"]
         super().__init__(stack, [*command, *(f"--set={setting}" for setting in [*fixed, *settings])], r"listen=(\S+)")
         self.address = self.ready
+        self._command = [word.replace("127.0.0.1:0", self.address) for word in self._command]
 
     def command(self, *words: str) -> str:
         """Runs a command of the command line against this daemon."""
@@ -91,6 +97,11 @@ class Redis(Server):
         self.address = f"{stack.enter_context(tempfile.TemporaryDirectory(prefix='majorityd-redis-'))}/socket"
         command = ["redis-server", "--port", "0", "--unixsocket", self.address, "--save", "", "--appendonly", "no"]
         super().__init__(stack, command, "ready to accept connections")
+
+    def has_chores(self) -> bool:
+        return (
+            subprocess.check_output(["redis-cli", "-s", self.address, "EXISTS", "{majorityd}:i:q:\x01"]).strip() != b"0"
+        )
 
 
 def waiters(client: majorityd.Client, name: str) -> int:

@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
+import contextlib
 import re
 import signal
 import subprocess
 import sys
+from collections.abc import Callable
 from pathlib import Path
 
 from servers import LIMIT, Daemon, until, waiters
@@ -75,3 +77,30 @@ def test_readme(daemon: Daemon) -> None:
     assert "    run(term)\n" in program
     names = {"write": lambda _, fence: fence, "report": None, "train": lambda: None}
     exec(program.replace("run(term)", "break"), names)
+
+
+def test_everyday_tasks(stack: contextlib.ExitStack) -> None:
+    daemon = Daemon(stack)
+    client = majorityd.connect(daemon.address)
+    guide = (EXAMPLES.parents[1] / "docs" / "guides" / "tasks.md").read_text()
+    nightly, order, pipeline = re.findall(r"```python\n(.*?)```", guide.replace("localhost:7480", daemon.address), re.S)
+
+    def run(program: str, is_done: Callable[[], object]) -> str:
+        assert len(program.splitlines()) <= 10
+        process = subprocess.Popen([sys.executable, "-c", program], stdout=subprocess.PIPE, text=True)
+        stack.callback(process.kill)
+        until(is_done)
+        process.terminate()
+        return output(process)
+
+    def has_run() -> object:
+        return list(client.schedules.list()) and client.queue("reports").wait_for_item(
+            client.schedules.run("nightly"), LIMIT
+        )
+
+    assert "writing the report on sales" in run(nightly, has_run)
+    client.queue("events").configure()
+    lines = run(order, lambda: client.queue("events").counts().done == 4)
+    assert re.findall("ann (ordered|paid|left)", lines) == ["ordered", "paid", "left"]
+    run(pipeline, lambda: client.kv.get("words"))
+    assert client.kv.get("words") == b"4"

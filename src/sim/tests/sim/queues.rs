@@ -1,6 +1,6 @@
 //! Checks that the runs cover all outcomes of queue items. Otherwise they would prove little.
 
-use std::collections::BTreeMap;
+use std::collections::BTreeSet;
 
 use majorityd_sim::history::Outcome;
 use majorityd_sim::item::{ItemReply, ItemRequest};
@@ -34,15 +34,7 @@ fn word(asked: &ItemRequest, outcome: &Outcome<ItemReply>) -> String {
 
 #[test]
 fn runs_cover_all_outcomes_of_items() {
-    let mut seen: BTreeMap<String, u32> = BTreeMap::new();
-    for seed in 1..=super::number("SIM_SEEDS", 30) {
-        let notes = run(seed).queues;
-        for call in notes.items.keys().flat_map(|(_, calls)| &calls.0) {
-            *seen.entry(word(&call.asked, &call.outcome)).or_default() += 1;
-        }
-    }
-    println!("{seen:#?}");
-    for wanted in [
+    let mut missing = BTreeSet::from([
         "put with an id: put",
         "put with an id: known",
         "put with an id: unknown",
@@ -57,7 +49,15 @@ fn runs_cover_all_outcomes_of_items() {
         "ack: LeaseLost",
         "ack: unknown",
         "nack: Done",
-    ] {
-        assert!(seen.contains_key(wanted), "{wanted}");
+    ]);
+    for seed in 1..=super::number("SIM_SEEDS", 200) {
+        let notes = run(seed).queues;
+        for call in notes.items.keys().flat_map(|(_, calls)| &calls.0) {
+            missing.remove(word(&call.asked, &call.outcome).as_str());
+        }
+        if missing.is_empty() {
+            return;
+        }
     }
+    panic!("no run had these outcomes: {missing:?}");
 }

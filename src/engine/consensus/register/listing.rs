@@ -102,19 +102,12 @@ impl<K: Kind> Registers<K> {
                     return Ok(counted);
                 }
             }
-            self.pause(deadline).await?;
+            if runner.now() >= deadline {
+                return Err(runner.no_quorum());
+            }
+            cluster.views.request_refresh();
+            cluster.runtime.clock.sleep_until(runner.now() + RETRY_PAUSE).await;
         }
-    }
-
-    /// Waits for the next attempt, if there is time for one.
-    pub(super) async fn pause(&self, deadline: Moment) -> Result<(), RegisterError> {
-        let (runner, cluster) = (&self.runner, self.cluster());
-        if runner.now() >= deadline {
-            return Err(runner.no_quorum());
-        }
-        cluster.views.request_refresh();
-        cluster.runtime.clock.sleep_until(runner.now() + RETRY_PAUSE).await;
-        Ok(())
     }
 }
 

@@ -231,11 +231,16 @@ impl<K: Kind> Registers<K> {
     /// # Errors
     /// [`RegisterError::LevelTooLow`], or [`RegisterError::NoQuorum`] if the level can't be read.
     pub async fn require(&self, needed: Level, deadline: Moment) -> Result<(), RegisterError> {
-        let (cluster, deadline) = (self.cluster(), deadline.min(self.runner.now() + self.runner.patience));
-        while cluster.views.current().is_none() {
-            self.pause(deadline).await?;
+        if !self.has_level(needed) {
+            // The level may just have been raised. A quorum answers only under the current member list.
+            self.list("", "", 1, deadline).await?;
         }
         self.check_known_level(needed)
+    }
+
+    /// Whether this daemon knows that the cluster has this level.
+    pub fn has_level(&self, needed: Level) -> bool {
+        self.cluster().views.current().is_some_and(|view| view.list.level.number >= needed)
     }
 
     fn check_known_level(&self, needed: Level) -> Result<(), RegisterError> {

@@ -66,7 +66,9 @@ impl QueueCore {
 
     /// Returns the time until the next one is due, if it is known.
     async fn do_due_chores(&self) -> Option<Duration> {
-        self.chores.require(Level::WORKFLOWS, self.now()).await.ok()?;
+        if !self.chores.has_level(Level::WORKFLOWS) {
+            return None;
+        }
         let request = ClaimRequest {
             queue: CHORES.to_owned(),
             count: limits::BATCH_OPERATIONS_MAX,

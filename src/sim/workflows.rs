@@ -142,10 +142,14 @@ impl Workflows {
             gone(daemon.queues.delete_schedule(&schedule(), deadline).await)
         })
         .await;
-        while !self.records(&hosts).is_empty() {
+        // The limiter is in use for as long as consumers wait.
+        while self.records(&hosts).iter().any(|(kind, _)| *kind != KIND_LIMITER) {
             world.sleep(WAIT).await;
         }
         self.is_over.store(true, Ordering::Relaxed);
+        while !self.records(&hosts).is_empty() {
+            world.sleep(WAIT).await;
+        }
         let entry =
             self.insist(|daemon, deadline| async move { daemon.keys.get(&counter(), deadline).await }).await;
         let count = entry.and_then(|entry| number(&entry.data)).unwrap_or(0);

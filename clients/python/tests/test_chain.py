@@ -1,6 +1,6 @@
 """A chain of 1,000 jobs on real servers. Each adds one to a counter and puts the next, while daemons and servers die.
 
-KILL_EVERY=1 kills a daemon during the ack of every job. That takes most of an hour.
+KILL_EVERY=1 kills a daemon during the ack of every job. That takes about half an hour.
 """
 
 from __future__ import annotations

@@ -14,6 +14,7 @@ import pytest
 from servers import BINARY, LIMIT, Daemon, until
 
 import majorityd
+from majorityd._daemons import Daemons
 
 
 def start(stack: contextlib.ExitStack, worker: majorityd.Worker[Any]) -> None:
@@ -74,6 +75,34 @@ def test_refused_effects_fail_the_item(client: majorityd.Client, stack: contextl
         item = queue.wait_for_item(queue.put(reason), LIMIT)
         assert item.state == "dead" and reason in item.reason
     assert client.kv.get("refused/count") is None
+
+
+def test_ack_whose_answer_is_lost_is_not_logged_as_failed(
+    client: majorityd.Client,
+    stack: contextlib.ExitStack,
+    monkeypatch: pytest.MonkeyPatch,
+    caplog: pytest.LogCaptureFixture,
+) -> None:
+    call = Daemons.call
+
+    async def lose_answer(self: Daemons, method: str, *args: Any, **kwargs: Any) -> Any:
+        answer = await call(self, method, *args, **kwargs)
+        if method == "QueueService/AckThen":
+            raise TimeoutError("the answer is lost")
+        return answer
+
+    monkeypatch.setattr(Daemons, "call", lose_answer)
+
+    @client.worker("unanswered")
+    def work(item: majorityd.Item) -> None:
+        item.then.increment("unanswered/count")
+
+    start(stack, work)
+    queue = client.queue("unanswered")
+    item_id = queue.put("")
+    until(lambda: "the answer is lost" in caplog.text)
+    assert queue.wait_for_item(item_id, LIMIT).state == "done"
+    assert "is returned unless it is done" in caplog.text
 
 
 def test_groups_and_limit_hold_over_two_daemons(daemons: list[Daemon], stack: contextlib.ExitStack) -> None:

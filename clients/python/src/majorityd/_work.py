@@ -297,7 +297,7 @@ class Work(Generic[AnyItem]):
                 "QueueService/AckThen", request, queue_pb2.AckThenResponse, timeout=timeout, is_lasting=True
             )
         except Exception as error:
-            log.error("%s is returned, because its ack has failed: %s", item, error)
+            log.error("the ack of %s is not confirmed; the item is returned unless it is done: %s", item, error)
             may_pass = isinstance(error, Error) and (
                 is_temporary(error) or error.reason in ("QUEUE_FULL", "OUT_OF_MEMORY")
             )

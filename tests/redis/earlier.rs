@@ -6,6 +6,7 @@ use std::process::Output;
 use majorityd::node::earlier;
 use majorityd::node::wire::earlier::Record4;
 use majorityd::types::level::Level;
+use serde_json::{Value, json};
 
 use crate::support::daemon::{DaemonProcess, addresses, config, majorityd, seen, servers};
 use crate::support::redis_server::{Data, RedisServer, Reply};
@@ -13,6 +14,7 @@ use crate::support::redis_server::{Data, RedisServer, Reply};
 const NODE: &str = "majorityd:node";
 const FORMAT_4: &str = include_str!("../released/data/format-4.txt");
 const FORMAT_6: &str = include_str!("../released/data/format-6.txt");
+const LEVEL_3: &str = include_str!("../released/data/level-3.txt");
 /// The scores of two states of items differ by this.
 const STATE_SIZE: u64 = 1 << 50;
 /// The data belongs to a cluster with the default name.
@@ -98,9 +100,16 @@ fn shift(words: &mut [Vec<u8>], later_us: u64) {
         }
     } else if command == b"ZADD" && key.starts_with(b"{majorityd}:i:q:") {
         let score: u64 = std::str::from_utf8(second).unwrap().parse().unwrap();
-        if !score.is_multiple_of(STATE_SIZE) {
+        // The scores of blocked items name their group.
+        if !score.is_multiple_of(STATE_SIZE) && score / STATE_SIZE != 5 {
             *second = (score + later_us / 1000).to_string().into_bytes();
         }
+    } else if let [_, key, _, member] = words
+        && key.starts_with(b"{majorityd}:i:d:")
+    {
+        // The time is in the 6 bytes after the priority.
+        let due = member[4..10].iter().fold(0, |number, byte| number << 8 | u64::from(*byte));
+        member[4..10].copy_from_slice(&(due + later_us / 1000).to_be_bytes()[2..]);
     }
 }
 
@@ -190,6 +199,66 @@ async fn data_of_format_4_opens_after_a_migration() {
 async fn data_of_format_6_opens() {
     let (servers, token, version) = restored(FORMAT_6);
     finds_everything(&servers, token, &version).await;
+}
+
+#[tokio::test]
+async fn data_of_level_3_opens() {
+    let (servers, token, version) = restored(LEVEL_3);
+    let leases: Vec<&str> = LEVEL_3.lines().next().unwrap().split(' ').collect();
+    let ["#", "leases", flying, open] = leases[..] else { panic!("{leases:?}") };
+    finds_everything(&servers, token, &version).await;
+    let daemon = DaemonProcess::start(&addresses(&servers), NAME).await;
+    assert_eq!(ask(&daemon, &["status", "--wait", "60s"]).0, Some(0));
+
+    let events = drain(&daemon, "events");
+    assert_eq!((events.replace("b1 ", ""), events.len()), ("a1 a2 a3 ".to_owned(), 12), "{events}");
+    assert_eq!(ask(&daemon, &["queue", "item", "charge", "answered", "--result"]).1.trim(), "144");
+    keeps_limits(&daemon, flying);
+    runs_schedules(&daemon).await;
+    finishes_plans(&daemon, open);
+}
+
+/// The payloads of all items that come, with a space after each.
+fn drain(daemon: &DaemonProcess, queue: &str) -> String {
+    ask(daemon, &["queue", "work", queue, "--drain", "--", "sh", "-c", "cat; printf ' '"]).1
+}
+
+fn json(daemon: &DaemonProcess, words: &[&str]) -> Value {
+    serde_json::from_str(&ask(daemon, &[words, &["-o", "json"]].concat()).1).unwrap()
+}
+
+fn keeps_limits(daemon: &DaemonProcess, flying: &str) {
+    let stats = |queue| json(daemon, &["queue", "stats", queue])["queue"].clone();
+    let (narrow, slow) = (stats("narrow"), stats("slow"));
+    assert_eq!(narrow["settings"]["idleExpiry"], "25920000s", "{narrow}");
+    assert_eq!(slow["settings"]["ratePeriod"], "86400s", "{slow}");
+    for (queue, stats) in [("narrow", narrow), ("slow", slow)] {
+        assert_eq!(stats["ready"], "1", "{stats}");
+        assert_eq!(json(daemon, &["queue", "reserve", queue])["items"], json!([]), "{queue} is at its limit");
+    }
+    assert_eq!(ask(daemon, &["queue", "ack", "narrow", "flying", flying]).0, Some(0));
+    assert_eq!(drain(daemon, "narrow"), "next ");
+}
+
+async fn runs_schedules(daemon: &DaemonProcess) {
+    let schedule = |name| json(daemon, &["schedule", "get", name])["schedule"].clone();
+    let nightly = schedule("nightly");
+    let found = ["queue", "cron", "zone", "skipMissed", "paused"].map(|field| &nightly[field]);
+    assert_eq!(json!(found), json!(["reports", "0 3 * * *", "Europe/Berlin", true, true]));
+    let runs = schedule("tick")["runs"].clone();
+    seen("an occurrence", || async { (schedule("tick")["runs"] != runs).then_some(()) }).await;
+}
+
+/// The ack of `committed` was stored with half of its effects. That of `open` was only planned.
+fn finishes_plans(daemon: &DaemonProcess, open: &str) {
+    let get = |key| ask(daemon, &["kv", "get", key, "--raw"]).1;
+    assert_eq!(ask(daemon, &["queue", "item", "charge", "committed", "--wait", "60s"]).0, Some(0));
+    assert_eq!([get("charged"), get("state"), drain(daemon, "ship")], ["1", "paid", "parcel invoice "]);
+    assert_eq!(get("opened"), "", "an effect happened without its ack");
+    assert_eq!(ask(daemon, &["queue", "ack", "charge", "open", open, "--increment", "opened"]).0, Some(0));
+    assert_eq!(get("opened"), "1");
+    let next = json(daemon, &["queue", "reserve", "charge", "--wait", "60s"]);
+    assert_eq!(next["items"][0]["id"], "behind", "the turn was not passed on");
 }
 
 #[tokio::test]

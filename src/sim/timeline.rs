@@ -200,6 +200,12 @@ impl<'a> ItemTimeline<'a> {
         such.map(|operation| Span { start: operation.start, end: operation.end.unwrap_or(Moment::FAR) })
     }
 
+    /// How many items with this id were certainly done and forgotten before this moment. With a retention that
+    /// is none: its timer starts again on a node that joins or gets the ack late, so it has no upper bound.
+    pub fn forgotten_before(&self, moment: Moment) -> usize {
+        self.acks(Applied::Yes).filter(|ack| self.retention.is_zero() && ack.span.end < moment).count()
+    }
+
     /// Whether, by the moment `by`, another put may have created the item again after `removal`.
     pub fn may_be_anew(&self, removal: Span, by: Moment) -> bool {
         let forgotten = removal.start + self.retention;
@@ -343,8 +349,16 @@ pub(crate) mod tests {
             &self,
             rule: impl Fn(&ItemTimeline<'_>, &QueueOptions) -> Result<(), String>,
         ) -> Result<(), String> {
+            self.judge_with_retention(RETENTION, rule)
+        }
+
+        pub(crate) fn judge_with_retention(
+            &self,
+            seconds: u64,
+            rule: impl Fn(&ItemTimeline<'_>, &QueueOptions) -> Result<(), String>,
+        ) -> Result<(), String> {
             let options =
-                QueueOptions { done_retention: Duration::from_secs(RETENTION), ..QueueOptions::default() };
+                QueueOptions { done_retention: Duration::from_secs(seconds), ..QueueOptions::default() };
             let (item, calls) = self.0.items.keys().next().expect("something was called");
             rule(&ItemTimeline::new(item, calls, &self.0, options.done_retention), &options)
         }

@@ -13,7 +13,7 @@ use super::items::ITEM_BYTES;
 use super::own_items::OwnItem;
 use super::queues::Queues;
 use super::value::name_of;
-use super::{ItemContent, NewItem, Put, QueueError, QueueOptions};
+use super::{ItemContent, NewItem, Put, QueueError, QueueOptions, rules};
 use crate::consensus::register::registers::{ChangeOptions, ChangeResult, OrderedRounds, PendingChange};
 use crate::consensus::register::write_budget::{WriteBudgetFull, WriteReservation};
 use crate::consensus::register::{Committed, RegisterError};
@@ -309,7 +309,7 @@ impl QueueCore {
         results
     }
 
-    /// The queue is full: refuses the item, unless it is in the queue already.
+    /// The queue is full: refuses the item, unless a put would have found its id known.
     async fn refuse(
         &self,
         queue: &QueueName,
@@ -317,15 +317,16 @@ impl QueueCore {
         full: QueueError,
         deadline: Moment,
     ) -> Result<Put, QueueError> {
-        if let Some(id) = id
-            && let Some(view) = self.view(queue, &id, deadline).await?
-        {
-            // The first put may have ended before this step.
-            if let Some(group) = &view.content.group {
-                Box::pin(self.advance_group(queue, group, deadline)).await?;
-            }
-            return Ok(Put { id, duplicate: true });
+        let Some(id) = id else { return Err(full) };
+        let read = self.items.read(&name_of(queue, &id), deadline).await?;
+        // The record of a done item outlasts its retention.
+        let Some(item) = read.value.item.filter(|item| rules::is_duplicate(item, &read.ages)) else {
+            return Err(full);
+        };
+        // The first put may have ended before this step.
+        if let Some(group) = &item.content.group {
+            Box::pin(self.advance_group(queue, group, deadline)).await?;
         }
-        Err(full)
+        Ok(Put { id, duplicate: true })
     }
 }

@@ -40,13 +40,15 @@ pub fn is_outstanding(timeline: &ItemTimeline<'_>) -> bool {
 }
 
 fn judge_puts(timeline: &ItemTimeline<'_>) -> Result<(), String> {
-    for put in &timeline.puts {
-        let others = || timeline.may_have_put().filter(|other| !std::ptr::eq(*other, put));
-        if put.reply.is_some_and(|reply| reply.duplicate)
-            && !others().any(|other| other.span.start <= put.span.end)
-        {
+    let duplicates = timeline.puts.iter().filter(|put| put.reply.is_some_and(|reply| reply.duplicate));
+    for put in duplicates {
+        // Each put creates one item at most. The id is known only until the last of them is forgotten.
+        let created = timeline.may_have_put().filter(|other| other.span.start <= put.span.end).count();
+        let forgotten = timeline.forgotten_before(put.span.start);
+        if created <= forgotten {
             return Err(format!(
-                "put #{} found the item id known, but no other call had put it",
+                "put #{} found the item id known, but other calls had put at most {created} items with it, and \
+                 {forgotten} were done and forgotten",
                 put.request.number
             ));
         }
@@ -223,6 +225,22 @@ mod tests {
             (Script::default().put_unknown((0, 1), 1).put((2, 3), 1, true).ack_unknown((4, 5), 5), true),
         ] {
             assert_eq!(check(&script).is_ok(), fine, "{:?}", check(&script));
+        }
+    }
+
+    #[test]
+    fn forgotten_id_is_no_duplicate() {
+        let put_again = || acked().put((6, 7), 2, false).lease((8, 9), (6, 1), 20, 2);
+        for (script, fine) in [
+            (acked().put((6, 7), 2, true), false),
+            (acked().put((4, 7), 2, true), true),
+            (leased().ack_unknown((4, 5), 5).put((6, 7), 2, true), true),
+            (acked().put_unknown((6, 7), 2).put((8, 9), 3, true), true),
+            (put_again().put((10, 11), 3, true).ack((12, 13), 6, Settled::Done), true),
+            (put_again().ack((10, 11), 6, Settled::Done).put((12, 13), 3, true), false),
+        ] {
+            let judged = script.judge_with_retention(0, |timeline, _| judge(timeline));
+            assert_eq!(judged.is_ok(), fine, "{judged:?}");
         }
     }
 

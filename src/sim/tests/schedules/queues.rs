@@ -9,12 +9,12 @@ use futures::{StreamExt, stream};
 use majorityd_engine::consensus::register::RegisterError;
 use majorityd_engine::node::operation::{Answer, Operation, RegisterKey};
 use majorityd_engine::queue::{
-    ConsumeEvent, ConsumeRequest, ItemContent, Leased, NewItem, Put, QueueError, QueueOptionsPatch,
+    ConsumeEvent, ConsumeRequest, ItemContent, Leased, NewItem, Put, QueueError, QueueOptionsPatch, Queues,
     ReserveRequest, Reserved, Settled,
 };
 use majorityd_engine::runtime::liveness::AlwaysAlive;
 use majorityd_engine::runtime::mutant::Mutant;
-use majorityd_engine::types::ids::{ItemId, ProposerId, QueueName};
+use majorityd_engine::types::ids::{GroupName, ItemId, ProposerId, QueueName};
 use majorityd_engine::types::token::Ballot;
 
 use super::cluster::{ACCEPT, CLAIM, Call, Daemon, EXACT, Link, TestCluster};
@@ -227,6 +227,37 @@ fn done_item_is_not_put_again() {
         let delivered = reserve(&cluster, &a, 30);
         guarantee(again.duplicate && delivered.is_none(), "a done item was delivered again")
     });
+}
+
+/// The record of a done item stays until garbage collection, which does not run here.
+#[test]
+fn full_queue_confirms_only_ids_that_are_remembered() {
+    for group in [None, Some(GroupName::parse("g").expect("a good name"))] {
+        for (retention, wait_ms, is_remembered) in [(0, 0, false), (5, 5_000, false), (5, 0, true)] {
+            let cluster = cluster();
+            let a = cluster.daemon(1, EXACT);
+            let put = |id| {
+                let mut item = new_item(Some(id), "work");
+                item.content.group.clone_from(&group);
+                let call = |queues: Queues, deadline| async move {
+                    queues.put(&queue(), vec![item], deadline).await
+                };
+                cluster.ask(&a, call).expect("q nodes answer").remove(0)
+            };
+            remember(&cluster, &a, retention);
+            configure(&cluster, &a, QueueOptionsPatch { max_items: Some(1), ..Default::default() });
+            put("i").expect("the queue is empty");
+            done(&cluster, &a);
+            put("other").expect("done items don't count");
+            cluster.advance(wait_ms);
+            assert!(put("other").expect("it is in the queue").duplicate);
+            match put("i") {
+                Ok(Put { duplicate: true, .. }) if is_remembered => {}
+                Err(QueueError::QueueFull { .. }) if !is_remembered => {}
+                other => panic!("{other:?} with a retention of {retention} s, after {wait_ms} ms"),
+            }
+        }
+    }
 }
 
 #[test]

@@ -16,12 +16,13 @@ use tonic_health::pb::health_server::{Health, HealthServer};
 use tonic_prost::ProstCodec;
 use tower::{Service, service_fn};
 
+use super::access::names::ApiRequest as _;
 use super::call::{Api, Origin, StreamCall};
 use super::handler::{Events, ExchangeRequest, StreamRequest, UnaryRequest};
 use super::method::Entrance;
 use super::unary::{self, Answer};
-use crate::proto::FILE_DESCRIPTOR_SET;
-use crate::types::limits::STREAM_REQUEST_BYTES_MAX;
+use crate::proto::{FILE_DESCRIPTOR_SET, v1};
+use crate::types::limits::{IMPORT_BYTES_MAX, STREAM_REQUEST_BYTES_MAX};
 
 /// All methods by path. tonic clones this for each call.
 #[derive(Clone)]
@@ -53,7 +54,9 @@ impl Routes {
 
     /// Answers a call with one request and one answer.
     pub(super) fn unary<M: UnaryRequest>(&self, call: Request<Body>) -> Answer {
-        unary::answer::<M>(call, self.bytes_max, self.api.clone())
+        let is_import = M::METHOD.path == v1::ImportRequest::METHOD.path;
+        let bytes_max = if is_import { IMPORT_BYTES_MAX } else { self.bytes_max };
+        unary::answer::<M>(call, bytes_max, self.api.clone())
     }
 
     /// Answers a call with a stream. The stream ends when the caller loses its rights, or at the client's

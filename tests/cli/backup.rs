@@ -136,6 +136,30 @@ fn keys_are_replaced_only_on_request_and_get_higher_versions() {
     assert_eq!((exported(&daemon, &[]), version() > in_an_hour), (vec![key("k", "old")], true));
 }
 
+/// A cluster keeps what it stored before its limits were lowered. These records break the default limits.
+#[test]
+fn records_from_higher_limits_are_restored() {
+    let queue = |name, ttl| {
+        let settings =
+            json!({"leaseTtl": ttl, "backoffMin": "1s", "backoffMax": "2s", "doneRetention": "3s"});
+        json!({"queue": {"name": name, "settings": settings}})
+    };
+    let records = vec![
+        queue("q", "86400s"),
+        queue("short", "0.100s"),
+        // Larger than other requests may be.
+        key("large", &"k".repeat(6 << 20)),
+        item("large", "READY", json!({"text": "i".repeat((1 << 20) + 1), "order": "1"})),
+    ];
+    let daemon = daemon();
+    let (code, text) = import(&daemon, file_of(&records), &[]);
+    assert_eq!(code, 0, "{text}");
+    assert!(exported(&daemon, &[]) == comparable(records), "the export differs");
+    expect(daemon.command(&["queue", "configure", "q", "--lease-ttl", "1h"]), 64, "INVALID_TTL");
+    let (code, text) = import(&daemon, file_of(&[queue("endless", "86401s")]), &[]);
+    assert!(code == 1 && text.contains("lease_ttl is 1day 1s, but must be from 100ms to 1day"), "{text}");
+}
+
 #[test]
 fn damaged_line_is_named_and_those_before_it_are_imported() {
     let daemon = daemon();

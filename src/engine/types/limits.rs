@@ -19,6 +19,9 @@ pub const VALUE_BYTES_MAX: usize = 1 << 20;
 /// Highest maximum size of a value that may be configured, in bytes. A Redis script holds several
 /// copies of it while it runs.
 pub const VALUE_BYTES_CEILING: usize = 16 << 20;
+/// Size of a request to import, in bytes, whatever the settings: the largest value that any cluster can have,
+/// and smaller records beside it.
+pub const IMPORT_BYTES_MAX: usize = VALUE_BYTES_CEILING + (1 << 20);
 /// Total size of the values that one daemon writes at a time, in bytes. Slow servers take this much in
 /// less than a second, the default of `nodes.call_timeout`.
 pub const WRITES_BYTES_MAX: usize = 32 << 20;
@@ -137,6 +140,8 @@ pub const CO_HOLDER_BYTES_MAX: usize = 768;
 pub const HOLD_BACK_MAX: Duration = Duration::from_secs(7 * 86_400);
 /// Number of locks that one call can acquire together.
 pub const LOCKS_TOGETHER_MAX: usize = 64;
+/// Shortest TTL that may be configured. A lease has to outlast the round trips that grant it.
+pub const TTL_FLOOR: Duration = Duration::from_millis(100);
 /// Longest TTL that may be configured. With a day, all sums of milliseconds stay far below 2^53.
 pub const TTL_CEILING: Duration = Duration::from_secs(86_400);
 /// Default maximum number of client connections. Each needs a file descriptor, and about 42 KB

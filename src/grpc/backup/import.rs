@@ -7,7 +7,7 @@ use tonic::Status;
 
 use crate::backup::{BackupRecord, Restored};
 use crate::grpc::call::{Call, failed};
-use crate::grpc::fields::Fields;
+use crate::grpc::fields::{Fields, ValidationLimits};
 use crate::grpc::queue::manage;
 use crate::grpc::reason::Reason;
 use crate::kv::{Entry, KeyBackup};
@@ -28,7 +28,8 @@ const REASON_BYTES_MAX: usize = 2 * limits::NACK_REASON_BYTES_MAX;
 pub async fn import(call: Call<'_>, request: v1::ImportRequest) -> Result<v1::ImportResponse, Status> {
     let now_unix_ms = call.api.clock.wall_unix_ms();
     let records = call.parse(request.records, |records, limits| {
-        let mut fields = Fields::new(limits);
+        let limits = widest(limits);
+        let mut fields = Fields::new(&limits);
         let parsed = fields.count("records", records.len()).and_then(|()| {
             fields.each("records", records, |fields, record| Parser { fields, now_unix_ms }.record(record))
         });
@@ -42,6 +43,18 @@ pub async fn import(call: Call<'_>, request: v1::ImportRequest) -> Result<v1::Im
         existing: count(Restored::Existing),
         expired: count(Restored::Expired),
     })
+}
+
+/// The limits of the most generous settings. A cluster keeps its data when an operator lowers a limit, so its
+/// backup has such data, too.
+fn widest(configured: &ValidationLimits) -> ValidationLimits {
+    ValidationLimits {
+        ttl_min: limits::TTL_FLOOR,
+        ttl_max: limits::TTL_CEILING,
+        value_bytes_max: limits::VALUE_BYTES_CEILING,
+        payload_bytes_max: limits::VALUE_BYTES_CEILING,
+        ..configured.clone()
+    }
 }
 
 struct Parser<'a, 'b> {
@@ -108,8 +121,7 @@ impl Parser<'_, '_> {
         let defaults = QueueOptions { is_paused: settings.paused, ..QueueOptions::default() };
         let request = v1::ConfigureQueueRequest {
             queue: queue.name,
-            // A queue may have the default even if that is longer than clients may ask for.
-            lease_ttl: settings.lease_ttl.filter(|ttl| Some(*ttl) != manage::options(&defaults).lease_ttl),
+            lease_ttl: settings.lease_ttl,
             max_attempts: Some(settings.max_attempts),
             backoff_min: settings.backoff_min,
             backoff_max: settings.backoff_max,

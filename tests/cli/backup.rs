@@ -117,6 +117,35 @@ fn items_are_delivered_in_their_order_unless_they_have_expired() {
 }
 
 #[test]
+fn removed_items_come_back_and_acked_ones_do_not() {
+    let daemon = daemon();
+    let queue = |words: &str| daemon.command(&[vec!["queue"], words.split(' ').collect()].concat());
+    expect(queue("configure q --done-retention 1h --max-attempts 1"), 0, "");
+    for id in ["acked", "dead", "cancelled", "purged"] {
+        expect(queue(&format!("put q {id}, --id {id}")), 0, "");
+    }
+    for id in ["first", "second"] {
+        expect(queue(&format!("put q {id}, --id {id} --group g")), 0, "");
+    }
+    let backup = daemon.command(&["export", "--service", "queues"]).output().unwrap().stdout;
+    for (verb, id) in [("ack", "acked"), ("nack", "dead")] {
+        let lease = crate::json_of(queue("reserve q"))["items"][0]["leaseId"].clone();
+        expect(queue(&format!("{verb} q {id} {}", lease.as_str().unwrap())), 0, "");
+    }
+    expect(queue("cancel q cancelled"), 0, "");
+    expect(queue("purge q --state ready --state dead --yes"), 0, "");
+
+    let (code, text) = import(&daemon, &backup, &[]);
+    assert!(code == 0 && text.contains("7 stored, 2 existed already"), "{text}");
+    assert!(text.contains("Items that are done since the backup, and are not delivered again: 1."), "{text}");
+    let delivered = told(queue("work q --drain -- cat").output().unwrap()).1;
+    assert_eq!(delivered, "dead,cancelled,purged,first,second,");
+    let again = import(&daemon, &backup, &["--output", "json"]).1;
+    assert_eq!(serde_json::from_str::<Value>(&again).unwrap()["done"], "6", "{again}");
+    assert_eq!(told(queue("work q --drain -- cat").output().unwrap()).1, "");
+}
+
+#[test]
 fn keys_are_replaced_only_on_request_and_get_higher_versions() {
     let daemon = daemon();
     expect(daemon.command(&["kv", "set", "k", "new"]), 0, "");

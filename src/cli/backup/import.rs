@@ -87,12 +87,19 @@ impl ImportArgs {
             Err(code) => return code,
         };
         let result = import.all(BackupReader::new(input)).await;
-        let v1::ImportResponse { stored, existing, expired } = import.total;
+        let v1::ImportResponse { stored, existing, expired, done } = import.total;
         match self.output {
             Output::Json => print_message(&import.total),
-            Output::Text => print_line(&format!(
-                "Records: {stored} stored, {existing} existed already, {expired} expired."
-            )),
+            Output::Text => {
+                print_line(&format!(
+                    "Records: {stored} stored, {existing} existed already, {expired} expired."
+                ));
+                if done > 0 {
+                    print_line(&format!(
+                        "Items that are done since the backup, and are not delivered again: {done}."
+                    ));
+                }
+            }
         }
         let Err((code, message)) = result else { return EXIT_OK };
         eprintln!(
@@ -173,6 +180,7 @@ impl Import {
         self.total.stored += answer.stored;
         self.total.existing += answer.existing;
         self.total.expired += answer.expired;
+        self.total.done += answer.done;
         Ok(())
     }
 }

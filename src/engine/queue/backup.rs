@@ -96,7 +96,12 @@ impl Queues {
             let advanced = core.group(queue, &group, deadline).advance(&GroupNews::Imported(order)).await;
             advanced.map_err(|_| RegisterError::OutcomeUnknown)?;
         }
-        Ok(if changed?.answer == ItemAnswer::Put { Restored::Stored } else { Restored::Existing })
+        Ok(match changed?.answer {
+            ItemAnswer::Put => Restored::Stored,
+            ItemAnswer::Known => Restored::Existing,
+            ItemAnswer::Settled(_) => Restored::Done,
+            other => unreachable!("a restore does not answer {other:?}"),
+        })
     }
 }
 

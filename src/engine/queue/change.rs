@@ -28,7 +28,8 @@ pub struct ItemKind;
 pub enum ItemChange {
     /// Put the item into the queue, unless its id is known.
     Put(PutItem),
-    /// Store an exported item, unless its id is known. Answers like a put.
+    /// Store an exported item, unless its id is known; a purged item does not count. Answers like a put, or
+    /// with [`Settled::AlreadyDone`] if the item was acked since the export.
     Restore(Box<ItemBackup>),
     /// Lease the item. If it has used up its attempts, bury it instead; if it has expired, remove
     /// it.
@@ -385,7 +386,8 @@ fn apply_to_item(change: &ItemChange, old: &ItemValue, attempt: &Attempt<'_>) ->
             ItemState::Leased | ItemState::Done => None,
         }),
         ItemChange::Purge { states, retention } => {
-            edit(old, attempt, |item, state| states.contain(state).then(|| done(item, *retention, attempt)))
+            let purged = |item: &Item| Item { is_purged: true, ..done(item, *retention, attempt) };
+            edit(old, attempt, |item, state| states.contain(state).then(|| purged(item)))
         }
         ItemChange::Tidy { retention } => edit(old, attempt, |item, state| {
             let is_waiting = matches!(state, ItemState::Ready | ItemState::Delayed | ItemState::Blocked);
@@ -580,6 +582,7 @@ fn apply_put(put: &PutItem, old: &ItemValue, attempt: &Attempt<'_>) -> ItemVerdi
         put_by: put.put_by,
         standing: Standing::Outside,
         result: None,
+        is_purged: false,
         put_unix_ms: put.now_unix_ms,
         attempts: 0,
         // If the id was used before, the fencing tokens must keep growing.
@@ -594,10 +597,15 @@ fn apply_put(put: &PutItem, old: &ItemValue, attempt: &Attempt<'_>) -> ItemVerdi
 }
 
 fn apply_restore(backup: &ItemBackup, old: &ItemValue, attempt: &Attempt<'_>) -> ItemVerdict {
-    if old.item.as_ref().is_some_and(|item| rules::is_duplicate(item, attempt.ages)) {
-        return Verdict::Unchanged(ItemAnswer::Known);
-    }
     let ItemBackup { view, order } = backup;
+    if let Some(known) = old.item.as_ref().filter(|item| rules::is_duplicate(item, attempt.ages)) {
+        if old.alive().is_some() || view.state == ItemState::Done {
+            return Verdict::Unchanged(ItemAnswer::Known);
+        }
+        if !known.is_discarded() {
+            return Verdict::Unchanged(ItemAnswer::Settled(Settled::AlreadyDone));
+        }
+    }
     let remaining = view.remaining.unwrap_or_default();
     let item = Item {
         state: StoredState::Ready,
@@ -605,6 +613,7 @@ fn apply_restore(backup: &ItemBackup, old: &ItemValue, attempt: &Attempt<'_>) ->
         order: *order,
         standing: Standing::Outside,
         result: view.result.clone(),
+        is_purged: false,
         put_by: attempt.ballot.proposer,
         put_unix_ms: view.put_unix_ms,
         attempts: view.attempts,

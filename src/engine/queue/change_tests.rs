@@ -7,12 +7,12 @@ use bytes::Bytes;
 
 use super::change::{Delay, ItemAnswer, ItemChange, ItemKind, PutItem, States};
 use super::settings::{QueueAnswer, QueueChange, QueueKind};
-use super::value::{Item, ItemValue, QueueValue, StoredState, Timer};
+use super::value::{Item, ItemBackup, ItemValue, QueueValue, StoredState, Timer};
 use super::{Edited, ItemContent, ItemState, QueueOptions, QueueOptionsPatch, Settled};
 use crate::consensus::register::stored::record_of;
 use crate::consensus::register::{Ages, Attempt, Kind, Verdict};
 use crate::node::operation::Stamp;
-use crate::types::ids::{LeaseId, ProposerId};
+use crate::types::ids::{ItemId, LeaseId, ProposerId};
 use crate::types::quorum::ClusterSize;
 use crate::types::token::{Ballot, Token};
 
@@ -52,6 +52,7 @@ fn item(state: StoredState) -> Item {
         reason: String::new(),
         expiry: None,
         result: None,
+        is_purged: false,
         standing: Default::default(),
     }
 }
@@ -325,6 +326,35 @@ fn returned_lease_is_not_an_attempt() {
     for (old, number) in [(ready(), 1), (done(), 1), (ItemValue::default(), 1), (leased(), 2)] {
         let (_, answer, changed) = apply(&ItemChange::Return { lease_id: lease(number) }, &old, 0);
         assert!(matches!(answer, ItemAnswer::Settled(_)) && !changed, "{old:?}");
+    }
+}
+
+#[test]
+fn restore_replaces_only_items_that_were_discarded_or_forgotten() {
+    let restore = |value: ItemValue| {
+        let (item, ages) =
+            (value.item.expect("an item"), Ages::unknown(ClusterSize::new(3).expect("a size")));
+        let view = item.view(ItemId::parse("i").expect("a good id"), &ages);
+        ItemChange::Restore(Box::new(ItemBackup { view, order: item.order }))
+    };
+    let purge = ItemChange::Purge {
+        states: States { dead: true, ..States::default() },
+        retention: Duration::from_secs(LENGTH),
+    };
+    let purged = apply(&purge, &dead(), 0).0;
+    let purged_by_earlier_version = some(Item { attempts: 0, ..item(StoredState::Done(Some(timer()))) });
+    for (old, held_s, backup, answer) in [
+        (purged.clone(), 0, ready(), ItemAnswer::Put),
+        (purged_by_earlier_version, 0, ready(), ItemAnswer::Put),
+        (purged, 0, done(), ItemAnswer::Known),
+        (done(), 0, ready(), ItemAnswer::Settled(Settled::AlreadyDone)),
+        (done(), 0, done(), ItemAnswer::Known),
+        (done(), LENGTH + 1, ready(), ItemAnswer::Put),
+        (dead(), 0, ready(), ItemAnswer::Known),
+    ] {
+        let (new, found, is_changed) = apply(&restore(backup), &old, held_s);
+        assert_eq!((&found, is_changed), (&answer, answer == ItemAnswer::Put), "{old:?}");
+        assert!(!is_changed || new.item.is_some_and(|item| !item.is_purged));
     }
 }
 

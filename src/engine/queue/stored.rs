@@ -54,6 +54,8 @@ struct StoredItem {
     tickets: Bytes,
     #[prost(uint32, optional, tag = "16")]
     waits_since: Option<u32>,
+    #[prost(bool, tag = "17")]
+    is_purged: bool,
 }
 
 /// An item of a group. Its position in the index does not always show its priority and order.
@@ -179,6 +181,7 @@ impl ItemValue {
             expires_after_ms: item.content.expires_after.map_or(0, millis),
             group: StoredMember::of(item),
             result: item.result.clone(),
+            is_purged: item.is_purged,
             tickets,
             waits_since,
         })
@@ -258,6 +261,7 @@ impl StoredItem {
             reason: self.reason,
             standing,
             result: self.result,
+            is_purged: self.is_purged,
             expiry,
         })
     }

@@ -55,6 +55,8 @@ pub struct Item {
     pub standing: Standing,
     /// What its ack left as the result.
     pub result: Option<Bytes>,
+    /// It is done because it was purged or cancelled. Version `1fd34dd` neither sets nor keeps this.
+    pub is_purged: bool,
 }
 
 /// Where an item stands in its group. `entry` is new each time that the item enters the group, so a turn
@@ -158,6 +160,11 @@ impl Item {
     /// Whether it is done or dead.
     pub fn is_finished(&self) -> bool {
         matches!(self.state, StoredState::Done(_) | StoredState::Dead)
+    }
+
+    /// Whether it is done, although no consumer has acked it.
+    pub fn is_discarded(&self) -> bool {
+        matches!(self.state, StoredState::Done(_)) && (self.is_purged || self.attempts == 0)
     }
 
     /// The stamps in the value, with the age at which each has expired. That of the state comes
@@ -375,6 +382,7 @@ mod tests {
                 reason: "r".into(),
                 expiry: Some(timer(2)),
                 result: None,
+                is_purged: true,
                 standing: Default::default(),
             };
             let value = ItemValue { item: Some(item), ..Default::default() };

@@ -40,7 +40,8 @@ pub async fn import(call: Call<'_>, request: v1::ImportRequest) -> Result<v1::Im
     let count = |wanted| results.iter().filter(|result| **result == wanted).count() as u64;
     Ok(v1::ImportResponse {
         stored: count(Restored::Stored),
-        existing: count(Restored::Existing),
+        existing: count(Restored::Existing) + count(Restored::Done),
+        done: count(Restored::Done),
         expired: count(Restored::Expired),
     })
 }

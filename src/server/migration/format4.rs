@@ -304,6 +304,7 @@ impl ItemValue4 {
                 reason: item.reason,
                 expiry: None,
                 result: None,
+                is_purged: false,
                 standing: Default::default(),
             }),
             ..Default::default()

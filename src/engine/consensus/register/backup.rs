@@ -29,6 +29,8 @@ pub enum Restored {
     Stored,
     /// The cluster had it, and keeps what it had.
     Existing,
+    /// It is an item that a consumer has acked since. The cluster keeps it as done.
+    Done,
     /// Its time is over.
     Expired,
 }

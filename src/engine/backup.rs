@@ -13,7 +13,7 @@ pub use crate::consensus::register::backup::Restored;
 use crate::kv::{KeyBackup, Keys};
 use crate::lock::Locks;
 use crate::node::operation::RegisterKey;
-use crate::queue::{ItemBackup, QueueOptions, Queues, Schedule};
+use crate::queue::{ItemBackup, QueueOptions, Queues, Schedule, StuckPlans};
 use crate::runtime::Moment;
 use crate::types::ids::{Key, LockName, QueueName, ScheduleName};
 use crate::types::kind::{KIND_ITEM, KIND_KEY, KIND_LOCK, KIND_SCHEDULE};
@@ -87,6 +87,7 @@ struct Export {
     unread: Vec<RegisterKey>,
     /// How many of them to read next. It follows the size of their values.
     step: usize,
+    stuck: StuckPlans,
 }
 
 enum Stage {
@@ -101,8 +102,15 @@ impl Backups {
     /// All records of a selection. The stream ends after an error.
     pub fn export(self, selection: Selection) -> BoxStream<'static, Result<BackupRecord, RegisterError>> {
         let scan = RegisterScan::new(Arc::clone(self.locks.registers().cluster()));
-        let export =
-            Export { backups: self, selection, stage: Stage::Start, scan, unread: Vec::new(), step: 1 };
+        let export = Export {
+            backups: self,
+            selection,
+            stage: Stage::Start,
+            scan,
+            unread: Vec::new(),
+            step: 1,
+            stuck: StuckPlans::default(),
+        };
         // Each step ends before its records are sent, so no round waits for a slow client.
         let steps = stream::try_unfold(export, |mut export| async move {
             let records = export.next().await?;
@@ -158,10 +166,15 @@ impl Backups {
         }
     }
 
-    async fn read(&self, key: &RegisterKey, deadline: Moment) -> Result<Option<BackupRecord>, RegisterError> {
+    async fn read(
+        &self,
+        key: &RegisterKey,
+        stuck: &StuckPlans,
+        deadline: Moment,
+    ) -> Result<Option<BackupRecord>, RegisterError> {
         let Some((kind, name)) = key.parts() else { return Ok(None) };
         loop {
-            match self.read_once(kind, name, deadline).await {
+            match self.read_once(kind, name, stuck, deadline).await {
                 Err(RegisterError::NoQuorum { .. }) if self.now() < deadline => {}
                 Err(RegisterError::Unreadable { detail }) => {
                     return Err(RegisterError::Unreadable { detail: format!("{kind}:{name:?}: {detail}") });
@@ -175,18 +188,23 @@ impl Backups {
         &self,
         kind: char,
         name: &str,
+        stuck: &StuckPlans,
         deadline: Moment,
     ) -> Result<Option<BackupRecord>, RegisterError> {
         if kind == KIND_ITEM {
             Ok(self
                 .queues
-                .export_item(name, deadline)
+                .export_item(name, stuck, deadline)
                 .await?
                 .map(|(queue, item)| BackupRecord::Item(queue, item)))
         } else if kind == KIND_KEY
             && let Ok(key) = Key::parse(name)
         {
-            Ok(self.keys.export(&key, deadline).await?.map(|backup| BackupRecord::Key(key, backup)))
+            Ok(self
+                .queues
+                .export_key(&key, stuck, deadline)
+                .await?
+                .map(|backup| BackupRecord::Key(key, backup)))
         } else if kind == KIND_SCHEDULE
             && let Ok(name) = ScheduleName::parse(name)
         {
@@ -246,7 +264,9 @@ impl Export {
             return Ok(Vec::new());
         }
         let keys = self.unread.split_off(self.unread.len().saturating_sub(self.step));
-        let records = future::try_join_all(keys.iter().map(|key| self.backups.read(key, deadline))).await?;
+        let records =
+            future::try_join_all(keys.iter().map(|key| self.backups.read(key, &self.stuck, deadline)))
+                .await?;
         let records: Vec<_> = records.into_iter().flatten().collect();
         let bytes: usize = records.iter().map(BackupRecord::bytes).sum();
         self.step = (READ_BYTES * keys.len() / bytes.max(1)).clamp(1, AT_ONCE.min(2 * self.step));

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use super::Write;
 use super::change::{KeyAnswer, KeyChange};
 use super::keys::Keys;
 use super::value::KeyBackup;
@@ -9,17 +10,23 @@ use crate::consensus::register::RegisterError;
 use crate::consensus::register::backup::Restored;
 use crate::runtime::Moment;
 use crate::types::ids::Key;
+use crate::types::ticket::Ticket;
 
 impl Keys {
-    /// `None` if the key has no value.
+    /// The key as it is after these effects, `None` if it has no value; and its remaining tickets.
     pub(crate) async fn export(
         &self,
         key: &Key,
+        effects: Vec<(Ticket, Write)>,
         deadline: Moment,
-    ) -> Result<Option<KeyBackup>, RegisterError> {
-        let read = self.core.registers.read(key.as_str(), deadline).await?;
-        let entry = read.value.entry(&read.ages).filter(|_| !read.value.has_expired(&read.ages));
-        Ok(entry.map(|entry| KeyBackup { entry, fences: read.value.fences }))
+    ) -> Result<(Option<KeyBackup>, Vec<Ticket>), RegisterError> {
+        let registers = &self.core.registers;
+        let read = registers.read(key.as_str(), deadline).await?;
+        let value = effects.into_iter().fold(read.value, |value, (ticket, write)| {
+            registers.preview(&KeyChange::Redeem(ticket, write), value, &read.ages)
+        });
+        let entry = value.entry(&read.ages).filter(|_| !value.has_expired(&read.ages));
+        Ok((entry.map(|entry| KeyBackup { entry, fences: value.fences }), value.tickets))
     }
 
     pub(crate) async fn import(

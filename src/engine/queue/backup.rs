@@ -1,19 +1,23 @@
-//! Export and import of the settings of queues, and of items.
+//! Export and import of the settings of queues, and of items. The export of keys is here because of effects.
 
 use std::time::Duration;
 
 use futures::future;
 
 use super::change::{ItemAnswer, ItemChange};
+use super::effects::pending::StuckPlans;
+use super::effects::plan::EffectStep;
 use super::group::GroupNews;
 use super::queues::Queues;
 use super::value::{ItemBackup, name_of, split};
 use super::{ItemState, ItemView, QueueOptions};
 use crate::consensus::register::RegisterError;
 use crate::consensus::register::backup::Restored;
+use crate::kv::KeyBackup;
 use crate::runtime::Moment;
-use crate::types::ids::{ItemId, QueueName};
+use crate::types::ids::{ItemId, Key, QueueName};
 use crate::types::level::Level;
+use crate::types::ticket::Ticket;
 
 /// How many queues are read at a time.
 const PAGE: usize = 64;
@@ -40,12 +44,24 @@ impl Queues {
     pub(crate) async fn export_item(
         &self,
         name: &str,
+        stuck: &StuckPlans,
         deadline: Moment,
     ) -> Result<Option<(QueueName, ItemBackup)>, RegisterError> {
         let parsed =
             split(name).and_then(|(queue, id)| QueueName::parse(queue).ok().zip(ItemId::parse(id).ok()));
         let Some((queue, id)) = parsed else { return Ok(None) };
-        let read = self.core.items.read(name, deadline).await?;
+        let core = &self.core;
+        let mut read = core.items.read(name, deadline).await?;
+        if !read.value.tickets.iter().all(Ticket::is_commit) {
+            let effects = core.catch_up(&read.value.tickets, stuck, deadline).await?;
+            read = core.items.read(name, deadline).await?;
+            for effect in effects {
+                if let EffectStep::Put(_, _, item) = effect.step() {
+                    let change = core.redemption(effect.ticket, item, effect.order);
+                    read.value = core.items.preview(&change, read.value, &read.ages);
+                }
+            }
+        }
         let Some(item) = read.value.item else { return Ok(None) };
         let view = item.view(id, &read.ages);
         let timer = item
@@ -57,6 +73,26 @@ impl Queues {
             ..view
         };
         Ok((!has_expired(&view)).then_some((queue, ItemBackup { view, order: item.order })))
+    }
+
+    /// A key with the effects of all acks so far; `None` if it has no value.
+    pub(crate) async fn export_key(
+        &self,
+        key: &Key,
+        stuck: &StuckPlans,
+        deadline: Moment,
+    ) -> Result<Option<KeyBackup>, RegisterError> {
+        let core = &self.core;
+        let (backup, tickets) = core.keys.export(key, Vec::new(), deadline).await?;
+        if tickets.is_empty() {
+            return Ok(backup);
+        }
+        let effects = core.catch_up(&tickets, stuck, deadline).await?;
+        let writes = effects.iter().filter_map(|effect| match effect.step() {
+            EffectStep::Write(_, write) => Some((effect.ticket, write)),
+            EffectStep::Put(..) => None,
+        });
+        Ok(core.keys.export(key, writes.collect(), deadline).await?.0)
     }
 
     pub(crate) async fn import_settings(

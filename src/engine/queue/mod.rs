@@ -64,6 +64,7 @@ use bytes::Bytes;
 
 pub use self::core::QueueSettings;
 pub use content::ItemContent;
+pub(crate) use effects::pending::StuckPlans;
 pub use effects::plan::AckEffect;
 pub use error::QueueError;
 pub use queues::Queues;

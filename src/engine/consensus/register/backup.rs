@@ -7,8 +7,9 @@ use std::time::Duration;
 use bytes::Bytes;
 use ring::digest;
 
+use super::ages::Ages;
 use super::error::RegisterError;
-use super::kind::Kind;
+use super::kind::{Attempt, Kind, Verdict};
 use super::registers::{ChangeOptions, ChangeResult, Registers};
 use super::rules;
 use crate::consensus::cluster::Cluster;
@@ -134,6 +135,14 @@ impl<K: Kind> Registers<K> {
         )
         .await?;
         Ok(self.cluster().next_ballot().token)
+    }
+
+    /// The value that a change would make. Stores nothing.
+    pub fn preview(&self, change: &K::Change, value: K::Value, ages: &Ages) -> K::Value {
+        match K::apply(change, &value, &Attempt::new(self.cluster().next_ballot(), ages)) {
+            Verdict::Changed(new, _) => new,
+            Verdict::Unchanged(_) => value,
+        }
     }
 
     /// Makes the tokens of all registers without a record, of any kind, continue above this one.

@@ -1,6 +1,7 @@
 //! Effects that happen exactly once: store the plan, give each target a ticket, commit, redeem the tickets.
 //! See "Effects" in `docs/internals/protocol.md`.
 
+pub mod pending;
 pub mod plan;
 
 use std::collections::BTreeMap;
@@ -24,6 +25,7 @@ use crate::runtime::Moment;
 use crate::types::ids::{ItemId, QueueName};
 use crate::types::level::Level;
 use crate::types::ticket::Ticket;
+use crate::types::token::Token;
 
 impl Queues {
     /// Marks an item as done. If and only if this ack does that, the result is kept and the effects happen, once
@@ -72,7 +74,8 @@ impl Queues {
 fn steps(id: u128, plan: &EffectPlan) -> Vec<(Ticket, EffectStep<'_>)> {
     (0..)
         .zip(&plan.effects)
-        .map(|(step, effect)| (Ticket { plan: id, step }, effect.step(id ^ u128::from(step))))
+        .map(|(step, effect)| (Ticket { plan: id, step }, effect))
+        .map(|(ticket, effect)| (ticket, effect.step(ticket)))
         .collect()
 }
 
@@ -170,7 +173,20 @@ impl QueueCore {
         plan: &EffectPlan,
         deadline: Moment,
     ) -> Result<Option<Duration>, RegisterError> {
-        let (is_open, tickets) = match &plan.cause {
+        let (is_open, tickets) = self.read_cause(&plan.cause, deadline).await?;
+        if rules::keeps_plan(is_open) {
+            return Ok(Some(RETRY_AFTER));
+        }
+        self.finish_plan(id, plan, tickets.contains(&Ticket::commit(id)), deadline).await.map(|()| None)
+    }
+
+    /// Whether the cause can still commit its plan, and its tickets.
+    async fn read_cause(
+        &self,
+        cause: &PlanCause,
+        deadline: Moment,
+    ) -> Result<(bool, Vec<Ticket>), RegisterError> {
+        Ok(match cause {
             PlanCause::Ack(queue, lease) => {
                 let value = self.inspect(queue, &lease.id, deadline).await?;
                 (value.has_lease(lease.lease_id), value.tickets)
@@ -179,11 +195,7 @@ impl QueueCore {
                 let value = self.schedules.read(name.as_str(), deadline).await?.value;
                 (value.version == *version, value.tickets)
             }
-        };
-        if rules::keeps_plan(is_open) {
-            return Ok(Some(RETRY_AFTER));
-        }
-        self.finish_plan(id, plan, tickets.contains(&Ticket::commit(id)), deadline).await.map(|()| None)
+        })
     }
 
     /// Redeems or discards all tickets, then forgets the commit, then the plan.
@@ -249,22 +261,12 @@ impl QueueCore {
     ) -> Result<bool, RegisterError> {
         let NewItem { content, delay, .. } = item;
         self.options.of_created(queue, deadline).await?;
-        let cluster = self.items.cluster();
         let order = match &content.group {
             Some(group) => self.group(queue, group, deadline).draw().await?,
-            None => cluster.next_ballot().token,
-        };
-        let put = PutItem {
-            content: content.clone(),
-            order,
-            put_by: cluster.proposer,
-            now_unix_ms: self.runtime().clock.wall_unix_ms(),
-            delay: *delay,
-            lease: None,
+            None => self.items.cluster().next_ballot().token,
         };
         let doubt = Doubt { core: self, queue };
-        let answer =
-            self.change(queue, id, ItemChange::Redeem(ticket, Box::new(put)), deadline).await?.answer;
+        let answer = self.change(queue, id, self.redemption(ticket, item, order), deadline).await?.answer;
         doubt.resolve();
         self.meter().put.add((answer == ItemAnswer::Put).into());
         self.meter().duplicates.add((answer == ItemAnswer::Known).into());
@@ -274,6 +276,19 @@ impl QueueCore {
             None => {}
         }
         Ok(answer != ItemAnswer::NotReady)
+    }
+
+    /// The change that puts the item of an effect.
+    pub fn redemption(&self, ticket: Ticket, item: &NewItem, order: Token) -> ItemChange {
+        let put = PutItem {
+            content: item.content.clone(),
+            order,
+            put_by: self.items.cluster().proposer,
+            now_unix_ms: self.runtime().clock.wall_unix_ms(),
+            delay: item.delay,
+            lease: None,
+        };
+        ItemChange::Redeem(ticket, Box::new(put))
     }
 
     /// The tickets whose plans are gone: they reached their register after the plan was dropped.

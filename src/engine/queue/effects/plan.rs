@@ -9,6 +9,7 @@ use crate::kv::{Precondition, Write};
 use crate::queue::value::millis;
 use crate::queue::{ItemContent, Leased, NewItem};
 use crate::types::ids::{GroupName, ItemId, Key, LeaseId, QueueName, ScheduleName};
+use crate::types::ticket::Ticket;
 use crate::types::token::Token;
 
 /// Something that follows an ack. None has a condition, because it happens after the ack has succeeded.
@@ -31,8 +32,9 @@ pub enum EffectStep<'a> {
 }
 
 impl AckEffect {
-    /// `random` becomes the id of an item that has none.
-    pub(super) fn step(&self, random: u128) -> EffectStep<'_> {
+    /// An item without an id gets one from the ticket, so all daemons choose the same.
+    pub(super) fn step(&self, ticket: Ticket) -> EffectStep<'_> {
+        let random = ticket.plan ^ u128::from(ticket.step);
         match self {
             Self::Put(queue, item) => {
                 EffectStep::Put(queue, item.id.clone().unwrap_or_else(|| ItemId::unique(random)), item)

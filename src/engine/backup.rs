@@ -17,6 +17,7 @@ use crate::queue::{ItemBackup, QueueOptions, Queues, Schedule, StuckPlans};
 use crate::runtime::Moment;
 use crate::types::ids::{Key, LockName, QueueName, ScheduleName};
 use crate::types::kind::{KIND_ITEM, KIND_KEY, KIND_LOCK, KIND_SCHEDULE};
+use crate::types::level::Level;
 use crate::types::token::Token;
 
 /// How long a step of an export is tried. A long export should outlast the failure of a node.
@@ -122,13 +123,16 @@ impl Backups {
     /// Stores the records that the cluster lacks; with `overwrite`, all keys and settings.
     ///
     /// # Errors
-    /// The first [`RegisterError`]. Other records may be stored. It is safe to repeat the call.
+    /// The first [`RegisterError`]. Other records may be stored, unless the level is too low for one. It is safe to repeat the call.
     pub async fn import(
         &self,
         records: Vec<BackupRecord>,
         overwrite: bool,
         deadline: Moment,
     ) -> Result<Vec<Restored>, RegisterError> {
+        for record in &records {
+            self.check_level(record, deadline).await?;
+        }
         // An item would create its queue with default settings.
         let (items, others): (Vec<_>, Vec<_>) = records
             .into_iter()
@@ -139,6 +143,22 @@ impl Backups {
             results.extend(imports.buffer_unordered(AT_ONCE).try_collect::<Vec<_>>().await?);
         }
         Ok(results)
+    }
+
+    async fn check_level(&self, record: &BackupRecord, deadline: Moment) -> Result<(), RegisterError> {
+        let needs_workflows = match record {
+            BackupRecord::Queue(_, options) => return self.queues.check_settings(options, deadline).await,
+            BackupRecord::Item(_, ItemBackup { view, .. }) => {
+                view.content.group.is_some() || view.result.is_some()
+            }
+            BackupRecord::Schedule(..) => true,
+            BackupRecord::HighestToken(_) | BackupRecord::Lock(..) | BackupRecord::Key(..) => false,
+        };
+        if needs_workflows {
+            self.locks.registers().require(Level::WORKFLOWS, deadline).await
+        } else {
+            Ok(())
+        }
     }
 
     async fn import_one(

@@ -176,3 +176,12 @@ fn token_file_is_private_and_never_overwritten() {
     assert_eq!(std::fs::read_to_string(&file).unwrap(), token);
     assert_eq!(majorityd_token(&["--hash", path]).1, out);
 }
+
+#[test]
+fn import_without_the_right_stops_and_blames_no_line() {
+    let stage = Stage::new();
+    let file = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/released/data/backup-1fd34dd.jsonl");
+    let (code, out, err) = stage.run(&["import", file], &[TRUST, ("MAJORITYD_TOKEN_FILE", "token")]);
+    assert_eq!((code, out.as_str()), (1, "Records: 0 stored, 0 existed already, 0 expired.\n"), "{err}");
+    assert_eq!(err.matches("ACCESS_DENIED").count(), 1, "{err}");
+}

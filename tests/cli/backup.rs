@@ -1,6 +1,8 @@
 //! `majorityd export` and `majorityd import`.
 
 use std::fs;
+use std::io::Write as _;
+use std::process::{Command, Stdio};
 
 use serde_json::{Value, json};
 
@@ -20,6 +22,20 @@ fn import(daemon: &InProcess, text: impl AsRef<[u8]>, flags: &[&str]) -> (i32, S
     fs::write(&file, text).unwrap();
     let (code, out, err) = told(daemon.command(&["import"]).arg(file.path()).args(flags).output().unwrap());
     (code, out + &err)
+}
+
+/// The same through a pipe.
+fn piped(mut command: Command, text: &str) -> (i32, String) {
+    let mut child = command.stdin(Stdio::piped()).spawn().unwrap();
+    child.stdin.take().unwrap().write_all(text.as_bytes()).unwrap();
+    crate::printed(child.wait_with_output().unwrap())
+}
+
+/// A backup with a checksum, of the keys `a` and `b`.
+fn backup_of_two_keys() -> String {
+    let daemon = daemon();
+    assert_eq!(import(&daemon, file_of(&[key("a", "19"), key("b", "7")]), &[]).0, 0);
+    told(daemon.command(&["export"]).output().unwrap()).1
 }
 
 /// The exported keys, queues and items, without what an import changes. Of a time only the day is left.
@@ -195,8 +211,8 @@ fn damaged_line_is_named_and_those_before_it_are_imported() {
     let cases: [(&[u8], &str); 9] = [
         (br#"{"key":{"name":"x","te"#, "line 4: the JSON is damaged"),
         (b"{\"key\":{\"name\":\"\xff\"}}", "line 4: the JSON is damaged"),
-        (br#"{"key":{"name":"x","version":"secret"}}"#, "line 4: the field before column"),
-        (br#"{"key":{"name":"x","text":"","colour":1}}"#, "line 4: the field before column"),
+        (br#"{"key":{"name":"x","version":"secret"}}"#, "line 4: `key.version` must be"),
+        (br#"{"key":{"name":"x","text":"","colour":1}}"#, "line 4: the field \"key.colour\" is unknown"),
         (br#"{"key":{"name":"","text":""}}"#, "line 4: name"),
         (br#"{"highestToken":"9007199254740991"}"#, "line 4: highest_token"),
         (b"{}", "line 4: record is missing"),
@@ -220,6 +236,82 @@ fn damaged_line_is_named_and_those_before_it_are_imported() {
     ] {
         assert!(matches!(import(&daemon, text, &[]), (1, text) if text.contains(expected)), "{expected}");
     }
+}
+
+#[test]
+fn bad_lines_are_named_and_all_others_are_imported() {
+    let daemon = daemon();
+    let mut records: Vec<Value> = (0..40).map(|number| key(&format!("{number:02}"), "")).collect();
+    let good = comparable([&records[1..7], &records[9..30], &records[31..39]].concat());
+    records[0] = key("a\n", "");
+    records[7] = json!({"key": {"name": "late", "text": "", "expireTime": "2026-12-25 18:39:39Z"}});
+    records[8] = item("i", "READY", json!({}));
+    records[30] = json!({"key": {"name": "ahead", "text": "", "version": "9007199254740991"}});
+    records[39] =
+        json!({"schedule": {"name": "s", "queue": "q", "cron": "0 3 * * *", "zone": "Mars/Olympus"}});
+    let (code, text) = import(&daemon, file_of(&records), &[]);
+    assert_eq!((code, exported(&daemon, &[])), (1, good), "{text}");
+    let mut rest = text.as_str();
+    for expected in [
+        "Records: 35 stored, 0 existed already, 0 expired, 5 left out.",
+        "line 2: name",
+        r#"Left out: the key "a\n"."#,
+        "line 9: `key.expireTime` must be a time",
+        "line 10: payload is missing",
+        r#"Left out: the item "i" of the queue "q"."#,
+        "line 32: version is",
+        r#"Left out: the key "ahead"."#,
+        "line 41: zone",
+        r#"Left out: the schedule "s"."#,
+        "--edited",
+    ] {
+        rest = rest.split_once(expected).unwrap_or_else(|| panic!("{expected} is missing in {text}")).1;
+    }
+    let (code, text) = import(&daemon, file_of(&records), &["--output", "json"]);
+    let summary: Value = serde_json::Deserializer::from_str(&text).into_iter().next().unwrap().unwrap();
+    assert_eq!((code, &summary["leftOutLines"]), (1, &json!([2, 9, 10, 32, 41])));
+}
+
+#[test]
+fn changed_file_is_imported_only_on_request() {
+    let backup = backup_of_two_keys();
+    let without =
+        |part: &str| backup.split_inclusive('\n').filter(|line| !line.contains(part)).collect::<String>();
+    for (text, problem, code_if_edited, keys) in [
+        (backup.replace(r#""19""#, r#""91""#), "does not match", 0, vec![key("a", "91"), key("b", "7")]),
+        (without(r#""name":"a""#), "had 4 records, but the file has 3", 0, vec![key("b", "7")]),
+        (without(r#""end""#), "incomplete", 1, vec![key("a", "19"), key("b", "7")]),
+    ] {
+        let daemon = daemon();
+        for (code, said) in [import(&daemon, &text, &[]), piped(daemon.command(&["import", "-"]), &text)] {
+            let is_clear =
+                [problem, "Nothing is imported", "--edited"].iter().all(|part| said.contains(part));
+            assert!(code == 1 && is_clear, "{problem}: {said}");
+        }
+        assert_eq!(exported(&daemon, &[]), [] as [Value; 0], "{problem}");
+        let (code, said) = piped(daemon.command(&["import", "-", "--edited"]), &text);
+        assert_eq!((code, exported(&daemon, &[])), (code_if_edited, keys), "{said}");
+    }
+}
+
+#[test]
+fn pipe_is_checked_afterwards_if_there_is_no_folder_for_its_copy() {
+    let (daemon, backup, folder) = (daemon(), backup_of_two_keys(), tempfile::tempdir().unwrap());
+    for (text, expected) in [(backup.clone(), 0), (backup.replace(r#""19""#, r#""91""#), 1)] {
+        let mut command = daemon.command(&["import", "-"]);
+        command.env("TMPDIR", folder.path().join("missing"));
+        let (code, said) = piped(command, &text);
+        assert!(code == expected && said.contains("TMPDIR"), "{said}");
+    }
+    assert_eq!(exported(&daemon, &[]), [key("a", "19"), key("b", "7")]);
+}
+
+#[test]
+fn removed_line_of_a_file_without_a_checksum_needs_no_new_count() {
+    let (daemon, records) = (daemon(), [key("a", ""), key("b", "")]);
+    let text = file_of(&records).replace(&records[0].to_string(), "");
+    assert!(matches!(import(&daemon, &text, &[]), (1, said) if said.contains("add --edited")));
+    assert_eq!(import(&daemon, &text, &["--edited"]).0, 0);
 }
 
 #[test]

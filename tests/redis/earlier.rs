@@ -296,6 +296,24 @@ async fn level_is_raised_after_an_upgrade() {
 }
 
 #[tokio::test]
+async fn import_leaves_out_only_what_the_level_forbids() {
+    let (servers, ..) = restored(FORMAT_6);
+    let daemon = DaemonProcess::start(&addresses(&servers), NAME).await;
+    assert_eq!(ask(&daemon, &["status", "--wait", "60s"]).0, Some(0));
+    let file = tempfile::NamedTempFile::new().unwrap();
+    let lines = [
+        json!({"backup": {"format": 1}}),
+        json!({"key": {"name": "before", "text": ""}}),
+        json!({"item": {"queue": "q", "id": "i", "state": "ITEM_STATE_READY", "text": "", "group": "g"}}),
+        json!({"key": {"name": "after", "text": ""}}),
+        json!({"end": {"records": 3}}),
+    ];
+    std::fs::write(&file, lines.map(|line| line.to_string()).join("\n")).unwrap();
+    let summary = "Records: 2 stored, 0 existed already, 0 expired, 1 left out.\n";
+    assert_eq!(ask(&daemon, &["import", file.path().to_str().unwrap()]), (Some(1), summary.to_owned()));
+}
+
+#[tokio::test]
 async fn no_lock_is_granted_early_if_the_servers_restarted() {
     let (mut servers, ..) = restored(FORMAT_4);
     servers.iter_mut().for_each(|server| server.restart(Data::Kept));

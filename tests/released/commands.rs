@@ -13,7 +13,7 @@ use majorityd::proto::v1;
 use serde_json::{Value, json};
 
 #[path = "../support/in_process.rs"]
-mod in_process;
+pub mod in_process;
 use in_process::{InProcess, told};
 
 /// The files `KIND-COMMIT.txt` of all releases: their names and texts.

@@ -9,12 +9,12 @@ use clap::{Args, ValueEnum};
 use serde_json::json;
 use tonic::{Request, Status};
 
-use super::format::{FORMAT, Frame, write_line};
+use super::format::BackupWriter;
 use super::progress::RecordCounter;
 use crate::cli::connect::ClientFlags;
 use crate::cli::exit_code::{EXIT_FAILURE, EXIT_OK};
 use crate::cli::failure::Failed;
-use crate::cli::output::{Output, dynamic, print_json, print_line};
+use crate::cli::output::{Output, print_json, print_line};
 use crate::client::{CALL_TIMEOUT, Connection, Daemons};
 use crate::proto::v1;
 use crate::proto::v1::backup_service_client::BackupServiceClient;
@@ -132,13 +132,11 @@ impl ExportArgs {
             client.export(request.into_inner()).await
         };
         let mut stream = daemons.ask(Daemons::backup, message, CALL_TIMEOUT, call).await?;
-        let (mut out, mut counter, mut records) = (BufWriter::new(out), RecordCounter::new(), 0);
+        let mut counter = RecordCounter::new();
         let is_shown = self.file == Path::new("-") && io::stdout().is_terminal();
         let now = UNIX_EPOCH + Duration::from_millis(system::runtime().clock.wall_unix_ms());
-        write_line(
-            &mut out,
-            &Frame::Backup { format: FORMAT, time: humantime::format_rfc3339_seconds(now).to_string() },
-        )?;
+        let time = humantime::format_rfc3339_seconds(now).to_string();
+        let mut backup = BackupWriter::begin(BufWriter::new(out), time)?;
         // Only the last message proves the end: a stream may also be cut off without an error.
         let mut is_last = false;
         while !is_last {
@@ -149,14 +147,11 @@ impl ExportArgs {
             is_last = response.last;
             let record = response.record.filter(|record| record.record.is_some());
             let record = record.ok_or_else(|| Status::failed_precondition("the daemon has data that this command does not know: use the daemon's version of majorityd"))?;
-            write_line(&mut out, &dynamic(&record))?;
-            records += 1;
+            backup.add(&record)?;
             if !is_shown {
-                counter.show(records);
+                counter.show(backup.records);
             }
         }
-        write_line(&mut out, &Frame::End { records })?;
-        out.flush()?;
-        Ok(records)
+        Ok(backup.end()?)
     }
 }

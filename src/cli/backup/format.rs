@@ -1,132 +1,269 @@
-//! The lines of a backup file: a header, the records, and an end that counts them. `docs/guides/backup.md`
-//! describes them for users.
+//! The lines of a backup file: a header, the records, and an end with their number and a checksum.
+//! `docs/guides/backup.md` describes them for users.
 
 use std::io::{self, BufRead, Read as _, Write};
 
-use prost_reflect::{DynamicMessage, MessageDescriptor, ReflectMessage as _};
+use ring::digest::{Context, SHA256};
 use serde::{Deserialize, Serialize};
 
+use super::line;
 use crate::cli::output::dynamic;
+use crate::client::text::BYTE_ORDER_MARK;
 use crate::proto::v1;
 use crate::types::limits;
 
 /// Changes only if later versions can't keep the meaning of a field.
-pub(super) const FORMAT: u32 = 1;
+const FORMAT: u32 = 1;
 /// JSON needs up to six characters for a byte of text.
 const LINE_BYTES_MAX: u64 = 7 * limits::VALUE_BYTES_CEILING as u64;
 
-/// The first line and the last one.
+/// The first line and the last one. Version `1fd34dd` writes no checksum, and ignores both of its fields.
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
-pub(super) enum Frame {
+enum Frame {
     Backup {
         format: u32,
         #[serde(default)]
         time: String,
+        /// Announces the field of the end, so that a file that has lost it does not pass as one without.
+        checksum: Option<String>,
     },
     End {
         records: u64,
+        sha256: Option<String>,
     },
 }
 
-pub(super) fn write_line(out: &mut impl Write, line: &impl Serialize) -> io::Result<()> {
-    serde_json::to_writer(&mut *out, line)?;
-    out.write_all(b"\n")
+/// Of all lines before the end, each with LF and without other white space around it. So it stays the same if
+/// another system converts the line ends.
+#[derive(Clone)]
+struct Checksum(Context);
+
+impl Checksum {
+    fn of(header: &[u8]) -> Self {
+        let mut checksum = Self(Context::new(&SHA256));
+        checksum.add(header);
+        checksum
+    }
+
+    fn add(&mut self, line: &[u8]) {
+        self.0.update(line);
+        self.0.update(b"\n");
+    }
+
+    fn hex(&self) -> String {
+        self.0.clone().finish().as_ref().iter().map(|byte| format!("{byte:02x}")).collect()
+    }
 }
 
-/// Reads the records of a file.
+/// Writes the lines of one backup.
+pub(super) struct BackupWriter<W> {
+    out: W,
+    checksum: Checksum,
+    pub(super) records: u64,
+}
+
+impl<W: Write> BackupWriter<W> {
+    pub(super) fn begin(mut out: W, time: String) -> io::Result<Self> {
+        let header = Frame::Backup { format: FORMAT, time, checksum: Some("sha256".to_owned()) };
+        let checksum = Checksum::of(&write_line(&mut out, &header)?);
+        Ok(Self { out, checksum, records: 0 })
+    }
+
+    pub(super) fn add(&mut self, record: &v1::BackupRecord) -> io::Result<()> {
+        self.checksum.add(&write_line(&mut self.out, &dynamic(record))?);
+        self.records += 1;
+        Ok(())
+    }
+
+    /// Returns the number of records.
+    pub(super) fn end(mut self) -> io::Result<u64> {
+        write_line(&mut self.out, &Frame::End { records: self.records, sha256: Some(self.checksum.hex()) })?;
+        self.out.flush()?;
+        Ok(self.records)
+    }
+}
+
+/// Returns the line without its end.
+fn write_line(out: &mut impl Write, line: &impl Serialize) -> io::Result<Vec<u8>> {
+    let text = serde_json::to_vec(line)?;
+    out.write_all(&text)?;
+    out.write_all(b"\n")?;
+    Ok(text)
+}
+
+/// Why the rest of a file can't be read.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum FileError {
+    #[error("can't read line {0}: {1}")]
+    Read(u64, io::Error),
+    /// With the number of the line.
+    #[error("line {0}: {1}")]
+    Invalid(u64, String),
+    /// The end does not fit the lines before it.
+    #[error("line {0}: {1}")]
+    Changed(u64, String),
+    #[error("the backup is incomplete: it stops after {0} lines, without its `end`")]
+    Incomplete(u64),
+}
+
+/// Finds the lines with records in a file.
 pub(super) struct BackupReader<R> {
     input: R,
-    descriptor: MessageDescriptor,
+    /// Accept any number of records, and any checksum.
+    is_edited: bool,
     /// The number of the line that was read last, from 1.
     pub(super) line: u64,
-    /// The number of records since the header; `None` before a header and after an end.
-    records: Option<u64>,
+    /// `None` before a header and after an end.
+    open: Option<OpenBackup>,
     has_ended: bool,
 }
 
+struct OpenBackup {
+    records: u64,
+    checksum: Checksum,
+    has_checksum: bool,
+}
+
 impl<R: BufRead> BackupReader<R> {
-    pub(super) fn new(input: R) -> Self {
-        let descriptor = dynamic(&v1::BackupRecord::default()).descriptor();
-        Self { input, descriptor, line: 0, records: None, has_ended: false }
+    pub(super) fn new(input: R, is_edited: bool) -> Self {
+        Self { input, is_edited, line: 0, open: None, has_ended: false }
     }
 
-    /// The next record; `None` after a proper end. Several backups may follow each other.
-    ///
-    /// # Errors
-    /// The problem, with the number of the line.
-    pub(super) fn next(&mut self) -> Result<Option<v1::BackupRecord>, String> {
-        loop {
-            let mut line = Vec::new();
-            let read = self.input.by_ref().take(LINE_BYTES_MAX).read_until(b'\n', &mut line);
-            match read.map_err(|error| format!("can't read line {}: {error}", self.line + 1))? {
-                0 if self.has_ended => return Ok(None),
-                0 => {
-                    return Err(format!(
-                        "the backup is incomplete: it stops after {} lines, without its `end`",
-                        self.line
-                    ));
+    /// The text of the next record; `None` after a proper end. Several backups may follow each other.
+    pub(super) fn next(&mut self) -> Result<Option<Vec<u8>>, FileError> {
+        while let Some(text) = self.next_line()? {
+            match (serde_json::from_slice(&text), &mut self.open) {
+                (Ok(Frame::Backup { format: FORMAT, checksum, .. }), None) => {
+                    let has_checksum = checksum.is_some();
+                    self.open = Some(OpenBackup { records: 0, checksum: Checksum::of(&text), has_checksum });
                 }
-                _ => self.line += 1,
+                (Ok(Frame::Backup { format, .. }), None) => {
+                    return Err(self.invalid(format!(
+                        "the backup has format {format}, but this version of majorityd reads format {FORMAT}; \
+                         use a later version"
+                    )));
+                }
+                (Ok(Frame::Backup { .. }), Some(_)) => {
+                    return Err(self.invalid("a backup begins, but the one before has no `end`".to_owned()));
+                }
+                (_, None) => return Err(self.invalid(line::not_a_header(&text))),
+                (Ok(Frame::End { records, sha256 }), Some(open)) => {
+                    open.has_checksum |= sha256.is_some();
+                    if !self.is_edited {
+                        open.check(records, sha256)
+                            .map_err(|problem| FileError::Changed(self.line, problem))?;
+                    }
+                    (self.open, self.has_ended) = (None, true);
+                }
+                (Err(_), Some(open)) => {
+                    open.records += 1;
+                    open.checksum.add(&text);
+                    return Ok(Some(text));
+                }
             }
-            let text = line.strip_prefix("\u{feff}".as_bytes()).unwrap_or(&line).trim_ascii();
-            if !text.is_empty()
-                && let Some(record) =
-                    self.parse(text).map_err(|problem| format!("line {}: {problem}", self.line))?
-            {
-                return Ok(Some(record));
+        }
+        if self.has_ended && self.open.is_none() { Ok(None) } else { Err(FileError::Incomplete(self.line)) }
+    }
+
+    /// Reads up to the end or the first error. Returns that only if it is in a backup with a checksum: no line
+    /// of such a backup can be trusted.
+    pub(super) fn verify(mut self) -> Result<(), FileError> {
+        loop {
+            match self.next() {
+                Ok(Some(_)) => {}
+                Err(error @ FileError::Read(..)) => return Err(error),
+                Err(error) if self.open.as_ref().is_some_and(|open| open.has_checksum) => return Err(error),
+                Ok(None) | Err(_) => return Ok(()),
             }
         }
     }
 
-    fn parse(&mut self, text: &[u8]) -> Result<Option<v1::BackupRecord>, String> {
-        match (serde_json::from_slice(text), self.records) {
-            (Ok(Frame::Backup { format: FORMAT, .. }), None) => {
-                (self.records, self.has_ended) = (Some(0), false)
+    /// The next line that is not empty, without white space around it.
+    fn next_line(&mut self) -> Result<Option<Vec<u8>>, FileError> {
+        loop {
+            let (mut line, number) = (Vec::new(), self.line + 1);
+            let read = self.input.by_ref().take(LINE_BYTES_MAX).read_until(b'\n', &mut line);
+            if read.map_err(|error| FileError::Read(number, error))? == 0 {
+                return Ok(None);
             }
-            (Ok(Frame::Backup { format, .. }), None) => {
-                return Err(format!(
-                    "the backup has format {format}, which needs a later version of majorityd"
-                ));
+            self.line = number;
+            if line.len() as u64 == LINE_BYTES_MAX {
+                return Err(self.invalid(format!("no record is as long as {LINE_BYTES_MAX} bytes")));
             }
-            (Ok(Frame::Backup { .. }), Some(_)) => {
-                return Err("a backup begins, but the one before has no `end`".to_owned());
-            }
-            (_, None) if text.starts_with(&[0xff, 0xfe]) => {
-                return Err("the file is UTF-16; convert it to UTF-8".to_owned());
-            }
-            (_, None) => {
-                return Err(
-                    "this is not the first line of a backup; a compressed file must be unpacked first"
-                        .to_owned(),
-                );
-            }
-            (Ok(Frame::End { records }), Some(found)) if records == found => {
-                (self.records, self.has_ended) = (None, true)
-            }
-            (Ok(Frame::End { records }), Some(found)) => {
-                return Err(format!("the backup had {records} records, but the file has {found}"));
-            }
-            (Err(_), Some(found)) => {
-                self.records = Some(found + 1);
-                return self.record(text).map(Some);
+            let text = line.strip_prefix(BYTE_ORDER_MARK).unwrap_or(&line).trim_ascii();
+            if !text.is_empty() {
+                return Ok(Some(text.to_vec()));
             }
         }
-        Ok(None)
     }
 
-    fn record(&self, text: &[u8]) -> Result<v1::BackupRecord, String> {
-        let mut json = serde_json::Deserializer::from_slice(text);
-        let message = DynamicMessage::deserialize(self.descriptor.clone(), &mut json)
-            .and_then(|message| json.end().map(|()| message));
-        // The parser's messages quote values, which may be secret.
-        let message = message.map_err(|error| match error.is_data() {
-            true => format!(
-                "the field before column {} is invalid, or needs a later version of majorityd",
-                error.column()
-            ),
-            false => format!("the JSON is damaged at column {}", error.column()),
-        })?;
-        message.transcode_to().map_err(|error| error.to_string())
+    fn invalid(&self, problem: String) -> FileError {
+        FileError::Invalid(self.line, problem)
+    }
+}
+
+impl OpenBackup {
+    /// Compares the lines so far with what the end says.
+    fn check(&self, records: u64, sha256: Option<String>) -> Result<(), String> {
+        if records != self.records {
+            return Err(format!("the backup had {records} records, but the file has {}", self.records));
+        }
+        match sha256 {
+            Some(stated) if stated != self.checksum.hex() => {
+                Err("the checksum in `end.sha256` does not match the lines before it".to_owned())
+            }
+            None if self.has_checksum => Err("the checksum in `end.sha256` is missing".to_owned()),
+            Some(_) | None => Ok(()),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::proto::v1::backup_record::Record;
+
+    fn backup() -> Vec<u8> {
+        let mut file = Vec::new();
+        let mut writer = BackupWriter::begin(&mut file, "2025-01-01T03:00:00Z".to_owned()).unwrap();
+        for token in [41, 42] {
+            writer.add(&v1::BackupRecord { record: Some(Record::HighestToken(token)) }).unwrap();
+        }
+        assert_eq!(writer.end().unwrap(), 2);
+        file
+    }
+
+    /// Whether an import would store a record.
+    fn is_imported(file: &[u8]) -> bool {
+        BackupReader::new(file, false).verify().is_ok()
+            && matches!(BackupReader::new(file, false).next(), Ok(Some(_)))
+    }
+
+    #[test]
+    fn any_flipped_bit_and_any_cut_is_found() {
+        let file = backup();
+        assert!(is_imported(&file));
+        // The last byte only ends the last line.
+        for at in 0..file.len() - 1 {
+            assert!(!is_imported(&file[..at]), "cut after {at} bytes");
+            for bit in 0..8 {
+                let mut damaged = file.clone();
+                damaged[at] ^= 1 << bit;
+                assert!(!is_imported(&damaged), "{}", String::from_utf8_lossy(&damaged));
+            }
+        }
+    }
+
+    #[test]
+    fn checksum_ignores_how_lines_end() {
+        let text = String::from_utf8(backup()).unwrap();
+        for saved in [
+            format!("\u{feff}{}", text.replace('\n', "\r\n\r\n")),
+            text.trim_end().to_owned(),
+            text.repeat(2),
+        ] {
+            assert!(is_imported(saved.as_bytes()), "{saved}");
+        }
     }
 }

@@ -1,22 +1,26 @@
 //! `majorityd import`.
 
-use std::fs::File;
-use std::io::{self, BufRead, BufReader};
-use std::path::{Path, PathBuf};
+use std::collections::HashSet;
+use std::io::{BufRead, BufReader, Read};
+use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::Args;
 use prost::Message as _;
 use tonic::{Code, Status};
 
-use super::format::BackupReader;
+use super::format::{BackupReader, FileError};
+use super::line::{self, quoted};
 use super::progress::RecordCounter;
+use super::source;
 use crate::cli::connect::ClientFlags;
 use crate::cli::exit_code::{EXIT_FAILURE, EXIT_OK, EXIT_TRY_LATER, EXIT_UNAVAILABLE, EXIT_USAGE};
-use crate::cli::failure::{exit_code, explain};
-use crate::cli::output::{Output, print_line, print_message};
+use crate::cli::failure::{describe, exit_code, explain, reason, reason_name};
+use crate::cli::output::{Output, json_of, print_json, print_line};
 use crate::client::{Connection, Daemons};
+use crate::grpc::reason::Reason;
 use crate::proto::v1;
+use crate::proto::v1::backup_record::Record;
 use crate::proto::v1::backup_service_client::BackupServiceClient;
 use crate::runtime::system;
 use crate::types::limits;
@@ -34,10 +38,11 @@ const RETRY_PAUSE: Duration = Duration::from_secs(1);
 Examples:
   majorityd import backup.jsonl
   gunzip < billing.jsonl.gz | majorityd import - --overwrite
+  grep -v '\"queue\":\"spam\"' backup.jsonl | majorityd import - --edited
 
 Exit codes:
   0   the whole backup is imported
-  1   a line is damaged or refused, or the backup is incomplete; the lines before it are imported
+  1   the file is damaged or incomplete, or lines are left out; the messages say what is imported
   64  invalid command line
   69  no daemon answers, or it has no quorum
   75  the cluster is full or overloaded")]
@@ -48,6 +53,10 @@ pub struct ImportArgs {
     /// Also replace keys, queue settings and schedules that exist
     #[arg(long)]
     overwrite: bool,
+
+    /// Import a file that was changed or cut off: ignore its checksum and its number of records
+    #[arg(long)]
+    edited: bool,
 
     /// The daemons to call.
     #[command(flatten)]
@@ -67,96 +76,204 @@ struct Import {
     daemons: Daemons,
     overwrite: bool,
     total: v1::ImportResponse,
+    /// The numbers of the lines that are not imported.
+    left_out: Vec<u64>,
+    /// The reasons whose advice was printed.
+    advised: HashSet<Option<String>>,
+    counter: RecordCounter,
 }
 
 impl ImportArgs {
     /// Runs the command. Returns the exit code.
     pub async fn run(self) -> u8 {
-        let input: Box<dyn BufRead> = match (self.file != Path::new("-")).then(|| File::open(&self.file)) {
-            None => Box::new(io::stdin().lock()),
-            Some(Ok(file)) => Box::new(BufReader::new(file)),
-            Some(Err(error)) => {
+        let file = match source::open(&self.file) {
+            Ok(file) => file,
+            Err(error) => {
                 eprintln!("majorityd: can't read {:?}: {error}", self.file);
                 return EXIT_FAILURE;
             }
         };
         let mut import = match self.client.connect() {
-            Ok(client) => {
-                Import { daemons: client.daemons(), overwrite: self.overwrite, total: Default::default() }
-            }
+            Ok(client) => Import::new(client.daemons(), self.overwrite),
             Err(code) => return code,
         };
-        let result = import.all(BackupReader::new(input)).await;
-        let v1::ImportResponse { stored, existing, expired, done } = import.total;
-        match self.output {
-            Output::Json => print_message(&import.total),
-            Output::Text => {
-                print_line(&format!(
-                    "Records: {stored} stored, {existing} existed already, {expired} expired."
-                ));
-                if done > 0 {
-                    print_line(&format!(
-                        "Items that are done since the backup, and are not delivered again: {done}."
-                    ));
-                }
+        let input = if self.edited { Ok(Box::new(file) as Box<dyn Read>) } else { source::verified(file) };
+        let result = match input {
+            Ok(input) => import.all(BackupReader::new(BufReader::new(input), self.edited)).await,
+            Err(error) => Err(unverified(&error)),
+        };
+        import.counter.clear();
+        import.print_summary(self.output);
+        if !import.left_out.is_empty() {
+            eprintln!(
+                "majorityd: the lines that are named above are not imported\n  Remove the cause, and run the command \
+                 again; that is safe. If you change the file, add --edited."
+            );
+        }
+        match result {
+            Ok(()) if import.left_out.is_empty() => EXIT_OK,
+            Ok(()) => EXIT_FAILURE,
+            Err((code, message)) => {
+                eprintln!("majorityd: {message}");
+                code
             }
         }
-        let Err((code, message)) = result else { return EXIT_OK };
-        eprintln!(
-            "majorityd: {message}\n  All earlier lines are imported. It is safe to run the command again."
-        );
-        code
+    }
+}
+
+/// For an error that was found before the import began.
+fn unverified(error: &FileError) -> Failure {
+    let advice = match error {
+        FileError::Read(..) => "",
+        FileError::Changed(..) => {
+            " If you have edited the file, add --edited. Otherwise it is damaged: use another copy."
+        }
+        FileError::Incomplete(_) | FileError::Invalid(..) => {
+            " Use another copy, or add --edited to import the lines up to there without a check."
+        }
+    };
+    (EXIT_FAILURE, format!("{error}\n  Nothing is imported.{advice}"))
+}
+
+/// Whether a record in the request may be the cause, so that the others can be imported without it.
+fn is_refusal(status: &Status) -> bool {
+    matches!(exit_code(status), EXIT_USAGE | EXIT_FAILURE) || reason(status) == Some(Reason::UnreadableRecord)
+}
+
+/// Names a record for people.
+fn subject_of(record: &v1::BackupRecord) -> String {
+    match &record.record {
+        Some(Record::HighestToken(_)) => "the highest token".to_owned(),
+        Some(Record::Lock(lock)) => format!("the token of the lock {}", quoted(&lock.name)),
+        Some(Record::Key(key)) => format!("the key {}", quoted(&key.name)),
+        Some(Record::Queue(queue)) => format!("the settings of the queue {}", quoted(&queue.name)),
+        Some(Record::Item(item)) => {
+            format!("the item {} of the queue {}", quoted(&item.id), quoted(&item.queue))
+        }
+        Some(Record::Schedule(schedule)) => format!("the schedule {}", quoted(&schedule.name)),
+        None => "this line".to_owned(),
     }
 }
 
 impl Import {
+    fn new(daemons: Daemons, overwrite: bool) -> Self {
+        let (total, left_out, advised) = Default::default();
+        Self { daemons, overwrite, total, left_out, advised, counter: RecordCounter::new() }
+    }
+
+    fn print_summary(&self, output: Output) {
+        let v1::ImportResponse { stored, existing, expired, done } = self.total;
+        if output == Output::Json {
+            let mut summary = json_of(&self.total);
+            summary["leftOutLines"] = self.left_out.clone().into();
+            return print_json(&summary);
+        }
+        let left_out = match self.left_out.len() {
+            0 => String::new(),
+            count => format!(", {count} left out"),
+        };
+        print_line(&format!(
+            "Records: {stored} stored, {existing} existed already, {expired} expired{left_out}."
+        ));
+        if done > 0 {
+            print_line(&format!(
+                "Items that are done since the backup, and are not delivered again: {done}."
+            ));
+        }
+    }
+
     async fn all(&mut self, mut reader: BackupReader<impl BufRead>) -> Result<(), Failure> {
-        let (mut batch, mut bytes, mut counter) = (Vec::new(), 0, RecordCounter::new());
+        let (mut batch, mut bytes) = (Vec::new(), 0);
         loop {
-            let record = match reader.next() {
-                Ok(Some(record)) => record,
+            let text = match reader.next() {
+                Ok(Some(text)) => text,
                 end => {
                     self.batch(&batch).await?;
-                    return end.map(drop).map_err(|problem| (EXIT_FAILURE, problem));
+                    return end.map(drop).map_err(|error| self.unreadable(&error));
                 }
             };
-            bytes += record.encoded_len();
-            batch.push((reader.line, record));
-            if bytes >= BATCH_BYTES || batch.len() == limits::BATCH_ITEMS_MAX {
+            let problem = match line::record(&text) {
+                Ok(record) => {
+                    bytes += record.encoded_len();
+                    batch.push((reader.line, record));
+                    None
+                }
+                Err(problem) => Some(problem),
+            };
+            // The lines before a damaged one go first, so that the messages are in the order of the file.
+            if problem.is_some() || bytes >= BATCH_BYTES || batch.len() == limits::BATCH_ITEMS_MAX {
                 self.batch(&std::mem::take(&mut batch)).await?;
                 bytes = 0;
-                counter.show(self.total.stored + self.total.existing + self.total.expired);
+                self.counter.show(self.total.stored + self.total.existing + self.total.expired);
+            }
+            if let Some(problem) = problem {
+                self.leave_out(reader.line, &problem, "this line");
             }
         }
     }
 
-    /// Imports lines. If the daemon refuses them, halves them until it finds the line to blame.
+    /// Imports lines. If the daemon refuses them, halves them until it has found all lines to blame.
     async fn batch(&mut self, lines: &[Line]) -> Result<(), Failure> {
-        let (mut rest, mut count) = (lines, lines.len());
-        while let Some((line, _)) = rest.first() {
-            let (some, others) = rest.split_at(count.min(rest.len()));
-            let Err(status) = self.send(some).await else {
-                rest = others;
-                continue;
-            };
-            let (code, explained) = (exit_code(&status), explain(&status, self.daemons.address()));
-            match (code, some.len()) {
-                (EXIT_USAGE | EXIT_FAILURE, 1) => {
-                    return Err((
-                        EXIT_FAILURE,
-                        format!("line {line}: {}", explained.replace("records[0].", "")),
-                    ));
-                }
-                (EXIT_USAGE | EXIT_FAILURE, _) => count = some.len() / 2,
-                _ => {
-                    return Err((
-                        code,
-                        format!("some records from line {line} on are not imported: {explained}"),
-                    ));
-                }
+        let mut parts = vec![lines];
+        while let Some(part) = parts.pop() {
+            let Some((first, record)) = part.first() else { continue };
+            let Err(status) = self.send(part).await else { continue };
+            if !is_refusal(&status) {
+                return Err(self.stopped(*first, &status));
             }
+            // If the daemon also refuses no records at all, the cause is in no line: a wrong token, for example.
+            if part.len() == lines.len() {
+                self.send(&[]).await.map_err(|status| self.stopped(*first, &status))?;
+            }
+            if part.len() > 1 {
+                let (front, back) = part.split_at(part.len() / 2);
+                parts.extend([back, front]);
+                continue;
+            }
+            let text = if self.advised.insert(reason_name(&status)) { explain } else { describe };
+            let problem = text(&status, self.daemons.address()).replace("records[0].", "");
+            self.leave_out(*first, &problem, &subject_of(record));
         }
         Ok(())
+    }
+
+    fn leave_out(&mut self, line: u64, problem: &str, subject: &str) {
+        self.counter.clear();
+        eprintln!("majorityd: line {line}: {problem}\n  Left out: {subject}.");
+        self.left_out.push(line);
+    }
+
+    /// For an error of the daemon that ends the import.
+    fn stopped(&self, line: u64, status: &Status) -> Failure {
+        let code = if is_refusal(status) { EXIT_FAILURE } else { exit_code(status) };
+        let (explained, progress) = (explain(status, self.daemons.address()), self.progress());
+        let message = format!("some records from line {line} on are not imported: {explained}\n  {progress}");
+        (code, format!("{message} It is safe to run the command again."))
+    }
+
+    /// For an error in the file that ends the import.
+    fn unreadable(&self, error: &FileError) -> Failure {
+        if self.total == v1::ImportResponse::default() {
+            return (EXIT_FAILURE, format!("{error}\n  Nothing is imported."));
+        }
+        let advice = match error {
+            FileError::Changed(..) => {
+                "If you have edited the file, add --edited. Otherwise use another copy."
+            }
+            FileError::Read(..) | FileError::Invalid(..) | FileError::Incomplete(_) => {
+                "It is safe to run the command again."
+            }
+        };
+        (EXIT_FAILURE, format!("{error}\n  {} {advice}", self.progress()))
+    }
+
+    fn progress(&self) -> &'static str {
+        let v1::ImportResponse { stored, existing, expired, .. } = self.total;
+        match (stored + existing + expired, self.left_out.len()) {
+            (0, _) => "No earlier line is imported.",
+            (_, 0) => "All earlier lines are imported.",
+            (_, _) => "The other earlier lines are imported.",
+        }
     }
 
     async fn send(&mut self, lines: &[Line]) -> Result<(), Status> {
@@ -168,6 +285,7 @@ impl Import {
         let may_pass = |status: &Status| {
             matches!(exit_code(status), EXIT_UNAVAILABLE | EXIT_TRY_LATER)
                 && status.code() != Code::Unimplemented
+                && !is_refusal(status)
         };
         let (clock, mut retries) = (system::runtime().clock, 0);
         let answer = loop {

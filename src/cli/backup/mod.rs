@@ -3,7 +3,9 @@
 mod export;
 mod format;
 mod import;
+mod line;
 mod progress;
+mod source;
 
 pub use export::ExportArgs;
 pub use import::ImportArgs;

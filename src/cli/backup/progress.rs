@@ -27,12 +27,17 @@ impl RecordCounter {
             eprint!("\rrecords so far: {records}");
         }
     }
+
+    /// Makes room for a message.
+    pub(super) fn clear(&self) {
+        if self.due.is_some() {
+            eprint!("\r\x1b[K");
+        }
+    }
 }
 
 impl Drop for RecordCounter {
     fn drop(&mut self) {
-        if self.due.is_some() {
-            eprint!("\r\x1b[K");
-        }
+        self.clear();
     }
 }

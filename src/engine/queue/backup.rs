@@ -16,7 +16,6 @@ use crate::consensus::register::backup::Restored;
 use crate::kv::KeyBackup;
 use crate::runtime::Moment;
 use crate::types::ids::{ItemId, Key, QueueName};
-use crate::types::level::Level;
 use crate::types::ticket::Ticket;
 
 /// How many queues are read at a time.
@@ -95,6 +94,15 @@ impl Queues {
         Ok(core.keys.export(key, writes.collect(), deadline).await?.0)
     }
 
+    /// Refuses settings that the level of the cluster does not allow.
+    pub(crate) async fn check_settings(
+        &self,
+        options: &QueueOptions,
+        deadline: Moment,
+    ) -> Result<(), RegisterError> {
+        self.core.options.check_level(options, deadline).await
+    }
+
     pub(crate) async fn import_settings(
         &self,
         queue: &QueueName,
@@ -102,7 +110,6 @@ impl Queues {
         overwrite: bool,
         deadline: Moment,
     ) -> Result<Restored, RegisterError> {
-        self.core.options.check_level(&options, deadline).await?;
         let is_stored = self.core.options.restore(queue, options.clone(), overwrite, deadline).await?;
         self.core.watch_expiry(queue, &options, deadline).await;
         Ok(if is_stored { Restored::Stored } else { Restored::Existing })
@@ -119,9 +126,6 @@ impl Queues {
         }
         let core = &self.core;
         let (group, order) = (backup.view.content.group.clone(), backup.order);
-        if group.is_some() || backup.view.result.is_some() {
-            core.items.require(Level::WORKFLOWS, deadline).await?;
-        }
         let group = group.filter(|_| !matches!(backup.view.state, ItemState::Dead | ItemState::Done));
         core.options.of_created(queue, deadline).await?;
         let (name, token) = (name_of(queue, &backup.view.id), backup.order.max(backup.view.token));

@@ -1,0 +1,34 @@
+//! Files that `majorityd export` of released versions wrote.
+
+use majorityd::config::Settings;
+
+use crate::commands::in_process::{InProcess, told};
+
+#[test]
+fn backup_of_1fd34dd_is_imported() {
+    let daemon = InProcess::embedded(&Settings::default());
+    let run = |words: &[&str]| {
+        let (code, out, err) = told(daemon.command(words).output().unwrap());
+        assert_eq!((code, err.as_str()), (0, ""), "{words:?}");
+        out
+    };
+    // The done item counts as stored or as expired, depending on today's date.
+    let summary =
+        run(&["import", concat!(env!("CARGO_MANIFEST_DIR"), "/tests/released/data/backup-1fd34dd.jsonl")]);
+    let summaries = ["16 stored, 0 existed already, 0 expired", "15 stored, 0 existed already, 1 expired"];
+    assert!(summaries.iter().any(|counts| summary == format!("Records: {counts}.\n")), "{summary}");
+    assert_eq!([run(&["kv", "get", "text"]), run(&["kv", "get", "grüße"])], ["hello\n", "ü\n"]);
+    for (words, expected) in [
+        (&["kv", "get", "binary"][..], r#""/wA=""#),
+        (&["queue", "item", "mail", "dead"], "no such user"),
+        (&["queue", "item", "later", "delayed"], r#""delayed""#),
+        (&["queue", "stats", "mail"], r#""maxInFlight": 5"#),
+        (&["schedule", "get", "nightly"], "Europe/Berlin"),
+    ] {
+        let json = run(&[words, &["--output", "json"]].concat());
+        assert!(json.contains(expected), "{words:?}: {json}");
+    }
+    run(&["queue", "configure", "mail", "--max-attempts", "2"]);
+    let work = daemon.command(&["queue", "work", "mail", "--drain", "--", "cat"]).output().unwrap();
+    assert_eq!(told(work).1, "urgent,leased,first,second,");
+}

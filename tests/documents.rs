@@ -25,7 +25,7 @@ const CONFIGURATION: &str = include_str!("../docs/reference/configuration.md");
 const SETTINGS: &str = include_str!("../deploy/majorityd.toml");
 
 /// The ports that the documents name. The test replaces each by a free one.
-const PORTS: &[&str] = &["7480", "7481", "6391", "6392", "6393", "6394", "6395", "6396"];
+const PORTS: &[&str] = &["7480", "7481", "7490", "6391", "6392", "6393", "6394", "6395", "6396"];
 
 /// Defines `in_daemon_terminal`, which stops the command that it started before, starts another
 /// one, and waits until a quorum is available. At the end everything is stopped, Redis servers
@@ -164,6 +164,7 @@ fn run(name: &str, document: &str, tools: &[&str]) -> Option<String> {
         .current_dir(sandbox.path())
         .env("PATH", path)
         .env("SANDBOX", sandbox.path())
+        .env("XDG_STATE_HOME", sandbox.path().join("state"))
         .env("MAJORITYD__GRPC__LISTEN", format!("127.0.0.1:{}", ports[0]))
         .env("MAJORITYD__HTTP__LISTEN", format!("127.0.0.1:{}", ports[1]))
         .env("MAJORITYD_ENDPOINT", format!("http://127.0.0.1:{}", ports[0]))
@@ -220,7 +221,15 @@ fn resizing_commands_run() {
 fn backup_commands_run() {
     let guide = include_str!("../docs/guides/backup.md");
     let Some(output) = run("docs/guides/backup.md", guide, &["redis-server"]) else { return };
-    assert_shows(&output, &["restored: hello alice", "the rate is 19", "from the files"]);
+    assert_shows(
+        &output,
+        &[
+            "restored: hello alice",
+            "the rate is 19",
+            "the original has: from the files",
+            "after the move: from the files",
+        ],
+    );
 }
 
 /// All documents, by their path from the top folder.
@@ -347,6 +356,8 @@ fn configuration_lists_every_setting_and_default() {
     let defaults = settings().into_iter().map(|(name, default)| {
         let default = match default {
             _ if name == "nodes.addresses" => "required".to_owned(),
+            // The file is the package's, and says that this is not the default.
+            _ if name == "cluster.founding" => "automatic".to_owned(),
             Some(default) => default,
             None => "–".to_owned(),
         };

@@ -84,6 +84,14 @@ groups:
           summary: Nodes repeatedly fail to join the cluster
           runbook_url: docs/guides/operations.md#majoritydjoinsfail
 
+      - alert: MajoritydNodeJoinsRepeatedly
+        expr: max by (node) (increase(majorityd_node_joins_total[30m])) > 4
+        labels:
+          severity: warning
+        annotations:
+          summary: "Node {{ $labels.node }} joins the cluster again and again"
+          runbook_url: docs/guides/operations.md#majoritydnodejoinsrepeatedly
+
       - alert: MajoritydClockOffset
         expr: abs(majorityd_node_clock_offset_seconds) > 1
         for: 10m

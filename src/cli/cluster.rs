@@ -3,6 +3,7 @@
 use clap::{Args, Subcommand, ValueEnum};
 use tonic::{Request, Response, Status};
 
+use super::adopt::AdoptArgs;
 use super::config_flags::{ConfigFlags, print_problems};
 use super::connect::ClientFlags;
 use super::exit_code::{EXIT_CONFIG, EXIT_FAILURE, EXIT_OK};
@@ -21,11 +22,12 @@ Examples:
   majorityd cluster ls
   majorityd cluster add redis://redis-4:6379
   majorityd cluster bootstrap
+  majorityd cluster adopt --config /etc/majorityd.toml
   majorityd cluster migrate --check --config /etc/majorityd.toml
   majorityd cluster upgrade
 
-docs/guides/installing.md describes `bootstrap`, docs/guides/upgrading.md `migrate` and `upgrade`,
-and docs/guides/resizing.md the other commands.")]
+docs/guides/installing.md describes `bootstrap`, docs/guides/backup.md `adopt`,
+docs/guides/upgrading.md `migrate` and `upgrade`, and docs/guides/resizing.md the other commands.")]
 pub struct ClusterArgs {
     /// The command to run.
     #[command(subcommand)]
@@ -36,16 +38,26 @@ pub struct ClusterArgs {
 enum ClusterCommand {
     #[command(flatten)]
     Nodes(NodesCommand),
-    /// Let a new cluster grant locks at once
+    /// Start a new cluster, and let it grant locks at once
     ///
     /// Run this once after you have started a new cluster. Its servers are empty, and a daemon can't tell
     /// whether they had data before. In case clients still have leases from then, it grants no locks for
     /// as long as a lease can last (5 minutes by default). This command tells it that the servers are new
-    /// and no client has a lease.
+    /// and no client has a lease. A daemon that founds no cluster by itself (cluster.founding), or has
+    /// belonged to one before, founds it now.
     ///
     /// It works at any daemon, and at any time. In a cluster that grants locks already it does nothing.
     /// After a recovery the wait is necessary, and the command refuses to end it.
     Bootstrap(BootstrapArgs),
+    /// Make restored or moved servers a cluster of their own
+    ///
+    /// The servers in nodes.addresses keep their data, and get a new identity with these addresses. Use
+    /// this after you have restored the files of a cluster on other servers, or when most servers were
+    /// lost and their replacements have other addresses. Some may be empty. The command talks to the
+    /// servers directly; daemons with these addresses may be running, and go on by themselves.
+    ///
+    /// The new cluster knows nothing of the old one. If that still runs, both grant the same locks.
+    Adopt(AdoptArgs),
     /// Bring data of an earlier version to the present format
     ///
     /// Stop all daemons first. Locks, keys, queues and items stay as they are, and leases go on. The
@@ -69,7 +81,7 @@ Examples:
 
 Exit codes:
   0   locks are granted
-  1   the cluster is not new: it has lost data, and grants locks after the wait
+  1   the cluster is not new: it has lost data and waits, or it runs on other servers
   64  invalid command line
   69  no daemon answers, or it has no quorum")]
 struct BootstrapArgs {
@@ -141,6 +153,7 @@ impl ClusterArgs {
         match self.command {
             ClusterCommand::Nodes(command) => command.run().await,
             ClusterCommand::Bootstrap(command) => command.run().await,
+            ClusterCommand::Adopt(command) => command.run().await,
             ClusterCommand::Migrate(command) => command.run().await,
             ClusterCommand::Upgrade(command) => command.run().await,
         }

@@ -7,7 +7,8 @@
 //! their error messages. `leased_command` runs the commands of `majorityd lock` and `majorityd
 //! queue work`.
 
-pub mod backup;
+pub mod adopt;
+mod backup;
 pub mod bench;
 pub mod check;
 pub mod cluster;

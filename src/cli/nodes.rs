@@ -128,6 +128,9 @@ impl ResizeFlags {
         if let Some(request) = request {
             let call = |mut client: ClusterStub, request| async move { client.resize_cluster(request).await };
             let started = daemons.ask(Daemons::cluster, request, CALL_TIMEOUT, call).await?;
+            for daemon in &started.outdated_daemons {
+                eprintln!("majorityd: update the settings of {}", printable(daemon));
+            }
             let goes_on = |_: &_| {
                 eprintln!("majorityd: the change has begun and goes on; `majorityd cluster ls` shows it")
             };

@@ -37,7 +37,7 @@ Examples:
 Exit codes:
   0   healthy: all nodes are available
   1   no daemon answers, or the daemon stopped during --watch
-  3   degraded: the cluster serves, but a node is unavailable
+  3   degraded: the cluster serves, but a node is unavailable or joins again and again
   4   down: no quorum of nodes is available, or too few have memory for new data
   5   starting: no locks are granted yet, because the cluster is new or has recovered
   64  invalid command line")]
@@ -194,7 +194,10 @@ fn proposer_id(status: &v1::ClusterStatus) -> &str {
 }
 
 fn exit_code(status: &v1::ClusterStatus) -> u8 {
-    let all = status.nodes.iter().all(|node| node.counts || node.change() == v1::NodeChange::Adding);
+    let all = status
+        .nodes
+        .iter()
+        .all(|node| node.counts && !node.unstable() || node.change() == v1::NodeChange::Adding);
     match (status.serves, status.grants_locks, all) {
         (false, _, _) => EXIT_DOWN,
         (true, false, _) => EXIT_STARTING,
@@ -289,6 +292,7 @@ fn level_line(level: &v1::ClusterLevel) -> Option<String> {
         level.supported, level.level
     );
     Some(match level.outdated_daemons.as_slice() {
+        [] if level.daemons_unknown() => format!("{next} The nodes have not listed the daemons yet."),
         [] => format!("{next} All daemons do: run majorityd cluster upgrade."),
         outdated => format!("{next} Upgrade these daemons first: {}.", outdated.join(", ")),
     })

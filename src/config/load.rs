@@ -475,6 +475,8 @@ mod tests {
     fn sample_file_has_the_defaults() {
         let settings = load_all(SAMPLE, &[], &[]).expect("the sample is good");
         let mut defaults = Settings::default();
+        // The package installs the file, and says that this is not the default.
+        defaults.cluster.founding = crate::config::FoundingPolicy::Manual;
         defaults.nodes.addresses = ["redis-1", "redis-2", "redis-3"]
             .map(|host| NodeAddress::parse(&format!("redis://{host}:6379")).expect("good"))
             .into();

@@ -138,11 +138,36 @@ pub struct ClusterConfig {
     /// Skips the wait for old leases when a cluster is created on empty nodes: see
     /// `docs/internals/protocol.md`, "The founding".
     pub bootstrap: bool,
+    /// Whether the daemon founds a cluster on empty servers by itself.
+    pub founding: FoundingPolicy,
+}
+
+/// What to do if all servers are empty.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase", try_from = "String")]
+pub enum FoundingPolicy {
+    /// Found a cluster, unless the daemon remembers one that may still exist.
+    #[default]
+    Automatic,
+    /// Wait for `majorityd cluster bootstrap`.
+    Manual,
+}
+
+impl TryFrom<String> for FoundingPolicy {
+    type Error = &'static str;
+
+    fn try_from(text: String) -> Result<Self, Self::Error> {
+        match text.to_ascii_lowercase().as_str() {
+            "automatic" => Ok(Self::Automatic),
+            "manual" => Ok(Self::Manual),
+            _ => Err("must be \"automatic\" or \"manual\""),
+        }
+    }
 }
 
 impl Default for ClusterConfig {
     fn default() -> Self {
-        Self { name: "majorityd".into(), bootstrap: false }
+        Self { name: "majorityd".into(), bootstrap: false, founding: FoundingPolicy::default() }
     }
 }
 

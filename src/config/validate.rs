@@ -21,9 +21,6 @@ const WAIT_MIN: Duration = Duration::from_millis(10);
 /// Longest time limit for a server, and longest pause between checks: a failed server must be
 /// noticed within a minute.
 const WAIT_MAX: Duration = Duration::from_secs(60);
-/// Shortest lease that may be configured. Extending it takes two round trips to a quorum, and some
-/// margin.
-const TTL_FLOOR: Duration = Duration::from_millis(100);
 /// Longest default deadline.
 const TIMEOUT_MAX: Duration = Duration::from_secs(3_600);
 /// Highest limit for waiters, streams and connections: each needs some kilobytes.
@@ -250,9 +247,9 @@ fn check_http(found: &mut Found, settings: &Settings) {
 }
 
 fn check_locks(found: &mut Found, locks: &LocksConfig) {
-    found.duration("locks.ttl_min", locks.ttl_min, TTL_FLOOR, limits::TTL_CEILING);
-    found.duration("locks.ttl_max", locks.ttl_max, TTL_FLOOR, limits::TTL_CEILING);
-    found.duration("locks.ttl_default", locks.ttl_default, TTL_FLOOR, limits::TTL_CEILING);
+    found.duration("locks.ttl_min", locks.ttl_min, limits::TTL_FLOOR, limits::TTL_CEILING);
+    found.duration("locks.ttl_max", locks.ttl_max, limits::TTL_FLOOR, limits::TTL_CEILING);
+    found.duration("locks.ttl_default", locks.ttl_default, limits::TTL_FLOOR, limits::TTL_CEILING);
     found.at_most("locks.ttl_min", locks.ttl_min, ("locks.ttl_default", locks.ttl_default), "");
     found.at_most("locks.ttl_default", locks.ttl_default, ("locks.ttl_max", locks.ttl_max), "");
     found.at_most("locks.ttl_min", locks.ttl_min, ("locks.ttl_max", locks.ttl_max), "");
@@ -262,20 +259,20 @@ fn check_locks(found: &mut Found, locks: &LocksConfig) {
         let rule = format!("must not be more than locks.waiters_max ({})", locks.waiters_max);
         found.push("locks.waiters_per_name_max", locks.waiters_per_name_max.to_string(), rule);
     }
-    found.duration("locks.offer_grace", locks.offer_grace, TTL_FLOOR, WAIT_MAX);
-    found.duration("locks.look_interval", locks.poll_interval, TTL_FLOOR, WAIT_MAX);
+    found.duration("locks.offer_grace", locks.offer_grace, limits::TTL_FLOOR, WAIT_MAX);
+    found.duration("locks.look_interval", locks.poll_interval, limits::TTL_FLOOR, WAIT_MAX);
 }
 
 fn check_queues(found: &mut Found, queues: &QueuesConfig) {
     found.count("queues.payload_bytes_max", queues.payload_bytes_max, limits::VALUE_BYTES_CEILING);
-    found.duration("queues.look_interval", queues.poll_interval, TTL_FLOOR, WAIT_MAX);
+    found.duration("queues.look_interval", queues.poll_interval, limits::TTL_FLOOR, WAIT_MAX);
     found.count("queues.waiters_per_name_max", queues.waiters_per_name_max, COUNT_MAX);
 }
 
 fn check_keys(found: &mut Found, keys: &KeysConfig) {
     found.duration("keys.ttl_max", keys.ttl_max, limits::TTL_MIN, limits::KEY_TTL_MAX);
     found.count("keys.value_bytes_max", keys.value_bytes_max, limits::VALUE_BYTES_CEILING);
-    found.duration("keys.look_interval", keys.poll_interval, TTL_FLOOR, WAIT_MAX);
+    found.duration("keys.look_interval", keys.poll_interval, limits::TTL_FLOOR, WAIT_MAX);
 }
 
 fn check_healing(found: &mut Found, healing: &HealingConfig) {

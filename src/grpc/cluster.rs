@@ -88,7 +88,8 @@ pub async fn resize_cluster(
     };
     let started = started.map_err(|error| error.status(Retry::Safe))?;
     let [added, removed] = [started.added, started.removed].map(|node| node.map(|node| node.0.into()));
-    Ok(v1::ResizeClusterResponse { added, removed })
+    let outdated_daemons = started.outdated.iter().map(|daemon| bounded(daemon)).collect();
+    Ok(v1::ResizeClusterResponse { added, removed, outdated_daemons })
 }
 
 /// How many events the answer may have.
@@ -134,7 +135,14 @@ fn cluster_level(level: &LevelStatus) -> v1::ClusterLevel {
     v1::ClusterLevel {
         level: level.level.0,
         supported: Level::LATEST.0,
-        outdated_daemons: level.outdated.iter().take(OUTDATED_MAX).map(|daemon| bounded(daemon)).collect(),
+        outdated_daemons: level
+            .outdated
+            .iter()
+            .flatten()
+            .take(OUTDATED_MAX)
+            .map(|daemon| bounded(daemon))
+            .collect(),
+        daemons_unknown: level.outdated.is_none().then_some(true),
     }
 }
 
@@ -153,6 +161,7 @@ fn node_status(node: &NodeStatus) -> v1::NodeStatus {
             NodeChange::Removing => v1::NodeChange::Removing.into(),
         }),
         counts: node.counts,
+        unstable: node.is_unstable.then_some(true),
         problem: node.problem.as_deref().map(bounded).unwrap_or_default(),
         has_listed_memory: node.has_listed_memory,
         join: node.join.as_ref().map(join_progress),
@@ -261,6 +270,8 @@ mod tests {
             listed: Some(MemberState::Joining),
             counts: false,
             is_full: false,
+            is_unstable: false,
+            joins: 0,
             problem: Some("ü".repeat(2_000)),
             has_listed_memory: Some(false),
             join: Some(JoinProgress { wiping: true, merged: 3, expected: None }),
@@ -285,6 +296,7 @@ mod tests {
         };
         let status = ClusterStatus {
             outdated_addresses: None,
+            awaits_bootstrap: false,
             size: ClusterSize::new(1).unwrap(),
             counting: 0,
             serves: false,
@@ -293,7 +305,10 @@ mod tests {
             summary: "not serving".into(),
             nodes: vec![node],
             events: vec![event(1), event(2), event(3)],
-            level: Some(LevelStatus { level: Level::FIRST, outdated: vec!["web-2 (version 0.1.0)".into()] }),
+            level: Some(LevelStatus {
+                level: Level::FIRST,
+                outdated: Some(vec!["web-2 (version 0.1.0)".into()]),
+            }),
             daemon: std::sync::Arc::new(daemon),
         };
         let sent = cluster_status(&status, 2);

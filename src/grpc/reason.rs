@@ -290,10 +290,11 @@ reasons! {
     /// Older daemons in the cluster could not read what the call stores.
     LevelTooLow = "LEVEL_TOO_LOW", FailedPrecondition, NotApplied, NEVER,
         "Operators: upgrade all daemons, then run `majorityd cluster upgrade`.";
-    /// An operator declared a cluster new that has lost data or recovered.
+    /// An operator declared a cluster new that has lost data, has recovered, or runs on other servers.
     ClusterNotNew = "CLUSTER_NOT_NEW", FailedPrecondition, NotApplied, NEVER,
         "Wait for the time that the message names. Leases from before may still be valid, and the cluster \
-         grants locks by itself when they have expired.";
+         grants locks by itself when they have expired. If the message names other servers, put those into \
+         `nodes.addresses`.";
     /// Some daemons must be upgraded before the cluster's level can be raised.
     DaemonsOutdated = "DAEMONS_OUTDATED", FailedPrecondition, NotApplied, NEVER,
         "Operators: upgrade the daemons that the message names, then run the command again.";

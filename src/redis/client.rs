@@ -286,6 +286,18 @@ pub(super) async fn get(client: &Client, key: &str) -> Result<Option<Bytes>, Fai
     client.custom(get, vec![key]).await.map_err(|error| failure("GET", &error))
 }
 
+/// Reads several keys at one moment.
+pub(super) async fn get_all<const N: usize>(
+    client: &Client,
+    keys: [&str; N],
+) -> Result<[Option<Bytes>; N], Failure> {
+    let get = CustomCommand::new_static("MGET", None::<u16>, false);
+    let values: Vec<Option<Bytes>> =
+        client.custom(get, keys.to_vec()).await.map_err(|error| failure("MGET", &error))?;
+    let mut values = values.into_iter();
+    Ok(keys.map(|_| values.next().flatten()))
+}
+
 /// Reads the node record of formats up to 4, or the mark in its place. If the user has no permission
 /// for this key, only a server without a present node record is searched for it.
 pub(super) async fn earlier_node(client: &Client) -> Result<Option<Bytes>, Failure> {

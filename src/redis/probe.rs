@@ -75,12 +75,15 @@ pub async fn content(options: &RedisOptions, runtime: &Runtime) -> Result<Server
         let client = &connected.client;
         let (found, _) = client::inspect(client, options.assume_noeviction).await?;
         handshake::inspect(&found).map_err(Failure::Refused)?;
-        let members = client::get(client, keyspace::MEMBERS_KEY).await?;
+        let now_us = client::time_us(client).await?;
+        let values = client::get_all(client, ServerContent::KEYS).await?;
+        let (run_id, replication_id) =
+            (found.run_id.unwrap_or_default(), found.replication_id.unwrap_or_default());
+        let content = ServerContent::of(run_id, &replication_id, now_us, values);
         if let Some(record) = client::earlier_node(client).await? {
-            earlier::judge(&record, members.is_some()).map_err(Failure::Refused)?;
+            earlier::judge(&record, content.members.is_some()).map_err(Failure::Refused)?;
         }
-        let node = client::get(client, keyspace::NODE_KEY).await?;
-        Ok(ServerContent::of(found.run_id.unwrap_or_default(), node, members))
+        Ok(content)
     };
     in_time(options, runtime, read).await.ok_or("it does not answer in time")?.map_err(
         |failure| match failure {

@@ -1,5 +1,5 @@
-//! [`RawServer`]: single commands for a server, outside of the protocol. Only for migrations, while
-//! no daemon uses the server.
+//! [`RawServer`]: single commands for a server, outside of the protocol. Only for migrations and
+//! adoptions, while no daemon serves from it.
 
 use std::time::Duration;
 

@@ -5,11 +5,14 @@ use std::sync::Arc;
 
 use crate::config::Settings;
 use crate::consensus::maintenance::discovery;
+use crate::consensus::members::lineage::Fork;
 use crate::consensus::members::list_state::{ListAnswer, ListState, cluster_of_quorum, clusters};
+use crate::consensus::members::witnesses::{IN_USE_WITHIN, RecoveryDoubt, Witness, Witnesses};
 use crate::consensus::members::{MemberList, MemberState};
 use crate::node::connector::Connector;
 use crate::node::handshake::{ServerRefusal, Welcome};
 use crate::node::{DaemonIdentity, KnownCluster, NodeState};
+use crate::redis::RedisOptions;
 use crate::redis::probe::{Probe, probe};
 use crate::runtime::system;
 use crate::types::ids::{NodeIndex, ProposerId};
@@ -57,24 +60,50 @@ pub async fn check(settings: &Settings) -> CheckReport {
     let connector = RedisConnector::new(settings, Arc::new(|_, _| {}), &runtime);
     let (size, servers): (_, Vec<_>) =
         match discovery::find(&connector, &connector.configured(), &identity).await {
-            None => (size, redis_options(settings).collect()),
-            Some((_, list)) => {
+            found @ (Ok(None) | Err(_)) => {
+                report.findings.extend(found.err().map(|doubt| of_doubt(&doubt)));
+                (size, redis_options(settings).collect())
+            }
+            Ok(Some((_, list))) => {
                 identity.nodes = DaemonIdentity::ANY_SIZE;
                 report.findings.extend(list.servers.problem_of(connector.configured()).map(of_outdated));
                 let options = |node| connector.options(list.servers.location(node)?);
                 (list.size(), list.size().indexes().filter_map(options).collect())
             }
         };
-    let probes = size.indexes().zip(servers).map(|(index, options)| {
+    let probes = size.indexes().zip(&servers).map(|(index, options)| {
         let (identity, runtime) = (identity.clone(), runtime.clone());
-        async move { (options.address.to_string(), probe(&options, &identity, index, &runtime).await) }
+        async move { (options.address.to_string(), probe(options, &identity, index, &runtime).await) }
     });
     let mut probes = futures::future::join_all(probes).await;
     refuse_duplicates(&mut probes, size);
     refuse_other_clusters(&mut probes, size);
-    let answered = answered(&probes, size);
+    let mut answered = answered(&probes, size);
+    let witnesses = || witnesses(&connector, size, &servers);
+    let strangers = match Fork::of(&answered) {
+        Some(fork) => fork.resolve(&mut answered, &witnesses().await),
+        None => Vec::new(),
+    };
+    for (_, (_, probe)) in size.indexes().zip(&mut probes).filter(|(node, _)| strangers.contains(node)) {
+        probe.state = NodeState::Refused(ServerRefusal::OtherLineage);
+    }
     let judgement = ListState::of(&answered, size);
-    report.findings.extend(of_cluster(&judgement));
+    let doubt = match &judgement {
+        ListState::TooFew { list, .. } if answered.len() == size.nodes() => {
+            match witnesses().await.allow_recovery(list) {
+                // Nodes that have just lost their memory still seem to be in use.
+                Err(RecoveryDoubt::InUse(_)) => {
+                    runtime.clock.sleep_until(runtime.clock.now() + IN_USE_WITHIN).await;
+                    witnesses().await.allow_recovery(list).err()
+                }
+                allowed => allowed.err(),
+            }
+        }
+        _ => None,
+    };
+    if report.findings.iter().all(|finding| finding.kind != FindingKind::Foreign) {
+        report.findings.extend(doubt.map(|doubt| of_doubt(&doubt)).or_else(|| of_cluster(&judgement)));
+    }
     let memory =
         size.indexes().zip(&probes).filter_map(|(node, (_, probe))| Some((node.0, probe.survey.memory?)));
     report.findings.extend(findings::too_small(&memory.collect()));
@@ -116,6 +145,22 @@ fn of_probe(node: NodeIndex, address: &str, probe: &Probe, settings: &Settings) 
         NodeState::Unreachable(reason) => return vec![findings::unreachable(node, address, reason)],
     };
     state.into_iter().chain(findings::surveyed(node, &probe.survey, settings)).collect()
+}
+
+/// What daemons have reported to the servers.
+async fn witnesses(connector: &RedisConnector, size: ClusterSize, servers: &[RedisOptions]) -> Witnesses {
+    let read = size.indexes().zip(servers).map(|(node, options)| async move {
+        let location = options.address.location();
+        Some(Witness::of(node, &location, &connector.inspect(&location).await.ok()?))
+    });
+    Witnesses(futures::future::join_all(read).await.into_iter().flatten().collect())
+}
+
+/// The finding for servers that may not be the cluster's. The message has the form "problem: advice".
+fn of_doubt(doubt: &impl ToString) -> Finding {
+    let text = doubt.to_string();
+    let (found, advice) = text.rsplit_once(": ").unwrap_or((&text, ""));
+    Finding::overall(Severity::Error, FindingKind::Foreign, found, advice)
 }
 
 fn of_outdated(problem: String) -> Finding {

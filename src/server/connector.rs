@@ -3,6 +3,7 @@
 
 use std::sync::Arc;
 
+use bytes::Bytes;
 use futures::FutureExt;
 use futures::future::BoxFuture;
 
@@ -10,6 +11,7 @@ use super::settings::redis_options;
 use crate::config::{NodeAddress, NodeServer, Settings};
 use crate::node::connector::{Connector, ServerContent};
 use crate::node::{DaemonIdentity, HintSink, Node};
+use crate::redis::raw::RawServer;
 use crate::redis::{RedisNode, RedisOptions, ServerRuns, probe};
 use crate::runtime::Runtime;
 use crate::types::ids::{NodeIndex, is_control};
@@ -94,6 +96,20 @@ impl Connector for RedisConnector {
     fn inspect(&self, location: &str) -> BoxFuture<'static, Result<ServerContent, String>> {
         let (options, runtime) = (self.options(location), self.runtime.clone());
         async move { probe::content(&options.ok_or("its address is invalid")?, &runtime).await }.boxed()
+    }
+
+    fn overwrite(
+        &self,
+        location: &str,
+        values: Vec<(&'static str, Bytes)>,
+    ) -> BoxFuture<'static, Result<(), String>> {
+        let (options, runtime) = (self.options(location), self.runtime.clone());
+        let write = async move {
+            let server = RawServer::connect(&options.ok_or("its address is invalid")?, &runtime).await?;
+            let arguments = values.into_iter().flat_map(|(key, value)| [key.into(), value]).collect();
+            server.run::<String>("MSET", arguments).await.map(drop)
+        };
+        write.boxed()
     }
 }
 

@@ -8,8 +8,9 @@ use tokio::sync::watch;
 
 use super::connector::RedisConnector;
 use super::hints::HintRouter;
+use super::note_file::NoteFile;
 use super::settings::{key_settings, lock_settings, maintenance_settings, queue_settings};
-use crate::config::Settings;
+use crate::config::{FoundingPolicy, Settings};
 use crate::consensus::connections::Connections;
 use crate::consensus::maintenance::{self, Sweeps};
 use crate::consensus::{Cluster, DaemonFacts, KnownDaemon, Observer, Serving};
@@ -54,13 +55,14 @@ impl Daemon {
         size: usize,
         nodes: impl FnOnce(&DaemonIdentity, HintSink) -> Vec<Arc<dyn Node>>,
     ) -> Result<Self, InvalidSize> {
-        Self::start_with(settings, runtime, size, |identity, hints| (nodes(identity, hints), None))
+        Self::start_with(settings, runtime, size, None, |identity, hints| (nodes(identity, hints), None))
     }
 
     fn start_with(
         settings: &Settings,
         runtime: &Runtime,
         size: usize,
+        note: Option<NoteFile>,
         nodes: impl FnOnce(&DaemonIdentity, HintSink) -> (Vec<Arc<dyn Node>>, Option<Arc<dyn Connector>>),
     ) -> Result<Self, InvalidSize> {
         let size = ClusterSize::new(size)?;
@@ -75,6 +77,12 @@ impl Daemon {
         let (nodes, connector) = nodes(&identity, hints.sink());
         let connections = Connections::new(size, nodes, connector, runtime.clone());
         let cluster = Arc::new(Cluster::over(connections, proposer, runtime.clone()));
+        if let Some(file) = note {
+            let stored = file.load();
+            cluster.note.lock().clone_from(&stored);
+            let is_needed = settings.cluster.founding == FoundingPolicy::Automatic;
+            runtime.spawner.spawn(file.keep(cluster.clone(), stored, is_needed).boxed());
+        }
 
         let locks = Locks::new(cluster.clone(), lock_settings(settings));
         let keys = Keys::new(cluster.clone(), key_settings(settings));
@@ -95,7 +103,16 @@ impl Daemon {
     /// # Errors
     /// See [`Daemon::start`].
     pub fn on_redis(settings: &Settings, runtime: &Runtime) -> Result<Self, InvalidSize> {
-        Self::start_with(settings, runtime, settings.nodes.addresses.len(), |identity, hints| {
+        Self::on_redis_noting(settings, runtime, None)
+    }
+
+    /// The same, for a daemon that keeps a note of its cluster in a file.
+    pub(super) fn on_redis_noting(
+        settings: &Settings,
+        runtime: &Runtime,
+        note: Option<NoteFile>,
+    ) -> Result<Self, InvalidSize> {
+        Self::start_with(settings, runtime, settings.nodes.addresses.len(), note, |identity, hints| {
             let connector = RedisConnector::new(settings, hints, runtime);
             (connector.configured_nodes(identity), Some(Arc::new(connector)))
         })
@@ -146,6 +163,7 @@ fn facts(settings: &Settings, cluster: &Cluster) -> DaemonFacts {
         version: facts.version.to_owned(),
         started_unix_ms: facts.started_unix_ms,
         level: Level::LATEST,
+        servers: cluster.connections.configured_locations(),
     };
     cluster.introduction.get_or_init(|| serde_json::to_string(&known).expect("its fields are plain"));
     facts

@@ -197,7 +197,11 @@ pub(super) fn refused(node: NodeIndex, refusal: &ServerRefusal) -> Finding {
         ServerRefusal::Evicts { .. } => FindingKind::Eviction,
         ServerRefusal::Hidden { .. } => FindingKind::Hidden,
         ServerRefusal::Duplicate { .. } => FindingKind::Duplicate,
-        ServerRefusal::Mismatch { .. } | ServerRefusal::OtherCluster { .. } => FindingKind::Foreign,
+        ServerRefusal::Mismatch { .. }
+        | ServerRefusal::OtherCluster { .. }
+        | ServerRefusal::OtherLineage
+        | ServerRefusal::PlaceTaken { .. }
+        | ServerRefusal::WrongPlace { .. } => FindingKind::Foreign,
         ServerRefusal::EarlierFormat { .. } | ServerRefusal::HalfMigrated => FindingKind::Format,
         ServerRefusal::RestrictedScripts => FindingKind::Hidden,
         ServerRefusal::ProtectedMode | ServerRefusal::Denied { .. } => FindingKind::Permissions,

@@ -5,12 +5,14 @@
 //! then gRPC, the operators' HTTP port and reports to systemd until shutdown. [`check`] inspects
 //! the nodes without starting a daemon.
 
+pub mod adoption;
 pub mod check;
 mod connector;
 mod daemon;
 pub mod findings;
 mod hints;
 pub mod migration;
+mod note_file;
 pub mod open_files;
 pub mod reload;
 mod settings;
@@ -37,6 +39,7 @@ use crate::runtime::system;
 use crate::security::access::Rules;
 use crate::telemetry::calls::CallMeter;
 use crate::types::quorum::InvalidSize;
+use note_file::NoteFile;
 use settings::{grpc_settings, open_files_needed};
 use socket_file::SocketFile;
 
@@ -118,7 +121,10 @@ pub async fn run(
     let calls = Arc::new(grpc::calls());
     let live_files = reload::start(&settings, &runtime, &calls).await?;
     let daemon = match nodes {
-        NodesKind::Redis => Daemon::on_redis(&settings, &runtime)?,
+        NodesKind::Redis => {
+            let note = NoteFile::of(&settings, |name| std::env::var_os(name));
+            Daemon::on_redis_noting(&settings, &runtime, note)?
+        }
         NodesKind::Embedded(count) => {
             Daemon::on_embedded(&settings, &runtime, &embedded_servers(count, &runtime))?
         }

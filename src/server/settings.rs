@@ -1,6 +1,6 @@
 //! Translates the configuration into the settings of each module. Pure.
 
-use crate::config::{RecoveryPolicy, Settings};
+use crate::config::{FoundingPolicy, RecoveryPolicy, Settings};
 use crate::consensus::maintenance::MaintenanceSettings;
 use crate::consensus::maintenance::comparison::ComparisonSettings;
 use crate::consensus::maintenance::membership::MembershipSettings;
@@ -52,6 +52,7 @@ pub(super) fn maintenance_settings(settings: &Settings) -> MaintenanceSettings {
     MaintenanceSettings {
         membership: MembershipSettings {
             bootstrap: settings.cluster.bootstrap,
+            founds_on_request: settings.cluster.founding == FoundingPolicy::Manual,
             ttl_max: settings.locks.ttl_max,
             ttl_default: settings.locks.ttl_default,
             join_rate: healing.join_rate,

@@ -2,9 +2,10 @@
 //! systemd; see `sd_notify(3)`): ready, stopping, a status line, and a sign of life for the
 //! watchdog.
 //!
-//! The daemon reports ready when a quorum can serve, or after [`START_PATIENCE`] without one: the
-//! missing servers don't come back if systemd kills and restarts the daemon. The reports are sent
-//! from the runtime that serves calls, so a daemon that hangs misses its watchdog.
+//! The daemon reports ready when a quorum can serve or it waits for `majorityd cluster bootstrap`, and
+//! otherwise after [`START_PATIENCE`]: the missing servers don't come back if systemd kills and
+//! restarts the daemon. The reports are sent from the runtime that serves calls, so a daemon that
+//! hangs misses its watchdog.
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -27,7 +28,7 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 /// The state of the daemon at one moment.
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct DaemonState {
-    has_quorum: bool,
+    has_started: bool,
     /// The state of the cluster in one line, as in `majorityd status`.
     summary: String,
     stopping: bool,
@@ -35,7 +36,8 @@ struct DaemonState {
 
 impl DaemonState {
     fn new(status: ClusterStatus, stopping: bool) -> Self {
-        Self { has_quorum: status.counting >= status.size.quorum(), summary: status.summary, stopping }
+        let has_started = status.counting >= status.size.quorum() || status.awaits_bootstrap;
+        Self { has_started, summary: status.summary, stopping }
     }
 }
 
@@ -68,7 +70,7 @@ impl Reporter {
     /// Returns the notices that are due now, and records them as sent.
     fn due(&mut self, schedule: &Schedule, state: DaemonState, now: Moment) -> Vec<Notice> {
         let mut notices = Vec::new();
-        if !self.ready && !state.stopping && (state.has_quorum || now >= schedule.ready_by) {
+        if !self.ready && !state.stopping && (state.has_started || now >= schedule.ready_by) {
             self.ready = true;
             notices.push(Notice::Ready);
         }
@@ -171,7 +173,7 @@ mod tests {
 
     /// A cluster of three with this many available nodes.
     fn state(available: usize) -> DaemonState {
-        DaemonState { has_quorum: available >= 2, summary: available.to_string(), stopping: false }
+        DaemonState { has_started: available >= 2, summary: available.to_string(), stopping: false }
     }
 
     fn status(available: usize) -> Notice {

@@ -486,6 +486,8 @@ cases! {
     reports::notes_of_missed_writes_are_limited,
     reports::node_reports_progress_of_its_join,
     reports::batches_with_changes_are_counted,
+    reports::lower_count_of_writes_ends_the_memory,
+    reports::latest_sightings_are_kept,
 }
 
 async fn without_a_list_only_the_list_is_served(subject: &dyn Subject) {

@@ -289,7 +289,7 @@ impl SimDaemons {
             .map(|(index, host)| connect(*host, index, identity.clone()))
             .collect();
         let servers = self.hosts.iter().map(|host| host.server.clone()).collect();
-        let connector = Arc::new(SimConnector { servers, configured, connect });
+        let connector = Arc::new(SimConnector { servers, configured, aliases: Default::default(), connect });
         let connections = Connections::new(size, nodes, Some(connector), runtime.clone());
         let cluster = Arc::new(Cluster::over(connections, proposer, runtime));
         let locks = Locks::new(cluster.clone(), LockSettings::default());

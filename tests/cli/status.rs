@@ -216,7 +216,7 @@ fn healthy() -> v1::ClusterStatus {
             start_time: time(1_799_999_999),
             settings: vec![v1::Setting { key: "cluster.name".into(), value: "blue".into() }],
         }),
-        level: Some(v1::ClusterLevel { level: 2, supported: 2, outdated_daemons: Vec::new() }),
+        level: Some(v1::ClusterLevel { level: 2, supported: 2, ..Default::default() }),
     }
 }
 
@@ -248,7 +248,7 @@ fn output_for_an_answer_stays_the_same() {
     });
     let with_level = |outdated: &[&str]| {
         let outdated_daemons = outdated.iter().map(|&daemon| daemon.into()).collect();
-        let level = Some(v1::ClusterLevel { level: 1, supported: 2, outdated_daemons });
+        let level = Some(v1::ClusterLevel { level: 1, supported: 2, outdated_daemons, ..Default::default() });
         v1::ClusterStatus { level, ..healthy() }
     };
     // A later version may have further values.

@@ -140,7 +140,7 @@ impl DaemonProcess {
         for (name, value) in settings {
             command.arg("--set").arg(format!("{name}={value}"));
         }
-        command.envs(environment.iter().copied());
+        command.env("STATE_DIRECTORY", dir.path()).envs(environment.iter().copied());
         let child = command.spawn().expect("the daemon was built");
         let mut daemon = Self { child, address: SocketAddr::from(([127, 0, 0, 1], 0)), dir };
         daemon.address = seen("the daemon's address in its log", || {

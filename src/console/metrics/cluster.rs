@@ -77,6 +77,12 @@ fn write_nodes(page: &mut Page<'_>, nodes: &[NodeStatus]) -> fmt::Result {
         "Registers with a change that the node is known to have missed.",
         missed,
     )?;
+    let joins = nodes.iter().map(|node| (of(node), node.joins));
+    page.counters(
+        "majorityd_node_joins",
+        "Joins of the node that this daemon has seen begin, at any daemon.",
+        joins,
+    )?;
     let merged = nodes.iter().filter_map(|node| Some((of(node), node.join?.merged as f64)));
     let help = "Records copied so far to the joining node. Only present on the daemon that runs the join.";
     page.gauges("majorityd_node_join_records", help, merged)

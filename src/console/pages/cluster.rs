@@ -182,6 +182,7 @@ mod tests {
         };
         let status = ClusterStatus { nodes: vec![joining], events: (0..60).map(event).collect(), ..status() };
         let daemon = |id| KnownDaemon {
+            servers: Vec::new(),
             proposer: ProposerId(id),
             host: ODD.into(),
             version: "0.1.0".into(),

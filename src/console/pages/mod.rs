@@ -252,6 +252,8 @@ pub(super) mod testing {
             listed: Some(MemberState::Member),
             counts: true,
             is_full: false,
+            is_unstable: false,
+            joins: 0,
             problem: None,
             has_listed_memory: Some(true),
             join: None,
@@ -269,6 +271,7 @@ pub(super) mod testing {
     pub fn status() -> ClusterStatus {
         ClusterStatus {
             outdated_addresses: None,
+            awaits_bootstrap: false,
             size: ClusterSize::new(3).unwrap(),
             counting: 3,
             serves: true,

@@ -4,11 +4,12 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use futures::future::{self, Either};
+use parking_lot::Mutex;
 
 use super::connections::{Connections, NodeLink};
 use super::idle::IdleRegisters;
 use super::machine::{Context, FreeMemory};
-use super::members::{ClusterHistory, EventKind, MemberState, View, Views};
+use super::members::{ClusterHistory, ClusterNote, EventKind, MemberState, View, Views};
 use super::rules;
 use crate::counters::Meter;
 use crate::node::batch::{OperationOutcome, memory_of};
@@ -16,8 +17,8 @@ use crate::node::operation::{Answer, Operation};
 use crate::node::storage::Storage;
 use crate::node::wire::Encoded;
 use crate::node::{KnownCluster, Node, NodeState};
-use crate::runtime::Runtime;
 use crate::runtime::inbox::Inbox;
+use crate::runtime::{Moment, Runtime};
 use crate::types::ids::{MemoryId, NodeIndex, ProposerId};
 use crate::types::quorum::ClusterSize;
 use crate::types::token::{Ballot, Token, TokenClock};
@@ -46,6 +47,11 @@ pub struct Cluster {
     pub proposer: ProposerId,
     /// What this daemon tells others about itself ([`super::KnownDaemon`]). Unset: nothing.
     pub introduction: OnceLock<String>,
+    /// The cluster that this daemon has served last. Set it before maintenance starts, and store it
+    /// when a view is installed.
+    pub note: Mutex<Option<ClusterNote>>,
+    /// Until when an operator's request to found a cluster holds.
+    pub(super) founding_requested: Mutex<Moment>,
 }
 
 impl Cluster {
@@ -66,6 +72,8 @@ impl Cluster {
             tokens: TokenClock::default(),
             proposer,
             introduction: OnceLock::new(),
+            note: Mutex::default(),
+            founding_requested: Mutex::default(),
         }
     }
 
@@ -161,7 +169,7 @@ impl Cluster {
     /// list names.
     pub fn is_reachable(&self, view: &View, node: NodeIndex) -> bool {
         let Some(batcher) = self.batcher(node) else { return false };
-        let NodeState::Ready(welcome) = batcher.node().state() else { return false };
+        let NodeState::Ready(welcome) = batcher.state() else { return false };
         !batcher.storage().refuses_writes()
             && view.counts(node, memory_of(&welcome, batcher.last_reply().as_ref()))
     }
@@ -184,14 +192,19 @@ impl Cluster {
         named.collect::<Vec<_>>().join(", ")
     }
 
-    /// Describes why nodes are not available, for error messages.
+    /// Describes why the cluster does not serve, for error messages.
     pub fn describe_problems(&self) -> String {
+        self.history.problem().unwrap_or_else(|| self.describe_nodes())
+    }
+
+    /// Describes why nodes are not available.
+    pub(super) fn describe_nodes(&self) -> String {
         let view = self.views.current();
         let (batchers, size) = (self.batchers(), self.size());
         let problems =
             batchers.iter().filter(|batcher| size.contains(batcher.index())).filter_map(|batcher| {
                 let node = batcher.node();
-                let problem = match (node.state(), &view, batcher.storage().problem()) {
+                let problem = match (batcher.state(), &view, batcher.storage().problem()) {
                     (NodeState::Unreachable(reason), ..) => reason.to_string(),
                     (NodeState::Refused(refusal), ..) => format!("refused: {refusal}"),
                     (NodeState::Ready(_), _, Some(problem)) => problem.to_owned(),
@@ -205,14 +218,13 @@ impl Cluster {
             });
         let problems: Vec<_> = problems.collect();
         let refused = self.views.lease_refused();
-        match (self.history.problem(), view) {
-            (Some(problem), _) => problem,
+        match view {
             _ if !problems.is_empty() => problems.join("; "),
-            (None, None) => "this daemon has not read the member list yet".to_owned(),
-            (None, Some(view)) if !view.list.leases.allow(refused) => {
+            None => "this daemon has not read the member list yet".to_owned(),
+            Some(view) if !view.list.leases.allow(refused) => {
                 "the nodes are still recording that longer leases are allowed: try again".to_owned()
             }
-            (None, Some(_)) => "the nodes answer too slowly".to_owned(),
+            Some(_) => "the nodes answer too slowly".to_owned(),
         }
     }
 }
@@ -222,8 +234,17 @@ impl Cluster {
     /// Sends one operation, which must not depend on the member list, to all nodes. Waits until all
     /// have answered or failed, and leaves out those that failed.
     pub async fn ask_all(&self, operation: &Operation) -> Vec<(NodeIndex, Option<MemoryId>, Answer)> {
-        let encoded = operation.encode();
         let nodes: Vec<_> = self.batchers().iter().map(NodeLink::index).collect();
+        self.ask_each(nodes, operation).await
+    }
+
+    /// Like [`Cluster::ask_all`], for these nodes.
+    pub async fn ask_each(
+        &self,
+        nodes: Vec<NodeIndex>,
+        operation: &Operation,
+    ) -> Vec<(NodeIndex, Option<MemoryId>, Answer)> {
+        let encoded = operation.encode();
         self.ask(nodes.into_iter().map(|node| (node, encoded.clone()))).await
     }
 

@@ -8,14 +8,15 @@ use std::sync::Arc;
 use arc_swap::ArcSwap;
 use parking_lot::Mutex;
 
+use super::members::lineage::Lineage;
 use super::members::{MemberList, Servers};
-use crate::node::batch::Batcher;
+use crate::node::batch::{Batcher, memory_of};
 use crate::node::clocks::NodeClocks;
 use crate::node::connector::Connector;
 use crate::node::handshake::ServerRefusal;
 use crate::node::{DaemonIdentity, Node, NodeState};
 use crate::runtime::{Moment, Runtime};
-use crate::types::ids::NodeIndex;
+use crate::types::ids::{MemoryId, NodeIndex};
 use crate::types::quorum::ClusterSize;
 
 /// The batch queue of a node, and where its server is.
@@ -40,6 +41,12 @@ impl NodeLink {
         self.node().index()
     }
 
+    /// The memory id of the server; `None` if it has none, or the daemon can't use it.
+    pub fn memory(&self) -> Option<MemoryId> {
+        let NodeState::Ready(welcome) = self.state() else { return None };
+        memory_of(&welcome, self.last_reply().as_ref())
+    }
+
     /// Whether the link was made from the configuration, and the server's node record contradicts it.
     pub fn is_misconfigured(&self) -> bool {
         self.node().identity().nodes != DaemonIdentity::ANY_SIZE
@@ -55,8 +62,7 @@ pub struct Connections {
     pub connector: Option<Arc<dyn Connector>>,
     /// The identity of the daemon and its cluster.
     pub identity: DaemonIdentity,
-    /// When the configured servers may be searched for a member list again.
-    pub(super) next_search: Mutex<Moment>,
+    pub(super) search: Mutex<Search>,
     links: ArcSwap<Vec<NodeLink>>,
     /// Locked while the links change.
     state: Mutex<State>,
@@ -65,11 +71,20 @@ pub struct Connections {
     runtime: Runtime,
 }
 
+/// The search of the configured servers for a member list.
+#[derive(Default)]
+pub(super) struct Search {
+    /// When the next one may begin.
+    pub(super) next: Moment,
+    /// Why the last one could not follow the list that it found.
+    pub(super) doubt: Option<String>,
+}
+
 struct State {
     /// The number of subscribers to changes.
     watchers: usize,
-    /// The size by the list that the links follow, if they do.
-    listed: Option<ClusterSize>,
+    /// Size and lineage of the list that the links follow, if they do.
+    listed: Option<(ClusterSize, Lineage)>,
 }
 
 impl Connections {
@@ -93,7 +108,7 @@ impl Connections {
             configured: size,
             connector,
             identity,
-            next_search: Mutex::default(),
+            search: Mutex::default(),
             links,
             state,
             clocks,
@@ -108,7 +123,17 @@ impl Connections {
 
     /// The size by the member list that the links follow; `None` while they are the configured ones.
     pub fn listed(&self) -> Option<ClusterSize> {
-        self.state.lock().listed
+        self.state.lock().listed.map(|(size, _)| size)
+    }
+
+    /// The lineage of the member list that the links follow.
+    pub fn lineage(&self) -> Option<Lineage> {
+        self.state.lock().listed.map(|(_, lineage)| lineage)
+    }
+
+    /// The locations of the configured servers; none if the nodes are embedded.
+    pub fn configured_locations(&self) -> Vec<String> {
+        self.connector.iter().flat_map(|connector| connector.configured()).collect()
     }
 
     /// Connects to the servers that a list names. The list need not be committed, so other links stay. A
@@ -134,7 +159,7 @@ impl Connections {
         }
         links.sort_by_key(NodeLink::index);
         self.links.store(Arc::new(links));
-        state.listed = Some(list.size());
+        state.listed = Some((list.size(), Lineage::of(list)));
     }
 
     /// Closes the links to nodes that a committed list does not have.
@@ -144,7 +169,7 @@ impl Connections {
         links.retain(|link| list.entry(link.index()).is_some());
         self.links.store(Arc::new(links));
         self.clocks.resize(list.size());
-        state.listed = (!list.servers.are_configured()).then(|| list.size());
+        state.listed = (!list.servers.are_configured()).then(|| (list.size(), Lineage::of(list)));
     }
 
     /// Advice for operators, if the configured servers should be updated.

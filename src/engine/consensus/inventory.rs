@@ -9,6 +9,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use super::cluster::Cluster;
+use super::members::View;
 use crate::node::operation::{Answer, Inventory, Operation};
 use crate::types::ids::ProposerId;
 use crate::types::level::Level;
@@ -28,6 +29,9 @@ pub struct KnownDaemon {
     /// The highest level that it supports. Version `6917baf` does not tell.
     #[serde(default)]
     pub level: Level,
+    /// The locations in its `nodes.addresses`. Empty if its version does not tell.
+    #[serde(default)]
+    pub servers: Vec<String>,
 }
 
 /// Numbers of locks, keys and queues, by the indexes of a quorum, and the daemons.
@@ -83,8 +87,11 @@ impl ClusterInventory {
 impl Cluster {
     /// Reads the inventory, with up to `daemons` of the daemons. `None` without a quorum.
     pub async fn inventory(&self, daemons: usize) -> Option<ClusterInventory> {
-        let view = self.views.current()?;
-        let answers = self.ask_members(&view, &Operation::Inventory { limit: daemons }).await;
+        self.inventory_under(&*self.views.current()?, daemons).await
+    }
+
+    pub(super) async fn inventory_under(&self, view: &View, daemons: usize) -> Option<ClusterInventory> {
+        let answers = self.ask_members(view, &Operation::Inventory { limit: daemons }).await;
         let answers: Vec<Inventory> = answers
             .into_iter()
             .filter_map(|(_, answer)| match answer {
@@ -124,6 +131,7 @@ mod tests {
             version: "0.1.0".into(),
             started_unix_ms: 1,
             level: Level::LATEST,
+            servers: Vec::new(),
         }
     }
 

@@ -62,7 +62,7 @@ pub use inventory::{ClusterInventory, KnownDaemon};
 pub use maintenance::bootstrap::BootstrapError;
 pub use maintenance::resize::{ResizeError, ResizeStart};
 pub use maintenance::upgrade::UpgradeError;
-pub use members::{ClusterEvent, EventKind, JoinProgress, MemberState};
+pub use members::{ClusterEvent, ClusterNote, EventKind, JoinProgress, MemberState};
 pub use observer::Observer;
 pub use status::{
     ClusterStatus, DaemonFacts, Figures, LevelStatus, NodeChange, NodeConnection, NodeStatus, Serving,

@@ -45,7 +45,7 @@ impl Observer {
             NodeFacts {
                 index,
                 address: node.address().to_owned(),
-                state: node.state(),
+                state: batcher.state(),
                 last: batcher.last_reply(),
                 counts: view.as_ref().is_some_and(|view| cluster.is_reachable(view, index)),
                 storage: batcher.storage(),

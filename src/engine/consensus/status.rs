@@ -60,6 +60,8 @@ pub struct ClusterStatus {
     pub level: Option<LevelStatus>,
     /// Why the addresses in this daemon's configuration should be updated, if they should.
     pub outdated_addresses: Option<String>,
+    /// Whether all servers are empty, and the daemon waits for `majorityd cluster bootstrap`.
+    pub awaits_bootstrap: bool,
     /// The daemon that reports this status.
     pub daemon: Arc<DaemonFacts>,
 }
@@ -69,8 +71,9 @@ pub struct ClusterStatus {
 pub struct LevelStatus {
     /// The level.
     pub level: Level,
-    /// Running daemons that don't support the latest level, with their versions.
-    pub outdated: Vec<String>,
+    /// Running daemons that don't support the latest level, with their versions; `None` until the
+    /// nodes have listed the daemons.
+    pub outdated: Option<Vec<String>>,
 }
 
 /// How many more failures the cluster survives.
@@ -100,6 +103,10 @@ pub struct NodeStatus {
     pub counts: bool,
     /// Whether it is out of memory, so that it stores nothing new.
     pub is_full: bool,
+    /// Whether it joins again and again.
+    pub is_unstable: bool,
+    /// How often this daemon has seen it get a new memory id.
+    pub joins: u64,
     /// Why it is not available, or another problem, in words.
     pub problem: Option<String>,
     /// Whether it has the memory that the member list names; `None` if that is not known.
@@ -218,11 +225,12 @@ impl ClusterStatus {
             events,
             level,
             outdated_addresses: None,
+            awaits_bootstrap: history.awaits_bootstrap(),
             daemon,
         };
-        status.summary = match (view, history.problem()) {
-            (None, Some(problem)) => format!("DOWN: {problem}"),
-            _ => status.summarize(view, wait, serving, with_memory),
+        status.summary = match history.problem() {
+            Some(problem) if serving == Serving::Nothing => format!("DOWN: {problem}"),
+            Some(_) | None => status.summarize(view, wait, serving, with_memory),
         };
         status
     }
@@ -284,7 +292,10 @@ impl ClusterStatus {
     fn degraded(&self, with_memory: usize) -> Option<String> {
         let (available, nodes, quorum) = (self.counting, self.size.nodes(), self.size.quorum());
         if available == nodes && with_memory == nodes {
-            return None;
+            let unstable = self.nodes.iter().find(|node| node.is_unstable)?.index;
+            return Some(format!(
+                "DEGRADED: node {unstable} joins again and again, and does not count meanwhile."
+            ));
         }
         let full = match available - with_memory {
             0 => String::new(),
@@ -348,6 +359,7 @@ impl NodeStatus {
         let problem = failure
             .or_else(|| facts.storage.problem().map(str::to_owned))
             .or_else(|| facts.is_too_small.then(|| TOO_SMALL.to_owned()))
+            .or_else(|| facts.notes.is_unstable.then(|| UNSTABLE.to_owned()))
             .or_else(|| (change == Some(NodeChange::Adding)).then(|| BEING_ADDED.to_owned()))
             .or_else(|| (!facts.counts).then(|| reason_not_available(listed, has_listed_memory).to_owned()))
             .or_else(|| facts.memory.and_then(nearly_full));
@@ -359,6 +371,8 @@ impl NodeStatus {
             change,
             counts: facts.counts,
             is_full,
+            is_unstable: facts.notes.is_unstable,
+            joins: facts.notes.joins,
             problem,
             has_listed_memory,
             join: facts.notes.join,
@@ -370,6 +384,8 @@ impl NodeStatus {
 }
 
 const BEING_ADDED: &str = "it is being added, and counts when it has a copy of the data";
+const UNSTABLE: &str = "it joins again and again: its server keeps restarting or losing data, or daemons have different \
+                        servers as this node (compare their nodes.addresses)";
 const TOO_SMALL: &str =
     "its maxmemory is too small for the data of the other nodes: raise it, or the node can't join";
 /// From this percentage of `maxmemory` on, the status of a node has a warning.

@@ -17,11 +17,12 @@ use futures::{FutureExt, StreamExt};
 use parking_lot::Mutex;
 
 use super::clocks::NodeClocks;
-use super::handshake::Welcome;
+use super::handshake::{ServerRefusal, Welcome};
 use super::operation::{Answer, RegisterKey};
 use super::plain_read::PlainRead;
 use super::storage::{Storage, StorageCell, StorageReports};
 use super::wire::{Batch, BatchReply, Encoded, Malformed, decode, decode_accepted, encode_at};
+use super::write_counts::WriteCounts;
 use super::{CallError, Node, NodeState, rules};
 use crate::counters::NodeMeter;
 use crate::runtime::inbox::{Inbox, Slot};
@@ -30,6 +31,9 @@ use crate::types::ids::{MemoryId, NodeIndex};
 use crate::types::kind::KIND_ITEM;
 use crate::types::limits;
 use crate::types::token::Ballot;
+
+const REFUSED: &str = "the daemon refuses this server";
+const WENT_BACK: &str = "it has lost writes without a restart (was its machine restored from a snapshot?)";
 
 /// What happened to one operation on one node.
 #[derive(Clone, Debug, PartialEq)]
@@ -268,6 +272,32 @@ impl Batcher {
         &self.node
     }
 
+    /// The state of the connection, or why the daemon has [refused](Batcher::refuse) the server.
+    pub fn state(&self) -> NodeState {
+        match (self.node.state(), &*self.shared.refusal.lock()) {
+            (NodeState::Ready(_), Some(refusal)) => NodeState::Refused(refusal.clone()),
+            (state, _) => state,
+        }
+    }
+
+    /// Refuses a server that has passed the handshake, or uses it again. A refused server only gets
+    /// [inquiries](Encoded::is_inquiry). Returns whether this is a change.
+    pub fn refuse(&self, refusal: Option<ServerRefusal>) -> bool {
+        std::mem::replace(&mut *self.shared.refusal.lock(), refusal.clone()) != refusal
+    }
+
+    /// Notes that another daemon has seen the node with this count of writes.
+    pub fn expect_writes(&self, memory: MemoryId, writes: u64) {
+        self.shared.counts.lock().raise(memory, writes);
+    }
+
+    /// The highest count of writes that the daemon knows of a memory id.
+    #[cfg(feature = "sim")]
+    pub fn expected_writes(&self, memory: MemoryId) -> u64 {
+        let counts = self.shared.counts.lock();
+        counts.all().iter().find(|(known, _)| *known == memory).map_or(0, |(_, writes)| *writes)
+    }
+
     /// Information from the latest reply; `None` before the first.
     pub fn last_reply(&self) -> Option<LastReply> {
         self.shared.last.lock().clone()
@@ -311,12 +341,14 @@ impl Batcher {
     fn enqueue(&self, item: Queued) {
         let count = item.len();
         let queued = self.shared.queued.fetch_add(count, Ordering::Relaxed);
-        if queued >= limits::OPERATIONS_QUEUED_MAX {
+        let is_refused =
+            self.shared.refusal.lock().is_some() && !item.operations().iter().all(Encoded::is_inquiry);
+        if is_refused || queued >= limits::OPERATIONS_QUEUED_MAX {
             self.shared.queued.fetch_sub(count, Ordering::Relaxed);
             item.operations().iter().for_each(|operation| self.shared.missed(operation));
             self.shared.meter.unsent.add(count as u64);
-            let outcome = OperationOutcome::Unsent("too many operations wait for this node".into());
-            return item.answer_all(self.node.index(), outcome);
+            let reason = if is_refused { REFUSED } else { "too many operations wait for this node" };
+            return item.answer_all(self.node.index(), OperationOutcome::Unsent(reason.into()));
         }
         if let Err(refused) = self.queue.put(item, false) {
             let outcome = OperationOutcome::Unsent("the daemon is stopping".into());
@@ -361,6 +393,8 @@ struct Shared {
     /// Operations that the node has [postponed](Answer::Postponed).
     postponed: Mutex<Vec<Queued>>,
     last: Mutex<Option<LastReply>>,
+    counts: Mutex<WriteCounts>,
+    refusal: Mutex<Option<ServerRefusal>>,
     misses: Mutex<Misses>,
     storage: StorageCell,
     storage_reports: Mutex<StorageReports>,
@@ -449,6 +483,7 @@ impl Sender {
                 encode_at(time, batch[0].list, operations.into_iter())
             }
         };
+        let encoded = encoded.expecting(self.shared.counts.lock().all());
         let reply = self.node.call(encoded).await;
         if let [Queued { parcel: Parcel::Group { group, reply: receiver }, .. }] = &batch[..]
             && let Some(done) = reply.as_ref().ok().and_then(|reply| decode_accepted(reply, count))
@@ -527,10 +562,16 @@ impl Sender {
     }
 
     async fn read_plain(&self, list: Ballot, question: &PlainRead) -> OperationOutcome {
+        if self.shared.refusal.lock().is_some() {
+            self.shared.meter.unsent.inc();
+            return OperationOutcome::Unsent(REFUSED.into());
+        }
         self.shared.meter.operations.observe(1);
-        let sent = self.runtime.clock.now();
+        // Counts that become known later may be of writes after the read.
+        let (sent, counts) = (self.runtime.clock.now(), self.shared.counts.lock().all().to_vec());
         let reply = self.node.read_plain(question.clone()).await;
-        let judged = reply.map(|reply| question.judge(self.node.identity(), self.node.index(), list, &reply));
+        let judged =
+            reply.map(|reply| question.judge(self.node.identity(), self.node.index(), list, &counts, &reply));
         self.deliveries(judged, 1, sent).pop().expect("one for each operation")
     }
 
@@ -573,6 +614,10 @@ impl Sender {
             Ok(Ok(BatchReply::Foreign)) => {
                 self.node.reset("its data was replaced, or it became a replica");
                 OperationOutcome::Unsent("its data was replaced, or it became a replica".into())
+            }
+            Ok(Ok(BatchReply::WentBack)) => {
+                self.node.reset(WENT_BACK);
+                OperationOutcome::Unsent(WENT_BACK.into())
             }
             Ok(Ok(BatchReply::Done { .. })) => {
                 OperationOutcome::Lost("the number of answers is wrong".into())
@@ -649,6 +694,9 @@ impl Sender {
     fn note(&self, memory: Option<MemoryId>, node_us: u64, writes: Option<u64>, round_trip: Duration) {
         let here_ms = self.runtime.clock.wall_unix_ms();
         self.clocks.heard(self.node.index(), node_us / 1_000, self.runtime.clock.now());
+        if let Some((memory, writes)) = memory.zip(writes) {
+            self.shared.counts.lock().raise(memory, writes);
+        }
         let NodeState::Ready(welcome) = self.node.state() else { return };
         let mut last = self.shared.last.lock();
         let known = last.as_ref().filter(|last| last.memory == memory).map_or(0, |last| last.writes);

@@ -8,8 +8,10 @@ use std::sync::Arc;
 use bytes::Bytes;
 use futures::future::BoxFuture;
 
-use super::operation::Record;
-use super::{DaemonIdentity, Node, handshake, wire};
+use super::keyspace::{MEMBERS_KEY, NODE_KEY, SEEN_KEY, SIGHTINGS_KEY, WRITES_KEY};
+use super::operation::{Record, ReportAnswer};
+use super::wire::identity::{StoredNode, decode_seen, decode_sightings, decode_writes};
+use super::{DaemonIdentity, Node, wire};
 use crate::types::ids::NodeIndex;
 
 /// Reaches servers by their locations.
@@ -28,6 +30,13 @@ pub trait Connector: Send + Sync + 'static {
 
     /// Reads a server without changing it. The error says why a daemon can't use it.
     fn inspect(&self, location: &str) -> BoxFuture<'static, Result<ServerContent, String>>;
+
+    /// Stores values on a server, all or none, outside the protocol. The error says why it has failed.
+    fn overwrite(
+        &self,
+        location: &str,
+        values: Vec<(&'static str, Bytes)>,
+    ) -> BoxFuture<'static, Result<(), String>>;
 }
 
 /// The data of majorityd on a server.
@@ -35,20 +44,33 @@ pub trait Connector: Send + Sync + 'static {
 pub struct ServerContent {
     /// The server's `run_id`.
     pub run_id: String,
-    /// The name of the cluster in its node record.
-    pub cluster: Option<String>,
+    /// The server's [run](super::handshake::Welcome::run).
+    pub run: String,
+    /// Its node record.
+    pub node: Option<StoredNode>,
     /// Its record of a member list.
     pub members: Option<Record>,
+    /// What daemons have reported to it.
+    pub reported: ReportAnswer,
 }
 
 impl ServerContent {
-    /// Reads the stored node record and member list.
-    pub fn of(run_id: String, node: Option<Bytes>, members: Option<Bytes>) -> Self {
-        let cluster = node.as_deref().and_then(handshake::cluster_of);
-        Self {
-            run_id,
-            cluster: cluster.map(|name| String::from_utf8_lossy(name).into_owned()),
-            members: members.and_then(|record| wire::decode_record(&record, 0).ok()),
-        }
+    /// The keys that [`ServerContent::of`] needs.
+    pub const KEYS: [&'static str; 5] = [NODE_KEY, MEMBERS_KEY, SEEN_KEY, SIGHTINGS_KEY, WRITES_KEY];
+
+    /// Decodes the stored values. `now_us` is the server's clock.
+    pub fn of(run_id: String, replication_id: &str, now_us: u64, values: [Option<Bytes>; 5]) -> Self {
+        let [node, members, seen, sightings, writes] = values;
+        let run = format!("{run_id}{replication_id}");
+        let node = node.and_then(|raw| StoredNode::decode(&raw, &run).ok());
+        let reported = ReportAnswer {
+            nodes: seen.and_then(|raw| decode_seen(&raw, now_us).ok()).unwrap_or_default(),
+            aside: node.as_ref().and_then(|node| node.aside),
+            writes: decode_writes(writes.as_deref()),
+            join: None,
+            sightings: sightings.and_then(|raw| decode_sightings(&raw).ok()).unwrap_or_default(),
+        };
+        let members = members.and_then(|record| wire::decode_record(&record, 0).ok());
+        Self { run_id, run, node, members, reported }
     }
 }

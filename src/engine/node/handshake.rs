@@ -132,6 +132,28 @@ pub enum ServerRefusal {
         /// The cluster that this daemon serves.
         ours: ClusterId,
     },
+    /// The server has the cluster's id and another lineage.
+    #[error(
+        "it belongs to a copy of this cluster that has run by itself, or to the original of such a copy: correct its address in nodes.addresses, or, if its data may be deleted, run FLUSHDB on it"
+    )]
+    OtherLineage,
+    /// Other daemons use another server in this one's place.
+    #[error(
+        "other daemons use another server as this node{}: correct nodes.addresses; if this server is to replace the other one, stop the other one",
+        .found_at.as_ref().map_or_else(String::new, |location| format!(", at {location}"))
+    )]
+    PlaceTaken {
+        /// Where other daemons have found the member, if they say.
+        found_at: Option<String>,
+    },
+    /// The server is at the location of another member.
+    #[error(
+        "the cluster knows this address as that of node {known_as}: list the addresses in the same order in every daemon"
+    )]
+    WrongPlace {
+        /// Index of that member.
+        known_as: u8,
+    },
     /// The server has data of an earlier format. A new cluster beside it would grant locks that
     /// clients still hold.
     #[error(
@@ -267,14 +289,6 @@ pub fn memory_of(record: &[u8], run: &str) -> Option<MemoryId> {
         (fields.number(), fields.text(), fields.number(), fields.number(), fields.text());
     let of_this_run = fields.text() == Some(run.as_bytes());
     fields.memory().filter(|_| of_this_run)
-}
-
-/// The name of the cluster in a stored node record.
-pub fn cluster_of(record: &[u8]) -> Option<&[u8]> {
-    let mut fields = Fields(record);
-    fields.array();
-    fields.number();
-    fields.text()
 }
 
 /// Whether a stored node record has no memory id, neither current nor kept aside.

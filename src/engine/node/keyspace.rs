@@ -21,6 +21,7 @@
 //! | `{majorityd}:floor` | string | highest promise of any deleted record, 16 bytes | `forget`, `merge` | `begin_join` |
 //! | `{majorityd}:writes` | string | number of batches that changed a record, decimal | these batches | `begin_join` |
 //! | `{majorityd}:seen` | string | what daemons report about each node | `report` | – |
+//! | `{majorityd}:sightings` | string | the latest 256 locations at which daemons found memory ids | `report` | – |
 //! | `{majorityd}:daemons` | sorted set | daemons that reported within the last hour | `report` | `report` |
 //! | `{majorityd}:n:INDEX` | sorted set | register keys that node INDEX has missed, up to 100,000 | `report`, `missed` | a join |
 //!
@@ -30,11 +31,12 @@
 //! * FLUSHALL deletes everything, also where the table says "–". Redis deletes sorted sets when
 //!   they are empty.
 //! * A join deletes data only if it does not belong to a recovery.
-//! * All sorted sets and `{majorityd}:seen` are hints: if they are wrong, calls take longer but stay
-//!   correct.
+//! * All sorted sets are hints: if they are wrong, calls take longer but stay correct.
 //! * The node record and `{majorityd}:seen` are MessagePack arrays. `{majorityd}:seen` has
 //!   `[microseconds, memory id, writes]` for each node: when a daemon last reached it, by this
 //!   node's clock, and the highest count of writes.
+//! * `{majorityd}:sightings` is a MessagePack array of strings, the oldest first. Each has the index
+//!   of a node (1 byte), a memory id (8 bytes) and a location. Earlier versions ignore the key.
 //! * [`super::wire::record`] describes the bytes of a record.
 //! * Scores are 0, except for items, and in `{majorityd}:daemons`: the time of the report in
 //!   milliseconds of the node's clock.
@@ -64,7 +66,7 @@
 //! | 1 to 4 | format, cluster name, number of nodes (0 if the member list names the servers), index | the first handshake |
 //! | 5 `id` | id of the cluster; empty until the node has a memory id | `found`, `begin_join` |
 //! | 6 `run` | `run_id` and `master_replid` of the server that has the memory | the handshake |
-//! | 7 `memory` | memory id, 8 bytes; empty for none | `found`, `begin_join`; emptied by a handshake after a restart |
+//! | 7 `memory` | memory id, 8 bytes; empty for none | `found`, `begin_join`; emptied by a handshake after a restart, and by the gate if the count of writes fell |
 //! | 8 `aside` | previous memory id that a recovery may use; otherwise empty | a handshake after a restart, a recovery's `begin_join`; emptied by other joins and `end_join` |
 //! | 9 `begun` | memory id of the last join that began | `begin_join` |
 //! | 10 `phase` | 0 serving, 1 deleting old data, 2 merging | joins; a handshake after a restart sets 0 |
@@ -89,6 +91,8 @@ pub const FLOOR_KEY: &str = "{majorityd}:floor";
 pub const WRITES_KEY: &str = "{majorityd}:writes";
 /// Key of what daemons report about each node.
 pub const SEEN_KEY: &str = "{majorityd}:seen";
+/// Key of the locations at which daemons have found memory ids.
+pub const SIGHTINGS_KEY: &str = "{majorityd}:sightings";
 /// Prefix of the keys of records.
 pub const RECORD_PREFIX: &str = "{majorityd}:r:";
 /// Prefix of the keys of indexes.

@@ -22,6 +22,7 @@ mod rules;
 pub mod script;
 pub mod storage;
 pub mod wire;
+mod write_counts;
 
 use std::fmt;
 use std::num::NonZeroU64;

@@ -342,12 +342,25 @@ pub struct DaemonReport {
     pub missed: Vec<(NodeIndex, Vec<RegisterKey>)>,
     /// Describes the daemon for other daemons; empty to stay unknown.
     pub daemon: String,
+    /// Where the daemon has found the nodes.
+    pub sightings: Vec<Sighting>,
+}
+
+/// Says that a daemon has found a memory id at a location.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Sighting {
+    /// The node that has the memory id.
+    pub node: NodeIndex,
+    /// The memory id.
+    pub memory: MemoryId,
+    /// The [location](super::connector), as that daemon knows it.
+    pub location: String,
 }
 
 /// What a daemon knows about one node.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct NodeReport {
-    /// Whether the node has answered since the last report.
+    /// Whether the daemon is connected to the node, and the node has its listed memory id.
     pub reached: bool,
     /// The node's memory id.
     pub memory: Option<MemoryId>,
@@ -528,7 +541,7 @@ pub struct RecordSummary {
 }
 
 /// What all daemons have reported to this node.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ReportAnswer {
     /// One entry per node.
     pub nodes: Vec<PeerReport>,
@@ -539,6 +552,8 @@ pub struct ReportAnswer {
     pub writes: u64,
     /// The node's own join, if one is in progress.
     pub join: Option<JoinState>,
+    /// The oldest first. Empty if the report had news and no sightings.
+    pub sightings: Vec<Sighting>,
 }
 
 /// Progress of a node's join, as the node reports it.

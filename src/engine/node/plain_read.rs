@@ -7,8 +7,8 @@
 //! 1. `TIME`. The values are read later, so ages are never overestimated.
 //! 2. `SCRIPT EXISTS`. If the server knows the script, some daemon has inspected the server since
 //!    its last start ([`super::handshake`]).
-//! 3. `MGET` of the node record, the member list and the requested records, so all are from the
-//!    same moment.
+//! 3. `MGET` of the node record, the member list, the count of writes and the requested records, so
+//!    all are from the same moment.
 //! 4. `INFO`. If the server is a master that still has the replication id of the node record, it
 //!    was not a replica when it returned the values.
 //!
@@ -20,19 +20,20 @@ use bytes::Bytes;
 
 use super::DaemonIdentity;
 use super::handshake::recorded;
-use super::keyspace::{NODE_KEY, RECORD_PREFIX};
+use super::keyspace::{MEMBERS_KEY, NODE_KEY, RECORD_PREFIX, WRITES_KEY};
 use super::operation::{Answer, RecordBatch, RegisterKey};
-use super::rules::has_kept_its_data;
+use super::rules::{has_gone_back, has_kept_its_data};
+use super::wire::identity::decode_writes;
 use super::wire::{BatchReply, Malformed, decode_record, show};
-use crate::types::ids::NodeIndex;
+use crate::types::ids::{MemoryId, NodeIndex};
 use crate::types::token::Ballot;
 
-/// The keys to read: node record, member list, and the requested registers. Cheap to clone.
+/// The keys to read: node record, member list, count of writes, and the requested registers. Cheap to clone.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PlainRead(Arc<[Bytes]>);
 
 /// Number of keys before the requested registers.
-const OWN_KEYS: usize = 2;
+const OWN_KEYS: usize = 3;
 
 /// The reply of a server.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -48,10 +49,9 @@ pub struct PlainReadReply {
 impl PlainRead {
     /// Reads these registers.
     pub fn about(registers: &[RegisterKey]) -> Self {
-        let own = [RegisterKey::members()];
-        let records =
-            own.iter().chain(registers).map(|key| [RECORD_PREFIX.as_bytes(), key.as_bytes()].concat());
-        Self(std::iter::once(NODE_KEY.into()).chain(records.map(Bytes::from)).collect())
+        let own = [NODE_KEY, MEMBERS_KEY, WRITES_KEY].map(Bytes::from);
+        let records = registers.iter().map(|key| [RECORD_PREFIX.as_bytes(), key.as_bytes()].concat());
+        Self(own.into_iter().chain(records.map(Bytes::from)).collect())
     }
 
     /// The full keys on the server.
@@ -64,8 +64,9 @@ impl PlainRead {
         self.0.len() - OWN_KEYS
     }
 
-    /// Applies the checks of the gate to a reply, for a daemon with the member list `list`. Returns
-    /// what the script would return for a batch with one operation.
+    /// Applies the checks of the gate to a reply, for a daemon with the member list `list` that
+    /// knows these `counts` of writes. Returns what the script would return for a batch with one
+    /// operation.
     ///
     /// # Errors
     /// [`Malformed`] if the reply is not that of a majorityd node.
@@ -74,6 +75,7 @@ impl PlainRead {
         identity: &DaemonIdentity,
         index: NodeIndex,
         list: Ballot,
+        counts: &[(MemoryId, u64)],
         reply: &PlainReadReply,
     ) -> Result<BatchReply, Malformed> {
         let PlainReadReply { now_us, values, replication_id } = reply;
@@ -84,6 +86,13 @@ impl PlainRead {
         let Ok(record) = recorded(identity, index, record) else { return Ok(BatchReply::Foreign) };
         if !has_kept_its_data(&record.run, replication_id.as_deref()) {
             return Ok(BatchReply::Foreign);
+        }
+        let writes = decode_writes(values[2].as_deref());
+        if counts
+            .iter()
+            .any(|(memory, known)| record.memory == Some(*memory) && has_gone_back(writes, *known))
+        {
+            return Ok(BatchReply::WentBack);
         }
         let own = match &values[1] {
             // A damaged list counts as missing.

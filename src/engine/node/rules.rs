@@ -11,6 +11,11 @@ pub(super) fn has_kept_its_data(run: &str, replication_id: Option<&str>) -> bool
     replication_id.is_some_and(|id| run.ends_with(id)) || mutant::is_on(Mutant::CopiesUnnoticed)
 }
 
+/// A server has lost data if it has counted fewer writes than a daemon knows of.
+pub(super) fn has_gone_back(counted: u64, known: u64) -> bool {
+    counted < known && !mutant::is_on(Mutant::ReadsOfThePast)
+}
+
 /// Two clusters with the same name never share a node.
 pub(super) fn is_of_other_cluster(found: ClusterId, ours: ClusterId) -> bool {
     found != ours && !mutant::is_on(Mutant::OtherClustersJoin)

@@ -72,6 +72,11 @@ mutants! {
     /// Nodes accept the member list of another cluster. A daemon with one wrong address then takes
     /// a node away from its cluster. Section: Two clusters of one name.
     OtherListsTaken = "other-lists-taken",
+    /// The gate ignores the count of writes. A server that was restored with its memory then counts
+    /// with older data. Section: Servers that go back in time.
+    GoesBackUnnoticed = "goes-back-unnoticed",
+    /// The same for reads without the script. Section: Servers that go back in time.
+    ReadsOfThePast = "reads-of-the-past",
     /// A new stamp inherits the age of an earlier one. An extended lease then expires too early.
     /// Section: Ages.
     StampsInheritTime = "stamps-inherit-time",
@@ -228,6 +233,38 @@ mutants! {
     /// A recovery trusts every node with the right memory id, even if the node lost its latest
     /// writes. Acknowledged data is then lost. Section: When too many lose their memory.
     CountsIgnored = "counts-ignored",
+    /// A daemon knows only the counts of writes that it has seen itself, so an idle or new one misses
+    /// a loss. Section: Servers that go back in time.
+    OwnCountsOnly = "own-counts-only",
+    /// A daemon uses an older member list again. If all servers were restored with their memory, it
+    /// then serves old data. Section: Servers that go back in time.
+    ListGoesBack = "list-goes-back",
+    /// A daemon recovers, or takes a server of, a cluster that other daemons are using. There are two
+    /// clusters then. Section: Wrong addresses and copies.
+    LivingClusterTaken = "living-cluster-taken",
+    /// A recovery takes any servers for members. The real ones go on as a second cluster. Section:
+    /// Wrong addresses and copies.
+    RecoversAnywhere = "recovers-anywhere",
+    /// A copy that has run by itself passes for its original, and their data is merged. Section:
+    /// Wrong addresses and copies.
+    CopiesMerge = "copies-merge",
+    /// A server joins in the place of a member that is in use. Two servers then push each other out
+    /// for ever. Liveness only. Section: Wrong addresses and copies.
+    PlaceTakenOver = "place-taken-over",
+    /// An adoption takes a member from a cluster that goes on without it. Section: Wrong addresses and
+    /// copies.
+    AdoptsMembers = "adopts-members",
+    /// A daemon follows the locations in a copy's list, and writes to the original. Section: Growing
+    /// and shrinking.
+    FollowsCopies = "follows-copies",
+    /// The first resize stores a mistyped address, and all daemons lose a server. Liveness only.
+    /// Section: Growing and shrinking.
+    StoresUnchecked = "stores-unchecked",
+    /// A daemon forgets its cluster at a restart, and founds or revives a second one. Section: The
+    /// founding.
+    NoteIgnored = "note-ignored",
+    /// A daemon ignores `cluster.founding`, and founds a second cluster. Section: The founding.
+    FoundsUnasked = "founds-unasked",
     /// A recovery is confirmed before the data of its nodes is merged. Values that only one of them
     /// had saved are then lost. Section: When too many lose their memory.
     RecoversUnmerged = "recovers-unmerged",
@@ -634,6 +671,7 @@ mod switched {
                 ),
                 Mutant::RestartUnnoticed => (Hello, "and node[RUN] ~= run then", "and false then"),
                 Mutant::CopiesUnnoticed => (Batch, " or not has_kept then", " then"),
+                Mutant::GoesBackUnnoticed => (Batch, "if counts[i] == memory and", "if false and"),
                 Mutant::OtherListsTaken => {
                     (Batch, "if key == MEMBERS and code >= ACCEPT and cluster_id ~= '' and", "if false and")
                 }

@@ -87,6 +87,9 @@ impl ServiceError for BootstrapError {
                 let metadata = [("wait_ms", &*wait_ms.to_string())];
                 build(Reason::ClusterNotNew, retry, &self.to_string(), &metadata, None)
             }
+            BootstrapError::LivesElsewhere { .. } => {
+                build(Reason::ClusterNotNew, retry, &self.to_string(), &[], None)
+            }
             BootstrapError::Unconfirmed { .. } => {
                 build(Reason::NoQuorum, retry, &self.to_string(), &[], None)
             }
@@ -123,7 +126,9 @@ impl ServiceError for ResizeError {
                 }]))
             }
             ResizeError::Embedded | ResizeError::Refused(_) => refused(&[]),
-            ResizeError::Unfit { location, .. } => refused(&[("address", location.as_str())]),
+            ResizeError::Unfit { location, .. } | ResizeError::Unchecked { location, .. } => {
+                refused(&[("address", location.as_str())])
+            }
             ResizeError::TooFewLeft { available, needed } => {
                 refused(&[("available", &*available.to_string()), ("needed", &*needed.to_string())])
             }

@@ -150,7 +150,7 @@ pub(super) async fn join_removes_old_data_in_slices(subject: &dyn Subject) {
     }
     let missed = vec![(NodeIndex(2), vec![lock("a")])];
     connection
-        .report(DaemonReport { nodes: vec![NodeReport::default(); NODES], missed, daemon: String::new() })
+        .report(DaemonReport { nodes: vec![NodeReport::default(); NODES], missed, ..DaemonReport::default() })
         .await;
     subject.put(FLOOR_KEY.as_bytes(), floor_entry(ballot(2, 2)));
     let foreign = ["app:1", "majority:r:l:a", "majoritydx:r:l:a", "r:l:a", "zzz"];

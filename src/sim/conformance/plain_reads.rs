@@ -12,7 +12,7 @@ impl NodeConnection {
         let keys: Vec<_> = names.iter().map(|name| lock(name)).collect();
         let question = PlainRead::about(&keys);
         let peeked = self.node.read_plain(question.clone()).await.expect("it answers");
-        question.judge(self.node.identity(), INDEX, list, &peeked).expect("it can be read")
+        question.judge(self.node.identity(), INDEX, list, &[], &peeked).expect("it can be read")
     }
 
     async fn records_of(&self, names: &[&str]) -> RecordBatch {
@@ -123,7 +123,7 @@ pub(super) async fn plain_read_ignores_other_values(subject: &dyn Subject) {
     let keys = [lock("odd")];
     let question = PlainRead::about(&keys);
     let peeked = connection.node.read_plain(question.clone()).await.expect("it answers");
-    let judged = question.judge(connection.node.identity(), INDEX, founding(), &peeked);
+    let judged = question.judge(connection.node.identity(), INDEX, founding(), &[], &peeked);
     let Ok(BatchReply::Done { answers, .. }) = judged else { panic!("{judged:?}") };
     let [Some(Answer::Records(records_of))] = &answers[..] else { panic!("{answers:?}") };
     assert_eq!(

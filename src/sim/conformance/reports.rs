@@ -1,7 +1,9 @@
 //! What daemons report to a node about the others, and what it reports about itself: `report`,
 //! `missed`, and the write counter.
 
-use majorityd_engine::node::operation::{ForgetRequest, Inventory, JoinState, NodeReport, PeerReport};
+use majorityd_engine::node::operation::{
+    ForgetRequest, Inventory, JoinState, NodeReport, PeerReport, Sighting,
+};
 
 use super::*;
 
@@ -260,4 +262,32 @@ fn keys_of(recovery: Ballot, name: &str) -> PageRequest {
     let cursor = PageRequest::START;
     let (count, bytes, recovery, with_values) = (1, 1 << 20, Some(recovery), true);
     PageRequest { cursor, count, bytes, recovery, with_values, keys: vec![lock(name)] }
+}
+
+pub(super) async fn lower_count_of_writes_ends_the_memory(subject: &dyn Subject) {
+    let connection = member(subject).await;
+    let writes = connection.writes(founding(), &[put("a", ballot(2, 1), "x")]).await.expect("it has written");
+    let memory = connection.met().await.0.expect("it is a member");
+    let has_gone_back = async |memory, writes| {
+        let batch = wire::encode(founding(), [read("a").encode()].iter()).expecting(&[(memory, writes)]);
+        wire::decode(&connection.node.call(batch).await.expect("it answers")) == Ok(BatchReply::WentBack)
+    };
+    assert!(!has_gone_back(memory, writes).await);
+    assert!(!has_gone_back(MemoryId(!memory.0), writes + 1).await, "the count is of another memory id");
+    assert!(has_gone_back(memory, writes + 1).await);
+    assert_eq!(connection.met().await.0, None, "daemons that know no count must not count it either");
+    assert_eq!(connection.report(DaemonReport::default()).await.aside, None);
+}
+
+pub(super) async fn latest_sightings_are_kept(subject: &dyn Subject) {
+    let connection = subject.connect(ProposerId(1)).await;
+    let sighting = |number| Sighting { node: NodeIndex(2), memory: MemoryId(number), location: "a:1".into() };
+    let stored = async |numbers: Vec<u64>| {
+        let sightings = numbers.into_iter().map(sighting).collect();
+        connection.report(DaemonReport { sightings, ..DaemonReport::default() }).await.sightings
+    };
+    assert_eq!(stored(vec![1, 2, 1]).await, [2, 1].map(sighting));
+    assert_eq!(stored(Vec::new()).await, [2, 1].map(sighting));
+    assert_eq!(connection.report(nothing_new()).await.sightings, [], "the usual report stays small");
+    assert_eq!(stored((3..258).collect()).await[..2], [1, 3].map(sighting));
 }

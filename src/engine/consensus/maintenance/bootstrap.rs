@@ -1,11 +1,11 @@
-//! Ends the wait of a new cluster, after an operator has declared that no client can have a lease from
-//! before. "The founding" in `docs/internals/protocol.md` has the reasons for the wait.
+//! Founds a new cluster and ends its wait, after an operator has declared that no client can have a lease
+//! from before. "The founding" in `docs/internals/protocol.md` has the reasons for the wait.
 
 use std::time::Duration;
 
 use futures::future;
 
-use super::rounds;
+use super::{noted_cluster, rounds};
 use crate::consensus::cluster::Cluster;
 use crate::consensus::members::change::MemberChange;
 
@@ -28,6 +28,16 @@ pub enum BootstrapError {
         /// About how long the wait still takes, in milliseconds.
         wait_ms: u64,
     },
+    /// The cluster that this daemon has belonged to still exists.
+    #[error(
+        "this daemon's servers are empty, but the cluster that it has belonged to is still at {}: put that cluster's \
+         servers into nodes.addresses. To found a second cluster, delete the daemon's note (its log names the file) and \
+         restart it", .servers.join(", ")
+    )]
+    LivesElsewhere {
+        /// The servers that have its data.
+        servers: Vec<String>,
+    },
     /// There is no cluster yet, or no quorum has confirmed the change.
     #[error("no quorum of nodes has confirmed the change: {detail}")]
     Unconfirmed {
@@ -43,8 +53,17 @@ pub enum BootstrapError {
 pub async fn end_wait(cluster: &Cluster) -> Result<bool, BootstrapError> {
     let clock = &cluster.runtime.clock;
     let give_up = clock.now() + PATIENCE;
-    let mut has_ended_wait = false;
+    let (mut has_ended_wait, mut has_requested) = (false, false);
     loop {
+        if !has_requested && cluster.history.awaits_bootstrap() {
+            let servers = noted_cluster::found_elsewhere(cluster).await;
+            if !servers.is_empty() {
+                return Err(BootstrapError::LivesElsewhere { servers });
+            }
+            has_requested = true;
+            *cluster.founding_requested.lock() = give_up;
+            cluster.views.request_refresh();
+        }
         // Listen before looking at the list, so that no new one is missed.
         let refreshed = cluster.views.refreshed();
         let has_quorum = cluster.reachable() >= cluster.size().quorum();

@@ -1,45 +1,82 @@
 //! Finds the servers of a cluster that was resized. The member list names them, and the configured
-//! addresses only have to lead to a list.
+//! addresses only have to lead to a list. A copy of a server has that list, too, and must lead nowhere.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use futures::future;
 
 use crate::consensus::cluster::Cluster;
 use crate::consensus::connections::NodeLink;
-use crate::consensus::members::MemberList;
+use crate::consensus::members::lineage::Lineage;
 use crate::consensus::members::list_state::ListAnswer;
+use crate::consensus::members::{MemberList, rules};
 use crate::node::DaemonIdentity;
-use crate::node::connector::Connector;
-use crate::node::operation::Record;
+use crate::node::connector::{Connector, ServerContent};
 use crate::types::token::Ballot;
 
 /// Shortest time between two searches. Each one opens new connections.
 const SEARCH_INTERVAL: Duration = Duration::from_millis(500);
 
+/// Why the configured servers lead to no cluster, although they have a list that names servers.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum DiscoveryDoubt {
+    /// They have the files of members, but are not those.
+    #[error(
+        "the servers at {} have the files of a cluster whose servers are {}, so they are a copy of it, or were moved: to make them a cluster of their own, run majorityd cluster adopt",
+        .copies.join(", "), .listed.join(", ")
+    )]
+    Copy {
+        /// The configured servers.
+        copies: Vec<String>,
+        /// The servers that their list names.
+        listed: Vec<String>,
+    },
+    /// No cluster has most of them.
+    #[error(
+        "the servers at {} belong to different clusters, or to a cluster and its copy: correct nodes.addresses",
+        .0.join(", ")
+    )]
+    Divided(Vec<String>),
+}
+
 /// Connects to the servers that the latest list in the answers names. Returns whether the answers, which
-/// came over `links`, are from these servers.
-pub(super) async fn follow(cluster: &Cluster, links: &[NodeLink], answers: &[ListAnswer]) -> bool {
-    let latest =
-        answers.iter().filter_map(|answer| answer.record.as_ref()).max_by_key(|record| record.ballot);
-    let latest = latest.and_then(decode).filter(|(_, list)| !list.servers.are_configured());
+/// came over `links`, are from these servers. With `has_strangers`, other answers were left out.
+pub(super) async fn follow(
+    cluster: &Cluster,
+    links: &[NodeLink],
+    answers: &[ListAnswer],
+    has_strangers: bool,
+) -> bool {
+    let holder = answers.iter().max_by_key(|answer| answer.ballot());
+    let latest = holder.and_then(|holder| Some((holder, holder.list()?)));
+    let latest = latest.filter(|(_, list)| !list.servers.are_configured());
     let may_be_resized = latest.is_some()
+        || has_strangers
         || cluster.connections.listed().is_some()
         || links.iter().any(NodeLink::is_misconfigured);
-    let is_ours = latest.as_ref().is_some_and(|(ballot, list)| connect(cluster, *ballot, list));
+    let is_listed = |list: &MemberList, link: &NodeLink| {
+        list.servers.location(link.index()).map(|listed| *listed == *link.location)
+    };
+    let is_ours = latest.as_ref().is_some_and(|(holder, list)| {
+        let counting = answers.iter().filter(|answer| list.counts(answer.node, answer.memory));
+        // The files on a server that this daemon follows may have been replaced meanwhile.
+        let is_member = holder.memory.is_some()
+            || links.iter().any(|link| link.index() == holder.node && is_listed(list, link) == Some(true));
+        let goes_on =
+            cluster.connections.lineage().is_some_and(|ours| is_member || ours == Lineage::of(list));
+        rules::is_member_itself(goes_on || counting.count() >= list.size().quorum())
+            && connect(cluster, holder.ballot(), list)
+    });
     let with_memory = answers.iter().filter(|answer| answer.memory.is_some()).count();
     if may_be_resized && with_memory < cluster.size().quorum() || latest.is_some() && !is_ours {
-        search(cluster).await;
+        search(cluster, is_ours || latest.is_none() && cluster.connections.listed().is_some()).await;
+    } else {
+        cluster.connections.search.lock().doubt = None;
     }
     let Some((_, list)) = latest else { return true };
     let mut answering = links.iter().filter(|link| answers.iter().any(|answer| answer.node == link.index()));
-    is_ours
-        && answering
-            .all(|link| list.servers.location(link.index()).is_none_or(|listed| *listed == *link.location))
-}
-
-fn decode(record: &Record) -> Option<(Ballot, MemberList)> {
-    Some((record.ballot, MemberList::decode(&record.value).ok()?))
+    is_ours && answering.all(|link| is_listed(&list, link) != Some(false))
 }
 
 /// Connects to the servers of a list. Returns `false` if it is not known to be this cluster's.
@@ -52,68 +89,143 @@ fn connect(cluster: &Cluster, ballot: Ballot, list: &MemberList) -> bool {
     is_ours
 }
 
-/// Looks for a list on the configured servers that can't be asked as nodes.
-async fn search(cluster: &Cluster) {
+/// Looks for a list on the configured servers, without a handshake. With `has_list`, the daemon follows
+/// a list, and its links show no later one.
+async fn search(cluster: &Cluster, has_list: bool) {
     let (connections, clock) = (&cluster.connections, &cluster.runtime.clock);
     let Some(connector) = &connections.connector else { return };
+    let links = connections.links();
     let mut locations = connector.configured();
-    if cluster.known().get().is_some() {
-        let links = connections.links();
-        locations.retain(|location| {
-            links.iter().all(|link| *link.location != **location || link.is_misconfigured())
-        });
-    }
-    if locations.is_empty() || clock.now() < *connections.next_search.lock() {
+    let is_asked =
+        |location: &String| links.iter().any(|link| *link.location == **location && !link.is_misconfigured());
+    if has_list && locations.iter().all(is_asked) || clock.now() < connections.search.lock().next {
         return;
     }
-    let found = find(&**connector, &locations, &connections.identity).await;
-    *connections.next_search.lock() = clock.now() + SEARCH_INTERVAL;
-    if let Some((ballot, list)) = found {
-        cluster.known().set(Some(list.id));
-        connect(cluster, ballot, &list);
+    for link in links.iter() {
+        if !locations.iter().any(|location| **location == *link.location) {
+            locations.push(link.location.to_string());
+        }
     }
+    let found = find(&**connector, &locations, &connections.identity).await;
+    if let Ok(Some((ballot, list))) = &found {
+        cluster.known().set(Some(list.id));
+        connect(cluster, *ballot, list);
+    }
+    let mut search = connections.search.lock();
+    search.next = clock.now() + SEARCH_INTERVAL;
+    search.doubt = found.err().map(|doubt| doubt.to_string());
 }
 
-/// The latest member list that these servers lead to, if it names its servers. If they belong to several
-/// clusters, and the daemon knows none yet, most of them must agree.
+/// The latest member list that most of these servers lead to, if it names its servers.
+///
+/// # Errors
+/// A [`DiscoveryDoubt`].
 pub async fn find(
     connector: &dyn Connector,
     locations: &[String],
     identity: &DaemonIdentity,
-) -> Option<(Ballot, MemberList)> {
-    let lists = lists_on(connector, locations, identity).await;
-    let is_meant = |list: &MemberList| match identity.known.get() {
-        Some(known) => known == list.id,
-        None => 2 * lists.iter().filter(|(_, other)| other.id == list.id).count() > lists.len(),
+) -> Result<Option<(Ballot, MemberList)>, DiscoveryDoubt> {
+    let mut servers = Servers { connector, identity, read: BTreeMap::new() };
+    let mut seeds = servers.read(locations).await;
+    seeds.retain(|seed| identity.known.get().is_none_or(|known| known == seed.list.id));
+    let Some(resized) = seeds.iter().find(|seed| !seed.list.servers.are_configured()) else {
+        return Ok(None);
     };
-    let mut latest =
-        lists.iter().filter(|(_, list)| is_meant(list)).max_by_key(|(ballot, _)| *ballot)?.clone();
-    let mut asked = locations.to_vec();
-    // A server that was removed has the list of that day, whose servers may have later ones.
-    loop {
-        let listed = latest.1.servers.iter().map(|(_, location)| location.to_owned());
-        let further: Vec<_> = listed.filter(|location| !asked.contains(location)).collect();
-        if further.is_empty() {
-            return (!latest.1.servers.are_configured()).then_some(latest);
+    let (mut leads, mut copies) = (Vec::new(), Vec::new());
+    for seed in &seeds {
+        if rules::is_member_itself(servers.is_member_itself(seed).await) {
+            leads.push((&seed.location, servers.latest_from(seed).await));
+        } else if seed.content.reported.aside.is_some() {
+            copies.push(seed.location.clone());
         }
-        for (ballot, list) in lists_on(connector, &further, identity).await {
-            if list.id == latest.1.id && ballot > latest.0 {
-                latest = (ballot, list);
-            }
+    }
+    let has_most = |latest: &&Server| {
+        let agree = leads.iter().filter(|(location, other)| {
+            let is_named = latest.list.servers.iter().any(|(_, listed)| listed == *location);
+            Lineage::of(&other.list) == Lineage::of(&latest.list)
+                || is_named && other.list.id == latest.list.id
+        });
+        2 * agree.count() > leads.len() + copies.len()
+    };
+    match leads.iter().map(|(_, latest)| latest).filter(has_most).max_by_key(|latest| latest.ballot) {
+        Some(latest) => {
+            Ok((!latest.list.servers.are_configured()).then(|| (latest.ballot, latest.list.clone())))
         }
-        asked.extend(further);
+        None if leads.is_empty() => Err(DiscoveryDoubt::Copy {
+            copies: seeds.iter().map(|seed| seed.location.clone()).collect(),
+            listed: resized.listed(),
+        }),
+        None => Err(DiscoveryDoubt::Divided(seeds.into_iter().map(|seed| seed.location).collect())),
     }
 }
 
-async fn lists_on(
-    connector: &dyn Connector,
-    locations: &[String],
-    identity: &DaemonIdentity,
-) -> Vec<(Ballot, MemberList)> {
-    let contents = future::join_all(locations.iter().map(|location| connector.inspect(location))).await;
-    let named = contents
-        .into_iter()
-        .flatten()
-        .filter(|content| content.cluster.as_deref() == Some(&identity.cluster));
-    named.filter_map(|content| decode(&content.members?)).collect()
+/// A server with a member list of a cluster of this name.
+#[derive(Clone)]
+struct Server {
+    location: String,
+    content: ServerContent,
+    ballot: Ballot,
+    list: MemberList,
+}
+
+impl Server {
+    fn listed(&self) -> Vec<String> {
+        self.list.servers.iter().map(|(_, location)| location.to_owned()).collect()
+    }
+}
+
+/// Reads servers, each once.
+struct Servers<'a> {
+    connector: &'a dyn Connector,
+    identity: &'a DaemonIdentity,
+    read: BTreeMap<String, Option<Server>>,
+}
+
+impl Servers<'_> {
+    async fn read(&mut self, locations: &[String]) -> Vec<Server> {
+        let unread: Vec<_> = locations.iter().filter(|location| !self.read.contains_key(*location)).collect();
+        let contents = future::join_all(unread.iter().map(|location| self.connector.inspect(location))).await;
+        for (location, content) in unread.into_iter().zip(contents) {
+            let is_named = |content: &ServerContent| {
+                content.node.as_ref().is_some_and(|node| *node.cluster == *self.identity.cluster)
+            };
+            let server = content.ok().filter(is_named).and_then(|content| {
+                let record = content.members.as_ref()?;
+                let (ballot, list) = (record.ballot, MemberList::decode(&record.value).ok()?);
+                Some(Server { location: location.clone(), content, ballot, list })
+            });
+            self.read.insert(location.clone(), server);
+        }
+        locations.iter().filter_map(|location| self.read[location].clone()).collect()
+    }
+
+    /// Whether a server is, or was, the member whose files it has.
+    async fn is_member_itself(&mut self, server: &Server) -> bool {
+        let Some(node) = &server.content.node else { return false };
+        let listed = server.list.servers.location(node.index);
+        let mut sightings = server.content.reported.sightings.iter();
+        if node.memory.is_some()
+            || listed == Some(&server.location)
+            || sightings.any(|seen| Some(seen.memory) == node.aside && seen.location == server.location)
+        {
+            return true;
+        }
+        // The daemon may have another address for it.
+        let at_listed = self.read(&Vec::from_iter(listed.map(str::to_owned))).await;
+        at_listed.iter().any(|other| other.content.run_id == server.content.run_id)
+    }
+
+    /// A server that was removed has the list of that day, whose servers may have later ones.
+    async fn latest_from(&mut self, server: &Server) -> Server {
+        let mut latest = server.clone();
+        loop {
+            let listed = self.read(&latest.listed()).await.into_iter();
+            let later =
+                listed.filter(|other| other.list.id == latest.list.id && other.ballot > latest.ballot);
+            match later.max_by_key(|other| other.ballot) {
+                Some(later) => latest = later,
+                None => return latest,
+            }
+        }
+    }
 }

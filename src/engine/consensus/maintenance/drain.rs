@@ -60,8 +60,8 @@ impl Drains {
             return None;
         }
         self.watched = None;
-        let is_gone =
-            upgrade::running_daemons(cluster).await?.iter().all(|daemon| daemon.proposer != resize.daemon);
+        let running = upgrade::running_daemons(cluster, &*cluster.views.current()?).await?;
+        let is_gone = running.iter().all(|daemon| daemon.proposer != resize.daemon);
         is_gone.then_some(MemberChange::TakeOver { was: resize, daemon: cluster.proposer })
     }
 }

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::membership::Membership;
+use super::recovery::RecoveryMode;
 use super::{rounds, rules};
 use crate::consensus::members::change::{MemberChange, founding_list};
 use crate::consensus::members::list_state::{ListState, founding_size};
@@ -20,13 +21,45 @@ const CLEAN_FOR: Duration = Duration::from_secs(15);
 const JITTER: Duration = Duration::from_millis(150);
 
 impl Membership {
+    /// Why this daemon founds no cluster on empty servers by itself; `None` if it does.
+    pub(super) fn founding_refusal(&self) -> Option<String> {
+        if self.cluster.runtime.clock.now() < *self.cluster.founding_requested.lock() {
+            return None;
+        }
+        let (note, configured) =
+            (rules::note_of(&self.cluster), self.cluster.connections.configured_locations());
+        let command = "run majorityd cluster bootstrap";
+        if let Some(note) = note.as_ref().filter(|note| note.servers_besides(&configured).next().is_some()) {
+            return Some(format!(
+                "all servers are empty, but this daemon has belonged to a cluster on {}: correct nodes.addresses, or, \
+                 if that cluster is gone for good, {command}",
+                note.servers.join(", ")
+            ));
+        }
+        let is_manual = rules::needs_operator(self.settings.founds_on_request);
+        let has_served = self.cluster.views.current().is_some();
+        let lost = format!(
+            "all servers are empty, but they have had a cluster. If it has moved to other servers, correct \
+             nodes.addresses; if its data is lost, {command}"
+        );
+        match self.has_lost_everything() {
+            true if has_served && !is_manual && self.settings.recovery != RecoveryMode::Manual => None,
+            true => Some(lost),
+            false if self.settings.bootstrap => None,
+            false if note.is_some() && !has_served => Some(lost),
+            false => is_manual.then(|| {
+                format!("all servers are empty, and cluster.founding is \"manual\": if the cluster is new, {command}")
+            }),
+        }
+    }
+
     /// Founds a new cluster. With `stuck`, starts a founding over that no daemon has confirmed, and
     /// whose cluster no daemon has used.
     pub(super) async fn found(&mut self, stuck: Option<&MemberList>) {
         let runtime = self.cluster.runtime.clone();
         let jitter = runtime.entropy.jitter(JITTER);
         runtime.clock.sleep_until(runtime.clock.now() + jitter).await;
-        let answers = rounds::read(&self.cluster).await;
+        let (answers, _) = rounds::read(&self.cluster).await;
         let state = ListState::of(&answers, self.cluster.connections.configured);
         let is_clean = matches!(state, ListState::Absent { new_cluster: true });
         if is_clean && !self.has_lost_everything() {

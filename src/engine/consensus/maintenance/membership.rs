@@ -17,19 +17,24 @@ use futures::{FutureExt, future};
 
 use super::drain::Drains;
 use super::join::Join;
+use super::join_rate::JoinRate;
 use super::lease_tracker::LeaseTracker;
-use super::recovery::{self, Recovery, RecoveryMode};
+use super::places::{Places, Rivals};
+use super::recovery::{self, Obstacle, Recovery};
 use super::stalled_joins::StalledJoins;
-use super::{rounds, rules};
+use super::{noted_cluster, reports, rounds, rules, upgrade};
 use crate::consensus::cluster::Cluster;
 use crate::consensus::members::change::MemberChange;
 use crate::consensus::members::list_state::{ListAnswer, ListState, cluster_of_quorum};
-use crate::consensus::members::{ClusterLevel, EventKind, MemberList, MemberState, RecoveryLoss, View};
+use crate::consensus::members::{
+    ClusterLevel, ClusterNote, EventKind, MemberList, MemberState, RecoveryLoss, View,
+};
 use crate::node::NodeState;
 use crate::node::handshake::ServerRefusal;
 use crate::node::operation::{Accept, Answer, Operation, Record, Stamp};
 use crate::runtime::Moment;
 use crate::types::ids::{ClusterId, MemoryId, NodeIndex};
+use crate::types::token::Ballot;
 
 pub use super::settings::MembershipSettings;
 
@@ -49,16 +54,22 @@ pub struct Membership {
     waiting_since: Option<Moment>,
     /// The latest warning. It is logged only when it changes.
     last_warning: String,
+    /// What an operator has to do, by the read that is being handled.
+    problem: Option<String>,
     /// When the task was created. At first nodes need a moment to connect, which is worth no
     /// warning.
     started: Moment,
     /// Whether this daemon has ever seen a member list. If so, a cluster without one is not new.
     has_seen_list: bool,
+    /// The cluster and the list of the latest view.
+    used: Option<(ClusterId, Ballot)>,
     /// When this daemon last saw that all N nodes were without a list and without a memory.
     pub(super) seen_clean: Option<Moment>,
     /// Memory ids that this daemon has made for joins which it has not begun yet.
     unbegun_joins: BTreeSet<MemoryId>,
     stalled_joins: StalledJoins,
+    places: Places,
+    join_rate: JoinRate,
     drains: Drains,
     recovery: Recovery,
     /// The last recovery after which locks were granted again: q nodes said that the wait was over.
@@ -86,11 +97,15 @@ impl Membership {
             settings,
             waiting_since: None,
             last_warning: String::new(),
+            problem: None,
             started,
             has_seen_list: false,
+            used: None,
             seen_clean: None,
             unbegun_joins: BTreeSet::new(),
             stalled_joins: StalledJoins::default(),
+            places: Places::default(),
+            join_rate: JoinRate::default(),
             drains: Drains::default(),
             recovery,
             recovered: None,
@@ -106,6 +121,7 @@ impl Membership {
             let requested = self.cluster.views.refresh_requested();
             let runtime = &self.cluster.runtime.clone();
             let next = self.update().await;
+            self.cluster.history.set_problem(self.problem.take());
             let has_list = self.cluster.views.current().is_some();
             if next == NextRead::Soon || !has_list {
                 // A random pause that grows, so that daemons which want the same change do not
@@ -131,13 +147,31 @@ impl Membership {
     /// Reads the list once, and does what it needs.
     async fn update(&mut self) -> NextRead {
         self.follow_founding();
-        let answers = rounds::read(&self.cluster).await;
-        let state = ListState::of(&answers, self.cluster.connections.configured);
-        self.cluster.history.set_problem(None);
+        let Some((state, answers, strangers)) = self.read().await else { return NextRead::Soon };
         self.has_seen_list |= !matches!(state, ListState::Absent { .. });
+        let rivals = match &state {
+            ListState::Committed { list, .. } if !list.founding => {
+                self.places.check(&self.cluster, list, &answers).await
+            }
+            _ => Rivals::new(),
+        };
+        self.refuse(&strangers, &rivals);
+        let is_empty = matches!(state, ListState::Absent { new_cluster: true });
+        let refusal = (is_empty && self.cluster.connections.listed().is_none())
+            .then(|| self.founding_refusal())
+            .flatten();
+        self.cluster.history.set_awaits_bootstrap(refusal.is_some());
+        let doubt = self.cluster.connections.search.lock().doubt.clone();
         match state {
-            ListState::Committed { record, list, behind, wait } => {
+            ListState::Committed { record, list, mut behind, wait } => {
+                behind.retain(|node| !rivals.contains_key(node));
+                let answers: Vec<_> =
+                    answers.into_iter().filter(|answer| !rivals.contains_key(&answer.node)).collect();
                 self.on_committed(record, list, behind, wait, &answers).await
+            }
+            ListState::Absent { .. } if refusal.is_some() || doubt.is_some() && !is_empty => {
+                self.report_problem(refusal.or(doubt).unwrap_or_default());
+                NextRead::Later
             }
             ListState::Unfinished { record, list } => self.on_unfinished(&record, &list, &answers).await,
             ListState::TooFew { counted, founding_stuck, list, .. } => {
@@ -147,7 +181,8 @@ impl Membership {
                 self.on_list_missing(answers.len());
                 NextRead::Soon
             }
-            ListState::Absent { new_cluster: true } if self.may_found() => {
+            ListState::Absent { new_cluster: true } => {
+                self.cluster.history.set_problem(None);
                 self.found(None).await;
                 NextRead::Soon
             }
@@ -156,7 +191,7 @@ impl Membership {
                 self.warn(format!(
                     "there is no member list yet: a new cluster is founded when all {nodes} nodes answer, and \
                      {answered} do: {}",
-                    self.cluster.describe_problems()
+                    self.cluster.describe_nodes()
                 ));
                 // If fewer than q nodes have answered, the next one to become reachable may have a
                 // list.
@@ -179,18 +214,50 @@ impl Membership {
         }
     }
 
+    /// Reads the list. Also returns the nodes whose servers are of another lineage. A daemon that has
+    /// no list yet first learns which counts of writes to expect, and returns `None` if it can't.
+    async fn read(&self) -> Option<(ListState, Vec<ListAnswer>, Vec<NodeIndex>)> {
+        let read = || async {
+            let (answers, strangers) = rounds::read(&self.cluster).await;
+            (ListState::of(&answers, self.cluster.connections.configured), answers, strangers)
+        };
+        let first = read().await;
+        match &first.0 {
+            ListState::Committed { list, .. } | ListState::Unfinished { list, .. }
+                if !list.founding && self.cluster.views.current().is_none() =>
+            {
+                reports::ask_counts(&self.cluster, list, &first.1).await.then_some(())?;
+                Some(read().await)
+            }
+            _ => Some(first),
+        }
+    }
+
     /// A cluster that was resized is not founded again: its daemons may be configured with different
     /// servers, and each group would found a cluster of its own.
     fn on_list_missing(&mut self, answered: usize) {
         if answered < self.cluster.size().nodes() {
-            return self.warn(format!(
-                "no node has answered with a member list: {}",
-                self.cluster.describe_problems()
-            ));
+            return self
+                .warn(format!("no node has answered with a member list: {}", self.cluster.describe_nodes()));
         }
-        let problem = "all nodes are empty: to found a new cluster, stop all daemons, and start them with the same nodes.addresses";
-        self.cluster.history.set_problem(Some(problem.to_owned()));
-        self.warn(problem.to_owned());
+        self.report_problem(
+            "all nodes are empty: to found a new cluster, stop all daemons, start them with the same nodes.addresses, \
+             and run majorityd cluster bootstrap"
+                .to_owned(),
+        );
+    }
+
+    /// Refuses the servers that are not this cluster's, and uses all others.
+    fn refuse(&self, strangers: &[NodeIndex], rivals: &Rivals) {
+        for link in self.cluster.batchers().iter() {
+            let refusal = match strangers.contains(&link.index()) {
+                true => Some(ServerRefusal::OtherLineage),
+                false => rivals.get(&link.index()).cloned().flatten(),
+            };
+            if let (true, Some(reason)) = (link.refuse(refusal.clone()), refusal) {
+                tracing::warn!(node = link.index().0, address = link.node().address(), %reason, "node is refused");
+            }
+        }
     }
 
     /// If a quorum of the nodes has moved to a new cluster, this daemon follows. All nodes had lost
@@ -232,6 +299,12 @@ impl Membership {
             }
             return NextRead::Soon;
         }
+        if let Err(problem) = self.allow(&record, &list).await {
+            self.report_problem(problem);
+            self.cluster.views.remove();
+            return NextRead::Later;
+        }
+        self.cluster.history.set_problem(None);
         self.waiting_since = None;
         self.recovery.end();
         if wait.is_zero() {
@@ -242,6 +315,10 @@ impl Membership {
             self.cluster.views.expect_grants(self.cluster.runtime.clock.now() + wait);
         }
         let view = View { vid: record.vid, grants, list };
+        if self.cluster.history.outdated().is_none() {
+            upgrade::note_outdated(&self.cluster, &view).await;
+        }
+        self.join_rate.update(&self.cluster, &view.list);
         if self.cluster.views.current().as_deref() != Some(&view) {
             self.install(&view, wait);
         }
@@ -280,6 +357,16 @@ impl Membership {
         next
     }
 
+    /// Checks that a committed list continues what this daemon has served.
+    async fn allow(&self, record: &Record, list: &MemberList) -> Result<(), String> {
+        if self.used.is_some_and(|(id, vid)| id == list.id && rules::has_gone_back(record.vid, vid)) {
+            return Err("the servers have gone back to an earlier state with their memory (were their machines restored \
+                        from snapshots?): restart all Redis servers, and the cluster recovers"
+                .to_owned());
+        }
+        noted_cluster::allow(&self.cluster, list).await
+    }
+
     /// Makes this the list that the daemon uses, and logs the difference.
     fn install(&mut self, view: &View, wait: Duration) {
         let members = view.list.entries.iter().filter(|entry| entry.state == MemberState::Member).count();
@@ -300,8 +387,13 @@ impl Membership {
             (true, false) | (false, true) => {}
         }
         self.last_warning.clear();
+        self.used = Some((view.list.id, view.vid));
         self.record_events(view);
         self.record_resize(view);
+        let mut note = self.cluster.note.lock();
+        *note = ClusterNote::of(view, self.cluster.connections.configured_locations(), note.as_ref())
+            .or(note.take());
+        drop(note);
         self.cluster.views.install(view.clone());
     }
 
@@ -359,7 +451,7 @@ impl Membership {
             let (kind, text) = match (was.map(|was| was.state), entry.state) {
                 (was, MemberState::Joining) if was != Some(MemberState::Joining) => (
                     EventKind::MemoryLost,
-                    "it lost its memory (a restart, FLUSHALL or a new server) and is joining again",
+                    "it lost its memory (a restart, FLUSHALL, a snapshot or a new server) and is joining again",
                 ),
                 (was, MemberState::Out) if was != Some(MemberState::Out) => (
                     EventKind::PutOut,
@@ -446,7 +538,7 @@ impl Membership {
         self.warn(format!(
             "{counted} of {} nodes have their memory, and {quorum} are needed: {}",
             self.cluster.size().nodes(),
-            self.cluster.describe_problems()
+            self.cluster.describe_nodes()
         ));
         NextRead::Soon
     }
@@ -457,9 +549,8 @@ impl Membership {
             "this daemon is too old for the cluster, whose level is {}: upgrade it to version {} or later",
             level.number, level.since
         );
-        self.cluster.history.set_problem(Some(problem.clone()));
+        self.report_problem(problem);
         self.cluster.views.remove();
-        self.warn(problem);
     }
 
     fn on_mixed(&mut self, clusters: &[(NodeIndex, ClusterId)]) {
@@ -471,23 +562,18 @@ impl Membership {
              nodes.addresses or, if a server's data may be deleted, send it FLUSHDB",
             places.collect::<Vec<_>>().join(", ")
         );
-        self.cluster.history.set_problem(Some(problem.clone()));
-        self.warn(problem);
+        self.report_problem(problem);
     }
 
     /// Takes the next step of a recovery: too many nodes have lost their memory, or a recovery from
     /// that is not confirmed.
     async fn recover(&mut self, list: &MemberList, answers: &[ListAnswer]) -> NextRead {
-        if let Some(problem) = self.recovery.step(list, answers).await {
-            self.warn(problem);
+        match self.recovery.step(list, answers).await {
+            Some(Obstacle::Waiting(reason)) => self.warn(reason),
+            Some(Obstacle::Doubt(problem)) => self.report_problem(problem),
+            None => {}
         }
         NextRead::Soon
-    }
-
-    /// Whether a cluster that looks new may be founded. If this daemon has seen a list before, the
-    /// cluster has lost everything, and the settings may leave that to the operator.
-    fn may_found(&self) -> bool {
-        !self.has_lost_everything() || self.settings.recovery != RecoveryMode::Manual
     }
 
     /// Whether a cluster without a list is not new, but has lost everything.
@@ -524,6 +610,13 @@ impl Membership {
             self.waiting_since = None;
         }
         is_over
+    }
+
+    /// Shows a problem that needs an operator in the status and in the log.
+    fn report_problem(&mut self, problem: String) {
+        self.cluster.history.set_problem(Some(problem.clone()));
+        self.problem = Some(problem.clone());
+        self.warn(problem);
     }
 
     /// Logs a warning unless it is the same as the last one.

@@ -1,11 +1,13 @@
 //! Maintenance: background tasks that keep the nodes consistent.
 //!
-//! * [`membership`]: keeps the member list. With `founding`, `lease_tracker` and `stalled_joins`.
+//! * [`membership`]: keeps the member list. With `founding`, `places`, `join_rate`, `lease_tracker` and
+//!   `stalled_joins`.
 //! * [`join`]: copies the cluster's data to a node that has lost its memory, and makes it a member
 //!   again.
 //! * [`resize`]: begins to add or remove a node. A join completes the one, and `drain` the other.
 //!   [`discovery`] finds the servers afterwards.
 //! * [`recovery`]: recovers the cluster after too many nodes have lost their memory.
+//! * [`adoption`]: makes restored or moved servers a cluster of their own.
 //! * [`reports`]: brings to nodes the changes that they have missed, and puts out nodes that are
 //!   gone.
 //! * [`comparison`]: finds differences that no daemon has noted, and data that has expired.
@@ -13,6 +15,7 @@
 //!
 //! [`copy`], [`repair`], [`rounds`] and [`persistence`] are shared. [`start`] starts all tasks.
 
+pub mod adoption;
 pub mod bootstrap;
 pub mod comparison;
 pub mod copy;
@@ -21,9 +24,12 @@ mod drain;
 mod founding;
 pub mod garbage_collection;
 pub mod join;
+mod join_rate;
 mod lease_tracker;
 pub mod membership;
+mod noted_cluster;
 pub mod persistence;
+mod places;
 pub mod recovery;
 pub mod repair;
 pub mod reports;

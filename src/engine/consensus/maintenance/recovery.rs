@@ -15,11 +15,12 @@ use super::{rounds, rules};
 use crate::consensus::cluster::Cluster;
 use crate::consensus::members::change::MemberChange;
 use crate::consensus::members::list_state::{ListAnswer, ListState};
+use crate::consensus::members::witnesses::{IN_USE_WITHIN, RecoveryDoubt, Witnesses};
 use crate::consensus::members::{EventKind, LeaseLimits, Member, MemberList, MemberState, RecoveryLoss};
 use crate::node::Persistence;
-use crate::node::operation::{Answer, DaemonReport, Operation, ReportAnswer, Stamp};
+use crate::node::operation::{Answer, DaemonReport, Operation, Stamp};
 use crate::runtime::Moment;
-use crate::types::ids::{MemoryId, NodeIndex};
+use crate::types::ids::NodeIndex;
 use crate::types::quorum::ClusterSize;
 use crate::types::token::Ballot;
 
@@ -54,11 +55,12 @@ pub struct Recovery {
     since: Option<Moment>,
 }
 
-/// What one node says about its data.
-struct Witness {
-    node: NodeIndex,
-    memory: Option<MemoryId>,
-    reported: ReportAnswer,
+/// Why a recovery does not go on, for operators.
+pub enum Obstacle {
+    /// It may go away by itself.
+    Waiting(String),
+    /// An operator has to act.
+    Doubt(String),
 }
 
 impl Recovery {
@@ -73,14 +75,14 @@ impl Recovery {
     }
 
     /// Takes the next step. Returns a message for operators if the recovery can't go on yet.
-    pub async fn step(&mut self, list: &MemberList, answers: &[ListAnswer]) -> Option<String> {
+    pub async fn step(&mut self, list: &MemberList, answers: &[ListAnswer]) -> Option<Obstacle> {
         let now = self.now();
         let waited = now.since(*self.since.get_or_insert(now));
         let size = list.size();
         let (nodes, quorum) = (size.nodes(), size.quorum());
         let answers: Vec<_> = answers.iter().filter(|answer| size.contains(answer.node)).collect();
         let counted = answers.iter().filter(|answer| list.counts(answer.node, answer.memory)).count();
-        let problems = self.cluster.describe_problems();
+        let problems = self.cluster.describe_nodes();
         let answered = answers.len();
         if answered < nodes {
             let missing =
@@ -92,34 +94,59 @@ impl Recovery {
                     true => "; the cluster is recovered when all nodes answer (see healing.recovery)",
                     false => "",
                 };
-                return Some(missing + condition);
+                return Some(Obstacle::Waiting(missing + condition));
             }
             if waited < MISSING_PATIENCE {
-                return Some(missing + "; the recovery waits for them for half a minute");
+                return Some(Obstacle::Waiting(missing + "; the recovery waits for them for half a minute"));
             }
-        }
-        if self.mode == RecoveryMode::Manual {
-            return Some(format!(
-                "{counted} of {nodes} nodes have their memory, and {quorum} are needed. All nodes answer, but \
-                 healing.recovery is \"manual\": to recover the cluster with the data that the nodes still have, start \
-                 a daemon with \"automatic\""
-            ));
         }
         if waited < PATIENCE {
             return None;
         }
-        let reports = rounds::reports(&self.cluster, DaemonReport::default()).await;
-        let has_progress =
-            reports.iter().any(|(.., report)| report.join.is_some_and(|join| join.idle < STALLED_AFTER));
-        if list.is_recovering() && has_progress {
-            return Some("a recovery is under way".to_owned());
+        let witnesses =
+            rounds::witnesses(&self.cluster, answers.iter().map(|answer| answer.node).collect()).await;
+        if witnesses.0.len() < answered {
+            return None;
         }
+        match witnesses.allow_recovery(list) {
+            Ok(()) => {}
+            // Nodes that have just lost their memory still seem to be in use.
+            Err(RecoveryDoubt::InUse(_)) if waited < PATIENCE + IN_USE_WITHIN => return None,
+            Err(doubt) => return Some(Obstacle::Doubt(doubt.to_string())),
+        }
+        let ballot = answers.iter().map(|answer| answer.ballot()).max().unwrap_or(Ballot::ZERO);
+        let configured = self.cluster.connections.configured_locations();
+        if let Some(note) =
+            rules::note_of(&self.cluster).filter(|note| note.has_left(ballot, list, configured))
+        {
+            return Some(Obstacle::Doubt(format!(
+                "these servers have old data of a cluster that has moved to {}: correct nodes.addresses, or, to make \
+                 them a cluster of their own, run majorityd cluster adopt",
+                note.servers.join(", ")
+            )));
+        }
+        if self.mode == RecoveryMode::Manual {
+            return Some(Obstacle::Doubt(format!(
+                "{counted} of {nodes} nodes have their memory, and {quorum} are needed. All nodes answer, but \
+                 healing.recovery is \"manual\": to recover the cluster with the data that the nodes still have, start \
+                 a daemon with \"automatic\""
+            )));
+        }
+        let has_progress = witnesses
+            .0
+            .iter()
+            .any(|witness| witness.reported.join.is_some_and(|join| join.idle < STALLED_AFTER));
+        if list.is_recovering() && has_progress {
+            return Some(Obstacle::Waiting("a recovery is under way".to_owned()));
+        }
+        self.cluster.history.set_problem(None);
         let runtime = &self.cluster.runtime;
         runtime.clock.sleep_until(self.now() + runtime.entropy.jitter(JITTER)).await;
         let failed = self.run(size, answered).await.err();
         // After a failure, give other daemons some time.
         self.since = Some(self.now());
-        failed.map(|reason| format!("a recovery failed and will be started over: {reason}"))
+        failed
+            .map(|reason| Obstacle::Waiting(format!("a recovery failed and will be started over: {reason}")))
     }
 
     /// Recovers the cluster, if at least `answered` of its nodes take part.
@@ -150,21 +177,15 @@ impl Recovery {
         if list.founding && !list.is_recovering() {
             return Err("the cluster was never completely founded");
         }
-        let reports = rounds::reports(cluster, DaemonReport::default()).await;
-        let witnesses: Vec<Witness> = reports
-            .into_iter()
-            .filter(|(node, ..)| promised.iter().any(|answer| answer.node == *node))
-            .map(|(node, memory, reported)| Witness { node, memory, reported })
-            .collect();
-        if witnesses.len() < promised.len() {
+        let witnesses = rounds::witnesses(cluster, rounds::nodes_of(&promised)).await;
+        if witnesses.0.len() < promised.len() {
             return Err("not all nodes reported which data they have");
         }
-        let intact = witnesses.iter().filter(|witness| has_kept_all(witness, &list, &witnesses));
-        let intact: Vec<NodeIndex> = intact.map(|witness| witness.node).collect();
+        witnesses.allow_recovery(&list).map_err(|_| "the servers have changed")?;
+        let intact = witnesses.trusted(&list);
         let are_enough = intact.len() >= size.quorum();
-        let sources =
-            if are_enough { intact } else { witnesses.iter().map(|witness| witness.node).collect() };
-        let loss = match (witnesses.len() < size.nodes(), are_enough) {
+        let sources = if are_enough { intact } else { rounds::nodes_of(&promised) };
+        let loss = match (promised.len() < size.nodes(), are_enough) {
             (true, _) => RecoveryLoss::NotAsked,
             (false, true) => RecoveryLoss::LatestWrites,
             (false, false) => RecoveryLoss::Anything,
@@ -173,13 +194,14 @@ impl Recovery {
         // disk, or if some have lost more than they know, the list itself may be too old for that.
         let is_recorded = are_enough && self.count_persistent(&sources).await >= size.quorum();
         let new = self.new_list(&list, &sources, &witnesses, (loss, is_recorded), ballot);
+        self.store_sightings(&list, &new, &witnesses).await?;
         tracing::error!(
             sources = sources.len(),
             %loss,
             "too many nodes have lost their memory: recovering the cluster with the data that the nodes still have"
         );
         let accept = Operation::Accept(Arc::new(rounds::accept_of(ballot, ballot, Some(&record), &new)));
-        let accepted = cluster.ask_all(&accept).await;
+        let accepted = cluster.ask_each(rounds::nodes_of(&promised), &accept).await;
         if accepted
             .iter()
             .filter(|(node, _, answer)| size.contains(*node) && *answer == Answer::Accepted)
@@ -202,7 +224,7 @@ impl Recovery {
         &self,
         old: &MemberList,
         sources: &[NodeIndex],
-        witnesses: &[Witness],
+        witnesses: &Witnesses,
         (loss, is_recorded): (RecoveryLoss, bool),
         ballot: Ballot,
     ) -> MemberList {
@@ -213,7 +235,7 @@ impl Recovery {
             false => old.leases.uncertain(Duration::from_millis(old.ttl_max_ms), mark),
         };
         let entries = (0..old.entries.len() as u8).map(NodeIndex).map(|node| {
-            let has_answered = witnesses.iter().any(|witness| witness.node == node);
+            let has_answered = witnesses.of(node).is_some();
             let state = match (sources.contains(&node), has_answered) {
                 (true, _) => MemberState::Member,
                 (false, true) => MemberState::Joining,
@@ -233,6 +255,35 @@ impl Recovery {
             level: old.level.clone(),
             servers: old.servers.clone(),
             before: if old.is_recovering() { old.before.clone() } else { old.entries.clone() },
+        }
+    }
+
+    /// Makes the locations of the new memory ids known before any node has the new list. Otherwise the
+    /// nodes that don't get it would look like those of a copy.
+    async fn store_sightings(
+        &self,
+        old: &MemberList,
+        new: &MemberList,
+        witnesses: &Witnesses,
+    ) -> Result<(), &'static str> {
+        let is_copy = !witnesses.0.iter().any(|witness| witnesses.is_original(old, witness));
+        let sighted = new.nodes().flat_map(|(node, entry)| {
+            let location = match witnesses.of(node) {
+                Some(witness) => &*witness.location,
+                // The known locations of a node that a copy lacks are those of the original.
+                None => {
+                    witnesses.locations(old, node).first().copied().filter(|_| !is_copy).unwrap_or_default()
+                }
+            };
+            witnesses.sighted(node, entry.memory, location)
+        });
+        // Many failed attempts must not push out the sightings that the next one needs.
+        let kept = old.nodes().flat_map(|(node, entry)| witnesses.sighted_before(node, entry.memory));
+        let report = DaemonReport { sightings: kept.chain(sighted).collect(), ..DaemonReport::default() };
+        let nodes = witnesses.0.iter().map(|witness| witness.node).collect();
+        match rounds::reports(&self.cluster, nodes, report).await.len() == witnesses.0.len() {
+            true => Ok(()),
+            false => Err("not all nodes stored the locations"),
         }
     }
 
@@ -290,23 +341,6 @@ impl Recovery {
     fn now(&self) -> Moment {
         self.cluster.runtime.clock.now()
     }
-}
-
-/// Whether a node still has all data that it had as a member, as far as the other nodes remember.
-fn has_kept_all(witness: &Witness, list: &MemberList, witnesses: &[Witness]) -> bool {
-    let index = usize::from(witness.node.0);
-    let before = if list.is_recovering() { &list.before } else { &list.entries };
-    // If an earlier recovery is started over, the nodes that it has merged have all data, too.
-    let merged = list.entries.get(index).filter(|_| list.loss <= RecoveryLoss::LatestWrites);
-    let candidates = [before.get(index), merged].into_iter().flatten();
-    let mut candidates = candidates.filter(|entry| entry.state == MemberState::Member);
-    candidates.any(|entry| {
-        let memory = Some(entry.memory);
-        let reports = witnesses.iter().filter_map(|other| other.reported.nodes.get(index));
-        let remembered = reports.filter(|report| report.memory == memory).map(|report| report.writes).max();
-        (witness.memory == memory || witness.reported.aside == memory)
-            && rules::has_all_writes(witness.reported.writes, remembered.unwrap_or(0))
-    })
 }
 
 /// Records and logs what a recovery may have lost.

@@ -13,17 +13,36 @@ use super::repair::{RepairResult, repair};
 use super::{rounds, rules, upgrade};
 use crate::consensus::cluster::Cluster;
 use crate::consensus::members::change::MemberChange;
-use crate::consensus::members::{MemberState, View};
+use crate::consensus::members::list_state::ListAnswer;
+use crate::consensus::members::{Member, MemberList, MemberState, View};
 use crate::node::NodeState;
 use crate::node::operation::{Answer, DaemonReport, NodeReport, Operation, RegisterKey, ReportAnswer};
 use crate::types::ids::NodeIndex;
-use crate::types::level::Level;
 
 /// Average time between two reports.
 const INTERVAL: Duration = Duration::from_secs(1);
 /// How many missed registers are repaired after each report, for each node that keeps notes about
 /// them.
 const MISSED_BATCH: usize = 100;
+
+/// Asks the members that have answered for the counts of writes that other daemons have seen. Returns
+/// whether a quorum has told them.
+pub(super) async fn ask_counts(cluster: &Cluster, list: &MemberList, answers: &[ListAnswer]) -> bool {
+    let mut witnesses = rounds::witnesses(cluster, rounds::nodes_of(answers)).await.0;
+    witnesses.retain(|witness| list.counts(witness.node, witness.memory));
+    witnesses.iter().for_each(|witness| learn_counts(cluster, list, &witness.reported));
+    witnesses.len() >= list.size().quorum()
+}
+
+/// Lets the daemon expect the counts of writes that a member has been told.
+fn learn_counts(cluster: &Cluster, list: &MemberList, reported: &ReportAnswer) {
+    for (node, entry) in list.nodes().filter(|_| rules::learns_counts()) {
+        let peer = reported.nodes.get(usize::from(node.0)).filter(|peer| peer.memory == Some(entry.memory));
+        if let Some((link, peer)) = cluster.batcher(node).zip(peer) {
+            link.expect_writes(entry.memory, peer.writes);
+        }
+    }
+}
 
 /// The task that reports and repairs.
 pub struct Reporter {
@@ -41,23 +60,26 @@ impl Reporter {
             let pause = INTERVAL / 2 + runtime.entropy.jitter(INTERVAL);
             runtime.clock.sleep_until(runtime.clock.now() + pause).await;
             let Some(view) = self.cluster.views.current() else { continue };
-            let reports = rounds::reports(&self.cluster, self.report(&view)).await;
+            // Other servers may not be this cluster's.
+            let has_memory = |(node, entry): &(NodeIndex, &Member)| {
+                self.cluster.batcher(*node).is_some_and(|link| link.memory() == Some(entry.memory))
+            };
+            let reached: Vec<_> = view.list.nodes().filter(has_memory).map(|(node, _)| node).collect();
+            let report = self.report(&view, &reached);
+            let reports = rounds::reports(&self.cluster, reached, report).await;
             let reports: Vec<(NodeIndex, ReportAnswer)> = reports
                 .into_iter()
                 .filter(|(node, memory, _)| view.counts(*node, *memory))
                 .map(|(node, _, reported)| (node, reported))
                 .collect();
+            reports.iter().for_each(|(_, reported)| learn_counts(&self.cluster, &view.list, reported));
             self.put_out(&view, &reports).await;
-            if view.list.level.number < Level::LATEST
-                && let Some(outdated) = upgrade::outdated_daemons(&self.cluster).await
-            {
-                self.cluster.history.set_outdated(outdated);
-            }
+            upgrade::note_outdated(&self.cluster, &view).await;
             self.repair_missed(&view, &reports).await;
         }
     }
 
-    fn report(&self, view: &View) -> DaemonReport {
+    fn report(&self, view: &View, reached: &[NodeIndex]) -> DaemonReport {
         let daemon = self.cluster.introduction.get().cloned().unwrap_or_default();
         let mut report = DaemonReport { daemon, ..DaemonReport::default() };
         for index in (0..view.list.entries.len() as u8).map(NodeIndex) {
@@ -67,9 +89,9 @@ impl Reporter {
                 continue;
             };
             let node = batcher.node();
-            let last = batcher.last_reply();
+            let last = batcher.last_reply().filter(|last| last.memory == Some(entry.memory));
             report.nodes.push(NodeReport {
-                reached: matches!(node.state(), NodeState::Ready(_)),
+                reached: reached.contains(&index),
                 memory: last.as_ref().and_then(|last| last.memory),
                 writes: last.map_or(0, |last| last.writes),
             });
@@ -92,7 +114,7 @@ impl Reporter {
     async fn put_out(&self, view: &View, reports: &[(NodeIndex, ReportAnswer)]) {
         let quorum = view.list.size().quorum();
         for (node, entry) in view.list.nodes() {
-            let state = self.cluster.batcher(node).map(|batcher| batcher.node().state());
+            let state = self.cluster.batcher(node).map(|batcher| batcher.state());
             if entry.state == MemberState::Out || matches!(state, Some(NodeState::Ready(_))) {
                 continue;
             }

@@ -5,11 +5,12 @@ use std::time::Duration;
 
 use futures::future::{self, Either};
 
-use super::rounds;
+use super::{rounds, rules, upgrade};
 use crate::consensus::cluster::Cluster;
+use crate::consensus::connections::NodeLink;
 use crate::consensus::members::change::MemberChange;
 use crate::consensus::members::resize::{ResizeRefusal, ResizeRequest};
-use crate::consensus::members::{Resize, View};
+use crate::consensus::members::{MemberList, Resize, View};
 use crate::consensus::register::RegisterError;
 use crate::node::NodeState;
 use crate::node::connector::Connector;
@@ -22,12 +23,14 @@ use crate::types::quorum::ClusterSize;
 const RETRY: Duration = Duration::from_millis(200);
 
 /// The nodes that a request is about.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ResizeStart {
     /// The index of the new server.
     pub added: Option<NodeIndex>,
     /// The index of the old server; `None` if it has left already.
     pub removed: Option<NodeIndex>,
+    /// The running daemons whose `nodes.addresses` is out of date after the resize, each with the reason.
+    pub outdated: Vec<String>,
 }
 
 /// Why a resize has not begun.
@@ -54,6 +57,17 @@ pub enum ResizeError {
         location: String,
         /// Its problem.
         problem: String,
+    },
+    /// The first resize would store an address that may not be the member's.
+    #[error(
+        "the first resize stores this daemon's addresses for all daemons, but it does not find node {node} at \
+         {location}, and the cluster has never seen it there; correct nodes.addresses, or call another daemon"
+    )]
+    Unchecked {
+        /// The member.
+        node: NodeIndex,
+        /// Its location in this daemon's configuration.
+        location: String,
     },
     /// The cluster would stop serving.
     #[error(
@@ -101,20 +115,23 @@ pub async fn begin(
             RegisterError::LevelTooLow { level: view.list.level.number, needed: Level::RESIZING }.into()
         );
     }
-    if let Some(resize) =
-        request.plan(&view.list)?.servers.resize.filter(|resize| resize.mark == request.mark)
-    {
+    let planned = request.plan(&view.list)?;
+    if let Some(resize) = planned.servers.resize.filter(|resize| resize.mark == request.mark) {
         check_remaining(cluster, &view, resize)?;
+        check_configured(cluster, &view).await?;
         if let Some(location) = &request.add {
             let checked = check_server(cluster, connector, location).await;
             checked.map_err(|problem| ResizeError::Unfit { location: location.clone(), problem })?;
         }
     }
+    let outdated = outdated_daemons(cluster, &view, planned).await;
     let writing = std::pin::pin!(write_plan(cluster, &request));
     match future::select(writing, cluster.runtime.clock.sleep_until(deadline)).await {
-        Either::Left((added, _)) => {
-            Ok(ResizeStart { added: added?, removed: request.index_of(&request.remove, &view.list) })
-        }
+        Either::Left((added, _)) => Ok(ResizeStart {
+            added: added?,
+            removed: request.index_of(&request.remove, &view.list),
+            outdated,
+        }),
         Either::Right(_) => Err(RegisterError::OutcomeUnknown.into()),
     }
 }
@@ -144,6 +161,52 @@ fn check_remaining(cluster: &Cluster, view: &View, resize: Resize) -> Result<(),
     let available = staying().filter(|node| cluster.is_reachable(view, *node)).chain(resize.adding).count();
     let needed = ClusterSize::of(staying().chain(resize.adding)).quorum();
     if available >= needed { Ok(()) } else { Err(ResizeError::TooFewLeft { available, needed }) }
+}
+
+/// The first resize stores the configured addresses, so each must be that of its member.
+async fn check_configured(cluster: &Cluster, view: &View) -> Result<(), ResizeError> {
+    let (list, links) = (&view.list, cluster.batchers());
+    let has_memory =
+        |link: &&NodeLink| list.entry(link.index()).is_some_and(|entry| link.memory() == Some(entry.memory));
+    let (found, missing): (Vec<_>, Vec<_>) = links.iter().partition(has_memory);
+    if missing.is_empty() || !list.servers.are_configured() {
+        return Ok(());
+    }
+    let witnesses = rounds::witnesses(cluster, found.into_iter().map(NodeLink::index).collect()).await;
+    if witnesses.0.len() < list.size().quorum() {
+        return Err(RegisterError::no_quorum(cluster).into());
+    }
+    for link in missing {
+        let (node, location) = (link.index(), &*link.location);
+        // A server that has been down since an earlier version can't be checked, and must be replaceable.
+        let is_long_gone = witnesses.locations(list, node).is_empty() && !witnesses.is_in_use(list, node);
+        if !rules::may_store(witnesses.is_known_at(list, node, location) || is_long_gone) {
+            return Err(ResizeError::Unchecked { node, location: location.to_owned() });
+        }
+    }
+    Ok(())
+}
+
+/// Describes the running daemons whose configuration does not fit the servers that a plan leaves.
+async fn outdated_daemons(cluster: &Cluster, view: &View, planned: MemberList) -> Vec<String> {
+    let mut servers = planned.servers;
+    if let Some(node) = servers.removing() {
+        servers.locations[usize::from(node.0)] = None;
+    }
+    if servers.are_configured() {
+        return Vec::new();
+    }
+    let Some(daemons) = upgrade::running_daemons(cluster, view).await else {
+        return vec!["all daemons: the nodes did not list them, so check nodes.addresses of each".to_owned()];
+    };
+    let outdated = daemons.into_iter().filter_map(|daemon| {
+        let problem = match daemon.servers.is_empty() {
+            true => "is not known, because this version of the daemon does not report it".to_owned(),
+            false => servers.problem_of(daemon.servers)?,
+        };
+        Some(format!("daemon {} on {}: nodes.addresses {problem}", daemon.proposer, daemon.host))
+    });
+    outdated.collect()
 }
 
 /// A join removes what a server has of majorityd, so a new server must have nothing.

@@ -8,7 +8,9 @@ use super::discovery;
 use crate::consensus::cluster::Cluster;
 use crate::consensus::members::MemberList;
 use crate::consensus::members::change::MemberChange;
+use crate::consensus::members::lineage::Fork;
 use crate::consensus::members::list_state::{ListAnswer, ListState, cluster_of_quorum, clusters};
+use crate::consensus::members::witnesses::{Witness, Witnesses};
 use crate::node::operation::{Accept, Answer, DaemonReport, Operation, Record, RegisterKey, ReportAnswer};
 use crate::types::ids::{ClusterId, MemoryId, NodeIndex};
 use crate::types::limits;
@@ -16,8 +18,9 @@ use crate::types::token::{Ballot, Token};
 
 /// Sends a read or prepare of the list to all nodes. Leaves out nodes that fail or refuse. If a
 /// quorum belongs to one cluster, also leaves out the nodes of others. Returns no answers if the
-/// latest list names other servers than were asked; the next round asks those.
-pub async fn ask(cluster: &Cluster, operation: &Operation) -> Vec<ListAnswer> {
+/// latest list names other servers than were asked; the next round asks those. Also returns the nodes
+/// that were left out for their lineage.
+async fn ask(cluster: &Cluster, operation: &Operation) -> (Vec<ListAnswer>, Vec<NodeIndex>) {
     let (links, encoded) = (cluster.batchers(), operation.encode());
     let list = cluster.views.current().map_or(Ballot::ZERO, |view| view.vid);
     let operations: Vec<_> = links.iter().map(|link| (link.index(), encoded.clone())).collect();
@@ -30,7 +33,15 @@ pub async fn ask(cluster: &Cluster, operation: &Operation) -> Vec<ListAnswer> {
         })
         .collect();
     drop_other_clusters(cluster, &mut answers);
-    if discovery::follow(cluster, &links, &answers).await { answers } else { Vec::new() }
+    let mut strangers = Vec::new();
+    if let Some(fork) = Fork::of(&answers) {
+        let witnesses = witnesses(cluster, nodes_of(&answers)).await;
+        strangers = fork.resolve(&mut answers, &witnesses);
+    }
+    match discovery::follow(cluster, &links, &answers, !strangers.is_empty()).await {
+        true => (answers, strangers),
+        false => (Vec::new(), strangers),
+    }
 }
 
 fn drop_other_clusters(cluster: &Cluster, answers: &mut Vec<ListAnswer>) {
@@ -46,14 +57,19 @@ fn drop_other_clusters(cluster: &Cluster, answers: &mut Vec<ListAnswer>) {
     }
 }
 
-/// Reads the list on all nodes.
-pub async fn read(cluster: &Cluster) -> Vec<ListAnswer> {
+/// The nodes that have answered.
+pub fn nodes_of(answers: &[ListAnswer]) -> Vec<NodeIndex> {
+    answers.iter().map(|answer| answer.node).collect()
+}
+
+/// Reads the list on all nodes. Also returns the nodes whose servers are of another lineage.
+pub async fn read(cluster: &Cluster) -> (Vec<ListAnswer>, Vec<NodeIndex>) {
     ask(cluster, &Operation::Read { key: RegisterKey::members() }).await
 }
 
 /// Prepares the list on all nodes.
 pub async fn promises(cluster: &Cluster, ballot: Ballot) -> Vec<ListAnswer> {
-    ask(cluster, &Operation::Prepare { key: RegisterKey::members(), ballot, soft: false }).await
+    ask(cluster, &Operation::Prepare { key: RegisterKey::members(), ballot, soft: false }).await.0
 }
 
 /// Sends one operation to one node. Returns its memory and its answer, or `None` if it has failed.
@@ -66,12 +82,24 @@ pub async fn ask_one(
     answers.into_iter().next().map(|(_, memory, answer)| (memory, answer))
 }
 
-/// Sends a report to all nodes. They answer with what daemons have reported about each node.
+/// Asks these nodes what daemons have reported to them.
+pub async fn witnesses(cluster: &Cluster, nodes: Vec<NodeIndex>) -> Witnesses {
+    let links = cluster.batchers();
+    let reports = reports(cluster, nodes, DaemonReport::default()).await.into_iter();
+    let witnesses = reports.filter_map(|(node, memory, reported)| {
+        let location = links.iter().find(|link| link.index() == node)?.location.to_string();
+        Some(Witness { node, location, memory, reported })
+    });
+    Witnesses(witnesses.collect())
+}
+
+/// Sends a report to these nodes. They answer with what daemons have reported about each node.
 pub async fn reports(
     cluster: &Cluster,
+    nodes: Vec<NodeIndex>,
     report: DaemonReport,
 ) -> Vec<(NodeIndex, Option<MemoryId>, ReportAnswer)> {
-    let answers = cluster.ask_all(&Operation::Report(report)).await.into_iter();
+    let answers = cluster.ask_each(nodes, &Operation::Report(report)).await.into_iter();
     answers
         .filter_map(|(node, memory, answer)| match answer {
             Answer::Reported(reported) => Some((node, memory, reported)),
@@ -97,7 +125,8 @@ pub async fn change(cluster: &Cluster, change: Option<MemberChange>) -> bool {
         Some(new) => accept_of(ballot, ballot, Some(&record), new),
         None => accept_of(ballot, record.vid, Some(&record), &list),
     };
-    let answers = cluster.ask_all(&Operation::Accept(Arc::new(accept))).await;
+    // Any other server may belong to a copy of the cluster, and would take the list.
+    let answers = cluster.ask_each(nodes_of(&promised), &Operation::Accept(Arc::new(accept))).await;
     // The old list decides whose answers count.
     let accepted = answers
         .iter()

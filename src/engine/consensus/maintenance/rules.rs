@@ -8,6 +8,7 @@ use std::time::Duration;
 use super::copy::{Copy, CopyFailed, CopyTarget};
 use super::rounds;
 use crate::consensus::cluster::Cluster;
+use crate::consensus::members::ClusterNote;
 use crate::node::operation::{Answer, Operation};
 use crate::runtime::mutant::{self, Mutant};
 use crate::types::ids::{MemoryId, NodeIndex};
@@ -97,9 +98,42 @@ pub(super) fn to_merge(nodes: &[NodeIndex]) -> &[NodeIndex] {
     if mutant::is_on(Mutant::RecoversUnmerged) { &[] } else { nodes }
 }
 
-/// A node has kept its data only if it has counted as many writes as other nodes remember of it.
-pub(super) fn has_all_writes(counted: u64, remembered: u64) -> bool {
-    counted >= remembered || mutant::is_on(Mutant::CountsIgnored)
+// ---- Wrong addresses and copies
+
+/// A daemon that has belonged to a cluster founds no other one, and revives none on servers that it
+/// has left.
+pub(super) fn note_of(cluster: &Cluster) -> Option<ClusterNote> {
+    cluster.note.lock().clone().filter(|_| !mutant::is_on(Mutant::NoteIgnored))
+}
+
+/// With `cluster.founding = "manual"`, only an operator founds a cluster.
+pub(super) fn needs_operator(is_manual: bool) -> bool {
+    is_manual && !mutant::is_on(Mutant::FoundsUnasked)
+}
+
+/// A server does not join in the place of a member that other daemons use.
+pub(super) fn is_taken(is_in_use: bool) -> bool {
+    is_in_use && !mutant::is_on(Mutant::PlaceTakenOver)
+}
+
+/// The first resize stores a location only if it is that of the member.
+pub(super) fn may_store(is_checked: bool) -> bool {
+    is_checked || mutant::is_on(Mutant::StoresUnchecked)
+}
+
+/// An adoption takes no server from a cluster that goes on without it.
+pub(super) fn is_in_use(has_quorum: bool) -> bool {
+    has_quorum && !mutant::is_on(Mutant::AdoptsMembers)
+}
+
+/// A daemon also compares a node's count of writes with what other daemons have seen.
+pub(super) fn learns_counts() -> bool {
+    !mutant::is_on(Mutant::OwnCountsOnly)
+}
+
+/// A daemon never goes back to an older member list.
+pub(super) fn has_gone_back(found: Ballot, used: Ballot) -> bool {
+    found < used && !mutant::is_on(Mutant::ListGoesBack)
 }
 
 // ---- Nodes that are out of reach

@@ -11,6 +11,8 @@ pub struct MembershipSettings {
     /// The operator says that this is a new cluster, so locks are granted at once after the
     /// founding.
     pub bootstrap: bool,
+    /// Only an operator founds a cluster: by a command, or by `bootstrap`.
+    pub founds_on_request: bool,
     /// The longest TTL that this daemon grants.
     pub ttl_max: Duration,
     /// The TTL that most leases have. Leases of this length are always allowed.
@@ -29,6 +31,7 @@ impl Default for MembershipSettings {
     fn default() -> Self {
         Self {
             bootstrap: false,
+            founds_on_request: false,
             ttl_max: limits::TTL_MAX,
             ttl_default: limits::TTL_DEFAULT,
             ttl_keep: limits::TTL_KEEP,

@@ -5,8 +5,8 @@ use std::time::Duration;
 use super::rounds;
 use crate::consensus::cluster::Cluster;
 use crate::consensus::inventory::KnownDaemon;
-use crate::consensus::members::ClusterLevel;
 use crate::consensus::members::change::MemberChange;
+use crate::consensus::members::{ClusterLevel, View};
 use crate::types::level::Level;
 
 /// A daemon that has reported within this time is considered running. Daemons report every second.
@@ -33,15 +33,25 @@ pub enum UpgradeError {
 }
 
 /// The daemons that have reported lately. `None` without a quorum.
-pub(super) async fn running_daemons(cluster: &Cluster) -> Option<Vec<KnownDaemon>> {
-    let daemons = cluster.inventory(DAEMONS_MAX).await?.daemons;
+pub(super) async fn running_daemons(cluster: &Cluster, view: &View) -> Option<Vec<KnownDaemon>> {
+    let daemons = cluster.inventory_under(view, DAEMONS_MAX).await?.daemons;
     Some(daemons.into_iter().filter(|(_, ago)| *ago < RUNNING).map(|(daemon, _)| daemon).collect())
 }
 
 /// Running daemons that don't support the latest level. `None` without a quorum.
-pub async fn outdated_daemons(cluster: &Cluster) -> Option<Vec<String>> {
-    let outdated = running_daemons(cluster).await?.into_iter().filter(|daemon| daemon.level < Level::LATEST);
+async fn outdated_daemons(cluster: &Cluster, view: &View) -> Option<Vec<String>> {
+    let outdated =
+        running_daemons(cluster, view).await?.into_iter().filter(|daemon| daemon.level < Level::LATEST);
     Some(outdated.map(|daemon| format!("{} (version {})", daemon.host, daemon.version)).collect())
+}
+
+/// Updates which daemons the status names as outdated.
+pub(super) async fn note_outdated(cluster: &Cluster, view: &View) {
+    if view.list.level.number >= Level::LATEST {
+        cluster.history.set_outdated(Vec::new());
+    } else if let Some(outdated) = outdated_daemons(cluster, view).await {
+        cluster.history.set_outdated(outdated);
+    }
 }
 
 /// Raises the level to the latest one. Returns the level before.
@@ -50,11 +60,12 @@ pub async fn outdated_daemons(cluster: &Cluster) -> Option<Vec<String>> {
 /// An [`UpgradeError`].
 pub async fn raise_level(cluster: &Cluster) -> Result<Level, UpgradeError> {
     let unconfirmed = || UpgradeError::Unconfirmed { detail: cluster.describe_problems() };
-    let before = cluster.views.current().ok_or_else(unconfirmed)?.list.level.number;
+    let view = cluster.views.current().ok_or_else(unconfirmed)?;
+    let before = view.list.level.number;
     if before >= Level::LATEST {
         return Ok(before);
     }
-    let outdated = outdated_daemons(cluster).await.ok_or_else(unconfirmed)?;
+    let outdated = outdated_daemons(cluster, &view).await.ok_or_else(unconfirmed)?;
     if !outdated.is_empty() {
         return Err(UpgradeError::Outdated { outdated });
     }

@@ -81,6 +81,10 @@ pub struct NodeNotes {
     pub join: Option<JoinProgress>,
     /// How many registers it has missed a change of, by the notes on the other nodes.
     pub missed: u64,
+    /// How often this daemon has seen it get a new memory id.
+    pub joins: u64,
+    /// Whether it joins again and again.
+    pub is_unstable: bool,
 }
 
 /// The events, notes and problems that one daemon shows to operators.
@@ -99,7 +103,8 @@ struct Inner {
     kinds: BTreeMap<EventKind, u64>,
     nodes: BTreeMap<NodeIndex, NodeNotes>,
     problem: Option<String>,
-    outdated: Vec<String>,
+    awaits_bootstrap: bool,
+    outdated: Option<Vec<String>>,
 }
 
 impl ClusterHistory {
@@ -120,16 +125,16 @@ impl ClusterHistory {
     /// Sets which running daemons don't support the latest level.
     pub fn set_outdated(&self, outdated: Vec<String>) {
         let mut inner = self.inner.lock();
-        let is_new = inner.outdated != outdated;
-        inner.outdated = outdated;
+        let is_new = inner.outdated.as_ref() != Some(&outdated);
+        inner.outdated = Some(outdated);
         drop(inner);
         if is_new {
             self.changed.notify(usize::MAX);
         }
     }
 
-    /// Running daemons that don't support the latest level.
-    pub fn outdated(&self) -> Vec<String> {
+    /// Running daemons that don't support the latest level; `None` until the nodes have said that.
+    pub fn outdated(&self) -> Option<Vec<String>> {
         self.inner.lock().outdated.clone()
     }
 
@@ -154,6 +159,16 @@ impl ClusterHistory {
     /// The reason why this daemon can't use the member list, if there is one.
     pub fn problem(&self) -> Option<String> {
         self.inner.lock().problem.clone()
+    }
+
+    /// Sets whether all servers are empty, and only `majorityd cluster bootstrap` founds a cluster.
+    pub fn set_awaits_bootstrap(&self, awaits: bool) {
+        self.inner.lock().awaits_bootstrap = awaits;
+    }
+
+    /// Whether the daemon waits for `majorityd cluster bootstrap`.
+    pub fn awaits_bootstrap(&self) -> bool {
+        self.inner.lock().awaits_bootstrap
     }
 
     /// A node's notes.

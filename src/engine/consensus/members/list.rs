@@ -115,7 +115,7 @@ impl Servers {
             return Some(format!("names servers that have left the cluster: {}", left.join(", ")));
         }
         (2 * listed < all).then(|| {
-            format!("names only {listed} of {all} servers; a daemon that finds those empty founds a second cluster")
+            format!("names only {listed} of {all} servers; a daemon that finds those empty may found a second cluster")
         })
     }
 
@@ -286,6 +286,27 @@ pub(super) mod testing {
     use std::time::Duration;
 
     use super::*;
+    use crate::node::operation::Record;
+    use crate::types::token::{Ballot, Token};
+
+    pub fn ballot(token: u64) -> Ballot {
+        Ballot { token: Token::new(token).unwrap(), proposer: ProposerId(1) }
+    }
+
+    pub fn record(token: u64, list: &MemberList) -> Record {
+        Record {
+            promise: ballot(token),
+            ballot: ballot(token),
+            value: list.encode().into(),
+            vid: ballot(token),
+            recent: vec![],
+            ages: list.recovery.map(|stamp| (stamp, Duration::from_millis(1500))).into_iter().collect(),
+            copied: false,
+            listed: true,
+            guard: Duration::ZERO,
+            place: None,
+        }
+    }
 
     pub fn cluster(id: u64) -> ClusterId {
         ClusterId(NonZeroU64::new(id).expect("not zero"))

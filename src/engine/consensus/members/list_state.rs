@@ -28,18 +28,20 @@ pub struct ListAnswer {
 }
 
 impl ListAnswer {
-    fn ballot(&self) -> Ballot {
+    /// The ballot of its list; [`Ballot::ZERO`] if it has none.
+    pub fn ballot(&self) -> Ballot {
         self.record.as_ref().map_or(Ballot::ZERO, |record| record.ballot)
     }
 
-    fn cluster(&self) -> Option<ClusterId> {
-        MemberList::decode(&self.record.as_ref()?.value).ok().map(|list| list.id)
+    /// Its list, if it has one that can be read.
+    pub fn list(&self) -> Option<MemberList> {
+        MemberList::decode(&self.record.as_ref()?.value).ok()
     }
 }
 
 /// The cluster that each node belongs to, by its member list. Leaves out nodes without a list.
 pub fn clusters(answers: &[ListAnswer]) -> Vec<(NodeIndex, ClusterId)> {
-    rules::told_apart(answers.iter().filter_map(|answer| Some((answer.node, answer.cluster()?))).collect())
+    rules::told_apart(answers.iter().filter_map(|answer| Some((answer.node, answer.list()?.id))).collect())
 }
 
 /// The cluster that a quorum of the nodes belongs to.
@@ -176,30 +178,9 @@ fn age_of(answer: &ListAnswer, stamp: Stamp) -> Option<Duration> {
 
 #[cfg(test)]
 mod tests {
-    use super::super::list::testing::{cluster, list};
+    use super::super::list::testing::{ballot, cluster, list, record};
     use super::*;
     use crate::consensus::members::change::MemberChange;
-    use crate::types::ids::ProposerId;
-    use crate::types::token::Token;
-
-    fn ballot(token: u64) -> Ballot {
-        Ballot { token: Token::new(token).unwrap(), proposer: ProposerId(1) }
-    }
-
-    fn record(token: u64, list: &MemberList) -> Record {
-        Record {
-            promise: ballot(token),
-            ballot: ballot(token),
-            value: list.encode().into(),
-            vid: ballot(token),
-            recent: vec![],
-            ages: list.recovery.map(|stamp| (stamp, Duration::from_millis(1500))).into_iter().collect(),
-            copied: false,
-            listed: true,
-            guard: Duration::ZERO,
-            place: None,
-        }
-    }
 
     fn answer(node: u8, memory: u64, record: Option<Record>) -> ListAnswer {
         ListAnswer { node: NodeIndex(node), memory: (memory != 0).then_some(MemoryId(memory)), record }

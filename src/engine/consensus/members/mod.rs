@@ -8,6 +8,8 @@
 //! * [`change`]: how the list changes. Pure.
 //! * [`resize`]: which requests to add or remove a node are allowed. Pure.
 //! * [`lease_limits`]: how long leases may be. Pure.
+//! * [`witnesses`], [`lineage`]: whether a server is a member, or only has its place. Pure.
+//! * [`note`]: a daemon's record of its cluster, which outlasts a restart. Pure.
 //! * [`view`]: the list that this daemon uses at the moment. "View" is the term for that in the
 //!   literature on group membership.
 //! * [`history`]: events and problems, for operators.
@@ -18,13 +20,17 @@
 pub mod change;
 pub mod history;
 pub mod lease_limits;
+pub mod lineage;
 pub mod list;
 pub mod list_state;
+pub mod note;
 pub mod resize;
-mod rules;
+pub(super) mod rules;
 pub mod view;
+pub mod witnesses;
 
 pub use history::{ClusterEvent, ClusterHistory, EventKind, JoinProgress, NodeNotes};
 pub use lease_limits::LeaseLimits;
 pub use list::{ClusterLevel, Member, MemberList, MemberState, RecoveryLoss, Resize, Servers};
+pub use note::ClusterNote;
 pub use view::{View, Views};

@@ -55,3 +55,28 @@ pub(super) fn not_counted_yet(adding: Option<NodeIndex>) -> Option<NodeIndex> {
 pub(super) fn must_wait(is_resizing: bool) -> bool {
     is_resizing && !mutant::is_on(Mutant::ResizesOverlap)
 }
+
+/// A node has kept its data only if it has counted as many writes as other nodes remember of it.
+pub(super) fn has_all_writes(counted: u64, remembered: u64) -> bool {
+    counted >= remembered || mutant::is_on(Mutant::CountsIgnored)
+}
+
+/// A cluster whose quorum daemons are using is neither recovered nor robbed of a server.
+pub(super) fn is_alive(has_quorum_in_use: bool) -> bool {
+    has_quorum_in_use && !mutant::is_on(Mutant::LivingClusterTaken)
+}
+
+/// A recovery relies on a server without a memory id only at a known location.
+pub(super) fn is_known(is_at_known_location: bool) -> bool {
+    is_at_known_location || mutant::is_on(Mutant::RecoversAnywhere)
+}
+
+/// Each recovery begins a lineage.
+pub(super) fn has_own_lineage(has_recovered: bool) -> bool {
+    has_recovered && !mutant::is_on(Mutant::CopiesMerge)
+}
+
+/// A daemon follows the locations in a list only from a server that is, or was, a member.
+pub(in crate::consensus) fn is_member_itself(is_proven: bool) -> bool {
+    is_proven || mutant::is_on(Mutant::FollowsCopies)
+}

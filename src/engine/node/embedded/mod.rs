@@ -28,7 +28,7 @@ pub use self::keyspace::{Keyspace, StoredValue};
 pub use self::sorted_set::SortedSet;
 use super::connector::ServerContent;
 use super::handshake::{self, Inspection, Welcome};
-use super::keyspace::{MEMBERS_KEY, NODE_KEY, changes_channel, daemon_channel};
+use super::keyspace::{changes_channel, daemon_channel};
 use super::plain_read::{PlainRead, PlainReadReply};
 use super::wire::Batch;
 use super::{CallError, DaemonIdentity, Hint, HintSink, Node, NodeState, SCRIPT_MISSING, script};
@@ -129,7 +129,9 @@ impl EmbeddedServer {
             Some(StoredValue::Bytes(value)) => Some(value.clone()),
             Some(StoredValue::Sorted(_)) | None => None,
         };
-        self.is_up().then(|| ServerContent::of(self.run_id(), get(NODE_KEY), get(MEMBERS_KEY)))
+        let replication_id = self.inner().interpreter.store().replication_id();
+        let values = ServerContent::KEYS.map(get);
+        self.is_up().then(|| ServerContent::of(self.run_id(), &replication_id, self.clock_us(), values))
     }
 
     /// Changes the data directly, as an operator could with `redis-cli`. For FLUSHALL, use

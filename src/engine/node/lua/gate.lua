@@ -2,7 +2,7 @@
 -- daemon has the same member list as the node (protocol, "The member list").
 
 -- Results of the whole batch.
-local BATCH_DONE, BATCH_NO_RECORD, BATCH_FOREIGN = 0, 1, 2
+local BATCH_DONE, BATCH_NO_RECORD, BATCH_FOREIGN, BATCH_WENT_BACK = 0, 1, 2, 3
 
 -- Fields of the node record; keyspace.rs describes them.
 local NODE_ID, NODE_MEMORY, NODE_ASIDE, NODE_BEGUN, NODE_PHASE = 5, 7, 8, 9, 10
@@ -23,6 +23,19 @@ local has_kept = find(replication, 'role:master', 1, true)
   and find(replication, 'master_replid:' .. sub(run, 41), 1, true)
 if format ~= FORMAT or cluster ~= CLUSTER or index ~= INDEX or not has_kept then
   return pack({ BATCH_FOREIGN })
+end
+
+-- A machine that was restored with its memory has the same run and older data. It loses its memory id,
+-- and none is kept aside: a recovery must not trust the data either.
+for i = 1, counts and #counts or 0, 2 do
+  if counts[i] == memory and tonumber(redis.call('GET', '{majorityd}:writes') or 0) < counts[i + 1] then
+    local node = unpack_all(raws[1])
+    node[NODE_MEMORY], node[NODE_ASIDE], node[NODE_PHASE], node[NODE_RECOVERY] = '', '', SERVING, ''
+    -- Lets a server that is out of memory accept the write: see try_write in bulk.lua.
+    redis.pcall('UNLINK', '{majorityd}:none')
+    redis.pcall('SET', KEYS[1], pack(node))
+    return pack({ BATCH_WENT_BACK })
+  end
 end
 
 -- The vid in the record of a member list; '' if there is no list, or a damaged one.

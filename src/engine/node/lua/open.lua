@@ -11,12 +11,13 @@
 -- ARGV[1]: MessagePack: the vid of the daemon's member list, the highest token in the batch, the lowest
 -- token of an accept as 8 bytes, the time in milliseconds if this node's clock is far behind, otherwise
 -- 0, an array with the positions of accepts that wake daemons, each followed by the ids of the daemons,
--- and the places of queue items (wire/places.rs).
+-- the places of queue items (wire/places.rs), and perhaps an array of memory ids, each followed by the
+-- highest count of writes that the daemon knows of it.
 -- ARGV[2]: the codes of the operations on registers, one byte each. Their arguments follow, then one
 -- argument for each other operation.
 
 local byte, sub, find, pack, unpack_all = string.byte, string.sub, string.find, cmsgpack.pack, cmsgpack.unpack
-local list_vid, highest_token, lowest_token, daemon_ms, wakes, places = unpack_all(ARGV[1])
+local list_vid, highest_token, lowest_token, daemon_ms, wakes, places, counts = unpack_all(ARGV[1])
 
 -- Records are read in groups, because they may be large. Once the batch returns SHOWN_MAX bytes of
 -- records, it does nothing for further reads and prepares of large ones: POSTPONED. The daemon sends

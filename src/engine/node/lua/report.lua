@@ -1,12 +1,13 @@
 -- report and missed: store on this node what daemons know about the other nodes, so that it survives
--- the daemons. All of it is hints (protocol, "What a node has missed"). inventory: counts what this
--- node has, and lists the daemons that have reported.
+-- the daemons (protocol, "Repair" and "Wrong addresses and copies"). inventory: counts what this node
+-- has, and lists the daemons that have reported.
 
 local SEEN_KEY, DAEMONS_KEY, NOTES = '{majorityd}:seen', '{majorityd}:daemons', '{majorityd}:n:'
 -- A daemon that has not reported for this long is forgotten, in milliseconds.
 local DAEMON_KEPT = 3600000
 -- Maximum number of notes per node. Comparisons find changes that were not noted.
 local NOTES_MAX = 100000
+local SIGHTINGS_KEY, SIGHTINGS_MAX = '{majorityd}:sightings', 256
 
 -- Returns for each node: when a daemon last reached it (by this node's clock), its memory id, and
 -- its count of writes.
@@ -30,14 +31,36 @@ local function note_daemon(daemon)
   end
 end
 
+-- Puts sightings at the end of the stored ones, and drops the oldest. Returns them all.
+local function add_sightings(new)
+  local raw = redis.call('GET', SIGHTINGS_KEY)
+  local all = raw and unpack_all(raw) or {}
+  for _, sighting in ipairs(new) do
+    for i = #all, 1, -1 do
+      if all[i] == sighting then
+        table.remove(all, i)
+      end
+    end
+    all[#all + 1] = sighting
+    if #all > SIGHTINGS_MAX then
+      table.remove(all, 1)
+    end
+  end
+  if #new > 0 then
+    redis.call('SET', SIGHTINGS_KEY, pack(all))
+  end
+  return all
+end
+
 -- report: stores a daemon's report, and returns what is known. `news` has reached (0 or 1), memory id
 -- and writes of each node, or is empty. `missed` has nodes and the keys of registers that they have
 -- missed, in turn. `daemon` describes the daemon for other daemons; '' changes nothing.
 --
 -- Answers: {REPORTED, [microseconds since a daemon reached the node, memory id, writes, number of
 -- notes, …], memory id kept aside, own writes, phase of the own join, merged records, microseconds
--- since its last progress}.
-OTHERS[REPORT] = function(news, missed, daemon)
+-- since its last progress, sightings}. The reports of every second, which have news and no sightings,
+-- get none.
+OTHERS[REPORT] = function(news, missed, daemon, sightings)
   local seen, answer = load_seen(#news / 3), {}
   for i = 1, #seen do
     local reached, id, writes = news[3 * i - 2], news[3 * i - 1], news[3 * i]
@@ -69,7 +92,9 @@ OTHERS[REPORT] = function(news, missed, daemon)
     store_moved_node()
   end
   local writes = tonumber(redis.call('GET', WRITES_KEY) or 0)
-  return { REPORTED, answer, node[NODE_ASIDE], writes, phase, node[NODE_MERGED], now_us - node[NODE_MOVED] }
+  local idle = now_us - node[NODE_MOVED]
+  sightings = (#news == 0 or #sightings > 0) and add_sightings(sightings) or {}
+  return { REPORTED, answer, node[NODE_ASIDE], writes, phase, node[NODE_MERGED], idle, sightings }
 end
 
 -- missed: returns up to `limit` keys of registers that a node has missed, and deletes the notes of

@@ -8,9 +8,9 @@ use super::record::{Malformed, decode_record, decode_summary};
 use crate::node::memory_from_wire;
 use crate::node::operation::{
     Answer, Census, ClaimAnswer, Inventory, JoinState, NameList, PeerReport, Record, RecordPage,
-    RecordSummary, RegisterKey, ReportAnswer, member_to_text,
+    RecordSummary, RegisterKey, ReportAnswer, Sighting, member_to_text,
 };
-use crate::types::ids::MemoryId;
+use crate::types::ids::{MemoryId, NodeIndex};
 use crate::types::token::Ballot;
 
 /// The code of the answer "accepted". MessagePack writes small numbers as they are.
@@ -44,6 +44,8 @@ pub enum BatchReply {
     /// The node record has changed since the handshake, or the server has been a replica. Nothing
     /// was done.
     Foreign,
+    /// The node has counted fewer writes than the daemon knows of. Nothing was done.
+    WentBack,
 }
 
 pub(super) struct Reader<'a>(pub(super) &'a [u8]);
@@ -98,7 +100,7 @@ impl<'a> Reader<'a> {
         Ok(member_to_text(self.bytes()?))
     }
 
-    fn memory(&mut self) -> Result<Option<MemoryId>, Malformed> {
+    pub(super) fn memory(&mut self) -> Result<Option<MemoryId>, Malformed> {
         match self.bytes()? {
             [] => Ok(None),
             bytes => {
@@ -106,6 +108,16 @@ impl<'a> Reader<'a> {
                 Ok(memory_from_wire(u64::from_be_bytes(bytes)))
             }
         }
+    }
+
+    pub(super) fn sightings(&mut self) -> Result<Vec<Sighting>, Malformed> {
+        let sighting = |bytes: &[u8]| {
+            let (node, rest) = bytes.split_first()?;
+            let (memory, location) = rest.split_first_chunk()?;
+            let location = String::from_utf8_lossy(location).into_owned();
+            Some(Sighting { node: NodeIndex(*node), memory: MemoryId(u64::from_be_bytes(*memory)), location })
+        };
+        (0..self.array()?).map(|_| sighting(self.bytes()?).ok_or(Malformed("sighting expected"))).collect()
     }
 
     fn key(&mut self) -> Result<RegisterKey, Malformed> {
@@ -150,6 +162,7 @@ fn decode_with(
         0 => {}
         1 => return Ok(BatchReply::NoRecord),
         2 => return Ok(BatchReply::Foreign),
+        3 => return Ok(BatchReply::WentBack),
         _ => return Err(Malformed("unknown tag of a batch")),
     }
     let memory = input.memory()?;
@@ -278,7 +291,13 @@ fn decode_reported(input: &mut Reader<'_>) -> Result<ReportAnswer, Malformed> {
         merged: input.number()?,
         idle: Duration::from_micros(input.number()?),
     };
-    Ok(ReportAnswer { nodes, aside, writes, join: (phase != SERVING).then_some(join) })
+    Ok(ReportAnswer {
+        nodes,
+        aside,
+        writes,
+        join: (phase != SERVING).then_some(join),
+        sightings: input.sightings()?,
+    })
 }
 
 #[cfg(test)]

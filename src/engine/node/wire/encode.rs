@@ -10,6 +10,7 @@ use super::writer::Writer;
 use crate::node::keyspace::{FLOOR_KEY, NODE_KEY, RECORD_PREFIX};
 use crate::node::operation::{Accept, DaemonReport, ForgetRequest, Operation, RegisterKey, text_to_member};
 use crate::node::rules::promises_next;
+use crate::types::ids::MemoryId;
 use crate::types::kind::KIND_ITEM;
 use crate::types::token::{Ballot, Token};
 
@@ -68,7 +69,26 @@ pub struct Batch {
     pub args: Vec<Bytes>,
 }
 
+impl Batch {
+    /// Adds the highest counts of writes that the daemon knows of the node's memory ids. A node with
+    /// a lower one does nothing.
+    pub fn expecting(mut self, counts: &[(MemoryId, u64)]) -> Self {
+        let mut out = Writer(self.args[0].to_vec());
+        out.array(2 * counts.len());
+        for (memory, writes) in counts {
+            out.bytes(&memory.0.to_be_bytes()).number(*writes);
+        }
+        self.args[0] = out.0.into();
+        self
+    }
+}
+
 impl Encoded {
+    /// Whether it only asks which cluster the server belongs to.
+    pub fn is_inquiry(&self) -> bool {
+        self.code == REPORT || self.code == READ && self.key.as_ref().is_some_and(RegisterKey::is_members)
+    }
+
     /// Marks the operation as one that needs more memory, so that full nodes do not get it.
     pub fn adding(self) -> Self {
         Self { adds: true, ..self }
@@ -266,7 +286,7 @@ fn encode_report(out: &mut Writer, report: &DaemonReport) {
     for (node, keys) in &report.missed {
         out.number(node.0.into()).keys(keys);
     }
-    out.bytes(report.daemon.as_bytes());
+    out.bytes(report.daemon.as_bytes()).sightings(&report.sightings);
 }
 
 /// The range for ZRANGEBYLEX with names that start with `prefix` and come after `after`.

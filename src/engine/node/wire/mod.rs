@@ -7,6 +7,7 @@
 mod decode;
 pub mod earlier;
 mod encode;
+pub mod identity;
 mod places;
 pub mod record;
 mod writer;

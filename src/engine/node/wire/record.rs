@@ -321,9 +321,8 @@ impl StoredRecord {
     }
 }
 
-/// A record as a node would store it, for tests. `times` says since when the node has held each
-/// stamp, in microseconds of its clock.
-#[cfg(any(test, feature = "sim"))]
+/// A record as a node would store it. `times` says since when the node has held each stamp, in
+/// microseconds of its clock.
 pub fn stored_record(accept: &Accept, times: &[u64]) -> Bytes {
     let mut out = encode_record(accept).to_vec();
     times.iter().for_each(|since| out.extend(since.to_be_bytes()));

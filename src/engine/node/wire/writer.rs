@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::node::operation::RegisterKey;
+use crate::node::operation::{RegisterKey, Sighting};
 use crate::types::token::Ballot;
 
 /// Writes MessagePack. All strings are encoded as `str`: Lua makes no difference, and cmsgpack
@@ -56,6 +56,14 @@ impl Writer {
         self.array(keys.len());
         for key in keys {
             self.bytes(key.as_bytes());
+        }
+        self
+    }
+
+    pub fn sightings(&mut self, sightings: &[Sighting]) -> &mut Self {
+        self.array(sightings.len());
+        for Sighting { node, memory, location } in sightings {
+            self.joined(&[&[node.0][..], &memory.0.to_be_bytes()].concat(), location.as_bytes());
         }
         self
     }

@@ -6,11 +6,12 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::future::join_all;
 use majorityd_engine::kv::{Precondition, Write};
+use majorityd_engine::runtime::mutant::Mutant;
 use majorityd_engine::types::ids::Key;
 use majorityd_engine::types::limits;
 
 use super::cluster::{ACCEPT, Daemon, EXACT, Link, READ, TestCluster};
-use super::nodes::TestNodes;
+use super::nodes::{TestNodes, fails_only_without, guarantee};
 
 fn key(name: &str) -> Key {
     Key::parse(name).expect("a good name")
@@ -288,4 +289,22 @@ fn waiting_read_ends_at_its_deadline() {
     let got = waits.ended().expect("its deadline has come");
     assert!(got.as_ref().is_err_and(|error| error.starts_with("Register(DeadlineExceeded")), "{got:?}");
     assert!(under_way.iter().all(|call| call.ended().is_none()));
+}
+
+/// Node 0 is restored with its memory. No script runs on it before the read.
+#[test]
+fn batch_read_notices_a_server_that_went_back() {
+    fails_only_without(Mutant::ReadsOfThePast, || {
+        let cluster = TestCluster::on(TestNodes::founded(3));
+        let a = cluster.daemon(1, EXACT);
+        assert!(set(&cluster, &a, "a", "old", None));
+        // From now on, `a` knows the size of the record and reads it without the script.
+        assert_eq!(get(&cluster, &a, &["a"], 0), Some(vec![found("old")]));
+        let (before, b) = (cluster.nodes.snapshot(0), cluster.daemon(2, EXACT));
+        b.link(2, Link::Cut);
+        assert!(set(&cluster, &b, "a", "new", None) && set(&cluster, &a, "other", "", None));
+        cluster.nodes.servers[0].edit(|keyspace| *keyspace = before);
+        cluster.stop(1);
+        guarantee(get(&cluster, &a, &["a"], 3_000) != Some(vec![found("old")]), "a read has missed a write")
+    });
 }

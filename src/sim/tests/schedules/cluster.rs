@@ -281,6 +281,15 @@ impl TestCluster {
 
     /// A daemon of these servers that knows no member list.
     pub fn stranger(&self, id: u64, clocks: ClockError, servers: &[u8]) -> Daemon {
+        self.stranger_at(id, clocks, servers, servers)
+    }
+
+    /// A daemon with maintenance for which the addresses `configured` lead to these servers.
+    pub fn resolving(&self, id: u64, configured: &[u8], servers: &[u8]) -> Daemon {
+        maintain(self.stranger_at(id, EXACT, configured, servers), MembershipSettings::default())
+    }
+
+    fn stranger_at(&self, id: u64, clocks: ClockError, configured: &[u8], servers: &[u8]) -> Daemon {
         let size = ClusterSize::new(servers.len()).expect("an odd number");
         let tasks = Arc::new(DaemonTasks { calls_left: AtomicI64::new(i64::MAX), aborts: Mutex::default() });
         let place = Arc::new(TestRuntime {
@@ -313,15 +322,18 @@ impl TestCluster {
                 persistence: Mutex::new(Persistence::Uncertain),
             })
         };
-        let configured: Vec<usize> = servers.iter().copied().map(usize::from).collect();
+        let [configured, servers] =
+            [configured, servers].map(|all| Vec::from_iter(all.iter().copied().map(usize::from)));
         let connections: Vec<Arc<TestConnection>> = size
             .indexes()
-            .zip(&configured)
+            .zip(&servers)
             .map(|(index, server)| connection(*server, index, identity.clone()))
             .collect();
         let nodes = connections.iter().map(|connection| as_node(connection.clone())).collect();
         let connect = move |server, index, identity| as_node(connection(server, index, identity));
-        let connector = Arc::new(SimConnector { servers: self.nodes.servers.clone(), configured, connect });
+        let aliases = configured.iter().copied().zip(servers).collect();
+        let connector =
+            Arc::new(SimConnector { servers: self.nodes.servers.clone(), configured, aliases, connect });
         let links = Connections::new(size, nodes, Some(connector), runtime.clone());
         let cluster = Arc::new(Cluster::over(links, proposer, runtime));
         let locks = Locks::new(cluster.clone(), LockSettings::default());
@@ -354,11 +366,7 @@ impl TestCluster {
 
     /// A daemon that maintains the member list of a cluster of these servers.
     pub fn maintainer_of(&self, id: u64, settings: MembershipSettings, servers: &[u8]) -> Daemon {
-        let daemon = self.stranger(id, EXACT, servers);
-        let settings = MembershipSettings { ttl_max: TTL_MAX, ..settings };
-        let task = Membership::new(daemon.cluster.clone(), settings).run();
-        daemon.cluster.runtime.spawner.spawn(task.boxed());
-        daemon
+        maintain(self.stranger(id, EXACT, servers), settings)
     }
 
     /// Starts the task that reports to each node how the others are. It puts nodes `out` that no
@@ -544,6 +552,14 @@ impl TestCluster {
         let (locks, deadline, lease) = (daemon.locks.clone(), daemon.deadline(), lease.clone());
         self.call(async move { locks.release(&lease.name, lease.lease_id, deadline).await });
     }
+}
+
+/// Starts the task that keeps the member list.
+fn maintain(daemon: Daemon, settings: MembershipSettings) -> Daemon {
+    let task =
+        Membership::new(daemon.cluster.clone(), MembershipSettings { ttl_max: TTL_MAX, ..settings }).run();
+    daemon.cluster.runtime.spawner.spawn(task.boxed());
+    daemon
 }
 
 /// A call of a client.

@@ -8,7 +8,7 @@ use majorityd_engine::node::handshake::ServerRefusal;
 use majorityd_engine::runtime::mutant::Mutant;
 
 use super::cluster::{Daemon, TestCluster};
-use super::nodes::{TestNodes, fails_only_without, guarantee, one_holder};
+use super::nodes::{TestNodes, each_is_enough, fails_only_without, guarantee, one_holder};
 
 #[test]
 fn server_that_copied_old_data_does_not_vote() {
@@ -41,7 +41,7 @@ fn new_cluster() -> MembershipSettings {
 
 #[test]
 fn wrong_address_takes_no_foreign_server() {
-    fails_only_without(Mutant::OtherClustersJoin, || {
+    each_is_enough(&[Mutant::OtherClustersJoin, Mutant::RecoversAnywhere], || {
         let cluster = TestCluster::on(TestNodes::unused(7));
         let (ours, theirs) = (founder(&cluster, 1, OURS), founder(&cluster, 2, THEIRS));
         let _mistaken = cluster.maintainer_of(3, new_cluster(), &[0, 1, 5]);

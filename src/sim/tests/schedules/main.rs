@@ -42,6 +42,7 @@ mod locks;
 mod manual_join;
 mod many_holders;
 mod members;
+mod mistakes;
 mod nodes;
 mod occurrences;
 mod order;

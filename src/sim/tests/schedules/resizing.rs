@@ -25,7 +25,7 @@ fn started(cluster: &TestCluster, id: u64, servers: &[u8]) -> Daemon {
     daemon
 }
 
-fn begin(
+pub fn begin(
     cluster: &TestCluster,
     daemon: &Daemon,
     add: Option<u8>,
@@ -36,7 +36,7 @@ fn begin(
     cluster.call(async move { resize::begin(&nodes, add.as_deref(), remove.as_deref(), deadline).await })
 }
 
-fn resize(cluster: &TestCluster, daemon: &Daemon, add: Option<u8>, remove: Option<u8>) {
+pub fn resize(cluster: &TestCluster, daemon: &Daemon, add: Option<u8>, remove: Option<u8>) {
     let begun = begin(cluster, daemon, add, remove);
     cluster.advance(5_000);
     begun.ended().expect("it is answered by now").expect("the resize is allowed");

@@ -1,0 +1,42 @@
+//! Looks for the cluster of the daemon's [note](crate::consensus::members::note) on servers that are not
+//! in its configuration.
+
+use futures::future;
+
+use super::rules;
+use crate::consensus::cluster::Cluster;
+use crate::consensus::members::MemberList;
+use crate::node::connector::ServerContent;
+
+/// The noted servers that are not configured and still have the noted cluster.
+pub(super) async fn found_elsewhere(cluster: &Cluster) -> Vec<String> {
+    let Some((note, connector)) = rules::note_of(cluster).zip(cluster.connections.connector.as_ref()) else {
+        return Vec::new();
+    };
+    let others: Vec<_> = note.servers_besides(&connector.configured()).cloned().collect();
+    let contents = future::join_all(others.iter().map(|location| connector.inspect(location))).await;
+    let has_cluster = |content: ServerContent| {
+        content
+            .members
+            .is_some_and(|record| MemberList::decode(&record.value).is_ok_and(|list| list.id == note.id))
+    };
+    let found = others.into_iter().zip(contents);
+    found.filter_map(|(location, content)| content.is_ok_and(has_cluster).then_some(location)).collect()
+}
+
+/// Refuses another cluster on servers that the daemon's own has left, unless an operator has changed
+/// the configuration since. The error is a message for operators.
+pub(super) async fn allow(cluster: &Cluster, list: &MemberList) -> Result<(), String> {
+    let configured = cluster.connections.configured_locations();
+    if !rules::note_of(cluster).is_some_and(|note| note.id != list.id && note.configured == configured) {
+        return Ok(());
+    }
+    match found_elsewhere(cluster).await.as_slice() {
+        [] => Ok(()),
+        servers => Err(format!(
+            "these servers have another cluster now, and the one that this daemon has belonged to is at {}: correct \
+             nodes.addresses, or, to change clusters, delete the daemon's note (its log names the file) and restart it",
+            servers.join(", ")
+        )),
+    }
+}

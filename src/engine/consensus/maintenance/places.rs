@@ -1,0 +1,126 @@
+//! [`Places`]: keeps one server in each place of the member list. It records where this daemon finds the
+//! members, and keeps a server from joining while other daemons use another one as that node.
+//!
+//! "Wrong addresses and copies" in `docs/internals/protocol.md` has the reasons.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use super::{rounds, rules};
+use crate::consensus::cluster::Cluster;
+use crate::consensus::members::list_state::ListAnswer;
+use crate::consensus::members::witnesses::{IN_USE_WITHIN, Witnesses};
+use crate::consensus::members::{MemberList, MemberState};
+use crate::node::handshake::ServerRefusal;
+use crate::node::operation::DaemonReport;
+use crate::runtime::Moment;
+use crate::types::ids::{MemoryId, NodeIndex};
+
+/// A daemon that has made a server a member reports it within this time.
+const FIRST_REPORT_WITHIN: Duration = Duration::from_secs(2);
+
+/// What this daemon knows about its servers.
+#[derive(Default)]
+pub(super) struct Places {
+    /// The latest listed memory id that each server has shown.
+    shown: BTreeMap<NodeIndex, MemoryId>,
+    /// The servers that had their listed memory ids when the sightings were last stored.
+    sighted: Vec<(NodeIndex, MemoryId)>,
+    /// Listed memory ids that a server has never shown, and since when.
+    missing: BTreeMap<NodeIndex, (MemoryId, Moment)>,
+}
+
+/// Servers that must not join now. Those with a refusal are certainly not the members.
+pub(super) type Rivals = BTreeMap<NodeIndex, Option<ServerRefusal>>;
+
+impl Places {
+    /// Compares the answers with a committed list.
+    pub(super) async fn check(
+        &mut self,
+        cluster: &Cluster,
+        list: &MemberList,
+        answers: &[ListAnswer],
+    ) -> Rivals {
+        let now = cluster.runtime.clock.now();
+        let listed = answers.iter().filter_map(|answer| Some((answer, list.entry(answer.node)?.memory)));
+        let (present, absent): (Vec<_>, Vec<_>) =
+            listed.partition(|(answer, memory)| answer.memory == Some(*memory));
+        let [present, mut absent] = [present, absent]
+            .map(|nodes| nodes.into_iter().map(|(answer, memory)| (answer.node, memory)).collect::<Vec<_>>());
+        self.shown.extend(present.iter().copied());
+        // If a server has shown the memory id before, it is that member and has lost its memory.
+        absent.retain(|(node, memory)| self.shown.get(node) != Some(memory));
+        self.sighted.retain(|sighted| present.contains(sighted));
+        if self.sighted == present && absent.is_empty() {
+            return Rivals::new();
+        }
+        let witnesses = rounds::witnesses(cluster, rounds::nodes_of(answers)).await;
+        if self.sighted != present && store_sightings(cluster, list, &witnesses, &present).await {
+            self.sighted = present;
+        }
+        let mut rivals = Rivals::new();
+        for (node, memory) in absent {
+            let missing = self.missing.entry(node).or_insert((memory, now));
+            if missing.0 != memory {
+                *missing = (memory, now);
+            }
+            let waited = now.since(missing.1);
+            let is_unreported = waited < FIRST_REPORT_WITHIN
+                && cluster.views.current().is_some()
+                && list.counts(node, Some(memory));
+            let own = witnesses.of(node).map(|witness| &*witness.location);
+            let known_as = own.and_then(|own| known_as_other(list, &witnesses, node, own));
+            if !rules::is_taken(known_as.is_some() || witnesses.is_in_use(list, node) || is_unreported) {
+                continue;
+            }
+            let found_at =
+                witnesses.locations_of(memory).find(|location| Some(*location) != own).map(str::to_owned);
+            let refusal = match known_as {
+                Some(other) => Some(ServerRefusal::WrongPlace { known_as: other.0 }),
+                // After a restart, the member seems to be in use for a moment.
+                None => (waited > IN_USE_WITHIN + FIRST_REPORT_WITHIN)
+                    .then_some(ServerRefusal::PlaceTaken { found_at }),
+            };
+            rivals.insert(node, refusal);
+        }
+        rivals
+    }
+}
+
+/// The other node that is known at a location, unless this node is known there, too.
+fn known_as_other(
+    list: &MemberList,
+    witnesses: &Witnesses,
+    node: NodeIndex,
+    location: &str,
+) -> Option<NodeIndex> {
+    let is_known = |node: &NodeIndex| witnesses.is_known_at(list, *node, location);
+    // Without an answer of the other node, its server may be this one.
+    let is_elsewhere =
+        |other: &NodeIndex| witnesses.of(*other).is_some_and(|witness| list.counts(*other, witness.memory));
+    list.nodes()
+        .map(|(other, _)| other)
+        .find(|other| is_known(other) && !is_elsewhere(other))
+        .filter(|_| !is_known(&node))
+}
+
+/// Stores the locations of the nodes that are `present`, and again those of the others, which a new
+/// server lacks. Returns whether all these nodes have answered.
+async fn store_sightings(
+    cluster: &Cluster,
+    list: &MemberList,
+    witnesses: &Witnesses,
+    present: &[(NodeIndex, MemoryId)],
+) -> bool {
+    let mut sightings = Vec::new();
+    for (node, entry) in list.nodes().filter(|(_, entry)| entry.state != MemberState::Out) {
+        sightings.extend(match witnesses.of(node).filter(|own| own.memory == Some(entry.memory)) {
+            Some(own) => witnesses.sighted(node, entry.memory, &own.location),
+            None => witnesses.sighted_before(node, entry.memory),
+        });
+    }
+    let daemon = cluster.introduction.get().cloned().unwrap_or_default();
+    let report = DaemonReport { daemon, sightings, ..DaemonReport::default() };
+    let stored = rounds::reports(cluster, present.iter().map(|(node, _)| *node).collect(), report).await;
+    stored.len() == present.len() && present.iter().all(|(node, _)| witnesses.of(*node).is_some())
+}

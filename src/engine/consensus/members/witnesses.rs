@@ -1,0 +1,289 @@
+//! [`Witnesses`]: the reports and sightings on the servers. They show whether a server
+//! without a memory id is a member or only has its place. Pure.
+//!
+//! "Wrong addresses and copies" in `docs/internals/protocol.md` has the reasons.
+
+use std::time::Duration;
+
+use super::{MemberList, MemberState, RecoveryLoss, rules};
+use crate::node::connector::ServerContent;
+use crate::node::operation::{ReportAnswer, Sighting};
+use crate::types::ids::{MemoryId, NodeIndex};
+
+/// A node is in use if a daemon has reported it within this time: twice the longest pause between
+/// two reports.
+pub const IN_USE_WITHIN: Duration = Duration::from_secs(3);
+/// The most locations that one memory id inherits. All nodes together stay within what a server keeps.
+const LOCATIONS_MAX: usize = 16;
+
+/// What one server says.
+#[derive(Clone, Debug)]
+pub struct Witness {
+    /// The node whose place it has.
+    pub node: NodeIndex,
+    /// Where this daemon reaches it.
+    pub location: String,
+    /// Its memory id.
+    pub memory: Option<MemoryId>,
+    /// What daemons have reported to it.
+    pub reported: ReportAnswer,
+}
+
+/// What several servers say.
+#[derive(Clone, Debug, Default)]
+pub struct Witnesses(pub Vec<Witness>);
+
+/// Why a recovery must not begin.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum RecoveryDoubt {
+    /// The cluster is alive, on other servers.
+    #[error(
+        "the server at {0} belongs to a cluster that other daemons are using, and this daemon lacks a quorum of its servers: correct nodes.addresses"
+    )]
+    InUse(String),
+    /// These servers may not be members.
+    #[error(
+        "too few nodes have their memory, and the cluster has never had these servers as members: {}. Its real members may be elsewhere: correct nodes.addresses, or, if these servers replace them, run majorityd cluster adopt",
+        .0.join(", ")
+    )]
+    Unknown(Vec<String>),
+}
+
+impl Witness {
+    /// A server that was read without a handshake.
+    pub fn of(node: NodeIndex, location: &str, content: &ServerContent) -> Self {
+        let memory = content.node.as_ref().and_then(|node| node.memory);
+        Self { node, location: location.to_owned(), memory, reported: content.reported.clone() }
+    }
+
+    /// Whether it is a member with its memory, and daemons use a quorum of its cluster.
+    pub fn shows_quorum_in_use(&self, list: &MemberList) -> bool {
+        let size = list.size();
+        size.indexes().filter(|node| self.shows_in_use(list, *node)).count() >= size.quorum()
+    }
+
+    fn shows_in_use(&self, list: &MemberList, node: NodeIndex) -> bool {
+        let peer = self.reported.nodes.get(usize::from(node.0)).zip(list.entry(node));
+        list.counts(self.node, self.memory)
+            && peer.is_some_and(|(peer, entry)| {
+                peer.memory == Some(entry.memory) && peer.unreached < IN_USE_WITHIN
+            })
+    }
+
+    /// Whether it has data of its node, of any age.
+    fn has_files(&self, list: &MemberList) -> bool {
+        let index = usize::from(self.node.0);
+        let mut entries = list.entries.get(index).into_iter().chain(list.before.get(index));
+        entries.any(|entry| self.has_data_of(entry.memory))
+    }
+
+    fn has_data_of(&self, memory: MemoryId) -> bool {
+        [self.memory, self.reported.aside].contains(&Some(memory))
+    }
+}
+
+impl Witnesses {
+    /// The server that has the place of a node.
+    pub fn of(&self, node: NodeIndex) -> Option<&Witness> {
+        self.0.iter().find(|witness| witness.node == node)
+    }
+
+    /// Whether some daemon reaches the node with its listed memory id.
+    pub fn is_in_use(&self, list: &MemberList, node: NodeIndex) -> bool {
+        self.0.iter().any(|witness| witness.shows_in_use(list, node))
+    }
+
+    /// The known locations of a node. If it has yet to get its listed memory id, these are the
+    /// locations that it had last.
+    pub fn locations<'a>(&'a self, list: &'a MemberList, node: NodeIndex) -> Vec<&'a str> {
+        let Some(entry) = list.entry(node) else { return Vec::new() };
+        let mut locations: Vec<&str> = self.locations_of(entry.memory).collect();
+        if locations.is_empty() && entry.state != MemberState::Member {
+            let latest = self.0.iter().filter_map(|witness| {
+                witness.reported.sightings.iter().rfind(|sighting| sighting.node == node)
+            });
+            locations.extend(latest.flat_map(|latest| self.locations_of(latest.memory)));
+        }
+        locations.extend(list.servers.location(node));
+        locations
+    }
+
+    /// Whether this is a known location of the node.
+    pub fn is_known_at(&self, list: &MemberList, node: NodeIndex, location: &str) -> bool {
+        self.locations(list, node).contains(&location)
+    }
+
+    /// Whether the server has its listed memory id, or is at a known location of its node.
+    pub fn is_original(&self, list: &MemberList, witness: &Witness) -> bool {
+        list.entry(witness.node).is_some_and(|entry| witness.memory == Some(entry.memory))
+            || self.is_known_at(list, witness.node, &witness.location)
+    }
+
+    /// The nodes that still have all data that they had as members, as far as the others remember.
+    pub fn trusted(&self, list: &MemberList) -> Vec<NodeIndex> {
+        let trusted = self.0.iter().filter(|witness| self.has_kept_all(list, witness));
+        trusted.map(|witness| witness.node).collect()
+    }
+
+    /// Whether a server still has all data that it had as a member.
+    pub fn has_kept_all(&self, list: &MemberList, witness: &Witness) -> bool {
+        let index = usize::from(witness.node.0);
+        let before = if list.is_recovering() { &list.before } else { &list.entries };
+        // If an earlier recovery is started over, the nodes that it has merged have all data, too.
+        let merged = list.entries.get(index).filter(|_| list.loss <= RecoveryLoss::LatestWrites);
+        let candidates = [before.get(index), merged].into_iter().flatten();
+        candidates.filter(|entry| entry.state == MemberState::Member).any(|entry| {
+            let reports = self.0.iter().filter_map(|other| other.reported.nodes.get(index));
+            let remembered = reports.filter(|report| report.memory == Some(entry.memory));
+            let remembered = remembered.map(|report| report.writes).max().unwrap_or(0);
+            witness.has_data_of(entry.memory) && rules::has_all_writes(witness.reported.writes, remembered)
+        })
+    }
+
+    /// Checks that a recovery with these servers leaves no quorum of the real members behind.
+    ///
+    /// # Errors
+    /// A [`RecoveryDoubt`].
+    pub fn allow_recovery(&self, list: &MemberList) -> Result<(), RecoveryDoubt> {
+        let alive = self.0.iter().find(|witness| rules::is_alive(witness.shows_quorum_in_use(list)));
+        if let Some(witness) = alive {
+            return Err(RecoveryDoubt::InUse(witness.location.clone()));
+        }
+        let is_member = |witness: &Witness| {
+            list.entry(witness.node).is_some_and(|entry| entry.state == MemberState::Member)
+        };
+        // Earlier versions leave no sightings.
+        let may_pass = |witness: &Witness| {
+            self.locations(list, witness.node).is_empty() && (witness.has_files(list) || !is_member(witness))
+        };
+        let (known, unknown): (Vec<_>, Vec<_>) = self
+            .0
+            .iter()
+            .partition(|witness| rules::is_known(self.is_original(list, witness) || may_pass(witness)));
+        let quorum = list.size().quorum();
+        let are_members = known.len() >= quorum && !unknown.iter().any(|witness| is_member(witness));
+        let have_all_data = known.iter().filter(|witness| self.has_kept_all(list, witness)).count() >= quorum;
+        let is_copy = !self.0.iter().any(|witness| self.is_original(list, witness))
+            && self.0.iter().filter(|witness| witness.has_files(list)).count() >= quorum;
+        if are_members || have_all_data || is_copy || unknown.is_empty() {
+            return Ok(());
+        }
+        Err(RecoveryDoubt::Unknown(unknown.iter().map(|witness| witness.location.clone()).collect()))
+    }
+
+    /// The sightings that say that a node has this memory id at this location, and at the other
+    /// locations that the server had under its memory id before.
+    pub fn sighted(&self, node: NodeIndex, memory: MemoryId, location: &str) -> Vec<Sighting> {
+        let is_here = |sighting: &&Sighting| sighting.node == node && sighting.location == location;
+        let before = self.0.iter().filter_map(|witness| witness.reported.sightings.iter().rfind(is_here));
+        let inherited = before.flat_map(|before| self.locations_of(before.memory));
+        let mut locations = vec![location];
+        for other in self.locations_of(memory).chain(inherited) {
+            if locations.len() < LOCATIONS_MAX && !locations.contains(&other) {
+                locations.push(other);
+            }
+        }
+        locations
+            .into_iter()
+            .map(|location| Sighting { node, memory, location: location.to_owned() })
+            .collect()
+    }
+
+    /// The stored sightings of a node's memory id, to store them again.
+    pub fn sighted_before(&self, node: NodeIndex, memory: MemoryId) -> Vec<Sighting> {
+        let latest = self.locations_of(memory).next();
+        latest.map_or_else(Vec::new, |location| self.sighted(node, memory, location))
+    }
+
+    /// The locations of a memory id, the latest first.
+    pub fn locations_of(&self, memory: MemoryId) -> impl Iterator<Item = &str> {
+        let all = self.0.iter().flat_map(|witness| witness.reported.sightings.iter().rev());
+        all.filter(move |sighting| sighting.memory == memory).map(|sighting| &*sighting.location)
+    }
+}
+
+#[cfg(test)]
+pub(super) mod testing {
+    use super::*;
+    use crate::node::operation::PeerReport;
+
+    /// Servers for the three nodes of the test list, whose members were sighted at a, b and c. Each
+    /// word is a location and a sign: `+` with its memory, `!` also in use, `~` restarted with its
+    /// files, `-` empty.
+    pub fn witnesses(words: &str) -> Witnesses {
+        let memory = |node: u8| MemoryId(u64::from(node) + 1);
+        let witness = |(node, word): (u8, &str)| {
+            let (location, sign) = word.split_at(1);
+            let sighting = |(node, location): (u8, &str)| Sighting {
+                node: NodeIndex(node),
+                memory: memory(node),
+                location: location.to_owned(),
+            };
+            let unreached = if sign == "!" { Duration::ZERO } else { IN_USE_WITHIN };
+            let peer = |node| PeerReport { unreached, memory: Some(memory(node)), writes: 0, notes: 0 };
+            let reported = match sign {
+                "-" => ReportAnswer::default(),
+                _ => ReportAnswer {
+                    nodes: (0..3).map(peer).collect(),
+                    aside: (sign == "~").then(|| memory(node)),
+                    sightings: (0..).zip(["a", "b", "c"]).map(sighting).collect(),
+                    ..ReportAnswer::default()
+                },
+            };
+            let memory = "+!".contains(sign).then(|| memory(node));
+            Witness { node: NodeIndex(node), location: location.to_owned(), memory, reported }
+        };
+        Witnesses((0..).zip(words.split(' ')).map(witness).collect())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::list::testing::list;
+    use super::testing::witnesses;
+    use super::*;
+
+    #[test]
+    fn recovery_needs_the_right_servers() {
+        let unknown =
+            |locations: &str| Err(RecoveryDoubt::Unknown(locations.chars().map(String::from).collect()));
+        for (servers, expected) in [
+            ("a~ b~ c~", Ok(())),
+            ("a+ b- c-", Ok(())),
+            ("z+ b- c-", Ok(())),
+            ("a~ b~ x-", Ok(())),
+            ("x~ y~ z~", Ok(())),
+            ("x~ y~ z-", Ok(())),
+            ("a! b- c-", Err(RecoveryDoubt::InUse("a".into()))),
+            ("a+ x- y-", unknown("xy")),
+            ("a+ x~ y~", unknown("xy")),
+            ("a~ x~ y~", unknown("xy")),
+            ("a~ b- x-", unknown("x")),
+            ("x~ y- z-", unknown("xyz")),
+        ] {
+            assert_eq!(witnesses(servers).allow_recovery(&list()), expected, "{servers}");
+        }
+    }
+
+    #[test]
+    fn files_pass_for_members_without_sightings() {
+        for (servers, is_allowed) in [("a+ x~ y~", true), ("a~ b~ c-", true), ("a+ b- c-", false)] {
+            let mut witnesses = witnesses(servers);
+            witnesses.0.iter_mut().for_each(|witness| witness.reported.sightings.clear());
+            assert_eq!(witnesses.allow_recovery(&list()).is_ok(), is_allowed, "{servers}");
+        }
+    }
+
+    #[test]
+    fn new_memory_inherits_locations_only_at_a_known_one() {
+        let mut witnesses = witnesses("a+ b+ c-");
+        let alias = Sighting { node: NodeIndex(2), memory: MemoryId(3), location: "alias".into() };
+        witnesses.0[1].reported.sightings.push(alias);
+        let sighted = |location| {
+            let sightings = witnesses.sighted(NodeIndex(2), MemoryId(9), location);
+            sightings.into_iter().map(|sighting| sighting.location).collect::<Vec<_>>()
+        };
+        assert_eq!(sighted("c"), ["c", "alias"]);
+        assert_eq!(sighted("x"), ["x"]);
+    }
+}

@@ -6,7 +6,7 @@ use majorityd_engine::consensus::connections::Connections;
 use majorityd_engine::consensus::maintenance::comparison::ComparisonSettings;
 use majorityd_engine::consensus::maintenance::membership::MembershipSettings;
 use majorityd_engine::consensus::maintenance::{self, MaintenanceSettings, Sweeps};
-use majorityd_engine::consensus::members::View;
+use majorityd_engine::consensus::members::{ClusterNote, View};
 use majorityd_engine::consensus::register::Registers;
 use majorityd_engine::kv::{KeySettings, Keys};
 use majorityd_engine::lock::{LockSettings, Locks};
@@ -57,9 +57,37 @@ pub struct SimDaemon {
     pub cluster: Arc<Cluster>,
     /// Its network link to each server.
     pub links: Vec<Arc<NetworkLink>>,
+    /// Whether it has `cluster.founding = "manual"`.
+    pub is_manual: bool,
     world: World,
     alive: Arc<AtomicBool>,
     room: Room,
+}
+
+/// The settings and the note of a starting daemon.
+pub struct Setup {
+    /// The servers in `nodes.addresses`.
+    pub configured: Vec<usize>,
+    /// `cluster.bootstrap`.
+    pub bootstrap: bool,
+    /// `cluster.founding = "manual"`.
+    pub is_manual: bool,
+    /// The note that an earlier daemon has left on its machine.
+    pub note: Option<ClusterNote>,
+}
+
+impl Setup {
+    /// A daemon on a new machine, with the settings of `deploy/`.
+    pub fn manual(configured: Vec<usize>) -> Self {
+        Self { configured, bootstrap: false, is_manual: true, note: None }
+    }
+
+    /// The same, or a daemon with default settings on the machine of `before`. A daemon with neither
+    /// the setting nor a note can't tell empty servers from a new cluster.
+    fn after(before: &SimDaemon, configured: Vec<usize>, random: &mut Random) -> Self {
+        let note = before.cluster.note.lock().clone().filter(|_| random.chance(50));
+        Self { is_manual: note.is_none(), note, ..Self::manual(configured) }
+    }
 }
 
 /// Services that receive hints. Emptied when the daemon dies, because services, nodes and hints
@@ -129,9 +157,12 @@ pub struct SimDaemons {
     size: ClusterSize,
     hosts: Vec<Arc<Host>>,
     network: Arc<NetworkFaults>,
-    bootstrap: bool,
     skew_ms: u64,
     slots: Mutex<Vec<Arc<SimDaemon>>>,
+    /// The daemon with wrong addresses. It is not restarted.
+    mistaken: Mutex<Option<Arc<SimDaemon>>>,
+    /// Daemons of other clusters. Clients don't call them.
+    strangers: Mutex<Vec<Arc<SimDaemon>>>,
     started: AtomicU32,
     latest: Mutex<Option<Arc<View>>>,
 }
@@ -150,14 +181,17 @@ impl SimDaemons {
             size: ClusterSize::new(options.nodes).expect("one of the sizes"),
             hosts: hosts.to_vec(),
             network: network.clone(),
-            bootstrap: options.bootstrap,
             skew_ms: options.skew.as_millis() as u64,
             slots: Mutex::default(),
+            mistaken: Mutex::default(),
+            strangers: Mutex::default(),
             started: AtomicU32::new(0),
             latest: Mutex::default(),
         };
         for _ in 0..options.daemons {
-            let daemon = daemons.launch(random);
+            let (configured, bootstrap) = ((0..options.nodes).collect(), options.bootstrap);
+            let daemon =
+                daemons.launch(Setup { configured, bootstrap, is_manual: false, note: None }, random);
             daemons.slots.lock().push(daemon);
         }
         Arc::new(daemons)
@@ -170,7 +204,61 @@ impl SimDaemons {
 
     /// Daemons that are running.
     pub fn living(&self) -> Vec<Arc<SimDaemon>> {
-        self.slots.lock().iter().filter(|daemon| daemon.is_alive()).cloned().collect()
+        let (slots, mistaken) = (self.slots.lock(), self.mistaken.lock());
+        slots.iter().chain(&*mistaken).filter(|daemon| daemon.is_alive()).cloned().collect()
+    }
+
+    /// Starts a daemon with wrong addresses in the place of the last one.
+    pub fn start_mistaken(&self, configured: Vec<usize>, random: &mut Random) {
+        let first = self.slots.lock()[0].clone();
+        let daemon = self.launch(Setup::after(&first, configured, random), random);
+        let before = self.mistaken.lock().replace(daemon);
+        before.iter().for_each(|before| self.kill(before));
+    }
+
+    /// Starts a daemon of another cluster.
+    pub fn start_stranger(&self, setup: Setup, random: &mut Random) -> Arc<SimDaemon> {
+        let daemon = self.launch(setup, random);
+        self.strangers.lock().push(daemon.clone());
+        daemon
+    }
+
+    /// The daemons of other clusters that were started.
+    pub fn strangers(&self) -> Vec<Arc<SimDaemon>> {
+        self.strangers.lock().clone()
+    }
+
+    /// Whether other clusters have been started and not ended.
+    pub fn has_strangers(&self) -> bool {
+        !self.strangers.lock().is_empty()
+    }
+
+    /// Stops the daemon with wrong addresses, and those of other clusters.
+    pub fn end_mistakes(&self) {
+        let mistaken = self.mistaken.lock().clone();
+        let strangers = std::mem::take(&mut *self.strangers.lock());
+        mistaken.iter().chain(&strangers).for_each(|daemon| self.kill(daemon));
+    }
+
+    /// Gives the right addresses to daemons that have never served, and whose status says that an
+    /// operator has to act. Returns these messages.
+    pub fn correct_addresses(&self, random: &mut Random) -> Vec<String> {
+        let mut problems = Vec::new();
+        let slots = self.slots.lock().len();
+        for slot in 0..slots {
+            let daemon = self.slots.lock()[slot].clone();
+            let problem =
+                daemon.cluster.history.problem().filter(|_| daemon.cluster.views.current().is_none());
+            if let Some(problem) =
+                problem.filter(|problem| problem.contains("nodes.addresses") || problem.contains("bootstrap"))
+            {
+                problems.push(problem);
+                self.kill(&daemon);
+                let corrected = self.launch(Setup::manual(self.current_servers()), random);
+                self.slots.lock()[slot] = corrected;
+            }
+        }
+        problems
     }
 
     /// Picks a running daemon, if there is one.
@@ -216,39 +304,46 @@ impl SimDaemons {
     /// Releases all daemons at the end of a run. Otherwise the reference cycles keep the run in
     /// memory.
     pub fn end(&self) {
+        self.end_mistakes();
         for daemon in self.slots.lock().drain(..) {
             drop(daemon.room.lock().take());
         }
     }
 
-    /// Replaces each dead daemon by a new one without any state.
+    /// Replaces each dead daemon by a new one, which has at most its note.
     pub fn restart_dead(&self, random: &mut Random) {
         let slots = self.slots.lock().len();
         for slot in 0..slots {
-            let dead = !self.slots.lock()[slot].is_alive();
-            if dead {
-                let daemon = self.launch(random);
+            let before = self.slots.lock()[slot].clone();
+            if !before.is_alive() {
+                let daemon = self.launch(Setup::after(&before, self.configuration(random), random), random);
                 self.slots.lock()[slot] = daemon;
             }
         }
     }
 
     /// The servers in the configuration of a new daemon. After a resize they are often out of date.
-    fn configuration(&self, random: &mut Random) -> Vec<usize> {
+    pub fn configuration(&self, random: &mut Random) -> Vec<usize> {
         let is_resized = self.latest_view().is_some_and(|view| !view.list.servers.are_configured());
         if !is_resized || random.chance(50) {
             return (0..self.size.nodes()).collect();
         }
-        // A daemon that knows only a server which has not joined yet would found a second cluster on it.
-        let adding = self.latest_view().and_then(|view| view.list.servers.adding());
-        let mut hosts = self.listed_hosts();
-        if hosts.len() == 2 {
-            hosts.retain(|(node, _)| Some(*node) != adding);
-        }
-        hosts.iter().rev().take((hosts.len() - 1) | 1).map(|(_, host)| *host).collect()
+        self.current_servers()
     }
 
-    fn launch(&self, random: &mut Random) -> Arc<SimDaemon> {
+    /// An odd number of the cluster's servers. After a resize they are in another order, and may be only
+    /// one that has not joined yet.
+    fn current_servers(&self) -> Vec<usize> {
+        let mut hosts: Vec<usize> = self.listed_hosts().into_iter().map(|(_, host)| host).collect();
+        if self.latest_view().is_some_and(|view| !view.list.servers.are_configured()) {
+            hosts.reverse();
+        }
+        hosts.truncate((hosts.len() - 1) | 1);
+        hosts
+    }
+
+    fn launch(&self, setup: Setup, random: &mut Random) -> Arc<SimDaemon> {
+        let Setup { configured, bootstrap, is_manual, note } = setup;
         let actor = Actor(self.started.fetch_add(1, Ordering::Relaxed) + 1);
         // Clock rates up to the allowed limit of 0.1 %, and wall clocks as wrong as on machines
         // without NTP.
@@ -258,7 +353,6 @@ impl SimDaemons {
         };
         let runtime = self.world.runtime(actor, clock);
         let proposer = ProposerId(random.bits());
-        let configured = self.configuration(random);
         let size = ClusterSize::new(configured.len()).expect("an odd number");
         let identity = DaemonIdentity {
             cluster: "sim".into(),
@@ -292,6 +386,7 @@ impl SimDaemons {
         let connector = Arc::new(SimConnector { servers, configured, aliases: Default::default(), connect });
         let connections = Connections::new(size, nodes, Some(connector), runtime.clone());
         let cluster = Arc::new(Cluster::over(connections, proposer, runtime));
+        *cluster.note.lock() = note;
         let locks = Locks::new(cluster.clone(), LockSettings::default());
         let keys = Keys::new(cluster.clone(), KeySettings::default());
         let queues = Queues::new(cluster.clone(), keys.clone(), QueueSettings::default());
@@ -299,7 +394,8 @@ impl SimDaemons {
         *room.lock() = Some((locks.clone(), keys.clone(), queues.clone()));
         let cells = Registers::new(cluster.clone(), LockSettings::default().patience);
         let membership = MembershipSettings {
-            bootstrap: self.bootstrap,
+            bootstrap,
+            founds_on_request: is_manual,
             ttl_max: Duration::from_secs(10),
             ttl_default: Duration::from_secs(2),
             ttl_keep: Duration::from_secs(3),
@@ -310,7 +406,20 @@ impl SimDaemons {
         let sweeps: Sweeps = vec![Arc::new(locks.clone()), Arc::new(keys.clone()), Arc::new(queues.clone())];
         maintenance::start(&cluster, MaintenanceSettings { membership, comparing }, sweeps);
         let world = self.world.clone();
-        Arc::new(SimDaemon { actor, clock, locks, keys, queues, cells, cluster, links, world, alive, room })
+        Arc::new(SimDaemon {
+            actor,
+            clock,
+            locks,
+            keys,
+            queues,
+            cells,
+            cluster,
+            links,
+            is_manual,
+            world,
+            alive,
+            room,
+        })
     }
 }
 

@@ -6,7 +6,6 @@
 //! `out`, without having joined again. The exception is a restart of all nodes at once in which
 //! they keep their data. Fewer than q clocks jump.
 
-use majorityd_engine::node::embedded::Keyspace;
 use majorityd_engine::types::ids::MemoryId;
 use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet};
@@ -18,6 +17,7 @@ use futures::FutureExt;
 use super::daemon::{OUT_AFTER, SimDaemon, SimDaemons};
 use super::host::{Host, KeptData};
 use super::judge::Judge;
+use super::mistakes::Mistakes;
 use super::network::NetworkFaults;
 use super::options::{FaultKind, RunOptions};
 use super::random::Random;
@@ -51,6 +51,11 @@ pub struct FaultInjector {
     pub random: Random,
     /// Nodes that may be put `out`, with the memory id that they had when this became possible.
     pub unreached: Arc<Mutex<BTreeMap<usize, Option<MemoryId>>>>,
+    /// The mistakes of operators, in runs that have them.
+    pub mistakes: Option<Mistakes>,
+    /// Members whose places a daemon with wrong addresses may give to other servers, at any time. They
+    /// count as having lost their memory.
+    pub displaced: Vec<usize>,
 }
 
 impl FaultInjector {
@@ -58,7 +63,7 @@ impl FaultInjector {
     pub async fn run(mut self) {
         let fewer = self.options.nodes_min() / 2;
         let mut struck = BTreeSet::new();
-        let may_jump = self.random.pick(self.hosts.len(), fewer);
+        let may_jump = self.random.pick(self.options.nodes + self.options.spares, fewer);
         let end = self.world.now() + self.options.faults_for;
         self.keep_snapshots();
         self.note_unreached();
@@ -67,9 +72,16 @@ impl FaultInjector {
             let pause = self.random.below(self.options.fault_every.as_millis() as u64);
             self.world.sleep(Duration::from_millis(pause)).await;
             let fault = self.options.faults[self.random.index(self.options.faults.len())];
-            let forgets = matches!(fault, FaultKind::Crash | FaultKind::Copy | FaultKind::FlushAll);
+            let forgets = matches!(
+                fault,
+                FaultKind::Crash | FaultKind::Copy | FaultKind::FlushAll | FaultKind::Snapshot
+            );
             let nodes = match fault {
                 FaultKind::Jump => &may_jump,
+                FaultKind::WrongAddresses => {
+                    self.wrong_addresses(&struck);
+                    continue;
+                }
                 _ if forgets => &self.may_forget(&struck),
                 _ => &self.daemons.listed_hosts().into_iter().map(|(_, host)| host).collect(),
             };
@@ -94,8 +106,11 @@ impl FaultInjector {
         };
         let counted =
             all.iter().copied().filter(|(node, host)| Some(*node) != adding || struck.contains(host));
-        let lost: Vec<_> =
-            counted.filter(|node| !self.daemons.is_whole(*node) || on_its_way_out(node.1)).collect();
+        let lost: Vec<_> = counted
+            .filter(|node| {
+                !self.daemons.is_whole(*node) || on_its_way_out(node.1) || self.displaced.contains(&node.1)
+            })
+            .collect();
         let tolerated = self.options.nodes_min() / 2;
         all.iter()
             .filter(|node| lost.len() + usize::from(!lost.contains(node)) <= tolerated)
@@ -114,11 +129,10 @@ impl FaultInjector {
             for _ in 0..looks {
                 let listed = daemons.listed_hosts();
                 let quorum = listed.len().div_ceil(2);
-                let told: Vec<Vec<Duration>> =
-                    listed.iter().map(|(_, host)| hosts[*host].unreached()).collect();
+                let told: Vec<_> = listed.iter().map(|(_, host)| hosts[*host].reported()).collect();
                 for (node, host) in listed {
                     let long = told.iter().filter(|told| {
-                        told.get(usize::from(node.0)).is_some_and(|length| *length >= OUT_AFTER)
+                        told.get(usize::from(node.0)).is_some_and(|peer| peer.unreached >= OUT_AFTER)
                     });
                     if long.count() >= quorum {
                         unreached.lock().insert(host, hosts[host].memory());
@@ -156,6 +170,8 @@ impl FaultInjector {
 
     fn heal(&mut self) {
         self.network.clear();
+        self.daemons.end_mistakes();
+        self.mistakes.iter().for_each(Mistakes::take_servers_back);
         self.world.set_stalls(Stalls::default());
         self.daemons.restart_dead(&mut self.random);
         for daemon in self.daemons.living() {
@@ -206,12 +222,56 @@ impl FaultInjector {
             }
             FaultKind::FlushAll => {
                 self.log(format_args!("node {node} is sent FLUSHALL"));
-                self.hosts[node].server.edit(|keyspace| *keyspace = Keyspace::default());
+                self.hosts[node].flush();
             }
+            FaultKind::Snapshot => self.restore(node),
+            FaultKind::Trial => self.mistakes.iter_mut().for_each(|all| all.try_backup(&mut self.random)),
+            FaultKind::EmptyFormerServers => self.mistakes.iter().for_each(Mistakes::empty_former_servers),
+            FaultKind::WrongAddresses => unreachable!("it strikes no node"),
             FaultKind::FlushScripts => {
                 self.log(format_args!("node {node} is sent SCRIPT FLUSH"));
                 self.hosts[node].server.flush_scripts();
             }
+        }
+    }
+
+    /// Starts a daemon with wrong addresses, unless too many members could lose their places to it.
+    fn wrong_addresses(&mut self, struck: &BTreeSet<usize>) {
+        let drawn =
+            self.mistakes.as_ref().and_then(|all| all.wrong_addresses(&self.displaced, &mut self.random));
+        let Some(wrong) = drawn else { return };
+        // Once the list names the servers, the configured ones have no places.
+        let is_resized = self.daemons.latest_view().is_some_and(|view| !view.list.servers.are_configured());
+        let before = self.displaced.len();
+        for host in wrong.displaced.into_iter().filter(|_| !is_resized) {
+            if !self.may_forget(struck).contains(&host) {
+                return self.displaced.truncate(before);
+            }
+            self.displaced.push(host);
+        }
+        self.log(format_args!("a daemon starts with the wrong servers {:?}", wrong.configured));
+        self.daemons.start_mistaken(wrong.configured, &mut self.random);
+    }
+
+    /// Takes a server back to before a count of writes that all daemons and all other members know.
+    /// The loss of later writes is outside the assumptions.
+    fn restore(&mut self, host: usize) {
+        let listed = self.daemons.listed_hosts();
+        let node = listed.iter().find(|(_, other)| *other == host).map(|(node, _)| *node);
+        let Some((node, memory)) = node.zip(self.hosts[host].memory()) else { return };
+        let daemons =
+            self.daemons.living().into_iter().filter(|daemon| daemon.cluster.views.current().is_some());
+        let of_daemons =
+            daemons.map(|daemon| daemon.cluster.batcher(node).map_or(0, |link| link.expected_writes(memory)));
+        let of_members = listed.iter().filter(|(other, _)| *other != node).map(|(_, other)| {
+            let peer = self.hosts[*other].reported().get(usize::from(node.0)).copied();
+            peer.filter(|peer| peer.memory == Some(memory)).map_or(0, |peer| peer.writes)
+        });
+        let known = of_daemons.chain(of_members).min().unwrap_or(0);
+        if self.hosts[host].restore(known) {
+            self.log(format_args!("node {host} goes back to before its write number {known}"));
+            // It has lost its memory, whichever id it shows now.
+            self.unreached.lock().insert(host, self.hosts[host].memory());
         }
     }
 

@@ -3,13 +3,15 @@
 
 use majorityd_engine::node::embedded::{After, EmbeddedServer, Keyspace, StoredValue};
 use majorityd_engine::node::handshake;
-use majorityd_engine::node::keyspace::{NODE_KEY, RECORD_PREFIX};
+use majorityd_engine::node::keyspace::{NODE_KEY, RECORD_PREFIX, SEEN_KEY, WRITES_KEY};
+use majorityd_engine::node::operation::PeerReport;
+use majorityd_engine::node::wire::identity::{decode_seen, decode_writes};
 use majorityd_engine::runtime::Moment;
 use majorityd_engine::types::ids::MemoryId;
 use parking_lot::Mutex;
 use std::collections::VecDeque;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
 use std::time::Duration;
 
 use super::random::Random;
@@ -37,23 +39,6 @@ impl KeptData {
     }
 }
 
-/// Redis key under which `report.lua` stores which nodes the daemons can reach.
-const SEEN_KEY: &[u8] = b"{majorityd}:seen";
-
-/// Reads the first field of each row: since when no daemon has reached a node, in microseconds.
-fn times_in(mut seen: &[u8]) -> Option<Vec<u64>> {
-    let rows = rmp::decode::read_array_len(&mut seen).ok()?;
-    let row = |_| {
-        rmp::decode::read_array_len(&mut seen).ok()?;
-        let since = rmp::decode::read_int(&mut seen).ok()?;
-        let memory = rmp::decode::read_str_len(&mut seen).ok()?;
-        seen = seen.get(memory as usize..)?;
-        let _writes: u64 = rmp::decode::read_int(&mut seen).ok()?;
-        Some(since)
-    };
-    (0..rows).map(row).collect()
-}
-
 /// A server and its machine.
 pub struct Host {
     /// The embedded Redis server.
@@ -64,6 +49,10 @@ pub struct Host {
     frozen_until: Mutex<Moment>,
     /// Extra time per call, in milliseconds. Each call takes a random part of it.
     pub slow_ms: AtomicU64,
+    /// Whether the server has been empty since the cluster was founded. Nothing shows whose it is then.
+    pub was_empty: AtomicBool,
+    /// How often the machine was restored from a snapshot.
+    pub restores: AtomicU64,
     snapshots: Mutex<VecDeque<(Moment, Keyspace)>>,
 }
 
@@ -84,6 +73,8 @@ impl Host {
             skew_us,
             frozen_until: Mutex::new(Moment::ZERO),
             slow_ms: AtomicU64::new(0),
+            was_empty: AtomicBool::new(false),
+            restores: AtomicU64::new(0),
             snapshots: Mutex::default(),
         })
     }
@@ -144,13 +135,27 @@ impl Host {
         handshake::memory_of(record, &self.server.run())
     }
 
-    /// For each node, how long no daemon has reported that it reached it, by this server's clock.
-    pub fn unreached(&self) -> Vec<Duration> {
+    /// What daemons have reported to this server about each node.
+    pub fn reported(&self) -> Vec<PeerReport> {
         let keyspace = self.server.keyspace();
-        let Some(StoredValue::Bytes(seen)) = keyspace.get(SEEN_KEY) else { return Vec::new() };
-        let now_us = self.server.clock_us();
-        let since = times_in(seen).unwrap_or_default();
-        since.into_iter().map(|since| Duration::from_micros(now_us.saturating_sub(since))).collect()
+        let Some(StoredValue::Bytes(seen)) = keyspace.get(SEEN_KEY.as_bytes()) else { return Vec::new() };
+        decode_seen(seen, self.server.clock_us()).unwrap_or_default()
+    }
+
+    /// Restores the machine from the latest snapshot with fewer writes than `below`, if there is one.
+    /// The server keeps its run id. Requests that are under way are lost with their connections.
+    pub fn restore(&self, below: u64) -> bool {
+        let writes = |keyspace: &Keyspace| match keyspace.get(WRITES_KEY.as_bytes()) {
+            Some(StoredValue::Bytes(count)) => decode_writes(Some(count)),
+            Some(StoredValue::Sorted(_)) | None => 0,
+        };
+        let snapshots = self.snapshots.lock();
+        let Some((_, old)) = snapshots.iter().rfind(|(_, keyspace)| writes(keyspace) < below) else {
+            return false;
+        };
+        self.server.edit(|keyspace| keyspace.clone_from(old));
+        self.restores.fetch_add(1, Ordering::Relaxed);
+        true
     }
 
     /// Replaces the server's data by an older snapshot, as if it had become a replica of an old
@@ -162,6 +167,12 @@ impl Host {
         }
     }
 
+    /// Removes all data, like `FLUSHALL`.
+    pub fn flush(&self) {
+        self.was_empty.store(true, Ordering::Relaxed);
+        self.server.edit(|keyspace| *keyspace = Keyspace::default());
+    }
+
     /// Restarts the server with the given part of its data.
     pub fn restart(&self, remains: KeptData, random: &mut Random) {
         let snapshots = self.snapshots.lock();
@@ -169,7 +180,10 @@ impl Host {
             KeptData::Everything => None,
             KeptData::AllButTheLatest => snapshots.back(),
             KeptData::OldSnapshot => snapshots.get(random.index(snapshots.len())),
-            KeptData::Nothing => return self.server.restart(After::Wiped),
+            KeptData::Nothing => {
+                self.was_empty.store(true, Ordering::Relaxed);
+                return self.server.restart(After::Wiped);
+            }
         };
         // If there is no snapshot yet, the server keeps its data.
         self.server.restart(kept.map_or(After::Kept, |(_, keyspace)| After::Replaced(keyspace.clone())));

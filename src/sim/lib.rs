@@ -32,6 +32,7 @@ pub mod key;
 pub mod key_history;
 pub mod keys;
 pub mod linearizable;
+pub mod mistakes;
 pub mod network;
 pub mod operators;
 pub mod options;

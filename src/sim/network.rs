@@ -217,6 +217,7 @@ impl NodeProxy for SimNode {
         let (there, back) = (self.network.travel(&self.world), self.network.travel(&self.world));
         let world = self.world.clone();
         let (host, link) = (self.host.clone(), self.link.clone());
+        let restores = host.restores.load(Ordering::Relaxed);
         let journey = async move {
             let Some(there) = there else { return };
             world.sleep(there).await;
@@ -224,6 +225,9 @@ impl NodeProxy for SimNode {
                 return;
             }
             host.ready().await;
+            if host.restores.load(Ordering::Relaxed) != restores {
+                return;
+            }
             let result = deliver().await;
             let Some(back) = back else { return };
             world.sleep(back).await;

@@ -18,6 +18,8 @@ pub struct RunOptions {
     pub nodes: usize,
     /// Number of further servers, with which an operator resizes the cluster; 0 in most runs.
     pub spares: usize,
+    /// Whether operators make [mistakes](super::mistakes).
+    pub mistakes: bool,
     /// Number of daemons.
     pub daemons: usize,
     /// Number of lock clients.
@@ -90,10 +92,28 @@ pub enum FaultKind {
     FlushAll,
     /// An operator sends `SCRIPT FLUSH`.
     FlushScripts,
+    /// A server's machine is restored from a snapshot with its memory. Its run id stays.
+    Snapshot,
+    /// An operator starts a daemon with wrong addresses, and stops the last such daemon.
+    WrongAddresses,
+    /// An operator takes the next step of a trial restore.
+    Trial,
+    /// An operator empties the servers that have left the cluster.
+    EmptyFormerServers,
 }
 
 impl FaultKind {
-    /// All kinds of faults.
+    /// The mistakes of operators. Trials have several steps, so they come twice.
+    pub const MISTAKES: [FaultKind; 6] = [
+        Self::Snapshot,
+        Self::WrongAddresses,
+        Self::WrongAddresses,
+        Self::Trial,
+        Self::Trial,
+        Self::EmptyFormerServers,
+    ];
+
+    /// All other kinds of faults.
     pub const ALL: [FaultKind; 14] = [
         Self::Pause,
         Self::Suspend,
@@ -266,7 +286,18 @@ impl RunOptions {
         options.queues = QueueWorkload::draw(&mut Random::new(random.clone().bits().rotate_left(32)));
         options.workflows = Random::new(random.clone().bits().rotate_left(8)).chance(35);
         options.spares = if Random::new(random.clone().bits().rotate_left(48)).chance(30) { 8 } else { 0 };
+        if Random::new(random.clone().bits().rotate_left(24)).chance(30) {
+            options.add_mistakes();
+        }
         options
+    }
+
+    /// Makes about half of the faults mistakes of operators.
+    pub fn add_mistakes(&mut self) {
+        if !std::mem::replace(&mut self.mistakes, true) {
+            self.faults.extend(FaultKind::MISTAKES);
+            self.fault_every /= 2;
+        }
     }
 
     /// The smallest size of the cluster during the run. The faults stay within what it tolerates.
@@ -284,6 +315,7 @@ impl RunOptions {
         Self {
             nodes: [1, 3, 3, 3, 3, 3, 3, 5, 5, 7][random.index(10)],
             spares: 0,
+            mistakes: false,
             daemons: 1 + random.index(3),
             clients: 2 + random.below(6) as u32,
             names: 1 + random.below(3),

@@ -22,7 +22,8 @@ pub async fn operate(clients: Arc<LockClients>, mut random: Random) {
         let (Some(daemon), Some(view)) = (daemons.pick(&mut random), daemons.latest_view()) else { continue };
         let hosts = daemons.listed_hosts();
         let host_of = |wanted| hosts.iter().find(|(node, _)| Some(*node) == wanted).map(|(_, host)| *host);
-        spare = hosts.iter().fold(spare, |spare, (_, host)| spare.max(host + 1));
+        let own = hosts.iter().filter(|(_, host)| *host < options.nodes + options.spares);
+        spare = own.fold(spare, |spare, (_, host)| spare.max(host + 1));
         let new = (spare < options.nodes + options.spares).then_some(spare);
         let old = Some(hosts[random.index(hosts.len())].1);
         // A removal with an unknown outcome may still happen.

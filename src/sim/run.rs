@@ -25,6 +25,7 @@ use super::invariants::leftovers::{self, Remaining};
 use super::item_history;
 use super::judge::{Judge, RunReport};
 use super::keys::{self, KeyClient, KeyWorkload, run_key_client};
+use super::mistakes::Mistakes;
 use super::network::NetworkFaults;
 use super::operators::Operator;
 use super::options::{KeyOptions, RunOptions};
@@ -40,6 +41,8 @@ use super::world::{ENVIRONMENT, World};
 const FOUNDING: Duration = Duration::from_secs(30);
 /// Wait after the faults: longer than the longest pause and the longest lease.
 const SETTLING: Duration = Duration::from_secs(15);
+/// The end of that time, in which daemons with corrected addresses start.
+const CORRECTING: Duration = Duration::from_secs(2);
 /// Time in which all clients must finish after the faults.
 const HEALING: Duration = Duration::from_secs(240);
 /// Time in which all nodes must be members again after the faults.
@@ -94,11 +97,20 @@ pub fn run_workflows(seed: u64) -> RunReport {
     run_with(&world, options, random)
 }
 
+/// Simulates one seed with the mistakes of operators.
+pub fn run_mistakes(seed: u64) -> RunReport {
+    let world = World::new(seed);
+    let mut random = world.fork();
+    let mut options = RunOptions::draw(&mut random);
+    options.add_mistakes();
+    run_with(&world, options, random)
+}
+
 fn run_with(world: &World, options: RunOptions, mut random: Random) -> RunReport {
     let judge = Arc::new(Judge::new(world));
     judge.log(format_args!("{options}"));
     let rate = |random: &mut Random| [-1_000, 0, 0, 1_000][random.index(4)];
-    let hosts: Vec<Arc<Host>> = (0..options.nodes + options.spares)
+    let hosts: Vec<Arc<Host>> = (0..options.nodes + options.spares + Mistakes::hosts(&options))
         .map(|name| Host::new(world, name as u64, rate(&mut random)))
         .collect();
     let network = Arc::new(NetworkFaults::default());
@@ -140,6 +152,9 @@ fn run_with(world: &World, options: RunOptions, mut random: Random) -> RunReport
         world.spawn(ENVIRONMENT, resizer::operate(clients.clone(), world.fork()).boxed());
     }
     let (faults_for, skew) = (options.faults_for, options.skew);
+    let mistakes =
+        options.mistakes.then(|| Mistakes::start((world, &judge), &options, &hosts, &daemons, &mut random));
+    mistakes.iter().for_each(Mistakes::keep_checking);
     let rage = FaultInjector {
         world: world.clone(),
         options,
@@ -149,11 +164,17 @@ fn run_with(world: &World, options: RunOptions, mut random: Random) -> RunReport
         judge: judge.clone(),
         random,
         unreached: Arc::default(),
+        mistakes,
+        displaced: Vec::new(),
     };
     let (at_end, end_judge, end_world) = (clients.clone(), judge.clone(), world.clone());
     let scenario = async move {
         rage.run().await;
-        end_world.sleep(SETTLING).await;
+        end_world.sleep(SETTLING - CORRECTING).await;
+        for problem in at_end.daemons.correct_addresses(&mut end_world.fork()) {
+            end_judge.log(format_args!("a daemon gets the right addresses after it has said: {problem}"));
+        }
+        end_world.sleep(CORRECTING).await;
         at_end.faults_over.store(true, Ordering::Relaxed);
         end_judge.observe(&ClientEvent::FaultsOver { skew: 2 * skew });
     };

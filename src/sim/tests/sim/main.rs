@@ -8,7 +8,8 @@
 //! `SIM_SEED=7` selects the seed, `SIM_MUTANT=expired-by-one` switches a mechanism off, and
 //! `SIM_LOG=1` adds the daemons' logs. `SIM_SEEDS=1000` sets how many seeds
 //! `seeds_keep_all_invariants` runs, from `SIM_FROM` on. `tests/seeds` does that with optimised
-//! code. With `SIM_WORKFLOWS=1`, every run has groups, limits, effects and a schedule.
+//! code. With `SIM_WORKFLOWS=1`, every run has groups, limits, effects and a schedule. With
+//! `SIM_MISTAKES=1`, operators make mistakes in every run.
 
 mod mutants;
 mod queues;
@@ -28,14 +29,19 @@ fn number(name: &str, otherwise: u64) -> u64 {
 }
 
 fn run(seed: u64) -> RunReport {
-    match number("SIM_WORKFLOWS", 0) {
-        0 => majorityd_sim::run::run(seed),
-        _ => majorityd_sim::run::run_workflows(seed),
+    match mode() {
+        Some("SIM_WORKFLOWS") => majorityd_sim::run::run_workflows(seed),
+        Some(_) => majorityd_sim::run::run_mistakes(seed),
+        None => majorityd_sim::run::run(seed),
     }
 }
 
+fn mode() -> Option<&'static str> {
+    ["SIM_WORKFLOWS", "SIM_MISTAKES"].into_iter().find(|name| number(name, 0) != 0)
+}
+
 fn replay(seed: u64) -> String {
-    let mode = if number("SIM_WORKFLOWS", 0) == 0 { "" } else { "SIM_WORKFLOWS=1 " };
+    let mode = mode().map(|name| format!("{name}=1 ")).unwrap_or_default();
     format!(
         "replay: {mode}SIM_SEED={seed} cargo test --package majorityd-sim --test sim one_seed -- --nocapture"
     )

@@ -314,6 +314,23 @@ async fn import_leaves_out_only_what_the_level_forbids() {
 }
 
 #[tokio::test]
+async fn first_status_names_outdated_daemons() {
+    let (servers, ..) = restored(FORMAT_6);
+    let earlier =
+        r#"{"proposer":"00000000000000aa","host":"old-host","version":"0.1.0","started_unix_ms":1}"#;
+    for server in &servers {
+        // A report from the future stays fresh, however long the daemon takes to start.
+        let at = (time_us(server) / 1_000 + 3_600_000).to_string();
+        server.command(&["ZADD", "{majorityd}:daemons", &at, earlier]);
+    }
+    let daemon = DaemonProcess::start(&addresses(&servers), NAME).await;
+    let with_level =
+        || async { Some(ask(&daemon, &["status"]).1).filter(|status| status.contains("supports level")) };
+    let status = seen("a status with the level", with_level).await;
+    assert!(status.contains("Upgrade these daemons first: old-host"), "{status}");
+}
+
+#[tokio::test]
 async fn no_lock_is_granted_early_if_the_servers_restarted() {
     let (mut servers, ..) = restored(FORMAT_4);
     servers.iter_mut().for_each(|server| server.restart(Data::Kept));

@@ -32,6 +32,7 @@ mod identity;
 mod keys;
 mod keys_history;
 mod lifecycle;
+mod mistakes;
 mod nodes_fail;
 mod order;
 mod queues;

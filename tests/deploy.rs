@@ -69,6 +69,17 @@ fn kubernetes_settings_are_valid() {
     assert!(!settings.cluster.bootstrap && settings.grpc.allow_plaintext);
 }
 
+#[test]
+fn production_settings_found_no_cluster_by_themselves() {
+    for file in ["deploy/majorityd.toml", "deploy/kubernetes/majorityd.toml"] {
+        let cluster = settings(Some(file), Vec::new()).cluster;
+        assert!(
+            cluster.founding == majorityd::config::FoundingPolicy::Manual && !cluster.bootstrap,
+            "{file}"
+        );
+    }
+}
+
 /// The environment that a Compose file gives to daemons.
 fn compose(file: &str) -> Vec<(OsString, OsString)> {
     let text = fs::read_to_string(path_of(file)).unwrap();

@@ -119,6 +119,7 @@ const PURE: &[&str] = &[
     "engine/consensus/members/list.rs",
     "engine/consensus/members/list_state.rs",
     "engine/consensus/members/note.rs",
+    "engine/consensus/members/past_locations.rs",
     "engine/consensus/members/resize.rs",
     "engine/consensus/members/witnesses.rs",
     "engine/consensus/register/ages.rs",

@@ -254,7 +254,7 @@ impl SimDaemons {
             {
                 problems.push(problem);
                 self.kill(&daemon);
-                let corrected = self.launch(Setup::manual(self.current_servers()), random);
+                let corrected = self.launch(Setup::manual(self.current_servers(self.adding())), random);
                 self.slots.lock()[slot] = corrected;
             }
         }
@@ -328,13 +328,18 @@ impl SimDaemons {
         if !is_resized || random.chance(50) {
             return (0..self.size.nodes()).collect();
         }
-        self.current_servers()
+        self.current_servers(None)
     }
 
-    /// An odd number of the cluster's servers. After a resize they are in another order, and may be only
-    /// one that has not joined yet.
-    fn current_servers(&self) -> Vec<usize> {
-        let mut hosts: Vec<usize> = self.listed_hosts().into_iter().map(|(_, host)| host).collect();
+    fn adding(&self) -> Option<NodeIndex> {
+        self.latest_view()?.list.servers.adding()
+    }
+
+    /// An odd number of the cluster's servers, `except` one. After a resize they are in another order,
+    /// and may be only one that has not joined yet.
+    fn current_servers(&self, except: Option<NodeIndex>) -> Vec<usize> {
+        let listed = self.listed_hosts().into_iter().filter(|(node, _)| Some(*node) != except);
+        let mut hosts: Vec<usize> = listed.map(|(_, host)| host).collect();
         if self.latest_view().is_some_and(|view| !view.list.servers.are_configured()) {
             hosts.reverse();
         }

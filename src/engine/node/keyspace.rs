@@ -36,7 +36,8 @@
 //!   `[microseconds, memory id, writes]` for each node: when a daemon last reached it, by this
 //!   node's clock, and the highest count of writes.
 //! * `{majorityd}:sightings` is a MessagePack array of strings, the oldest first. Each has the index
-//!   of a node (1 byte), a memory id (8 bytes) and a location. Earlier versions ignore the key.
+//!   of a node (1 byte), a memory id (8 bytes) and a location. The index 255 marks a past
+//!   location of the cluster. Earlier versions ignore the key.
 //! * [`super::wire::record`] describes the bytes of a record.
 //! * Scores are 0, except for items, and in `{majorityd}:daemons`: the time of the report in
 //!   milliseconds of the node's clock.

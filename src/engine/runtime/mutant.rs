@@ -257,6 +257,9 @@ mutants! {
     /// A daemon follows the locations in a copy's list, and writes to the original. Section: Growing
     /// and shrinking.
     FollowsCopies = "follows-copies",
+    /// A daemon of another cluster follows the list of its one mistyped server, while its own are
+    /// stopped or empty. Section: Growing and shrinking.
+    FollowsMinority = "follows-minority",
     /// The first resize stores a mistyped address, and all daemons lose a server. Liveness only.
     /// Section: Growing and shrinking.
     StoresUnchecked = "stores-unchecked",

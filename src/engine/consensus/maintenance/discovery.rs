@@ -10,6 +10,7 @@ use crate::consensus::cluster::Cluster;
 use crate::consensus::connections::NodeLink;
 use crate::consensus::members::lineage::Lineage;
 use crate::consensus::members::list_state::ListAnswer;
+use crate::consensus::members::past_locations::PastLocations;
 use crate::consensus::members::{MemberList, rules};
 use crate::node::DaemonIdentity;
 use crate::node::connector::{Connector, ServerContent};
@@ -31,6 +32,17 @@ pub enum DiscoveryDoubt {
         copies: Vec<String>,
         /// The servers that their list names.
         listed: Vec<String>,
+    },
+    /// Most of them were never servers of the cluster.
+    #[error(
+        "the server at {member} belongs to a cluster that has never had the servers at {}: correct nodes.addresses",
+        .strangers.join(", ")
+    )]
+    Minority {
+        /// A configured server of the cluster.
+        member: String,
+        /// The others.
+        strangers: Vec<String>,
     },
     /// No cluster has most of them.
     #[error(
@@ -139,13 +151,25 @@ pub async fn find(
             copies.push(seed.location.clone());
         }
     }
+    let read = servers
+        .read
+        .values()
+        .flatten()
+        .filter(|server| leads.iter().any(|(_, lead)| lead.list.id == server.list.id));
+    let mut past = PastLocations::of(read.flat_map(|server| &server.content.reported.sightings));
+    past.add(leads.iter().flat_map(|(_, latest)| latest.listed()), false);
+    // They are stopped, empty or of another cluster, and were never this one's.
+    let is_stranger = |location: &&String| {
+        seeds.iter().all(|seed| seed.location != **location) && rules::is_stranger(past.excludes(location))
+    };
+    let strangers: Vec<_> = locations.iter().filter(is_stranger).cloned().collect();
     let has_most = |latest: &&Server| {
         let agree = leads.iter().filter(|(location, other)| {
             let is_named = latest.list.servers.iter().any(|(_, listed)| listed == *location);
             Lineage::of(&other.list) == Lineage::of(&latest.list)
                 || is_named && other.list.id == latest.list.id
         });
-        2 * agree.count() > leads.len() + copies.len()
+        2 * agree.count() > leads.len() + copies.len() && 2 * strangers.len() < locations.len()
     };
     match leads.iter().map(|(_, latest)| latest).filter(has_most).max_by_key(|latest| latest.ballot) {
         Some(latest) => {
@@ -155,6 +179,9 @@ pub async fn find(
             copies: seeds.iter().map(|seed| seed.location.clone()).collect(),
             listed: resized.listed(),
         }),
+        None if 2 * strangers.len() >= locations.len() => {
+            Err(DiscoveryDoubt::Minority { member: resized.location.clone(), strangers })
+        }
         None => Err(DiscoveryDoubt::Divided(seeds.into_iter().map(|seed| seed.location).collect())),
     }
 }

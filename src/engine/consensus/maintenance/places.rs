@@ -9,6 +9,7 @@ use std::time::Duration;
 use super::{rounds, rules};
 use crate::consensus::cluster::Cluster;
 use crate::consensus::members::list_state::ListAnswer;
+use crate::consensus::members::past_locations::PastLocations;
 use crate::consensus::members::witnesses::{IN_USE_WITHIN, Witnesses};
 use crate::consensus::members::{MemberList, MemberState};
 use crate::node::handshake::ServerRefusal;
@@ -26,6 +27,8 @@ pub(super) struct Places {
     shown: BTreeMap<NodeIndex, MemoryId>,
     /// The servers that had their listed memory ids when the sightings were last stored.
     sighted: Vec<(NodeIndex, MemoryId)>,
+    /// The locations in the list at that time.
+    listed: Vec<Option<String>>,
     /// Listed memory ids that a server has never shown, and since when.
     missing: BTreeMap<NodeIndex, (MemoryId, Moment)>,
 }
@@ -50,6 +53,9 @@ impl Places {
         self.shown.extend(present.iter().copied());
         // If a server has shown the memory id before, it is that member and has lost its memory.
         absent.retain(|(node, memory)| self.shown.get(node) != Some(memory));
+        if self.listed != list.servers.locations {
+            (self.sighted, self.listed) = (Vec::new(), list.servers.locations.clone());
+        }
         self.sighted.retain(|sighted| present.contains(sighted));
         if self.sighted == present && absent.is_empty() {
             return Rivals::new();
@@ -104,15 +110,17 @@ fn known_as_other(
         .filter(|_| !is_known(&node))
 }
 
-/// Stores the locations of the nodes that are `present`, and again those of the others, which a new
-/// server lacks. Returns whether all these nodes have answered.
+/// Stores the locations of the nodes that are `present`, and again the other and past ones, which a
+/// new server lacks. Returns whether all these nodes have answered.
 async fn store_sightings(
     cluster: &Cluster,
     list: &MemberList,
     witnesses: &Witnesses,
     present: &[(NodeIndex, MemoryId)],
 ) -> bool {
-    let mut sightings = Vec::new();
+    let mut past = PastLocations::of(witnesses.0.iter().flat_map(|witness| &witness.reported.sightings));
+    past.add(list.servers.iter().map(|(_, location)| location.to_owned()), list.servers.are_configured());
+    let mut sightings: Vec<_> = past.sightings().collect();
     for (node, entry) in list.nodes().filter(|(_, entry)| entry.state != MemberState::Out) {
         sightings.extend(match witnesses.of(node).filter(|own| own.memory == Some(entry.memory)) {
             Some(own) => witnesses.sighted(node, entry.memory, &own.location),

@@ -8,7 +8,8 @@
 //! * [`change`]: how the list changes. Pure.
 //! * [`resize`]: which requests to add or remove a node are allowed. Pure.
 //! * [`lease_limits`]: how long leases may be. Pure.
-//! * [`witnesses`], [`lineage`]: whether a server is a member, or only has its place. Pure.
+//! * [`witnesses`], [`lineage`], [`past_locations`]: whether a server is a member, or only has its
+//!   place. Pure.
 //! * [`note`]: a daemon's record of its cluster, which outlasts a restart. Pure.
 //! * [`view`]: the list that this daemon uses at the moment. "View" is the term for that in the
 //!   literature on group membership.
@@ -24,6 +25,7 @@ pub mod lineage;
 pub mod list;
 pub mod list_state;
 pub mod note;
+pub mod past_locations;
 pub mod resize;
 pub(super) mod rules;
 pub mod view;

@@ -80,3 +80,8 @@ pub(super) fn has_own_lineage(has_recovered: bool) -> bool {
 pub(in crate::consensus) fn is_member_itself(is_proven: bool) -> bool {
     is_proven || mutant::is_on(Mutant::FollowsCopies)
 }
+
+/// A daemon follows no list if most of its addresses were never that cluster's.
+pub(in crate::consensus) fn is_stranger(was_never_ours: bool) -> bool {
+    was_never_ours && !mutant::is_on(Mutant::FollowsMinority)
+}

@@ -239,6 +239,17 @@ fn copy_of_a_resized_cluster_does_not_lead_to_the_original() {
     }
 }
 
+/// Server 3 has joined after server 2 was there, and has the cluster's past from the others.
+#[test]
+fn one_address_among_strange_ones_does_not_lead_to_a_resized_cluster() {
+    fails_only_without(Mutant::FollowsMinority, || {
+        let (cluster, _original) = resized();
+        [2, 5].into_iter().for_each(|server| cluster.stop(server));
+        assert_eq!(cluster.numbers(&started(&cluster, 2, &[2, 3, 4])), [1], "server 2 was a member");
+        refuses(&started(&cluster, 3, &[4, 3, 5]), "has never had the servers at 4, 5")
+    });
+}
+
 #[test]
 fn members_lead_to_their_cluster_after_a_restart() {
     let (cluster, daemon) = resized();

@@ -40,6 +40,8 @@ pub struct Mistakes {
     /// The daemon that has founded the foreign cluster.
     foreign: Arc<SimDaemon>,
     copy: Option<Copy>,
+    /// Servers of the cluster that daemons of the copy have. They become the copy's if they are emptied.
+    lent: Vec<usize>,
 }
 
 /// Servers with the files of the cluster.
@@ -76,7 +78,7 @@ impl Mistakes {
         let theirs = Setup { bootstrap: true, ..Setup::manual((first + nodes..first + 2 * nodes).collect()) };
         let foreign = daemons.start_stranger(theirs, random);
         let (world, hosts, daemons, judge) = (world.clone(), hosts.to_vec(), daemons.clone(), judge.clone());
-        Self { world, hosts, daemons, judge, first, nodes, foreign, copy: None }
+        Self { world, hosts, daemons, judge, first, nodes, foreign, copy: None, lent: Vec::new() }
     }
 
     /// Draws wrong addresses for a daemon of the cluster. The members in `displaced` may have lost their
@@ -108,8 +110,8 @@ impl Mistakes {
         }
         places.iter().for_each(|place| configured[*place] = others[*place]);
         let kept = configured.iter().filter(|host| right.contains(host) && !displaced.contains(host)).count();
-        if kept == 0 && most < count {
-            // With none but copies, it is a daemon of the copy.
+        if kept == 0 && most < count || !is_free && self.may_be_of_copy(&configured, None) {
+            // It is a daemon of the copy.
             return None;
         }
         let mut members: Vec<_> = places.iter().map(|place| right[*place]).collect();
@@ -137,9 +139,26 @@ impl Mistakes {
         } else if hosts.len() > 1 {
             let (mut configured, place) = (hosts.clone(), random.index(hosts.len().min(ours.len())));
             configured[place] = ours[place];
+            let changes_sides = |daemon: &Arc<SimDaemon>| {
+                let locations = daemon.cluster.connections.configured_locations();
+                let hosts: Vec<usize> =
+                    locations.iter().map(|host| host.parse().expect("a number")).collect();
+                self.may_be_of_copy(&hosts, Some(ours[place]))
+            };
+            if self.daemons.living().iter().any(changes_sides) {
+                return;
+            }
+            self.lent.push(ours[place]);
             self.judge.log(format_args!("MISTAKE   a daemon of the copy has the servers {configured:?}"));
             self.daemons.start_stranger(Setup::manual(configured), random);
         }
+    }
+
+    /// Whether some of these servers are the copy's, and most may become so.
+    fn may_be_of_copy(&self, hosts: &[usize], also_lent: Option<usize>) -> bool {
+        let copies = hosts.iter().filter(|host| **host >= self.first + 2 * self.nodes).count();
+        let lent = hosts.iter().filter(|host| self.lent.contains(host) || also_lent == Some(**host)).count();
+        copies > 0 && 2 * (copies + lent) > hosts.len()
     }
 
     fn load_copy(&mut self, ours: &[usize], random: &mut Random) {

@@ -1032,7 +1032,7 @@ async fn unreadable_batch_is_refused_as_a_whole(subject: &dyn Subject) {
 /// Whether two nodes gave the same answers. Texts of errors inside the script and the order of
 /// records in a page may differ.
 pub fn same_answers(one: &BatchReply, other: &BatchReply) -> bool {
-    let (BatchReply::Done { memory, list, now_us, answers, writes, is_full }, BatchReply::Done { .. }) =
+    let (BatchReply::Done { memory, list, now_us, answers, writes, is_full, trial }, BatchReply::Done { .. }) =
         (one, other)
     else {
         return one == other;
@@ -1054,11 +1054,12 @@ pub fn same_answers(one: &BatchReply, other: &BatchReply) -> bool {
         answers: answers2,
         writes: writes2,
         is_full: is_full2,
+        trial: trial2,
     } = other
     else {
         return false;
     };
-    (memory, list, now_us, writes, is_full) == (memory2, list2, now2, writes2, is_full2)
+    (memory, list, now_us, writes, is_full, trial) == (memory2, list2, now2, writes2, is_full2, trial2)
         && answers.len() == answers2.len()
         && answers.iter().zip(answers2).all(alike)
 }

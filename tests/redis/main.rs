@@ -39,6 +39,7 @@ mod queues;
 mod queues_history;
 mod restarts;
 mod secrets;
+mod status;
 mod supervisor;
 mod tracing;
 mod unfit;

@@ -204,10 +204,10 @@ impl Cluster {
         let problems =
             batchers.iter().filter(|batcher| size.contains(batcher.index())).filter_map(|batcher| {
                 let node = batcher.node();
-                let problem = match (batcher.state(), &view, batcher.storage().problem()) {
+                let problem = match (batcher.state(), &view, batcher.storage_problem()) {
                     (NodeState::Unreachable(reason), ..) => reason.to_string(),
                     (NodeState::Refused(refusal), ..) => format!("refused: {refusal}"),
-                    (NodeState::Ready(_), _, Some(problem)) => problem.to_owned(),
+                    (NodeState::Ready(_), _, Some(problem)) => problem,
                     (NodeState::Ready(_), None, None) => return None,
                     (NodeState::Ready(_), Some(view), None) if !self.is_reachable(view, node.index()) => {
                         "it lost its memory (was it restarted?) and must rejoin first".to_owned()

@@ -49,6 +49,7 @@ impl Observer {
                 last: batcher.last_reply(),
                 counts: view.as_ref().is_some_and(|view| cluster.is_reachable(view, index)),
                 storage: batcher.storage(),
+                refusal_cause: batcher.refusal_cause(),
                 memory: node.memory_use(),
                 is_too_small: cluster.is_too_small(index),
                 notes: cluster.history.notes(index),

@@ -185,6 +185,8 @@ pub struct NodeFacts {
     pub counts: bool,
     /// The state of its storage.
     pub storage: Storage,
+    /// What the server said when it refused a write.
+    pub refusal_cause: Option<Arc<str>>,
     /// How much memory it uses.
     pub memory: Option<MemoryUse>,
     /// Whether its `maxmemory` is too small for the data of the other nodes.
@@ -357,7 +359,7 @@ impl NodeStatus {
             Some(_) | None => None,
         };
         let problem = failure
-            .or_else(|| facts.storage.problem().map(str::to_owned))
+            .or_else(|| facts.storage.describe(facts.refusal_cause.as_deref()))
             .or_else(|| facts.is_too_small.then(|| TOO_SMALL.to_owned()))
             .or_else(|| facts.notes.is_unstable.then(|| UNSTABLE.to_owned()))
             .or_else(|| (change == Some(NodeChange::Adding)).then(|| BEING_ADDED.to_owned()))
@@ -482,9 +484,20 @@ mod tests {
         };
         let counts = letter == '+' && view.is_some_and(|view| view.counts(index, Some(memory(index.0))));
         let address = format!("redis://n{index}:6379");
-        let (storage, memory, is_too_small) = (Storage::Ready, None, false);
+        let (storage, refusal_cause, memory, is_too_small) = (Storage::Ready, None, None, false);
         let notes = NodeNotes::default();
-        NodeFacts { index, address, state, last: None, counts, storage, memory, is_too_small, notes }
+        NodeFacts {
+            index,
+            address,
+            state,
+            last: None,
+            counts,
+            storage,
+            refusal_cause,
+            memory,
+            is_too_small,
+            notes,
+        }
     }
 
     fn status(letters: &str, view: Option<&View>) -> ClusterStatus {

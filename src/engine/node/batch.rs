@@ -308,6 +308,16 @@ impl Batcher {
         self.shared.storage.get()
     }
 
+    /// Why the node can't store new data, if it can't.
+    pub fn storage_problem(&self) -> Option<String> {
+        self.storage().describe(self.refusal_cause().as_deref())
+    }
+
+    /// What the server said when it refused a write, while it does so.
+    pub fn refusal_cause(&self) -> Option<Arc<str>> {
+        self.shared.storage_reports.lock().cause()
+    }
+
     /// The counters of this queue.
     pub fn meter(&self) -> &NodeMeter {
         &self.shared.meter
@@ -523,7 +533,7 @@ impl Sender {
         meter.batches.observe_duration(round_trip);
         meter.answered.add(group.accepts.len() as u64);
         self.note(memory, now_us, writes, round_trip);
-        self.update_storage(&[], is_full);
+        self.update_storage(&[], is_full, None);
         let refused = &mut self.shared.misses.lock().refused;
         if !refused.is_empty() {
             group.accepts.iter().filter_map(Encoded::accepts).for_each(|key| _ = refused.remove(key));
@@ -584,13 +594,13 @@ impl Sender {
     ) -> Vec<OperationOutcome> {
         let meter = &self.shared.meter;
         let failed = match reply {
-            Ok(Ok(BatchReply::Done { memory, list, now_us, answers, writes, is_full }))
+            Ok(Ok(BatchReply::Done { memory, list, now_us, answers, writes, is_full, trial }))
                 if answers.len() == count =>
             {
                 let round_trip = self.runtime.clock.now().since(sent);
                 meter.batches.observe_duration(round_trip);
                 self.note(memory, now_us, writes, round_trip);
-                self.update_storage(&answers, is_full);
+                self.update_storage(&answers, is_full, trial);
                 let delivery = move |answered| match answered {
                     Some(Answer::Failed { message }) if Storage::of_refusal(&message).is_some() => {
                         meter.unsent.inc();
@@ -632,18 +642,28 @@ impl Sender {
     }
 
     /// Updates what is known about the node's storage, and logs failed operations.
-    fn update_storage(&self, answers: &[Option<Answer>], is_full: Option<bool>) {
-        let now = self.runtime.clock.now();
-        let mut storage = match is_full {
-            Some(is_full) if is_full || self.shared.storage.get() != Storage::Ready => {
-                Some(self.shared.storage_reports.lock().after_write(is_full, self.node.memory_use(), now))
+    fn update_storage(
+        &self,
+        answers: &[Option<Answer>],
+        is_full: Option<bool>,
+        trial: Option<Result<(), String>>,
+    ) {
+        let (now, reports) = (self.runtime.clock.now(), &self.shared.storage_reports);
+        if trial == Some(Ok(())) {
+            reports.lock().after_trial();
+        }
+        let mut storage = match (trial, is_full) {
+            (Some(Err(message)), _) => Some(reports.lock().after_refusal(&message)),
+            (_, Some(is_full)) if is_full || self.shared.storage.get() != Storage::Ready => {
+                Some(reports.lock().after_write(is_full, self.node.memory_use(), now))
             }
-            Some(_) | None => None,
+            _ => None,
         };
         for answer in answers {
             let Some(Answer::Failed { message }) = answer else { continue };
-            if let Some(refusing) = Storage::of_refusal(message) {
-                storage = Some(refusing);
+            // Other errors may concern one key alone. If they don't, `trial` has them.
+            if Storage::of_refusal(message).is_some() {
+                storage = Some(reports.lock().after_refusal(message));
                 continue;
             }
             let node = self.node.index().0;
@@ -679,13 +699,14 @@ impl Sender {
             return;
         }
         let (node, address) = (self.node.index().0, self.node.address());
-        let line = storage.problem().unwrap_or("it can store new data again");
-        if self.shared.storage_reports.lock().is_due(line, now).is_none() {
+        let cause = self.shared.storage_reports.lock().cause();
+        let line = storage.describe(cause.as_deref()).unwrap_or("it can store new data again".to_owned());
+        if self.shared.storage_reports.lock().is_due(&line, now).is_none() {
             return;
         }
         match storage {
             Storage::Ready => tracing::info!(node, address, "{line}"),
-            Storage::Full | Storage::Failing | Storage::Unreplicated => {
+            Storage::Full | Storage::Failing | Storage::Unreplicated | Storage::Refusing => {
                 tracing::warn!(node, address, "{line}")
             }
         }
@@ -975,7 +996,7 @@ mod tests {
     /// The script's reply for a batch with one operation and this answer.
     fn reply_of(answer: &[u8]) -> Bytes {
         let no_vid = 0xa0;
-        [&[0x97, 0, no_vid, no_vid, 0, 0x91][..], answer, &[0, 0]].concat().into()
+        [&[0x98, 0, no_vid, no_vid, 0, 0x91][..], answer, &[0, 0, 0xc2]].concat().into()
     }
 
     #[test]

@@ -107,7 +107,7 @@ impl PlainRead {
             let rows = values[OWN_KEYS..].iter().map(|raw| raw.as_ref().map(show));
             Some(Answer::Records(RecordBatch { now_us: *now_us, rows: rows.collect() }))
         };
-        let (memory, now_us, writes) = (record.memory, *now_us, None);
-        Ok(BatchReply::Done { memory, list: own, now_us, answers: vec![answer], writes, is_full: None })
+        let (memory, now_us, answers) = (record.memory, *now_us, vec![answer]);
+        Ok(BatchReply::Done { memory, list: own, now_us, answers, writes: None, is_full: None, trial: None })
     }
 }

@@ -1,6 +1,7 @@
 //! Whether a node can store new data, and which lines about it are logged.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU8, Ordering};
 use std::time::Duration;
 
@@ -18,6 +19,8 @@ pub enum Storage {
     Failing,
     /// It has fewer replicas than its `min-replicas-to-write`, and therefore refuses every write.
     Unreplicated,
+    /// It refuses writes for another reason.
+    Refusing,
 }
 
 impl Storage {
@@ -33,7 +36,7 @@ impl Storage {
 
     /// Whether the server refuses every write.
     pub fn refuses_writes(self) -> bool {
-        matches!(self, Storage::Failing | Storage::Unreplicated)
+        matches!(self, Storage::Failing | Storage::Unreplicated | Storage::Refusing)
     }
 
     /// The problem and its solution, for operators.
@@ -52,7 +55,14 @@ impl Storage {
                 "it refuses every write, because it has fewer replicas than its min-replicas-to-write (NOREPLICAS): set that to \
                  0, because majorityd needs no replicas",
             ),
+            Storage::Refusing => Some("it refuses writes"),
         }
+    }
+
+    /// The problem, with the cause that the server gave for its refusal.
+    pub fn describe(self, cause: Option<&str>) -> Option<String> {
+        let problem = self.problem()?;
+        Some(cause.map_or_else(|| problem.to_owned(), |cause| format!("{problem}. Cause: {cause}")))
     }
 }
 
@@ -88,7 +98,8 @@ impl MemoryUse {
 pub struct StorageCell(AtomicU8);
 
 impl StorageCell {
-    const ALL: [Storage; 4] = [Storage::Ready, Storage::Full, Storage::Failing, Storage::Unreplicated];
+    const ALL: [Storage; 5] =
+        [Storage::Ready, Storage::Full, Storage::Failing, Storage::Unreplicated, Storage::Refusing];
 
     /// Returns the current state.
     pub fn get(&self) -> Storage {
@@ -108,6 +119,8 @@ const FULL_FOR: Duration = Duration::from_secs(3);
 const ROOM_BELOW: u64 = 98;
 /// The same line is logged again after this time.
 const REPEAT_AFTER: Duration = Duration::from_secs(60);
+/// Longest cause of a refusal that a status repeats.
+const CAUSE_CHARS_MAX: usize = 200;
 /// Number of different lines to remember.
 const LINES_MAX: usize = 32;
 
@@ -115,11 +128,34 @@ const LINES_MAX: usize = 32;
 #[derive(Debug, Default)]
 pub struct StorageReports {
     full_at: Option<Moment>,
+    /// Set from a refused write until a trial has passed.
+    refusal: Option<(Storage, Arc<str>)>,
     /// For each line: when it was logged last, and how often it has occurred since.
     lines: BTreeMap<String, (Moment, u64)>,
 }
 
 impl StorageReports {
+    /// Notes that the server has refused a write with this message.
+    pub fn after_refusal(&mut self, message: &str) -> Storage {
+        let storage = Storage::of_refusal(message).unwrap_or(Storage::Refusing);
+        // Redis goes on with advice, and with the place in the script.
+        let end = [". ", " script: "].iter().filter_map(|mark| message.find(mark)).min();
+        let cause: String = message[..end.unwrap_or(message.len())].chars().take(CAUSE_CHARS_MAX).collect();
+        self.refusal = Some((storage, cause.into()));
+        storage
+    }
+
+    /// Notes that a trial of all kinds of writes has passed. Only this ends a refusal: a server may
+    /// take some writes and refuse others, and its state would flap.
+    pub fn after_trial(&mut self) {
+        self.refusal = None;
+    }
+
+    /// What the server said when it refused a write, while it does so.
+    pub fn cause(&self) -> Option<Arc<str>> {
+        self.refusal.as_ref().map(|(_, cause)| cause.clone())
+    }
+
     /// Updates the state after a write. `is_full` comes from its answer, `memory` from the last
     /// inspection.
     pub fn after_write(&mut self, is_full: bool, memory: Option<MemoryUse>, now: Moment) -> Storage {
@@ -129,7 +165,11 @@ impl StorageReports {
             self.full_at = Some(now);
         }
         self.full_at = self.full_at.filter(|at| now.since(*at) < FULL_FOR);
-        if self.full_at.is_some() { Storage::Full } else { Storage::Ready }
+        match (&self.refusal, self.full_at) {
+            (Some((refusing, _)), _) => *refusing,
+            (None, Some(_)) => Storage::Full,
+            (None, None) => Storage::Ready,
+        }
     }
 
     /// Whether to log a line now. Returns how often it has occurred since it was logged last,
@@ -190,6 +230,17 @@ mod tests {
         ] {
             assert_eq!(Storage::of_refusal(message), storage);
         }
+    }
+
+    #[test]
+    fn only_a_trial_ends_a_refusal() {
+        let mut heard = StorageReports::default();
+        assert_eq!(heard.after_refusal("QUOTA exceeded. Pay more. script: 1f, on line 3"), Storage::Refusing);
+        assert_eq!(heard.after_write(false, None, at(9)), Storage::Refusing);
+        let problem = Storage::Refusing.describe(heard.cause().as_deref());
+        assert_eq!(problem.as_deref(), Some("it refuses writes. Cause: QUOTA exceeded"));
+        heard.after_trial();
+        assert_eq!((heard.after_write(false, None, at(9)), heard.cause()), (Storage::Ready, None));
     }
 
     #[test]

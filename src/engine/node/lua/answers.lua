@@ -1,7 +1,7 @@
 -- Returns MessagePack: [BATCH_DONE, memory id, vid of the node's member list, microseconds,
--- [answer, …], writes, room]. `writes` counts the batches that have changed something on this node;
+-- [answer, …], writes, room, refusal]. `writes` counts the batches that have changed something on this node;
 -- it is 0 if this one has not. `room` is 1 if the server has free memory, 2 if it exceeds its
--- maxmemory, and 0 if this batch did not find out.
+-- maxmemory, and 0 if this batch did not find out. quick.lua describes `refusal`.
 local writes = wrote and redis.call('INCR', '{majorityd}:writes') or 0
 local room = is_full and 2 or is_full == false and 1 or 0
-return pack({ BATCH_DONE, memory, own_list, now_us, answers, writes, room })
+return pack({ BATCH_DONE, memory, own_list, now_us, answers, writes, room, refusal })

@@ -35,10 +35,10 @@ local function try_write(write)
     redis.call('UNLINK', '{majorityd}:none')
     done, problem = pcall(write)
   end
-  is_full = is_full or false
   if not done then
     return tostring(type(problem) == 'table' and problem.err or problem)
   end
+  is_full = is_full or false
 end
 
 -- Notifies daemons of a changed register. These are hints: if they fail, the operation still succeeds.
@@ -54,6 +54,8 @@ if #changes > 0 then
     wrote = true
     write_index()
   end)
+  -- A key of another type concerns only the calls that use it.
+  refusal = problem and not find(problem, 'WRONGTYPE', 1, true) and problem or false
   for i = 1, #codes do
     if problem then
       answers[i] = { FAILED, problem }

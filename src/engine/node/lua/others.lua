@@ -15,6 +15,14 @@ local RECORDS, NODE_KEY, FLOOR_KEY, WRITES_KEY = '{majorityd}:r:', KEYS[1], KEYS
 local MEMBERS = 'm:'
 local node = unpack_all(raws[1])
 
+-- A write without effect, because the node record exists. It shows whether the server takes writes, and
+-- whether memory is left. Returns nil, or the message of an error.
+local function try_nothing()
+  return try_write(function()
+    redis.call('SET', NODE_KEY, '', 'NX')
+  end)
+end
+
 -- Stores the node record. Memory id and phase apply to the following operations.
 local function store_node()
   redis.call('SET', NODE_KEY, pack(node))

@@ -114,6 +114,9 @@ local wrote = false
 -- Whether the server exceeds its maxmemory. nil until the batch has written something that needs
 -- memory.
 local is_full
+-- The error with which the server has refused a write; '' if the trial of a report has passed; otherwise
+-- false.
+local refusal = false
 local CHANGES = 'majorityd:' .. CLUSTER .. ':changes'
 
 local function is_watched()

@@ -52,6 +52,30 @@ local function add_sightings(new)
   return all
 end
 
+-- Commands that calls need, but that a report does not run, or not always.
+local function needed_commands()
+  local record, set = RECORDS .. 'k:', INDEX_OF .. 'k'
+  return {
+    { 'MSET', record, '' }, { 'UNLINK', record }, { 'INCR', WRITES_KEY }, { 'ZADD', set, '0', '' },
+    { 'ZREM', set, '' }, { 'ZCOUNT', set, '0', '0' }, { 'ZRANGEBYSCORE', set, '0', '0' },
+  }
+end
+
+-- Finds out whether the server would take the writes of calls, without storing anything. Returns '', or
+-- the reason.
+local function try_calls()
+  -- Embedded nodes have no access rules.
+  for _, command in ipairs(redis.acl_check_cmd and needed_commands() or {}) do
+    local is_known, is_allowed = pcall(redis.acl_check_cmd, unpack(command))
+    if not is_known then
+      return 'the command ' .. command[1] .. ' is unknown (rename-command?)'
+    elseif not is_allowed then
+      return 'the user may not run ' .. command[1] .. ' on ' .. command[2] .. ' (see ACL GETUSER)'
+    end
+  end
+  return try_nothing() or ''
+end
+
 -- report: stores a daemon's report, and returns what is known. `news` has reached (0 or 1), memory id
 -- and writes of each node, or is empty. `missed` has nodes and the keys of registers that they have
 -- missed, in turn. `daemon` describes the daemon for other daemons; '' changes nothing.
@@ -61,6 +85,7 @@ end
 -- since its last progress, sightings}. The reports of every second, which have news and no sightings,
 -- get none.
 OTHERS[REPORT] = function(news, missed, daemon, sightings)
+  refusal = try_calls()
   local seen, answer = load_seen(#news / 3), {}
   for i = 1, #seen do
     local reached, id, writes = news[3 * i - 2], news[3 * i - 1], news[3 * i]

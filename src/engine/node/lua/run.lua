@@ -21,11 +21,8 @@ local function run(code, ...)
   return OTHERS[code](...)
 end
 
-if is_full == nil then
-  -- A write without effect, because the node record exists. It only shows whether memory is left.
-  try_write(function()
-    redis.call('SET', NODE_KEY, '', 'NX')
-  end)
+if is_full == nil and not refusal then
+  refusal = try_nothing() or false
 end
 for i = #codes + 3, #ARGV do
   local is_done, answer = pcall(run, unpack_all(ARGV[i]))

@@ -38,6 +38,8 @@ pub enum BatchReply {
         writes: Option<u64>,
         /// Whether the server exceeds its `maxmemory`; `None` if unknown.
         is_full: Option<bool>,
+        /// The error of a refused write, or that the trial of all kinds of writes has passed.
+        trial: Option<Result<(), String>>,
     },
     /// The node record has been deleted (FLUSHALL). Nothing was done.
     NoRecord,
@@ -176,7 +178,9 @@ fn decode_with(
         2 => Some(true),
         _ => return Err(Malformed("0, 1 or 2 expected")),
     };
-    Ok(BatchReply::Done { memory, list, now_us, answers, writes, is_full })
+    let refusal = if input.is_false() { None } else { Some(input.text()?) };
+    let trial = refusal.map(|refusal| if refusal.is_empty() { Ok(()) } else { Err(refusal) });
+    Ok(BatchReply::Done { memory, list, now_us, answers, writes, is_full, trial })
 }
 
 fn decode_answer(input: &mut Reader<'_>, now_us: u64) -> Result<Option<Answer>, Malformed> {

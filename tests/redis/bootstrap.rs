@@ -1,7 +1,7 @@
 //! `majorityd cluster bootstrap` on new servers, and after they have lost data.
 
 use crate::support::daemon::{DaemonProcess, addresses, majorityd, seen, servers};
-use crate::support::redis_server::Data;
+use crate::support::redis_server::{Data, RedisServer};
 
 const PLAIN: &[(&str, &str)] = &[("cluster.bootstrap", "false")];
 
@@ -43,6 +43,20 @@ async fn bootstrap_works_right_after_the_start() {
     let (code, printed) = ask(&daemon, &["cluster", "bootstrap", "-o", "json"]);
     assert!(code == Some(0) && printed.contains("\"endedWait\": true"), "{printed}");
     assert_eq!(ask(&daemon, &["lock", "a", "--", "true"]).0, Some(0));
+}
+
+#[tokio::test]
+async fn power_cut_after_bootstrap_waits_for_the_default_ttl() {
+    let mut servers =
+        [(); 3].map(|()| RedisServer::start_with(&["--appendonly", "yes", "--appendfsync", "always"]));
+    let settings = [PLAIN[0], ("locks.ttl_default", "2s"), ("locks.ttl_max", "1h")];
+    let daemon = DaemonProcess::start(&addresses(&servers), &settings).await;
+    assert_eq!(ask(&daemon, &["cluster", "bootstrap"]).0, Some(0));
+    servers.iter_mut().for_each(RedisServer::kill);
+    servers.iter_mut().for_each(RedisServer::revive);
+    daemon.until_logged(&["the cluster was recovered"]).await;
+    let granted = || async { (ask(&daemon, &["lock", "a", "--", "true"]).0 == Some(0)).then_some(()) };
+    seen("a lock, long before locks.ttl_max", granted).await;
 }
 
 #[tokio::test]

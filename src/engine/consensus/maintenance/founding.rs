@@ -102,7 +102,7 @@ impl Membership {
         let id = rounds::fresh_cluster(&self.cluster);
         let granted = self.settings.ttl_default;
         let running = if grants_at_once { granted } else { Duration::from_millis(ttl_max_ms) };
-        let leases = LeaseLimits::new(granted, running, runtime.entropy.next_u64());
+        let leases = LeaseLimits::new(granted, running, LeaseLimits::first_mark(ballot));
         let kept = kept.as_ref().map(|list| (list, &promised[..]));
         let mut list = founding_list(id, fresh, kept, ttl_max_ms, leases, recovery);
         if has_lost_everything {

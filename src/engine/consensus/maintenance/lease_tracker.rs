@@ -5,10 +5,10 @@ use std::time::Duration;
 use super::persistence::{PersistenceCheck, Saved};
 use super::settings::MembershipSettings;
 use crate::consensus::cluster::Cluster;
-use crate::consensus::members::MemberList;
 use crate::consensus::members::change::MemberChange;
 use crate::consensus::members::lease_limits::LeaseDemand;
-use crate::consensus::members::list_state::ListAnswer;
+use crate::consensus::members::list_state::{ListAnswer, ListState};
+use crate::consensus::members::{LeaseLimits, MemberList};
 use crate::node::operation::Record;
 use crate::runtime::Moment;
 
@@ -66,7 +66,17 @@ impl LeaseTracker {
             saved: saved.by_quorum,
             saves_at_once: saved.at_once,
         };
-        let new = list.leases.next(&demand, cluster.runtime.entropy.next_u64())?;
+        let next = list.leases.next(&demand, cluster.runtime.entropy.next_u64());
+        let new = after_wait(cluster, list, answers).or(next)?;
         Some(MemberChange::LimitLeases { was, new })
     }
+}
+
+/// The lower limits that are due because the wait of a founding or recovery has passed. The nodes
+/// decide that anew: a daemon with a higher `ttl_max` may have prolonged the wait.
+fn after_wait(cluster: &Cluster, list: &MemberList, answers: &[ListAnswer]) -> Option<LeaseLimits> {
+    let lowered = list.leases.after_wait(list.recovery?)?;
+    let state = ListState::of(answers, cluster.connections.configured);
+    matches!(state, ListState::Committed { list: read, wait, .. } if wait.is_zero() && read == *list)
+        .then_some(lowered)
 }

@@ -229,7 +229,7 @@ impl Recovery {
         ballot: Ballot,
     ) -> MemberList {
         let is_recorded = is_recorded && !(old.is_recovering() && old.wait_ms.is_none());
-        let mark = self.cluster.runtime.entropy.next_u64();
+        let mark = LeaseLimits::first_mark(ballot);
         let leases = match is_recorded {
             true => LeaseLimits { mark, ..old.leases },
             false => old.leases.uncertain(Duration::from_millis(old.ttl_max_ms), mark),

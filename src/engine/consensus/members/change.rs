@@ -154,6 +154,7 @@ impl MemberChange {
             MemberChange::EndWait { waiting } => {
                 if list.founding_wait() == Some(*waiting) {
                     list.recovery = None;
+                    list.leases = list.leases.after_wait(*waiting).unwrap_or(list.leases);
                 }
             }
             MemberChange::RaiseLevel(level) if level.number > list.level.number => list.level = level.clone(),
@@ -293,6 +294,27 @@ mod tests {
         for loss in [RecoveryLoss::LatestWrites, RecoveryLoss::Everything] {
             assert_eq!(end.apply(&MemberList { loss, ..new.clone() }), None, "{loss:?}");
         }
+    }
+
+    #[test]
+    fn end_of_the_wait_forgets_only_leases_from_before() {
+        let waiting =
+            Stamp { ballot: Ballot { token: Token::ZERO.plus(7), proposer: ProposerId(1) }, ordinal: 0 };
+        let limits = |granted, running, mark| {
+            LeaseLimits::new(Duration::from_secs(granted), Duration::from_secs(running), mark)
+        };
+        let running =
+            |list: &MemberList| MemberChange::EndWait { waiting }.apply(list).unwrap().leases.running_ms;
+        let first = LeaseLimits::first_mark(waiting.ballot);
+        let new = MemberList { recovery: Some(waiting), leases: limits(30, 300, first), ..list() };
+        assert_eq!(running(&new), 30_000);
+        let raised = MemberChange::RaiseTtl { ttl_max_ms: 900_000 }.apply(&new).unwrap();
+        assert_eq!(running(&raised), 30_000, "a daemon with a higher ttl_max has granted nothing yet");
+        // The command is late: the wait has passed, and a long lease was granted.
+        let longer = MemberChange::LimitLeases { was: first, new: limits(300, 300, 5) }.apply(&new).unwrap();
+        assert_eq!(running(&longer), 300_000);
+        let shorter = MemberChange::LimitLeases { was: 5, new: limits(30, 300, 6) }.apply(&longer).unwrap();
+        assert_eq!(running(&shorter), 300_000, "the long lease may still run");
     }
 
     #[test]

@@ -11,16 +11,25 @@
 //! * To shorten leases again, `granted_ms` is lowered first. `running_ms` follows when every longer
 //!   lease has expired. No daemon can grant a longer one meanwhile: an accept is sent only under a
 //!   list that allows its lease, and a node with a newer list refuses it.
+//!
+//! A founding or recovery sets `running_ms` for the leases from before it. That is lowered as soon
+//! as its wait has ended, if the mark shows that no longer lease can have been granted since.
 
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
 use super::rules;
+use crate::node::operation::Stamp;
+use crate::types::token::Ballot;
 
 /// The limit for longer leases is rounded up to one of these, in seconds, so that the list changes
 /// rarely.
 const STEPS: [u64; 8] = [30, 60, 120, 300, 900, 3_600, 14_400, 86_400];
+
+/// More changes that add one to the mark than a wait ever sees, and too few for a random mark to
+/// look like their result.
+const INCREMENTS_MAX: u64 = 1_024;
 
 /// The longest leases that may be granted, and that may still run.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -32,7 +41,8 @@ pub struct LeaseLimits {
     /// A quorum has this `running_ms`, or a higher one, on disk.
     pub saved: bool,
     /// Random, and new with each change of the other fields. If a daemon sees the same mark again,
-    /// the limits have not changed in between.
+    /// the limits have not changed in between. A change of `granted_ms` always draws a new one;
+    /// others may add one.
     pub mark: u64,
 }
 
@@ -75,6 +85,21 @@ impl LeaseLimits {
         Self { running_ms: self.running_ms.max(millis(running)), saved: false, mark, ..self }
     }
 
+    /// The mark of the limits that the founding or recovery with this ballot sets.
+    pub fn first_mark(ballot: Ballot) -> u64 {
+        // The odd factor keeps the marks of consecutive ballots far apart.
+        ballot.token.get().wrapping_mul(0x9e37_79b9_7f4a_7c15) ^ ballot.proposer.0
+    }
+
+    /// The limits once no lease from before the founding or recovery with this stamp can run; `None`
+    /// if they stay. They stay if `granted_ms` may have been higher since then, because such leases
+    /// may still run.
+    pub fn after_wait(self, waited: Stamp) -> Option<Self> {
+        let has_first_limit = self.mark.wrapping_sub(Self::first_mark(waited.ballot)) < INCREMENTS_MAX;
+        let lowered = Self { running_ms: self.granted_ms, mark: self.mark.wrapping_add(1), ..self };
+        (has_first_limit && self.running_ms > self.granted_ms).then_some(lowered)
+    }
+
     /// The next step towards the demanded limits; `None` if there is none, or if it must wait.
     pub fn next(&self, demand: &LeaseDemand, mark: u64) -> Option<Self> {
         let wanted = if demand.wanted.is_zero() { 0 } else { millis(step(demand.wanted, demand.allowed)) };
@@ -91,8 +116,8 @@ impl LeaseLimits {
                 None
             };
         }
-        if wanted < self.granted_ms {
-            return (demand.seen_for >= demand.keep).then_some(Self { granted_ms: wanted, ..new });
+        if wanted < self.granted_ms && demand.seen_for >= demand.keep {
+            return Some(Self { granted_ms: wanted, ..new });
         }
         // 0.2 % more, because the clocks of two machines may run at different speeds.
         let have_expired = demand.seen_for > Duration::from_millis(self.running_ms + self.running_ms / 500);
@@ -164,6 +189,8 @@ mod tests {
             (limits(30, 120, true), after(120), None),
             (limits(30, 120, true), after(121), Some(limits(30, 30, true))),
             (limits(30, 30, true), after(10_000), None),
+            (limits(60, 300, true), after(300), None),
+            (limits(60, 300, true), after(301), Some(limits(60, 60, true))),
             (limits(120, 120, true), LeaseDemand { wanted: secs(90), ..after(10_000) }, None),
         ] {
             let next = from.next(&demand, 2);

@@ -9,7 +9,7 @@ use majorityd_engine::node::embedded::After;
 use majorityd_engine::runtime::mutant::Mutant;
 
 use super::cluster::{Daemon, EXACT, Link, TestCluster};
-use super::daemons::not_both;
+use super::daemons::{bootstrap, not_both};
 use super::nodes::{ScheduleResult, TestNodes, fails_only_without};
 use super::recovery::power_cut;
 
@@ -126,4 +126,76 @@ fn nodes_without_aof_need_the_longest_wait() {
     assert!(!granted(), "a daemon may grant leases of a minute");
     cluster.advance(20_000);
     assert!(granted());
+}
+
+/// A new cluster with one daemon that waits for leases of a minute.
+fn waiting() -> (TestCluster, Daemon) {
+    let cluster = TestCluster::on(TestNodes::unused(3));
+    let daemon = plain_daemon(&cluster, 1);
+    cluster.advance(5_000);
+    assert!(!daemon.view().grants);
+    (cluster, daemon)
+}
+
+fn plain_daemon(cluster: &TestCluster, id: u64) -> Daemon {
+    let settings =
+        MembershipSettings { bootstrap: false, ttl_keep: Duration::from_secs(3_600), ..settings() };
+    let daemon = cluster.maintainer_with(id, settings);
+    daemon.persists(Persistence::Always);
+    daemon
+}
+
+/// Whether a lock is granted this many seconds after a power cut.
+fn grants_after_power_cut(cluster: &TestCluster, daemon: &Daemon, seconds: u64) -> bool {
+    power_cut(cluster, [After::Kept, After::Kept, After::Kept], &[daemon]);
+    cluster.advance(seconds * 1_000);
+    let x = cluster.acquire(daemon, "x", 10, 0);
+    cluster.advance(1_000);
+    x.lease().is_some()
+}
+
+#[test]
+fn power_cut_after_bootstrap_needs_a_short_wait() {
+    let (cluster, daemon) = waiting();
+    let ended = bootstrap(&cluster, &daemon);
+    cluster.advance(3_000);
+    assert_eq!(ended.ended(), Some(Ok(true)));
+    assert!(grants_after_power_cut(&cluster, &daemon, 25));
+}
+
+#[test]
+fn power_cut_after_bootstrap_waits_for_a_longer_lease() {
+    let (cluster, daemon) = waiting();
+    let _ended = bootstrap(&cluster, &daemon);
+    cluster.advance(3_000);
+    // These nodes have each change of the limits on disk, so the power cut must not undo that.
+    let other = cluster.acquire_one(&daemon, "other", "z", 40, 0);
+    cluster.advance(1_000);
+    assert!(other.lease().is_some(), "longer leases are granted on demand");
+    assert_eq!(grant_is_lost(&cluster, &daemon), Ok(()));
+}
+
+/// The servers may have been emptied while clients had leases.
+#[test]
+fn power_cut_does_not_shorten_the_wait_of_a_founding() {
+    let (cluster, daemon) = waiting();
+    assert!(!grants_after_power_cut(&cluster, &daemon, 45));
+}
+
+/// No daemon has seen the whole wait.
+#[test]
+fn power_cut_after_a_wait_needs_a_short_one() {
+    for is_recovery in [false, true] {
+        let (cluster, first) = if is_recovery { founded(Persistence::Uncertain) } else { waiting() };
+        if is_recovery {
+            power_cut(&cluster, [After::Kept, After::Kept, After::Kept], &[&first]);
+        }
+        cluster.advance(50_000);
+        assert!(!first.view().grants);
+        first.kill();
+        let second = plain_daemon(&cluster, 2);
+        cluster.advance(25_000);
+        assert!(second.view().grants);
+        assert!(grants_after_power_cut(&cluster, &second, 25), "after a recovery: {is_recovery}");
+    }
 }

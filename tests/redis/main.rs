@@ -38,6 +38,7 @@ mod order;
 mod queues;
 mod queues_history;
 mod restarts;
+mod schedules;
 mod secrets;
 mod status;
 mod supervisor;

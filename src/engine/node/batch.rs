@@ -714,7 +714,8 @@ impl Sender {
 
     fn note(&self, memory: Option<MemoryId>, node_us: u64, writes: Option<u64>, round_trip: Duration) {
         let here_ms = self.runtime.clock.wall_unix_ms();
-        self.clocks.heard(self.node.index(), node_us / 1_000, self.runtime.clock.now());
+        let now = self.runtime.clock.now();
+        self.clocks.answered(self.node.index(), node_us / 1_000, now - round_trip, now);
         if let Some((memory, writes)) = memory.zip(writes) {
             self.shared.counts.lock().raise(memory, writes);
         }

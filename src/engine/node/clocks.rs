@@ -17,6 +17,9 @@ use crate::types::quorum::ClusterSize;
 /// A node that is less than this behind needs no correction: the limit is a day.
 const BEHIND_MIN: Duration = Duration::from_secs(3_600);
 
+/// A clock that goes back by less delays timers too little to matter.
+const SETBACK_MIN_MS: u64 = 2_000;
+
 /// The clocks of all nodes, as one daemon has seen them.
 #[derive(Debug)]
 pub struct NodeClocks {
@@ -24,12 +27,21 @@ pub struct NodeClocks {
     /// The time of each node's clock at [`Moment::ZERO`], in Unix milliseconds; 0 before its first
     /// reply.
     at_start: [AtomicU64; NODE_INDEXES],
+    /// For each node, when the latest request that it has answered was sent, and the time in the
+    /// reply.
+    readings: [Mutex<Option<(Moment, u64)>>; NODE_INDEXES],
+    setbacks: AtomicU64,
 }
 
 impl NodeClocks {
     /// Creates the clocks, before any node has replied.
     pub fn new(size: ClusterSize) -> Self {
-        Self { size: Mutex::new(size), at_start: std::array::from_fn(|_| AtomicU64::new(0)) }
+        Self {
+            size: Mutex::new(size),
+            at_start: std::array::from_fn(|_| AtomicU64::new(0)),
+            readings: Default::default(),
+            setbacks: AtomicU64::new(0),
+        }
     }
 
     /// Counts the clocks of these nodes from now on.
@@ -41,6 +53,34 @@ impl NodeClocks {
     pub fn heard(&self, node: NodeIndex, unix_ms: u64, now: Moment) {
         let at_start = unix_ms.saturating_sub(since_start(now)).max(1);
         self.at_start[usize::from(node.0)].store(at_start, Ordering::Relaxed);
+    }
+
+    /// Like [`NodeClocks::heard`], for a request that was sent at `sent`. The node has read its clock
+    /// in between, so a late reply is not mistaken for a clock that went back.
+    pub fn answered(&self, node: NodeIndex, unix_ms: u64, sent: Moment, now: Moment) {
+        let mut reading = self.readings[usize::from(node.0)].lock();
+        if unix_ms + SETBACK_MIN_MS < self.at_start_of(node) + since_start(sent) {
+            self.setbacks.fetch_add(1, Ordering::Relaxed);
+        }
+        *reading = reading.filter(|(latest, _)| *latest > sent).or(Some((sent, unix_ms)));
+        self.heard(node, unix_ms, now);
+    }
+
+    /// How often the clock of any node has gone back.
+    pub fn setbacks(&self) -> u64 {
+        self.setbacks.load(Ordering::Relaxed)
+    }
+
+    /// A time that the clocks of a quorum have not passed, in Unix milliseconds. `None` unless a
+    /// quorum of these nodes has answered requests that were sent at `asked` or later.
+    pub fn unix_ms_at_most(&self, nodes: &[NodeIndex], asked: Moment, now: Moment) -> Option<u64> {
+        let readings = nodes.iter().filter_map(|node| *self.readings[usize::from(node.0)].lock());
+        let mut times: Vec<_> = readings
+            .filter(|(sent, _)| *sent >= asked)
+            .map(|(sent, unix_ms)| unix_ms + now.since(sent).as_millis() as u64)
+            .collect();
+        times.sort_unstable();
+        times.get(self.size.lock().quorum() - 1).copied()
     }
 
     /// The time of a quorum, if the clock of this node is at least an hour behind it.
@@ -105,6 +145,21 @@ mod tests {
             }
             assert_eq!(clocks.correction(NodeIndex(0), now), expected, "{shown:?}");
         }
+    }
+
+    #[test]
+    fn late_reply_is_no_setback() {
+        let clocks = NodeClocks::new(ClusterSize::new(3).unwrap());
+        let at = |seconds| Moment::from_start(Duration::from_secs(seconds));
+        let all = [0, 1, 2].map(NodeIndex);
+        clocks.answered(all[0], NOON, at(5), at(5));
+        clocks.answered(all[0], NOON + 1_000, at(6), at(65));
+        clocks.answered(all[1], NOON - HOUR, at(65), at(65));
+        assert_eq!(clocks.setbacks(), 0);
+        assert_eq!(clocks.unix_ms_at_most(&all, at(6), at(65)), Some(NOON + 60_000));
+        assert_eq!(clocks.unix_ms_at_most(&all, at(7), at(65)), None, "one reading is too old");
+        clocks.answered(all[1], NOON - 2 * HOUR, at(66), at(66));
+        assert_eq!(clocks.setbacks(), 1);
     }
 
     #[test]

@@ -3,7 +3,6 @@
 
 pub mod value;
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use futures::{FutureExt, future};
@@ -30,7 +29,9 @@ const AFTER_DUE: Duration = Duration::from_millis(15);
 impl Queues {
     /// Starts the task that does chores until the daemon shuts down.
     pub fn start_chores(&self) {
-        self.core.runtime().spawner.spawn(self.core.clone().do_chores().boxed());
+        let core = self.core.clone();
+        let task = async move { future::join(core.do_chores(), core.watch_clocks()).await };
+        self.core.runtime().spawner.spawn(task.map(drop).boxed());
     }
 }
 
@@ -53,7 +54,7 @@ impl QueueCore {
         }
     }
 
-    async fn do_chores(self: Arc<Self>) {
+    async fn do_chores(&self) {
         let (clock, entropy) = (&self.runtime().clock, &self.runtime().entropy);
         while !self.shutdown.has_begun() && rules::does_chores() {
             let added = self.new_chore.listen();

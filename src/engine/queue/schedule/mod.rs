@@ -1,6 +1,7 @@
 //! Schedules: each occurrence is an effect that the schedule's register commits. See "Schedules" in
 //! `docs/internals/protocol.md`.
 
+mod correction;
 pub mod timing;
 pub mod value;
 
@@ -9,13 +10,14 @@ use std::time::Duration;
 
 use futures::future;
 
+use self::correction::Correction;
 use self::timing::timestamp;
 use self::value::{Schedule, ScheduleChange, ScheduleSpec};
-use super::chore::value::Chore;
+use super::chore::value::{Chore, RETRY_AFTER};
 use super::core::QueueCore;
 use super::effects::plan::{AckEffect, EffectPlan, PlanCause};
 use super::queues::Queues;
-use super::{NewItem, QueueError, rules};
+use super::{NewItem, QueueError};
 use crate::consensus::register::RegisterError;
 use crate::consensus::register::backup::Restored;
 use crate::runtime::Moment;
@@ -171,12 +173,6 @@ impl QueueCore {
         self.unix_ms()
     }
 
-    fn unix_ms(&self) -> Result<u64, RegisterError> {
-        let of_nodes = self.items.cluster().connections.clocks.unix_ms(self.now());
-        rules::schedule_time(of_nodes, self.runtime().clock.wall_unix_ms())
-            .ok_or_else(|| self.items.no_quorum())
-    }
-
     async fn change_schedule(
         &self,
         name: &ScheduleName,
@@ -200,6 +196,11 @@ impl QueueCore {
             return Ok(None);
         };
         let now = self.unix_ms()?;
+        match self.correct(name, &schedule, value.version, now, deadline).await? {
+            Correction::Unneeded => {}
+            Correction::Made(next) => return Ok(Some(wait_for(next, now))),
+            Correction::Undecided => return Ok(Some(RETRY_AFTER)),
+        }
         if now < due {
             return Ok(Some(wait_for(due, now)));
         }

@@ -16,6 +16,9 @@ const CRON_BYTES_MAX: usize = 512;
 /// take 50 ms from today, and every date falls on every weekday within 40 years.
 const SEARCH_FROM: u64 = 93_000_000_000_000;
 
+/// New rules of a time zone move an occurrence by at most this. A move by a whole day keeps its time.
+const MOVED_MS_MAX: u64 = 3 * 3_600_000;
+
 /// When the occurrences of a schedule are.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Timing {
@@ -90,6 +93,19 @@ impl Timing {
         }
     }
 
+    /// The occurrence that was meant by a time which was computed with other rules of the time zone:
+    /// the nearest one, or the later of two. An occurrence by today's rules means itself.
+    pub(super) fn meant_by(&self, unix_ms: u64) -> Option<u64> {
+        let Self::Cron { .. } = self else { return Some(unix_ms) };
+        let later = self.after(unix_ms.checked_sub(1)?)?;
+        if later == unix_ms {
+            return Some(later);
+        }
+        let from = unix_ms.saturating_sub(later.saturating_sub(unix_ms).min(MOVED_MS_MAX + 1));
+        let earlier = std::iter::successors(self.after(from), |last| self.after(*last));
+        Some(earlier.take_while(|time| *time < unix_ms).last().unwrap_or(later))
+    }
+
     /// A time in the timing's zone, in the form of RFC 3339.
     pub fn local_time(&self, unix_ms: u64) -> String {
         let time = timestamp(unix_ms).unwrap_or(Timestamp::MAX);
@@ -132,6 +148,30 @@ mod tests {
     fn wildcard_follows_real_time_when_the_clocks_change() {
         assert_eq!(next("30 * * * *", "2027-03-28T00:00Z", 2), ["28T01:30:00+01", "28T03:30:00+02"]);
         assert_eq!(next("30 * * * *", "2027-10-31T00:00Z", 2), ["31T02:30:00+02", "31T02:30:00+01"]);
+    }
+
+    #[test]
+    fn occurrences_mean_themselves_when_the_clocks_change() {
+        for (zone, days) in [
+            ("Europe/Berlin", ["2027-03-27", "2027-10-30"]),
+            ("Australia/Lord_Howe", ["2027-04-02", "2027-10-01"]),
+            ("America/Santiago", ["2027-04-03", "2027-09-04"]),
+            ("Antarctica/Troll", ["2027-03-27", "2027-10-30"]),
+        ] {
+            for expression in
+                ["30 2 * * *", "0,15,45 0-3,23 * * *", "30 * * * *", "*/20 2 * * *", "10 */2 * * *", "@daily"]
+            {
+                let timing = Timing::cron(expression, zone).unwrap();
+                for day in days {
+                    let from = format!("{day}T00:00Z").parse::<Timestamp>().unwrap().as_millisecond() as u64;
+                    let times = std::iter::successors(timing.after(from), |last| timing.after(*last));
+                    for time in times.take_while(|time| *time < from + 3 * 86_400_000) {
+                        let local = timing.local_time(time);
+                        assert_eq!(timing.meant_by(time), Some(time), "{expression} in {zone} at {local}");
+                    }
+                }
+            }
+        }
     }
 
     #[test]

@@ -57,7 +57,7 @@ impl Schedule {
     /// For an occurrence that is due: the next one, and whether this one was missed.
     pub(super) fn following(&self, due: u64, now: u64) -> Option<(u64, bool)> {
         let next = self.spec.timing.after(due)?;
-        match now > due + next.saturating_sub(due).clamp(LATE_MS.0, LATE_MS.1) {
+        match now > due + tolerance(due, next) {
             // An occurrence of the last seconds is on time, so it is not skipped.
             true if self.spec.skips_missed => Some((self.spec.timing.after(now - LATE_MS.0)?, true)),
             true => Some((self.spec.timing.after(now)?, true)),
@@ -65,10 +65,46 @@ impl Schedule {
         }
     }
 
+    /// The next occurrence by today's rules of the time zone, and without those that have run already.
+    /// `None` if the stored one is right.
+    pub(super) fn recomputed(&self, now: u64) -> Option<u64> {
+        let (timing, stored) = (&self.spec.timing, self.next_unix_ms?);
+        let due = timing.meant_by(stored)?;
+        let has_run = |last: &u64| {
+            // Clocks that were behind have led back to it, and are right again.
+            let is_past = || *last <= now && self.following(due, now).is_some_and(|(_, is_missed)| is_missed);
+            due <= *last && (due != stored || is_past())
+        };
+        let next = match self.last_unix_ms.filter(has_run) {
+            Some(last) => timing.after(last)?,
+            None => due,
+        };
+        (next != stored).then_some(next)
+    }
+
+    /// The next occurrence if the stored one is from clocks that were ahead, and would leave out others. After a
+    /// small correction it stays, so the occurrences that ran a little early do not come again.
+    pub(super) fn rewound(&self, now: u64) -> Option<u64> {
+        let (timing, due) = (&self.spec.timing, self.next_unix_ms?);
+        let mut first = timing.after(now).filter(|first| *first < due)?;
+        // New rules of the time zone may have moved the last occurrence from the past into the future.
+        if self.last_unix_ms.is_some_and(|last| last <= now && timing.meant_by(last) == Some(first)) {
+            first = timing.after(first)?;
+        }
+        let may_have_run = self.last_unix_ms.is_some_and(|last| first <= last);
+        let early_ms = if may_have_run { tolerance(first, timing.after(first)?) } else { LATE_MS.0 };
+        (first < due && timing.after(now + early_ms)? < due).then_some(first)
+    }
+
     /// The schedule with occurrences from now on, but none a second time if the clocks were set back.
     fn started(self, now: u64) -> Self {
         Self { next_unix_ms: self.spec.timing.after(now.max(self.last_unix_ms.unwrap_or(0))), ..self }
     }
+}
+
+/// How early or late an occurrence may be, and still count as on time.
+fn tolerance(due: u64, next: u64) -> u64 {
+    next.saturating_sub(due).clamp(LATE_MS.0, LATE_MS.1)
 }
 
 pub struct ScheduleKind;
@@ -100,7 +136,7 @@ pub enum ScheduleChange {
         now: u64,
     },
     Delete,
-    /// Go on to the next occurrence, if the schedule still has this version.
+    /// Go on to this occurrence, if the schedule still has this version.
     Advance {
         version: Token,
         next: u64,
@@ -284,5 +320,76 @@ impl Kind for ScheduleKind {
 
     fn publish(_: &ScheduleValue, _: &ScheduleValue) -> Publish {
         Publish::default()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::queue::ItemContent;
+
+    /// Times are in seconds since this midnight, UTC.
+    const MIDNIGHT: u64 = 1_800_057_600_000;
+    const HOUR: u64 = 3_600;
+    const DAY: u64 = 24 * HOUR;
+
+    fn at(seconds: u64) -> u64 {
+        MIDNIGHT + seconds * 1_000
+    }
+
+    fn schedule(timing: &str, last: Option<u64>, next: u64) -> Schedule {
+        let timing = match timing.parse() {
+            Ok(seconds) => Timing::Every(Duration::from_secs(seconds)),
+            Err(_) => Timing::cron(timing, "UTC").unwrap(),
+        };
+        let item = NewItem { id: None, content: ItemContent::default(), delay: Duration::ZERO };
+        let spec = ScheduleSpec { queue: QueueName::parse("q").unwrap(), item, timing, skips_missed: false };
+        Schedule { spec, next_unix_ms: Some(at(next)), last_unix_ms: last.map(at), runs: 1 }
+    }
+
+    #[test]
+    fn only_large_corrections_lead_back() {
+        for (timing, last, next, now, expected) in [
+            ("2", Some(100), 102, 101, None),
+            ("2", Some(100), 102, 90, None),
+            ("2", Some(100), 102, 89, Some(90)),
+            ("2", Some(400 * DAY), 400 * DAY + 2, 101, Some(102)),
+            ("0 3 * * *", Some(3 * HOUR), 27 * HOUR, 3 * HOUR - 60, None),
+            ("0 3 * * *", Some(3 * HOUR), 27 * HOUR, 3 * HOUR - 61, Some(3 * HOUR)),
+            ("0 3 * * *", Some(3 * HOUR), 3 * HOUR + 7 * DAY, 3 * HOUR - 1, Some(3 * HOUR)),
+            ("0 3 * * *", Some(3 * HOUR), 3 * HOUR + 7 * DAY, 4 * HOUR, Some(27 * HOUR)),
+            // It was created while the clocks were ahead.
+            ("0 3 * * *", None, 27 * HOUR, 3 * HOUR - 11, Some(3 * HOUR)),
+            ("0 3 * * *", None, 27 * HOUR, 3 * HOUR - 10, None),
+            // Today's occurrence ran at 2:00, by the old rules of the time zone.
+            ("0 3 * * *", Some(2 * HOUR), 27 * HOUR, 2 * HOUR + 600, None),
+        ] {
+            let rewound = schedule(timing, last, next).rewound(at(now));
+            assert_eq!(rewound, expected.map(at), "{timing}: last {last:?}, next {next}, now {now}");
+        }
+    }
+
+    #[test]
+    fn occurrence_is_recomputed_and_not_repeated() {
+        for (timing, last, next, now, expected) in [
+            ("0 3 * * *", Some(3 * HOUR), 27 * HOUR, 4 * HOUR, None),
+            ("0 3 * * *", Some(3 * HOUR), 27 * HOUR, 9 * DAY, None),
+            // The rules of the time zone have changed.
+            ("0 3 * * *", Some(2 * HOUR), 26 * HOUR, 2 * HOUR + 600, Some(27 * HOUR)),
+            ("0 3 * * *", Some(2 * HOUR), 26 * HOUR, 26 * HOUR, Some(27 * HOUR)),
+            ("0 3 * * *", Some(4 * HOUR), 28 * HOUR, 5 * HOUR, Some(27 * HOUR)),
+            ("0 3 * * *", Some(4 * HOUR), 28 * HOUR, 28 * HOUR, Some(27 * HOUR)),
+            ("0 3 * * *", None, 9 * HOUR, HOUR, Some(27 * HOUR)),
+            ("0 4,6 * * *", Some(3 * HOUR), 5 * HOUR, 3 * HOUR, Some(6 * HOUR)),
+            ("0 3 * * *", Some(3 * HOUR), 4 * HOUR, 3 * HOUR, Some(27 * HOUR)),
+            // Clocks were behind.
+            ("0 3 * * *", Some(27 * HOUR), 3 * HOUR, 30 * HOUR, Some(51 * HOUR)),
+            // Clocks were ahead: the occurrences come again, and may be missed.
+            ("0 3 * * *", Some(3 * HOUR), 3 * HOUR, 3 * HOUR + 1, None),
+            ("60", Some(7 * DAY), 120, 600, None),
+        ] {
+            let recomputed = schedule(timing, last, next).recomputed(at(now));
+            assert_eq!(recomputed, expected.map(at), "{timing}: last {last:?}, next {next}, now {now}");
+        }
     }
 }

@@ -1,12 +1,14 @@
-//! The occurrences of a schedule that puts an item every minute.
+//! The occurrences of a schedule. Unless a test says otherwise, it puts an item every minute.
 
 use std::time::Duration;
 
+use majorityd_engine::backup::BackupRecord;
 use majorityd_engine::queue::{Schedule, ScheduleSpec, Timing};
 use majorityd_engine::runtime::mutant::Mutant;
 use majorityd_engine::types::ids::ScheduleName;
 
-use super::cluster::{ClockError, Daemon, EXACT, TestCluster};
+use super::backup::backups;
+use super::cluster::{ClockError, Daemon, EXACT, Link, TestCluster};
 use super::effects::{at_every_message, drain};
 use super::nodes::{fails_only_without, guarantee};
 use super::queues::{cluster, new_item, queue, remember};
@@ -16,12 +18,15 @@ fn name() -> ScheduleName {
 }
 
 fn put(cluster: &TestCluster, daemon: &Daemon, skips_missed: bool) -> Schedule {
-    let spec = ScheduleSpec {
-        queue: queue(),
-        item: new_item(None, ""),
-        timing: Timing::Every(Duration::from_secs(60)),
-        skips_missed,
-    };
+    put_with(cluster, daemon, every(60), skips_missed)
+}
+
+fn every(seconds: u64) -> Timing {
+    Timing::Every(Duration::from_secs(seconds))
+}
+
+fn put_with(cluster: &TestCluster, daemon: &Daemon, timing: Timing, skips_missed: bool) -> Schedule {
+    let spec = ScheduleSpec { queue: queue(), item: new_item(None, ""), timing, skips_missed };
     cluster
         .ask(daemon, |queues, deadline| async move { queues.put_schedule(&name(), spec, deadline).await })
         .expect("q nodes answer")
@@ -124,4 +129,208 @@ fn paused_schedule_misses_nothing() {
         .expect("it exists");
     cluster.advance(200_000);
     assert_eq!(drain(&cluster, &a).len(), 1);
+}
+
+// ---- wrong clocks
+
+const HOUR: i64 = 3_600;
+const DAY: u64 = 86_400;
+
+fn get(cluster: &TestCluster, daemon: &Daemon) -> Schedule {
+    cluster
+        .ask(daemon, |queues, deadline| async move { queues.get_schedule(&name(), deadline).await })
+        .expect("it exists")
+}
+
+fn now(daemon: &Daemon) -> u64 {
+    daemon.cluster.runtime.clock.wall_unix_ms()
+}
+
+fn jump(cluster: &TestCluster, nodes: &[u8], seconds: i64) {
+    nodes.iter().for_each(|node| cluster.nodes.jump(*node, seconds));
+}
+
+/// Two daemons that do chores, this many seconds before an occurrence. Done items are forgotten at once, so
+/// their ids hide no repetition.
+fn before(seconds: u64, timing: &Timing) -> (TestCluster, Daemon, Daemon) {
+    let cluster = cluster();
+    let (a, b) = (cluster.daemon(1, EXACT), cluster.daemon(2, EXACT));
+    remember(&cluster, &a, 0);
+    let first = timing.after(now(&a) + seconds * 1_000).expect("it has occurrences");
+    cluster.advance(first - seconds * 1_000 - now(&a));
+    a.queues.start_chores();
+    b.queues.start_chores();
+    cluster.advance(0);
+    (cluster, a, b)
+}
+
+#[test]
+fn schedule_goes_on_after_clocks_were_wrong() {
+    for (nodes, seconds) in [
+        (&[0, 1, 2][..], 8 * HOUR),
+        (&[0, 1, 2], -8 * HOUR),
+        (&[0, 1, 2], 30),
+        (&[0, 1, 2], 400 * 24 * HOUR),
+        (&[1, 2], 8 * HOUR),
+        (&[0, 1], -8 * HOUR),
+    ] {
+        let (cluster, a, _b) = before(1, &every(2));
+        put_with(&cluster, &a, every(2), false);
+        cluster.advance(5_000);
+        jump(&cluster, nodes, seconds);
+        cluster.advance(8_000);
+        jump(&cluster, nodes, -seconds);
+        cluster.advance(5_000);
+        let runs = get(&cluster, &a).runs;
+        cluster.advance(10_000);
+        let schedule = get(&cluster, &a);
+        assert_eq!(schedule.runs - runs, 5, "{nodes:?} were off by {seconds} s");
+        assert_eq!(schedule.next_unix_ms, every(2).after(now(&a)), "{nodes:?} were off by {seconds} s");
+    }
+}
+
+/// The chore of a daily schedule sleeps for minutes. The occurrence comes early under the wrong clocks, and again
+/// at its time.
+#[test]
+fn sleeping_schedule_wakes_after_a_correction() {
+    let (cluster, a, _b) = before(120, &every(DAY));
+    let first = put_with(&cluster, &a, every(DAY), false).next_unix_ms;
+    jump(&cluster, &[0, 1, 2], 8 * HOUR);
+    cluster.advance(8_000);
+    let early = drain(&cluster, &a);
+    assert_eq!(early.len(), 1);
+    jump(&cluster, &[0, 1, 2], -8 * HOUR);
+    cluster.advance(6_000);
+    assert_eq!(get(&cluster, &a).next_unix_ms, first);
+    assert!(drain(&cluster, &a).is_empty(), "it is not due yet");
+    cluster.advance(120_000);
+    assert_eq!(drain(&cluster, &a), early);
+}
+
+#[test]
+fn schedule_created_under_wrong_clocks_runs_on_time() {
+    for is_restarted in [false, true] {
+        let (cluster, a, b) = before(40, &every(DAY));
+        jump(&cluster, &[0, 1, 2], 8 * HOUR);
+        cluster.advance(4_000);
+        put_with(&cluster, &a, every(DAY), false);
+        cluster.advance(4_000);
+        jump(&cluster, &[0, 1, 2], -8 * HOUR);
+        let c = cluster.daemon(3, EXACT);
+        if is_restarted {
+            // No daemon sees the clocks go back.
+            a.kill();
+            b.kill();
+            c.queues.start_chores();
+        }
+        cluster.advance(30_000);
+        assert_eq!(get(&cluster, &c).runs, 0, "restarted: {is_restarted}");
+        cluster.advance(4_000);
+        assert_eq!(get(&cluster, &c).runs, 1, "restarted: {is_restarted}");
+    }
+}
+
+/// The next occurrence is right, but the chore has its timer from the wrong clocks.
+#[test]
+fn chore_from_wrong_clocks_does_not_delay_an_occurrence() {
+    let (cluster, a, _) = due(false);
+    jump(&cluster, &[0, 1, 2], 8 * HOUR);
+    put(&cluster, &a, false);
+    jump(&cluster, &[0, 1, 2], -8 * HOUR);
+    a.queues.start_chores();
+    cluster.advance(5_000);
+    assert_eq!(get(&cluster, &a).runs, 1);
+}
+
+#[test]
+fn clocks_that_were_behind_repeat_no_past_occurrence() {
+    let (cluster, a, _b) = before(5, &every(DAY));
+    put_with(&cluster, &a, every(DAY), false);
+    cluster.advance(100_000);
+    let right = get(&cluster, &a);
+    assert_eq!(right.runs, 1);
+    jump(&cluster, &[0, 1, 2], -8 * HOUR);
+    cluster.advance(17_000);
+    jump(&cluster, &[0, 1, 2], 8 * HOUR);
+    cluster.advance(6_000);
+    assert_eq!(get(&cluster, &a), right);
+}
+
+#[test]
+fn small_correction_repeats_no_occurrence() {
+    for (interval, seconds) in [(2, 8), (60, 50), (DAY, 50)] {
+        let (cluster, a, _b) = before(1, &every(interval));
+        put_with(&cluster, &a, every(interval), false);
+        cluster.advance(2_500);
+        let mut ids = drain(&cluster, &a);
+        assert!(!ids.is_empty());
+        jump(&cluster, &[0, 1, 2], -seconds);
+        cluster.advance(70_000);
+        ids.extend(drain(&cluster, &a));
+        assert!(ids.is_sorted_by(|a, b| a < b), "{ids:?}");
+    }
+}
+
+/// Daemon b has never reached node 2, so the wrong clock of node 0 is all that it can be sure of.
+#[test]
+fn one_slow_clock_repeats_no_occurrence() {
+    let (cluster, a, _) = due(false);
+    let b = cluster.daemon(3, EXACT);
+    b.link(2, Link::Cut);
+    a.queues.start_chores();
+    cluster.advance(1_000);
+    let right = get(&cluster, &a);
+    a.kill();
+    cluster.nodes.jump(0, -HOUR);
+    b.queues.start_chores();
+    cluster.advance(20_000);
+    assert_eq!(get(&cluster, &b), right);
+}
+
+/// A reply shows the time at which the node sent it, however late it arrives.
+#[test]
+fn late_replies_repeat_no_occurrence() {
+    let result = at_every_message(|calls| {
+        let (cluster, a, b) = due(false);
+        a.pause_after_calls(3 * calls);
+        a.queues.start_chores();
+        cluster.advance(1_500);
+        let was_stopped = a.is_paused();
+        b.queues.start_chores();
+        cluster.advance(130_000);
+        let mut ids = drain(&cluster, &b);
+        a.resume();
+        cluster.advance(10_000);
+        ids.extend(drain(&cluster, &b));
+        (was_stopped, guarantee(ids.len() == 3, "an occurrence did not put one item"))
+    });
+    assert_eq!(result, Ok(()));
+}
+
+// ---- new rules of a time zone
+
+/// A backup stands in for a daemon with other rules: it has stored the occurrences an hour off.
+#[test]
+fn occurrence_by_old_zone_rules_runs_once_at_the_new_time() {
+    for off_ms in [-3_600_000, 3_600_000] {
+        let timing = Timing::cron("0 3 * * *", "Europe/Berlin").expect("it is valid");
+        let (cluster, a, b) = before(4_000, &timing);
+        a.kill();
+        b.kill();
+        let c = cluster.daemon(3, EXACT);
+        let right = put_with(&cluster, &c, timing, false);
+        let due = right.next_unix_ms.expect("it is not paused");
+        let stored = Schedule { next_unix_ms: due.checked_add_signed(off_ms), ..right };
+        let (backups, records) = (backups(&c), vec![BackupRecord::Schedule(name(), stored)]);
+        cluster
+            .ask(&c, |_, deadline| async move { backups.import(records, true, deadline).await })
+            .expect("q nodes answer");
+        c.queues.start_chores();
+        cluster.advance(due - now(&c) - 2_000);
+        assert_eq!(get(&cluster, &c).runs, 0, "{off_ms}");
+        cluster.advance(4_000);
+        assert_eq!(get(&cluster, &c).last_unix_ms, Some(due), "{off_ms}");
+        cluster.advance(3_700_000);
+        assert_eq!(get(&cluster, &c).runs, 1, "{off_ms}");
+    }
 }

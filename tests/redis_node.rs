@@ -210,6 +210,22 @@ async fn cluster_mode_is_refused() {
     assert_eq!(refused(&connection).await, ServerRefusal::ClusterMode);
 }
 
+/// For two seconds after its start, a server in cluster mode reports that it serves no slots.
+#[tokio::test]
+async fn starting_cluster_of_one_shard_is_not_refused() {
+    let mut server = RedisServer::start_with(&["--cluster-enabled", "yes"]);
+    ok(&server, &["CLUSTER", "ADDSLOTSRANGE", "0", "16383"]);
+    ok(&server, &["CLUSTER", "SAVECONFIG"]);
+    server.restart(Data::Wiped);
+    let connection = connect(options(&server.address()));
+    let first = eventually("a verdict", || match connection.node.state() {
+        NodeState::Unreachable(_) => None,
+        verdict => Some(verdict),
+    });
+    let first = first.await;
+    assert!(matches!(first, NodeState::Ready(_)), "{first}");
+}
+
 #[tokio::test]
 async fn server_with_two_addresses_counts_once() {
     let server = RedisServer::start();

@@ -231,12 +231,19 @@ pub(super) async fn inspect(
 }
 
 /// Whether a server in cluster mode is the only one with slots, and has them all. All keys of majorityd
-/// are in one slot, but its scripts also scan for them.
+/// are in one slot, but its scripts also scan for them. A server that does not know yet is unreachable.
 async fn has_all_slots(client: &Client) -> Result<bool, Failure> {
     let cluster = CustomCommand::new_static("CLUSTER", None::<u16>, false);
     let info: String =
         client.custom(cluster, vec!["INFO"]).await.map_err(|error| failure("CLUSTER INFO", &error))?;
     let has = |name, value| info_field(&info, name).as_deref() == Some(value);
+    // For two seconds after its start, a server reports the state `fail`, and some versions no shards.
+    let has_other_shards = !has("cluster_size", "0") && !has("cluster_size", "1");
+    if has("cluster_slots_assigned", "16384") && has("cluster_state", "fail") && !has_other_shards {
+        return Err(unreachable(
+            "it is in cluster mode and does not serve its slots yet (cluster_state:fail)",
+        ));
+    }
     Ok(has("cluster_size", "1") && has("cluster_slots_ok", "16384"))
 }
 

@@ -6,6 +6,7 @@ mod certificates;
 mod support;
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use certificates::{Authority, Signed};
@@ -21,8 +22,11 @@ use majorityd::runtime::system;
 use majorityd::types::ids::{NodeIndex, ProposerId};
 use majorityd::types::token::Ballot;
 use majorityd_sim::conformance::{MEMORY, NodeConnection, accept, ballot, found, founding, lock};
+use support::daemon::beside;
 use support::eventually;
 use support::redis_server::{Data, RedisServer, Reply, ServerTime};
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::{TcpListener, TcpStream};
 
 fn options(address: &str) -> RedisOptions {
     RedisOptions {
@@ -406,6 +410,95 @@ async fn dropped_node_closes_its_connections() {
     eventually("only the last two", || (clients() == 3).then_some(())).await;
     drop(connection);
     eventually("only the one that asks", || (clients() == 1).then_some(())).await;
+}
+
+// ---------------------------------------------------------------------------------------------
+// Refused subscriptions
+
+/// Number of channels with a subscriber.
+fn channels(server: &RedisServer) -> usize {
+    let Reply::Array(channels) = server.command(&["PUBSUB", "CHANNELS"]) else { panic!("PUBSUB") };
+    channels.len()
+}
+
+/// Number of error replies with this code, from `INFO errorstats`.
+fn errors(server: &RedisServer, code: &str) -> u64 {
+    let Reply::Bytes(info) = server.command(&["INFO", "errorstats"]) else { panic!("INFO") };
+    let start = format!("errorstat_{code}:count=");
+    let info = String::from_utf8(info).expect("text");
+    info.lines().find_map(|line| line.strip_prefix(&start)?.parse().ok()).unwrap_or(0)
+}
+
+/// Starts a proxy that misspells SUBSCRIBE while the flag is set, so that every version refuses it.
+async fn misspelling_proxy(server: &RedisServer) -> (String, Arc<AtomicBool>) {
+    let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
+    let address = listener.local_addr().expect("bound").to_string();
+    let (port, misspells) = (server.port(), Arc::new(AtomicBool::new(true)));
+    let flag = misspells.clone();
+    beside(async move {
+        while let Ok((daemon, _)) = listener.accept().await {
+            let redis = TcpStream::connect(("127.0.0.1", port)).await.expect("the server runs");
+            let (mut from_daemon, mut to_daemon) = daemon.into_split();
+            let (mut from_redis, mut to_redis) = redis.into_split();
+            beside(async move { tokio::io::copy(&mut from_redis, &mut to_daemon).await });
+            let flag = flag.clone();
+            beside(async move {
+                let mut buffer = vec![0; 1 << 16];
+                while let Ok(length @ 1..) = from_daemon.read(&mut buffer).await {
+                    if flag.load(Ordering::SeqCst) && buffer.starts_with(b"*2\r\n$9\r\nSUBSCRIBE") {
+                        buffer[8] = b'X';
+                    }
+                    to_redis.write_all(&buffer[..length]).await?;
+                }
+                std::io::Result::Ok(())
+            });
+        }
+    });
+    (address, misspells)
+}
+
+async fn assert_serves(connection: &NodeConnection) {
+    let reply = connection.send(founding(), &[Operation::Read { key: lock("a") }]).await;
+    assert!(matches!(reply, Ok(BatchReply::Done { .. })), "{reply:?}");
+}
+
+#[tokio::test]
+async fn node_serves_without_subscriptions_and_subscribes_later() {
+    let server = server();
+    drop(member(&server).await);
+    let (address, misspells) = misspelling_proxy(&server).await;
+    let connection = connect(options(&address));
+    ready(&connection).await;
+    assert_serves(&connection).await;
+    let handshakes = calls(&server, "script|load");
+    eventually("no subscription", || (channels(&server) == 0).then_some(())).await;
+    misspells.store(false, Ordering::SeqCst);
+    eventually("the daemon's channel", || (channels(&server) == 1).then_some(())).await;
+
+    // The first waiter comes while the server refuses again.
+    misspells.store(true, Ordering::SeqCst);
+    let before = errors(&server, "ERR");
+    connection.node.watch_changes(true);
+    eventually("several attempts", || (errors(&server, "ERR") >= before + 3).then_some(())).await;
+    assert_serves(&connection).await;
+    misspells.store(false, Ordering::SeqCst);
+    eventually("both channels", || (channels(&server) == 2).then_some(())).await;
+    assert_eq!(calls(&server, "script|load"), handshakes, "the connection must stay open");
+}
+
+/// Redis 8.8 refuses SUBSCRIBE when it is full. All versions must pass the rest of the handshake.
+#[tokio::test]
+async fn full_server_is_used() {
+    let server = server();
+    drop(member(&server).await);
+    ok(&server, &["SCRIPT", "FLUSH"]);
+    ok(&server, &["CONFIG", "SET", "maxmemory", "1"]);
+    let connection = connect(options(&server.address()));
+    connection.node.watch_changes(true);
+    ready(&connection).await;
+    assert_serves(&connection).await;
+    ok(&server, &["CONFIG", "SET", "maxmemory", "0"]);
+    eventually("both channels", || (channels(&server) == 2).then_some(())).await;
 }
 
 // ---------------------------------------------------------------------------------------------

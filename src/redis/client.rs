@@ -413,16 +413,31 @@ pub(super) async fn read_plain(
 /// The error code for a script that is not loaded.
 const NOSCRIPT: &str = "NOSCRIPT";
 
-/// Subscribes or unsubscribes. fred considers these commands done once they are sent, and assigns
-/// an error reply to the next command. So a PING follows, and nothing else may run on this
-/// connection.
-pub(super) async fn subscribe(client: &Client, channel: &str, on: bool) -> Result<(), Failure> {
-    let asked = if on { client.subscribe(channel).await } else { client.unsubscribe(channel).await };
-    let answered = match asked {
-        Ok(()) => ping(client).await,
-        Err(error) => Err(error),
+/// Subscribes or unsubscribes. Returns the server's message if it refuses for another reason than a
+/// missing permission, as Redis 8.8 does when it is full.
+///
+/// fred considers these commands done once they are sent. It assigns an error reply to the next
+/// command, or drops it if there is none yet. So a PING follows in the same pipeline, and nothing else
+/// may run on this connection. After a refusal the PING's own reply is left over: the next command has
+/// to wait until fred has dropped that.
+pub(super) async fn subscribe(client: &Client, channel: &str, on: bool) -> Result<Option<String>, Failure> {
+    let answered = async {
+        let both = client.pipeline();
+        if on {
+            both.subscribe(channel).await?
+        } else {
+            both.unsubscribe(channel).await?
+        }
+        both.ping::<()>(None).await?;
+        both.last::<()>().await
     };
-    answered.map_err(|error| failure(if on { "SUBSCRIBE" } else { "UNSUBSCRIBE" }, &error))
+    match answered.await {
+        Ok(()) => Ok(None),
+        // This is the reply to the PING.
+        Err(error) if Storage::of_refusal(error.details()).is_some() => Ok(None),
+        Err(error) if reply_code(&error).is_some() && !is_denied(&error) => Ok(Some(words(&error))),
+        Err(error) => Err(failure(if on { "SUBSCRIBE" } else { "UNSUBSCRIBE" }, &error)),
+    }
 }
 
 /// Checks that the server answers. If it can't save its data or lacks replicas, it refuses even PING,

@@ -14,7 +14,7 @@
 //! There are two connections, one for batches and one for subscriptions, which start and end
 //! together. fred matches replies with commands by their order, but does not count the reply of
 //! SUBSCRIBE. On a shared connection, a refused SUBSCRIBE would shift the replies of all later
-//! batches.
+//! batches. Notifications are only hints, so a node also serves while its server refuses SUBSCRIBE.
 //!
 //! Every call has a timeout that closes the connection, because a server that hangs would block all
 //! later calls. Calls in flight when a connection ends return [`CallError::Lost`].
@@ -167,9 +167,18 @@ struct Established {
     batches: Connected,
     subscriptions: Connected,
     messages: broadcast::Receiver<Message>,
-    watching: bool,
+    subscribed: Subscribed,
     digest: Arc<str>,
     welcome: Welcome,
+}
+
+/// The subscriptions that the server has confirmed.
+#[derive(Default)]
+struct Subscribed {
+    daemon: bool,
+    changes: bool,
+    /// The server refused the latest attempt. The next one follows the next inspection.
+    is_refused: bool,
 }
 
 impl RedisNode {
@@ -382,16 +391,10 @@ impl Shared {
         let subscriptions = client::connect(&self.options).await?;
         // Must come before SUBSCRIBE, or the first messages would be lost.
         let messages = subscriptions.client.message_rx();
-        let watching = self.link().watching;
-        let subscribed = async {
-            client::subscribe(&subscriptions.client, &self.daemon_channel(), true).await?;
-            if watching {
-                client::subscribe(&subscriptions.client, &self.changes_channel(), true).await?;
-            }
-            Ok(())
-        };
-        self.in_time(subscribed).await?;
-        Ok(Established { batches, subscriptions, messages, watching, digest, welcome })
+        let subscribed = Subscribed::default();
+        let mut established = Established { batches, subscriptions, messages, subscribed, digest, welcome };
+        self.subscribe(&mut established).await?;
+        Ok(established)
     }
 
     /// Runs several commands with a common time limit.
@@ -496,19 +499,14 @@ impl Shared {
                     Order::Reset(given_up) if given_up == generation => return Some(self.reason()),
                     // For an earlier connection.
                     Order::Reset(_) => Ok(()),
-                    Order::Watch => self.watch(&mut established).await,
+                    Order::Watch if established.subscribed.is_refused => Ok(()),
+                    Order::Watch => self.subscribe(&mut established).await,
                 },
                 ended = (&mut batches.task).fuse() => Err(end_of(ended)),
                 ended = (&mut subscriptions.task).fuse() => Err(end_of(ended)),
                 () = inspection => {
                     inspection = self.next_inspection();
-                    let inspected = self.in_time(self.inspect(&established.batches.client)).await;
-                    // A firewall may have dropped this connection, which is silent most of the time.
-                    let heard = self.in_time(client::ping(&established.subscriptions.client).map_err(Failure::of)).await;
-                    inspected.and_then(|(_, _, replication_id)| {
-                        self.saw(&established.welcome.run, &replication_id);
-                        heard
-                    })
+                    self.inspect_again(&mut established).await
                 }
                 message = messages.recv().fuse() => {
                     self.hint(message);
@@ -519,6 +517,15 @@ impl Shared {
                 return Some(failure);
             }
         }
+    }
+
+    /// The regular inspection of a connection in use.
+    async fn inspect_again(&self, established: &mut Established) -> Result<(), Failure> {
+        let (_, _, replication_id) = self.in_time(self.inspect(&established.batches.client)).await?;
+        self.saw(&established.welcome.run, &replication_id);
+        // A firewall may have dropped this connection, which is silent most of the time.
+        self.in_time(client::ping(&established.subscriptions.client).map_err(Failure::of)).await?;
+        self.subscribe(established).await
     }
 
     /// Records that the server still has the replication id of its memory, unless it has changed.
@@ -533,15 +540,33 @@ impl Shared {
         clock.sleep_until(clock.now() + self.options.inspect_interval).fuse()
     }
 
-    /// Subscribes to changes or unsubscribes, depending on [`Link::watching`].
-    async fn watch(&self, established: &mut Established) -> Result<(), Failure> {
+    /// Subscribes to this daemon's channel, and to changes while [`Link::watching`] is set, as far as
+    /// that is still to do.
+    async fn subscribe(&self, established: &mut Established) -> Result<(), Failure> {
+        let Established { subscriptions, subscribed, .. } = established;
+        let (node, address) = (self.index.0, &self.address);
         let watching = self.link().watching;
-        if established.watching == watching {
-            return Ok(());
+        let channels = [
+            (self.daemon_channel(), &mut subscribed.daemon, true),
+            (self.changes_channel(), &mut subscribed.changes, watching),
+        ];
+        for (channel, is_on, wanted) in channels {
+            if *is_on == wanted {
+                continue;
+            }
+            let refusal = self.in_time(client::subscribe(&subscriptions.client, &channel, wanted)).await?;
+            if let Some(reason) = refusal {
+                if !std::mem::replace(&mut subscribed.is_refused, true) {
+                    warn!(node, address, reason, "node refuses subscriptions: waiters may be served later");
+                }
+                return Ok(());
+            }
+            *is_on = wanted;
         }
-        established.watching = watching;
-        let channel = self.changes_channel();
-        self.in_time(client::subscribe(&established.subscriptions.client, &channel, watching)).await
+        if std::mem::take(&mut subscribed.is_refused) {
+            info!(node, address, "node has all subscriptions again");
+        }
+        Ok(())
     }
 
     fn hint(&self, message: Result<Message, broadcast::error::RecvError>) {

@@ -10,6 +10,7 @@ use super::serve::{EXIT_CODES, serve};
 use crate::config::Settings;
 use crate::config::validate::NodesFrom;
 use crate::server::NodesKind;
+use crate::telemetry::stderr;
 
 /// The command line of `majorityd dev`.
 #[derive(Debug, Args)]
@@ -48,7 +49,7 @@ impl DevArgs {
         };
         // New nodes have no earlier leases, so there is nothing to wait for.
         settings.cluster.bootstrap = true;
-        let greet = |settings: &Settings| eprintln!("{}", greeting(self.nodes, settings));
+        let greet = |settings: &Settings| stderr::print(greeting(self.nodes, settings) + "\n");
         serve(settings, NodesKind::Embedded(self.nodes), greet).await
     }
 }

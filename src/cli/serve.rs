@@ -9,7 +9,7 @@ use super::output::chain;
 use crate::config::Settings;
 use crate::config::validate::NodesFrom;
 use crate::server::{self, NodesKind, ServeError};
-use crate::telemetry::log;
+use crate::telemetry::{log, stderr};
 
 /// The exit codes in `--help`, shared with `majorityd dev`.
 pub(super) const EXIT_CODES: &str = "\
@@ -49,6 +49,8 @@ impl ServeArgs {
 /// Sets up logging and serves until SIGTERM or SIGINT. Calls `listening` once the ports are open.
 /// Returns the exit code.
 pub(super) async fn serve(settings: Settings, nodes: NodesKind, listening: impl FnOnce(&Settings)) -> u8 {
+    // At the size limit of its file (ulimit -f), a write to the log must fail, not end the process.
+    let _file_too_large = signal(SignalKind::from_raw(rustix::process::Signal::XFSZ.as_raw()));
     let host = rustix::system::uname().nodename().to_string_lossy().into_owned();
     let instance = format!("{host}:{}", settings.grpc.listen.port());
     let telemetry = match log::init(&settings.log, &settings.tracing, &instance) {
@@ -58,8 +60,9 @@ pub(super) async fn serve(settings: Settings, nodes: NodesKind, listening: impl 
             return EXIT_FAILURE;
         }
     };
+    stderr::buffer_panics();
     let code = serve_logged(settings, nodes, listening).await;
-    // Wait until the exporter has flushed. The process ends now, whether that succeeded or not.
+    // Wait for the last spans and log lines. The process ends now, whether that succeeded or not.
     let _ = tokio::task::spawn_blocking(|| telemetry.end()).await;
     code
 }

@@ -15,12 +15,10 @@ use std::time::Duration;
 use opentelemetry::KeyValue;
 use opentelemetry::propagation::{Extractor, TextMapPropagator};
 use opentelemetry::trace::{TraceContextExt, TracerProvider};
-use opentelemetry_otlp::tonic_types::transport::{Certificate, ClientTlsConfig};
-use opentelemetry_otlp::{SpanExporter, WithExportConfig, WithTonicConfig};
 use opentelemetry_sdk::Resource;
 use opentelemetry_sdk::propagation::TraceContextPropagator;
 use opentelemetry_sdk::resource::{EnvResourceDetector, TelemetryResourceDetector};
-use opentelemetry_sdk::trace::{BatchConfigBuilder, BatchSpanProcessor, Sampler, SdkTracerProvider};
+use opentelemetry_sdk::trace::{Sampler, SdkTracerProvider};
 use tracing::Metadata;
 use tracing_opentelemetry::OpenTelemetrySpanExt;
 use tracing_subscriber::filter::{LevelFilter, filter_fn};
@@ -28,7 +26,8 @@ use tracing_subscriber::layer::SubscriberExt;
 use tracing_subscriber::util::SubscriberInitExt;
 use tracing_subscriber::{EnvFilter, Layer};
 
-use crate::client::text;
+use super::collector;
+use super::stderr::{self, BufferedStderr};
 use crate::config::{LogConfig, LogFormat, TracingConfig};
 use crate::types::ids::is_bidi_control;
 
@@ -48,12 +47,6 @@ pub mod field {
     pub const IDENTITY: &str = "identity";
 }
 
-/// Time limit for one export. After it, its spans are dropped.
-const EXPORT_TIMEOUT: Duration = Duration::from_secs(3);
-/// How often finished spans are exported.
-const EXPORT_INTERVAL: Duration = Duration::from_secs(1);
-/// Maximum number of spans that wait for export (a few MiB). Further ones are dropped.
-const SPANS_WAITING_MAX: usize = 4_096;
 /// How long a stopping daemon waits for the export of its last spans.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(3);
 /// Target of spans that are only for traces, so that log filters don't match them.
@@ -74,12 +67,15 @@ pub enum TelemetryError {
     /// The file with the collector's CA certificates has become unreadable.
     #[error("tracing.ca_file can't be read")]
     Authorities(#[source] std::io::Error),
+    /// The system refused another thread.
+    #[error("can't start the thread that writes the log")]
+    Thread(#[source] std::io::Error),
     /// `init` was called twice in this process.
     #[error("logging is already set up")]
     Twice(#[source] Box<dyn std::error::Error + Send + Sync>),
 }
 
-/// Keeps the export of traces running. Call [`Self::end`] before the process exits.
+/// Keeps logs and traces running. Dropping it writes the last log lines, also during a panic.
 #[must_use = "`end` sends the last spans"]
 #[derive(Debug)]
 pub struct Telemetry {
@@ -87,12 +83,19 @@ pub struct Telemetry {
 }
 
 impl Telemetry {
-    /// Exports the last finished spans. Blocks for up to a few seconds, so call it only when
-    /// nothing is served any longer.
+    /// Exports the last finished spans and writes the last log lines. Blocks for up to a few seconds, so
+    /// call it only when nothing is served any longer.
     pub fn end(self) {
-        if let Some(Err(error)) = self.traces.map(|traces| traces.shutdown_with_timeout(FLUSH_TIMEOUT)) {
+        let ended = self.traces.as_ref().map(|traces| traces.shutdown_with_timeout(FLUSH_TIMEOUT));
+        if let Some(Err(error)) = ended {
             tracing::warn!(error = &error as &dyn std::error::Error, "could not export the last traces");
         }
+    }
+}
+
+impl Drop for Telemetry {
+    fn drop(&mut self) {
+        stderr::flush();
     }
 }
 
@@ -123,7 +126,7 @@ pub fn init(log: &LogConfig, traces: &TracingConfig, instance: &str) -> Result<T
             .with_filter(filter_fn(is_exported).with_max_level_hint(LevelFilter::DEBUG))
     });
     let registry = tracing_subscriber::registry().with(exported);
-    let written = tracing_subscriber::fmt::layer().with_writer(|| EscapedLog(std::io::stderr()));
+    let written = tracing_subscriber::fmt::layer().with_writer(|| EscapedLog(BufferedStderr));
     match log.format {
         LogFormat::Text => registry.with(written.with_ansi(colours_wanted()).with_filter(filter)).try_init(),
         LogFormat::Json => {
@@ -131,6 +134,7 @@ pub fn init(log: &LogConfig, traces: &TracingConfig, instance: &str) -> Result<T
         }
     }
     .map_err(|error| TelemetryError::Twice(error.into()))?;
+    stderr::start().map_err(TelemetryError::Thread)?;
     TRACED.store(provider.is_some(), Ordering::Relaxed);
     Ok(Telemetry { traces: provider })
 }
@@ -140,30 +144,16 @@ fn provider(
     traces: &TracingConfig,
     instance: &str,
 ) -> Result<SdkTracerProvider, TelemetryError> {
-    let mut exporter =
-        SpanExporter::builder().with_tonic().with_endpoint(endpoint).with_timeout(EXPORT_TIMEOUT);
-    if endpoint.starts_with("https://") {
-        let trusted = ClientTlsConfig::new();
-        exporter = exporter.with_tls_config(match &traces.ca_file {
-            Some(file) => {
-                let pem = std::fs::read(file).map_err(TelemetryError::Authorities)?;
-                trusted.ca_certificate(Certificate::from_pem(text::normalize(&pem)))
-            }
-            None => trusted.with_enabled_roots(),
-        });
-    }
-    let exporter = exporter.build().map_err(TelemetryError::Endpoint)?;
-    // Exports from its own thread, and drops spans when its queue is full.
-    let batches = BatchConfigBuilder::default()
-        .with_max_queue_size(SPANS_WAITING_MAX)
-        .with_scheduled_delay(EXPORT_INTERVAL)
-        .build();
-    let processor = BatchSpanProcessor::builder(exporter).with_batch_config(batches).build();
+    let authorities = traces.ca_file.as_ref().map(std::fs::read).transpose();
+    let authorities = authorities.map_err(TelemetryError::Authorities)?;
+    let resource = resource(traces, instance);
+    let processor =
+        collector::start(endpoint, authorities.as_deref(), &resource).map_err(TelemetryError::Endpoint)?;
     let without_parent = Sampler::TraceIdRatioBased(traces.sample_ratio.0);
     Ok(SdkTracerProvider::builder()
         .with_span_processor(processor)
         .with_sampler(Sampler::ParentBased(Box::new(without_parent)))
-        .with_resource(resource(traces, instance))
+        .with_resource(resource)
         .build())
 }
 

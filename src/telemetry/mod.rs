@@ -5,5 +5,7 @@
 
 pub mod access;
 pub mod calls;
+pub mod collector;
 pub use majorityd_engine::counters;
 pub mod log;
+pub mod stderr;

@@ -1,6 +1,8 @@
 //! Daemons that are stopped or killed under load: acknowledged calls took effect, refused calls did
 //! not, and clients continue at another daemon with their leases.
 
+mod logs;
+
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;

@@ -1,6 +1,7 @@
 //! Traces that the built binary sends to an OpenTelemetry collector.
 
 use std::collections::BTreeSet;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -32,7 +33,7 @@ const SECRET: &str = "hunter2-in-a-header";
 #[derive(Clone, Default)]
 struct Collector {
     got: Arc<Mutex<Vec<ExportTraceServiceRequest>>>,
-    hangs: bool,
+    hangs: Arc<AtomicBool>,
 }
 
 #[tonic::async_trait]
@@ -41,7 +42,7 @@ impl TraceService for Collector {
         &self,
         request: Request<ExportTraceServiceRequest>,
     ) -> Result<Response<ExportTraceServiceResponse>, Status> {
-        if self.hangs {
+        if self.hangs.load(Ordering::SeqCst) {
             std::future::pending::<()>().await;
         }
         self.got.lock().unwrap().push(request.into_inner());
@@ -352,7 +353,7 @@ async fn shared_round_is_linked_to_all_its_calls() {
 /// Mechanism: spans wait in a limited queue and are sent by a separate thread.
 #[tokio::test]
 async fn hanging_collector_delays_nothing() {
-    let hangs = Collector { hangs: true, ..Collector::default() }.serve().await;
+    let hangs = Collector { hangs: Arc::new(true.into()), ..Collector::default() }.serve().await;
     let servers = servers(3);
     for endpoint in [hangs.as_str(), "http://127.0.0.1:9"] {
         let settings = [("tracing.otlp_endpoint", endpoint)];
@@ -369,4 +370,18 @@ async fn hanging_collector_delays_nothing() {
         daemon.terminate();
         assert_eq!(in_time("the end", daemon.until_ended()).await.code(), Some(0));
     }
+}
+
+#[tokio::test]
+async fn dropped_spans_are_counted_and_reported() {
+    let collector = Collector { hangs: Arc::new(true.into()), ..Collector::default() };
+    let url = collector.clone().serve().await;
+    let (_servers, daemon) = traced_daemon_at(&url, &[("http.listen", "127.0.0.1:0")]).await;
+    let client = daemon.client().await;
+    client.get("orders").await.unwrap();
+    daemon.until_logged(&["can't export traces"]).await;
+    assert!(daemon.metric("majorityd_trace_spans_dropped_total").await.unwrap() > 0.0);
+    collector.hangs.store(false, Ordering::SeqCst);
+    client.get("orders").await.unwrap();
+    daemon.until_logged(&["dropped spans", "\"dropped\":"]).await;
 }

@@ -12,6 +12,8 @@ use majorityd::proto::v1::acquire_response::Outcome;
 use majorityd::proto::v1::lock_service_client::LockServiceClient;
 use rustix::process::{Pid, Signal, kill_process};
 use tempfile::TempDir;
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::net::TcpStream;
 use tonic::transport::{Channel, Endpoint};
 use tonic::{Request, Status, Streaming};
 use tonic_health::pb::health_check_response::ServingStatus;
@@ -81,6 +83,8 @@ pub struct DaemonProcess {
     child: Child,
     /// Address of the gRPC port.
     pub address: SocketAddr,
+    /// Address of the operators' port, if the log can't tell.
+    http: Option<SocketAddr>,
     dir: TempDir,
 }
 
@@ -142,7 +146,7 @@ impl DaemonProcess {
         }
         command.env("STATE_DIRECTORY", dir.path()).envs(environment.iter().copied());
         let child = command.spawn().expect("the daemon was built");
-        let mut daemon = Self { child, address: SocketAddr::from(([127, 0, 0, 1], 0)), dir };
+        let mut daemon = Self { child, address: SocketAddr::from(([127, 0, 0, 1], 0)), http: None, dir };
         daemon.address = seen("the daemon's address in its log", || {
             let ended = daemon.child.try_wait().expect("a child can be asked");
             assert!(ended.is_none(), "the daemon ended: {ended:?}");
@@ -155,6 +159,50 @@ impl DaemonProcess {
         })
         .await;
         daemon
+    }
+
+    /// Starts `majorityd dev` through `command` with this log, and waits until it serves.
+    pub async fn dev(mut command: Command, filter: &str, log: Stdio) -> Self {
+        let free = [(); 2].map(|()| std::net::TcpListener::bind("127.0.0.1:0").expect("a free port"));
+        let [address, http] = free.map(|listener| listener.local_addr().expect("it is bound"));
+        command.args(["dev", "--listen", &address.to_string(), "--set", &format!("http.listen={http}")]);
+        let child = command.args(["--log-filter", filter]).stderr(log).spawn().expect("the daemon was built");
+        let daemon =
+            Self { child, address, http: Some(http), dir: tempfile::tempdir().expect("a directory") };
+        seen("the daemon's port", || async { TcpStream::connect(http).await.ok() }).await;
+        seen("a ready daemon", || async {
+            daemon.page("/readyz").await.starts_with("HTTP/1.1 200").then_some(())
+        })
+        .await;
+        daemon
+    }
+
+    /// The answer of the operators' port, with its head. Needs the setting `http.listen`.
+    pub async fn page(&self, path: &str) -> String {
+        let logged = || {
+            let log = self.log();
+            let line = log.lines().find(|line| line.contains("serving operators over HTTP"))?;
+            serde_json::from_str::<serde_json::Value>(line).ok()?["listen"].as_str()?.parse().ok()
+        };
+        let http = seen("the operators' port", || async { self.http.or_else(logged) }).await;
+        let mut stream = TcpStream::connect(http).await.expect("the daemon listens");
+        let request = format!("GET {path} HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n");
+        stream.write_all(request.as_bytes()).await.expect("the request is sent");
+        let mut answer = String::new();
+        in_time(path, stream.read_to_string(&mut answer)).await.expect("an answer");
+        answer
+    }
+
+    /// The value of a metric, given with all its labels.
+    pub async fn metric(&self, sample: &str) -> Option<f64> {
+        let page = self.page("/metrics").await;
+        page.lines().find_map(|line| line.strip_prefix(sample)?.strip_prefix(' ')?.parse().ok())
+    }
+
+    /// Waits until a metric has this value.
+    pub async fn until_metric(&self, sample: &str, value: f64) {
+        let has_value = || async { (self.metric(sample).await == Some(value)).then_some(()) };
+        seen(&format!("{sample} {value}"), has_value).await;
     }
 
     /// URL of the gRPC port.
@@ -228,6 +276,11 @@ impl DaemonProcess {
     /// Asks the process to stop (SIGTERM).
     pub fn terminate(&self) {
         kill_process(Pid::from_child(&self.child), Signal::TERM).expect("an own child can be signalled");
+    }
+
+    /// Asks the process to read its files again (SIGHUP).
+    pub fn hang_up(&self) {
+        kill_process(Pid::from_child(&self.child), Signal::HUP).expect("an own child can be signalled");
     }
 
     /// Waits until the process has ended.

@@ -9,6 +9,7 @@ use crate::telemetry::calls::{CallMeter, MethodMeter};
 use crate::telemetry::counters::{
     ChangeOutcomes, Kinds, LeaseMeter, LockMeter, MaintenanceMeter, Meter, QueueMeter, Waits,
 };
+use crate::telemetry::{collector, stderr};
 
 pub(super) fn write(page: &mut Page<'_>, sources: &MetricSources) -> fmt::Result {
     let meter = &sources.cluster.meter;
@@ -23,7 +24,15 @@ pub(super) fn write(page: &mut Page<'_>, sources: &MetricSources) -> fmt::Result
     write_workflows(page, &meter.queues)?;
     let written = [("item", sources.queues.writes_bytes()), ("key", sources.keys.writes_bytes())];
     write_budgets(page, written)?;
-    write_maintenance(page, &meter.maintenance)
+    write_maintenance(page, &meter.maintenance)?;
+    write_dropped(page)
+}
+
+fn write_dropped(page: &mut Page<'_>) -> fmt::Result {
+    let help = "Log lines that were dropped because stderr was not read, or could not be written.";
+    page.counter("majorityd_log_lines_dropped", help, stderr::dropped_lines())?;
+    let help = "Spans that were dropped because the collector failed, or was too slow.";
+    page.counter("majorityd_trace_spans_dropped", help, collector::dropped_spans())
 }
 
 fn write_calls(page: &mut Page<'_>, calls: &CallMeter, limits: PublishedLimits) -> fmt::Result {

@@ -5,9 +5,12 @@
 //! The daemon reports ready when a quorum can serve or it waits for `majorityd cluster bootstrap`, and
 //! otherwise after [`START_PATIENCE`]: the missing servers don't come back if systemd kills and
 //! restarts the daemon. The reports are sent from the runtime that serves calls, so a daemon that
-//! hangs misses its watchdog.
+//! hangs misses its watchdog. `sd_notify::notify` would block that runtime while the manager does not
+//! read, so the socket here is non-blocking.
 
 use std::convert::Infallible;
+use std::io;
+use std::os::unix::net::UnixDatagram;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -119,7 +122,7 @@ pub(super) async fn report<T: Send + Sync>(
         let state = DaemonState::new(observer.status(), *stopping.borrow_and_update());
         serving.mark_unchanged();
         let now = clock.now();
-        send(&reporter.due(&schedule, state, now));
+        warn_if_failed(send(&reporter.due(&schedule, state, now)).await);
         let next_check = clock.sleep_until(reporter.next_check(&schedule, now));
         let changed = future::select(changed(&mut serving), changed(&mut stopping));
         future::select(changed, next_check).await;
@@ -131,7 +134,9 @@ pub(super) async fn report<T: Send + Sync>(
 pub(super) fn report_stopping() {
     let status = Notice::Status(STOPPING.to_owned());
     if std::env::var_os("NOTIFY_SOCKET").is_some() {
-        send(&[Notice::Stopping, status]);
+        warn_if_failed(
+            connect().and_then(|socket| socket.send(&message(&[Notice::Stopping, status]))).map(drop),
+        );
     }
 }
 
@@ -145,20 +150,33 @@ fn changed<T: Send + Sync>(value: &mut watch::Receiver<T>) -> BoxFuture<'_, ()> 
     .boxed()
 }
 
-fn send(notices: &[Notice]) {
-    if notices.is_empty() {
-        return;
+/// Waits until the service manager has room for the message.
+async fn send(notices: &[Notice]) -> io::Result<()> {
+    if !notices.is_empty() {
+        tokio::net::UnixDatagram::from_std(connect()?)?.send(&message(notices)).await?;
     }
-    let states: Vec<NotifyState<'_>> = notices
-        .iter()
-        .map(|notice| match notice {
-            Notice::Ready => NotifyState::Ready,
-            Notice::Stopping => NotifyState::Stopping,
-            Notice::Status(text) => NotifyState::Status(text),
-            Notice::Alive => NotifyState::Watchdog,
-        })
-        .collect();
-    if let Err(error) = sd_notify::notify(&states) {
+    Ok(())
+}
+
+fn connect() -> io::Result<UnixDatagram> {
+    let socket = UnixDatagram::unbound()?;
+    socket.set_nonblocking(true)?;
+    socket.connect(std::env::var_os("NOTIFY_SOCKET").unwrap_or_default())?;
+    Ok(socket)
+}
+
+fn message(notices: &[Notice]) -> Vec<u8> {
+    let states = notices.iter().map(|notice| match notice {
+        Notice::Ready => NotifyState::Ready,
+        Notice::Stopping => NotifyState::Stopping,
+        Notice::Status(text) => NotifyState::Status(text),
+        Notice::Alive => NotifyState::Watchdog,
+    });
+    states.map(|state| format!("{state}\n")).collect::<String>().into_bytes()
+}
+
+fn warn_if_failed(sent: io::Result<()>) {
+    if let Err(error) = sent {
         tracing::warn!(error = &error as &dyn std::error::Error, "could not notify the service manager");
     }
 }

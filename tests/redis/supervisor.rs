@@ -6,6 +6,8 @@ use std::time::Duration;
 
 use crate::support::daemon::{DaemonProcess, addresses, in_time, pause, servers};
 
+const PATIENT: Duration = Duration::from_secs(30);
+
 /// The socket that `NOTIFY_SOCKET` names.
 struct Manager {
     socket: UnixDatagram,
@@ -114,6 +116,28 @@ async fn missing_systemd_socket_is_harmless() {
     let mut daemon = DaemonProcess::start_under(&addresses(&servers), &[], &gone).await;
     daemon.until_logged(&["could not notify the service manager"]).await;
     daemon.until_health(tonic_health::pb::health_check_response::ServingStatus::Serving).await;
+    daemon.terminate();
+    assert_eq!(daemon.until_ended().await.code(), Some(0));
+}
+
+#[tokio::test]
+async fn manager_that_does_not_read_stops_no_call() {
+    let (servers, mut manager) = (servers(1), Manager::new());
+    let fill = || {
+        let socket = UnixDatagram::unbound().unwrap();
+        socket.set_nonblocking(true).unwrap();
+        socket.send_to(b"WATCHDOG=1", manager.dir.path().join("notify"))
+    };
+    while fill().is_ok() {}
+    let mut daemon = manager.daemon(&addresses(&servers)).await;
+    let call = async { daemon.client().await.must_acquire("x", "a", PATIENT, PATIENT).await };
+    in_time("a lock", call).await;
+    in_time("READY=1", async {
+        while !manager.news().contains(&"READY=1".to_owned()) {
+            pause(Duration::from_millis(20)).await;
+        }
+    })
+    .await;
     daemon.terminate();
     assert_eq!(daemon.until_ended().await.code(), Some(0));
 }

@@ -20,7 +20,8 @@ pub mod earlier_json;
 pub mod elect;
 pub mod exit_code;
 pub mod failure;
-pub mod input;
+pub mod hangup;
+mod input;
 pub mod kv;
 pub mod leased_command;
 pub mod lock;
@@ -156,6 +157,7 @@ pub enum Command {
 
 /// Runs the binary with the arguments of this process.
 pub fn main() -> ExitCode {
+    hangup::hold_back(std::env::args_os().nth(1).as_deref());
     let mut arguments = std::env::args_os();
     ExitCode::from(match arguments.next() {
         Some(name) if name == watchdog::WATCHDOG => watchdog::run(arguments.next().as_deref()),

@@ -5,6 +5,7 @@ use tokio::signal::unix::{SignalKind, signal};
 
 use super::config_flags::{ConfigFlags, ignored_variables, print_problems};
 use super::exit_code::{EXIT_CONFIG, EXIT_FAILURE, EXIT_OK};
+use super::hangup;
 use super::output::chain;
 use crate::config::Settings;
 use crate::config::validate::NodesFrom;
@@ -98,6 +99,7 @@ fn advice(error: &ServeError) -> Option<&'static str> {
 /// Completes at the first SIGTERM or SIGINT. Signals are caught from the moment this function
 /// returns.
 fn shutdown_signal() -> std::io::Result<impl Future<Output = ()> + Send + 'static> {
+    hangup::catch()?;
     let mut terminate = signal(SignalKind::terminate())?;
     let mut interrupt = signal(SignalKind::interrupt())?;
     Ok(async move {

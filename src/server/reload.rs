@@ -58,6 +58,8 @@ pub async fn start(
     runtime: &Runtime,
     calls: &Arc<CallMeter>,
 ) -> Result<LiveFiles, BadFiles> {
+    // Before the first read, so that no signal after it is missed.
+    let hangup = signal(SignalKind::hangup()).ok();
     let mut live = LiveFiles { tls: None, access: None };
     let mut watched: Vec<Box<dyn Watched>> = Vec::new();
     if let Some((paths, parse)) = certificate(&settings.grpc.tls, runtime.clock.clone(), calls.clone()) {
@@ -71,15 +73,16 @@ pub async fn start(
         live.access = Some(receiver);
         watched.push(Box::new(files));
     }
-    if !watched.is_empty() {
-        runtime.spawner.spawn(reload_on_change(watched, runtime.clock.clone()).boxed());
-    }
+    runtime.spawner.spawn(reload_on_change(watched, hangup, runtime.clock.clone()).boxed());
     Ok(live)
 }
 
 /// Runs until the daemon's runtime stops.
-async fn reload_on_change(mut watched: Vec<Box<dyn Watched>>, clock: Arc<dyn Clock>) {
-    let mut hangup = signal(SignalKind::hangup()).ok();
+async fn reload_on_change(
+    mut watched: Vec<Box<dyn Watched>>,
+    mut hangup: Option<Signal>,
+    clock: Arc<dyn Clock>,
+) {
     loop {
         let pause = clock.sleep_until(clock.now() + READ_INTERVAL);
         let forced = {

@@ -1,6 +1,7 @@
 //! Daemons that are stopped or killed under load: acknowledged calls took effect, refused calls did
 //! not, and clients continue at another daemon with their leases.
 
+mod hangup;
 mod logs;
 
 use std::sync::Arc;

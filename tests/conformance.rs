@@ -49,6 +49,7 @@ impl Subject for RedisSubject {
                 password: None,
                 ca_file: None,
                 client_pair: None,
+                live: Default::default(),
                 connect_timeout: Duration::from_secs(10),
                 call_timeout: Duration::from_secs(10),
                 reconnect_delay_max: Duration::from_millis(100),

@@ -35,6 +35,7 @@ fn options(address: &str) -> RedisOptions {
         password: None,
         ca_file: None,
         client_pair: None,
+        live: Default::default(),
         connect_timeout: Duration::from_secs(5),
         call_timeout: Duration::from_secs(5),
         reconnect_delay_max: Duration::from_millis(100),

@@ -254,12 +254,13 @@ groups:
           runbook_url: docs/guides/operations.md#majoritydnodequeuesaturated
 
       - alert: MajoritydCertificateExpires
-        expr: majorityd_tls_certificate_expiry_seconds - time() < 14 * 86400
+        # Daemons of earlier versions have only the second metric.
+        expr: (majorityd_certificate_expiry_seconds or ignoring (what) majorityd_tls_certificate_expiry_seconds) - time() < 14 * 86400
         for: 1h
         labels:
           severity: warning
         annotations:
-          summary: "The server certificate of {{ $labels.instance }} expires in {{ $value | humanizeDuration }}"
+          summary: "A certificate of {{ $labels.instance }} {{ $labels.what }} expires in {{ $value | humanizeDuration }}"
           runbook_url: docs/guides/operations.md#majoritydcertificateexpires
 
       - alert: MajoritydReloadFails

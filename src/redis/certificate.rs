@@ -1,5 +1,5 @@
-//! Reads when a server's TLS certificate expires, for `majorityd check`. Opens its own connection,
-//! because fred does not expose the certificate.
+//! Reads when a server's TLS certificate expires. Opens its own connection, because fred does not
+//! expose the certificate.
 
 use std::sync::Arc;
 

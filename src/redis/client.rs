@@ -18,6 +18,7 @@ use fred::types::{ConnectHandle, CustomCommand, InfoKind, RespVersion, Value};
 use futures::{FutureExt, TryFutureExt, future};
 use tokio::net::TcpStream;
 
+use super::credentials::TlsFiles;
 use super::options::RedisOptions;
 use crate::config::NodeServer;
 use crate::node::earlier::EARLIER_NODE_KEY;
@@ -83,10 +84,11 @@ fn build(options: &RedisOptions, answering: Option<IpAddr>) -> Result<Client, Fa
         }
         NodeServer::Unix { path } => ServerConfig::Unix { path: path.clone() },
     };
+    let reloaded = options.live.password.as_ref().map(|password| password.borrow().clone());
     let config = Config {
         fail_fast: true,
         username: options.username.as_deref().map(inline),
-        password: options.password.as_ref().map(|password| inline(password.expose())),
+        password: reloaded.as_deref().or(options.password.as_ref()).map(|password| inline(password.expose())),
         server,
         version: RespVersion::RESP3,
         database: (address.database != 0).then_some(address.database),
@@ -151,33 +153,38 @@ fn trust(options: &RedisOptions) -> Result<TlsConnector, Failure> {
     tls_config(options).map(TlsConnector::from)
 }
 
-/// The TLS configuration for a server. Files are read for each connection, so changes apply to new
-/// connections.
+/// The TLS configuration for a new connection to a server.
 pub(super) fn tls_config(options: &RedisOptions) -> Result<ClientConfig, Failure> {
-    let roots = match &options.ca_file {
-        Some(file) => {
-            let unfit = |rule: &str| unreachable(&format!("CA file {}: {rule}", file.display()));
-            let text = std::fs::read(file).map_err(|error| unfit(&error.to_string()))?;
-            tls::roots(&text).map_err(|error| unfit(&error.rule))?
-        }
-        None => {
-            let mut roots = RootCertStore::empty();
-            roots.add_parsable_certificates(load_native_certs().certs);
-            roots
-        }
+    let files = match &options.live.tls {
+        Some(reloaded) => reloaded.borrow().clone(),
+        None => Arc::new(read_tls_files(options)?),
     };
+    let roots = files.roots.clone().unwrap_or_else(|| {
+        let mut roots = RootCertStore::empty();
+        roots.add_parsable_certificates(load_native_certs().certs);
+        roots
+    });
     let provider = Arc::new(crypto::ring::default_provider());
     let config = ClientConfig::builder_with_provider(provider)
         .with_safe_default_protocol_versions()
         .map_err(|error| unreachable(&error.to_string()))?
         .with_root_certificates(roots);
-    Ok(match &options.client_pair {
-        Some((certificate, key)) => {
-            let tls::Pair { chain, key } = client_pair(certificate, key)?;
-            config.with_client_auth_cert(chain, key).map_err(|error| unreachable(&error.to_string()))?
-        }
+    Ok(match &files.pair {
+        Some(tls::Pair { chain, key }) => config
+            .with_client_auth_cert(chain.clone(), key.clone_key())
+            .map_err(|error| unreachable(&error.to_string()))?,
         None => config.with_no_client_auth(),
     })
+}
+
+fn read_tls_files(options: &RedisOptions) -> Result<TlsFiles, Failure> {
+    let roots = options.ca_file.as_ref().map(|file| {
+        let unfit = |rule: &str| unreachable(&format!("CA file {}: {rule}", file.display()));
+        let text = std::fs::read(file).map_err(|error| unfit(&error.to_string()))?;
+        tls::roots(&text).map_err(|error| unfit(&error.rule))
+    });
+    let pair = options.client_pair.as_ref().map(|(certificate, key)| client_pair(certificate, key));
+    Ok(TlsFiles { roots: roots.transpose()?, pair: pair.transpose()? })
 }
 
 fn client_pair(certificate: &Path, key: &Path) -> Result<tls::Pair, Failure> {

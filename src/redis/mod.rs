@@ -21,6 +21,7 @@
 
 mod certificate;
 mod client;
+mod credentials;
 mod options;
 pub mod probe;
 pub mod raw;
@@ -39,6 +40,7 @@ use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::broadcast;
 use tracing::{debug, info, warn};
 
+pub use self::credentials::{LiveCredentials, TlsFiles};
 pub use self::options::RedisOptions;
 
 use self::client::{Connected, Failure};

@@ -3,6 +3,7 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
+use super::credentials::LiveCredentials;
 use crate::config::{NodeAddress, Secret};
 
 /// How to reach and monitor one server.
@@ -18,6 +19,8 @@ pub struct RedisOptions {
     pub ca_file: Option<PathBuf>,
     /// Client certificate with its chain, and private key (PEM files), for `rediss://`.
     pub client_pair: Option<(PathBuf, PathBuf)>,
+    /// Reloaded files. They take the place of `password`, `ca_file` and `client_pair`.
+    pub live: LiveCredentials,
     /// Time limit for connecting.
     pub connect_timeout: Duration,
     /// Time limit for a reply. After it, the connection is closed, because a server that hangs

@@ -65,6 +65,24 @@ pub async fn probe(
     probe
 }
 
+/// The result of a trial connection.
+pub struct Login {
+    /// Why it failed.
+    pub failure: Option<String>,
+    /// When the server's certificate expires, if that could be read.
+    pub certificate_expiry_unix_s: Option<u64>,
+}
+
+/// Tries a new connection with the current password and certificates.
+pub async fn login(options: &RedisOptions, runtime: &Runtime) -> Login {
+    let failure = client::connect(options).await.err().map(|failure| match failure {
+        Failure::Refused(refusal) => refusal.to_string(),
+        Failure::Unreachable(reason) => reason.to_string(),
+    });
+    let certificate_expiry_unix_s = in_time(options, runtime, certificate::expiry(options)).await.flatten();
+    Login { failure, certificate_expiry_unix_s }
+}
+
 /// Reads what a server has of majorityd.
 ///
 /// # Errors

@@ -211,6 +211,23 @@ fn expiry(chain: &[CertificateDer<'_>]) -> Result<u64, String> {
     Ok(first)
 }
 
+/// When the first certificate of a chain (PEM) expires, in Unix seconds.
+pub fn chain_expiry(pem: &[u8]) -> Option<u64> {
+    expiries(pem).into_iter().min()
+}
+
+/// When the next of these CAs (PEM) expires, or the last one did, in Unix seconds. Bundles often keep
+/// CAs that have expired long ago.
+pub fn authorities_expiry(pem: &[u8], now_unix_s: u64) -> Option<u64> {
+    let all = expiries(pem).into_iter();
+    all.clone().filter(|expiry| *expiry > now_unix_s).min().or(all.max())
+}
+
+fn expiries(pem: &[u8]) -> Vec<u64> {
+    let certificates = majorityd_client::tls::certificates(pem).unwrap_or_default();
+    certificates.iter().filter_map(|certificate| expiry(std::slice::from_ref(certificate)).ok()).collect()
+}
+
 fn parse(certificate: &CertificateDer<'_>) -> Result<Certificate, x509_cert::der::Error> {
     Certificate::from_der(certificate)
 }
@@ -264,6 +281,19 @@ mod tests {
         assert_eq!(made.config.send_tls13_tickets, 0);
         // rcgen's default expiry.
         assert_eq!(made.expires_unix_s, 67_090_118_400);
+    }
+
+    #[test]
+    fn expired_authorities_count_only_if_no_other_is_left() {
+        let until = |year| {
+            let mut asked = rcgen::CertificateParams::default();
+            asked.not_after = rcgen::date_time_ymd(year, 1, 1);
+            asked.self_signed(&rcgen::KeyPair::generate().unwrap()).unwrap().pem()
+        };
+        let (bundle, first, second) = (until(2030) + &until(2020), 1_577_836_800, 1_893_456_000);
+        let found = [0, first, second].map(|now| authorities_expiry(bundle.as_bytes(), now));
+        assert_eq!(found, [first, second, second].map(Some));
+        assert_eq!(chain_expiry(bundle.as_bytes()), Some(first));
     }
 
     #[test]

@@ -1,6 +1,7 @@
 //! Runs `majorityd check`: connects to every server and inspects it without changing anything.
 
 use std::collections::BTreeMap;
+use std::path::PathBuf;
 use std::sync::Arc;
 
 use crate::config::Settings;
@@ -15,6 +16,8 @@ use crate::node::{DaemonIdentity, KnownCluster, NodeState};
 use crate::redis::RedisOptions;
 use crate::redis::probe::{Probe, probe};
 use crate::runtime::system;
+use crate::security::tls;
+use crate::telemetry::access::Certificate;
 use crate::types::ids::{NodeIndex, ProposerId};
 use crate::types::quorum::ClusterSize;
 
@@ -127,6 +130,7 @@ pub async fn check(settings: &Settings) -> CheckReport {
     report.findings.extend(findings::versions(&versions));
     report.findings.extend(findings::open_files(super::open_files::raise_open_files(), settings));
     report.findings.extend(findings::bootstrap(is_founded(&judgement), settings));
+    report.findings.extend(of_certificate_files(settings, runtime.clock.wall_unix_ms() / 1_000));
     // A stable sort: findings of the same severity stay ordered by node.
     report.findings.sort_by_key(|finding| finding.severity);
     report
@@ -145,6 +149,23 @@ fn of_probe(node: NodeIndex, address: &str, probe: &Probe, settings: &Settings) 
         NodeState::Unreachable(reason) => return vec![findings::unreachable(node, address, reason)],
     };
     state.into_iter().chain(findings::surveyed(node, &probe.survey, settings)).collect()
+}
+
+fn of_certificate_files(settings: &Settings, now_s: u64) -> Vec<Finding> {
+    let read = |file: &Option<PathBuf>| std::fs::read(file.as_ref()?).ok();
+    let chain = |file| tls::chain_expiry(&read(file)?);
+    let authorities = |file| tls::authorities_expiry(&read(file)?, now_s);
+    let expiries = [
+        (Certificate::Server, chain(&settings.grpc.tls.cert_file)),
+        (Certificate::ClientCa, authorities(&settings.grpc.tls.client_ca_file)),
+        (Certificate::NodesClient, chain(&settings.nodes.tls.cert_file)),
+        (Certificate::NodesCa, authorities(&settings.nodes.tls.ca_file)),
+        (Certificate::TracingCa, authorities(&settings.tracing.ca_file)),
+    ];
+    let finding = |(certificate, expiry): (Certificate, Option<u64>)| {
+        findings::certificate_file(&certificate.to_string(), expiry?.saturating_sub(now_s))
+    };
+    expiries.into_iter().filter_map(finding).collect()
 }
 
 /// What daemons have reported to the servers.

@@ -12,7 +12,7 @@ use crate::config::{NodeAddress, NodeServer, Settings};
 use crate::node::connector::{Connector, ServerContent};
 use crate::node::{DaemonIdentity, HintSink, Node};
 use crate::redis::raw::RawServer;
-use crate::redis::{RedisNode, RedisOptions, ServerRuns, probe};
+use crate::redis::{LiveCredentials, RedisNode, RedisOptions, ServerRuns, probe};
 use crate::runtime::Runtime;
 use crate::types::ids::{NodeIndex, is_control};
 
@@ -35,6 +35,17 @@ impl RedisConnector {
             hints,
             runtime: runtime.clone(),
         }
+    }
+
+    /// Makes new connections use the reloaded files. An address with credentials keeps its own.
+    pub(super) fn with(mut self, live: &LiveCredentials) -> Self {
+        for options in &mut self.configured {
+            options.live = live.clone();
+            if options.address.username.is_some() || options.address.password.is_some() {
+                options.live.password = None;
+            }
+        }
+        self
     }
 
     /// The nodes for the configured addresses.
@@ -122,6 +133,16 @@ mod tests {
         let mut settings = Settings::default();
         settings.nodes.addresses = vec![NodeAddress::parse(address).unwrap()];
         RedisConnector::new(&settings, Arc::new(|_, _| {}), &system::runtime())
+    }
+
+    #[tokio::test]
+    async fn password_file_does_not_replace_the_password_of_an_address() {
+        let (_, password) = tokio::sync::watch::channel(Arc::new(crate::config::Secret::new("new")));
+        let live = LiveCredentials { password: Some(password), tls: None };
+        for (address, is_reloaded) in [("redis://a", true), ("redis://:own@a", false)] {
+            let added = connector(address).with(&live).options("b:6379").unwrap();
+            assert_eq!(added.live.password.is_some(), is_reloaded, "{address}");
+        }
     }
 
     #[tokio::test]

@@ -20,6 +20,7 @@ use crate::node::connector::Connector;
 use crate::node::embedded::{EmbeddedNode, EmbeddedServer};
 use crate::node::{DaemonIdentity, HintSink, KnownCluster, Node};
 use crate::queue::Queues;
+use crate::redis::LiveCredentials;
 use crate::runtime::Runtime;
 use crate::types::ids::{NodeIndex, ProposerId};
 use crate::types::level::Level;
@@ -103,17 +104,18 @@ impl Daemon {
     /// # Errors
     /// See [`Daemon::start`].
     pub fn on_redis(settings: &Settings, runtime: &Runtime) -> Result<Self, InvalidSize> {
-        Self::on_redis_noting(settings, runtime, None)
+        Self::on_redis_noting(settings, runtime, None, &LiveCredentials::default())
     }
 
-    /// The same, for a daemon that keeps a note of its cluster in a file.
+    /// The same, for a daemon that keeps a note of its cluster in a file, and reloads its credentials.
     pub(super) fn on_redis_noting(
         settings: &Settings,
         runtime: &Runtime,
         note: Option<NoteFile>,
+        credentials: &LiveCredentials,
     ) -> Result<Self, InvalidSize> {
         Self::start_with(settings, runtime, settings.nodes.addresses.len(), note, |identity, hints| {
-            let connector = RedisConnector::new(settings, hints, runtime);
+            let connector = RedisConnector::new(settings, hints, runtime).with(credentials);
             (connector.configured_nodes(identity), Some(Arc::new(connector)))
         })
     }

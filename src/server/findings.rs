@@ -81,7 +81,7 @@ pub enum FindingKind {
     Memory,
     /// The server has replicas.
     Replicas,
-    /// The server's certificate expires soon.
+    /// A certificate expires soon.
     Certificate,
     /// The server's clock is wrong.
     #[serde(rename = "clock")]
@@ -389,6 +389,19 @@ fn certificate(node: NodeIndex, survey: &Survey) -> Option<Finding> {
     );
     let advice = "renew it (CONFIG SET tls-cert-file loads the new one without a restart)";
     Some(Finding::of(node, Severity::Warning, FindingKind::Certificate, found, advice))
+}
+
+/// The finding for a certificate in the file of a setting. A note, because a warning would change the
+/// exit code for good where certificates are renewed every few days.
+pub(super) fn certificate_file(setting: &str, left_s: u64) -> Option<Finding> {
+    let (days, hours) = (left_s / 86_400, left_s / 3_600 % 24);
+    let found = match left_s {
+        0 => format!("{setting} has a certificate that has expired"),
+        _ => format!("{setting} has a certificate that expires in {days} days and {hours} hours"),
+    };
+    let advice = "replace the file; running daemons load it within seconds";
+    (days < CERTIFICATE_DAYS.unsigned_abs())
+        .then(|| Finding::overall(Severity::Note, FindingKind::Certificate, found, advice))
 }
 
 fn clock(node: NodeIndex, survey: &Survey) -> Option<Finding> {

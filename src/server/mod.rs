@@ -9,8 +9,10 @@ pub mod adoption;
 pub mod check;
 mod connector;
 mod daemon;
+mod expiry;
 pub mod findings;
 mod hints;
+mod logins;
 pub mod migration;
 mod note_file;
 pub mod open_files;
@@ -123,7 +125,7 @@ pub async fn run(
     let daemon = match nodes {
         NodesKind::Redis => {
             let note = NoteFile::of(&settings, |name| std::env::var_os(name));
-            Daemon::on_redis_noting(&settings, &runtime, note)?
+            Daemon::on_redis_noting(&settings, &runtime, note, &live_files.nodes)?
         }
         NodesKind::Embedded(count) => {
             Daemon::on_embedded(&settings, &runtime, &embedded_servers(count, &runtime))?
@@ -151,6 +153,8 @@ pub async fn run(
     if let Some(listen) = settings.http.listen {
         tracing::info!(%listen, "serving operators over HTTP");
     }
+    let (observer, meter) = (daemon.observer.clone(), calls.clone());
+    let logins = logins::try_regularly(&settings, live_files.nodes, &observer, &meter.access, &runtime);
     let services = grpc::Services {
         locks: daemon.locks.clone(),
         queues: daemon.queues.clone(),
@@ -168,6 +172,7 @@ pub async fn run(
         served = grpc::serve(services, tcp, unix, shutdown) => served?,
         never = serve_http(console, http) => match never {},
         never = reports => match never {},
+        never = logins => match never {},
     }
 
     let until = runtime.clock.now() + CLEANUP_TIMEOUT;

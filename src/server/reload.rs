@@ -1,4 +1,4 @@
-//! Reloads the TLS files and the access rules while the daemon runs.
+//! Reloads certificates, the password file and the access rules while the daemon runs.
 //!
 //! One task reads the files every second and on SIGHUP. New content is used once two reads in a row
 //! have found it, because a file may be half written, or the key may follow its certificate a
@@ -17,21 +17,22 @@ use tokio::io::AsyncReadExt;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::sync::watch;
 
+use super::expiry::ExpiryWarnings;
 use crate::client::text;
-use crate::config::{ClientAuth, GrpcTlsConfig, Settings};
+use crate::config::{ClientAuth, GrpcTlsConfig, NodesConfig, NodesTlsConfig, Secret, Settings};
+use crate::redis::{LiveCredentials, TlsFiles};
 use crate::runtime::{Clock, Runtime};
 use crate::security::access::Rules;
 use crate::security::tls;
-use crate::telemetry::access::FileMeter;
+use crate::telemetry::access::{Certificate, FileMeter};
 use crate::telemetry::calls::CallMeter;
+use crate::telemetry::collector;
 
 /// How often the files are read. They have a few KiB.
 const READ_INTERVAL: Duration = Duration::from_secs(1);
 /// Only so much of a file is read. No valid file is longer, and a wrong path must not fill the
 /// memory.
 const FILE_BYTES_MAX: u64 = 4 << 20;
-/// A certificate that expires within this time causes a warning.
-const EXPIRY_WARNING: Duration = Duration::from_secs(14 * 86_400);
 
 /// The current content of the files. Receivers see each reload.
 pub struct LiveFiles {
@@ -39,6 +40,8 @@ pub struct LiveFiles {
     pub tls: Option<watch::Receiver<Arc<tls::Server>>>,
     /// Access rules; `None` if every client may do everything.
     pub access: Option<watch::Receiver<Arc<Rules>>>,
+    /// Password and certificates for the Redis servers.
+    pub nodes: LiveCredentials,
 }
 
 /// The files were valid when the settings were loaded, but not any longer.
@@ -60,7 +63,7 @@ pub async fn start(
 ) -> Result<LiveFiles, BadFiles> {
     // Before the first read, so that no signal after it is missed.
     let hangup = signal(SignalKind::hangup()).ok();
-    let mut live = LiveFiles { tls: None, access: None };
+    let mut live = LiveFiles { tls: None, access: None, nodes: LiveCredentials::default() };
     let mut watched: Vec<Box<dyn Watched>> = Vec::new();
     if let Some((paths, parse)) = certificate(&settings.grpc.tls, runtime.clock.clone(), calls.clone()) {
         let (files, receiver) = Files::open(Kind::Certificate, paths, calls.clone(), parse).await?;
@@ -73,7 +76,20 @@ pub async fn start(
         live.access = Some(receiver);
         watched.push(Box::new(files));
     }
-    runtime.spawner.spawn(reload_on_change(watched, hangup, runtime.clock.clone()).boxed());
+    if let Some(files) = nodes_password(&settings.nodes, calls.clone()).await {
+        live.nodes.password = Some(files.sender.subscribe());
+        watched.push(Box::new(files));
+    }
+    if let Some((paths, parse)) = nodes_tls(&settings.nodes.tls, runtime.clock.clone(), calls.clone()) {
+        let (files, receiver) = Files::open(Kind::NodesTls, paths, calls.clone(), parse).await?;
+        live.nodes.tls = Some(receiver);
+        watched.push(Box::new(files));
+    }
+    if let Some(path) = settings.tracing.ca_file.clone() {
+        let parse = tracing_ca(path.clone(), runtime.clock.clone(), calls.clone());
+        watched.push(Box::new(Files::open(Kind::TracingCa, vec![path], calls.clone(), parse).await?.0));
+    }
+    runtime.spawner.spawn(reload_on_change(watched, hangup, runtime.clock.clone(), calls.clone()).boxed());
     Ok(live)
 }
 
@@ -82,15 +98,20 @@ async fn reload_on_change(
     mut watched: Vec<Box<dyn Watched>>,
     mut hangup: Option<Signal>,
     clock: Arc<dyn Clock>,
+    calls: Arc<CallMeter>,
 ) {
+    let mut warnings = ExpiryWarnings::default();
     loop {
+        warnings.log(calls.access.expiries(), clock.wall_unix_ms() / 1_000);
         let pause = clock.sleep_until(clock.now() + READ_INTERVAL);
         let forced = {
             let hung_up = std::pin::pin!(hung_up(hangup.as_mut()));
             matches!(future::select(hung_up, pause).await, future::Either::Left(_))
         };
         if forced {
-            tracing::info!("received SIGHUP: reloading the certificate and the access rules");
+            tracing::info!(
+                "received SIGHUP: reloading the certificate and the access rules, and the files for nodes and traces"
+            );
         }
         for files in &mut watched {
             files.check(forced).await;
@@ -140,20 +161,14 @@ fn certificate(
         if left == 0 && !first {
             return Err(format!("{} has a certificate that has expired", of_part[0].display()));
         }
-        if left == 0 {
-            tracing::error!(
-                "the server certificate has expired (grpc.tls.cert_file): clients will refuse to connect"
-            );
-        } else if left < EXPIRY_WARNING.as_secs() {
-            let days = left / 86_400;
-            tracing::warn!(days, "the server certificate expires soon (grpc.tls.cert_file)");
-        }
         if made.revoked_until_unix_s.is_some_and(|until| until < now_s) {
             tracing::warn!(
                 "a certificate revocation list is past its update date (grpc.tls.client_crl_file); it is still in use"
             );
         }
-        calls.access.set_expiry(made.expires_unix_s);
+        calls.access.set_expiry(Certificate::Server, made.expires_unix_s);
+        let authorities = of_clients.first().and_then(|pem| tls::authorities_expiry(pem, now_s));
+        calls.access.set_expiry(Certificate::ClientCa, authorities);
         calls.access.set_revoked_until(made.revoked_until_unix_s);
         Ok(Arc::new(made))
     };
@@ -172,10 +187,78 @@ fn access(path: &Path) -> Parse<Rules> {
     Box::new(parse)
 }
 
+/// Starts from the password that was loaded with the settings. A pipe can be read only once, so it is
+/// not watched.
+async fn nodes_password(nodes: &NodesConfig, calls: Arc<CallMeter>) -> Option<Files<Secret>> {
+    let (path, loaded) = nodes.password_file.clone().zip(nodes.password.clone())?;
+    if tokio::fs::metadata(&path).await.is_ok_and(|file| !file.is_file()) {
+        return None;
+    }
+    let shown = path.display().to_string();
+    let parse = move |texts: &[Vec<u8>], _first: bool| {
+        let text = text::decode(&texts[0]).map_err(|rule| format!("{shown} {rule}"))?;
+        let password = text::only_line(&text).map(|line| Arc::new(Secret::new(line)));
+        password.ok_or_else(|| format!("{shown} must contain the password on a single line"))
+    };
+    let paths = vec![path];
+    let texts = read(&paths).await.ok().filter(|texts| parse(texts, true).is_ok_and(|now| *now == loaded));
+    let used = fingerprint(&texts.unwrap_or_default());
+    Some(Files::new(Kind::NodesPassword, paths, calls, Box::new(parse), Arc::new(loaded), used))
+}
+
+fn nodes_tls(
+    tls: &NodesTlsConfig,
+    clock: Arc<dyn Clock>,
+    calls: Arc<CallMeter>,
+) -> Option<(Vec<PathBuf>, Parse<TlsFiles>)> {
+    let (ca_file, pair_files) = (tls.ca_file.clone(), tls.cert_file.clone().zip(tls.key_file.clone()));
+    let mut paths = Vec::from_iter(pair_files.clone().into_iter().flat_map(<[PathBuf; 2]>::from));
+    paths.extend(ca_file.clone());
+    let parse = move |texts: &[Vec<u8>], first: bool| {
+        let now_s = clock.wall_unix_ms() / 1_000;
+        let authorities = ca_file.as_deref().zip(texts.last());
+        let roots = authorities.map(|(path, pem)| tls::roots(pem).map_err(|unfit| problem(path, &unfit)));
+        let roots = roots.transpose()?;
+        let mut pair = None;
+        if let Some((certificate, key)) = &pair_files {
+            pair = Some(tls::pair(&texts[0], &texts[1]).map_err(|unfit| {
+                let path = |part| if part == tls::Part::Key { key } else { certificate };
+                unfit.iter().map(|unfit| problem(path(unfit.part), unfit)).collect::<Vec<_>>().join("; ")
+            })?);
+            let expiry = tls::chain_expiry(&texts[0]);
+            if !first && expiry.is_some_and(|expiry| expiry <= now_s) {
+                return Err(format!("{} has a certificate that has expired", certificate.display()));
+            }
+            calls.access.set_expiry(Certificate::NodesClient, expiry);
+        }
+        let expiry = authorities.and_then(|(_, pem)| tls::authorities_expiry(pem, now_s));
+        calls.access.set_expiry(Certificate::NodesCa, expiry);
+        Ok(Arc::new(TlsFiles { roots, pair }))
+    };
+    if paths.is_empty() { None } else { Some((paths, Box::new(parse))) }
+}
+
+fn tracing_ca(path: PathBuf, clock: Arc<dyn Clock>, calls: Arc<CallMeter>) -> Parse<()> {
+    Box::new(move |texts, _first| {
+        tls::roots(&texts[0]).map_err(|unfit| problem(&path, &unfit))?;
+        collector::trust(&texts[0]).map_err(|error| format!("{}: {error}", path.display()))?;
+        let expiry = tls::authorities_expiry(&texts[0], clock.wall_unix_ms() / 1_000);
+        calls.access.set_expiry(Certificate::TracingCa, expiry);
+        Ok(Arc::new(()))
+    })
+}
+
+fn problem(path: &Path, unfit: &tls::Unfit) -> String {
+    format!("{} {}", path.display(), unfit.rule)
+}
+
 #[derive(Clone, Copy)]
 enum Kind {
     Certificate,
     Access,
+    NodesPassword,
+    NodesTls,
+    TracingCa,
 }
 
 impl Kind {
@@ -183,6 +266,9 @@ impl Kind {
         match self {
             Kind::Certificate => "certificate files (grpc.tls)",
             Kind::Access => "access rules (access.file)",
+            Kind::NodesPassword => "password of the nodes (nodes.password_file)",
+            Kind::NodesTls => "certificate files for the nodes (nodes.tls)",
+            Kind::TracingCa => "CA of the collector (tracing.ca_file)",
         }
     }
 
@@ -190,6 +276,9 @@ impl Kind {
         match self {
             Kind::Certificate => &calls.access.certificate,
             Kind::Access => &calls.access.rules,
+            Kind::NodesPassword => &calls.access.nodes_password,
+            Kind::NodesTls => &calls.access.nodes_tls,
+            Kind::TracingCa => &calls.access.tracing_ca,
         }
     }
 }
@@ -225,10 +314,22 @@ impl<T: Send + Sync + 'static> Files<T> {
     ) -> Result<(Self, watch::Receiver<Arc<T>>), BadFiles> {
         let bad = |reason| BadFiles { what: kind.name(), reason };
         let texts = read(&paths).await.map_err(bad)?;
-        let (sender, receiver) = watch::channel(parse(&texts, true).map_err(bad)?);
-        let used = Ok(fingerprint(&texts));
-        let files = Self { kind, paths, calls, parse, sender, seen: used.clone(), used, refused: None };
+        let content = parse(&texts, true).map_err(bad)?;
+        let files = Self::new(kind, paths, calls, parse, content, fingerprint(&texts));
+        let receiver = files.sender.subscribe();
         Ok((files, receiver))
+    }
+
+    fn new(
+        kind: Kind,
+        paths: Vec<PathBuf>,
+        calls: Arc<CallMeter>,
+        parse: Parse<T>,
+        content: Arc<T>,
+        fingerprint: Vec<u8>,
+    ) -> Self {
+        let (sender, used) = (watch::Sender::new(content), Ok(fingerprint));
+        Self { kind, paths, calls, parse, sender, seen: used.clone(), used, refused: None }
     }
 
     async fn reload_if_changed(&mut self, forced: bool) {

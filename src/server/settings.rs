@@ -9,7 +9,7 @@ use crate::grpc;
 use crate::kv::KeySettings;
 use crate::lock::LockSettings;
 use crate::queue::QueueSettings;
-use crate::redis::RedisOptions;
+use crate::redis::{LiveCredentials, RedisOptions};
 use crate::types::limits::{ATTRIBUTES_BYTES_MAX, NAME_BYTES_MAX, OPEN_FILES_SPARE};
 
 /// What a gRPC message may contain besides its value or payload, in bytes.
@@ -75,6 +75,7 @@ pub(super) fn redis_options(settings: &Settings) -> impl Iterator<Item = RedisOp
             password: password.cloned(),
             ca_file: nodes.tls.ca_file.clone(),
             client_pair: nodes.tls.cert_file.clone().zip(nodes.tls.key_file.clone()),
+            live: LiveCredentials::default(),
             connect_timeout: nodes.connect_timeout,
             call_timeout: nodes.call_timeout,
             reconnect_delay_max: nodes.reconnect_delay_max,

@@ -1,6 +1,10 @@
 //! [`AccessMeter`]: TLS handshakes, refused calls, and the certificate and access files in use.
 
+use std::collections::BTreeMap;
+use std::fmt;
 use std::sync::atomic::{AtomicU64, Ordering};
+
+use parking_lot::Mutex;
 
 use super::counters::Counter;
 
@@ -15,8 +19,45 @@ pub struct AccessMeter {
     pub certificate: FileMeter,
     /// The access rules.
     pub rules: FileMeter,
-    expires_unix_s: AtomicU64,
+    /// The password for the servers.
+    pub nodes_password: FileMeter,
+    /// The certificates for the servers.
+    pub nodes_tls: FileMeter,
+    /// The CA of the collector of traces.
+    pub tracing_ca: FileMeter,
+    expiries_unix_s: Mutex<BTreeMap<Certificate, u64>>,
     revoked_until_unix_s: AtomicU64,
+    login_fails: Mutex<BTreeMap<u8, bool>>,
+}
+
+/// A certificate that the daemon depends on. It is displayed as its setting, if it has one.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Certificate {
+    /// The daemon's own, for its clients.
+    Server,
+    /// The CAs of its clients.
+    ClientCa,
+    /// The daemon's own, for the Redis servers.
+    NodesClient,
+    /// The CAs of the Redis servers.
+    NodesCa,
+    /// The CAs of the collector of traces.
+    TracingCa,
+    /// That of the Redis server with this index.
+    Node(u8),
+}
+
+impl fmt::Display for Certificate {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Certificate::Server => f.write_str("grpc.tls.cert_file"),
+            Certificate::ClientCa => f.write_str("grpc.tls.client_ca_file"),
+            Certificate::NodesClient => f.write_str("nodes.tls.cert_file"),
+            Certificate::NodesCa => f.write_str("nodes.tls.ca_file"),
+            Certificate::TracingCa => f.write_str("tracing.ca_file"),
+            Certificate::Node(index) => write!(f, "node {index}"),
+        }
+    }
 }
 
 /// Handshakes by outcome.
@@ -85,13 +126,33 @@ impl AccessMeter {
             .filter(|until| *until > 0 && *until < u64::MAX)
     }
 
-    /// Sets when the certificate in use expires, in Unix seconds.
-    pub fn set_expiry(&self, unix_s: u64) {
-        self.expires_unix_s.store(unix_s, Ordering::Relaxed);
+    /// Sets when a certificate in use expires, in Unix seconds; `None` if that is unknown.
+    pub fn set_expiry(&self, certificate: Certificate, unix_s: impl Into<Option<u64>>) {
+        let mut expiries = self.expiries_unix_s.lock();
+        match unix_s.into() {
+            Some(unix_s) => expiries.insert(certificate, unix_s),
+            None => expiries.remove(&certificate),
+        };
     }
 
-    /// When the certificate in use expires; `None` without a certificate.
-    pub fn expiry(&self) -> Option<u64> {
-        Some(self.expires_unix_s.load(Ordering::Relaxed)).filter(|expiry| *expiry > 0)
+    /// When each certificate in use expires, in Unix seconds.
+    pub fn expiries(&self) -> BTreeMap<Certificate, u64> {
+        self.expiries_unix_s.lock().clone()
+    }
+
+    /// Records whether the latest trial connection to a node failed.
+    pub fn set_login_fails(&self, node: u8, fails: bool) {
+        self.login_fails.lock().insert(node, fails);
+    }
+
+    /// For each node that was tried, whether its latest trial connection failed.
+    pub fn login_fails(&self) -> BTreeMap<u8, bool> {
+        self.login_fails.lock().clone()
+    }
+
+    /// Forgets a node that was removed or replaced.
+    pub fn forget_node(&self, node: u8) {
+        self.login_fails.lock().remove(&node);
+        self.set_expiry(Certificate::Node(node), None);
     }
 }

@@ -385,3 +385,19 @@ async fn dropped_spans_are_counted_and_reported() {
     client.get("orders").await.unwrap();
     daemon.until_logged(&["dropped spans", "\"dropped\":"]).await;
 }
+
+#[tokio::test]
+async fn collector_ca_changes_without_a_restart() {
+    let (folder, new) = (tempfile::tempdir().unwrap(), Authority::new("new"));
+    let file = folder.path().join("ca.crt");
+    std::fs::write(&file, Authority::new("old").pem).unwrap();
+    let collector = Collector::default();
+    let url = collector.clone().serve_with(Some(&new.server())).await;
+    let (_servers, daemon) = traced_daemon_at(&url, &[("tracing.ca_file", file.to_str().unwrap())]).await;
+    daemon.until_logged(&["can't export traces"]).await;
+    std::fs::write(&file, &new.pem).unwrap();
+    daemon.until_logged(&["reloaded", "tracing.ca_file"]).await;
+    daemon.client().await.get("orders").await.unwrap();
+    seen("a span", || async { (!collector.spans().is_empty()).then_some(()) }).await;
+    assert!(format!("{:?}", collector.got.lock().unwrap()).contains("locks-of-test"), "the service's name");
+}

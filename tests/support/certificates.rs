@@ -26,7 +26,15 @@ pub struct Signed {
 impl Authority {
     /// A new authority, which nothing trusts yet.
     pub fn new(name: &str) -> Self {
-        let mut asked = CertificateParams::default();
+        Self::of(name, CertificateParams::default())
+    }
+
+    /// An authority whose own certificate is valid for this many seconds from now.
+    pub fn expiring(name: &str, seconds: u64) -> Self {
+        Self::of(name, valid_for(CertificateParams::default(), seconds))
+    }
+
+    fn of(name: &str, mut asked: CertificateParams) -> Self {
         asked.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
         asked.distinguished_name.push(DnType::CommonName, name);
         let key = KeyPair::generate().expect("a key");
@@ -55,6 +63,14 @@ impl Authority {
         self.sign(self.asked(&["localhost", "127.0.0.1"], ExtendedKeyUsagePurpose::ServerAuth))
     }
 
+    /// The same, valid for this many seconds from now.
+    pub fn server_for(&self, seconds: u64) -> Signed {
+        self.sign(valid_for(
+            self.asked(&["localhost", "127.0.0.1"], ExtendedKeyUsagePurpose::ServerAuth),
+            seconds,
+        ))
+    }
+
     /// An expired certificate for a server on this machine (end of 2020).
     pub fn expired_server(&self) -> Signed {
         let mut asked = self.asked(&["localhost", "127.0.0.1"], ExtendedKeyUsagePurpose::ServerAuth);
@@ -69,10 +85,7 @@ impl Authority {
 
     /// A client certificate that is valid for this many seconds from now.
     pub fn client_for(&self, names: &[&str], seconds: u64) -> Signed {
-        let mut asked = self.asked(names, ExtendedKeyUsagePurpose::ClientAuth);
-        let now = std::time::UNIX_EPOCH.elapsed().expect("after 1970");
-        asked.not_after = date_time_ymd(1970, 1, 1) + Duration::from_secs(now.as_secs() + seconds);
-        self.sign(asked)
+        self.sign(valid_for(self.asked(names, ExtendedKeyUsagePurpose::ClientAuth), seconds))
     }
 
     /// A client certificate with a serial number, by which it can be revoked.
@@ -107,6 +120,12 @@ impl Authority {
         (asked.not_before, asked.not_after) = (date_time_ymd(2020, 1, 1), date_time_ymd(2020, 12, 31));
         self.sign(asked)
     }
+}
+
+fn valid_for(mut asked: CertificateParams, seconds: u64) -> CertificateParams {
+    let now = std::time::UNIX_EPOCH.elapsed().expect("after 1970");
+    asked.not_after = date_time_ymd(1970, 1, 1) + Duration::from_secs(now.as_secs() + seconds);
+    asked
 }
 
 impl Signed {

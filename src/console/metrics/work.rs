@@ -4,7 +4,7 @@ use std::fmt;
 
 use super::page::{Labels, Page, label, with};
 use super::{MetricSources, PublishedLimits};
-use crate::telemetry::access::AccessMeter;
+use crate::telemetry::access::{AccessMeter, Certificate};
 use crate::telemetry::calls::{CallMeter, MethodMeter};
 use crate::telemetry::counters::{
     ChangeOutcomes, Kinds, LeaseMeter, LockMeter, MaintenanceMeter, Meter, QueueMeter, Waits,
@@ -15,6 +15,7 @@ pub(super) fn write(page: &mut Page<'_>, sources: &MetricSources) -> fmt::Result
     let meter = &sources.cluster.meter;
     write_calls(page, &sources.calls, sources.limits)?;
     write_access(page, &sources.calls.access)?;
+    write_credentials(page, &sources.calls.access)?;
     write_registers(page, meter)?;
     let live = [("lock", sources.locks.live_leases()), ("item", sources.queues.live_leases())];
     write_leases(page, meter, live)?;
@@ -90,19 +91,37 @@ fn write_access(page: &mut Page<'_>, access: &AccessMeter) -> fmt::Result {
     ];
     let refusals = refusals.map(|(reason, count)| (label("reason", reason), count.get()));
     let help = "Calls refused for lack of credentials or permissions, and calls ended because permissions were revoked.";
-    page.counters("majorityd_access_refusals", help, refusals)?;
-    let expiry = access.expiry().map(|expiry| (Labels::new(), expiry as f64));
+    page.counters("majorityd_access_refusals", help, refusals)
+}
+
+fn write_credentials(page: &mut Page<'_>, access: &AccessMeter) -> fmt::Result {
+    let expiries = access.expiries();
+    let all = expiries.iter().map(|(certificate, expiry)| (label("what", certificate), *expiry as f64));
+    let help = "Expiry date of each certificate that the daemon depends on, in Unix seconds.";
+    page.gauges("majorityd_certificate_expiry_seconds", help, all)?;
+    let logins = access.login_fails().into_iter();
+    let logins = logins.map(|(node, fails)| (label("node", node), f64::from(u8::from(fails))));
+    let help =
+        "1 if the latest trial connection to the node failed, with the current password and certificates.";
+    page.gauges("majorityd_node_login_fails", help, logins)?;
+    let expiry = expiries.get(&Certificate::Server).map(|expiry| (Labels::new(), *expiry as f64));
     let help = "Earliest expiry date in the server's certificate chain, in Unix seconds.";
     page.gauges("majorityd_tls_certificate_expiry_seconds", help, expiry)?;
     let until = access.revoked_until().map(|until| (Labels::new(), until as f64));
     let help = "Earliest date by which a certificate revocation list must be replaced, in Unix seconds.";
     page.gauges("majorityd_tls_revocation_list_expiry_seconds", help, until)?;
-    let files = [("certificate", &access.certificate), ("access", &access.rules)];
+    let files = [
+        ("certificate", &access.certificate),
+        ("access", &access.rules),
+        ("nodes_password", &access.nodes_password),
+        ("nodes_tls", &access.nodes_tls),
+        ("tracing_ca", &access.tracing_ca),
+    ];
     let reloads = files.iter().flat_map(|(what, file)| {
         [("done", &file.reloaded), ("failed", &file.failed)]
             .map(|(outcome, count)| (with(&label("what", what), "outcome", outcome), count.get()))
     });
-    let help = "Reloads of changed certificate and access files, by outcome.";
+    let help = "Reloads of changed certificate, password and access files, by outcome.";
     page.counters("majorityd_reloads", help, reloads)?;
     let stale = files.map(|(what, file)| (label("what", what), f64::from(u8::from(file.stale()))));
     let help = "1 while changed files are unusable, so their earlier content is still in use.";

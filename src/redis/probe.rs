@@ -5,6 +5,7 @@ use futures::future::{self, Either};
 
 use super::certificate;
 use super::client::{self, Connected, Failure};
+use super::credentials::LiveCredentials;
 use super::handshake::{self, Welcome};
 use super::options::RedisOptions;
 use super::survey::{self, Survey};
@@ -62,7 +63,15 @@ pub async fn probe(
         i64::try_from(expiry).unwrap_or(i64::MAX).saturating_sub(i64::try_from(now).unwrap_or(i64::MAX))
     });
     in_time(options, runtime, survey::fill(&mut probe.survey, &connected.client, identity, runtime)).await;
+    probe.survey.is_open = options.password.is_some() && answers_without_password(options, runtime).await;
     probe
+}
+
+async fn answers_without_password(options: &RedisOptions, runtime: &Runtime) -> bool {
+    let live = LiveCredentials { password: None, ..options.live.clone() };
+    let anonymous = RedisOptions { username: None, password: None, live, ..options.clone() };
+    let Ok(connected) = client::connect(&anonymous).await else { return false };
+    matches!(in_time(options, runtime, client::ping(&connected.client)).await, Some(Ok(())))
 }
 
 /// The result of a trial connection.

@@ -57,6 +57,8 @@ pub struct Survey {
     pub round_trips: Vec<Duration>,
     /// Commands that a daemon needs and this user may not run.
     pub denied: Vec<String>,
+    /// The settings have a password for the server, but it also answers without one.
+    pub is_open: bool,
     /// The format of earlier data beside the present cluster, which does not use it.
     pub leftover: Option<u8>,
 }

@@ -110,6 +110,8 @@ pub async fn check(settings: &Settings) -> CheckReport {
     let memory =
         size.indexes().zip(&probes).filter_map(|(node, (_, probe))| Some((node.0, probe.survey.memory?)));
     report.findings.extend(findings::too_small(&memory.collect()));
+    let open = size.indexes().zip(&probes).filter(|(_, (_, probe))| probe.survey.is_open);
+    report.findings.extend(findings::open(&open.map(|(node, _)| node).collect::<Vec<_>>()));
     for (node, (address, probe)) in size.indexes().zip(probes) {
         let answer = answered.iter().find(|answer| answer.node == node);
         let (counts, member_state, finding) = member_state(node, answer, &judgement);

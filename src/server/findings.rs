@@ -437,6 +437,19 @@ fn latency(node: NodeIndex, survey: &Survey, call_timeout: Duration) -> Option<F
     Some(Finding::of(node, Severity::Warning, FindingKind::Latency, found, advice))
 }
 
+/// The finding for servers that also answer without a password. A note, because a warning would change
+/// the exit code for servers that work as they always did.
+pub(super) fn open(nodes: &[NodeIndex]) -> Option<Finding> {
+    let list: Vec<String> = nodes.iter().map(|node| format!("node {}", node.0)).collect();
+    let found = format!(
+        "a server also answers without a password ({}), so any client that reaches it may be able to delete all data",
+        list.join(", ")
+    );
+    let advice = "give its default user a password (docs/guides/security.md, The Redis servers); with `user default off`, some \
+                  versions lose data when they load their append-only file";
+    (!nodes.is_empty()).then(|| Finding::overall(Severity::Note, FindingKind::Permissions, found, advice))
+}
+
 /// The finding for servers with different versions.
 pub(super) fn versions(versions: &BTreeMap<u8, String>) -> Option<Finding> {
     let first = versions.values().next()?;
@@ -497,6 +510,7 @@ mod tests {
             clock_offset_ms: Some(-3),
             round_trips: vec![Duration::from_micros(300); 9],
             denied: Vec::new(),
+            is_open: false,
             leftover: None,
         }
     }

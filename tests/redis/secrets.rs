@@ -1,5 +1,7 @@
 //! Secrets that must not appear in logs.
 
+mod rotation;
+
 use std::time::Duration;
 
 use majorityd::proto::v1;

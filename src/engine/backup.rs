@@ -100,7 +100,8 @@ enum Stage {
 }
 
 impl Backups {
-    /// All records of a selection. The stream ends after an error.
+    /// All records of a selection. Their timers count from the moment in which the stream yields them. The
+    /// stream ends after an error.
     pub fn export(self, selection: Selection) -> BoxStream<'static, Result<BackupRecord, RegisterError>> {
         let scan = RegisterScan::new(Arc::clone(self.locks.registers().cluster()));
         let export = Export {
@@ -115,7 +116,9 @@ impl Backups {
         // Each step ends before its records are sent, so no round waits for a slow client.
         let steps = stream::try_unfold(export, |mut export| async move {
             let records = export.next().await?;
-            Ok::<_, RegisterError>(records.map(|records| (stream::iter(records).map(Ok), export)))
+            let (backups, read) = (export.backups.clone(), export.backups.now());
+            let aged = move |record: BackupRecord| Ok(record.after(backups.now().since(read)));
+            Ok::<_, RegisterError>(records.map(|records| (stream::iter(records).map(aged), export)))
         });
         steps.try_flatten().boxed()
     }
@@ -295,6 +298,17 @@ impl Export {
 }
 
 impl BackupRecord {
+    /// The record after it has waited for a slow client.
+    fn after(mut self, waited: Duration) -> Self {
+        let timers = match &mut self {
+            Self::Key(_, backup) => vec![&mut backup.entry.remaining],
+            Self::Item(_, ItemBackup { view, .. }) => vec![&mut view.remaining, &mut view.expires_in],
+            Self::HighestToken(_) | Self::Lock(..) | Self::Queue(..) | Self::Schedule(..) => Vec::new(),
+        };
+        timers.into_iter().flatten().for_each(|remaining| *remaining = remaining.saturating_sub(waited));
+        self
+    }
+
     fn bytes(&self) -> usize {
         match self {
             Self::Key(_, backup) => backup.entry.data.len(),

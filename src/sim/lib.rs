@@ -45,6 +45,7 @@ pub mod run;
 pub mod sessions;
 mod several_locks;
 pub mod timeline;
+mod timers;
 pub mod watchers;
 pub mod workflows;
 pub mod world;

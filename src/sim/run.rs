@@ -28,11 +28,12 @@ use super::keys::{self, KeyClient, KeyWorkload, run_key_client};
 use super::mistakes::Mistakes;
 use super::network::NetworkFaults;
 use super::operators::Operator;
-use super::options::{KeyOptions, RunOptions};
+use super::options::{FaultKind, KeyOptions, RunOptions};
 use super::producers::Producer;
 use super::queues::{self, SimQueueClient};
 use super::random::Random;
 use super::resizer;
+use super::timers::{LATE_MAX, Timers};
 use super::watchers::Watcher;
 use super::workflows::Workflows;
 use super::world::{ENVIRONMENT, World};
@@ -65,6 +66,14 @@ const DRAINS_MAX: usize = 4;
 /// Longest time that the final visit to every lock takes.
 const VISITING: Duration = Duration::from_secs(60);
 
+/// Time in which a node gets a write that it has missed. Only then is its age safe from the loss of
+/// other nodes.
+const REPAIRING: Duration = Duration::from_secs(3);
+/// How long after the faults have settled the timers from before them are due.
+const TIMERS_AFTER: Duration = Duration::from_secs(5);
+
+/// Number of the client that checks the timers.
+const TIMERS: u32 = 99;
 /// First number for clients of cells.
 const CELL_CLIENTS: u32 = 100;
 /// First number for clients of keys.
@@ -128,6 +137,7 @@ fn run_with(world: &World, options: RunOptions, mut random: Random) -> RunReport
         options: options.clone(),
         faults_over: Default::default(),
     });
+    start_timers(world, &clients);
     for client in 1..=options.clients {
         judge.progress(|progress| progress.begin(client));
         world.spawn(ENVIRONMENT, clients.clone().live(client).boxed());
@@ -209,6 +219,31 @@ fn run_with(world: &World, options: RunOptions, mut random: Random) -> RunReport
     world.end();
     daemons.end();
     report
+}
+
+/// Starts timers that outlast the faults.
+fn start_timers(world: &World, clients: &Arc<LockClients>) {
+    let clients = clients.clone();
+    clients.judge.progress(|progress| progress.begin(TIMERS));
+    run_task(world, FOUNDING, async move {
+        let timers =
+            Timers::start(clients.clone(), REPAIRING + clients.options.faults_for + SETTLING + TIMERS_AFTER)
+                .await;
+        let world = clients.world.clone();
+        world.sleep(REPAIRING).await;
+        let checks = async move {
+            timers.check_not_early().await;
+            // A node that joins while a clock is behind can only learn the age by that clock.
+            if !clients.options.faults.contains(&FaultKind::Jump) {
+                timers.check_not_late(LATE_MAX).await;
+            }
+            while !timers.remove().await {
+                clients.world.sleep(LATE_MAX).await;
+            }
+            clients.judge.progress(|progress| progress.end(TIMERS));
+        };
+        world.spawn(ENVIRONMENT, checks.boxed());
+    });
 }
 
 /// Starts the clients of keys. Setting the returned flag ends their watches.

@@ -1,8 +1,12 @@
 //! Rolling restarts of the servers, and what operators wait for between them.
 
 use std::process::Output;
+use std::time::Duration;
 
-use crate::support::daemon::{DaemonProcess, majorityd};
+use majorityd::proto::v1;
+
+use crate::keys;
+use crate::support::daemon::{DaemonProcess, length, majorityd, now, pause, seen};
 use crate::support::redis_server::{Data, RedisServer, Reply};
 
 /// The health check for servers in `docker-compose.yml` and `deploy/kubernetes`.
@@ -59,4 +63,29 @@ async fn rolling_restart_needs_no_recovery() {
     }
     let log = daemon.log();
     assert!(!log.contains("the cluster was recovered"), "{log}");
+}
+
+#[tokio::test]
+async fn timers_outlast_restarts_in_turn() {
+    const HOUR: Duration = Duration::from_secs(3_600);
+    let mut servers = durable_servers();
+    let daemon = DaemonProcess::serving(&servers).await;
+    let mut client = keys::client(&daemon).await;
+    for (key, ttl) in [("short", Duration::from_secs(3)), ("long", HOUR)] {
+        client
+            .set(v1::SetRequest { ttl: Some(ttl.try_into().unwrap()), ..keys::set(key, "x") })
+            .await
+            .unwrap();
+    }
+    let set = now();
+    pause(Duration::from_secs(4)).await;
+    for server in &mut servers {
+        server.restart(Data::Kept);
+        seen("the join", || async { is_member(server).ok() }).await;
+        wait_for_members(&daemon);
+    }
+    let due = HOUR - now().duration_since(set);
+    assert_eq!(keys::value(&client, "short").await, None, "an expired key is back");
+    let remaining = length(keys::value(&client, "long").await.expect("it lasts an hour").remaining);
+    assert!(remaining < due + Duration::from_secs(2), "{remaining:?} instead of {due:?}");
 }

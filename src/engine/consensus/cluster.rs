@@ -174,6 +174,15 @@ impl Cluster {
             && view.counts(node, memory_of(&welcome, batcher.last_reply().as_ref()))
     }
 
+    /// Notes the accepts with timers that a joining node does not get. Its copy may be past them, and
+    /// only while q other nodes have a timer can the node learn its age.
+    pub(super) fn note_skipped(&self, view: &View, node: NodeIndex, operations: &[Encoded]) {
+        let is_joining = view.list.entry(node).is_some_and(|entry| entry.state == MemberState::Joining);
+        if let Some(batcher) = self.batcher(node).filter(|_| is_joining) {
+            operations.iter().filter(|operation| operation.accepts_timer()).for_each(|one| batcher.skip(one));
+        }
+    }
+
     /// Whether a node's `maxmemory` is far too small for the data of the other members.
     pub fn is_too_small(&self, node: NodeIndex) -> bool {
         let Some(view) = self.views.current() else { return false };
@@ -334,6 +343,7 @@ fn highest_token(answer: &Answer) -> Option<Token> {
         }
         Answer::Records(batch) => batch.rows.iter().flatten().map(|record| record.promise.token).max(),
         Answer::Record(None)
+        | Answer::Ages(_)
         | Answer::Census(_)
         | Answer::Inventory(_)
         | Answer::Accepted

@@ -325,6 +325,9 @@ impl<'a> Drive<'a> {
                     Request::PlainRead(read) => batcher.read_plain(view.vid, read.clone(), number, &slot),
                 },
                 None => {
+                    if let (Some(view), Request::Operation(operation)) = (&self.round.view, request) {
+                        self.cluster.note_skipped(view, node, std::slice::from_ref(operation));
+                    }
                     let reason = match may_send {
                         true => "not a member",
                         false => "the member list does not allow leases of this length yet",

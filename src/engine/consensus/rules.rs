@@ -6,6 +6,11 @@ use super::members::View;
 use crate::runtime::mutant::{self, Mutant};
 use crate::types::token::{Token, TokenClock};
 
+/// Timers keep their age on a node that gets them by a copy or a repair.
+pub(super) fn timers_keep_their_age() -> bool {
+    !mutant::is_on(Mutant::CopiesRestartTimers)
+}
+
 /// A daemon raises its tokens above all that it sees, so a daemon with a slow clock is served too.
 pub(super) fn observe_token(tokens: &TokenClock, seen: Token) {
     if !mutant::is_on(Mutant::TokensUnobserved) {

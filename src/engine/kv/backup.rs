@@ -21,7 +21,7 @@ impl Keys {
         deadline: Moment,
     ) -> Result<(Option<KeyBackup>, Vec<Ticket>), RegisterError> {
         let registers = &self.core.registers;
-        let read = registers.read(key.as_str(), deadline).await?;
+        let read = registers.read_timers(key.as_str(), deadline).await?;
         let value = effects.into_iter().fold(read.value, |value, (ticket, write)| {
             registers.preview(&KeyChange::Redeem(ticket, write), value, &read.ages)
         });

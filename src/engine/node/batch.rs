@@ -336,6 +336,11 @@ impl Batcher {
         (keys.into_iter().collect(), overflowed)
     }
 
+    /// Notes that the node misses an operation, because it is not sent.
+    pub fn skip(&self, operation: &Encoded) {
+        self.shared.missed(operation);
+    }
+
     /// Queues an operation that is valid under the member list `list`. Exactly one [`Reply`]
     /// follows.
     pub fn submit(&self, list: Ballot, operation: Encoded, round: u32, reply: &ReplySlot) {

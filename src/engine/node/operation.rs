@@ -84,6 +84,9 @@ impl Stamp {
     }
 }
 
+/// Stamps with their ages.
+pub type StampAges = Vec<(Stamp, Duration)>;
+
 /// One operation on a node. It is done completely or not at all.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Operation {
@@ -162,6 +165,18 @@ pub enum Operation {
     Ballots {
         /// The registers to read.
         keys: Vec<RegisterKey>,
+    },
+    /// Reads the ages of the stamps in records. Answer: [`Answer::Ages`].
+    Ages {
+        /// As in [`PageRequest::recovery`].
+        recovery: Option<Ballot>,
+        /// The registers to read.
+        keys: Vec<RegisterKey>,
+    },
+    /// Makes stamps older that the node has held for a shorter time. Answer: [`Answer::Accepted`].
+    Backdate {
+        /// Registers, each with ages that q nodes have confirmed.
+        rows: Vec<(RegisterKey, StampAges)>,
     },
     /// Deletes records without content. Answer: [`Answer::Forgotten`].
     Forget {
@@ -415,7 +430,7 @@ pub struct Record {
     pub recent: Vec<Ballot>,
     /// How long the node has held each stamp, by its own clock, rounded down to milliseconds. Zero
     /// if the clock went back.
-    pub ages: Vec<(Stamp, Duration)>,
+    pub ages: StampAges,
     /// Whether the value was copied from another node, instead of accepted in a round.
     pub copied: bool,
     /// Whether the name is in the index.
@@ -613,6 +628,9 @@ pub enum Answer {
     /// States of records, in the order of the request; `None` if there is no record. May cover only
     /// the first keys if records are large, but at least one.
     Ballots(Vec<Option<RecordSummary>>),
+    /// The stamps of records, in the order of the request. May cover only the first keys, as
+    /// [`Answer::Ballots`] does.
+    Ages(Vec<StampAges>),
     /// The claimed items of a queue.
     Claimed(ClaimAnswer),
     /// Number of items in a queue.

@@ -17,12 +17,17 @@ use crate::runtime::mutant::{self, ScriptKind};
 /// The script that runs batches.
 pub fn batch(identity: &DaemonIdentity, index: NodeIndex) -> String {
     let quick = [include_str!("lua/open.lua"), include_str!("lua/gate.lua"), include_str!("lua/quick.lua")];
-    let registers =
-        [include_str!("lua/index.lua"), include_str!("lua/registers.lua"), include_str!("lua/bulk.lua")];
+    let registers = [
+        include_str!("lua/index.lua"),
+        include_str!("lua/clock.lua"),
+        include_str!("lua/registers.lua"),
+        include_str!("lua/bulk.lua"),
+    ];
     let others = [
         include_str!("lua/others.lua"),
         include_str!("lua/join.lua"),
         include_str!("lua/maintenance.lua"),
+        include_str!("lua/ages.lua"),
         include_str!("lua/report.lua"),
         include_str!("lua/queue.lua"),
         include_str!("lua/run.lua"),

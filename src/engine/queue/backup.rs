@@ -50,10 +50,10 @@ impl Queues {
             split(name).and_then(|(queue, id)| QueueName::parse(queue).ok().zip(ItemId::parse(id).ok()));
         let Some((queue, id)) = parsed else { return Ok(None) };
         let core = &self.core;
-        let mut read = core.items.read(name, deadline).await?;
+        let mut read = core.items.read_timers(name, deadline).await?;
         if !read.value.tickets.iter().all(Ticket::is_commit) {
             let effects = core.catch_up(&read.value.tickets, stuck, deadline).await?;
-            read = core.items.read(name, deadline).await?;
+            read = core.items.read_timers(name, deadline).await?;
             for effect in effects {
                 if let EffectStep::Put(_, _, item) = effect.step() {
                     let change = core.redemption(effect.ticket, item, effect.order);

@@ -48,7 +48,7 @@ impl Leasing {
     /// Leases the items and sends them to the waiter. `claim` tells the wait queue that the claim
     /// which they come from is in use.
     pub async fn run(self, waiter: ItemWaiter, items: Vec<ChosenItem>, claim: Arc<()>) {
-        let leases = items.into_iter().map(|chosen| self.lease_chosen(chosen));
+        let leases = items.into_iter().map(|chosen| self.lease_chosen(chosen, &claim));
         let leased = future::join_all(leases).await.into_iter().flatten();
         // Before the waiter has its answer, because it may ask for more items at once.
         drop(claim);
@@ -80,7 +80,7 @@ impl Leasing {
         results.into_iter().flatten().collect()
     }
 
-    async fn lease_chosen(&self, chosen: ChosenItem) -> Option<Reserved> {
+    async fn lease_chosen(&self, chosen: ChosenItem, claim: &Arc<()>) -> Option<Reserved> {
         let ClaimedItem { member, promised, outbid, .. } = chosen.item;
         let (_, id) = parse_member(&member)?;
         if chosen.is_contended && !self.is_still_ready(&id).await {
@@ -89,7 +89,14 @@ impl Leasing {
         let is_prepared = promised.records.len() >= promised.view.list.size().quorum();
         let options =
             if outbid && !is_prepared { ChangeOptions::default() } else { ChangeOptions::promised(promised) };
-        self.lease(id, self.core.new_lease_id(), options).await.ok()
+        let leased = self.lease(id, self.core.new_lease_id(), options).await;
+        // The clock of a node may be ahead. Without its mark, that node would offer the item again at once.
+        if let (Err(NotLeased::Taken), false) = (&leased, is_prepared || chosen.is_contended)
+            && let Some(waiting) = self.core.wait_queues.lock().get_mut(&self.queue)
+        {
+            waiting.keep_marks(claim);
+        }
+        leased.ok()
     }
 
     async fn lease(

@@ -418,6 +418,12 @@ impl ItemWaitQueue {
         self.claims.push_back(ClaimInUse { made, leasing: Arc::downgrade(leasing), has_leftovers });
     }
 
+    /// Lets the marks of a claim last until they expire.
+    pub fn keep_marks(&mut self, leasing: &Arc<()>) {
+        let is_it = |claim: &&mut ClaimInUse| claim.leasing.ptr_eq(&Arc::downgrade(leasing));
+        self.claims.iter_mut().filter(is_it).for_each(|claim| claim.has_leftovers = true);
+    }
+
     /// Whether claimed items are being leased.
     pub fn is_leasing(&self) -> bool {
         self.claims.iter().any(|claim| claim.leasing.strong_count() > 0)

@@ -113,6 +113,12 @@ mutants! {
     /// Copied stamps keep their age from the source node. A node then confirms ages that its own
     /// clock has not measured. Section: When a node loses its memory.
     MergeKeepsTimes = "merge-keeps-times",
+    /// Stamps start again on a node that gets them by a join, a recovery or a repair. Restarts in turn
+    /// then delay every timer, and expired values come back. Section: Timers keep their age.
+    CopiesRestartTimers = "copies-restart-timers",
+    /// A node takes the age of a stamp from a single other node. One clock that jumps then counts twice,
+    /// and ends a lease early. Section: Timers keep their age.
+    AgeFromOne = "age-from-one",
     /// A joining node serves operations. It then votes before its copy is complete. Section: When a
     /// node loses its memory.
     ServesWhileJoining = "serves-while-joining",
@@ -656,9 +662,7 @@ mod switched {
                     "return ACCEPTED, record .. times",
                     "return ACCEPTED, sub(raw or ZERO, 1, 16) .. sub(record, BALLOT) .. times",
                 ),
-                Mutant::StampsFromTheFuture => {
-                    (Batch, "return below(now, since, TIME_LENGTH) and now or since", "return since")
-                }
+                Mutant::StampsFromTheFuture => (Batch, "return after_jump(since) or now", "return since"),
                 Mutant::GateOpen => {
                     (Batch, "if own_list == '' or list_vid ~= own_list then", "if own_list == '' then")
                 }
@@ -683,14 +687,14 @@ mod switched {
                     "code % 2 == 1 and record .. now or record",
                     "code % 2 == 1 and record .. (byte(raw, STAMPS + 1) > 0 and sub(raw, -8) or now) or record",
                 ),
-                Mutant::StampsRestart => (
-                    Batch,
-                    "times[i] = not_ahead(sub(was, since, since + TIME_LENGTH - 1))",
-                    "times[i] = now",
-                ),
-                Mutant::SoftPreparePromises => {
-                    (Batch, "return { HELD, raw }", "return { PROMISED, ballot .. sub(raw, BALLOT), floor }")
+                Mutant::StampsRestart => {
+                    (Batch, "times[i] = time_now(sub(was, since, since + TIME_LENGTH - 1))", "times[i] = now")
                 }
+                Mutant::SoftPreparePromises => (
+                    Batch,
+                    "return { HELD, record_now(raw) }",
+                    "return { PROMISED, ballot .. sub(raw, BALLOT), floor }",
+                ),
                 Mutant::TokensFarAhead => (Batch, "highest_token > last_token", "false"),
                 Mutant::KeepsOldData => (Batch, "= WIPING, '0', ''", "= MERGING, '0', ''"),
                 Mutant::BegunTwice => (Batch, " or node[NODE_BEGUN] == id then", " then"),
@@ -705,7 +709,7 @@ mod switched {
                 Mutant::MergeUnmarked => (Batch, "string.char(state + COPIED)", "string.char(state)"),
                 Mutant::MergeKeepsTimes => (
                     Batch,
-                    "sub(theirs, GUARD, #theirs - TIME_LENGTH * count) .. string.rep(now, count)",
+                    "sub(theirs, GUARD, #theirs - TIME_LENGTH * count) .. times_of(theirs, own)",
                     "sub(theirs, GUARD)",
                 ),
                 Mutant::ServesWhileJoining => (Batch, "if phase ~= SERVING then", "if false then"),

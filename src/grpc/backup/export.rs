@@ -24,18 +24,18 @@ use crate::types::ids::LockName;
 
 /// Sends all records. If the daemon stops before the last one, the stream ends with an error.
 pub fn export(call: &StreamCall, request: v1::ExportRequest) -> Result<Events<v1::ExportResponse>, Status> {
-    let records = call.api.backups().export(call.api.parse(request, parse)?).peekable();
-    let state = (records, stopped(call.api.stopping.clone()).boxed(), call.api.clock.clone());
-    let responses = stream::try_unfold(state, |(mut records, stopping, clock)| async move {
+    let (records, clock) =
+        (call.api.backups().export(call.api.parse(request, parse)?), call.api.clock.clone());
+    let records = records.map(move |next| next.map(|next| record(next, clock.wall_unix_ms()))).peekable();
+    let state = (records, stopped(call.api.stopping.clone()).boxed());
+    let responses = stream::try_unfold(state, |(mut records, stopping)| async move {
         match future::select(stopping, records.next()).await {
             Either::Left(_) => Err(failed(LockError::ShuttingDown)),
             Either::Right((None, _)) => Ok(None),
             Either::Right((Some(next), stopping)) => {
-                let record = Some(v1::BackupRecord {
-                    record: Some(record(next.map_err(failed)?, clock.wall_unix_ms())),
-                });
+                let record = Some(v1::BackupRecord { record: Some(next.map_err(failed)?) });
                 let last = Pin::new(&mut records).peek().await.is_none();
-                Ok(Some((v1::ExportResponse { record, last }, (records, stopping, clock))))
+                Ok(Some((v1::ExportResponse { record, last }, (records, stopping))))
             }
         }
     });

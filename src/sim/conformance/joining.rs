@@ -375,8 +375,7 @@ pub(super) async fn merge_restarts_stamps(subject: &dyn Subject) {
     subject.set_time(START + 67);
     assert_eq!(ages("absent").await, [(old, seconds(7)), (new, seconds(7))]);
 
-    // A stamp that this node also holds starts anew if the other record has the higher ballot,
-    // because the record is then another node's.
+    // A stamp that this node also holds keeps its time, even if the other record has the higher ballot.
     let next = ballot(20, 9);
     connection.ungated(list(next)).await;
     assert_eq!(connection.ungated(begin(next, OTHER, Some(next))).await, Answer::Accepted);
@@ -386,7 +385,7 @@ pub(super) async fn merge_restarts_stamps(subject: &dyn Subject) {
     let Some(Answer::Record(Some(record))) = connection.run_by(next, read("own")).await else {
         panic!("a record")
     };
-    assert_eq!(record.ages, [(old, seconds(0))]);
+    assert_eq!(record.ages, [(old, seconds(67))]);
 }
 
 pub(super) async fn merge_keeps_the_highest_floor(subject: &dyn Subject) {

@@ -246,7 +246,9 @@ pub(super) async fn batches_with_changes_are_counted(subject: &dyn Subject) {
     let rows = connection.page(next, keys_of(next, "a")).await.rows;
     let rows: Vec<_> = rows.into_iter().map(|(key, raw)| (key, raw.expect("stored"))).collect();
     let merge = |memory, rows| Operation::Merge { memory, floor: Ballot::ZERO, rows };
-    assert_eq!(connection.writes(by, &[merge(memory, rows.clone())]).await, Some(8));
+    assert_eq!(connection.writes(by, &[merge(memory, rows.clone())]).await, None, "it has this record");
+    let other = rows.iter().map(|(_, raw)| (lock("other"), raw.clone())).collect();
+    assert_eq!(connection.writes(by, &[merge(memory, other)]).await, Some(8));
     connection.ungated(begin(MemoryId(7), None)).await;
     assert_eq!(connection.report(nothing_new()).await.writes, 0);
     assert_eq!(

@@ -4,12 +4,15 @@ use std::fmt;
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures::future;
 
-use super::rounds;
+use super::{backdating, rounds};
 use crate::consensus::cluster::Cluster;
-use crate::node::operation::{Answer, Operation, PageRequest, RecordPage, RegisterKey};
+use crate::node::operation::{Answer, Operation, PageRequest, RecordPage, RegisterKey, StampAges};
+use crate::node::wire::has_timer;
 use crate::runtime::Moment;
 use crate::types::ids::{MemoryId, NodeIndex};
+use crate::types::quorum::ClusterSize;
 use crate::types::token::Ballot;
 
 /// How many keys a page covers. The source needs some milliseconds for it.
@@ -21,6 +24,8 @@ const PAGE_SECONDS: usize = 2;
 const PAGE_BYTES: usize = 512 * 1024;
 /// How long to retry if a node does not answer, or uses another member list at the moment.
 const PATIENCE: Duration = Duration::from_secs(5);
+/// How often ages are sent if the nodes are slow. The quickest attempt counts.
+const BACKDATE_ATTEMPTS: u32 = 5;
 /// Pause before a retry.
 const PAUSE: Duration = Duration::from_millis(100);
 
@@ -46,6 +51,7 @@ impl fmt::Display for CopyFailed {
 }
 
 /// A copy from one node to others.
+#[derive(Clone)]
 pub struct Copy<'a> {
     /// The cluster.
     pub cluster: &'a Cluster,
@@ -55,6 +61,10 @@ pub struct Copy<'a> {
     pub rate: usize,
     /// The ballot of the recovery that the copy is part of, if it is.
     pub recovery: Option<Ballot>,
+    /// N and q.
+    pub size: ClusterSize,
+    /// The nodes that confirm the ages of copied stamps. Without them, the stamps start again.
+    pub witnesses: &'a [(NodeIndex, MemoryId)],
     /// Called with the number of records after each page, and with 0 while old data is being
     /// removed.
     pub on_page: &'a (dyn Fn(usize) + Sync),
@@ -84,6 +94,29 @@ impl Copy<'_> {
             copied += records;
             self.keep_pace(began, copied).await;
         }
+    }
+
+    /// Copies those of these records that `source` has.
+    ///
+    /// # Errors
+    /// As for [`Copy::all`].
+    pub async fn some(
+        &self,
+        (source, memory): (NodeIndex, MemoryId),
+        mut keys: Vec<RegisterKey>,
+        targets: &[CopyTarget],
+    ) -> Result<(), CopyFailed> {
+        while !keys.is_empty() {
+            let page = self.page(source, Some(memory), PageRequest::START, keys).await;
+            let page = page.ok_or(CopyFailed::Source)?;
+            // Up to the last value, a row without one has no record. Later ones may not have fitted.
+            let covered = page.rows.iter().rposition(|(_, raw)| raw.is_some()).map(|last| last + 1);
+            let mut rows = page.rows;
+            keys = rows.drain(covered.unwrap_or(rows.len())..).map(|(key, _)| key).collect();
+            let rows = rows.into_iter().filter_map(|(key, raw)| Some((key, raw?))).collect();
+            self.merge(page.floor, rows, targets).await?;
+        }
+        Ok(())
     }
 
     /// Copies the records of a page. Values that did not fit are requested again by their keys.
@@ -127,17 +160,75 @@ impl Copy<'_> {
             with_values: true,
             keys,
         };
-        let operation = Operation::Page(request);
+        match self.ask(source, memory, &Operation::Page(request)).await? {
+            Answer::Page(page) => Some(page),
+            _ => None,
+        }
+    }
+
+    /// Asks a node until it answers, as long as it has this memory.
+    async fn ask(&self, node: NodeIndex, memory: Option<MemoryId>, question: &Operation) -> Option<Answer> {
         let deadline = self.now() + PATIENCE;
         while self.now() < deadline && (self.goes_on)() {
-            match rounds::ask_one(self.cluster, source, &operation).await {
-                Some((answered, Answer::Page(page))) if answered == memory => return Some(page),
-                // The source has another memory now, and the earlier pages came from the old one.
+            match rounds::ask_one(self.cluster, node, question).await {
+                // The node has another memory now, and the earlier answers came from the old one.
                 Some((answered, _)) if answered != memory => return None,
+                Some((_, answer @ (Answer::Page(_) | Answer::Ages(_)))) => return Some(answer),
                 Some(_) | None => self.pause().await,
             }
         }
         None
+    }
+
+    /// The ages of the first of these registers on each witness.
+    async fn ages(&self, keys: &[RegisterKey]) -> Option<Vec<Vec<StampAges>>> {
+        let question = Operation::Ages { recovery: self.recovery, keys: keys.to_vec() };
+        let asked = self.witnesses.iter().map(|(node, memory)| self.ask(*node, Some(*memory), &question));
+        let ages_in = |answer| match answer {
+            Some(Answer::Ages(ages)) if !ages.is_empty() && ages.len() <= keys.len() => Some(ages),
+            _ => None,
+        };
+        future::join_all(asked).await.into_iter().map(ages_in).collect()
+    }
+
+    /// Gives the stamps of these registers the ages that the witnesses confirm: on the targets, and on
+    /// witnesses that are late.
+    async fn backdate(&self, mut keys: &[RegisterKey], targets: &[CopyTarget]) -> Result<(), CopyFailed> {
+        let mut attempts = 0;
+        while !keys.is_empty() && !self.witnesses.is_empty() {
+            let began = self.now();
+            let done = self.backdate_first(keys, targets).await?;
+            attempts += 1;
+            // The timers lose the time that this has taken, and later copies add their own loss.
+            if self.now().since(began) <= backdating::USUAL_LAG || attempts == BACKDATE_ATTEMPTS {
+                (keys, attempts) = (&keys[done..], 0);
+            }
+        }
+        Ok(())
+    }
+
+    /// Backdates the first of these registers. Returns their number.
+    async fn backdate_first(
+        &self,
+        keys: &[RegisterKey],
+        targets: &[CopyTarget],
+    ) -> Result<usize, CopyFailed> {
+        let answers = self.ages(keys).await.ok_or(CopyFailed::Source)?;
+        let count = answers.iter().map(Vec::len).min().unwrap_or(keys.len());
+        let proven_at =
+            |at: usize| backdating::proven(self.size, answers.iter().map(|ages| ages[at].clone()).collect());
+        let proven: Vec<_> = (0..count).map(proven_at).collect();
+        let others = targets.iter().filter(|target| !self.witnesses.contains(target));
+        let witnesses = self.witnesses.iter().zip(&answers).map(|((node, _), ages)| (*node, &ages[..]));
+        for (node, own) in others.map(|(node, _)| (*node, &[][..])).chain(witnesses) {
+            let is_late = |at: &usize| backdating::is_late(own.get(*at).unwrap_or(&Vec::new()), &proven[*at]);
+            let rows: Vec<_> =
+                (0..count).filter(is_late).map(|at| (keys[at].clone(), proven[at].clone())).collect();
+            if !rows.is_empty() {
+                self.send(node, &Operation::Backdate { rows }).await?;
+            }
+        }
+        Ok(count)
     }
 
     fn page_count(&self) -> usize {
@@ -154,7 +245,8 @@ impl Copy<'_> {
             let operation = Operation::Merge { memory: *memory, floor, rows: rows.clone() };
             self.send(*node, &operation).await?;
         }
-        Ok(())
+        let timed: Vec<_> = rows.into_iter().filter(|(_, raw)| has_timer(raw)).map(|(key, _)| key).collect();
+        self.backdate(&timed, targets).await
     }
 
     /// Sends an operation until the node accepts it. Repeating a merge is harmless.

@@ -9,12 +9,12 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use super::copy::Copy;
+use super::copy::{Copy, CopyFailed};
 use super::{rounds, rules};
 use crate::consensus::cluster::Cluster;
 use crate::consensus::members::change::MemberChange;
 use crate::consensus::members::{JoinProgress, MemberState, View};
-use crate::node::operation::{Answer, Operation};
+use crate::node::operation::{Answer, Operation, RegisterKey};
 use crate::runtime::Moment;
 use crate::types::ids::{MemoryId, NodeIndex};
 use crate::types::token::Ballot;
@@ -23,6 +23,10 @@ use crate::types::token::Ballot;
 const LOG_INTERVAL: Duration = Duration::from_secs(5);
 /// How long to retry the last step, which makes the node a member.
 const PROMOTE_FOR: Duration = Duration::from_secs(10);
+/// How many notes are copied at a time.
+const NOTES_AT_ONCE: usize = 200;
+/// Enough for all notes that a node keeps. It ends a join that clients would otherwise keep going.
+const NOTE_PAGES_MAX: usize = 500;
 
 /// One join.
 pub struct Join {
@@ -75,18 +79,20 @@ impl Join {
     async fn copy(&self, copied: &AtomicU64, started: Moment) -> bool {
         let logged = AtomicU64::new(0);
         let on_page = |records: usize| self.note_progress(copied, &logged, records, started);
+        // The sources must be a quorum of one list, even if the size changes meanwhile.
+        let Some(size) = self.current_view().map(|view| view.list.size()) else { return false };
         let copy = Copy {
             cluster: &self.cluster,
             goes_on: &|| self.current_view().is_some(),
             rate: self.rate,
             recovery: None,
+            size,
+            witnesses: &[],
             on_page: &on_page,
         };
-        // The sources must be a quorum of one list, even if the size changes meanwhile.
-        let Some(size) = self.current_view().map(|view| view.list.size()) else { return false };
-        let (needed, mut complete) = (rules::sources_needed(size), 0);
+        let (needed, mut sources) = (rules::sources_needed(size), Vec::new());
         for source in size.indexes().filter(|source| *source != self.node) {
-            if complete == needed {
+            if sources.len() == needed {
                 break;
             }
             let Some(view) = self.current_view() else { return false };
@@ -94,13 +100,41 @@ impl Join {
             else {
                 continue;
             };
-            let target = (self.node, self.memory);
-            match rules::copy_everything(&copy, source, Some(entry.memory), target).await {
-                Ok(()) => complete += 1,
-                Err(error) => tracing::info!(node = %self.node, %source, %error, "a copy is not complete"),
+            sources.push((source, entry.memory));
+            // The last source has every stamp whose age all of them can confirm.
+            let witnesses = if sources.len() == needed { &sources[..] } else { &[] };
+            let (copy, target) = (Copy { witnesses, ..copy.clone() }, (self.node, self.memory));
+            if let Err(error) = rules::copy_everything(&copy, source, Some(entry.memory), target).await {
+                tracing::info!(node = %self.node, %source, %error, "a copy is not complete");
+                sources.pop();
             }
         }
-        complete == needed && copy.send(self.node, &Operation::EndJoin { memory: self.memory }).await.is_ok()
+        sources.len() == needed
+            && self.catch_up(&Copy { witnesses: &sources, ..copy.clone() }).await.is_ok()
+            && copy.send(self.node, &Operation::EndJoin { memory: self.memory }).await.is_ok()
+    }
+
+    /// Copies the timers that were set meanwhile, by the notes of the daemons. A repair would bring them
+    /// later, but once the node is a member, the operator may restart a node that knows their age.
+    async fn catch_up(&self, copy: &Copy<'_>) -> Result<(), CopyFailed> {
+        let Some(&source) = copy.witnesses.last() else { return Ok(()) };
+        let notes = |done| Operation::Missed { node: self.node, done, limit: NOTES_AT_ONCE };
+        for _ in 0..NOTE_PAGES_MAX {
+            let answer = rounds::ask_one(&self.cluster, source.0, &notes(Vec::new())).await;
+            let Some((_, Answer::Names(names))) = answer else { break };
+            let keys: Vec<_> = names.iter().map(|name| RegisterKey::from_bytes(name.as_bytes())).collect();
+            if keys.is_empty() {
+                break;
+            }
+            // Before the copy, so that a note about a later write stays.
+            let keepers = copy.witnesses.iter().map(|(node, _)| *node).collect();
+            self.cluster.ask_each(keepers, &notes(keys.clone())).await;
+            copy.some(source, keys, &[(self.node, self.memory)]).await?;
+            if names.len() < NOTES_AT_ONCE {
+                break;
+            }
+        }
+        Ok(())
     }
 
     /// The current view, while the list still has this join.

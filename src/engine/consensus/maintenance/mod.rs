@@ -13,9 +13,11 @@
 //! * [`comparison`]: finds differences that no daemon has noted, and data that has expired.
 //! * [`garbage_collection`]: removes registers that say nothing.
 //!
-//! [`copy`], [`repair`], [`rounds`] and [`persistence`] are shared. [`start`] starts all tasks.
+//! [`copy`], [`repair`], `backdating`, [`rounds`] and [`persistence`] are shared. [`start`] starts all
+//! tasks.
 
 pub mod adoption;
+mod backdating;
 pub mod bootstrap;
 pub mod comparison;
 pub mod copy;

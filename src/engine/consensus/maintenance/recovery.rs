@@ -323,11 +323,17 @@ impl Recovery {
             goes_on: &|| true,
             rate: 0,
             recovery: Some(ballot),
+            size: list.size(),
+            witnesses: &[],
             on_page: &|_| {},
         };
+        let all: Vec<_> = sources.iter().map(|node| (*node, memory_of(node))).collect();
         for source in rules::to_merge(sources) {
             let others = sources.iter().filter(|node| *node != source);
             let targets: Vec<_> = others.map(|node| (*node, memory_of(node))).collect();
+            // The last source has the records of all others by then.
+            let witnesses = if sources.last() == Some(source) { &all[..] } else { &[] };
+            let copy = Copy { witnesses, ..copy.clone() };
             let copied = copy.all(*source, Some(memory_of(source)), &targets).await;
             copied.map_err(|_| "a copy was not complete")?;
         }

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use super::backdating::backdate;
 use crate::consensus::cluster::Cluster;
 use crate::consensus::members::View;
 use crate::consensus::register::agreement::agree;
@@ -35,6 +36,18 @@ pub async fn repair(cluster: &Cluster, key: &RegisterKey) -> RepairResult {
     if records.len() < view.list.size().quorum() {
         return RepairResult::NotNow;
     }
+    let result = repair_value(cluster, &view, key, &records).await;
+    // Also if the values were equal: a later change may have brought an old stamp to a node.
+    let is_done = result != RepairResult::NotNow && backdate(cluster, view.list.size(), key, &records).await;
+    if is_done { result } else { RepairResult::NotNow }
+}
+
+async fn repair_value(
+    cluster: &Cluster,
+    view: &View,
+    key: &RegisterKey,
+    records: &[(NodeIndex, Option<Record>)],
+) -> RepairResult {
     let agreement = agree(records.iter().map(|(_, record)| record.as_ref()), view.list.size());
     let Some(highest) = agreement.highest else { return RepairResult::Unneeded };
     if agreement.committed {
@@ -58,7 +71,7 @@ pub async fn repair(cluster: &Cluster, key: &RegisterKey) -> RepairResult {
             return RepairResult::Repaired;
         }
     }
-    write_again(cluster, &view, key).await
+    write_again(cluster, view, key).await
 }
 
 /// Whether a node is out of memory and would need more for the value. A later comparison repairs
@@ -72,24 +85,26 @@ fn must_wait(cluster: &Cluster, node: NodeIndex, record: Option<&Record>, highes
 pub(super) async fn write_again(cluster: &Cluster, view: &View, key: &RegisterKey) -> RepairResult {
     let (ballot, quorum) = (cluster.next_ballot(), view.list.size().quorum());
     let prepare = Operation::Prepare { key: key.clone(), ballot, soft: false };
-    let promised: Vec<Record> = cluster
+    let promised: Vec<_> = cluster
         .ask_members(view, &prepare)
         .await
         .into_iter()
-        .filter_map(|(_, answer)| match answer {
-            Answer::Promised { record, .. } => Some(record),
+        .filter_map(|(node, answer)| match answer {
+            Answer::Promised { record, .. } => Some((node, Some(record))),
             _ => None,
         })
         .collect();
     if promised.len() < quorum {
         return RepairResult::NotNow;
     }
-    let Some(highest) = agree(promised.iter().map(Some), view.list.size()).highest else {
+    let Some(highest) = agree(promised.iter().map(|(_, record)| record.as_ref()), view.list.size()).highest
+    else {
         return RepairResult::Unneeded;
     };
     let accept = Operation::Accept(Arc::new(accept_of(key, ballot, highest)));
     let answers = cluster.ask_members(view, &accept).await;
-    match answers.iter().filter(|(_, answer)| *answer == Answer::Accepted).count() >= quorum {
+    let is_accepted = answers.iter().filter(|(_, answer)| *answer == Answer::Accepted).count() >= quorum;
+    match is_accepted && backdate(cluster, view.list.size(), key, &promised).await {
         true => RepairResult::Repaired,
         false => RepairResult::NotNow,
     }

@@ -9,6 +9,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::{StreamExt, future, stream};
+
 use super::repair::{RepairResult, repair};
 use super::{rounds, rules, upgrade};
 use crate::consensus::cluster::Cluster;
@@ -21,9 +23,12 @@ use crate::types::ids::NodeIndex;
 
 /// Average time between two reports.
 const INTERVAL: Duration = Duration::from_secs(1);
-/// How many missed registers are repaired after each report, for each node that keeps notes about
-/// them.
+/// How many notes about missed registers are read at a time.
 const MISSED_BATCH: usize = 100;
+/// For how long after a report the notes of one node are repaired. The next report has to wait.
+const REPAIR_FOR: Duration = Duration::from_millis(100);
+/// How many registers are repaired at a time. Their values are in memory together.
+const REPAIRS_AT_ONCE: usize = 8;
 
 /// Asks the members that have answered for the counts of writes that other daemons have seen. Returns
 /// whether a quorum has told them.
@@ -102,8 +107,8 @@ impl Reporter {
                     "the node has missed more changes than this daemon can note; a comparison will find the others"
                 );
             }
-            // A joining node gets a copy of everything, so it needs no notes.
-            if !missed.is_empty() && entry.state == MemberState::Member {
+            // A node that is out will get a copy of everything, so it needs no notes.
+            if !missed.is_empty() && entry.state != MemberState::Out {
                 report.missed.push((node.index(), missed));
             }
         }
@@ -144,36 +149,34 @@ impl Reporter {
             let missed = reports.iter().map(|(_, reported)| missed_by(reported)).max().unwrap_or(0);
             self.cluster.history.note(node, |notes| notes.missed = missed);
             let is_reachable = reports.iter().any(|(reporter, _)| *reporter == node);
-            for (keeper, reported) in reports {
-                if *keeper != node && missed_by(reported) > 0 {
-                    let drop_all = entry.state != MemberState::Member;
-                    if is_reachable || drop_all {
-                        self.repair_notes_of(*keeper, node, drop_all).await;
-                    }
+            for (keeper, _) in reports.iter().filter(|(_, reported)| missed_by(reported) > 0) {
+                // The others have the same notes as the node itself. A join uses those about its node.
+                let drop_all = *keeper == node || entry.state == MemberState::Out;
+                if drop_all || is_reachable && entry.state == MemberState::Member {
+                    let until = self.cluster.runtime.clock.now() + REPAIR_FOR;
+                    while self.repair_notes_of(*keeper, node, drop_all).await == MISSED_BATCH
+                        && self.cluster.runtime.clock.now() < until
+                    {}
                 }
             }
         }
     }
 
     /// Repairs registers by the notes that `keeper` has about `node`, and removes these notes. With
-    /// `drop_all` it only removes them: the node is no member, and gets everything when it joins.
-    async fn repair_notes_of(&self, keeper: NodeIndex, node: NodeIndex, drop_all: bool) {
+    /// `drop_all` it only removes them. Returns how many were removed.
+    async fn repair_notes_of(&self, keeper: NodeIndex, node: NodeIndex, drop_all: bool) -> usize {
         let missed = |done| Operation::Missed { node, done, limit: MISSED_BATCH };
         let notes = rounds::ask_one(&self.cluster, keeper, &missed(Vec::new())).await;
-        let Some((_, Answer::Names(names))) = notes else { return };
-        let mut done = Vec::new();
-        for name in names {
+        let Some((_, Answer::Names(names))) = notes else { return 0 };
+        let repairs = stream::iter(names).map(|name| async move {
             let key = RegisterKey::from_bytes(name.as_bytes());
             let result = if drop_all { RepairResult::Unneeded } else { repair(&self.cluster, &key).await };
-            if result == RepairResult::Repaired {
-                self.cluster.meter.maintenance.repaired.inc();
-            }
-            if result != RepairResult::NotNow {
-                done.push(key);
-            }
-        }
-        if !done.is_empty() {
-            rounds::ask_one(&self.cluster, keeper, &missed(done)).await;
-        }
+            self.cluster.meter.maintenance.repaired.add(u64::from(result == RepairResult::Repaired));
+            (result != RepairResult::NotNow).then_some(key)
+        });
+        let done: Vec<_> = repairs.buffered(REPAIRS_AT_ONCE).filter_map(future::ready).collect().await;
+        let count = done.len();
+        let is_removed = count > 0 && rounds::ask_one(&self.cluster, keeper, &missed(done)).await.is_some();
+        if is_removed { count } else { 0 }
     }
 }

@@ -306,6 +306,7 @@ impl<K: Kind> Group<K> {
             {
                 batcher.submit_group(self.accepts.clone(), replies);
             } else {
+                cluster.note_skipped(&self.view, node, self.accepts.accepts());
                 let outcomes = vec![OperationOutcome::Unsent("not a member".into()); self.rounds.len()];
                 let _ = replies.put(GroupReply { node, outcomes: GroupOutcomes::Each(outcomes) }, false);
             }

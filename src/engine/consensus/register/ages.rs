@@ -9,7 +9,7 @@ use std::cell::Cell;
 use std::time::Duration;
 
 use super::rules;
-use crate::node::operation::Stamp;
+use crate::node::operation::{Stamp, StampAges};
 use crate::types::quorum::ClusterSize;
 
 /// The ages of stamps in the answers of one round.
@@ -68,6 +68,20 @@ impl Ages {
         length.saturating_sub(oldest.unwrap_or_default())
     }
 
+    /// For each stamp that q nodes hold, the highest age that q of them confirm. The stamp is at least
+    /// this old, as for [`Ages::is_older_than`].
+    pub fn proven(&self) -> StampAges {
+        let mut held: Vec<_> = self.answers.iter().flatten().copied().collect();
+        held.sort_unstable_by(|one, other| other.cmp(one));
+        let of_stamps = held.chunk_by(|(one, _), (other, _)| one == other);
+        of_stamps.filter_map(|ages| ages.get(rules::witnesses_of_age(self.size) - 1).copied()).collect()
+    }
+
+    /// Ages by which [`Ages::remaining`] is never too short, whichever clocks have jumped.
+    pub fn cautious(&self) -> Self {
+        Self::of(self.size, vec![self.proven(); self.size.quorum()], 0)
+    }
+
     /// Whether [`Ages::is_older_than`] has said "no" where more answers might say "yes".
     pub fn is_undecided(&self) -> bool {
         self.undecided.get()
@@ -110,6 +124,18 @@ mod tests {
             assert_eq!(ages.is_older_than(stamp(1), d), aged, "{answers:?}");
             assert_eq!(ages.is_undecided(), undecided, "{answers:?}");
         }
+    }
+
+    #[test]
+    fn age_is_proven_by_a_quorum() {
+        let held = |ages: &[(u64, u64)]| -> StampAges {
+            ages.iter().map(|(token, seconds)| (stamp(*token), Duration::from_secs(*seconds))).collect()
+        };
+        let answers = vec![held(&[(1, 900), (2, 5)]), held(&[(1, 7), (3, 4)]), held(&[(1, 2), (3, 6)])];
+        let ages = Ages::of(ClusterSize::new(3).unwrap(), answers, 0);
+        assert_eq!(ages.proven(), held(&[(3, 4), (1, 7)]));
+        let remaining = |token| ages.cautious().remaining(stamp(token), Duration::from_secs(10)).as_secs();
+        assert_eq!([remaining(1), remaining(2), remaining(3)], [3, 10, 6]);
     }
 
     #[test]

@@ -175,11 +175,11 @@ pub struct CommittedValue<K: Kind> {
 
 impl<K: Kind> CommittedValue<K> {
     /// Answers a change that only reads. `None` if it would have to remove something that has
-    /// expired, which takes a round of its own.
+    /// expired, or if that depends on more answers. Both take a round of their own.
     pub fn answer(&self, change: &K::Change) -> Option<K::Answer> {
         match K::apply(change, &self.value, &Attempt::new(Ballot::ZERO, &self.ages)) {
-            Verdict::Unchanged(answer) => Some(answer),
-            Verdict::Changed(..) => None,
+            Verdict::Unchanged(answer) if !self.ages.is_undecided() => Some(answer),
+            Verdict::Unchanged(_) | Verdict::Changed(..) => None,
         }
     }
 }

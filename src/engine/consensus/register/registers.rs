@@ -338,6 +338,23 @@ impl<K: Kind> Registers<K> {
             }),
         }
     }
+
+    /// Like [`Registers::read`], with ages that q nodes confirm. By these, no timer ends early.
+    ///
+    /// # Errors
+    /// As for [`Registers::read`].
+    pub async fn read_timers(
+        &self,
+        name: &str,
+        deadline: Moment,
+    ) -> Result<Observed<K::Value>, RegisterError> {
+        let mut read = self.read(name, deadline).await?;
+        // A read that had to finish a write has no ages.
+        if read.ages.proven().len() < K::stamps(&read.value).len() {
+            read = self.read(name, deadline).await?;
+        }
+        Ok(Observed { ages: read.ages.cautious(), ..read })
+    }
 }
 
 /// Claims of queue items.

@@ -56,6 +56,11 @@ pub(super) fn are_enough_clocks(nodes: usize, size: ClusterSize) -> bool {
     nodes >= size.quorum() || nodes > 0 && mutant::is_on(Mutant::ExpiredByOne)
 }
 
+/// For the same reason, a node learns only an age that q nodes confirm.
+pub(super) fn witnesses_of_age(size: ClusterSize) -> usize {
+    if mutant::is_on(Mutant::AgeFromOne) { 1 } else { size.quorum() }
+}
+
 /// The age of another stamp says nothing about this one.
 pub(super) fn is_same_stamp(held: Stamp, asked: Stamp) -> bool {
     held == asked || mutant::is_on(Mutant::ExpiredByAnyStamp)

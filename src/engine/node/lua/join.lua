@@ -69,8 +69,8 @@ local function wipe()
   store_moved_node()
 end
 
--- Merges one record. The highest ballot wins, and the highest promise. The times of the stamps start
--- again, because this node's clock has not measured them.
+-- Merges one record. The highest ballot wins, and the highest promise. Stamps that are new here
+-- begin now, because one source's clock proves nothing. The daemon backdates them afterwards.
 --
 -- A damaged record stays damaged, here or from the source: the other copies alone may lack a
 -- committed value, and nothing would show that.
@@ -87,13 +87,15 @@ local function merge_record(key, theirs)
   if not own or below(sub(own, BALLOT), sub(theirs, BALLOT), 16) then
     local state, count = byte(theirs, STATE) % COPIED, stamps_in(theirs)
     record = sub(theirs, 1, VERSION) .. string.char(state + COPIED)
-      .. sub(theirs, GUARD, #theirs - TIME_LENGTH * count) .. string.rep(now, count)
+      .. sub(theirs, GUARD, #theirs - TIME_LENGTH * count) .. times_of(theirs, own)
   end
   if own and below(promise, own, 16) then
     promise = sub(own, 1, 16)
   end
   record = promise .. sub(record, BALLOT)
-  replace(key, own, record, sub(record, #record + 1 - TIME_LENGTH * stamps_in(record)))
+  if record ~= own then
+    replace(key, own, record, times_in(record))
+  end
 end
 
 -- Whether merges and the end of a join for this memory id are too late. A recovery ends as soon as a

@@ -29,7 +29,8 @@ local loaded, shown = #raws, 0
 -- This node's clock in microseconds: as a number, and as 8 bytes. It stands still while the script
 -- runs.
 local time = redis.call('TIME')
-local now_us = time[1] * 1000000 + time[2]
+-- MessagePack would need fewer bytes for the first 71 minutes of 1970.
+local now_us = math.max(time[1] * 1000000 + time[2], 2 ^ 32)
 local now = sub(pack(now_us), 2)
 
 -- A node takes no tokens that are more than a day ahead of its clock. Otherwise one daemon with a

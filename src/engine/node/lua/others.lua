@@ -5,11 +5,11 @@
 -- Operations by their codes. The arguments follow the code.
 local OTHERS = {}
 local LISTING, FOUND, BEGIN_JOIN, MERGE, END_JOIN, PAGE, BALLOTS = 40, 41, 42, 43, 44, 45, 46
-local FORGET, REPORT, MISSED, CLAIM, CENSUS, INVENTORY = 47, 48, 49, 50, 51, 52
+local FORGET, REPORT, MISSED, CLAIM, CENSUS, INVENTORY, AGES, BACKDATE = 47, 48, 49, 50, 51, 52, 53, 54
 
 -- More codes of answers.
 local WIPING_YET, PAGE_OF, BALLOTS_OF, FORGOTTEN, REPORTED, CLAIMED, CENSUS_OF = 11, 12, 13, 14, 15, 16, 17
-local INVENTORY_OF, LISTING_OF = 18, 20
+local INVENTORY_OF, LISTING_OF, AGES_OF = 18, 20, 22
 
 local RECORDS, NODE_KEY, FLOOR_KEY, WRITES_KEY = '{majorityd}:r:', KEYS[1], KEYS[3], '{majorityd}:writes'
 local MEMBERS = 'm:'

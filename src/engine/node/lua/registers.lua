@@ -8,12 +8,6 @@ local function is_forgotten(ballot)
   return not below(floor, ballot, 8)
 end
 
--- A time from the future was set before this node's clock went back. It starts again now;
--- otherwise it would not age until the clock has caught up, which may take years.
-local function not_ahead(since)
-  return below(now, since, TIME_LENGTH) and now or since
-end
-
 -- The number of stamps in a record, and the position of the first name.
 local function stamps_in(record)
   local high, low = byte(record, STAMPS, STAMPS + 1)
@@ -21,28 +15,42 @@ local function stamps_in(record)
   return high * 256 + low, state >= ITEM and ITEM_NAMES or state >= LIST and LIST_NAMES or REST
 end
 
+-- The times of a record's stamps.
+local function times_in(record)
+  return sub(record, #record + 1 - TIME_LENGTH * stamps_in(record))
+end
+
+-- The record with the times that it would have if this node's clock had not jumped.
+local function record_now(record)
+  local times = times_in(record)
+  local moved = times_now(times)
+  return moved == times and record or sub(record, 1, #record - #times) .. moved
+end
+
+-- The position of the time of a stamp in a record, or nil if the record does not have the stamp.
+local function time_of(record, name)
+  local count, first = stamps_in(record)
+  local names = sub(record, first, first + NAME_LENGTH * count - 1)
+  local found = find(names, name, 1, true)
+  while found and found % NAME_LENGTH ~= 1 do
+    found = find(names, name, found + 1, true)
+  end
+  return found and #record + 1 - TIME_LENGTH * (count - (found - 1) / NAME_LENGTH)
+end
+
 -- Returns the times since when this node has held the stamps of a new record: as in the old record
 -- if that has the stamp, otherwise now (protocol, "Ages").
 local function times_of(record, was)
   local count, at = stamps_in(record)
-  local held, held_at = 0, 0
-  if was then
-    held, held_at = stamps_in(was)
-  end
-  if held == 0 or count == 0 then
+  if not was or count == 0 then
     return string.rep(now, count)
   end
-  local names, times = sub(was, held_at, held_at + NAME_LENGTH * held - 1), {}
+  local times = {}
   for i = 1, count do
-    local name = sub(record, at + NAME_LENGTH * (i - 1), at + NAME_LENGTH * i - 1)
-    local found = find(names, name, 1, true)
-    while found and found % NAME_LENGTH ~= 1 do
-      found = find(names, name, found + 1, true)
-    end
+    local since = time_of(was, sub(record, at + NAME_LENGTH * (i - 1), at + NAME_LENGTH * i - 1))
     times[i] = now
-    if found then
-      local since = #was + 1 - TIME_LENGTH * (held - (found - 1) / NAME_LENGTH)
-      times[i] = not_ahead(sub(was, since, since + TIME_LENGTH - 1))
+    if since then
+      times[i] = time_now(sub(was, since, since + TIME_LENGTH - 1))
     end
   end
   return table.concat(times)
@@ -79,16 +87,15 @@ local function accept(code, key, raw, record)
 end
 
 -- Whether a record's guard has not expired yet, by this node's clock. A guard of exactly its length
--- has not expired, hence <=. A negative age means that the clock went back; a promise corrects such
--- times.
+-- has not expired, hence <=. A time from the future guards nothing, so that a promise corrects it.
 local function is_guarded(record)
   local guard, count = number_in(sub(record, GUARD, STAMPS - 1)), stamps_in(record)
   if guard == 0 or count == 0 then
     return false
   end
   local first = #record + 1 - TIME_LENGTH * count
-  local age = now_us - number_in(sub(record, first, first + TIME_LENGTH - 1))
-  return age >= 0 and age <= guard * 1000
+  local since = after_jump(sub(record, first, first + TIME_LENGTH - 1))
+  return since ~= nil and now_us - number_in(since) <= guard * 1000
 end
 
 -- prepare: promises to refuse lower ballots. The argument is the ballot.
@@ -104,18 +111,12 @@ local function prepare(raw, ballot, is_soft)
     return { PROMISED, bare, floor }, bare
   end
   if is_soft and is_guarded(raw) then
-    return { HELD, raw }
+    return { HELD, record_now(raw) }
   end
   -- Only tokens are compared, so two daemons with the same token never both get a quorum of
   -- promises. Fencing tokens are therefore unique.
   if below(raw, ballot, 8) then
-    for at = #raw + 1 - TIME_LENGTH * stamps_in(raw), #raw, TIME_LENGTH do
-      local since = sub(raw, at, at + TIME_LENGTH - 1)
-      if not_ahead(since) ~= since then
-        raw = sub(raw, 1, at - 1) .. now .. sub(raw, at + TIME_LENGTH)
-      end
-    end
-    local promised = ballot .. sub(raw, BALLOT)
+    local promised = ballot .. sub(record_now(raw), BALLOT)
     return { PROMISED, promised, floor }, promised
   end
   if sub(raw, 1, 16) == ballot then
@@ -131,7 +132,7 @@ local function on_register(code, key, raw, argument)
     return { DAMAGED, 'its format is unknown' }
   end
   if code == READ then
-    return { RECORD, raw }
+    return { RECORD, raw and record_now(raw) }
   end
   if is_early then
     return TOO_FAR_AHEAD

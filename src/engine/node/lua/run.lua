@@ -1,13 +1,15 @@
 -- Runs the other operations.
 
 -- Whether an operation ignores the gate, because it has its own checks.
-local IS_UNGATED = { [FOUND] = true, [BEGIN_JOIN] = true, [MERGE] = true, [END_JOIN] = true, [REPORT] = true }
+local IS_UNGATED = {
+  [FOUND] = true, [BEGIN_JOIN] = true, [MERGE] = true, [END_JOIN] = true, [REPORT] = true, [BACKDATE] = true,
+}
 
 local function run(code, ...)
   if code < LISTING then
     return on_late_register(code, ...)
   end
-  local recovery = code == PAGE and (...) or ''
+  local recovery = (code == PAGE or code == AGES) and (...) or ''
   if recovery ~= '' then
     if not is_current(recovery) then
       return GATED

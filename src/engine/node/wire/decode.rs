@@ -8,7 +8,7 @@ use super::record::{Malformed, decode_record, decode_summary};
 use crate::node::memory_from_wire;
 use crate::node::operation::{
     Answer, Census, ClaimAnswer, Inventory, JoinState, NameList, PeerReport, Record, RecordPage,
-    RecordSummary, RegisterKey, ReportAnswer, Sighting, member_to_text,
+    RecordSummary, RegisterKey, ReportAnswer, Sighting, StampAges, member_to_text,
 };
 use crate::types::ids::{MemoryId, NodeIndex};
 use crate::types::token::Ballot;
@@ -219,6 +219,9 @@ fn decode_answer(input: &mut Reader<'_>, now_us: u64) -> Result<Option<Answer>, 
             let summaries = (0..input.array()? / 2).map(|_| decode_state(input));
             Answer::Ballots(summaries.collect::<Result<_, Malformed>>()?)
         }
+        22 => {
+            Answer::Ages((0..input.array()?).map(|_| decode_ages(input, now_us)).collect::<Result<_, _>>()?)
+        }
         14 => Answer::Forgotten(input.number()?),
         16 => Answer::Claimed(decode_claimed(input, now_us)?),
         17 => Answer::Census(decode_census(input)?),
@@ -254,6 +257,13 @@ fn decode_state(input: &mut Reader<'_>) -> Result<Option<RecordSummary>, Malform
     let header = if input.is_false() { None } else { Some(input.bytes()?) };
     let is_guarded = input.number()? != 0;
     header.map(|header| decode_summary(header, is_guarded)).transpose()
+}
+
+fn decode_ages(input: &mut Reader<'_>, now_us: u64) -> Result<StampAges, Malformed> {
+    if input.is_false() {
+        return Ok(Vec::new());
+    }
+    Ok(decode_record(input.bytes()?, now_us).map(|record| record.ages).unwrap_or_default())
 }
 
 fn decode_claimed(input: &mut Reader<'_>, now_us: u64) -> Result<ClaimAnswer, Malformed> {

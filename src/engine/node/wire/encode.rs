@@ -5,7 +5,7 @@ use std::collections::HashSet;
 use bytes::Bytes;
 
 use super::places::Places;
-use super::record::{encode_record, number_of};
+use super::record::{encode_record, has_timer, number_of};
 use super::writer::Writer;
 use crate::node::keyspace::{FLOOR_KEY, NODE_KEY, RECORD_PREFIX};
 use crate::node::operation::{Accept, DaemonReport, ForgetRequest, Operation, RegisterKey, text_to_member};
@@ -40,6 +40,8 @@ const MISSED: u8 = 49;
 const CLAIM: u8 = 50;
 const CENSUS: u8 = 51;
 const INVENTORY: u8 = 52;
+const AGES: u8 = 53;
+const BACKDATE: u8 = 54;
 
 /// An encoded operation. Cheap to clone.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -122,6 +124,11 @@ impl Encoded {
     /// The register, if this is an accept. A node that misses it must get it later.
     pub fn accepts(&self) -> Option<&RegisterKey> {
         self.key.as_ref().filter(|_| self.code >= ACCEPT)
+    }
+
+    /// Whether this is the accept of a value with a timer.
+    pub fn accepts_timer(&self) -> bool {
+        self.accepts().is_some() && has_timer(&self.argument)
     }
 
     /// The token of an accept's ballot, as in the record.
@@ -215,6 +222,17 @@ impl Operation {
             Operation::Ballots { keys } => {
                 out.code(BALLOTS).keys(keys);
                 BALLOTS
+            }
+            Operation::Ages { recovery, keys } => {
+                out.code(AGES).recovery(*recovery).keys(keys);
+                AGES
+            }
+            Operation::Backdate { rows } => {
+                out.code(BACKDATE).array(2 * rows.len());
+                for (key, ages) in rows {
+                    out.bytes(key.as_bytes()).ages(ages);
+                }
+                BACKDATE
             }
             Operation::Forget { records } => {
                 out.code(FORGET).array(3 * records.len());

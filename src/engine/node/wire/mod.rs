@@ -14,4 +14,4 @@ mod writer;
 
 pub use decode::{BatchReply, decode, decode_accepted};
 pub use encode::{Batch, Encoded, encode, encode_at};
-pub use record::{Malformed, decode_record, show};
+pub use record::{Malformed, decode_record, has_timer, show};

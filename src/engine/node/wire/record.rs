@@ -301,6 +301,11 @@ pub(super) fn decode_summary(header: &[u8], is_guarded: bool) -> Result<RecordSu
     })
 }
 
+/// Whether a record has stamps.
+pub fn has_timer(raw: &[u8]) -> bool {
+    Header::read(&mut Reader(raw)).is_ok_and(|header| header.stamps > 0)
+}
+
 /// Decodes only the fields of a stored record that show whether other nodes have the same. A damaged
 /// record differs from all others, so that the register is read again in a round of its own.
 pub fn show(raw: &Bytes) -> StoredRecord {

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::node::operation::{RegisterKey, Sighting};
+use crate::node::operation::{RegisterKey, Sighting, StampAges};
 use crate::types::token::Ballot;
 
 /// Writes MessagePack. All strings are encoded as `str`: Lua makes no difference, and cmsgpack
@@ -56,6 +56,14 @@ impl Writer {
         self.array(keys.len());
         for key in keys {
             self.bytes(key.as_bytes());
+        }
+        self
+    }
+
+    pub fn ages(&mut self, ages: &StampAges) -> &mut Self {
+        self.array(2 * ages.len());
+        for (stamp, age) in ages {
+            self.bytes(&stamp.to_bytes()).millis(*age);
         }
         self
     }

@@ -53,3 +53,4 @@ mod recovery;
 mod register;
 mod resizing;
 mod time;
+mod timers;

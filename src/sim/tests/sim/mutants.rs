@@ -58,6 +58,7 @@ const CAUGHT_WITHIN: &[(Mutant, u64)] = &[
     (Mutant::EffectsWithoutCommit, 10),
     (Mutant::TurnEndsAtNack, 10),
     (Mutant::LimitsUnchecked, 40),
+    (Mutant::CopiesRestartTimers, 20),
 ];
 
 #[test]

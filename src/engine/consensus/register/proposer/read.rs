@@ -57,6 +57,10 @@ impl<K: Kind> Proposer<K> {
             }
         };
         let group = self.apply(&base.value, &Attempt::new(ballot, &ages), context);
+        if ages.is_undecided() && !group.is_changed {
+            // The other nodes may confirm that something has expired. If they are silent, a prepare decides.
+            return Action::Wait(Some(MORE_ANSWERS_WAIT));
+        }
         if group.is_changed {
             self.adds = group.adds;
             return self.prepare(false, context);

@@ -1,0 +1,47 @@
+//! Tells nodes that got a stamp late how old it is, so that its timer does not start again.
+//!
+//! A node only learns an age that q nodes confirm. "Timers keep their age" in
+//! `docs/internals/protocol.md` has the reasons.
+
+use std::time::Duration;
+
+use crate::consensus::cluster::Cluster;
+use crate::consensus::register::Ages;
+use crate::consensus::rules;
+use crate::node::operation::{Operation, Record, RegisterKey, StampAges};
+use crate::types::ids::NodeIndex;
+use crate::types::quorum::ClusterSize;
+
+/// Ages differ by this much because accepts reach the nodes at different times. Such a difference is
+/// not worth a write.
+pub(super) const USUAL_LAG: Duration = Duration::from_millis(250);
+
+/// The ages that q of these answers confirm.
+pub(super) fn proven(size: ClusterSize, answers: Vec<StampAges>) -> StampAges {
+    if rules::timers_keep_their_age() { Ages::of(size, answers, 0).proven() } else { Vec::new() }
+}
+
+/// Whether a node that has answered with `own` lacks a stamp, or has it for too short a time.
+pub(super) fn is_late(own: &StampAges, proven: &StampAges) -> bool {
+    let has = |stamp, age| own.iter().any(|(held, own)| *held == stamp && *own + USUAL_LAG >= age);
+    proven.iter().any(|(stamp, age)| !has(*stamp, *age))
+}
+
+/// Backdates the stamps of a register on the nodes that are late by these records. The nodes must have
+/// the stamps by now. Returns whether all of them have answered.
+pub(super) async fn backdate(
+    cluster: &Cluster,
+    size: ClusterSize,
+    key: &RegisterKey,
+    records: &[(NodeIndex, Option<Record>)],
+) -> bool {
+    let ages_of =
+        |record: &Option<Record>| record.as_ref().map_or_else(Vec::new, |record| record.ages.clone());
+    let proven = proven(size, records.iter().map(|(_, record)| ages_of(record)).collect());
+    let late = records.iter().filter(|(_, record)| is_late(&ages_of(record), &proven));
+    let late: Vec<_> = late.map(|(node, _)| *node).collect();
+    let count = late.len();
+    count == 0
+        || cluster.ask_each(late, &Operation::Backdate { rows: vec![(key.clone(), proven)] }).await.len()
+            == count
+}

@@ -1,0 +1,58 @@
+-- ages and backdate: how a node that got a stamp late learns how old it is (protocol, "Timers keep
+-- their age").
+
+-- ages: returns records without their values. The answer may cover only the first keys, but at least
+-- one, if their records are large. A recovery passes its ballot, as for page.
+--
+-- Answers: {AGES_OF, [false or the record's beginning with the names of its stamps and their times, …]}.
+OTHERS[AGES] = function(_, keys)
+  local rows, bytes, records = {}, 0, nil
+  for i, key in ipairs(keys) do
+    if i % GROUP == 1 then
+      if bytes >= SHOWN_MAX then
+        break
+      end
+      records = load_group(keys, i, 1)
+    end
+    local record = records[key]
+    rows[i] = false
+    if record and not is_damaged(record) then
+      local count, at = stamps_in(record)
+      local names_end, times_at = at + NAME_LENGTH * count - 1, #record + 1 - TIME_LENGTH * count
+      bytes = bytes + #record
+      rows[i] = names_end < times_at and sub(record, 1, names_end) .. times_now(sub(record, times_at))
+    end
+  end
+  return { AGES_OF, rows }
+end
+
+-- backdate: makes stamps older. `rows` has keys, each followed by an array with names of stamps and their
+-- ages in milliseconds, in turn. The daemon must know that each stamp has at least this age. That is true
+-- under any member list, so the gate is ignored.
+--
+-- Answers: ACCEPTED, also for stamps that are older already, or that the node does not have.
+OTHERS[BACKDATE] = function(rows)
+  for first = 1, #rows, 2 * GROUP do
+    local records, changed = load_group(rows, first, 2), {}
+    for i = first, math.min(first + 2 * GROUP - 1, #rows), 2 do
+      local key, ages, was = rows[i], rows[i + 1], records[rows[i]]
+      local record = not is_damaged(was) and was
+      for j = 1, record and #ages or 0, 2 do
+        local at, since = time_of(was, ages[j]), time_bytes(now_us - ages[j + 1] * 1000)
+        if at and below(since, time_now(sub(was, at, at + TIME_LENGTH - 1)), TIME_LENGTH) then
+          record = sub(record, 1, at - 1) .. since .. sub(record, at + TIME_LENGTH)
+        end
+      end
+      if record and record ~= was then
+        changed[#changed + 1], changed[#changed + 2] = RECORDS .. key, record
+        move(RECORDS .. key, was, record, times_in(record))
+      end
+    end
+    if #changed > 0 then
+      redis.call('MSET', unpack(changed))
+      wrote = true
+      write_index()
+    end
+  end
+  return ACCEPTED
+end

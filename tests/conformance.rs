@@ -345,7 +345,7 @@ fn upkeep() -> impl Strategy<Value = Operation> {
         1 => keys().prop_map(|keys| Operation::Ballots { keys }),
         2 => prop::collection::vec(forgotten, 0..6).prop_map(|records| Operation::Forget { records }),
         2 => (prop::collection::vec(news, 0..=NODES), missed)
-            .prop_map(|(nodes, missed)| Operation::Report(DaemonReport { nodes, missed, daemon: "d".into(), sightings: Vec::new() })),
+            .prop_map(|(nodes, missed)| Operation::Report(DaemonReport { nodes, missed, daemon: "d".into(), ..Default::default() })),
         1 => (node, keys(), 0usize..3)
             .prop_map(|(node, done, limit)| Operation::Missed { node, done, limit }),
     ]

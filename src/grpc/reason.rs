@@ -309,9 +309,9 @@ reasons! {
         "Operators: if a newer version wrote the record, upgrade this daemon. If the record is \
          damaged on a majority of the nodes, see \"A damaged record\" in \
          `docs/guides/operations.md`. The message says which.";
-    /// The clock of the daemon's machine is wrong.
+    /// The clock of the daemon's machine is wrong. Only daemons of earlier versions return it.
     ClockTooFarAhead = "CLOCK_TOO_FAR_AHEAD", Internal, NotApplied, NEVER,
-        "Operators: correct the clock of the daemon's machine.";
+        "Operators: upgrade the daemon. Only earlier versions refuse calls because of a clock.";
     /// The daemon has a bug.
     InternalError = "INTERNAL_ERROR", Internal, Unknown, NEVER,
         "Read the current state first, then decide. Operators: this is a bug in the daemon; \

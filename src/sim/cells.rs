@@ -182,7 +182,6 @@ fn outcome_of(error: &RegisterError) -> Outcome<CellReply> {
         RegisterError::DeadlineExceeded { .. } => Outcome::NotApplied("deadline exceeded".into()),
         RegisterError::Overloaded { .. } => Outcome::NotApplied("overloaded".into()),
         RegisterError::OutOfMemory { .. } => Outcome::NotApplied("out of memory".into()),
-        RegisterError::ClockTooFarAhead => Outcome::NotApplied("clock too far ahead".into()),
         RegisterError::LevelTooLow { .. } => Outcome::NotApplied("level too low".into()),
         RegisterError::Unreadable { detail } => Outcome::NotApplied(format!("unreadable: {detail}")),
     }

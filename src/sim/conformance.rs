@@ -409,8 +409,9 @@ cases! {
     stamps_keep_their_start_time,
     stamps_are_found_only_at_their_boundaries,
     soft_prepare_only_shows_guarded_records,
-    ballots_too_far_ahead_are_refused,
-    slow_clock_uses_the_time_of_the_daemon,
+    ballots_do_not_depend_on_the_clock,
+    stamps_can_only_be_made_older,
+    stamps_keep_their_age_when_the_clock_goes_back,
     ballots_below_the_floor_are_refused,
     copied_record_is_overwritten_by_its_own_ballot,
     listings_are_sorted_and_limited,
@@ -685,36 +686,55 @@ async fn soft_prepare_only_shows_guarded_records(subject: &dyn Subject) {
     assert!(is_bare(&connection.run(soft("c", ballot(2, 2))).await, ballot(2, 2)), "absent");
 }
 
-async fn ballots_too_far_ahead_are_refused(subject: &dyn Subject) {
+async fn ballots_do_not_depend_on_the_clock(subject: &dyn Subject) {
     let connection = member(subject).await;
-    let in_hours = |hours: u64| ballot(hours * 3_600_000 * 4096, 1);
-    let before = subject.dump();
-    assert_eq!(connection.run(prepare("a", in_hours(25))).await, Answer::TooFarAhead);
-    assert_eq!(connection.run(put("a", in_hours(25), "x")).await, Answer::TooFarAhead);
-    let next = Accept { next: in_hours(25).token, ..accept(lock("a"), ballot(1, 1), "x") };
-    assert_eq!(connection.run(Operation::Accept(Arc::new(next))).await, Answer::TooFarAhead);
-    assert_eq!(subject.dump(), before);
-    assert!(is_bare(&connection.run(prepare("a", in_hours(24))).await, in_hours(24)));
+    let next_year = ballot(365 * 86_400_000 * 4096, 1);
+    assert!(is_bare(&connection.run(prepare("a", next_year)).await, next_year));
 }
 
-async fn slow_clock_uses_the_time_of_the_daemon(subject: &dyn Subject) {
-    let connection = member(subject).await;
-    let in_hours = |hours: u64| ballot(hours * 3_600_000 * 4096, 1);
-    let reported = async |name: &str, hours: u64, at: Ballot| {
-        let unix_ms = (START + hours * 3_600) * 1_000;
-        let prepare = prepare(name, at).encode();
-        let payload = wire::encode_at(Some(unix_ms), founding(), [&prepare].into_iter());
-        let reply = connection.node.call(payload).await.expect("it answers");
-        match wire::decode(&reply).expect("the script's reply can be read") {
-            BatchReply::Done { mut answers, .. } => answers.pop().flatten().expect("the gate is open"),
-            other => panic!("the batch was not run: {other:?}"),
-        }
+/// Stores a value with two stamps. Returns them.
+async fn put_stamps(connection: &NodeConnection) -> [Stamp; 2] {
+    let stamps = [0, 1].map(|ordinal| Stamp { ballot: ballot(1, 1), ordinal });
+    let accept = Accept { stamps: stamps.into(), ..accept(lock("a"), ballot(1, 1), "x") };
+    assert_eq!(connection.run(Operation::Accept(Arc::new(accept))).await, Answer::Accepted);
+    stamps
+}
+
+/// The ages of these stamps, rounded to seconds.
+async fn seconds_held(connection: &NodeConnection) -> Vec<u128> {
+    let keys = vec![lock("absent"), lock("a")];
+    let Answer::Ages(ages) = connection.run(Operation::Ages { recovery: None, keys }).await else {
+        panic!("ages")
     };
-    assert!(is_bare(&reported("a", 48, in_hours(48)).await, in_hours(48)));
-    assert_eq!(reported("b", 48, in_hours(73)).await, Answer::TooFarAhead);
-    assert!(is_bare(&reported("b", 0, in_hours(24)).await, in_hours(24)));
-    subject.set_time(START + 48 * 3_600);
-    assert!(is_bare(&reported("c", 0, in_hours(72)).await, in_hours(72)), "the node's own clock is later");
+    assert_eq!(ages[0], []);
+    ages[1].iter().map(|(_, age)| (age.as_millis() + 500) / 1_000).collect()
+}
+
+async fn stamps_can_only_be_made_older(subject: &dyn Subject) {
+    let connection = member(subject).await;
+    let [first, second] = put_stamps(&connection).await;
+    subject.set_time(START + 10);
+    let unknown = Stamp { ordinal: 2, ..first };
+    let ages =
+        [(first, 5), (second, 60), (unknown, 99)].map(|(stamp, age)| (stamp, Duration::from_secs(age)));
+    let rows = vec![(lock("absent"), ages.into()), (lock("a"), ages.into())];
+    assert_eq!(connection.run(Operation::Backdate { rows }).await, Answer::Accepted);
+    assert_eq!(seconds_held(&connection).await, [10, 60]);
+}
+
+async fn stamps_keep_their_age_when_the_clock_goes_back(subject: &dyn Subject) {
+    let connection = member(subject).await;
+    let ages_at = async |time: u64| {
+        subject.set_time(time);
+        connection.report(DaemonReport::default()).await;
+        seconds_held(&connection).await
+    };
+    subject.set_time(START + 100_000);
+    put_stamps(&connection).await;
+    assert_eq!(ages_at(START + 100_007).await, [7, 7]);
+    assert_eq!(ages_at(START + 8).await, [7, 7], "the time between two reports is lost");
+    assert_eq!(ages_at(START + 20).await, [19, 19]);
+    assert_eq!(ages_at(START + 100_021).await, [21, 21], "the first time was the right one");
 }
 
 async fn ballots_below_the_floor_are_refused(subject: &dyn Subject) {

@@ -33,7 +33,7 @@ use super::producers::Producer;
 use super::queues::{self, SimQueueClient};
 use super::random::Random;
 use super::resizer;
-use super::timers::{LATE_MAX, Timers};
+use super::timers::{self, LATE_MAX, Timers};
 use super::watchers::Watcher;
 use super::workflows::Workflows;
 use super::world::{ENVIRONMENT, World};
@@ -204,6 +204,9 @@ fn run_with(world: &World, options: RunOptions, mut random: Random) -> RunReport
         && !run_task(world, DRAINING + SWEEPING, workflows.clone().finish(hosts.clone()))
     {
         judge.violated(format!("workflows do not end; nodes still store: {:?}", workflows.records(&hosts)));
+    }
+    if !judge.is_violated() {
+        run_task(world, VISITING, timers::outlast_wrong_clocks(clients.clone(), hosts.clone()));
     }
     if !judge.is_violated() {
         check_leftovers(world, &hosts, &daemons, clients.options.names, &judge, idle);

@@ -11,11 +11,16 @@ use majorityd_engine::types::ids::{Key, QueueName};
 
 use super::clients::LockClients;
 use super::daemon::SimDaemon;
+use super::host::Host;
 
 /// How late a timer may be after everything has healed.
 pub const LATE_MAX: Duration = Duration::from_secs(2);
 /// Covers clocks that are 0.1 % fast, and the time that a call takes.
 const EARLY_MARGIN: Duration = Duration::from_secs(1);
+/// How long clocks are wrong.
+const WRONG_FOR: Duration = Duration::from_secs(8);
+/// A smaller error is not told apart from a pause, and moves timers by as much.
+const WRONG_MS_MIN: i64 = 30_000;
 const PATIENCE: Duration = Duration::from_secs(10);
 
 /// A key with a TTL and a delayed item. No other client uses them.
@@ -106,5 +111,30 @@ impl Timers {
             [is_absent, is_reserved]
         };
         daemon.call(call).await.unwrap_or_default()
+    }
+}
+
+/// Sets the clocks of all nodes, of all daemons, or both wrong for a while, by up to eight years. Timers
+/// that start meanwhile must end on time after the correction.
+pub async fn outlast_wrong_clocks(clients: Arc<LockClients>, hosts: Vec<Arc<Host>>) {
+    let (world, mut random) = (clients.world.clone(), clients.world.fork());
+    let off = (WRONG_MS_MIN + random.magnitude(38) as i64) * if random.chance(50) { 1 } else { -1 };
+    let (of_nodes, of_daemons) = [(off, off), (off, 0), (0, off)][random.index(3)];
+    let set = |of_nodes, of_daemons| {
+        clients
+            .judge
+            .log(format_args!("nodes' clocks are off by {of_nodes} ms, daemons' by {of_daemons} ms"));
+        hosts.iter().for_each(|host| host.set_clock(of_nodes));
+        world.shift_daemons(of_daemons);
+    };
+    set(of_nodes, of_daemons);
+    world.sleep(WRONG_FOR / 2).await;
+    let timers = Timers::start(clients.clone(), 2 * WRONG_FOR).await;
+    world.sleep(WRONG_FOR / 2).await;
+    set(0, 0);
+    timers.check_not_early().await;
+    timers.check_not_late(LATE_MAX + LATE_MAX).await;
+    if !timers.remove().await {
+        clients.judge.violated("calls fail after the clocks were corrected".to_owned());
     }
 }

@@ -48,6 +48,8 @@ struct State {
     /// Ready tasks of paused actors.
     parked: BTreeMap<Actor, Vec<usize>>,
     stalls: Stalls,
+    /// How far the wall clocks of all daemons are off, beyond their own errors.
+    shift_ms: i64,
 }
 
 /// How often, and for how long, the seed pauses a daemon before a poll.
@@ -155,6 +157,7 @@ impl World {
             paused: BTreeMap::new(),
             parked: BTreeMap::new(),
             stalls: Stalls::default(),
+            shift_ms: 0,
         };
         Self { state: Arc::new(Mutex::new(state)) }
     }
@@ -167,6 +170,11 @@ impl World {
     /// Wall-clock time in microseconds of Unix time.
     pub fn unix_us(&self) -> u64 {
         START_UNIX_MS * 1_000 + micros(self.now())
+    }
+
+    /// Sets the wall clocks of all daemons off by this much, beyond their own errors.
+    pub fn shift_daemons(&self, off_ms: i64) {
+        lock(&self.state).shift_ms = off_ms;
     }
 
     /// Draws from the world's random generator.
@@ -365,7 +373,8 @@ impl Clock for SimClock {
     }
 
     fn wall_unix_ms(&self) -> u64 {
-        (START_UNIX_MS + micros(self.now()) / 1_000).saturating_add_signed(self.clock.skew_ms)
+        let off_ms = self.clock.skew_ms + lock(&self.world.state).shift_ms;
+        (START_UNIX_MS + micros(self.now()) / 1_000).saturating_add_signed(off_ms)
     }
 
     fn sleep_until(&self, moment: Moment) -> BoxFuture<'static, ()> {

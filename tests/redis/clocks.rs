@@ -2,7 +2,11 @@
 
 use std::time::Duration;
 
-use crate::support::daemon::{DaemonProcess, now};
+use majorityd::proto::v1;
+
+use crate::keys;
+use crate::status::calls;
+use crate::support::daemon::{DaemonProcess, now, seen};
 use crate::support::redis_server::{RedisServer, ServerTime};
 
 const TTL: Duration = Duration::from_secs(2);
@@ -46,8 +50,7 @@ async fn clocks_jump(count: usize, jumps: &[&[i64]]) {
     }
 }
 
-/// Mechanisms: a lease has expired when q nodes say so, each by its own clock. A node refuses
-/// ballots that are more than a day ahead of its clock, and other nodes don't adopt its refusal.
+/// Mechanisms: a lease has expired when q nodes say so, each by its own clock.
 #[tokio::test]
 async fn one_of_three_clocks_may_jump() {
     clocks_jump(3, &[&[HOUR], &[-HOUR], &[10 * YEAR], &[-2 * YEAR]]).await;
@@ -59,7 +62,6 @@ async fn two_of_five_clocks_may_jump() {
     clocks_jump(5, &[&[HOUR, HOUR], &[-HOUR, -HOUR], &[10 * YEAR, -2 * YEAR]]).await;
 }
 
-/// Mechanism: a daemon gives a node with a slow clock the time that a quorum's clocks show.
 #[tokio::test]
 async fn emptied_server_with_slow_clock_joins_again() {
     let mut servers = [RedisServer::start_with_clock(&[]), RedisServer::start(), RedisServer::start()];
@@ -73,4 +75,30 @@ async fn emptied_server_with_slow_clock_joins_again() {
     servers[1].kill();
     client.extend(&held).await.unwrap();
     client.must_acquire("y", "a", TTL, WAIT).await;
+}
+
+/// The daemon's own clock is right. Directed tests have the other cases.
+#[tokio::test]
+async fn calls_and_timers_work_while_all_clocks_are_wrong_and_afterwards() {
+    let servers = [(); 3].map(|()| RedisServer::start_with_clock(&[]));
+    let set_clocks =
+        |seconds| servers.iter().for_each(|server| server.set_time(ServerTime::Shifted(seconds)));
+    let daemon = DaemonProcess::serving(&servers).await;
+    let mut client = keys::client(&daemon).await;
+    for off in [YEAR, -10 * YEAR] {
+        set_clocks(off);
+        seen("calls under wrong clocks", || async { calls(&daemon).await.ok() }).await;
+        let ttl = Some((3 * TTL).try_into().unwrap());
+        client.set(v1::SetRequest { ttl, ..keys::set("timer", "x") }).await.unwrap();
+        // A node notices a jump by the time of its last report.
+        for server in &servers {
+            let time = || server.command(&["GET", "{majorityd}:clock"]);
+            let before = time();
+            seen("a report", || async { (time() != before).then_some(()) }).await;
+        }
+        set_clocks(0);
+        seen("calls after the correction", || async { calls(&daemon).await.ok() }).await;
+        seen("the end of the TTL", || async { keys::value(&client, "timer").await.is_none().then_some(()) })
+            .await;
+    }
 }

@@ -43,7 +43,7 @@ pub async fn calls(daemon: &DaemonProcess) -> Result<(), Status> {
 
 /// Samples the status until it has said the same for a while, and returns the last one. Panics if calls
 /// fail although it says HEALTHY.
-pub async fn truthful_status(daemon: &DaemonProcess) -> v1::ClusterStatus {
+async fn truthful_status(daemon: &DaemonProcess) -> v1::ClusterStatus {
     let (mut healthy_since, mut unhealthy) = (None, 0);
     loop {
         let shown = status(daemon).await;

@@ -27,6 +27,11 @@ use crate::types::token::{Ballot, Token, TokenClock};
 /// to be unreachable fails at once, so this is for nodes that have just stopped answering.
 pub(super) const ROUND_TIMEOUT: Duration = Duration::from_millis(1_500);
 
+/// A daemon whose clock is further ahead of the nodes' draws tokens by theirs.
+const CLOCK_AHEAD_MS_MAX: u64 = 3_600_000;
+/// Clocks of daemons usually differ by less, so tokens may be this far ahead.
+const TOKEN_AHEAD_MS_MAX: u64 = 60_000;
+
 /// The nodes of one cluster, as one daemon reaches them.
 pub struct Cluster {
     /// The servers that this daemon is connected to.
@@ -102,8 +107,39 @@ impl Cluster {
 
     /// Returns a ballot above all that this daemon has made or seen.
     pub fn next_ballot(&self) -> Ballot {
-        let token = self.tokens.next(self.runtime.clock.wall_unix_ms());
+        let token = self.tokens.next(self.token_time_ms());
         Ballot { token, proposer: self.proposer }
+    }
+
+    /// A token above all earlier ones of this daemon, for a client that begins to wait.
+    pub fn next_ticket(&self) -> Token {
+        let token = self.next_ballot().token;
+        // Until the nodes have answered, tokens have no time. The margin keeps the ticket below later ones.
+        match self.views.current() {
+            Some(_) => token,
+            None => token.max(
+                Token::at_unix_ms(self.runtime.clock.wall_unix_ms().saturating_sub(1_000))
+                    .plus(token.get() % 4_096),
+            ),
+        }
+    }
+
+    /// The time in new tokens, in Unix milliseconds: this machine's, unless that is far ahead of the
+    /// nodes'. Tokens never go back, so one wrong clock would push them ahead for good.
+    pub fn token_time_ms(&self) -> u64 {
+        let clock = &self.runtime.clock;
+        let own = clock.wall_unix_ms();
+        match self.connections.clocks.unix_ms(clock.now()) {
+            Some(of_nodes) if rules::is_far_ahead(own, of_nodes + CLOCK_AHEAD_MS_MAX) => of_nodes,
+            None if self.views.current().is_none() => 0,
+            Some(_) | None => own,
+        }
+    }
+
+    /// The highest token, if clocks that were wrong have left it far ahead of the time. Tokens then only
+    /// count, and don't show when they were drawn.
+    pub fn token_ahead(&self) -> Option<Token> {
+        Some(self.tokens.last()).filter(|last| last.unix_ms() > self.token_time_ms() + TOKEN_AHEAD_MS_MAX)
     }
 
     /// Calls a protocol machine with the time, random numbers and facts that it may use.
@@ -112,7 +148,7 @@ impl Cluster {
             now: self.runtime.clock.now(),
             tokens: &|above| {
                 self.tokens.observe(above);
-                self.tokens.next(self.runtime.clock.wall_unix_ms())
+                self.tokens.next(self.token_time_ms())
             },
             jitter: &|most| self.runtime.entropy.jitter(most),
             free_memory: &|| self.free_memory(),
@@ -336,6 +372,7 @@ fn highest_token(answer: &Answer) -> Option<Token> {
         Answer::Promised { record, floor } => Some(record.promise.token.max(floor.token)),
         Answer::Conflict { promise } => Some(promise.token),
         Answer::Page(page) => Some(page.floor.token),
+        Answer::Reported(reported) => Some(reported.token),
         Answer::Ballots(held) => held.iter().flatten().map(|held| held.promise.token).max(),
         Answer::Claimed(claimed) => {
             let promised = claimed.items.iter().map(|(_, record)| record.promise.token);
@@ -350,10 +387,8 @@ fn highest_token(answer: &Answer) -> Option<Token> {
         | Answer::Names(_)
         | Answer::Listing(_)
         | Answer::Forgotten(_)
-        | Answer::Reported(_)
         | Answer::Wiping
         | Answer::Postponed
-        | Answer::TooFarAhead
         | Answer::NotServing
         | Answer::Damaged { .. }
         | Answer::Failed { .. } => None,

@@ -33,3 +33,8 @@ pub(super) fn has_recovered(then: &View, now: &View) -> bool {
 pub(super) fn is_of_round(reply: u32, current: u32) -> bool {
     reply == current || mutant::is_on(Mutant::LateAnswersCount)
 }
+
+/// A daemon does not draw tokens by a clock that is far ahead of the nodes' clocks.
+pub(super) fn is_far_ahead(own_ms: u64, limit_ms: u64) -> bool {
+    own_ms > limit_ms && !mutant::is_on(Mutant::TokensFarAhead)
+}

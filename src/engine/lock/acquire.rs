@@ -68,7 +68,7 @@ impl LockCore {
             return async move { self.counted(self.try_once(&name, acquire, deadline).await) }.boxed();
         }
         // A ballot drawn now is higher than those of all clients that came earlier.
-        let ticket = self.registers.cluster().next_ballot().token;
+        let ticket = self.registers.cluster().next_ticket();
         let arrival = Arrival { ticket, acquire, started, is_unsure: false };
         // The owner may hold the lock already. Then it gets the lock again without waiting.
         if has_named_owner && self.wait_queues.has(name.as_str()) {

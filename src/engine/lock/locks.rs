@@ -126,7 +126,7 @@ impl Locks {
     /// The clients of this daemon that wait for the lock, the next one first. Those of other daemons
     /// are known by number only ([`LockView::waiting`]).
     pub fn waiting_here(&self, name: &LockName) -> Vec<WaitingClient> {
-        let now = Token::at_unix_ms(self.core.runtime().clock.wall_unix_ms());
+        let now = Token::at_unix_ms(self.registers().cluster().token_time_ms());
         self.core.wait_queues.lock().get(name.as_str()).map_or_else(Vec::new, |queue| {
             let waiting = |(ticket, owner): (Token, &Owner)| WaitingClient {
                 owner: owner.clone(),

@@ -21,7 +21,7 @@ use super::handshake::{ServerRefusal, Welcome};
 use super::operation::{Answer, RegisterKey};
 use super::plain_read::PlainRead;
 use super::storage::{Storage, StorageCell, StorageReports};
-use super::wire::{Batch, BatchReply, Encoded, Malformed, decode, decode_accepted, encode_at};
+use super::wire::{Batch, BatchReply, Encoded, Malformed, decode, decode_accepted, encode};
 use super::write_counts::WriteCounts;
 use super::{CallError, Node, NodeState, rules};
 use crate::counters::NodeMeter;
@@ -111,7 +111,7 @@ impl AcceptGroup {
     }
 
     fn batch(&self) -> Batch {
-        self.batch.get_or_init(|| encode_at(None, self.list, self.accepts.iter())).clone()
+        self.batch.get_or_init(|| encode(self.list, self.accepts.iter())).clone()
     }
 }
 
@@ -226,8 +226,8 @@ pub fn memory_of(welcome: &Welcome, last: Option<&LastReply>) -> Option<MemoryId
 #[derive(Debug, Default)]
 pub struct Misses {
     keys: BTreeSet<RegisterKey>,
-    /// The node has refused the accept, because it had promised a higher ballot. It lacks nothing any more
-    /// when it takes a later one.
+    /// The node has refused the accept, because of a higher promise or another member list. It lacks nothing
+    /// any more when it takes a later one.
     refused: BTreeSet<RegisterKey>,
     /// Whether there were more than fit.
     pub overflowed: bool,
@@ -491,11 +491,11 @@ impl Sender {
         }
         meter.operations.observe(count);
         let sent = self.runtime.clock.now();
-        let encoded = match (&batch[..], self.clocks.correction(index, sent)) {
-            ([Queued { parcel: Parcel::Group { group, .. }, .. }], None) => group.batch(),
-            (batch, time) => {
+        let encoded = match &batch[..] {
+            [Queued { parcel: Parcel::Group { group, .. }, .. }] => group.batch(),
+            batch => {
                 let operations: Vec<&Encoded> = batch.iter().flat_map(Queued::operations).collect();
-                encode_at(time, batch[0].list, operations.into_iter())
+                encode(batch[0].list, operations.into_iter())
             }
         };
         let encoded = encoded.expecting(self.shared.counts.lock().all());
@@ -556,7 +556,10 @@ impl Sender {
                 self.warn_of_damage(operation, detail);
             }
             OperationOutcome::Answered { answer, .. } => self.shared.answered(operation, answer),
-            OperationOutcome::Gated { .. } => {}
+            // The round sends it again, unless the other nodes are a quorum.
+            OperationOutcome::Gated { .. } => {
+                operation.accepts().into_iter().for_each(|key| self.shared.misses.lock().refuse(key));
+            }
         }
     }
 

@@ -1,11 +1,8 @@
 //! [`NodeClocks`]: the time according to a quorum of nodes.
 //!
-//! A node refuses tokens that are more than a day ahead of its clock, so that one daemon with a
-//! wrong clock can't push all tokens ahead. But if the node's own clock is days behind, it would
-//! refuse every token. So the daemon sends such a node the time of a quorum.
+//! Schedules run by this time, and it keeps a daemon with a wrong clock from pushing all tokens ahead.
 
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::time::Duration;
 
 use parking_lot::Mutex;
 
@@ -13,9 +10,6 @@ use crate::runtime::Moment;
 use crate::types::ids::NodeIndex;
 use crate::types::limits::NODE_INDEXES;
 use crate::types::quorum::ClusterSize;
-
-/// A node that is less than this behind needs no correction: the limit is a day.
-const BEHIND_MIN: Duration = Duration::from_secs(3_600);
 
 /// A clock that goes back by less delays timers too little to matter.
 const SETBACK_MIN_MS: u64 = 2_000;
@@ -83,12 +77,6 @@ impl NodeClocks {
         times.get(self.size.lock().quorum() - 1).copied()
     }
 
-    /// The time of a quorum, if the clock of this node is at least an hour behind it.
-    pub fn correction(&self, node: NodeIndex, now: Moment) -> Option<u64> {
-        let (own, agreed) = (self.at_start_of(node), self.agreed_at_start());
-        (agreed >= own + BEHIND_MIN.as_millis() as u64).then(|| agreed + since_start(now))
-    }
-
     /// The time that the clocks of a quorum have reached, in Unix milliseconds; `None` until a quorum
     /// has replied.
     pub fn unix_ms(&self, now: Moment) -> Option<u64> {
@@ -118,6 +106,8 @@ fn since_start(now: Moment) -> u64 {
 
 #[cfg(test)]
 mod tests {
+    use std::time::Duration;
+
     use super::*;
 
     const HOUR: u64 = 3_600_000;
@@ -125,25 +115,21 @@ mod tests {
     const NOON: u64 = 1_790_000_000_000;
 
     #[test]
-    fn only_nodes_behind_a_quorum_are_corrected() {
+    fn minority_of_clocks_does_not_move_the_time() {
         let now = Moment::from_start(Duration::from_secs(60));
-        // The times of three nodes (0: no reply yet), and the correction for node 0.
+        // The times of three nodes (0: no reply yet), and the time of a quorum.
         for (shown, expected) in [
-            ([NOON, NOON, NOON], None),
-            ([NOON - HOUR / 2, NOON, NOON], None),
-            ([NOON - 2 * DAY, NOON, NOON], Some(NOON)),
+            ([NOON, NOON, NOON], Some(NOON)),
             ([NOON - 2 * DAY, NOON + 900 * DAY, NOON], Some(NOON)),
-            ([NOON, NOON + 900 * DAY, NOON], None),
-            ([NOON, NOON + 900 * DAY, 0], None),
-            ([NOON - 2 * DAY, NOON, 0], None),
-            ([0, NOON, NOON], Some(NOON)),
-            ([0, 0, 0], None),
+            ([NOON, NOON + 900 * DAY, 0], Some(NOON)),
+            ([NOON - 2 * DAY, NOON, 0], Some(NOON - 2 * DAY)),
+            ([NOON, 0, 0], None),
         ] {
             let clocks = NodeClocks::new(ClusterSize::new(3).unwrap());
             for (node, unix_ms) in (0..).zip(shown).filter(|(_, unix_ms)| *unix_ms > 0) {
                 clocks.heard(NodeIndex(node), unix_ms, now);
             }
-            assert_eq!(clocks.correction(NodeIndex(0), now), expected, "{shown:?}");
+            assert_eq!(clocks.unix_ms(now), expected, "{shown:?}");
         }
     }
 
@@ -167,6 +153,6 @@ mod tests {
         let clocks = NodeClocks::new(ClusterSize::new(1).unwrap());
         let at = |seconds| Moment::from_start(Duration::from_secs(seconds));
         clocks.heard(NodeIndex(0), NOON, at(5));
-        assert_eq!(clocks.correction(NodeIndex(1), at(65)), Some(NOON + 60_000));
+        assert_eq!(clocks.unix_ms(at(65)), Some(NOON + 60_000));
     }
 }

@@ -64,6 +64,7 @@ impl ServerContent {
         let run = format!("{run_id}{replication_id}");
         let node = node.and_then(|raw| StoredNode::decode(&raw, &run).ok());
         let reported = ReportAnswer {
+            token: Default::default(),
             nodes: seen.and_then(|raw| decode_seen(&raw, now_us).ok()).unwrap_or_default(),
             aside: node.as_ref().and_then(|node| node.aside),
             writes: decode_writes(writes.as_deref()),

@@ -18,9 +18,11 @@
 //! | `{majorityd}:i:g`, `:i:f`, `:i:s` | sorted set | names of groups, limiters and schedules | the same | the same |
 //! | `{majorityd}:i:q:QUEUE` | sorted set | the items of a queue (below) | the same, `claim`, `census` | the same |
 //! | `{majorityd}:i:d:QUEUE` | sorted set | the delayed items of a queue by priority (below) | the same | the same |
+//! | `{majorityd}:i:rescored` | sorted set | for each queue, up to which score its index was corrected after the clock went back | `claim`, `census` | the same, `report`, a join |
 //! | `{majorityd}:floor` | string | highest promise of any deleted record, 16 bytes | `forget`, `merge` | `begin_join` |
 //! | `{majorityd}:writes` | string | number of batches that changed a record, decimal | these batches | `begin_join` |
 //! | `{majorityd}:seen` | string | what daemons report about each node | `report` | – |
+//! | `{majorityd}:clock` | string | the latest jump of the node's clock (below) | `report` | – |
 //! | `{majorityd}:sightings` | string | the latest 256 locations at which daemons found memory ids | `report` | – |
 //! | `{majorityd}:daemons` | sorted set | daemons that reported within the last hour | `report` | `report` |
 //! | `{majorityd}:n:INDEX` | sorted set | register keys that node INDEX has missed, up to 100,000 | `report`, `missed` | a join |
@@ -38,6 +40,10 @@
 //! * `{majorityd}:sightings` is a MessagePack array of strings, the oldest first. Each has the index
 //!   of a node (1 byte), a memory id (8 bytes) and a location. The index 255 marks a past
 //!   location of the cluster. Earlier versions ignore the key.
+//! * `{majorityd}:clock` is a MessagePack array: the time of the last report; the times before and
+//!   after the latest jump; the highest time before any setback, or after a step forward the time
+//!   at which the setback had ended; and the highest token that a daemon has reported. Times are in
+//!   microseconds. Earlier versions ignore the key.
 //! * [`super::wire::record`] describes the bytes of a record.
 //! * Scores are 0, except for items, and in `{majorityd}:daemons`: the time of the report in
 //!   milliseconds of the node's clock.

@@ -359,6 +359,8 @@ pub struct DaemonReport {
     pub daemon: String,
     /// Where the daemon has found the nodes.
     pub sightings: Vec<Sighting>,
+    /// The daemon's highest token if that is far ahead of the time, otherwise zero.
+    pub token: Token,
 }
 
 /// Says that a daemon has found a memory id at a location.
@@ -569,6 +571,8 @@ pub struct ReportAnswer {
     pub join: Option<JoinState>,
     /// The oldest first. Empty if the report had news and no sightings.
     pub sightings: Vec<Sighting>,
+    /// The highest [`DaemonReport::token`].
+    pub token: Token,
 }
 
 /// Progress of a node's join, as the node reports it.
@@ -648,8 +652,6 @@ pub enum Answer {
     /// The other answers of the batch already contain many bytes of records. Nothing was done. Only
     /// [`super::batch`] sees this answer, and sends the operation again.
     Postponed,
-    /// The ballot is more than a day ahead of the node's clock. Nothing was done.
-    TooFarAhead,
     /// The node has no memory id, or is not a member yet. Nothing was done.
     NotServing,
     /// The record is damaged, so the node's promise is unknown. Nothing was done.

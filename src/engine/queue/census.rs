@@ -9,7 +9,7 @@ use super::{QueueCounts, QueueError, QueueOptions, QueueView};
 use crate::consensus::register::RegisterError;
 use crate::node::operation::{Answer, Census, CensusRequest, MemberPosition, Operation};
 use crate::runtime::Moment;
-use crate::types::ids::QueueName;
+use crate::types::ids::{ItemId, QueueName};
 use crate::types::limits;
 use crate::types::token::Token;
 
@@ -63,14 +63,41 @@ impl QueueCore {
         let window = options.done_retention.min(RATE_WINDOW);
         let census = self.census(queue, options.done_retention - window, deadline).await?;
         let first = census.first.and_then(|member| parse_member(&member));
-        let now = Token::at_unix_ms(self.runtime().clock.wall_unix_ms());
+        let oldest_ready_age = match first {
+            Some((order, id)) => Some(self.age_of(queue, &id, order, deadline).await?),
+            None => None,
+        };
         Ok(Some(QueueView {
             queue: queue.clone(),
             options,
             counts: census.counts,
-            oldest_ready_age: first.map(|(put, _)| now.since(put)),
+            oldest_ready_age,
             done_rate: (!window.is_zero()).then(|| census.kept as f64 / window.as_secs_f64()),
         }))
+    }
+
+    /// The time since an item was put. Its order shows that, unless tokens are ahead of the time.
+    async fn age_of(
+        &self,
+        queue: &QueueName,
+        id: &ItemId,
+        order: Token,
+        deadline: Moment,
+    ) -> Result<Duration, RegisterError> {
+        let cluster = self.items.cluster();
+        if cluster.token_ahead().is_none() {
+            return Ok(Token::at_unix_ms(cluster.token_time_ms()).since(order));
+        }
+        let item = self.items.read(&name_of(queue, id), deadline).await?.value.item;
+        let now = self.runtime().clock.wall_unix_ms();
+        Ok(Duration::from_millis(item.map_or(0, |item| now.saturating_sub(item.put_unix_ms))))
+    }
+
+    /// The time by which the order of an item shows whether it is new. While tokens are ahead of the time,
+    /// no item seems new.
+    pub fn order_time_ms(&self) -> u64 {
+        let cluster = self.items.cluster();
+        cluster.token_ahead().map_or_else(|| cluster.token_time_ms(), |token| token.unix_ms() + 60_000)
     }
 
     /// The number of items of a queue: for each state the median of the counts of a quorum.

@@ -228,7 +228,7 @@ impl Dispatcher {
 
     /// Decides what to claim. The error says what to do instead, if no claim is needed.
     fn plan_claim(&self, now: Moment, room: usize) -> Result<ClaimPlan, Next> {
-        let unix_ms = self.core.runtime().clock.wall_unix_ms();
+        let unix_ms = self.core.order_time_ms();
         let mut queues = self.core.wait_queues.lock();
         let Some(waiting) = queues.get_mut(&self.queue) else { return Err(Next::Idle) };
         waiting.hints.clear();

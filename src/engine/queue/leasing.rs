@@ -71,7 +71,7 @@ impl Leasing {
         let leases = items.map(|(id, lease_id)| self.lease(id, lease_id, ChangeOptions::default()));
         let results = future::join_all(leases).await;
         if results.iter().any(|result| matches!(result, Err(NotLeased::Taken))) {
-            let unix_ms = self.core.runtime().clock.wall_unix_ms();
+            let unix_ms = self.core.order_time_ms();
             self.core.wait_queues.note_conflict(&self.queue, self.core.now(), unix_ms);
         }
         if results.iter().any(|result| matches!(result, Err(NotLeased::Other))) {

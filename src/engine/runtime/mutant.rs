@@ -128,8 +128,8 @@ mutants! {
     /// A node deletes a register although it has changed since it was checked. The new value is
     /// then lost. Section: Garbage collection.
     ForgetsChanged = "forgets-changed",
-    /// Nodes accept ballots more than a day ahead of their clocks. One daemon with a wrong clock
-    /// then uses up the tokens of all others. Liveness only. Section: Registers.
+    /// A daemon draws tokens by its own clock, however far ahead that is. One wrong clock then pushes
+    /// the tokens of all daemons ahead for good. Section: Clocks that were wrong.
     TokensFarAhead = "tokens-far-ahead",
 
     // Agreement on one register.
@@ -695,7 +695,6 @@ mod switched {
                     "return { HELD, record_now(raw) }",
                     "return { PROMISED, ballot .. sub(raw, BALLOT), floor }",
                 ),
-                Mutant::TokensFarAhead => (Batch, "highest_token > last_token", "false"),
                 Mutant::KeepsOldData => (Batch, "= WIPING, '0', ''", "= MERGING, '0', ''"),
                 Mutant::BegunTwice => (Batch, " or node[NODE_BEGUN] == id then", " then"),
                 Mutant::BegunUnderAnyList => (Batch, "if own_list ~= vid or", "if"),

@@ -2,8 +2,7 @@
 //!
 //! A token has 53 bits: 41 for milliseconds since 2024-01-01 and 12 for a counter. So a Lua double
 //! and JavaScript can hold it exactly. A new token is higher than every token that the daemon has
-//! seen. Safety does not depend on the time in it; but nodes refuse ballots more than a day ahead
-//! of their own clocks.
+//! seen. Safety does not depend on the time in it.
 
 use std::fmt;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -26,6 +25,9 @@ impl Token {
     pub const ZERO: Token = Token(0);
     /// The highest token: 2^53 − 1.
     pub const MAX: Token = Token((1 << 53) - 1);
+
+    /// No clock moves tokens beyond this one, a time in 2085. That leaves 2^50 tokens for counting.
+    pub const BY_CLOCK_MAX: Token = Token(7 << 50);
 
     /// Returns `None` if `value` is above [`Token::MAX`].
     pub fn new(value: u64) -> Option<Self> {
@@ -55,7 +57,7 @@ impl Token {
     }
 
     /// The token as a number.
-    pub fn get(self) -> u64 {
+    pub const fn get(self) -> u64 {
         self.0
     }
 }
@@ -130,13 +132,18 @@ impl TokenClock {
     /// The next token: the wall-clock time if that is high enough, otherwise one above the highest
     /// known token.
     pub fn next(&self, wall_unix_ms: u64) -> Token {
-        let floor = Token::at_unix_ms(wall_unix_ms).0;
+        let floor = Token::at_unix_ms(wall_unix_ms).min(Token::BY_CLOCK_MAX).0;
         let advance = |last: u64| (last + 1).max(floor).min(Token::MAX.0);
         let last = self
             .last
             .fetch_update(Ordering::Relaxed, Ordering::Relaxed, |last| Some(advance(last)))
             .expect("the update never declines");
         Token(advance(last))
+    }
+
+    /// The highest token that this daemon has created or seen.
+    pub fn last(&self) -> Token {
+        Token(self.last.load(Ordering::Relaxed))
     }
 
     /// Records a token that another daemon created.
@@ -164,6 +171,8 @@ mod tests {
         assert_eq!(Token::new(1 << 53), None);
         assert_eq!(Token::at_unix_ms(u64::MAX), Token::MAX);
         assert_ne!(Token::at_unix_ms(0), Token::ZERO);
+        let clock = TokenClock::default();
+        assert!(clock.next(u64::MAX) < clock.next(u64::MAX), "no clock uses up the tokens");
     }
 
     #[test]

@@ -18,9 +18,9 @@ use crate::types::ids::{Key, LockName};
 use crate::types::limits;
 use crate::types::token::Token;
 
-/// How far a token may be ahead of the daemon's clock, in milliseconds. The daemon continues above it, and
-/// nodes refuse all its rounds from a day on.
-const TOKEN_AHEAD_MS_MAX: u64 = 12 * 3_600_000;
+/// The highest token that a cluster can have reached. Tokens continue above imported ones, so higher ones
+/// could use them up.
+const TOKEN_MAX: u64 = Token::BY_CLOCK_MAX.get() + (1 << 48);
 /// Longest reason of an item: that of a nack, with the words that the daemon adds when it buries the item.
 const REASON_BYTES_MAX: usize = 2 * limits::NACK_REASON_BYTES_MAX;
 
@@ -206,11 +206,9 @@ impl Parser<'_, '_> {
     }
 
     fn token(&mut self, field: &'static str, value: u64) -> Option<Token> {
-        let max = Token::at_unix_ms(self.now_unix_ms + TOKEN_AHEAD_MS_MAX);
-        Token::new(value).filter(|token| *token <= max).or_else(|| {
-            let rule = format!(
-                "is {value}, but must be at most {max}: it is more than 12 hours ahead of the daemon's clock"
-            );
+        let max = TOKEN_MAX;
+        Token::new(value).filter(|token| token.get() <= max).or_else(|| {
+            let rule = format!("is {value}, but must be at most {max}: no cluster hands out such tokens");
             let values = vec![("fencing_token", value.to_string()), ("fencing_token_max", max.to_string())];
             self.fields.refuse(field, Reason::InvalidFencingToken, rule, values)
         })

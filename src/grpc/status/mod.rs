@@ -231,7 +231,6 @@ impl ServiceError for RegisterError {
                 Reason::Overloaded,
                 &[("waiting", &waiting.to_string()), ("waiting_max", &max.to_string())],
             ),
-            RegisterError::ClockTooFarAhead => with(Reason::ClockTooFarAhead, &[]),
             RegisterError::OutOfMemory { nodes } => with(Reason::OutOfMemory, &[("full_nodes", nodes)]),
             RegisterError::LevelTooLow { level, needed } => with(
                 Reason::LevelTooLow,

@@ -59,7 +59,6 @@ fn cases() -> Vec<(LockError, Code, Reason, Option<u64>)> {
             Reason::OutOfMemory,
             Some(5_000),
         ),
-        (RegisterError::ClockTooFarAhead.into(), Internal, Reason::ClockTooFarAhead, None),
         (RegisterError::Unreadable { detail }.into(), Internal, Reason::UnreadableRecord, None),
     ]
 }

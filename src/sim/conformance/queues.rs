@@ -354,11 +354,6 @@ pub(super) async fn claim_shows_items_with_a_higher_promise(subject: &dyn Subjec
     assert_eq!(connection.claim(claim(3, ballot(20, 1))).await.items, [], "all are marked");
     subject.set_time(START + 6);
     assert_eq!(ids(&connection.claim(claim(3, ballot(21, 1))).await), ["a", "b", "c"]);
-    // A ballot that is too far ahead is refused.
-    let before = subject.dump();
-    let far = ballot(25 * 3_600_000 * 4096, 1);
-    assert_eq!(connection.run(Operation::Claim(claim(3, far))).await, Answer::TooFarAhead);
-    assert_eq!(subject.dump(), before);
 }
 
 pub(super) async fn item_is_in_one_set_at_a_time(subject: &dyn Subject) {

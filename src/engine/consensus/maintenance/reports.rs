@@ -86,7 +86,8 @@ impl Reporter {
 
     fn report(&self, view: &View, reached: &[NodeIndex]) -> DaemonReport {
         let daemon = self.cluster.introduction.get().cloned().unwrap_or_default();
-        let mut report = DaemonReport { daemon, ..DaemonReport::default() };
+        let token = self.cluster.token_ahead().unwrap_or_default();
+        let mut report = DaemonReport { daemon, token, ..DaemonReport::default() };
         for index in (0..view.list.entries.len() as u8).map(NodeIndex) {
             let Some((batcher, entry)) = self.cluster.batcher(index).zip(view.list.entry(index)) else {
                 // Otherwise the next node with this index would seem to be gone for long.

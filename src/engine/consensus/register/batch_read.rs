@@ -136,11 +136,13 @@ impl BatchReadResult {
     }
 
     /// The committed value of the register at this position. `None` if the register needs a round
-    /// of its own, because a write is half way or the record can't be decoded.
+    /// of its own, because a write is half way, a clock went back, or the record can't be decoded.
     pub fn committed<K: Kind>(&self, position: usize) -> Option<CommittedValue<K>> {
         let records = || self.answers.iter().map(|batch| (batch.now_us, batch.rows[position].as_ref()));
         let agreement = agree(records().map(|(_, record)| record), self.size);
-        if !rules::is_read_committed(agreement.committed) {
+        let is_ahead =
+            records().any(|(now_us, stored)| stored.is_some_and(|stored| stored.is_ahead_of(now_us)));
+        if is_ahead || !rules::is_read_committed(agreement.committed) {
             return None;
         }
         let value = match agreement.highest {

@@ -44,11 +44,6 @@ pub enum RegisterError {
         /// The limit.
         max: usize,
     },
-    /// This machine's clock is more than a day ahead of the nodes' clocks. Nothing happened.
-    #[error(
-        "this machine's clock is more than a day ahead of the clocks of the nodes, so they refuse its changes: correct the clock; nothing happened"
-    )]
-    ClockTooFarAhead,
     /// The change needs memory, and too few nodes have any left. Nothing happened.
     #[error(
         "out of memory: {nodes} use more than their maxmemory, so nothing new can be stored: delete keys, purge queues or raise maxmemory; nothing happened"

@@ -149,7 +149,6 @@ impl<K: Kind> RoundRunner<K> {
             ChangeOutcome::Unreadable(detail) => {
                 (&counters.refused, Err(RegisterError::Unreadable { detail }))
             }
-            ChangeOutcome::ClockTooFarAhead => (&counters.refused, Err(RegisterError::ClockTooFarAhead)),
             ChangeOutcome::OutOfMemory => {
                 (&counters.refused, Err(RegisterError::OutOfMemory { nodes: self.cluster.full_nodes() }))
             }

@@ -3,8 +3,8 @@
 -- Times in records stay as they are until a prepare: if the clock jumps again, they may be right.
 
 -- Fields of the stored array; keyspace.rs describes them.
-local CLOCK_KEY = '{majorityd}:clock'
-local CLOCK_LAST, CLOCK_FROM, CLOCK_TO, CLOCK_HIGHEST, CLOCK_TOKEN = 1, 2, 3, 4, 5
+local CLOCK_KEY, RESCORED_KEY = '{majorityd}:clock', '{majorityd}:i:rescored'
+local CLOCK_LAST, CLOCK_FROM, CLOCK_TO, CLOCK_EDGE, CLOCK_TOKEN = 1, 2, 3, 4, 5
 -- More than the time between two reports, in microseconds.
 local STEP_MAX = 2000000
 
@@ -24,7 +24,7 @@ local function load_clock()
   local is_undone = setback > 0 and step > math.max(setback - STEP_MAX, STEP_MAX)
     and step < setback * 1.1 + 5 * STEP_MAX
   if step < -STEP_MAX or is_undone then
-    local highest = math.max(clock[CLOCK_HIGHEST], last)
+    local highest = math.max(clock[CLOCK_EDGE], last)
     -- After a step forward, the times that move begin where the setback has ended.
     clock = { now_us, last, now_us, is_undone and clock[CLOCK_TO] or highest, clock[CLOCK_TOKEN] }
     has_jumped = true

@@ -8,16 +8,15 @@
 -- after another: others.lua.
 --
 -- KEYS: the node record, the member list, the floor, then the registers of the first part.
--- ARGV[1]: MessagePack: the vid of the daemon's member list, the highest token in the batch, the lowest
--- token of an accept as 8 bytes, the time in milliseconds if this node's clock is far behind, otherwise
--- 0, an array with the positions of accepts that wake daemons, each followed by the ids of the daemons,
+-- ARGV[1]: MessagePack: the vid of the daemon's member list, the lowest token of an accept as 8 bytes,
+-- an array with the positions of accepts that wake daemons, each followed by the ids of the daemons,
 -- the places of queue items (wire/places.rs), and perhaps an array of memory ids, each followed by the
 -- highest count of writes that the daemon knows of it.
 -- ARGV[2]: the codes of the operations on registers, one byte each. Their arguments follow, then one
 -- argument for each other operation.
 
 local byte, sub, find, pack, unpack_all = string.byte, string.sub, string.find, cmsgpack.pack, cmsgpack.unpack
-local list_vid, highest_token, lowest_token, daemon_ms, wakes, places, counts = unpack_all(ARGV[1])
+local list_vid, lowest_token, wakes, places, counts = unpack_all(ARGV[1])
 
 -- Records are read in groups, because they may be large. Once the batch returns SHOWN_MAX bytes of
 -- records, it does nothing for further reads and prepares of large ones: POSTPONED. The daemon sends
@@ -33,12 +32,6 @@ local time = redis.call('TIME')
 local now_us = math.max(time[1] * 1000000 + time[2], 2 ^ 32)
 local now = sub(pack(now_us), 2)
 
--- A node takes no tokens that are more than a day ahead of its clock. Otherwise one daemon with a
--- wrong clock would push all tokens ahead for good. Only liveness depends on this.
-local TOKENS_PER_MS, TOKEN_EPOCH_MS, DAY_MS = 4096, 1704067200000, 86400000
-local last_token = (math.max(now_us / 1000, daemon_ms) + DAY_MS - TOKEN_EPOCH_MS) * TOKENS_PER_MS
-local is_early = highest_token > last_token
-
 -- Codes of operations on registers. The code of an accept also says what is in the record: plus 1 for
 -- one stamp, which is new, or 2 if the old record may have its stamps; plus ITEM_CODE for an item. Plus
 -- ANNOUNCED if daemons that watch for changes are notified.
@@ -46,7 +39,7 @@ local READ, PREPARE, SOFT_PREPARE, ACCEPT, ITEM_CODE, ANNOUNCED = 1, 2, 3, 16, 4
 
 -- Codes of answers: either the number alone, or the first element of an array.
 local ACCEPTED, RECORD, PROMISED, HELD, CONFLICT, NAMES = 1, 2, 3, 4, 5, 6
-local TOO_FAR_AHEAD, NOT_SERVING, FAILED, GATED, DAMAGED, POSTPONED = 7, 8, 9, 10, 19, 21
+local NOT_SERVING, FAILED, GATED, DAMAGED, POSTPONED = 8, 9, 10, 19, 21
 
 -- Positions in a record; wire/record.rs describes all of its bytes. STATE is one byte: the state in
 -- the index, plus LIST, ITEM and COPIED.

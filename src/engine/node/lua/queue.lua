@@ -10,10 +10,14 @@ local SEARCHES_MAX = 32
 
 -- A claimed item is marked for a moment, which hides it from other claims. The score of a marked
 -- item is below 0: the time when the mark ends, in milliseconds since the token epoch, times 4,096,
--- plus 12 bits of the id of the daemon, minus 2^53.
+-- plus 12 bits of the id of the daemon, minus 2^53. A clock before 2024 or after 2093 is out of this
+-- range, and would give the score of a state. So the time wraps around.
+local TOKENS_PER_MS, TOKEN_EPOCH_MS = 4096, 1704067200000
 local function mark_score(ms)
-  return (ms - TOKEN_EPOCH_MS) * TOKENS_PER_MS - 2 ^ 53
+  return (ms - TOKEN_EPOCH_MS) % 2 ^ 41 * TOKENS_PER_MS - 2 ^ 53
 end
+-- A mark that ends later than this, in milliseconds, was set by a clock that has gone back since.
+local MARK_MAX = 10000
 
 -- The scores of a state: from the first up to the second, which does not belong to it.
 local function scores_of(state)
@@ -27,6 +31,12 @@ end
 -- Returns members and scores between two scores, the second excluded.
 local function between(set, from, to, most)
   return redis.call('ZRANGEBYSCORE', set, text(from), text(to, true), 'WITHSCORES', 'LIMIT', 0, most)
+end
+
+-- The score of a member, or false. Access rules that were written for earlier versions may lack ZSCORE.
+local function score_in(set, member)
+  local rank = redis.call('ZRANK', set, member)
+  return rank and tonumber(redis.call('ZRANGE', set, rank, rank, 'WITHSCORES')[2])
 end
 
 -- Makes up to `most` delayed items ready that are due, the first by priority. Returns their number.
@@ -44,8 +54,7 @@ local function advance_first(set, timed_set, most)
     local before = count
     for _, entry in ipairs(due) do
       local member = priority .. sub(entry, PRIORITY_LENGTH + DUE_LENGTH + 1)
-      local rank = redis.call('ZRANK', set, member)
-      local score = rank and tonumber(redis.call('ZRANGE', set, rank, rank, 'WITHSCORES')[2]) or 0
+      local score = score_in(set, member) or 0
       if score >= STATE_SIZE and score < STATE_SIZE + now_ms then
         append(additions, set, '0', member)
         count = count + 1
@@ -60,18 +69,68 @@ local function advance_first(set, timed_set, most)
   return count
 end
 
+-- The score of an item by its record, as if this node's clock had not jumped.
+local function score_now(record)
+  return tonumber(score_of(record, times_now(times_in(record))))
+end
+
+-- Gives a delayed or leased item another score.
+local function rescore(queue, member, old, new)
+  append(additions, INDEX_OF .. 'q:' .. queue, text(new), member)
+  if old >= STATE_SIZE and old < 2 * STATE_SIZE then
+    append(removals, TIMED .. queue, timed(member, old))
+  end
+  if new < 2 * STATE_SIZE then
+    append(additions, TIMED .. queue, '0', timed(member, new))
+  end
+end
+
+-- After this node's clock went back, delays and leases end too late by their scores. Corrects some of
+-- these, and notes the score up to which it has come. Returns whether some are left.
+local function rescore_some(queue, set)
+  local _, from, to, highest = unpack(load_clock())
+  if from <= to or now_us > highest then
+    return false
+  end
+  local last = select(2, scores_of(LEASED))
+  local done = score_in(RESCORED_KEY, queue) or STATE_SIZE + now_ms
+  local rows, bytes = between(set, done, last, GROUP * 8), 0
+  for i = 1, #rows, 2 do
+    local score = tonumber(rows[i + 1])
+    if score >= done and bytes < SHOWN_MAX then
+      -- All items with one score, because the next call begins above it.
+      for _, member in ipairs(redis.call('ZRANGEBYSCORE', set, text(score), text(score), 'LIMIT', 0, MOVED_MAX)) do
+        local record = load('q:' .. queue .. SEPARATOR .. sub(member, 12))
+        local new = record and not is_damaged(record) and score_now(record)
+        bytes = bytes + (record and #record or 0)
+        if new and new < score and new >= score - score % STATE_SIZE then
+          rescore(queue, member, score, new)
+        end
+      end
+      write_index()
+      done = score + 1
+    end
+  end
+  if #rows > 0 then
+    redis.call('ZADD', RESCORED_KEY, text(done), queue)
+  elseif #between(set, STATE_SIZE, last, 1) == 0 then
+    redis.call('ZREM', RESCORED_KEY, queue)
+  end
+  return #rows > 0
+end
+
 -- Makes items ready whose delay, lease or mark has ended. Of delayed items, only the first `most` by
 -- priority: the others stay where they are, and count as ready. The marks of the daemon `owner` with
 -- scores below `used_from` end, too: it has already leased the items that it wanted. Returns the
 -- milliseconds until the next item is due, or -1, and whether other daemons have marks, as 1 or 0.
 local function advance(queue, most, owner, used_from)
   local set, timed_set = INDEX_OF .. 'q:' .. queue, TIMED .. queue
-  local over, next_due, is_contended = mark_score(now_ms), -1, 0
+  local over, next_due, is_contended = mark_score(now_ms), rescore_some(queue, set) and 0 or -1, 0
   local marks = between(set, -2 ^ 53, 0, MOVED_MAX)
   for i = 1, #marks, 2 do
     local score = tonumber(marks[i + 1])
     local is_own = score % TOKENS_PER_MS == owner
-    if score < over or is_own and score < used_from then
+    if score < over or score > over + MARK_MAX * TOKENS_PER_MS or is_own and score < used_from then
       append(additions, set, '0', marks[i])
     else
       is_contended = is_own and is_contended or 1
@@ -115,9 +174,6 @@ end
 -- or -1, 1 if other daemons have marks else 0}. An item with a higher promise is not prepared, but
 -- is in the answer with that promise; otherwise the daemon would take later items first.
 OTHERS[CLAIM] = function(queue, count, max_bytes, mark_ms, used_ms, ballot, before)
-  if is_early then
-    return TOO_FAR_AHEAD
-  end
   local set = INDEX_OF .. 'q:' .. queue
   local owner = byte(ballot, 15) % 16 * 256 + byte(ballot, 16)
   local next_due, is_contended = advance(queue, 2 * count, owner, mark_score(now_ms - used_ms + mark_ms + 1))
@@ -146,7 +202,13 @@ OTHERS[CLAIM] = function(queue, count, max_bytes, mark_ms, used_ms, ballot, befo
       local member = members[first + i - 1]
       local state = raw and not is_damaged(raw) and byte(raw, STATE) % LIST
       -- The index may be outdated, so the record has to confirm that the item may be ready.
-      if state and state >= READY and state <= LEASED and sub(raw, REST, REST + 10) == sub(member, 1, 11) then
+      local is_here = state and state >= READY and state <= LEASED and sub(raw, REST, REST + 10) == sub(member, 1, 11)
+      local score = is_here and state > READY and score_now(raw)
+      if score and score % STATE_SIZE >= now_ms then
+        -- It became ready while this node's clock was ahead.
+        rescore(queue, member, 0, score)
+        next_due = 0
+      elseif is_here then
         local _, promised = prepare(raw, ballot, false)
         if promised then
           changed[#changed + 1], changed[#changed + 2] = keys[i], promised
@@ -157,7 +219,7 @@ OTHERS[CLAIM] = function(queue, count, max_bytes, mark_ms, used_ms, ballot, befo
       else
         append(removals, set, member)
         if state then
-          move(keys[i], false, raw, sub(raw, #raw + 1 - TIME_LENGTH * stamps_in(raw)))
+          move(keys[i], false, raw, times_in(raw))
         end
       end
     end

@@ -66,7 +66,7 @@ for i = 1, #codes do
   local raw = raws[i + 3]
   if shut then
     answers[i] = shut
-  elseif code >= ACCEPT and code % ITEM_CODE < 2 and not is_early
+  elseif code >= ACCEPT and code % ITEM_CODE < 2
     and (raw and #raw >= REST and sub(raw, 1, 16) == sub(record, BALLOT, 32)
       or raw == false and are_new and code % ANNOUNCED >= ITEM_CODE)
     -- The item was neither delayed nor in another place.

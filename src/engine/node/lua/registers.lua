@@ -134,9 +134,6 @@ local function on_register(code, key, raw, argument)
   if code == READ then
     return { RECORD, raw and record_now(raw) }
   end
-  if is_early then
-    return TOO_FAR_AHEAD
-  end
   if code >= ACCEPT then
     return accept(code, key, raw, argument)
   end

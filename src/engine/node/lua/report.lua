@@ -31,6 +31,23 @@ local function note_daemon(daemon)
   end
 end
 
+-- Stores the time, the latest jump of the clock, and the highest token that a daemon has reported.
+local function store_clock(token)
+  local stored = load_clock()
+  stored[CLOCK_LAST], stored[CLOCK_TOKEN] = now_us, math.max(stored[CLOCK_TOKEN], token)
+  redis.call('SET', CLOCK_KEY, pack(stored))
+  if has_jumped then
+    redis.call('UNLINK', RESCORED_KEY)
+    -- Otherwise daemons that have stopped since would seem to run until the clock has caught up.
+    local at = string.format('%.0f', math.floor(now_us / 1000))
+    for _, daemon in ipairs(redis.call('ZRANGEBYSCORE', DAEMONS_KEY, '(' .. at, '+inf', 'LIMIT', 0, NOTES_MAX)) do
+      redis.call('ZADD', DAEMONS_KEY, at, daemon)
+    end
+    has_jumped = false
+  end
+  return stored[CLOCK_TOKEN]
+end
+
 -- Puts sightings at the end of the stored ones, and drops the oldest. Returns them all.
 local function add_sightings(new)
   local raw = redis.call('GET', SIGHTINGS_KEY)
@@ -78,13 +95,14 @@ end
 
 -- report: stores a daemon's report, and returns what is known. `news` has reached (0 or 1), memory id
 -- and writes of each node, or is empty. `missed` has nodes and the keys of registers that they have
--- missed, in turn. `daemon` describes the daemon for other daemons; '' changes nothing.
+-- missed, in turn. `daemon` describes the daemon for other daemons; '' changes nothing. `token`
+-- is the daemon's highest token if that is far ahead of the time, otherwise 0.
 --
 -- Answers: {REPORTED, [microseconds since a daemon reached the node, memory id, writes, number of
 -- notes, …], memory id kept aside, own writes, phase of the own join, merged records, microseconds
--- since its last progress, sightings}. The reports of every second, which have news and no sightings,
--- get none.
-OTHERS[REPORT] = function(news, missed, daemon, sightings)
+-- since its last progress, sightings, highest reported token}. The reports of every second, which have
+-- news and no sightings, get no sightings.
+OTHERS[REPORT] = function(news, missed, daemon, sightings, token)
   refusal = try_calls()
   local seen, answer = load_seen(#news / 3), {}
   for i = 1, #seen do
@@ -97,6 +115,7 @@ OTHERS[REPORT] = function(news, missed, daemon, sightings)
     end
   end
   redis.call('SET', SEEN_KEY, pack(seen))
+  token = store_clock(token)
   for i = 1, #missed, 2 do
     local notes = NOTES .. missed[i]
     local room = NOTES_MAX - redis.call('ZCARD', notes)
@@ -119,7 +138,7 @@ OTHERS[REPORT] = function(news, missed, daemon, sightings)
   local writes = tonumber(redis.call('GET', WRITES_KEY) or 0)
   local idle = now_us - node[NODE_MOVED]
   sightings = (#news == 0 or #sightings > 0) and add_sightings(sightings) or {}
-  return { REPORTED, answer, node[NODE_ASIDE], writes, phase, node[NODE_MERGED], idle, sightings }
+  return { REPORTED, answer, node[NODE_ASIDE], writes, phase, node[NODE_MERGED], idle, sightings, token }
 end
 
 -- missed: returns up to `limit` keys of registers that a node has missed, and deletes the notes of

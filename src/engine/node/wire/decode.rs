@@ -11,7 +11,7 @@ use crate::node::operation::{
     RecordSummary, RegisterKey, ReportAnswer, Sighting, StampAges, member_to_text,
 };
 use crate::types::ids::{MemoryId, NodeIndex};
-use crate::types::token::Ballot;
+use crate::types::token::{Ballot, Token};
 
 /// The code of the answer "accepted". MessagePack writes small numbers as they are.
 const ACCEPTED: u8 = 1;
@@ -187,7 +187,6 @@ fn decode_answer(input: &mut Reader<'_>, now_us: u64) -> Result<Option<Answer>, 
     if input.is_number() {
         return match input.number()? {
             ACCEPTED_CODE => Ok(Some(Answer::Accepted)),
-            7 => Ok(Some(Answer::TooFarAhead)),
             8 => Ok(Some(Answer::NotServing)),
             10 => Ok(None),
             11 => Ok(Some(Answer::Wiping)),
@@ -311,6 +310,7 @@ fn decode_reported(input: &mut Reader<'_>) -> Result<ReportAnswer, Malformed> {
         writes,
         join: (phase != SERVING).then_some(join),
         sightings: input.sightings()?,
+        token: Token::new(input.number()?).ok_or(Malformed("token out of range"))?,
     })
 }
 

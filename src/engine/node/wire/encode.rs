@@ -12,7 +12,7 @@ use crate::node::operation::{Accept, DaemonReport, ForgetRequest, Operation, Reg
 use crate::node::rules::promises_next;
 use crate::types::ids::MemoryId;
 use crate::types::kind::KIND_ITEM;
-use crate::types::token::{Ballot, Token};
+use crate::types::token::Ballot;
 
 // Codes of operations on registers. That of an accept also says what is in the record: plus one of
 // the next two for its stamps, plus ITEM for an item, plus ANNOUNCED if the daemons that watch for
@@ -56,8 +56,6 @@ pub struct Encoded {
     argument: Bytes,
     /// Daemons that an accept notifies, separated by spaces.
     wake: Bytes,
-    /// The highest token in it.
-    highest: Token,
     /// Whether it needs more memory on the node.
     adds: bool,
 }
@@ -158,16 +156,14 @@ impl Operation {
     /// Encodes the operation. The Lua files that define the operations describe their arguments.
     pub fn encode(&self) -> Encoded {
         let mut out = Writer(Vec::with_capacity(64));
-        let (mut highest, mut wake) = (Token::ZERO, Bytes::new());
+        let mut wake = Bytes::new();
         let code = match self {
             Operation::Read { .. } => READ,
             Operation::Prepare { ballot, soft, .. } => {
-                highest = ballot.token;
                 out.0.extend(ballot.to_bytes());
                 if *soft { SOFT_PREPARE } else { PREPARE }
             }
             Operation::Accept(accept) => {
-                highest = accept.ballot.token.max(accept.next);
                 let daemons: Vec<_> = accept.wake.iter().map(ToString::to_string).collect();
                 wake = daemons.join(" ").into();
                 code_of(accept)
@@ -178,7 +174,6 @@ impl Operation {
                 LIST
             }
             Operation::Claim(claim) => {
-                highest = claim.ballot.token;
                 out.code(CLAIM).bytes(claim.queue.as_bytes());
                 // A limit of zero would mean all.
                 out.number(claim.count.max(1) as u64).number(claim.bytes as u64);
@@ -262,7 +257,7 @@ impl Operation {
         let full_key = key
             .as_ref()
             .map_or_else(Bytes::new, |key| [RECORD_PREFIX.as_bytes(), key.as_bytes()].concat().into());
-        Encoded { code, key, full_key, argument, wake, highest, adds: false }
+        Encoded { code, key, full_key, argument, wake, adds: false }
     }
 
     /// The register that it is about, if there is one.
@@ -304,7 +299,7 @@ fn encode_report(out: &mut Writer, report: &DaemonReport) {
     for (node, keys) in &report.missed {
         out.number(node.0.into()).keys(keys);
     }
-    out.bytes(report.daemon.as_bytes()).sightings(&report.sightings);
+    out.bytes(report.daemon.as_bytes()).sightings(&report.sightings).number(report.token.get());
 }
 
 /// The range for ZRANGEBYLEX with names that start with `prefix` and come after `after`.
@@ -324,20 +319,11 @@ fn lex_range(prefix: &str, after: &str) -> (Vec<u8>, Vec<u8>) {
 }
 
 /// Encodes a batch of a daemon with the member list `list`.
-pub fn encode<'a>(list: Ballot, operations: impl ExactSizeIterator<Item = &'a Encoded>) -> Batch {
-    encode_at(None, list, operations)
-}
-
-/// The same, with the correct time in Unix milliseconds for a node whose clock is far behind.
 ///
 /// Operations on registers come first, each register once; the script reads and writes their records
 /// together. Operations on the member list, on a register that occurred before, and all that follow
 /// an operation of another kind run one by one.
-pub fn encode_at<'a>(
-    unix_ms: Option<u64>,
-    list: Ballot,
-    operations: impl ExactSizeIterator<Item = &'a Encoded>,
-) -> Batch {
+pub fn encode<'a>(list: Ballot, operations: impl ExactSizeIterator<Item = &'a Encoded>) -> Batch {
     let count = operations.len();
     let mut keys = Vec::with_capacity(count + 3);
     let members = [RECORD_PREFIX.as_bytes(), RegisterKey::members().as_bytes()].concat();
@@ -347,9 +333,8 @@ pub fn encode_at<'a>(
     let mut codes = Vec::with_capacity(count);
     let mut seen = HashSet::with_capacity(count);
     let (mut late, mut wakes) = (Vec::new(), Vec::new());
-    let (mut highest, mut lowest, mut places) = (Token::ZERO, [u8::MAX; 8], Places::default());
+    let (mut lowest, mut places) = ([u8::MAX; 8], Places::default());
     for operation in operations {
-        highest = highest.max(operation.highest);
         let is_late = !late.is_empty()
             || operation.key.as_ref().is_none_or(|key| key.is_members() || !seen.insert(key.as_bytes()));
         if is_late {
@@ -373,7 +358,7 @@ pub fn encode_at<'a>(
     // No list is the empty string, as on a new node.
     let vid = list.to_bytes();
     head.bytes(if list == Ballot::ZERO { &[] } else { &vid });
-    head.number(highest.get()).bytes(&lowest).number(unix_ms.unwrap_or(0)).array(2 * wakes.len());
+    head.bytes(&lowest).array(2 * wakes.len());
     for (position, daemons) in wakes {
         head.number(position as u64).bytes(daemons);
     }

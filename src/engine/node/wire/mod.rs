@@ -13,5 +13,5 @@ pub mod record;
 mod writer;
 
 pub use decode::{BatchReply, decode, decode_accepted};
-pub use encode::{Batch, Encoded, encode, encode_at};
+pub use encode::{Batch, Encoded, encode};
 pub use record::{Malformed, decode_record, has_timer, show};

@@ -32,6 +32,8 @@ use crate::types::limits;
 use crate::types::token::{Ballot, Token};
 
 const TIME: usize = 8;
+/// A plain read gets the time before the records, so stamps may be a little ahead of it.
+const READ_US_MAX: u64 = 1_000_000;
 /// Position of the byte with the state.
 const STATE_AT: usize = 33;
 /// Length of a record with only a promise.
@@ -317,6 +319,13 @@ pub fn show(raw: &Bytes) -> StoredRecord {
 }
 
 impl StoredRecord {
+    /// Whether a stamp is from before the node's clock went back. Only the node's script knows its age.
+    pub fn is_ahead_of(&self, now_us: u64) -> bool {
+        let stamps = Header::read(&mut Reader(&self.raw)).map_or(0, |header| header.stamps);
+        let mut times = self.raw.rchunks_exact(TIME).take(stamps);
+        times.any(|since| Reader(since).number(TIME).is_ok_and(|since| since > now_us + READ_US_MAX))
+    }
+
     /// Decodes the whole record. `now_us` is the node's clock, for the ages of stamps.
     ///
     /// # Errors

@@ -179,6 +179,8 @@ impl NodeProxy for TestConnection {
 struct Shared {
     /// Runs the tasks started since the last step in reverse order.
     latest_first: AtomicBool,
+    /// How far the wall clocks of all daemons have jumped.
+    shift_ms: AtomicI64,
     timers: Mutex<BTreeMap<(u64, u64), oneshot::Sender<()>>>,
     timers_made: AtomicU64,
     spawned: Mutex<Vec<BoxFuture<'static, ()>>>,
@@ -211,7 +213,8 @@ impl Clock for TestRuntime {
     }
 
     fn wall_unix_ms(&self) -> u64 {
-        TestNodes::START_UNIX_MS + self.clock_ms.load(Ordering::Relaxed) - self.behind_ms
+        let time = TestNodes::START_UNIX_MS + self.clock_ms.load(Ordering::Relaxed) - self.behind_ms;
+        time.saturating_add_signed(self.shared.shift_ms.load(Ordering::Relaxed))
     }
 
     fn sleep_until(&self, moment: Moment) -> BoxFuture<'static, ()> {
@@ -442,6 +445,11 @@ impl TestCluster {
     /// Stops a server. [`TestCluster::restart`] starts it again.
     pub fn stop(&self, node: u8) {
         self.nodes.servers[usize::from(node)].stop();
+    }
+
+    /// Lets the wall clocks of all daemons jump.
+    pub fn jump_daemons(&self, seconds: i64) {
+        self.shared.shift_ms.fetch_add(seconds * 1_000, Ordering::Relaxed);
     }
 
     /// From now on runs the task that was started last first, as tokio often does.

@@ -54,3 +54,4 @@ mod register;
 mod resizing;
 mod time;
 mod timers;
+mod wrong_clocks;

@@ -4,7 +4,6 @@ use majorityd_engine::consensus::register::proposer::ChangeOutcome;
 use majorityd_engine::lock::change::{LockAnswer, LockChange};
 use majorityd_engine::runtime::mutant::Mutant;
 use majorityd_engine::types::limits::RECENT_MAX;
-use majorityd_engine::types::token::Token;
 
 use super::nodes::{
     Append, TestNodes, each_is_enough, extend, fails_only_without, guarantee, one_holder, release,
@@ -247,17 +246,6 @@ fn grants_of_a_round_have_different_tokens() {
         let tokens = round.tokens();
         assert_eq!(tokens.len(), 2, "the lock was released in between");
         guarantee(tokens[0] < tokens[1], "the lock was granted twice with the same fencing token")
-    });
-}
-
-#[test]
-fn tokens_days_ahead_are_refused() {
-    fails_only_without(Mutant::TokensFarAhead, || {
-        let cluster = TestNodes::founded(3);
-        let token = Token::at_unix_ms(cluster.unix_ms() + 2 * 86_400_000).get();
-        let a = cluster.daemon(1, token);
-        let x = cluster.take(&a, &cluster.acquire("x"));
-        guarantee(!x.holds(), "a lock was granted with a fencing token two days ahead")
     });
 }
 

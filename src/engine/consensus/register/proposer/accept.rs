@@ -137,7 +137,7 @@ impl<K: Kind> Proposer<K> {
             NodeReply::Answer(Answer::Accepted) => {
                 tally.count(node, true);
             }
-            NodeReply::Answer(Answer::Conflict { .. } | Answer::TooFarAhead) | NodeReply::Refused => {
+            NodeReply::Answer(Answer::Conflict { .. }) | NodeReply::Refused => {
                 tally.count(node, false);
             }
             NodeReply::Answer(_) | NodeReply::Lost => {

@@ -52,7 +52,6 @@ pub struct Proposer<K: Kind> {
     /// How many rounds were lost to conflicts, up to 10.
     pub(super) conflicts: u32,
     pub(super) repeated_reads: u32,
-    pub(super) too_far_ahead: bool,
     /// The round stores more than before, so full nodes do not take part.
     pub(super) adds: bool,
     /// Nodes whose record is damaged, by their latest answers.
@@ -91,15 +90,13 @@ pub(super) struct Preparing {
     pub(super) only_shown: usize,
     /// The highest promise that garbage collection has removed from these nodes.
     pub(super) floor: Ballot,
-    /// How many nodes refused the ballot because it is too far ahead of their clocks.
-    pub(super) too_far_ahead: usize,
 }
 
 impl Preparing {
     pub(super) fn new(ballot: Ballot, size: ClusterSize) -> Self {
         let tally = Tally::new(size);
         let records = Vec::new();
-        Self { ballot, tally, records, only_shown: 0, floor: Ballot::ZERO, too_far_ahead: 0 }
+        Self { ballot, tally, records, only_shown: 0, floor: Ballot::ZERO }
     }
 }
 

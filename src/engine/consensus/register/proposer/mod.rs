@@ -72,7 +72,6 @@ impl<K: Kind> Proposer<K> {
             conflict_after: None,
             conflicts: 0,
             repeated_reads: 0,
-            too_far_ahead: false,
             adds: false,
             damaged: Vec::new(),
         }
@@ -203,12 +202,6 @@ impl<K: Kind> Machine for Proposer<K> {
     }
 
     fn give_up(&mut self) -> RoundResult<K> {
-        self.result(if !self.sent.is_empty() {
-            ChangeOutcome::Unknown
-        } else if self.too_far_ahead {
-            ChangeOutcome::ClockTooFarAhead
-        } else {
-            ChangeOutcome::NotApplied
-        })
+        self.result(if !self.sent.is_empty() { ChangeOutcome::Unknown } else { ChangeOutcome::NotApplied })
     }
 }

@@ -56,14 +56,7 @@ impl<K: Kind> Proposer<K> {
         let Phase::Preparing(preparing) = &self.phase else { unreachable!("called while preparing") };
         match preparing.tally.status() {
             QuorumStatus::Pending => Action::Wait(None),
-            QuorumStatus::Impossible => {
-                self.too_far_ahead = preparing.too_far_ahead > self.size.nodes() - self.size.quorum();
-                if self.too_far_ahead && self.sent.is_empty() {
-                    // A retry would not help.
-                    return self.end(ChangeOutcome::ClockTooFarAhead);
-                }
-                self.end_if_damaged().unwrap_or_else(|| self.pause(context))
-            }
+            QuorumStatus::Impossible => self.end_if_damaged().unwrap_or_else(|| self.pause(context)),
             QuorumStatus::Reached => self.on_promises(has_waited, context),
         }
     }
@@ -162,11 +155,7 @@ impl Preparing {
                     self.records.push((node, record));
                 }
             }
-            NodeReply::Answer(answer) => {
-                self.too_far_ahead += usize::from(answer == Answer::TooFarAhead);
-                self.tally.count(node, false);
-            }
-            NodeReply::Refused | NodeReply::Lost => {
+            NodeReply::Answer(_) | NodeReply::Refused | NodeReply::Lost => {
                 self.tally.count(node, false);
             }
         }

@@ -92,9 +92,6 @@ pub enum ChangeOutcome<A> {
     Unknown,
     /// The change was not applied, because the value can't be decoded.
     Unreadable(String),
-    /// The change was not applied, because this daemon's clock is too far ahead of the nodes'
-    /// clocks.
-    ClockTooFarAhead,
     /// The change was not applied, because it needs memory and too few nodes have any left.
     OutOfMemory,
 }

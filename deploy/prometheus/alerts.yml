@@ -67,6 +67,27 @@ groups:
           summary: "{{ $labels.instance }} refuses node {{ $labels.node }} because of its configuration"
           runbook_url: docs/guides/operations.md#majoritydnoderefused
 
+      - alert: MajoritydNodeUnavailable
+        expr: |
+          majorityd_node_counts == 0
+          and ignoring (state) majorityd_node_connection{state="ready"} == 1
+          and ignoring (state) majorityd_node_member{state="member"} == 1
+        for: 1m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.instance }} reaches node {{ $labels.node }}, but can't write to it"
+          runbook_url: docs/guides/operations.md#majoritydnodeunavailable
+
+      - alert: MajoritydLoginFails
+        expr: majorityd_node_login_fails == 1
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.instance }} could not connect to node {{ $labels.node }} again"
+          runbook_url: docs/guides/operations.md#majoritydloginfails
+
       - alert: MajoritydNodeNotMember
         expr: majorityd_node_member{state=~"joining|out"} == 1
         for: 30m

@@ -77,6 +77,10 @@ async fn full_servers_permit_removals() {
     let count = fill(&keys).await;
     assert!(count > 50, "{count}");
 
+    // Otherwise the servers have room again when they shrink the buffers of their connections.
+    let lower = (MAX - MAX / 8).to_string();
+    servers.iter().for_each(|server| ok(server, &["CONFIG", "SET", "maxmemory", &lower]));
+
     // Refused calls use no memory, and are not logged one by one.
     for number in 0..200 {
         let refused = locks.acquire(&format!("new/{number}"), "a", LONG, NO_WAIT).await.unwrap_err();

@@ -185,7 +185,7 @@ pub struct NodeFacts {
     pub counts: bool,
     /// The state of its storage.
     pub storage: Storage,
-    /// What the server said when it refused a write.
+    /// The server's error message, while it refuses writes.
     pub refusal_cause: Option<Arc<str>>,
     /// How much memory it uses.
     pub memory: Option<MemoryUse>,

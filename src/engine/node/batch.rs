@@ -313,7 +313,7 @@ impl Batcher {
         self.storage().describe(self.refusal_cause().as_deref())
     }
 
-    /// What the server said when it refused a write, while it does so.
+    /// The server's error message, while it refuses writes.
     pub fn refusal_cause(&self) -> Option<Arc<str>> {
         self.shared.storage_reports.lock().cause()
     }

@@ -151,7 +151,7 @@ impl StorageReports {
         self.refusal = None;
     }
 
-    /// What the server said when it refused a write, while it does so.
+    /// The server's error message, while it refuses writes.
     pub fn cause(&self) -> Option<Arc<str>> {
         self.refusal.as_ref().map(|(_, cause)| cause.clone())
     }

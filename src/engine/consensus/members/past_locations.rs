@@ -15,7 +15,7 @@ const SINCE_THE_START: &str = "*";
 /// With the sightings of all members, this stays within what a server keeps.
 const LOCATIONS_MAX: usize = 96;
 
-/// The locations that a cluster has had.
+/// The past locations of a cluster's servers.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct PastLocations(BTreeSet<String>);
 
@@ -31,7 +31,7 @@ impl PastLocations {
     }
 
     /// Whether the cluster has certainly never had a server here. That is unknown if an earlier version
-    /// has resized it, or if it has had too many.
+    /// has resized it, or if there were too many.
     pub fn excludes(&self, location: &str) -> bool {
         self.0.contains(SINCE_THE_START) && self.0.len() < LOCATIONS_MAX && !self.0.contains(location)
     }

@@ -30,7 +30,7 @@ fn founded(servers: &[u8]) -> (TestCluster, Daemon) {
     (cluster, daemon)
 }
 
-/// A daemon on default settings, after it has had the time to recover.
+/// A daemon on default settings, after enough time for a recovery.
 fn started(cluster: &TestCluster, id: u64, servers: &[u8]) -> Daemon {
     let daemon = cluster.maintainer_of(id, MembershipSettings::default(), servers);
     cluster.start_reports(&daemon);

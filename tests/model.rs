@@ -1,7 +1,7 @@
 //! Explores the model in `docs/model` completely within bounds, and checks that it finds each
 //! mutant.
 //!
-//! `docs/model/README.md` has the sizes. `cargo nextest run --test model --run-ignored all`
+//! `docs/model/README.md` has the bounds. `cargo nextest run --test model --run-ignored all`
 //! explores wider bounds, too.
 
 use register_model::bounds::{Bounds, Role, attempt, copied, forgotten, joining, promoted};

@@ -1,4 +1,4 @@
-//! What daemons do with the data register (section 1): changes, retries, and reads.
+//! What daemons do with the data register (protocol, "Registers"): changes, retries, and reads.
 
 use crate::bounds::Role;
 use crate::model::{Action, Register, subsets};

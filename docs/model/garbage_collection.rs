@@ -1,4 +1,4 @@
-//! How daemons remove a record without a value (section 5).
+//! How daemons remove a record without a value (protocol, "Garbage collection").
 
 use crate::bounds::Role;
 use crate::model::{Action, Register};

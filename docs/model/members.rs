@@ -1,4 +1,4 @@
-//! What daemons do with the member list and with joining nodes (section 2), and faults.
+//! What daemons do with the member list and with joining nodes (protocol, "The member list"), and faults.
 
 use crate::model::{Action, Keeps, ListChange, Register, subsets};
 use crate::mutants::Mutant;

@@ -7,7 +7,7 @@
 //! One member after the other lists its keys, page by page, and all members tell which ballots they
 //! have. If they differ, the daemon checks again a moment later, because most differences are
 //! writes under way, and then repairs the register. If something has expired on q members, the
-//! module of that kind of register removes it ([`Sweep`]). "What a node has missed" in
+//! module of that kind of register removes it ([`Sweep`]). "Repair" in
 //! `docs/internals/protocol.md` has the table of cases.
 
 use std::collections::BTreeMap;

@@ -4,7 +4,7 @@
 //! It takes two steps, with a pause in between. First all members must have the same ballot, q of
 //! them from a round and not from a copy. Then, under the same member list, each member removes the
 //! record if it has not changed since, and remembers its promise in the floor. Nothing is removed
-//! while a node joins. "Forgetting" in `docs/internals/protocol.md` has the reasons.
+//! while a node joins. "Garbage collection" in `docs/internals/protocol.md` has the reasons.
 
 use std::collections::VecDeque;
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! The console over HTTP: the content of its pages, and access to them. `tests/console` tests it in a
+//! The console over HTTP: the content of its pages, and access to them. `tests/scripts/console` tests it in a
 //! browser.
 
 use majorityd::proto::v1;

@@ -338,7 +338,7 @@ impl Cluster {
             outstanding += 1;
             link.submit(list, operation, 0, &replies.slot());
         }
-        let mut timer = self.runtime.clock.sleep_until(self.runtime.clock.now() + ROUND_TIMEOUT);
+        let mut timer = self.runtime.sleep(ROUND_TIMEOUT);
         let mut answers = Vec::with_capacity(outstanding);
         while outstanding > 0
             && let Either::Left((Some(reply), _)) =

@@ -15,6 +15,7 @@ use super::value::{Holder, LockValue, MinHold, Offer, WaitRequest, WaitingDaemon
 use super::{Contention, Terms, rules};
 use crate::consensus::register::{Attempt, Kind, Publish, Verdict};
 use crate::node::operation::{Record, Stamp};
+use crate::types::duration::millis;
 use crate::types::ids::{Attributes, LeaseId, Owner, ProposerId};
 use crate::types::kind::KIND_LOCK;
 use crate::types::level::Level;
@@ -291,10 +292,6 @@ impl Kind for LockKind {
 fn was_extended_late(before: &Holder, now: &Holder) -> bool {
     let passed = now.stamp.ballot.token.since(before.stamp.ballot.token);
     passed > before.ttl()
-}
-
-fn millis(length: Duration) -> u64 {
-    u64::try_from(length.as_millis()).unwrap_or(u64::MAX)
 }
 
 /// The stamp after which the lock may have room for a client that tries only once, with its length:

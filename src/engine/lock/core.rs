@@ -24,8 +24,8 @@ use crate::types::token::Token;
 
 /// How long the daemon tries to end a lease that no client will use. After that the lease runs out.
 const ABANDON_FOR: Duration = Duration::from_secs(30);
-/// The longest pause between two such tries.
-const ABANDON_PAUSE: Duration = Duration::from_millis(500);
+/// The pause between two such tries.
+const ABANDON_PAUSE: Duration = Duration::from_millis(250);
 
 /// An entry in a wait queue lasts for this many poll intervals unless it is renewed, and at least
 /// for [`ENTRY_TTL_MIN`].
@@ -233,7 +233,7 @@ impl LockCore {
         let core = self.clone();
         let task = async move {
             let give_up = core.now() + ABANDON_FOR;
-            while core.now() < give_up {
+            loop {
                 let change = LockChange::Abandon { lease_id, grace: core.settings.offer_grace };
                 let deadline = give_up.min(core.now() + core.settings.patience);
                 match core.end(&name, change, deadline).await {
@@ -242,8 +242,9 @@ impl LockCore {
                         tracing::debug!(lock = %name, %error, "could not release an unused lease; will retry")
                     }
                 }
-                let pause = core.runtime().entropy.jitter(ABANDON_PAUSE);
-                core.runtime().clock.sleep_until(core.now() + pause).await;
+                if !core.runtime().may_retry(ABANDON_PAUSE, give_up).await {
+                    return;
+                }
             }
         };
         self.runtime().spawner.spawn(task.boxed());

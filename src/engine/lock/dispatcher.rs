@@ -69,7 +69,7 @@ impl LockCore {
         }
         let (core, name) = (self.clone(), name.clone());
         let timer = async move {
-            core.runtime().clock.sleep_until(core.now() + RECOUNT_AFTER).await;
+            core.runtime().sleep(RECOUNT_AFTER).await;
             if let Some(queue) = core.wait_queues.lock().get_mut(name.as_str()) {
                 queue.recount_is_due();
             }

@@ -85,7 +85,7 @@ impl Watch {
                     tracing::debug!(lock = %self.lock.name, %error, "could not read a watched lock; will retry")
                 }
             }
-            let timer = runtime.clock.sleep_until(runtime.clock.now() + pause);
+            let timer = runtime.sleep(pause);
             future::select(timer, future::select(announced, self.core.shutdown.wait())).await;
         }
     }

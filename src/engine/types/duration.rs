@@ -1,6 +1,11 @@
-//! Durations as text.
+//! Durations as text and as numbers.
 
 use std::time::Duration;
+
+/// The whole milliseconds of a duration.
+pub fn millis(length: Duration) -> u64 {
+    u64::try_from(length.as_millis()).unwrap_or(u64::MAX)
+}
 
 /// Formats a duration as `5m` or `365days`. Never uses months or years, whose length is ambiguous.
 pub fn duration_as_text(length: Duration) -> String {

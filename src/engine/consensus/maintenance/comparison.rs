@@ -88,7 +88,7 @@ impl Comparison {
         loop {
             // Random, so that many daemons do not compare at the same time.
             let pause = runtime.entropy.jitter(self.settings.interval * 2);
-            runtime.clock.sleep_until(runtime.clock.now() + pause).await;
+            runtime.sleep(pause).await;
             let mut result = ComparisonResult::default();
             for source in self.cluster.size().indexes() {
                 self.walk(source, &mut result).await;
@@ -116,7 +116,7 @@ impl Comparison {
             };
             let (differing, expired): (Vec<_>, Vec<_>) = (keys_with(Need::Repair), keys_with(Need::Sweep));
             if !differing.is_empty() {
-                self.pause(RECHECK_AFTER).await;
+                self.cluster.runtime.sleep(RECHECK_AFTER).await;
                 for (key, need) in self.compare(differing).await {
                     let is_repaired =
                         need == Need::Repair && repair(&self.cluster, &key).await == RepairResult::Repaired;
@@ -131,13 +131,13 @@ impl Comparison {
                 let swept = u64::from(self.sweep(&key).await);
                 result.swept += swept;
                 meter.swept.add(swept);
-                self.pause(self.time_for(1)).await;
+                self.cluster.runtime.sleep(self.time_for(1)).await;
             }
             cursor = next;
             if cursor == PageRequest::START {
                 return;
             }
-            self.pause(self.time_for(count)).await;
+            self.cluster.runtime.sleep(self.time_for(count)).await;
         }
     }
 
@@ -156,10 +156,6 @@ impl Comparison {
     /// How long the comparison of this many keys should take.
     fn time_for(&self, keys: usize) -> Duration {
         Duration::from_secs(1).mul_f64(keys as f64 / self.settings.rate.max(1) as f64)
-    }
-
-    async fn pause(&self, length: Duration) {
-        self.cluster.runtime.clock.sleep_until(self.now() + length).await;
     }
 
     fn now(&self) -> Moment {

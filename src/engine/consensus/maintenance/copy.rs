@@ -169,12 +169,13 @@ impl Copy<'_> {
     /// Asks a node until it answers, as long as it has this memory.
     async fn ask(&self, node: NodeIndex, memory: Option<MemoryId>, question: &Operation) -> Option<Answer> {
         let deadline = self.now() + PATIENCE;
-        while self.now() < deadline && (self.goes_on)() {
+        while (self.goes_on)() {
             match rounds::ask_one(self.cluster, node, question).await {
                 // The node has another memory now, and the earlier answers came from the old one.
                 Some((answered, _)) if answered != memory => return None,
                 Some((_, answer @ (Answer::Page(_) | Answer::Ages(_)))) => return Some(answer),
-                Some(_) | None => self.pause().await,
+                _ if self.cluster.runtime.may_retry(PAUSE, deadline).await => {}
+                Some(_) | None => break,
             }
         }
         None
@@ -252,7 +253,7 @@ impl Copy<'_> {
     /// Sends an operation until the node accepts it. Repeating a merge is harmless.
     pub async fn send(&self, node: NodeIndex, operation: &Operation) -> Result<(), CopyFailed> {
         let mut deadline = self.now() + PATIENCE;
-        while self.now() < deadline && (self.goes_on)() {
+        while (self.goes_on)() {
             match rounds::ask_one(self.cluster, node, operation).await {
                 Some((_, Answer::Accepted)) => return Ok(()),
                 Some((_, Answer::Wiping)) => {
@@ -260,7 +261,8 @@ impl Copy<'_> {
                     (self.on_page)(0);
                 }
                 Some((_, Answer::Conflict { .. })) => return Err(CopyFailed::Target),
-                Some(_) | None => self.pause().await,
+                _ if self.cluster.runtime.may_retry(PAUSE, deadline).await => {}
+                Some(_) | None => break,
             }
         }
         Err(CopyFailed::Target)
@@ -272,10 +274,6 @@ impl Copy<'_> {
             let due = Duration::from_secs(1).mul_f64(copied as f64 / self.rate as f64);
             self.cluster.runtime.clock.sleep_until(began + due).await;
         }
-    }
-
-    async fn pause(&self) {
-        self.cluster.runtime.clock.sleep_until(self.now() + PAUSE).await;
     }
 
     fn now(&self) -> Moment {

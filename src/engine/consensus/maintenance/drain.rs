@@ -25,7 +25,7 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(15);
 /// How long a step is tried. Then the drain starts over, perhaps with other members.
 const PATIENCE: Duration = Duration::from_secs(5);
 /// Pause before a step is tried again.
-const PAUSE: Duration = Duration::from_millis(20);
+const PAUSE: Duration = Duration::from_millis(30);
 /// How many registers are written at a time. Their values are in memory together.
 const WRITES_AT_ONCE: usize = 32;
 
@@ -195,17 +195,16 @@ impl Drain {
     async fn retry<T, F: Future<Output = Option<T>>>(&self, step: impl Fn(Arc<View>) -> F) -> Option<T> {
         let runtime = &self.cluster.runtime;
         let deadline = runtime.clock.now() + PATIENCE;
-        while runtime.clock.now() < deadline {
+        loop {
             let view = self.cluster.views.current().filter(|view| {
                 view.list.servers.resize == Some(self.resize)
                     && self.sources.iter().all(|(node, memory)| view.counts(*node, Some(*memory)))
             })?;
-            if let Some(result) = step(view).await {
-                return Some(result);
+            let result = step(view).await;
+            if result.is_some() || !runtime.may_retry(PAUSE, deadline).await {
+                return result;
             }
-            runtime.clock.sleep_until(runtime.clock.now() + PAUSE + runtime.entropy.jitter(PAUSE)).await;
         }
-        None
     }
 }
 

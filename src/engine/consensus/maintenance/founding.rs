@@ -11,6 +11,7 @@ use crate::consensus::members::change::{MemberChange, founding_list};
 use crate::consensus::members::list_state::{ListState, founding_size};
 use crate::consensus::members::{EventKind, LeaseLimits, MemberList, RecoveryLoss};
 use crate::node::operation::{Answer, Operation, Stamp};
+use crate::types::duration::millis;
 
 /// How long after a daemon saw that all nodes were clean it may finish a founding with
 /// `cluster.bootstrap`, whichever daemon began it. Daemons that start together disturb each other's
@@ -58,7 +59,7 @@ impl Membership {
     pub(super) async fn found(&mut self, stuck: Option<&MemberList>) {
         let runtime = self.cluster.runtime.clone();
         let jitter = runtime.entropy.jitter(JITTER);
-        runtime.clock.sleep_until(runtime.clock.now() + jitter).await;
+        runtime.sleep(jitter).await;
         let (answers, _) = rounds::read(&self.cluster).await;
         let state = ListState::of(&answers, self.cluster.connections.configured);
         let is_clean = matches!(state, ListState::Absent { new_cluster: true });
@@ -98,7 +99,7 @@ impl Membership {
         let recovery = (!grants_at_once).then_some(Stamp { ballot, ordinal: 0 });
         // The leases of a lost cluster may be as long as its list allowed.
         let known = self.cluster.views.current().map_or(0, |view| view.list.ttl_max_ms);
-        let ttl_max_ms = u64::try_from(self.settings.ttl_max.as_millis()).unwrap_or(u64::MAX).max(known);
+        let ttl_max_ms = millis(self.settings.ttl_max).max(known);
         let id = rounds::fresh_cluster(&self.cluster);
         let granted = self.settings.ttl_default;
         let running = if grants_at_once { granted } else { Duration::from_millis(ttl_max_ms) };

@@ -159,16 +159,17 @@ impl Join {
 
     /// Makes the node a member in the list.
     async fn promote(&self) -> bool {
-        let clock = &self.cluster.runtime.clock;
-        let deadline = clock.now() + PROMOTE_FOR;
-        while clock.now() < deadline && self.current_view().is_some() {
+        let runtime = &self.cluster.runtime;
+        let deadline = runtime.clock.now() + PROMOTE_FOR;
+        while self.current_view().is_some() {
             let change = MemberChange::Promote { node: self.node, memory: self.memory };
             if rounds::change(&self.cluster, Some(change)).await {
                 self.cluster.views.request_refresh();
                 return true;
             }
-            let pause = self.cluster.runtime.entropy.jitter(Duration::from_millis(500));
-            clock.sleep_until(clock.now() + pause).await;
+            if !runtime.may_retry(Duration::from_millis(250), deadline).await {
+                break;
+            }
         }
         // A change without a quorum of answers may have been agreed on all the same.
         self.is_member()

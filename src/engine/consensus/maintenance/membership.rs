@@ -33,6 +33,7 @@ use crate::node::NodeState;
 use crate::node::handshake::ServerRefusal;
 use crate::node::operation::{Accept, Answer, Operation, Record, Stamp};
 use crate::runtime::Moment;
+use crate::types::duration::millis;
 use crate::types::ids::{ClusterId, MemoryId, NodeIndex};
 use crate::types::token::Ballot;
 
@@ -127,20 +128,19 @@ impl Membership {
                 // A random pause that grows, so that daemons which want the same change do not
                 // collide.
                 pause_max = (pause_max * 2).min(INTERVAL / 2);
-                let timer =
-                    runtime.clock.sleep_until(runtime.clock.now() + runtime.entropy.jitter(pause_max));
+                let timer = runtime.sleep(runtime.entropy.jitter(pause_max));
                 match next {
                     NextRead::Soon => timer.await,
                     // A node that has just become reachable may have a list.
                     NextRead::Later => drop(future::select(requested, timer).await),
                 }
-                runtime.clock.sleep_until(runtime.clock.now() + PAUSE_MIN).await;
+                runtime.sleep(PAUSE_MIN).await;
                 continue;
             }
             pause_max = PAUSE_MIN;
-            let timer = runtime.clock.sleep_until(runtime.clock.now() + INTERVAL);
+            let timer = runtime.sleep(INTERVAL);
             future::select(requested, timer).await;
-            runtime.clock.sleep_until(runtime.clock.now() + PAUSE_MIN).await;
+            runtime.sleep(PAUSE_MIN).await;
         }
     }
 
@@ -418,7 +418,7 @@ impl Membership {
             let fresh = rounds::fresh_memory(&self.cluster);
             return Some(MemberChange::Rejoin { node, was, fresh });
         }
-        let ttl_max_ms = u64::try_from(self.settings.ttl_max.as_millis()).unwrap_or(u64::MAX);
+        let ttl_max_ms = millis(self.settings.ttl_max);
         (ttl_max_ms > list.ttl_max_ms).then_some(MemberChange::RaiseTtl { ttl_max_ms })
     }
 

@@ -141,7 +141,7 @@ impl Recovery {
         }
         self.cluster.history.set_problem(None);
         let runtime = &self.cluster.runtime;
-        runtime.clock.sleep_until(self.now() + runtime.entropy.jitter(JITTER)).await;
+        runtime.sleep(runtime.entropy.jitter(JITTER)).await;
         let failed = self.run(size, answered).await.err();
         // After a failure, give other daemons some time.
         self.since = Some(self.now());

@@ -63,7 +63,7 @@ impl Reporter {
         let runtime = self.cluster.runtime.clone();
         loop {
             let pause = INTERVAL / 2 + runtime.entropy.jitter(INTERVAL);
-            runtime.clock.sleep_until(runtime.clock.now() + pause).await;
+            runtime.sleep(pause).await;
             let Some(view) = self.cluster.views.current() else { continue };
             // Other servers may not be this cluster's.
             let has_memory = |(node, entry): &(NodeIndex, &Member)| {

@@ -138,7 +138,6 @@ pub async fn begin(
 
 /// Changes the list until this daemon reads it with the plan. Returns the index of the new server.
 async fn write_plan(cluster: &Cluster, request: &ResizeRequest) -> Result<Option<NodeIndex>, ResizeError> {
-    let clock = &cluster.runtime.clock;
     loop {
         let view = cluster.views.current().ok_or(RegisterError::OutcomeUnknown)?;
         match request.plan(&view.list) {
@@ -152,7 +151,7 @@ async fn write_plan(cluster: &Cluster, request: &ResizeRequest) -> Result<Option
         let attempt = ResizeRequest { mark: rounds::fresh_memory(cluster).0, ..request.clone() };
         rounds::change(cluster, Some(MemberChange::Plan(attempt))).await;
         cluster.views.request_refresh();
-        clock.sleep_until(clock.now() + RETRY).await;
+        cluster.runtime.sleep(RETRY).await;
     }
 }
 

@@ -70,8 +70,8 @@ impl LeaseLimits {
     /// Limits for a new cluster: leases of up to `granted` may be granted, and leases of up to
     /// `running` may still run from before.
     pub fn new(granted: Duration, running: Duration, mark: u64) -> Self {
-        let granted_ms = millis(granted);
-        Self { granted_ms, running_ms: millis(running).max(granted_ms), saved: true, mark }
+        let granted_ms = millis_rounded_up(granted);
+        Self { granted_ms, running_ms: millis_rounded_up(running).max(granted_ms), saved: true, mark }
     }
 
     /// Whether a lease of this length may be granted or extended.
@@ -82,7 +82,7 @@ impl LeaseLimits {
     /// Limits after a recovery that does not know which leases were granted: leases of up to
     /// `running` may still run.
     pub fn uncertain(self, running: Duration, mark: u64) -> Self {
-        Self { running_ms: self.running_ms.max(millis(running)), saved: false, mark, ..self }
+        Self { running_ms: self.running_ms.max(millis_rounded_up(running)), saved: false, mark, ..self }
     }
 
     /// The mark of the limits that the founding or recovery with this ballot sets.
@@ -102,8 +102,9 @@ impl LeaseLimits {
 
     /// The next step towards the demanded limits; `None` if there is none, or if it must wait.
     pub fn next(&self, demand: &LeaseDemand, mark: u64) -> Option<Self> {
-        let wanted = if demand.wanted.is_zero() { 0 } else { millis(step(demand.wanted, demand.allowed)) };
-        let wanted = wanted.max(millis(demand.usual));
+        let wanted =
+            if demand.wanted.is_zero() { 0 } else { millis_rounded_up(step(demand.wanted, demand.allowed)) };
+        let wanted = wanted.max(millis_rounded_up(demand.usual));
         let new = Self { mark, ..*self };
         if wanted > self.granted_ms {
             let running_ms = self.running_ms.max(wanted);
@@ -133,7 +134,7 @@ fn step(lease: Duration, allowed: Duration) -> Duration {
 }
 
 /// In milliseconds, rounded up.
-fn millis(length: Duration) -> u64 {
+fn millis_rounded_up(length: Duration) -> u64 {
     u64::try_from(length.as_micros().div_ceil(1_000)).unwrap_or(u64::MAX)
 }
 

@@ -2,7 +2,6 @@
 
 use std::collections::{BTreeSet, HashSet};
 use std::sync::Arc;
-use std::time::Duration;
 
 use bytes::Bytes;
 use ring::digest;
@@ -10,6 +9,7 @@ use ring::digest;
 use super::ages::Ages;
 use super::error::RegisterError;
 use super::kind::{Attempt, Kind, Verdict};
+use super::listing::pause;
 use super::registers::{ChangeOptions, ChangeResult, Registers};
 use super::rules;
 use crate::consensus::cluster::Cluster;
@@ -19,9 +19,6 @@ use crate::runtime::Moment;
 use crate::types::ids::{MemoryId, NodeIndex};
 use crate::types::quorum::ClusterSize;
 use crate::types::token::Token;
-
-/// Pause before the nodes are asked again.
-const RETRY_PAUSE: Duration = Duration::from_millis(50);
 
 /// What became of an imported record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -100,17 +97,6 @@ impl RegisterScan {
 
 fn digest_of(key: &RegisterKey) -> [u8; 16] {
     *digest::digest(&digest::SHA256, key.as_bytes()).as_ref().first_chunk().expect("SHA-256 has 32 bytes")
-}
-
-/// Waits for the next attempt, if there is time for one.
-async fn pause(cluster: &Cluster, deadline: Moment) -> Result<(), RegisterError> {
-    let clock = &cluster.runtime.clock;
-    if clock.now() + RETRY_PAUSE >= deadline {
-        return Err(RegisterError::no_quorum(cluster));
-    }
-    cluster.views.request_refresh();
-    clock.sleep_until(clock.now() + RETRY_PAUSE).await;
-    Ok(())
 }
 
 impl<K: Kind> Registers<K> {

@@ -9,6 +9,7 @@ use futures::stream::FuturesUnordered;
 use super::error::RegisterError;
 use super::kind::Kind;
 use super::registers::Registers;
+use crate::consensus::cluster::Cluster;
 use crate::node::operation::{Answer, NameList, Operation};
 use crate::runtime::Moment;
 
@@ -102,13 +103,16 @@ impl<K: Kind> Registers<K> {
                     return Ok(counted);
                 }
             }
-            if runner.now() >= deadline {
-                return Err(runner.no_quorum());
-            }
-            cluster.views.request_refresh();
-            cluster.runtime.clock.sleep_until(runner.now() + RETRY_PAUSE).await;
+            pause(cluster, deadline).await?;
         }
     }
+}
+
+/// Waits before the nodes are asked again, perhaps under a newer member list.
+pub(super) async fn pause(cluster: &Cluster, deadline: Moment) -> Result<(), RegisterError> {
+    cluster.views.request_refresh();
+    let may_retry = cluster.runtime.may_retry(RETRY_PAUSE, deadline).await;
+    may_retry.then_some(()).ok_or_else(|| RegisterError::no_quorum(cluster))
 }
 
 /// Merges the lists of several indexes into one page. It ends where the first of them does. Also

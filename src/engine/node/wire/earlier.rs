@@ -6,6 +6,7 @@ use super::decode::Reader;
 use super::record::{self, Malformed, decode_vids};
 use crate::node::keyspace::{FORMAT, INDEX_PREFIX};
 use crate::node::operation::{Accept, QueuePosition, Stamp};
+use crate::types::duration::millis;
 use crate::types::ids::ProposerId;
 use crate::types::kind::KIND_ITEM;
 use crate::types::token::{Ballot, Token};
@@ -106,7 +107,7 @@ fn index_entry(accept: &Accept, since_us: Option<u64>) -> Option<(Bytes, String,
     }
     let place = accept.place.as_ref()?;
     let (queue, id) = name.split_once(QueuePosition::SEPARATOR)?;
-    let due_ms = match u64::try_from(place.due.as_millis()).unwrap_or(u64::MAX) {
+    let due_ms = match millis(place.due) {
         0 => 0,
         due_ms => due_ms.saturating_add(since_us.unwrap_or(0) / 1000 + 1),
     };

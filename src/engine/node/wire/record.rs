@@ -27,6 +27,7 @@ use unsigned_varint::{decode, encode as varint};
 use crate::node::keyspace::FORMAT;
 use crate::node::operation::{Accept, ItemOrder, QueuePosition, Record, RecordSummary, Stamp, StoredRecord};
 use crate::node::rules::promises_next;
+use crate::types::duration;
 use crate::types::kind::KIND_ITEM;
 use crate::types::limits;
 use crate::types::token::{Ballot, Token};
@@ -110,7 +111,7 @@ pub(super) fn encode_record(accept: &Accept) -> Bytes {
 
 /// A length of time in 5 bytes: up to 34 years.
 fn millis(length: Duration) -> [u8; 5] {
-    let millis = u64::try_from(length.as_millis()).unwrap_or(u64::MAX).min((1 << 40) - 1);
+    let millis = duration::millis(length).min((1 << 40) - 1);
     let [_, _, _, bytes @ ..] = millis.to_be_bytes();
     bytes
 }

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use crate::node::operation::{RegisterKey, Sighting, StampAges};
+use crate::types::duration::millis;
 use crate::types::token::Ballot;
 
 /// Writes MessagePack. All strings are encoded as `str`: Lua makes no difference, and cmsgpack
@@ -41,7 +42,7 @@ impl Writer {
     }
 
     pub fn millis(&mut self, length: Duration) -> &mut Self {
-        self.number(u64::try_from(length.as_millis()).unwrap_or(u64::MAX))
+        self.number(millis(length))
     }
 
     /// Writes the ballot of a recovery; the empty string for none.

@@ -32,27 +32,14 @@ end
 --
 -- Answers: ACCEPTED, also for stamps that are older already, or that the node does not have.
 OTHERS[BACKDATE] = function(rows)
-  for first = 1, #rows, 2 * GROUP do
-    local records, changed = load_group(rows, first, 2), {}
-    for i = first, math.min(first + 2 * GROUP - 1, #rows), 2 do
-      local key, ages, was = rows[i], rows[i + 1], records[rows[i]]
-      local record = not is_damaged(was) and was
-      for j = 1, record and #ages or 0, 2 do
-        local at, since = time_of(was, ages[j]), time_bytes(now_us - ages[j + 1] * 1000)
-        if at and below(since, time_now(sub(was, at, at + TIME_LENGTH - 1)), TIME_LENGTH) then
-          record = sub(record, 1, at - 1) .. since .. sub(record, at + TIME_LENGTH)
-        end
-      end
-      if record and record ~= was then
-        changed[#changed + 1], changed[#changed + 2] = RECORDS .. key, record
-        move(RECORDS .. key, was, record, times_in(record))
+  rewrite(rows, function(record, ages)
+    for i = 1, record and #ages or 0, 2 do
+      local at, since = time_of(record, ages[i]), now_us - ages[i + 1] * 1000
+      if at and since < us_in(time_now(sub(record, at, at + TIME_LENGTH - 1))) then
+        record = sub(record, 1, at - 1) .. time_bytes(since) .. sub(record, at + TIME_LENGTH)
       end
     end
-    if #changed > 0 then
-      redis.call('MSET', unpack(changed))
-      wrote = true
-      write_index()
-    end
-  end
+    return record
+  end)
   return ACCEPTED
 end

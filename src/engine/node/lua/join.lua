@@ -74,14 +74,13 @@ end
 --
 -- A damaged record stays damaged, here or from the source: the other copies alone may lack a
 -- committed value, and nothing would show that.
-local function merge_record(key, theirs)
-  local own = load(key)
-  if is_damaged(own) then
-    return
-  end
+local function merged(own, theirs)
   if is_damaged(theirs) then
-    redis.call('SET', RECORDS .. key, theirs)
-    return
+    return theirs
+  end
+  -- The usual case for all sources but the first: the same promise and ballot.
+  if own and sub(own, 1, VERSION) == sub(theirs, 1, VERSION) then
+    return own
   end
   local record, promise = own, sub(theirs, 1, 16)
   if not own or below(sub(own, BALLOT), sub(theirs, BALLOT), 16) then
@@ -92,10 +91,7 @@ local function merge_record(key, theirs)
   if own and below(promise, own, 16) then
     promise = sub(own, 1, 16)
   end
-  record = promise .. sub(record, BALLOT)
-  if record ~= own then
-    replace(key, own, record, times_in(record))
-  end
+  return promise .. sub(record, BALLOT)
 end
 
 -- Whether merges and the end of a join for this memory id are too late. A recovery ends as soon as a
@@ -116,9 +112,7 @@ OTHERS[MERGE] = function(id, their_floor, rows)
     return WIPING_YET
   end
   raise_floor(their_floor)
-  for i = 1, #rows, 2 do
-    merge_record(rows[i], rows[i + 1])
-  end
+  rewrite(rows, merged)
   node[NODE_MERGED] = node[NODE_MERGED] + #rows / 2
   store_moved_node()
   return ACCEPTED

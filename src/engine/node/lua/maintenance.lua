@@ -45,33 +45,27 @@ end
 --
 -- Answers: {PAGE_OF, cursor, floor, [key, record or false, …]}.
 OTHERS[PAGE] = function(_, cursor, count, max_bytes, with_values, keys)
-  if #keys == 0 then
+  -- Keys are given for large records. Of those, none is read that does not fit.
+  local is_scan = #keys == 0
+  if is_scan then
     local page = redis.call('SCAN', cursor, 'MATCH', RECORDS .. '*', 'COUNT', count)
     cursor = page[1]
     for i, key in ipairs(page[2]) do
       keys[i] = sub(key, KIND_AT)
     end
   end
-  local rows, bytes = {}, 0
+  local rows, bytes, records = {}, 0, nil
   for i, key in ipairs(keys) do
-    local record = with_values == 1 and (i == 1 or bytes < max_bytes) and load(key)
+    local has_value = with_values == 1 and (i == 1 or bytes < max_bytes)
+    if has_value and is_scan and i % GROUP == 1 then
+      records = load_group(keys, i, 1)
+    end
+    local record = has_value and (is_scan and records[key] or load(key))
     bytes = bytes + (record and #record or 0)
     rows[2 * i - 1], rows[2 * i] = key, record
   end
   shown = shown + bytes
   return { PAGE_OF, cursor, floor, rows }
-end
-
--- Reads the records of a group of keys: each `step` entries of a list have one. Returns them by key.
-local function load_group(list, first, step)
-  local keys, records = {}, {}
-  for i = first, math.min(first + step * GROUP - 1, #list), step do
-    keys[#keys + 1] = RECORDS .. list[i]
-  end
-  for i, record in ipairs(redis.call('MGET', unpack(keys))) do
-    records[list[first + (i - 1) * step]] = record
-  end
-  return records
 end
 
 -- ballots: returns the state of records without their values: the first bytes of each, and whether

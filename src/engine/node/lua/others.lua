@@ -39,16 +39,41 @@ local function is_damaged(record)
   return record and (byte(record, VERSION) ~= FORMAT or #record < REST - 1)
 end
 
--- Replaces a record, or deletes it if the new one is false.
-local function replace(key, was, record, times)
-  wrote = true
-  if record then
-    redis.call('SET', RECORDS .. key, record)
-  else
-    redis.call('UNLINK', RECORDS .. key)
+-- Reads the records of a group of keys: each `step` entries of a list have one. Returns them by key.
+local function load_group(list, first, step)
+  local keys, records = {}, {}
+  for i = first, math.min(first + step * GROUP - 1, #list), step do
+    keys[#keys + 1] = RECORDS .. list[i]
   end
-  move(RECORDS .. key, was, record, times)
-  write_index()
+  for i, record in ipairs(redis.call('MGET', unpack(keys))) do
+    records[list[first + (i - 1) * step]] = record
+  end
+  return records
+end
+
+-- Changes records, with one read and one write for each group. `rows` has keys, each followed by an
+-- argument. `change` gets the record, or false, and the argument, and returns the record to store.
+-- Damaged records stay as they are.
+local function rewrite(rows, change)
+  for first = 1, #rows, 2 * GROUP do
+    local records, changed = load_group(rows, first, 2), {}
+    for i = first, math.min(first + 2 * GROUP - 1, #rows), 2 do
+      local was = records[rows[i]]
+      local record = is_damaged(was) and was or change(was, rows[i + 1])
+      if record ~= was then
+        local key = RECORDS .. rows[i]
+        changed[#changed + 1], changed[#changed + 2], records[rows[i]] = key, record, record
+        if not is_damaged(record) then
+          move(key, was, record, times_in(record))
+        end
+      end
+    end
+    if #changed > 0 then
+      redis.call('MSET', unpack(changed))
+      wrote = true
+      write_index()
+    end
+  end
 end
 
 local function raise_floor(promise)

@@ -1,17 +1,69 @@
-//! Steps of tasks that go over all registers: pages of a member's keys, and the floor, which stands for
-//! all registers without a record.
+//! Steps of tasks that go over all registers: a [`Walk`] over a member's keys, and the floor, which
+//! stands for all registers without a record.
+
+use std::time::Duration;
 
 use bytes::Bytes;
 
 use super::cluster::Cluster;
 use super::members::View;
 use crate::node::operation::{Answer, ForgetRequest, Operation, PageRequest, RecordPage, RegisterKey};
+use crate::runtime::{Moment, Runtime};
 use crate::types::ids::NodeIndex;
 use crate::types::kind::KIND_LOCK;
 use crate::types::token::{Ballot, Token};
 
 /// How many keys a page covers. A node needs about a millisecond for it.
 const PAGE_COUNT: usize = 200;
+
+/// A walk over the keys of one node, page by page. It meets each key that exists all the time at least
+/// once.
+pub(super) struct Walk {
+    /// `None` after the last page.
+    cursor: Option<Bytes>,
+    /// How many keys to read each second; zero for no limit.
+    rate: usize,
+    /// When the rate allows the next page.
+    due: Moment,
+}
+
+impl Walk {
+    pub(super) fn new(rate: usize) -> Self {
+        Self { cursor: Some(PageRequest::START), rate, due: Moment::ZERO }
+    }
+
+    pub(super) fn is_complete(&self) -> bool {
+        self.cursor.is_none()
+    }
+
+    /// The next page, which `read` gets by its cursor. `None` if the walk is complete, or if `read` has
+    /// failed. Then the next call asks for the same page.
+    pub(super) async fn next<F>(
+        &mut self,
+        runtime: &Runtime,
+        read: impl FnOnce(Bytes) -> F,
+    ) -> Option<RecordPage>
+    where
+        F: Future<Output = Option<RecordPage>>,
+    {
+        let (cursor, now) = (self.cursor.clone()?, runtime.clock.now());
+        if now < self.due {
+            runtime.clock.sleep_until(self.due).await;
+        }
+        let page = read(cursor).await?;
+        let length = Duration::from_secs(page.rows.len() as u64).checked_div(self.rate as u32);
+        self.due = self.due.max(now) + length.unwrap_or_default();
+        self.cursor = Some(page.cursor.clone()).filter(|cursor| *cursor != PageRequest::START);
+        Some(page)
+    }
+}
+
+impl RecordPage {
+    /// The keys of the rows.
+    pub(super) fn into_keys(self) -> Vec<RegisterKey> {
+        self.rows.into_iter().map(|(key, _)| key).collect()
+    }
+}
 
 impl Cluster {
     /// A page of a member's keys, without the member list. `None` if it gives no answer that counts.
@@ -21,14 +73,7 @@ impl Cluster {
         node: NodeIndex,
         cursor: Bytes,
     ) -> Option<RecordPage> {
-        let request = PageRequest {
-            cursor,
-            count: PAGE_COUNT,
-            bytes: 0,
-            recovery: None,
-            with_values: false,
-            keys: Vec::new(),
-        };
+        let request = PageRequest::of_keys(cursor, PAGE_COUNT);
         let mut answers =
             self.ask_under(view.vid, std::iter::once((node, Operation::Page(request).encode()))).await;
         let (_, memory, Answer::Page(mut page)) = answers.pop()? else { return None };

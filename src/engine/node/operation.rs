@@ -334,6 +334,11 @@ pub struct PageRequest {
 impl PageRequest {
     /// The first cursor, and the cursor of the last page.
     pub const START: Bytes = Bytes::from_static(b"0");
+
+    /// Asks for about `count` keys, without their values.
+    pub fn of_keys(cursor: Bytes, count: usize) -> Self {
+        Self { cursor, count, bytes: 0, recovery: None, with_values: false, keys: Vec::new() }
+    }
 }
 
 /// A record to delete, as it was read.

@@ -21,7 +21,8 @@ use super::rules;
 use crate::consensus::cluster::Cluster;
 use crate::consensus::members::MemberState;
 use crate::consensus::register::Sweep;
-use crate::node::operation::{Answer, Operation, PageRequest, RecordSummary, RegisterKey};
+use crate::consensus::scan::Walk;
+use crate::node::operation::{Answer, Operation, RecordPage, RecordSummary, RegisterKey};
 use crate::runtime::Moment;
 use crate::types::ids::NodeIndex;
 use crate::types::limits;
@@ -103,13 +104,13 @@ impl Comparison {
 
     /// Compares all keys that one member has.
     async fn walk(&self, source: NodeIndex, result: &mut ComparisonResult) {
-        let mut cursor = PageRequest::START;
-        while let Some((keys, next)) = self.page(source, cursor).await {
+        let mut walk = Walk::new(self.settings.rate.max(1));
+        while let Some(page) = walk.next(&self.cluster.runtime, |cursor| self.page(source, cursor)).await {
+            let keys = page.into_keys();
             result.keys += keys.len() as u64;
             let meter = &self.cluster.meter.maintenance;
             meter.compared.add(keys.len() as u64);
             let began = self.now();
-            let count = keys.len();
             let needs = self.compare(keys).await;
             let keys_with = |wanted| {
                 needs.iter().filter(move |(_, need)| *need == wanted).map(|(key, _)| key.clone()).collect()
@@ -131,13 +132,11 @@ impl Comparison {
                 let swept = u64::from(self.sweep(&key).await);
                 result.swept += swept;
                 meter.swept.add(swept);
-                self.cluster.runtime.sleep(self.time_for(1)).await;
+                self.cluster
+                    .runtime
+                    .sleep(Duration::from_secs(1).div_f64(self.settings.rate.max(1) as f64))
+                    .await;
             }
-            cursor = next;
-            if cursor == PageRequest::START {
-                return;
-            }
-            self.cluster.runtime.sleep(self.time_for(count)).await;
         }
     }
 
@@ -153,22 +152,14 @@ impl Comparison {
         is_changed
     }
 
-    /// How long the comparison of this many keys should take.
-    fn time_for(&self, keys: usize) -> Duration {
-        Duration::from_secs(1).mul_f64(keys as f64 / self.settings.rate.max(1) as f64)
-    }
-
     fn now(&self) -> Moment {
         self.cluster.runtime.clock.now()
     }
 
-    /// A page of a member's keys, and the cursor for the next page.
-    async fn page(&self, source: NodeIndex, cursor: Bytes) -> Option<(Vec<RegisterKey>, Bytes)> {
+    async fn page(&self, source: NodeIndex, cursor: Bytes) -> Option<RecordPage> {
         let view = self.cluster.views.current()?;
         view.list.entry(source).filter(|entry| entry.state == MemberState::Member)?;
-        let page = self.cluster.page_of_keys(&view, source, cursor).await?;
-        let keys = page.rows.into_iter().map(|(key, _)| key).collect();
-        Some((keys, page.cursor))
+        self.cluster.page_of_keys(&view, source, cursor).await
     }
 
     /// Compares registers on all members. Leaves out those for which fewer than q members have

@@ -8,6 +8,7 @@ use futures::future;
 
 use super::{backdating, rounds};
 use crate::consensus::cluster::Cluster;
+use crate::consensus::scan::Walk;
 use crate::node::operation::{Answer, Operation, PageRequest, RecordPage, RegisterKey, StampAges};
 use crate::node::wire::has_timer;
 use crate::runtime::Moment;
@@ -81,18 +82,21 @@ impl Copy<'_> {
         memory: Option<MemoryId>,
         targets: &[CopyTarget],
     ) -> Result<(), CopyFailed> {
-        let (mut cursor, began, mut copied) = (PageRequest::START, self.now(), 0);
+        let (runtime, mut walk) = (&self.cluster.runtime, Walk::new(self.rate));
+        let read = |cursor| self.page(source, memory, cursor, Vec::new());
+        let mut next = walk.next(runtime, read).await;
         loop {
-            let page = self.page(source, memory, cursor, Vec::new()).await.ok_or(CopyFailed::Source)?;
+            let (page, is_last) = (next.ok_or(CopyFailed::Source)?, walk.is_complete());
             let records = page.rows.len();
-            cursor = page.cursor.clone();
-            self.copy_page(source, memory, page, targets).await?;
+            // The source reads the next page while the targets store this one.
+            let copy = self.copy_page(source, memory, page, targets);
+            let copied;
+            (copied, next) = future::join(copy, walk.next(runtime, read)).await;
+            copied?;
             (self.on_page)(records);
-            if cursor == PageRequest::START {
+            if is_last {
                 return Ok(());
             }
-            copied += records;
-            self.keep_pace(began, copied).await;
         }
     }
 
@@ -266,14 +270,6 @@ impl Copy<'_> {
             }
         }
         Err(CopyFailed::Target)
-    }
-
-    /// Waits as long as the rate demands after `copied` records.
-    async fn keep_pace(&self, began: Moment, copied: usize) {
-        if self.rate > 0 {
-            let due = Duration::from_secs(1).mul_f64(copied as f64 / self.rate as f64);
-            self.cluster.runtime.clock.sleep_until(began + due).await;
-        }
     }
 
     fn now(&self) -> Moment {

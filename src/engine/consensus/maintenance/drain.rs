@@ -15,6 +15,7 @@ use super::{rounds, rules, upgrade};
 use crate::consensus::cluster::Cluster;
 use crate::consensus::members::change::MemberChange;
 use crate::consensus::members::{MemberList, Resize, View};
+use crate::consensus::scan::Walk;
 use crate::node::operation::{Answer, Operation, PageRequest, RecordSummary, RegisterKey};
 use crate::runtime::Moment;
 use crate::types::ids::{MemoryId, NodeIndex};
@@ -114,7 +115,7 @@ impl Drain {
     }
 
     async fn spread_all(&self) -> Option<()> {
-        let (cluster, clock) = (&*self.cluster, &self.cluster.runtime.clock);
+        let cluster = &*self.cluster;
         let page_of = |node, cursor: bytes::Bytes| {
             self.retry(move |view| {
                 let cursor = cursor.clone();
@@ -132,17 +133,10 @@ impl Drain {
                 .await?;
         }
         for (node, _) in &self.sources {
-            let mut cursor = PageRequest::START;
-            loop {
-                let (began, page) = (clock.now(), page_of(*node, cursor).await?);
-                let keys: Vec<_> = page.rows.into_iter().map(|(key, _)| key).collect();
-                let length = Duration::from_secs(keys.len() as u64).checked_div(self.rate as u32);
-                self.spread(keys, floor).await?;
-                cursor = page.cursor;
-                if cursor == PageRequest::START {
-                    break;
-                }
-                clock.sleep_until(began + length.unwrap_or_default()).await;
+            let mut walk = Walk::new(self.rate);
+            while !walk.is_complete() {
+                let page = walk.next(&cluster.runtime, |cursor| page_of(*node, cursor)).await?;
+                self.spread(page.into_keys(), floor).await?;
             }
         }
         Some(())

@@ -3,7 +3,6 @@
 use std::collections::{BTreeSet, HashSet};
 use std::sync::Arc;
 
-use bytes::Bytes;
 use ring::digest;
 
 use super::ages::Ages;
@@ -14,6 +13,7 @@ use super::registers::{ChangeOptions, ChangeResult, Registers};
 use super::rules;
 use crate::consensus::cluster::Cluster;
 use crate::consensus::members::View;
+use crate::consensus::scan::Walk;
 use crate::node::operation::{Answer, Operation, PageRequest, RegisterKey};
 use crate::runtime::Moment;
 use crate::types::ids::{MemoryId, NodeIndex};
@@ -40,8 +40,8 @@ pub struct RegisterScan {
     /// The nodes that `complete` must become a quorum of.
     size: ClusterSize,
     complete: BTreeSet<NodeIndex>,
-    /// The member that is being read, and its next page.
-    source: Option<(NodeIndex, MemoryId, Bytes)>,
+    /// The member that is being read.
+    source: Option<(NodeIndex, MemoryId, Walk)>,
     /// Digests of the keys so far, which take less memory than the keys.
     found: HashSet<[u8; 16]>,
 }
@@ -82,16 +82,16 @@ impl RegisterScan {
         if !self.source.as_ref().is_some_and(|(node, memory, _)| is_usable(*node, *memory)) {
             let mut unread = view.list.nodes().filter(|(node, _)| !self.complete.contains(node));
             let (node, entry) = unread.find(|(node, entry)| is_usable(*node, entry.memory))?;
-            self.source = Some((node, entry.memory, PageRequest::START));
+            self.source = Some((node, entry.memory, Walk::new(0)));
         }
-        let (node, _, cursor) = self.source.as_mut()?;
-        let page = self.cluster.page_of_keys(view, *node, cursor.clone()).await?;
-        *cursor = page.cursor;
-        if *cursor == PageRequest::START {
+        let (node, _, walk) = self.source.as_mut()?;
+        let read = |cursor| self.cluster.page_of_keys(view, *node, cursor);
+        let page = walk.next(&self.cluster.runtime, read).await?;
+        if walk.is_complete() {
             self.complete.insert(*node);
             self.source = None;
         }
-        Some(page.rows.into_iter().map(|(key, _)| key).collect())
+        Some(page.into_keys())
     }
 }
 
@@ -106,14 +106,7 @@ impl<K: Kind> Registers<K> {
     /// [`RegisterError::NoQuorum`].
     pub async fn highest_token(&self, deadline: Moment) -> Result<Token, RegisterError> {
         // Each page has the node's floor, and a daemon's tokens are above all that it has seen.
-        let page = PageRequest {
-            cursor: PageRequest::START,
-            count: 1,
-            bytes: 0,
-            recovery: None,
-            with_values: false,
-            keys: Vec::new(),
-        };
+        let page = PageRequest::of_keys(PageRequest::START, 1);
         self.ask_quorum(
             &Operation::Page(page),
             |answer| matches!(answer, Answer::Page(_)).then_some(()),

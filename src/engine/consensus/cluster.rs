@@ -10,7 +10,7 @@ use super::connections::{Connections, NodeLink};
 use super::idle::IdleRegisters;
 use super::machine::{Context, FreeMemory};
 use super::members::{ClusterHistory, ClusterNote, EventKind, MemberState, View, Views};
-use super::rules;
+use super::switches;
 use crate::counters::Meter;
 use crate::node::batch::{OperationOutcome, memory_of};
 use crate::node::operation::{Answer, Operation};
@@ -130,7 +130,7 @@ impl Cluster {
         let clock = &self.runtime.clock;
         let own = clock.wall_unix_ms();
         match self.connections.clocks.unix_ms(clock.now()) {
-            Some(of_nodes) if rules::is_far_ahead(own, of_nodes + CLOCK_AHEAD_MS_MAX) => of_nodes,
+            Some(of_nodes) if switches::is_far_ahead(own, of_nodes + CLOCK_AHEAD_MS_MAX) => of_nodes,
             None if self.views.current().is_none() => 0,
             Some(_) | None => own,
         }
@@ -360,7 +360,7 @@ impl Cluster {
             self.meter.conflicts.inc();
         }
         if let Some(token) = highest_token(answer) {
-            rules::observe_token(&self.tokens, token);
+            switches::observe_token(&self.tokens, token);
         }
     }
 }

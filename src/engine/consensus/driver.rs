@@ -16,7 +16,7 @@ use futures::future::{self, BoxFuture, Either};
 use super::cluster::{Cluster, ROUND_TIMEOUT};
 use super::machine::{Action, Context, Machine, NodeReply};
 use super::members::{MemberState, View};
-use super::rules;
+use super::switches;
 use crate::node::batch::{OperationOutcome, Reply};
 use crate::node::operation::{Answer, Operation};
 use crate::node::plain_read::PlainRead;
@@ -296,7 +296,7 @@ impl<'a> Drive<'a> {
         self.round.number += 1;
         self.round.list_refreshed = None;
         let is_allowed = view.as_ref().is_none_or(|view| view.list.leases.allow(lease));
-        let may_send = rules::may_begin_lease(is_allowed);
+        let may_send = switches::may_begin_lease(is_allowed);
         if !may_send {
             self.cluster.views.request_lease(lease);
         }
@@ -342,7 +342,7 @@ impl<'a> Drive<'a> {
 
     /// Whether the cluster was recovered between the last round and the current member list.
     fn has_recovered(&self, now: Option<&View>) -> bool {
-        self.round.view.as_ref().zip(now).is_some_and(|(then, now)| rules::has_recovered(then, now))
+        self.round.view.as_ref().zip(now).is_some_and(|(then, now)| switches::has_recovered(then, now))
     }
 
     /// Sends the latest request again, under the current member list. After a recovery it gives up
@@ -383,7 +383,7 @@ impl<'a> Drive<'a> {
             futures::select_biased! {
                 reply = self.replies.next(needed).fuse() => {
                     let reply = reply.expect("only this loop closes the inbox");
-                    let is_current = rules::is_of_round(reply.round, self.round.number);
+                    let is_current = switches::is_of_round(reply.round, self.round.number);
                     if is_current && self.round.outstanding & (1 << reply.node.0) != 0 {
                         return Input::Reply(reply);
                     }

@@ -53,9 +53,9 @@ pub mod maintenance;
 pub mod members;
 pub mod observer;
 pub mod register;
-mod rules;
 mod scan;
 pub mod status;
+mod switches;
 
 pub use cluster::Cluster;
 pub use inventory::{ClusterInventory, KnownDaemon};

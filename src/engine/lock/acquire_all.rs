@@ -16,6 +16,7 @@ use futures::future::{self, Either};
 use super::change::LockChange;
 use super::core::LockCore;
 use super::locks::Locks;
+use super::switches;
 use super::{AcquireRequest, Acquisition, Contention, Lease, LockError, Terms, rules};
 use crate::consensus::register::RegisterError;
 use crate::extension;
@@ -270,7 +271,7 @@ impl HeldLocks {
     /// Releases the locks before the client gets its answer, or before the call starts again. If that
     /// fails, dropping the locks tries again in the background.
     async fn release(&mut self, deadline: Moment) -> Result<(), LockError> {
-        if !rules::acquires_all_or_none() {
+        if !switches::acquires_all_or_none() {
             return Ok(());
         }
         let grace = self.core.settings.offer_grace;
@@ -300,7 +301,7 @@ impl HeldLocks {
 
 impl Drop for HeldLocks {
     fn drop(&mut self) {
-        if !rules::acquires_all_or_none() {
+        if !switches::acquires_all_or_none() {
             return;
         }
         let held = self.leases.drain(..).map(|lease| (lease.name, lease.lease_id));

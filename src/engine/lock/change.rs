@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
+use super::switches;
 use super::value::{Holder, LockValue, MinHold, Offer, WaitRequest, WaitingDaemon};
 use super::{Contention, Terms, rules};
 use crate::consensus::register::{Attempt, Kind, Publish, Verdict};
@@ -355,7 +356,7 @@ fn acquire_again(own: usize, acquire: &Acquire, old: &LockValue, attempt: &Attem
     let holder = &mut new.holders[own];
     holder.replaced = rules::replaced_lease(holder, acquire.lease_id).filter(|_| has_few_stamps);
     holder.is_original = rules::stays_original(holder, acquire.lease_id);
-    holder.lease_id = rules::replaced_lease_id(holder.lease_id, acquire.lease_id);
+    holder.lease_id = switches::replaced_lease_id(holder.lease_id, acquire.lease_id);
     holder.ttl_ms = rules::longer_ttl(holder.ttl_ms, millis(acquire.terms.ttl));
     holder.lost_delay_ms = holder.lost_delay_ms.max(lost_delay_ms(&acquire.terms));
     holder.min_hold = min_hold(&acquire.terms, holder.min_hold, attempt);
@@ -383,7 +384,7 @@ fn restart(new: &mut LockValue, position: usize, attempt: &Attempt<'_>) {
     }
     let own = || new.holders.iter().filter(|holder| !holder.shares_stamp).map(|holder| holder.stamp);
     if own().count() > rules::OWN_STAMPS_MAX {
-        let shared = rules::shared_stamp(own().min().unwrap_or(latest), latest);
+        let shared = switches::shared_stamp(own().min().unwrap_or(latest), latest);
         for holder in new.holders.iter_mut().filter(|holder| !holder.shares_stamp) {
             (holder.stamp, holder.shares_stamp, holder.replaced) = (shared, true, None);
         }
@@ -409,7 +410,7 @@ fn held(acquire: &Acquire, position: usize, new: &LockValue, attempt: &Attempt<'
 
 fn grant(acquire: &Acquire, mut new: LockValue, attempt: &Attempt<'_>) -> LockVerdict {
     let terms = &acquire.terms;
-    let token = rules::new_token(attempt);
+    let token = switches::new_token(attempt);
     let stamp = rules::new_stamp(HOLDER_STAMP, None, attempt);
     new.holders.push(Holder {
         lease_id: Some(acquire.lease_id),
@@ -436,7 +437,7 @@ fn grant(acquire: &Acquire, mut new: LockValue, attempt: &Attempt<'_>) -> LockVe
 }
 
 fn lost_delay_ms(terms: &Terms) -> u64 {
-    millis(rules::lost_delay(terms.lost_delay))
+    millis(switches::lost_delay(terms.lost_delay))
 }
 
 /// The slot is reserved from the first grant on. An owner that acquires again can make that longer.
@@ -625,7 +626,7 @@ fn end(
 /// Ends a lease at the request of its holder. The slot stays reserved for the rest of `min_hold`.
 fn release(lease_id: LeaseId, grace: Duration, old: &LockValue, attempt: &Attempt<'_>) -> LockVerdict {
     let reserved = |holder: &Holder| {
-        let MinHold { granted, length_ms } = rules::left_of_min_hold(holder)?;
+        let MinHold { granted, length_ms } = switches::left_of_min_hold(holder)?;
         Some(Holder { stamp: granted, ttl_ms: length_ms, lost_delay_ms: 0, min_hold: None, ..holder.clone() })
     };
     match end(|holder| rules::may_release(holder, lease_id), reserved, grace, old, attempt) {

@@ -10,7 +10,7 @@ use super::change::{Acquire, LockAnswer, LockChange, LockKind};
 use super::value::LockValue;
 use super::wait_queue::{LockWaitQueue, LockWaitQueues};
 use super::watchers::LockWatchers;
-use super::{Lease, LockError, LostReason, rules};
+use super::{Lease, LockError, LostReason, switches};
 use crate::consensus::Cluster;
 use crate::consensus::register::Cancellation;
 use crate::consensus::register::registers::{ChangeResult, PendingChange};
@@ -227,7 +227,7 @@ impl LockCore {
     /// Ends a lease that no client will use, in the background. If that fails for too long, the
     /// lease runs out.
     pub fn abandon(self: &Arc<Self>, name: LockName, lease_id: LeaseId) {
-        if !rules::releases_unused_leases() {
+        if !switches::releases_unused_leases() {
             return;
         }
         let core = self.clone();

@@ -15,7 +15,7 @@ use futures::future;
 use super::change::{EntryView, LockAnswer, LockChange};
 use super::core::LockCore;
 use super::wait_queue::{LockWaitQueue, WaitUpdate};
-use super::{Contention, Lease, rules};
+use super::{Contention, Lease, switches};
 use crate::consensus::register::RegisterError;
 use crate::consensus::register::registers::ChangeResult;
 use crate::types::ids::{LeaseId, LockName, NodeIndex};
@@ -106,7 +106,7 @@ impl Dispatcher {
                     if renew || !has_entry {
                         renewed = now;
                     }
-                    let until = rules::poll_at(self.core.now() + pause);
+                    let until = switches::poll_at(self.core.now() + pause);
                     let timer = self.core.runtime().clock.sleep_until(until);
                     future::select(woken, timer).await;
                 }
@@ -247,7 +247,7 @@ impl Dispatcher {
             return Next::Again;
         };
         self.core.wait_queues.count_removed();
-        rules::remember_delivery(&mut self.delivered[0], lease_id);
+        switches::remember_delivery(&mut self.delivered[0], lease_id);
         // Clients may have come after the attempt was sent. The daemon's entry does not count them
         // yet.
         queue.recorded = entry.map(|entry| entry.count);

@@ -27,6 +27,7 @@ mod hold;
 pub mod locks;
 mod rules;
 mod stored;
+mod switches;
 pub mod value;
 mod wait_queue;
 mod waiter;

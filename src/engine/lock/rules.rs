@@ -8,11 +8,10 @@
 
 use std::time::Duration;
 
-use super::Terms;
-use super::value::{Holder, LockValue, MinHold, Offer, ReplacedLease, WaitRequest, WaitingDaemon};
+use super::value::{Holder, LockValue, Offer, ReplacedLease, WaitRequest, WaitingDaemon};
+use super::{Terms, switches};
 use crate::consensus::register::{Ages, Attempt};
 use crate::node::operation::Stamp;
-use crate::runtime::Moment;
 use crate::runtime::mutant::{self, Mutant};
 use crate::types::ids::{LeaseId, LockName, ProposerId};
 use crate::types::limits;
@@ -27,8 +26,8 @@ pub fn has_room<'a>(is_shared: bool, limit: u32, holders: impl Iterator<Item = &
         is_held_alone |= !holder.is_shared;
     }
     match is_shared {
-        true => !excludes_readers(is_held_alone) && count < limits::HOLDERS_MAX,
-        false => count < most_holders(limit),
+        true => !switches::excludes_readers(is_held_alone) && count < limits::HOLDERS_MAX,
+        false => count < switches::most_holders(limit),
     }
 }
 
@@ -37,16 +36,6 @@ pub fn is_open_for(value: &LockValue, terms: &Terms) -> bool {
     let has_room =
         || value.limit == terms.limit && has_room(terms.is_shared, value.limit, value.holders.iter());
     value.wait_queue.is_empty() && (value.holders.is_empty() || has_room())
-}
-
-/// A client that holds a lock without sharing it excludes those that want to share it.
-fn excludes_readers(is_held_alone: bool) -> bool {
-    is_held_alone && !mutant::is_on(Mutant::ReaderBesideWriter)
-}
-
-/// A lock has at most as many holders as its limit says.
-fn most_holders(limit: u32) -> u32 {
-    if mutant::is_on(Mutant::LimitIgnored) { limits::HOLDERS_MAX } else { limit }
 }
 
 /// All clients that use a lock at the same time must name the same limit. Otherwise a client with a
@@ -91,12 +80,6 @@ fn blocks(other: &WaitingDaemon, is_shared: bool, place: Option<(Token, Proposer
     ticket.is_some_and(|ticket| place.is_none_or(|place| (ticket, other.daemon) < place))
 }
 
-/// The fencing token of a grant. Each change of a round has its own, so tokens strictly increase
-/// also if a round grants several leases.
-pub fn new_token(attempt: &Attempt<'_>) -> Token {
-    if mutant::is_on(Mutant::SecondTokenInRound) { attempt.ballot.token } else { attempt.token() }
-}
-
 /// Others can have the slot of a holder when a quorum of nodes has seen its lease for longer than
 /// it lasts ([`Ages`]), and also `lost_delay` and `min_hold` have passed.
 pub fn has_expired(holder: &Holder, ages: &Ages) -> bool {
@@ -108,25 +91,10 @@ pub fn has_replaced_expired(holder: &Holder, ages: &Ages) -> bool {
     holder.replaced_reservations().all(|(stamp, length)| ages.is_older_than(stamp, length))
 }
 
-/// How long a slot stays reserved if its lease ends without a release.
-pub fn lost_delay(requested: Duration) -> Duration {
-    if mutant::is_on(Mutant::LostDelayIgnored) { Duration::ZERO } else { requested }
-}
-
-/// A release leaves the slot reserved until the minimum since the grant has passed.
-pub fn left_of_min_hold(holder: &Holder) -> Option<MinHold> {
-    holder.min_hold.filter(|_| !mutant::is_on(Mutant::MinHoldIgnored))
-}
-
 /// So many holders of a lock have a stamp of their own. With more, they all get the latest one,
 /// once for each extension, which keeps the value small. A lease then seems younger to others, and
 /// never older: a slot whose holder has crashed may stay taken for up to twice the TTL.
 pub const OWN_STAMPS_MAX: usize = 64;
-
-/// The latest stamp stands for all leases that share it.
-pub fn shared_stamp(earliest: Stamp, latest: Stamp) -> Stamp {
-    if mutant::is_on(Mutant::EarliestStampShared) { earliest } else { latest }
-}
 
 /// Only the current lease id releases a lock.
 pub fn may_release(holder: &Holder, lease_id: LeaseId) -> bool {
@@ -165,12 +133,6 @@ pub fn replaced_lease(holder: &Holder, new: LeaseId) -> Option<ReplacedLease> {
     Some(ReplacedLease { lease_id: old, is_original, ttl_ms: holder.ttl_ms, stamp: holder.stamp })
 }
 
-/// When an owner acquires its lock again, the new lease id replaces the old one, so that a late
-/// release under the old id has no effect.
-pub fn replaced_lease_id(old: Option<LeaseId>, new: LeaseId) -> Option<LeaseId> {
-    if mutant::is_on(Mutant::KeepsLeaseId) { old } else { Some(new) }
-}
-
 /// When an owner acquires its lock again, the lease keeps the longer of the two TTLs. The owner may
 /// rely on the answer to the other call.
 pub fn longer_ttl(current_ms: u64, requested_ms: u64) -> u64 {
@@ -200,11 +162,6 @@ pub fn new_stamp(ordinal: u8, before: Option<Stamp>, attempt: &Attempt<'_>) -> S
     Stamp { ballot: attempt.ballot, ordinal }
 }
 
-/// A dispatcher tries again at this moment even if nothing wakes it, because wake-ups can be lost.
-pub fn poll_at(moment: Moment) -> Moment {
-    if mutant::is_on(Mutant::NeverPolls) { Moment::FAR } else { moment }
-}
-
 /// The order in which a call acquires several locks. It must be the same for all calls, or two of
 /// them could wait for each other for ever.
 pub fn acquire_order(mut names: Vec<LockName>) -> Vec<LockName> {
@@ -212,23 +169,4 @@ pub fn acquire_order(mut names: Vec<LockName>) -> Vec<LockName> {
         names.sort_unstable();
     }
     names
-}
-
-/// A daemon remembers all leases that it has passed on to waiters lately. A waiter may have had two
-/// attempts, and the second answer must not end its lease.
-pub fn remember_delivery(delivered: &mut Vec<LeaseId>, lease_id: LeaseId) {
-    if mutant::is_on(Mutant::OneDeliveryRemembered) {
-        delivered.clear();
-    }
-    delivered.push(lease_id);
-}
-
-/// A call that can't get all its locks keeps none.
-pub fn acquires_all_or_none() -> bool {
-    !mutant::is_on(Mutant::AcquiresSome)
-}
-
-/// A lease that no client will use is released at once instead of running out.
-pub fn releases_unused_leases() -> bool {
-    !mutant::is_on(Mutant::NoAbandon)
 }

@@ -23,7 +23,7 @@ use super::plain_read::PlainRead;
 use super::storage::{Storage, StorageCell, StorageReports};
 use super::wire::{Batch, BatchReply, Encoded, Malformed, decode, decode_accepted, encode};
 use super::write_counts::WriteCounts;
-use super::{CallError, Node, NodeState, rules};
+use super::{CallError, Node, NodeState, switches};
 use crate::counters::NodeMeter;
 use crate::runtime::inbox::{Inbox, Slot};
 use crate::runtime::{Moment, Runtime};
@@ -514,7 +514,7 @@ impl Sender {
                 self.shared.postponed.lock().push(item);
                 continue;
             }
-            if rules::is_miss_noted(|| item.has_ended()) {
+            if switches::is_miss_noted(|| item.has_ended()) {
                 let outcomes = item.operations().iter().zip(own);
                 outcomes.for_each(|(operation, outcome)| self.note_outcome(operation, outcome));
             }

@@ -8,7 +8,7 @@
 use std::sync::Arc;
 
 use super::keyspace::FORMAT;
-use super::rules::is_of_other_cluster;
+use super::switches::is_of_other_cluster;
 use super::{DaemonIdentity, memory_from_wire};
 use crate::types::ids::{ClusterId, MemoryId, NodeIndex};
 

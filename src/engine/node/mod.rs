@@ -18,9 +18,9 @@ pub mod handshake;
 pub mod keyspace;
 pub mod operation;
 pub mod plain_read;
-mod rules;
 pub mod script;
 pub mod storage;
+mod switches;
 pub mod wire;
 mod write_counts;
 

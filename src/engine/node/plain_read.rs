@@ -22,7 +22,7 @@ use super::DaemonIdentity;
 use super::handshake::recorded;
 use super::keyspace::{MEMBERS_KEY, NODE_KEY, RECORD_PREFIX, WRITES_KEY};
 use super::operation::{Answer, RecordBatch, RegisterKey};
-use super::rules::{has_gone_back, has_kept_its_data};
+use super::switches::{has_gone_back, has_kept_its_data};
 use super::wire::identity::decode_writes;
 use super::wire::{BatchReply, Malformed, decode_record, show};
 use crate::types::ids::{MemoryId, NodeIndex};

@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 use futures::future;
 use ring::digest;
 
-use super::{rounds, rules};
+use super::{rounds, switches};
 use crate::consensus::members::lineage::Lineage;
 use crate::consensus::members::witnesses::{Witness, Witnesses};
 use crate::consensus::members::{Member, MemberList, MemberState, Servers};
@@ -117,7 +117,7 @@ pub async fn adopt(
     let servers = read_all(connector).await?;
     let lists = || servers.iter().filter_map(|server| Some((server, server.list.as_ref()?)));
     for (server, (_, list)) in lists() {
-        if server.witness().is_some_and(|witness| rules::is_in_use(witness.shows_quorum_in_use(list))) {
+        if server.witness().is_some_and(|witness| switches::is_in_use(witness.shows_quorum_in_use(list))) {
             return Err(AdoptionError::InUse(server.location.clone()));
         }
     }
@@ -246,7 +246,7 @@ async fn check_left_behind(
             locations.iter().zip(&contents).find(|(_, content)| content.as_ref().is_ok_and(is_member));
         others.extend(found.map(|(location, _)| (*location).to_owned()));
     }
-    match rules::is_in_use(others.len() >= list.size().quorum()) {
+    match switches::is_in_use(others.len() >= list.size().quorum()) {
         true => Err(AdoptionError::LeavesQuorum { member: member.location.clone(), others }),
         false => Ok(()),
     }

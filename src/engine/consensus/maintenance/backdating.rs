@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use crate::consensus::cluster::Cluster;
 use crate::consensus::register::Ages;
-use crate::consensus::rules;
+use crate::consensus::switches;
 use crate::node::operation::{Operation, Record, RegisterKey, StampAges};
 use crate::types::ids::NodeIndex;
 use crate::types::quorum::ClusterSize;
@@ -18,7 +18,7 @@ pub(super) const USUAL_LAG: Duration = Duration::from_millis(250);
 
 /// The ages that q of these answers confirm.
 pub(super) fn proven(size: ClusterSize, answers: Vec<StampAges>) -> StampAges {
-    if rules::timers_keep_their_age() { Ages::of(size, answers, 0).proven() } else { Vec::new() }
+    if switches::timers_keep_their_age() { Ages::of(size, answers, 0).proven() } else { Vec::new() }
 }
 
 /// Whether a node that has answered with `own` lacks a stamp, or has it for too short a time.

@@ -17,7 +17,7 @@ use std::time::Duration;
 use bytes::Bytes;
 
 use super::repair::{RepairResult, repair};
-use super::rules;
+use super::switches;
 use crate::consensus::cluster::Cluster;
 use crate::consensus::members::MemberState;
 use crate::consensus::register::Sweep;
@@ -145,7 +145,7 @@ impl Comparison {
         let Some((kind, name)) = key.parts() else { return false };
         let mut is_changed = false;
         for sweep in &self.sweeps {
-            if sweep.letters().contains(&kind) && rules::may_sweep() {
+            if sweep.letters().contains(&kind) && switches::may_sweep() {
                 is_changed |= sweep.sweep(kind, name).await;
             }
         }

@@ -11,7 +11,7 @@ use crate::consensus::connections::NodeLink;
 use crate::consensus::members::lineage::Lineage;
 use crate::consensus::members::list_state::ListAnswer;
 use crate::consensus::members::past_locations::PastLocations;
-use crate::consensus::members::{MemberList, rules};
+use crate::consensus::members::{MemberList, switches};
 use crate::node::DaemonIdentity;
 use crate::node::connector::{Connector, ServerContent};
 use crate::types::token::Ballot;
@@ -77,7 +77,7 @@ pub(super) async fn follow(
             || links.iter().any(|link| link.index() == holder.node && is_listed(list, link) == Some(true));
         let goes_on =
             cluster.connections.lineage().is_some_and(|ours| is_member || ours == Lineage::of(list));
-        rules::is_member_itself(goes_on || counting.count() >= list.size().quorum())
+        switches::is_member_itself(goes_on || counting.count() >= list.size().quorum())
             && connect(cluster, holder.ballot(), list)
     });
     let with_memory = answers.iter().filter(|answer| answer.memory.is_some()).count();
@@ -145,7 +145,7 @@ pub async fn find(
     };
     let (mut leads, mut copies) = (Vec::new(), Vec::new());
     for seed in &seeds {
-        if rules::is_member_itself(servers.is_member_itself(seed).await) {
+        if switches::is_member_itself(servers.is_member_itself(seed).await) {
             leads.push((&seed.location, servers.latest_from(seed).await));
         } else if seed.content.reported.aside.is_some() {
             copies.push(seed.location.clone());
@@ -160,7 +160,7 @@ pub async fn find(
     past.add(leads.iter().flat_map(|(_, latest)| latest.listed()), false);
     // They are stopped, empty or of another cluster, and were never this one's.
     let is_stranger = |location: &&String| {
-        seeds.iter().all(|seed| seed.location != **location) && rules::is_stranger(past.excludes(location))
+        seeds.iter().all(|seed| seed.location != **location) && switches::is_stranger(past.excludes(location))
     };
     let strangers: Vec<_> = locations.iter().filter(is_stranger).cloned().collect();
     let has_most = |latest: &&Server| {

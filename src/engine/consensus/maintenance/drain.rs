@@ -11,7 +11,7 @@ use std::time::Duration;
 use futures::{FutureExt, future};
 
 use super::repair::{RepairResult, write_again};
-use super::{rounds, rules, upgrade};
+use super::{rounds, switches, upgrade};
 use crate::consensus::cluster::Cluster;
 use crate::consensus::members::change::MemberChange;
 use crate::consensus::members::{MemberList, Resize, View};
@@ -92,7 +92,7 @@ impl Drain {
     async fn run(&self) {
         let node = self.resize.removing.map(|node| node.0);
         tracing::info!(node, "a node is being removed: the others get the records that they lack");
-        let is_drained = !rules::must_drain() || self.spread_all().await.is_some();
+        let is_drained = !switches::must_drain() || self.spread_all().await.is_some();
         if is_drained && self.retry(|view| self.remove(view)).await.is_some() {
             self.cluster.views.request_refresh();
         } else if self
@@ -128,7 +128,7 @@ impl Drain {
         for (node, _) in &self.sources {
             floor = floor.max(page_of(*node, PageRequest::START).await?.floor);
         }
-        if rules::must_spread_floor() {
+        if switches::must_spread_floor() {
             self.retry(|view| async move { cluster.raise_floor(&view, floor.token).await.then_some(()) })
                 .await?;
         }
@@ -207,6 +207,6 @@ impl Drain {
 fn is_spread(first: &Summaries, now: &Summaries, floor: Ballot) -> bool {
     let Some(ballot) = first.iter().flatten().map(|record| record.ballot).max() else { return true };
     let promises = first.iter().map(|record| record.map_or(floor, |record| record.promise));
-    let promise = rules::promise_to_spread(promises.fold(Ballot::ZERO, Ballot::max));
+    let promise = switches::promise_to_spread(promises.fold(Ballot::ZERO, Ballot::max));
     now.iter().all(|record| record.is_some_and(|record| record.ballot >= ballot && record.promise >= promise))
 }

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use super::membership::Membership;
 use super::recovery::RecoveryMode;
-use super::{rounds, rules};
+use super::{rounds, switches};
 use crate::consensus::members::change::{MemberChange, founding_list};
 use crate::consensus::members::list_state::{ListState, founding_size};
 use crate::consensus::members::{EventKind, LeaseLimits, MemberList, RecoveryLoss};
@@ -28,7 +28,7 @@ impl Membership {
             return None;
         }
         let (note, configured) =
-            (rules::note_of(&self.cluster), self.cluster.connections.configured_locations());
+            (switches::note_of(&self.cluster), self.cluster.connections.configured_locations());
         let command = "run majorityd cluster bootstrap";
         if let Some(note) = note.as_ref().filter(|note| note.servers_besides(&configured).next().is_some()) {
             return Some(format!(
@@ -37,7 +37,7 @@ impl Membership {
                 note.servers.join(", ")
             ));
         }
-        let is_manual = rules::needs_operator(self.settings.founds_on_request);
+        let is_manual = switches::needs_operator(self.settings.founds_on_request);
         let has_served = self.cluster.views.current().is_some();
         let lost = format!(
             "all servers are empty, but they have had a cluster. If it has moved to other servers, correct \
@@ -94,7 +94,7 @@ impl Membership {
         // If they have a list, it is true only if this daemon saw a moment ago that they were
         // clean, because no cluster can have been in use since.
         let seen_clean = self.seen_clean.is_some_and(|at| runtime.clock.now().since(at) < CLEAN_FOR);
-        let was_clean = rules::may_grant_at_once(kept.is_none() || seen_clean);
+        let was_clean = switches::may_grant_at_once(kept.is_none() || seen_clean);
         let grants_at_once = self.settings.bootstrap && was_clean && !has_lost_everything;
         let recovery = (!grants_at_once).then_some(Stamp { ballot, ordinal: 0 });
         // The leases of a lost cluster may be as long as its list allowed.

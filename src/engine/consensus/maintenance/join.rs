@@ -10,7 +10,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use super::copy::{Copy, CopyFailed};
-use super::{rounds, rules};
+use super::{rounds, switches};
 use crate::consensus::cluster::Cluster;
 use crate::consensus::members::change::MemberChange;
 use crate::consensus::members::{JoinProgress, MemberState, View};
@@ -47,7 +47,7 @@ impl Join {
     pub async fn run(self) {
         let started = self.cluster.runtime.clock.now();
         let begin = Operation::BeginJoin { list: self.list, memory: self.memory, recovery: None };
-        if rules::begin_once(&self.cluster, self.node, begin).await != Some(Answer::Accepted) {
+        if switches::begin_once(&self.cluster, self.node, begin).await != Some(Answer::Accepted) {
             tracing::info!(node = %self.node, "a join could not begin; it will be started over");
             return;
         }
@@ -90,7 +90,7 @@ impl Join {
             witnesses: &[],
             on_page: &on_page,
         };
-        let (needed, mut sources) = (rules::sources_needed(size), Vec::new());
+        let (needed, mut sources) = (switches::sources_needed(size), Vec::new());
         for source in size.indexes().filter(|source| *source != self.node) {
             if sources.len() == needed {
                 break;
@@ -104,7 +104,7 @@ impl Join {
             // The last source has every stamp whose age all of them can confirm.
             let witnesses = if sources.len() == needed { &sources[..] } else { &[] };
             let (copy, target) = (Copy { witnesses, ..copy.clone() }, (self.node, self.memory));
-            if let Err(error) = rules::copy_everything(&copy, source, Some(entry.memory), target).await {
+            if let Err(error) = switches::copy_everything(&copy, source, Some(entry.memory), target).await {
                 tracing::info!(node = %self.node, %source, %error, "a copy is not complete");
                 sources.pop();
             }

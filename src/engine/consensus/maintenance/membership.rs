@@ -22,7 +22,7 @@ use super::lease_tracker::LeaseTracker;
 use super::places::{Places, Rivals};
 use super::recovery::{self, Obstacle, Recovery};
 use super::stalled_joins::StalledJoins;
-use super::{noted_cluster, reports, rounds, rules, upgrade};
+use super::{noted_cluster, reports, rounds, switches, upgrade};
 use crate::consensus::cluster::Cluster;
 use crate::consensus::members::change::MemberChange;
 use crate::consensus::members::list_state::{ListAnswer, ListState, cluster_of_quorum};
@@ -286,7 +286,7 @@ impl Membership {
         if list.is_recovering() {
             return self.recover(&list, answers).await;
         }
-        if rules::is_unconfirmed(list.founding) {
+        if switches::is_unconfirmed(list.founding) {
             // Usually the founder confirms it. If it does not, this daemon confirms it or starts
             // over.
             if self.has_waited(PATIENCE) {
@@ -359,7 +359,7 @@ impl Membership {
 
     /// Checks that a committed list continues what this daemon has served.
     async fn allow(&self, record: &Record, list: &MemberList) -> Result<(), String> {
-        if self.used.is_some_and(|(id, vid)| id == list.id && rules::has_gone_back(record.vid, vid)) {
+        if self.used.is_some_and(|(id, vid)| id == list.id && switches::has_gone_back(record.vid, vid)) {
             return Err("the servers have gone back to an earlier state with their memory (were their machines restored \
                         from snapshots?): restart all Redis servers, and the cluster recovers"
                 .to_owned());
@@ -578,7 +578,7 @@ impl Membership {
 
     /// Whether a cluster without a list is not new, but has lost everything.
     pub(super) fn has_lost_everything(&self) -> bool {
-        rules::has_lost_everything(self.has_seen_list)
+        switches::has_lost_everything(self.has_seen_list)
     }
 
     /// Sends the committed list to nodes that have an older one.

@@ -37,9 +37,9 @@ pub mod repair;
 pub mod reports;
 pub mod resize;
 pub mod rounds;
-mod rules;
 mod settings;
 mod stalled_joins;
+mod switches;
 pub mod upgrade;
 
 use std::sync::Arc;

@@ -3,14 +3,15 @@
 
 use futures::future;
 
-use super::rules;
+use super::switches;
 use crate::consensus::cluster::Cluster;
 use crate::consensus::members::MemberList;
 use crate::node::connector::ServerContent;
 
 /// The noted servers that are not configured and still have the noted cluster.
 pub(super) async fn found_elsewhere(cluster: &Cluster) -> Vec<String> {
-    let Some((note, connector)) = rules::note_of(cluster).zip(cluster.connections.connector.as_ref()) else {
+    let Some((note, connector)) = switches::note_of(cluster).zip(cluster.connections.connector.as_ref())
+    else {
         return Vec::new();
     };
     let others: Vec<_> = note.servers_besides(&connector.configured()).cloned().collect();
@@ -28,7 +29,7 @@ pub(super) async fn found_elsewhere(cluster: &Cluster) -> Vec<String> {
 /// the configuration since. The error is a message for operators.
 pub(super) async fn allow(cluster: &Cluster, list: &MemberList) -> Result<(), String> {
     let configured = cluster.connections.configured_locations();
-    if !rules::note_of(cluster).is_some_and(|note| note.id != list.id && note.configured == configured) {
+    if !switches::note_of(cluster).is_some_and(|note| note.id != list.id && note.configured == configured) {
         return Ok(());
     }
     match found_elsewhere(cluster).await.as_slice() {

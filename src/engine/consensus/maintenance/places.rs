@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use super::{rounds, rules};
+use super::{rounds, switches};
 use crate::consensus::cluster::Cluster;
 use crate::consensus::members::list_state::ListAnswer;
 use crate::consensus::members::past_locations::PastLocations;
@@ -76,7 +76,7 @@ impl Places {
                 && list.counts(node, Some(memory));
             let own = witnesses.of(node).map(|witness| &*witness.location);
             let known_as = own.and_then(|own| known_as_other(list, &witnesses, node, own));
-            if !rules::is_taken(known_as.is_some() || witnesses.is_in_use(list, node) || is_unreported) {
+            if !switches::is_taken(known_as.is_some() || witnesses.is_in_use(list, node) || is_unreported) {
                 continue;
             }
             let found_at =

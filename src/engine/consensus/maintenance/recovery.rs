@@ -11,7 +11,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::copy::Copy;
-use super::{rounds, rules};
+use super::{rounds, switches};
 use crate::consensus::cluster::Cluster;
 use crate::consensus::members::change::MemberChange;
 use crate::consensus::members::list_state::{ListAnswer, ListState};
@@ -88,7 +88,7 @@ impl Recovery {
             let missing =
                 format!("{counted} of {nodes} nodes have their memory, and {quorum} are needed: {problems}");
             let has_lost_memory = answers.iter().any(|answer| !list.counts(answer.node, answer.memory));
-            let may_leave_out = rules::may_leave_out_nodes(self.mode == RecoveryMode::Available);
+            let may_leave_out = switches::may_leave_out_nodes(self.mode == RecoveryMode::Available);
             if !(may_leave_out && answered >= quorum && counted < quorum && has_lost_memory) {
                 let condition = match has_lost_memory {
                     true => "; the cluster is recovered when all nodes answer (see healing.recovery)",
@@ -117,7 +117,7 @@ impl Recovery {
         let ballot = answers.iter().map(|answer| answer.ballot()).max().unwrap_or(Ballot::ZERO);
         let configured = self.cluster.connections.configured_locations();
         if let Some(note) =
-            rules::note_of(&self.cluster).filter(|note| note.has_left(ballot, list, configured))
+            switches::note_of(&self.cluster).filter(|note| note.has_left(ballot, list, configured))
         {
             return Some(Obstacle::Doubt(format!(
                 "these servers have old data of a cluster that has moved to {}: correct nodes.addresses, or, to make \
@@ -328,7 +328,7 @@ impl Recovery {
             on_page: &|_| {},
         };
         let all: Vec<_> = sources.iter().map(|node| (*node, memory_of(node))).collect();
-        for source in rules::to_merge(sources) {
+        for source in switches::to_merge(sources) {
             let others = sources.iter().filter(|node| *node != source);
             let targets: Vec<_> = others.map(|node| (*node, memory_of(node))).collect();
             // The last source has the records of all others by then.

@@ -12,7 +12,7 @@ use std::time::Duration;
 use futures::{StreamExt, future, stream};
 
 use super::repair::{RepairResult, repair};
-use super::{rounds, rules, upgrade};
+use super::{rounds, switches, upgrade};
 use crate::consensus::cluster::Cluster;
 use crate::consensus::members::change::MemberChange;
 use crate::consensus::members::list_state::ListAnswer;
@@ -41,7 +41,7 @@ pub(super) async fn ask_counts(cluster: &Cluster, list: &MemberList, answers: &[
 
 /// Lets the daemon expect the counts of writes that a member has been told.
 fn learn_counts(cluster: &Cluster, list: &MemberList, reported: &ReportAnswer) {
-    for (node, entry) in list.nodes().filter(|_| rules::learns_counts()) {
+    for (node, entry) in list.nodes().filter(|_| switches::learns_counts()) {
         let peer = reported.nodes.get(usize::from(node.0)).filter(|peer| peer.memory == Some(entry.memory));
         if let Some((link, peer)) = cluster.batcher(node).zip(peer) {
             link.expect_writes(entry.memory, peer.writes);
@@ -126,7 +126,7 @@ impl Reporter {
             }
             let is_out = |reported: &ReportAnswer| {
                 let peer = reported.nodes.get(usize::from(node.0));
-                peer.is_some_and(|peer| rules::is_out(peer.unreached, self.out_after))
+                peer.is_some_and(|peer| switches::is_out(peer.unreached, self.out_after))
             };
             if reports.iter().filter(|(_, reported)| is_out(reported)).count() >= quorum {
                 let change = MemberChange::PutOut { node, was: *entry };

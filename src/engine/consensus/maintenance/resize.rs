@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use futures::future::{self, Either};
 
-use super::{rounds, rules, upgrade};
+use super::{rounds, switches, upgrade};
 use crate::consensus::cluster::Cluster;
 use crate::consensus::connections::NodeLink;
 use crate::consensus::members::change::MemberChange;
@@ -179,7 +179,7 @@ async fn check_configured(cluster: &Cluster, view: &View) -> Result<(), ResizeEr
         let (node, location) = (link.index(), &*link.location);
         // A server that has been down since an earlier version can't be checked, and must be replaceable.
         let is_long_gone = witnesses.locations(list, node).is_empty() && !witnesses.is_in_use(list, node);
-        if !rules::may_store(witnesses.is_known_at(list, node, location) || is_long_gone) {
+        if !switches::may_store(witnesses.is_known_at(list, node, location) || is_long_gone) {
             return Err(ResizeError::Unchecked { node, location: location.to_owned() });
         }
     }

@@ -19,7 +19,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use super::rules;
+use super::switches;
 use crate::node::operation::Stamp;
 use crate::types::token::Ballot;
 
@@ -109,7 +109,7 @@ impl LeaseLimits {
         if wanted > self.granted_ms {
             let running_ms = self.running_ms.max(wanted);
             let recorded = wanted <= self.running_ms && (self.saved || demand.saved);
-            return if rules::may_grant_longer(recorded || demand.saves_at_once) {
+            return if switches::may_grant_longer(recorded || demand.saves_at_once) {
                 Some(Self { granted_ms: wanted, running_ms, saved: true, ..new })
             } else if wanted > self.running_ms {
                 Some(Self { running_ms, saved: false, ..new })
@@ -122,7 +122,7 @@ impl LeaseLimits {
         }
         // 0.2 % more, because the clocks of two machines may run at different speeds.
         let have_expired = demand.seen_for > Duration::from_millis(self.running_ms + self.running_ms / 500);
-        let may_lower = rules::may_lower(have_expired) && self.running_ms > self.granted_ms;
+        let may_lower = switches::may_lower(have_expired) && self.running_ms > self.granted_ms;
         may_lower.then_some(Self { running_ms: self.granted_ms, ..new })
     }
 }

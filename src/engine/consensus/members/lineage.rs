@@ -4,7 +4,7 @@
 
 use super::list_state::ListAnswer;
 use super::witnesses::Witnesses;
-use super::{MemberList, MemberState, RecoveryLoss, rules};
+use super::{MemberList, MemberState, RecoveryLoss, switches};
 use crate::node::operation::Stamp;
 use crate::types::ids::{ClusterId, NodeIndex};
 use crate::types::token::Ballot;
@@ -22,7 +22,7 @@ impl Lineage {
     pub fn of(list: &MemberList) -> Self {
         // The stamp of a founding changes when the founding starts over, and when its wait is ended.
         let has_recovered = !matches!(list.loss, RecoveryLoss::None | RecoveryLoss::Everything);
-        Self { id: list.id, recovery: list.recovery.filter(|_| rules::has_own_lineage(has_recovered)) }
+        Self { id: list.id, recovery: list.recovery.filter(|_| switches::has_own_lineage(has_recovered)) }
     }
 }
 
@@ -76,7 +76,7 @@ impl Fork {
                 || list.entry(*node).is_some_and(|entry| entry.state != MemberState::Member);
             let locations = ours.locations(list, *node);
             let is_known = locations.contains(&&*witness.location) || locations.is_empty() && was_left_out;
-            if !is_known || rules::is_alive(witness.shows_quorum_in_use(own)) {
+            if !is_known || switches::is_alive(witness.shows_quorum_in_use(own)) {
                 strangers.push(*node);
             }
         }

@@ -11,7 +11,7 @@ use crate::types::level::Level;
 use crate::types::limits::NODE_INDEXES;
 use crate::types::quorum::ClusterSize;
 
-use super::{LeaseLimits, rules};
+use super::{LeaseLimits, switches};
 
 /// How MessagePack begins an array with as many elements as [`MemberList`] has fields.
 const FIELDS_HEADER: u8 = 0x90 + 11;
@@ -207,7 +207,7 @@ impl MemberList {
 
     /// The nodes that quorums are made of.
     pub fn size(&self) -> ClusterSize {
-        let adding = rules::not_counted_yet(self.servers.adding());
+        let adding = switches::not_counted_yet(self.servers.adding());
         ClusterSize::of(self.nodes().map(|(node, _)| node).filter(|node| Some(*node) != adding))
     }
 
@@ -232,7 +232,7 @@ impl MemberList {
     /// Whether an answer of this node counts, if it gave the answer with this memory.
     pub fn counts(&self, node: NodeIndex, memory: Option<MemoryId>) -> bool {
         self.entry(node).is_some_and(|entry| {
-            entry.state == MemberState::Member && rules::is_listed_memory(entry.memory, memory)
+            entry.state == MemberState::Member && switches::is_listed_memory(entry.memory, memory)
         })
     }
 
@@ -245,7 +245,7 @@ impl MemberList {
     /// The stamp that a new cluster waits for. `None` without a wait, and after a recovery, when leases
     /// from before may still run.
     pub fn founding_wait(&self) -> Option<Stamp> {
-        let is_new = rules::is_new_cluster(self.loss == RecoveryLoss::None);
+        let is_new = switches::is_new_cluster(self.loss == RecoveryLoss::None);
         self.recovery.filter(|_| is_new && !self.founding)
     }
 

@@ -14,7 +14,7 @@ use crate::types::level::Level;
 use crate::types::quorum::ClusterSize;
 use crate::types::token::Ballot;
 
-use super::{ClusterLevel, MemberList, rules};
+use super::{ClusterLevel, MemberList, switches};
 
 /// One node's answer to a read or prepare of the list.
 #[derive(Clone, Debug, PartialEq)]
@@ -41,7 +41,7 @@ impl ListAnswer {
 
 /// The cluster that each node belongs to, by its member list. Leaves out nodes without a list.
 pub fn clusters(answers: &[ListAnswer]) -> Vec<(NodeIndex, ClusterId)> {
-    rules::told_apart(answers.iter().filter_map(|answer| Some((answer.node, answer.list()?.id))).collect())
+    switches::told_apart(answers.iter().filter_map(|answer| Some((answer.node, answer.list()?.id))).collect())
 }
 
 /// The cluster that a quorum of the nodes belongs to.
@@ -131,7 +131,7 @@ impl ListState {
         let agreed = counting.iter().filter(|answer| {
             answer.ballot() == record.ballot && answer.record.as_ref().is_some_and(|record| !record.copied)
         });
-        if !rules::is_agreed(agreed.count(), size) {
+        if !switches::is_agreed(agreed.count(), size) {
             return Self::Unfinished { record, list };
         }
         let is_behind =
@@ -168,7 +168,7 @@ impl ListState {
 /// How many nodes a founding needs: all of them, because one that is left out might hold the list
 /// of an existing cluster.
 pub fn founding_size(size: ClusterSize) -> usize {
-    rules::founding_size(size)
+    switches::founding_size(size)
 }
 
 fn age_of(answer: &ListAnswer, stamp: Stamp) -> Option<Duration> {

@@ -27,7 +27,7 @@ pub mod list_state;
 pub mod note;
 pub mod past_locations;
 pub mod resize;
-pub(super) mod rules;
+pub(super) mod switches;
 pub mod view;
 pub mod witnesses;
 

@@ -3,7 +3,7 @@
 //! A plan leaves the N nodes as they are. They change when a join or a drain ends, and those begin only
 //! under a committed plan. "Growing and shrinking" in `docs/internals/protocol.md` has the reasons.
 
-use super::{Member, MemberList, MemberState, Resize, rules};
+use super::{Member, MemberList, MemberState, Resize, switches};
 use crate::types::ids::{MemoryId, NodeIndex, ProposerId};
 use crate::types::limits::NODES_MAX;
 
@@ -84,7 +84,7 @@ impl ResizeRequest {
 
     fn begin(&self, list: &mut MemberList, removing: Option<NodeIndex>) -> Result<(), ResizeRefusal> {
         let servers = &list.servers;
-        if rules::must_wait(servers.resize.is_some()) {
+        if switches::must_wait(servers.resize.is_some()) {
             let location = |node: Option<NodeIndex>| Some(servers.location(node?)?.to_owned());
             return Err(match location(servers.adding()) {
                 Some(adding) => ResizeRefusal::StillAdding(adding),

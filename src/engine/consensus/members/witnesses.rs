@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use super::{MemberList, MemberState, RecoveryLoss, rules};
+use super::{MemberList, MemberState, RecoveryLoss, switches};
 use crate::node::connector::ServerContent;
 use crate::node::operation::{ReportAnswer, Sighting};
 use crate::types::ids::{MemoryId, NodeIndex};
@@ -136,7 +136,7 @@ impl Witnesses {
             let reports = self.0.iter().filter_map(|other| other.reported.nodes.get(index));
             let remembered = reports.filter(|report| report.memory == Some(entry.memory));
             let remembered = remembered.map(|report| report.writes).max().unwrap_or(0);
-            witness.has_data_of(entry.memory) && rules::has_all_writes(witness.reported.writes, remembered)
+            witness.has_data_of(entry.memory) && switches::has_all_writes(witness.reported.writes, remembered)
         })
     }
 
@@ -145,7 +145,7 @@ impl Witnesses {
     /// # Errors
     /// A [`RecoveryDoubt`].
     pub fn allow_recovery(&self, list: &MemberList) -> Result<(), RecoveryDoubt> {
-        let alive = self.0.iter().find(|witness| rules::is_alive(witness.shows_quorum_in_use(list)));
+        let alive = self.0.iter().find(|witness| switches::is_alive(witness.shows_quorum_in_use(list)));
         if let Some(witness) = alive {
             return Err(RecoveryDoubt::InUse(witness.location.clone()));
         }
@@ -159,7 +159,7 @@ impl Witnesses {
         let (known, unknown): (Vec<_>, Vec<_>) = self
             .0
             .iter()
-            .partition(|witness| rules::is_known(self.is_original(list, witness) || may_pass(witness)));
+            .partition(|witness| switches::is_known(self.is_original(list, witness) || may_pass(witness)));
         let quorum = list.size().quorum();
         let are_members = known.len() >= quorum && !unknown.iter().any(|witness| is_member(witness));
         let have_all_data = known.iter().filter(|witness| self.has_kept_all(list, witness)).count() >= quorum;

@@ -8,7 +8,7 @@
 use std::cell::Cell;
 use std::time::Duration;
 
-use super::rules;
+use super::switches;
 use crate::node::operation::{Stamp, StampAges};
 use crate::types::quorum::ClusterSize;
 
@@ -47,10 +47,10 @@ impl Ages {
     /// Whether q members have held the stamp for longer than `length`, so that what it stands for
     /// has expired.
     pub fn is_older_than(&self, stamp: Stamp, length: Duration) -> bool {
-        let length = rules::whole_length(length);
+        let length = switches::whole_length(length);
         let longer =
             self.answers.iter().filter(|ages| age_in(ages, stamp).is_some_and(|age| age > length)).count();
-        if rules::are_enough_clocks(longer, self.size) {
+        if switches::are_enough_clocks(longer, self.size) {
             return true;
         }
         // Some nodes say yes and others no. Their clocks differ a little, so more answers may help.
@@ -74,7 +74,7 @@ impl Ages {
         let mut held: Vec<_> = self.answers.iter().flatten().copied().collect();
         held.sort_unstable_by(|one, other| other.cmp(one));
         let of_stamps = held.chunk_by(|(one, _), (other, _)| one == other);
-        of_stamps.filter_map(|ages| ages.get(rules::witnesses_of_age(self.size) - 1).copied()).collect()
+        of_stamps.filter_map(|ages| ages.get(switches::witnesses_of_age(self.size) - 1).copied()).collect()
     }
 
     /// Ages by which [`Ages::remaining`] is never too short, whichever clocks have jumped.
@@ -89,7 +89,7 @@ impl Ages {
 }
 
 fn age_in(ages: &[(Stamp, Duration)], stamp: Stamp) -> Option<Duration> {
-    ages.iter().find(|(held, _)| rules::is_same_stamp(*held, stamp)).map(|(_, age)| *age)
+    ages.iter().find(|(held, _)| switches::is_same_stamp(*held, stamp)).map(|(_, age)| *age)
 }
 
 #[cfg(test)]

@@ -3,7 +3,7 @@
 //! A value is committed if q answers have one and the same ballot and none has a higher one. Copied
 //! records do not count: their nodes took no part in the round that agreed on the value.
 
-use super::rules;
+use super::switches;
 use crate::node::operation::{Record, StoredRecord};
 use crate::types::quorum::ClusterSize;
 use crate::types::token::Ballot;
@@ -54,10 +54,10 @@ pub fn agree<'a, R: Balloted>(
     let ballot_of = |record: &Option<&R>| record.map_or(Ballot::ZERO, Balloted::ballot);
     let ballot = records.clone().map(|record| ballot_of(&record)).max().unwrap_or(Ballot::ZERO);
     let agreeing = records.clone().filter(|record| {
-        ballot_of(record) == ballot && record.is_none_or(|record| rules::took_part(record.copied()))
+        ballot_of(record) == ballot && record.is_none_or(|record| switches::took_part(record.copied()))
     });
     let committed = agreeing.count() >= size.quorum();
-    let highest = records.flatten().find(|record| rules::is_current(record.ballot(), ballot));
+    let highest = records.flatten().find(|record| switches::is_current(record.ballot(), ballot));
     Agreement { highest, committed }
 }
 

@@ -10,7 +10,7 @@ use super::error::RegisterError;
 use super::kind::{Attempt, Kind, Verdict};
 use super::listing::pause;
 use super::registers::{ChangeOptions, ChangeResult, Registers};
-use super::rules;
+use super::switches;
 use crate::consensus::cluster::Cluster;
 use crate::consensus::members::View;
 use crate::consensus::scan::Walk;
@@ -61,7 +61,7 @@ impl RegisterScan {
         is_wanted: impl Fn(&RegisterKey) -> bool,
         deadline: Moment,
     ) -> Result<Option<Vec<RegisterKey>>, RegisterError> {
-        while self.complete.len() < rules::members_to_scan(self.size) {
+        while self.complete.len() < switches::members_to_scan(self.size) {
             if let Some(view) = self.cluster.views.current()
                 && let Some(mut keys) = self.page(&view).await
             {
@@ -132,7 +132,7 @@ impl<K: Kind> Registers<K> {
         let cluster = self.cluster();
         loop {
             if let Some(view) = cluster.views.current()
-                && cluster.raise_floor(&view, rules::imported_token(token)).await
+                && cluster.raise_floor(&view, switches::imported_token(token)).await
             {
                 return Ok(());
             }
@@ -151,7 +151,7 @@ impl<K: Kind> Registers<K> {
         deadline: Moment,
     ) -> Result<(), RegisterError> {
         let (cluster, key) = (self.cluster(), RegisterKey::new(K::LETTER, name));
-        cluster.tokens.observe(rules::imported_token(token));
+        cluster.tokens.observe(switches::imported_token(token));
         cluster.idle.add(&key, self.runner.now());
         let prepare = Operation::Prepare { key, ballot: cluster.next_ballot(), soft: false };
         // A conflict means that the node has promised even more.
@@ -171,7 +171,7 @@ impl<K: Kind> Registers<K> {
         token: Token,
         deadline: Moment,
     ) -> ChangeResult<K::Answer> {
-        self.cluster().tokens.observe(rules::imported_token(token));
+        self.cluster().tokens.observe(switches::imported_token(token));
         // This daemon may have the promise for a lower ballot.
         let is_in_use = self.runner.shards.lock(name).queues.contains_key(name);
         if is_in_use {

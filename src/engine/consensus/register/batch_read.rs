@@ -11,7 +11,7 @@ use bytes::Bytes;
 use super::ages::Ages;
 use super::agreement::agree;
 use super::kind::{Attempt, Kind, Verdict};
-use super::rules;
+use super::switches;
 use crate::consensus::machine::{Action, Context, Machine, NodeReply};
 use crate::node::operation::{
     Answer, Operation, PageRequest, RecordBatch, RecordPage, RegisterKey, StoredRecord,
@@ -50,7 +50,7 @@ impl BatchRead {
     }
 
     fn next_action(&mut self) -> Action<Option<BatchReadResult>> {
-        match rules::read_status(&self.tally) {
+        match switches::read_status(&self.tally) {
             QuorumStatus::Pending => Action::Wait(None),
             QuorumStatus::Impossible => Action::Done(None),
             QuorumStatus::Reached => {
@@ -99,7 +99,7 @@ impl Machine for BatchRead {
     }
 
     fn on_resend(&mut self) {
-        if rules::counts_anew_under_new_list() {
+        if switches::counts_anew_under_new_list() {
             self.tally = Tally::new(self.size);
             self.answers.clear();
         }
@@ -142,7 +142,7 @@ impl BatchReadResult {
         let agreement = agree(records().map(|(_, record)| record), self.size);
         let is_ahead =
             records().any(|(now_us, stored)| stored.is_some_and(|stored| stored.is_ahead_of(now_us)));
-        if is_ahead || !rules::is_read_committed(agreement.committed) {
+        if is_ahead || !switches::is_read_committed(agreement.committed) {
             return None;
         }
         let value = match agreement.highest {

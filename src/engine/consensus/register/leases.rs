@@ -13,7 +13,7 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::rules;
+use super::switches;
 use crate::consensus::cluster::Cluster;
 use crate::runtime::Moment;
 use crate::types::ids::LeaseId;
@@ -85,7 +85,7 @@ impl Leases {
 
     /// Until when a lease is valid for its holder, if its accept was first sent after this moment.
     pub fn valid_until(first_sent: Moment, ttl: Duration) -> Moment {
-        first_sent + (ttl - rules::drift_margin(ttl * DRIFT_PER_MILLE / 1000))
+        first_sent + (ttl - switches::drift_margin(ttl * DRIFT_PER_MILLE / 1000))
     }
 
     /// Remembers a lease that was granted or extended.
@@ -125,7 +125,7 @@ impl Leases {
     /// [`Recovering`] while earlier leases may still run.
     pub fn check_grants(&self) -> Result<(), Recovering> {
         match self.cluster.views.current() {
-            Some(view) if !rules::may_grant(view.grants) => {
+            Some(view) if !switches::may_grant(view.grants) => {
                 let left = self.cluster.views.time_until_grants(self.cluster.runtime.clock.now());
                 // The nodes' clocks decide, so it may take a little longer than estimated.
                 let wait_ms = left.as_millis().max(500) as u64;
@@ -149,7 +149,7 @@ impl Leases {
     pub fn check_extends(&self, until: Option<Moment>) -> Result<(), Recovering> {
         let is_running = until.is_some_and(|until| self.cluster.runtime.clock.now() < until);
         match self.check_grants() {
-            Err(_) if rules::may_extend(is_running) => Ok(()),
+            Err(_) if switches::may_extend(is_running) => Ok(()),
             checked => checked,
         }
     }

@@ -32,11 +32,11 @@ mod read_batcher;
 mod record_sizes;
 pub mod registers;
 mod round_runner;
-mod rules;
 mod shards;
 mod spans;
 pub mod stored;
 pub mod sweep;
+mod switches;
 mod warm_cache;
 pub mod write_budget;
 

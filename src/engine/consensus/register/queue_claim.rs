@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::rules;
+use super::switches;
 use crate::consensus::machine::{Action, Context, Machine, NodeReply};
 use crate::consensus::members::View;
 use crate::node::operation::{Answer, ClaimAnswer, ClaimRequest, Operation, Record};
@@ -178,7 +178,8 @@ impl ClaimAnswers {
         let mut found: BTreeMap<String, ClaimedItem> = BTreeMap::new();
         for (node, claimed) in answers {
             let items = claimed.items.into_iter();
-            for (member, record) in items.filter(|(_, record)| rules::is_claimed(record.promise == ballot)) {
+            for (member, record) in items.filter(|(_, record)| switches::is_claimed(record.promise == ballot))
+            {
                 let item = found.entry(member).or_insert_with_key(|member| ClaimedItem {
                     member: member.clone(),
                     promised: Promises { ballot, records: Vec::new(), floor, view: view.clone() },

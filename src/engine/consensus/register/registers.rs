@@ -19,8 +19,8 @@ use super::proposer::{GroupedChange, Proposer};
 use super::queue_claim::{ClaimAnswers, ClaimResult, Claimer};
 use super::read_batcher::{self, PendingRead, ReadBatcher};
 use super::round_runner::RoundRunner;
-use super::rules;
 use super::shards::Shards;
+use super::switches;
 use crate::consensus::cluster::Cluster;
 use crate::consensus::driver::{drive, drive_from};
 use crate::node::operation::{Answer, ClaimRequest, Operation, RegisterKey};
@@ -171,7 +171,7 @@ impl<K: Kind> Registers<K> {
     /// Starts rounds in their order.
     pub fn start_ordered(&self, ordered: OrderedRounds) {
         let OrderedRounds { names, has_large } = ordered;
-        let names = rules::in_order(names);
+        let names = switches::in_order(names);
         if !has_large {
             return self.runner.start(names);
         }

@@ -9,7 +9,7 @@ use super::record::{encode_record, has_timer, number_of};
 use super::writer::Writer;
 use crate::node::keyspace::{FLOOR_KEY, NODE_KEY, RECORD_PREFIX};
 use crate::node::operation::{Accept, DaemonReport, ForgetRequest, Operation, RegisterKey, text_to_member};
-use crate::node::rules::promises_next;
+use crate::node::switches::promises_next;
 use crate::types::ids::MemoryId;
 use crate::types::kind::KIND_ITEM;
 use crate::types::token::Ballot;

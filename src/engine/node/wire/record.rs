@@ -26,7 +26,7 @@ use unsigned_varint::{decode, encode as varint};
 
 use crate::node::keyspace::FORMAT;
 use crate::node::operation::{Accept, ItemOrder, QueuePosition, Record, RecordSummary, Stamp, StoredRecord};
-use crate::node::rules::promises_next;
+use crate::node::switches::promises_next;
 use crate::types::duration;
 use crate::types::kind::KIND_ITEM;
 use crate::types::limits;

@@ -5,11 +5,11 @@ use std::time::Duration;
 
 use super::super::ages::Ages;
 use super::super::kind::{Attempt, Kind, Publish};
-use super::super::rules as register_rules;
+use super::super::switches as register_switches;
 use super::core::{BaseValue, MORE_ANSWERS_WAIT, Phase, Proposer, Purpose, SentAttempt, Step};
 use super::group::AppliedGroup;
 use super::round::{AgedFrom, AgreedValue, ChangeOutcome, RoundResult, WarmPromise};
-use super::rules;
+use super::switches;
 use crate::consensus::machine::{Action, Context, NodeReply};
 use crate::node::operation::{Accept, Answer, Operation};
 use crate::types::ids::NodeIndex;
@@ -22,7 +22,7 @@ impl<K: Kind> Proposer<K> {
     /// now. If one may be, the change must know the ages, and only a prepare shows them.
     pub(super) fn start_warm(&mut self, context: &Context<'_>) -> Option<Step<K>> {
         let warm = self.warm.as_ref()?;
-        if register_rules::needs_ages(warm.may_be_aged(context.now)) {
+        if register_switches::needs_ages(warm.may_be_aged(context.now)) {
             return None;
         }
         let ages = Ages::estimated(self.size, warm.estimated_ages(context.now));
@@ -30,7 +30,7 @@ impl<K: Kind> Proposer<K> {
         if !group.is_changed || group.lacks_memory() {
             return Some(self.answer_by_read(group));
         }
-        let warm = rules::use_once(&mut self.warm).expect("it was there a moment ago");
+        let warm = switches::use_once(&mut self.warm).expect("it was there a moment ago");
         let WarmPromise { value, vid, recent, next, aged_from } = *warm;
         let base = BaseValue { raw: Default::default(), value, vid, recent, aged_from };
         self.first_ballot.get_or_insert(next);
@@ -89,7 +89,7 @@ impl<K: Kind> Proposer<K> {
         purpose: Purpose<K::Answer>,
         context: &Context<'_>,
     ) -> Step<K> {
-        let next = (context.tokens)(rules::reserved_up_to(self.last_token(ballot)));
+        let next = (context.tokens)(switches::reserved_up_to(self.last_token(ballot)));
         let stamps = K::stamps(&new.value);
         let guard = match stamps.first() {
             Some((_, length)) if K::is_guarded(&new.value) => K::guard(&new.value, *length),
@@ -141,7 +141,7 @@ impl<K: Kind> Proposer<K> {
                 tally.count(node, false);
             }
             NodeReply::Answer(_) | NodeReply::Lost => {
-                *maybe_stored |= rules::lost_may_be_stored();
+                *maybe_stored |= switches::lost_may_be_stored();
                 tally.count(node, false);
             }
         }
@@ -181,7 +181,7 @@ impl<K: Kind> Proposer<K> {
                     Box::new(AgreedValue { value: warm.value.clone(), vid: warm.vid, ages, nodes })
                 });
                 Action::Done(RoundResult {
-                    outcomes: rules::count_leases_from_sending(outcomes, context.now),
+                    outcomes: switches::count_leases_from_sending(outcomes, context.now),
                     warm: Some(warm),
                     agreed,
                     unreadable: None,

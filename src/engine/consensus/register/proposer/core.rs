@@ -7,7 +7,7 @@ use bytes::Bytes;
 use super::super::ages::Ages;
 use super::super::kind::Kind;
 use super::super::queue_claim::Promises;
-use super::super::rules;
+use super::super::switches;
 use super::round::{AgedFrom, ChangeOutcome, GroupedChange, RoundResult, WarmPromise};
 use crate::consensus::machine::{Action, Context};
 use crate::node::operation::{Operation, Record, RegisterKey};
@@ -170,7 +170,7 @@ impl<K: Kind> Proposer<K> {
             ChangeOutcome::Unreadable(detail) => Some(detail),
             _ => None,
         };
-        RoundResult { outcomes, warm: rules::after_use(self.warm.take()), agreed: None, unreadable }
+        RoundResult { outcomes, warm: switches::after_use(self.warm.take()), agreed: None, unreadable }
     }
 
     /// Ends the round if the record is damaged on so many nodes that no quorum can tell the agreed

@@ -25,7 +25,7 @@ mod group;
 mod prepare;
 mod read;
 mod round;
-mod rules;
+mod switches;
 
 #[cfg(test)]
 pub(super) mod tests;
@@ -34,7 +34,7 @@ use std::time::Duration;
 
 use super::kind::Kind;
 use super::queue_claim::Promises;
-use super::rules as register_rules;
+use super::switches as register_switches;
 use crate::consensus::machine::{Action, Context, FreeMemory, Machine, NodeReply};
 use crate::node::operation::{Answer, RegisterKey};
 use crate::runtime::Moment;
@@ -183,13 +183,13 @@ impl<K: Kind> Machine for Proposer<K> {
     }
 
     fn on_resend(&mut self) {
-        if register_rules::counts_anew_under_new_list() {
+        if register_switches::counts_anew_under_new_list() {
             self.forget_answers();
         }
     }
 
     fn on_send(&mut self, size: ClusterSize) {
-        if self.size == size || !register_rules::counts_by_new_size() {
+        if self.size == size || !register_switches::counts_by_new_size() {
             return;
         }
         self.size = size;

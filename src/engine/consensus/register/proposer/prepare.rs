@@ -4,10 +4,10 @@
 use super::super::agreement::agree;
 use super::super::kind::{Attempt, Kind};
 use super::super::queue_claim::Promises;
-use super::super::rules as register_rules;
+use super::super::switches as register_switches;
 use super::core::{BaseValue, MORE_ANSWERS_WAIT, Phase, Preparing, Proposer, Step};
 use super::round::{AgedFrom, AgreedValue, ChangeOutcome, RoundResult};
-use super::rules;
+use super::switches;
 use crate::consensus::machine::{Action, Context, NodeReply};
 use crate::node::operation::{Answer, Operation};
 use crate::types::ids::NodeIndex;
@@ -38,7 +38,7 @@ impl<K: Kind> Proposer<K> {
         let Promises { ballot, records, floor, .. } = promises;
         self.first_ballot.get_or_insert(ballot);
         let mut preparing = Preparing { floor, ..Preparing::new(ballot, self.size) };
-        if records.len() < rules::promises_needed(self.size) {
+        if records.len() < switches::promises_needed(self.size) {
             self.sent_at = context.now;
             self.phase = Phase::Preparing(preparing);
             return Action::Send(Operation::Prepare { key: self.key.clone(), ballot, soft: false });
@@ -76,7 +76,7 @@ impl<K: Kind> Proposer<K> {
             |(stamp, length)| AgedFrom { stamp, length, at: context.now + ages.remaining(stamp, length) };
         base.aged_from = K::stamps(&base.value).into_iter().map(age_left).collect();
         let (ballot, only_shown, floor) = (preparing.ballot, preparing.only_shown, preparing.floor);
-        let is_committed = register_rules::is_committed(agreement.committed);
+        let is_committed = register_switches::is_committed(agreement.committed);
         let highest = agreement.highest.map_or(Ballot::ZERO, |record| record.ballot);
 
         if let Some(found) = self.find_own_attempt(&base) {
@@ -93,13 +93,13 @@ impl<K: Kind> Proposer<K> {
             return Action::Wait(Some(MORE_ANSWERS_WAIT));
         }
         if group.is_changed {
-            return match rules::lacks_promises(only_shown) {
+            return match switches::lacks_promises(only_shown) {
                 true => self.prepare(false, context),
                 false => self.propose(ballot, base, true, group, context),
             };
         }
         let outcomes = group.into_unchanged(ballot);
-        if is_committed && !rules::needs_accept(!self.sent.is_empty()) {
+        if is_committed && !switches::needs_accept(!self.sent.is_empty()) {
             let agreeing = preparing.records.iter().filter(|(_, record)| record.ballot == highest);
             let nodes = agreeing.map(|(node, _)| *node).collect();
             // If no node has promised anything, the warm promise is still valid.
@@ -120,7 +120,7 @@ impl<K: Kind> Proposer<K> {
     /// The latest of our attempts that made the value, or one of the values before it.
     fn find_own_attempt(&self, base: &BaseValue<K::Value>) -> Option<usize> {
         let is_in_history = |ballot: &Ballot| *ballot == base.vid || base.recent.contains(ballot);
-        rules::own_attempt(self.sent.iter().rposition(|sent| is_in_history(&sent.ballot)))
+        switches::own_attempt(self.sent.iter().rposition(|sent| is_in_history(&sent.ballot)))
     }
 
     /// Whether the group may be applied, given that none of our attempts is in the known history of
@@ -128,15 +128,16 @@ impl<K: Kind> Proposer<K> {
     /// attempt.
     fn may_apply(&self, base: &BaseValue<K::Value>, floor: Ballot) -> bool {
         let Some(last) = self.sent.last() else {
-            let may_be_forgotten = |first| rules::may_be_forgotten(first, floor);
+            let may_be_forgotten = |first| switches::may_be_forgotten(first, floor);
             return base.vid != Ballot::ZERO || !self.unknown_since.is_some_and(may_be_forgotten);
         };
         let is_known = last.base == base.vid || base.recent.contains(&last.base);
         // An attempt on an absent register may have been agreed on, removed, and forgotten by
         // garbage collection. Then the floor is at least as high as our first ballot.
         let first = self.first_ballot.expect("set before the first accept");
-        let is_complete = is_known && (last.base != Ballot::ZERO || !rules::may_be_forgotten(first, floor));
-        rules::may_apply_again(is_complete)
+        let is_complete =
+            is_known && (last.base != Ballot::ZERO || !switches::may_be_forgotten(first, floor));
+        switches::may_apply_again(is_complete)
     }
 }
 

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use super::super::agreement::agree;
 use super::super::kind::{Attempt, Kind};
-use super::super::rules;
+use super::super::switches;
 use super::core::{MORE_ANSWERS_WAIT, Phase, Proposer, Step};
 use super::round::{AgreedValue, ChangeOutcome, RoundResult};
 use crate::consensus::machine::{Action, Context, FreeMemory};
@@ -28,7 +28,7 @@ impl<K: Kind> Proposer<K> {
 
     pub(super) fn on_read(&mut self, context: &Context<'_>) -> Step<K> {
         let Phase::Reading { tally, answers } = &self.phase else { unreachable!("called while reading") };
-        match rules::read_status(tally) {
+        match switches::read_status(tally) {
             QuorumStatus::Pending => return Action::Wait(None),
             QuorumStatus::Impossible => {
                 return self.end_if_damaged().unwrap_or_else(|| self.prepare(true, context));
@@ -36,7 +36,7 @@ impl<K: Kind> Proposer<K> {
             QuorumStatus::Reached => {}
         }
         let agreement = agree(answers.iter().map(|(_, record)| record.as_ref()), self.size);
-        if !rules::is_read_committed(agreement.committed) {
+        if !switches::is_read_committed(agreement.committed) {
             // The slow nodes may show that the write has been finished.
             return match tally.outstanding() > 0 {
                 true => Action::Wait(Some(MORE_ANSWERS_WAIT)),

@@ -112,9 +112,9 @@ impl Cluster {
     }
 
     /// A token above all earlier ones of this daemon, for a client that begins to wait.
-    pub fn next_ticket(&self) -> Token {
+    pub fn next_rank(&self) -> Token {
         let token = self.next_ballot().token;
-        // Until the nodes have answered, tokens have no time. The margin keeps the ticket below later ones.
+        // Until the nodes have answered, tokens have no time. The margin keeps the rank below later ones.
         match self.views.current() {
             Some(_) => token,
             None => token.max(
@@ -336,7 +336,7 @@ impl Cluster {
         for (node, operation) in operations {
             let Some(link) = links.iter().find(|link| link.index() == node) else { continue };
             outstanding += 1;
-            link.submit(list, operation, 0, &replies.slot());
+            link.submit(list, operation, 0, &replies.sender());
         }
         let mut timer = self.runtime.sleep(ROUND_TIMEOUT);
         let mut answers = Vec::with_capacity(outstanding);

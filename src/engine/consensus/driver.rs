@@ -305,7 +305,7 @@ impl<'a> Drive<'a> {
         self.alarm = Some((self.now() + ROUND_TIMEOUT, Alarm::Round));
         let request = self.round.request.as_ref().expect("it is set before it is sent");
         let is_traced = !tracing::Span::current().is_none();
-        let slot = self.replies.slot();
+        let sender = self.replies.sender();
         let (size, batchers) = (self.size(), self.cluster.batchers());
         machine.on_send(size);
         for node in size.indexes() {
@@ -320,9 +320,9 @@ impl<'a> Drive<'a> {
             match self.round.view.as_ref().filter(|view| may_send && is_member(view)).zip(batcher) {
                 Some((view, batcher)) => match request {
                     Request::Operation(operation) => {
-                        batcher.submit(view.vid, operation.clone(), number, &slot);
+                        batcher.submit(view.vid, operation.clone(), number, &sender);
                     }
-                    Request::PlainRead(read) => batcher.read_plain(view.vid, read.clone(), number, &slot),
+                    Request::PlainRead(read) => batcher.read_plain(view.vid, read.clone(), number, &sender),
                 },
                 None => {
                     if let (Some(view), Request::Operation(operation)) = (&self.round.view, request) {
@@ -333,7 +333,8 @@ impl<'a> Drive<'a> {
                         false => "the member list does not allow leases of this length yet",
                     };
                     let delivery = OperationOutcome::Unsent(reason.into());
-                    slot.put(Reply { node, round: number, delivery }, false)
+                    sender
+                        .put(Reply { node, round: number, delivery }, false)
                         .expect("this loop holds the inbox");
                 }
             }

@@ -68,8 +68,8 @@ impl LockCore {
             return async move { self.counted(self.try_once(&name, acquire, deadline).await) }.boxed();
         }
         // A ballot drawn now is higher than those of all clients that came earlier.
-        let ticket = self.registers.cluster().next_ticket();
-        let arrival = Arrival { ticket, acquire, started, is_unsure: false };
+        let rank = self.registers.cluster().next_rank();
+        let arrival = Arrival { rank, acquire, started, is_unsure: false };
         // The owner may hold the lock already. Then it gets the lock again without waiting.
         if has_named_owner && self.wait_queues.has(name.as_str()) {
             return async move {
@@ -149,7 +149,7 @@ impl LockCore {
     }
 
     /// Tries once for a client that is willing to wait. If that fails, returns the arrival, to wait
-    /// with the same ticket and lease id.
+    /// with the same rank and lease id.
     async fn try_before_waiting(
         self: &Arc<Self>,
         name: &LockName,

@@ -460,13 +460,13 @@ fn leave_wait_queue(acquire: &Acquire, new: &mut LockValue, attempt: &Attempt<'_
 
 fn new_entry(
     waiting: WaitRequest,
-    ticket: Token,
+    rank: Token,
     exclusive: Option<Token>,
     attempt: &Attempt<'_>,
 ) -> WaitingDaemon {
     WaitingDaemon {
         daemon: waiting.daemon,
-        ticket,
+        rank,
         exclusive,
         count: waiting.count,
         stamp: rules::new_stamp(WAITING_STAMP, None, attempt),
@@ -478,11 +478,11 @@ fn new_entry(
 /// Adds the entry of a daemon, which must not have one.
 fn join_wait_queue(entry: WaitingDaemon, new: &mut LockValue) {
     new.wait_queue.push(entry);
-    new.wait_queue.sort_by_key(|waiting| (waiting.ticket, waiting.daemon));
+    new.wait_queue.sort_by_key(|waiting| (waiting.rank, waiting.daemon));
 }
 
 /// Removes holders that have expired, expired entries from the wait queue, and daemons that let
-/// their offer expire. If such a daemon is still running, it joins again with the same ticket.
+/// their offer expire. If such a daemon is still running, it joins again with the same rank.
 fn remove_expired(new: &mut LockValue, attempt: &Attempt<'_>) {
     new.holders.retain(|holder| !rules::has_expired(holder, attempt.ages));
     forget_replaced(new, attempt);
@@ -537,7 +537,7 @@ fn wait_or_refuse(
         None => LockAnswer::Contended(contention),
         Some(waiting) => {
             let is_ahead =
-                |other: &&WaitingDaemon| other.daemon != waiting.daemon && other.ticket < waiting.ticket;
+                |other: &&WaitingDaemon| other.daemon != waiting.daemon && other.rank < waiting.rank;
             let ahead = new.wait_queue.iter().filter(is_ahead);
             let ahead = ahead.fold(0u32, |sum, other| sum.saturating_add(other.count));
             let recorded = new.entry_of(waiting.daemon).map_or(0, |entry| entry.count);
@@ -547,24 +547,24 @@ fn wait_or_refuse(
     if new == *old { Verdict::Unchanged(answer) } else { Verdict::Changed(new, answer) }
 }
 
-/// Makes the entry of the waiter's daemon right: its tickets must be those of the daemon's first
+/// Makes the entry of the waiter's daemon right: its ranks must be those of the daemon's first
 /// waiter, and of the first that does not want to share the lock.
 fn update_entry(waiting: WaitRequest, terms: &Terms, new: &mut LockValue, attempt: &Attempt<'_>) {
     let entry = new.entry_of(waiting.daemon).copied();
-    let own = (waiting.ticket, waiting.exclusive(terms));
-    // Only the first waiter knows the right tickets. Another one may lower them but not raise them,
+    let own = (waiting.rank, waiting.exclusive(terms));
+    // Only the first waiter knows the right ranks. Another one may lower them but not raise them,
     // or it would push the first waiter back.
-    let (ticket, exclusive) = match entry {
+    let (rank, exclusive) = match entry {
         Some(entry) if !waiting.first => {
-            (entry.ticket.min(own.0), entry.exclusive.into_iter().chain(own.1).min())
+            (entry.rank.min(own.0), entry.exclusive.into_iter().chain(own.1).min())
         }
         Some(_) | None => own,
     };
-    let is_right = entry.is_some_and(|entry| (entry.ticket, entry.exclusive) == (ticket, exclusive));
+    let is_right = entry.is_some_and(|entry| (entry.rank, entry.exclusive) == (rank, exclusive));
     if !is_right || waiting.renew {
         new.wait_queue.retain(|other| other.daemon != waiting.daemon);
         let offer = entry.and_then(|entry| entry.offer);
-        join_wait_queue(WaitingDaemon { offer, ..new_entry(waiting, ticket, exclusive, attempt) }, new);
+        join_wait_queue(WaitingDaemon { offer, ..new_entry(waiting, rank, exclusive, attempt) }, new);
     }
 }
 

@@ -11,8 +11,8 @@
 //! H=ann/1@10~30,s   shared; with `,d5` a lost_delay of 5 s, with `,m60` a min_hold of 60 s
 //! L=3               up to three holders; otherwise one
 //! O=2               on offer to daemon 2
-//! W=2:12x3          daemon 2 has three waiters, the first with ticket 12
-//! W=2:12-15x3       the first wants to share the lock, and the one with ticket 15 does not
+//! W=2:12x3          daemon 2 has three waiters, the first with rank 12
+//! W=2:12-15x3       the first wants to share the lock, and the one with rank 15 does not
 //! W=2:12-x3         all of them want to share it
 //! T=10  F=9         highest token, and token that was ended by force
 //! ```
@@ -160,12 +160,12 @@ fn holder(text: &str) -> Holder {
 
 fn entry(text: &str) -> WaitingDaemon {
     let number = |text: &str| text.parse::<u64>().expect("a number");
-    let (daemon, rest) = text.split_once(':').expect("daemon:ticket");
-    let (tickets, count) = rest.split_once('x').expect("ticket x count");
-    let (ticket, exclusive) = tickets.split_once('-').unwrap_or((tickets, tickets));
+    let (daemon, rest) = text.split_once(':').expect("daemon:rank");
+    let (ranks, count) = rest.split_once('x').expect("rank x count");
+    let (rank, exclusive) = ranks.split_once('-').unwrap_or((ranks, ranks));
     WaitingDaemon {
         daemon: ProposerId(number(daemon)),
-        ticket: token(number(ticket)),
+        rank: token(number(rank)),
         exclusive: (!exclusive.is_empty()).then(|| token(number(exclusive))),
         count: number(count) as u32,
         stamp: Stamp { ballot: ballot(3, number(daemon)), ordinal: 2 },
@@ -213,11 +213,11 @@ fn text_of(value: &LockValue, attempt: Ballot) -> String {
     for entry in &value.wait_queue {
         let mark = mark(entry.stamp, 2);
         let exclusive = match entry.exclusive {
-            Some(ticket) if ticket == entry.ticket => String::new(),
-            Some(ticket) => format!("-{ticket}"),
+            Some(rank) if rank == entry.rank => String::new(),
+            Some(rank) => format!("-{rank}"),
             None => "-".to_owned(),
         };
-        words.push(format!("W{mark}={}:{}{exclusive}x{}", entry.daemon.0, entry.ticket, entry.count));
+        words.push(format!("W{mark}={}:{}{exclusive}x{}", entry.daemon.0, entry.rank, entry.count));
     }
     words.push(format!("T={}", value.highest_token));
     if value.forced_token != Token::ZERO {
@@ -273,8 +273,8 @@ fn apply_as(old: &str, change: &LockChange, ballot: Ballot) -> (String, String) 
 /// The invariants of every value that a change returns.
 fn check(value: &LockValue) {
     let shown = text_of(value, Ballot::ZERO);
-    let key = |entry: &WaitingDaemon| (entry.ticket, entry.daemon);
-    assert!(value.wait_queue.is_sorted_by_key(key), "the wait queue is not sorted by ticket: {shown}");
+    let key = |entry: &WaitingDaemon| (entry.rank, entry.daemon);
+    assert!(value.wait_queue.is_sorted_by_key(key), "the wait queue is not sorted by rank: {shown}");
     for entry in &value.wait_queue {
         let entries = value.wait_queue.iter().filter(|other| other.daemon == entry.daemon).count();
         assert_eq!(entries, 1, "a daemon has two entries: {shown}");
@@ -317,11 +317,11 @@ fn once() -> Acquire {
     }
 }
 
-/// The only waiter of daemon 1, with ticket 50.
+/// The only waiter of daemon 1, with rank 50.
 fn first() -> WaitRequest {
     WaitRequest {
         daemon: ProposerId(1),
-        ticket: token(50),
+        rank: token(50),
         first: true,
         next: None,
         next_exclusive: None,
@@ -418,7 +418,7 @@ fn reacquire_keeps_attributes_unless_given_new_ones() {
 }
 
 #[test]
-fn lock_goes_to_lowest_ticket() {
+fn lock_goes_to_lowest_rank() {
     let got = "held bob/7@100~60";
     table(
         &wait(first()),
@@ -429,7 +429,7 @@ fn lock_goes_to_lowest_ticket() {
             ("H!=ann/1@10~30 W=1:50x1 T=10", "H*=bob/7@100~60 T=100", got),
             ("H!=ann/1@10~30 W=1:50x1 W=2:60x2 T=10", "H*=bob/7@100~60 W=2:60x2 T=100", got),
             ("O=1 W=1:50x1 W=2:60x2 T=10", "H*=bob/7@100~60 W=2:60x2 T=100", got),
-            // A lower ticket of another daemon is served first; a higher one is not.
+            // A lower rank of another daemon is served first; a higher one is not.
             ("H!=ann/1@10~30 W=2:40x2 T=10", "O*=2 W=2:40x2 W*=1:50x1 T=10", "waiting free 3 behind 2"),
             ("H!=ann/1@10~30 W=2:60x2 T=10", "H*=bob/7@100~60 W=2:60x2 T=100", got),
             // On offer to another daemon; the offer has expired or not.
@@ -441,7 +441,7 @@ fn lock_goes_to_lowest_ticket() {
                 "O*=3 W=3:45x1 W=1:50x1 T=10",
                 "waiting free 2 behind 1",
             ),
-            // A lower ticket arrives late, when the lock is on offer already.
+            // A lower rank arrives late, when the lock is on offer already.
             ("O=2 W=2:60x2 T=10", "H*=bob/7@100~60 W=2:60x2 T=100", got),
             // Our own offer has expired: we still get the lock if no other waiter is ahead.
             ("O!=1 W=1:50x1 T=10", "H*=bob/7@100~60 T=100", got),
@@ -468,7 +468,7 @@ fn grant_passes_entry_to_next_waiter_of_daemon() {
 }
 
 #[test]
-fn daemon_has_one_entry_with_its_lowest_ticket() {
+fn daemon_has_one_entry_with_its_lowest_rank() {
     table(
         &wait(first()),
         &[
@@ -479,7 +479,7 @@ fn daemon_has_one_entry_with_its_lowest_ticket() {
                 "H=ann/1@10~30 W=2:40x2 W*=1:50x1 W=3:60x1 T=10",
                 "waiting ann@10 4 behind 2",
             ),
-            // The daemon's first waiter has left: the entry takes our ticket.
+            // The daemon's first waiter has left: the entry takes our rank.
             (
                 "H=ann/1@10~30 W=1:30x2 W=2:40x1 T=10",
                 "H=ann/1@10~30 W=2:40x1 W*=1:50x1 T=10",
@@ -492,7 +492,7 @@ fn daemon_has_one_entry_with_its_lowest_ticket() {
         &wait(WaitRequest { renew: true, count: 4, ..first() }),
         &[("H=ann/1@10~30 W=1:50x1 T=10", "H=ann/1@10~30 W*=1:50x4 T=10", "waiting ann@10 4 behind 0")],
     );
-    // A waiter that is not its daemon's first neither raises the ticket nor gets the lock earlier.
+    // A waiter that is not its daemon's first neither raises the rank nor gets the lock earlier.
     let later = wait(WaitRequest { first: false, ..first() });
     table(
         &later,
@@ -682,7 +682,7 @@ const ENDINGS: [(&str, &str); 8] = [
 const NO_ENDINGS: [&str; 4] = ["", "T=20", "O=2 W=2:12x1 T=20", "H=bob/7@20~30 W!=2:12x1 T=20"];
 
 #[test]
-fn ended_lease_offers_lock_to_lowest_ticket() {
+fn ended_lease_offers_lock_to_lowest_rank() {
     let release = LockChange::Release { lease_id: lease(1), grace: GRACE };
     let abandon = LockChange::Abandon { lease_id: lease(1), grace: GRACE };
     let force = LockChange::Force { token: token(10), grace: GRACE };
@@ -962,7 +962,7 @@ struct Step {
 #[derive(Clone, Debug)]
 enum StepKind {
     Once { lease: u8, terms: TermKind },
-    Wait { lease: u8, ticket: u64, next: Option<u64>, first: bool, renew: bool, terms: TermKind },
+    Wait { lease: u8, rank: u64, next: Option<u64>, first: bool, renew: bool, terms: TermKind },
     Extend { lease: u8 },
     Release { lease: u8 },
     Abandon { lease: u8 },
@@ -1009,8 +1009,8 @@ fn step_kind() -> impl Strategy<Value = StepKind> {
             (lease.clone(), 1..40u64, prop::option::of(1..40u64)),
             (any::<bool>(), any::<bool>(), term_kind()),
         )
-            .prop_map(|((lease, ticket, next), (first, renew, terms))| {
-                StepKind::Wait { lease, ticket, next, first, renew, terms }
+            .prop_map(|((lease, rank, next), (first, renew, terms))| {
+                StepKind::Wait { lease, rank, next, first, renew, terms }
             }),
         1 => lease.clone().prop_map(|lease| StepKind::Extend { lease }),
         2 => lease.clone().prop_map(|lease| StepKind::Release { lease }),
@@ -1043,22 +1043,14 @@ fn change_of(step: &Step, value: &LockValue) -> LockChange {
     };
     match step.kind {
         StepKind::Once { lease, terms } => LockChange::Acquire(acquire(lease, terms)),
-        StepKind::Wait { lease, ticket, next, first, renew, terms } => {
+        StepKind::Wait { lease, rank, next, first, renew, terms } => {
             let daemon = ProposerId(step.daemon);
-            let next = next.map(|after| token(ticket + after));
+            let next = next.map(|after| token(rank + after));
             let count = 1 + u32::from(next.is_some());
-            let ticket = token(ticket);
+            let rank = token(rank);
             let next_exclusive = next.filter(|_| !renew);
-            let waiting = WaitRequest {
-                daemon,
-                ticket,
-                first,
-                next,
-                next_exclusive,
-                count,
-                entry_ttl: ENTRY_TTL,
-                renew,
-            };
+            let waiting =
+                WaitRequest { daemon, rank, first, next, next_exclusive, count, entry_ttl: ENTRY_TTL, renew };
             LockChange::Acquire(Acquire { waiting: Some(waiting), ..acquire(lease, terms) })
         }
         StepKind::Extend { lease: id } => LockChange::Extend { lease_id: lease(id), ttl: None },
@@ -1137,7 +1129,7 @@ fn check_step(old: &LockValue, new: &LockValue, change: &LockChange, answer: &Lo
         (LockAnswer::Waiting { contention, ahead, .. }, LockChange::Acquire(acquire)) => {
             let waiting = acquire.waiting.expect("answered Waiting to a single try");
             let entry = new.entry_of(waiting.daemon).expect("the daemon of a waiter has an entry");
-            assert!(entry.ticket <= waiting.ticket, "the entry is behind a waiter of its daemon");
+            assert!(entry.rank <= waiting.rank, "the entry is behind a waiter of its daemon");
             assert!(*ahead <= contention.waiters);
         }
         (LockAnswer::Contended(contention), _) => assert_eq!(contention.waiters, new.waiters()),

@@ -128,9 +128,9 @@ impl Locks {
     pub fn waiting_here(&self, name: &LockName) -> Vec<WaitingClient> {
         let now = Token::at_unix_ms(self.registers().cluster().token_time_ms());
         self.core.wait_queues.lock().get(name.as_str()).map_or_else(Vec::new, |queue| {
-            let waiting = |(ticket, owner): (Token, &Owner)| WaitingClient {
+            let waiting = |(rank, owner): (Token, &Owner)| WaitingClient {
                 owner: owner.clone(),
-                waited: now.since(ticket),
+                waited: now.since(rank),
             };
             queue.owners().map(waiting).collect()
         })

@@ -50,7 +50,7 @@ pub fn is_same_limit(agreed: u32, requested: u32) -> bool {
 /// It is, unless another waiter arrived earlier. Only clients that want to share the lock pass each
 /// other: they get it together anyway.
 pub fn is_next(is_shared: bool, client: Option<WaitRequest>, value: &LockValue) -> bool {
-    let place = client.map(|client| (client.ticket, client.daemon));
+    let place = client.map(|client| (client.rank, client.daemon));
     let is_ahead = |other: &&WaitingDaemon| {
         // The entry of the client's own daemon may be out of date: the daemon itself knows which of
         // its waiters is the first.
@@ -63,7 +63,7 @@ pub fn is_next(is_shared: bool, client: Option<WaitRequest>, value: &LockValue) 
 /// Whether the first waiter of this daemon can have the lock now. Then the lock is offered to the
 /// daemon, which passes it on to that waiter (`first_attempt` in `wait_queue.rs`).
 pub fn is_next_daemon(entry: &WaitingDaemon, value: &LockValue) -> bool {
-    let (is_shared, place) = (entry.is_shared(), Some((entry.ticket, entry.daemon)));
+    let (is_shared, place) = (entry.is_shared(), Some((entry.rank, entry.daemon)));
     has_room(is_shared, value.limit, value.holders.iter())
         && !value
             .wait_queue
@@ -73,11 +73,11 @@ pub fn is_next_daemon(entry: &WaitingDaemon, value: &LockValue) -> bool {
 
 /// Whether a waiter of this daemon has to get the lock before a client with this place.
 fn blocks(other: &WaitingDaemon, is_shared: bool, place: Option<(Token, ProposerId)>) -> bool {
-    let ticket = match is_shared {
+    let rank = match is_shared {
         true => other.exclusive.filter(|_| !mutant::is_on(Mutant::ReadersPassWriters)),
-        false => Some(other.ticket),
+        false => Some(other.rank),
     };
-    ticket.is_some_and(|ticket| place.is_none_or(|place| (ticket, other.daemon) < place))
+    rank.is_some_and(|rank| place.is_none_or(|place| (rank, other.daemon) < place))
 }
 
 /// Others can have the slot of a holder when a quorum of nodes has seen its lease for longer than

@@ -85,7 +85,7 @@ struct StoredEntry {
     #[prost(uint32, tag = "1")]
     daemon: u32,
     #[prost(sint64, tag = "2")]
-    ticket: i64,
+    rank: i64,
     /// Zero if all waiters want to share the lock.
     #[prost(sint64, tag = "3")]
     exclusive: i64,
@@ -177,8 +177,8 @@ fn store_holder(
 fn store_entry(entry: &WaitingDaemon, form: &StoredForm, daemons: &mut Vec<u64>) -> StoredEntry {
     StoredEntry {
         daemon: position(daemons, entry.daemon),
-        ticket: form.distance(entry.ticket),
-        exclusive: entry.exclusive.map_or(0, |ticket| form.distance(ticket)),
+        rank: form.distance(entry.rank),
+        exclusive: entry.exclusive.map_or(0, |rank| form.distance(rank)),
         count: entry.count,
         stamp: form.position(entry.stamp),
         ttl_ms: entry.ttl_ms,
@@ -254,8 +254,8 @@ impl StoredLock {
         };
         Some(WaitingDaemon {
             daemon: self.load_daemon(stored.daemon)?,
-            ticket: form.token(stored.ticket)?,
-            exclusive: Some(form.token(stored.exclusive)?).filter(|ticket| *ticket != Token::ZERO),
+            rank: form.token(stored.rank)?,
+            exclusive: Some(form.token(stored.exclusive)?).filter(|rank| *rank != Token::ZERO),
             count: stored.count,
             stamp: form.stamp(stored.stamp)?,
             ttl_ms: stored.ttl_ms,

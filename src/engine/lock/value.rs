@@ -102,9 +102,9 @@ pub struct Offer {
 pub struct WaitingDaemon {
     /// The daemon that has the waiters.
     pub daemon: ProposerId,
-    /// The token that the first of them drew on arrival. Lower tickets get the lock earlier.
-    pub ticket: Token,
-    /// The ticket of the first waiter that does not want to share the lock. Waiters behind it, at
+    /// The token that the first of them drew on arrival. Lower ranks get the lock earlier.
+    pub rank: Token,
+    /// The rank of the first waiter that does not want to share the lock. Waiters behind it, at
     /// any daemon, don't pass it.
     pub exclusive: Option<Token>,
     /// The number of waiters. Updated with a delay.
@@ -123,19 +123,19 @@ pub struct WaitRequest {
     /// The daemon that the waiter is connected to.
     pub daemon: ProposerId,
     /// The token that the waiter drew on arrival.
-    pub ticket: Token,
+    pub rank: Token,
     /// No other waiter of the same daemon arrived earlier. `false` for one that gets its turn only
     /// if the waiters before it got theirs.
     pub first: bool,
-    /// The ticket of the next waiter of the same daemon.
+    /// The rank of the next waiter of the same daemon.
     pub next: Option<Token>,
-    /// The ticket of the next waiter of the same daemon that does not want to share the lock.
+    /// The rank of the next waiter of the same daemon that does not want to share the lock.
     pub next_exclusive: Option<Token>,
     /// The number of waiters of the same daemon, including this one.
     pub count: u32,
     /// How long the daemon's entry in the wait queue lasts unless it is renewed.
     pub entry_ttl: Duration,
-    /// Write the daemon's entry again even if its tickets are right.
+    /// Write the daemon's entry again even if its ranks are right.
     pub renew: bool,
 }
 
@@ -186,14 +186,14 @@ impl Holder {
 impl WaitingDaemon {
     /// Whether the first waiter wants to share the lock.
     pub fn is_shared(&self) -> bool {
-        self.exclusive != Some(self.ticket)
+        self.exclusive != Some(self.rank)
     }
 }
 
 impl WaitRequest {
-    /// The ticket of the daemon's first waiter, from this one on, that does not want to share.
+    /// The rank of the daemon's first waiter, from this one on, that does not want to share.
     pub fn exclusive(&self, terms: &Terms) -> Option<Token> {
-        if terms.is_shared { self.next_exclusive } else { Some(self.ticket) }
+        if terms.is_shared { self.next_exclusive } else { Some(self.rank) }
     }
 }
 

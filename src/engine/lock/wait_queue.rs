@@ -1,7 +1,7 @@
 //! The wait queues of this daemon, one for each lock that its clients wait for. Plain data: nothing
 //! here sends, sleeps or starts tasks.
 //!
-//! Waiters are sorted by ticket, a token that each draws on arrival. The lock's register knows only
+//! Waiters are sorted by rank, a token that each draws on arrival. The lock's register knows only
 //! the first waiter of each daemon and their number
 //! ([`WaitingDaemon`](super::value::WaitingDaemon)). The [`dispatcher`](super::dispatcher) tries to
 //! acquire the lock for the first waiter, and [`waiter`](super::waiter) is the waiting call.
@@ -20,7 +20,7 @@ use super::{Contention, Lease};
 use crate::consensus::register::RegisterError;
 use crate::consensus::register::hint_count::HintCount;
 use crate::consensus::register::registers::PendingChange;
-use crate::runtime::inbox::Slot;
+use crate::runtime::inbox::InboxSender;
 use crate::types::ids::{LeaseId, Owner, ProposerId};
 use crate::types::token::Token;
 
@@ -36,7 +36,7 @@ pub(super) struct LockWaitQueues {
 /// The clients of this daemon that wait for one lock.
 #[derive(Default)]
 pub(super) struct LockWaitQueue {
-    /// By ticket, so the first one gets the lock next.
+    /// By rank, so the first one gets the lock next.
     waiters: BTreeMap<Token, LockWaiter>,
     /// Wakes the dispatcher.
     pub wake: Arc<Event>,
@@ -73,7 +73,7 @@ pub(super) struct LockWaiter {
     /// The attempt that the dispatcher makes for it.
     pub acquire: Acquire,
     /// Where the waiting call receives updates.
-    pub updates: Slot<WaitUpdate>,
+    pub updates: InboxSender<WaitUpdate>,
     /// Which updates it receives.
     pub interest: Interest,
     /// The client may hold the lock already: the outcome of an attempt for it is unknown.
@@ -138,9 +138,9 @@ impl LockWaitQueues {
 }
 
 impl LockWaitQueue {
-    /// The tickets and owners of the waiters, the next one first.
+    /// The ranks and owners of the waiters, the next one first.
     pub fn owners(&self) -> impl Iterator<Item = (Token, &Owner)> {
-        self.waiters.iter().map(|(ticket, waiter)| (*ticket, &waiter.acquire.owner))
+        self.waiters.iter().map(|(rank, waiter)| (*rank, &waiter.acquire.owner))
     }
 
     /// The number of waiters.
@@ -169,18 +169,18 @@ impl LockWaitQueue {
         renew: bool,
     ) -> Vec<Acquire> {
         let exclusive = self.waiters.iter().filter(|(_, waiter)| !waiter.acquire.terms.is_shared);
-        let mut exclusive = exclusive.map(|(ticket, _)| *ticket).peekable();
+        let mut exclusive = exclusive.map(|(rank, _)| *rank).peekable();
         let mut waiters = self.waiters.iter().peekable();
         let mut attempts = Vec::new();
         while attempts.len() < most
-            && let Some((ticket, waiter)) = waiters.next()
+            && let Some((rank, waiter)) = waiters.next()
         {
-            while exclusive.next_if(|exclusive| exclusive <= ticket).is_some() {}
+            while exclusive.next_if(|exclusive| exclusive <= rank).is_some() {}
             let waiting = WaitRequest {
                 daemon,
-                ticket: *ticket,
+                rank: *rank,
                 first: attempts.is_empty(),
-                next: waiters.peek().map(|(ticket, _)| **ticket),
+                next: waiters.peek().map(|(rank, _)| **rank),
                 next_exclusive: exclusive.peek().copied(),
                 count: u32::try_from(self.waiters.len() - attempts.len()).unwrap_or(u32::MAX),
                 entry_ttl,
@@ -198,9 +198,9 @@ impl LockWaitQueue {
 
     /// Whether the daemon's entry is wrong because this waiter has come: it is the first that does
     /// not want to share the lock. Until the entry says so, clients of other daemons may pass it.
-    pub fn has_new_exclusive(&self, ticket: Token) -> bool {
+    pub fn has_new_exclusive(&self, rank: Token) -> bool {
         let mut exclusive = self.waiters.iter().filter(|(_, waiter)| !waiter.acquire.terms.is_shared);
-        exclusive.next().is_some_and(|(first, _)| *first == ticket)
+        exclusive.next().is_some_and(|(first, _)| *first == rank)
     }
 
     /// Removes all waiters.
@@ -210,28 +210,28 @@ impl LockWaitQueue {
     }
 
     /// Adds a waiter.
-    pub fn add(&mut self, ticket: Token, waiter: LockWaiter) {
+    pub fn add(&mut self, rank: Token, waiter: LockWaiter) {
         self.interested += usize::from(waiter.interest != Interest::Grant);
-        self.waiters.insert(ticket, waiter);
+        self.waiters.insert(rank, waiter);
     }
 
     /// Removes a waiter.
-    pub fn remove(&mut self, ticket: Token) -> Option<LockWaiter> {
-        let waiter = self.waiters.remove(&ticket)?;
+    pub fn remove(&mut self, rank: Token) -> Option<LockWaiter> {
+        let waiter = self.waiters.remove(&rank)?;
         self.interested -= usize::from(waiter.interest != Interest::Grant);
         Some(waiter)
     }
 
-    /// The waiter with this ticket.
-    pub fn get(&self, ticket: Token) -> Option<&LockWaiter> {
-        self.waiters.get(&ticket)
+    /// The waiter with this rank.
+    pub fn get(&self, rank: Token) -> Option<&LockWaiter> {
+        self.waiters.get(&rank)
     }
 
     /// Removes the waiter that an attempt with this lease id was made for.
     pub fn remove_by_lease(&mut self, lease_id: LeaseId) -> Option<LockWaiter> {
         let found = self.waiters.iter().find(|(_, waiter)| waiter.acquire.lease_id == lease_id);
-        let ticket = found.map(|(ticket, _)| *ticket)?;
-        self.remove(ticket)
+        let rank = found.map(|(rank, _)| *rank)?;
+        self.remove(rank)
     }
 
     /// Notes that an attempt with this lease id has an unknown outcome. `false` if its waiter is
@@ -242,8 +242,8 @@ impl LockWaitQueue {
     }
 
     /// From now on the waiter receives [`WaitUpdate::Attempted`].
-    pub fn report_attempts_to(&mut self, ticket: Token) {
-        if let Some(waiter) = self.waiters.get_mut(&ticket) {
+    pub fn report_attempts_to(&mut self, rank: Token) {
+        if let Some(waiter) = self.waiters.get_mut(&rank) {
             self.interested += usize::from(waiter.interest == Interest::Grant);
             waiter.interest = Interest::Attempts;
         }
@@ -265,8 +265,8 @@ impl LockWaitQueue {
     }
 
     /// Sends a waiter that was just added its position. It is nearly always the last in the queue.
-    pub fn inform_added(&self, ticket: Token) {
-        if let Some(waiter) = self.waiters.get(&ticket) {
+    pub fn inform_added(&self, rank: Token) {
+        if let Some(waiter) = self.waiters.get(&rank) {
             self.inform(waiter, self.waiters.len() - 1);
         }
     }
@@ -320,11 +320,11 @@ mod tests {
     const DAEMON: ProposerId = ProposerId(1);
     const ENTRY_TTL: Duration = Duration::from_secs(15);
 
-    fn ticket(number: u64) -> Token {
+    fn rank(number: u64) -> Token {
         Token::new(number).expect("a small number")
     }
 
-    /// Adds a waiter with this ticket, whose lease id has the same number.
+    /// Adds a waiter with this rank, whose lease id has the same number.
     fn add(queue: &mut LockWaitQueue, number: u8, interest: Interest) -> Inbox<WaitUpdate> {
         let acquire = Acquire {
             lease_id: LeaseId::from_bytes([number; 16]),
@@ -336,8 +336,8 @@ mod tests {
             extended_by: None,
         };
         let updates = Inbox::with_capacity(0);
-        let waiter = LockWaiter { acquire, updates: updates.slot(), interest, is_unsure: false };
-        queue.add(ticket(number.into()), waiter);
+        let waiter = LockWaiter { acquire, updates: updates.sender(), interest, is_unsure: false };
+        queue.add(rank(number.into()), waiter);
         updates
     }
 
@@ -350,17 +350,17 @@ mod tests {
     }
 
     #[test]
-    fn attempt_is_for_the_lowest_ticket() {
+    fn attempt_is_for_the_lowest_rank() {
         let mut queue = LockWaitQueue::default();
         assert!(queue.first_attempt(DAEMON, ENTRY_TTL, false).is_none());
         let _updates = [9, 3, 5].map(|number| add(&mut queue, number, Interest::Grant));
         let attempt = queue.first_attempt(DAEMON, ENTRY_TTL, true).expect("there are waiters");
         let waiting = WaitRequest {
             daemon: DAEMON,
-            ticket: ticket(3),
+            rank: rank(3),
             first: true,
-            next: Some(ticket(5)),
-            next_exclusive: Some(ticket(5)),
+            next: Some(rank(5)),
+            next_exclusive: Some(rank(5)),
             count: 3,
             entry_ttl: ENTRY_TTL,
             renew: true,
@@ -374,11 +374,11 @@ mod tests {
         let first = add(&mut queue, 1, Interest::Position);
         let silent = add(&mut queue, 2, Interest::Grant);
         let last = add(&mut queue, 3, Interest::Position);
-        queue.inform_added(ticket(3));
+        queue.inform_added(rank(3));
         assert_eq!((positions(&first), positions(&last)), (vec![], vec![12]));
         queue.inform_waiters();
         assert_eq!((positions(&first), positions(&last)), (vec![10], vec![12]));
-        queue.remove(ticket(1));
+        queue.remove(rank(1));
         queue.inform_waiters();
         assert_eq!(positions(&last), [11]);
         assert!(silent.take().is_none());
@@ -390,7 +390,7 @@ mod tests {
         let updates = add(&mut queue, 1, Interest::Grant);
         queue.finish_attempt(Err(RegisterError::OutcomeUnknown));
         assert!(updates.take().is_none());
-        queue.report_attempts_to(ticket(1));
+        queue.report_attempts_to(rank(1));
         queue.finish_attempt(Err(RegisterError::OutcomeUnknown));
         assert!(matches!(updates.take(), Some(WaitUpdate::Attempted)));
     }

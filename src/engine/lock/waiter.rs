@@ -36,8 +36,8 @@ pub(super) type OnPosition<'a> = Option<&'a mut (dyn FnMut(u32) + Send)>;
 
 /// A client that starts to wait.
 pub(super) struct Arrival {
-    /// Waiters get the lock in the order of their tickets.
-    pub ticket: Token,
+    /// Waiters get the lock in the order of their ranks.
+    pub rank: Token,
     /// The attempt that the dispatcher makes for the client.
     pub acquire: Acquire,
     /// When the client called.
@@ -51,7 +51,7 @@ pub(super) struct Arrival {
 struct QueuedWaiter {
     core: Arc<LockCore>,
     name: LockName,
-    ticket: Token,
+    rank: Token,
     /// The limit in the request.
     limit: u32,
     updates: Inbox<WaitUpdate>,
@@ -78,7 +78,7 @@ impl QueuedWaiter {
     fn remove(&self) -> Option<LeaseId> {
         let mut queues = self.core.wait_queues.lock();
         let queue = queues.get_mut(self.name.as_str())?;
-        let waiter = queue.remove(self.ticket)?;
+        let waiter = queue.remove(self.rank)?;
         self.core.wait_queues.count_removed();
         // Another waiter may be the first now, or the queue may be empty.
         queue.wake.notify(1);
@@ -146,7 +146,7 @@ impl LockCore {
         interest: Interest,
     ) -> Result<QueuedWaiter, LockError> {
         let settings = &self.settings;
-        let Arrival { ticket, acquire, is_unsure, .. } = arrival;
+        let Arrival { rank, acquire, is_unsure, .. } = arrival;
         let refuse = |error| {
             if is_unsure {
                 self.abandon(name.clone(), acquire.lease_id);
@@ -175,10 +175,10 @@ impl LockCore {
         self.wait_queues.count_added();
         let updates = Inbox::with_capacity(0);
         let queue = queues.entry(name.as_str().into()).or_default();
-        queue.add(ticket, LockWaiter { acquire, updates: updates.slot(), interest, is_unsure });
-        if queue.recorded.is_some() && !queue.has_new_exclusive(ticket) {
+        queue.add(rank, LockWaiter { acquire, updates: updates.sender(), interest, is_unsure });
+        if queue.recorded.is_some() && !queue.has_new_exclusive(rank) {
             // The daemon is in the register's queue already, so the client's position is known.
-            queue.inform_added(ticket);
+            queue.inform_added(rank);
             self.schedule_recount(queue, &name);
         } else {
             queue.wake.notify(1);
@@ -187,7 +187,7 @@ impl LockCore {
         if is_new {
             Dispatcher::start(self.clone(), name.clone());
         }
-        Ok(QueuedWaiter { core: self.clone(), name, ticket, limit: requested, updates })
+        Ok(QueuedWaiter { core: self.clone(), name, rank, limit: requested, updates })
     }
 
     async fn wait_as(
@@ -245,7 +245,7 @@ impl LockCore {
 
     fn report_attempts_to(&self, waiter: &QueuedWaiter) {
         if let Some(queue) = self.wait_queues.lock().get_mut(waiter.name.as_str()) {
-            queue.report_attempts_to(waiter.ticket);
+            queue.report_attempts_to(waiter.rank);
         }
     }
 
@@ -286,7 +286,7 @@ impl LockCore {
 
     fn owner_of(&self, waiter: &QueuedWaiter) -> Option<Owner> {
         let queues = self.wait_queues.lock();
-        let waiter = queues.get(waiter.name.as_str()).and_then(|queue| queue.get(waiter.ticket));
+        let waiter = queues.get(waiter.name.as_str()).and_then(|queue| queue.get(waiter.rank));
         waiter.map(|waiter| waiter.acquire.owner.clone())
     }
 
@@ -303,7 +303,7 @@ impl LockCore {
         let queues = self.wait_queues.lock();
         let queue = queues.get(waiter.name.as_str());
         let is_unsure =
-            || queue.and_then(|queue| queue.get(waiter.ticket)).is_some_and(|waiter| waiter.is_unsure);
+            || queue.and_then(|queue| queue.get(waiter.rank)).is_some_and(|waiter| waiter.is_unsure);
         match queue.and_then(|queue| queue.last_result.as_ref()) {
             Some(Ok(contention)) => Ok(Acquisition::Contended(contention.clone())),
             Some(Err(_)) | None if is_unsure() => Err(RegisterError::OutcomeUnknown.into()),

@@ -25,7 +25,7 @@ use super::wire::{Batch, BatchReply, Encoded, Malformed, decode, decode_accepted
 use super::write_counts::WriteCounts;
 use super::{CallError, Node, NodeState, switches};
 use crate::counters::NodeMeter;
-use crate::runtime::inbox::{Inbox, Slot};
+use crate::runtime::inbox::{Inbox, InboxSender};
 use crate::runtime::{Moment, Runtime};
 use crate::types::ids::{MemoryId, NodeIndex};
 use crate::types::kind::KIND_ITEM;
@@ -68,20 +68,20 @@ pub struct Reply {
 }
 
 /// Where a receiver gets its replies.
-pub type ReplySlot = Slot<Reply>;
+pub type ReplySender = InboxSender<Reply>;
 
-/// One node's reply to a group of operations.
+/// One node's reply to a bundle of operations.
 #[derive(Clone, Debug)]
-pub struct GroupReply {
+pub struct BundleReply {
     /// The node.
     pub node: NodeIndex,
     /// The outcomes.
-    pub outcomes: GroupOutcomes,
+    pub outcomes: BundleOutcomes,
 }
 
-/// The outcomes of a group of operations.
+/// The outcomes of a bundle of operations.
 #[derive(Clone, Debug)]
-pub enum GroupOutcomes {
+pub enum BundleOutcomes {
     /// The node accepted all of them.
     Accepted {
         /// As in [`OperationOutcome::Answered`].
@@ -92,15 +92,15 @@ pub enum GroupOutcomes {
 }
 
 /// Accepts of small values, each for another register, under one member list. All nodes share it.
-pub struct AcceptGroup {
+pub struct AcceptBundle {
     list: Ballot,
     accepts: Vec<Encoded>,
-    /// Usually the group is a batch of its own.
+    /// Usually the bundle is a batch of its own.
     batch: OnceLock<Batch>,
 }
 
-impl AcceptGroup {
-    /// A group under the member list `list`.
+impl AcceptBundle {
+    /// A bundle under the member list `list`.
     pub fn new(list: Ballot, accepts: Vec<Encoded>) -> Self {
         Self { list, accepts, batch: OnceLock::new() }
     }
@@ -123,15 +123,15 @@ struct Queued {
 
 /// Operations with one receiver. They are always sent in the same batch.
 enum Parcel {
-    Single { operation: Encoded, round: u32, reply: ReplySlot },
-    Group { group: Arc<AcceptGroup>, reply: Slot<GroupReply> },
+    Single { operation: Encoded, round: u32, reply: ReplySender },
+    Bundle { bundle: Arc<AcceptBundle>, reply: InboxSender<BundleReply> },
 }
 
 impl Queued {
     fn operations(&self) -> &[Encoded] {
         match &self.parcel {
             Parcel::Single { operation, .. } => std::slice::from_ref(operation),
-            Parcel::Group { group, .. } => &group.accepts,
+            Parcel::Bundle { bundle, .. } => &bundle.accepts,
         }
     }
 
@@ -148,7 +148,7 @@ impl Queued {
     fn has_ended(&self) -> bool {
         match &self.parcel {
             Parcel::Single { reply, .. } => reply.is_closed(),
-            Parcel::Group { reply, .. } => reply.is_closed(),
+            Parcel::Bundle { reply, .. } => reply.is_closed(),
         }
     }
 
@@ -166,10 +166,10 @@ impl Queued {
                 // If the receiver is gone, it already had its quorum or gave up.
                 let _ = reply.put(Reply { node, round, delivery }, is_urgent);
             }
-            Parcel::Group { group, reply } => {
-                let outcomes: Vec<_> = outcomes.take(group.accepts.len()).collect();
+            Parcel::Bundle { bundle, reply } => {
+                let outcomes: Vec<_> = outcomes.take(bundle.accepts.len()).collect();
                 let is_urgent = outcomes.iter().any(OperationOutcome::is_urgent);
-                let _ = reply.put(GroupReply { node, outcomes: GroupOutcomes::Each(outcomes) }, is_urgent);
+                let _ = reply.put(BundleReply { node, outcomes: BundleOutcomes::Each(outcomes) }, is_urgent);
             }
         }
     }
@@ -194,7 +194,7 @@ impl OperationOutcome {
 /// The queue of operations for one node.
 pub struct Batcher {
     node: Arc<dyn Node>,
-    queue: Slot<Queued>,
+    queue: InboxSender<Queued>,
     shared: Arc<Shared>,
     sender: Arc<Sender>,
 }
@@ -258,7 +258,7 @@ impl Batcher {
     /// a daemon share `clocks`.
     pub fn new(node: Arc<dyn Node>, runtime: &Runtime, clocks: Arc<NodeClocks>) -> Self {
         let waiting = Inbox::with_capacity(limits::BATCH_OPERATIONS_MAX);
-        let queue = waiting.slot();
+        let queue = waiting.sender();
         let shared = Arc::new(Shared::default());
         let sender =
             Arc::new(Sender { node: node.clone(), runtime: runtime.clone(), shared: shared.clone(), clocks });
@@ -343,14 +343,14 @@ impl Batcher {
 
     /// Queues an operation that is valid under the member list `list`. Exactly one [`Reply`]
     /// follows.
-    pub fn submit(&self, list: Ballot, operation: Encoded, round: u32, reply: &ReplySlot) {
+    pub fn submit(&self, list: Ballot, operation: Encoded, round: u32, reply: &ReplySender) {
         self.enqueue(Queued { list, parcel: Parcel::Single { operation, round, reply: reply.clone() } });
     }
 
-    /// Queues a group, which is sent in one batch. Exactly one [`GroupReply`] follows. Unlike
+    /// Queues a bundle, which is sent in one batch. Exactly one [`BundleReply`] follows. Unlike
     /// [`Batcher::submit`], this also stores more on full nodes.
-    pub fn submit_group(&self, group: Arc<AcceptGroup>, reply: &Slot<GroupReply>) {
-        self.enqueue(Queued { list: group.list, parcel: Parcel::Group { group, reply: reply.clone() } });
+    pub fn submit_bundle(&self, bundle: Arc<AcceptBundle>, reply: &InboxSender<BundleReply>) {
+        self.enqueue(Queued { list: bundle.list, parcel: Parcel::Bundle { bundle, reply: reply.clone() } });
     }
 
     fn enqueue(&self, item: Queued) {
@@ -381,7 +381,7 @@ impl Drop for Batcher {
 impl Batcher {
     /// Sends a plain read, which does not wait in the queue. Exactly one [`Reply`] follows, with
     /// [`Answer::Records`] if the gate is open.
-    pub fn read_plain(&self, list: Ballot, question: PlainRead, round: u32, reply: &ReplySlot) {
+    pub fn read_plain(&self, list: Ballot, question: PlainRead, round: u32, reply: &ReplySender) {
         let (sender, reply) = (self.sender.clone(), reply.clone());
         let in_flight = self.shared.plain_reads.fetch_add(1, Ordering::Relaxed);
         let reading = async move {
@@ -492,7 +492,7 @@ impl Sender {
         meter.operations.observe(count);
         let sent = self.runtime.clock.now();
         let encoded = match &batch[..] {
-            [Queued { parcel: Parcel::Group { group, .. }, .. }] => group.batch(),
+            [Queued { parcel: Parcel::Bundle { bundle, .. }, .. }] => bundle.batch(),
             batch => {
                 let operations: Vec<&Encoded> = batch.iter().flat_map(Queued::operations).collect();
                 encode(batch[0].list, operations.into_iter())
@@ -500,10 +500,10 @@ impl Sender {
         };
         let encoded = encoded.expecting(self.shared.counts.lock().all());
         let reply = self.node.call(encoded).await;
-        if let [Queued { parcel: Parcel::Group { group, reply: receiver }, .. }] = &batch[..]
+        if let [Queued { parcel: Parcel::Bundle { bundle, reply: receiver }, .. }] = &batch[..]
             && let Some(done) = reply.as_ref().ok().and_then(|reply| decode_accepted(reply, count))
         {
-            return self.finish_accepted(group, receiver, done, sent);
+            return self.finish_accepted(bundle, receiver, done, sent);
         }
         let mut outcomes = self.deliveries(reply.map(|reply| decode(&reply)), count, sent).into_iter();
         for item in batch {
@@ -522,11 +522,11 @@ impl Sender {
         }
     }
 
-    /// The node has accepted a whole group, as usual.
+    /// The node has accepted a whole bundle, as usual.
     fn finish_accepted(
         &self,
-        group: &AcceptGroup,
-        receiver: &Slot<GroupReply>,
+        bundle: &AcceptBundle,
+        receiver: &InboxSender<BundleReply>,
         done: BatchReply,
         sent: Moment,
     ) {
@@ -536,15 +536,15 @@ impl Sender {
         let meter = &self.shared.meter;
         let round_trip = self.runtime.clock.now().since(sent);
         meter.batches.observe_duration(round_trip);
-        meter.answered.add(group.accepts.len() as u64);
+        meter.answered.add(bundle.accepts.len() as u64);
         self.note(memory, now_us, writes, round_trip);
         self.update_storage(&[], is_full, None);
         let refused = &mut self.shared.misses.lock().refused;
         if !refused.is_empty() {
-            group.accepts.iter().filter_map(Encoded::accepts).for_each(|key| _ = refused.remove(key));
+            bundle.accepts.iter().filter_map(Encoded::accepts).for_each(|key| _ = refused.remove(key));
         }
         // If the receiver is gone, it already had its quorum.
-        let reply = GroupReply { node: self.node.index(), outcomes: GroupOutcomes::Accepted { memory } };
+        let reply = BundleReply { node: self.node.index(), outcomes: BundleOutcomes::Accepted { memory } };
         let _ = receiver.put(reply, false);
     }
 
@@ -843,7 +843,7 @@ mod tests {
     /// A node and a clock that the test controls.
     #[derive(Default)]
     struct Stage {
-        calls: Mutex<Vec<oneshot::Sender<Result<Bytes, CallError>>>>,
+        calls: Mutex<Vec<oneshot::InboxSender<Result<Bytes, CallError>>>>,
         millis: AtomicUsize,
         moved: Event,
         tasks: Mutex<Vec<BoxFuture<'static, ()>>>,
@@ -943,7 +943,7 @@ mod tests {
         /// Submits operations and returns the number of calls in flight.
         fn comes(&mut self, operations: usize) -> usize {
             for _ in 0..operations {
-                self.batcher.submit(Ballot::ZERO, Encoded::of_size(1), 0, &self.replies.slot());
+                self.batcher.submit(Ballot::ZERO, Encoded::of_size(1), 0, &self.replies.sender());
             }
             self.pool.run_until_stalled();
             self.in_flight()
@@ -1038,7 +1038,7 @@ mod tests {
 
     fn single(list: u64, operation: Encoded, round: u32) -> Queued {
         let list = Ballot { token: Token::new(list).unwrap(), proposer: ProposerId(1) };
-        let reply = Inbox::with_capacity(0).slot();
+        let reply = Inbox::with_capacity(0).sender();
         Queued { list, parcel: Parcel::Single { operation, round, reply } }
     }
 
@@ -1129,7 +1129,7 @@ mod tests {
         let mut waiting = outbox([read(0), alone(1), read(2), alone(3), read(4)]);
         let round_of = |item: &Queued| match item.parcel {
             Parcel::Single { round, .. } => round,
-            Parcel::Group { .. } => unreachable!("none was added"),
+            Parcel::Bundle { .. } => unreachable!("none was added"),
         };
         let rounds: Vec<_> = waiting.take_batch().iter().map(round_of).collect();
         assert_eq!(rounds, [0, 2, 4, 1, 3]);

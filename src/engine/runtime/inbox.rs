@@ -17,7 +17,7 @@ pub struct Inbox<T>(Arc<Shared<T>>);
 
 /// The sending end. Cheap to clone.
 #[derive(Debug)]
-pub struct Slot<T>(Arc<Shared<T>>);
+pub struct InboxSender<T>(Arc<Shared<T>>);
 
 #[derive(Debug)]
 struct Shared<T>(Mutex<Contents<T>>);
@@ -55,8 +55,8 @@ impl<T> Inbox<T> {
     }
 
     /// Creates a sending end.
-    pub fn slot(&self) -> Slot<T> {
-        Slot(self.0.clone())
+    pub fn sender(&self) -> InboxSender<T> {
+        InboxSender(self.0.clone())
     }
 
     /// Removes the first item, if there is one.
@@ -96,13 +96,13 @@ impl<T> Drop for Inbox<T> {
     }
 }
 
-impl<T> Clone for Slot<T> {
+impl<T> Clone for InboxSender<T> {
     fn clone(&self) -> Self {
         Self(self.0.clone())
     }
 }
 
-impl<T> Slot<T> {
+impl<T> InboxSender<T> {
     /// Adds an item. An urgent one wakes the receiver at once.
     ///
     /// # Errors
@@ -157,39 +157,39 @@ mod tests {
         let mut context = Context::from_waker(&waker);
         let woken = || wakes.0.swap(0, Ordering::Relaxed);
         let inbox = Inbox::with_capacity(1);
-        let slot = inbox.slot();
+        let sender = inbox.sender();
         let mut next = |enough| inbox.next(enough).poll_unpin(&mut context);
         assert_eq!(next(2), Poll::Pending);
-        assert_eq!((slot.put(1, false), woken()), (Ok(()), 0));
-        assert_eq!((slot.clone().put(2, false), woken()), (Ok(()), 1));
-        assert_eq!((slot.put(3, false), woken()), (Ok(()), 0), "it is awake already");
+        assert_eq!((sender.put(1, false), woken()), (Ok(()), 0));
+        assert_eq!((sender.clone().put(2, false), woken()), (Ok(()), 1));
+        assert_eq!((sender.put(3, false), woken()), (Ok(()), 0), "it is awake already");
         assert_eq!(
             [next(2), next(2), next(2), next(2)].map(|next| next.is_pending()),
             [false, false, false, true]
         );
-        assert_eq!((slot.put(4, true), woken()), (Ok(()), 1));
+        assert_eq!((sender.put(4, true), woken()), (Ok(()), 1));
         assert_eq!((next(1), next(9)), (Poll::Ready(Some(4)), Poll::Pending));
-        slot.put(5, false).unwrap();
-        slot.close();
+        sender.put(5, false).unwrap();
+        sender.close();
         assert_eq!(woken(), 1);
-        assert_eq!(slot.put(6, true), Err(6));
+        assert_eq!(sender.put(6, true), Err(6));
         assert_eq!((next(9), next(9)), (Poll::Ready(Some(5)), Poll::Ready(None)));
     }
 
     #[test]
     fn items_are_taken_in_order_until_closed() {
         let inbox = Inbox::with_capacity(0);
-        let slot = inbox.slot();
+        let sender = inbox.sender();
         let mut taken = VecDeque::from([1]);
-        slot.put(2, false).unwrap();
-        slot.put(3, false).unwrap();
+        sender.put(2, false).unwrap();
+        sender.put(3, false).unwrap();
         assert!(inbox.take_all(&mut taken));
         assert_eq!(taken, [1, 2, 3]);
-        slot.close();
+        sender.close();
         assert!(!inbox.take_all(&mut taken));
         let inbox = Inbox::with_capacity(0);
-        let slot = inbox.slot();
+        let sender = inbox.sender();
         drop(inbox);
-        assert_eq!(slot.put(1, false), Err(1));
+        assert_eq!(sender.put(1, false), Err(1));
     }
 }

@@ -169,7 +169,7 @@ mutants! {
     WarmTwice = "warm-twice",
     /// A change can be withdrawn after its accept was sent. The client then hears "not applied"
     /// although the change was applied. Section: The retry rule.
-    GroupThaws = "group-thaws",
+    ChangesetThaws = "changeset-thaws",
     /// A lost message counts as a refusal. The client then hears "not applied" although the change
     /// was applied. Section: The retry rule.
     LostIsRefused = "lost-is-refused",

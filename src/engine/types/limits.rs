@@ -228,7 +228,7 @@ pub const BATCH_READ_SMALL_BYTES: usize = BATCH_READ_BYTES_MAX / BATCH_OPERATION
 /// record is larger. Locks use the same connection, so they wait for no more than this.
 pub const BATCH_READ_BYTES_MAX: usize = BATCH_BYTES_MAX;
 /// Number of changes of one register that one round applies together.
-pub const GROUP_MAX: usize = 128;
+pub const CHANGESET_MAX: usize = 128;
 /// Number of changes that may wait for one register in one daemon.
 pub const CHANGES_QUEUED_MAX: usize = 16_384;
 /// Number of earlier vids that a value remembers; the retry rule (protocol, "The retry rule") needs

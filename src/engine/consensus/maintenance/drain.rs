@@ -34,7 +34,7 @@ const WRITES_AT_ONCE: usize = 32;
 #[derive(Default)]
 pub(super) struct Drains {
     running: Weak<Drain>,
-    /// Another daemon's plan, and when that daemon last seemed to run.
+    /// Another daemon's resize, and when that daemon last seemed to run.
     watched: Option<(Resize, Moment)>,
 }
 
@@ -122,7 +122,7 @@ impl Drain {
                 async move { cluster.page_of_keys(&view, node, cursor).await }
             })
         };
-        // From its first answer on, a source has the plan. So it takes no rounds under earlier lists, and
+        // From its first answer on, a source has the resize. So it takes no rounds under earlier lists, and
         // forgets nothing.
         let mut floor = Ballot::ZERO;
         for (node, _) in &self.sources {
@@ -185,7 +185,7 @@ impl Drain {
         Some((0..answered).map(|at| counted.iter().map(|summaries| summaries[at]).collect()).collect())
     }
 
-    /// Tries a step under the current list, as long as that has the plan and the sources.
+    /// Tries a step under the current list, as long as that has the resize and the sources.
     async fn retry<T, F: Future<Output = Option<T>>>(&self, step: impl Fn(Arc<View>) -> F) -> Option<T> {
         let runtime = &self.cluster.runtime;
         let deadline = runtime.clock.now() + PATIENCE;

@@ -1,4 +1,4 @@
-//! Begins a resize: checks the operator's request, and writes the plan into the member list. The daemons
+//! Begins a resize: checks the operator's request, and writes it into the member list. The daemons
 //! then carry it out by themselves.
 
 use std::time::Duration;
@@ -84,7 +84,7 @@ pub enum ResizeError {
     Register(#[from] RegisterError),
 }
 
-/// Plans to add a server, to remove one, or both. Returns when this daemon uses a list with the plan.
+/// Begins to add a server, to remove one, or both. Returns when this daemon uses a list with the resize.
 ///
 /// # Errors
 /// A [`ResizeError`].
@@ -115,8 +115,8 @@ pub async fn begin(
             RegisterError::LevelTooLow { level: view.list.level.number, needed: Level::RESIZING }.into()
         );
     }
-    let planned = request.plan(&view.list)?;
-    if let Some(resize) = planned.servers.resize.filter(|resize| resize.mark == request.mark) {
+    let next = request.apply(&view.list)?;
+    if let Some(resize) = next.servers.resize.filter(|resize| resize.mark == request.mark) {
         check_remaining(cluster, &view, resize)?;
         check_configured(cluster, &view).await?;
         if let Some(location) = &request.add {
@@ -124,8 +124,8 @@ pub async fn begin(
             checked.map_err(|problem| ResizeError::Unfit { location: location.clone(), problem })?;
         }
     }
-    let outdated = outdated_daemons(cluster, &view, planned).await;
-    let writing = std::pin::pin!(write_plan(cluster, &request));
+    let outdated = outdated_daemons(cluster, &view, next).await;
+    let writing = std::pin::pin!(write_resize(cluster, &request));
     match future::select(writing, cluster.runtime.clock.sleep_until(deadline)).await {
         Either::Left((added, _)) => Ok(ResizeStart {
             added: added?,
@@ -136,12 +136,12 @@ pub async fn begin(
     }
 }
 
-/// Changes the list until this daemon reads it with the plan. Returns the index of the new server.
-async fn write_plan(cluster: &Cluster, request: &ResizeRequest) -> Result<Option<NodeIndex>, ResizeError> {
+/// Changes the list until this daemon reads it with the resize. Returns the index of the new server.
+async fn write_resize(cluster: &Cluster, request: &ResizeRequest) -> Result<Option<NodeIndex>, ResizeError> {
     loop {
         let view = cluster.views.current().ok_or(RegisterError::OutcomeUnknown)?;
-        match request.plan(&view.list) {
-            Ok(planned) if planned == view.list => return Ok(request.index_of(&request.add, &planned)),
+        match request.apply(&view.list) {
+            Ok(next) if next == view.list => return Ok(request.index_of(&request.add, &next)),
             Ok(_) => {}
             Err(ResizeRefusal::NoSuchNode(_)) if request.add.is_none() => return Ok(None),
             // Another request came in between. It may also have canceled this one.
@@ -149,7 +149,7 @@ async fn write_plan(cluster: &Cluster, request: &ResizeRequest) -> Result<Option
         }
         // An earlier attempt may have been agreed on and canceled, so each has a mark of its own.
         let attempt = ResizeRequest { mark: rounds::fresh_memory(cluster).0, ..request.clone() };
-        rounds::change(cluster, Some(MemberChange::Plan(attempt))).await;
+        rounds::change(cluster, Some(MemberChange::Resize(attempt))).await;
         cluster.views.request_refresh();
         cluster.runtime.sleep(RETRY).await;
     }
@@ -186,9 +186,9 @@ async fn check_configured(cluster: &Cluster, view: &View) -> Result<(), ResizeEr
     Ok(())
 }
 
-/// Describes the running daemons whose configuration does not fit the servers that a plan leaves.
-async fn outdated_daemons(cluster: &Cluster, view: &View, planned: MemberList) -> Vec<String> {
-    let mut servers = planned.servers;
+/// Describes the running daemons whose configuration does not fit the servers that a resize leaves.
+async fn outdated_daemons(cluster: &Cluster, view: &View, next: MemberList) -> Vec<String> {
+    let mut servers = next.servers;
     if let Some(node) = servers.removing() {
         servers.locations[usize::from(node.0)] = None;
     }

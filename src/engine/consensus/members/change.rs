@@ -40,16 +40,16 @@ pub enum MemberChange {
         /// The entry that the change was meant for.
         was: Member,
     },
-    /// Plans to add or remove a node, or cancels such a plan.
-    Plan(ResizeRequest),
-    /// Gives the drain of a plan to another daemon.
+    /// Begins to add or remove a node, or cancels that.
+    Resize(ResizeRequest),
+    /// Gives the drain of a resize to another daemon.
     TakeOver {
-        /// The plan that the change was meant for.
+        /// The resize that the change was meant for.
         was: Resize,
         /// The daemon that runs the drain from now on.
         daemon: ProposerId,
     },
-    /// Removes a node: the drain for this plan is complete.
+    /// Removes a node: the drain for this resize is complete.
     Remove(Resize),
     /// Confirms a recovery: q nodes have all the data that was kept.
     ConfirmRecovery {
@@ -84,7 +84,7 @@ impl std::fmt::Display for MemberChange {
             MemberChange::Rejoin { node, .. } => write!(f, "node {node} must rejoin"),
             MemberChange::Promote { node, .. } => write!(f, "node {node} is a member"),
             MemberChange::PutOut { node, .. } => write!(f, "node {node} is out"),
-            MemberChange::Plan(_) => f.write_str("a resize was planned or canceled"),
+            MemberChange::Resize(_) => f.write_str("a resize was planned or canceled"),
             MemberChange::TakeOver { daemon, .. } => {
                 write!(f, "daemon {daemon} goes on with the removal of a node")
             }
@@ -134,8 +134,8 @@ impl MemberChange {
                     entry.state = MemberState::Out;
                 }
             }
-            MemberChange::Plan(_) if list.founding => return None,
-            MemberChange::Plan(request) => list = request.plan(old).ok()?,
+            MemberChange::Resize(_) if list.founding => return None,
+            MemberChange::Resize(request) => list = request.apply(old).ok()?,
             MemberChange::TakeOver { was, daemon } => {
                 list.servers.resize.as_mut().filter(|resize| *resize == was)?.daemon = *daemon;
             }

@@ -130,7 +130,7 @@ impl Servers {
     }
 }
 
-/// The plan to add a node, to remove one, or both in this order.
+/// A resize under way: it adds a node, removes one, or both in this order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Resize {
     /// Not one of the N nodes until it has joined.
@@ -139,7 +139,7 @@ pub struct Resize {
     pub removing: Option<NodeIndex>,
     /// The daemon that runs the drain.
     pub daemon: ProposerId,
-    /// Random, so that a drain completes the plan that it began under, and no later one.
+    /// Random, so that a drain completes the resize that it began under, and no later one.
     pub mark: u64,
 }
 

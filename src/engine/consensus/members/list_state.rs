@@ -2,7 +2,7 @@
 //!
 //! The list decides whose answers count, also for its own register: the value with the highest
 //! ballot says which nodes those are. That is safe because only one entry changes at a time, and N
-//! only by one, after a plan for that was committed.
+//! only by one, after a resize was committed.
 //! So any q nodes that count under one list share a node with any q that count
 //! under the next.
 

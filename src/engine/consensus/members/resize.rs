@@ -1,7 +1,7 @@
-//! [`ResizeRequest`]: turns an operator's request into the plan in the member list. Pure.
+//! [`ResizeRequest`]: turns an operator's request into the resize in the member list. Pure.
 //!
-//! A plan leaves the N nodes as they are. They change when a join or a drain ends, and those begin only
-//! under a committed plan. "Growing and shrinking" in `docs/internals/protocol.md` has the reasons.
+//! A resize leaves the N nodes as they are. They change when a join or a drain ends, and those begin only
+//! under a committed resize. "Growing and shrinking" in `docs/internals/protocol.md` has the reasons.
 
 use super::{Member, MemberList, MemberState, Resize, switches};
 use crate::types::ids::{MemoryId, NodeIndex, ProposerId};
@@ -46,27 +46,27 @@ pub enum ResizeRefusal {
 }
 
 impl ResizeRequest {
-    /// The list with the plan. It is the old one if the request is fulfilled or under way. The opposite of
-    /// the plan that is under way cancels it.
+    /// The list with the resize. It is the old one if the request is fulfilled or under way. The opposite of
+    /// the resize that is under way cancels it.
     ///
     /// # Errors
     /// A [`ResizeRefusal`].
-    pub fn plan(&self, old: &MemberList) -> Result<MemberList, ResizeRefusal> {
+    pub fn apply(&self, old: &MemberList) -> Result<MemberList, ResizeRefusal> {
         let mut list = old.clone();
         if list.servers.are_configured() {
             list.servers.locations = self.configured.iter().cloned().map(Some).collect();
         }
         let (known, removing) = (self.index_of(&self.add, old), self.index_of(&self.remove, old));
-        let planned = (list.servers.adding(), list.servers.removing());
+        let under_way = (list.servers.adding(), list.servers.removing());
         match (&self.add, &self.remove) {
-            (Some(_), None) if known.is_some() && known == planned.1 => list.cancel_resize(),
-            (None, Some(_)) if removing.is_some() && removing == planned.0 => list.cancel_resize(),
-            (Some(_), _) if known.is_some() && (removing.is_none() || removing == planned.1) => {
+            (Some(_), None) if known.is_some() && known == under_way.1 => list.cancel_resize(),
+            (None, Some(_)) if removing.is_some() && removing == under_way.0 => list.cancel_resize(),
+            (Some(_), _) if known.is_some() && (removing.is_none() || removing == under_way.1) => {
                 return Ok(old.clone());
             }
             (Some(add), _) if known.is_some() => return Err(ResizeRefusal::KnownNode(add.clone())),
             (_, Some(remove)) if removing.is_none() => return Err(ResizeRefusal::NoSuchNode(remove.clone())),
-            (None, _) if removing == planned.1 => return Ok(old.clone()),
+            (None, _) if removing == under_way.1 => return Ok(old.clone()),
             _ => self.begin(&mut list, removing)?,
         }
         Ok(list)
@@ -119,36 +119,36 @@ mod tests {
     use super::super::list::testing::list;
     use super::*;
 
-    fn plan(old: &MemberList, add: &str, remove: &str) -> Result<MemberList, ResizeRefusal> {
+    fn apply(old: &MemberList, add: &str, remove: &str) -> Result<MemberList, ResizeRefusal> {
         let [add, remove] = [add, remove].map(|text| (!text.is_empty()).then(|| text.to_owned()));
         let configured = ('a'..).take(old.entries.len()).map(String::from).collect();
-        ResizeRequest { add, remove, configured, daemon: ProposerId(1), mark: 7 }.plan(old)
+        ResizeRequest { add, remove, configured, daemon: ProposerId(1), mark: 7 }.apply(old)
     }
 
     #[test]
-    fn plans_keep_the_size_and_can_be_repeated_or_canceled() {
+    fn requests_keep_the_size_and_can_be_repeated_or_canceled() {
         for ((add, remove), cancel) in
             [(("x", ""), ("", "x")), (("", "a"), ("a", "")), (("x", "a"), ("", "x"))]
         {
-            let planned = plan(&list(), add, remove).unwrap();
-            assert!(planned.servers.resize.is_some() && planned.size() == list().size());
-            assert_eq!(plan(&planned, add, remove).as_ref(), Ok(&planned));
-            let canceled = plan(&planned, cancel.0, cancel.1).unwrap();
+            let next = apply(&list(), add, remove).unwrap();
+            assert!(next.servers.resize.is_some() && next.size() == list().size());
+            assert_eq!(apply(&next, add, remove).as_ref(), Ok(&next));
+            let canceled = apply(&next, cancel.0, cancel.1).unwrap();
             assert_eq!((canceled.servers.resize, canceled.nodes().count()), (None, 3));
         }
-        assert_eq!(plan(&list(), "a", ""), Ok(list()));
+        assert_eq!(apply(&list(), "a", ""), Ok(list()));
     }
 
     #[test]
     fn impossible_requests_are_refused() {
         let of_size = |nodes| MemberList { entries: vec![list().entries[0]; nodes], ..list() };
-        let (adding, removing) = (plan(&list(), "x", "").unwrap(), plan(&list(), "", "a").unwrap());
-        assert_eq!(plan(&adding, "", "b"), Err(ResizeRefusal::StillAdding("x".into())));
-        assert_eq!(plan(&removing, "x", ""), Err(ResizeRefusal::StillRemoving("a".into())));
-        assert_eq!(plan(&list(), "x", "y"), Err(ResizeRefusal::NoSuchNode("y".into())));
-        assert_eq!(plan(&list(), "a", "b"), Err(ResizeRefusal::KnownNode("a".into())));
-        assert_eq!(plan(&of_size(1), "", "a"), Err(ResizeRefusal::LastNode));
-        assert_eq!(plan(&of_size(7), "x", ""), Err(ResizeRefusal::TooMany));
-        assert_eq!(plan(&of_size(7), "x", "a").unwrap().servers.adding(), Some(NodeIndex(7)));
+        let (adding, removing) = (apply(&list(), "x", "").unwrap(), apply(&list(), "", "a").unwrap());
+        assert_eq!(apply(&adding, "", "b"), Err(ResizeRefusal::StillAdding("x".into())));
+        assert_eq!(apply(&removing, "x", ""), Err(ResizeRefusal::StillRemoving("a".into())));
+        assert_eq!(apply(&list(), "x", "y"), Err(ResizeRefusal::NoSuchNode("y".into())));
+        assert_eq!(apply(&list(), "a", "b"), Err(ResizeRefusal::KnownNode("a".into())));
+        assert_eq!(apply(&of_size(1), "", "a"), Err(ResizeRefusal::LastNode));
+        assert_eq!(apply(&of_size(7), "x", ""), Err(ResizeRefusal::TooMany));
+        assert_eq!(apply(&of_size(7), "x", "a").unwrap().servers.adding(), Some(NodeIndex(7)));
     }
 }

@@ -1,11 +1,11 @@
 //! Starts the rounds of registers, and sends those together that begin with an accept.
 //!
 //! That is the warm path: the daemon has the promises already, so a round is one accept on each node.
-//! One task sends the accepts of many registers as one group and takes the answers for all of them. It
+//! One task sends the accepts of many registers as one bundle and takes the answers for all of them. It
 //! only counts answers. A round that needs anything else, such as another ballot after a conflict,
 //! goes on in a task of its own ([`crate::consensus::driver`]).
 //!
-//! While a group is under way, changes collect for the next one. If the nodes are far away, groups
+//! While a bundle is under way, changes collect for the next one. If the nodes are far away, bundles
 //! overlap, as batches do ([`crate::node::batch`]).
 
 use std::sync::Arc;
@@ -20,22 +20,22 @@ use crate::consensus::cluster::{Cluster, ROUND_TIMEOUT};
 use crate::consensus::driver::{Judged, Resume, judge};
 use crate::consensus::machine::{Action, FreeMemory, Machine, NodeReply};
 use crate::consensus::members::{MemberState, View};
-use crate::node::batch::{AcceptGroup, GroupOutcomes, GroupReply, OperationOutcome};
+use crate::node::batch::{AcceptBundle, BundleOutcomes, BundleReply, OperationOutcome};
 use crate::node::operation::{Answer, Operation};
 use crate::node::wire::Encoded;
-use crate::runtime::inbox::{Inbox, Slot};
+use crate::runtime::inbox::{Inbox, InboxSender};
 use crate::runtime::{self, Moment};
 use crate::types::ids::NodeIndex;
 use crate::types::limits;
 use crate::types::quorum::ClusterSize;
 
 /// Rounds whose accepts are under way together.
-struct Group<K: Kind> {
+struct Bundle<K: Kind> {
     view: Arc<View>,
     size: ClusterSize,
-    accepts: Arc<AcceptGroup>,
+    accepts: Arc<AcceptBundle>,
     /// In the order of the accepts; `None` if the round has ended or runs apart.
-    rounds: Vec<Option<GroupedRound<K>>>,
+    rounds: Vec<Option<BundledRound<K>>>,
     /// The number of other rounds.
     open: usize,
     /// The nodes that have not answered.
@@ -54,7 +54,7 @@ impl<K: Kind> Drop for PanicGuard<'_, K> {
     }
 }
 
-struct GroupedRound<K: Kind> {
+struct BundledRound<K: Kind> {
     round: Box<Round<K>>,
     /// When to wake its machine, unless a reply comes before.
     wake_at: Option<Moment>,
@@ -81,8 +81,8 @@ impl<K: Kind> RoundRunner<K> {
         }
     }
 
-    /// Begins rounds until no register waits. If a group takes long, another task serves the registers
-    /// that come meanwhile, and this one ends with its group.
+    /// Begins rounds until no register waits. If a bundle takes long, another task serves the registers
+    /// that come meanwhile, and this one ends with its bundle.
     async fn serve(self: Arc<Self>) {
         let clock = &*self.cluster.runtime.clock;
         let _guard = PanicGuard(&self);
@@ -93,9 +93,9 @@ impl<K: Kind> RoundRunner<K> {
             if names.is_empty() {
                 return;
             }
-            let Some(group) = self.begin_group(&names) else { continue };
+            let Some(bundle) = self.begin_bundle(&names) else { continue };
             let overlap = clock.sleep_until(clock.now() + limits::BATCHES_OVERLAP_AFTER);
-            let running = std::pin::pin!(self.run_group(group));
+            let running = std::pin::pin!(self.run_bundle(bundle));
             if let Either::Right(((), running)) = future::select(running, overlap).await {
                 self.starts.lock().is_served = false;
                 self.start([]);
@@ -113,7 +113,7 @@ impl<K: Kind> RoundRunner<K> {
 
     /// Begins the next round of each register. Returns those that can travel together, and starts a task
     /// for each of the others.
-    fn begin_group(self: &Arc<Self>, names: &[Arc<str>]) -> Option<Group<K>> {
+    fn begin_bundle(self: &Arc<Self>, names: &[Arc<str>]) -> Option<Bundle<K>> {
         let view = self.cluster.views.current();
         let size = view.as_ref().map_or_else(|| self.cluster.size(), |view| view.list.size());
         let (mut rounds, mut accepts) = (Vec::with_capacity(names.len()), Vec::with_capacity(names.len()));
@@ -123,15 +123,15 @@ impl<K: Kind> RoundRunner<K> {
                 Some(accept) => {
                     round.proposer.on_send(size);
                     accepts.push(accept);
-                    rounds.push(Some(GroupedRound { round, wake_at: None, gated: 0 }));
+                    rounds.push(Some(BundledRound { round, wake_at: None, gated: 0 }));
                 }
                 None => self.finish_apart(round, Resume::Action(action)),
             }
         }
         let (open, silent) = (rounds.len(), size.indexes().collect());
         view.filter(|_| open > 0).map(|view| {
-            let accepts = Arc::new(AcceptGroup::new(view.vid, accepts));
-            Group { view, size, accepts, rounds, open, silent }
+            let accepts = Arc::new(AcceptBundle::new(view.vid, accepts));
+            Bundle { view, size, accepts, rounds, open, silent }
         })
     }
 
@@ -165,25 +165,25 @@ impl<K: Kind> RoundRunner<K> {
         self.cluster.runtime.spawner.spawn(task.boxed());
     }
 
-    /// Sends the accepts of a group, and takes the answers until each round has ended or runs apart.
-    async fn run_group(self: &Arc<Self>, mut group: Group<K>) {
+    /// Sends the accepts of a bundle, and takes the answers until each round has ended or runs apart.
+    async fn run_bundle(self: &Arc<Self>, mut bundle: Bundle<K>) {
         let (cluster, clock) = (&*self.cluster, &*self.cluster.runtime.clock);
-        let replies = Inbox::with_capacity(group.size.nodes());
-        group.send(cluster, &replies.slot());
+        let replies = Inbox::with_capacity(bundle.size.nodes());
+        bundle.send(cluster, &replies.sender());
         let times_out_at = clock.now() + ROUND_TIMEOUT;
         let mut timer = (times_out_at, clock.sleep_until(times_out_at));
         // The other nodes' answers are not needed if these agree.
-        let spare = group.size.nodes() - group.size.quorum();
-        while group.open > 0 {
-            let needed = group.silent.len().saturating_sub(spare).max(1);
+        let spare = bundle.size.nodes() - bundle.size.quorum();
+        while bundle.open > 0 {
+            let needed = bundle.silent.len().saturating_sub(spare).max(1);
             match future::select(replies.next(needed), &mut timer.1).await {
                 Either::Left((reply, _)) => {
-                    self.on_reply(&mut group, reply.expect("this task holds the inbox"))
+                    self.on_reply(&mut bundle, reply.expect("this task holds the inbox"))
                 }
-                Either::Right(_) if clock.now() >= times_out_at => return self.on_timeout(group),
-                Either::Right(_) => self.on_wake(&mut group),
+                Either::Right(_) if clock.now() >= times_out_at => return self.on_timeout(bundle),
+                Either::Right(_) => self.on_wake(&mut bundle),
             }
-            let wake_at = group.rounds.iter().flatten().filter_map(|grouped| grouped.wake_at).min();
+            let wake_at = bundle.rounds.iter().flatten().filter_map(|bundled| bundled.wake_at).min();
             let next = wake_at.map_or(times_out_at, |wake_at| wake_at.min(times_out_at));
             if next != timer.0 {
                 timer = (next, clock.sleep_until(next));
@@ -191,65 +191,65 @@ impl<K: Kind> RoundRunner<K> {
         }
     }
 
-    fn on_reply(self: &Arc<Self>, group: &mut Group<K>, reply: GroupReply) {
-        let GroupReply { node, outcomes } = reply;
-        group.silent.retain(|silent| *silent != node);
+    fn on_reply(self: &Arc<Self>, bundle: &mut Bundle<K>, reply: BundleReply) {
+        let BundleReply { node, outcomes } = reply;
+        bundle.silent.retain(|silent| *silent != node);
         let outcomes = match outcomes {
-            GroupOutcomes::Accepted { memory } if group.view.counts(node, memory) => {
-                return self.on_accepted(group, node);
+            BundleOutcomes::Accepted { memory } if bundle.view.counts(node, memory) => {
+                return self.on_accepted(bundle, node);
             }
-            GroupOutcomes::Accepted { memory } => {
-                vec![OperationOutcome::Answered { memory, answer: Answer::Accepted }; group.rounds.len()]
+            BundleOutcomes::Accepted { memory } => {
+                vec![OperationOutcome::Answered { memory, answer: Answer::Accepted }; bundle.rounds.len()]
             }
-            GroupOutcomes::Each(outcomes) => outcomes,
+            BundleOutcomes::Each(outcomes) => outcomes,
         };
         self.cluster.with_context(|context| {
             for (at, outcome) in outcomes.into_iter().enumerate() {
-                let Some(grouped) = &mut group.rounds[at] else { continue };
-                let action = match judge(&self.cluster, Some(&group.view), node, outcome) {
+                let Some(bundled) = &mut bundle.rounds[at] else { continue };
+                let action = match judge(&self.cluster, Some(&bundle.view), node, outcome) {
                     Judged::Gated => {
                         self.cluster.views.request_refresh();
-                        grouped.gated += 1;
+                        bundled.gated += 1;
                         Action::Wait(None)
                     }
-                    Judged::Reply(reply) => grouped.round.proposer.on_reply(node, reply, context),
+                    Judged::Reply(reply) => bundled.round.proposer.on_reply(node, reply, context),
                 };
-                self.advance(group, at, action);
+                self.advance(bundle, at, action);
             }
         });
     }
 
-    /// A node has accepted the whole group.
-    fn on_accepted(self: &Arc<Self>, group: &mut Group<K>, node: NodeIndex) {
+    /// A node has accepted the whole bundle.
+    fn on_accepted(self: &Arc<Self>, bundle: &mut Bundle<K>, node: NodeIndex) {
         self.cluster.with_context(|context| {
-            for at in 0..group.rounds.len() {
-                let Some(grouped) = &mut group.rounds[at] else { continue };
+            for at in 0..bundle.rounds.len() {
+                let Some(bundled) = &mut bundle.rounds[at] else { continue };
                 let accepted = NodeReply::Answer(Answer::Accepted);
-                let action = grouped.round.proposer.on_reply(node, accepted, context);
-                self.advance(group, at, action);
+                let action = bundled.round.proposer.on_reply(node, accepted, context);
+                self.advance(bundle, at, action);
             }
         });
     }
 
     /// Wakes the machines that asked for it.
-    fn on_wake(self: &Arc<Self>, group: &mut Group<K>) {
+    fn on_wake(self: &Arc<Self>, bundle: &mut Bundle<K>) {
         let now = self.now();
-        for at in 0..group.rounds.len() {
-            let Some(grouped) = &mut group.rounds[at] else { continue };
-            if grouped.wake_at.take_if(|wake_at| *wake_at <= now).is_some() {
-                let proposer = &mut grouped.round.proposer;
+        for at in 0..bundle.rounds.len() {
+            let Some(bundled) = &mut bundle.rounds[at] else { continue };
+            if bundled.wake_at.take_if(|wake_at| *wake_at <= now).is_some() {
+                let proposer = &mut bundled.round.proposer;
                 let action = self.cluster.with_context(|context| proposer.on_wake(context));
-                self.advance(group, at, action);
+                self.advance(bundle, at, action);
             }
         }
     }
 
     /// Reports the silent nodes as lost, so that each round can decide what to do.
-    fn on_timeout(self: &Arc<Self>, group: Group<K>) {
-        for (at, grouped) in group.rounds.into_iter().enumerate() {
-            let Some(GroupedRound { mut round, gated, .. }) = grouped else { continue };
+    fn on_timeout(self: &Arc<Self>, bundle: Bundle<K>) {
+        for (at, bundled) in bundle.rounds.into_iter().enumerate() {
+            let Some(BundledRound { mut round, gated, .. }) = bundled else { continue };
             let mut action = Action::Wait(None);
-            for node in &group.silent {
+            for node in &bundle.silent {
                 if let Action::Wait(_) = action {
                     let proposer = &mut round.proposer;
                     action = self
@@ -257,58 +257,58 @@ impl<K: Kind> RoundRunner<K> {
                         .with_context(|context| proposer.on_reply(*node, NodeReply::Lost, context));
                 }
             }
-            round.view = Some(group.view.clone());
+            round.view = Some(bundle.view.clone());
             let resume = match action {
-                Action::Wait(_) if gated > 0 => Resume::Resend(group.accepts.accepts()[at].clone()),
+                Action::Wait(_) if gated > 0 => Resume::Resend(bundle.accepts.accepts()[at].clone()),
                 action => Resume::Action(action),
             };
             self.finish_apart(round, resume);
         }
     }
 
-    /// Follows a machine: it waits on in its group, has finished, or needs a task of its own.
-    fn advance(self: &Arc<Self>, group: &mut Group<K>, at: usize, action: Action<RoundResult<K>>) {
-        let resume = match (action, &mut group.rounds[at]) {
-            (Action::Wait(limit), Some(grouped)) => {
+    /// Follows a machine: it waits on in its bundle, has finished, or needs a task of its own.
+    fn advance(self: &Arc<Self>, bundle: &mut Bundle<K>, at: usize, action: Action<RoundResult<K>>) {
+        let resume = match (action, &mut bundle.rounds[at]) {
+            (Action::Wait(limit), Some(bundled)) => {
                 if let Some(limit) = limit {
-                    grouped.wake_at = Some(self.now() + limit);
+                    bundled.wake_at = Some(self.now() + limit);
                 }
                 // Nodes with another member list don't matter while the others can form a quorum.
-                let spare = group.size.nodes() - group.size.quorum();
-                let may_end = grouped.gated <= spare && !group.silent.is_empty();
-                if grouped.gated == 0 || may_end {
+                let spare = bundle.size.nodes() - bundle.size.quorum();
+                let may_end = bundled.gated <= spare && !bundle.silent.is_empty();
+                if bundled.gated == 0 || may_end {
                     return;
                 }
-                Resume::Resend(group.accepts.accepts()[at].clone())
+                Resume::Resend(bundle.accepts.accepts()[at].clone())
             }
             (action, _) => Resume::Action(action),
         };
-        let Some(GroupedRound { mut round, .. }) = group.rounds[at].take() else { return };
-        group.open -= 1;
+        let Some(BundledRound { mut round, .. }) = bundle.rounds[at].take() else { return };
+        bundle.open -= 1;
         match resume {
             Resume::Action(Action::Done(result)) => {
                 let next = self.end(round, result);
                 self.start(next);
             }
             resume => {
-                round.view = Some(group.view.clone());
+                round.view = Some(bundle.view.clone());
                 self.finish_apart(round, resume);
             }
         }
     }
 }
 
-impl<K: Kind> Group<K> {
-    fn send(&self, cluster: &Cluster, replies: &Slot<GroupReply>) {
+impl<K: Kind> Bundle<K> {
+    fn send(&self, cluster: &Cluster, replies: &InboxSender<BundleReply>) {
         for node in self.size.indexes() {
             if self.view.list.entry(node).is_some_and(|entry| entry.state == MemberState::Member)
                 && let Some(batcher) = cluster.batcher(node)
             {
-                batcher.submit_group(self.accepts.clone(), replies);
+                batcher.submit_bundle(self.accepts.clone(), replies);
             } else {
                 cluster.note_skipped(&self.view, node, self.accepts.accepts());
                 let outcomes = vec![OperationOutcome::Unsent("not a member".into()); self.rounds.len()];
-                let _ = replies.put(GroupReply { node, outcomes: GroupOutcomes::Each(outcomes) }, false);
+                let _ = replies.put(BundleReply { node, outcomes: BundleOutcomes::Each(outcomes) }, false);
             }
         }
     }

@@ -8,7 +8,7 @@ use futures::channel::oneshot;
 use super::cancellation::Cancellation;
 use super::error::RegisterError;
 use super::kind::Kind;
-use super::proposer::{GroupedChange, WarmPromise};
+use super::proposer::{RoundChange, WarmPromise};
 use super::queue_claim::Promises;
 use super::write_budget::WriteReservation;
 use crate::runtime::Moment;
@@ -106,7 +106,7 @@ impl ChangeOptions {
 
 /// The daemon's side of a change that waits for its round.
 pub(super) struct QueuedChange<K: Kind> {
-    pub(super) grouped: GroupedChange<K>,
+    pub(super) queued: RoundChange<K>,
     pub(super) result: oneshot::Sender<ChangeResult<K::Answer>>,
     pub(super) deadline: Moment,
     pub(super) options: ChangeOptions,
@@ -115,13 +115,13 @@ pub(super) struct QueuedChange<K: Kind> {
 }
 
 /// The changes that one round applies together, and what it can begin with instead of a prepare.
-pub(super) struct ChangeGroup<K: Kind> {
+pub(super) struct Changeset<K: Kind> {
     pub(super) changes: Vec<QueuedChange<K>>,
     pub(super) warm: Option<Box<WarmPromise<K::Value>>>,
     pub(super) promises: Option<Promises>,
 }
 
-impl<K: Kind> ChangeGroup<K> {
+impl<K: Kind> Changeset<K> {
     /// See [`ChangeOptions::after_unknown`].
     pub(super) fn unknown_since(&self) -> Option<Ballot> {
         self.changes.iter().filter_map(|change| change.options.unknown_since).min()
@@ -148,14 +148,14 @@ impl<K: Kind> Default for ChangeQueue<K> {
 }
 
 impl<K: Kind> ChangeQueue<K> {
-    /// Takes the changes for the next round, up to [`limits::GROUP_MAX`]. `None` if no change
+    /// Takes the changes for the next round, up to [`limits::CHANGESET_MAX`]. `None` if no change
     /// waits.
-    pub(super) fn take_group(&mut self, now: Moment) -> Option<ChangeGroup<K>> {
-        self.waiting.retain(|change| !change.grouped.cancellation.is_withdrawn());
+    pub(super) fn take_changeset(&mut self, now: Moment) -> Option<Changeset<K>> {
+        self.waiting.retain(|change| !change.queued.cancellation.is_withdrawn());
         if self.waiting.is_empty() {
             return None;
         }
-        let count = self.waiting.len().min(limits::GROUP_MAX);
+        let count = self.waiting.len().min(limits::CHANGESET_MAX);
         let warm = self.warm.take().filter(|warm| {
             // Garbage collection may have removed an unlisted value, and the warm promise with it.
             // All nodes refuse an accept that relies on a removed promise. If one of them does not
@@ -165,14 +165,14 @@ impl<K: Kind> ChangeQueue<K> {
         let mut changes: Vec<_> = self.waiting.drain(..count).collect();
         let start = changes.iter_mut().find_map(|change| change.options.start.take());
         Some(match start {
-            None => ChangeGroup { changes, warm, promises: None },
+            None => Changeset { changes, warm, promises: None },
             // A warm promise is newer than the first ballot.
             Some(Start::Fresh(ballot)) => {
                 let warm = warm.or_else(|| Some(Box::new(WarmPromise::absent(ballot))));
-                ChangeGroup { changes, warm, promises: None }
+                Changeset { changes, warm, promises: None }
             }
             // The claim's promises have replaced the warm promise.
-            Some(Start::Promised(promises)) => ChangeGroup { changes, warm: None, promises: Some(promises) },
+            Some(Start::Promised(promises)) => Changeset { changes, warm: None, promises: Some(promises) },
         })
     }
 }

@@ -130,12 +130,12 @@ pub struct Attempt<'a> {
     pub ballot: Ballot,
     /// The ages of the value's stamps.
     pub ages: &'a Ages,
-    /// The position of the change in its group, from 0.
+    /// The position of the change in its changeset, from 0.
     pub place: u32,
 }
 
 impl<'a> Attempt<'a> {
-    /// An attempt for the first change of a group.
+    /// An attempt for the first change of a changeset.
     pub fn new(ballot: Ballot, ages: &'a Ages) -> Self {
         Self { ballot, ages, place: 0 }
     }
@@ -146,7 +146,7 @@ impl<'a> Attempt<'a> {
     }
 
     /// A token for this change alone, above those of all earlier changes of the register: the
-    /// ballot's own token for the first change of a group, and the ones after it for the others.
+    /// ballot's own token for the first change of a changeset, and the ones after it for the others.
     /// The proposer makes sure that no later ballot uses them.
     pub fn token(&self) -> Token {
         self.ballot.token.plus(self.place.into())

@@ -6,54 +6,54 @@ use std::time::Duration;
 use crate::runtime::Moment;
 
 /// Number of registers that can be remembered. One whose hash ends with the same bits replaces another.
-const SLOTS: usize = 1 << 16;
+const BUCKETS: usize = 1 << 16;
 /// All sizes are forgotten after this time, because other daemons may have written larger values.
 const KEPT_FOR: Duration = Duration::from_secs(60);
-/// A slot has the size, as a power of two plus one, in this many bits. The rest is from the hash.
+/// A bucket has the size, as a power of two plus one, in this many bits. The rest is from the hash.
 const SIZE_BITS: u32 = 6;
 
 /// The sizes of the records that were read last.
 pub(super) struct RecordSizes {
     /// Zero if unused. Allocated with the first size.
-    slots: Vec<u32>,
+    buckets: Vec<u32>,
     since: Moment,
 }
 
 impl RecordSizes {
     pub(super) fn new() -> Self {
-        Self { slots: Vec::new(), since: Moment::ZERO }
+        Self { buckets: Vec::new(), since: Moment::ZERO }
     }
 
     /// The size in bytes, rounded up to a power of two; `None` if it is not known.
     pub(super) fn get(&self, name: &str) -> Option<usize> {
         let (index, tag) = place_of(name);
-        let slot = *self.slots.get(index)?;
-        let size = slot % (1 << SIZE_BITS);
-        (size > 0 && slot >> SIZE_BITS == tag).then(|| 1 << (size - 1))
+        let bucket = *self.buckets.get(index)?;
+        let size = bucket % (1 << SIZE_BITS);
+        (size > 0 && bucket >> SIZE_BITS == tag).then(|| 1 << (size - 1))
     }
 
     pub(super) fn set(&mut self, name: &str, bytes: usize, now: Moment) {
-        if self.slots.is_empty() || now.since(self.since) > KEPT_FOR {
-            self.slots = vec![0; SLOTS];
+        if self.buckets.is_empty() || now.since(self.since) > KEPT_FOR {
+            self.buckets = vec![0; BUCKETS];
             self.since = now;
         }
         let (index, tag) = place_of(name);
-        self.slots[index] = tag << SIZE_BITS | (bytes.max(1).next_power_of_two().ilog2() + 1);
+        self.buckets[index] = tag << SIZE_BITS | (bytes.max(1).next_power_of_two().ilog2() + 1);
     }
 
     pub(super) fn forget(&mut self, name: &str) {
-        if let Some(slot) = self.slots.get_mut(place_of(name).0) {
-            *slot = 0;
+        if let Some(bucket) = self.buckets.get_mut(place_of(name).0) {
+            *bucket = 0;
         }
     }
 }
 
-/// The slot of a register, and the bits that distinguish it from others there.
+/// The bucket of a register, and the bits that distinguish it from others there.
 fn place_of(name: &str) -> (usize, u32) {
     let mut hasher = DefaultHasher::new();
     name.hash(&mut hasher);
     let hash = hasher.finish();
-    (hash as usize % SLOTS, (hash >> 32) as u32 >> SIZE_BITS)
+    (hash as usize % BUCKETS, (hash >> 32) as u32 >> SIZE_BITS)
 }
 
 #[cfg(test)]

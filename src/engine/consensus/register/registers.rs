@@ -15,7 +15,7 @@ use super::cancellation::Cancellation;
 use super::change_queue::QueuedChange;
 use super::error::RegisterError;
 use super::kind::Kind;
-use super::proposer::{GroupedChange, Proposer};
+use super::proposer::{Proposer, RoundChange};
 use super::queue_claim::{ClaimAnswers, ClaimResult, Claimer};
 use super::read_batcher::{self, PendingRead, ReadBatcher};
 use super::round_runner::RoundRunner;
@@ -204,7 +204,7 @@ impl<K: Kind> Registers<K> {
             let (sender, result) = oneshot::channel();
             let cancellation = Arc::new(Cancellation::default());
             queue.waiting.push_back(QueuedChange {
-                grouped: GroupedChange { change, cancellation: cancellation.clone() },
+                queued: RoundChange { change, cancellation: cancellation.clone() },
                 result: sender,
                 deadline,
                 options: std::mem::take(&mut options),

@@ -12,7 +12,7 @@ use futures::channel::oneshot;
 use parking_lot::Mutex;
 use tracing::Instrument;
 
-use super::change_queue::{ChangeGroup, ChangeOptions, ChangeResult, Committed};
+use super::change_queue::{ChangeOptions, ChangeResult, Changeset, Committed};
 use super::error::RegisterError;
 use super::kind::Kind;
 use super::proposer::{ChangeOutcome, Proposer, RoundResult};
@@ -63,14 +63,14 @@ impl<K: Kind> RoundRunner<K> {
     /// Begins the next round of a register, for the changes that wait. `None` if there are none.
     pub(super) fn begin(&self, name: &Arc<str>) -> Option<BegunRound<K>> {
         let mut shard = self.shards.lock(name);
-        let Some(group) = shard.queues.get_mut(name)?.take_group(self.now()) else {
+        let Some(changeset) = shard.queues.get_mut(name)?.take_changeset(self.now()) else {
             shard.set_idle(name);
             return None;
         };
         drop(shard);
         let cluster = &*self.cluster;
-        let unknown_since = group.unknown_since();
-        let ChangeGroup { changes, warm, promises } = group;
+        let unknown_since = changeset.unknown_since();
+        let Changeset { changes, warm, promises } = changeset;
         let meter = self.meter();
         meter.changes.observe(changes.len());
         if warm.is_some() || promises.is_some() {
@@ -78,9 +78,9 @@ impl<K: Kind> RoundRunner<K> {
         }
         let span = round_span(changes.iter().map(|change| &change.span));
         let started = self.now();
-        let latest = changes.iter().map(|change| change.deadline).max().expect("a group is not empty");
+        let latest = changes.iter().map(|change| change.deadline).max().expect("a changeset is not empty");
         let (changes, callers): (Vec<_>, Vec<_>) =
-            changes.into_iter().map(|change| (change.grouped, (change.result, change.options))).unzip();
+            changes.into_iter().map(|change| (change.queued, (change.result, change.options))).unzip();
         let key = RegisterKey::new(K::LETTER, name);
         let size = promises.as_ref().map_or_else(|| cluster.size(), |promises| promises.view.list.size());
         let mut proposer = Proposer::<K>::new(key, size, cluster.proposer, changes, warm);

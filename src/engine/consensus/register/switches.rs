@@ -92,7 +92,7 @@ pub(super) fn needs_ages(may_be_aged: bool) -> bool {
 /// A change can't be withdrawn after its accept was sent. Takes and returns a state of
 /// [`Cancellation`](super::cancellation::Cancellation), where 0 means that it can.
 pub(super) fn state_once_sent(frozen: u8) -> u8 {
-    if mutant::is_on(Mutant::GroupThaws) { 0 } else { frozen }
+    if mutant::is_on(Mutant::ChangesetThaws) { 0 } else { frozen }
 }
 
 /// The rounds of the items of one put begin in their order, so each node receives the items in order.

@@ -8,11 +8,11 @@
 OTHERS[AGES] = function(_, keys)
   local rows, bytes, records = {}, 0, nil
   for i, key in ipairs(keys) do
-    if i % GROUP == 1 then
+    if i % CHUNK == 1 then
       if bytes >= SHOWN_MAX then
         break
       end
-      records = load_group(keys, i, 1)
+      records = load_chunk(keys, i, 1)
     end
     local record = records[key]
     rows[i] = false

@@ -10,7 +10,7 @@ local function listed_of(kind, names)
   local listed, examined, bytes = {}, 0, 0
   while examined < #names and bytes < SHOWN_MAX do
     local keys = {}
-    for i = examined + 1, math.min(examined + GROUP, #names) do
+    for i = examined + 1, math.min(examined + CHUNK, #names) do
       keys[#keys + 1] = RECORDS .. kind .. ':' .. names[i]
     end
     for i, record in ipairs(redis.call('MGET', unpack(keys))) do
@@ -57,8 +57,8 @@ OTHERS[PAGE] = function(_, cursor, count, max_bytes, with_values, keys)
   local rows, bytes, records = {}, 0, nil
   for i, key in ipairs(keys) do
     local has_value = with_values == 1 and (i == 1 or bytes < max_bytes)
-    if has_value and is_scan and i % GROUP == 1 then
-      records = load_group(keys, i, 1)
+    if has_value and is_scan and i % CHUNK == 1 then
+      records = load_chunk(keys, i, 1)
     end
     local record = has_value and (is_scan and records[key] or load(key))
     bytes = bytes + (record and #record or 0)
@@ -79,8 +79,8 @@ OTHERS[BALLOTS] = function(keys)
     if bytes >= 262144 then
       break
     end
-    if i % GROUP == 1 then
-      records = load_group(keys, i, 1)
+    if i % CHUNK == 1 then
+      records = load_chunk(keys, i, 1)
     end
     local record = records[key]
     bytes = bytes + (record and #record or 0)
@@ -101,9 +101,9 @@ end
 -- Answers: {FORGOTTEN, number of deleted records}.
 OTHERS[FORGET] = function(rows)
   local gone, is_gone, highest = {}, {}, floor
-  for first = 1, #rows, 3 * GROUP do
-    local records = load_group(rows, first, 3)
-    for i = first, math.min(first + 3 * GROUP - 1, #rows), 3 do
+  for first = 1, #rows, 3 * CHUNK do
+    local records = load_chunk(rows, first, 3)
+    for i = first, math.min(first + 3 * CHUNK - 1, #rows), 3 do
       local key, ballot, token = rows[i], rows[i + 1], rows[i + 2]
       local record = records[key]
       local is_same = record and not is_damaged(record) and sub(record, BALLOT, VERSION - 1) == ballot

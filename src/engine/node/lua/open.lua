@@ -18,11 +18,11 @@
 local byte, sub, find, pack, unpack_all = string.byte, string.sub, string.find, cmsgpack.pack, cmsgpack.unpack
 local list_vid, lowest_token, wakes, places, counts = unpack_all(ARGV[1])
 
--- Records are read in groups, because they may be large. Once the batch returns SHOWN_MAX bytes of
+-- Records are read in chunks, because they may be large. Once the batch returns SHOWN_MAX bytes of
 -- records, it does nothing for further reads and prepares of large ones: POSTPONED. The daemon sends
 -- those again, so that they take turns with everything else.
-local GROUP, SHOWN_MAX, LARGE = 16, 1048576, 32768
-local raws = redis.call('MGET', unpack(KEYS, 1, math.min(#KEYS, GROUP)))
+local CHUNK, SHOWN_MAX, LARGE = 16, 1048576, 32768
+local raws = redis.call('MGET', unpack(KEYS, 1, math.min(#KEYS, CHUNK)))
 local loaded, shown = #raws, 0
 
 -- This node's clock in microseconds: as a number, and as 8 bytes. It stands still while the script

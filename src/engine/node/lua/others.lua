@@ -39,10 +39,10 @@ local function is_damaged(record)
   return record and (byte(record, VERSION) ~= FORMAT or #record < REST - 1)
 end
 
--- Reads the records of a group of keys: each `step` entries of a list have one. Returns them by key.
-local function load_group(list, first, step)
+-- Reads the records of a chunk of keys: each `step` entries of a list have one. Returns them by key.
+local function load_chunk(list, first, step)
   local keys, records = {}, {}
-  for i = first, math.min(first + step * GROUP - 1, #list), step do
+  for i = first, math.min(first + step * CHUNK - 1, #list), step do
     keys[#keys + 1] = RECORDS .. list[i]
   end
   for i, record in ipairs(redis.call('MGET', unpack(keys))) do
@@ -51,13 +51,13 @@ local function load_group(list, first, step)
   return records
 end
 
--- Changes records, with one read and one write for each group. `rows` has keys, each followed by an
+-- Changes records, with one read and one write for each chunk. `rows` has keys, each followed by an
 -- argument. `change` gets the record, or false, and the argument, and returns the record to store.
 -- Damaged records stay as they are.
 local function rewrite(rows, change)
-  for first = 1, #rows, 2 * GROUP do
-    local records, changed = load_group(rows, first, 2), {}
-    for i = first, math.min(first + 2 * GROUP - 1, #rows), 2 do
+  for first = 1, #rows, 2 * CHUNK do
+    local records, changed = load_chunk(rows, first, 2), {}
+    for i = first, math.min(first + 2 * CHUNK - 1, #rows), 2 do
       local was = records[rows[i]]
       local record = is_damaged(was) and was or change(was, rows[i + 1])
       if record ~= was then

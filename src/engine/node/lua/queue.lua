@@ -94,7 +94,7 @@ local function rescore_some(queue, set)
   end
   local last = select(2, scores_of(LEASED))
   local done = score_in(RESCORED_KEY, queue) or STATE_SIZE + now_ms
-  local rows, bytes = between(set, done, last, GROUP * 8), 0
+  local rows, bytes = between(set, done, last, CHUNK * 8), 0
   for i = 1, #rows, 2 do
     local score = tonumber(rows[i + 1])
     if score >= done and bytes < SHOWN_MAX then

@@ -43,7 +43,7 @@ local news = {}
 -- Reads the records from this position on. If the batch already returns enough, it reads one at a time,
 -- and none that would be postponed.
 local function read_on(at, is_shown)
-  loaded = math.min(at + GROUP - 1, #KEYS)
+  loaded = math.min(at + CHUNK - 1, #KEYS)
   if shown >= SHOWN_MAX then
     loaded = at
     -- An error means that the user lacks the permission, or that the value has another type.

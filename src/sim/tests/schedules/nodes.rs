@@ -21,7 +21,7 @@ use majorityd_engine::consensus::members::{
     ClusterLevel, LeaseLimits, Member, MemberList, MemberState, RecoveryLoss, View,
 };
 use majorityd_engine::consensus::register::proposer::{
-    Cancellation, ChangeOutcome, GroupedChange, Proposer, RoundResult, WarmPromise,
+    Cancellation, ChangeOutcome, Proposer, RoundChange, RoundResult, WarmPromise,
 };
 use majorityd_engine::consensus::register::{Attempt, Kind, Publish, Verdict};
 use majorityd_engine::lock::Terms;
@@ -325,10 +325,8 @@ impl TestNodes {
         changes: Vec<K::Change>,
         warm: Option<Box<WarmPromise<K::Value>>>,
     ) -> Round<'a, K> {
-        let entries: Vec<GroupedChange<K>> = changes
-            .into_iter()
-            .map(|change| GroupedChange { change, cancellation: Arc::default() })
-            .collect();
+        let entries: Vec<RoundChange<K>> =
+            changes.into_iter().map(|change| RoundChange { change, cancellation: Arc::default() }).collect();
         let claims = entries.iter().map(|entry| entry.cancellation.clone()).collect();
         let key = RegisterKey::new(K::LETTER, LOCK);
         let machine = Proposer::new(key, self.size, daemon.id, entries, warm);
@@ -391,10 +389,10 @@ impl TestNodes {
     }
 
     /// The same request, with a place in the wait queue if the lock is taken.
-    pub fn wait_for(&self, daemon: &ManualDaemon, owner: &str, ticket: u64) -> Acquire {
+    pub fn wait_for(&self, daemon: &ManualDaemon, owner: &str, rank: u64) -> Acquire {
         let waiting = WaitRequest {
             daemon: daemon.id,
-            ticket: Token::new(ticket).expect("a small number"),
+            rank: Token::new(rank).expect("a small number"),
             first: true,
             next: None,
             next_exclusive: None,

@@ -205,7 +205,7 @@ fn warm_promise_is_used_once() {
 
 #[test]
 fn change_can_not_be_cancelled_after_its_accept() {
-    fails_only_without(Mutant::GroupThaws, || {
+    fails_only_without(Mutant::ChangesetThaws, || {
         let cluster = TestNodes::founded(3);
         let (a, b) = (cluster.daemon(1, 100), cluster.daemon(2, 200));
         let mut x = cluster.round(&a, &[LockChange::Acquire(cluster.acquire("x"))]);

@@ -35,7 +35,7 @@ const CAUGHT_WITHIN: &[(Mutant, u64)] = &[
     (Mutant::StampsWithoutBallot, 10),
     (Mutant::RetryAppliesAgain, 10),
     (Mutant::ReleaseByAnyone, 30),
-    (Mutant::GroupThaws, 15),
+    (Mutant::ChangesetThaws, 15),
     (Mutant::LostIsRefused, 60),
     (Mutant::FencesGoWithValue, 15),
     (Mutant::RequestIdIgnored, 20),

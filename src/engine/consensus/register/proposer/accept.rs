@@ -6,8 +6,8 @@ use std::time::Duration;
 use super::super::ages::Ages;
 use super::super::kind::{Attempt, Kind, Publish};
 use super::super::switches as register_switches;
+use super::changeset::AppliedChangeset;
 use super::core::{BaseValue, MORE_ANSWERS_WAIT, Phase, Proposer, Purpose, SentAttempt, Step};
-use super::group::AppliedGroup;
 use super::round::{AgedFrom, AgreedValue, ChangeOutcome, RoundResult, WarmPromise};
 use super::switches;
 use crate::consensus::machine::{Action, Context, NodeReply};
@@ -26,9 +26,9 @@ impl<K: Kind> Proposer<K> {
             return None;
         }
         let ages = Ages::estimated(self.size, warm.estimated_ages(context.now));
-        let group = self.apply(&warm.value, &Attempt::new(warm.next, &ages), context);
-        if !group.is_changed || group.lacks_memory() {
-            return Some(self.answer_by_read(group));
+        let changeset = self.apply(&warm.value, &Attempt::new(warm.next, &ages), context);
+        if !changeset.is_changed || changeset.lacks_memory() {
+            return Some(self.answer_by_read(changeset));
         }
         let warm = switches::use_once(&mut self.warm).expect("it was there a moment ago");
         let WarmPromise { value, vid, recent, next, aged_from } = *warm;
@@ -36,27 +36,27 @@ impl<K: Kind> Proposer<K> {
         self.first_ballot.get_or_insert(next);
         // This daemon knows that its last value was agreed on, and no other daemon ever looks for it.
         let is_remembered = vid.proposer != self.proposer;
-        Some(self.propose(next, base, is_remembered, group, context))
+        Some(self.propose(next, base, is_remembered, changeset, context))
     }
 
-    /// Sends the value that the group has made. `is_remembered`: the new value has the vid of its base
+    /// Sends the value that the changeset has made. `is_remembered`: the new value has the vid of its base
     /// in its history.
     pub(super) fn propose(
         &mut self,
         ballot: Ballot,
         base: BaseValue<K::Value>,
         is_remembered: bool,
-        group: AppliedGroup<K>,
+        changeset: AppliedChangeset<K>,
         context: &Context<'_>,
     ) -> Step<K> {
-        if !self.freeze(&group) {
-            // A change was withdrawn since it was applied. Apply the group again without it.
+        if !self.freeze(&changeset) {
+            // A change was withdrawn since it was applied. Apply the changeset again without it.
             return self.prepare(false, context);
         }
         let history = is_remembered.then_some(base.vid).into_iter().chain(base.recent.iter().copied());
         let recent = history.take(limits::RECENT_MAX).collect();
-        self.adds = group.adds;
-        let (value, outcomes) = group.into_applied(ballot, context.now);
+        self.adds = changeset.adds;
+        let (value, outcomes) = changeset.into_applied(ballot, context.now);
         self.sent.push(SentAttempt { ballot, base: base.vid, outcomes });
         let publish = K::publish(&base.value, &value);
         let raw = K::encode(&value, ballot);
@@ -65,9 +65,9 @@ impl<K: Kind> Proposer<K> {
     }
 
     /// Writes a value again that may be on fewer than q nodes. After that it is agreed on, and the
-    /// group has these outcomes.
+    /// changeset has these outcomes.
     ///
-    /// If an accept of the group was sent before, this is needed even if the value is on q nodes:
+    /// If an accept of the changeset was sent before, this is needed even if the value is on q nodes:
     /// otherwise the earlier accept, stored on a single node, could surface later.
     pub(super) fn finish(
         &mut self,
@@ -163,7 +163,7 @@ impl<K: Kind> Proposer<K> {
                     // All nodes refused the accept, so it is as if it had never been sent.
                     self.sent.pop();
                     if self.sent.is_empty() {
-                        self.changes.iter().for_each(|grouped| grouped.cancellation.reopen());
+                        self.changes.iter().for_each(|queued| queued.cancellation.reopen());
                     }
                 }
                 self.pause(context)

@@ -8,7 +8,7 @@ use super::super::ages::Ages;
 use super::super::kind::Kind;
 use super::super::queue_claim::Promises;
 use super::super::switches;
-use super::round::{AgedFrom, ChangeOutcome, GroupedChange, RoundResult, WarmPromise};
+use super::round::{AgedFrom, ChangeOutcome, RoundChange, RoundResult, WarmPromise};
 use crate::consensus::machine::{Action, Context};
 use crate::node::operation::{Operation, Record, RegisterKey};
 use crate::runtime::Moment;
@@ -34,7 +34,7 @@ pub struct Proposer<K: Kind> {
     pub(super) key: RegisterKey,
     pub(super) size: ClusterSize,
     pub(super) proposer: ProposerId,
-    pub(super) changes: Vec<GroupedChange<K>>,
+    pub(super) changes: Vec<RoundChange<K>>,
     pub(super) warm: Option<Box<WarmPromise<K::Value>>>,
     /// Promises that a claim of queue items has got already.
     pub(super) promises: Option<Promises>,
@@ -42,7 +42,7 @@ pub struct Proposer<K: Kind> {
     /// under this ballot or a later one.
     pub(super) unknown_since: Option<Ballot>,
     pub(super) phase: Phase<K>,
-    /// The accepts that were sent with the group's changes. Their outcome is open.
+    /// The accepts that were sent with the changeset's changes. Their outcome is open.
     pub(super) sent: Vec<SentAttempt<K::Answer>>,
     pub(super) first_ballot: Option<Ballot>,
     /// When the latest prepare or accept was sent.
@@ -103,14 +103,14 @@ impl Preparing {
 /// Why an accept was sent.
 #[derive(Debug)]
 pub(super) enum Purpose<A> {
-    /// To apply the group. The index is that of the attempt in [`Proposer::sent`].
+    /// To apply the changeset. The index is that of the attempt in [`Proposer::sent`].
     Apply(usize),
     /// To finish a value that another daemon, or an earlier attempt, has left half written. The
-    /// group then has these outcomes.
+    /// changeset then has these outcomes.
     Finish(Vec<ChangeOutcome<A>>),
 }
 
-/// An accept that was sent with the group's changes in it.
+/// An accept that was sent with the changeset's changes in it.
 #[derive(Debug)]
 pub(super) struct SentAttempt<A> {
     pub(super) ballot: Ballot,
@@ -161,7 +161,7 @@ impl<K: Kind> Proposer<K> {
     }
 
     pub(super) fn result(&mut self, outcome: ChangeOutcome<K::Answer>) -> RoundResult<K> {
-        let of = |change: &GroupedChange<K>| match change.cancellation.is_withdrawn() {
+        let of = |change: &RoundChange<K>| match change.cancellation.is_withdrawn() {
             true => ChangeOutcome::Withdrawn,
             false => outcome.clone(),
         };

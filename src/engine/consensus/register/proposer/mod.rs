@@ -11,17 +11,17 @@
 //!                    └─── pause, higher ballot ◄─ conflict ┘
 //! ```
 //!
-//! The changes of a group are applied in order and written as one value under one ballot. A change
-//! can be withdrawn until the accept with it is sent. From then on the group is frozen, and the
+//! The changes of a changeset are applied in order and written as one value under one ballot. A change
+//! can be withdrawn until the accept with it is sent. From then on the changeset is frozen, and the
 //! retry rule decides about it as a whole: no change is applied twice, and if that can't be told,
 //! its outcome is [`ChangeOutcome::Unknown`].
 //!
-//! `read`, `prepare` and `accept` hold the phases, and `group` applies the changes. `core` has the
+//! `read`, `prepare` and `accept` hold the phases, and `changeset` applies the changes. `core` has the
 //! state, and `round` what goes in and comes out.
 
 mod accept;
+mod changeset;
 mod core;
-mod group;
 mod prepare;
 mod read;
 mod round;
@@ -46,7 +46,7 @@ use self::core::{Phase, Preparing, Purpose, Step};
 
 pub use self::core::Proposer;
 pub use super::cancellation::Cancellation;
-pub use round::{AgreedValue, ChangeOutcome, GroupedChange, RoundResult, WarmPromise};
+pub use round::{AgreedValue, ChangeOutcome, RoundChange, RoundResult, WarmPromise};
 
 impl<K: Kind> Proposer<K> {
     /// A round for these changes. Without changes it reads the agreed value.
@@ -54,7 +54,7 @@ impl<K: Kind> Proposer<K> {
         key: RegisterKey,
         size: ClusterSize,
         proposer: ProposerId,
-        changes: Vec<GroupedChange<K>>,
+        changes: Vec<RoundChange<K>>,
         warm: Option<Box<WarmPromise<K::Value>>>,
     ) -> Self {
         Self {
@@ -117,7 +117,7 @@ impl<K: Kind> Machine for Proposer<K> {
         if let Some(promises) = self.promises.take() {
             return self.start_with_promises(promises, context);
         }
-        let only_reads = self.changes.iter().all(|grouped| K::is_read(&grouped.change));
+        let only_reads = self.changes.iter().all(|queued| K::is_read(&queued.change));
         match self.start_warm(context) {
             Some(step) => step,
             // A prepare of an absent register stores a record. If nodes are full, that must not

@@ -22,10 +22,10 @@ impl<K: Kind> Proposer<K> {
         self.damaged.clear();
         let ballot = Ballot { token: (context.tokens)(Token::ZERO), proposer: self.proposer };
         self.first_ballot.get_or_insert(ballot);
-        // After an accept was sent the group must be finished: with real promises, and on full
+        // After an accept was sent the changeset must be finished: with real promises, and on full
         // nodes too.
         let was_sent = !self.sent.is_empty();
-        let soft = may_be_soft && !was_sent && self.changes.iter().all(|grouped| K::is_soft(&grouped.change));
+        let soft = may_be_soft && !was_sent && self.changes.iter().all(|queued| K::is_soft(&queued.change));
         self.adds &= !was_sent;
         self.phase = Phase::Preparing(Preparing::new(ballot, self.size));
         self.send(Operation::Prepare { key: self.key.clone(), ballot, soft })
@@ -88,17 +88,17 @@ impl<K: Kind> Proposer<K> {
         if !self.may_apply(&base, floor) {
             return self.end(ChangeOutcome::Unknown);
         }
-        let group = self.apply(&base.value, &Attempt::new(ballot, &ages), context);
+        let changeset = self.apply(&base.value, &Attempt::new(ballot, &ages), context);
         if ages.is_undecided() && !has_waited {
             return Action::Wait(Some(MORE_ANSWERS_WAIT));
         }
-        if group.is_changed {
+        if changeset.is_changed {
             return match switches::lacks_promises(only_shown) {
                 true => self.prepare(false, context),
-                false => self.propose(ballot, base, true, group, context),
+                false => self.propose(ballot, base, true, changeset, context),
             };
         }
-        let outcomes = group.into_unchanged(ballot);
+        let outcomes = changeset.into_unchanged(ballot);
         if is_committed && !switches::needs_accept(!self.sent.is_empty()) {
             let agreeing = preparing.records.iter().filter(|(_, record)| record.ballot == highest);
             let nodes = agreeing.map(|(node, _)| *node).collect();
@@ -123,7 +123,7 @@ impl<K: Kind> Proposer<K> {
         switches::own_attempt(self.sent.iter().rposition(|sent| is_in_history(&sent.ballot)))
     }
 
-    /// Whether the group may be applied, given that none of our attempts is in the known history of
+    /// Whether the changeset may be applied, given that none of our attempts is in the known history of
     /// the value. It may if the history is complete: it must reach back to the base of our last
     /// attempt.
     fn may_apply(&self, base: &BaseValue<K::Value>, floor: Ballot) -> bool {

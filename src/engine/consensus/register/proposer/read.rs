@@ -56,13 +56,13 @@ impl<K: Kind> Proposer<K> {
                 Ballot { token: (context.tokens)(Token::ZERO), proposer: self.proposer }
             }
         };
-        let group = self.apply(&base.value, &Attempt::new(ballot, &ages), context);
-        if ages.is_undecided() && !group.is_changed {
+        let changeset = self.apply(&base.value, &Attempt::new(ballot, &ages), context);
+        if ages.is_undecided() && !changeset.is_changed {
             // The other nodes may confirm that something has expired. If they are silent, a prepare decides.
             return Action::Wait(Some(MORE_ANSWERS_WAIT));
         }
-        if group.is_changed {
-            self.adds = group.adds;
+        if changeset.is_changed {
+            self.adds = changeset.adds;
             return self.prepare(false, context);
         }
         let ballot_of =
@@ -71,7 +71,7 @@ impl<K: Kind> Proposer<K> {
         let agreeing = answers.iter().filter(|(_, record)| ballot_of(record) == highest);
         let nodes = agreeing.map(|(node, _)| *node).collect();
         Action::Done(RoundResult {
-            outcomes: group.into_unchanged(Ballot::ZERO),
+            outcomes: changeset.into_unchanged(Ballot::ZERO),
             warm: self.warm.take(),
             agreed: Some(Box::new(AgreedValue { value: base.value, vid: base.vid, ages, nodes })),
             unreadable: None,

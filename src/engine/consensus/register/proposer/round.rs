@@ -11,9 +11,9 @@ use crate::runtime::Moment;
 use crate::types::ids::NodeIndex;
 use crate::types::token::Ballot;
 
-/// One change of a group.
+/// One change of a changeset.
 #[derive(Debug)]
-pub struct GroupedChange<K: Kind> {
+pub struct RoundChange<K: Kind> {
     /// The change.
     pub change: K::Change,
     /// Whether the change can still be withdrawn.

@@ -3,8 +3,8 @@
 //! ([`mutant`](crate::runtime::mutant)).
 
 use super::super::kind::Kind;
+use super::changeset::AppliedChangeset;
 use super::core::{Proposer, Step};
-use super::group::AppliedGroup;
 use super::round::{ChangeOutcome, RoundResult};
 use crate::consensus::machine::Action;
 use crate::runtime::Moment;
@@ -15,13 +15,13 @@ use crate::types::token::{Ballot, Token};
 // ---- The warm path
 
 impl<K: Kind> Proposer<K> {
-    /// Answers are current: if a group changes nothing, a read answers it, and never the value that
+    /// Answers are current: if a changeset changes nothing, a read answers it, and never the value that
     /// this daemon remembers. Another daemon may have changed the value since.
-    pub(super) fn answer_by_read(&mut self, group: AppliedGroup<K>) -> Step<K> {
-        if group.is_changed || !mutant::is_on(Mutant::WarmAnswers) {
+    pub(super) fn answer_by_read(&mut self, changeset: AppliedChangeset<K>) -> Step<K> {
+        if changeset.is_changed || !mutant::is_on(Mutant::WarmAnswers) {
             return self.read();
         }
-        let outcomes = group.into_unchanged(Ballot::ZERO);
+        let outcomes = changeset.into_unchanged(Ballot::ZERO);
         Action::Done(RoundResult { outcomes, warm: self.warm.take(), agreed: None, unreadable: None })
     }
 }
@@ -43,7 +43,7 @@ pub(super) fn lacks_promises(only_shown: usize) -> bool {
     only_shown > 0 && !mutant::is_on(Mutant::ProposesOnShown)
 }
 
-/// No later ballot uses a token that a change of the group may have got.
+/// No later ballot uses a token that a change of the changeset may have got.
 pub(super) fn reserved_up_to(last: Token) -> Token {
     if mutant::is_on(Mutant::TokensNotReserved) { Token::ZERO } else { last }
 }

@@ -21,7 +21,7 @@ use bytes::Bytes;
 
 use super::super::kind::{Attempt, Kind, Publish, Verdict};
 use super::super::queue_claim::Promises;
-use super::{Cancellation, ChangeOutcome, GroupedChange, Proposer, RoundResult, WarmPromise};
+use super::{Cancellation, ChangeOutcome, Proposer, RoundChange, RoundResult, WarmPromise};
 use crate::consensus::machine::{Action, Context, FreeMemory, Machine, NodeReply};
 use crate::node::operation::{Accept, Answer, Operation, Record, RegisterKey, Stamp};
 use crate::runtime::Moment;
@@ -150,13 +150,13 @@ impl Bench {
     fn warm(changes: &[Append], warm: Option<Box<WarmPromise<Numbers>>>) -> Self {
         let cancellations: Vec<_> =
             changes.iter().map(|_| std::sync::Arc::new(Cancellation::default())).collect();
-        let grouped = |(change, cancellation): (&Append, &std::sync::Arc<Cancellation>)| GroupedChange {
+        let queued = |(change, cancellation): (&Append, &std::sync::Arc<Cancellation>)| RoundChange {
             change: change.clone(),
             cancellation: cancellation.clone(),
         };
-        let grouped = changes.iter().zip(&cancellations).map(grouped).collect();
+        let queued = changes.iter().zip(&cancellations).map(queued).collect();
         let size = ClusterSize::new(3).unwrap();
-        let proposer = Proposer::new(RegisterKey::new('t', "x"), size, ME, grouped, warm);
+        let proposer = Proposer::new(RegisterKey::new('t', "x"), size, ME, queued, warm);
         let now = Moment::from_start(Duration::from_secs(1_000));
         Self { proposer, cancellations, token: Cell::new(99), now, free_memory: FreeMemory::Everywhere }
     }
@@ -278,7 +278,7 @@ fn cold_change_takes_two_round_trips() {
     let accept = accept_of(&bench.two_reply(&promised(absent())));
     assert_eq!((accept.ballot, accept.vid), (ballot(100, ME), ballot(100, ME)));
     assert_eq!(accept.recent, [Ballot::ZERO], "absent is the value before it");
-    assert_eq!(accept.next.get(), 102, "101 is the token of the group's second change");
+    assert_eq!(accept.next.get(), 102, "101 is the token of the changeset's second change");
     let expected = Numbers { numbers: vec![1, 2], stamp: Some(stamp(ballot(100, ME))) };
     assert_eq!(accept.value, Appending::encode(&expected, Ballot::ZERO));
     let end = result_of(bench.two_reply(&accepted()));

@@ -1,4 +1,4 @@
-//! Applies a group of changes to a value, before the nodes have agreed.
+//! Applies a changeset to a value, before the nodes have agreed.
 
 use super::super::kind::{Attempt, Kind, Verdict};
 use super::core::Proposer;
@@ -7,8 +7,8 @@ use crate::consensus::machine::{Context, FreeMemory};
 use crate::runtime::Moment;
 use crate::types::token::Ballot;
 
-/// A group of changes, applied to a value.
-pub(super) struct AppliedGroup<K: Kind> {
+/// A changeset, applied to a value.
+pub(super) struct AppliedChangeset<K: Kind> {
     pub(super) value: K::Value,
     /// Whether the value is new.
     pub(super) is_changed: bool,
@@ -32,47 +32,47 @@ impl<K: Kind> Proposer<K> {
         old: &K::Value,
         attempt: &Attempt<'_>,
         context: &Context<'_>,
-    ) -> AppliedGroup<K> {
-        // After an accept was sent the group must be finished, whatever memory it needs.
+    ) -> AppliedChangeset<K> {
+        // After an accept was sent the changeset must be finished, whatever memory it needs.
         let memory = if self.sent.is_empty() { (context.free_memory)() } else { FreeMemory::Everywhere };
-        let mut group = AppliedGroup {
+        let mut changeset = AppliedChangeset {
             value: old.clone(),
             is_changed: false,
             adds: false,
             outcomes: Vec::with_capacity(self.changes.len()),
         };
-        for (grouped, place) in self.changes.iter().zip(0..) {
+        for (queued, place) in self.changes.iter().zip(0..) {
             let attempt = &Attempt { place, ..*attempt };
-            let outcome = if grouped.cancellation.is_withdrawn() {
+            let outcome = if queued.cancellation.is_withdrawn() {
                 PendingOutcome::Withdrawn
             } else {
-                match K::apply(&grouped.change, &group.value, attempt) {
+                match K::apply(&queued.change, &changeset.value, attempt) {
                     Verdict::Unchanged(answer) => PendingOutcome::Answer { answer, is_changed: false },
-                    Verdict::Changed(value, answer) => group.change(value, answer, memory),
+                    Verdict::Changed(value, answer) => changeset.change(value, answer, memory),
                 }
             };
-            group.outcomes.push(outcome);
+            changeset.outcomes.push(outcome);
         }
-        group
+        changeset
     }
 
-    /// Rules out withdrawals, because the group is about to be sent. Returns `false` if a change
+    /// Rules out withdrawals, because the changeset is about to be sent. Returns `false` if a change
     /// was withdrawn since it was applied.
-    pub(super) fn freeze(&self, group: &AppliedGroup<K>) -> bool {
+    pub(super) fn freeze(&self, changeset: &AppliedChangeset<K>) -> bool {
         let mut all_frozen = true;
-        for (grouped, outcome) in self.changes.iter().zip(&group.outcomes) {
-            if !matches!(outcome, PendingOutcome::Withdrawn) && !grouped.cancellation.freeze() {
+        for (queued, outcome) in self.changes.iter().zip(&changeset.outcomes) {
+            if !matches!(outcome, PendingOutcome::Withdrawn) && !queued.cancellation.freeze() {
                 all_frozen = false;
             }
         }
         if !all_frozen && self.sent.is_empty() {
-            self.changes.iter().for_each(|grouped| grouped.cancellation.reopen());
+            self.changes.iter().for_each(|queued| queued.cancellation.reopen());
         }
         all_frozen
     }
 }
 
-impl<K: Kind> AppliedGroup<K> {
+impl<K: Kind> AppliedChangeset<K> {
     fn change(
         &mut self,
         value: K::Value,

@@ -246,9 +246,9 @@ fn to_lua(lua: &Lua, reply: RespReply) -> mlua::Result<Value> {
 /// Returns `false` and all values in the input, or an error message.
 fn unpack_all(lua: &Lua, input: LuaString) -> mlua::Result<MultiValue> {
     let bytes = input.as_bytes();
-    Ok(match unpack_some(lua, &bytes, usize::MAX)? {
+    Ok(match unpack_some(lua, &bytes, usize::MAX) {
         Ok((values, _)) => values,
-        Err(bad) => bad.message().into_lua_multi(lua)?,
+        Err(bad) => bad.into_lua_multi(lua)?,
     })
 }
 
@@ -259,9 +259,9 @@ fn unpack_limit(lua: &Lua, (input, limit, offset): (LuaString, usize, usize)) ->
     let Some(from) = bytes.get(offset..) else {
         return "Start offset greater than input length.".into_lua_multi(lua);
     };
-    let (mut values, rest) = match unpack_some(lua, from, limit)? {
+    let (mut values, rest) = match unpack_some(lua, from, limit) {
         Ok(unpacked) => unpacked,
-        Err(bad) => return bad.message().into_lua_multi(lua),
+        Err(bad) => return bad.into_lua_multi(lua),
     };
     let rest = if rest.is_empty() { -1.0 } else { (bytes.len() - rest.len()) as f64 };
     // Insert the position between `false` and the values.
@@ -276,19 +276,15 @@ fn unpack_some<'a>(
     lua: &'a Lua,
     mut rest: &'a [u8],
     limit: usize,
-) -> mlua::Result<Result<(MultiValue, &'a [u8]), msgpack::Bad>> {
+) -> Result<(MultiValue, &'a [u8]), &'static str> {
     let mut values = MultiValue::new();
     values.push_back(Value::Boolean(false));
     while !rest.is_empty() && values.len() <= limit {
-        match msgpack::unpack(lua, rest)? {
-            Ok((value, left)) => {
-                values.push_back(value);
-                rest = left;
-            }
-            Err(bad) => return Ok(Err(bad)),
-        }
+        let (value, left) = msgpack::unpack(lua, rest)?;
+        values.push_back(value);
+        rest = left;
     }
-    Ok(Ok((values, rest)))
+    Ok((values, rest))
 }
 
 #[cfg(test)]

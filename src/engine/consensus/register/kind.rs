@@ -50,7 +50,9 @@ pub trait Kind: Send + Sync + 'static {
     /// Whether the change usually changes nothing, like an attempt to take a lock that is held.
     /// Nodes then show a guarded record without promising anything for it, so the holder's daemon
     /// keeps its warm promise.
-    fn is_soft(change: &Self::Change) -> bool;
+    fn is_soft(_: &Self::Change) -> bool {
+        false
+    }
 
     /// Whether the change only reads. It begins with a read, and changes the value only to remove
     /// what has expired.
@@ -112,7 +114,9 @@ pub trait Kind: Send + Sync + 'static {
     }
 
     /// Which daemons and watchers to notify of this step.
-    fn publish(old: &Self::Value, new: &Self::Value) -> Publish;
+    fn publish(_old: &Self::Value, _new: &Self::Value) -> Publish {
+        Publish::default()
+    }
 }
 
 /// The notifications that an accept carries.

@@ -843,7 +843,7 @@ mod tests {
     /// A node and a clock that the test controls.
     #[derive(Default)]
     struct Stage {
-        calls: Mutex<Vec<oneshot::InboxSender<Result<Bytes, CallError>>>>,
+        calls: Mutex<Vec<oneshot::Sender<Result<Bytes, CallError>>>>,
         millis: AtomicUsize,
         moved: Event,
         tasks: Mutex<Vec<BoxFuture<'static, ()>>>,

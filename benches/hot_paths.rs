@@ -16,7 +16,7 @@ use divan::counter::ItemsCount;
 use divan::{AllocProfiler, Bencher};
 use majorityd::consensus::machine::{Action, Context, FreeMemory, Machine, NodeReply};
 use majorityd::consensus::register::Kind;
-use majorityd::consensus::register::proposer::{GroupedChange, Proposer, WarmPromise};
+use majorityd::consensus::register::proposer::{Proposer, RoundChange, WarmPromise};
 use majorityd::lock::Terms;
 use majorityd::lock::change::{Acquire, LockChange, LockKind};
 use majorityd::node::operation::{Accept, Answer, Operation, Record, RegisterKey};
@@ -89,7 +89,7 @@ fn round(change: LockChange, warm: Option<Box<WarmPromise<<LockKind as Kind>::Va
     let (tokens, jitter) = (|above: Token| Token::new(above.get().max(number) + 1).unwrap(), |most| most);
     let space = || FreeMemory::Everywhere;
     let context = Context { now: Moment::ZERO, tokens: &tokens, jitter: &jitter, free_memory: &space };
-    let entries = vec![GroupedChange { change, cancellation: Arc::default() }];
+    let entries = vec![RoundChange { change, cancellation: Arc::default() }];
     let size = ClusterSize::new(3).unwrap();
     let mut proposer = Proposer::<LockKind>::new(key(), size, DAEMON, entries, warm);
     let mut action = proposer.start(&context);

@@ -10,20 +10,17 @@
 
 #![expect(clippy::unwrap_used, reason = "a bench that can't go on fails, and prints what it found")]
 
-#[path = "../tests/support/mod.rs"]
-mod support;
-
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
 use futures::future::join_all;
+use harness::local::{Caller, LocalDaemon, settings};
+use harness::redis_server::{RedisServer, Reply, servers};
+use harness::waiting::{beside, now};
 use majorityd::queue::{ItemContent, Leased, NewItem, QueueOptionsPatch, ReserveRequest, Reserved, Settled};
 use majorityd::types::ids::QueueName;
-use support::daemon::{beside, now, servers};
-use support::local::{Caller, LocalDaemon, settings};
-use support::redis_server::{RedisServer, Reply};
 
 const CONSUMERS: usize = 10;
 /// Number of items that a consumer reserves at a time.

@@ -8,18 +8,16 @@
 
 #![expect(clippy::unwrap_used, reason = "a bench that can't go on fails, and prints what it found")]
 
-#[path = "../tests/support/mod.rs"]
-mod support;
-
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
+use harness::process::DaemonProcess;
+use harness::redis_server::{RedisServer, addresses, servers};
+use harness::waiting::{beside, now, pause};
 use majorityd::proto::v1;
 use majorityd::proto::v1::cluster_service_client::ClusterServiceClient;
 use majorityd::proto::v1::lock_service_client::LockServiceClient;
-use support::daemon::{DaemonProcess, addresses, beside, now, pause, servers};
-use support::redis_server::RedisServer;
 use tonic::transport::{Channel, Endpoint};
 
 /// Number of concurrent callers of acquire + release.

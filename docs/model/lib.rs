@@ -1,7 +1,7 @@
 //! The register with its member list, small enough to explore every order of events.
 //!
 //! `README.md` in this folder says what the model contains, its bounds and what it omits.
-//! `tests/model.rs` runs it. The files follow `docs/internals/protocol.md`:
+//! `tests/repository/model.rs` runs it. The files follow `docs/internals/protocol.md`:
 //!
 //! - [`state`]: the state. [`model`]: the possible steps, in the form of stateright. [`bounds`]:
 //!   the size of an exploration.

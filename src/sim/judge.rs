@@ -6,14 +6,15 @@ use std::fmt::{self, Write as _};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use super::cells::{self, CellHistory, JudgedCalls};
-use super::invariants::progress::ClientProgress;
-use super::invariants::watches::WatchRecords;
-use super::invariants::{self, ClientEvent, Invariant, Leasable};
-use super::item::QueueNotes;
-use super::item_history;
-use super::key_history::{self, KeyHistory};
-use super::world::World;
+use crate::history::JudgedCalls;
+use crate::history::cell_history::{self, CellHistory};
+use crate::history::item::QueueNotes;
+use crate::history::key_history::{self, KeyHistory};
+use crate::invariants::item_history;
+use crate::invariants::progress::ClientProgress;
+use crate::invariants::watches::WatchRecords;
+use crate::invariants::{self, ClientEvent, Invariant, Leasable};
+use crate::world::World;
 
 /// Most steps for the history of one cell or key. A typical history takes a thousand.
 pub const CELL_STEPS_MAX: u64 = 2_000_000;
@@ -108,7 +109,7 @@ impl Judge {
     /// Checks the recorded calls for cells, keys and queue items.
     pub fn judge_histories(&self, options: &QueueOptions) {
         self.judged("items", self.queues(|notes| item_history::judge(notes, options)));
-        self.judged("cells", cells::judge(&self.cells.lock(), CELL_STEPS_MAX));
+        self.judged("cells", cell_history::judge(&self.cells.lock(), CELL_STEPS_MAX));
         self.judged("keys", key_history::judge(&self.keys.lock(), CELL_STEPS_MAX));
         self.expect(self.watches(|watches| watches.judge()));
     }

@@ -1,8 +1,7 @@
 //! Files that `majorityd export` of released versions wrote.
 
+use harness::in_process::{InProcess, told};
 use majorityd::config::Settings;
-
-use crate::commands::in_process::{InProcess, told};
 
 #[test]
 fn backup_of_1fd34dd_is_imported() {

@@ -1,13 +1,13 @@
 //! The client libraries for Rust. `clients/python/test` runs the programs for Python.
 
+use harness::whole::Daemon;
+
 #[path = "1fd34dd/client.rs"]
 mod program_1fd34dd;
 #[path = "6917baf/client.rs"]
 mod program_6917baf;
 #[path = "d32b218/client.rs"]
 mod program_d32b218;
-
-use crate::daemon::Daemon;
 
 #[tokio::test]
 async fn program_of_1fd34dd_runs() {

@@ -1,20 +1,15 @@
 //! Commands with their flags, exit codes and output.
 
-#![expect(clippy::unwrap_used, reason = "a test that can't go on fails")]
-
 use std::collections::BTreeMap;
 use std::io::{BufRead as _, BufReader};
 
 use clap::{Arg, ArgAction, Command, CommandFactory as _};
+use harness::in_process::{InProcess, told};
 use majorityd::cli::Cli;
 use majorityd::client::Client;
 use majorityd::config::Settings;
 use majorityd::proto::v1;
 use serde_json::{Value, json};
-
-#[path = "../support/in_process.rs"]
-pub mod in_process;
-use in_process::{InProcess, told};
 
 /// The files `KIND-COMMIT.txt` of all releases: their names and texts.
 pub fn files(kind: &str) -> Vec<(String, String)> {

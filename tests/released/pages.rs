@@ -2,11 +2,11 @@
 
 use std::collections::BTreeSet;
 
+use harness::whole::Daemon;
 use majorityd::proto::v1;
 use majorityd::proto::v1::queue_service_client::QueueServiceClient;
 
-use crate::daemon::Daemon;
-use crate::lists;
+use super::lists;
 
 /// Labels whose values differ between clusters, or are listed elsewhere.
 const OPEN_LABELS: [&str; 7] = ["address", "code", "method", "node", "queue", "service", "version"];

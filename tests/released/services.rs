@@ -1,5 +1,6 @@
 //! gRPC methods with their fields and reasons.
 
+use harness::whole::Daemon;
 use majorityd::grpc::reason::{Reason, Retry};
 use majorityd::proto::v1;
 use majorityd::proto::v1::kv_service_client::KvServiceClient;
@@ -18,8 +19,7 @@ use tonic_reflection::pb::v1::server_reflection_client::ServerReflectionClient;
 use tonic_reflection::pb::v1::server_reflection_request::MessageRequest;
 use tonic_reflection::pb::v1::server_reflection_response::MessageResponse;
 
-use crate::daemon::Daemon;
-use crate::lists;
+use super::lists;
 
 /// Words that Persian, Hindi and emoji write with joiners.
 const JOINED: [&str; 3] = ["کتاب‌خانه", "क्‍ष", "👩‍💻"];

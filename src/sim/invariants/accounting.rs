@@ -9,8 +9,8 @@ use std::collections::BTreeSet;
 use majorityd_engine::queue::{ItemState, Settled};
 use majorityd_engine::types::token::Token;
 
-use crate::item::{ItemReply, ItemRequest};
-use crate::timeline::{Applied, ItemTimeline, LeaseUse, PutCall, Span};
+use crate::history::item::{ItemReply, ItemRequest};
+use crate::history::timeline::{Applied, ItemTimeline, LeaseUse, PutCall, Span};
 
 /// Checks the calls of one item.
 ///
@@ -177,7 +177,7 @@ fn judge_reads(timeline: &ItemTimeline<'_>) -> Result<(), String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::timeline::tests::Script;
+    use crate::history::timeline::tests::Script;
 
     fn check(script: &Script) -> Result<(), String> {
         script.judge(|timeline, _| judge(timeline))

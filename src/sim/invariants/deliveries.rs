@@ -3,8 +3,8 @@
 
 use majorityd_engine::queue::{QueueOptions, Settled};
 
-use crate::item::{ItemReply, ItemRequest};
-use crate::timeline::{Applied, ItemTimeline, LeaseCall, at_least};
+use crate::history::item::{ItemReply, ItemRequest};
+use crate::history::timeline::{Applied, ItemTimeline, LeaseCall, at_least};
 
 /// Checks the calls of one item. `options` are the settings of its queue.
 ///
@@ -131,7 +131,7 @@ fn judge_backoffs(timeline: &ItemTimeline<'_>, options: &QueueOptions) -> Result
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::timeline::tests::Script;
+    use crate::history::timeline::tests::Script;
 
     /// Put by request 1, leased under token 5, and acked.
     fn acked() -> Script {

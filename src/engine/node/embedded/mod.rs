@@ -2,7 +2,7 @@
 //!
 //! An [`EmbeddedServer`] replaces one Redis server: data ([`Keyspace`]), clock, script cache and
 //! Pub/Sub. An [`EmbeddedNode`] is one daemon's connection to it; several daemons may share a
-//! server. The conformance tests (`sim::conformance`) run against both kinds of nodes and expect
+//! server. The conformance tests (`tests/servers/`) run against both kinds of nodes and expect
 //! the same answers.
 //!
 //! Deterministic: no tasks, no randomness, and no clock except the given one. A call is done when

@@ -1,0 +1,355 @@
+//! Clients of groups, limits, effects and a schedule. Each ack of the queue `flow` adds one to a counter and
+//! puts an item into `flow-out`, as the schedule does. [`WorkflowNotes`] checks what they see.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use futures::FutureExt;
+use majorityd_engine::kv::Write;
+use majorityd_engine::queue::{
+    AckEffect, Extended, ItemContent, Leased, Nack, NewItem, QueueError, QueueOptions, QueueOptionsPatch,
+    ReserveRequest, Reserved, ScheduleSpec, Settled, Timing,
+};
+use majorityd_engine::runtime::Moment;
+use majorityd_engine::types::ids::{GroupName, Key, QueueName, ScheduleName};
+use majorityd_engine::types::kind::{KIND_GROUP, KIND_ITEM, KIND_LIMITER, KIND_SCHEDULE};
+use parking_lot::Mutex;
+
+use super::locks::LockClients;
+use super::queues::SimQueueClient;
+use crate::invariants::workflows::{EVERY, NotedDelivery, NotedJob, WorkflowNotes};
+use crate::world::ENVIRONMENT;
+use crate::world::daemon::SimDaemon;
+use crate::world::host::Host;
+
+/// First number for these clients.
+const CLIENTS: u32 = 500;
+/// How long consumers wait for an item.
+const WAIT: Duration = Duration::from_secs(3);
+
+/// What these clients share.
+pub struct Workflows {
+    clients: Arc<LockClients>,
+    patch: QueueOptionsPatch,
+    notes: Mutex<WorkflowNotes>,
+    is_over: AtomicBool,
+}
+
+fn flow() -> QueueName {
+    QueueName::parse("flow").expect("a good name")
+}
+
+fn out() -> QueueName {
+    QueueName::parse("flow-out").expect("a good name")
+}
+
+fn counter() -> Key {
+    Key::parse("flow-counter").expect("a good name")
+}
+
+fn schedule() -> ScheduleName {
+    ScheduleName::parse("flow-tick").expect("a good name")
+}
+
+fn item(payload: impl ToString, group: Option<u64>) -> NewItem {
+    let group = group.map(|group| GroupName::parse(&group.to_string()).expect("a good name"));
+    NewItem {
+        id: None,
+        content: ItemContent { payload: payload.to_string().into(), group, ..ItemContent::default() },
+        delay: Duration::ZERO,
+    }
+}
+
+fn number(bytes: &[u8]) -> Option<usize> {
+    str::from_utf8(bytes).ok()?.parse().ok()
+}
+
+fn lease_of(item: &Reserved) -> Leased {
+    Leased { id: item.id.clone(), lease_id: item.lease_id }
+}
+
+/// Whether a call that failed has happened; `None` if that is unknown.
+fn has_happened(error: &QueueError) -> Option<bool> {
+    (!error.is_outcome_unknown()).then_some(false)
+}
+
+impl Workflows {
+    /// Draws the settings of the queue.
+    pub fn new(clients: &Arc<LockClients>) -> Arc<Self> {
+        let mut random = clients.world.fork();
+        let patch = QueueOptionsPatch {
+            max_attempts: Some(0),
+            done_retention: Some(Duration::from_secs(random.below(2))),
+            max_in_flight: Some([0, 0, 1, 2][random.index(4)]),
+            rate_limit: Some([0, 0, 3][random.index(3)]),
+            rate_period: Some(Duration::from_secs(2)),
+            ..QueueOptionsPatch::default()
+        };
+        clients.judge.log(format_args!("workflows: {patch:?}"));
+        Arc::new(Self {
+            clients: clients.clone(),
+            patch,
+            notes: Mutex::default(),
+            is_over: AtomicBool::new(false),
+        })
+    }
+
+    /// Creates the queues and the schedule, and starts the clients.
+    pub async fn start(self: Arc<Self>) {
+        let unlimited = QueueOptionsPatch { max_in_flight: None, rate_limit: None, ..self.patch.clone() };
+        for (queue, patch) in [(flow(), self.patch.clone()), (out(), unlimited)] {
+            self.insist(move |daemon, deadline| async move {
+                daemon.queues.configure(&queue, patch, deadline).await
+            })
+            .await;
+        }
+        let spec = ScheduleSpec {
+            queue: out(),
+            item: item("", None),
+            timing: Timing::Every(Duration::from_secs(EVERY)),
+            skips_missed: false,
+        };
+        self.insist(|daemon, deadline| async move {
+            daemon.queues.put_schedule(&schedule(), spec, deadline).await
+        })
+        .await;
+        let LockClients { world, judge, daemons, options, .. } = &*self.clients;
+        for at in 0..7 {
+            let client = SimQueueClient::new(world, CLIENTS + at, judge, daemons, &options.queues);
+            world.spawn(
+                ENVIRONMENT,
+                match at {
+                    0 | 1 => self.clone().produce(client, at.into()).boxed(),
+                    2 => self.clone().collect(client).boxed(),
+                    _ => self.clone().consume(client).boxed(),
+                },
+            );
+        }
+    }
+
+    /// Waits until the nodes have no records of workflows any more, and checks the notes.
+    pub async fn finish(self: Arc<Self>, hosts: Vec<Arc<Host>>) {
+        let LockClients { world, judge, .. } = &*self.clients;
+        let runs = self
+            .insist(
+                |daemon, deadline| async move { daemon.queues.pause_schedule(&schedule(), deadline).await },
+            )
+            .await
+            .runs;
+        self.insist(|daemon, deadline| async move {
+            gone(daemon.queues.delete_schedule(&schedule(), deadline).await)
+        })
+        .await;
+        // The limiter is in use for as long as consumers wait.
+        while self.records(&hosts).iter().any(|(kind, _)| *kind != KIND_LIMITER) {
+            world.sleep(WAIT).await;
+        }
+        self.is_over.store(true, Ordering::Relaxed);
+        while !self.records(&hosts).is_empty() {
+            world.sleep(WAIT).await;
+        }
+        let entry =
+            self.insist(|daemon, deadline| async move { daemon.keys.get(&counter(), deadline).await }).await;
+        let count = entry.and_then(|entry| number(&entry.data)).unwrap_or(0);
+        judge.log(format_args!("workflows: {count} acks, {runs} occurrences"));
+        judge.expect(self.notes.lock().judge(count, runs));
+        self.insist(|daemon, deadline| async move {
+            daemon.keys.write(&counter(), Write::Delete { version: None }.into(), deadline).await
+        })
+        .await;
+        for queue in [flow(), out()] {
+            self.insist(
+                move |daemon, deadline| async move { gone(daemon.queues.delete(&queue, deadline).await) },
+            )
+            .await;
+        }
+    }
+
+    /// The items, chores, groups, limiters and schedules that the nodes have for these clients.
+    pub fn records(&self, hosts: &[Arc<Host>]) -> BTreeSet<(char, String)> {
+        let of_kind =
+            |kind| hosts.iter().flat_map(move |host| host.records(kind)).map(move |name| (kind, name));
+        [KIND_ITEM, KIND_GROUP, KIND_LIMITER, KIND_SCHEDULE]
+            .into_iter()
+            .flat_map(of_kind)
+            .filter(|(_, name)| !name.starts_with('q'))
+            .collect()
+    }
+
+    /// Repeats a call until it succeeds, at a time without faults.
+    async fn insist<T, E, F>(&self, call: impl FnOnce(Arc<SimDaemon>, Moment) -> F + Clone) -> T
+    where
+        T: Send + 'static,
+        E: Send + 'static,
+        F: Future<Output = Result<T, E>> + Send + 'static,
+    {
+        loop {
+            let daemon = self.clients.daemons.living()[0].clone();
+            if let Some(Ok(answer)) = daemon.call(call.clone()(daemon.clone(), daemon.now() + WAIT)).await {
+                return answer;
+            }
+            self.clients.world.sleep(WAIT).await;
+        }
+    }
+
+    /// Puts items of two groups of its own, and some without a group.
+    async fn produce(self: Arc<Self>, mut client: SimQueueClient, producer: u64) {
+        for _ in 0..8 {
+            client.rest(self.clients.options.faults_for / 4).await;
+            if self.clients.faults_over.load(Ordering::Relaxed) {
+                return;
+            }
+            let Some(daemon) = client.daemon().await else { continue };
+            let (first, mut items) = (self.notes.lock().jobs.len(), Vec::new());
+            for job in first..=first + client.random.index(3) {
+                let group = client.random.chance(85).then(|| 2 * producer + client.random.below(2));
+                self.notes.lock().jobs.push(NotedJob { group, is_put: None });
+                let mut item = item(job, group);
+                item.content.priority = client.random.below(2) as i32;
+                item.delay = Duration::from_millis(if client.random.chance(10) { 700 } else { 0 });
+                items.push(item);
+            }
+            let (count, deadline) = (items.len(), client.deadline(&daemon));
+            let answer = client
+                .call(&daemon, |queues| async move { queues.put(&flow(), items, deadline).await })
+                .await;
+            let results = answer.map(|answer| answer.unwrap_or_else(|error| vec![Err(error); count]));
+            for (job, result) in (first..).zip(results.unwrap_or_default()) {
+                let noted = &mut self.notes.lock().jobs[job];
+                noted.is_put = result.as_ref().map_or_else(has_happened, |_| Some(true));
+                client.log(format_args!("puts item {job} of group {:?}: {result:?}", noted.group));
+            }
+        }
+    }
+
+    async fn consume(self: Arc<Self>, mut client: SimQueueClient) {
+        while !self.is_over.load(Ordering::Relaxed) {
+            let asked = client.world.now();
+            let Some((reserved, until)) = reserve(&mut client, flow()).await else { continue };
+            let (job, lease) =
+                (number(&reserved.content.payload).expect("a producer put it"), lease_of(&reserved));
+            let delivery = self.notes.lock().deliveries.len();
+            client.log(format_args!("has item {job} as delivery {delivery}"));
+            self.notes.lock().deliveries.push(NotedDelivery { job, asked, until, is_acked: Some(false) });
+            self.relies(delivery, until);
+            if client.random.chance(12) {
+                client.rest(3 * reserved.ttl).await;
+                self.extend(&mut client, delivery, lease.clone()).await;
+            }
+            client.rest(Duration::from_millis(400)).await;
+            self.relies(delivery, Moment::ZERO);
+            match client.random.below(20) {
+                0 => {}
+                1..=3 => nack(&mut client, lease).await,
+                _ => self.ack(&mut client, delivery, lease).await,
+            }
+        }
+    }
+
+    fn relies(&self, delivery: usize, until: Moment) {
+        let mut notes = self.notes.lock();
+        notes.deliveries[delivery].until = until;
+        self.clients.judge.expect(notes.check(
+            delivery,
+            &self.patch.applied_to(QueueOptions::default()),
+            self.clients.world.now(),
+        ));
+    }
+
+    async fn extend(&self, client: &mut SimQueueClient, delivery: usize, lease: Leased) {
+        let Some(daemon) = client.daemon().await else { return };
+        let deadline = client.deadline(&daemon);
+        let answer = client
+            .call(&daemon, |queues| async move {
+                queues.extend(&flow(), vec![lease], None, deadline).await.remove(0)
+            })
+            .await;
+        if let Some(Ok(Extended::Until { valid_until, .. })) = answer {
+            self.relies(delivery, daemon.clock.global(valid_until));
+        }
+    }
+
+    /// Acks once or more often, whatever the answer.
+    async fn ack(&self, client: &mut SimQueueClient, delivery: usize, lease: Leased) {
+        let mut is_acked = Some(false);
+        while let Some(daemon) = client.daemon().await {
+            let put = AckEffect::Put(out(), item(delivery, client.random.chance(30).then_some(0)));
+            let (lease, effects, deadline) = (
+                lease.clone(),
+                vec![AckEffect::Increment(counter(), 1, None), put],
+                client.deadline(&daemon),
+            );
+            self.notes.lock().deliveries[delivery].is_acked = None;
+            let answer = client
+                .call(&daemon, |queues| async move {
+                    queues.ack_then(&flow(), lease, effects, None, deadline).await
+                })
+                .await;
+            client.log(format_args!("acks delivery {delivery}: {answer:?}"));
+            let now = answer.and_then(|answer| {
+                answer.as_ref().map_or_else(has_happened, |settled| Some(*settled == Settled::Done))
+            });
+            if is_acked != Some(true) && now != Some(false) {
+                is_acked = now;
+            }
+            self.notes.lock().deliveries[delivery].is_acked = is_acked;
+            if client.random.chance(if now.is_none() { 30 } else { 85 }) {
+                return;
+            }
+        }
+    }
+
+    /// Takes the items that effects and the schedule have put.
+    async fn collect(self: Arc<Self>, mut client: SimQueueClient) {
+        while !self.is_over.load(Ordering::Relaxed) {
+            let Some((item, _)) = reserve(&mut client, out()).await else { continue };
+            let (id, put) = (item.id.to_string(), item.put_unix_ms);
+            match number(&item.content.payload) {
+                Some(delivery) => self.notes.lock().effects.entry(delivery).or_default().insert((id, put)),
+                None => self.notes.lock().occurrences.entry(id).or_default().insert(put),
+            };
+            let Some(daemon) = client.daemon().await else { continue };
+            let deadline = client.deadline(&daemon);
+            client
+                .call(
+                    &daemon,
+                    |queues| async move { queues.ack(&out(), vec![lease_of(&item)], deadline).await },
+                )
+                .await;
+        }
+    }
+}
+
+/// A removal has succeeded if there is nothing to remove.
+fn gone<T>(result: Result<T, QueueError>) -> Result<(), QueueError> {
+    match result {
+        Ok(_) | Err(QueueError::NoSuchQueue { .. } | QueueError::NoSuchSchedule { .. }) => Ok(()),
+        Err(error) => Err(error),
+    }
+}
+
+/// An item, and the end of its lease by the world's clock.
+async fn reserve(client: &mut SimQueueClient, queue: QueueName) -> Option<(Reserved, Moment)> {
+    let daemon = client.daemon().await?;
+    let (request, deadline) = (
+        ReserveRequest { queue, max_items: 1, lease_ttl: Some(client.ttl()), wait: WAIT },
+        daemon.now() + 2 * WAIT,
+    );
+    let answer = client.call(&daemon, |queues| async move { queues.reserve(request, deadline).await }).await;
+    let Some(item) = answer.and_then(|answer| answer.ok()?.pop()) else {
+        client.rest(WAIT).await;
+        return None;
+    };
+    let until = daemon.clock.global(item.valid_until);
+    Some((item, until))
+}
+
+async fn nack(client: &mut SimQueueClient, lease: Leased) {
+    let Some(daemon) = client.daemon().await else { return };
+    let (delay, deadline) =
+        (Some(Duration::from_millis(300 * client.random.below(3))), client.deadline(&daemon));
+    let nack = Nack { lease, delay, reason: String::new(), without_attempt: client.random.chance(50) };
+    client.call(&daemon, |queues| async move { queues.nack(&flow(), vec![nack], deadline).await }).await;
+}

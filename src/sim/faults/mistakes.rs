@@ -1,0 +1,251 @@
+//! [`Mistakes`]: an operator who starts daemons with empty, foreign, copied and swapped servers, tries
+//! a backup beside the cluster, and empties the servers that have left it.
+//!
+//! Clients call the daemons with wrong addresses like all others, so a second cluster shows in their
+//! histories. Besides, no daemon may ever count a server of the other side.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use futures::FutureExt;
+use majorityd_engine::consensus::maintenance::adoption;
+use majorityd_engine::consensus::members::MemberList;
+use majorityd_engine::consensus::members::lineage::Lineage;
+use majorityd_engine::node::embedded::{After, StoredValue};
+use majorityd_engine::node::keyspace::MEMBERS_KEY;
+use majorityd_engine::node::wire::decode_record;
+
+use crate::judge::Judge;
+use crate::random::Random;
+use crate::world::daemon::{Setup, SimDaemon, SimDaemons};
+use crate::world::host::Host;
+use crate::world::options::RunOptions;
+use crate::world::{ENVIRONMENT, World};
+
+/// Time between two checks of which servers the daemons count.
+const CHECK_INTERVAL: Duration = Duration::from_millis(200);
+/// The most servers that a cluster has, and so its copy.
+const COPIES: usize = 8;
+
+/// The mistakes of one run.
+pub struct Mistakes {
+    world: World,
+    hosts: Vec<Arc<Host>>,
+    daemons: Arc<SimDaemons>,
+    judge: Arc<Judge>,
+    /// The number of the first empty host. Those of the foreign cluster and the copy follow.
+    first: usize,
+    nodes: usize,
+    /// The daemon that has founded the foreign cluster.
+    foreign: Arc<SimDaemon>,
+    copy: Option<Copy>,
+    /// Servers of the cluster that daemons of the copy have. They become the copy's if they are emptied.
+    lent: Vec<usize>,
+}
+
+/// Servers with the files of the cluster.
+struct Copy {
+    hosts: Vec<usize>,
+    /// The daemon of the trial, if there is one.
+    daemon: Option<Arc<SimDaemon>>,
+}
+
+/// A daemon's wrong addresses.
+pub struct WrongAddresses {
+    /// Its configured servers.
+    pub configured: Vec<usize>,
+    /// The members whose places the daemon may give to its own servers.
+    pub displaced: Vec<usize>,
+}
+
+impl Mistakes {
+    /// How many hosts a run needs for mistakes.
+    pub fn hosts(options: &RunOptions) -> usize {
+        if options.mistakes { 2 * options.nodes + COPIES } else { 0 }
+    }
+
+    /// Founds the foreign cluster, and begins to check the daemons.
+    pub fn start(
+        (world, judge): (&World, &Arc<Judge>),
+        options: &RunOptions,
+        hosts: &[Arc<Host>],
+        daemons: &Arc<SimDaemons>,
+        random: &mut Random,
+    ) -> Self {
+        let (first, nodes) = (options.nodes + options.spares, options.nodes);
+        hosts[nodes..first].iter().for_each(|spare| spare.was_empty.store(true, Ordering::Relaxed));
+        let theirs = Setup { bootstrap: true, ..Setup::manual((first + nodes..first + 2 * nodes).collect()) };
+        let foreign = daemons.start_stranger(theirs, random);
+        let (world, hosts, daemons, judge) = (world.clone(), hosts.to_vec(), daemons.clone(), judge.clone());
+        Self { world, hosts, daemons, judge, first, nodes, foreign, copy: None, lent: Vec::new() }
+    }
+
+    /// Draws wrong addresses for a daemon of the cluster. The members in `displaced` may have lost their
+    /// places already.
+    pub fn wrong_addresses(&self, displaced: &[usize], random: &mut Random) -> Option<WrongAddresses> {
+        let right = self.daemons.configuration(random);
+        let (count, mut configured) = (right.len(), right.clone());
+        let copy = self.copy.as_ref().filter(|copy| copy.hosts.len() >= count);
+        let has_run = |daemon: &SimDaemon| daemon.cluster.views.current().is_some();
+        // A daemon whose servers are mostly another cluster's serves that one, and rightly so.
+        let (others, most, is_free): (Vec<usize>, _, _) = match (random.below(5), copy) {
+            (0, _) => {
+                configured.rotate_left(1);
+                return Some(WrongAddresses { configured, displaced: Vec::new() });
+            }
+            (1, _) if has_run(&self.foreign) => {
+                ((self.first + self.nodes..).take(self.nodes).collect(), count / 2, false)
+            }
+            (2 | 3, Some(Copy { hosts, daemon: None })) => (hosts.clone(), count - 1, true),
+            (2 | 3, Some(Copy { hosts, daemon: Some(daemon) })) if has_run(daemon) => {
+                (hosts.clone(), count / 2, false)
+            }
+            _ => ((self.first..).take(self.nodes).collect(), count, true),
+        };
+        let wrong = 1 + random.index(most.max(1));
+        let places = random.pick(count, wrong);
+        if wrong > most || others.len() < count {
+            return None;
+        }
+        places.iter().for_each(|place| configured[*place] = others[*place]);
+        let kept = configured.iter().filter(|host| right.contains(host) && !displaced.contains(host)).count();
+        if kept == 0 && most < count || !is_free && self.may_be_of_copy(&configured, None) {
+            // It is a daemon of the copy.
+            return None;
+        }
+        let mut members: Vec<_> = places.iter().map(|place| right[*place]).collect();
+        let counting = count - wrong + members.iter().filter(|host| displaced.contains(host)).count();
+        members.retain(|_| is_free && counting > count / 2);
+        Some(WrongAddresses { configured, displaced: members })
+    }
+
+    /// Takes the next step of a trial restore: loads the files, or meddles with the trial's daemon.
+    pub fn try_backup(&mut self, random: &mut Random) {
+        let ours: Vec<usize> = self.daemons.listed_hosts().into_iter().map(|(_, host)| host).collect();
+        let Some(Copy { hosts, daemon }) = &self.copy else { return self.load_copy(&ours, random) };
+        let Some(daemon) = daemon else { return };
+        if daemon.cluster.views.current().is_none() {
+            let (cluster, judge) = (daemon.cluster.clone(), self.judge.clone());
+            let adopt = async move {
+                let connector = cluster.connections.connector.as_deref().expect("simulated daemons have one");
+                let adopted = adoption::adopt(connector, "sim", &cluster.runtime, false).await;
+                judge.log(format_args!("MISTAKE   the copy is adopted: {adopted:?}"));
+            };
+            self.world.spawn(ENVIRONMENT, adopt.boxed());
+        } else if random.chance(30) {
+            self.judge.log(format_args!("MISTAKE   the daemon of the copy stops"));
+            self.daemons.kill(daemon);
+        } else if hosts.len() > 1 {
+            let (mut configured, place) = (hosts.clone(), random.index(hosts.len().min(ours.len())));
+            configured[place] = ours[place];
+            let changes_sides = |daemon: &Arc<SimDaemon>| {
+                let locations = daemon.cluster.connections.configured_locations();
+                let hosts: Vec<usize> =
+                    locations.iter().map(|host| host.parse().expect("a number")).collect();
+                self.may_be_of_copy(&hosts, Some(ours[place]))
+            };
+            if self.daemons.living().iter().any(changes_sides) {
+                return;
+            }
+            self.lent.push(ours[place]);
+            self.judge.log(format_args!("MISTAKE   a daemon of the copy has the servers {configured:?}"));
+            self.daemons.start_stranger(Setup::manual(configured), random);
+        }
+    }
+
+    /// Whether some of these servers are the copy's, and most may become so.
+    fn may_be_of_copy(&self, hosts: &[usize], also_lent: Option<usize>) -> bool {
+        let copies = hosts.iter().filter(|host| **host >= self.first + 2 * self.nodes).count();
+        let lent = hosts.iter().filter(|host| self.lent.contains(host) || also_lent == Some(**host)).count();
+        copies > 0 && 2 * (copies + lent) > hosts.len()
+    }
+
+    fn load_copy(&mut self, ours: &[usize], random: &mut Random) {
+        let hosts: Vec<usize> = (self.first + 2 * self.nodes..).take((ours.len() - 1) | 1).collect();
+        for (copy, original) in hosts.iter().zip(ours) {
+            self.hosts[*copy].server.restart(After::Replaced(self.hosts[*original].server.keyspace()));
+        }
+        let daemon =
+            random.chance(70).then(|| self.daemons.start_stranger(Setup::manual(hosts.clone()), random));
+        self.judge.log(format_args!(
+            "MISTAKE   {hosts:?} get the files of {ours:?}; with a daemon: {}",
+            daemon.is_some()
+        ));
+        self.copy = Some(Copy { hosts, daemon });
+        self.keep_checking();
+    }
+
+    /// Empties the servers that have left the cluster.
+    pub fn empty_former_servers(&self) {
+        // A daemon that has slept through the whole resize takes empty servers for its cluster, which has
+        // lost its data. Only `cluster.founding` prevents that.
+        let is_resized = |daemon: &SimDaemon| daemon.cluster.connections.listed().is_some();
+        if self.daemons.living().iter().any(|daemon| !daemon.is_manual && !is_resized(daemon)) {
+            return;
+        }
+        let listed: Vec<usize> = self.daemons.listed_hosts().into_iter().map(|(_, host)| host).collect();
+        let last = listed.iter().copied().filter(|host| *host < self.first).max().unwrap_or(0);
+        for host in (0..last).filter(|host| !listed.contains(host)) {
+            self.judge.log(format_args!("MISTAKE   the former server {host} is emptied"));
+            self.hosts[host].flush();
+        }
+    }
+
+    /// An empty server joins the first cluster that has its address, and that may be the copy. The status
+    /// then advises to empty it again.
+    pub fn take_servers_back(&self) {
+        let Some((copy, view)) = self.copy.as_ref().zip(self.daemons.latest_view()) else { return };
+        let lineage = |host: &usize| {
+            let keyspace = self.hosts[*host].server.keyspace();
+            let Some(StoredValue::Bytes(record)) = keyspace.get(MEMBERS_KEY.as_bytes()) else { return None };
+            Some(Lineage::of(&MemberList::decode(&decode_record(record, 0).ok()?.value).ok()?))
+        };
+        let theirs: Vec<_> =
+            copy.hosts.iter().filter_map(lineage).filter(|one| *one != Lineage::of(&view.list)).collect();
+        for host in (0..self.first)
+            .filter(|host| copy.daemon.is_some() && self.hosts[*host].was_empty.load(Ordering::Relaxed))
+        {
+            if lineage(&host).is_some_and(|lineage| theirs.contains(&lineage)) {
+                self.judge.log(format_args!(
+                    "server {host} has joined the copy while it was empty, and is emptied again"
+                ));
+                self.hosts[host].flush();
+            }
+        }
+    }
+
+    /// Checks from now on that no daemon counts a server of the other side.
+    pub fn keep_checking(&self) {
+        let foreign = self.first + self.nodes..self.first + 2 * self.nodes;
+        let running =
+            self.copy.iter().filter(|copy| copy.daemon.is_some()).flat_map(|copy| copy.hosts.clone());
+        let theirs: Vec<usize> = running.chain(foreign).collect();
+        let (world, daemons, judge, ours) =
+            (self.world.clone(), self.daemons.clone(), self.judge.clone(), self.first);
+        let hosts = self.hosts.clone();
+        let is_ours = move |host: usize| host < ours && !hosts[host].was_empty.load(Ordering::Relaxed);
+        let check = async move {
+            while daemons.has_strangers() {
+                let wrong =
+                    daemons.living().into_iter().flat_map(counted).filter(|(_, host)| theirs.contains(host));
+                let robbed =
+                    daemons.strangers().into_iter().flat_map(counted).filter(|(_, host)| is_ours(*host));
+                if let Some((daemon, host)) = wrong.chain(robbed).next() {
+                    return judge
+                        .violated(format!("daemon {daemon} counts server {host} of another cluster"));
+                }
+                world.sleep(CHECK_INTERVAL).await;
+            }
+        };
+        self.world.spawn(ENVIRONMENT, check.boxed());
+    }
+}
+
+/// The number of a daemon with that of each host that it counts.
+fn counted(daemon: Arc<SimDaemon>) -> Vec<(u32, usize)> {
+    let Some(view) = daemon.cluster.views.current() else { return Vec::new() };
+    let links = daemon.cluster.batchers();
+    let counting = links.iter().filter(|link| daemon.cluster.is_reachable(&view, link.index()));
+    counting.map(|link| (daemon.actor.0, link.location.parse().expect("a number"))).collect()
+}

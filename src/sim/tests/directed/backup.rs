@@ -1,0 +1,186 @@
+//! Export and import.
+
+use std::time::Duration;
+
+use futures::{StreamExt, TryStreamExt};
+use majorityd_engine::backup::{BackupRecord, Backups, Selection};
+use majorityd_engine::node::embedded::Shortage;
+use majorityd_engine::queue::{AckEffect, ItemState, ScheduleSpec, Timing};
+use majorityd_engine::runtime::mutant::Mutant;
+use majorityd_engine::types::ids::{GroupName, Key, QueueName, ScheduleName};
+
+use super::cluster::{ClockError, Daemon, EXACT, Link, TestCluster};
+use super::effects::{acking, at_every_message, count, count_up, drain};
+use super::nodes::{ScenarioResult, fails_only_without, guarantee};
+use super::queues::{cluster, new_item, put, queue, reserve};
+
+pub fn backups(daemon: &Daemon) -> Backups {
+    Backups { locks: daemon.locks.clone(), queues: daemon.queues.clone(), keys: daemon.keys.clone() }
+}
+
+pub fn everything() -> Selection {
+    Selection { locks: Some(String::new()), queues: Some(String::new()), keys: Some(String::new()) }
+}
+
+fn finish<T: Send + 'static>(cluster: &TestCluster, call: impl Future<Output = T> + Send + 'static) -> T {
+    let call = cluster.call(call);
+    cluster.advance(15_000);
+    call.ended().expect("it has ended by now")
+}
+
+fn export(cluster: &TestCluster, daemon: &Daemon) -> Vec<BackupRecord> {
+    finish(cluster, backups(daemon).export(everything()).try_collect()).expect("q nodes answer")
+}
+
+/// A new cluster with these records.
+fn restored(records: Vec<BackupRecord>) -> (TestCluster, Daemon) {
+    let cluster = cluster();
+    let daemon = cluster.daemon(9, EXACT);
+    let (backups, deadline) = (backups(&daemon), daemon.deadline());
+    finish(&cluster, async move { backups.import(records, false, deadline).await }).expect("q nodes answer");
+    (cluster, daemon)
+}
+
+fn items(records: &[BackupRecord]) -> usize {
+    records.iter().filter(|record| matches!(record, BackupRecord::Item(..))).count()
+}
+
+#[test]
+fn export_has_what_any_node_has_missed() {
+    fails_only_without(Mutant::ExportsFromOne, || {
+        let cluster = cluster();
+        let daemon = cluster.daemon(1, EXACT);
+        for node in 0..3 {
+            daemon.link(node, Link::Cut);
+            put(&cluster, &daemon, &node.to_string());
+            daemon.link(node, Link::Open);
+        }
+        guarantee(items(&export(&cluster, &daemon)) == 3, "an acknowledged item is not in the export once")
+    });
+}
+
+#[test]
+fn export_outlasts_one_node_and_fails_without_a_quorum() {
+    for stopped in [1, 2] {
+        let cluster = cluster();
+        let daemon = cluster.daemon(1, EXACT);
+        (0..250).for_each(|id| _ = put(&cluster, &daemon, &id.to_string()));
+        let mut records = backups(&daemon).export(everything());
+        let (first, rest) =
+            finish(
+                &cluster,
+                async move { (records.by_ref().take(20).try_collect::<Vec<_>>().await, records) },
+            );
+        reserve(&cluster, &daemon, 30);
+        (0..stopped).for_each(|node| cluster.stop(node));
+        let rest = finish(&cluster, rest.try_collect::<Vec<_>>());
+        let count = rest.ok().map(|rest| items(&first.expect("all nodes answer")) + items(&rest));
+        assert_eq!(count, (stopped == 1).then_some(250));
+    }
+}
+
+/// The clocks of the new daemons are an hour behind. The lock may have a record in both clusters, or in none.
+#[test]
+fn tokens_continue_above_those_of_the_backup() {
+    for has_record in [false, true] {
+        fails_only_without(Mutant::ImportIgnoresTokens, || {
+            let (old, new) = (cluster(), cluster());
+            let daemon = old.daemon(1, EXACT);
+            let before = old.acquire(&daemon, "x", 30, 0).lease().expect("it is free");
+            let [importer, other] =
+                [2, 3].map(|id| new.daemon(id, ClockError { behind_ms: 3_600_000, ..EXACT }));
+            if has_record {
+                new.release(&other, &new.acquire(&other, "y", 30, 0).lease().expect("it is free"));
+            } else {
+                old.release(&daemon, &before);
+                old.nodes.forget_everywhere("l:lock");
+            }
+            let (records, backups, deadline) =
+                (export(&old, &daemon), backups(&importer), importer.deadline());
+            finish(&new, async move { backups.import(records, false, deadline).await })
+                .expect("q nodes answer");
+            let after = new.acquire(&other, "y", 30, 0);
+            new.advance(1_000);
+            guarantee(after.lease().expect("it is free").token > before.token, "a token went back")
+        });
+    }
+}
+
+/// A daemon dies during an ack, and another one exports before any chore has run. The first effect creates a
+/// queue, which full nodes refuse, so the others can't happen either.
+fn export_after_half_an_ack(calls: u32, shortage: Shortage) -> (bool, ScenarioResult) {
+    let cluster = cluster();
+    let (a, b) = (cluster.daemon(1, EXACT), cluster.daemon(2, EXACT));
+    put(&cluster, &a, "cause");
+    let item = reserve(&cluster, &a, 600).expect("it is ready");
+    let ids = ["z", "x", "y"];
+    let puts = ids.map(|id| {
+        let mut item = new_item(Some(id), "next");
+        item.content.group = GroupName::parse("g").ok();
+        AckEffect::Put(queue(), item)
+    });
+    let set = AckEffect::Set(Key::parse("state").expect("a good name"), "paid".into(), None);
+    let first = AckEffect::Put(QueueName::parse("new").expect("a good name"), new_item(None, "next"));
+    a.pause_after_calls(calls);
+    acking(&cluster, &a, &item, [first].into_iter().chain(puts).chain([count_up(), set]).collect());
+    a.kill();
+    if shortage != Shortage::None {
+        cluster.nodes.servers.iter().for_each(|server| server.set_shortage(shortage));
+        cluster.start_reports(&b);
+        cluster.advance(5_000);
+    }
+
+    let records = export(&cluster, &b);
+    let is_done = records.iter().any(|record| {
+        matches!(record, BackupRecord::Item(_, item) if item.view.id.as_str() == "cause" && item.view.state == ItemState::Done)
+    });
+    let keys = records.iter().filter(|record| matches!(record, BackupRecord::Key(..))).count();
+    let counts = (keys, items(&records));
+    let (new, daemon) = restored(records);
+    let found = (drain(&new, &daemon).join(" "), count(&new, &daemon), counts);
+    let expected = if is_done {
+        (ids.join(" "), "1".to_owned(), (2, 5))
+    } else {
+        ("cause".to_owned(), "0".to_owned(), (0, 1))
+    };
+    (
+        a.is_paused(),
+        guarantee(found == expected, &format!("the backup has {found:?} instead of {expected:?}")),
+    )
+}
+
+#[test]
+fn export_has_an_ack_with_all_its_effects_or_none() {
+    assert_eq!(at_every_message(|calls| export_after_half_an_ack(calls, Shortage::None)), Ok(()));
+}
+
+#[test]
+fn export_has_effects_that_full_nodes_refuse() {
+    assert_eq!(at_every_message(|calls| export_after_half_an_ack(3 * calls, Shortage::Memory)), Ok(()));
+}
+
+#[test]
+fn export_has_the_item_of_each_counted_occurrence() {
+    let result = at_every_message(|calls| {
+        let cluster = cluster();
+        let (a, b) = (cluster.daemon(1, EXACT), cluster.daemon(2, EXACT));
+        let (item, timing) = (new_item(None, ""), Timing::Every(Duration::from_secs(60)));
+        let spec = ScheduleSpec { queue: queue(), item, timing, skips_missed: false };
+        let name = ScheduleName::parse("tick").expect("a good name");
+        let put = cluster
+            .ask(&a, |queues, deadline| async move { queues.put_schedule(&name, spec, deadline).await });
+        let due = put.expect("q nodes answer").next_unix_ms.expect("it is not paused");
+        cluster.advance(due - a.cluster.runtime.clock.wall_unix_ms());
+        a.pause_after_calls(calls);
+        a.queues.start_chores();
+        cluster.run_ready();
+        a.kill();
+        let records = export(&cluster, &b);
+        let runs = records.iter().find_map(|record| match record {
+            BackupRecord::Schedule(_, schedule) => Some(schedule.runs),
+            _ => None,
+        });
+        (a.is_paused(), guarantee(runs == Some(items(&records) as u64), "the backup lacks an occurrence"))
+    });
+    assert_eq!(result, Ok(()));
+}

@@ -1,0 +1,149 @@
+//! A join that is interrupted at each of its steps: the daemon that copies is killed or cut off
+//! from the node, or the node loses its memory again. These tests try every call of the copying
+//! daemon, not the scenario of one mechanism. In every case the node must be a member in the end
+//! and have all data.
+
+use majorityd_engine::consensus::maintenance::membership::MembershipSettings;
+use majorityd_engine::consensus::members::{MemberList, MemberState};
+use majorityd_engine::lock::Lease;
+use majorityd_engine::node::embedded::After;
+use majorityd_engine::runtime::mutant::Mutant;
+
+use super::cluster::{Daemon, EXACT, Link, TestCluster};
+use super::nodes::{ScenarioResult, TestNodes, fails_only_without, guarantee};
+
+/// Number of locks that are held during the join.
+const HELD: usize = 7;
+/// Records per second. A page has twice as many keys, so the copy from one source takes several
+/// pages.
+const JOIN_RATE: usize = 3;
+/// Time in seconds in which the join must end, or be restarted by another daemon and end.
+const JOINED_WITHIN: u64 = 90;
+/// More calls than any join takes.
+const CALLS_MAX: u32 = 500;
+
+/// A join that is paused after some calls of the copying daemon.
+struct Joining {
+    cluster: TestCluster,
+    /// The daemon that copies.
+    copier: Daemon,
+    /// The daemon whose clients hold the locks.
+    holder: Daemon,
+    leases: Vec<Lease>,
+}
+
+fn maintainer(cluster: &TestCluster, id: u64) -> Daemon {
+    let settings = MembershipSettings { join_rate: JOIN_RATE, ..MembershipSettings::default() };
+    let daemon = cluster.maintainer_with(id, settings);
+    cluster.start_reports(&daemon);
+    cluster.start_garbage_collection(&daemon);
+    daemon
+}
+
+fn is_whole(list: &MemberList) -> bool {
+    list.entries.iter().all(|entry| entry.state == MemberState::Member)
+}
+
+/// Empties node 2, and pauses the copying daemon after this many calls. Returns `None` if the join
+/// has ended before.
+fn joining(calls: u32) -> Option<Joining> {
+    let cluster = TestCluster::on(TestNodes::founded(3));
+    let (copier, holder) = (maintainer(&cluster, 1), cluster.daemon(2, EXACT));
+    cluster.advance(1_000);
+    let acquire = |number: usize| {
+        let acquired = cluster.acquire_one(&holder, &format!("held-{number}"), "x", 1_000, 0);
+        acquired.lease().expect("it was free")
+    };
+    let leases = (0..HELD).map(acquire).collect();
+    cluster.restart(2, After::Wiped, &[&copier, &holder]);
+    copier.pause_after_calls(calls);
+    let mut began = false;
+    while !copier.is_paused() {
+        cluster.advance(10);
+        let list = copier.view().list;
+        began |= !is_whole(&list);
+        if began && is_whole(&list) {
+            return None;
+        }
+    }
+    Some(Joining { cluster, copier, holder, leases })
+}
+
+impl Joining {
+    /// Checks that the node becomes a member, has all records, and forms a quorum with either other
+    /// node that knows of every lock.
+    fn comes_to_its_end(&self, maintainer: &Daemon) -> ScenarioResult {
+        let cluster = &self.cluster;
+        let whole = || {
+            cluster.advance(1_000);
+            let view = maintainer.cluster.views.current();
+            view.is_some_and(|view| is_whole(&view.list)) && maintainer.cluster.reachable() == 3
+        };
+        guarantee((0..JOINED_WITHIN).any(|_| whole()), "the node does not become a member")?;
+        // Garbage collection would have removed records without a value by now.
+        cluster.advance(15_000);
+        self.holder.cluster.views.install(maintainer.view());
+        for (number, lease) in self.leases.iter().enumerate() {
+            let records = cluster.nodes_with_record(maintainer, &format!("l:{}", lease.name));
+            guarantee(records == [0, 1, 2], "a record is not on all nodes")?;
+            let without = (number % 2) as u8;
+            [&self.holder, maintainer].into_iter().for_each(|daemon| daemon.link(without, Link::Cut));
+            let other = cluster.acquire_one(maintainer, lease.name.as_str(), "y", 10, 0);
+            let extended = cluster.extend(&self.holder, lease);
+            cluster.advance(500);
+            guarantee(other.lease().is_none(), "a lock has two holders")?;
+            guarantee(extended.lease().is_some(), "the holder of a lock has lost it")?;
+            [&self.holder, maintainer].into_iter().for_each(|daemon| daemon.link(without, Link::Open));
+        }
+        Ok(())
+    }
+}
+
+/// Runs a join up to each of its steps, and continues as the test says.
+fn at_each_step(from_there: impl Fn(&Joining, u32) -> ScenarioResult) {
+    let mut last = 0;
+    for step in 1..CALLS_MAX {
+        let Some(joining) = joining(step) else { break };
+        assert_eq!(from_there(&joining, step), Ok(()), "step {step}");
+        last = step;
+    }
+    assert!(last > 20 && last + 1 < CALLS_MAX, "unexpected number of steps of a join: {last}");
+}
+
+#[test]
+fn copying_daemon_killed_at_each_step() {
+    at_each_step(|joining, _| {
+        joining.copier.kill();
+        joining.comes_to_its_end(&maintainer(&joining.cluster, 3))
+    });
+}
+
+#[test]
+fn copying_daemon_cut_off_at_each_step() {
+    at_each_step(|joining, _| {
+        joining.copier.link(2, Link::Cut);
+        joining.copier.resume();
+        joining.comes_to_its_end(&maintainer(&joining.cluster, 3))
+    });
+}
+
+#[test]
+fn joining_node_restarted_at_each_step() {
+    at_each_step(|joining, step| {
+        let Joining { cluster, copier, holder, .. } = joining;
+        // Alternately with all its data and with none.
+        let after = if step % 2 == 0 { After::Kept } else { After::Wiped };
+        cluster.restart(2, after, &[copier, holder]);
+        copier.resume();
+        joining.comes_to_its_end(copier)
+    });
+}
+
+#[test]
+fn incomplete_copy_makes_no_member() {
+    fails_only_without(Mutant::PromotedEarly, || {
+        let joining = joining(5).expect("a join takes longer");
+        joining.copier.resume();
+        joining.comes_to_its_end(&joining.copier)
+    });
+}

@@ -1,0 +1,369 @@
+//! Locks with several holders, and several locks at once (protocol, section "Locks").
+
+use std::time::Duration;
+
+use crate::clients::sessions::LockSession;
+use majorityd_engine::lock::change::{Acquire, LockChange};
+use majorityd_engine::lock::{AcquireAllRequest, AcquireRequest, JointAcquisition, Terms};
+use majorityd_engine::runtime::mutant::Mutant;
+use majorityd_engine::types::ids::{LockName, Owner};
+
+use super::cluster::{Call, Daemon, EXACT, Link, TestCluster};
+use super::nodes::{
+    GRACE, ScenarioResult, TestNodes, extend, fails_only_without, guarantee, one_holder, release,
+};
+
+fn limited(acquire: Acquire, limit: u32) -> Acquire {
+    Acquire { terms: Terms { limit, ..acquire.terms }, ..acquire }
+}
+
+fn shared(acquire: Acquire) -> Acquire {
+    Acquire { terms: Terms { is_shared: true, ..acquire.terms }, ..acquire }
+}
+
+#[test]
+fn semaphore_has_no_more_holders_than_its_limit() {
+    fails_only_without(Mutant::LimitIgnored, || {
+        let cluster = TestNodes::founded(3);
+        let daemons = [1, 2, 3].map(|id| cluster.daemon(id, 100 * id));
+        let holders = daemons.each_ref().map(|daemon| {
+            let acquire = limited(cluster.acquire(&format!("client of {:?}", daemon.id)), 2);
+            cluster.take(daemon, &acquire)
+        });
+        let relying = holders.iter().filter(|holder| holder.relies()).count();
+        guarantee(relying == 2, "three clients hold a semaphore for two")
+    });
+}
+
+#[test]
+fn each_lease_of_a_round_has_its_own_token() {
+    fails_only_without(Mutant::SecondTokenInRound, || {
+        let cluster = TestNodes::founded(3);
+        let a = cluster.daemon(1, 100);
+        let changes = ["x", "y"].map(|owner| LockChange::Acquire(limited(cluster.acquire(owner), 2)));
+        let tokens = cluster.round(&a, &changes).run(&[0, 1, 2]).tokens();
+        guarantee(tokens[0] < tokens[1], "two holders have the same fencing token")
+    });
+}
+
+#[test]
+fn client_with_a_higher_limit_does_not_get_in() {
+    fails_only_without(Mutant::OtherLimitAccepted, || {
+        let cluster = TestNodes::founded(3);
+        let (a, b) = (cluster.daemon(1, 100), cluster.daemon(2, 200));
+        let x = cluster.take(&a, &cluster.acquire("x"));
+        let y = cluster.take(&b, &limited(cluster.acquire("y"), 2));
+        one_holder(&x, &y)
+    });
+}
+
+#[test]
+fn writer_waits_for_readers() {
+    fails_only_without(Mutant::LimitIgnored, || {
+        let cluster = TestNodes::founded(3);
+        let (a, b) = (cluster.daemon(1, 100), cluster.daemon(2, 200));
+        let reader = cluster.take(&a, &shared(cluster.acquire("reader")));
+        let writer = cluster.take(&b, &cluster.acquire("writer"));
+        one_holder(&reader, &writer)
+    });
+}
+
+#[test]
+fn reader_waits_for_the_writer() {
+    fails_only_without(Mutant::ReaderBesideWriter, || {
+        let cluster = TestNodes::founded(3);
+        let (a, b) = (cluster.daemon(1, 100), cluster.daemon(2, 200));
+        let writer = cluster.take(&a, &cluster.acquire("writer"));
+        let reader = cluster.take(&b, &shared(cluster.acquire("reader")));
+        one_holder(&reader, &writer)
+    });
+}
+
+#[test]
+fn readers_do_not_pass_a_waiting_writer() {
+    fails_only_without(Mutant::ReadersPassWriters, || {
+        let cluster = TestNodes::founded(3);
+        let (a, b) = (cluster.daemon(1, 100), cluster.daemon(2, 200));
+        cluster.take(&a, &shared(cluster.acquire("reader")));
+        cluster.take(&b, &cluster.wait_for(&b, "writer", 150));
+        a.set_next_token(300);
+        let late = cluster.take(&a, &shared(cluster.acquire("late reader")));
+        guarantee(!late.holds(), "a reader that came later got the lock before a writer")
+    });
+}
+
+/// More than 64 leases share one stamp. It must be the stamp of the latest lease.
+#[test]
+fn lease_among_many_does_not_expire_early() {
+    fails_only_without(Mutant::EarliestStampShared, || {
+        let cluster = TestNodes::founded(3);
+        let a = cluster.daemon(1, 100);
+        let acquire = |number| limited(cluster.acquire(&format!("client {number}")), 100);
+        (0..64).for_each(|number| drop(cluster.take(&a, &acquire(number))));
+        cluster.advance_secs(9);
+        let late = acquire(64);
+        cluster.take(&a, &late);
+        cluster.advance_secs(2);
+        cluster.round(&a, &[LockChange::Tidy { grace: GRACE }]).run(&[0, 1, 2]);
+        let extended = cluster.round(&a, &[extend(late.lease_id)]).run(&[0, 1, 2]);
+        guarantee(extended.holds(), "a lease of ten seconds has ended after two")
+    });
+}
+
+/// The first client acquires the lock on these terms, and may release it. Returns whether a second
+/// client can acquire it after this many seconds.
+fn gets_it_after(terms: Terms, seconds: u64, is_released: bool) -> bool {
+    let cluster = TestNodes::founded(3);
+    let (a, b) = (cluster.daemon(1, 100), cluster.daemon(2, 200));
+    let first = Acquire { terms, ..cluster.acquire("x") };
+    cluster.take(&a, &first);
+    if is_released {
+        cluster.round(&a, &[release(first.lease_id)]).run(&[0, 1, 2]);
+    }
+    cluster.advance_secs(seconds);
+    cluster.take(&b, &cluster.acquire("y")).holds()
+}
+
+#[test]
+fn released_lock_stays_reserved_for_min_hold() {
+    let terms = Terms { min_hold: Duration::from_secs(5), ..Terms::exclusive(Duration::from_secs(60)) };
+    assert!(gets_it_after(terms, 6, true), "it is free after that");
+    fails_only_without(Mutant::MinHoldIgnored, || {
+        guarantee(!gets_it_after(terms, 4, true), "a client got the lock before min_hold had passed")
+    });
+}
+
+#[test]
+fn lost_lock_stays_reserved_for_lost_delay() {
+    let terms = Terms { lost_delay: Duration::from_secs(30), ..Terms::exclusive(Duration::from_secs(10)) };
+    assert!(gets_it_after(terms, 41, false), "it is free after that");
+    assert!(gets_it_after(terms, 0, true), "a release is no loss");
+    fails_only_without(Mutant::LostDelayIgnored, || {
+        guarantee(!gets_it_after(terms, 39, false), "a client got a lost lock before lost_delay had passed")
+    });
+}
+
+// ---- Several locks at once
+
+type AcquiringAll = Call<Result<JointAcquisition, majorityd_engine::lock::LockError>>;
+
+fn acquire_all(
+    cluster: &TestCluster,
+    daemon: &Daemon,
+    owner: &str,
+    names: &[&str],
+    wait: u64,
+) -> AcquiringAll {
+    let request = AcquireAllRequest {
+        names: names.iter().map(|name| LockName::parse(name).expect("a good name")).collect(),
+        owner: Some(Owner::parse(owner).expect("a good owner")),
+        terms: Terms::exclusive(Duration::from_secs(10)),
+        wait: Duration::from_secs(wait),
+        attributes: Vec::new(),
+    };
+    let (locks, deadline) = (daemon.locks.clone(), daemon.deadline());
+    cluster.call(async move { locks.acquire_all(request, deadline).await })
+}
+
+fn has_all(acquiring: &AcquiringAll) -> bool {
+    matches!(acquiring.ended(), Some(Ok(JointAcquisition::Acquired(_))))
+}
+
+#[test]
+fn clients_that_list_locks_differently_do_not_block_each_other() {
+    fails_only_without(Mutant::LocksInAnyOrder, || {
+        let cluster = TestCluster::on(TestNodes::founded(3));
+        let (a, b) = (cluster.daemon(1, EXACT), cluster.daemon(2, EXACT));
+        let held = ["left", "right"]
+            .map(|name| cluster.acquire_one(&a, name, "first", 60, 0).lease().expect("it was free"));
+        let one = acquire_all(&cluster, &a, "one", &["left", "right"], 60);
+        let other = acquire_all(&cluster, &b, "other", &["right", "left"], 60);
+        cluster.advance(3_000);
+        held.iter().for_each(|lease| cluster.release(&a, lease));
+        cluster.advance(30_000);
+        guarantee(
+            has_all(&one) || has_all(&other),
+            "two clients wait for each other, and neither gets its locks",
+        )
+    });
+}
+
+#[test]
+fn client_without_all_its_locks_keeps_none() {
+    fails_only_without(Mutant::AcquiresSome, || {
+        let cluster = TestCluster::on(TestNodes::founded(3));
+        let a = cluster.daemon(1, EXACT);
+        cluster.acquire_one(&a, "right", "first", 60, 0).lease().expect("it was free");
+        let all = acquire_all(&cluster, &a, "second", &["left", "right"], 0);
+        assert!(!has_all(&all));
+        cluster.advance(100);
+        let left = cluster.acquire_one(&a, "left", "third", 60, 0);
+        guarantee(left.lease().is_some(), "a client without all its locks keeps one of them")
+    });
+}
+
+/// Whether a third client gets the lock at once.
+fn is_free(cluster: &TestCluster, daemon: &Daemon, name: &str) -> bool {
+    let third = cluster.acquire_one(daemon, name, "third", 60, 0);
+    cluster.advance(100);
+    third.lease().is_some()
+}
+
+fn is_refused(acquiring: &AcquiringAll) -> bool {
+    matches!(acquiring.ended(), Some(Ok(JointAcquisition::Contended(..))))
+}
+
+/// The call loses one lock while it waits for the last, and starts again.
+#[test]
+fn call_that_started_again_keeps_no_lock() {
+    let cluster = TestCluster::on(TestNodes::founded(3));
+    let a = cluster.daemon(1, EXACT);
+    cluster.acquire_one(&a, "c", "first", 60, 0).lease().expect("it was free");
+    let all = acquire_all(&cluster, &a, "second", &["a", "b", "c"], 5);
+    cluster.advance(1_000);
+    let (locks, deadline, name) = (a.locks.clone(), a.deadline(), LockName::parse("b").expect("a good name"));
+    let forced = cluster.call(async move {
+        let token = locks.get(&name, deadline).await?.holders[0].token;
+        locks.force_release(&name, token, deadline).await
+    });
+    cluster.advance(9_000);
+    assert!(matches!(forced.ended(), Some(Ok(()))) && is_refused(&all));
+    assert!(is_free(&cluster, &a, "a") && is_free(&cluster, &a, "b"));
+}
+
+/// A client cancels its call and asks another daemon at once. The first daemon is late to release the
+/// lock that it had acquired.
+#[test]
+fn client_that_asks_again_keeps_no_lock() {
+    fails_only_without(Mutant::GivenUpLeasesStay, asked_again_before_the_release);
+}
+
+fn asked_again_before_the_release() -> ScenarioResult {
+    let cluster = TestCluster::on(TestNodes::founded(3));
+    let (a, b) = (cluster.daemon(1, EXACT), cluster.daemon(2, EXACT));
+    cluster.acquire_one(&b, "right", "first", 60, 0).lease().expect("it was free");
+    let cancelled = acquire_all(&cluster, &a, "second", &["left", "right"], 60);
+    cluster.advance(100);
+    let nodes = [0, 1, 2];
+    nodes.iter().for_each(|node| a.link(*node, Link::HoldRequest));
+    cancelled.cancel(&cluster);
+    let again = acquire_all(&cluster, &b, "second", &["left", "right"], 0);
+    cluster.advance(100);
+    assert!(is_refused(&again));
+    nodes.iter().for_each(|node| a.link(*node, Link::Open));
+    nodes.iter().for_each(|node| a.deliver_held(*node));
+    cluster.advance(5_000);
+    guarantee(is_free(&cluster, &b, "left"), "a refused client keeps a lock")
+}
+
+/// The daemon has crashed with a lock that it held for a waiting call. Its client asks again and
+/// again, which must not keep the lock from others for longer than the TTL.
+#[test]
+fn polling_does_not_prolong_a_lost_lease() {
+    fails_only_without(Mutant::GivenUpLeasesStay, polled_after_a_crash);
+}
+
+fn polled_after_a_crash() -> ScenarioResult {
+    let cluster = TestCluster::on(TestNodes::founded(3));
+    let (a, b) = (cluster.daemon(1, EXACT), cluster.daemon(2, EXACT));
+    cluster.acquire_one(&b, "right", "first", 60, 0).lease().expect("it was free");
+    acquire_all(&cluster, &a, "second", &["left", "right"], 60);
+    cluster.advance(100);
+    a.kill();
+    for _ in 0..11 {
+        let again = acquire_all(&cluster, &b, "second", &["left", "right"], 0);
+        cluster.advance(1_000);
+        assert!(is_refused(&again));
+    }
+    guarantee(is_free(&cluster, &b, "left"), "a refused client that polls keeps others from a lock")
+}
+
+#[test]
+fn refused_call_leaves_an_earlier_lease_as_it_was() {
+    let cluster = TestCluster::on(TestNodes::founded(3));
+    let a = cluster.daemon(1, EXACT);
+    cluster.acquire_one(&a, "right", "first", 60, 0).lease().expect("it was free");
+    let own = cluster.acquire_one(&a, "left", "second", 60, 0).lease().expect("it was free");
+    let all = acquire_all(&cluster, &a, "second", &["left", "right"], 0);
+    cluster.advance(100);
+    assert!(is_refused(&all));
+    assert!(cluster.extend(&a, &own).lease().is_some());
+}
+
+// ---- Waiting for a semaphore
+
+/// The daemon tries for its second and third waiter at once. Meanwhile a client releases its lease,
+/// which starts another attempt for the second. So that waiter gets two answers.
+#[test]
+fn second_answer_does_not_end_the_lease_of_a_waiter() {
+    fails_only_without(Mutant::OneDeliveryRemembered, || {
+        let cluster = TestCluster::on(TestNodes::founded(3));
+        let (a, b) = (cluster.daemon(1, EXACT), cluster.daemon(2, EXACT));
+        let acquire = |daemon: &Daemon, owner: &str, wait| {
+            let request = AcquireRequest {
+                name: LockName::parse("lock").expect("a good name"),
+                owner: Some(Owner::parse(owner).expect("a good owner")),
+                terms: Terms { limit: 4, ..Terms::exclusive(Duration::from_secs(60)) },
+                wait: Duration::from_secs(wait),
+                attributes: Vec::new(),
+            };
+            let (locks, deadline) = (daemon.locks.clone(), daemon.deadline());
+            cluster.call(async move { locks.acquire(request, deadline).await })
+        };
+        let held = ["e", "f", "g", "h"].map(|owner| acquire(&b, owner, 0).lease().expect("there is room"));
+        let waiters = ["w", "x", "y", "z"].map(|owner| acquire(&a, owner, 60));
+        cluster.advance(100);
+        [0, 1, 2].iter().for_each(|node| a.link(*node, Link::HoldReply));
+        held[..3].iter().for_each(|lease| cluster.release(&b, lease));
+        let deliver = || {
+            cluster.advance(100);
+            [0, 1, 2].iter().for_each(|node| a.deliver_held(*node));
+            cluster.run_ready();
+        };
+        while waiters[0].lease().is_none() {
+            deliver();
+        }
+        assert!(waiters[1].lease().is_none());
+        cluster.release(&a, &held[3]);
+        (0..50).for_each(|_| deliver());
+        let leases = waiters.each_ref().map(|waiter| waiter.lease().expect("there is room for all"));
+        [0, 1, 2].iter().for_each(|node| a.link(*node, Link::Open));
+        let lost = leases.iter().filter(|lease| cluster.extend(&a, lease).lease().is_none()).count();
+        guarantee(lost == 0, "a waiter got the lock, and lost it at once")
+    });
+}
+
+// ---- Sessions
+
+/// A client has both slots of a semaphore in one session, and believes what heartbeats answer.
+#[test]
+fn heartbeat_extends_each_lease_of_a_lock() {
+    fails_only_without(Mutant::OneLeaseOfEachLock, || {
+        let cluster = TestCluster::on(TestNodes::founded(3));
+        let (a, b) = (cluster.daemon(1, EXACT), cluster.daemon(2, EXACT));
+        let session = LockSession::new(a.locks.clone());
+        let request = |owner: Option<&str>| AcquireRequest {
+            name: LockName::parse("lock").expect("a good name"),
+            owner: owner.map(|owner| Owner::parse(owner).expect("a good owner")),
+            terms: Terms { limit: 2, ..Terms::exclusive(Duration::from_secs(10)) },
+            wait: Duration::ZERO,
+            attributes: Vec::new(),
+        };
+        for owner in ["x", "y"] {
+            let (session, request, deadline) = (session.clone(), request(Some(owner)), a.deadline());
+            let acquired = cluster.call(async move { session.acquire(request, deadline).await });
+            cluster.advance(100);
+            assert!(acquired.lease().is_some());
+        }
+        for _ in 0..5 {
+            cluster.advance(3_000);
+            let (session, deadline) = (session.clone(), a.deadline());
+            let beat = cluster.call(async move { session.heartbeat(deadline).await });
+            cluster.advance(100);
+            assert_eq!(beat.ended().expect("it is answered by now").failures, []);
+        }
+        let (locks, deadline) = (b.locks.clone(), b.deadline());
+        let third = cluster.call(async move { locks.acquire(request(None), deadline).await });
+        guarantee(third.lease().is_none(), "three clients hold a semaphore for two")
+    });
+}

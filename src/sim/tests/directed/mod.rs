@@ -1,0 +1,57 @@
+//! Directed tests: for each mechanism of the protocol, the few steps that break a guarantee if
+//! the mechanism is missing.
+//!
+//! Each test runs one scenario twice. With the real code, the scenario must be harmless. With the
+//! mechanism switched off ([`majorityd_engine::runtime::mutant`]), it must break the guarantee that it
+//! names. So the scenarios also document what each mechanism is for. An example:
+//!
+//! ```text
+//! fails_only_without(Mutant::ExpiredByOne, || {
+//!     let cluster = TestNodes::founded(3);
+//!     let (a, b) = (cluster.daemon(1, 100), cluster.daemon(2, 200));
+//!     let x = cluster.take(&a, &cluster.acquire("x"));    // client x gets the lock at daemon a
+//!     cluster.jump(0, 20);                                // the clock of node 0 jumps by 20 s
+//!     let y = cluster.take(&b, &cluster.acquire("y"));    // client y tries at daemon b
+//!     one_holder(&x, &y)                                  // an error if both rely on a lease
+//! });
+//! ```
+//!
+//! [`nodes`] has nodes and protocol rounds that a scenario moves step by step. [`cluster`] has
+//! whole daemons, and a scenario moves time and messages.
+//!
+//! Two mechanisms have no scenario: that only the memory id whose `end_join` succeeded becomes a
+//! member, and the delay before a record is removed, on which no guarantee depends.
+
+mod backup;
+mod batch_reads;
+mod client_events;
+mod cluster;
+mod daemons;
+mod effects;
+mod expiry;
+mod first_try;
+mod garbage_collection;
+mod groups;
+mod handoff;
+mod identity;
+mod interrupted_joins;
+mod joining;
+mod keys;
+mod lease_limits;
+mod locks;
+mod manual_join;
+mod many_holders;
+mod members;
+mod mistakes;
+mod nodes;
+mod order;
+mod own_items;
+mod queue_limits;
+mod queues;
+mod recovery;
+mod register;
+mod resizing;
+mod schedules;
+mod time;
+mod timers;
+mod wrong_clocks;

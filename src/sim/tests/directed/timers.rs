@@ -1,0 +1,253 @@
+//! Timers keep their age through maintenance (protocol, "Timers keep their age").
+
+use std::time::Duration;
+
+use futures::TryStreamExt;
+use majorityd_engine::backup::BackupRecord;
+use majorityd_engine::consensus::members::MemberState;
+use majorityd_engine::kv::{Precondition, Write};
+use majorityd_engine::node::embedded::After;
+use majorityd_engine::queue::NewItem;
+use majorityd_engine::runtime::mutant::Mutant;
+use majorityd_engine::types::ids::Key;
+
+use super::backup::{backups, everything};
+use super::cluster::{Daemon, EXACT, Link, TestCluster};
+use super::nodes::{ScenarioResult, fails_only_without, guarantee};
+use super::queues::{cluster, new_item, queue, reserving};
+
+/// Length of the timers, in seconds.
+pub const LENGTH: u64 = 50;
+const AGES: u8 = 53;
+
+pub fn finish<T: Send + 'static>(cluster: &TestCluster, call: impl Future<Output = T> + Send + 'static) -> T {
+    let call = cluster.call(call);
+    (0..2_000)
+        .find_map(|_| call.ended().or_else(|| (cluster.advance(5), None).1))
+        .expect("it has ended by now")
+}
+
+fn key() -> Key {
+    Key::parse("cart").expect("a good name")
+}
+
+fn write(cluster: &TestCluster, daemon: &Daemon, write: Write) {
+    let (keys, deadline) = (daemon.keys.clone(), daemon.deadline());
+    finish(cluster, async move { keys.write(&key(), write.into(), deadline).await }).expect("q nodes answer");
+}
+
+fn set_key(cluster: &TestCluster, daemon: &Daemon) {
+    let ttl = Some(Duration::from_secs(LENGTH));
+    write(cluster, daemon, Write::Set { data: "1".into(), ttl, precondition: Precondition::None });
+}
+
+fn has_key(cluster: &TestCluster, daemon: &Daemon) -> bool {
+    let (keys, deadline) = (daemon.keys.clone(), daemon.deadline());
+    finish(cluster, async move { keys.get(&key(), deadline).await }).expect("q nodes answer").is_some()
+}
+
+/// A key with a TTL, the lock of a dead holder, and a delayed item.
+pub struct Timers {
+    due_ms: u64,
+}
+
+impl Timers {
+    pub fn start(cluster: &TestCluster, daemon: &Daemon) -> Self {
+        // The first lease of this length takes a while, because the member list has to allow it.
+        let lock = cluster.acquire(daemon, "dead", LENGTH, 0);
+        (0..2_000).find(|_| (cluster.advance(5), lock.lease()).1.is_some()).expect("the lock is free");
+        let due_ms = cluster.nodes.unix_ms() + LENGTH * 1_000;
+        set_key(cluster, daemon);
+        let item = NewItem { delay: Duration::from_secs(LENGTH), ..new_item(Some("later"), "x") };
+        let (queues, deadline) = (daemon.queues.clone(), daemon.deadline());
+        let put = finish(cluster, async move { queues.put(&queue(), vec![item], deadline).await });
+        put.expect("q nodes answer").remove(0).expect("q nodes answer");
+        Self { due_ms }
+    }
+
+    /// Which of key, lock and item have ended, this many milliseconds after they are due.
+    fn ended(&self, cluster: &TestCluster, daemon: &Daemon, after_ms: i64) -> [bool; 3] {
+        cluster.advance(self.due_ms.saturating_add_signed(after_ms) - cluster.nodes.unix_ms());
+        let is_absent = !has_key(cluster, daemon);
+        let (lock, items) = (cluster.acquire(daemon, "next", 1, 0), reserving(cluster, daemon, 1));
+        cluster.advance(300);
+        let has_item = items.ended().is_some_and(|items| !items.expect("q nodes answer").is_empty());
+        [is_absent, lock.lease().is_some(), has_item]
+    }
+
+    pub fn are_not_early(&self, cluster: &TestCluster, daemon: &Daemon) -> ScenarioResult {
+        guarantee(self.ended(cluster, daemon, -500) == [false; 3], "a timer has ended early")
+    }
+
+    pub fn are_on_time(&self, cluster: &TestCluster, daemon: &Daemon) -> ScenarioResult {
+        self.are_not_early(cluster, daemon)?;
+        guarantee(self.ended(cluster, daemon, 2_000) == [true; 3], "a timer is more than 2 s late")
+    }
+}
+
+pub fn maintained() -> (TestCluster, Daemon) {
+    let cluster = cluster();
+    let daemon = cluster.maintainer(1, false);
+    cluster.start_reports(&daemon);
+    cluster.advance(2_000);
+    (cluster, daemon)
+}
+
+fn until_whole(cluster: &TestCluster, daemon: &Daemon) {
+    let is_whole = || daemon.cluster.reachable() == 3;
+    (0..300).find(|_| (cluster.advance(100), is_whole()).1).expect("all nodes are members again");
+}
+
+pub fn restart(cluster: &TestCluster, daemon: &Daemon, node: u8) {
+    cluster.restart(node, After::Wiped, &[daemon]);
+    until_whole(cluster, daemon);
+}
+
+#[test]
+fn timers_outlast_restarts_in_turn() {
+    fails_only_without(Mutant::CopiesRestartTimers, || {
+        let (cluster, daemon) = maintained();
+        let timers = Timers::start(&cluster, &daemon);
+        cluster.advance(10_000);
+        (0..9).for_each(|round| restart(&cluster, &daemon, round % 3));
+        timers.are_on_time(&cluster, &daemon)
+    });
+}
+
+#[test]
+fn expired_key_stays_expired_although_no_client_has_looked() {
+    fails_only_without(Mutant::CopiesRestartTimers, || {
+        let (cluster, daemon) = maintained();
+        set_key(&cluster, &daemon);
+        cluster.advance(LENGTH * 1_000 + 1_000);
+        restart(&cluster, &daemon, 0);
+        cluster.stop(1);
+        guarantee(!has_key(&cluster, &daemon), "an expired key is back")
+    });
+}
+
+#[test]
+fn joining_node_takes_no_age_from_one_clock() {
+    fails_only_without(Mutant::AgeFromOne, || {
+        let (cluster, daemon) = maintained();
+        let timers = Timers::start(&cluster, &daemon);
+        cluster.nodes.jump(0, 3_600);
+        restart(&cluster, &daemon, 2);
+        timers.are_not_early(&cluster, &daemon)
+    });
+}
+
+#[test]
+fn repair_keeps_the_age() {
+    // With a later increment, the node has the right value before the repair, but not the right age.
+    for is_changed_later in [false, true] {
+        fails_only_without(Mutant::CopiesRestartTimers, || {
+            let (cluster, daemon) = maintained();
+            daemon.link(2, Link::Cut);
+            let timers = Timers::start(&cluster, &daemon);
+            cluster.advance(4_000);
+            daemon.link(2, Link::Open);
+            if is_changed_later {
+                write(&cluster, &daemon, Write::Increment { delta: 1, initial: 0, ttl: None });
+            }
+            cluster.advance(3_000);
+            cluster.stop(0);
+            timers.are_on_time(&cluster, &daemon)
+        });
+    }
+}
+
+#[test]
+fn timers_that_are_set_during_a_join_keep_their_age() {
+    let (cluster, daemon) = maintained();
+    // A page with a timer, so that the join asks for ages after it has read all keys.
+    let lock = cluster.acquire_one(&daemon, "other", "x", LENGTH, 0);
+    cluster.advance(5_000);
+    assert!(lock.lease().is_some());
+    daemon.link_for(1, AGES, Link::HoldReply);
+    cluster.restart(2, After::Wiped, &[&daemon]);
+    let is_joining = || daemon.view().list.entries[2].state == MemberState::Joining;
+    (0..300).find(|_| (cluster.advance(100), is_joining()).1).expect("the join begins");
+    cluster.advance(500);
+    let timers = Timers::start(&cluster, &daemon);
+    cluster.advance(3_000);
+    assert!(is_joining());
+    daemon.link(1, Link::Open);
+    daemon.deliver_held(1);
+    until_whole(&cluster, &daemon);
+    cluster.stop(0);
+    assert_eq!(timers.are_on_time(&cluster, &daemon), Ok(()));
+}
+
+#[test]
+fn recovery_keeps_the_age() {
+    fails_only_without(Mutant::CopiesRestartTimers, || {
+        let (cluster, daemon) = maintained();
+        daemon.link(2, Link::Cut);
+        let due_ms = cluster.nodes.unix_ms() + LENGTH * 1_000;
+        set_key(&cluster, &daemon);
+        cluster.advance(3_000);
+        (0..3).for_each(|node| cluster.restart(node, After::Kept, &[&daemon]));
+        daemon.link(2, Link::Open);
+        until_whole(&cluster, &daemon);
+        cluster.stop(0);
+        cluster.advance(due_ms + 2_000 - cluster.nodes.unix_ms());
+        guarantee(!has_key(&cluster, &daemon), "a key is more than 2 s late")
+    });
+}
+
+/// Node 0 has a stamp for less time than the others, and answers before node 2.
+#[test]
+fn read_waits_for_the_node_that_can_confirm_an_expiry() {
+    let cluster = cluster();
+    let daemon = cluster.daemon(1, EXACT);
+    daemon.link(0, Link::HoldRequest);
+    set_key(&cluster, &daemon);
+    cluster.advance(10_000);
+    daemon.link(0, Link::Open);
+    daemon.deliver_held(0);
+    cluster.advance(LENGTH * 1_000 - 5_000);
+    assert!(!has_key(&cluster, &daemon));
+}
+
+fn exported_ttl(records: Vec<BackupRecord>) -> Option<u64> {
+    records.into_iter().find_map(|record| match record {
+        BackupRecord::Key(_, backup) => Some(backup.entry.remaining?.as_secs()),
+        _ => None,
+    })
+}
+
+#[test]
+fn export_has_the_rest_of_a_timer_despite_one_wrong_clock() {
+    let cluster = cluster();
+    let daemon = cluster.daemon(1, EXACT);
+    set_key(&cluster, &daemon);
+    cluster.advance(19_500);
+    cluster.nodes.jump(0, 3_600);
+    let records = finish(&cluster, backups(&daemon).export(everything()).try_collect());
+    assert_eq!(exported_ttl(records.expect("q nodes answer")), Some(LENGTH - 20));
+}
+
+#[test]
+fn timers_run_on_while_an_export_waits_for_its_client() {
+    let cluster = cluster();
+    let daemon = cluster.daemon(1, EXACT);
+    let ttl = Some(Duration::from_secs(LENGTH));
+    // The second step of an export reads two records.
+    for name in ["a", "b", "c"].map(|name| Key::parse(name).expect("a good name")) {
+        let (keys, deadline) = (daemon.keys.clone(), daemon.deadline());
+        let set = Write::Set { data: "1".into(), ttl, precondition: Precondition::None };
+        finish(&cluster, async move { keys.write(&name, set.into(), deadline).await })
+            .expect("q nodes answer");
+    }
+    let mut records = backups(&daemon).export(everything());
+    let rest = finish(&cluster, async move {
+        for _ in 0..3 {
+            records.try_next().await.expect("q nodes answer");
+        }
+        records
+    });
+    cluster.advance(19_500);
+    let records = finish(&cluster, rest.try_collect());
+    assert_eq!(exported_ttl(records.expect("q nodes answer")), Some(LENGTH - 20));
+}

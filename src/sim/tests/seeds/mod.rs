@@ -1,0 +1,126 @@
+//! Random runs: real code, virtual time, one seed for each run.
+//!
+//! ```sh
+//! # One run with its trace.
+//! cargo test --profile soak --package majorityd-sim one_seed -- --nocapture
+//! ```
+//!
+//! `SIM_SEED=7` selects the seed, `SIM_MUTANT=expired-by-one` switches a mechanism off, and
+//! `SIM_LOG=1` adds the daemons' logs. `SIM_SEEDS=1000` sets how many seeds
+//! `seeds_keep_all_invariants` runs, from `SIM_FROM` on. `tests/seeds` does that with optimised
+//! code. With `SIM_WORKFLOWS=1`, every run has groups, limits, effects and a schedule. With
+//! `SIM_MISTAKES=1`, operators make mistakes in every run.
+
+mod histories;
+mod mutants;
+mod queues;
+
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, OnceLock};
+
+use crate::judge::RunReport;
+use majorityd_engine::runtime::mutant::{Mutant, switch_on};
+
+fn number(name: &str, otherwise: u64) -> u64 {
+    std::env::var(name).ok().and_then(|text| text.parse().ok()).unwrap_or(otherwise)
+}
+
+fn run(seed: u64) -> RunReport {
+    match mode() {
+        Some("SIM_WORKFLOWS") => crate::run::run_workflows(seed),
+        Some(_) => crate::run::run_mistakes(seed),
+        None => crate::run::run(seed),
+    }
+}
+
+/// A run without a mode or a mutant. Several tests look at the first seeds, so those run only once.
+fn plain_run(seed: u64) -> Arc<RunReport> {
+    static FIRST: [OnceLock<Arc<RunReport>>; 21] = [const { OnceLock::new() }; 21];
+    let run = || Arc::new(crate::run::run(seed));
+    FIRST.get(seed as usize).map_or_else(run, |report| report.get_or_init(run).clone())
+}
+
+/// Like [`run`], but the report may be that of another test. Not for mutants.
+fn shared_run(seed: u64) -> Arc<RunReport> {
+    if mode().is_some() { Arc::new(run(seed)) } else { plain_run(seed) }
+}
+
+fn mode() -> Option<&'static str> {
+    ["SIM_WORKFLOWS", "SIM_MISTAKES"].into_iter().find(|name| number(name, 0) != 0)
+}
+
+fn replay(seed: u64) -> String {
+    let mode = mode().map(|name| format!("{name}=1 ")).unwrap_or_default();
+    format!("replay: {mode}SIM_SEED={seed} cargo test --package majorityd-sim one_seed -- --nocapture")
+}
+
+#[test]
+fn same_seed_gives_same_trace() {
+    for seed in 1..=5 {
+        assert_eq!(shared_run(seed).trace, run(seed).trace, "seed {seed}");
+    }
+}
+
+#[test]
+fn one_seed_with_its_trace() {
+    let seed = number("SIM_SEED", 1);
+    let mutant = std::env::var("SIM_MUTANT").ok();
+    let mutant = mutant.map(|name| Mutant::by_name(&name).unwrap_or_else(|| panic!("no mutant {name}")));
+    let _out = mutant.map(switch_on);
+    if std::env::var_os("SIM_LOG").is_some() {
+        // Logs of the daemons, printed before the trace and without times.
+        tracing_subscriber::fmt().without_time().with_ansi(false).with_max_level(tracing::Level::INFO).init();
+    }
+    let report = run(seed);
+    println!("{}", report.trace);
+    assert_eq!(report.violation, None, "seed {seed}");
+}
+
+/// Result of many runs.
+#[derive(Default)]
+struct Found {
+    runs: u64,
+    grants: u64,
+    violations: Vec<(u64, String)>,
+}
+
+/// Runs seeds on all cores, each run on one thread.
+fn run_many(from: u64, seeds: u64) -> Found {
+    let (next, found) = (AtomicU64::new(from), Mutex::new(Found::default()));
+    let work = || {
+        loop {
+            let seed = next.fetch_add(1, Ordering::Relaxed);
+            if seed >= from + seeds {
+                return;
+            }
+            let report = shared_run(seed);
+            let mut found = found.lock().expect("no run panics");
+            found.runs += 1;
+            found.grants += report.grants;
+            if let Some(violation) = report.violation.clone() {
+                println!("seed {seed}: {violation}\n{}", replay(seed));
+                found.violations.push((seed, violation));
+            }
+            if found.runs.is_multiple_of(1_000) {
+                println!(
+                    "{} seeds, {} grants, {} violations",
+                    found.runs,
+                    found.grants,
+                    found.violations.len()
+                );
+            }
+        }
+    };
+    let threads = std::thread::available_parallelism().map_or(1, usize::from);
+    std::thread::scope(|scope| (0..threads).for_each(|_| drop(scope.spawn(work))));
+    found.into_inner().expect("no run panics")
+}
+
+#[test]
+fn seeds_keep_all_invariants() {
+    let (from, seeds) = (number("SIM_FROM", 1), number("SIM_SEEDS", 20));
+    let Found { runs, grants, violations } = run_many(from, seeds);
+    println!("{runs} seeds, {grants} grants, {} violations", violations.len());
+    assert_eq!(violations, []);
+    assert!(grants > 5 * seeds, "clients rarely got a lock: {grants} grants in {seeds} runs");
+}

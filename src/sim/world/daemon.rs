@@ -1,0 +1,455 @@
+//! [`SimDaemons`]: the real daemons of a run, from the services down to the connections to the
+//! nodes. Faults kill and restart them.
+
+use majorityd_engine::consensus::Cluster;
+use majorityd_engine::consensus::connections::Connections;
+use majorityd_engine::consensus::maintenance::comparison::ComparisonSettings;
+use majorityd_engine::consensus::maintenance::membership::MembershipSettings;
+use majorityd_engine::consensus::maintenance::{self, MaintenanceSettings, Sweeps};
+use majorityd_engine::consensus::members::{ClusterNote, View};
+use majorityd_engine::consensus::register::Registers;
+use majorityd_engine::kv::{KeySettings, Keys};
+use majorityd_engine::lock::{LockSettings, Locks};
+use majorityd_engine::node::{DaemonIdentity, Hint, HintSink};
+use majorityd_engine::queue::{QueueSettings, Queues};
+use majorityd_engine::runtime::Moment;
+use majorityd_engine::types::ids::{NodeIndex, ProposerId};
+use majorityd_engine::types::kind::{KIND_ITEM, KIND_KEY, KIND_LIMITER, KIND_LOCK};
+use majorityd_engine::types::quorum::ClusterSize;
+use parking_lot::Mutex;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
+use std::time::Duration;
+
+use futures::channel::oneshot;
+use futures::future::{AbortHandle, Abortable};
+use futures::{FutureExt, StreamExt, channel::mpsc, stream::BoxStream};
+
+use super::connector::SimConnector;
+use super::host::Host;
+use super::network::{NetworkFaults, NetworkLink, SimNode};
+use super::options::RunOptions;
+use super::proxy::as_node;
+use super::{Actor, ActorClock, World};
+use crate::history::cell::CellKind;
+use crate::random::Random;
+
+/// Time without contact after which a node may be put `out`. Shorter than the longest network cuts
+/// of a run, so that it happens.
+pub(crate) const OUT_AFTER: Duration = Duration::from_secs(6);
+/// Time between two comparisons of the nodes' data. Short enough for several in each run.
+const COMPARING_INTERVAL: Duration = Duration::from_secs(15);
+/// A running daemon. A restart creates a new one.
+pub struct SimDaemon {
+    /// Owner of its tasks.
+    pub actor: Actor,
+    /// Clock of its machine.
+    pub clock: ActorClock,
+    /// The lock service.
+    pub locks: Locks,
+    /// The key service.
+    pub keys: Keys,
+    /// The queue service.
+    pub queues: Queues,
+    /// Bare registers, without the rules of locks, keys or queues.
+    pub cells: Registers<CellKind>,
+    /// Its view of the cluster.
+    pub cluster: Arc<Cluster>,
+    /// Its network link to each server.
+    pub links: Vec<Arc<NetworkLink>>,
+    /// Whether it has `cluster.founding = "manual"`.
+    pub is_manual: bool,
+    world: World,
+    alive: Arc<AtomicBool>,
+    room: Room,
+}
+
+/// The settings and the note of a starting daemon.
+pub struct Setup {
+    /// The servers in `nodes.addresses`.
+    pub configured: Vec<usize>,
+    /// `cluster.bootstrap`.
+    pub bootstrap: bool,
+    /// `cluster.founding = "manual"`.
+    pub is_manual: bool,
+    /// The note that an earlier daemon has left on its machine.
+    pub note: Option<ClusterNote>,
+}
+
+impl Setup {
+    /// A daemon on a new machine, with the settings of `deploy/`.
+    pub fn manual(configured: Vec<usize>) -> Self {
+        Self { configured, bootstrap: false, is_manual: true, note: None }
+    }
+
+    /// The same, or a daemon with default settings on the machine of `before`. A daemon with neither
+    /// the setting nor a note can't tell empty servers from a new cluster.
+    fn after(before: &SimDaemon, configured: Vec<usize>, random: &mut Random) -> Self {
+        let note = before.cluster.note.lock().clone().filter(|_| random.chance(50));
+        Self { is_manual: note.is_none(), note, ..Self::manual(configured) }
+    }
+}
+
+/// Services that receive hints. Emptied when the daemon dies, because services, nodes and hints
+/// hold references to each other.
+type Room = Arc<Mutex<Option<(Locks, Keys, Queues)>>>;
+
+/// Cancels a call when it is dropped, as a gRPC call is cancelled when its client disconnects.
+pub struct Hangup(AbortHandle);
+
+impl Drop for Hangup {
+    fn drop(&mut self) {
+        self.0.abort();
+    }
+}
+
+impl SimDaemon {
+    /// Whether the daemon is still running.
+    pub fn is_alive(&self) -> bool {
+        self.alive.load(Ordering::Relaxed)
+    }
+
+    /// Current time by the daemon's clock.
+    pub fn now(&self) -> Moment {
+        self.clock.local(self.world.now())
+    }
+
+    /// Runs a call as a task of the daemon, so that pauses and death of the daemon affect it.
+    /// Returns `None` if the daemon died.
+    pub async fn call<T: Send + 'static>(&self, call: impl Future<Output = T> + Send + 'static) -> Option<T> {
+        let (sender, receiver) = oneshot::channel();
+        let (abort, registration) = AbortHandle::new_pair();
+        let _hangup = Hangup(abort);
+        let task = async move {
+            if let Ok(result) = Abortable::new(call, registration).await {
+                // The send fails if the client has stopped waiting.
+                let _ = sender.send(result);
+            }
+        };
+        self.world.spawn(self.actor, task.boxed());
+        receiver.await.ok()
+    }
+
+    /// Like [`Self::call`], for a stream. Dropping the receiver and its [`Hangup`] means that the
+    /// client disconnects.
+    pub fn stream<T: Send + 'static>(
+        &self,
+        stream: impl FnOnce() -> BoxStream<'static, T> + Send + 'static,
+    ) -> (mpsc::UnboundedReceiver<T>, Hangup) {
+        let (sender, receiver) = mpsc::unbounded();
+        let (abort, registration) = AbortHandle::new_pair();
+        let forward = async move {
+            let mut stream = stream();
+            while let Some(item) = stream.next().await {
+                // The send fails if the client has stopped reading.
+                let _ = sender.unbounded_send(item);
+            }
+        };
+        let task = Abortable::new(forward, registration).map(|_| ());
+        self.world.spawn(self.actor, task.boxed());
+        (receiver, Hangup(abort))
+    }
+}
+
+/// All daemons of a run. A daemon that died can be replaced by a new one with a new id.
+pub struct SimDaemons {
+    world: World,
+    size: ClusterSize,
+    hosts: Vec<Arc<Host>>,
+    network: Arc<NetworkFaults>,
+    skew_ms: u64,
+    slots: Mutex<Vec<Arc<SimDaemon>>>,
+    /// The daemon with wrong addresses. It is not restarted.
+    mistaken: Mutex<Option<Arc<SimDaemon>>>,
+    /// Daemons of other clusters. Clients don't call them.
+    strangers: Mutex<Vec<Arc<SimDaemon>>>,
+    started: AtomicU32,
+    latest: Mutex<Option<Arc<View>>>,
+}
+
+impl SimDaemons {
+    /// Starts the daemons of a run.
+    pub fn start(
+        world: &World,
+        options: &RunOptions,
+        hosts: &[Arc<Host>],
+        network: &Arc<NetworkFaults>,
+        random: &mut Random,
+    ) -> Arc<Self> {
+        let daemons = Self {
+            world: world.clone(),
+            size: ClusterSize::new(options.nodes).expect("one of the sizes"),
+            hosts: hosts.to_vec(),
+            network: network.clone(),
+            skew_ms: options.skew.as_millis() as u64,
+            slots: Mutex::default(),
+            mistaken: Mutex::default(),
+            strangers: Mutex::default(),
+            started: AtomicU32::new(0),
+            latest: Mutex::default(),
+        };
+        for _ in 0..options.daemons {
+            let (configured, bootstrap) = ((0..options.nodes).collect(), options.bootstrap);
+            let daemon =
+                daemons.launch(Setup { configured, bootstrap, is_manual: false, note: None }, random);
+            daemons.slots.lock().push(daemon);
+        }
+        Arc::new(daemons)
+    }
+
+    /// Number of nodes and quorum at the start.
+    pub fn size(&self) -> ClusterSize {
+        self.size
+    }
+
+    /// Daemons that are running.
+    pub fn living(&self) -> Vec<Arc<SimDaemon>> {
+        let (slots, mistaken) = (self.slots.lock(), self.mistaken.lock());
+        slots.iter().chain(&*mistaken).filter(|daemon| daemon.is_alive()).cloned().collect()
+    }
+
+    /// Starts a daemon with wrong addresses in the place of the last one.
+    pub fn start_mistaken(&self, configured: Vec<usize>, random: &mut Random) {
+        let first = self.slots.lock()[0].clone();
+        let daemon = self.launch(Setup::after(&first, configured, random), random);
+        let before = self.mistaken.lock().replace(daemon);
+        before.iter().for_each(|before| self.kill(before));
+    }
+
+    /// Starts a daemon of another cluster.
+    pub fn start_stranger(&self, setup: Setup, random: &mut Random) -> Arc<SimDaemon> {
+        let daemon = self.launch(setup, random);
+        self.strangers.lock().push(daemon.clone());
+        daemon
+    }
+
+    /// The daemons of other clusters that were started.
+    pub fn strangers(&self) -> Vec<Arc<SimDaemon>> {
+        self.strangers.lock().clone()
+    }
+
+    /// Whether other clusters have been started and not ended.
+    pub fn has_strangers(&self) -> bool {
+        !self.strangers.lock().is_empty()
+    }
+
+    /// Stops the daemon with wrong addresses, and those of other clusters.
+    pub fn end_mistakes(&self) {
+        let mistaken = self.mistaken.lock().clone();
+        let strangers = std::mem::take(&mut *self.strangers.lock());
+        mistaken.iter().chain(&strangers).for_each(|daemon| self.kill(daemon));
+    }
+
+    /// Gives the right addresses to daemons that have never served, and whose status says that an
+    /// operator has to act. Returns these messages.
+    pub fn correct_addresses(&self, random: &mut Random) -> Vec<String> {
+        let mut problems = Vec::new();
+        let slots = self.slots.lock().len();
+        for slot in 0..slots {
+            let daemon = self.slots.lock()[slot].clone();
+            let problem =
+                daemon.cluster.history.problem().filter(|_| daemon.cluster.views.current().is_none());
+            if let Some(problem) =
+                problem.filter(|problem| problem.contains("nodes.addresses") || problem.contains("bootstrap"))
+            {
+                problems.push(problem);
+                self.kill(&daemon);
+                let corrected = self.launch(Setup::manual(self.current_servers(self.adding())), random);
+                self.slots.lock()[slot] = corrected;
+            }
+        }
+        problems
+    }
+
+    /// Picks a running daemon, if there is one.
+    pub fn pick(&self, random: &mut Random) -> Option<Arc<SimDaemon>> {
+        let living = self.living();
+        (!living.is_empty()).then(|| living[random.index(living.len())].clone())
+    }
+
+    /// The latest member list that a daemon has used.
+    pub fn latest_view(&self) -> Option<Arc<View>> {
+        let views = self.living().into_iter().filter_map(|daemon| daemon.cluster.views.current());
+        let mut latest = self.latest.lock();
+        *latest = views.chain(latest.take()).max_by_key(|view| view.vid);
+        latest.clone()
+    }
+
+    /// The nodes of that list, each with the number of its host.
+    pub fn listed_hosts(&self) -> Vec<(NodeIndex, usize)> {
+        match self.latest_view().filter(|view| !view.list.servers.are_configured()) {
+            Some(view) => {
+                view.list.servers.iter().map(|(node, host)| (node, host.parse().expect("a number"))).collect()
+            }
+            None => self.size.indexes().zip(0..).collect(),
+        }
+    }
+
+    /// Whether a node is up and still has every write that it accepted: its memory id is that of a
+    /// member in the latest list.
+    pub fn is_whole(&self, (node, host): (NodeIndex, usize)) -> bool {
+        let host = &self.hosts[host];
+        host.server.is_up() && self.latest_view().is_some_and(|view| view.list.counts(node, host.memory()))
+    }
+
+    /// Kills a daemon. It can be at any of its `await`s.
+    pub fn kill(&self, daemon: &SimDaemon) {
+        // Remembers a list that only this daemon has read.
+        self.latest_view();
+        daemon.alive.store(false, Ordering::Relaxed);
+        self.world.kill(daemon.actor);
+        drop(daemon.room.lock().take());
+    }
+
+    /// Releases all daemons at the end of a run. Otherwise the reference cycles keep the run in
+    /// memory.
+    pub fn end(&self) {
+        self.end_mistakes();
+        for daemon in self.slots.lock().drain(..) {
+            drop(daemon.room.lock().take());
+        }
+    }
+
+    /// Replaces each dead daemon by a new one, which has at most its note.
+    pub fn restart_dead(&self, random: &mut Random) {
+        let slots = self.slots.lock().len();
+        for slot in 0..slots {
+            let before = self.slots.lock()[slot].clone();
+            if !before.is_alive() {
+                let daemon = self.launch(Setup::after(&before, self.configuration(random), random), random);
+                self.slots.lock()[slot] = daemon;
+            }
+        }
+    }
+
+    /// The servers in the configuration of a new daemon. After a resize they are often out of date.
+    pub fn configuration(&self, random: &mut Random) -> Vec<usize> {
+        let is_resized = self.latest_view().is_some_and(|view| !view.list.servers.are_configured());
+        if !is_resized || random.chance(50) {
+            return (0..self.size.nodes()).collect();
+        }
+        self.current_servers(None)
+    }
+
+    fn adding(&self) -> Option<NodeIndex> {
+        self.latest_view()?.list.servers.adding()
+    }
+
+    /// An odd number of the cluster's servers, `except` one. After a resize they are in another order,
+    /// and may be only one that has not joined yet.
+    fn current_servers(&self, except: Option<NodeIndex>) -> Vec<usize> {
+        let listed = self.listed_hosts().into_iter().filter(|(node, _)| Some(*node) != except);
+        let mut hosts: Vec<usize> = listed.map(|(_, host)| host).collect();
+        if self.latest_view().is_some_and(|view| !view.list.servers.are_configured()) {
+            hosts.reverse();
+        }
+        hosts.truncate((hosts.len() - 1) | 1);
+        hosts
+    }
+
+    fn launch(&self, setup: Setup, random: &mut Random) -> Arc<SimDaemon> {
+        let Setup { configured, bootstrap, is_manual, note } = setup;
+        let actor = Actor(self.started.fetch_add(1, Ordering::Relaxed) + 1);
+        // Clock rates up to the allowed limit of 0.1 %, and wall clocks as wrong as on machines
+        // without NTP.
+        let clock = ActorClock {
+            skew_ms: random.below(2 * self.skew_ms) as i64 - self.skew_ms as i64,
+            fast_ppm: [-1_000, 0, 0, 1_000][random.index(4)],
+        };
+        let runtime = self.world.runtime(actor, clock);
+        let proposer = ProposerId(random.bits());
+        let size = ClusterSize::new(configured.len()).expect("an odd number");
+        let identity = DaemonIdentity {
+            cluster: "sim".into(),
+            nodes: size.nodes(),
+            daemon: proposer,
+            known: Default::default(),
+        };
+        let room = Room::default();
+        let alive = Arc::new(AtomicBool::new(true));
+        let hints = hint_sink(room.clone(), alive.clone());
+        let links: Vec<Arc<NetworkLink>> = self.hosts.iter().map(|_| Arc::default()).collect();
+        let (world, hosts, network, to_hosts) =
+            (self.world.clone(), self.hosts.clone(), self.network.clone(), links.clone());
+        let connect = move |host: usize, index, identity| {
+            as_node(SimNode::new(
+                &world,
+                &hosts[host],
+                &identity,
+                index,
+                hints.clone(),
+                network.clone(),
+                to_hosts[host].clone(),
+            ))
+        };
+        let nodes = size
+            .indexes()
+            .zip(&configured)
+            .map(|(index, host)| connect(*host, index, identity.clone()))
+            .collect();
+        let servers = self.hosts.iter().map(|host| host.server.clone()).collect();
+        let connector = Arc::new(SimConnector { servers, configured, aliases: Default::default(), connect });
+        let connections = Connections::new(size, nodes, Some(connector), runtime.clone());
+        let cluster = Arc::new(Cluster::over(connections, proposer, runtime));
+        *cluster.note.lock() = note;
+        let locks = Locks::new(cluster.clone(), LockSettings::default());
+        let keys = Keys::new(cluster.clone(), KeySettings::default());
+        let queues = Queues::new(cluster.clone(), keys.clone(), QueueSettings::default());
+        queues.start_chores();
+        *room.lock() = Some((locks.clone(), keys.clone(), queues.clone()));
+        let cells = Registers::new(cluster.clone(), LockSettings::default().patience);
+        let membership = MembershipSettings {
+            bootstrap,
+            founds_on_request: is_manual,
+            ttl_max: Duration::from_secs(10),
+            ttl_default: Duration::from_secs(2),
+            ttl_keep: Duration::from_secs(3),
+            out_after: OUT_AFTER,
+            ..MembershipSettings::default()
+        };
+        let comparing = ComparisonSettings { interval: COMPARING_INTERVAL, ..ComparisonSettings::default() };
+        let sweeps: Sweeps = vec![Arc::new(locks.clone()), Arc::new(keys.clone()), Arc::new(queues.clone())];
+        maintenance::start(&cluster, MaintenanceSettings { membership, comparing }, sweeps);
+        let world = self.world.clone();
+        Arc::new(SimDaemon {
+            actor,
+            clock,
+            locks,
+            keys,
+            queues,
+            cells,
+            cluster,
+            links,
+            is_manual,
+            world,
+            alive,
+            room,
+        })
+    }
+}
+
+fn hint_sink(room: Room, alive: Arc<AtomicBool>) -> HintSink {
+    Arc::new(move |node, hint| {
+        let facades = room.lock().clone().filter(|_| alive.load(Ordering::Relaxed));
+        let Some((locks, keys, queues)) = facades else { return };
+        let parse = |key: &[u8]| {
+            let (kind, name) = std::str::from_utf8(key).ok()?.split_once(':')?;
+            Some((kind.parse::<char>().ok()?, name.to_owned()))
+        };
+        match hint {
+            Hint::Wake(key) => {
+                if let Some((KIND_LOCK, name)) = parse(&key) {
+                    locks.on_wake(node, &name);
+                }
+            }
+            Hint::Changed(key) => match parse(&key) {
+                Some((KIND_LOCK, name)) => locks.on_changed(&name),
+                Some((KIND_KEY, name)) => keys.on_changed(&name),
+                Some((KIND_LIMITER, name)) => queues.on_room(&name),
+                Some((KIND_ITEM, name)) => queues.on_ready(node, &name),
+                Some(_) | None => {}
+            },
+            Hint::State => {}
+        }
+    })
+}

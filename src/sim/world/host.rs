@@ -1,0 +1,191 @@
+//! [`Host`]: a simulated Redis server and its machine. Faults stop, freeze and restart it or change
+//! its clock.
+
+use majorityd_engine::node::embedded::{After, EmbeddedServer, Keyspace, StoredValue};
+use majorityd_engine::node::handshake;
+use majorityd_engine::node::keyspace::{NODE_KEY, RECORD_PREFIX, SEEN_KEY, WRITES_KEY};
+use majorityd_engine::node::operation::PeerReport;
+use majorityd_engine::node::wire::identity::{decode_seen, decode_writes};
+use majorityd_engine::runtime::Moment;
+use majorityd_engine::types::ids::MemoryId;
+use parking_lot::Mutex;
+use std::collections::VecDeque;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
+use std::time::Duration;
+
+use super::World;
+use crate::random::Random;
+
+/// Snapshots kept for each host. The oldest are dropped first, except the very first snapshot.
+const SNAPSHOTS_MAX: usize = 16;
+/// Data that a server still has after a restart.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum KeptData {
+    /// All data, as with an append-only file and `appendfsync always`.
+    Everything,
+    /// All but about the last second, as with `appendfsync everysec`.
+    AllButTheLatest,
+    /// An old snapshot.
+    OldSnapshot,
+    /// No data.
+    Nothing,
+}
+
+impl KeptData {
+    /// Draws one of the cases.
+    pub fn draw(random: &mut Random) -> Self {
+        [Self::Everything, Self::AllButTheLatest, Self::OldSnapshot, Self::Nothing][random.index(4)]
+    }
+}
+
+/// A server and its machine.
+pub struct Host {
+    /// The embedded Redis server.
+    pub server: Arc<EmbeddedServer>,
+    world: World,
+    skew_us: Arc<AtomicI64>,
+    /// No call is answered before this moment.
+    frozen_until: Mutex<Moment>,
+    /// Extra time per call, in milliseconds. Each call takes a random part of it.
+    pub slow_ms: AtomicU64,
+    /// Whether the server has been empty since the cluster was founded. Nothing shows whose it is then.
+    pub was_empty: AtomicBool,
+    /// How often the machine was restored from a snapshot.
+    pub restores: AtomicU64,
+    snapshots: Mutex<VecDeque<(Moment, Keyspace)>>,
+}
+
+impl Host {
+    /// Creates a server whose clock runs `fast_ppm` parts per million too fast.
+    pub fn new(world: &World, name: u64, fast_ppm: i64) -> Arc<Self> {
+        let skew_us = Arc::new(AtomicI64::new(0));
+        let (clock_world, skew) = (world.clone(), skew_us.clone());
+        let started = world.now();
+        let clock = move || {
+            let elapsed = clock_world.now().since(started).as_micros() as i64;
+            let drift = elapsed * fast_ppm / 1_000_000;
+            clock_world.unix_us().saturating_add_signed(drift + skew.load(Ordering::Relaxed))
+        };
+        Arc::new(Self {
+            server: EmbeddedServer::new(name, Arc::new(clock)),
+            world: world.clone(),
+            skew_us,
+            frozen_until: Mutex::new(Moment::ZERO),
+            slow_ms: AtomicU64::new(0),
+            was_empty: AtomicBool::new(false),
+            restores: AtomicU64::new(0),
+            snapshots: Mutex::default(),
+        })
+    }
+
+    /// Sets the offset of the server's clock, in milliseconds.
+    pub fn set_clock(&self, off_ms: i64) {
+        self.skew_us.store(off_ms * 1_000, Ordering::Relaxed);
+    }
+
+    /// Freezes the server until `until`. Its clock goes on.
+    pub fn freeze(&self, until: Moment) {
+        let mut frozen = self.frozen_until.lock();
+        *frozen = (*frozen).max(until);
+    }
+
+    /// Whether the server is frozen.
+    pub fn is_frozen(&self) -> bool {
+        *self.frozen_until.lock() > self.world.now()
+    }
+
+    /// Completes when the server starts to work on a call that has just arrived.
+    pub async fn ready(&self) {
+        let slow = self.slow_ms.load(Ordering::Relaxed);
+        if slow > 0 {
+            let late = self.world.draw(|random| random.below(slow));
+            self.world.sleep(Duration::from_millis(late)).await;
+        }
+        loop {
+            let until = *self.frozen_until.lock();
+            if until <= self.world.now() {
+                return;
+            }
+            self.world.sleep_until(until).await;
+        }
+    }
+
+    /// Saves the current data for restarts that bring old data back.
+    pub fn take_snapshot(&self) {
+        let mut snapshots = self.snapshots.lock();
+        if snapshots.len() >= SNAPSHOTS_MAX {
+            snapshots.remove(1);
+        }
+        snapshots.push_back((self.world.now(), self.server.keyspace()));
+    }
+
+    /// Names of the registers of one kind that the server stores.
+    pub fn records(&self, kind: char) -> Vec<String> {
+        let keyspace = self.server.keyspace();
+        let prefix = format!("{RECORD_PREFIX}{kind}:");
+        let names = keyspace.iter().filter_map(|(key, _)| std::str::from_utf8(key).ok());
+        names.filter_map(|key| key.strip_prefix(&prefix)).map(str::to_owned).collect()
+    }
+
+    /// Memory id in the server's node record, whether or not a daemon still accepts it.
+    pub fn memory(&self) -> Option<MemoryId> {
+        let keyspace = self.server.keyspace();
+        let Some(StoredValue::Bytes(record)) = keyspace.get(NODE_KEY.as_bytes()) else { return None };
+        handshake::memory_of(record, &self.server.run())
+    }
+
+    /// What daemons have reported to this server about each node.
+    pub fn reported(&self) -> Vec<PeerReport> {
+        let keyspace = self.server.keyspace();
+        let Some(StoredValue::Bytes(seen)) = keyspace.get(SEEN_KEY.as_bytes()) else { return Vec::new() };
+        decode_seen(seen, self.server.clock_us()).unwrap_or_default()
+    }
+
+    /// Restores the machine from the latest snapshot with fewer writes than `below`, if there is one.
+    /// The server keeps its run id. Requests that are under way are lost with their connections.
+    pub fn restore(&self, below: u64) -> bool {
+        let writes = |keyspace: &Keyspace| match keyspace.get(WRITES_KEY.as_bytes()) {
+            Some(StoredValue::Bytes(count)) => decode_writes(Some(count)),
+            Some(StoredValue::Sorted(_)) | None => 0,
+        };
+        let snapshots = self.snapshots.lock();
+        let Some((_, old)) = snapshots.iter().rfind(|(_, keyspace)| writes(keyspace) < below) else {
+            return false;
+        };
+        self.server.edit(|keyspace| keyspace.clone_from(old));
+        self.restores.fetch_add(1, Ordering::Relaxed);
+        true
+    }
+
+    /// Replaces the server's data by an older snapshot, as if it had become a replica of an old
+    /// copy of itself and then a master again.
+    pub fn copy_older(&self, random: &mut Random) {
+        let snapshots = self.snapshots.lock();
+        if !snapshots.is_empty() {
+            self.server.replicate(snapshots[random.index(snapshots.len())].1.clone());
+        }
+    }
+
+    /// Removes all data, like `FLUSHALL`.
+    pub fn flush(&self) {
+        self.was_empty.store(true, Ordering::Relaxed);
+        self.server.edit(|keyspace| *keyspace = Keyspace::default());
+    }
+
+    /// Restarts the server with the given part of its data.
+    pub fn restart(&self, remains: KeptData, random: &mut Random) {
+        let snapshots = self.snapshots.lock();
+        let kept = match remains {
+            KeptData::Everything => None,
+            KeptData::AllButTheLatest => snapshots.back(),
+            KeptData::OldSnapshot => snapshots.get(random.index(snapshots.len())),
+            KeptData::Nothing => {
+                self.was_empty.store(true, Ordering::Relaxed);
+                return self.server.restart(After::Wiped);
+            }
+        };
+        // If there is no snapshot yet, the server keeps its data.
+        self.server.restart(kept.map_or(After::Kept, |(_, keyspace)| After::Replaced(keyspace.clone())));
+    }
+}

@@ -1,0 +1,372 @@
+//! [`RunOptions`]: sizes, workload and faults of a run, drawn from the seed before the run starts.
+//!
+//! Each kind of fault occurs in some runs only (swarm testing: Groce et al., ISSTA 2012), because a
+//! fault that is always present hides bugs that show only without it.
+
+use std::fmt;
+use std::time::Duration;
+
+use majorityd_engine::queue::QueueOptions;
+
+use super::Stalls;
+use crate::random::Random;
+
+/// Sizes, workload and faults of one run.
+#[derive(Clone, Debug)]
+pub struct RunOptions {
+    /// Number of nodes (N).
+    pub nodes: usize,
+    /// Number of further servers, with which an operator resizes the cluster; 0 in most runs.
+    pub spares: usize,
+    /// Whether operators make [mistakes](crate::faults::mistakes).
+    pub mistakes: bool,
+    /// Number of daemons.
+    pub daemons: usize,
+    /// Number of lock clients.
+    pub clients: u32,
+    /// Number of locks that they share.
+    pub names: u64,
+    /// Number of clients of [cells](crate::history::cell).
+    pub cell_clients: u32,
+    /// Number of cells that they share.
+    pub cells: u64,
+    /// How clients want to hold locks.
+    pub locks: LockWorkload,
+    /// Workload on keys.
+    pub keys: KeyOptions,
+    /// Workload on queues.
+    pub queues: QueueWorkload,
+    /// Whether clients use groups, limits, effects and a schedule.
+    pub workflows: bool,
+    /// Whether the operator has declared the cluster new (`cluster.bootstrap`).
+    pub bootstrap: bool,
+    /// How long faults are injected.
+    pub faults_for: Duration,
+    /// Longest time between two faults.
+    pub fault_every: Duration,
+    /// Kinds of faults that occur in this run.
+    pub faults: Vec<FaultKind>,
+    /// Lost messages, in percent.
+    pub loss: u64,
+    /// Late messages, in percent.
+    pub late: u64,
+    /// A late message takes up to 2^`late_bits` milliseconds.
+    pub late_bits: u64,
+    /// Lost hints, in percent.
+    pub hints_lost: u64,
+    /// How often daemons are paused at an `await`.
+    pub stalls: Stalls,
+    /// Largest error of a daemon's wall clock.
+    pub skew: Duration,
+}
+
+/// A kind of fault.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum FaultKind {
+    /// One daemon pauses and continues, with all calls that it is working on.
+    Pause,
+    /// All daemons pause together, as when a virtual machine is suspended or moved.
+    Suspend,
+    /// A daemon dies. It is replaced later.
+    Kill,
+    /// A daemon and a server can't exchange messages.
+    Cut,
+    /// Messages in one direction between a daemon and a server are lost.
+    OneWay,
+    /// A daemon reaches fewer than q servers.
+    Minority,
+    /// A server freezes while its clock goes on.
+    Freeze,
+    /// A server becomes slow.
+    Slow,
+    /// A server's clock jumps.
+    Jump,
+    /// A server stops, and restarts with all, most, some or none of its data.
+    Crash,
+    /// A server becomes a replica of an older copy of itself, and then a master again. Its run id
+    /// and its connections stay.
+    Copy,
+    /// All servers stop at once and restart with their data.
+    PowerCut,
+    /// An operator sends `FLUSHALL`.
+    FlushAll,
+    /// An operator sends `SCRIPT FLUSH`.
+    FlushScripts,
+    /// A server's machine is restored from a snapshot with its memory. Its run id stays.
+    Snapshot,
+    /// An operator starts a daemon with wrong addresses, and stops the last such daemon.
+    WrongAddresses,
+    /// An operator takes the next step of a trial restore.
+    Trial,
+    /// An operator empties the servers that have left the cluster.
+    EmptyFormerServers,
+}
+
+impl FaultKind {
+    /// The mistakes of operators. Trials have several steps, so they come twice.
+    pub const MISTAKES: [FaultKind; 6] = [
+        Self::Snapshot,
+        Self::WrongAddresses,
+        Self::WrongAddresses,
+        Self::Trial,
+        Self::Trial,
+        Self::EmptyFormerServers,
+    ];
+
+    /// All other kinds of faults.
+    pub const ALL: [FaultKind; 14] = [
+        Self::Pause,
+        Self::Suspend,
+        Self::Kill,
+        Self::Cut,
+        Self::OneWay,
+        Self::Minority,
+        Self::Freeze,
+        Self::Slow,
+        Self::Jump,
+        Self::Crash,
+        Self::Copy,
+        Self::PowerCut,
+        Self::FlushAll,
+        Self::FlushScripts,
+    ];
+}
+
+/// How clients want to hold locks. The default is one holder at a time, as in half of the runs.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct LockWorkload {
+    /// The most holders of a lock.
+    pub limit: u32,
+    /// Requests with another limit, in percent.
+    pub other_limit: u64,
+    /// Requests to share the lock, in percent.
+    pub shared: u64,
+    /// Requests with a `min_hold` or `lost_delay`, in percent.
+    pub delayed: u64,
+    /// Requests for several locks at once, in percent.
+    pub several: u64,
+    /// How often a client uses a session for several leases, in percent.
+    pub sessions: u64,
+}
+
+impl Default for LockWorkload {
+    fn default() -> Self {
+        Self { limit: 1, other_limit: 0, shared: 0, delayed: 0, several: 0, sessions: 0 }
+    }
+}
+
+impl LockWorkload {
+    fn draw(random: &mut Random, faults: &mut Vec<FaultKind>) -> Self {
+        if random.chance(50) {
+            return Self::default();
+        }
+        let (limit, shared) = if random.chance(50) { (2 + random.below(3) as u32, 0) } else { (1, 60) };
+        let is_delayed = random.chance(30);
+        if is_delayed {
+            // When most nodes lose their data, locks are granted again after the longest lease.
+            // Longer delays are forgotten.
+            let forgetful = [FaultKind::Crash, FaultKind::Copy, FaultKind::PowerCut, FaultKind::FlushAll];
+            faults.retain(|fault| !forgetful.contains(fault));
+        }
+        Self {
+            limit,
+            other_limit: if random.chance(30) { 5 } else { 0 },
+            shared,
+            delayed: if is_delayed { 30 } else { 0 },
+            several: if random.chance(50) { 20 } else { 0 },
+            sessions: if random.chance(50) { 20 } else { 0 },
+        }
+    }
+}
+
+/// Workload on keys.
+#[derive(Clone, Debug, Default)]
+pub struct KeyOptions {
+    /// Number of clients; 0 in most runs.
+    pub clients: u32,
+    /// Number of clients that watch keys.
+    pub watchers: u32,
+    /// Number of keys that they share.
+    pub keys: u64,
+    /// Writes with a request id, in percent.
+    pub requests: u64,
+    /// Writes under a fencing token, in percent.
+    pub fenced: u64,
+    /// Reads that list all keys, in percent.
+    pub listed: u64,
+    /// Whether the run continues until request ids have expired.
+    pub ages: bool,
+}
+
+impl KeyOptions {
+    fn draw(random: &mut Random) -> Self {
+        if random.chance(60) {
+            return Self::default();
+        }
+        let requests = if random.chance(60) { 50 } else { 0 };
+        Self {
+            clients: 1 + random.below(4) as u32,
+            watchers: random.below(3) as u32,
+            keys: 1 + random.below(2),
+            requests,
+            fenced: if random.chance(50) { 30 } else { 0 },
+            listed: if random.chance(30) { 30 } else { 0 },
+            // Only in some runs, because it takes long.
+            ages: requests > 0 && random.chance(10),
+        }
+    }
+
+    /// Whether removed keys must disappear from all nodes by the end of the run.
+    pub fn leaves_nothing(&self) -> bool {
+        self.fenced == 0 && (self.requests == 0 || self.ages)
+    }
+}
+
+/// Workload on queues.
+#[derive(Clone, Debug, Default)]
+pub struct QueueWorkload {
+    /// Number of clients that put items; 0 in most runs.
+    pub producers: u32,
+    /// Number of clients that process items.
+    pub consumers: u32,
+    /// Number of queues that they share.
+    pub queues: u64,
+    /// Most items that each producer puts while faults are injected.
+    pub items_max: u64,
+    /// Puts under an item id that only this client uses, in percent.
+    pub named: u64,
+    /// How often a consumer uses a stream instead of single calls, in percent.
+    pub streams: u64,
+    /// Whether operators purge queues.
+    pub purges: bool,
+    /// Settings of the queues.
+    pub options: QueueOptions,
+}
+
+impl QueueWorkload {
+    fn draw(random: &mut Random) -> Self {
+        if random.chance(75) {
+            return Self::default();
+        }
+        let purges = random.chance(20);
+        let seconds = Duration::from_secs;
+        Self {
+            producers: 1 + random.below(2) as u32,
+            consumers: 1 + random.below(4) as u32,
+            queues: 1 + random.below(2),
+            items_max: 15 + random.below(40),
+            named: 10 + random.below(60),
+            streams: random.below(60),
+            purges,
+            options: QueueOptions {
+                lease_ttl: Duration::from_millis(300 + random.below(3_000)),
+                max_attempts: [0, 0, 2, 3, 10][random.index(5)],
+                backoff_min: Duration::from_millis(100 + random.below(400)),
+                backoff_max: seconds(2),
+                max_items: if random.chance(20) { 3 + random.below(10) } else { 0 },
+                // If leased items are purged, `done_retention` must be longer than any lease.
+                // Otherwise an item could be put and leased again while a client still relies on
+                // its lease of the purged item.
+                done_retention: seconds(if purges { 15 } else { [0, 3, 3, 15][random.index(4)] }),
+                ..QueueOptions::default()
+            },
+        }
+    }
+}
+
+impl RunOptions {
+    /// Draws the options of a run.
+    pub fn draw(random: &mut Random) -> Self {
+        let mut options = Self::draw_the_rest(random);
+        // These have generators of their own, so that they don't change the draws for the rest of
+        // the run.
+        let mut random_locks = Random::new(random.clone().bits().rotate_left(16));
+        options.locks = LockWorkload::draw(&mut random_locks, &mut options.faults);
+        options.keys = KeyOptions::draw(&mut Random::new(!random.clone().bits()));
+        options.queues = QueueWorkload::draw(&mut Random::new(random.clone().bits().rotate_left(32)));
+        options.workflows = Random::new(random.clone().bits().rotate_left(8)).chance(35);
+        options.spares = if Random::new(random.clone().bits().rotate_left(48)).chance(30) { 8 } else { 0 };
+        if Random::new(random.clone().bits().rotate_left(24)).chance(30) {
+            options.add_mistakes();
+        }
+        options
+    }
+
+    /// Makes about half of the faults mistakes of operators.
+    pub fn add_mistakes(&mut self) {
+        if !std::mem::replace(&mut self.mistakes, true) {
+            self.faults.extend(FaultKind::MISTAKES);
+            self.fault_every /= 2;
+        }
+    }
+
+    /// The smallest size of the cluster during the run. The faults stay within what it tolerates.
+    pub fn nodes_min(&self) -> usize {
+        if self.spares > 0 { self.nodes.min(3) } else { self.nodes }
+    }
+
+    fn draw_the_rest(random: &mut Random) -> Self {
+        let some =
+            |random: &mut Random, percent, most| if random.chance(percent) { random.below(most) } else { 0 };
+        // A power cut stops service for a while. If it were as common as other faults, most runs
+        // would test little else.
+        let often = |fault| if fault == FaultKind::PowerCut { 10 } else { 60 };
+        let faults = FaultKind::ALL.into_iter().filter(|fault| random.chance(often(*fault))).collect();
+        Self {
+            nodes: [1, 3, 3, 3, 3, 3, 3, 5, 5, 7][random.index(10)],
+            spares: 0,
+            mistakes: false,
+            daemons: 1 + random.index(3),
+            clients: 2 + random.below(6) as u32,
+            names: 1 + random.below(3),
+            cell_clients: random.below(5) as u32,
+            cells: 1 + random.below(2),
+            locks: LockWorkload::default(),
+            keys: KeyOptions::default(),
+            queues: QueueWorkload::default(),
+            workflows: false,
+            bootstrap: random.chance(80),
+            faults_for: Duration::from_secs(10 + random.below(30)),
+            fault_every: Duration::from_millis(500 + random.below(4_000)),
+            faults,
+            loss: some(random, 60, 10),
+            late: some(random, 60, 20),
+            // Up to two minutes: longer than any lease, any timeout, and the faults themselves.
+            late_bits: 5 + random.below(13),
+            hints_lost: if random.chance(20) { 100 } else { some(random, 50, 70) },
+            stalls: Stalls { per_100_000: some(random, 50, 100), longest_ms: 1 + random.below(16_000) },
+            // Most machines keep good time; some runs test those that don't.
+            skew: Duration::from_millis(if random.chance(30) { 10_000 } else { 500 }),
+        }
+    }
+}
+
+impl fmt::Display for RunOptions {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self { nodes, daemons, clients, names, cell_clients, cells, locks, keys, queues, .. } = self;
+        write!(
+            f,
+            "{nodes} nodes, {daemons} daemons, {clients} clients of {names} locks, {cell_clients} of {cells} cells, bootstrap {}; {:?} of {:?}; \
+             {} % of messages lost, {} % late by up to {:?}, {} % of hints lost, {:?}, wall clocks off by up to {:?}",
+            self.bootstrap,
+            self.faults_for,
+            self.faults,
+            self.loss,
+            self.late,
+            Duration::from_millis(1 << self.late_bits),
+            self.hints_lost,
+            self.stalls,
+            self.skew
+        )?;
+        if self.spares > 0 {
+            write!(f, "; resized")?;
+        }
+        if *locks != LockWorkload::default() {
+            write!(f, "; {locks:?}")?;
+        }
+        if keys.clients > 0 {
+            write!(f, "; {keys:?}")?;
+        }
+        if queues.producers > 0 { write!(f, "; {queues:?}") } else { Ok(()) }
+    }
+}

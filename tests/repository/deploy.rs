@@ -1,0 +1,141 @@
+//! The files in `deploy/`: daemons accept their settings, and scripts report missing tools.
+
+use std::ffi::OsString;
+use std::fs;
+use std::os::unix::fs::symlink;
+use std::path::PathBuf;
+use std::process::Command;
+
+use clap::Parser as _;
+use majorityd::cli::Cli;
+use majorityd::config::validate::NodesFrom;
+use majorityd::config::{Settings, Sources, load};
+
+fn path_of(file: &str) -> PathBuf {
+    PathBuf::from(env!("CARGO_MANIFEST_DIR")).join(file)
+}
+
+fn settings(file: Option<&str>, environment: Vec<(OsString, OsString)>) -> Settings {
+    let sources = Sources { file: file.map(path_of), environment, flags: Vec::new() };
+    load(&sources, NodesFrom::Addresses).unwrap_or_else(|problems| panic!("{problems:?}"))
+}
+
+/// Settings from an environment, with generated certificates where files would be mounted.
+fn settings_with_tls(file: Option<&str>, mut environment: Vec<(OsString, OsString)>) -> Settings {
+    let folder = tempfile::tempdir().unwrap();
+    let made = rcgen::generate_simple_self_signed(["localhost".to_owned()]).unwrap();
+    for (_, value) in &mut environment {
+        let path = PathBuf::from(&*value);
+        let Ok(name) = path.strip_prefix("/etc/majorityd-tls") else { continue };
+        let place = folder.path().join(name);
+        let is_key = name.extension().is_some_and(|extension| extension == "key");
+        fs::write(&place, if is_key { made.signing_key.serialize_pem() } else { made.cert.pem() }).unwrap();
+        *value = place.into();
+    }
+    settings(file, environment)
+}
+
+#[test]
+fn kubernetes_with_tls_settings_are_valid() {
+    let text = fs::read_to_string(path_of("deploy/kubernetes-tls/daemons.yaml")).unwrap();
+    let lines: Vec<&str> = text.lines().map(str::trim).collect();
+    let variable = |pair: &[&str]| {
+        let name = pair[0].strip_prefix("- name: ").filter(|name| name.starts_with("MAJORITYD__"))?;
+        let value = pair[1].strip_prefix("value: ")?;
+        Some((name.into(), value.trim_matches('"').into()))
+    };
+    let environment: Vec<(OsString, OsString)> = lines.windows(2).filter_map(variable).collect();
+    assert_eq!(environment.len(), 5);
+    let settings = settings_with_tls(Some("deploy/kubernetes/majorityd.toml"), environment);
+    assert!(!settings.grpc.allow_plaintext && settings.grpc.tls.cert_file.is_some());
+}
+
+#[test]
+fn compose_with_tls_settings_are_valid() {
+    let environment: Vec<_> =
+        compose("docker-compose.yml").into_iter().chain(compose("deploy/compose.tls.yml")).collect();
+    assert_eq!(environment.len(), 4 + 3);
+    let settings = settings_with_tls(None, environment);
+    assert!(!settings.grpc.allow_plaintext && settings.grpc.tls.cert_file.is_some());
+}
+
+#[test]
+fn kubernetes_settings_are_valid() {
+    let settings = settings(Some("deploy/kubernetes/majorityd.toml"), Vec::new());
+    assert_eq!(settings.nodes.addresses.len(), 3);
+    // Volumes may disappear unnoticed there.
+    assert!(!settings.cluster.bootstrap && settings.grpc.allow_plaintext);
+}
+
+#[test]
+fn production_settings_found_no_cluster_by_themselves() {
+    for file in ["deploy/majorityd.toml", "deploy/kubernetes/majorityd.toml"] {
+        let cluster = settings(Some(file), Vec::new()).cluster;
+        assert!(
+            cluster.founding == majorityd::config::FoundingPolicy::Manual && !cluster.bootstrap,
+            "{file}"
+        );
+    }
+}
+
+/// The environment that a Compose file gives to daemons.
+fn compose(file: &str) -> Vec<(OsString, OsString)> {
+    let text = fs::read_to_string(path_of(file)).unwrap();
+    let lines = text.lines().filter_map(|line| line.trim().split_once(": "));
+    let ours = lines.filter(|(name, _)| name.starts_with("MAJORITYD__"));
+    // The default value in `${NAME:-value}`.
+    let plain = |value: &str| value.rsplit(":-").next().unwrap_or(value).trim_matches(['"', '}']).to_owned();
+    ours.map(|(name, value)| (name.into(), plain(value).into())).collect()
+}
+
+#[test]
+fn compose_settings_are_valid() {
+    let environment = compose("docker-compose.yml");
+    assert_eq!(environment.len(), 4);
+    let settings = settings(None, environment);
+    assert_eq!(settings.nodes.addresses.len(), 3);
+    assert!(settings.cluster.bootstrap && settings.grpc.allow_plaintext);
+}
+
+#[test]
+fn image_and_unit_run_commands_that_exist() {
+    let image = fs::read_to_string(path_of("deploy/Dockerfile")).unwrap();
+    let health_check = image.split("CMD ").last().unwrap().trim();
+    let health_check: Vec<String> = serde_json::from_str(health_check).unwrap();
+
+    let unit = fs::read_to_string(path_of("deploy/systemd/majorityd.service")).unwrap();
+    let start = unit.lines().find_map(|line| line.strip_prefix("ExecStart=")).unwrap();
+    let start = start.split(' ').map(str::to_owned).collect();
+
+    for command in [health_check, start] {
+        assert!(Cli::try_parse_from(&command).is_ok(), "{command:?}");
+    }
+}
+
+#[test]
+fn stand_in_images_reports_missing_debootstrap() {
+    // A search path with a Docker without images, and without debootstrap.
+    let tools = tempfile::tempdir().unwrap();
+    for (name, program) in [("docker", "false"), ("bash", "bash"), ("mktemp", "mktemp"), ("rm", "rm")] {
+        symlink(PathBuf::from("/bin").join(program), tools.path().join(name)).unwrap();
+    }
+    let output = Command::new(path_of("deploy/stand-in-images")).env("PATH", tools.path()).output().unwrap();
+    let reported = String::from_utf8(output.stderr).unwrap();
+    assert!(!output.status.success() && reported.contains("apt-get install debootstrap"), "{reported}");
+    assert_eq!(reported.lines().count(), 1, "{reported}");
+}
+
+#[test]
+fn package_reports_missing_tools() {
+    let tools = tempfile::tempdir().unwrap();
+    for (name, program) in [("bash", "bash"), ("dirname", "dirname"), ("uname", "uname"), ("rustc", "false")]
+    {
+        symlink(PathBuf::from("/bin").join(program), tools.path().join(name)).unwrap();
+    }
+    let output = Command::new(path_of("deploy/package")).env("PATH", tools.path()).output().unwrap();
+    let reported = String::from_utf8(output.stderr).unwrap();
+    let commands: Vec<&str> = reported.lines().skip(1).collect();
+    assert!(!output.status.success(), "{reported}");
+    assert_eq!(commands.len(), 4, "{reported}");
+    assert!(commands[0] == "apt-get install musl-tools" && commands[1].starts_with("rustup target add"));
+}

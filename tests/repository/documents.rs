@@ -1,0 +1,403 @@
+//! Keeps the documents true: runs every command of the README, the tutorial and the guides to backups
+//! and resizing, parses the commands in the other guides, and checks links and settings.
+//!
+//! In the documents that are run, a block that starts with ```` ```sh ```` is for the reader's
+//! main terminal. A block that starts with ```` ```sh daemon ```` is for another terminal and runs
+//! until the next such block, or until the end: the reader stops it with Ctrl-C, and this test does
+//! the same.
+
+use std::collections::BTreeMap;
+use std::fmt::Write as _;
+use std::fs;
+use std::os::unix::fs::{PermissionsExt as _, symlink};
+use std::path::{Path, PathBuf};
+use std::process::{Command, Stdio};
+
+use clap::Parser as _;
+use harness::{clear_settings, free_ports};
+use majorityd::cli::Cli;
+
+const README: &str = include_str!("../../README.md");
+const TUTORIAL: &str = include_str!("../../docs/tutorial.md");
+const CONFIGURATION: &str = include_str!("../../docs/reference/configuration.md");
+const SETTINGS: &str = include_str!("../../deploy/majorityd.toml");
+
+/// The ports that the documents name. The test replaces each by a free one.
+const PORTS: &[&str] = &["7480", "7481", "7490", "6391", "6392", "6393", "6394", "6395", "6396"];
+
+/// Defines `in_daemon_terminal`, which stops the command that it started before, starts another
+/// one, and waits until a quorum is available. At the end everything is stopped, Redis servers
+/// included.
+const PRELUDE: &str = r#"
+set -eu
+daemon=
+stop_daemon() {
+  [ -z "$daemon" ] || { kill -TERM -- "-$daemon" && wait "$daemon"; } 2>/dev/null || true
+  daemon=
+}
+in_daemon_terminal() {
+  stop_daemon
+  set -m
+  bash -eu -c "cd '$SANDBOX'; $1" > "$SANDBOX/daemon.log" 2>&1 < /dev/null &
+  daemon=$!
+  set +m
+  for _ in $(seq 300); do
+    code=0; majorityd status > /dev/null 2>&1 || code=$?
+    # A new cluster may still grant no locks (5).
+    case $code in 0 | 5) return 0 ;; esac
+    sleep 0.1
+  done
+  echo "no daemon after 30 s:"
+  cat "$SANDBOX/daemon.log"
+  exit 1
+}
+clean_up() {
+  set +e
+  stop_daemon
+  kill $(jobs -p) 2>/dev/null || true
+  find "$SANDBOX" -name '*.pid' | while read -r file; do
+    # A server that was stopped a moment ago may remove its file now.
+    pid=$(cat "$file" 2>/dev/null) || continue
+    ! grep -q "redis-server.*:$(basename "$file" .pid)" "/proc/$pid/cmdline" 2>/dev/null || kill -9 "$pid"
+  done
+}
+trap clean_up EXIT
+"#;
+
+/// The program is built already, so `cargo run -- ARGUMENTS` runs it, and `cargo install` has
+/// nothing to do. Without `--locked`, it would compile other versions of the dependencies.
+const CARGO: &str = "#!/bin/sh
+case $1 in
+  run) while [ \"$1\" != -- ]; do shift; done; shift; exec majorityd \"$@\" ;;
+  install) [ \"$*\" = 'install --locked --profile dist --path .' ] ;;
+  *) exit 1 ;;
+esac
+";
+
+/// A block of code in a document: what follows the opening fence, and the lines.
+struct Block {
+    info: String,
+    text: String,
+}
+
+fn blocks(document: &str) -> Vec<Block> {
+    let mut blocks = Vec::new();
+    let mut lines = document.lines();
+    while let Some(line) = lines.next() {
+        if let Some(info) = line.strip_prefix("```") {
+            let text: Vec<&str> = lines.by_ref().take_while(|line| *line != "```").collect();
+            blocks.push(Block { info: info.to_owned(), text: text.join("\n") });
+        }
+    }
+    blocks
+}
+
+fn top() -> &'static Path {
+    Path::new(env!("CARGO_MANIFEST_DIR"))
+}
+
+fn is_installed(program: &str, path: &str) -> bool {
+    std::env::split_paths(path).any(|folder| folder.join(program).is_file())
+}
+
+fn write_program(path: &Path, text: &str) {
+    fs::create_dir_all(path.parent().unwrap()).unwrap();
+    fs::write(path, text).unwrap();
+    fs::set_permissions(path, fs::Permissions::from_mode(0o755)).unwrap();
+}
+
+/// Replaces each of [`PORTS`] by a free one. Goes through a mark, because a free port may contain
+/// the digits of a documented one.
+fn with_ports(text: String, free: &[u16]) -> String {
+    let mark = |index: usize| format!("\0{index}\0");
+    let marked = PORTS.iter().enumerate().fold(text, |text, (index, port)| text.replace(port, &mark(index)));
+    free.iter().enumerate().fold(marked, |text, (index, port)| text.replace(&mark(index), &port.to_string()))
+}
+
+/// Runs all shell blocks of a document in order, as a reader would. Returns what the main terminal
+/// shows.
+fn run(name: &str, document: &str, tools: &[&str]) -> Option<String> {
+    let sandbox = tempfile::tempdir().unwrap();
+    let path = [
+        sandbox.path().join("target/release"),
+        sandbox.path().join("bin"),
+        top().join("target/tools/bin"),
+        PathBuf::from(std::env::var("PATH").unwrap_or_default()),
+    ];
+    let path = path.map(|folder| folder.display().to_string()).join(":");
+    if let Some(missing) = tools.iter().find(|tool| !is_installed(tool, &path)) {
+        eprintln!("SKIPPED: {name} needs {missing}; tests/run installs it");
+        return None;
+    }
+    write_program(&sandbox.path().join("bin/cargo"), CARGO);
+    // This test is one of those that tests/run would run.
+    write_program(&sandbox.path().join("tests/run"), "#!/bin/sh\n");
+    fs::create_dir_all(sandbox.path().join("target/release")).unwrap();
+    symlink(env!("CARGO_BIN_EXE_majorityd"), sandbox.path().join("target/release/majorityd")).unwrap();
+
+    let mut script = PRELUDE.to_owned();
+    let ports: [u16; PORTS.len()] = free_ports();
+    for block in blocks(document) {
+        let text = with_ports(block.text, &ports);
+        match block.info.as_str() {
+            "sh" => writeln!(script, "{text}").unwrap(),
+            "sh daemon" => writeln!(script, "in_daemon_terminal '{}'", text.replace('\'', r"'\''")).unwrap(),
+            _ => {}
+        }
+    }
+    let mut command = Command::new("timeout");
+    clear_settings(&mut command);
+    let output = command
+        .args(["150", "bash", "-c", &format!("exec 2>&1\n{script}")])
+        .current_dir(sandbox.path())
+        .env("PATH", path)
+        .env("SANDBOX", sandbox.path())
+        .env("XDG_STATE_HOME", sandbox.path().join("state"))
+        .env("MAJORITYD__GRPC__LISTEN", format!("127.0.0.1:{}", ports[0]))
+        .env("MAJORITYD__HTTP__LISTEN", format!("127.0.0.1:{}", ports[1]))
+        .env("MAJORITYD_ENDPOINT", format!("http://127.0.0.1:{}", ports[0]))
+        .stdin(Stdio::null())
+        .output()
+        .unwrap();
+    let shown = String::from_utf8_lossy(&output.stdout).into_owned();
+    assert!(output.status.success(), "{name}: {}\n{shown}", output.status);
+    assert!(!shown.contains("never runs"), "{name}: a command ran without its lock\n{shown}");
+    Some(shown)
+}
+
+fn assert_shows(output: &str, expected: &[&str]) {
+    for text in expected {
+        assert!(output.contains(text), "{text:?} is missing in\n{output}");
+    }
+}
+
+#[test]
+fn readme_commands_run() {
+    let output = run("README.md", README, &[]).unwrap();
+    assert_shows(
+        &output,
+        &["working, fencing token ", "exit code 75", "my turn", "sending: hello alice", "42"],
+    );
+}
+
+#[test]
+fn tutorial_commands_run() {
+    let Some(output) = run("docs/tutorial.md", TUTORIAL, &["grpcurl", "redis-server"]) else { return };
+    let expected = [
+        "my turn",
+        r#""contention""#,
+        r#""acquired""#,
+        "LEASE_LOST",
+        r#""repeated": true"#,
+        "FENCED",
+        "attempt 1: hello carol",
+        "LEASE_OUTCOME_OK",
+        "still works",
+        "NO_QUORUM",
+    ];
+    assert_shows(&output, &expected);
+}
+
+#[test]
+fn resizing_commands_run() {
+    let guide = include_str!("../../docs/guides/resizing.md");
+    let Some(output) = run("docs/guides/resizing.md", guide, &["redis-server"]) else { return };
+    assert_shows(&output, &["4 nodes tolerate no more", "still here", "Update nodes.addresses"]);
+}
+
+#[test]
+fn backup_commands_run() {
+    let guide = include_str!("../../docs/guides/backup.md");
+    let Some(output) = run("docs/guides/backup.md", guide, &["redis-server"]) else { return };
+    assert_shows(
+        &output,
+        &[
+            "restored: hello alice",
+            "the rate is 19",
+            "the original has: from the files",
+            "after the move: from the files",
+        ],
+    );
+}
+
+/// All documents, by their path from the top folder.
+fn documents() -> BTreeMap<String, String> {
+    fn collect(folder: &Path, found: &mut BTreeMap<String, String>) {
+        for entry in fs::read_dir(folder).unwrap() {
+            let path = entry.unwrap().path();
+            if path.is_dir() {
+                collect(&path, found);
+            } else if path.extension().is_some_and(|extension| extension == "md") {
+                let name = path.strip_prefix(top()).unwrap().display().to_string();
+                found.insert(name, fs::read_to_string(&path).unwrap());
+            }
+        }
+    }
+    let readmes = ["README.md", "clients/python/README.md", "clients/rust/README.md"];
+    let readme = |name: &str| (name.to_owned(), fs::read_to_string(top().join(name)).unwrap());
+    let mut found = BTreeMap::from(readmes.map(readme));
+    collect(&top().join("docs"), &mut found);
+    found
+}
+
+/// Splits the first command of a line into words, as a shell does. Stops at a comment, pipe, `&` or
+/// redirection.
+fn words(line: &str) -> Vec<String> {
+    let mut words = Vec::new();
+    let mut word: Option<String> = None;
+    let mut quote = None;
+    for c in line.chars() {
+        match (quote, c) {
+            (Some(open), _) if c == open => quote = None,
+            (Some(_), _) => word.get_or_insert_default().push(c),
+            (None, '\'' | '"') => {
+                quote = Some(c);
+                word.get_or_insert_default();
+            }
+            (None, ' ') => words.extend(word.take()),
+            (None, '|' | '&' | '>' | ';') => break,
+            (None, '#') if word.is_none() => break,
+            (None, _) => word.get_or_insert_default().push(c),
+        }
+    }
+    words.extend(word);
+    words
+}
+
+#[test]
+fn documented_commands_parse() {
+    let mut count = 0;
+    for (name, document) in documents() {
+        for block in blocks(&document).iter().filter(|block| block.info.starts_with("sh")) {
+            for line in block.text.replace("\\\n", "").lines().filter(|line| line.starts_with("majorityd ")) {
+                count += 1;
+                if let Err(error) = Cli::try_parse_from(words(line)) {
+                    panic!("{name}: {line}\n{error}");
+                }
+            }
+        }
+    }
+    assert!(count > 40, "only {count} commands found");
+}
+
+/// Nothing of this project is published, so it is installed from a checkout.
+#[test]
+fn install_lines_work_in_a_checkout() {
+    let folder = tempfile::tempdir().unwrap();
+    let project = folder.path().join("project");
+    symlink(top(), folder.path().join("majorityd")).unwrap();
+    let run = |folder: &Path, words: &[String]| {
+        let output = Command::new(&words[0]).args(&words[1..]).current_dir(folder).output().unwrap();
+        assert!(output.status.success(), "{words:?}: {}", String::from_utf8_lossy(&output.stderr));
+    };
+    run(folder.path(), &["cargo", "new", "--quiet", "--vcs=none", "project"].map(str::to_owned));
+    for (name, document) in documents() {
+        for block in blocks(&document) {
+            assert!(!block.text.contains("git = \""), "{name}: the address of the repository is not known");
+            for line in block.text.lines() {
+                let words = words(line);
+                match words.iter().map(String::as_str).collect::<Vec<_>>()[..] {
+                    ["cargo", "add", ..] => run(&project, &words),
+                    ["cargo", "install", ..] => {
+                        assert_eq!(line, "cargo install --locked --profile dist --path .", "{name}")
+                    }
+                    ["pip", "install", .., package] => {
+                        let is_there = top().join(package).join("pyproject.toml").is_file();
+                        assert!(is_there, "{name}: {line}: {package} is no folder with a package");
+                    }
+                    _ => {}
+                }
+            }
+        }
+    }
+    let manifest = fs::read_to_string(project.join("Cargo.toml")).unwrap();
+    assert!(manifest.contains("majorityd-client = "), "{manifest}");
+}
+
+/// The settings in `deploy/majorityd.toml` with their defaults; `None` for those that have none.
+fn settings() -> Vec<(String, Option<String>)> {
+    let mut section = String::new();
+    let mut settings = Vec::new();
+    for line in SETTINGS.lines() {
+        if let Some(name) = line.strip_prefix('[').and_then(|line| line.strip_suffix(']')) {
+            name.clone_into(&mut section);
+            continue;
+        }
+        let is_comment = line.starts_with("# ");
+        let Some((key, value)) = line.trim_start_matches("# ").split_once(" = ") else { continue };
+        if key.bytes().all(|byte| byte.is_ascii_lowercase() || byte == b'_') {
+            let has_default = !is_comment || value == "[]";
+            settings
+                .push((format!("{section}.{key}"), has_default.then(|| value.trim_matches('"').to_owned())));
+        }
+    }
+    settings
+}
+
+#[test]
+fn configuration_lists_every_setting_and_default() {
+    let rows = CONFIGURATION.lines().filter(|line| line.starts_with("| `")).map(|line| {
+        let cells: Vec<&str> = line.split('|').map(|cell| cell.trim().trim_matches('`')).collect();
+        (cells[1].to_owned(), cells[2].to_owned())
+    });
+    let documented: BTreeMap<String, String> = rows.collect();
+    let defaults = settings().into_iter().map(|(name, default)| {
+        let default = match default {
+            _ if name == "nodes.addresses" => "required".to_owned(),
+            // The file is the package's, and says that this is not the default.
+            _ if name == "cluster.founding" => "automatic".to_owned(),
+            Some(default) => default,
+            None => "–".to_owned(),
+        };
+        (name, default)
+    });
+    assert_eq!(documented, defaults.collect());
+}
+
+/// The anchor that GitHub makes of a heading.
+fn anchor(heading: &str) -> String {
+    let kept = heading.to_lowercase().replace(' ', "-");
+    kept.chars().filter(|c| c.is_alphanumeric() || matches!(c, '-' | '_')).collect()
+}
+
+fn has_heading(document: &str, wanted: &str) -> bool {
+    let headings = document.lines().filter(|line| line.starts_with('#'));
+    headings.into_iter().any(|line| anchor(line.trim_start_matches('#').trim()) == wanted)
+}
+
+#[test]
+fn links_lead_to_headings() {
+    let documents = documents();
+    for (name, document) in &documents {
+        for link in document.split("](").skip(1).filter_map(|rest| rest.split(')').next()) {
+            let Some((file, wanted)) = link.split_once('#').filter(|_| !link.contains("://")) else {
+                continue;
+            };
+            let target = match file.rsplit('/').next() {
+                Some("") | None => document,
+                Some(file) => documents
+                    .iter()
+                    .find_map(|(path, text)| (path.rsplit('/').next() == Some(file)).then_some(text))
+                    .unwrap_or_else(|| panic!("{name}: no document {file}")),
+            };
+            assert!(has_heading(target, wanted), "{name}: {link} leads to no heading");
+        }
+    }
+}
+
+#[test]
+fn lines_are_short() {
+    // `benches/compare` writes the comparison.
+    for (name, document) in documents().into_iter().filter(|(name, _)| !name.ends_with("comparison.md")) {
+        let mut is_code = false;
+        for (number, line) in document.lines().enumerate() {
+            is_code ^= line.starts_with("```");
+            let is_free = line.starts_with('|') || is_code;
+            assert!(
+                is_free || line.chars().count() <= 120,
+                "{name}:{}: more than 120 characters",
+                number + 1
+            );
+        }
+    }
+}

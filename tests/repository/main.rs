@@ -1,0 +1,9 @@
+//! The repository itself: the structure of the source, the documents, the files for deployment, and
+//! the model of the protocol.
+
+#![expect(clippy::unwrap_used, reason = "a test that can't go on fails")]
+
+mod deploy;
+mod documents;
+mod model;
+mod tidy;

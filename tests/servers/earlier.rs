@@ -1,0 +1,431 @@
+//! Servers with data of released versions. `tests/released/data` has such data as text, and
+//! `tests/released/save-data` wrote it.
+
+use std::process::Output;
+
+use harness::majorityd;
+use harness::process::{DaemonProcess, config};
+use harness::redis_server::{Data, RedisServer, Reply, addresses, servers};
+use harness::waiting::seen;
+use majorityd::node::earlier;
+use majorityd::node::wire::earlier::Record4;
+use majorityd::types::level::Level;
+use serde_json::{Value, json};
+
+const NODE: &str = "majorityd:node";
+const FORMAT_4: &str = include_str!("../released/data/format-4.txt");
+const FORMAT_6: &str = include_str!("../released/data/format-6.txt");
+const LEVEL_3: &str = include_str!("../released/data/level-3.txt");
+/// The scores of two states of items differ by this.
+const STATE_SIZE: u64 = 1 << 50;
+/// The data belongs to a cluster with the default name.
+const NAME: &[(&str, &str)] = &[("cluster.name", "majorityd"), ("cluster.bootstrap", "false")];
+
+/// Servers with saved data, as if it had been saved now. Also returns the highest token of the lock
+/// `released`, and the version of the key `text`.
+fn restored(saved: &str) -> (Vec<RedisServer>, u64, String) {
+    let servers = servers(3);
+    let (token, version) = restore(saved, &servers);
+    (servers, token, version)
+}
+
+fn restore(saved: &str, servers: &[RedisServer]) -> (u64, String) {
+    let mut sections = saved.split("# run ");
+    let mut expected = sections.next().unwrap().rsplit(' ').map(str::trim);
+    let (version, token) = (expected.next().unwrap().to_owned(), expected.next().unwrap().parse().unwrap());
+    for (section, server) in sections.zip(servers) {
+        let (run, commands) = section.split_once('\n').unwrap();
+        let run: Vec<&str> = run.split(' ').collect();
+        let later_us = time_us(server) - run[2].parse::<u64>().unwrap();
+        let commands =
+            commands.replace(run[0], &info(server, "run_id")).replace(run[1], &info(server, "master_replid"));
+        for command in commands.lines() {
+            let mut words = words_of(command);
+            shift(&mut words, later_us);
+            let words: Vec<&[u8]> = words.iter().map(Vec::as_slice).collect();
+            assert!(!matches!(server.command_bytes(&words), Reply::Error(_)), "{command}");
+        }
+    }
+    (token, version)
+}
+
+fn time_us(server: &RedisServer) -> u64 {
+    let Reply::Array(parts) = server.command(&["TIME"]) else { panic!("TIME") };
+    let number = |part| match part {
+        Reply::Bytes(part) => String::from_utf8(part).unwrap().parse::<u64>().unwrap(),
+        other => panic!("{other:?}"),
+    };
+    parts.into_iter().map(number).reduce(|seconds, micros| seconds * 1_000_000 + micros).unwrap()
+}
+
+fn info(server: &RedisServer, field: &str) -> String {
+    let Reply::Bytes(info) = server.command(&["INFO"]) else { panic!("INFO") };
+    let info = String::from_utf8(info).unwrap();
+    info.lines().find_map(|line| line.strip_prefix(&format!("{field}:"))).unwrap().to_owned()
+}
+
+/// Splits a command in the form of redis-cli.
+fn words_of(command: &str) -> Vec<Vec<u8>> {
+    let byte = |part: &str| u8::from_str_radix(&part[..2], 16).unwrap();
+    command
+        .split(' ')
+        .map(|word| {
+            let mut parts = word.trim_matches('"').split("\\x");
+            let mut bytes = parts.next().unwrap().as_bytes().to_vec();
+            parts.for_each(|part| {
+                bytes.push(byte(part));
+                bytes.extend(part[2..].bytes());
+            });
+            bytes
+        })
+        .collect()
+}
+
+/// Moves the times in a record, or the score of an item.
+fn shift(words: &mut [Vec<u8>], later_us: u64) {
+    let [command, key, second, ..] = words else { return };
+    if key.starts_with(b"majorityd:r:") {
+        // Stamps have their time as 16 digits.
+        for (_, since) in Record4::decode(second).unwrap().times {
+            let (old, new) = (since.to_string().into_bytes(), (since + later_us).to_string().into_bytes());
+            let at = second.windows(old.len()).position(|bytes| bytes == old).unwrap();
+            second[at..at + old.len()].copy_from_slice(&new);
+        }
+    } else if key.starts_with(b"{majorityd}:r:") {
+        // The times are at the end, 8 bytes each. Bytes 40 and 41 say how many.
+        let count = usize::from(second[39]) * 256 + usize::from(second[40]);
+        let times = second.len() - 8 * count;
+        for time in second[times..].chunks_mut(8) {
+            let since = u64::from_be_bytes(time.try_into().unwrap());
+            time.copy_from_slice(&(since + later_us).to_be_bytes());
+        }
+    } else if command == b"ZADD" && key.starts_with(b"{majorityd}:i:q:") {
+        let score: u64 = std::str::from_utf8(second).unwrap().parse().unwrap();
+        // The scores of blocked items name their group.
+        if !score.is_multiple_of(STATE_SIZE) && score / STATE_SIZE != 5 {
+            *second = (score + later_us / 1000).to_string().into_bytes();
+        }
+    } else if let [_, key, _, member] = words
+        && key.starts_with(b"{majorityd}:i:d:")
+    {
+        // The time is in the 6 bytes after the priority.
+        let due = member[4..10].iter().fold(0, |number, byte| number << 8 | u64::from(*byte));
+        member[4..10].copy_from_slice(&(due + later_us / 1000).to_be_bytes()[2..]);
+    }
+}
+
+fn run(servers: &[RedisServer], words: &[&str]) -> Output {
+    let dir = tempfile::tempdir().unwrap();
+    let file = dir.path().join("majorityd.toml");
+    std::fs::write(&file, config(&addresses(servers)).replace("e2e", "majorityd")).unwrap();
+    majorityd().args(words).arg("--config").arg(&file).output().unwrap()
+}
+
+fn text(output: &Output) -> String {
+    String::from_utf8_lossy(&output.stdout).into_owned() + &String::from_utf8_lossy(&output.stderr)
+}
+
+#[track_caller]
+fn migrate(servers: &[RedisServer]) {
+    let output = run(servers, &["cluster", "migrate"]);
+    assert_eq!(output.status.code(), Some(0), "{}", text(&output));
+}
+
+/// Runs a command that calls the daemon, and returns its exit code and output.
+fn ask(daemon: &DaemonProcess, words: &[&str]) -> (Option<i32>, String) {
+    let output = majorityd().env("MAJORITYD_ENDPOINT", daemon.url()).args(words).output().unwrap();
+    (output.status.code(), String::from_utf8_lossy(&output.stdout).into_owned())
+}
+
+/// Checks that a daemon on these servers finds everything that `save-data` stored.
+async fn finds_everything(servers: &[RedisServer], token: u64, version: &str) {
+    let daemon = DaemonProcess::start(&addresses(servers), NAME).await;
+    seen("a healthy cluster", || async { (ask(&daemon, &["status"]).0 == Some(0)).then_some(()) }).await;
+    let ask = |words: &[&str]| ask(&daemon, words);
+    for (key, value) in
+        [("text", "hello"), ("empty", ""), ("counter", "42"), ("expires", "much later"), ("grüße/1", "ü")]
+    {
+        assert_eq!(ask(&["kv", "get", key, "--raw"]), (Some(0), value.to_owned()), "{key}");
+    }
+    let binary =
+        majorityd().env("MAJORITYD_ENDPOINT", daemon.url()).args(["kv", "get", "binary", "--raw"]).output();
+    assert_eq!(binary.unwrap().stdout, (0..=255).collect::<Vec<u8>>());
+    assert_eq!(ask(&["kv", "get", "deleted"]).0, Some(1));
+    let expires = ask(&["kv", "get", "expires", "-o", "json"]).1;
+    assert!(expires.contains("\"25919"), "a bit less than 3,000 days: {expires}");
+    assert_eq!(ask(&["kv", "set", "text", "new", "--version", version]).0, Some(0), "versions stay");
+
+    let lock = daemon.client().await.check_token("released", token).await;
+    assert_eq!((lock.highest_fencing_token, lock.highest), (token, true));
+    for name in ["released", "expired"] {
+        let (code, next) = ask(&["lock", name, "--", "sh", "-c", "echo $MAJORITYD_FENCING_TOKEN"]);
+        assert_eq!(code, Some(0), "{name}");
+        assert!(next.trim().parse::<u64>().unwrap() > token, "{next}");
+    }
+
+    let json = |id: &str| ask(&["queue", "item", "mail", id, "-o", "json"]).1;
+    assert!(
+        json("dead").contains("ITEM_STATE_DEAD") && json("dead").contains("no such user"),
+        "{}",
+        json("dead")
+    );
+    assert!(json("dead").contains("\"to\": \"bob\""), "{}", json("dead"));
+    assert!(json("delayed").contains("ITEM_STATE_DELAYED"), "{}", json("delayed"));
+    assert!(json("done").contains("ITEM_STATE_DONE"), "{}", json("done"));
+    let (_, queue) = ask(&["queue", "stats", "mail", "-o", "json"]);
+    assert!(queue.contains("\"ready\": \"5\"") && queue.contains("\"maxAttempts\": 1"), "{queue}");
+    let (_, items) = ask(&["queue", "work", "mail", "--drain", "--", "sh", "-c", "cat; echo"]);
+    assert_eq!(items, "item 4\nitem 1\nitem 2\nitem 3\nitem 0\n", "in order of priority and put");
+}
+
+#[tokio::test]
+async fn data_of_format_4_opens_after_a_migration() {
+    let (servers, token, version) = restored(FORMAT_4);
+    let check = run(&servers, &["check"]);
+    assert!(text(&check).contains("format 4") && text(&check).contains("run majorityd cluster migrate"));
+    let before = servers[0].keys("*").len();
+    let output = run(&servers, &["cluster", "migrate", "--check"]);
+    assert!(text(&output).contains("can be migrated"), "{}", text(&output));
+    assert_eq!(servers[0].keys("*").len(), before, "nothing has changed");
+    migrate(&servers);
+    for server in &servers {
+        assert_eq!(server.keys("majorityd:*"), [NODE.as_bytes()], "earlier data is gone");
+    }
+    finds_everything(&servers, token, &version).await;
+    let output = run(&servers, &["cluster", "migrate"]);
+    assert!(text(&output).contains("up to date"), "{}", text(&output));
+}
+
+#[tokio::test]
+async fn data_of_format_6_opens() {
+    let (servers, token, version) = restored(FORMAT_6);
+    finds_everything(&servers, token, &version).await;
+}
+
+#[tokio::test]
+async fn data_of_level_3_opens() {
+    let (servers, token, version) = restored(LEVEL_3);
+    let leases: Vec<&str> = LEVEL_3.lines().next().unwrap().split(' ').collect();
+    let ["#", "leases", flying, open] = leases[..] else { panic!("{leases:?}") };
+    finds_everything(&servers, token, &version).await;
+    let daemon = DaemonProcess::start(&addresses(&servers), NAME).await;
+    assert_eq!(ask(&daemon, &["status", "--wait", "60s"]).0, Some(0));
+
+    let events = drain(&daemon, "events");
+    assert_eq!((events.replace("b1 ", ""), events.len()), ("a1 a2 a3 ".to_owned(), 12), "{events}");
+    assert_eq!(ask(&daemon, &["queue", "item", "charge", "answered", "--result"]).1.trim(), "144");
+    keeps_limits(&daemon, flying);
+    runs_schedules(&daemon).await;
+    finishes_plans(&daemon, open);
+}
+
+/// The payloads of all items that come, with a space after each.
+fn drain(daemon: &DaemonProcess, queue: &str) -> String {
+    ask(daemon, &["queue", "work", queue, "--drain", "--", "sh", "-c", "cat; printf ' '"]).1
+}
+
+fn json(daemon: &DaemonProcess, words: &[&str]) -> Value {
+    serde_json::from_str(&ask(daemon, &[words, &["-o", "json"]].concat()).1).unwrap()
+}
+
+fn keeps_limits(daemon: &DaemonProcess, flying: &str) {
+    let stats = |queue| json(daemon, &["queue", "stats", queue])["queue"].clone();
+    let (narrow, slow) = (stats("narrow"), stats("slow"));
+    assert_eq!(narrow["settings"]["idleExpiry"], "25920000s", "{narrow}");
+    assert_eq!(slow["settings"]["ratePeriod"], "86400s", "{slow}");
+    for (queue, stats) in [("narrow", narrow), ("slow", slow)] {
+        assert_eq!(stats["ready"], "1", "{stats}");
+        assert_eq!(json(daemon, &["queue", "reserve", queue])["items"], json!([]), "{queue} is at its limit");
+    }
+    assert_eq!(ask(daemon, &["queue", "ack", "narrow", "flying", flying]).0, Some(0));
+    assert_eq!(drain(daemon, "narrow"), "next ");
+}
+
+async fn runs_schedules(daemon: &DaemonProcess) {
+    let schedule = |name| json(daemon, &["schedule", "get", name])["schedule"].clone();
+    let nightly = schedule("nightly");
+    let found = ["queue", "cron", "zone", "skipMissed", "paused"].map(|field| &nightly[field]);
+    assert_eq!(json!(found), json!(["reports", "0 3 * * *", "Europe/Berlin", true, true]));
+    let runs = schedule("tick")["runs"].clone();
+    seen("an occurrence", || async { (schedule("tick")["runs"] != runs).then_some(()) }).await;
+}
+
+/// The ack of `committed` was stored with half of its effects. That of `open` was only planned.
+fn finishes_plans(daemon: &DaemonProcess, open: &str) {
+    let get = |key| ask(daemon, &["kv", "get", key, "--raw"]).1;
+    assert_eq!(ask(daemon, &["queue", "item", "charge", "committed", "--wait", "60s"]).0, Some(0));
+    assert_eq!([get("charged"), get("state"), drain(daemon, "ship")], ["1", "paid", "parcel invoice "]);
+    assert_eq!(get("opened"), "", "an effect happened without its ack");
+    assert_eq!(ask(daemon, &["queue", "ack", "charge", "open", open, "--increment", "opened"]).0, Some(0));
+    assert_eq!(get("opened"), "1");
+    let next = json(daemon, &["queue", "reserve", "charge", "--wait", "60s"]);
+    assert_eq!(next["items"][0]["id"], "behind", "the turn was not passed on");
+}
+
+#[tokio::test]
+async fn level_is_raised_after_an_upgrade() {
+    let (servers, ..) = restored(FORMAT_6);
+    let daemon = DaemonProcess::start(&addresses(&servers), NAME).await;
+    let possible = "run majorityd cluster upgrade";
+    seen("the advice", || async { ask(&daemon, &["status"]).1.contains(possible).then_some(()) }).await;
+    // Version 6917baf can't read such names.
+    let persian = |command: &[&str]| ask(&daemon, &[command, &["کتاب‌خانه", "--", "true"]].concat()).0;
+    let owned = ["lock", "a", "--owner", "نمی‌دانم", "--", "true"];
+    assert_eq!((persian(&["lock"]), ask(&daemon, &owned).0), (Some(1), Some(1)));
+    assert_eq!(ask(&daemon, &["cluster", "upgrade"]).0, Some(0));
+    seen("the new level", || async { (persian(&["lock"]) == Some(0)).then_some(()) }).await;
+    assert_eq!(ask(&daemon, &owned).0, Some(0));
+    assert_eq!(
+        ask(&daemon, &["cluster", "upgrade"]),
+        (Some(0), format!("The cluster already has level {}.\n", Level::LATEST.0))
+    );
+    seen("no advice", || async { (!ask(&daemon, &["status"]).1.contains(possible)).then_some(()) }).await;
+
+    // A later version raises the level again.
+    let members = b"{majorityd}:r:m:";
+    for server in &servers {
+        let Reply::Bytes(mut list) = server.command_bytes(&[b"GET", members]) else { panic!("a list") };
+        let level = [&[0x92, Level::LATEST.0 as u8, 0xa5][..], Level::LATEST_SINCE.as_bytes()].concat();
+        let at = list.windows(level.len()).position(|bytes| bytes == level).expect("the level");
+        list[at..at + level.len()].copy_from_slice(b"\x92\x63\xa59.0.0");
+        server.command_bytes(&[b"SET", members, &list]);
+    }
+    daemon.until_logged(&["too old", "upgrade it to version 9.0.0 or later"]).await;
+    assert_eq!(ask(&daemon, &["kv", "get", "text"]).0, Some(69));
+    assert!(ask(&daemon, &["status"]).1.contains("upgrade it to version 9.0.0 or later"));
+    assert!(text(&run(&servers, &["check"])).contains("use version 9.0.0 or later"));
+}
+
+#[tokio::test]
+async fn import_leaves_out_only_what_the_level_forbids() {
+    let (servers, ..) = restored(FORMAT_6);
+    let daemon = DaemonProcess::start(&addresses(&servers), NAME).await;
+    assert_eq!(ask(&daemon, &["status", "--wait", "60s"]).0, Some(0));
+    let file = tempfile::NamedTempFile::new().unwrap();
+    let lines = [
+        json!({"backup": {"format": 1}}),
+        json!({"key": {"name": "before", "text": ""}}),
+        json!({"item": {"queue": "q", "id": "i", "state": "ITEM_STATE_READY", "text": "", "group": "g"}}),
+        json!({"key": {"name": "after", "text": ""}}),
+        json!({"end": {"records": 3}}),
+    ];
+    std::fs::write(&file, lines.map(|line| line.to_string()).join("\n")).unwrap();
+    let summary = "Records: 2 stored, 0 existed already, 0 expired, 1 left out.\n";
+    assert_eq!(ask(&daemon, &["import", file.path().to_str().unwrap()]), (Some(1), summary.to_owned()));
+}
+
+#[tokio::test]
+async fn first_status_names_outdated_daemons() {
+    let (servers, ..) = restored(FORMAT_6);
+    let earlier =
+        r#"{"proposer":"00000000000000aa","host":"old-host","version":"0.1.0","started_unix_ms":1}"#;
+    for server in &servers {
+        // A report from the future stays fresh, however long the daemon takes to start.
+        let at = (time_us(server) / 1_000 + 3_600_000).to_string();
+        server.command(&["ZADD", "{majorityd}:daemons", &at, earlier]);
+    }
+    let daemon = DaemonProcess::start(&addresses(&servers), NAME).await;
+    let with_level =
+        || async { Some(ask(&daemon, &["status"]).1).filter(|status| status.contains("supports level")) };
+    let status = seen("a status with the level", with_level).await;
+    assert!(status.contains("Upgrade these daemons first: old-host"), "{status}");
+}
+
+#[tokio::test]
+async fn no_lock_is_granted_early_if_the_servers_restarted() {
+    let (mut servers, ..) = restored(FORMAT_4);
+    servers.iter_mut().for_each(|server| server.restart(Data::Kept));
+    migrate(&servers);
+    let daemon = DaemonProcess::start(&addresses(&servers), NAME).await;
+    // A lease that was granted just before the restart may still run, although no server shows it.
+    seen("a recovered cluster", || async { (ask(&daemon, &["status"]).0 == Some(5)).then_some(()) }).await;
+    assert_eq!(ask(&daemon, &["kv", "get", "text"]), (Some(0), "hello\n".to_owned()));
+    assert_eq!(ask(&daemon, &["lock", "released", "--", "true"]).0, Some(69));
+}
+
+#[tokio::test]
+async fn missing_server_is_migrated_later() {
+    let (mut servers, token, version) = restored(FORMAT_4);
+    servers[0].command(&["SAVE"]);
+    servers[0].kill();
+    let output = run(&servers, &["cluster", "migrate"]);
+    assert!(text(&output).contains("migrate it later"), "{}", text(&output));
+    servers[0].revive();
+    let daemon = DaemonProcess::start(&addresses(&servers), NAME).await;
+    daemon.until_logged(&["node is refused", "format 4", "majorityd cluster migrate"]).await;
+    drop(daemon);
+    migrate(&servers);
+    finds_everything(&servers, token, &version).await;
+}
+
+#[tokio::test]
+async fn interrupted_migration_goes_on() {
+    let (servers, token, version) = restored(FORMAT_4);
+    // The records of the second server are stored, but not their index.
+    servers[1].command(&["ACL", "SETUSER", "default", "-zadd"]);
+    let output = run(&servers, &["cluster", "migrate"]);
+    assert_eq!(output.status.code(), Some(1));
+    assert!(text(&output).contains("Nothing is lost"), "{}", text(&output));
+    let check = text(&run(&servers, &["check"]));
+    assert!(
+        check.contains("was interrupted") && check.contains("run majorityd cluster migrate again"),
+        "{check}"
+    );
+    servers[1].command(&["ACL", "SETUSER", "default", "+zadd"]);
+    migrate(&servers);
+    finds_everything(&servers, token, &version).await;
+}
+
+#[tokio::test]
+async fn operator_chooses_between_two_formats() {
+    for (keep, format) in [("earlier", FORMAT_4), ("present", FORMAT_6)] {
+        // Version 6917baf has founded a cluster beside the earlier data.
+        let servers = servers(3);
+        let both = [FORMAT_4, FORMAT_6].map(|saved| (saved, restore(saved, &servers)));
+        let check = text(&run(&servers, &["check"]));
+        assert!(check.contains("also has data of format 4") && check.contains("--keep earlier"), "{check}");
+        let output = run(&servers, &["cluster", "migrate"]);
+        assert_eq!(output.status.code(), Some(1));
+        assert!(text(&output).contains("--keep earlier or --keep present"), "{}", text(&output));
+        let output = run(&servers, &["cluster", "migrate", "--keep", keep]);
+        assert_eq!(output.status.code(), Some(0), "{}", text(&output));
+        let (_, (token, version)) = both.iter().find(|(saved, _)| *saved == format).unwrap();
+        finds_everything(&servers, *token, version).await;
+        assert_eq!(servers[0].keys("majorityd:*"), [NODE.as_bytes()]);
+    }
+}
+
+#[tokio::test]
+async fn damaged_data_stops_a_migration_before_it_begins() {
+    let (servers, ..) = restored(FORMAT_4);
+    servers[1].command(&["SET", "majorityd:r:k:text", "nonsense"]);
+    let before: Vec<usize> = servers.iter().map(|server| server.keys("*").len()).collect();
+    let output = run(&servers, &["cluster", "migrate"]);
+    assert_eq!(output.status.code(), Some(1));
+    let printed = text(&output);
+    assert!(
+        printed.contains("node 1") && printed.contains("k:text") && printed.contains("FLUSHDB"),
+        "{printed}"
+    );
+    assert_eq!(servers.iter().map(|server| server.keys("*").len()).collect::<Vec<_>>(), before);
+}
+
+#[tokio::test]
+async fn earlier_data_is_refused_and_left_alone() {
+    let (servers, ..) = restored(FORMAT_4);
+    let before: Vec<usize> = servers.iter().map(|server| server.keys("*").len()).collect();
+    let daemon = DaemonProcess::start(&addresses(&servers), NAME).await;
+    daemon.until_logged_times(3, &["node is refused", "format 4", "majorityd cluster migrate"]).await;
+    assert_eq!(servers.iter().map(|server| server.keys("*").len()).collect::<Vec<_>>(), before);
+}
+
+#[tokio::test]
+async fn servers_are_marked_for_earlier_daemons() {
+    let servers = servers(1);
+    let _daemon = DaemonProcess::serving(&servers).await;
+    let Reply::Bytes(mark) = servers[0].command(&["GET", NODE]) else { panic!("no mark") };
+    // Daemons of format 4 refuse other formats.
+    assert_eq!(earlier::format_of(&mark), Some(6));
+    servers[0].flushall();
+    seen("the mark after FLUSHALL", || async { (!servers[0].keys(NODE).is_empty()).then_some(()) }).await;
+}

@@ -1,0 +1,157 @@
+//! Servers that run out of memory or disk space.
+
+use std::process::Stdio;
+use std::time::Duration;
+
+use harness::lock_client::{reason, request};
+use harness::majorityd;
+use harness::process::DaemonProcess;
+use harness::redis_server::{Data, RedisServer, Reply};
+use harness::waiting::seen;
+use majorityd::proto::v1;
+use majorityd::proto::v1::set_request::Content;
+use serde_json::Value;
+use tonic::Status;
+use tonic_health::pb::health_check_response::ServingStatus;
+
+use crate::keys::{Client as Keys, client as keys_of};
+
+const CALL: Duration = Duration::from_secs(20);
+const LONG: Duration = Duration::from_secs(300);
+const NO_WAIT: Duration = Duration::ZERO;
+const MAX: u64 = 8 << 20;
+const VALUE_BYTES: usize = 64 << 10;
+
+fn ok(server: &RedisServer, words: &[&str]) {
+    assert_eq!(server.command(words), Reply::Status("OK".into()), "{words:?}");
+}
+
+fn used(server: &RedisServer) -> u64 {
+    let Reply::Bytes(info) = server.command(&["INFO", "memory"]) else { panic!("INFO") };
+    let info = String::from_utf8(info).unwrap();
+    let used = info.lines().find_map(|line| line.strip_prefix("used_memory:")).expect("is always reported");
+    used.trim().parse().unwrap()
+}
+
+async fn set(keys: &Keys, key: &str) -> Result<(), Status> {
+    let content = Some(Content::Value(vec![b'x'; VALUE_BYTES].into()));
+    let message = v1::SetRequest { key: key.into(), content, ..v1::SetRequest::default() };
+    keys.clone().set(request(message, CALL)).await.map(drop)
+}
+
+/// Sets keys until a write fails for lack of memory. Returns the number of keys.
+async fn fill(keys: &Keys) -> usize {
+    for number in 0.. {
+        match set(keys, &format!("key/{number}")).await {
+            Ok(()) => {}
+            Err(status) => {
+                assert_eq!(reason(&status).as_deref(), Some("OUT_OF_MEMORY"), "{status:?}");
+                return number;
+            }
+        }
+    }
+    unreachable!("memory ends");
+}
+
+/// Number of log lines with these words, except at level `debug`, where every call is logged.
+fn logged(daemon: &DaemonProcess, words: &str) -> usize {
+    let is_told = |line: &&str| line.contains(words) && !line.contains(r#""level":"DEBUG""#);
+    daemon.log().lines().filter(is_told).count()
+}
+
+/// `majorityd status --json`, and its exit code.
+fn status(daemon: &DaemonProcess) -> (i32, Value) {
+    let mut command = majorityd();
+    command.args(["status", "--json", "--endpoint", &daemon.url()]).stderr(Stdio::null());
+    let output = command.output().unwrap();
+    (
+        output.status.code().unwrap(),
+        serde_json::from_slice::<Value>(&output.stdout).unwrap()["status"].clone(),
+    )
+}
+
+#[tokio::test]
+async fn full_servers_permit_removals() {
+    let max = MAX.to_string();
+    let mut servers: Vec<_> = (0..3).map(|_| RedisServer::start_with(&["--maxmemory", &max])).collect();
+    let daemon = DaemonProcess::serving(&servers).await;
+    let (locks, keys) = (daemon.client().await, keys_of(&daemon).await);
+    let held = locks.must_acquire("held", "a", LONG, NO_WAIT).await;
+    let count = fill(&keys).await;
+    assert!(count > 50, "{count}");
+
+    // Otherwise the servers have room again when they shrink the buffers of their connections.
+    let lower = (MAX - MAX / 8).to_string();
+    servers.iter().for_each(|server| ok(server, &["CONFIG", "SET", "maxmemory", &lower]));
+
+    // Refused calls use no memory, and are not logged one by one.
+    for number in 0..200 {
+        let refused = locks.acquire(&format!("new/{number}"), "a", LONG, NO_WAIT).await.unwrap_err();
+        assert_eq!(reason(&refused).as_deref(), Some("OUT_OF_MEMORY"), "{refused:?}");
+        set(&keys, &format!("new/{number}")).await.unwrap_err();
+    }
+    for server in &servers {
+        assert!(used(server) < MAX + MAX / 8, "{} of {MAX}", used(server));
+    }
+    let reported = logged(&daemon, "out of memory");
+    assert!((4..=8).contains(&reported), "unexpected number of log lines: {reported}");
+    let (code, shown) = status(&daemon);
+    assert_eq!((code, &shown["serves"]), (4, &Value::Bool(false)), "{shown}");
+    assert!(shown["summary"].as_str().unwrap().starts_with("OUT OF MEMORY"), "{shown}");
+    assert!(!daemon.all_is_well(), "`majorityd check` must report the problem, too");
+
+    // A server that restarts gets all data again, although it is full then.
+    locks.extend(&held).await.unwrap();
+    servers[2].restart(Data::Kept);
+    seen("all nodes count", || async {
+        let (_, shown) = status(&daemon);
+        let nodes = shown["nodes"].as_array().unwrap().clone();
+        nodes
+            .iter()
+            .all(|node| node["counts"] == true && node["member"] == "MEMBER_STATE_MEMBER")
+            .then_some(())
+    })
+    .await;
+
+    assert!(locks.release(&held).await.unwrap());
+    for number in 0..count / 2 {
+        let message = v1::DeleteRequest { key: format!("key/{number}"), ..v1::DeleteRequest::default() };
+        keys.clone().delete(request(message, CALL)).await.unwrap();
+    }
+    seen("memory for a new key", || async { set(&keys, "after").await.ok() }).await;
+    locks.must_acquire("after", "a", LONG, NO_WAIT).await;
+}
+
+#[tokio::test]
+async fn servers_that_cannot_save_do_not_vote() {
+    let servers: Vec<_> =
+        (0..3).map(|_| RedisServer::start_with(&["--enable-protected-configs", "yes"])).collect();
+    let daemon = DaemonProcess::serving(&servers).await;
+    let locks = daemon.client().await;
+    let held = locks.must_acquire("held", "a", LONG, NO_WAIT).await;
+
+    let gone = tempfile::tempdir().unwrap();
+    for server in &servers[..2] {
+        ok(server, &["CONFIG", "SET", "dir", &gone.path().to_string_lossy()]);
+        ok(server, &["CONFIG", "SET", "save", "3600 1"]);
+    }
+    std::fs::remove_dir_all(gone.path()).unwrap();
+    servers[..2].iter().for_each(|server| drop(server.command(&["BGSAVE"])));
+    daemon.until_health(ServingStatus::NotServing).await;
+    let reported = locks.must_lack_quorum("new", "a").await;
+    assert!(reported.contains("1 of 3 nodes") && reported.contains("MISCONF"), "{reported}");
+    let (code, shown) = status(&daemon);
+    assert_eq!((code, &shown["counting"]), (4, &1.into()), "{shown}");
+    assert!(!daemon.all_is_well(), "`majorityd check` must report the problem, too");
+    locks.get("held").await.unwrap();
+    let reported = logged(&daemon, "MISCONF");
+    assert!((2..=4).contains(&reported), "unexpected number of log lines: {reported}");
+
+    let dir = tempfile::tempdir().unwrap();
+    for server in &servers[..2] {
+        ok(server, &["CONFIG", "SET", "dir", &dir.path().to_string_lossy()]);
+        server.command(&["BGSAVE"]);
+    }
+    daemon.until_health(ServingStatus::Serving).await;
+    assert!(locks.release(&held).await.unwrap());
+}

@@ -1,0 +1,44 @@
+//! Daemons and real Redis servers: the guarantees hold while nodes crash, freeze, lose data and
+//! have wrong clocks.
+//!
+//! Every test starts its own servers and the built binary:
+//!
+//! ```text
+//! let mut servers = servers(3);
+//! let daemon = DaemonProcess::serving(&servers).await;
+//! servers[0].restart(Data::Wiped);                       // the server loses everything
+//! ```
+//!
+//! No test measures time. Each waits for events, and fails if one does not come within a minute.
+
+#![expect(clippy::unwrap_used, reason = "a test that can't go on fails")]
+
+mod access;
+mod bootstrap;
+mod clocks;
+mod command;
+mod conformance;
+mod connection;
+mod contention;
+mod doctor;
+mod earlier;
+mod full;
+mod going_away;
+mod healing;
+mod hostile;
+mod identity;
+mod keys;
+mod keys_history;
+mod lifecycle;
+mod mistakes;
+mod nodes_fail;
+mod order;
+mod queues;
+mod queues_history;
+mod restarts;
+mod schedules;
+mod secrets;
+mod status;
+mod supervisor;
+mod tracing;
+mod unfit;

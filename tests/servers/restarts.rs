@@ -1,0 +1,94 @@
+//! Rolling restarts of the servers, and what operators wait for between them.
+
+use std::process::Output;
+use std::time::Duration;
+
+use harness::lock_client::length;
+use harness::majorityd;
+use harness::process::DaemonProcess;
+use harness::redis_server::{Data, RedisServer, Reply};
+use harness::waiting::{now, pause, seen};
+use majorityd::proto::v1;
+
+use crate::keys;
+
+/// The health check for servers in `docker-compose.yml` and `deploy/kubernetes`.
+const IS_MEMBER: &str = include_str!("../../deploy/kubernetes/is-member.lua");
+
+fn durable_servers() -> Vec<RedisServer> {
+    (0..3).map(|_| RedisServer::start_with(&["--appendonly", "yes"])).collect()
+}
+
+/// Result of the health check. `Err` contains the reason.
+fn is_member(server: &RedisServer) -> Result<(), String> {
+    match server.command(&["EVAL", IS_MEMBER, "0"]) {
+        Reply::Status(text) if text == "MEMBER" => Ok(()),
+        Reply::Error(text) => Err(text),
+        other => panic!("{other:?}"),
+    }
+}
+
+/// Runs the command that operators use to wait.
+fn wait_for_members(daemon: &DaemonProcess) {
+    let output = majorityd().args(["status", "--wait", "1m", "--endpoint", &daemon.url()]).output();
+    let Output { status, stdout, stderr } = output.expect("the binary was built");
+    let text = String::from_utf8_lossy(&stdout) + String::from_utf8_lossy(&stderr);
+    assert!(status.success(), "not every server is a member again: {status}\n{text}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn restarted_server_is_unhealthy_until_it_is_a_member() {
+    let mut servers = durable_servers();
+    assert!(is_member(&servers[0]).unwrap_err().contains("no daemon"));
+    let mut daemon = DaemonProcess::serving(&servers).await;
+    wait_for_members(&daemon);
+    assert_eq!(servers.iter().map(is_member).collect::<Vec<_>>(), [Ok(()), Ok(()), Ok(())]);
+
+    // With all its data, but without a daemon that could let it join.
+    daemon.kill();
+    servers[0].restart(Data::Kept);
+    assert!(is_member(&servers[0]).unwrap_err().contains("since its last start"));
+    assert_eq!(is_member(&servers[1]), Ok(()));
+
+    let daemon = DaemonProcess::serving(&servers).await;
+    wait_for_members(&daemon);
+    assert_eq!(is_member(&servers[0]), Ok(()));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn rolling_restart_needs_no_recovery() {
+    let mut servers = durable_servers();
+    let daemon = DaemonProcess::serving(&servers).await;
+    wait_for_members(&daemon);
+    for index in [0, 1, 2, 0] {
+        servers[index].restart(Data::Kept);
+        wait_for_members(&daemon);
+    }
+    let log = daemon.log();
+    assert!(!log.contains("the cluster was recovered"), "{log}");
+}
+
+#[tokio::test]
+async fn timers_outlast_restarts_in_turn() {
+    const HOUR: Duration = Duration::from_secs(3_600);
+    let mut servers = durable_servers();
+    let daemon = DaemonProcess::serving(&servers).await;
+    let mut client = keys::client(&daemon).await;
+    for (key, ttl) in [("short", Duration::from_secs(3)), ("long", HOUR)] {
+        client
+            .set(v1::SetRequest { ttl: Some(ttl.try_into().unwrap()), ..keys::set(key, "x") })
+            .await
+            .unwrap();
+    }
+    let set = now();
+    pause(Duration::from_secs(4)).await;
+    for server in &mut servers {
+        server.restart(Data::Kept);
+        seen("the join", || async { is_member(server).ok() }).await;
+        wait_for_members(&daemon);
+    }
+    let due = HOUR - now().duration_since(set);
+    assert_eq!(keys::value(&client, "short").await, None, "an expired key is back");
+    let remaining = length(keys::value(&client, "long").await.expect("it lasts an hour").remaining);
+    assert!(remaining < due + Duration::from_secs(2), "{remaining:?} instead of {due:?}");
+}

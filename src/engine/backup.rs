@@ -13,12 +13,13 @@ pub use crate::consensus::register::backup::Restored;
 use crate::kv::{KeyBackup, Keys};
 use crate::lock::Locks;
 use crate::node::operation::RegisterKey;
-use crate::queue::{ItemBackup, QueueOptions, Queues, Schedule, StuckPlans};
+use crate::queue::{ItemBackup, QueueOptions, Queues};
 use crate::runtime::Moment;
 use crate::types::ids::{Key, LockName, QueueName, ScheduleName};
 use crate::types::kind::{KIND_ITEM, KIND_KEY, KIND_LOCK, KIND_SCHEDULE};
 use crate::types::level::Level;
 use crate::types::token::Token;
+use crate::workflow::{Schedule, StuckPlans};
 
 /// How long a step of an export is tried. A long export should outlast the failure of a node.
 const PATIENCE: Duration = Duration::from_secs(10);

@@ -7,6 +7,7 @@
 //!
 //! * [`backup`]: exports and imports the data of all services.
 //! * [`session`]: the leases that a session's heartbeats extend.
+//! * [`workflow`]: the effects of acks, and schedules.
 //! * [`lock`], [`queue`], [`kv`]: the rules of each service, and the service around them.
 //! * [`extension`]: when the daemon extends leases for its clients.
 //! * [`consensus`]: agreement on one value per key, the member list, and maintenance.
@@ -24,3 +25,4 @@ pub mod queue;
 pub mod runtime;
 pub mod session;
 pub mod types;
+pub mod workflow;

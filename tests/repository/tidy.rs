@@ -30,7 +30,8 @@ const ENGINE: Modules = &[
     ("lock", &[REGISTERS]),
     ("kv", &[REGISTERS]),
     ("queue", &[REGISTERS, &["kv"]]),
-    ("backup", &[REGISTERS, &["kv", "lock", "queue"]]),
+    ("workflow", &[REGISTERS, &["kv", "queue"]]),
+    ("backup", &[REGISTERS, &["kv", "lock", "queue", "workflow"]]),
     ("session", &[&["runtime"]]),
 ];
 
@@ -84,7 +85,7 @@ const DAEMON: Modules = &[
 ];
 
 /// For everything that offers or shows the services.
-const SERVICES: &[&str] = &["kv", "lock", "queue", "runtime", "telemetry", "types"];
+const SERVICES: &[&str] = &["kv", "lock", "queue", "runtime", "telemetry", "types", "workflow"];
 
 /// The state of the cluster, for operators.
 const CLUSTER_STATE: &[&str] = &[
@@ -131,16 +132,18 @@ const PURE: &[&str] = &[
     "engine/lock/rules.rs",
     "engine/lock/switches.rs",
     "engine/lock/value.rs",
-    "engine/queue/change.rs",
-    "engine/queue/rules.rs",
-    "engine/queue/settings.rs",
-    "engine/queue/chore/value.rs",
-    "engine/queue/effects/plan.rs",
+    "engine/queue/item/change.rs",
+    "engine/queue/item/rules.rs",
+    "engine/queue/settings/change.rs",
+    "engine/queue/settings/value.rs",
+    "engine/workflow/chore/value.rs",
+    "engine/workflow/effects/kind.rs",
+    "engine/workflow/effects/plan.rs",
     "engine/queue/group/value.rs",
-    "engine/queue/limiter/value.rs",
-    "engine/queue/schedule/timing.rs",
-    "engine/queue/schedule/value.rs",
-    "engine/queue/value.rs",
+    "engine/queue/delivery/limiter/value.rs",
+    "engine/workflow/schedule/timing.rs",
+    "engine/workflow/schedule/value.rs",
+    "engine/queue/item/value.rs",
     "engine/kv/change.rs",
     "engine/kv/rules.rs",
     "engine/kv/value.rs",

@@ -3,8 +3,8 @@
 use maud::{Markup, html};
 
 use super::{Action, Frame, ago, link, search};
-use crate::queue::{Schedule, Timing};
 use crate::types::ids::ScheduleName;
+use crate::workflow::{Schedule, Timing};
 
 /// A schedule counts as overdue when its next occurrence is this late, in milliseconds.
 const OVERDUE_MS: u64 = 60_000;

@@ -8,15 +8,14 @@ use std::time::Duration;
 use event_listener::Event;
 use futures::FutureExt;
 
-use super::change::{Delay, ItemAnswer, ItemChange, ItemKind};
-use super::chore::value::ChoreKind;
+use super::delivery::limiter::value::LimiterKind;
+use super::delivery::wait_queue::ItemWaitQueues;
+use super::error::QueueError;
 use super::group::value::GroupKind;
-use super::limiter::value::LimiterKind;
-use super::options::OptionsCache;
-use super::schedule::value::ScheduleKind;
-use super::value::{Item, ItemValue, name_of};
-use super::wait_queue::ItemWaitQueues;
-use super::{Extended, ItemView, Leased, Nack, QueueError, Reserved, Settled};
+use super::item::change::{Delay, ItemAnswer, ItemChange, ItemKind};
+use super::item::value::{Item, ItemValue, name_of};
+use super::settings::cache::OptionsCache;
+use super::{Extended, ItemView, Leased, Nack, Reserved, Settled};
 use crate::consensus::Cluster;
 use crate::consensus::register::registers::ChangeResult;
 use crate::consensus::register::{Leases, RegisterError, Registers, WriteBudget};
@@ -26,6 +25,8 @@ use crate::runtime::shutdown::Shutdown;
 use crate::runtime::{Moment, Runtime};
 use crate::types::ids::{ItemId, LeaseId, QueueName};
 use crate::types::limits;
+use crate::workflow::chore::value::ChoreKind;
+use crate::workflow::schedule::value::ScheduleKind;
 
 /// How long the daemon tries to give back an item that no consumer received. After that the lease
 /// runs out.
@@ -61,7 +62,7 @@ impl Default for QueueSettings {
 }
 
 /// The state that all calls about queues share.
-pub(super) struct QueueCore {
+pub(crate) struct QueueCore {
     pub items: Registers<ItemKind>,
     pub options: OptionsCache,
     pub groups: Registers<GroupKind>,
@@ -298,7 +299,7 @@ impl QueueCore {
     }
 }
 
-pub(super) fn settled(answer: ItemAnswer) -> Result<Settled, QueueError> {
+pub(crate) fn settled(answer: ItemAnswer) -> Result<Settled, QueueError> {
     match answer {
         ItemAnswer::Settled(settled) => Ok(settled),
         other => unreachable!("an ack or nack does not answer {other:?}"),
@@ -306,7 +307,7 @@ pub(super) fn settled(answer: ItemAnswer) -> Result<Settled, QueueError> {
 }
 
 /// The item as its consumer receives it.
-pub(super) fn reserved(
+pub(crate) fn reserved(
     id: ItemId,
     item: Item,
     lease_id: LeaseId,

@@ -87,7 +87,7 @@ pub enum QueueError {
 
 impl QueueError {
     /// The error of a call that changes many items, after it has changed this many.
-    pub(super) fn after(self, queue: &QueueName, done: u64) -> Self {
+    pub(crate) fn after(self, queue: &QueueName, done: u64) -> Self {
         match self {
             Self::Unfinished { queue, items } => Self::Unfinished { queue, items: items + done },
             error if done == 0 => error,

@@ -6,13 +6,13 @@
 //!
 //! Every item is a register of its own. From the rules up to the calls:
 //!
-//! * [`value`] is what a register stores for one item. `rules` and [`change`] say how it changes.
+//! * `value` is what a register stores for one item. `rules` and `change` say how it changes.
 //!   They are pure functions.
 //! * `core` has the state that all calls share.
 //! * `wait_queue` has the calls of this daemon that wait for items. `dispatcher` is the task that
 //!   claims items for them, and `leasing` leases these items. `handoff` brings them items that are
 //!   just being put.
-//! * [`queues`] is the interface for callers, with `put`, `reserve`, `consume`, `items` and `admin`
+//! * `queues` is the interface for callers, with `put`, `reserve`, `consume`, `items` and `admin`
 //!   in files of their own. `census` counts items.
 //!
 //! Beside items, queues use other registers. Each has a folder: `value` there has the pure rules, and
@@ -26,58 +26,46 @@
 //!
 //! This file has the requests and answers of that interface.
 
-mod admin;
-mod backup;
-mod census;
-pub mod change;
-mod chore;
-mod consume;
-mod content;
-mod core;
-mod dispatcher;
-mod effects;
+pub(crate) mod calls;
+pub(crate) mod core;
+pub(crate) mod delivery;
 pub mod error;
-mod group;
-mod handoff;
-mod items;
-mod leasing;
-mod limiter;
-mod options;
-mod own_items;
-mod put;
-pub mod queues;
-mod reserve;
-mod rules;
-mod schedule;
-mod settings;
-mod stored;
-mod sweep;
-pub mod value;
-mod wait_queue;
-
-#[cfg(test)]
-mod change_tests;
+pub(crate) mod group;
+pub(crate) mod index;
+pub mod item;
+pub mod settings;
 
 use std::time::Duration;
 
 use bytes::Bytes;
 
+use crate::runtime::Moment;
+use crate::types::ids::{Attributes, GroupName, ItemId, LeaseId, QueueName};
+use crate::types::token::Token;
+
 pub use self::core::QueueSettings;
-pub use content::ItemContent;
-pub(crate) use effects::pending::StuckPlans;
-pub use effects::plan::AckEffect;
+pub use calls::queues::Queues;
 pub use error::QueueError;
-pub use queues::Queues;
-pub use schedule::timing::{InvalidTiming, Timing};
-pub use schedule::value::{Schedule, ScheduleSpec};
-pub use settings::QueueKind;
-pub use value::ItemBackup;
+pub use item::value::ItemBackup;
+pub use settings::value::{QueueOptions, QueueOptionsPatch};
 
 pub use crate::node::operation::MemberPosition;
-use crate::runtime::Moment;
-use crate::types::ids::{ItemId, LeaseId, QueueName};
-use crate::types::limits;
-use crate::types::token::Token;
+
+/// The part of an item that its producer chooses. Consumers and operators get it unchanged.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct ItemContent {
+    /// The work to do. Empty once the item is done.
+    pub payload: Bytes,
+    /// Labels for consumers and operators. Empty once the item is done.
+    pub attributes: Attributes,
+    /// Items with a lower priority come first.
+    pub priority: i32,
+    /// The item is removed if no consumer gets it within this time after it became ready; `None` for
+    /// never. The nodes store whole milliseconds.
+    pub expires_after: Option<Duration>,
+    /// The items of a group are delivered in the order of their puts, one at a time.
+    pub group: Option<GroupName>,
+}
 
 /// An item to put into a queue.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -282,89 +270,6 @@ pub struct Edited {
     pub is_changed: bool,
     /// The state of the item after the call. If it was not changed, this says why.
     pub state: ItemState,
-}
-
-/// The settings of one queue. They are stored in the cluster, so they are the same for all daemons.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct QueueOptions {
-    /// The length of a lease if the consumer does not ask for one.
-    pub lease_ttl: Duration,
-    /// After this many attempts an item is dead when it is given back or its lease expires; 0 for
-    /// no limit.
-    pub max_attempts: u32,
-    /// The delay after a first nack that names none. It doubles with each further attempt.
-    pub backoff_min: Duration,
-    /// The longest such delay.
-    pub backoff_max: Duration,
-    /// The most items in the queue, not counting those that are done; 0 for no limit.
-    pub max_items: u64,
-    /// How long the ids of done items are remembered, so that a repeated put is recognised.
-    pub done_retention: Duration,
-    /// Whether items stay in the queue instead of going to consumers.
-    pub is_paused: bool,
-    /// The most items that consumers have at a time, over all daemons; 0 for no limit.
-    pub max_in_flight: u32,
-    /// The most deliveries in any `rate_period`, over all daemons; 0 for no limit.
-    pub rate_limit: u32,
-    /// The time that `rate_limit` is for.
-    pub rate_period: Duration,
-    /// The queue is deleted if it is empty and no client has used it for this long; zero for never.
-    pub idle_expiry: Duration,
-}
-
-impl QueueOptions {
-    /// Whether each delivery has to pass the limiter.
-    fn is_limited(&self) -> bool {
-        self.max_in_flight > 0 || self.rate_limit > 0
-    }
-
-    /// Whether items may go to consumers without the dispatcher.
-    fn allows_shortcuts(&self) -> bool {
-        !self.is_paused && !self.is_limited()
-    }
-}
-
-impl Default for QueueOptions {
-    fn default() -> Self {
-        Self {
-            lease_ttl: limits::TTL_DEFAULT,
-            max_attempts: 10,
-            backoff_min: Duration::from_secs(1),
-            backoff_max: Duration::from_secs(300),
-            max_items: 0,
-            done_retention: Duration::from_secs(60),
-            is_paused: false,
-            max_in_flight: 0,
-            rate_limit: 0,
-            rate_period: Duration::from_secs(1),
-            idle_expiry: Duration::ZERO,
-        }
-    }
-}
-
-/// A change of some [`QueueOptions`]. `None` leaves a setting as it is.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct QueueOptionsPatch {
-    /// See [`QueueOptions::lease_ttl`].
-    pub lease_ttl: Option<Duration>,
-    /// See [`QueueOptions::max_attempts`].
-    pub max_attempts: Option<u32>,
-    /// See [`QueueOptions::backoff_min`].
-    pub backoff_min: Option<Duration>,
-    /// See [`QueueOptions::backoff_max`].
-    pub backoff_max: Option<Duration>,
-    /// See [`QueueOptions::max_items`].
-    pub max_items: Option<u64>,
-    /// See [`QueueOptions::done_retention`].
-    pub done_retention: Option<Duration>,
-    /// See [`QueueOptions::max_in_flight`].
-    pub max_in_flight: Option<u32>,
-    /// See [`QueueOptions::rate_limit`].
-    pub rate_limit: Option<u32>,
-    /// See [`QueueOptions::rate_period`].
-    pub rate_period: Option<Duration>,
-    /// See [`QueueOptions::idle_expiry`].
-    pub idle_expiry: Option<Duration>,
 }
 
 /// The number of items of a queue by state, from the indexes of a quorum. Exact if no item changes

@@ -13,10 +13,11 @@ use crate::grpc::reason::Reason;
 use crate::kv::{Entry, KeyBackup};
 use crate::proto::v1;
 use crate::proto::v1::backup_record::Record;
-use crate::queue::{ItemBackup, ItemState, ItemView, QueueOptions, Schedule};
+use crate::queue::{ItemBackup, ItemState, ItemView, QueueOptions};
 use crate::types::ids::{Key, LockName};
 use crate::types::limits;
 use crate::types::token::Token;
+use crate::workflow::Schedule;
 
 /// The highest token that a cluster can have reached. Tokens continue above imported ones, so higher ones
 /// could use them up.

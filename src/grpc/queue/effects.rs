@@ -12,9 +12,10 @@ use crate::grpc::fields::{Fields, ValidationLimits};
 use crate::grpc::reason::Reason;
 use crate::grpc::violation::Invalid;
 use crate::proto::v1;
-use crate::queue::{AckEffect, Leased};
+use crate::queue::Leased;
 use crate::types::ids::{Key, QueueName};
 use crate::types::limits;
+use crate::workflow::AckEffect;
 
 /// Marks an item as done, with what follows.
 pub async fn ack_then(call: Call<'_>, request: v1::AckThenRequest) -> Result<v1::AckThenResponse, Status> {

@@ -9,9 +9,10 @@ use crate::grpc::reason::{Reason, Retry};
 use crate::grpc::violation::Invalid;
 use crate::proto::v1;
 use crate::proto::v1::new_item::Content;
-use crate::queue::{InvalidTiming, NewItem, Schedule, ScheduleSpec, Timing};
+use crate::queue::NewItem;
 use crate::types::ids::ScheduleName;
 use crate::types::limits;
+use crate::workflow::{InvalidTiming, Schedule, ScheduleSpec, Timing};
 
 /// How many of the next occurrences an answer has.
 const UPCOMING: usize = 5;

@@ -9,12 +9,13 @@ use std::time::Duration;
 use futures::FutureExt;
 use majorityd_engine::kv::Write;
 use majorityd_engine::queue::{
-    AckEffect, Extended, ItemContent, Leased, Nack, NewItem, QueueError, QueueOptions, QueueOptionsPatch,
-    ReserveRequest, Reserved, ScheduleSpec, Settled, Timing,
+    Extended, ItemContent, Leased, Nack, NewItem, QueueError, QueueOptions, QueueOptionsPatch,
+    ReserveRequest, Reserved, Settled,
 };
 use majorityd_engine::runtime::Moment;
 use majorityd_engine::types::ids::{GroupName, Key, QueueName, ScheduleName};
 use majorityd_engine::types::kind::{KIND_GROUP, KIND_ITEM, KIND_LIMITER, KIND_SCHEDULE};
+use majorityd_engine::workflow::{AckEffect, ScheduleSpec, Timing};
 use parking_lot::Mutex;
 
 use super::locks::LockClients;

@@ -6,11 +6,11 @@ mod put;
 pub mod value;
 
 use self::value::{GroupChange, GroupTurn};
-use super::change::{ItemAnswer, ItemChange, TurnStep};
+use super::calls::put::Doubt;
 use super::core::QueueCore;
-use super::put::Doubt;
-use super::rules;
-use super::value::{Standing, name_of};
+use super::item::change::{ItemAnswer, ItemChange, TurnStep};
+use super::item::rules;
+use super::item::value::{Standing, name_of};
 use crate::consensus::register::RegisterError;
 use crate::node::operation::QueuePosition;
 use crate::runtime::Moment;
@@ -18,7 +18,7 @@ use crate::types::ids::{GroupName, ItemId, QueueName};
 use crate::types::token::Token;
 
 /// One group, for the time of one call.
-pub(super) struct Group<'a> {
+pub(crate) struct Group<'a> {
     core: &'a QueueCore,
     queue: &'a QueueName,
     group: &'a GroupName,
@@ -29,7 +29,7 @@ pub(super) struct Group<'a> {
 
 /// The reason for a call of [`Group::advance`].
 #[derive(Clone, Debug, PartialEq)]
-pub(super) enum GroupNews {
+pub(crate) enum GroupNews {
     None,
     Ended(GroupTurn),
     /// An item with this order was imported. Imports come in any order.

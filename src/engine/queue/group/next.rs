@@ -6,10 +6,10 @@ use super::Group;
 use super::value::GroupTurn;
 use crate::consensus::register::{RegisterError, merge_names};
 use crate::node::operation::{CensusRequest, MemberPosition, Operation, member_to_text};
-use crate::queue::census::census_in;
-use crate::queue::items::full_lists;
-use crate::queue::rules;
-use crate::queue::value::{Standing, blocked_position, millis, parse_member};
+use crate::queue::calls::items::full_lists;
+use crate::queue::index::census::census_in;
+use crate::queue::item::rules;
+use crate::queue::item::value::{Standing, blocked_position, millis, parse_member};
 use crate::types::token::Token;
 
 /// Members on the first page. Usually the first one is the answer.
@@ -21,7 +21,7 @@ const GROUP_DIGITS: usize = 8;
 
 impl Group<'_> {
     /// A blocked item that no acknowledged one comes before.
-    pub(super) async fn next(&self) -> Result<Option<GroupTurn>, RegisterError> {
+    pub(crate) async fn next(&self) -> Result<Option<GroupTurn>, RegisterError> {
         let mut previous = None;
         while let Some((found, is_certain)) = self.scan().await? {
             // A scan that began after the item was put has met all items that were put before it.

@@ -8,7 +8,9 @@ use futures::future;
 use super::GroupNews;
 use crate::consensus::register::RegisterError;
 use crate::queue::core::QueueCore;
-use crate::queue::{NewItem, Put, QueueError, QueueOptions};
+use crate::queue::error::QueueError;
+use crate::queue::settings::value::QueueOptions;
+use crate::queue::{NewItem, Put};
 use crate::runtime::Moment;
 use crate::types::ids::{GroupName, QueueName};
 

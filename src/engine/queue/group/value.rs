@@ -7,8 +7,8 @@ use prost::Message;
 
 use crate::consensus::register::stored::{self, StoredForm};
 use crate::consensus::register::{Attempt, Kind, Publish, Verdict};
-use crate::node::operation::{Record, Stamp};
-use crate::queue::rules;
+use crate::node::operation::{Answer, Record, Stamp};
+use crate::queue::item::rules;
 use crate::types::ids::ItemId;
 use crate::types::kind::KIND_GROUP;
 use crate::types::limits;
@@ -20,7 +20,7 @@ pub struct GroupKind;
 #[derive(Clone, Debug, PartialEq)]
 pub struct GroupTurn {
     pub id: ItemId,
-    /// See [`Standing`](crate::queue::value::Standing).
+    /// See [`Standing`](crate::queue::item::value::Standing).
     pub entry: Token,
 }
 

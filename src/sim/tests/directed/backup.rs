@@ -5,9 +5,10 @@ use std::time::Duration;
 use futures::{StreamExt, TryStreamExt};
 use majorityd_engine::backup::{BackupRecord, Backups, Selection};
 use majorityd_engine::node::embedded::Shortage;
-use majorityd_engine::queue::{AckEffect, ItemState, ScheduleSpec, Timing};
+use majorityd_engine::queue::ItemState;
 use majorityd_engine::runtime::mutant::Mutant;
 use majorityd_engine::types::ids::{GroupName, Key, QueueName, ScheduleName};
+use majorityd_engine::workflow::{AckEffect, ScheduleSpec, Timing};
 
 use super::cluster::{ClockError, Daemon, EXACT, Link, TestCluster};
 use super::effects::{acking, at_every_message, count, count_up, drain};

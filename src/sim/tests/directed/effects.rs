@@ -2,11 +2,10 @@
 
 use std::time::Duration;
 
-use majorityd_engine::queue::{
-    AckEffect, ItemState, Leased, QueueError, QueueOptionsPatch, Reserved, Settled,
-};
+use majorityd_engine::queue::{ItemState, Leased, QueueError, QueueOptionsPatch, Reserved, Settled};
 use majorityd_engine::runtime::mutant::Mutant;
 use majorityd_engine::types::ids::Key;
+use majorityd_engine::workflow::AckEffect;
 
 use super::cluster::{Call, Daemon, EXACT, TestCluster};
 use super::nodes::{ScenarioResult, fails_without_any, guarantee};

@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use majorityd_engine::backup::BackupRecord;
-use majorityd_engine::queue::{Schedule, ScheduleSpec, Timing};
 use majorityd_engine::runtime::mutant::Mutant;
 use majorityd_engine::types::ids::ScheduleName;
+use majorityd_engine::workflow::{Schedule, ScheduleSpec, Timing};
 
 use super::backup::backups;
 use super::cluster::{ClockError, Daemon, EXACT, Link, TestCluster};

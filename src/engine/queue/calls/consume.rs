@@ -1,0 +1,404 @@
+//! `Consume`: sends items to a client as they become ready, and extends their leases for as long as
+//! the client answers.
+//!
+//! When the stream ends, items that were leased for it but not sent are given back. Otherwise other
+//! consumers would have to wait until the leases expire. Items that were sent stay leased: the
+//! client may be working on them, and can ack them at another daemon.
+
+use std::collections::BTreeMap;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::{Context, Poll, ready};
+use std::time::Duration;
+
+use futures::channel::{mpsc, oneshot};
+use futures::future::{self, BoxFuture, FusedFuture, OptionFuture};
+use futures::stream::{BoxStream, FuturesUnordered};
+use futures::{FutureExt, Stream, StreamExt, select_biased};
+
+use super::queues::Queues;
+use crate::consensus::register::RegisterError;
+use crate::extension;
+use crate::queue::core::QueueCore;
+use crate::queue::delivery::wait_queue::Wanted;
+use crate::queue::error::QueueError;
+use crate::queue::item::value::Item;
+use crate::queue::{ConsumeCommand, ConsumeEvent, ConsumeRequest, Extended, Leased, Nack, Reserved, Settled};
+use crate::runtime::Moment;
+use crate::runtime::liveness::{self, Liveness};
+use crate::types::ids::{ItemId, LeaseId, QueueName};
+
+/// How long an ack or a nack is tried. After that the client gets the error.
+const SETTLE_FOR: Duration = Duration::from_secs(10);
+
+type Event = Result<ConsumeEvent, QueueError>;
+
+impl Queues {
+    /// Sends items as they become ready, until the stream is dropped, and extends their leases for
+    /// as long as the client answers pings. After the end of `commands` no more items are sent, and
+    /// the stream ends with the answer to the last command. The leases of items that were not acked
+    /// then run out.
+    pub fn consume(
+        &self,
+        request: ConsumeRequest,
+        liveness: Arc<dyn Liveness>,
+        commands: BoxStream<'static, ConsumeCommand>,
+    ) -> BoxStream<'static, Event> {
+        let core = self.core.clone();
+        // Room for each item in flight and the answer to its ack. If this is full, the client does
+        // not read.
+        let (events, receiver) = mpsc::channel(2 * request.max_in_flight);
+        let (client, client_gone) = oneshot::channel();
+        let runtime = core.runtime().clone();
+        let stream = Events { core: core.clone(), queue: request.queue.clone(), receiver, _client: client };
+        let task = async move {
+            let mut consumer = Consumer {
+                core,
+                request,
+                liveness,
+                events,
+                in_flight: BTreeMap::new(),
+                work: FuturesUnordered::new(),
+                expired: Vec::new(),
+                has_expired: false,
+            };
+            consumer.run(commands, client_gone).await;
+        };
+        runtime.spawner.spawn(task.boxed());
+        stream.boxed()
+    }
+}
+
+/// The stream that the client reads. Dropping it tells the task that the client is gone.
+struct Events {
+    core: Arc<QueueCore>,
+    queue: QueueName,
+    receiver: mpsc::Receiver<Event>,
+    _client: oneshot::Sender<()>,
+}
+
+impl Stream for Events {
+    type Item = Event;
+
+    fn poll_next(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Event>> {
+        loop {
+            match ready!(self.receiver.poll_next_unpin(context)) {
+                // The stream is about to end, so the client could not ack the item here.
+                Some(Ok(ConsumeEvent::Item(item))) if self.core.shutdown.has_begun() => {
+                    self.core.return_undelivered(&self.queue, &item.id, item.lease_id);
+                }
+                event => return Poll::Ready(event),
+            }
+        }
+    }
+}
+
+impl Drop for Events {
+    fn drop(&mut self) {
+        self.receiver.close();
+        while let Ok(event) = self.receiver.try_recv() {
+            if let Ok(ConsumeEvent::Item(item)) = event {
+                self.core.return_undelivered(&self.queue, &item.id, item.lease_id);
+            }
+        }
+    }
+}
+
+/// The task behind one stream.
+struct Consumer {
+    core: Arc<QueueCore>,
+    request: ConsumeRequest,
+    liveness: Arc<dyn Liveness>,
+    events: mpsc::Sender<Event>,
+    /// The items that the client has neither acked nor nacked.
+    in_flight: BTreeMap<ItemId, ItemInFlight>,
+    /// Acks, nacks and extensions that have not ended.
+    work: FuturesUnordered<BoxFuture<'static, Done>>,
+    /// Leases that have expired while there was no room to report them.
+    expired: Vec<Leased>,
+    /// A lease has expired, so the client may be hanging. It gets no more items until it answers a
+    /// ping.
+    has_expired: bool,
+}
+
+/// An item whose lease the daemon extends.
+struct ItemInFlight {
+    lease_id: LeaseId,
+    valid_until: Moment,
+    /// When to extend the lease; [`Moment::FAR`] while an extension is running.
+    next_extension: Moment,
+}
+
+/// The result of an ack, a nack or an extension.
+enum Done {
+    Settled(Leased, Result<Settled, QueueError>),
+    Extended(Leased, Result<Extended, QueueError>),
+}
+
+/// Whether the stream continues.
+enum Next {
+    Continue,
+    End,
+}
+
+impl Consumer {
+    async fn run(
+        &mut self,
+        commands: BoxStream<'static, ConsumeCommand>,
+        mut client_gone: oneshot::Receiver<()>,
+    ) {
+        let (core, request) = (self.core.clone(), self.request.clone());
+        let mut commands = commands.fuse();
+        let mut reserving: Option<BoxFuture<'_, Result<Vec<Reserved>, QueueError>>> = None;
+        let mut takes_commands = true;
+        let shutdown = core.clone();
+        let mut stopping = std::pin::pin!(shutdown.shutdown.wait().fuse());
+        // The timer may fire too early, but never too late: most timeouts move on with each item.
+        let mut timer_at = self.next_timeout();
+        let mut timer = core.runtime().clock.sleep_until(timer_at).fuse();
+        loop {
+            if core.shutdown.has_begun() {
+                return self.shut_down().await;
+            }
+            if !takes_commands && self.work.is_empty() {
+                return;
+            }
+            if self.has_expired {
+                reserving = None;
+            }
+            let free = request.max_in_flight.saturating_sub(self.in_flight.len());
+            if takes_commands && free > 0 && reserving.is_none() && self.has_room() {
+                let wanted = Wanted { items: free, lease_ttl: request.lease_ttl, until: Moment::FAR };
+                let items = core.wait_for_items(&request.queue, wanted, Moment::FAR);
+                let answer = std::mem::take(&mut self.has_expired).then(|| liveness::answer(&*self.liveness));
+                reserving = Some(async { OptionFuture::from(answer).then(|_| items).await }.boxed());
+            }
+            self.report_expired();
+            let has_room = self.has_room();
+            let next_timeout = self.next_timeout();
+            if next_timeout < timer_at || timer.is_terminated() {
+                (timer_at, timer) = (next_timeout, core.runtime().clock.sleep_until(next_timeout).fuse());
+            }
+            // A fixed order, because a simulation must give the same result each time.
+            let step = select_biased! {
+                _ = (&mut client_gone).fuse() => Next::End,
+                () = stopping => Next::Continue,
+                done = self.work.select_next_some() => self.on_done(done).await,
+                command = commands.next() => match command {
+                    Some(command) => self.on_command(command),
+                    None => {
+                        takes_commands = false;
+                        reserving = None;
+                        Next::Continue
+                    }
+                },
+                reserved = OptionFuture::from(reserving.as_mut()).map(wait_if_none).flatten() => {
+                    reserving = None;
+                    self.on_reserved(reserved).await
+                }
+                // The client reads again.
+                _ = room(&mut self.events, !has_room).fuse() => Next::Continue,
+                () = &mut timer => self.on_timeout(),
+            };
+            if let Next::End = step {
+                return;
+            }
+        }
+    }
+
+    /// Answers the commands that are still running, then ends the stream.
+    async fn shut_down(&mut self) {
+        while let Some(done) = self.work.next().await {
+            if let Next::End = self.on_done(done).await {
+                return;
+            }
+        }
+        self.send_last(Err(QueueError::ShuttingDown));
+    }
+
+    /// Whether there is room for another event. If not, the client has stopped reading.
+    fn has_room(&mut self) -> bool {
+        let ready = future::poll_fn(|context| self.events.poll_ready(context)).now_or_never();
+        matches!(ready, Some(Ok(())))
+    }
+
+    /// Sends an event. If the client does not read, this waits for room until the daemon shuts
+    /// down.
+    async fn send(&mut self, event: ConsumeEvent) -> Next {
+        let core = self.core.clone();
+        let mut room = future::poll_fn(|context| self.events.poll_ready(context)).fuse();
+        let room = select_biased! {
+            room = room => Some(room),
+            () = core.shutdown.wait().fuse() => None,
+        };
+        match room {
+            Some(Ok(())) if self.events.start_send(Ok(event)).is_ok() => Next::Continue,
+            Some(_) => Next::End,
+            None => {
+                self.send_last(Err(QueueError::ShuttingDown));
+                Next::End
+            }
+        }
+    }
+
+    /// Sends the last event, even if the channel is full.
+    fn send_last(&mut self, event: Event) {
+        // Each clone of the sender adds a slot to the channel, so this fails only if the client is
+        // gone.
+        let _ = self.events.clone().try_send(event);
+    }
+
+    /// When the next lease has to be extended, or expires.
+    fn next_timeout(&self) -> Moment {
+        let moments = self.in_flight.values().map(|item| item.next_extension.min(item.valid_until));
+        moments.min().unwrap_or(Moment::FAR)
+    }
+
+    async fn on_reserved(&mut self, reserved: Result<Vec<Reserved>, QueueError>) -> Next {
+        let items = match reserved {
+            Ok(items) => items,
+            Err(error) => {
+                self.send_last(Err(error));
+                return Next::End;
+            }
+        };
+        let mut items = items.into_iter();
+        while let Some(item) = items.next() {
+            let in_flight = ItemInFlight {
+                lease_id: item.lease_id,
+                valid_until: item.valid_until,
+                next_extension: extension::next_time(self.core.runtime(), item.ttl),
+            };
+            self.in_flight.insert(item.id.clone(), in_flight);
+            let lease = Leased { id: item.id.clone(), lease_id: item.lease_id };
+            if let Next::End = self.send(ConsumeEvent::Item(item)).await {
+                // The client has received neither this item nor the following ones.
+                let rest = items.map(|item| Leased { id: item.id, lease_id: item.lease_id });
+                for Leased { id, lease_id } in std::iter::once(lease).chain(rest) {
+                    self.core.return_undelivered(&self.request.queue, &id, lease_id);
+                }
+                return Next::End;
+            }
+        }
+        Next::Continue
+    }
+
+    fn on_command(&mut self, command: ConsumeCommand) -> Next {
+        let (core, queue) = (self.core.clone(), self.request.queue.clone());
+        let lease = match &command {
+            ConsumeCommand::Ack(lease) | ConsumeCommand::Nack(Nack { lease, .. }) => lease.clone(),
+        };
+        if self.in_flight.get(&lease.id).is_some_and(|item| item.lease_id == lease.lease_id) {
+            self.in_flight.remove(&lease.id);
+        }
+        let deadline = self.core.now() + SETTLE_FOR;
+        let settle = async move {
+            let result = match command {
+                ConsumeCommand::Ack(lease) => core.ack(&queue, &lease, deadline).await,
+                ConsumeCommand::Nack(nack) => core.nack(&queue, nack, deadline).await,
+            };
+            Done::Settled(lease, result)
+        };
+        self.work.push(settle.boxed());
+        Next::Continue
+    }
+
+    async fn on_done(&mut self, done: Done) -> Next {
+        match done {
+            Done::Settled(lease, result) => self.send(ConsumeEvent::Settled { lease, result }).await,
+            Done::Extended(lease, result) => {
+                let Some(item) = self.in_flight.get_mut(&lease.id) else { return Next::Continue };
+                if item.lease_id != lease.lease_id {
+                    return Next::Continue;
+                }
+                match result {
+                    Ok(Extended::Until { ttl, valid_until }) => {
+                        let event = ConsumeEvent::Extended { lease: lease.clone(), valid_until };
+                        let is_told = self.events.try_send(Ok(event)).is_ok();
+                        item.next_extension = extension::next_time(self.core.runtime(), ttl);
+                        // A client that does not read misses this event, and gives the item up when
+                        // the time is over that it knows of. Then the item is no longer in flight.
+                        if is_told {
+                            item.valid_until = valid_until;
+                        }
+                        Next::Continue
+                    }
+                    Ok(Extended::Lost(_)) => {
+                        self.in_flight.remove(&lease.id);
+                        self.send(ConsumeEvent::Lost { lease }).await
+                    }
+                    Err(error) => {
+                        tracing::debug!(queue = %self.request.queue, %error, "could not extend the lease of an item; will retry");
+                        item.next_extension = extension::retry_time(self.core.runtime());
+                        Next::Continue
+                    }
+                }
+            }
+        }
+    }
+
+    /// Tells the client which leases have expired, as soon as it reads.
+    fn report_expired(&mut self) {
+        while !self.expired.is_empty() && self.has_room() {
+            let lease = self.expired.remove(0);
+            let _ = self.events.try_send(Ok(ConsumeEvent::Lost { lease }));
+        }
+    }
+
+    /// Extends the leases that are due, and removes the items whose leases have expired.
+    fn on_timeout(&mut self) -> Next {
+        let now = self.core.now();
+        let expired: Vec<ItemId> = self
+            .in_flight
+            .iter()
+            .filter(|(_, item)| item.valid_until <= now)
+            .map(|(id, _)| id.clone())
+            .collect();
+        for id in expired {
+            let Some(item) = self.in_flight.remove(&id) else { continue };
+            self.core.meter().leases.expired.inc();
+            self.has_expired = true;
+            self.expired.push(Leased { id, lease_id: item.lease_id });
+        }
+        // The leases of a client that has stopped reading have to run out.
+        let has_room = self.has_room();
+        for (id, item) in self.in_flight.iter_mut().filter(|(_, item)| item.next_extension <= now) {
+            if !has_room {
+                item.next_extension = extension::retry_time(self.core.runtime());
+                continue;
+            }
+            item.next_extension = Moment::FAR;
+            let (core, queue) = (self.core.clone(), self.request.queue.clone());
+            let lease = Leased { id: id.clone(), lease_id: item.lease_id };
+            let deadline = item.valid_until;
+            let ttl = self.request.lease_ttl;
+            let client = self.liveness.clone();
+            let extend = async move {
+                let result = match extension::is_wanted(core.runtime(), now, &*client, deadline).await {
+                    true => core.extend(&queue, &lease, ttl, deadline).await,
+                    false => Err(RegisterError::DeadlineExceeded { waited: deadline.since(now) }.into()),
+                };
+                Done::Extended(lease, result)
+            };
+            self.work.push(extend.boxed());
+        }
+        Next::Continue
+    }
+}
+
+/// Completes when there is room for another event, if the caller waits for that.
+async fn room(events: &mut mpsc::Sender<Event>, waits: bool) {
+    match waits {
+        // An error means that the client is gone, which the caller learns otherwise.
+        true => drop(future::poll_fn(|context| events.poll_ready(context)).await),
+        false => future::pending().await,
+    }
+}
+
+/// Never completes for `None`.
+async fn wait_if_none<T>(value: Option<T>) -> T {
+    match value {
+        Some(value) => value,
+        None => future::pending().await,
+    }
+}

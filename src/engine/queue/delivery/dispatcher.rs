@@ -1,0 +1,447 @@
+//! [`Dispatcher`]: the task that gets items of one queue for the calls of this daemon that wait for
+//! them.
+//!
+//! It claims as many items as all waiters want together, and assigns them to the waiters that came
+//! first. Then [`leasing`](super::leasing) leases the items in the background, while the dispatcher
+//! goes on with the next waiters. It wakes up when a waiter comes, when an item is announced, when
+//! the next delay or lease expires, and every few seconds in case an announcement got lost.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::{FutureExt, future};
+
+use super::leasing::{ChosenItem, Leasing};
+use super::limiter::CHECK_INTERVAL;
+use super::wait_queue::{ItemWaitQueue, ItemWaiter};
+use crate::consensus::register::RegisterError;
+use crate::consensus::register::queue_claim::ClaimResult;
+use crate::node::operation::{ClaimRequest, ItemOrder, text_to_member};
+use crate::queue::core::QueueCore;
+use crate::queue::item::rules;
+use crate::queue::item::value::parse_member;
+use crate::queue::settings::value::QueueOptions;
+use crate::runtime::Moment;
+use crate::types::ids::{NodeIndex, QueueName};
+use crate::types::limits;
+
+/// The most items of one claim.
+const CLAIM_MAX: usize = 128;
+/// The most bytes of records in one node's answer to a claim. The last record may exceed it.
+const CLAIM_BYTES: usize = limits::LIST_BYTES_MAX - limits::VALUE_BYTES_MAX;
+/// How long a node reserves a claimed item for this daemon. Longer than it takes to lease the item.
+const MARK_TTL: Duration = Duration::from_secs(1);
+/// Added to the age of a mark, because nodes measure it in whole milliseconds, by clocks that run
+/// at nearly the same speed.
+const MARK_ROUNDING: Duration = Duration::from_millis(3);
+/// When several daemons have claimed the same items, they ask a single node for this long. It gives
+/// each item to one daemon only.
+const SINGLE_NODE_FOR: Duration = Duration::from_secs(2);
+/// Waiters that come this soon after a claim that found nothing need no claim of their own.
+const RECENT: Duration = Duration::from_millis(250);
+/// For how many poll intervals the queue may be assumed to be empty. Bounded because announcements
+/// from other daemons can get lost.
+const EMPTY_FOR_POLLS: u32 = 2;
+/// How long the task stays when no call waits. Consumers often come back at once.
+const LINGER: Duration = Duration::from_secs(5);
+/// The longest pause after a failed claim, or while no item may be leased after a recovery.
+const FAILED_PAUSE: Duration = Duration::from_millis(250);
+/// When a delay or lease expires, the next claim follows within this time. The exact moment is
+/// random, so that daemons do not all claim at once.
+const AFTER_DUE: Duration = Duration::from_millis(10);
+
+/// In a queue with limits: the pause until the limiter has counted the items of the last claim.
+const LEASING_PAUSE: Duration = Duration::from_millis(1);
+
+/// The task of one wait queue.
+struct Dispatcher {
+    core: Arc<QueueCore>,
+    queue: QueueName,
+}
+
+/// The next step of the dispatcher after a claim.
+enum Next {
+    /// No call waits.
+    Idle,
+    /// Claim again at once.
+    Again,
+    /// Wait this long, or until the queue's event wakes the dispatcher.
+    Sleep(Duration),
+}
+
+/// The parameters of a claim.
+struct ClaimPlan {
+    /// The number of items.
+    wanted: usize,
+    /// Ask a single node only.
+    from_single_node: bool,
+    /// Before the claim: see [`ItemWaitQueue::changes`].
+    changes: u64,
+    /// When the oldest claim was made whose marks are still needed.
+    oldest_claim: Option<Moment>,
+    /// Claim only items that come before this place: those from there on are this daemon's own.
+    before: Option<ItemOrder>,
+    /// The place of the first item that this daemon has put.
+    first_own: Option<ItemOrder>,
+}
+
+impl QueueCore {
+    /// Starts the task of a wait queue that was just created.
+    pub fn start_dispatcher(self: &Arc<Self>, queue: &QueueName) {
+        let dispatcher = Dispatcher { core: self.clone(), queue: queue.clone() };
+        self.runtime().spawner.spawn(dispatcher.run().boxed());
+    }
+
+    /// A node passed on that an item may be ready. `author` is the daemon that changed it, as text.
+    pub fn on_ready(&self, node: NodeIndex, queue: &QueueName, author: &str) {
+        let cluster = self.items.cluster();
+        if let Some(waiting) = self.wait_queues.lock().get_mut(queue) {
+            let is_own = author == cluster.proposer.to_string();
+            if !is_own {
+                waiting.own.note_token(cluster.next_ballot().token);
+            }
+            waiting.note_news(is_own, self.now());
+            if !waiting.waiters.is_empty() {
+                waiting.hints.add(node, cluster.size().quorum(), self.runtime(), &waiting.wake);
+            }
+        }
+    }
+
+    /// Puts a waiter that got no items back to the front of its queue. An item may be ready for it.
+    pub fn put_back(self: &Arc<Self>, queue: &QueueName, waiter: ItemWaiter) {
+        self.requeue(queue, waiter);
+        self.wait_queues.note_change(queue);
+    }
+
+    /// The same, if no item has become ready.
+    pub fn requeue(self: &Arc<Self>, queue: &QueueName, waiter: ItemWaiter) {
+        let mut queues = self.wait_queues.lock();
+        let is_new = !queues.contains_key(queue);
+        let waiting = queues.entry(queue.clone()).or_default();
+        waiting.waiters.push_front(waiter);
+        waiting.wake.notify(1);
+        drop(queues);
+        if is_new {
+            self.start_dispatcher(queue);
+        }
+    }
+}
+
+impl Dispatcher {
+    async fn run(self) {
+        self.core.items.cluster().watch();
+        let mut idle_since = None;
+        loop {
+            // Listen before claiming, so that nothing that happens in between is missed.
+            let woken = self.core.wait_queues.lock().get(&self.queue).map(|waiting| waiting.wake.listen());
+            let Some(woken) = woken else { break };
+            if self.core.shutdown.has_begun() {
+                self.core.wait_queues.lock().remove(&self.queue);
+                break;
+            }
+            let pause = match self.claim_for_waiters().await {
+                Next::Again => {
+                    idle_since = None;
+                    continue;
+                }
+                Next::Sleep(pause) => {
+                    idle_since = None;
+                    pause
+                }
+                Next::Idle => {
+                    let since = *idle_since.get_or_insert(self.core.now());
+                    if self.core.now().since(since) >= LINGER {
+                        let mut queues = self.core.wait_queues.lock();
+                        if queues.get(&self.queue).is_none_or(|waiting| waiting.waiters.is_empty()) {
+                            queues.remove(&self.queue);
+                            break;
+                        }
+                        continue;
+                    }
+                    LINGER
+                }
+            };
+            let timer = self.core.runtime().clock.sleep_until(self.core.now() + pause);
+            future::select(woken, future::select(timer, self.core.shutdown.wait())).await;
+        }
+        self.core.items.cluster().unwatch();
+    }
+
+    /// Claims as many items as the waiters want, and starts to lease them.
+    async fn claim_for_waiters(&self) -> Next {
+        let core = &self.core;
+        if core.wait_queues.lock().get(&self.queue).is_none_or(|waiting| waiting.waiters.is_empty()) {
+            return Next::Idle;
+        }
+        if core.leases.check_grants().is_err() {
+            return self.fail(None);
+        }
+        let deadline = core.now() + core.settings.patience;
+        let options = match core.options.or_default(&self.queue, deadline).await {
+            Ok(options) => options,
+            Err(error) => return self.fail(Some(error)),
+        };
+        if options.is_paused {
+            return self.pause_waiters(None);
+        }
+        let room = match self.room(&options, deadline).await {
+            Ok(room) => room,
+            Err(next) => return next,
+        };
+        let asked = core.now();
+        let plan = match self.plan_claim(asked, room) {
+            Ok(plan) => plan,
+            Err(next) => return next,
+        };
+        match self.claim(&plan, deadline).await {
+            Ok((claimed, is_from_single_node)) => {
+                self.assign(claimed, is_from_single_node, &plan, asked, &options)
+            }
+            Err(error) => self.fail(Some(error)),
+        }
+    }
+
+    /// How many items may be claimed. The error says what to do instead, if the limits allow none.
+    async fn room(&self, options: &QueueOptions, deadline: Moment) -> Result<usize, Next> {
+        let core = &self.core;
+        if !options.is_limited() {
+            return Ok(CLAIM_MAX);
+        }
+        if let Some(waiting) = core.wait_queues.lock().get_mut(&self.queue) {
+            if waiting.is_leasing() {
+                return Err(Next::Sleep(LEASING_PAUSE));
+            }
+            waiting.give_up_own();
+        }
+        let room = core
+            .room(&self.queue, options, deadline)
+            .await
+            .map_err(|error| self.fail(Some(core.harmless(error))))?;
+        if room.items == 0 {
+            core.meter().limited.inc();
+            return Err(self.pause_waiters(Some(room.wait.unwrap_or(CHECK_INTERVAL))));
+        }
+        Ok(CLAIM_MAX.min(room.items as usize))
+    }
+
+    /// Decides what to claim. The error says what to do instead, if no claim is needed.
+    fn plan_claim(&self, now: Moment, room: usize) -> Result<ClaimPlan, Next> {
+        let unix_ms = self.core.order_time_ms();
+        let mut queues = self.core.wait_queues.lock();
+        let Some(waiting) = queues.get_mut(&self.queue) else { return Err(Next::Idle) };
+        waiting.hints.clear();
+        let wanted = waiting.wanted().min(room);
+        if wanted == 0 {
+            return Err(Next::Idle);
+        }
+        if let Some(recent_until) = waiting.recently_empty_until(now)
+            && waiting.has_tried_all()
+            && waiting.own.is_empty()
+        {
+            return Err(Next::Sleep(recent_until.since(now)));
+        }
+        if let Some(until) = waiting.waits_for_put(now) {
+            return Err(Next::Sleep(until.since(now)));
+        }
+        Ok(ClaimPlan {
+            wanted,
+            from_single_node: now < waiting.single_node_until,
+            changes: waiting.changes(),
+            oldest_claim: waiting.oldest_claim(now, MARK_TTL),
+            before: waiting.begin_claim(now, unix_ms),
+            first_own: waiting.own.first(),
+        })
+    }
+
+    /// Claims items. Also returns whether they came from a single node.
+    async fn claim(&self, plan: &ClaimPlan, deadline: Moment) -> Result<(ClaimResult, bool), RegisterError> {
+        let items = &self.core.items;
+        let request = || {
+            let now = self.core.now();
+            let in_use_for = plan.oldest_claim.map_or(Duration::ZERO, |made| now.since(made) + MARK_ROUNDING);
+            ClaimRequest {
+                queue: self.queue.as_str().to_owned(),
+                count: plan.wanted,
+                bytes: CLAIM_BYTES,
+                mark: MARK_TTL,
+                used: rules::marks_to_keep(in_use_for, MARK_TTL),
+                ballot: items.cluster().next_ballot(),
+                before: plan.before,
+            }
+        };
+        if plan.from_single_node
+            && let Some(claimed) = items.claim_at_first(request()).await
+        {
+            return Ok((claimed, true));
+        }
+        Ok((items.claim(request(), deadline).await?, false))
+    }
+
+    /// Assigns claimed items to the waiters, and notes what the claim says about the queue.
+    fn assign(
+        &self,
+        claimed: ClaimResult,
+        is_from_single_node: bool,
+        plan: &ClaimPlan,
+        asked: Moment,
+        options: &QueueOptions,
+    ) -> Next {
+        let core = &self.core;
+        let (next_due, found, is_contended) = (claimed.next_due, claimed.items.len(), claimed.contended);
+        let is_full = found >= plan.wanted;
+        let is_crowded = claimed.is_contested(core.items.cluster().size());
+        let places: Vec<_> = claimed.items.iter().map(|item| place_of(&item.member)).collect();
+        let mut chosen = self.choose(claimed);
+        if options.is_limited() {
+            chosen.truncate(plan.wanted);
+        }
+        // A single node may not know of all items, and items that are left to other daemons may
+        // stay. Own items don't wait for those.
+        let is_all = !is_full && !is_from_single_node && (chosen.len() == found || plan.first_own.is_some());
+        let mut queues = core.wait_queues.lock();
+        let Some(waiting) = queues.get_mut(&self.queue) else { return Next::Idle };
+        waiting.last_error = None;
+        places.into_iter().flatten().for_each(|place| waiting.own.remove(place));
+        let claim = Arc::new(());
+        waiting.add_claim(asked, &claim, chosen.len() < found);
+        waiting.note_claimed(is_contended, found, core.now());
+        self.start_leasing(waiting, &mut chosen, options, &claim);
+        let is_outdated = waiting.changes() != plan.changes;
+        if is_all && chosen.is_empty() {
+            self.note_empty(waiting, plan, asked, next_due);
+        }
+        if is_crowded {
+            waiting.single_node_until = core.now() + SINGLE_NODE_FOR;
+        } else if !(is_from_single_node && is_full) {
+            waiting.single_node_until = Moment::ZERO;
+        }
+        let hides_items =
+            plan.before.is_some() && (is_outdated || waiting.has_last_try() || !waiting.own.is_empty());
+        if (is_from_single_node && !is_full) || hides_items {
+            // The other nodes may know of more items, or there may be some behind the claim's limit.
+            return if waiting.waiters.is_empty() { Next::Idle } else { Next::Again };
+        }
+        waiting.finish_claim();
+        if waiting.waiters.is_empty() {
+            return Next::Idle;
+        }
+        // If the claim was full, more items are probably ready.
+        match waiting.news_due() {
+            _ if is_full => Next::Again,
+            Some(due) => Next::Sleep(due.since(core.now())),
+            None => Next::Sleep(self.pause(next_due)),
+        }
+    }
+
+    /// A claim has left no item before those that this daemon has put, so the waiters get these. Otherwise a
+    /// change during each claim could keep them waiting for ever.
+    fn note_empty(
+        &self,
+        waiting: &mut ItemWaitQueue,
+        plan: &ClaimPlan,
+        asked: Moment,
+        next_due: Option<Duration>,
+    ) {
+        let (core, is_outdated) = (&self.core, waiting.changes() != plan.changes);
+        if is_outdated && waiting.own.first() != plan.first_own {
+            return;
+        }
+        let until = |longest: Duration| asked + next_due.map_or(longest, |due| due.min(longest));
+        waiting.set_empty(until(core.settings.poll_interval * EMPTY_FOR_POLLS), until(RECENT));
+        while let Some((waiter, items)) = waiting.take_own(core.now()) {
+            core.start_leasing_own(&self.queue, waiter, items);
+        }
+        if is_outdated {
+            waiting.note_change();
+        }
+    }
+
+    /// Chooses the items that this daemon tries to lease.
+    ///
+    /// An item that a quorum of nodes has promised to this daemon is always chosen. If fewer nodes
+    /// have promised it, and other daemons claim at the same time, they have the remaining
+    /// promises. Exactly one daemon should go on then, or all might leave the item again and again:
+    /// the one that the first node has given its promise to.
+    fn choose(&self, claimed: ClaimResult) -> VecDeque<ChosenItem> {
+        let ClaimResult { items, contended, first, .. } = claimed;
+        let quorum = self.core.items.cluster().size().quorum();
+        let chosen = items.into_iter().filter_map(|item| {
+            let is_contended = contended && item.promised.records.len() < quorum;
+            let has_first_node = item.promised.records.iter().any(|(node, _)| *node == first);
+            (!is_contended || has_first_node).then_some(ChosenItem { item, is_contended })
+        });
+        chosen.collect()
+    }
+
+    /// Removes the first waiters from the queue, and starts to lease the first items for them.
+    /// Nodes can choose different items, so there may be more than were asked for. The next claim
+    /// finds the rest.
+    fn start_leasing(
+        &self,
+        waiting: &mut ItemWaitQueue,
+        items: &mut VecDeque<ChosenItem>,
+        options: &QueueOptions,
+        claim: &Arc<()>,
+    ) {
+        while !items.is_empty() {
+            let Some(waiter) = waiting.waiters.pop_front() else { break };
+            let count = share_of(&waiter, items);
+            for (order, id) in items.iter().take(count).filter_map(|chosen| parse_member(&chosen.item.member))
+            {
+                waiting.own.note_leased(order, id);
+            }
+            let leasing = Leasing {
+                core: self.core.clone(),
+                queue: self.queue.clone(),
+                lease_ttl: waiter.lease_ttl.unwrap_or(options.lease_ttl),
+                options: options.clone(),
+            };
+            let (items, claim) = (items.drain(..count).collect(), claim.clone());
+            self.core.runtime().spawner.spawn(async move { leasing.run(waiter, items, claim).await }.boxed());
+        }
+    }
+
+    /// The queue is paused, or at its limit: calls wait as if it were empty.
+    fn pause_waiters(&self, length: Option<Duration>) -> Next {
+        if let Some(waiting) = self.core.wait_queues.lock().get_mut(&self.queue) {
+            waiting.last_error = None;
+            waiting.finish_claim();
+        }
+        Next::Sleep(self.pause(length))
+    }
+
+    /// No item can be leased now.
+    fn fail(&self, error: Option<RegisterError>) -> Next {
+        if let Some(waiting) = self.core.wait_queues.lock().get_mut(&self.queue) {
+            waiting.last_error = error;
+            waiting.note_change();
+            waiting.finish_claim();
+        }
+        Next::Sleep(self.core.runtime().entropy.jitter(FAILED_PAUSE))
+    }
+
+    /// The time until the next claim if nothing wakes the dispatcher.
+    fn pause(&self, next_due: Option<Duration>) -> Duration {
+        let entropy = &self.core.runtime().entropy;
+        let interval = self.core.settings.poll_interval;
+        let slow = interval / 2 + entropy.jitter(interval);
+        next_due.map_or(slow, |due| slow.min(due + AFTER_DUE / 5 + entropy.jitter(AFTER_DUE)))
+    }
+}
+
+/// The place in the order of the queue, from an item's name in the index.
+fn place_of(member: &str) -> Option<ItemOrder> {
+    text_to_member(member).first_chunk().copied().map(ItemOrder)
+}
+
+/// How many of the items the waiter gets: as many as it wants and as fit into one answer, but at
+/// least one.
+fn share_of(waiter: &ItemWaiter, items: &VecDeque<ChosenItem>) -> usize {
+    let mut bytes = 0;
+    let fits = |chosen: &&ChosenItem| {
+        bytes += chosen.item.bytes;
+        bytes <= limits::LIST_BYTES_MAX
+    };
+    items.iter().take(waiter.wanted).take_while(fits).count().max(1)
+}

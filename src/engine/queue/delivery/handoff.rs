@@ -1,0 +1,129 @@
+//! Handoff: an item that a consumer of this daemon waits for is leased in the same step that puts
+//! it. So it reaches the consumer after one round trip instead of three.
+//!
+//! This is done only if no other item is ready that comes first, as far as this daemon knows: its
+//! last claim found nothing, and nothing has happened since ([`super::wait_queue`]). The nodes
+//! agree on the item together with its lease, as if it had been put and leased right after. While
+//! the item is being put, its waiter is out of the queue. It returns to the front if the put fails
+//! or the id was known. If the outcome is unknown, it returns as well, and the lease is given back.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::FutureExt;
+use futures::channel::oneshot;
+
+use super::wait_queue::ItemWaiter;
+use crate::consensus::register::registers::{ChangeResult, PendingChange};
+use crate::consensus::register::{Committed, Leases, RegisterError};
+use crate::queue::NewItem;
+use crate::queue::core::{QueueCore, reserved};
+use crate::queue::item::change::ItemAnswer;
+use crate::queue::item::value::Item;
+use crate::queue::settings::value::QueueOptions;
+use crate::runtime::Moment;
+use crate::types::ids::{ItemId, LeaseId, QueueName};
+
+/// A waiter that receives an item which is being put.
+pub(crate) struct Handoff {
+    pub waiter: ItemWaiter,
+    lease_id: LeaseId,
+    ttl: Duration,
+}
+
+/// Returns the waiter to its queue when it is dropped, unless the put has started.
+pub(crate) struct HandoffGuard<'a> {
+    core: &'a Arc<QueueCore>,
+    queue: &'a QueueName,
+    handoff: Option<Handoff>,
+}
+
+impl<'a> HandoffGuard<'a> {
+    pub fn new(core: &'a Arc<QueueCore>, queue: &'a QueueName, handoff: Option<Handoff>) -> Self {
+        Self { core, queue, handoff }
+    }
+
+    /// The id and the length of the lease that the item is put with.
+    pub fn lease(&self) -> Option<(LeaseId, Duration)> {
+        self.handoff.as_ref().map(|handoff| (handoff.lease_id, handoff.ttl))
+    }
+
+    /// The put has started.
+    pub fn disarm(mut self) -> Option<Handoff> {
+        self.handoff.take()
+    }
+}
+
+impl Drop for HandoffGuard<'_> {
+    fn drop(&mut self) {
+        if let Some(handoff) = self.handoff.take() {
+            self.core.put_back(self.queue, handoff.waiter);
+        }
+    }
+}
+
+impl QueueCore {
+    /// Chooses the waiters that receive these items directly, one entry for each item. The items
+    /// that come first in the queue go to the waiters that came first.
+    pub fn plan_handoffs(
+        &self,
+        queue: &QueueName,
+        items: &[NewItem],
+        options: &QueueOptions,
+    ) -> Vec<Option<Handoff>> {
+        let mut handoffs: Vec<Option<Handoff>> = items.iter().map(|_| None).collect();
+        let mut ready: Vec<usize> = (0..items.len()).filter(|at| items[*at].delay.is_zero()).collect();
+        ready.sort_by_key(|at| items[*at].content.priority);
+        let may_lease = self.leases.check_grants().is_ok();
+        let max = if may_lease && options.allows_shortcuts() { ready.len() } else { 0 };
+        let waiters = self.wait_queues.take_for_handoff(queue, max, self.now());
+        for (at, waiter) in ready.into_iter().zip(waiters) {
+            let ttl = waiter.lease_ttl.unwrap_or(options.lease_ttl);
+            handoffs[at] = Some(Handoff { waiter, lease_id: self.new_lease_id(), ttl });
+        }
+        handoffs
+    }
+
+    /// Waits for the put and sends the item to its waiter, in a task of its own: the waiter gets
+    /// the item even if the call that puts it goes away. The receiver gets the result of the put.
+    pub fn hand_off(
+        self: &Arc<Self>,
+        queue: &QueueName,
+        id: &ItemId,
+        handoff: Handoff,
+        pending: PendingChange<ItemAnswer>,
+        deadline: Moment,
+    ) -> oneshot::Receiver<ChangeResult<ItemAnswer>> {
+        let (core, queue, id) = (self.clone(), queue.clone(), id.clone());
+        let (sender, receiver) = oneshot::channel();
+        let task = async move {
+            let result = core.items.wait(pending, deadline).await;
+            core.finish_handoff(&queue, id, handoff, &result);
+            // This fails if the call has gone away.
+            let _ = sender.send(result);
+        };
+        self.runtime().spawner.spawn(task.boxed());
+        receiver
+    }
+
+    fn finish_handoff(
+        self: &Arc<Self>,
+        queue: &QueueName,
+        id: ItemId,
+        handoff: Handoff,
+        result: &ChangeResult<ItemAnswer>,
+    ) {
+        let Handoff { waiter, lease_id, ttl } = handoff;
+        match result {
+            Ok(Committed { answer: ItemAnswer::Leased(item), first_sent: Some(from), .. }) => {
+                let item = reserved(id, Item::clone(item), lease_id, ttl, Leases::valid_until(*from, ttl));
+                return self.deliver(queue, waiter, vec![item]);
+            }
+            // The item may be leased, now or later.
+            Err(RegisterError::OutcomeUnknown) => self.return_undelivered(queue, &id, lease_id),
+            // The id was known, or the item was not put.
+            Ok(_) | Err(_) => {}
+        }
+        self.put_back(queue, waiter);
+    }
+}

@@ -1,0 +1,513 @@
+//! The wait queues of this daemon, one for each queue that its clients wait for. Plain data:
+//! nothing here sends, sleeps or starts tasks.
+//!
+//! Waiters are served in the order in which they came. The [`dispatcher`](super::dispatcher) claims
+//! items for them, [`reserve`](super::reserve) is the waiting call.
+
+use std::collections::{HashMap, VecDeque};
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use event_listener::Event;
+use futures::channel::oneshot;
+use parking_lot::{Mutex, MutexGuard};
+
+use super::own_items::{OwnItem, OwnItems, token_of};
+use crate::consensus::register::RegisterError;
+use crate::consensus::register::hint_count::HintCount;
+use crate::node::operation::ItemOrder;
+use crate::queue::Reserved;
+use crate::queue::item::rules;
+use crate::queue::item::value::millis;
+use crate::runtime::Moment;
+use crate::types::ids::QueueName;
+use crate::types::token::Token;
+
+/// For how long after a sign of them a queue counts as having consumers at other daemons.
+const SHARED_FOR: Duration = Duration::from_secs(1);
+/// In such a queue: how long items that another daemon has announced may be passed by items that this daemon
+/// has put. Most are leased by then, by a consumer at the other daemon.
+const OTHERS_WAIT: Duration = Duration::from_millis(50);
+/// A daemon that has put an item this recently leaves the latest items to others even if it has none of its
+/// own: the next put is near.
+const PUTS_FOR: Duration = Duration::from_millis(100);
+
+/// All wait queues of this daemon.
+#[derive(Default)]
+pub(crate) struct ItemWaitQueues {
+    /// Never iterated over, so the order does not matter.
+    queues: Mutex<HashMap<QueueName, ItemWaitQueue>>,
+    waiters: AtomicU64,
+}
+
+/// The calls of this daemon that wait for items of one queue, and what the daemon knows of that
+/// queue.
+#[derive(Default)]
+pub(crate) struct ItemWaitQueue {
+    /// In the order in which they came.
+    pub waiters: VecDeque<ItemWaiter>,
+    /// Wakes the dispatcher.
+    pub wake: Arc<Event>,
+    /// The nodes that announced a ready item since the last claim.
+    pub hints: HintCount,
+    /// Why the last claim failed.
+    pub last_error: Option<RegisterError>,
+    /// Until this moment only one node is asked, because daemons claimed the same items.
+    pub single_node_until: Moment,
+    /// When the slots of the queue's limiter may be checked again.
+    pub slots_check: Moment,
+    stock: Stock,
+    /// The ready items that this daemon has put.
+    pub own: OwnItems,
+    /// When this daemon last put an item, and its place.
+    last_put: Option<(Moment, ItemOrder)>,
+    /// Until this moment the queue counts as having consumers at other daemons.
+    shared_until: Moment,
+    /// When other daemons first and last announced a ready item that no claim has looked for yet.
+    news: Option<(Moment, Moment)>,
+    /// Until this moment the announcements of this daemon count, too: it does not know the outcome of a put.
+    hears_itself_until: Moment,
+    /// How often an item may have become ready.
+    changes: u64,
+    /// Claims whose marks the nodes have to keep, the oldest first.
+    claims: VecDeque<ClaimInUse>,
+}
+
+/// What this daemon knows about the ready items of a queue that it has not put itself.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+enum Stock {
+    /// There may be some.
+    #[default]
+    Unknown,
+    /// A claim found none that come before those that this daemon has put, and this daemon has made none
+    /// ready since.
+    Empty {
+        /// Then the stock is unknown again: a delay may have ended, or an announcement got lost.
+        until: Moment,
+        /// Waiters that come before this moment need no claim of their own.
+        recent_until: Moment,
+    },
+}
+
+/// A claim whose marks the nodes keep. All other marks of this daemon end with its next claim.
+/// Otherwise later items could overtake an item that a node has marked in an answer that came late
+/// or got lost.
+struct ClaimInUse {
+    /// Just before it was sent.
+    made: Moment,
+    /// Exists while the claimed items are being leased.
+    leasing: Weak<()>,
+    /// Some of its items were left to other daemons.
+    has_leftovers: bool,
+}
+
+/// A call that waits for items.
+pub(crate) struct ItemWaiter {
+    id: u64,
+    /// The most items that it takes.
+    pub wanted: usize,
+    /// The length of the leases; `None` for the default of the queue.
+    pub lease_ttl: Option<Duration>,
+    /// A claim has been made for it since it came.
+    has_tried: bool,
+    /// It leaves after the next claim, also without an item.
+    is_last_try: bool,
+    /// Where the waiting call receives its items. Dropping this tells it that there are none.
+    pub answer: oneshot::Sender<Vec<Reserved>>,
+}
+
+/// The items that a call waits for.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Wanted {
+    /// The most items that it takes.
+    pub items: usize,
+    /// The length of the leases; `None` for the default of the queue.
+    pub lease_ttl: Option<Duration>,
+    /// When its wait ends.
+    pub until: Moment,
+}
+
+/// Items from this token on were put within [`OTHERS_WAIT`].
+fn latest_from(unix_ms: u64) -> Token {
+    Token::at_unix_ms(unix_ms.saturating_sub(millis(OTHERS_WAIT)))
+}
+
+impl ItemWaitQueues {
+    /// Locks the map. Nothing may wait while it is locked.
+    pub fn lock(&self) -> MutexGuard<'_, HashMap<QueueName, ItemWaitQueue>> {
+        self.queues.lock()
+    }
+
+    /// A new id for a waiter.
+    pub fn next_id(&self) -> u64 {
+        self.waiters.fetch_add(1, Ordering::Relaxed)
+    }
+
+    /// An item of the queue may have become ready.
+    pub fn note_change(&self, queue: &QueueName) {
+        if let Some(waiting) = self.lock().get_mut(queue) {
+            waiting.note_change();
+            waiting.wake.notify(1);
+        }
+    }
+
+    /// See [`ItemWaitQueue::note_due`].
+    pub fn note_due(&self, queue: &QueueName, at: Moment) {
+        if let Some(waiting) = self.lock().get_mut(queue) {
+            waiting.note_due(at);
+        }
+    }
+
+    /// Wakes the dispatcher if calls wait.
+    pub fn wake_for_waiters(&self, queue: &QueueName) {
+        if let Some(waiting) = self.lock().get(queue).filter(|waiting| !waiting.waiters.is_empty()) {
+            waiting.wake.notify(1);
+        }
+    }
+
+    /// See [`ItemWaitQueue::take_own`].
+    pub fn take_own(&self, queue: &QueueName, now: Moment) -> Option<(ItemWaiter, Vec<OwnItem>)> {
+        self.lock().get_mut(queue)?.take_own(now)
+    }
+
+    /// Whether this daemon has put items that may be ready.
+    pub fn has_own(&self, queue: &QueueName) -> bool {
+        self.lock().get(queue).is_some_and(|waiting| !waiting.own.is_empty())
+    }
+
+    /// Removes the first items that this daemon has put, for a call that need not wait. None if others wait, or
+    /// if another item may come first.
+    pub fn take_own_at_once(&self, queue: &QueueName, wanted: Wanted, now: Moment) -> Vec<OwnItem> {
+        match self.lock().get_mut(queue).filter(|waiting| waiting.waiters.is_empty()) {
+            Some(waiting) if rules::may_lease_own(waiting.comes_first(now)) => waiting.own.take(wanted.items),
+            Some(_) | None => Vec::new(),
+        }
+    }
+
+    /// See [`ItemWaitQueue::note_conflict`].
+    pub fn note_conflict(&self, queue: &QueueName, now: Moment, unix_ms: u64) {
+        if let Some(waiting) = self.lock().get_mut(queue) {
+            waiting.note_conflict(now, unix_ms);
+        }
+    }
+
+    /// Removes the waiters that the next items put at this daemon are handed to: at most `max`, the
+    /// first ones first. None if a ready item may come before the new ones. Each of them wants a
+    /// single item, unless a single one is put.
+    pub fn take_for_handoff(&self, queue: &QueueName, max: usize, now: Moment) -> Vec<ItemWaiter> {
+        self.lock().get_mut(queue).map_or_else(Vec::new, |waiting| waiting.take_for_handoff(max, now))
+    }
+}
+
+impl ItemWaitQueue {
+    /// Adds a waiter; returns where it receives its items.
+    pub fn add(&mut self, id: u64, wanted: Wanted, now: Moment) -> oneshot::Receiver<Vec<Reserved>> {
+        let (sender, answer) = oneshot::channel();
+        let Wanted { items, lease_ttl, until } = wanted;
+        // A wait that ends before the last claim is out of date gets a claim of its own.
+        let has_tried = self.recently_empty_until(now).is_some_and(|recent_until| recent_until < until);
+        let is_last_try = until <= now;
+        self.waiters.push_back(ItemWaiter {
+            id,
+            wanted: items,
+            lease_ttl,
+            has_tried,
+            is_last_try,
+            answer: sender,
+        });
+        answer
+    }
+
+    /// Removes a waiter whose call has ended.
+    pub fn remove(&mut self, id: u64) {
+        self.waiters.retain(|waiter| waiter.id != id);
+    }
+
+    /// Removes a waiter whose time is up. `false` if it stays: it is being served, or it `may_stay`
+    /// and no claim has been made for it. Then it gets the next claim.
+    pub fn time_out(&mut self, id: u64, may_stay: bool) -> bool {
+        let Some(at) = self.waiters.iter().position(|waiter| waiter.id == id) else { return false };
+        if may_stay && !self.waiters[at].has_tried {
+            self.waiters[at].is_last_try = true;
+            return false;
+        }
+        self.waiters.remove(at).is_some()
+    }
+
+    /// The number of items that all waiters want together.
+    pub fn wanted(&self) -> usize {
+        self.waiters.iter().map(|waiter| waiter.wanted).sum()
+    }
+
+    /// Whether a claim has been made for every waiter since it came.
+    pub fn has_tried_all(&self) -> bool {
+        self.waiters.iter().all(|waiter| waiter.has_tried)
+    }
+
+    /// Whether a waiter leaves after the next claim.
+    pub fn has_last_try(&self) -> bool {
+        self.waiters.iter().any(|waiter| waiter.is_last_try)
+    }
+
+    /// A claim has ended. Waiters that wait only for one claim leave without an item.
+    pub fn finish_claim(&mut self) {
+        self.waiters.retain(|waiter| !waiter.is_last_try);
+        self.waiters.iter_mut().for_each(|waiter| waiter.has_tried = true);
+    }
+
+    /// See [`ItemWaitQueues::take_for_handoff`].
+    fn take_for_handoff(&mut self, max: usize, now: Moment) -> Vec<ItemWaiter> {
+        if !rules::may_hand_off(self.is_known_empty(now)) {
+            return Vec::new();
+        }
+        let fits = |waiter: &&ItemWaiter| waiter.has_tried && (max == 1 || waiter.wanted == 1);
+        let count = self.waiters.iter().take(max).take_while(fits).count();
+        self.waiters.drain(..count).collect()
+    }
+
+    /// Removes the first waiter and the items for it that this daemon has put. `None` if another item may
+    /// come first, or if there are none.
+    pub fn take_own(&mut self, now: Moment) -> Option<(ItemWaiter, Vec<OwnItem>)> {
+        if self.own.is_empty() || !rules::may_lease_own(self.comes_first(now)) {
+            return None;
+        }
+        let waiter = self.waiters.pop_front()?;
+        let items = self.own.take(waiter.wanted);
+        Some((waiter, items))
+    }
+
+    /// Whether no ready item comes before those that this daemon has put, as far as it knows.
+    fn comes_first(&self, now: Moment) -> bool {
+        let Stock::Empty { until, .. } = self.stock else { return false };
+        now < until && self.news_due().is_none_or(|due| now < due)
+    }
+
+    /// An item that this daemon had put is no longer ready. If the others have waited for long, that is
+    /// probably true of them, too, so claims find out which ones are left.
+    pub fn note_conflict(&mut self, now: Moment, unix_ms: u64) {
+        self.shared_until = now + SHARED_FOR;
+        if self.own.has_before(latest_from(unix_ms)) {
+            self.give_up_own();
+        }
+    }
+
+    /// A claim is about to be made. Returns the place before which it has to look for items; `None` for all
+    /// items.
+    pub fn begin_claim(&mut self, now: Moment, unix_ms: u64) -> Option<ItemOrder> {
+        let (news, latest) = (self.news.take(), latest_from(unix_ms));
+        self.stock = Stock::Unknown;
+        if news.is_some() && self.own.has_before(latest) {
+            self.own.give_up();
+        }
+        let first = self.own.first().or_else(|| self.next_put(now))?;
+        // The consumers of the other daemons get the latest items. The next claim looks for those. The last
+        // one has no limit in time, because the clocks of daemons differ.
+        self.news = news.filter(|(_, last)| now < *last + OTHERS_WAIT).map(|(_, last)| (now, last));
+        Some(if self.news.is_some() { first.min(first.with_token(latest)) } else { first })
+    }
+
+    /// Other daemons have consumers if they claim, too, or for as long as their items go without this one.
+    pub fn note_claimed(&mut self, is_contended: bool, found: usize, now: Moment) {
+        if is_contended || (found == 0 && self.news.is_some() && now < self.shared_until) {
+            self.shared_until = now + SHARED_FOR;
+        }
+    }
+
+    /// Another item may have come between those that this daemon has put.
+    pub fn give_up_own(&mut self) {
+        self.own.give_up();
+        self.note_change();
+    }
+
+    /// This daemon does not know whether an item that it was putting is ready, or will be.
+    pub fn note_doubt(&mut self, until: Moment) {
+        self.hears_itself_until = until;
+        self.give_up_own();
+    }
+
+    /// About the place of the next item that this daemon puts, if that is worth waiting for.
+    fn next_put(&self, now: Moment) -> Option<ItemOrder> {
+        let can_wait = now < self.shared_until && !self.has_last_try();
+        let (at, place) = self.last_put.filter(|_| can_wait)?;
+        (now < at + PUTS_FOR).then(|| place.with_token(Token::MAX))
+    }
+
+    /// This daemon has put an item that is ready from a moment on.
+    pub fn note_put(&mut self, place: ItemOrder, item: OwnItem, ready_at: Moment, now: Moment) {
+        self.last_put = (ready_at <= now).then_some((now, place)).or(self.last_put);
+        if now < ready_at {
+            self.own.note_token(token_of(place));
+            self.own.give_up();
+        } else if self.own.add(place, item) {
+            return;
+        }
+        self.note_change();
+    }
+
+    /// When an item that another daemon has announced should have found a consumer there.
+    pub fn news_due(&self) -> Option<Moment> {
+        self.news.map(|(first, _)| first + OTHERS_WAIT)
+    }
+
+    /// Until when the waiters need no claim, because only other daemons have announced items, and their
+    /// consumers get those first.
+    pub fn waits_for_put(&self, now: Moment) -> Option<Moment> {
+        let due = self.news_due().filter(|due| now < *due && self.comes_first(now))?;
+        self.next_put(now).map(|_| due)
+    }
+
+    /// A daemon has announced a ready item.
+    pub fn note_news(&mut self, is_own: bool, now: Moment) {
+        if is_own && now >= self.hears_itself_until {
+            return;
+        }
+        if now >= self.shared_until {
+            return self.give_up_own();
+        }
+        self.news = Some((self.news.map_or(now, |(first, _)| first), now));
+        // Waiting consumers get it, unless this daemon's own items are enough for them.
+        if !self.waiters.is_empty() && self.next_put(now).is_none() {
+            self.note_change();
+        }
+    }
+
+    /// An item may have become ready.
+    pub fn note_change(&mut self) {
+        self.changes += 1;
+        self.stock = Stock::Unknown;
+    }
+
+    /// How often an item may have become ready. Compare it before and after a claim.
+    pub fn changes(&self) -> u64 {
+        self.changes
+    }
+
+    /// A claim found no ready item that it did not take, apart from those that this daemon has put.
+    pub fn set_empty(&mut self, until: Moment, recent_until: Moment) {
+        self.stock = Stock::Empty { until, recent_until };
+    }
+
+    /// Something becomes ready at this moment.
+    pub fn note_due(&mut self, at: Moment) {
+        if let Stock::Empty { until, .. } = &mut self.stock {
+            *until = at.min(*until);
+        }
+    }
+
+    /// Whether no item is ready, as far as this daemon knows.
+    fn is_known_empty(&self, now: Moment) -> bool {
+        let is_empty = matches!(self.stock, Stock::Empty { until, .. } if now < until);
+        is_empty && self.own.is_empty() && self.news.is_none()
+    }
+
+    /// If a claim has found nothing a moment ago: until when new waiters need no claim of their
+    /// own.
+    pub fn recently_empty_until(&self, now: Moment) -> Option<Moment> {
+        match self.stock {
+            Stock::Empty { until, recent_until }
+                if now < until && now < recent_until && self.news.is_none() =>
+            {
+                Some(recent_until)
+            }
+            Stock::Empty { .. } | Stock::Unknown => None,
+        }
+    }
+
+    /// Notes a claim whose items are being leased, for as long as `leasing` exists.
+    pub fn add_claim(&mut self, made: Moment, leasing: &Arc<()>, has_leftovers: bool) {
+        self.claims.push_back(ClaimInUse { made, leasing: Arc::downgrade(leasing), has_leftovers });
+    }
+
+    /// Lets the marks of a claim last until they expire.
+    pub fn keep_marks(&mut self, leasing: &Arc<()>) {
+        let is_it = |claim: &&mut ClaimInUse| claim.leasing.ptr_eq(&Arc::downgrade(leasing));
+        self.claims.iter_mut().filter(is_it).for_each(|claim| claim.has_leftovers = true);
+    }
+
+    /// Whether claimed items are being leased.
+    pub fn is_leasing(&self) -> bool {
+        self.claims.iter().any(|claim| claim.leasing.strong_count() > 0)
+    }
+
+    /// When the oldest claim was made that is in use. Nodes drop all marks after `mark_ttl`.
+    pub fn oldest_claim(&mut self, now: Moment, mark_ttl: Duration) -> Option<Moment> {
+        self.claims.retain(|claim| {
+            now < claim.made + mark_ttl && (claim.has_leftovers || claim.leasing.strong_count() > 0)
+        });
+        self.claims.front().map(|claim| claim.made)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn at(ms: u64) -> Moment {
+        Moment::from_start(Duration::from_millis(ms))
+    }
+
+    fn wanted(items: usize, until_ms: u64) -> Wanted {
+        Wanted { items, lease_ttl: None, until: at(until_ms) }
+    }
+
+    #[test]
+    fn handoff_takes_first_waiters_of_an_empty_queue() {
+        let mut queue = ItemWaitQueue::default();
+        let _answers = [1, 2, 3].map(|id| queue.add(id, wanted(1, 9_000), at(0)));
+        queue.finish_claim();
+        assert!(queue.take_for_handoff(2, at(1)).is_empty(), "an item may be ready");
+        queue.set_empty(at(1_000), at(250));
+        let taken = |waiters: Vec<ItemWaiter>| waiters.iter().map(|waiter| waiter.id).collect::<Vec<_>>();
+        assert_eq!(taken(queue.take_for_handoff(2, at(1))), [1, 2]);
+        assert!(queue.take_for_handoff(2, at(1_000)).is_empty(), "the claim is out of date");
+        queue.note_change();
+        assert!(queue.take_for_handoff(2, at(1)).is_empty(), "an item may have become ready");
+    }
+
+    #[test]
+    fn waiter_that_wants_more_gets_no_handoff_of_many() {
+        let mut queue = ItemWaitQueue::default();
+        let _answer = queue.add(1, wanted(5, 9_000), at(0));
+        queue.finish_claim();
+        queue.set_empty(at(1_000), at(250));
+        assert!(queue.take_for_handoff(2, at(1)).is_empty());
+        assert_eq!(queue.take_for_handoff(1, at(1)).len(), 1);
+    }
+
+    #[test]
+    fn short_wait_lasts_until_its_first_claim() {
+        let mut queue = ItemWaitQueue::default();
+        let mut answer = queue.add(1, wanted(1, 5), at(0));
+        assert!(!queue.time_out(1, true), "no claim has been made for it");
+        assert_eq!(answer.try_recv(), Ok(None));
+        queue.finish_claim();
+        assert!(answer.try_recv().is_err(), "the wait ends without an item");
+        let _answer = queue.add(2, wanted(1, 5), at(0));
+        queue.finish_claim();
+        assert!(queue.time_out(2, true) && queue.waiters.is_empty());
+    }
+
+    #[test]
+    fn recent_claim_counts_for_new_waiters() {
+        let mut queue = ItemWaitQueue::default();
+        queue.set_empty(at(1_000), at(250));
+        let _patient = queue.add(1, wanted(1, 9_000), at(100));
+        assert!(queue.has_tried_all());
+        let _impatient = queue.add(2, wanted(1, 200), at(100));
+        assert!(!queue.has_tried_all(), "its wait ends before the claim is out of date");
+    }
+
+    #[test]
+    fn oldest_claim_in_use_counts() {
+        let ttl = Duration::from_secs(1);
+        let mut queue = ItemWaitQueue::default();
+        let (first, second) = (Arc::new(()), Arc::new(()));
+        queue.add_claim(at(0), &first, false);
+        queue.add_claim(at(100), &second, true);
+        assert_eq!(queue.oldest_claim(at(200), ttl), Some(at(0)));
+        drop((first, second));
+        assert_eq!(queue.oldest_claim(at(200), ttl), Some(at(100)), "other daemons have its leftovers");
+        assert_eq!(queue.oldest_claim(at(1_100), ttl), None, "its marks have expired");
+    }
+}

@@ -1,0 +1,3 @@
+//! The indexes of the nodes.
+
+pub mod census;

@@ -1,0 +1,705 @@
+//! How an item changes: pure functions from one value to the next, and
+//! an answer (section "Queues" of `docs/internals/protocol.md`).
+//!
+//! Whether a lease or a delay has expired is decided from the ages in the answers to the change's
+//! own prepare. The change that leases an item also counts the attempt, so each attempt is counted
+//! exactly once.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+
+use super::rules;
+use super::value::{Item, ItemBackup, ItemValue, Standing, StoredState, Timer, millis};
+use crate::consensus::register::{Attempt, Kind, Publish, Verdict};
+use crate::node::operation::{Answer, QueuePosition, Record, Stamp};
+use crate::queue::{Edited, ItemContent, ItemState, Nack, Settled};
+use crate::types::ids::{GroupName, LeaseId, ProposerId};
+use crate::types::kind::KIND_ITEM;
+use crate::types::limits;
+use crate::types::ticket::Ticket;
+use crate::types::token::{Ballot, Token};
+
+/// The kind of register that stores an item.
+#[derive(Debug)]
+pub struct ItemKind;
+
+/// A change of an item, as data.
+#[derive(Clone, Debug, PartialEq)]
+pub enum ItemChange {
+    /// Put the item into the queue, unless its id is known.
+    Put(PutItem),
+    /// Store an exported item, unless its id is known; a purged item does not count. Answers like a put, or
+    /// with [`Settled::AlreadyDone`] if the item was acked since the export.
+    Restore(Box<ItemBackup>),
+    /// Lease the item. If it has used up its attempts, bury it instead; if it has expired, remove
+    /// it.
+    Lease {
+        /// The lease gets this id.
+        lease_id: LeaseId,
+        /// The length of the lease.
+        ttl: Duration,
+        /// After this many attempts the item is dead; 0 for no limit.
+        max_attempts: u32,
+        /// How long the id of an expired item is remembered.
+        retention: Duration,
+    },
+    /// Restart the lease.
+    Extend {
+        /// Must be the current lease id of the item.
+        lease_id: LeaseId,
+        /// The new length of the lease; `None` keeps the old one.
+        ttl: Option<Duration>,
+    },
+    /// The consumer has finished with the item.
+    Ack {
+        /// Must be the current lease id of the item.
+        lease_id: LeaseId,
+        /// How long the id is remembered.
+        retention: Duration,
+    },
+    /// An ack with a result or with effects.
+    AckThen {
+        /// Must be the current lease id of the item.
+        lease_id: LeaseId,
+        /// How long the id and the result are remembered.
+        retention: Duration,
+        /// For the client that waits for the item.
+        result: Option<Bytes>,
+        /// Commits the plan with the effects.
+        commit: Option<Ticket>,
+    },
+    /// The consumer gives the item back.
+    Nack {
+        /// Must be the current lease id of the item.
+        lease_id: LeaseId,
+        /// The time until the item is ready again.
+        delay: Delay,
+        /// After this many attempts the item is dead; 0 for no limit.
+        max_attempts: u32,
+        /// For display only.
+        reason: String,
+        /// The attempt does not count.
+        without_attempt: bool,
+    },
+    /// Undo a lease that no consumer received. The attempt does not count.
+    Return {
+        /// Must be the current lease id of the item.
+        lease_id: LeaseId,
+    },
+    /// Read the value.
+    Inspect,
+    /// End the lease if it has expired, so that it can't be extended any more.
+    Revoke {
+        /// The lease.
+        lease_id: LeaseId,
+    },
+    /// Add a ticket for a put.
+    Stage(Ticket),
+    /// Put the item if the value has the ticket, and remove the ticket. Otherwise the answer is
+    /// [`ItemAnswer::NotReady`].
+    Redeem(Ticket, Box<PutItem>),
+    /// Remove a ticket.
+    Discard(Ticket),
+    /// Change the [`Standing`] of the item if it has this entry.
+    Turn(TurnStep, Token),
+    /// Make a dead item ready again.
+    Redrive,
+    /// Deliver the item after this delay. Not while a consumer has it.
+    Reschedule {
+        /// The time from now on.
+        delay: Duration,
+    },
+    /// Remove the item if it has expired.
+    Tidy {
+        /// How long the id is remembered.
+        retention: Duration,
+    },
+    /// Remove the item if it is in one of these states.
+    Purge {
+        /// The states.
+        states: States,
+        /// How long the id is remembered.
+        retention: Duration,
+    },
+}
+
+/// A step in the turn of an item.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub enum TurnStep {
+    /// The group has given it the turn. It gets this place in the queue.
+    Begin(Token),
+    /// An earlier item was imported. This one is blocked again, unless a consumer has it.
+    Yield,
+    /// The group has passed the turn on.
+    End,
+}
+
+/// An item that is put into a queue.
+#[derive(Clone, Debug, PartialEq)]
+pub struct PutItem {
+    /// Payload, attributes, priority and expiry.
+    pub content: ItemContent,
+    /// Among items of one priority the lower order comes first.
+    pub order: Token,
+    /// The daemon that puts the item.
+    pub put_by: ProposerId,
+    /// The time at that daemon, in milliseconds of Unix time.
+    pub now_unix_ms: u64,
+    /// The time until the item is ready.
+    pub delay: Duration,
+    /// Lease the item in the same step, with this id and length: a consumer at this daemon waits
+    /// for it and no other item comes first.
+    pub lease: Option<(LeaseId, Duration)>,
+}
+
+/// The time until an item is ready again after a nack.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub enum Delay {
+    /// A fixed time.
+    Length(Duration),
+    /// The first duration after the first attempt, doubled after each further attempt, up to the
+    /// second duration.
+    Backoff(Duration, Duration),
+}
+
+/// A set of item states.
+#[derive(Clone, Copy, Debug, Default, PartialEq)]
+pub struct States {
+    /// [`ItemState::Ready`]
+    pub ready: bool,
+    /// [`ItemState::Blocked`]
+    pub blocked: bool,
+    /// [`ItemState::Delayed`]
+    pub delayed: bool,
+    /// [`ItemState::Leased`]
+    pub leased: bool,
+    /// [`ItemState::Dead`]
+    pub dead: bool,
+}
+
+/// The answer to an [`ItemChange`].
+#[derive(Clone, Debug, PartialEq)]
+pub enum ItemAnswer {
+    /// This change put the item.
+    Put,
+    /// The id was known, so nothing was put.
+    Known,
+    /// The item is leased. For a put with a lease this change also put the item.
+    Leased(Box<Item>),
+    /// The item had used up its attempts and is dead now.
+    Buried,
+    /// The item had expired and is removed now.
+    Expired,
+    /// The item can't be leased: another consumer has it, or it is delayed, dead, done or absent.
+    NotReady,
+    /// The lease restarted, with this length.
+    Extended(Duration),
+    /// The result of ending or extending a lease.
+    Settled(Settled),
+    /// The result of a change by an operator; `None` if there is no such item.
+    Edited(Option<Edited>),
+    /// The value after the change.
+    Value(Box<ItemValue>),
+    /// The caller has to see to it that an item of the group has the turn.
+    InGroup {
+        /// The answer to the change.
+        answer: Box<ItemAnswer>,
+        /// The group of the item.
+        group: GroupName,
+        /// The entry of the item, if its turn has ended.
+        ended: Option<Token>,
+    },
+}
+
+type ItemVerdict = Verdict<ItemValue, ItemAnswer>;
+
+impl Kind for ItemKind {
+    const LETTER: char = KIND_ITEM;
+    type Value = ItemValue;
+    type Change = ItemChange;
+    type Answer = ItemAnswer;
+
+    fn encode(value: &ItemValue, vid: Ballot) -> Bytes {
+        value.encode(vid)
+    }
+
+    fn decode(record: &Record) -> Result<ItemValue, String> {
+        ItemValue::decode(record)
+    }
+
+    fn apply(change: &ItemChange, old: &ItemValue, attempt: &Attempt<'_>) -> ItemVerdict {
+        match apply_to_item(change, old, attempt) {
+            Verdict::Unchanged(answer) => Verdict::Unchanged(with_group(change, old, answer)),
+            Verdict::Changed(mut new, answer) => {
+                update_waiting(old, &mut new, attempt);
+                let answer = with_group(change, &new, answer);
+                Verdict::Changed(new, answer)
+            }
+        }
+    }
+
+    fn is_read(change: &ItemChange) -> bool {
+        matches!(change, ItemChange::Inspect | ItemChange::Revoke { .. })
+    }
+
+    fn is_soft(_: &ItemChange) -> bool {
+        false
+    }
+
+    fn stamps(value: &ItemValue) -> Vec<(Stamp, Duration)> {
+        value.stamps()
+    }
+
+    /// A lease needs no guard, because items have no soft changes. Maintenance needs one, to see
+    /// when a done item may be forgotten, or when an item has probably expired.
+    fn is_guarded(value: &ItemValue) -> bool {
+        !Self::retention(value).is_zero() || value.expiry().is_some() || value.waits_since.is_some()
+    }
+
+    /// The first stamp may be that of a delay or lease, which began later than the expiry.
+    fn guard(value: &ItemValue, first: Duration) -> Duration {
+        if value.waits_since.is_some() {
+            return limits::RECHECK_AFTER;
+        }
+        value.expiry().map_or(first, |expiry| expiry.length().max(first))
+    }
+
+    fn weight(value: &ItemValue) -> usize {
+        value.item.as_ref().map_or(0, |item| item.content.payload.len())
+    }
+
+    fn is_listed(value: &ItemValue) -> bool {
+        value.alive().is_some() || value.waits_since.is_some()
+    }
+
+    fn is_final(value: &ItemValue) -> bool {
+        !Self::is_listed(value)
+    }
+
+    fn retention(value: &ItemValue) -> Duration {
+        match &value.item {
+            Some(Item { state: StoredState::Done(Some(timer)), .. }) => timer.length(),
+            Some(_) | None => Duration::ZERO,
+        }
+    }
+
+    fn place(value: &ItemValue) -> Option<QueuePosition> {
+        value.position()
+    }
+
+    fn lease(answer: &ItemAnswer) -> Duration {
+        match answer {
+            ItemAnswer::Leased(item) => item.state.timer().map_or(Duration::ZERO, |timer| timer.length()),
+            ItemAnswer::Extended(length) => *length,
+            ItemAnswer::Put
+            | ItemAnswer::Known
+            | ItemAnswer::Buried
+            | ItemAnswer::NotReady
+            | ItemAnswer::Expired
+            | ItemAnswer::Settled(_)
+            | ItemAnswer::Edited(_)
+            | ItemAnswer::Value(_)
+            | ItemAnswer::InGroup { .. } => Duration::ZERO,
+        }
+    }
+
+    fn publish(old: &ItemValue, new: &ItemValue) -> Publish {
+        // Waiting consumers want to know of items that are ready now or later.
+        let is_upcoming = |value: &ItemValue| {
+            value.item.as_ref().is_some_and(|item| {
+                !item.is_blocked() && matches!(item.state, StoredState::Ready | StoredState::Delayed(_))
+            })
+        };
+        Publish { announce: is_upcoming(new) && old != new, wake: Vec::new() }
+    }
+}
+
+fn apply_to_item(change: &ItemChange, old: &ItemValue, attempt: &Attempt<'_>) -> ItemVerdict {
+    match change {
+        ItemChange::Put(put) => apply_put(put, old, attempt),
+        ItemChange::Restore(backup) => apply_restore(backup, old, attempt),
+        ItemChange::Lease { lease_id, ttl, max_attempts, retention } => {
+            apply_lease((*lease_id, *ttl), *max_attempts, *retention, old, attempt)
+        }
+        ItemChange::Extend { lease_id, ttl } => match leased_item(*lease_id, old) {
+            Err(lost) => Verdict::Unchanged(ItemAnswer::Settled(lost)),
+            Ok((item, timer)) => {
+                let length = ttl.unwrap_or(timer.length());
+                let state = StoredState::Leased(*lease_id, timer_of(length, attempt));
+                changed(old, Item { state, ..item.clone() }, ItemAnswer::Extended(length))
+            }
+        },
+        ItemChange::Ack { lease_id, retention } => match leased_item(*lease_id, old) {
+            Err(lost) => Verdict::Unchanged(ItemAnswer::Settled(lost)),
+            Ok((item, _)) => {
+                changed(old, done(item, *retention, attempt), ItemAnswer::Settled(Settled::Done))
+            }
+        },
+        ItemChange::AckThen { lease_id, retention, result, commit } => match leased_item(*lease_id, old) {
+            Err(lost) => Verdict::Unchanged(ItemAnswer::Settled(lost)),
+            Ok((item, _)) => {
+                let item = Some(Item { result: result.clone(), ..done(item, *retention, attempt) });
+                let tickets = old.tickets.iter().copied().chain(*commit).collect();
+                Verdict::Changed(ItemValue { item, tickets, ..*old }, ItemAnswer::Settled(Settled::Done))
+            }
+        },
+        ItemChange::Nack { lease_id, delay, max_attempts, reason, without_attempt } => {
+            match leased_item(*lease_id, old) {
+                Err(lost) => Verdict::Unchanged(ItemAnswer::Settled(lost)),
+                Ok((item, _)) => {
+                    let (item, settled) = nacked(item, *delay, *max_attempts, *without_attempt, attempt);
+                    changed(old, Item { reason: reason.clone(), ..item }, ItemAnswer::Settled(settled))
+                }
+            }
+        }
+        ItemChange::Return { lease_id } => match leased_item(*lease_id, old) {
+            Err(lost) => Verdict::Unchanged(ItemAnswer::Settled(lost)),
+            Ok((item, _)) => {
+                let attempts = rules::attempts_without_last(item.attempts);
+                changed(
+                    old,
+                    Item { state: StoredState::Ready, attempts, ..item.clone() },
+                    ItemAnswer::Settled(Settled::Done),
+                )
+            }
+        },
+        ItemChange::Inspect => Verdict::Unchanged(ItemAnswer::Value(Box::new(old.clone()))),
+        ItemChange::Revoke { lease_id } => {
+            let verdict = updated_item(old, |item| {
+                if old.has_lease(*lease_id) && item.state(attempt.ages) == ItemState::Ready {
+                    item.state = StoredState::Ready;
+                }
+            });
+            rules::revocation(verdict)
+        }
+        ItemChange::Stage(ticket) => updated(old, |new| new.tickets.push(*ticket)),
+        ItemChange::Redeem(ticket, put) => apply_redeem(*ticket, put, old, attempt),
+        ItemChange::Discard(ticket) => updated(old, |new| new.tickets.retain(|other| other != ticket)),
+        ItemChange::Turn(step, entry) => updated_item(old, |item| apply_turn(*step, *entry, item, attempt)),
+        ItemChange::Redrive => edit(old, attempt, |item, state| {
+            (state == ItemState::Dead).then(|| rescheduled(item, Duration::ZERO, attempt))
+        }),
+        ItemChange::Reschedule { delay } => edit(old, attempt, |item, state| match state {
+            ItemState::Ready | ItemState::Delayed | ItemState::Dead | ItemState::Blocked => {
+                Some(rescheduled(item, *delay, attempt))
+            }
+            ItemState::Leased | ItemState::Done => None,
+        }),
+        ItemChange::Purge { states, retention } => {
+            let purged = |item: &Item| Item { is_purged: true, ..done(item, *retention, attempt) };
+            edit(old, attempt, |item, state| states.contain(state).then(|| purged(item)))
+        }
+        ItemChange::Tidy { retention } => edit(old, attempt, |item, state| {
+            let is_waiting = matches!(state, ItemState::Ready | ItemState::Delayed | ItemState::Blocked);
+            let is_over = is_waiting && rules::has_expired(item, attempt.ages);
+            is_over.then(|| done(item, *retention, attempt))
+        }),
+    }
+}
+
+/// An item enters its group when it is put or redriven. If it is removed before its turn, it leaves.
+fn update_waiting(old: &ItemValue, new: &mut ItemValue, attempt: &Attempt<'_>) {
+    if let Some(item) = new.item.as_mut().filter(|item| item.content.group.is_some()) {
+        if rules::enters_group(old.item.as_ref(), item) {
+            item.standing = Standing::Blocked { entry: attempt.token() };
+        } else if item.is_finished() && item.is_blocked() {
+            item.standing = Standing::Outside;
+        }
+    }
+    let waits =
+        !new.tickets.is_empty() || new.must_pass_turn() || matches!(new.standing(), Standing::Blocked { .. });
+    new.waits_since = waits.then(|| old.waits_since.unwrap_or(attempt.stamp()));
+}
+
+/// Adds to the answer that the item's group needs attention, if it does.
+fn with_group(change: &ItemChange, value: &ItemValue, answer: ItemAnswer) -> ItemAnswer {
+    use ItemChange::{Ack, AckThen, Discard, Lease, Nack, Purge, Redrive, Reschedule, Tidy};
+    let Some(group) = value.item.as_ref().and_then(|item| item.content.group.clone()) else { return answer };
+    let may_end_turn = matches!(
+        change,
+        Lease { .. } | Ack { .. } | AckThen { .. } | Nack { .. } | Purge { .. } | Tidy { .. } | Discard(_)
+    );
+    let ended = match value.standing() {
+        Standing::First { entry, .. } if may_end_turn && value.must_pass_turn() => Some(entry),
+        Standing::Blocked { .. } if matches!(change, Redrive | Reschedule { .. } | Tidy { .. }) => None,
+        Standing::First { .. } | Standing::Blocked { .. } | Standing::Outside => return answer,
+    };
+    ItemAnswer::InGroup { answer: Box::new(answer), group, ended }
+}
+
+/// Changes the value in place, and answers with the result.
+fn updated(old: &ItemValue, update: impl FnOnce(&mut ItemValue)) -> ItemVerdict {
+    let mut new = old.clone();
+    update(&mut new);
+    Verdict::of(old, new.clone(), ItemAnswer::Value(Box::new(new)))
+}
+
+fn updated_item(old: &ItemValue, update: impl FnOnce(&mut Item)) -> ItemVerdict {
+    updated(old, |new| {
+        if let Some(item) = &mut new.item {
+            update(item);
+        }
+    })
+}
+
+fn changed(old: &ItemValue, item: Item, answer: ItemAnswer) -> ItemVerdict {
+    Verdict::Changed(
+        ItemValue { item: Some(item), tickets: old.tickets.clone(), waits_since: old.waits_since },
+        answer,
+    )
+}
+
+fn apply_redeem(ticket: Ticket, put: &PutItem, old: &ItemValue, attempt: &Attempt<'_>) -> ItemVerdict {
+    let mut new = old.clone();
+    if !ticket.redeem(&mut new.tickets) {
+        return Verdict::Unchanged(ItemAnswer::NotReady);
+    }
+    match apply_put(put, &new, attempt) {
+        Verdict::Unchanged(answer) => Verdict::of(old, new, answer),
+        changed @ Verdict::Changed(..) => changed,
+    }
+}
+
+fn apply_turn(step: TurnStep, entry: Token, item: &mut Item, attempt: &Attempt<'_>) {
+    let is_first = matches!(item.standing, Standing::First { entry: own, .. } if own == entry);
+    let is_waiting = matches!(item.state, StoredState::Ready | StoredState::Delayed(_));
+    item.standing = match step {
+        TurnStep::Begin(place) if item.standing == (Standing::Blocked { entry }) => {
+            Standing::First { entry, place: rules::place_in_turn(item, place) }
+        }
+        TurnStep::Yield if is_first && is_waiting => Standing::Blocked { entry: attempt.token() },
+        TurnStep::End if is_first && item.is_finished() => Standing::Outside,
+        TurnStep::Begin(_) | TurnStep::Yield | TurnStep::End => return,
+    };
+}
+
+fn timer_of(length: Duration, attempt: &Attempt<'_>) -> Timer {
+    Timer { stamp: attempt.stamp(), length_ms: millis(length) }
+}
+
+fn ready_after(delay: Duration, attempt: &Attempt<'_>) -> StoredState {
+    if delay.is_zero() { StoredState::Ready } else { StoredState::Delayed(timer_of(delay, attempt)) }
+}
+
+/// Changes an item by its id. `change` gets the item and its state, and returns the new item, or
+/// `None` if it does not apply in this state.
+fn edit(
+    old: &ItemValue,
+    attempt: &Attempt<'_>,
+    change: impl FnOnce(&Item, ItemState) -> Option<Item>,
+) -> ItemVerdict {
+    let Some(item) = &old.item else { return Verdict::Unchanged(ItemAnswer::Edited(None)) };
+    let state = item.state(attempt.ages);
+    let answer = |is_changed, state| ItemAnswer::Edited(Some(Edited { is_changed, state }));
+    match change(item, state) {
+        Some(new) => {
+            let state = match new.state {
+                StoredState::Done(_) => ItemState::Done,
+                _ if new.content.group.is_some() && item.is_finished() => ItemState::Blocked,
+                _ => new.state(attempt.ages),
+            };
+            changed(old, new, answer(true, state))
+        }
+        None => Verdict::Unchanged(answer(false, state)),
+    }
+}
+
+fn nacked(
+    item: &Item,
+    delay: Delay,
+    max_attempts: u32,
+    without_attempt: bool,
+    attempt: &Attempt<'_>,
+) -> (Item, Settled) {
+    if !without_attempt && max_attempts > 0 && item.attempts >= max_attempts {
+        return (Item { state: StoredState::Dead, ..item.clone() }, Settled::Buried);
+    }
+    let state = ready_after(delay.length(item.attempts), attempt);
+    let attempts = if without_attempt { rules::attempts_without_last(item.attempts) } else { item.attempts };
+    (Item { state, attempts, standing: rules::standing_after_nack(item), ..item.clone() }, Settled::Done)
+}
+
+/// The item as if it had been put again now, with this delay.
+fn rescheduled(item: &Item, delay: Duration, attempt: &Attempt<'_>) -> Item {
+    let is_dead = item.state == StoredState::Dead;
+    Item {
+        state: ready_after(delay, attempt),
+        attempts: if is_dead { 0 } else { item.attempts },
+        reason: if is_dead { String::new() } else { item.reason.clone() },
+        expiry: expiry_of(delay, &item.content, attempt),
+        ..item.clone()
+    }
+}
+
+/// The expiry of an item that becomes ready after `delay`.
+fn expiry_of(delay: Duration, content: &ItemContent, attempt: &Attempt<'_>) -> Option<Timer> {
+    content.expires_after.map(|after| timer_of(delay + after, attempt))
+}
+
+/// The item as it is remembered once it is done: without its content.
+fn done(item: &Item, retention: Duration, attempt: &Attempt<'_>) -> Item {
+    let timer = (!retention.is_zero()).then(|| timer_of(retention, attempt));
+    Item {
+        state: StoredState::Done(timer),
+        content: ItemContent {
+            priority: item.content.priority,
+            group: item.content.group.clone(),
+            ..ItemContent::default()
+        },
+        expiry: None,
+        ..item.clone()
+    }
+}
+
+/// The item, if this lease id holds it. The lease may have expired: as long as the value still has
+/// its id, no other consumer has leased the item since.
+fn leased_item(lease_id: LeaseId, value: &ItemValue) -> Result<(&Item, &Timer), Settled> {
+    match &value.item {
+        None => Err(Settled::NoSuchItem),
+        Some(item) => match &item.state {
+            StoredState::Done(_) => Err(Settled::AlreadyDone),
+            StoredState::Leased(current, timer) if rules::holds(*current, lease_id) => Ok((item, timer)),
+            StoredState::Leased(..) | StoredState::Ready | StoredState::Delayed(_) | StoredState::Dead => {
+                Err(Settled::LeaseLost)
+            }
+        },
+    }
+}
+
+fn apply_put(put: &PutItem, old: &ItemValue, attempt: &Attempt<'_>) -> ItemVerdict {
+    if let Some(item) = &old.item {
+        if rules::is_own_put(item, put.order, put.put_by) {
+            return Verdict::Unchanged(ItemAnswer::Put);
+        }
+        if rules::is_duplicate(item, attempt.ages) {
+            return Verdict::Unchanged(ItemAnswer::Known);
+        }
+    }
+    let item = Item {
+        state: ready_after(put.delay, attempt),
+        content: put.content.clone(),
+        order: put.order,
+        put_by: put.put_by,
+        standing: Standing::Outside,
+        result: None,
+        is_purged: false,
+        put_unix_ms: put.now_unix_ms,
+        attempts: 0,
+        // If the id was used before, the fencing tokens must keep growing.
+        token: old.item.as_ref().map_or(Token::ZERO, |item| item.token),
+        reason: String::new(),
+        expiry: expiry_of(put.delay, &put.content, attempt),
+    };
+    match put.lease {
+        None => changed(old, item, ItemAnswer::Put),
+        Some(lease) => leased(old, &item, lease, attempt),
+    }
+}
+
+fn apply_restore(backup: &ItemBackup, old: &ItemValue, attempt: &Attempt<'_>) -> ItemVerdict {
+    let ItemBackup { view, order } = backup;
+    if let Some(known) = old.item.as_ref().filter(|item| rules::is_duplicate(item, attempt.ages)) {
+        if old.alive().is_some() || view.state == ItemState::Done {
+            return Verdict::Unchanged(ItemAnswer::Known);
+        }
+        if !known.is_discarded() {
+            return Verdict::Unchanged(ItemAnswer::Settled(Settled::AlreadyDone));
+        }
+    }
+    let remaining = view.remaining.unwrap_or_default();
+    let item = Item {
+        state: StoredState::Ready,
+        content: view.content.clone(),
+        order: *order,
+        standing: Standing::Outside,
+        result: view.result.clone(),
+        is_purged: false,
+        put_by: attempt.ballot.proposer,
+        put_unix_ms: view.put_unix_ms,
+        attempts: view.attempts,
+        token: view.token,
+        reason: view.reason.clone(),
+        expiry: view
+            .content
+            .expires_after
+            .map(|after| timer_of(view.expires_in.unwrap_or(remaining + after), attempt)),
+    };
+    let item = match view.state {
+        // No consumer has a lease of this cluster, so it is as if the lease had expired.
+        ItemState::Ready | ItemState::Leased => item,
+        ItemState::Delayed | ItemState::Blocked => Item { state: ready_after(remaining, attempt), ..item },
+        ItemState::Dead => Item { state: StoredState::Dead, ..item },
+        ItemState::Done => done(&item, remaining, attempt),
+    };
+    changed(old, item, ItemAnswer::Put)
+}
+
+fn apply_lease(
+    lease: (LeaseId, Duration),
+    max_attempts: u32,
+    retention: Duration,
+    old: &ItemValue,
+    attempt: &Attempt<'_>,
+) -> ItemVerdict {
+    let Some(item) = &old.item else { return Verdict::Unchanged(ItemAnswer::NotReady) };
+    // This also refuses an item that another change has leased in the same round.
+    if item.is_blocked() || !rules::may_lease(&item.state, attempt.ages) {
+        return Verdict::Unchanged(ItemAnswer::NotReady);
+    }
+    if max_attempts > 0 && item.attempts >= max_attempts {
+        let reason = match item.reason.as_str() {
+            "" if item.attempts == 1 => "its lease expired".to_owned(),
+            "" => format!("its lease expired {} times", item.attempts),
+            last => format!("{} attempts; the last nack said: {last}", item.attempts),
+        };
+        return changed(old, Item { state: StoredState::Dead, reason, ..item.clone() }, ItemAnswer::Buried);
+    }
+    if rules::has_expired(item, attempt.ages) {
+        return changed(old, done(item, retention, attempt), ItemAnswer::Expired);
+    }
+    leased(old, item, lease, attempt)
+}
+
+/// The item with a new lease.
+fn leased(
+    old: &ItemValue,
+    item: &Item,
+    (lease_id, ttl): (LeaseId, Duration),
+    attempt: &Attempt<'_>,
+) -> ItemVerdict {
+    let leased = Item {
+        state: StoredState::Leased(lease_id, timer_of(ttl, attempt)),
+        attempts: item.attempts.saturating_add(1),
+        token: rules::next_token(item, attempt),
+        ..item.clone()
+    };
+    let answer = ItemAnswer::Leased(Box::new(leased.clone()));
+    changed(old, leased, answer)
+}
+
+impl Delay {
+    /// The delay after this many attempts.
+    fn length(self, attempts: u32) -> Duration {
+        match self {
+            Delay::Length(length) => length,
+            Delay::Backoff(first, longest) => {
+                let doubled = 2u32.saturating_pow(attempts.saturating_sub(1).min(31));
+                first.saturating_mul(doubled).min(longest)
+            }
+        }
+    }
+}
+
+impl States {
+    fn contain(self, state: ItemState) -> bool {
+        match state {
+            ItemState::Ready => self.ready,
+            ItemState::Delayed => self.delayed,
+            ItemState::Blocked => self.blocked,
+            ItemState::Leased => self.leased,
+            ItemState::Dead => self.dead,
+            ItemState::Done => false,
+        }
+    }
+}

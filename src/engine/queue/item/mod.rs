@@ -1,0 +1,9 @@
+//! One item of a queue: [`value`] is what its register stores, and [`change`] says how that changes.
+
+pub mod change;
+pub(crate) mod rules;
+mod stored;
+pub mod value;
+
+#[cfg(test)]
+mod change_tests;

@@ -1,0 +1,241 @@
+//! The bytes of an [`ItemValue`]. Priority and order of an item are not in its value:
+//! the record has them for the index.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use prost::Message;
+
+use super::value::{Item, ItemValue, Standing, StoredState, Timer, millis, parse_order};
+use crate::consensus::register::stored::{self, StoredForm};
+use crate::node::operation::Record;
+use crate::queue::ItemContent;
+use crate::types::ids::{GroupName, LeaseId, ProposerId};
+use crate::types::ticket::Ticket;
+use crate::types::token::{Ballot, Token};
+
+/// The state of a value that has only tickets.
+const ABSENT: u32 = 5;
+
+#[derive(Clone, PartialEq, Message)]
+struct StoredItem {
+    /// 0 ready, 1 delayed, 2 leased, 3 dead, 4 done, or [`ABSENT`].
+    #[prost(uint32, tag = "1")]
+    state: u32,
+    #[prost(message, optional, tag = "2")]
+    timer: Option<StoredTimer>,
+    #[prost(bytes = "bytes", tag = "3")]
+    lease_id: Bytes,
+    #[prost(bytes = "bytes", tag = "4")]
+    payload: Bytes,
+    /// Keys and values in turn.
+    #[prost(string, repeated, tag = "5")]
+    attributes: Vec<String>,
+    #[prost(fixed64, tag = "6")]
+    put_by: u64,
+    /// How much later than its order says the item was put, in milliseconds.
+    #[prost(sint64, tag = "7")]
+    put_after_ms: i64,
+    #[prost(uint32, tag = "8")]
+    attempts: u32,
+    #[prost(sint64, tag = "9")]
+    token: i64,
+    #[prost(string, tag = "10")]
+    reason: String,
+    #[prost(message, optional, tag = "11")]
+    expiry: Option<StoredTimer>,
+    #[prost(uint64, tag = "12")]
+    expires_after_ms: u64,
+    #[prost(message, optional, boxed, tag = "13")]
+    group: Option<Box<StoredMember>>,
+    #[prost(bytes = "bytes", optional, tag = "14")]
+    result: Option<Bytes>,
+    #[prost(bytes = "bytes", tag = "15")]
+    tickets: Bytes,
+    #[prost(uint32, optional, tag = "16")]
+    waits_since: Option<u32>,
+    #[prost(bool, tag = "17")]
+    is_purged: bool,
+}
+
+/// An item of a group. Its position in the index does not always show its priority and order.
+#[derive(Clone, PartialEq, Message)]
+struct StoredMember {
+    #[prost(string, tag = "1")]
+    group: String,
+    #[prost(sint32, tag = "2")]
+    priority: i32,
+    #[prost(uint64, tag = "3")]
+    order: u64,
+    #[prost(uint64, optional, tag = "4")]
+    entry: Option<u64>,
+    #[prost(bool, tag = "5")]
+    is_first: bool,
+}
+
+impl StoredMember {
+    fn of(item: &Item) -> Option<Box<Self>> {
+        let group = item.content.group.as_ref()?.to_string();
+        let (entry, is_first) = match item.standing {
+            Standing::Outside => (None, false),
+            Standing::Blocked { entry } => (Some(entry.get()), false),
+            Standing::First { entry, .. } => (Some(entry.get()), true),
+        };
+        Some(Box::new(Self {
+            group,
+            priority: item.content.priority,
+            order: item.order.get(),
+            entry,
+            is_first,
+        }))
+    }
+
+    fn standing(&self, place: Token) -> Option<Standing> {
+        Some(match self.entry.map(Token::new) {
+            None => Standing::Outside,
+            Some(entry) if self.is_first => Standing::First { entry: entry?, place },
+            Some(entry) => Standing::Blocked { entry: entry? },
+        })
+    }
+}
+
+#[derive(Clone, Copy, PartialEq, Message)]
+struct StoredTimer {
+    #[prost(uint32, tag = "1")]
+    stamp: u32,
+    #[prost(uint64, tag = "2")]
+    length_ms: u64,
+}
+
+impl ItemValue {
+    /// The stored bytes, for a value that is made under this ballot.
+    pub fn encode(&self, vid: Ballot) -> Bytes {
+        let form = StoredForm::new(vid, self.stamps().into_iter().map(|(stamp, _)| stamp));
+        let (tickets, waits_since) =
+            (Ticket::encode_all(&self.tickets), self.waits_since.map(|stamp| form.position(stamp)));
+        let item = match &self.item {
+            Some(item) => item,
+            None if tickets.is_empty() => return Bytes::new(),
+            None => {
+                return stored::write(&StoredItem {
+                    state: ABSENT,
+                    tickets,
+                    waits_since,
+                    ..StoredItem::default()
+                });
+            }
+        };
+        let timer =
+            |timer: &Timer| StoredTimer { stamp: form.position(timer.stamp), length_ms: timer.length_ms };
+        let (state, lease_id) = match &item.state {
+            StoredState::Ready => (0, Bytes::new()),
+            StoredState::Delayed(_) => (1, Bytes::new()),
+            StoredState::Leased(lease_id, _) => (2, Bytes::copy_from_slice(&lease_id.to_bytes())),
+            StoredState::Dead => (3, Bytes::new()),
+            StoredState::Done(_) => (4, Bytes::new()),
+        };
+        stored::write(&StoredItem {
+            state,
+            timer: item.state.timer().map(timer),
+            lease_id,
+            payload: item.content.payload.clone(),
+            attributes: item
+                .content
+                .attributes
+                .iter()
+                .flat_map(|(key, value)| [key.clone(), value.clone()])
+                .collect(),
+            put_by: item.put_by.0,
+            put_after_ms: item.put_unix_ms.cast_signed().wrapping_sub(item.order.unix_ms().cast_signed()),
+            attempts: item.attempts,
+            token: form.distance(item.token),
+            reason: item.reason.clone(),
+            expiry: item.expiry.as_ref().map(timer),
+            expires_after_ms: item.content.expires_after.map_or(0, millis),
+            group: StoredMember::of(item),
+            result: item.result.clone(),
+            is_purged: item.is_purged,
+            tickets,
+            waits_since,
+        })
+    }
+
+    /// Reads the value in a record.
+    ///
+    /// # Errors
+    /// A description of the damage, for log and error messages.
+    pub fn decode(record: &Record) -> Result<Self, String> {
+        let what = "an item";
+        match stored::read::<StoredItem>(record, what)? {
+            None => Ok(Self::default()),
+            Some(item) => item.load_value(record).ok_or_else(|| stored::damaged(what)),
+        }
+    }
+}
+
+impl StoredItem {
+    /// `None` if the value is damaged.
+    fn load_value(self, record: &Record) -> Option<ItemValue> {
+        let tickets = Ticket::decode_all(&self.tickets)?;
+        let waits_since = match self.waits_since {
+            None => None,
+            Some(position) => Some(StoredForm::of(record).stamp(position)?),
+        };
+        let item = if self.state == ABSENT { None } else { Some(self.load(record)?) };
+        Some(ItemValue { item, tickets, waits_since })
+    }
+
+    fn load(self, record: &Record) -> Option<Item> {
+        let form = StoredForm::of(record);
+        let load =
+            |timer: StoredTimer| Some(Timer { stamp: form.stamp(timer.stamp)?, length_ms: timer.length_ms });
+        let timer = self.timer.map(load);
+        let state = match (self.state, timer) {
+            (0, None) => StoredState::Ready,
+            (1, Some(timer)) => StoredState::Delayed(timer?),
+            (2, Some(timer)) => {
+                StoredState::Leased(LeaseId::from_bytes(self.lease_id.as_ref().try_into().ok()?), timer?)
+            }
+            (3, None) => StoredState::Dead,
+            (4, None) => StoredState::Done(None),
+            (4, Some(timer)) => StoredState::Done(Some(timer?)),
+            _ => return None,
+        };
+        let (priority, place) = parse_order(record.place.as_ref()?.order)?;
+        let (group, priority, order, standing) = match self.group {
+            None => (None, priority, place, Standing::Outside),
+            Some(member) => (
+                Some(GroupName::parse(&member.group).ok()?),
+                member.priority,
+                Token::new(member.order)?,
+                member.standing(place)?,
+            ),
+        };
+        let pair = |pair: &[String]| Some((pair.first()?.clone(), pair.get(1)?.clone()));
+        let expiry = match self.expiry {
+            None => None,
+            Some(timer) => Some(load(timer)?),
+        };
+        let content = ItemContent {
+            payload: self.payload,
+            group,
+            attributes: self.attributes.chunks(2).map(pair).collect::<Option<_>>()?,
+            priority,
+            expires_after: expiry.map(|_| Duration::from_millis(self.expires_after_ms)),
+        };
+        Some(Item {
+            state,
+            content,
+            order,
+            put_by: ProposerId(self.put_by),
+            put_unix_ms: order.unix_ms().wrapping_add_signed(self.put_after_ms),
+            attempts: self.attempts,
+            token: form.token(self.token)?,
+            reason: self.reason,
+            standing,
+            result: self.result,
+            is_purged: self.is_purged,
+            expiry,
+        })
+    }
+}

@@ -1,0 +1,232 @@
+//! [`OptionsCache`]: the settings of queues, as this daemon last read them.
+//!
+//! The settings of each queue are in a register of their own, so they are the same for all daemons.
+//! Every daemon reads them again when its copy is older than [`MAX_AGE`].
+
+use std::collections::HashMap;
+use std::time::Duration;
+
+use parking_lot::Mutex;
+
+use super::change::{QueueAnswer, QueueChange, QueueKind};
+use super::value::{QueueOptions, QueueOptionsPatch};
+use crate::consensus::register::{Names, RegisterError, Registers};
+use crate::runtime::Moment;
+use crate::types::ids::QueueName;
+use crate::types::level::Level;
+
+/// After this time all daemons use changed settings.
+const MAX_AGE: Duration = Duration::from_secs(2);
+/// The most queues whose settings are cached.
+const QUEUES_MAX: usize = 10_000;
+
+/// A cache in front of the registers with the settings.
+pub(crate) struct OptionsCache {
+    registers: Registers<QueueKind>,
+    /// The settings, and when they were read; `None` for a queue that does not exist. Never
+    /// iterated over, so the order does not matter.
+    cached: Mutex<HashMap<QueueName, (Option<QueueOptions>, Moment)>>,
+}
+
+fn can_expire(options: Option<&QueueOptions>) -> bool {
+    options.is_some_and(|options| !options.idle_expiry.is_zero())
+}
+
+impl OptionsCache {
+    pub fn new(registers: Registers<QueueKind>) -> Self {
+        Self { registers, cached: Mutex::default() }
+    }
+
+    /// The settings, at most [`MAX_AGE`] old; `None` if the queue does not exist.
+    pub async fn recent(
+        &self,
+        queue: &QueueName,
+        deadline: Moment,
+    ) -> Result<Option<QueueOptions>, RegisterError> {
+        let now = self.now();
+        let cached = self.cached.lock().get(queue).cloned();
+        match cached {
+            Some((options, read)) if now < read + MAX_AGE => Ok(options),
+            Some(_) | None => Box::pin(self.refresh(queue, deadline)).await,
+        }
+    }
+
+    /// Reads the settings, and notes that the queue is in use if it can expire.
+    async fn refresh(
+        &self,
+        queue: &QueueName,
+        deadline: Moment,
+    ) -> Result<Option<QueueOptions>, RegisterError> {
+        let now = self.now();
+        let mut options = self.current(queue, deadline).await?;
+        if can_expire(options.as_ref()) {
+            match self.registers.change(queue.as_str(), QueueChange::Touch, deadline).await {
+                Ok(touched) => {
+                    options = options.filter(|_| touched.answer != QueueAnswer::NoSuchQueue);
+                    self.store(queue, options.clone(), now);
+                }
+                // The next call tries again.
+                Err(error) => tracing::debug!(%queue, %error, "could not note the use of a queue"),
+            }
+        }
+        Ok(options)
+    }
+
+    /// Refuses settings that older daemons in the cluster would drop.
+    pub async fn check_level(&self, options: &QueueOptions, deadline: Moment) -> Result<(), RegisterError> {
+        let is_new = options.is_limited()
+            || can_expire(Some(options))
+            || options.rate_period != QueueOptions::default().rate_period;
+        if is_new { self.registers.require(Level::WORKFLOWS, deadline).await } else { Ok(()) }
+    }
+
+    /// Deletes the queue if it has expired. Returns when to check again; `None` for never.
+    pub async fn expire(
+        &self,
+        queue: &QueueName,
+        is_empty: impl Future<Output = Result<bool, RegisterError>>,
+        deadline: Moment,
+    ) -> Result<Option<Duration>, RegisterError> {
+        let read = self.registers.read(queue.as_str(), deadline).await?;
+        let Some((used, options)) = read.value.used.zip(read.value.options) else { return Ok(None) };
+        // A daemon notes no use while it has the settings in its cache.
+        let length = options.idle_expiry + MAX_AGE;
+        if !read.ages.is_older_than(used, length) {
+            return Ok(Some(read.ages.remaining(used, length).max(MAX_AGE)));
+        }
+        if is_empty.await?
+            && self.registers.change(queue.as_str(), QueueChange::Expire(used), deadline).await?.answer
+                == QueueAnswer::Removed(true)
+        {
+            tracing::info!(%queue, "an unused queue has expired");
+            return Ok(None);
+        }
+        Ok(Some(length))
+    }
+
+    /// The same, or the defaults if the queue does not exist.
+    pub async fn or_default(
+        &self,
+        queue: &QueueName,
+        deadline: Moment,
+    ) -> Result<QueueOptions, RegisterError> {
+        Ok(self.recent(queue, deadline).await?.unwrap_or_default())
+    }
+
+    /// The settings, read from a quorum. This does not count as a use of the queue.
+    pub async fn current(
+        &self,
+        queue: &QueueName,
+        deadline: Moment,
+    ) -> Result<Option<QueueOptions>, RegisterError> {
+        let now = self.now();
+        let observed = self.registers.read(queue.as_str(), deadline).await?;
+        let options = observed.value.options;
+        if !can_expire(options.as_ref()) {
+            self.store(queue, options.clone(), now);
+        }
+        Ok(options)
+    }
+
+    /// The settings of a queue, which is created if it does not exist.
+    pub async fn of_created(
+        &self,
+        queue: &QueueName,
+        deadline: Moment,
+    ) -> Result<QueueOptions, RegisterError> {
+        match self.recent(queue, deadline).await? {
+            Some(options) => Ok(options),
+            None => self.configure(queue, QueueOptionsPatch::default(), deadline).await,
+        }
+    }
+
+    pub async fn configure(
+        &self,
+        queue: &QueueName,
+        patch: QueueOptionsPatch,
+        deadline: Moment,
+    ) -> Result<QueueOptions, RegisterError> {
+        let now = self.now();
+        self.check_level(&patch.applied_to(QueueOptions::default()), deadline).await?;
+        let change = QueueChange::Configure(patch);
+        match self.registers.change(queue.as_str(), change, deadline).await?.answer {
+            QueueAnswer::Options(options) => {
+                self.store(queue, Some(options.clone()), now);
+                Ok(options)
+            }
+            other => unreachable!("Configure does not answer {other:?}"),
+        }
+    }
+
+    /// Stores exported settings. Returns whether it did.
+    pub async fn restore(
+        &self,
+        queue: &QueueName,
+        options: QueueOptions,
+        overwrite: bool,
+        deadline: Moment,
+    ) -> Result<bool, RegisterError> {
+        let before = self
+            .registers
+            .change(queue.as_str(), QueueChange::Restore { options, overwrite }, deadline)
+            .await?;
+        self.cached.lock().remove(queue);
+        Ok(overwrite || before.answer == QueueAnswer::NoSuchQueue)
+    }
+
+    /// Pauses or resumes a queue. Returns whether it exists.
+    pub async fn pause(
+        &self,
+        queue: &QueueName,
+        is_paused: bool,
+        deadline: Moment,
+    ) -> Result<bool, RegisterError> {
+        let now = self.now();
+        match self.registers.change(queue.as_str(), QueueChange::Pause(is_paused), deadline).await?.answer {
+            QueueAnswer::Options(options) => {
+                self.store(queue, Some(options), now);
+                Ok(true)
+            }
+            QueueAnswer::NoSuchQueue => {
+                self.store(queue, None, now);
+                Ok(false)
+            }
+            other => unreachable!("Pause does not answer {other:?}"),
+        }
+    }
+
+    /// Deletes the settings. Returns whether the queue existed.
+    pub async fn remove(&self, queue: &QueueName, deadline: Moment) -> Result<bool, RegisterError> {
+        let now = self.now();
+        match self.registers.change(queue.as_str(), QueueChange::Remove, deadline).await?.answer {
+            QueueAnswer::Removed(removed) => {
+                self.store(queue, None, now);
+                Ok(removed)
+            }
+            other => unreachable!("Remove does not answer {other:?}"),
+        }
+    }
+
+    /// The names of queues, from the indexes.
+    pub async fn names(
+        &self,
+        prefix: &str,
+        after: &str,
+        limit: usize,
+        deadline: Moment,
+    ) -> Result<Names, RegisterError> {
+        self.registers.list(prefix, after, limit, deadline).await
+    }
+
+    fn now(&self) -> Moment {
+        self.registers.cluster().runtime.clock.now()
+    }
+
+    fn store(&self, queue: &QueueName, options: Option<QueueOptions>, read: Moment) {
+        let mut cached = self.cached.lock();
+        if cached.len() >= QUEUES_MAX && !cached.contains_key(queue) {
+            cached.clear();
+        }
+        cached.insert(queue.clone(), (options, read));
+    }
+}

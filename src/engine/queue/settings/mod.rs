@@ -1,0 +1,9 @@
+//! The settings of a queue, which are in a register of their own.
+
+pub(crate) mod cache;
+pub mod change;
+mod stored;
+pub mod value;
+
+#[cfg(test)]
+mod change_tests;

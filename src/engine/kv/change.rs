@@ -10,7 +10,7 @@ use std::time::Duration;
 use bytes::Bytes;
 
 use super::value::{CompletedRequest, Expiry, KeyBackup, KeyValue, Stored, StoredEffect, millis};
-use super::{Effect, Entry, Fence, Mutation, Precondition, Write, Written, rules};
+use super::{Effect, Entry, Fence, Mutation, Precondition, Write, Written, rules, switches};
 use crate::consensus::register::{Attempt, Kind, Publish, Verdict};
 use crate::node::operation::{Record, Stamp};
 use crate::types::kind::KIND_KEY;
@@ -113,7 +113,7 @@ impl Kind for KeyKind {
         let (mut new, answer) = match change {
             KeyChange::Get => {
                 let answer = KeyAnswer::Read(read(&current, attempt));
-                (rules::value_after_read(old, current), answer)
+                (switches::value_after_read(old, current), answer)
             }
             KeyChange::Tidy => with_reading(current, attempt),
             KeyChange::Restore { backup, overwrite } => {
@@ -235,7 +235,7 @@ fn without_expired(old: &KeyValue, attempt: &Attempt<'_>) -> KeyValue {
 fn remove(value: &mut KeyValue, attempt: &Attempt<'_>) {
     value.stored = None;
     count_write(value, attempt);
-    value.fences = rules::fences_after_removal(std::mem::take(&mut value.fences));
+    value.fences = switches::fences_after_removal(std::mem::take(&mut value.fences));
     value.fences_stamp = (!value.fences.is_empty()).then(|| stamp(FENCES_STAMP, attempt));
 }
 
@@ -279,7 +279,7 @@ fn write(
         note_fence(fence.lock.as_str(), fence.token, &mut new, attempt);
     }
     if let Some(id) = mutation.request
-        && rules::must_remember(&effect)
+        && switches::must_remember(&effect)
     {
         let (fingerprint, effect) = (fingerprint(mutation), StoredEffect::from(&effect));
         new.requests.push(CompletedRequest { id, fingerprint, effect });

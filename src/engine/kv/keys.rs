@@ -8,7 +8,7 @@ use futures::future::BoxFuture;
 
 use super::change::{KeyAnswer, KeyChange, WriteRefusal};
 use super::core::{KeyCore, KeySettings, next_step};
-use super::{Entry, Fence, KeyPage, KvError, ListedKey, Mutation, Write, Written, rules};
+use super::{Entry, Fence, KeyPage, KvError, ListedKey, Mutation, Write, Written, switches};
 use crate::consensus::Cluster;
 use crate::consensus::register::registers::ChangeOptions;
 use crate::consensus::register::write_budget::WriteBudgetFull;
@@ -89,7 +89,7 @@ impl Keys {
                     is_in_doubt = true;
                 }
                 // The error says that nothing happened, but that is true of this repeat only.
-                Err(_) if rules::is_outcome_unknown(is_in_doubt) => {
+                Err(_) if switches::is_outcome_unknown(is_in_doubt) => {
                     return Err(RegisterError::OutcomeUnknown.into());
                 }
                 Err(error) => return Err(error.into()),

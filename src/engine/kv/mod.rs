@@ -18,6 +18,7 @@ pub mod error;
 pub mod keys;
 mod rules;
 mod stored;
+mod switches;
 mod tickets;
 pub mod value;
 mod watch;

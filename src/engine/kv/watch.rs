@@ -22,7 +22,7 @@ use super::change::KeyReading;
 use super::core::{KeyCore, next_step};
 use super::keys::Keys;
 use super::watchers::{ChangedKeys, Changes, KnownKeys, Reported, ScannedPage, WatchedKey};
-use super::{KvError, WatchEvent, WatchRequest, WatchScope, rules};
+use super::{KvError, WatchEvent, WatchRequest, WatchScope, rules, switches};
 use crate::consensus::register::RegisterError;
 use crate::runtime::Moment;
 use crate::types::ids::Key;
@@ -226,7 +226,7 @@ impl Watch {
     fn time_of_next_scan(&self) -> Moment {
         let interval = self.scan_interval();
         let pause = interval / 2 + self.core.runtime().entropy.jitter(interval);
-        rules::scan_at(self.core.now() + pause)
+        switches::scan_at(self.core.now() + pause)
     }
 
     /// The names of the keys whose values can have expired by now.

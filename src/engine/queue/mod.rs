@@ -34,6 +34,7 @@ pub(crate) mod group;
 pub(crate) mod index;
 pub mod item;
 pub mod settings;
+mod switches;
 
 use std::time::Duration;
 

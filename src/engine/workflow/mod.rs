@@ -4,6 +4,7 @@ pub(crate) mod chore;
 pub(crate) mod effects;
 pub(crate) mod schedule;
 mod sweep;
+mod switches;
 
 pub use effects::kind::AckEffect;
 pub(crate) use effects::pending::StuckPlans;

@@ -19,9 +19,9 @@ use crate::consensus::register::RegisterError;
 use crate::consensus::register::queue_claim::ClaimResult;
 use crate::node::operation::{ClaimRequest, ItemOrder, text_to_member};
 use crate::queue::core::QueueCore;
-use crate::queue::item::rules;
 use crate::queue::item::value::parse_member;
 use crate::queue::settings::value::QueueOptions;
+use crate::queue::switches;
 use crate::runtime::Moment;
 use crate::types::ids::{NodeIndex, QueueName};
 use crate::types::limits;
@@ -265,7 +265,7 @@ impl Dispatcher {
                 count: plan.wanted,
                 bytes: CLAIM_BYTES,
                 mark: MARK_TTL,
-                used: rules::marks_to_keep(in_use_for, MARK_TTL),
+                used: switches::marks_to_keep(in_use_for, MARK_TTL),
                 ballot: items.cluster().next_ballot(),
                 before: plan.before,
             }

@@ -7,8 +7,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::node::operation::ItemOrder;
-use crate::queue::item::rules;
 use crate::queue::item::value::parse_order;
+use crate::queue::switches;
 use crate::types::ids::ItemId;
 use crate::types::limits;
 use crate::types::token::Token;
@@ -77,7 +77,7 @@ impl OwnItems {
 
     /// Leaves all items that were put so far to claims.
     pub fn give_up(&mut self) {
-        if rules::gives_up_own() {
+        if switches::gives_up_own() {
             self.items.clear();
             self.given_up = self.latest;
         }

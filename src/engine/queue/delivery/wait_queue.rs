@@ -17,9 +17,8 @@ use super::own_items::{OwnItem, OwnItems, token_of};
 use crate::consensus::register::RegisterError;
 use crate::consensus::register::hint_count::HintCount;
 use crate::node::operation::ItemOrder;
-use crate::queue::Reserved;
-use crate::queue::item::rules;
 use crate::queue::item::value::millis;
+use crate::queue::{Reserved, switches};
 use crate::runtime::Moment;
 use crate::types::ids::QueueName;
 use crate::types::token::Token;
@@ -180,7 +179,9 @@ impl ItemWaitQueues {
     /// if another item may come first.
     pub fn take_own_at_once(&self, queue: &QueueName, wanted: Wanted, now: Moment) -> Vec<OwnItem> {
         match self.lock().get_mut(queue).filter(|waiting| waiting.waiters.is_empty()) {
-            Some(waiting) if rules::may_lease_own(waiting.comes_first(now)) => waiting.own.take(wanted.items),
+            Some(waiting) if switches::may_lease_own(waiting.comes_first(now)) => {
+                waiting.own.take(wanted.items)
+            }
             Some(_) | None => Vec::new(),
         }
     }
@@ -258,7 +259,7 @@ impl ItemWaitQueue {
 
     /// See [`ItemWaitQueues::take_for_handoff`].
     fn take_for_handoff(&mut self, max: usize, now: Moment) -> Vec<ItemWaiter> {
-        if !rules::may_hand_off(self.is_known_empty(now)) {
+        if !switches::may_hand_off(self.is_known_empty(now)) {
             return Vec::new();
         }
         let fits = |waiter: &&ItemWaiter| waiter.has_tried && (max == 1 || waiter.wanted == 1);
@@ -269,7 +270,7 @@ impl ItemWaitQueue {
     /// Removes the first waiter and the items for it that this daemon has put. `None` if another item may
     /// come first, or if there are none.
     pub fn take_own(&mut self, now: Moment) -> Option<(ItemWaiter, Vec<OwnItem>)> {
-        if self.own.is_empty() || !rules::may_lease_own(self.comes_first(now)) {
+        if self.own.is_empty() || !switches::may_lease_own(self.comes_first(now)) {
             return None;
         }
         let waiter = self.waiters.pop_front()?;

@@ -9,8 +9,8 @@ use self::value::{GroupChange, GroupTurn};
 use super::calls::put::Doubt;
 use super::core::QueueCore;
 use super::item::change::{ItemAnswer, ItemChange, TurnStep};
-use super::item::rules;
-use super::item::value::{Standing, name_of};
+use super::item::value::{ItemValue, Standing, name_of};
+use super::switches;
 use crate::consensus::register::RegisterError;
 use crate::node::operation::QueuePosition;
 use crate::runtime::Moment;
@@ -88,7 +88,7 @@ impl Group<'_> {
     /// An order above those of all items that were put so far.
     pub async fn draw(&self) -> Result<Token, RegisterError> {
         let Self { core, name, deadline, .. } = self;
-        if !rules::orders_by_group() {
+        if !switches::orders_by_group() {
             return Ok(core.items.cluster().next_ballot().token);
         }
         let drawn = core.persist(*deadline, || core.groups.change(name, GroupChange::Draw, *deadline)).await;
@@ -136,7 +136,7 @@ impl Group<'_> {
         let value = self.core.inspect(self.queue, &turn.id, self.deadline).await?;
         let goes_on = match value.standing() {
             Standing::Blocked { entry } => entry == turn.entry && self.begin(turn).await?,
-            Standing::First { entry, .. } => entry == turn.entry && !rules::has_turn_ended(&value),
+            Standing::First { entry, .. } => entry == turn.entry && !has_turn_ended(&value),
             Standing::Outside => false,
         };
         match (news, value.item) {
@@ -168,6 +168,10 @@ impl Group<'_> {
             let delay = item.state.timer().map(|timer| timer.length()).unwrap_or_default();
             core.note_ready(queue, &turn.id, &item.content, place, delay);
         }
-        Ok(entry == turn.entry && !rules::has_turn_ended(&value))
+        Ok(entry == turn.entry && !has_turn_ended(&value))
     }
+}
+
+fn has_turn_ended(value: &ItemValue) -> bool {
+    switches::has_turn_ended(value.is_complete(), value.alive().is_none())
 }

@@ -8,8 +8,8 @@ use crate::consensus::register::{RegisterError, merge_names};
 use crate::node::operation::{CensusRequest, MemberPosition, Operation, member_to_text};
 use crate::queue::calls::items::full_lists;
 use crate::queue::index::census::census_in;
-use crate::queue::item::rules;
 use crate::queue::item::value::{Standing, blocked_position, millis, parse_member};
+use crate::queue::switches;
 use crate::types::token::Token;
 
 /// Members on the first page. Usually the first one is the answer.
@@ -25,7 +25,7 @@ impl Group<'_> {
         let mut previous = None;
         while let Some((found, is_certain)) = self.scan().await? {
             // A scan that began after the item was put has met all items that were put before it.
-            if rules::is_next_in_group(is_certain || previous.as_ref() == Some(&found)) {
+            if switches::is_next_in_group(is_certain || previous.as_ref() == Some(&found)) {
                 return Ok(Some(found));
             }
             previous = Some(found);

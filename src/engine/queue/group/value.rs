@@ -8,7 +8,7 @@ use prost::Message;
 use crate::consensus::register::stored::{self, StoredForm};
 use crate::consensus::register::{Attempt, Kind, Publish, Verdict};
 use crate::node::operation::{Answer, Record, Stamp};
-use crate::queue::item::rules;
+use crate::queue::switches;
 use crate::types::ids::ItemId;
 use crate::types::kind::KIND_GROUP;
 use crate::types::limits;
@@ -79,7 +79,7 @@ impl Kind for GroupKind {
     ) -> Verdict<GroupValue, GroupValue> {
         let new = match change {
             GroupChange::Draw => GroupValue { last: attempt.token(), ..old.clone() },
-            GroupChange::Pass { from, to } if rules::may_pass_turn(*from == old.turn) => {
+            GroupChange::Pass { from, to } if switches::may_pass_turn(*from == old.turn) => {
                 GroupValue { turn: to.clone(), since: to.as_ref().map(|_| attempt.stamp()), ..*old }
             }
             GroupChange::Get | GroupChange::Pass { .. } => old.clone(),

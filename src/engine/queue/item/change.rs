@@ -13,7 +13,7 @@ use super::rules;
 use super::value::{Item, ItemBackup, ItemValue, Standing, StoredState, Timer, millis};
 use crate::consensus::register::{Attempt, Kind, Publish, Verdict};
 use crate::node::operation::{Answer, QueuePosition, Record, Stamp};
-use crate::queue::{Edited, ItemContent, ItemState, Nack, Settled};
+use crate::queue::{Edited, ItemContent, ItemState, Nack, Settled, switches};
 use crate::types::ids::{GroupName, LeaseId, ProposerId};
 use crate::types::kind::KIND_ITEM;
 use crate::types::limits;
@@ -371,7 +371,7 @@ fn apply_to_item(change: &ItemChange, old: &ItemValue, attempt: &Attempt<'_>) ->
                     item.state = StoredState::Ready;
                 }
             });
-            rules::revocation(verdict)
+            switches::revocation(verdict)
         }
         ItemChange::Stage(ticket) => updated(old, |new| new.tickets.push(*ticket)),
         ItemChange::Redeem(ticket, put) => apply_redeem(*ticket, put, old, attempt),
@@ -466,7 +466,7 @@ fn apply_turn(step: TurnStep, entry: Token, item: &mut Item, attempt: &Attempt<'
     let is_waiting = matches!(item.state, StoredState::Ready | StoredState::Delayed(_));
     item.standing = match step {
         TurnStep::Begin(place) if item.standing == (Standing::Blocked { entry }) => {
-            Standing::First { entry, place: rules::place_in_turn(item, place) }
+            Standing::First { entry, place: switches::place_in_turn(item.order, place) }
         }
         TurnStep::Yield if is_first && is_waiting => Standing::Blocked { entry: attempt.token() },
         TurnStep::End if is_first && item.is_finished() => Standing::Outside,
@@ -517,7 +517,10 @@ fn nacked(
     }
     let state = ready_after(delay.length(item.attempts), attempt);
     let attempts = if without_attempt { rules::attempts_without_last(item.attempts) } else { item.attempts };
-    (Item { state, attempts, standing: rules::standing_after_nack(item), ..item.clone() }, Settled::Done)
+    (
+        Item { state, attempts, standing: switches::standing_after_nack(item.standing), ..item.clone() },
+        Settled::Done,
+    )
 }
 
 /// The item as if it had been put again now, with this delay.

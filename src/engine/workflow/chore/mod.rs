@@ -8,12 +8,12 @@ use std::time::Duration;
 use futures::{FutureExt, future};
 
 use self::value::{CHORES, Chore, ChoreChange, PendingChore};
+use super::switches;
 use crate::consensus::register::RegisterError;
 use crate::node::operation::ClaimRequest;
 use crate::queue::calls::queues::Queues;
 use crate::queue::core::QueueCore;
 use crate::queue::error::QueueError;
-use crate::queue::item::rules;
 use crate::queue::settings::value::QueueOptions;
 use crate::runtime::Moment;
 use crate::types::ids::QueueName;
@@ -58,7 +58,7 @@ impl QueueCore {
 
     async fn do_chores(&self) {
         let (clock, entropy) = (&self.runtime().clock, &self.runtime().entropy);
-        while !self.shutdown.has_begun() && rules::does_chores() {
+        while !self.shutdown.has_begun() && switches::does_chores() {
             let added = self.new_chore.listen();
             let poll = POLL_INTERVAL / 2 + entropy.jitter(POLL_INTERVAL);
             let pause = self.do_due_chores().await.map_or(poll, |due| due.min(poll));

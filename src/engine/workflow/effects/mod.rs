@@ -16,6 +16,7 @@ use self::kind::{AckEffect, EffectStep};
 use self::plan::{EffectPlan, PlanCause};
 use super::chore::value::{Chore, ChoreChange, RETRY_AFTER};
 use super::schedule::value::ScheduleChange;
+use super::switches;
 use crate::consensus::register::RegisterError;
 use crate::consensus::register::registers::ChangeOptions;
 use crate::queue::calls::put::Doubt;
@@ -23,7 +24,6 @@ use crate::queue::calls::queues::Queues;
 use crate::queue::core::{QueueCore, settled};
 use crate::queue::error::QueueError;
 use crate::queue::item::change::{ItemAnswer, ItemChange, PutItem};
-use crate::queue::item::rules;
 use crate::queue::{Leased, NewItem, Settled};
 use crate::runtime::Moment;
 use crate::types::ids::{ItemId, QueueName};
@@ -178,7 +178,7 @@ impl QueueCore {
         deadline: Moment,
     ) -> Result<Option<Duration>, RegisterError> {
         let (is_open, tickets) = self.read_cause(&plan.cause, deadline).await?;
-        if rules::keeps_plan(is_open) {
+        if switches::keeps_plan(is_open) {
             return Ok(Some(RETRY_AFTER));
         }
         self.finish_plan(id, plan, tickets.contains(&Ticket::commit(id)), deadline).await.map(|()| None)
@@ -212,7 +212,7 @@ impl QueueCore {
     ) -> Result<(), RegisterError> {
         for (ticket, step) in steps(id, plan) {
             match step {
-                step if rules::carries_out(is_committed) => self.redeem(ticket, step, deadline).await?,
+                step if switches::carries_out(is_committed) => self.redeem(ticket, step, deadline).await?,
                 EffectStep::Put(queue, id, _) => {
                     drop(self.change(queue, &id, ItemChange::Discard(ticket), deadline).await?)
                 }
@@ -305,7 +305,7 @@ impl QueueCore {
         for ticket in tickets {
             let has_plan =
                 self.chores.read(&Chore::Plan(ticket.plan).name(), deadline).await?.value.is_some();
-            orphans.extend((!rules::keeps_ticket(has_plan)).then_some(ticket));
+            orphans.extend((!switches::keeps_ticket(has_plan)).then_some(ticket));
         }
         Ok(orphans)
     }

@@ -9,13 +9,13 @@ use super::value::{Schedule, ScheduleChange};
 use crate::consensus::register::RegisterError;
 use crate::node::operation::{Operation, RegisterKey};
 use crate::queue::core::QueueCore;
-use crate::queue::item::rules;
 use crate::runtime::Moment;
 use crate::types::ids::ScheduleName;
 use crate::types::kind::KIND_SCHEDULE;
 use crate::types::level::Level;
 use crate::types::token::Token;
 use crate::workflow::chore::value::Chore;
+use crate::workflow::switches;
 
 /// How often a daemon checks whether it has seen a clock go back.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
@@ -35,7 +35,7 @@ impl QueueCore {
     /// The time that the clocks of a quorum have reached.
     pub(super) fn unix_ms(&self) -> Result<u64, RegisterError> {
         let of_nodes = self.items.cluster().connections.clocks.unix_ms(self.now());
-        rules::schedule_time(of_nodes, self.runtime().clock.wall_unix_ms())
+        switches::schedule_time(of_nodes, self.runtime().clock.wall_unix_ms())
             .ok_or_else(|| self.items.no_quorum())
     }
 
@@ -88,7 +88,7 @@ impl QueueCore {
     /// time zones.
     pub async fn watch_clocks(&self) {
         let (mut handled, mut asleep) = (None, Vec::new());
-        while !self.shutdown.has_begun() && rules::does_chores() {
+        while !self.shutdown.has_begun() && switches::does_chores() {
             self.runtime().clock.sleep_until(self.now() + CHECK_INTERVAL).await;
             let setbacks = Some(self.items.cluster().connections.clocks.setbacks());
             if handled != setbacks

@@ -10,7 +10,6 @@ use crate::consensus::register::stored::{self, StoredForm};
 use crate::consensus::register::{Attempt, Kind, Publish, Verdict};
 use crate::node::operation::{Answer, Record, Stamp};
 use crate::queue::NewItem;
-use crate::queue::item::rules;
 use crate::queue::item::value::{Item, millis};
 use crate::types::ids::QueueName;
 use crate::types::kind::KIND_SCHEDULE;
@@ -18,6 +17,7 @@ use crate::types::limits;
 use crate::types::ticket::Ticket;
 use crate::types::token::{Ballot, Token};
 use crate::workflow::effects::kind::{AckEffect, StoredStep};
+use crate::workflow::switches;
 
 /// An occurrence is missed if it is later than the time to the next one, but within these bounds. The first is
 /// longer than it takes until another daemon steps in for a dead one.
@@ -171,7 +171,7 @@ fn changed(change: &ScheduleChange, value: &ScheduleValue) -> Option<Schedule> {
             old.map(|old| if old.next_unix_ms.is_some() { old } else { old.started(now) })
         }
         ScheduleChange::Advance { version, next, commit } => {
-            let old = old.filter(|_| rules::may_advance_schedule(version == value.version))?;
+            let old = old.filter(|_| switches::may_advance_schedule(version == value.version))?;
             let (last_unix_ms, runs) = if commit.is_some() {
                 (old.next_unix_ms, old.runs.saturating_add(1))
             } else {

@@ -12,13 +12,12 @@ use futures::future;
 use self::value::{LimiterChange, LimiterRoom};
 use crate::consensus::register::RegisterError;
 use crate::node::operation::{CensusRequest, Operation};
-use crate::queue::Leased;
 use crate::queue::core::QueueCore;
 use crate::queue::index::census::census_in;
 use crate::queue::item::change::{ItemAnswer, ItemChange};
-use crate::queue::item::rules;
 use crate::queue::item::value::{name_of, parse_member};
 use crate::queue::settings::value::QueueOptions;
+use crate::queue::{Leased, switches};
 use crate::runtime::Moment;
 use crate::types::ids::QueueName;
 
@@ -60,7 +59,7 @@ impl QueueCore {
             .limiters
             .change(queue.as_str(), LimiterChange::Take(options.clone(), lease.clone()), deadline)
             .await;
-        let may_deliver = taken.is_ok_and(|taken| rules::may_deliver(taken.answer.items));
+        let may_deliver = taken.is_ok_and(|taken| switches::may_deliver(taken.answer.items));
         if !may_deliver {
             self.return_undelivered(queue, &lease.id, lease.lease_id);
         }

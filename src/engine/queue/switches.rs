@@ -1,0 +1,72 @@
+//! Switches with which tests remove a rule of queues ([`mutant`]). Otherwise they decide nothing. Pure.
+
+use std::time::Duration;
+
+use crate::consensus::register::Verdict;
+use crate::runtime::mutant::{self, Mutant};
+use crate::types::token::Token;
+
+/// A new item is handed to a waiter only if no other item is ready that comes before it.
+pub fn may_hand_off(is_known_empty: bool) -> bool {
+    is_known_empty || mutant::is_on(Mutant::HandsOffPastReady)
+}
+
+/// An item that this daemon has put is leased without a claim only if no other item is ready that comes
+/// before it.
+pub fn may_lease_own(comes_first: bool) -> bool {
+    comes_first || mutant::is_on(Mutant::OwnItemsFirst)
+}
+
+/// If another item may have come between the items that this daemon has put, claims find them all.
+pub fn gives_up_own() -> bool {
+    !mutant::is_on(Mutant::OwnItemsKept)
+}
+
+/// Nodes keep only those marks of this daemon that are as young as its oldest claim in use. All
+/// other marks end, so that no later item overtakes a marked one.
+pub fn marks_to_keep(in_use_for: Duration, mark_ttl: Duration) -> Duration {
+    if mutant::is_on(Mutant::MarksOutlastUse) { 2 * mark_ttl } else { in_use_for }
+}
+
+/// An item that was given back holds up its group.
+pub fn standing_after_nack<S: Default>(standing: S) -> S {
+    if mutant::is_on(Mutant::TurnEndsAtNack) { S::default() } else { standing }
+}
+
+/// The turn of an item ends when the effects of its ack have happened, so the next one sees them.
+pub fn has_turn_ended(is_complete: bool, is_gone: bool) -> bool {
+    is_complete || (mutant::is_on(Mutant::TurnEndsBeforeEffects) && is_gone)
+}
+
+/// Of the daemons that pass on the same turn, only the first one does.
+pub fn may_pass_turn(is_expected: bool) -> bool {
+    is_expected || mutant::is_on(Mutant::TurnUnchecked)
+}
+
+/// The register of a group orders its items, whatever the daemons' clocks say.
+pub fn orders_by_group() -> bool {
+    !mutant::is_on(Mutant::OrderByClock)
+}
+
+/// The nodes answer at different times, so a scan may show an item without an earlier one.
+pub fn is_next_in_group(is_confirmed: bool) -> bool {
+    is_confirmed || mutant::is_on(Mutant::FirstScanTrusted)
+}
+
+/// An item that gets the turn goes to the end of the queue, behind those of other groups.
+pub fn place_in_turn(order: Token, now: Token) -> Token {
+    if mutant::is_on(Mutant::TurnKeepsPlace) { order } else { now }
+}
+
+/// The change that counts a delivery checks the limits. An earlier read may be out of date.
+pub fn may_deliver(room: u32) -> bool {
+    room > 0 || mutant::is_on(Mutant::LimitsUnchecked)
+}
+
+/// An expired lease is ended before its slot is freed. Otherwise its holder could extend it.
+pub fn revocation<V, A>(verdict: Verdict<V, A>) -> Verdict<V, A> {
+    match verdict {
+        Verdict::Changed(_, answer) if mutant::is_on(Mutant::ExpiredLeaseStays) => Verdict::Unchanged(answer),
+        verdict => verdict,
+    }
+}

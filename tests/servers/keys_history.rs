@@ -11,7 +11,7 @@ use harness::process::DaemonProcess;
 use harness::redis_server::servers;
 use harness::waiting::{beside, now, pause};
 use majorityd::kv::change::WriteRefusal;
-use majorityd::kv::{Effect, Entry, Mutation, Precondition, Write, Written};
+use majorityd::kv::{Entry, Mutation, Precondition, Write, WriteResult, Written};
 use majorityd::proto::v1;
 use majorityd::proto::v1::set_request::{Content, Precondition as Asked};
 use majorityd::runtime::Moment;
@@ -48,8 +48,8 @@ fn length(ttl: Option<Duration>) -> Option<prost_types::Duration> {
     ttl.map(|ttl| ttl.try_into().unwrap())
 }
 
-fn written(effect: Effect, repeated: bool) -> KeyReply {
-    KeyReply::Written(Written { effect, previous: None, repeated })
+fn written(result: WriteResult, repeated: bool) -> KeyReply {
+    KeyReply::Written(Written { result, previous: None, repeated })
 }
 
 /// Outcome of a call. The check takes errors at their word: after one that says "nothing happened",
@@ -100,7 +100,7 @@ async fn ask(client: &mut Client, key: &str, asked: &KeyRequest, id: Option<Stri
                 let set = client.set(request(message, CALL)).await.map(Response::into_inner);
                 set.map(|set| {
                     let version = token(set.key_value.unwrap().version);
-                    written(Effect::Set { version, ttl }, set.repeated)
+                    written(WriteResult::Set { version, ttl }, set.repeated)
                 })
             }
             Write::Delete { version } => {
@@ -108,7 +108,8 @@ async fn ask(client: &mut Client, key: &str, asked: &KeyRequest, id: Option<Stri
                 let message =
                     v1::DeleteRequest { key, version, request_id: id, ..v1::DeleteRequest::default() };
                 let deleted = client.delete(request(message, CALL)).await.map(Response::into_inner);
-                deleted.map(|it| written(Effect::Deleted { version: some_token(it.version) }, it.repeated))
+                deleted
+                    .map(|it| written(WriteResult::Deleted { version: some_token(it.version) }, it.repeated))
             }
             Write::Increment { delta, .. } => {
                 let delta = Some(delta);
@@ -116,15 +117,16 @@ async fn ask(client: &mut Client, key: &str, asked: &KeyRequest, id: Option<Stri
                     v1::IncrementRequest { key, delta, request_id: id, ..v1::IncrementRequest::default() };
                 let sum = client.increment(request(message, CALL)).await.map(Response::into_inner);
                 sum.map(|sum| {
-                    let effect = Effect::Counted { number: sum.number, version: token(sum.version) };
-                    written(effect, sum.repeated)
+                    let result = WriteResult::Counted { number: sum.number, version: token(sum.version) };
+                    written(result, sum.repeated)
                 })
             }
             Write::Touch { ttl } => {
                 let message = v1::TouchRequest { key, ttl: length(ttl), request_id: id, fence: None };
                 let touched = client.touch(request(message, CALL)).await.map(Response::into_inner);
-                touched
-                    .map(|it| written(Effect::Touched { version: some_token(it.version), ttl }, it.repeated))
+                touched.map(|it| {
+                    written(WriteResult::Touched { version: some_token(it.version), ttl }, it.repeated)
+                })
             }
         },
     };
@@ -164,10 +166,10 @@ fn version_of(reported: &KeyReply) -> Option<Token> {
         KeyReply::Seen(found) => found.as_ref().map(|found| found.version),
         KeyReply::Refused(WriteRefusal::Precondition(current)) => *current,
         KeyReply::Refused(_) => None,
-        KeyReply::Written(written) => match written.effect {
-            Effect::Set { version, .. } | Effect::Counted { version, .. } => Some(version),
-            Effect::Deleted { .. } => None,
-            Effect::Touched { version, .. } => version,
+        KeyReply::Written(written) => match written.result {
+            WriteResult::Set { version, .. } | WriteResult::Counted { version, .. } => Some(version),
+            WriteResult::Deleted { .. } => None,
+            WriteResult::Touched { version, .. } => version,
         },
     }
 }

@@ -9,8 +9,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-use super::value::{CompletedRequest, Expiry, KeyBackup, KeyValue, Stored, StoredEffect, millis};
-use super::{Effect, Entry, Fence, Mutation, Precondition, Write, Written, rules, switches};
+use super::value::{CompletedRequest, Expiry, KeyBackup, KeyValue, Stored, StoredResult, millis};
+use super::{Entry, Fence, Mutation, Precondition, Write, WriteResult, Written, rules, switches};
 use crate::consensus::register::{Attempt, Kind, Publish, Verdict};
 use crate::node::operation::{Record, Stamp};
 use crate::types::kind::KIND_KEY;
@@ -121,8 +121,8 @@ impl Kind for KeyKind {
                 match is_wanted {
                     true => {
                         let new = restored(backup, current, attempt);
-                        let effect = Effect::Set { version: new.version, ttl: backup.entry.remaining };
-                        (new, KeyAnswer::Written(Written { effect, previous: None, repeated: false }))
+                        let result = WriteResult::Set { version: new.version, ttl: backup.entry.remaining };
+                        (new, KeyAnswer::Written(Written { result, previous: None, repeated: false }))
                     }
                     false => {
                         let refused = WriteRefusal::Precondition(Some(current.version));
@@ -269,47 +269,47 @@ fn write(
     old: &KeyValue,
     attempt: &Attempt<'_>,
 ) -> Result<(KeyValue, Written), WriteRefusal> {
-    if let Some(effect) = completed_before(mutation, old)? {
-        return Ok((old.clone(), Written { effect: effect.into(), previous: None, repeated: true }));
+    if let Some(result) = completed_before(mutation, old)? {
+        return Ok((old.clone(), Written { result: result.into(), previous: None, repeated: true }));
     }
     check_fence(mutation.fence.as_ref(), old)?;
     let mut new = old.clone();
-    let effect = carry_out(&mutation.write, &mut new, attempt)?;
+    let result = carry_out(&mutation.write, &mut new, attempt)?;
     if let Some(fence) = &mutation.fence {
         note_fence(fence.lock.as_str(), fence.token, &mut new, attempt);
     }
     if let Some(id) = mutation.request
-        && switches::must_remember(&effect)
+        && switches::must_remember(&result)
     {
-        let (fingerprint, effect) = (fingerprint(mutation), StoredEffect::from(&effect));
-        new.requests.push(CompletedRequest { id, fingerprint, effect });
+        let (fingerprint, result) = (fingerprint(mutation), StoredResult::from(&result));
+        new.requests.push(CompletedRequest { id, fingerprint, result });
         let surplus = new.requests.len().saturating_sub(limits::REQUESTS_MAX);
         new.requests.drain(..surplus);
         new.requests_stamp = Some(stamp(REQUESTS_STAMP, attempt));
     }
     let previous = mutation.previous.then(|| old.entry(attempt.ages)).flatten();
-    Ok((new, Written { effect, previous, repeated: false }))
+    Ok((new, Written { result, previous, repeated: false }))
 }
 
-/// The effect of the first request with the same id, if this is a repeat.
-fn completed_before(mutation: &Mutation, old: &KeyValue) -> Result<Option<StoredEffect>, WriteRefusal> {
+/// The result of the first request with the same id, if this is a repeat.
+fn completed_before(mutation: &Mutation, old: &KeyValue) -> Result<Option<StoredResult>, WriteRefusal> {
     match mutation.request.and_then(|id| rules::find_request(old, id)) {
         Some(request) if request.fingerprint != fingerprint(mutation) => Err(WriteRefusal::RequestIdReused),
         // Fingerprints are short, so a malicious client can find two requests with the same one.
-        Some(request) if !answers(request.effect, &mutation.write) => Err(WriteRefusal::RequestIdReused),
-        Some(request) => Ok(Some(request.effect)),
+        Some(request) if !answers(request.result, &mutation.write) => Err(WriteRefusal::RequestIdReused),
+        Some(request) => Ok(Some(request.result)),
         None => Ok(None),
     }
 }
 
-/// Whether a write of this kind can have had this effect.
-fn answers(effect: StoredEffect, write: &Write) -> bool {
+/// Whether a write of this kind can have had this result.
+fn answers(result: StoredResult, write: &Write) -> bool {
     matches!(
-        (effect, write),
-        (StoredEffect::Set(..), Write::Set { .. })
-            | (StoredEffect::Deleted(..), Write::Delete { .. })
-            | (StoredEffect::Counted(..), Write::Increment { .. })
-            | (StoredEffect::Touched(..), Write::Touch { .. })
+        (result, write),
+        (StoredResult::Set(..), Write::Set { .. })
+            | (StoredResult::Deleted(..), Write::Delete { .. })
+            | (StoredResult::Counted(..), Write::Increment { .. })
+            | (StoredResult::Touched(..), Write::Touch { .. })
     )
 }
 
@@ -337,7 +337,7 @@ fn note_fence(lock: &str, token: Token, new: &mut KeyValue, attempt: &Attempt<'_
     }
 }
 
-fn carry_out(write: &Write, new: &mut KeyValue, attempt: &Attempt<'_>) -> Result<Effect, WriteRefusal> {
+fn carry_out(write: &Write, new: &mut KeyValue, attempt: &Attempt<'_>) -> Result<WriteResult, WriteRefusal> {
     let expires = |ttl: Option<Duration>| {
         ttl.map(|ttl| Expiry { stamp: stamp(EXPIRY_STAMP, attempt), ttl_ms: millis(ttl) })
     };
@@ -354,17 +354,17 @@ fn carry_out(write: &Write, new: &mut KeyValue, attempt: &Attempt<'_>) -> Result
                 return Err(WriteRefusal::Precondition(current));
             }
             store(new, data.clone(), expires(*ttl), attempt);
-            Ok(Effect::Set { version: new.version, ttl: *ttl })
+            Ok(WriteResult::Set { version: new.version, ttl: *ttl })
         }
         Write::Delete { version } => {
             if version.is_some() && current != *version {
                 return Err(WriteRefusal::Precondition(current));
             }
             if current.is_none() {
-                return Ok(Effect::Deleted { version: None });
+                return Ok(WriteResult::Deleted { version: None });
             }
             remove(new, attempt);
-            Ok(Effect::Deleted { version: Some(new.version) })
+            Ok(WriteResult::Deleted { version: Some(new.version) })
         }
         Write::Increment { delta, initial, ttl } => {
             let number = match &new.stored {
@@ -374,13 +374,13 @@ fn carry_out(write: &Write, new: &mut KeyValue, attempt: &Attempt<'_>) -> Result
             let sum = number.checked_add(*delta).ok_or(WriteRefusal::Overflow(number))?;
             let kept = new.stored.as_ref().and_then(|stored| stored.expiry);
             store(new, Bytes::from(sum.to_string()), expires(*ttl).or(kept), attempt);
-            Ok(Effect::Counted { number: sum, version: new.version })
+            Ok(WriteResult::Counted { number: sum, version: new.version })
         }
         Write::Touch { ttl } => {
             if let Some(stored) = &mut new.stored {
                 stored.expiry = expires(*ttl);
             }
-            Ok(Effect::Touched { version: current, ttl: *ttl })
+            Ok(WriteResult::Touched { version: current, ttl: *ttl })
         }
     }
 }

@@ -6,8 +6,8 @@ use std::time::Duration;
 use bytes::Bytes;
 
 use super::change::{KeyAnswer, KeyChange, KeyKind, KeyReading, WriteRefusal};
-use super::value::{CompletedRequest, Expiry, KeyValue, Stored, StoredEffect};
-use super::{Effect, Entry, Fence, Mutation, Precondition, Write, Written};
+use super::value::{CompletedRequest, Expiry, KeyValue, Stored, StoredResult};
+use super::{Entry, Fence, Mutation, Precondition, Write, WriteResult, Written};
 use crate::consensus::register::stored::record_of;
 use crate::consensus::register::{Ages, Attempt, Kind, Verdict};
 use crate::node::operation::{Record, Stamp};
@@ -100,9 +100,9 @@ fn data_of(value: &KeyValue) -> Option<&str> {
     value.stored.as_ref().map(|stored| std::str::from_utf8(&stored.data).expect("text"))
 }
 
-fn effect(answer: KeyAnswer) -> Result<Effect, WriteRefusal> {
+fn result(answer: KeyAnswer) -> Result<WriteResult, WriteRefusal> {
     match answer {
-        KeyAnswer::Written(written) => Ok(written.effect),
+        KeyAnswer::Written(written) => Ok(written.result),
         KeyAnswer::Refused(refused) => Err(refused),
         KeyAnswer::Read(reading) => panic!("a write was expected: {reading:?}"),
     }
@@ -112,15 +112,15 @@ fn effect(answer: KeyAnswer) -> Result<Effect, WriteRefusal> {
 fn writes_apply_to_the_old_value() {
     let nothing = KeyValue::default();
     let version = Precondition::Version;
-    let done = |number| Ok(Effect::Set { version: token(number), ttl: None });
-    let counted = |number| Ok(Effect::Counted { number, version: token(NOW) });
-    let deleted = |at: Option<u64>| Ok(Effect::Deleted { version: at.map(token) });
-    let touched = |at: Option<u64>| Ok(Effect::Touched { version: at.map(token), ttl: None });
+    let done = |number| Ok(WriteResult::Set { version: token(number), ttl: None });
+    let counted = |number| Ok(WriteResult::Counted { number, version: token(NOW) });
+    let deleted = |at: Option<u64>| Ok(WriteResult::Deleted { version: at.map(token) });
+    let touched = |at: Option<u64>| Ok(WriteResult::Touched { version: at.map(token), ttl: None });
     let not = |at: Option<u64>| Err(WriteRefusal::Precondition(at.map(token)));
     let delete = |version: Option<u64>| Write::Delete { version: version.map(token) };
     let from = |initial| Write::Increment { delta: 2, initial, ttl: None };
     let max = i64::MAX.to_string();
-    // The old value, the write, its effect, and the data after it.
+    // The old value, the write, its result, and the data after it.
     for (old, write, expected, data) in [
         (&nothing, set("x"), done(NOW), Some("x")),
         (&held("a"), set("x"), done(NOW), Some("x")),
@@ -163,10 +163,12 @@ fn writes_apply_to_the_old_value() {
     ] {
         let (new, answer, changed) = apply(write.clone(), old, 0);
         let has_new_version = new.version != old.version;
-        assert_eq!(effect(answer), expected, "{write:?} of {old:?}");
+        assert_eq!(result(answer), expected, "{write:?} of {old:?}");
         assert_eq!(data_of(&new), data, "{write:?} of {old:?}");
-        let writes =
-            !matches!(expected, Err(_) | Ok(Effect::Touched { .. } | Effect::Deleted { version: None }));
+        let writes = !matches!(
+            expected,
+            Err(_) | Ok(WriteResult::Touched { .. } | WriteResult::Deleted { version: None })
+        );
         assert_eq!(has_new_version, writes, "only writes get a new version: {write:?} of {old:?}");
         assert_eq!(new.writes, old.writes + u64::from(writes), "{write:?} of {old:?}");
         assert_eq!(changed, new != *old);
@@ -199,13 +201,13 @@ fn any_change_removes_an_expired_value() {
     // Writes remove it, too, also if they are refused or have nothing to do.
     for (write, expected) in [
         (set_if("x", Precondition::Present), Err(WriteRefusal::Precondition(None))),
-        (set_if("x", Precondition::Absent), Ok(Effect::Set { version: token(NOW), ttl: None })),
-        (Write::Delete { version: None }, Ok(Effect::Deleted { version: None })),
-        (increment(1), Ok(Effect::Counted { number: 1, version: token(NOW) })),
-        (Write::Touch { ttl: None }, Ok(Effect::Touched { version: None, ttl: None })),
+        (set_if("x", Precondition::Absent), Ok(WriteResult::Set { version: token(NOW), ttl: None })),
+        (Write::Delete { version: None }, Ok(WriteResult::Deleted { version: None })),
+        (increment(1), Ok(WriteResult::Counted { number: 1, version: token(NOW) })),
+        (Write::Touch { ttl: None }, Ok(WriteResult::Touched { version: None, ttl: None })),
     ] {
         let (new, answer, changed) = apply(write.clone(), &expiring("7"), 11);
-        assert_eq!(effect(answer), expected, "{write:?}");
+        assert_eq!(result(answer), expected, "{write:?}");
         assert!(changed, "{write:?}");
         assert!(new.stored.is_none_or(|stored| stored.expiry.is_none()), "{write:?}");
     }
@@ -250,7 +252,7 @@ fn repeated_request_is_answered_but_not_applied() {
             assert_eq!(second, Written { repeated: true, previous: None, ..first });
             // The same id with a different write is refused.
             let (after, answer, _) = apply(mutation(set("other"), 1), &between, 0);
-            assert_eq!((effect(answer), after), (Err(WriteRefusal::RequestIdReused), between));
+            assert_eq!((result(answer), after), (Err(WriteRefusal::RequestIdReused), between));
         }
     }
 }
@@ -268,9 +270,9 @@ fn equal_fingerprints_do_not_mix_up_kinds_of_writes() {
             forged.requests[0].fingerprint = like.requests[0].fingerprint;
             let (after, answer, _) = apply(mutation(other.clone()), &forged, 0);
             match at == other_at {
-                true => assert!(effect(answer).is_ok(), "{write:?}"),
+                true => assert!(result(answer).is_ok(), "{write:?}"),
                 false => {
-                    assert_eq!(effect(answer), Err(WriteRefusal::RequestIdReused), "{write:?} {other:?}")
+                    assert_eq!(result(answer), Err(WriteRefusal::RequestIdReused), "{write:?} {other:?}")
                 }
             }
             assert_eq!(after, forged);
@@ -282,10 +284,10 @@ fn equal_fingerprints_do_not_mix_up_kinds_of_writes() {
 fn refused_requests_are_not_remembered() {
     let refused = Mutation { request: Some(request(1)), ..set_if("x", Precondition::Present).into() };
     let (after, answer, changed) = apply(refused.clone(), &KeyValue::default(), 0);
-    assert_eq!(effect(answer), Err(WriteRefusal::Precondition(None)));
+    assert_eq!(result(answer), Err(WriteRefusal::Precondition(None)));
     assert!(!changed && after.requests.is_empty());
     let (_, answer, _) = apply(refused, &held("a"), 0);
-    assert_eq!(effect(answer), Ok(Effect::Set { version: token(NOW), ttl: None }));
+    assert_eq!(result(answer), Ok(WriteResult::Set { version: token(NOW), ttl: None }));
 }
 
 #[test]
@@ -312,7 +314,7 @@ fn last_requests_are_remembered_until_they_expire() {
 fn lower_fencing_token_is_refused() {
     let by = |lock, number| Mutation { fence: fence(lock, number), ..set("x").into() };
     let (value, ..) = apply(by("a", 7), &KeyValue::default(), 0);
-    let done = Ok(Effect::Set { version: token(NOW), ttl: None });
+    let done = Ok(WriteResult::Set { version: token(NOW), ttl: None });
     for (lock, number, expected) in [
         ("a", 6, Err(WriteRefusal::Fenced(token(7)))),
         ("a", 7, done.clone()),
@@ -321,13 +323,13 @@ fn lower_fencing_token_is_refused() {
         ("b", 1, done.clone()),
     ] {
         let (new, answer, changed) = apply(by(lock, number), &value, 0);
-        assert_eq!(effect(answer), expected, "{lock} {number}");
+        assert_eq!(result(answer), expected, "{lock} {number}");
         assert_eq!(changed, expected.is_ok(), "a refused write must not change the value");
         let highest = new.fences.iter().find(|(name, _)| name == lock).map(|(_, highest)| highest.get());
         assert_eq!(highest, Some(if lock == "a" { number.max(7) } else { number }));
     }
     // A write without a fence is not checked.
-    assert_eq!(effect(apply(set("y"), &value, 0).1), done);
+    assert_eq!(result(apply(set("y"), &value, 0).1), done);
 }
 
 #[test]
@@ -348,7 +350,7 @@ fn fences_outlive_the_value_until_they_expire() {
     ] {
         assert_eq!(left(&removed), (1, Some(stamp(NOW, 2)), true), "{words}");
         let late = apply(by(6, set("late")), &removed, 0).1;
-        assert_eq!(effect(late), Err(WriteRefusal::Fenced(token(7))), "{words}");
+        assert_eq!(result(late), Err(WriteRefusal::Fenced(token(7))), "{words}");
         let kept = limits::FENCES_KEPT.as_secs();
         assert_eq!(apply_at(0, &KeyChange::Tidy, &removed, kept).0, removed, "{words}");
         assert_eq!(left(&apply_at(0, &KeyChange::Tidy, &removed, kept + 1).0), (0, None, false), "{words}");
@@ -365,18 +367,18 @@ fn fences_of_the_latest_locks_are_kept() {
     // Lock 0 writes again before the last lock comes, so lock 1 has not written for longest.
     for lock in (0..limits::FENCES_MAX).chain([0, limits::FENCES_MAX]) {
         let (new, answer, _) = apply(by(lock, 7), &value, 0);
-        assert!(effect(answer).is_ok(), "lock {lock}");
+        assert!(result(answer).is_ok(), "lock {lock}");
         value = new;
     }
     assert_eq!(value.fences.len(), limits::FENCES_MAX);
     for lock in [0, 2, limits::FENCES_MAX] {
         assert_eq!(
-            effect(apply(by(lock, 6), &value, 0).1),
+            result(apply(by(lock, 6), &value, 0).1),
             Err(WriteRefusal::Fenced(token(7))),
             "lock {lock}"
         );
     }
-    assert!(effect(apply(by(1, 6), &value, 0).1).is_ok(), "its fence is forgotten");
+    assert!(result(apply(by(1, 6), &value, 0).1).is_ok(), "its fence is forgotten");
 }
 
 #[test]
@@ -417,8 +419,8 @@ fn announces_writes_and_new_ttls_only() {
 
 #[test]
 fn keys_without_content_are_not_listed() {
-    let effect = StoredEffect::Deleted(None);
-    let remembered = CompletedRequest { id: request(1), fingerprint: 0, effect };
+    let result = StoredResult::Deleted(None);
+    let remembered = CompletedRequest { id: request(1), fingerprint: 0, result };
     for (words, value, listed) in [
         ("never written", KeyValue::default(), false),
         ("removed", removed(), false),

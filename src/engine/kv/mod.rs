@@ -127,9 +127,9 @@ impl From<Write> for Mutation {
     }
 }
 
-/// The effect of a write.
+/// The result of a write.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Effect {
+pub enum WriteResult {
     /// The value was replaced.
     Set {
         /// The new version.
@@ -161,12 +161,12 @@ pub enum Effect {
 /// The answer to a write.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Written {
-    /// The effect of the write.
-    pub effect: Effect,
+    /// The result of the write.
+    pub result: WriteResult,
     /// The previous value, if the client asked for it and there was one. Never set in the answer to
     /// a repeat.
     pub previous: Option<Entry>,
-    /// The request id was known: nothing was written now, and `effect` is that of the first
+    /// The request id was known: nothing was written now, and `result` is that of the first
     /// request.
     pub repeated: bool,
 }

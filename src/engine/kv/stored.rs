@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use prost::Message;
 
-use super::value::{CompletedRequest, Expiry, KeyValue, Stored, StoredEffect};
+use super::value::{CompletedRequest, Expiry, KeyValue, Stored, StoredResult};
 use crate::consensus::register::stored::{self, StoredForm};
 use crate::node::operation::Record;
 use crate::types::ids::RequestId;
@@ -55,7 +55,7 @@ struct StoredRequest {
     fingerprint: u32,
     /// 0 set, 1 deleted, 2 counted, 3 touched.
     #[prost(uint32, tag = "4")]
-    effect: u32,
+    result: u32,
     /// The version in the answer, if there is one.
     #[prost(sint64, optional, tag = "5")]
     version: Option<i64>,
@@ -71,17 +71,17 @@ impl KeyValue {
         let form = StoredForm::new(vid, self.stamps().into_iter().map(|(stamp, _)| stamp));
         let expiry = self.stored.as_ref().and_then(|stored| stored.expiry);
         let request = |request: &CompletedRequest| {
-            let (effect, version, ttl_ms, number) = match request.effect {
-                StoredEffect::Set(version, ttl_ms) => (0, Some(version), ttl_ms, 0),
-                StoredEffect::Deleted(version) => (1, version, None, 0),
-                StoredEffect::Counted(number, version) => (2, Some(version), None, number),
-                StoredEffect::Touched(version, ttl_ms) => (3, version, ttl_ms, 0),
+            let (result, version, ttl_ms, number) = match request.result {
+                StoredResult::Set(version, ttl_ms) => (0, Some(version), ttl_ms, 0),
+                StoredResult::Deleted(version) => (1, version, None, 0),
+                StoredResult::Counted(number, version) => (2, Some(version), None, number),
+                StoredResult::Touched(version, ttl_ms) => (3, version, ttl_ms, 0),
             };
             StoredRequest {
                 id_high: request.id.0,
                 id_low: request.id.1,
                 fingerprint: request.fingerprint,
-                effect,
+                result,
                 version: version.map(|version| form.distance(version)),
                 ttl_ms,
                 number,
@@ -148,17 +148,17 @@ impl StoredRequest {
             None => None,
             Some(distance) => Some(form.token(distance)?),
         };
-        let effect = match self.effect {
-            0 => StoredEffect::Set(version?, self.ttl_ms),
-            1 => StoredEffect::Deleted(version),
-            2 => StoredEffect::Counted(self.number, version?),
-            3 => StoredEffect::Touched(version, self.ttl_ms),
+        let result = match self.result {
+            0 => StoredResult::Set(version?, self.ttl_ms),
+            1 => StoredResult::Deleted(version),
+            2 => StoredResult::Counted(self.number, version?),
+            3 => StoredResult::Touched(version, self.ttl_ms),
             _ => return None,
         };
         Some(CompletedRequest {
             id: RequestId(self.id_high, self.id_low),
             fingerprint: self.fingerprint,
-            effect,
+            result,
         })
     }
 }

@@ -1,6 +1,6 @@
 //! Switches with which tests remove a rule of keys ([`mutant`]). Otherwise they decide nothing. Pure.
 
-use super::Effect;
+use super::WriteResult;
 use super::value::KeyValue;
 use crate::runtime::Moment;
 use crate::runtime::mutant::{self, Mutant};
@@ -13,9 +13,9 @@ pub fn value_after_read(old: &KeyValue, without_expired: KeyValue) -> KeyValue {
 }
 
 /// Every request that was not refused is remembered, also if it had nothing to do.
-pub fn must_remember(effect: &Effect) -> bool {
+pub fn must_remember(result: &WriteResult) -> bool {
     let had_nothing_to_do =
-        matches!(effect, Effect::Deleted { version: None } | Effect::Touched { version: None, .. });
+        matches!(result, WriteResult::Deleted { version: None } | WriteResult::Touched { version: None, .. });
     !had_nothing_to_do || !mutant::is_on(Mutant::NoOpUnremembered)
 }
 

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-use super::{Effect, Entry};
+use super::{Entry, WriteResult};
 use crate::consensus::register::Ages;
 use crate::node::operation::Stamp;
 use crate::types::ids::RequestId;
@@ -73,12 +73,12 @@ pub struct CompletedRequest {
     /// A hash of the request. Shows whether the id is reused for another request.
     pub fingerprint: u32,
     /// The answer for repeats of the request.
-    pub effect: StoredEffect,
+    pub result: StoredResult,
 }
 
-/// [`Effect`] as it is stored.
+/// [`WriteResult`] as it is stored.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum StoredEffect {
+pub enum StoredResult {
     /// Version and TTL in milliseconds.
     Set(Token, Option<u64>),
     /// Version of the removal.
@@ -89,26 +89,26 @@ pub enum StoredEffect {
     Touched(Option<Token>, Option<u64>),
 }
 
-impl From<&Effect> for StoredEffect {
-    fn from(effect: &Effect) -> Self {
+impl From<&WriteResult> for StoredResult {
+    fn from(result: &WriteResult) -> Self {
         let ms = |ttl: &Option<Duration>| ttl.map(millis);
-        match effect {
-            Effect::Set { version, ttl } => Self::Set(*version, ms(ttl)),
-            Effect::Deleted { version } => Self::Deleted(*version),
-            Effect::Counted { number, version } => Self::Counted(*number, *version),
-            Effect::Touched { version, ttl } => Self::Touched(*version, ms(ttl)),
+        match result {
+            WriteResult::Set { version, ttl } => Self::Set(*version, ms(ttl)),
+            WriteResult::Deleted { version } => Self::Deleted(*version),
+            WriteResult::Counted { number, version } => Self::Counted(*number, *version),
+            WriteResult::Touched { version, ttl } => Self::Touched(*version, ms(ttl)),
         }
     }
 }
 
-impl From<StoredEffect> for Effect {
-    fn from(effect: StoredEffect) -> Self {
+impl From<StoredResult> for WriteResult {
+    fn from(result: StoredResult) -> Self {
         let length = |ms: Option<u64>| ms.map(Duration::from_millis);
-        match effect {
-            StoredEffect::Set(version, ms) => Self::Set { version, ttl: length(ms) },
-            StoredEffect::Deleted(version) => Self::Deleted { version },
-            StoredEffect::Counted(number, version) => Self::Counted { number, version },
-            StoredEffect::Touched(version, ms) => Self::Touched { version, ttl: length(ms) },
+        match result {
+            StoredResult::Set(version, ms) => Self::Set { version, ttl: length(ms) },
+            StoredResult::Deleted(version) => Self::Deleted { version },
+            StoredResult::Counted(number, version) => Self::Counted { number, version },
+            StoredResult::Touched(version, ms) => Self::Touched { version, ttl: length(ms) },
         }
     }
 }

@@ -216,7 +216,7 @@ impl QueueCore {
         let change = ItemChange::Ack { lease_id: lease.lease_id, retention: options.done_retention };
         let settled = settled(self.change(queue, &lease.id, change, deadline).await?.answer)?;
         self.count_end(lease.lease_id, settled, &self.meter().acked);
-        self.free_slot(queue, lease, &options, deadline).await;
+        self.free_permit(queue, lease, &options, deadline).await;
         Ok(settled)
     }
 
@@ -232,7 +232,7 @@ impl QueueCore {
         self.wait_queues.note_change(queue);
         let settled = settled(changed?.answer)?;
         self.count_end(lease_id, settled, &self.meter().nacked);
-        self.free_slot(queue, &Leased { id, lease_id }, &options, deadline).await;
+        self.free_permit(queue, &Leased { id, lease_id }, &options, deadline).await;
         Ok(settled)
     }
 

@@ -63,7 +63,7 @@ pub fn may_deliver(room: u32) -> bool {
     room > 0 || mutant::is_on(Mutant::LimitsUnchecked)
 }
 
-/// An expired lease is ended before its slot is freed. Otherwise its holder could extend it.
+/// An expired lease is ended before its permit is freed. Otherwise its holder could extend it.
 pub fn revocation<V, A>(verdict: Verdict<V, A>) -> Verdict<V, A> {
     match verdict {
         Verdict::Changed(_, answer) if mutant::is_on(Mutant::ExpiredLeaseStays) => Verdict::Unchanged(answer),

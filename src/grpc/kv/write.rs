@@ -13,7 +13,7 @@ use crate::grpc::fields::{Fields, ValidationLimits};
 use crate::grpc::reason::{Reason, Retry};
 use crate::grpc::status;
 use crate::grpc::violation::Invalid;
-use crate::kv::{Effect, Entry, Fence, Mutation, Precondition, Write, Written};
+use crate::kv::{Entry, Fence, Mutation, Precondition, Write, WriteResult, Written};
 use crate::proto::v1;
 use crate::runtime::Moment;
 use crate::types::ids::{Key, LockName, RequestId};
@@ -259,7 +259,7 @@ fn number_of(version: Option<Token>) -> u64 {
 
 /// The answer to a `Set` that arrived `elapsed` ago.
 fn was_set(key: &Key, written: Written, elapsed: Duration) -> v1::SetResponse {
-    let Effect::Set { version, ttl } = written.effect else { unreachable!("the effect of a set") };
+    let WriteResult::Set { version, ttl } = written.result else { unreachable!("the result of a set") };
     // It is not known when a repeated write was first applied, so its value may expire at any
     // moment.
     let left = |ttl: Duration| if written.repeated { Duration::ZERO } else { ttl.saturating_sub(elapsed) };
@@ -273,7 +273,7 @@ fn was_set(key: &Key, written: Written, elapsed: Duration) -> v1::SetResponse {
 
 /// The answer to a `Delete`.
 fn was_deleted(key: &Key, written: Written) -> v1::DeleteResponse {
-    let Effect::Deleted { version } = written.effect else { unreachable!("the effect of a delete") };
+    let WriteResult::Deleted { version } = written.result else { unreachable!("the result of a delete") };
     v1::DeleteResponse {
         deleted: version.is_some(),
         version: number_of(version),
@@ -284,15 +284,15 @@ fn was_deleted(key: &Key, written: Written) -> v1::DeleteResponse {
 
 /// The answer to an `Increment`.
 fn was_incremented(written: &Written) -> v1::IncrementResponse {
-    let Effect::Counted { number, version } = written.effect else {
-        unreachable!("the effect of an increment")
+    let WriteResult::Counted { number, version } = written.result else {
+        unreachable!("the result of an increment")
     };
     v1::IncrementResponse { number, version: version.get(), repeated: written.repeated }
 }
 
 /// The answer to a `Touch`.
 fn was_touched(written: &Written) -> v1::TouchResponse {
-    let Effect::Touched { version, .. } = written.effect else { unreachable!("the effect of a touch") };
+    let WriteResult::Touched { version, .. } = written.result else { unreachable!("the result of a touch") };
     v1::TouchResponse { found: version.is_some(), version: number_of(version), repeated: written.repeated }
 }
 
@@ -468,8 +468,8 @@ mod tests {
         let version = Token::new(5).unwrap();
         let second = Duration::from_secs;
         let left = |ttl: Option<u64>, repeated, elapsed| {
-            let effect = Effect::Set { version, ttl: ttl.map(second) };
-            let sent = was_set(&key, Written { effect, previous: None, repeated }, second(elapsed));
+            let result = WriteResult::Set { version, ttl: ttl.map(second) };
+            let sent = was_set(&key, Written { result, previous: None, repeated }, second(elapsed));
             sent.key_value.expect("a set has a value").remaining
         };
         assert_eq!(left(Some(30), false, 2), wire(28, 0));

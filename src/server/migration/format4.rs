@@ -14,7 +14,7 @@ use crate::consensus::maintenance::rounds;
 use crate::consensus::members::{ClusterLevel, LeaseLimits, Member, MemberList, RecoveryLoss};
 use crate::consensus::register::Kind;
 use crate::kv::change::KeyKind;
-use crate::kv::value::{CompletedRequest, Expiry, KeyValue, Stored, StoredEffect};
+use crate::kv::value::{CompletedRequest, Expiry, KeyValue, Stored, StoredResult};
 use crate::lock::change::LockKind;
 use crate::lock::value::{Holder, LockValue};
 use crate::node::operation::{Accept, RegisterKey, Stamp};
@@ -220,11 +220,11 @@ impl KeyValue4 {
         let request = |request: Request4| CompletedRequest {
             id: request.id,
             fingerprint: request.fingerprint,
-            effect: match request.effect {
-                Effect4::Set(version, ttl_ms) => StoredEffect::Set(version, ttl_ms),
-                Effect4::Deleted(version) => StoredEffect::Deleted(version),
-                Effect4::Counted(number, version) => StoredEffect::Counted(number, version),
-                Effect4::Touched(version, ttl_ms) => StoredEffect::Touched(version, ttl_ms),
+            result: match request.effect {
+                Effect4::Set(version, ttl_ms) => StoredResult::Set(version, ttl_ms),
+                Effect4::Deleted(version) => StoredResult::Deleted(version),
+                Effect4::Counted(number, version) => StoredResult::Counted(number, version),
+                Effect4::Touched(version, ttl_ms) => StoredResult::Touched(version, ttl_ms),
             },
         };
         KeyValue {

@@ -10,7 +10,7 @@ use futures::FutureExt;
 use futures::future::{self, Either};
 use majorityd_engine::consensus::register::RegisterError;
 use majorityd_engine::kv::change::WriteRefusal;
-use majorityd_engine::kv::{Effect, Entry, Fence, Keys, KvError, Mutation, Precondition, Write};
+use majorityd_engine::kv::{Entry, Fence, Keys, KvError, Mutation, Precondition, Write, WriteResult};
 use majorityd_engine::runtime::Moment;
 use majorityd_engine::types::ids::{Key, LockName, RequestId};
 use majorityd_engine::types::token::Token;
@@ -210,10 +210,14 @@ impl KeyClient {
             (_, KeyReply::Seen(entry)) => entry.iter().for_each(see),
             (KeyRequest::Write(mutation), KeyReply::Written(written)) => {
                 written.previous.iter().for_each(see);
-                let (version, data) = match (&mutation.write, &written.effect) {
-                    (Write::Set { data, .. }, Effect::Set { version, .. }) => (*version, Some(data.clone())),
-                    (_, Effect::Counted { number, version }) => (*version, Some(number.to_string().into())),
-                    (_, Effect::Deleted { version: Some(version) }) => (*version, None),
+                let (version, data) = match (&mutation.write, &written.result) {
+                    (Write::Set { data, .. }, WriteResult::Set { version, .. }) => {
+                        (*version, Some(data.clone()))
+                    }
+                    (_, WriteResult::Counted { number, version }) => {
+                        (*version, Some(number.to_string().into()))
+                    }
+                    (_, WriteResult::Deleted { version: Some(version) }) => (*version, None),
                     _ => return,
                 };
                 if mutation.fence.is_some() {
@@ -283,10 +287,10 @@ fn version_of(reply: &KeyReply) -> Option<Option<Token>> {
         KeyReply::Seen(entry) => Some(entry.as_ref().map(|entry| entry.version)),
         KeyReply::Refused(WriteRefusal::Precondition(version)) => Some(*version),
         KeyReply::Refused(_) => None,
-        KeyReply::Written(written) => Some(match written.effect {
-            Effect::Set { version, .. } | Effect::Counted { version, .. } => Some(version),
-            Effect::Deleted { .. } => None,
-            Effect::Touched { version, .. } => version,
+        KeyReply::Written(written) => Some(match written.result {
+            WriteResult::Set { version, .. } | WriteResult::Counted { version, .. } => Some(version),
+            WriteResult::Deleted { .. } => None,
+            WriteResult::Touched { version, .. } => version,
         }),
     }
 }

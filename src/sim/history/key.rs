@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use majorityd_engine::kv::change::WriteRefusal;
-use majorityd_engine::kv::{Effect, Entry, Fence, Mutation, Precondition, Write, Written};
+use majorityd_engine::kv::{Entry, Fence, Mutation, Precondition, Write, WriteResult, Written};
 use majorityd_engine::runtime::Moment;
 use majorityd_engine::types::ids::LockName;
 use majorityd_engine::types::token::Token;
@@ -185,7 +185,7 @@ impl KeyState {
 
     /// The state after a write. `reply` is what the answer reported; without an answer the new
     /// version is unknown.
-    fn writes(&self, mutation: &Mutation, start: Moment, reply: Option<&Effect>) -> Option<Self> {
+    fn writes(&self, mutation: &Mutation, start: Moment, reply: Option<&WriteResult>) -> Option<Self> {
         let mut new = self.clone();
         if let Some(fence) = &mutation.fence {
             let highest = new.fences.entry(fence.lock.clone()).or_default();
@@ -197,7 +197,7 @@ impl KeyState {
             Write::Set { data, ttl, .. } => {
                 let version = match reply {
                     None => None,
-                    Some(Effect::Set { version, ttl: reply }) if reply == ttl => Some(*version),
+                    Some(WriteResult::Set { version, ttl: reply }) if reply == ttl => Some(*version),
                     Some(_) => return None,
                 };
                 new.makes_version(version)?;
@@ -208,7 +208,9 @@ impl KeyState {
                 let version = match reply {
                     None => None,
                     // Only the removal of an existing value has a version.
-                    Some(Effect::Deleted { version }) if version.is_some() == self.held.is_some() => *version,
+                    Some(WriteResult::Deleted { version }) if version.is_some() == self.held.is_some() => {
+                        *version
+                    }
                     Some(_) => return None,
                 };
                 new.makes_version(version)?;
@@ -222,7 +224,7 @@ impl KeyState {
                 let sum = number.checked_add(*delta)?;
                 let version = match reply {
                     None => None,
-                    Some(Effect::Counted { number, version }) if *number == sum => Some(*version),
+                    Some(WriteResult::Counted { number, version }) if *number == sum => Some(*version),
                     Some(_) => return None,
                 };
                 new.makes_version(version)?;
@@ -236,7 +238,7 @@ impl KeyState {
             Write::Touch { ttl } => {
                 match reply {
                     None => {}
-                    Some(Effect::Touched { version, ttl: reply }) if reply == ttl => {
+                    Some(WriteResult::Touched { version, ttl: reply }) if reply == ttl => {
                         new = new.shows_version(*version)?;
                     }
                     Some(_) => return None,
@@ -268,10 +270,10 @@ impl KeyState {
             },
             Some(KeyReply::Refused(reply)) => (refused? == *reply).then(|| self.clone()),
             Some(KeyReply::Written(_)) if refused.is_some() => None,
-            Some(KeyReply::Written(Written { effect, previous, repeated })) => {
+            Some(KeyReply::Written(Written { result, previous, repeated })) => {
                 let wanted = mutation.previous && !repeated;
                 let before = if wanted { self.clone().shows(previous.as_ref())? } else { self.clone() };
-                before.writes(mutation, operation.start, Some(effect))
+                before.writes(mutation, operation.start, Some(result))
             }
             Some(KeyReply::Seen(_)) => None,
         }
@@ -373,12 +375,12 @@ impl fmt::Display for KeyReply {
             Self::Seen(Some(entry)) => write!(f, "{}", Shown(entry)),
             Self::Refused(WriteRefusal::Precondition(version)) => write!(f, "no: {}", of_version(version)),
             Self::Refused(refused) => write!(f, "no: {refused:?}"),
-            Self::Written(Written { effect, previous, repeated }) => {
-                match effect {
-                    Effect::Set { version, .. } => write!(f, "set @{version}")?,
-                    Effect::Deleted { version } => write!(f, "deleted {}", of_version(version))?,
-                    Effect::Counted { number, version } => write!(f, "{number} @{version}")?,
-                    Effect::Touched { version, .. } => write!(f, "touched {}", of_version(version))?,
+            Self::Written(Written { result, previous, repeated }) => {
+                match result {
+                    WriteResult::Set { version, .. } => write!(f, "set @{version}")?,
+                    WriteResult::Deleted { version } => write!(f, "deleted {}", of_version(version))?,
+                    WriteResult::Counted { number, version } => write!(f, "{number} @{version}")?,
+                    WriteResult::Touched { version, .. } => write!(f, "touched {}", of_version(version))?,
                 }
                 if let Some(previous) = previous {
                     write!(f, ", was {}", Shown(previous))?;

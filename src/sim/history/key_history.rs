@@ -131,7 +131,7 @@ fn together(
     operations.extend(refused.iter().map(|number| alone(calls, *number)));
     let first_end = written.iter().filter_map(|(number, _)| calls.0[*number].ended).min();
     if let Some((number, reply)) = written.first() {
-        if let Some((other, _)) = written.iter().find(|(_, other)| other.effect != reply.effect) {
+        if let Some((other, _)) = written.iter().find(|(_, other)| other.result != reply.result) {
             return Err(format!("calls {number} and {other} report different effects"));
         }
         let after_the_end = |other: &&usize| first_end.is_some_and(|end| calls.0[**other].began > end);

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use majorityd_engine::kv::change::WriteRefusal;
-use majorityd_engine::kv::{Effect, Write};
+use majorityd_engine::kv::{Write, WriteResult};
 use majorityd_engine::runtime::Moment;
 use majorityd_engine::types::token::Token;
 
@@ -23,8 +23,8 @@ fn send(began: u64, ended: u64, outcome: Outcome<KeyReply>) -> KeyCall {
 }
 
 fn reply(number: i64, repeated: bool) -> Outcome<KeyReply> {
-    let effect = Effect::Counted { number, version: token(5) };
-    Outcome::Answered(KeyReply::Written(majorityd_engine::kv::Written { effect, previous: None, repeated }))
+    let result = WriteResult::Counted { number, version: token(5) };
+    Outcome::Answered(KeyReply::Written(majorityd_engine::kv::Written { result, previous: None, repeated }))
 }
 
 fn lost() -> Outcome<KeyReply> {

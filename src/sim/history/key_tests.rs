@@ -48,8 +48,8 @@ fn get(start: u64, end: u64, reply: Option<Entry>) -> KeyOperation {
     call(start, end, KeyRequest::Get, Some(KeyReply::Seen(reply)))
 }
 
-fn write(start: u64, mutation: impl Into<Mutation>, effect: Effect) -> KeyOperation {
-    let reply = Written { effect, previous: None, repeated: false };
+fn write(start: u64, mutation: impl Into<Mutation>, result: WriteResult) -> KeyOperation {
+    let reply = Written { result, previous: None, repeated: false };
     call(start, start + 5, KeyRequest::Write(mutation.into()), Some(KeyReply::Written(reply)))
 }
 
@@ -57,7 +57,7 @@ fn write(start: u64, mutation: impl Into<Mutation>, effect: Effect) -> KeyOperat
 fn done(start: u64, mutation: impl Into<Mutation>, version: u64) -> KeyOperation {
     let mutation = mutation.into();
     let Write::Set { ttl, .. } = mutation.write else { panic!("a set") };
-    write(start, mutation, Effect::Set { version: token(version), ttl })
+    write(start, mutation, WriteResult::Set { version: token(version), ttl })
 }
 
 fn lost(start: u64, mutation: impl Into<Mutation>) -> KeyOperation {
@@ -69,17 +69,17 @@ fn refused(start: u64, mutation: impl Into<Mutation>, refused: WriteRefusal) -> 
 }
 
 fn deleted(start: u64, version: Option<u64>) -> KeyOperation {
-    write(start, Write::Delete { version: None }, Effect::Deleted { version: version.map(token) })
+    write(start, Write::Delete { version: None }, WriteResult::Deleted { version: version.map(token) })
 }
 
 fn counted(start: u64, number: i64, version: u64) -> KeyOperation {
     let add = Write::Increment { delta: 1, initial: 10, ttl: None };
-    write(start, add, Effect::Counted { number, version: token(version) })
+    write(start, add, WriteResult::Counted { number, version: token(version) })
 }
 
 fn touched(start: u64, ttl_ms: Option<u64>, version: Option<u64>) -> KeyOperation {
     let ttl = ttl_ms.map(Duration::from_millis);
-    write(start, Write::Touch { ttl }, Effect::Touched { version: version.map(token), ttl })
+    write(start, Write::Touch { ttl }, WriteResult::Touched { version: version.map(token), ttl })
 }
 
 fn is_explained(operations: &[KeyOperation]) -> bool {
@@ -232,8 +232,8 @@ fn only_lower_fencing_tokens_are_refused() {
 fn previous_value_is_returned_on_request() {
     let asked = Mutation { previous: true, ..set("2").into() };
     let reply = |previous| {
-        let effect = Effect::Set { version: token(6), ttl: None };
-        let reply = KeyReply::Written(Written { effect, previous, repeated: false });
+        let result = WriteResult::Set { version: token(6), ttl: None };
+        let reply = KeyReply::Written(Written { result, previous, repeated: false });
         call(10, 15, KeyRequest::Write(asked.clone()), Some(reply))
     };
     judge(vec![

@@ -243,7 +243,7 @@ impl Consumer {
 
     /// Sends the last event, even if the channel is full.
     fn send_last(&mut self, event: Event) {
-        // Each clone of the sender adds a slot to the channel, so this fails only if the client is
+        // Each clone of the sender adds room to the channel, so this fails only if the client is
         // gone.
         let _ = self.events.clone().try_send(event);
     }

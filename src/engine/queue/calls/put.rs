@@ -146,7 +146,7 @@ impl QueueCore {
         options: &QueueOptions,
         deadline: Moment,
     ) -> Vec<Result<Put, QueueError>> {
-        let handoffs = self.plan_handoffs(queue, &items, options);
+        let handoffs = self.choose_handoffs(queue, &items, options);
         let mut rounds = OrderedRounds::default();
         let start = |(item, handoff)| self.start_put(&mut rounds, queue, item, None, handoff, deadline);
         let puts: Vec<_> = items.into_iter().zip(handoffs).map(start).collect();

@@ -71,7 +71,7 @@ enum Next {
 }
 
 /// The parameters of a claim.
-struct ClaimPlan {
+struct Claim {
     /// The number of items.
     wanted: usize,
     /// Ask a single node only.
@@ -190,13 +190,13 @@ impl Dispatcher {
             Err(next) => return next,
         };
         let asked = core.now();
-        let plan = match self.plan_claim(asked, room) {
-            Ok(plan) => plan,
+        let claim = match self.prepare_claim(asked, room) {
+            Ok(claim) => claim,
             Err(next) => return next,
         };
-        match self.claim(&plan, deadline).await {
+        match self.claim(&claim, deadline).await {
             Ok((claimed, is_from_single_node)) => {
-                self.assign(claimed, is_from_single_node, &plan, asked, &options)
+                self.assign(claimed, is_from_single_node, &claim, asked, &options)
             }
             Err(error) => self.fail(Some(error)),
         }
@@ -226,7 +226,7 @@ impl Dispatcher {
     }
 
     /// Decides what to claim. The error says what to do instead, if no claim is needed.
-    fn plan_claim(&self, now: Moment, room: usize) -> Result<ClaimPlan, Next> {
+    fn prepare_claim(&self, now: Moment, room: usize) -> Result<Claim, Next> {
         let unix_ms = self.core.order_time_ms();
         let mut queues = self.core.wait_queues.lock();
         let Some(waiting) = queues.get_mut(&self.queue) else { return Err(Next::Idle) };
@@ -244,7 +244,7 @@ impl Dispatcher {
         if let Some(until) = waiting.waits_for_put(now) {
             return Err(Next::Sleep(until.since(now)));
         }
-        Ok(ClaimPlan {
+        Ok(Claim {
             wanted,
             from_single_node: now < waiting.single_node_until,
             changes: waiting.changes(),
@@ -255,22 +255,23 @@ impl Dispatcher {
     }
 
     /// Claims items. Also returns whether they came from a single node.
-    async fn claim(&self, plan: &ClaimPlan, deadline: Moment) -> Result<(ClaimResult, bool), RegisterError> {
+    async fn claim(&self, claim: &Claim, deadline: Moment) -> Result<(ClaimResult, bool), RegisterError> {
         let items = &self.core.items;
         let request = || {
             let now = self.core.now();
-            let in_use_for = plan.oldest_claim.map_or(Duration::ZERO, |made| now.since(made) + MARK_ROUNDING);
+            let in_use_for =
+                claim.oldest_claim.map_or(Duration::ZERO, |made| now.since(made) + MARK_ROUNDING);
             ClaimRequest {
                 queue: self.queue.as_str().to_owned(),
-                count: plan.wanted,
+                count: claim.wanted,
                 bytes: CLAIM_BYTES,
                 mark: MARK_TTL,
                 used: switches::marks_to_keep(in_use_for, MARK_TTL),
                 ballot: items.cluster().next_ballot(),
-                before: plan.before,
+                before: claim.before,
             }
         };
-        if plan.from_single_node
+        if claim.from_single_node
             && let Some(claimed) = items.claim_at_first(request()).await
         {
             return Ok((claimed, true));
@@ -283,33 +284,33 @@ impl Dispatcher {
         &self,
         claimed: ClaimResult,
         is_from_single_node: bool,
-        plan: &ClaimPlan,
+        claim: &Claim,
         asked: Moment,
         options: &QueueOptions,
     ) -> Next {
         let core = &self.core;
         let (next_due, found, is_contended) = (claimed.next_due, claimed.items.len(), claimed.contended);
-        let is_full = found >= plan.wanted;
+        let is_full = found >= claim.wanted;
         let is_crowded = claimed.is_contested(core.items.cluster().size());
         let places: Vec<_> = claimed.items.iter().map(|item| place_of(&item.member)).collect();
         let mut chosen = self.choose(claimed);
         if options.is_limited() {
-            chosen.truncate(plan.wanted);
+            chosen.truncate(claim.wanted);
         }
         // A single node may not know of all items, and items that are left to other daemons may
         // stay. Own items don't wait for those.
-        let is_all = !is_full && !is_from_single_node && (chosen.len() == found || plan.first_own.is_some());
+        let is_all = !is_full && !is_from_single_node && (chosen.len() == found || claim.first_own.is_some());
         let mut queues = core.wait_queues.lock();
         let Some(waiting) = queues.get_mut(&self.queue) else { return Next::Idle };
         waiting.last_error = None;
         places.into_iter().flatten().for_each(|place| waiting.own.remove(place));
-        let claim = Arc::new(());
-        waiting.add_claim(asked, &claim, chosen.len() < found);
+        let in_use = Arc::new(());
+        waiting.add_claim(asked, &in_use, chosen.len() < found);
         waiting.note_claimed(is_contended, found, core.now());
-        self.start_leasing(waiting, &mut chosen, options, &claim);
-        let is_outdated = waiting.changes() != plan.changes;
+        self.start_leasing(waiting, &mut chosen, options, &in_use);
+        let is_outdated = waiting.changes() != claim.changes;
         if is_all && chosen.is_empty() {
-            self.note_empty(waiting, plan, asked, next_due);
+            self.note_empty(waiting, claim, asked, next_due);
         }
         if is_crowded {
             waiting.single_node_until = core.now() + SINGLE_NODE_FOR;
@@ -317,7 +318,7 @@ impl Dispatcher {
             waiting.single_node_until = Moment::ZERO;
         }
         let hides_items =
-            plan.before.is_some() && (is_outdated || waiting.has_last_try() || !waiting.own.is_empty());
+            claim.before.is_some() && (is_outdated || waiting.has_last_try() || !waiting.own.is_empty());
         if (is_from_single_node && !is_full) || hides_items {
             // The other nodes may know of more items, or there may be some behind the claim's limit.
             return if waiting.waiters.is_empty() { Next::Idle } else { Next::Again };
@@ -339,12 +340,12 @@ impl Dispatcher {
     fn note_empty(
         &self,
         waiting: &mut ItemWaitQueue,
-        plan: &ClaimPlan,
+        claim: &Claim,
         asked: Moment,
         next_due: Option<Duration>,
     ) {
-        let (core, is_outdated) = (&self.core, waiting.changes() != plan.changes);
-        if is_outdated && waiting.own.first() != plan.first_own {
+        let (core, is_outdated) = (&self.core, waiting.changes() != claim.changes);
+        if is_outdated && waiting.own.first() != claim.first_own {
             return;
         }
         let until = |longest: Duration| asked + next_due.map_or(longest, |due| due.min(longest));

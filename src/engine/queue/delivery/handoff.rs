@@ -65,7 +65,7 @@ impl Drop for HandoffGuard<'_> {
 impl QueueCore {
     /// Chooses the waiters that receive these items directly, one entry for each item. The items
     /// that come first in the queue go to the waiters that came first.
-    pub fn plan_handoffs(
+    pub fn choose_handoffs(
         &self,
         queue: &QueueName,
         items: &[NewItem],

@@ -54,8 +54,8 @@ pub(crate) struct ItemWaitQueue {
     pub last_error: Option<RegisterError>,
     /// Until this moment only one node is asked, because daemons claimed the same items.
     pub single_node_until: Moment,
-    /// When the slots of the queue's limiter may be checked again.
-    pub slots_check: Moment,
+    /// When the permits of the queue's limiter may be checked again.
+    pub permits_check: Moment,
     stock: Stock,
     /// The ready items that this daemon has put.
     pub own: OwnItems,

@@ -70,7 +70,7 @@ impl Queues {
         let settled = settled(core.change(queue, &lease.id, ack, deadline).await?.answer)?;
         core.count_end(lease.lease_id, settled, &core.meter().acked);
         core.conclude(commit, &plan, settled == Settled::Done, deadline).await;
-        core.free_slot(queue, &lease, &options, deadline).await;
+        core.free_permit(queue, &lease, &options, deadline).await;
         Ok(settled)
     }
 }

@@ -8,7 +8,7 @@ use majorityd_engine::consensus::register::proposer::{ChangeOutcome, WarmPromise
 use majorityd_engine::kv::change::{KeyAnswer, KeyChange, KeyKind, WriteRefusal};
 use majorityd_engine::kv::value::KeyValue;
 use majorityd_engine::kv::{
-    Effect, Fence, KvError, Mutation, Precondition, WatchEvent, WatchRequest, WatchScope, Write, Written,
+    Fence, KvError, Mutation, Precondition, WatchEvent, WatchRequest, WatchScope, Write, WriteResult, Written,
 };
 use majorityd_engine::runtime::mutant::Mutant;
 use majorityd_engine::types::ids::{Key, LockName, RequestId};
@@ -102,17 +102,17 @@ fn written(outcome: &ChangeOutcome<KeyAnswer>) -> Option<&Written> {
 
 /// Versions in the answers to the writes.
 fn versions(round: &Round<'_, KeyKind>) -> Vec<u64> {
-    let version = |written: &Written| match written.effect {
-        Effect::Set { version, .. } | Effect::Counted { version, .. } => Some(version.get()),
-        Effect::Deleted { version } | Effect::Touched { version, .. } => version.map(Token::get),
+    let version = |written: &Written| match written.result {
+        WriteResult::Set { version, .. } | WriteResult::Counted { version, .. } => Some(version.get()),
+        WriteResult::Deleted { version } | WriteResult::Touched { version, .. } => version.map(Token::get),
     };
     round.outcomes().iter().filter_map(written).filter_map(version).collect()
 }
 
 /// The number in the answer to an increment.
 fn number(round: &Round<'_, KeyKind>) -> Option<i64> {
-    match round.outcomes().first().and_then(written)?.effect {
-        Effect::Counted { number, .. } => Some(number),
+    match round.outcomes().first().and_then(written)?.result {
+        WriteResult::Counted { number, .. } => Some(number),
         _ => None,
     }
 }

@@ -21,7 +21,7 @@ use crate::queue::{Leased, switches};
 use crate::runtime::Moment;
 use crate::types::ids::QueueName;
 
-/// How often a daemon checks the slots while its consumers wait for one.
+/// How often a daemon checks the permits while its consumers wait for one.
 pub(crate) const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 impl QueueCore {
@@ -37,14 +37,14 @@ impl QueueCore {
         if room.items > 0 || room.wait.is_some() || !self.is_check_due(queue) {
             return Ok(room);
         }
-        self.free_ended(queue, room.slots, deadline).await?;
+        self.free_ended(queue, room.permits, deadline).await?;
         Ok(self.persist(deadline, read).await?.answer)
     }
 
     fn is_check_due(&self, queue: &QueueName) -> bool {
         let (mut queues, now) = (self.wait_queues.lock(), self.now());
-        let due = queues.get_mut(queue).filter(|waiting| waiting.slots_check <= now);
-        due.map(|waiting| waiting.slots_check = now + CHECK_INTERVAL).is_some()
+        let due = queues.get_mut(queue).filter(|waiting| waiting.permits_check <= now);
+        due.map(|waiting| waiting.permits_check = now + CHECK_INTERVAL).is_some()
     }
 
     /// Whether a leased item may be delivered. If not, it is given back.
@@ -66,8 +66,8 @@ impl QueueCore {
         may_deliver
     }
 
-    /// Frees the slot of a lease that has ended. If that fails, the next check of the slots does.
-    pub async fn free_slot(
+    /// Frees the permit of a lease that has ended. If that fails, the next check of the permits does.
+    pub async fn free_permit(
         &self,
         queue: &QueueName,
         lease: &Leased,
@@ -89,20 +89,20 @@ impl QueueCore {
     pub async fn sweep_limiter(&self, queue: &QueueName, deadline: Moment) -> Result<(), RegisterError> {
         let options = self.options.current(queue, deadline).await?.unwrap_or_default();
         let room = self.limiters.query(queue.as_str(), LimiterChange::Get(options), deadline).await?.answer;
-        self.free_ended(queue, room.slots, deadline).await
+        self.free_ended(queue, room.permits, deadline).await
     }
 
-    /// Frees the slots of leases that have expired, or have ended in another way than by an ack or nack.
+    /// Frees the permits of leases that have expired, or have ended in another way than by an ack or nack.
     async fn free_ended(
         &self,
         queue: &QueueName,
-        slots: Vec<Leased>,
+        permits: Vec<Leased>,
         deadline: Moment,
     ) -> Result<(), RegisterError> {
-        let checks = self.doubtful(queue, slots, deadline).await?.into_iter().map(|slot| async move {
-            let revoke = ItemChange::Revoke { lease_id: slot.lease_id };
-            let answer = self.items.query(&name_of(queue, &slot.id), revoke, deadline).await.ok()?.answer;
-            matches!(answer, ItemAnswer::Value(value) if !value.has_lease(slot.lease_id)).then_some(slot)
+        let checks = self.doubtful(queue, permits, deadline).await?.into_iter().map(|permit| async move {
+            let revoke = ItemChange::Revoke { lease_id: permit.lease_id };
+            let answer = self.items.query(&name_of(queue, &permit.id), revoke, deadline).await.ok()?.answer;
+            matches!(answer, ItemAnswer::Value(value) if !value.has_lease(permit.lease_id)).then_some(permit)
         });
         let ended: Vec<_> = future::join_all(checks).await.into_iter().flatten().collect();
         if !ended.is_empty() {
@@ -112,32 +112,32 @@ impl QueueCore {
         Ok(())
     }
 
-    /// Leaves out the slots that the indexes confirm, so that few items have to be read.
+    /// Leaves out the permits that the indexes confirm, so that few items have to be read.
     async fn doubtful(
         &self,
         queue: &QueueName,
-        mut slots: Vec<Leased>,
+        mut permits: Vec<Leased>,
         deadline: Moment,
     ) -> Result<Vec<Leased>, RegisterError> {
         let request = CensusRequest {
             queue: queue.to_string(),
             set: 'l',
-            limit: 2 * slots.len(),
+            limit: 2 * permits.len(),
             after: None,
             kept_for: Duration::ZERO,
         };
         let answers = self.items.ask_fastest(&Operation::Census(request), census_in, deadline).await?;
-        // For each item, the confirmations that its slots still need.
+        // For each item, the confirmations that its permits still need.
         let mut needed = BTreeMap::new();
-        for slot in &slots {
-            *needed.entry(slot.id.clone()).or_insert(0) += answers.len();
+        for permit in &permits {
+            *needed.entry(permit.id.clone()).or_insert(0) += answers.len();
         }
         for (_, id) in
             answers.iter().flat_map(|census| &census.members).filter_map(|member| parse_member(member))
         {
             needed.entry(id).and_modify(|count| *count = count.saturating_sub(1));
         }
-        slots.retain(|slot| needed[&slot.id] > 0);
-        Ok(slots)
+        permits.retain(|permit| needed[&permit.id] > 0);
+        Ok(permits)
     }
 }

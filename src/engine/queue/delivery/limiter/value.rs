@@ -25,8 +25,8 @@ pub struct LimiterKind;
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct LimiterValue {
     /// The leases of the items in flight, and some that have ended.
-    slots: Vec<Leased>,
-    /// When the last slot was taken; `None` if there are none.
+    permits: Vec<Leased>,
+    /// When the last permit was taken; `None` if there are none.
     since: Option<Stamp>,
     /// Numbers of deliveries, each with the stamp of the last one. The oldest come first.
     parts: Vec<(Stamp, u32)>,
@@ -39,7 +39,7 @@ pub enum LimiterChange {
     Get(QueueOptions),
     /// Count a delivery if there is room. Answers with the room before.
     Take(QueueOptions, Leased),
-    /// Free the slots of leases that have ended.
+    /// Free the permits of leases that have ended.
     Free(Vec<Leased>),
 }
 
@@ -50,7 +50,7 @@ pub struct LimiterRoom {
     /// If the rate is used up: about how long it is.
     pub wait: Option<Duration>,
     /// Only in the answer to [`LimiterChange::Get`].
-    pub slots: Vec<Leased>,
+    pub permits: Vec<Leased>,
 }
 
 impl LimiterValue {
@@ -62,15 +62,15 @@ impl LimiterValue {
             left(options.rate_limit, self.parts.iter().fold(0, |sum, (_, count)| count.saturating_add(sum)));
         let oldest = self.parts.first().filter(|_| by_rate == 0);
         LimiterRoom {
-            items: by_rate.min(left(options.max_in_flight, self.slots.len() as u32)),
+            items: by_rate.min(left(options.max_in_flight, self.permits.len() as u32)),
             wait: oldest.map(|(stamp, _)| attempt.ages.remaining(*stamp, options.rate_period)),
-            slots: Vec::new(),
+            permits: Vec::new(),
         }
     }
 
     fn take(&mut self, options: &QueueOptions, lease: &Leased, attempt: &Attempt<'_>) {
         if options.max_in_flight > 0 {
-            self.slots.push(lease.clone());
+            self.permits.push(lease.clone());
             self.since = Some(Stamp { ordinal: u8::MAX, ..attempt.stamp() });
         }
         if options.rate_limit > 0 {
@@ -86,7 +86,7 @@ impl LimiterValue {
 struct StoredLimiter {
     /// The lease id, then the id of the item.
     #[prost(bytes = "vec", repeated, tag = "1")]
-    slots: Vec<Vec<u8>>,
+    permits: Vec<Vec<u8>>,
     #[prost(uint32, repeated, tag = "2")]
     parts: Vec<u32>,
     #[prost(uint64, tag = "3")]
@@ -95,7 +95,7 @@ struct StoredLimiter {
 
 impl StoredLimiter {
     fn load(self, form: &StoredForm) -> Option<LimiterValue> {
-        let slot = |bytes: &Vec<u8>| {
+        let permit = |bytes: &Vec<u8>| {
             let (lease_id, id) = bytes.split_first_chunk()?;
             Some(Leased {
                 id: ItemId::parse(str::from_utf8(id).ok()?).ok()?,
@@ -103,7 +103,7 @@ impl StoredLimiter {
             })
         };
         Some(LimiterValue {
-            slots: self.slots.iter().map(slot).collect::<Option<_>>()?,
+            permits: self.permits.iter().map(permit).collect::<Option<_>>()?,
             since: form.stamp(self.parts.len() as u32),
             parts: (0..)
                 .zip(self.parts)
@@ -128,7 +128,7 @@ impl Kind for LimiterKind {
         let mut new = old.clone();
         let room = match change {
             LimiterChange::Get(options) => {
-                LimiterRoom { slots: old.slots.clone(), ..new.room(options, attempt) }
+                LimiterRoom { permits: old.permits.clone(), ..new.room(options, attempt) }
             }
             LimiterChange::Take(options, lease) => {
                 let room = new.room(options, attempt);
@@ -138,8 +138,8 @@ impl Kind for LimiterKind {
                 room
             }
             LimiterChange::Free(ended) => {
-                new.slots.retain(|slot| !ended.contains(slot));
-                new.since = new.since.filter(|_| !new.slots.is_empty());
+                new.permits.retain(|permit| !ended.contains(permit));
+                new.since = new.since.filter(|_| !new.permits.is_empty());
                 LimiterRoom::default()
             }
         };
@@ -148,10 +148,10 @@ impl Kind for LimiterKind {
 
     fn encode(value: &LimiterValue, _: Ballot) -> Bytes {
         stored::write(&StoredLimiter {
-            slots: value
-                .slots
+            permits: value
+                .permits
                 .iter()
-                .map(|slot| [&slot.lease_id.to_bytes(), slot.id.as_str().as_bytes()].concat())
+                .map(|permit| [&permit.lease_id.to_bytes(), permit.id.as_str().as_bytes()].concat())
                 .collect(),
             parts: value.parts.iter().map(|(_, count)| *count).collect(),
             period_ms: millis(value.period),
@@ -188,11 +188,11 @@ impl Kind for LimiterKind {
     }
 
     fn weight(value: &LimiterValue) -> usize {
-        value.slots.iter().map(|slot| size_of::<Leased>() + slot.id.as_str().len()).sum()
+        value.permits.iter().map(|permit| size_of::<Leased>() + permit.id.as_str().len()).sum()
     }
 
     fn is_listed(value: &LimiterValue) -> bool {
-        !value.slots.is_empty() || !value.parts.is_empty()
+        !value.permits.is_empty() || !value.parts.is_empty()
     }
 
     /// Consumers must be able to empty the queues of full nodes.
@@ -201,6 +201,6 @@ impl Kind for LimiterKind {
     }
 
     fn publish(old: &LimiterValue, new: &LimiterValue) -> Publish {
-        Publish { announce: new.slots.len() < old.slots.len(), wake: Vec::new() }
+        Publish { announce: new.permits.len() < old.permits.len(), wake: Vec::new() }
     }
 }

@@ -22,7 +22,6 @@ use crate::extension;
 use crate::queue::core::QueueCore;
 use crate::queue::delivery::wait_queue::Wanted;
 use crate::queue::error::QueueError;
-use crate::queue::item::value::Item;
 use crate::queue::{ConsumeCommand, ConsumeEvent, ConsumeRequest, Extended, Leased, Nack, Reserved, Settled};
 use crate::runtime::Moment;
 use crate::runtime::liveness::{self, Liveness};

@@ -13,7 +13,7 @@ use crate::consensus::register::registers::ChangeOptions;
 use crate::consensus::register::{Leases, RegisterError};
 use crate::queue::core::{QueueCore, reserved};
 use crate::queue::item::change::{ItemAnswer, ItemChange};
-use crate::queue::item::value::{Item, name_of, parse_member};
+use crate::queue::item::value::{name_of, parse_member};
 use crate::queue::settings::value::QueueOptions;
 use crate::queue::{ItemState, Leased, Reserved};
 use crate::types::ids::{ItemId, LeaseId, QueueName};

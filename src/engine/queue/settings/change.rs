@@ -6,7 +6,7 @@ use bytes::Bytes;
 
 use super::value::{QueueOptions, QueueOptionsPatch, QueueValue};
 use crate::consensus::register::{Attempt, Kind, Publish, Verdict};
-use crate::node::operation::{Answer, Record, Stamp};
+use crate::node::operation::{Record, Stamp};
 use crate::types::kind::KIND_QUEUE;
 use crate::types::token::Ballot;
 

@@ -8,6 +8,7 @@ use std::time::Duration;
 use futures::{FutureExt, future};
 
 use self::value::{CHORES, Chore, ChoreChange, PendingChore};
+use super::effects::plan::EffectPlan;
 use super::switches;
 use crate::consensus::register::RegisterError;
 use crate::node::operation::ClaimRequest;
@@ -124,7 +125,9 @@ impl QueueCore {
         deadline: Moment,
     ) -> Result<Option<Duration>, QueueError> {
         match (chore, &taken.plan) {
-            (Chore::Plan(id), Some(plan)) => Ok(self.resume_plan(*id, plan, deadline).await?),
+            (Chore::Plan(id), Some(plan)) => {
+                Ok(self.resume_plan(*id, &EffectPlan::decode(plan.clone())?, deadline).await?)
+            }
             (Chore::Plan(_), None) => Ok(None),
             (Chore::Schedule(name), _) => self.tick(name, deadline).await,
             (Chore::Expiry(queue), _) => {

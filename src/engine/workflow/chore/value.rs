@@ -1,6 +1,5 @@
 //! The register of a chore. The nodes index it like a delayed item, in a queue that no client can name. Pure.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -8,12 +7,11 @@ use prost::Message;
 
 use crate::consensus::register::stored::{self, StoredForm};
 use crate::consensus::register::{Attempt, Kind, Publish, Verdict};
-use crate::node::operation::{Answer, ItemOrder, QueuePosition, Record, Stamp};
+use crate::node::operation::{ItemOrder, QueuePosition, Record, Stamp};
 use crate::queue::item::value::{Timer, millis};
 use crate::types::ids::{QueueName, ScheduleName};
 use crate::types::kind::KIND_ITEM;
 use crate::types::token::Ballot;
-use crate::workflow::effects::plan::{EffectPlan, StoredPlan};
 
 /// The name of that queue.
 pub const CHORES: &str = "\u{1}";
@@ -60,13 +58,14 @@ pub struct ChoreKind;
 pub struct PendingChore {
     /// The chore is due when this has expired.
     pub timer: Timer,
-    pub plan: Option<Arc<EffectPlan>>,
+    /// The stored form of a plan.
+    pub plan: Option<Bytes>,
 }
 
 /// Each answers with the chore after it, or with `None` if it does not apply.
 #[derive(Clone, Debug)]
 pub enum ChoreChange {
-    Add(Duration, Option<Arc<EffectPlan>>),
+    Add(Duration, Option<Bytes>),
     /// If the chore is due, postpone it: the caller does it now.
     Take,
     /// Set when the chore is due again, unless it was added or taken again since the caller took it.
@@ -81,20 +80,14 @@ pub enum ChoreChange {
 struct StoredChore {
     #[prost(uint64, tag = "1")]
     length_ms: u64,
-    #[prost(message, optional, tag = "2")]
-    plan: Option<StoredPlan>,
+    #[prost(bytes = "bytes", optional, tag = "2")]
+    plan: Option<Bytes>,
 }
 
 impl StoredChore {
     fn load(self, record: &Record) -> Option<PendingChore> {
-        let plan = match self.plan {
-            None => None,
-            Some(plan) => Some(Arc::new(plan.load()?)),
-        };
-        Some(PendingChore {
-            timer: Timer { stamp: StoredForm::of(record).stamp(0)?, length_ms: self.length_ms },
-            plan,
-        })
+        let timer = Timer { stamp: StoredForm::of(record).stamp(0)?, length_ms: self.length_ms };
+        Some(PendingChore { timer, plan: self.plan })
     }
 }
 
@@ -130,10 +123,7 @@ impl Kind for ChoreKind {
 
     fn encode(value: &Self::Value, _: Ballot) -> Bytes {
         let Some(chore) = value else { return Bytes::new() };
-        stored::write(&StoredChore {
-            length_ms: chore.timer.length_ms,
-            plan: chore.plan.as_deref().map(StoredPlan::of),
-        })
+        stored::write(&StoredChore { length_ms: chore.timer.length_ms, plan: chore.plan.clone() })
     }
 
     fn decode(record: &Record) -> Result<Self::Value, String> {

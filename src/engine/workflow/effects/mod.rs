@@ -6,7 +6,6 @@ pub mod pending;
 pub mod plan;
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -49,7 +48,7 @@ impl Queues {
         core.check_open()?;
         let options = core.options.or_default(queue, deadline).await?;
         core.items.require(Level::WORKFLOWS, deadline).await?;
-        let plan = Arc::new(EffectPlan { cause: PlanCause::Ack(queue.clone(), lease.clone()), effects });
+        let plan = EffectPlan { cause: PlanCause::Ack(queue.clone(), lease.clone()), effects };
         let commit = match core.stage(&plan, deadline).await {
             Ok(commit) => commit,
             Err(error) => {
@@ -85,11 +84,7 @@ fn steps(id: u128, plan: &EffectPlan) -> Vec<(Ticket, EffectStep<'_>)> {
 
 impl QueueCore {
     /// Stores a plan and its tickets. Returns the ticket that commits it; `None` if it has no effects.
-    pub async fn stage(
-        &self,
-        plan: &Arc<EffectPlan>,
-        deadline: Moment,
-    ) -> Result<Option<Ticket>, QueueError> {
+    pub async fn stage(&self, plan: &EffectPlan, deadline: Moment) -> Result<Option<Ticket>, QueueError> {
         if plan.effects.is_empty() {
             return Ok(None);
         }
@@ -105,11 +100,11 @@ impl QueueCore {
     async fn stage_as(
         &self,
         id: u128,
-        plan: &Arc<EffectPlan>,
+        plan: &EffectPlan,
         deadline: Moment,
     ) -> Result<Result<Ticket, QueueError>, RegisterError> {
         let (add, fresh) = (
-            ChoreChange::Add(RETRY_AFTER, Some(plan.clone())),
+            ChoreChange::Add(RETRY_AFTER, Some(plan.encode())),
             ChangeOptions::fresh(self.chores.cluster().next_ballot()),
         );
         self.chores

@@ -7,6 +7,7 @@ use futures::future;
 use parking_lot::Mutex;
 
 use super::kind::{AckEffect, EffectStep};
+use super::plan::EffectPlan;
 use crate::consensus::register::RegisterError;
 use crate::queue::core::QueueCore;
 use crate::runtime::Moment;
@@ -56,6 +57,7 @@ impl QueueCore {
         let id = ticket.plan;
         let chore = self.chores.read(&Chore::Plan(id).name(), deadline).await?.value;
         let Some(plan) = chore.and_then(|chore| chore.plan) else { return Ok(None) };
+        let plan = EffectPlan::decode(plan)?;
         let (_, of_cause) =
             self.read_cause(&plan.cause, deadline).await.map_err(|error| self.harmless(error))?;
         if !of_cause.contains(&Ticket::commit(id)) {

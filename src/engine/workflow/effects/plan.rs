@@ -1,8 +1,10 @@
 //! [`EffectPlan`]: effects and their cause, and how they are stored. Pure.
 
+use bytes::Bytes;
 use prost::Message;
 
 use super::kind::{AckEffect, StoredStep};
+use crate::consensus::register::{RegisterError, stored};
 use crate::queue::Leased;
 use crate::types::ids::{ItemId, LeaseId, QueueName, ScheduleName};
 use crate::types::token::Token;
@@ -23,7 +25,7 @@ pub enum PlanCause {
 }
 
 #[derive(Clone, PartialEq, Message)]
-pub struct StoredPlan {
+struct StoredPlan {
     /// Of the queue, or of the schedule if there is no id.
     #[prost(string, tag = "1")]
     name: String,
@@ -37,8 +39,20 @@ pub struct StoredPlan {
     effects: Vec<StoredStep>,
 }
 
+impl EffectPlan {
+    /// The bytes that its chore keeps.
+    pub fn encode(&self) -> Bytes {
+        StoredPlan::of(self).encode_to_vec().into()
+    }
+
+    pub fn decode(bytes: Bytes) -> Result<Self, RegisterError> {
+        let plan = StoredPlan::decode(bytes).ok().and_then(StoredPlan::load);
+        plan.ok_or_else(|| RegisterError::Unreadable { detail: stored::damaged("a chore") })
+    }
+}
+
 impl StoredPlan {
-    pub fn of(plan: &EffectPlan) -> Self {
+    fn of(plan: &EffectPlan) -> Self {
         let effects = plan.effects.iter().map(StoredStep::of).collect();
         match &plan.cause {
             PlanCause::Ack(queue, Leased { id, lease_id }) => Self {
@@ -55,7 +69,7 @@ impl StoredPlan {
     }
 
     /// `None` if it is damaged.
-    pub fn load(self) -> Option<EffectPlan> {
+    fn load(self) -> Option<EffectPlan> {
         let cause = match self.id {
             Some(id) => {
                 let lease_id = LeaseId::from_bytes(self.lease_id.try_into().ok()?);

@@ -5,7 +5,6 @@ mod correction;
 pub mod timing;
 pub mod value;
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future;
@@ -218,8 +217,7 @@ impl QueueCore {
         } else {
             vec![AckEffect::Put(queue, NewItem { id, ..item })]
         };
-        let plan =
-            Arc::new(EffectPlan { cause: PlanCause::Occurrence(name.clone(), value.version), effects });
+        let plan = EffectPlan { cause: PlanCause::Occurrence(name.clone(), value.version), effects };
         let commit = self.stage(&plan, deadline).await?;
         let advance = ScheduleChange::Advance { version: value.version, next, commit };
         let is_committed = self.schedules.change(name.as_str(), advance, deadline).await?.answer.is_some();

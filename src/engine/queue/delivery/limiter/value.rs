@@ -7,7 +7,7 @@ use prost::Message;
 
 use crate::consensus::register::stored::{self, StoredForm};
 use crate::consensus::register::{Attempt, Kind, Publish, Verdict};
-use crate::node::operation::{Answer, Record, Stamp};
+use crate::node::operation::{Record, Stamp};
 use crate::queue::Leased;
 use crate::queue::item::value::millis;
 use crate::queue::settings::value::QueueOptions;

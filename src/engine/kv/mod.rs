@@ -26,6 +26,8 @@ mod watchers;
 
 #[cfg(test)]
 mod change_tests;
+#[cfg(test)]
+mod ticket_tests;
 
 use std::time::Duration;
 

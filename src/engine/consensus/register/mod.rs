@@ -42,6 +42,8 @@ pub mod write_budget;
 
 #[cfg(test)]
 mod batch_read_tests;
+#[cfg(test)]
+pub(crate) mod kind_tests;
 
 pub use ages::Ages;
 pub use cancellation::Cancellation;

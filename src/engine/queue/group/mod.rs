@@ -5,6 +5,9 @@ mod next;
 mod put;
 pub mod value;
 
+#[cfg(test)]
+mod value_tests;
+
 use self::value::{GroupChange, GroupTurn};
 use super::calls::put::Doubt;
 use super::core::QueueCore;

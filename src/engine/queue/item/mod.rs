@@ -7,3 +7,5 @@ pub mod value;
 
 #[cfg(test)]
 mod change_tests;
+#[cfg(test)]
+mod workflow_tests;

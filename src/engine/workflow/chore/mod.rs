@@ -3,6 +3,9 @@
 
 pub mod value;
 
+#[cfg(test)]
+mod value_tests;
+
 use std::time::Duration;
 
 use futures::{FutureExt, future};

@@ -5,6 +5,9 @@ pub mod kind;
 pub mod pending;
 pub mod plan;
 
+#[cfg(test)]
+mod plan_tests;
+
 use std::collections::BTreeMap;
 use std::time::Duration;
 

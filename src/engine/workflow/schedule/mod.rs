@@ -5,6 +5,9 @@ mod correction;
 pub mod timing;
 pub mod value;
 
+#[cfg(test)]
+mod value_tests;
+
 use std::time::Duration;
 
 use futures::future;

@@ -3,6 +3,9 @@
 
 pub mod value;
 
+#[cfg(test)]
+mod value_tests;
+
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;

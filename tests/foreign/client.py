@@ -16,7 +16,7 @@ import uuid
 
 try:
     import grpc
-    import grpc_tools  # noqa: F401: run as a module below
+    import grpc_tools  # noqa: F401 (run as a module below)
     from google.rpc import error_details_pb2
     from grpc_status import rpc_status
 except ImportError as error:
@@ -38,8 +38,9 @@ def generate():
 
 
 generate()
-from google.protobuf.duration_pb2 import Duration  # noqa: E402
-from majority.v1 import common_pb2, kv_pb2, kv_pb2_grpc, lock_pb2, lock_pb2_grpc, queue_pb2, queue_pb2_grpc  # noqa: E402
+from google.protobuf.duration_pb2 import Duration
+
+from majority.v1 import common_pb2, kv_pb2, kv_pb2_grpc, lock_pb2, lock_pb2_grpc, queue_pb2, queue_pb2_grpc
 
 LIMIT = 60
 

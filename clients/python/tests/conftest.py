@@ -37,5 +37,5 @@ def daemons(stack: contextlib.ExitStack, nodes: list[Redis]) -> list[Daemon]:
     """Two daemons on the same three redis-servers."""
     daemons = [Daemon(stack, [node.address for node in nodes]) for _ in range(2)]
     for daemon in daemons:
-        daemon.command("status", "--wait", "30s")
+        daemon.wait_until_healthy()
     return daemons

@@ -18,6 +18,7 @@ import majorityd
 JOBS = 1_000
 # Longer than an ack with its effects usually takes. Most kills come early in this time.
 ACK_SECONDS = 0.02
+CHORES = "{majorityd}:i:q:\x01"
 KILL_EVERY = int(os.environ.get("KILL_EVERY", "100"))
 
 
@@ -57,7 +58,7 @@ def test_chain_counts_each_job_once(nodes: list[Redis], daemons: list[Daemon]) -
         for victim in victims:
             victim.kill()
         for victim in victims:
-            victim.start()
+            victim.restart()
 
     def has_ended() -> bool:
         while not arrived.empty():
@@ -66,7 +67,7 @@ def test_chain_counts_each_job_once(nodes: list[Redis], daemons: list[Daemon]) -
 
     until(has_ended)
     # Plans of dead daemons are finished later. Nothing may follow from them.
-    until(lambda: sum(node.has_chores() for node in nodes) < 2)
+    until(lambda: sum(node.call("EXISTS", CHORES) != [b"0"] for node in nodes) < 2)
     step.stop()
     print(f"killed {JOBS // KILL_EVERY} daemons and {servers_killed} servers")
     assert (client.kv.get("steps"), arrived.empty(), servers_killed > 0) == (b"1000", True, True)

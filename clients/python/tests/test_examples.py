@@ -79,6 +79,14 @@ def test_readme(daemon: Daemon) -> None:
     exec(program.replace("run(term)", "break"), names)
 
 
+def test_first_screen_of_the_project(stack: contextlib.ExitStack) -> None:
+    address = Daemon(stack).address
+    text = (EXAMPLES.parents[1] / "README.md").read_text()
+    exec(text.split("```python\n")[1].split("```")[0].replace("localhost:7480", address), {})
+    client = majorityd.connect(address)
+    assert (client.kv.get("last-invoice"), client.queue("mail").item("7").state) == (b"7", "ready")
+
+
 def test_everyday_tasks(stack: contextlib.ExitStack) -> None:
     daemon = Daemon(stack)
     client = majorityd.connect(daemon.address)

@@ -1,0 +1,58 @@
+"""Finds or builds daemons: today's, and those of released versions."""
+
+import argparse
+import os
+import subprocess
+from pathlib import Path
+from typing import NamedTuple
+
+from harness.script import ROOT
+from harness.tools import exclusive
+
+DEBUG = ROOT / "target" / "debug" / "majorityd"
+# For measurements: cargo build --profile dist
+DIST = ROOT / "target" / "dist" / "majorityd"
+
+
+class Release(NamedTuple):
+    """What a released version stores."""
+
+    format: int
+    level: int
+
+
+def add_daemon_flag(parser: argparse.ArgumentParser) -> None:
+    parser.add_argument("--daemon", type=Path, metavar="PATH", help="majorityd binary to test (default: build one)")
+
+
+def daemon(given: Path | None) -> Path:
+    """The value of `--daemon`, or else a new debug build."""
+    if given is None:
+        subprocess.run(["cargo", "build", "--bin", "majorityd"], cwd=ROOT, check=True)
+    return (given or DEBUG).resolve()
+
+
+def releases() -> dict[str, Release]:
+    """The released versions by commit, the oldest first."""
+    lines = (ROOT / "tests" / "released" / "releases").read_text().splitlines()
+    rows = [line.split() for line in lines if not line.startswith("#")]
+    return {commit: Release(int(format), int(level)) for commit, format, level in rows}
+
+
+def released(commit: str) -> Path:
+    """The daemon of a released version. It is built once, and kept in target/released/COMMIT."""
+    folder = ROOT / "target" / "released" / commit
+    binary = folder / "target" / "debug" / "majorityd"
+    with exclusive("released"):
+        if not binary.exists():
+            folder.mkdir(parents=True, exist_ok=True)
+            archive = subprocess.check_output(["git", "archive", commit], cwd=ROOT)
+            # With the times of the commit, cargo could take a crate of another release for up to date.
+            subprocess.run(["tar", "--extract", "--touch"], cwd=folder, check=True, input=archive)
+            # All versions share their dependencies with today's. Their own crates have another profile, so they
+            # don't replace today's.
+            environment = os.environ | {"CARGO_BUILD_BUILD_DIR": str(ROOT / "target"), "CARGO_INCREMENTAL": "0"}
+            words = ["cargo", "build", "--locked", "--bin", "majorityd", "--target-dir", "target"]
+            words += ["--config=profile.dev.debug=false", '--config=profile.dev.package."*".debug=false']
+            subprocess.run(words, cwd=folder, env=environment, check=True)
+    return binary

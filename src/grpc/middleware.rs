@@ -68,7 +68,7 @@ impl Middleware {
         }
         let client = match caller.authenticated_identity() {
             Some(identity) => {
-                connection.slot.keep()?;
+                connection.permit.keep()?;
                 self.budgets.of_client(ClientName::Identity(identity.to_owned()))
             }
             None => connection.address_budget.clone(),

@@ -11,7 +11,7 @@ use tonic::Code;
 
 /// Whether a failed call may have changed something.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum CallEffect {
+pub enum CallOutcome {
     /// The call has changed nothing and will change nothing.
     NotApplied,
     /// The change may have been applied, may still be applied, or may never be.
@@ -21,7 +21,7 @@ pub enum CallEffect {
 /// Whether a caller may retry a call whose first attempt may have been applied.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Retry {
-    /// A retry has no further effect: the call named its owner, lease or request id, or only reads.
+    /// A retry has no further outcome: the call named its owner, lease or request id, or only reads.
     Safe,
     /// A retry may apply the change twice: nothing in the call shows that it is the same change.
     Unsafe,
@@ -31,7 +31,7 @@ pub enum Retry {
 struct Row {
     name: &'static str,
     code: Code,
-    effect: CallEffect,
+    outcome: CallOutcome,
     /// How long to wait before a retry; `None` if a retry of the same call does not help.
     retry_after: Option<Duration>,
     advice: &'static str,
@@ -47,7 +47,7 @@ const fn after_ms(ms: u64) -> Option<Duration> {
 
 /// Makes the enum [`Reason`], the list of all reasons, and the row of each.
 macro_rules! reasons {
-    ($($(#[$doc:meta])* $reason:ident = $name:literal, $code:ident, $effect:ident, $retry_after:expr, $advice:literal;)*) => {
+    ($($(#[$doc:meta])* $reason:ident = $name:literal, $code:ident, $outcome:ident, $retry_after:expr, $advice:literal;)*) => {
         /// Why a call was refused or failed. Clients branch on it; the names are stable.
         #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
         pub enum Reason { $($(#[$doc])* $reason,)* }
@@ -61,7 +61,7 @@ macro_rules! reasons {
                     $(Reason::$reason => Row {
                         name: $name,
                         code: Code::$code,
-                        effect: CallEffect::$effect,
+                        outcome: CallOutcome::$outcome,
                         retry_after: $retry_after,
                         advice: $advice,
                     },)*
@@ -72,7 +72,7 @@ macro_rules! reasons {
 }
 
 reasons! {
-    // Reason = name, gRPC code, effect, when to retry, advice.
+    // Reason = name, gRPC code, outcome, when to retry, advice.
 
     /// A name or prefix breaks the rules for names.
     InvalidName = "INVALID_NAME", InvalidArgument, NotApplied, NEVER,
@@ -335,8 +335,8 @@ impl Reason {
     }
 
     /// Whether the call may have changed something.
-    pub fn effect(self) -> CallEffect {
-        self.row().effect
+    pub fn outcome(self) -> CallOutcome {
+        self.row().outcome
     }
 
     /// How long to wait before a retry; `None` if a retry of the same call does not help.
@@ -347,9 +347,9 @@ impl Reason {
     /// The gRPC code. Client libraries and proxies retry UNAVAILABLE by themselves, so a call with
     /// an unknown outcome gets UNKNOWN instead if a retry could apply its change twice.
     pub fn code(self, retry: Retry) -> Code {
-        let Row { code, effect, .. } = self.row();
-        match (code, effect, retry) {
-            (Code::Unavailable, CallEffect::Unknown, Retry::Unsafe) => Code::Unknown,
+        let Row { code, outcome, .. } = self.row();
+        match (code, outcome, retry) {
+            (Code::Unavailable, CallOutcome::Unknown, Retry::Unsafe) => Code::Unknown,
             _ => code,
         }
     }
@@ -371,7 +371,7 @@ mod tests {
     fn unavailable_is_always_safe_to_retry() {
         for &reason in Reason::ALL {
             let retried_by_libraries = reason.code(Retry::Unsafe) == Code::Unavailable;
-            assert!(!retried_by_libraries || reason.effect() == CallEffect::NotApplied, "{reason:?}");
+            assert!(!retried_by_libraries || reason.outcome() == CallOutcome::NotApplied, "{reason:?}");
         }
     }
 
@@ -391,11 +391,11 @@ mod tests {
     fn document_row(reason: Reason) -> String {
         let mut codes = vec![wire_name(reason.code(Retry::Safe)), wire_name(reason.code(Retry::Unsafe))];
         codes.dedup();
-        let effect = match reason.effect() {
-            CallEffect::NotApplied => "not applied",
-            CallEffect::Unknown => "unknown",
+        let outcome = match reason.outcome() {
+            CallOutcome::NotApplied => "not applied",
+            CallOutcome::Unknown => "unknown",
         };
-        format!("| `{}` | {} | {effect} | {} |", reason.as_str(), codes.join(" or "), reason.advice())
+        format!("| `{}` | {} | {outcome} | {} |", reason.as_str(), codes.join(" or "), reason.advice())
     }
 
     /// The code's name in the gRPC specification.

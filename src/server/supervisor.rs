@@ -46,7 +46,7 @@ impl DaemonState {
 
 /// When to report what.
 #[derive(Clone, Copy, Debug)]
-struct Schedule {
+struct ReportTimes {
     /// The daemon reports ready at this moment even without a quorum.
     ready_by: Moment,
     /// Time between two signs of life; `None` without a watchdog.
@@ -71,9 +71,9 @@ struct Reporter {
 
 impl Reporter {
     /// Returns the notices that are due now, and records them as sent.
-    fn due(&mut self, schedule: &Schedule, state: DaemonState, now: Moment) -> Vec<Notice> {
+    fn due(&mut self, times: &ReportTimes, state: DaemonState, now: Moment) -> Vec<Notice> {
         let mut notices = Vec::new();
-        if !self.ready && !state.stopping && (state.has_started || now >= schedule.ready_by) {
+        if !self.ready && !state.stopping && (state.has_started || now >= times.ready_by) {
             self.ready = true;
             notices.push(Notice::Ready);
         }
@@ -82,7 +82,7 @@ impl Reporter {
             notices.push(Notice::Status(state.summary.clone()));
             self.status = state.summary;
         }
-        if let Some(interval) = schedule.alive_interval
+        if let Some(interval) = times.alive_interval
             && self.alive_at.is_none_or(|last| now >= last + interval)
         {
             self.alive_at = Some(now);
@@ -92,12 +92,10 @@ impl Reporter {
     }
 
     /// When the next notice may be due if the state does not change.
-    fn next_check(&self, schedule: &Schedule, now: Moment) -> Moment {
-        let alive = schedule
-            .alive_interval
-            .zip(self.alive_at)
-            .map_or(Moment::FAR, |(interval, last)| last + interval);
-        let ready = if self.ready { Moment::FAR } else { schedule.ready_by.max(now) };
+    fn next_check(&self, times: &ReportTimes, now: Moment) -> Moment {
+        let alive =
+            times.alive_interval.zip(self.alive_at).map_or(Moment::FAR, |(interval, last)| last + interval);
+        let ready = if self.ready { Moment::FAR } else { times.ready_by.max(now) };
         alive.min(ready).min(now + CHECK_INTERVAL)
     }
 }
@@ -116,14 +114,14 @@ pub(super) async fn report<T: Send + Sync>(
     let clock: Arc<dyn Clock> = runtime.clock;
     // Half the watchdog's time limit, as `sd_watchdog_enabled(3)` recommends.
     let alive_interval = sd_notify::watchdog_enabled().map(|limit| limit / 2);
-    let schedule = Schedule { ready_by: clock.now() + START_PATIENCE, alive_interval };
+    let times = ReportTimes { ready_by: clock.now() + START_PATIENCE, alive_interval };
     let mut reporter = Reporter::default();
     loop {
         let state = DaemonState::new(observer.status(), *stopping.borrow_and_update());
         serving.mark_unchanged();
         let now = clock.now();
-        warn_if_failed(send(&reporter.due(&schedule, state, now)).await);
-        let next_check = clock.sleep_until(reporter.next_check(&schedule, now));
+        warn_if_failed(send(&reporter.due(&times, state, now)).await);
+        let next_check = clock.sleep_until(reporter.next_check(&times, now));
         let changed = future::select(changed(&mut serving), changed(&mut stopping));
         future::select(changed, next_check).await;
     }
@@ -200,45 +198,45 @@ mod tests {
 
     #[test]
     fn ready_is_reported_once_and_status_when_it_changes() {
-        let schedule = Schedule { ready_by: at(60), alive_interval: None };
+        let times = ReportTimes { ready_by: at(60), alive_interval: None };
         let mut reporter = Reporter::default();
-        assert_eq!(reporter.due(&schedule, state(0), at(0)), [status(0)]);
-        assert_eq!(reporter.due(&schedule, state(0), at(1)), []);
-        assert_eq!(reporter.due(&schedule, state(2), at(2)), [Notice::Ready, status(2)]);
-        assert_eq!(reporter.due(&schedule, state(3), at(3)), [status(3)]);
-        assert_eq!(reporter.due(&schedule, state(0), at(4)), [status(0)]);
-        assert_eq!(reporter.due(&schedule, state(2), at(5)), [status(2)], "not ready again");
+        assert_eq!(reporter.due(&times, state(0), at(0)), [status(0)]);
+        assert_eq!(reporter.due(&times, state(0), at(1)), []);
+        assert_eq!(reporter.due(&times, state(2), at(2)), [Notice::Ready, status(2)]);
+        assert_eq!(reporter.due(&times, state(3), at(3)), [status(3)]);
+        assert_eq!(reporter.due(&times, state(0), at(4)), [status(0)]);
+        assert_eq!(reporter.due(&times, state(2), at(5)), [status(2)], "not ready again");
         let stopping = DaemonState { stopping: true, ..state(1) };
-        assert_eq!(reporter.due(&schedule, stopping, at(6)), [], "`report_stopping` sent the last status");
+        assert_eq!(reporter.due(&times, stopping, at(6)), [], "`report_stopping` sent the last status");
     }
 
     #[test]
     fn ready_is_reported_without_a_quorum_after_a_minute() {
-        let schedule = Schedule { ready_by: at(60), alive_interval: None };
+        let times = ReportTimes { ready_by: at(60), alive_interval: None };
         let mut reporter = Reporter::default();
-        reporter.due(&schedule, state(1), at(0));
-        assert_eq!(reporter.next_check(&schedule, at(58)), at(60));
-        assert_eq!(reporter.due(&schedule, state(1), at(59)), []);
-        assert_eq!(reporter.due(&schedule, state(1), at(60)), [Notice::Ready]);
-        assert_eq!(reporter.next_check(&schedule, at(60)), at(60) + CHECK_INTERVAL);
+        reporter.due(&times, state(1), at(0));
+        assert_eq!(reporter.next_check(&times, at(58)), at(60));
+        assert_eq!(reporter.due(&times, state(1), at(59)), []);
+        assert_eq!(reporter.due(&times, state(1), at(60)), [Notice::Ready]);
+        assert_eq!(reporter.next_check(&times, at(60)), at(60) + CHECK_INTERVAL);
     }
 
     #[test]
     fn stopping_daemon_never_reports_ready() {
-        let schedule = Schedule { ready_by: at(60), alive_interval: None };
+        let times = ReportTimes { ready_by: at(60), alive_interval: None };
         let stopping = DaemonState { stopping: true, ..state(3) };
-        assert!(!Reporter::default().due(&schedule, stopping, at(100)).contains(&Notice::Ready));
+        assert!(!Reporter::default().due(&times, stopping, at(100)).contains(&Notice::Ready));
     }
 
     #[test]
     fn watchdog_gets_regular_signs_of_life() {
-        let schedule = Schedule { ready_by: at(60), alive_interval: Some(Duration::from_secs(2)) };
+        let times = ReportTimes { ready_by: at(60), alive_interval: Some(Duration::from_secs(2)) };
         let mut reporter = Reporter::default();
-        assert!(reporter.due(&schedule, state(3), at(0)).contains(&Notice::Alive));
-        assert_eq!(reporter.next_check(&schedule, at(1)), at(2));
-        assert_eq!(reporter.due(&schedule, state(3), at(1)), []);
-        assert_eq!(reporter.due(&schedule, state(3), at(2)), [Notice::Alive]);
+        assert!(reporter.due(&times, state(3), at(0)).contains(&Notice::Alive));
+        assert_eq!(reporter.next_check(&times, at(1)), at(2));
+        assert_eq!(reporter.due(&times, state(3), at(1)), []);
+        assert_eq!(reporter.due(&times, state(3), at(2)), [Notice::Alive]);
         let stopping = DaemonState { stopping: true, ..state(3) };
-        assert!(reporter.due(&schedule, stopping, at(9)).contains(&Notice::Alive));
+        assert!(reporter.due(&times, stopping, at(9)).contains(&Notice::Alive));
     }
 }

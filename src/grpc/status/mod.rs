@@ -367,7 +367,7 @@ fn over_limit(exceeded: &Exceeded, reason: Reason, retry: Retry, text: &str) -> 
     build(reason, retry, text, &metadata, None)
 }
 
-/// A call on a connection for which there is no slot.
+/// A call on a connection for which there is no permit.
 pub fn too_many_connections(max: usize) -> Status {
     let text = format!(
         "this daemon has too many connections ({max}, grpc.max_connections); nothing happened: call another daemon, or \

@@ -16,7 +16,7 @@ use tokio::net::TcpStream;
 use tokio::sync::Semaphore;
 use tokio_rustls::server::TlsStream;
 
-use super::admission::{Admission, ConnectionSlots};
+use super::admission::{Admission, ConnectionPermits};
 use super::connection::ClientConnection;
 use super::connection_info::ConnectionInfo;
 use super::handshake::Handshakes;
@@ -61,14 +61,14 @@ pub struct AcceptorSettings {
 /// Accepts the connections of one daemon, over all its listeners.
 pub struct Acceptor {
     settings: AcceptorSettings,
-    slots: ConnectionSlots,
+    permits: ConnectionPermits,
     refusals: Semaphore,
-    /// Whether the last socket found no free slot. The log gets one line for each time that this
+    /// Whether the last socket found no free permit. The log gets one line for each time that this
     /// begins.
     is_full: AtomicBool,
     budgets: Budgets,
     http1_answer: Vec<u8>,
-    /// The answer to calls on a connection for which there is no slot.
+    /// The answer to calls on a connection for which there is no permit.
     full_answer: Vec<u8>,
     runtime: Runtime,
     calls: Arc<CallMeter>,
@@ -85,7 +85,7 @@ impl Acceptor {
         let AcceptorSettings { connections_max, probation, operators, .. } = settings;
         Arc::new(Self {
             settings,
-            slots: ConnectionSlots::new(connections_max, probation, runtime.clock.clone(), calls.clone()),
+            permits: ConnectionPermits::new(connections_max, probation, runtime.clock.clone(), calls.clone()),
             refusals: Semaphore::new(REFUSALS_MAX),
             is_full: AtomicBool::new(false),
             budgets,
@@ -165,7 +165,7 @@ impl Acceptor {
     }
 
     fn admit(&self) -> Option<Admission> {
-        let admission = self.slots.admit();
+        let admission = self.permits.admit();
         let was_full = self.is_full.swap(admission.is_none(), Ordering::Relaxed);
         if admission.is_none() {
             self.calls.connections.refused.inc();
@@ -260,7 +260,7 @@ impl Acceptor {
             budget: Budget::of_connection(self.settings.calls_max),
             address_budget: self.budgets.of_client(client),
             unread: UnreadAnswers::default(),
-            slot: admission.slot().clone(),
+            permit: admission.permit().clone(),
         });
         let slow_reader = SlowReaderCheck::new(self.runtime.clock.clone(), self.settings.reading_timeout);
         ClientConnection::new(stream, info, admission, slow_reader, certificate_ended, self.calls.clone())

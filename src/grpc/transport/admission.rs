@@ -1,6 +1,6 @@
 //! How many connections the daemon accepts, and which of them it ends to make place for others.
 //!
-//! If there are access rules, a connection gets a slot only after a call with a valid credential
+//! If there are access rules, a connection gets a permit only after a call with a valid credential
 //! has come over it. Until then it is one of a bounded number of newcomers: if there are too many,
 //! the oldest is closed. So clients without a credential can't lock out the others.
 
@@ -20,8 +20,8 @@ use crate::security::newcomers::{Newcomer, Newcomers};
 use crate::telemetry::calls::CallMeter;
 use crate::types::limits::NEWCOMERS_PART;
 
-/// The slots for connections of one daemon, over all its listeners.
-pub(super) struct ConnectionSlots {
+/// The permits for connections of one daemon, over all its listeners.
+pub(super) struct ConnectionPermits {
     max: usize,
     free: Arc<Semaphore>,
     /// Connections without a credential so far; `None` if the daemon has no access rules.
@@ -32,7 +32,7 @@ pub(super) struct ConnectionSlots {
     calls: Arc<CallMeter>,
 }
 
-impl ConnectionSlots {
+impl ConnectionPermits {
     /// `probation` is `None` if calls need no credential.
     pub(super) fn new(
         max: usize,
@@ -41,10 +41,10 @@ impl ConnectionSlots {
         calls: Arc<CallMeter>,
     ) -> Self {
         let newcomers_max = probation.map_or(0, |_| max.min(Semaphore::MAX_PERMITS).div_ceil(NEWCOMERS_PART));
-        let slots = (max.min(Semaphore::MAX_PERMITS) - newcomers_max).max(1);
+        let permits = (max.min(Semaphore::MAX_PERMITS) - newcomers_max).max(1);
         Self {
             max,
-            free: Arc::new(Semaphore::new(slots)),
+            free: Arc::new(Semaphore::new(permits)),
             newcomers: probation.map(|_| Newcomers::new(newcomers_max)),
             probation: probation.unwrap_or_default(),
             clock,
@@ -52,36 +52,36 @@ impl ConnectionSlots {
         }
     }
 
-    /// Admits a connection, as a newcomer if there are access rules. `None` if no slot is free.
+    /// Admits a connection, as a newcomer if there are access rules. `None` if no permit is free.
     pub(super) fn admit(&self) -> Option<Admission> {
-        let slot = ConnectionSlot { free: self.free.clone(), max: self.max, permit: OnceLock::new() };
+        let permit = ConnectionPermit { free: self.free.clone(), max: self.max, kept: OnceLock::new() };
         let probation = match &self.newcomers {
             Some(newcomers) => Some(Probation::new(newcomers.enter(), self.probation, self.clock.clone())),
             None => {
-                slot.keep().ok()?;
+                permit.keep().ok()?;
                 None
             }
         };
         self.calls.connections.opened();
-        Some(Admission { slot: Arc::new(slot), probation, calls: self.calls.clone() })
+        Some(Admission { permit: Arc::new(permit), probation, calls: self.calls.clone() })
     }
 }
 
-/// The slot of one connection.
+/// The permit of one connection.
 #[derive(Debug)]
-pub struct ConnectionSlot {
+pub struct ConnectionPermit {
     free: Arc<Semaphore>,
     max: usize,
     /// Set when the connection may stay.
-    permit: OnceLock<OwnedSemaphorePermit>,
+    kept: OnceLock<OwnedSemaphorePermit>,
 }
 
-impl ConnectionSlot {
+impl ConnectionPermit {
     /// Keeps the connection until its client closes it, because a call with a valid credential has
     /// come over it or none is needed.
     ///
     /// # Errors
-    /// The answer to the call if no slot is free.
+    /// The answer to the call if no permit is free.
     pub fn keep(&self) -> Result<(), Status> {
         if self.is_kept() {
             return Ok(());
@@ -89,37 +89,37 @@ impl ConnectionSlot {
         let permit =
             self.free.clone().try_acquire_owned().map_err(|_| status::too_many_connections(self.max))?;
         // If two calls come here at once, the second gives its permit back.
-        let _ = self.permit.set(permit);
+        let _ = self.kept.set(permit);
         Ok(())
     }
 
     fn is_kept(&self) -> bool {
-        self.permit.get().is_some()
+        self.kept.get().is_some()
     }
 
     #[cfg(test)]
     pub(super) fn testing() -> Arc<Self> {
-        Arc::new(Self { free: Arc::new(Semaphore::new(1)), max: 1, permit: OnceLock::new() })
+        Arc::new(Self { free: Arc::new(Semaphore::new(1)), max: 1, kept: OnceLock::new() })
     }
 }
 
 /// An admitted connection, which counts as open until this is dropped.
 pub(super) struct Admission {
-    slot: Arc<ConnectionSlot>,
+    permit: Arc<ConnectionPermit>,
     /// `None` for a connection that may stay.
     probation: Option<Probation>,
     calls: Arc<CallMeter>,
 }
 
 impl Admission {
-    pub(super) fn slot(&self) -> &Arc<ConnectionSlot> {
-        &self.slot
+    pub(super) fn permit(&self) -> &Arc<ConnectionPermit> {
+        &self.permit
     }
 
     /// Completes with the reason when the daemon has to close the connection. `calls` is the number
     /// of its calls in flight.
     pub(super) fn poll_ended(&mut self, calls: usize, context: &mut Context<'_>) -> Poll<&'static str> {
-        if self.slot.is_kept() {
+        if self.permit.is_kept() {
             self.probation = None;
         }
         let Some(probation) = &mut self.probation else { return Poll::Pending };

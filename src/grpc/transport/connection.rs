@@ -166,14 +166,14 @@ impl<S: AsyncRead + AsyncWrite + Unpin> AsyncWrite for ClientConnection<S> {
 mod tests {
     use std::time::Duration;
 
-    use super::super::admission::ConnectionSlots;
+    use super::super::admission::ConnectionPermits;
     use super::*;
 
     fn connection<S>(stream: S) -> ClientConnection<S> {
         let clock = crate::runtime::system::runtime().clock;
         let calls = Arc::new(CallMeter::of([], []));
         let admission =
-            ConnectionSlots::new(1, None, clock.clone(), calls.clone()).admit().expect("a free slot");
+            ConnectionPermits::new(1, None, clock.clone(), calls.clone()).admit().expect("a free permit");
         let slow_reader = SlowReaderCheck::new(clock, Duration::from_secs(30));
         ClientConnection::new(stream, ConnectionInfo::testing(None), admission, slow_reader, None, calls)
     }

@@ -3,7 +3,7 @@
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use super::admission::ConnectionSlot;
+use super::admission::ConnectionPermit;
 use super::peer_certificate::PeerCertificate;
 use super::pings::Heartbeat;
 use super::slow_reader::UnreadAnswers;
@@ -25,8 +25,8 @@ pub struct ConnectionInfo {
     pub address_budget: Arc<Budget>,
     /// Answers that the client has not read.
     pub unread: UnreadAnswers,
-    /// The connection's slot. A call with a valid credential keeps it for the connection.
-    pub slot: Arc<ConnectionSlot>,
+    /// The connection's permit. A call with a valid credential keeps it for the connection.
+    pub permit: Arc<ConnectionPermit>,
 }
 
 #[cfg(test)]
@@ -40,7 +40,7 @@ impl ConnectionInfo {
             budget: Budget::of_connection(1),
             address_budget: Budgets::new(2).of_client(ClientName::Local),
             unread: UnreadAnswers::default(),
-            slot: ConnectionSlot::testing(),
+            permit: ConnectionPermit::testing(),
         })
     }
 }

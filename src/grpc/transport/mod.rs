@@ -1,7 +1,7 @@
 //! Connections of clients, from the accepted socket to the HTTP/2 server.
 //!
 //! ```text
-//! socket -> ConnectionSlots (is there a place?) -> TLS handshake -> HTTP/2 preface -> ClientConnection -> tonic
+//! socket -> ConnectionPermits (is one free?) -> TLS handshake -> HTTP/2 preface -> ClientConnection -> tonic
 //! ```
 //!
 //! [`Acceptor`] runs the steps before [`ClientConnection`] in a task per socket, so a slow client

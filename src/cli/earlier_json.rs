@@ -16,19 +16,8 @@ const RENAMED: [(&str, &str); 4] = [
     ("measure_time", "measured"),
     ("start_time", "started"),
 ];
-/// Fields that were missing if they had no value. Others were null.
-const OPTIONAL: [&str; 10] = [
-    "remaining",
-    "previous",
-    "expires_in",
-    "group",
-    "result",
-    "blocked",
-    "max_in_flight",
-    "rate_limit",
-    "rate_period",
-    "idle_expiry",
-];
+/// Fields that were missing if they had no value, as were the settings of a queue. Others were null.
+const OPTIONAL: [&str; 6] = ["remaining", "previous", "expires_in", "group", "result", "blocked"];
 /// Texts that were null instead of empty.
 const NULL_IF_EMPTY: [&str; 2] = ["problem", "server_version"];
 /// Durations in microseconds.
@@ -84,8 +73,10 @@ fn object_of(message: &DynamicMessage) -> Map<String, Value> {
     for field in message.descriptor().fields() {
         let content = message.get_field(&field);
         let is_missing = field.supports_presence() && !message.has_field(&field);
+        let is_optional =
+            OPTIONAL.contains(&field.name()) || field.parent_message().name() == "QueueSettings";
         match &*content {
-            _ if is_missing && (is_choice(&field) || OPTIONAL.contains(&field.name())) => {}
+            _ if is_missing && (is_choice(&field) || is_optional) => {}
             Content::Message(chosen) if is_choice(&field) => {
                 if field.containing_oneof().is_some_and(|choice| choice.name() == "event") {
                     object.insert("event".to_owned(), field.name().into());

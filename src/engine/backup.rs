@@ -134,9 +134,8 @@ impl Backups {
         overwrite: bool,
         deadline: Moment,
     ) -> Result<Vec<Restored>, RegisterError> {
-        for record in &records {
-            self.check_level(record, deadline).await?;
-        }
+        let level = records.iter().map(BackupRecord::level).fold(Level::FIRST, Level::max);
+        self.locks.registers().require(level, deadline).await?;
         // An item would create its queue with default settings.
         let (items, others): (Vec<_>, Vec<_>) = records
             .into_iter()
@@ -147,22 +146,6 @@ impl Backups {
             results.extend(imports.buffer_unordered(AT_ONCE).try_collect::<Vec<_>>().await?);
         }
         Ok(results)
-    }
-
-    async fn check_level(&self, record: &BackupRecord, deadline: Moment) -> Result<(), RegisterError> {
-        let needs_workflows = match record {
-            BackupRecord::Queue(_, options) => return self.queues.check_settings(options, deadline).await,
-            BackupRecord::Item(_, ItemBackup { view, .. }) => {
-                view.content.group.is_some() || view.result.is_some()
-            }
-            BackupRecord::Schedule(..) => true,
-            BackupRecord::HighestToken(_) | BackupRecord::Lock(..) | BackupRecord::Key(..) => false,
-        };
-        if needs_workflows {
-            self.locks.registers().require(Level::WORKFLOWS, deadline).await
-        } else {
-            Ok(())
-        }
     }
 
     async fn import_one(
@@ -299,6 +282,15 @@ impl Export {
 }
 
 impl BackupRecord {
+    fn level(&self) -> Level {
+        match self {
+            Self::HighestToken(_) | Self::Lock(..) | Self::Key(..) => Level::FIRST,
+            Self::Queue(_, options) => options.level(),
+            Self::Item(_, item) => item.view.level(),
+            Self::Schedule(_, schedule) => schedule.spec.level(),
+        }
+    }
+
     /// The record after it has waited for a slow client.
     fn after(mut self, waited: Duration) -> Self {
         let timers = match &mut self {

@@ -10,7 +10,7 @@ use prost::Message;
 use tonic::body::Body;
 
 use super::access::names::{
-    ApiRequest, NamedResource, acked, canceled, consumed, each, exported, imported, name, prefix, scheduled,
+    ApiRequest, NamedResource, canceled, consumed, each, exported, imported, name, prefix, scheduled,
     watched, written,
 };
 use super::handler::{ExchangeHandler, ExchangeRequest, Handler, StreamHandler, StreamRequest, UnaryRequest};
@@ -162,7 +162,7 @@ methods! {
     unary("QueueService/Ack", AckRequest => AckResponse, queue::lease::ack)
         needs(USE_QUEUE, |r| name(&r.queue));
     unary("QueueService/AckThen", AckThenRequest => AckThenResponse, queue::effects::ack_then)
-        needs(USE_QUEUE, acked);
+        needs(USE_QUEUE, queue::effects::resources);
     unary("QueueService/Nack", NackRequest => NackResponse, queue::lease::nack)
         needs(USE_QUEUE, |r| name(&r.queue));
     unary("QueueService/GetItem", GetItemRequest => GetItemResponse, queue::items::get_item)

@@ -75,6 +75,7 @@ const DAEMON: Modules = &[
             "config",
             "grpc::reason",
             "proto",
+            "queue::settings::table",
             "runtime",
             "security",
             "server",

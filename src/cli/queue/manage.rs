@@ -1,17 +1,16 @@
 //! The subcommands of `majorityd queue` for whole queues: `get`, `ls`, `configure`, `pause`,
 //! `resume`, `purge` and `delete`.
 
-use std::time::Duration;
-
 use clap::Args;
 use serde_json::json;
 
 use super::core::{End, SWEEP_TIMEOUT, ask, ask_for};
 use super::items::State;
+use super::settings::Settings;
 use super::show::{block, queue_table, queue_text, settings_rows};
 use crate::cli::failure::Failed;
 use crate::cli::output::{Output, print_answer, print_line, print_message, printable};
-use crate::client::{Daemons, QueueStub, to_proto};
+use crate::client::{Daemons, QueueStub};
 use crate::proto::v1;
 use crate::types::limits;
 
@@ -35,41 +34,6 @@ pub(super) struct Configure {
     /// The settings to change, at least one.
     #[command(flatten)]
     settings: Settings,
-}
-
-#[derive(Debug, Args)]
-#[group(required = true, multiple = true)]
-struct Settings {
-    /// Default length of a lease
-    #[arg(long, value_name = "DURATION", value_parser = humantime::parse_duration)]
-    lease_ttl: Option<Duration>,
-    /// Number of failed attempts after which an item is dead; 0 for no limit
-    #[arg(long, value_name = "COUNT")]
-    max_attempts: Option<u32>,
-    /// Delay after the first failed attempt; it doubles with each further one
-    #[arg(long, value_name = "DURATION", value_parser = humantime::parse_duration)]
-    backoff_min: Option<Duration>,
-    /// Longest delay after a failed attempt
-    #[arg(long, value_name = "DURATION", value_parser = humantime::parse_duration)]
-    backoff_max: Option<Duration>,
-    /// Maximum number of items in the queue; 0 for no limit
-    #[arg(long, value_name = "COUNT")]
-    max_items: Option<u64>,
-    /// How long the ids and results of finished items are kept
-    #[arg(long, value_name = "DURATION", value_parser = humantime::parse_duration)]
-    done_retention: Option<Duration>,
-    /// Maximum number of items that consumers have at a time, over all daemons; 0 for no limit
-    #[arg(long, value_name = "COUNT")]
-    max_in_flight: Option<u32>,
-    /// Maximum number of deliveries in each rate period, over all daemons; 0 for no limit
-    #[arg(long, value_name = "COUNT")]
-    rate_limit: Option<u32>,
-    /// The time that the rate limit is for; 1s in a new queue
-    #[arg(long, value_name = "DURATION", value_parser = humantime::parse_duration)]
-    rate_period: Option<Duration>,
-    /// Delete the queue when it is empty and was not used for this long; 0s for never
-    #[arg(long, value_name = "DURATION", value_parser = humantime::parse_duration)]
-    idle_expiry: Option<Duration>,
 }
 
 #[derive(Debug, Args)]
@@ -164,31 +128,7 @@ impl List {
 
 impl Configure {
     pub(super) async fn run(self, daemons: &mut Daemons, output: Output) -> Result<End, Failed> {
-        let Settings {
-            lease_ttl,
-            max_attempts,
-            backoff_min,
-            backoff_max,
-            max_items,
-            done_retention,
-            max_in_flight,
-            rate_limit,
-            rate_period,
-            idle_expiry,
-        } = self.settings;
-        let message = v1::ConfigureQueueRequest {
-            queue: self.queue,
-            lease_ttl: lease_ttl.map(to_proto),
-            max_attempts,
-            backoff_min: backoff_min.map(to_proto),
-            backoff_max: backoff_max.map(to_proto),
-            max_items,
-            done_retention: done_retention.map(to_proto),
-            max_in_flight,
-            rate_limit,
-            rate_period: rate_period.map(to_proto),
-            idle_expiry: idle_expiry.map(to_proto),
-        };
+        let message = self.settings.request(self.queue);
         let call = |mut client: QueueStub, message| async move { client.configure_queue(message).await };
         let answer = ask(daemons, message, call).await?;
         match output {

@@ -8,7 +8,7 @@
 //! * `lease.rs`: `reserve`, `ack`, `nack` and `extend`
 //! * `work.rs`: `work`, which runs a command for each item
 //! * `items.rs`: `items`, `item`, `redrive`, `reschedule` and `cancel`
-//! * `manage.rs`: everything for whole queues
+//! * `manage.rs`: everything for whole queues, with the flags in `settings.rs`
 //! * `schedule.rs`: `majorityd schedule`
 
 mod core;
@@ -18,6 +18,7 @@ mod lease;
 mod manage;
 mod put;
 pub mod schedule;
+mod settings;
 mod show;
 mod work;
 

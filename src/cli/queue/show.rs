@@ -3,17 +3,20 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use crate::cli::output::{table, text_of};
+use prost_reflect::{FieldDescriptor, ReflectMessage as _, Value};
+
+use crate::cli::output::{dynamic, table, text_of};
 use crate::client::from_proto;
 use crate::proto::v1;
 
 /// Formats one `title: text` pair per line, with aligned texts.
-pub(super) fn block(rows: &[(&str, String)]) -> String {
-    let width = rows.iter().map(|(title, _)| title.len() + 2).max().unwrap_or(0);
-    let line = |(title, text): &(&str, String)| {
+pub(super) fn block(rows: &[(impl AsRef<str>, String)]) -> String {
+    let rows = rows.iter().map(|(title, text)| (title.as_ref(), text));
+    let width = rows.clone().map(|(title, _)| title.len() + 2).max().unwrap_or(0);
+    let line = |(title, text): (&str, &String)| {
         format!("{:<width$}{}", format!("{title}:"), one_line(text)).trim_end().to_owned()
     };
-    rows.iter().map(line).collect::<Vec<_>>().join("\n")
+    rows.map(line).collect::<Vec<_>>().join("\n")
 }
 
 /// Escapes line breaks and replaces control characters.
@@ -147,7 +150,8 @@ pub(super) fn queue_text(queue: &v1::Queue) -> String {
         ("done per second", queue.done_per_second.map_or("-".to_owned(), |rate| format!("{rate:.1}"))),
     ];
     rows.extend(queue.blocked.map(|count| ("blocked", count.to_string())));
-    rows.extend(settings_rows(&queue.settings.unwrap_or_default()));
+    let settings = settings_rows(&queue.settings.unwrap_or_default());
+    rows.extend(settings.iter().map(|(title, text)| (title.as_str(), text.clone())));
     block(&rows)
 }
 
@@ -185,21 +189,21 @@ fn limit(count: u64) -> String {
     if count == 0 { "-".to_owned() } else { count.to_string() }
 }
 
-pub(super) fn settings_rows(settings: &v1::QueueSettings) -> Vec<(&'static str, String)> {
-    let mut rows = vec![
-        ("lease ttl", setting(settings.lease_ttl)),
-        ("max attempts", limit(settings.max_attempts.into())),
-        ("backoff min", setting(settings.backoff_min)),
-        ("backoff max", setting(settings.backoff_max)),
-        ("max items", limit(settings.max_items)),
-        ("done retention", setting(settings.done_retention)),
-    ];
-    rows.extend(settings.max_in_flight.map(|max| ("max in flight", max.to_string())));
-    rows.extend(
-        settings.rate_limit.map(|max| ("rate limit", format!("{max} per {}", setting(settings.rate_period)))),
-    );
-    rows.extend(settings.idle_expiry.map(|after| ("idle expiry", setting(Some(after)))));
-    rows
+/// A row for each setting that the daemon has sent.
+pub(super) fn settings_rows(settings: &v1::QueueSettings) -> Vec<(String, String)> {
+    let message = dynamic(settings);
+    let row = |field: FieldDescriptor| {
+        let text = match (field.name(), &*message.get_field(&field)) {
+            _ if field.supports_presence() && !message.has_field(&field) => return None,
+            // Other rows show these.
+            ("paused" | "rate_period", _) => return None,
+            ("rate_limit", _) => format!("{} per {}", settings.rate_limit(), setting(settings.rate_period)),
+            (_, Value::Message(length)) => setting(length.transcode_to().ok()),
+            (_, count) => limit(count.as_u64().or(count.as_u32().map(u64::from))?),
+        };
+        Some((field.name().replace('_', " "), text))
+    };
+    message.descriptor().fields().filter_map(row).collect()
 }
 
 /// Why a put changed nothing: the queue has `item` already. `None` if it has just been forgotten.

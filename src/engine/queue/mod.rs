@@ -42,6 +42,7 @@ use bytes::Bytes;
 
 use crate::runtime::Moment;
 use crate::types::ids::{Attributes, GroupName, ItemId, LeaseId, QueueName};
+use crate::types::level::Level;
 use crate::types::token::Token;
 
 pub use self::core::QueueSettings;
@@ -66,6 +67,13 @@ pub struct ItemContent {
     pub expires_after: Option<Duration>,
     /// The items of a group are delivered in the order of their puts, one at a time.
     pub group: Option<GroupName>,
+}
+
+impl ItemContent {
+    /// The level that a cluster needs to store this content.
+    pub(crate) fn level(&self) -> Level {
+        if self.group.is_some() { Level::WORKFLOWS } else { Level::FIRST }
+    }
 }
 
 /// An item to put into a queue.
@@ -262,6 +270,13 @@ pub struct ItemView {
     pub expires_in: Option<Duration>,
     /// What its ack left as the result.
     pub result: Option<Bytes>,
+}
+
+impl ItemView {
+    /// The level that a cluster needs to import this item.
+    pub(crate) fn level(&self) -> Level {
+        self.content.level().max(if self.result.is_some() { Level::WORKFLOWS } else { Level::FIRST })
+    }
 }
 
 /// The result of changing one item by its id.

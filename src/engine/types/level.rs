@@ -5,8 +5,8 @@
 //! has the cluster's level, and `majorityd cluster upgrade` raises it when all daemons support the next
 //! one. A daemon that does not support the level serves nothing.
 //!
-//! To store something new: add a level with the first version that supports it, and let
-//! [`Kind::level`](crate::consensus::register::Kind::level) say which changes need it.
+//! [`Kind::level`](crate::consensus::register::Kind::level) says which level a change needs, and the registers
+//! refuse it below that. To store something new, see "Add a level" in `docs/contributing.md`.
 
 use std::fmt;
 

@@ -59,43 +59,18 @@ pub const PAYLOAD_BYTES_MAX: usize = VALUE_BYTES_MAX;
 pub const DELAY_MAX: Duration = Duration::from_secs(7 * 86_400);
 /// Shortest time after which an item can expire. Nodes measure it with the precision of leases.
 pub const EXPIRY_MIN: Duration = Duration::from_secs(1);
-/// Longest back-off of a queue. An item that fails once a day should be noticed by a person before
-/// its ten attempts are over.
-pub const BACKOFF_MAX: Duration = Duration::from_secs(86_400);
-/// Longest time for which a queue may remember the ids of finished items. Each is a record on every
-/// node.
-pub const DONE_RETENTION_MAX: Duration = Duration::from_secs(7 * 86_400);
 /// Length of the reason for a nack, in bytes: the last lines of an error. Every accept of the item
 /// carries it.
 pub const NACK_REASON_BYTES_MAX: usize = 1_024;
 /// Number of items that one call may reserve, and that one stream may have in progress. The daemon
 /// has to extend the lease of each.
 pub const RESERVE_ITEMS_MAX: usize = 1_000;
-/// Highest number of attempts that may be configured before an item is dead. For more, use zero,
-/// which means no limit.
-pub const ATTEMPTS_MAX: u32 = 1_000_000;
-/// Highest maximum number of items that a queue may have: the largest number that Lua counts
-/// exactly.
-pub const QUEUE_ITEMS_MAX: u64 = (1 << 53) - 1;
 /// Number of effects of one ack. They are carried out one after the other.
 pub const EFFECTS_MAX: usize = 16;
 
 /// Size of the effects and the result of one ack, and of the item of a schedule, in bytes. One record
 /// holds them all.
 pub const EFFECTS_BYTES_MAX: usize = 64 << 10;
-
-/// Highest limit of items in flight. One record names them all, and each delivery rewrites it.
-pub const IN_FLIGHT_MAX: u32 = 1_000;
-
-/// Highest rate limit, in items per period: a day of what one record can count.
-pub const RATE_MAX: u32 = 1_000_000_000;
-
-/// Shortest and longest period of a rate limit. Quotas of other services are per second up to per day.
-pub const RATE_PERIODS: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(86_400));
-
-/// Shortest and longest time after which an unused queue can expire. Daemons report its use every few
-/// seconds.
-pub const QUEUE_EXPIRIES: (Duration, Duration) = (Duration::from_secs(10), Duration::from_secs(365 * 86_400));
 
 /// Length of the name of a schedule, in bytes. With a time, it is the id of the schedule's items.
 pub const SCHEDULE_NAME_BYTES_MAX: usize = NAME_BYTES_MAX - 32;

@@ -26,16 +26,19 @@ pub trait ApiRequest: Message + Default + Clone + 'static {
 
 const READ_LOCK: Need = Need { service: Service::Locks, right: Right::Read };
 const FORCE_QUEUE: Need = Need { service: Service::Queues, right: Right::Force };
-const USE_QUEUE: Need = Need { service: Service::Queues, right: Right::Use };
+/// The right to put items.
+pub const USE_QUEUE: Need = Need { service: Service::Queues, right: Right::Use };
 const MANAGE_QUEUE: Need = Need { service: Service::Queues, right: Right::Admin };
-const USE_KEY: Need = Need { service: Service::Keys, right: Right::Use };
+/// The right to write a key.
+pub const USE_KEY: Need = Need { service: Service::Keys, right: Right::Use };
 const READ_KEY: Need = Need { service: Service::Keys, right: Right::Read };
 
 fn named(name: &str) -> NamedResource<'_> {
     NamedResource { need: None, scope: AccessScope::Name(name) }
 }
 
-fn also(need: Need, name: &str) -> NamedResource<'_> {
+/// A name that needs another right than the one for the method.
+pub fn also(need: Need, name: &str) -> NamedResource<'_> {
     NamedResource { need: Some(need), scope: AccessScope::Name(name) }
 }
 
@@ -66,18 +69,6 @@ pub fn written<'a>(key: &'a str, fence: &'a Option<v1::Fence>, previous: bool) -
 pub fn canceled(queue: &str, even_if_leased: bool) -> Vec<NamedResource<'_>> {
     let force = even_if_leased.then(|| also(FORCE_QUEUE, queue));
     [Some(named(queue)), force].into_iter().flatten().collect()
-}
-
-/// Each effect of an ack needs the right of the call that does the same.
-pub fn acked(request: &v1::AckThenRequest) -> Vec<NamedResource<'_>> {
-    use v1::effect::{Delete, Effect, Increment, Set};
-    let effects = request.effects.iter().flat_map(|effect| &effect.effect).map(|effect| match effect {
-        Effect::Put(put) => also(USE_QUEUE, &put.queue),
-        Effect::Set(Set { key, .. })
-        | Effect::Increment(Increment { key, .. })
-        | Effect::Delete(Delete { key }) => also(USE_KEY, key),
-    });
-    std::iter::once(named(&request.queue)).chain(effects).collect()
 }
 
 /// A schedule puts items on behalf of its author. Its handler refuses a request without a queue.

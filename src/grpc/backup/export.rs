@@ -12,7 +12,7 @@ use crate::grpc::call::{StreamCall, failed, stopped};
 use crate::grpc::fields::{Fields, ValidationLimits, duration, timestamp};
 use crate::grpc::handler::Events;
 use crate::grpc::queue::items::state;
-use crate::grpc::queue::{manage, schedule};
+use crate::grpc::queue::{schedule, settings};
 use crate::grpc::reason::Reason;
 use crate::grpc::violation::Invalid;
 use crate::kv::KeyBackup;
@@ -67,7 +67,7 @@ fn record(record: BackupRecord, now_unix_ms: u64) -> Record {
         BackupRecord::Schedule(name, stored) => Record::Schedule(schedule::view(&name, stored)),
         BackupRecord::Queue(name, options) => Record::Queue(v1::BackupQueue {
             name: name.as_str().to_owned(),
-            settings: Some(manage::options(&options)),
+            settings: Some(settings::shown(&options)),
         }),
         BackupRecord::Key(key, KeyBackup { entry, fences }) => Record::Key(v1::BackupKey {
             name: key.as_str().to_owned(),

@@ -8,12 +8,12 @@ use tonic::Status;
 use crate::backup::{BackupRecord, Restored};
 use crate::grpc::call::{Call, failed};
 use crate::grpc::fields::{Fields, ValidationLimits};
-use crate::grpc::queue::manage;
+use crate::grpc::queue::settings;
 use crate::grpc::reason::Reason;
 use crate::kv::{Entry, KeyBackup};
 use crate::proto::v1;
 use crate::proto::v1::backup_record::Record;
-use crate::queue::{ItemBackup, ItemState, ItemView, QueueOptions};
+use crate::queue::{ItemBackup, ItemState, ItemView};
 use crate::types::ids::{Key, LockName};
 use crate::types::limits;
 use crate::types::token::Token;
@@ -120,21 +120,7 @@ impl Parser<'_, '_> {
     fn queue(&mut self, queue: v1::BackupQueue) -> Option<BackupRecord> {
         let name = self.fields.queue("name", &queue.name)?;
         let Some(settings) = queue.settings else { return self.missing("settings", Reason::InvalidValue) };
-        let defaults = QueueOptions { is_paused: settings.paused, ..QueueOptions::default() };
-        let request = v1::ConfigureQueueRequest {
-            queue: queue.name,
-            lease_ttl: settings.lease_ttl,
-            max_attempts: Some(settings.max_attempts),
-            backoff_min: settings.backoff_min,
-            backoff_max: settings.backoff_max,
-            max_items: Some(settings.max_items),
-            done_retention: settings.done_retention,
-            max_in_flight: settings.max_in_flight,
-            rate_limit: settings.rate_limit,
-            rate_period: settings.rate_period,
-            idle_expiry: settings.idle_expiry,
-        };
-        Some(BackupRecord::Queue(name, manage::patch(self.fields, &request)?.applied_to(defaults)))
+        Some(BackupRecord::Queue(name, settings::imported(self.fields, settings)?))
     }
 
     fn item(&mut self, item: v1::BackupItem) -> Option<BackupRecord> {

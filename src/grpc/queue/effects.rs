@@ -1,4 +1,4 @@
-//! `AckThen`.
+//! `AckThen`: its effects, and the rights that they need.
 
 use std::collections::BTreeSet;
 
@@ -7,6 +7,7 @@ use prost::Message;
 use tonic::Status;
 
 use super::lease::outcome;
+use crate::grpc::access::names::{NamedResource, USE_KEY, USE_QUEUE, also, name};
 use crate::grpc::call::{Call, failed};
 use crate::grpc::fields::{Fields, ValidationLimits};
 use crate::grpc::reason::Reason;
@@ -22,6 +23,18 @@ pub async fn ack_then(call: Call<'_>, request: v1::AckThenRequest) -> Result<v1:
     let (queue, lease, effects, result) = call.parse(request, parse)?;
     let settled = call.api.queues.ack_then(&queue, lease, effects, result, call.deadline()).await;
     Ok(v1::AckThenResponse { outcome: outcome(settled.map_err(failed)?).into() })
+}
+
+/// Each effect needs the right of the call that does the same.
+pub fn resources(request: &v1::AckThenRequest) -> Vec<NamedResource<'_>> {
+    use v1::effect::Effect;
+    let effects = request.effects.iter().flat_map(|effect| &effect.effect).map(|effect| match effect {
+        Effect::Put(put) => also(USE_QUEUE, &put.queue),
+        Effect::Set(set) => also(USE_KEY, &set.key),
+        Effect::Increment(increment) => also(USE_KEY, &increment.key),
+        Effect::Delete(delete) => also(USE_KEY, &delete.key),
+    });
+    name(&request.queue).into_iter().chain(effects).collect()
 }
 
 fn parse(

@@ -1,18 +1,15 @@
 //! Methods for whole queues.
 
-use std::time::Duration;
-
 use tonic::Status;
 
-use super::content::whole_milliseconds;
 use super::queue_name;
+use super::settings::{patch, shown};
 use crate::grpc::call::{Call, failed};
 use crate::grpc::fields::{Fields, ListRequest, ValidationLimits, duration, page_token_from};
 use crate::grpc::violation::Invalid;
 use crate::proto::v1;
-use crate::queue::{QueueOptions, QueueOptionsPatch, QueuePage, QueueView};
+use crate::queue::{QueueOptionsPatch, QueuePage, QueueView};
 use crate::types::ids::QueueName;
-use crate::types::limits;
 
 /// The settings of a queue and the number of its items.
 pub async fn get_queue(call: Call<'_>, request: v1::GetQueueRequest) -> Result<v1::GetQueueResponse, Status> {
@@ -38,7 +35,7 @@ pub async fn configure_queue(
 ) -> Result<v1::ConfigureQueueResponse, Status> {
     let (queue, patch) = call.parse(request, parse_configure)?;
     let settings = call.api.queues.configure(&queue, patch, call.deadline()).await.map_err(failed)?;
-    Ok(v1::ConfigureQueueResponse { settings: Some(options(&settings)) })
+    Ok(v1::ConfigureQueueResponse { settings: Some(shown(&settings)) })
 }
 
 /// Stops the delivery of items.
@@ -87,62 +84,11 @@ fn parse_configure(
     fields.finish(queue.zip(patch))
 }
 
-/// The settings in a request.
-pub(in crate::grpc) fn patch(
-    fields: &mut Fields<'_>,
-    request: &v1::ConfigureQueueRequest,
-) -> Option<QueueOptionsPatch> {
-    let lease_ttl = fields.lease_ttl("lease_ttl", request.lease_ttl.as_ref());
-    let max_attempts = fields.limit("max_attempts", request.max_attempts, limits::ATTEMPTS_MAX);
-    let backoff_min = fields.delay_within("backoff_min", request.backoff_min.as_ref(), limits::BACKOFF_MAX);
-    let backoff_max = fields.delay_within("backoff_max", request.backoff_max.as_ref(), limits::BACKOFF_MAX);
-    let max_items = fields.limit("max_items", request.max_items, limits::QUEUE_ITEMS_MAX);
-    let retention = request.done_retention.as_ref();
-    let done_retention = fields.delay_within("done_retention", retention, limits::DONE_RETENTION_MAX);
-    let max_in_flight = fields.limit("max_in_flight", request.max_in_flight, limits::IN_FLIGHT_MAX);
-    let rate_limit = fields.limit("rate_limit", request.rate_limit, limits::RATE_MAX);
-    let rate_period = fields.time_within("rate_period", request.rate_period.as_ref(), limits::RATE_PERIODS);
-    let idle_expiry = match &request.idle_expiry {
-        Some(prost_types::Duration { seconds: 0, nanos: 0 }) => Some(Some(Duration::ZERO)),
-        length => fields.time_within("idle_expiry", length.as_ref(), limits::QUEUE_EXPIRIES),
-    };
-    Some(QueueOptionsPatch {
-        lease_ttl: lease_ttl?,
-        max_attempts: max_attempts?,
-        backoff_min: backoff_min?,
-        backoff_max: backoff_max?,
-        max_items: max_items?,
-        done_retention: done_retention?,
-        max_in_flight: max_in_flight?,
-        rate_limit: rate_limit?,
-        rate_period: rate_period?.map(whole_milliseconds),
-        idle_expiry: idle_expiry?.map(whole_milliseconds),
-    })
-}
-
-/// All settings of a queue.
-pub(in crate::grpc) fn options(options: &QueueOptions) -> v1::QueueSettings {
-    v1::QueueSettings {
-        lease_ttl: Some(duration(options.lease_ttl)),
-        max_attempts: options.max_attempts,
-        backoff_min: Some(duration(options.backoff_min)),
-        backoff_max: Some(duration(options.backoff_max)),
-        max_items: options.max_items,
-        done_retention: Some(duration(options.done_retention)),
-        paused: options.is_paused,
-        max_in_flight: Some(options.max_in_flight).filter(|max| *max > 0),
-        rate_limit: Some(options.rate_limit).filter(|max| *max > 0),
-        rate_period: (options.rate_limit > 0 || options.rate_period != QueueOptions::default().rate_period)
-            .then(|| duration(options.rate_period)),
-        idle_expiry: (!options.idle_expiry.is_zero()).then(|| duration(options.idle_expiry)),
-    }
-}
-
 /// A queue for `GetQueue` and `ListQueues`.
 fn queue_view(view: &QueueView) -> v1::Queue {
     v1::Queue {
         name: view.queue.as_str().to_owned(),
-        settings: Some(options(&view.options)),
+        settings: Some(shown(&view.options)),
         ready: view.counts.ready,
         delayed: view.counts.delayed,
         blocked: Some(view.counts.blocked).filter(|count| *count > 0),
@@ -170,7 +116,7 @@ mod tests {
     use super::*;
     use crate::grpc::fields::testing::{refused, wire};
     use crate::grpc::reason::Reason;
-    use crate::queue::QueueCounts;
+    use crate::queue::{QueueCounts, QueueOptions};
 
     const DAY: i64 = 86_400;
 

@@ -9,6 +9,7 @@ pub mod lease;
 pub mod manage;
 pub mod put;
 pub mod schedule;
+pub mod settings;
 
 use std::time::Duration;
 
@@ -71,16 +72,6 @@ impl Fields<'_> {
                 ("count_max", max.to_string()),
             ],
         )
-    }
-
-    /// A limit of a queue. `None` if the field is invalid, `Some(None)` if it is absent.
-    fn limit<T: Copy + Into<i128>>(
-        &mut self,
-        field: &'static str,
-        value: Option<T>,
-        max: T,
-    ) -> Option<Option<T>> {
-        self.count_within(field, value.map_or(0, T::into), (0, max.into())).map(|_| value)
     }
 
     /// How many items a consumer wants.

@@ -105,6 +105,7 @@ impl<K: Kind> Registers<K> {
     /// # Errors
     /// A [`RegisterError`], which says whether the change may have happened.
     pub async fn change(&self, name: &str, change: K::Change, deadline: Moment) -> ChangeResult<K::Answer> {
+        self.require(K::level(&change), deadline).await?;
         let [pending] = self.enqueue(name, [change], deadline)?;
         self.wait(pending, deadline).await
     }
@@ -226,14 +227,18 @@ impl<K: Kind> Registers<K> {
         self.check_known_level(needed)
     }
 
-    /// Checks the cluster's level before the first step of a call that changes several registers.
+    /// Checks the cluster's level. [`Self::change`] does that by itself. A call of several steps does it first,
+    /// so that it is refused as a whole.
     ///
     /// # Errors
     /// [`RegisterError::LevelTooLow`], or [`RegisterError::NoQuorum`] if the level can't be read.
     pub async fn require(&self, needed: Level, deadline: Moment) -> Result<(), RegisterError> {
+        if needed == Level::FIRST {
+            return Ok(());
+        }
         if !self.has_level(needed) {
             // The level may just have been raised. A quorum answers only under the current member list.
-            self.list("", "", 1, deadline).await?;
+            Box::pin(self.list("", "", 1, deadline)).await?;
         }
         self.check_known_level(needed)
     }

@@ -95,15 +95,6 @@ impl Queues {
         Ok(core.keys.export(key, writes.collect(), deadline).await?.0)
     }
 
-    /// Refuses settings that the level of the cluster does not allow.
-    pub(crate) async fn check_settings(
-        &self,
-        options: &QueueOptions,
-        deadline: Moment,
-    ) -> Result<(), RegisterError> {
-        self.core.options.check_level(options, deadline).await
-    }
-
     pub(crate) async fn import_settings(
         &self,
         queue: &QueueName,

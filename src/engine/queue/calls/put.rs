@@ -48,9 +48,8 @@ impl Queues {
         let core = &self.core;
         core.check_open()?;
         let has_groups = items.iter().any(|item| item.content.group.is_some());
-        if has_groups {
-            core.items.require(Level::WORKFLOWS, deadline).await?;
-        }
+        let level = items.iter().map(|item| item.content.level()).fold(Level::FIRST, Level::max);
+        core.items.require(level, deadline).await?;
         let options = core.options.of_created(queue, deadline).await?;
         let max = options.max_items;
         let alive =

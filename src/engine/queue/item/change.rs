@@ -16,6 +16,7 @@ use crate::node::operation::{QueuePosition, Record, Stamp};
 use crate::queue::{Edited, ItemContent, ItemState, Settled, switches};
 use crate::types::ids::{GroupName, LeaseId, ProposerId};
 use crate::types::kind::KIND_ITEM;
+use crate::types::level::Level;
 use crate::types::limits;
 use crate::types::ticket::Ticket;
 use crate::types::token::{Ballot, Token};
@@ -236,6 +237,15 @@ impl Kind for ItemKind {
                 let answer = with_group(change, &new, answer);
                 Verdict::Changed(new, answer)
             }
+        }
+    }
+
+    fn level(change: &ItemChange) -> Level {
+        match change {
+            ItemChange::Put(put) => put.content.level(),
+            ItemChange::Restore(backup) => backup.view.level(),
+            ItemChange::AckThen { .. } | ItemChange::Stage(_) => Level::WORKFLOWS,
+            _ => Level::FIRST,
         }
     }
 

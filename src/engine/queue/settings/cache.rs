@@ -13,7 +13,6 @@ use super::value::{QueueOptions, QueueOptionsPatch};
 use crate::consensus::register::{Names, RegisterError, Registers};
 use crate::runtime::Moment;
 use crate::types::ids::QueueName;
-use crate::types::level::Level;
 
 /// After this time all daemons use changed settings.
 const MAX_AGE: Duration = Duration::from_secs(2);
@@ -26,10 +25,6 @@ pub(crate) struct OptionsCache {
     /// The settings, and when they were read; `None` for a queue that does not exist. Never
     /// iterated over, so the order does not matter.
     cached: Mutex<HashMap<QueueName, (Option<QueueOptions>, Moment)>>,
-}
-
-fn can_expire(options: Option<&QueueOptions>) -> bool {
-    options.is_some_and(|options| !options.idle_expiry.is_zero())
 }
 
 impl OptionsCache {
@@ -57,27 +52,15 @@ impl OptionsCache {
         queue: &QueueName,
         deadline: Moment,
     ) -> Result<Option<QueueOptions>, RegisterError> {
-        let now = self.now();
-        let mut options = self.current(queue, deadline).await?;
-        if can_expire(options.as_ref()) {
-            match self.registers.change(queue.as_str(), QueueChange::Touch, deadline).await {
-                Ok(touched) => {
-                    options = options.filter(|_| touched.answer != QueueAnswer::NoSuchQueue);
-                    self.store(queue, options.clone(), now);
-                }
+        let options = self.current(queue, deadline).await?;
+        if options.as_ref().is_some_and(QueueOptions::can_expire) {
+            match self.change(queue, QueueChange::Touch, deadline).await {
+                Ok(touched) => return Ok(touched),
                 // The next call tries again.
                 Err(error) => tracing::debug!(%queue, %error, "could not note the use of a queue"),
             }
         }
         Ok(options)
-    }
-
-    /// Refuses settings that older daemons in the cluster would drop.
-    pub async fn check_level(&self, options: &QueueOptions, deadline: Moment) -> Result<(), RegisterError> {
-        let is_new = options.is_limited()
-            || can_expire(Some(options))
-            || options.rate_period != QueueOptions::default().rate_period;
-        if is_new { self.registers.require(Level::WORKFLOWS, deadline).await } else { Ok(()) }
     }
 
     /// Deletes the queue if it has expired. Returns when to check again; `None` for never.
@@ -94,17 +77,18 @@ impl OptionsCache {
         if !read.ages.is_older_than(used, length) {
             return Ok(Some(read.ages.remaining(used, length).max(MAX_AGE)));
         }
-        if is_empty.await?
-            && self.registers.change(queue.as_str(), QueueChange::Expire(used), deadline).await?.answer
-                == QueueAnswer::Removed(true)
-        {
-            tracing::info!(%queue, "an unused queue has expired");
-            return Ok(None);
+        if is_empty.await? {
+            let answer =
+                self.registers.change(queue.as_str(), QueueChange::Expire(used), deadline).await?.answer;
+            if answer == (QueueAnswer { existed: true, options: None }) {
+                tracing::info!(%queue, "an unused queue has expired");
+                return Ok(None);
+            }
         }
         Ok(Some(length))
     }
 
-    /// The same, or the defaults if the queue does not exist.
+    /// Like [`Self::recent`], but the defaults if the queue does not exist.
     pub async fn or_default(
         &self,
         queue: &QueueName,
@@ -122,7 +106,7 @@ impl OptionsCache {
         let now = self.now();
         let observed = self.registers.read(queue.as_str(), deadline).await?;
         let options = observed.value.options;
-        if !can_expire(options.as_ref()) {
+        if !options.as_ref().is_some_and(QueueOptions::can_expire) {
             self.store(queue, options.clone(), now);
         }
         Ok(options)
@@ -146,16 +130,8 @@ impl OptionsCache {
         patch: QueueOptionsPatch,
         deadline: Moment,
     ) -> Result<QueueOptions, RegisterError> {
-        let now = self.now();
-        self.check_level(&patch.applied_to(QueueOptions::default()), deadline).await?;
-        let change = QueueChange::Configure(patch);
-        match self.registers.change(queue.as_str(), change, deadline).await?.answer {
-            QueueAnswer::Options(options) => {
-                self.store(queue, Some(options.clone()), now);
-                Ok(options)
-            }
-            other => unreachable!("Configure does not answer {other:?}"),
-        }
+        let options = self.change(queue, QueueChange::Configure(patch), deadline).await?;
+        Ok(options.expect("this change creates the queue"))
     }
 
     /// Stores exported settings. Returns whether it did.
@@ -171,7 +147,7 @@ impl OptionsCache {
             .change(queue.as_str(), QueueChange::Restore { options, overwrite }, deadline)
             .await?;
         self.cached.lock().remove(queue);
-        Ok(overwrite || before.answer == QueueAnswer::NoSuchQueue)
+        Ok(overwrite || !before.answer.existed)
     }
 
     /// Pauses or resumes a queue. Returns whether it exists.
@@ -181,30 +157,12 @@ impl OptionsCache {
         is_paused: bool,
         deadline: Moment,
     ) -> Result<bool, RegisterError> {
-        let now = self.now();
-        match self.registers.change(queue.as_str(), QueueChange::Pause(is_paused), deadline).await?.answer {
-            QueueAnswer::Options(options) => {
-                self.store(queue, Some(options), now);
-                Ok(true)
-            }
-            QueueAnswer::NoSuchQueue => {
-                self.store(queue, None, now);
-                Ok(false)
-            }
-            other => unreachable!("Pause does not answer {other:?}"),
-        }
+        Ok(self.change(queue, QueueChange::Pause(is_paused), deadline).await?.is_some())
     }
 
-    /// Deletes the settings. Returns whether the queue existed.
-    pub async fn remove(&self, queue: &QueueName, deadline: Moment) -> Result<bool, RegisterError> {
-        let now = self.now();
-        match self.registers.change(queue.as_str(), QueueChange::Remove, deadline).await?.answer {
-            QueueAnswer::Removed(removed) => {
-                self.store(queue, None, now);
-                Ok(removed)
-            }
-            other => unreachable!("Remove does not answer {other:?}"),
-        }
+    /// Deletes the settings.
+    pub async fn remove(&self, queue: &QueueName, deadline: Moment) -> Result<(), RegisterError> {
+        self.change(queue, QueueChange::Remove, deadline).await.map(drop)
     }
 
     /// The names of queues, from the indexes.
@@ -216,6 +174,19 @@ impl OptionsCache {
         deadline: Moment,
     ) -> Result<Names, RegisterError> {
         self.registers.list(prefix, after, limit, deadline).await
+    }
+
+    /// Returns the settings after the change, and caches them.
+    async fn change(
+        &self,
+        queue: &QueueName,
+        change: QueueChange,
+        deadline: Moment,
+    ) -> Result<Option<QueueOptions>, RegisterError> {
+        let now = self.now();
+        let options = self.registers.change(queue.as_str(), change, deadline).await?.answer.options;
+        self.store(queue, options.clone(), now);
+        Ok(options)
     }
 
     fn now(&self) -> Moment {

@@ -5,9 +5,10 @@ use std::time::Duration;
 use bytes::Bytes;
 
 use super::value::{QueueOptions, QueueOptionsPatch, QueueValue};
-use crate::consensus::register::{Attempt, Kind, Publish, Verdict};
+use crate::consensus::register::{Attempt, Kind, Verdict};
 use crate::node::operation::{Record, Stamp};
 use crate::types::kind::KIND_QUEUE;
+use crate::types::level::Level;
 use crate::types::token::Ballot;
 
 /// The kind of register that stores the settings of a queue.
@@ -19,7 +20,7 @@ pub struct QueueKind;
 pub enum QueueChange {
     /// Change some settings. Creates the queue if it does not exist.
     Configure(QueueOptionsPatch),
-    /// Store exported settings. Answers with those from before.
+    /// Store exported settings.
     Restore {
         /// The settings.
         options: QueueOptions,
@@ -38,13 +39,11 @@ pub enum QueueChange {
 
 /// The answer to a [`QueueChange`].
 #[derive(Clone, Debug, PartialEq)]
-pub enum QueueAnswer {
-    /// The settings after the change.
-    Options(QueueOptions),
-    /// The queue does not exist.
-    NoSuchQueue,
-    /// Whether the queue existed.
-    Removed(bool),
+pub struct QueueAnswer {
+    /// Whether the queue existed before the change.
+    pub existed: bool,
+    /// The settings after the change; `None` if the queue does not exist.
+    pub options: Option<QueueOptions>,
 }
 
 impl Kind for QueueKind {
@@ -66,40 +65,35 @@ impl Kind for QueueKind {
         old: &QueueValue,
         attempt: &Attempt<'_>,
     ) -> Verdict<QueueValue, QueueAnswer> {
-        match change {
-            QueueChange::Configure(patch) => {
-                let options = patch.applied_to(old.options.clone().unwrap_or_default());
-                with_options(old, options, attempt)
+        let before = old.options.clone();
+        let answer = |options| QueueAnswer { existed: old.options.is_some(), options };
+        let options = match change {
+            QueueChange::Configure(patch) => Some(patch.applied_to(before.unwrap_or_default())),
+            QueueChange::Restore { options, overwrite } if *overwrite || before.is_none() => {
+                Some(options.clone())
             }
-            QueueChange::Restore { options, overwrite } => {
-                let answer = old.options.clone().map_or(QueueAnswer::NoSuchQueue, QueueAnswer::Options);
-                match *overwrite || old.options.is_none() {
-                    true => Verdict::Changed(value_of(options, attempt), answer),
-                    false => Verdict::Unchanged(answer),
-                }
+            QueueChange::Pause(is_paused) => {
+                before.map(|options| QueueOptions { is_paused: *is_paused, ..options })
             }
-            QueueChange::Pause(is_paused) => match old.options.clone() {
-                Some(options) => {
-                    with_options(old, QueueOptions { is_paused: *is_paused, ..options }, attempt)
-                }
-                None => Verdict::Unchanged(QueueAnswer::NoSuchQueue),
-            },
-            QueueChange::Remove if old.options.is_some() => {
-                Verdict::Changed(QueueValue::default(), QueueAnswer::Removed(true))
+            QueueChange::Touch => before,
+            QueueChange::Remove => None,
+            QueueChange::Expire(used) if old.used == Some(*used) => None,
+            QueueChange::Restore { .. } | QueueChange::Expire(_) => {
+                return Verdict::Unchanged(answer(before));
             }
-            QueueChange::Touch => match old.options.clone() {
-                Some(options) => with_options(old, options, attempt),
-                None => Verdict::Unchanged(QueueAnswer::NoSuchQueue),
-            },
-            QueueChange::Expire(used) if old.used == Some(*used) => {
-                Verdict::Changed(QueueValue::default(), QueueAnswer::Removed(true))
-            }
-            QueueChange::Remove | QueueChange::Expire(_) => Verdict::Unchanged(QueueAnswer::Removed(false)),
-        }
+        };
+        let used = options.as_ref().is_some_and(QueueOptions::can_expire).then(|| attempt.stamp());
+        Verdict::of(old, QueueValue { options: options.clone(), used }, answer(options))
     }
 
-    fn is_soft(_: &QueueChange) -> bool {
-        false
+    fn level(change: &QueueChange) -> Level {
+        match change {
+            QueueChange::Configure(patch) => patch.applied_to(QueueOptions::default()).level(),
+            QueueChange::Restore { options, .. } => options.level(),
+            QueueChange::Pause(_) | QueueChange::Remove | QueueChange::Touch | QueueChange::Expire(_) => {
+                Level::FIRST
+            }
+        }
     }
 
     fn stamps(value: &QueueValue) -> Vec<(Stamp, Duration)> {
@@ -112,43 +106,5 @@ impl Kind for QueueKind {
 
     fn is_listed(value: &QueueValue) -> bool {
         value.options.is_some()
-    }
-
-    fn publish(_: &QueueValue, _: &QueueValue) -> Publish {
-        Publish::default()
-    }
-}
-
-fn with_options(
-    old: &QueueValue,
-    options: QueueOptions,
-    attempt: &Attempt<'_>,
-) -> Verdict<QueueValue, QueueAnswer> {
-    Verdict::of(old, value_of(&options, attempt), QueueAnswer::Options(options))
-}
-
-fn value_of(options: &QueueOptions, attempt: &Attempt<'_>) -> QueueValue {
-    QueueValue {
-        options: Some(options.clone()),
-        used: (!options.idle_expiry.is_zero()).then(|| attempt.stamp()),
-    }
-}
-
-impl QueueOptionsPatch {
-    /// These settings with the changes.
-    pub fn applied_to(&self, old: QueueOptions) -> QueueOptions {
-        QueueOptions {
-            lease_ttl: self.lease_ttl.unwrap_or(old.lease_ttl),
-            max_attempts: self.max_attempts.unwrap_or(old.max_attempts),
-            backoff_min: self.backoff_min.unwrap_or(old.backoff_min),
-            backoff_max: self.backoff_max.unwrap_or(old.backoff_max),
-            max_items: self.max_items.unwrap_or(old.max_items),
-            done_retention: self.done_retention.unwrap_or(old.done_retention),
-            is_paused: old.is_paused,
-            max_in_flight: self.max_in_flight.unwrap_or(old.max_in_flight),
-            rate_limit: self.rate_limit.unwrap_or(old.rate_limit),
-            rate_period: self.rate_period.unwrap_or(old.rate_period),
-            idle_expiry: self.idle_expiry.unwrap_or(old.idle_expiry),
-        }
     }
 }

@@ -3,12 +3,13 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use prost::Message;
+use prost::{Enumeration, Message};
 
 use crate::kv::{Precondition, Write};
 use crate::queue::item::value::millis;
 use crate::queue::{ItemContent, NewItem};
 use crate::types::ids::{GroupName, ItemId, Key, QueueName};
+use crate::types::level::Level;
 use crate::types::ticket::Ticket;
 
 /// Something that follows an ack. None has a condition, because it happens after the ack has succeeded.
@@ -24,6 +25,15 @@ pub enum AckEffect {
     Delete(Key),
 }
 
+/// The number under which an effect is stored. It never changes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Enumeration)]
+enum EffectKind {
+    Put = 0,
+    Set = 1,
+    Increment = 2,
+    Delete = 3,
+}
+
 /// An effect as a change of one register.
 pub enum EffectStep<'a> {
     Put(&'a QueueName, ItemId, &'a NewItem),
@@ -31,30 +41,37 @@ pub enum EffectStep<'a> {
 }
 
 impl AckEffect {
+    /// The level that a cluster needs to store the effect. Older daemons can't read a plan that has it.
+    pub(crate) fn level(&self) -> Level {
+        match self {
+            Self::Put(_, item) => item.content.level().max(Level::WORKFLOWS),
+            Self::Set(..) | Self::Increment(..) | Self::Delete(_) => Level::WORKFLOWS,
+        }
+    }
+
     /// An item without an id gets one from the ticket, so all daemons choose the same.
     pub(super) fn step(&self, ticket: Ticket) -> EffectStep<'_> {
-        let random = ticket.plan ^ u128::from(ticket.step);
-        match self {
+        let (key, write) = match self {
             Self::Put(queue, item) => {
-                EffectStep::Put(queue, item.id.clone().unwrap_or_else(|| ItemId::unique(random)), item)
+                let unique = || ItemId::unique(ticket.plan ^ u128::from(ticket.step));
+                return EffectStep::Put(queue, item.id.clone().unwrap_or_else(unique), item);
             }
-            Self::Set(key, data, ttl) => EffectStep::Write(
-                key,
-                Write::Set { data: data.clone(), ttl: *ttl, precondition: Precondition::None },
-            ),
+            Self::Set(key, data, ttl) => {
+                (key, Write::Set { data: data.clone(), ttl: *ttl, precondition: Precondition::None })
+            }
             Self::Increment(key, delta, ttl) => {
-                EffectStep::Write(key, Write::Increment { delta: *delta, initial: 0, ttl: *ttl })
+                (key, Write::Increment { delta: *delta, initial: 0, ttl: *ttl })
             }
-            Self::Delete(key) => EffectStep::Write(key, Write::Delete { version: None }),
-        }
+            Self::Delete(key) => (key, Write::Delete { version: None }),
+        };
+        EffectStep::Write(key, write)
     }
 }
 
 #[derive(Clone, PartialEq, Message)]
 pub struct StoredStep {
-    /// 0 put, 1 set, 2 increment, 3 delete.
-    #[prost(uint32, tag = "1")]
-    kind: u32,
+    #[prost(enumeration = "EffectKind", tag = "1")]
+    kind: i32,
     /// The queue or the key.
     #[prost(string, tag = "2")]
     name: String,
@@ -79,15 +96,15 @@ pub struct StoredStep {
 
 impl StoredStep {
     pub fn of(effect: &AckEffect) -> Self {
-        let of_key = |kind, key: &Key, ttl: Option<Duration>| Self {
-            kind,
+        let of_key = |kind: EffectKind, key: &Key, ttl: Option<Duration>| Self {
+            kind: kind.into(),
             name: key.to_string(),
             ttl_ms: ttl.map(millis),
             ..Self::default()
         };
         match effect {
             AckEffect::Put(queue, NewItem { id, content, delay }) => Self {
-                kind: 0,
+                kind: EffectKind::Put.into(),
                 name: queue.to_string(),
                 data: content.payload.clone(),
                 number: content.priority.into(),
@@ -101,17 +118,21 @@ impl StoredStep {
                     .collect(),
                 delay_ms: millis(*delay),
             },
-            AckEffect::Set(key, data, ttl) => Self { data: data.clone(), ..of_key(1, key, *ttl) },
-            AckEffect::Increment(key, delta, ttl) => Self { number: *delta, ..of_key(2, key, *ttl) },
-            AckEffect::Delete(key) => of_key(3, key, None),
+            AckEffect::Set(key, data, ttl) => {
+                Self { data: data.clone(), ..of_key(EffectKind::Set, key, *ttl) }
+            }
+            AckEffect::Increment(key, delta, ttl) => {
+                Self { number: *delta, ..of_key(EffectKind::Increment, key, *ttl) }
+            }
+            AckEffect::Delete(key) => of_key(EffectKind::Delete, key, None),
         }
     }
 
     /// `None` if it is damaged.
     pub fn load(self) -> Option<AckEffect> {
         let (key, ttl) = (Key::parse(&self.name).ok(), self.ttl_ms.map(Duration::from_millis));
-        Some(match self.kind {
-            0 => {
+        Some(match EffectKind::try_from(self.kind).ok()? {
+            EffectKind::Put => {
                 let pair = |pair: &[String]| Some((pair.first()?.clone(), pair.get(1)?.clone()));
                 let content = ItemContent {
                     payload: self.data,
@@ -126,10 +147,35 @@ impl StoredStep {
                     NewItem { id, content, delay: Duration::from_millis(self.delay_ms) },
                 )
             }
-            1 => AckEffect::Set(key?, self.data, ttl),
-            2 => AckEffect::Increment(key?, self.number, ttl),
-            3 => AckEffect::Delete(key?),
-            _ => return None,
+            EffectKind::Set => AckEffect::Set(key?, self.data, ttl),
+            EffectKind::Increment => AckEffect::Increment(key?, self.number, ttl),
+            EffectKind::Delete => AckEffect::Delete(key?),
         })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn effects_keep_their_stored_bytes() {
+        let (key, ttl) = (|| Key::parse("k").expect("a good name"), Some(Duration::from_millis(9)));
+        let item = NewItem { id: None, content: ItemContent::default(), delay: Duration::ZERO };
+        // For each field: eight times its tag, plus 2 if a length follows, and its value.
+        for (effect, bytes) in [
+            (AckEffect::Put(QueueName::parse("q").expect("a good name"), item), &[18, 1, b'q'][..]),
+            (AckEffect::Set(key(), "v".into(), ttl), &[8, 1, 18, 1, b'k', 26, 1, b'v', 40, 9]),
+            (AckEffect::Increment(key(), -1, None), &[8, 2, 18, 1, b'k', 32, 1]),
+            (AckEffect::Delete(key()), &[8, 3, 18, 1, b'k']),
+        ] {
+            assert_eq!(StoredStep::of(&effect).encode_to_vec(), bytes, "{effect:?}");
+            assert_eq!(StoredStep::decode(bytes).ok().and_then(StoredStep::load), Some(effect));
+        }
+    }
+
+    #[test]
+    fn effect_of_an_unknown_kind_is_damaged() {
+        assert_eq!(StoredStep { kind: 99, name: "k".to_owned(), ..StoredStep::default() }.load(), None);
     }
 }

@@ -50,7 +50,9 @@ impl Queues {
         let core = &self.core;
         core.check_open()?;
         let options = core.options.or_default(queue, deadline).await?;
-        core.items.require(Level::WORKFLOWS, deadline).await?;
+        core.items
+            .require(effects.iter().map(AckEffect::level).fold(Level::WORKFLOWS, Level::max), deadline)
+            .await?;
         let plan = EffectPlan { cause: PlanCause::Ack(queue.clone(), lease.clone()), effects };
         let commit = match core.stage(&plan, deadline).await {
             Ok(commit) => commit,

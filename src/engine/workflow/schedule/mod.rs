@@ -26,7 +26,6 @@ use crate::queue::core::QueueCore;
 use crate::queue::error::QueueError;
 use crate::runtime::Moment;
 use crate::types::ids::{ItemId, ScheduleName};
-use crate::types::level::Level;
 
 /// Up to this time a chore waits for an occurrence in one piece.
 const NEAR: Duration = Duration::from_secs(10);
@@ -183,7 +182,6 @@ impl QueueCore {
         change: ScheduleChange,
         deadline: Moment,
     ) -> Result<Option<Schedule>, RegisterError> {
-        self.schedules.require(Level::WORKFLOWS, deadline).await?;
         let may_start = !matches!(change, ScheduleChange::Pause | ScheduleChange::Delete);
         let schedule = self.schedules.change(name.as_str(), change, deadline).await?.answer;
         // Without its chore the schedule would wait for the comparison, so the client has to retry.

@@ -13,6 +13,7 @@ use crate::queue::NewItem;
 use crate::queue::item::value::millis;
 use crate::types::ids::QueueName;
 use crate::types::kind::KIND_SCHEDULE;
+use crate::types::level::Level;
 use crate::types::limits;
 use crate::types::ticket::Ticket;
 use crate::types::token::{Ballot, Token};
@@ -34,6 +35,13 @@ pub struct ScheduleSpec {
     pub timing: Timing,
     /// Put nothing for missed occurrences, instead of one item for all of them.
     pub skips_missed: bool,
+}
+
+impl ScheduleSpec {
+    /// The level that a cluster needs to store this schedule.
+    pub(crate) fn level(&self) -> Level {
+        self.item.content.level().max(Level::WORKFLOWS)
+    }
 }
 
 /// A schedule with its state.
@@ -257,6 +265,13 @@ impl Kind for ScheduleKind {
     type Value = ScheduleValue;
     type Change = ScheduleChange;
     type Answer = Option<Schedule>;
+
+    fn level(change: &ScheduleChange) -> Level {
+        match change {
+            ScheduleChange::Put { spec, .. } => spec.level(),
+            _ => Level::WORKFLOWS,
+        }
+    }
 
     fn apply(
         change: &ScheduleChange,

@@ -35,57 +35,25 @@ pub fn grouped<T>(items: impl Stream<Item = T>, size_of: impl Fn(&T) -> usize) -
 
 // These messages have no generated `Debug`, because it would print the lease id.
 
-impl fmt::Debug for v1::Lease {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Lease")
-            .field("name", &self.name)
-            .field("owner", &self.owner)
-            .field("fencing_token", &self.fencing_token)
-            .field("ttl", &self.ttl)
-            .field("remaining", &self.remaining)
-            .finish_non_exhaustive()
-    }
+macro_rules! debug_only {
+    ($($message:ident: $($field:ident),*;)*) => {$(
+        impl fmt::Debug for v1::$message {
+            fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+                f.debug_struct(stringify!($message))$(.field(stringify!($field), &self.$field))*.finish_non_exhaustive()
+            }
+        }
+    )*};
 }
 
-impl fmt::Debug for v1::JointLease {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("JointLease")
-            .field("locks", &self.locks)
-            .field("owner", &self.owner)
-            .field("ttl", &self.ttl)
-            .field("remaining", &self.remaining)
-            .finish_non_exhaustive()
-    }
-}
-
-impl fmt::Debug for v1::ExtendAllRequest {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("ExtendAllRequest")
-            .field("names", &self.names)
-            .field("ttl", &self.ttl)
-            .finish_non_exhaustive()
-    }
-}
-
-impl fmt::Debug for v1::ReleaseAllRequest {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("ReleaseAllRequest").field("names", &self.names).finish_non_exhaustive()
-    }
-}
-
-impl fmt::Debug for v1::ExtendRequest {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("ExtendRequest")
-            .field("name", &self.name)
-            .field("ttl", &self.ttl)
-            .finish_non_exhaustive()
-    }
-}
-
-impl fmt::Debug for v1::ReleaseRequest {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("ReleaseRequest").field("name", &self.name).finish_non_exhaustive()
-    }
+debug_only! {
+    Lease: name, owner, fencing_token, ttl, remaining;
+    JointLease: locks, owner, ttl, remaining;
+    ExtendAllRequest: names, ttl;
+    ReleaseAllRequest: names;
+    ExtendRequest: name, ttl;
+    ReleaseRequest: name;
+    ItemLease: id;
+    ItemNack: id, delay;
 }
 
 impl fmt::Debug for v1::ReservedItem {
@@ -98,18 +66,6 @@ impl fmt::Debug for v1::ReservedItem {
             .field("fencing_token", &self.fencing_token)
             .field("remaining", &self.remaining)
             .finish_non_exhaustive()
-    }
-}
-
-impl fmt::Debug for v1::ItemLease {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("ItemLease").field("id", &self.id).finish_non_exhaustive()
-    }
-}
-
-impl fmt::Debug for v1::ItemNack {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("ItemNack").field("id", &self.id).field("delay", &self.delay).finish_non_exhaustive()
     }
 }
 

@@ -15,13 +15,13 @@ use super::exit_code::{EXIT_FAILURE, EXIT_OK};
 use super::failure::Failed;
 use super::input::read_all;
 use super::output::{Output, json_of, print_answer, print_line, print_message, printable, table, text_of};
+use super::pages::{PAGE_SIZE, all_pages};
 use crate::client::{self, CALL_TIMEOUT, Daemons, KeyStub, from_proto, to_proto};
 use crate::proto::v1;
 use crate::proto::v1::set_request::{Content, Precondition};
 use crate::proto::v1::watch_request::Target;
 use crate::proto::v1::watch_response::Event;
 use crate::runtime::system;
-use crate::types::limits;
 
 /// Set for commands under a lock that several clients may hold at a time.
 pub const SHARED_LOCK: &str = "MAJORITYD_LOCK_SHARED";
@@ -352,12 +352,7 @@ async fn set(daemons: &mut Daemons, set: Set, output: Output) -> Result<End, Fai
     };
     let call = |mut client: KeyStub, message| async move { client.set(message).await };
     let written = ask(daemons, message, call).await?;
-    match output {
-        Output::Json => print_message(&written),
-        Output::Text => {
-            print_line(&format!("version {}", written.key_value.unwrap_or_default().version));
-        }
-    }
+    output.print(written, |written| format!("version {}", written.key_value.unwrap_or_default().version));
     Ok(End::Done)
 }
 
@@ -425,28 +420,18 @@ async fn touch(
 }
 
 async fn list(daemons: &mut Daemons, prefix: String, values: bool, output: Output) -> Result<End, Failed> {
-    let mut keys = Vec::new();
-    let mut page_token = String::new();
-    // Stop if a page returns the token that it was asked with: the loop would never end.
-    loop {
+    let call = |mut client: KeyStub, message| async move { client.list_keys(message).await };
+    let keys = all_pages(async |page_token| {
         let message = v1::ListKeysRequest {
             prefix: prefix.clone(),
-            page_size: i32::try_from(limits::PAGE_SIZE_MAX).unwrap_or(i32::MAX),
-            page_token: page_token.clone(),
+            page_size: PAGE_SIZE,
+            page_token,
             with_values: values,
         };
-        let call = |mut client: KeyStub, message| async move { client.list_keys(message).await };
-        let page = ask(daemons, message, call).await?;
-        keys.extend(page.keys);
-        if page.next_page_token.is_empty() || page.next_page_token == page_token {
-            break;
-        }
-        page_token = page.next_page_token;
-    }
-    match output {
-        Output::Json => print_message(&v1::ListKeysResponse { keys, next_page_token: String::new() }),
-        Output::Text => print_line(&render(&keys, values)),
-    }
+        ask(daemons, message, call).await.map(|page| (page.keys, page.next_page_token))
+    });
+    let list = v1::ListKeysResponse { keys: keys.await?, ..Default::default() };
+    output.print(list, |list| render(&list.keys, values));
     Ok(End::Done)
 }
 

@@ -30,6 +30,7 @@ pub mod message;
 pub mod nodes;
 pub mod once;
 pub mod output;
+mod pages;
 pub mod queue;
 pub mod serve;
 pub mod signals;

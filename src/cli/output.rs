@@ -22,6 +22,16 @@ pub enum Output {
     Json,
 }
 
+impl Output {
+    /// Prints an answer of the API: as JSON, or as the text that `text` makes of it.
+    pub fn print<M: prost::Name>(self, answer: M, text: impl FnOnce(M) -> String) {
+        match self {
+            Self::Json => print_message(&answer),
+            Self::Text => print_line(&text(answer)),
+        }
+    }
+}
+
 /// Prints a value as indented JSON.
 pub fn print_json(value: &impl Serialize) {
     let text = serde_json::to_string_pretty(value).expect("all keys are strings");

@@ -8,9 +8,9 @@ use crate::cli::connect::ClientFlags;
 use crate::cli::exit_code::EXIT_OK;
 use crate::cli::failure::{exit_code, explain};
 use crate::cli::output::{Output, print_earlier, print_line, print_message, printable, table};
+use crate::cli::pages::{PAGE_SIZE, all_pages};
 use crate::client::{CALL_TIMEOUT, LockStub, from_proto, request};
 use crate::proto::v1;
-use crate::types::limits;
 
 #[derive(Debug, Subcommand)]
 pub enum ManageCommand {
@@ -97,20 +97,12 @@ async fn call<F: Future<Output = Result<(), Status>>>(
 
 async fn list(client: &ClientFlags, prefix: String, output: Output, form: Form) -> u8 {
     call(client, async |mut client| {
-        let mut listed = v1::ListLocksResponse::default();
-        let mut page_token = String::new();
-        // Stop if a page returns the token that it was asked with: the loop would never end.
-        loop {
-            let page_size = i32::try_from(limits::PAGE_SIZE_MAX).unwrap_or(i32::MAX);
-            let message =
-                v1::ListLocksRequest { prefix: prefix.clone(), page_size, page_token: page_token.clone() };
+        let locks = all_pages(async |page_token| {
+            let message = v1::ListLocksRequest { prefix: prefix.clone(), page_size: PAGE_SIZE, page_token };
             let page = client.list_locks(request(message, CALL_TIMEOUT)).await?.into_inner();
-            listed.locks.extend(page.locks);
-            if page.next_page_token.is_empty() || page.next_page_token == page_token {
-                break;
-            }
-            page_token = page.next_page_token;
-        }
+            Ok((page.locks, page.next_page_token))
+        });
+        let listed = v1::ListLocksResponse { locks: locks.await?, ..Default::default() };
         match output {
             Output::Json if form == Form::Earlier => print_earlier(&listed, Value::Null),
             Output::Json => print_message(&listed),

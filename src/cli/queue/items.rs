@@ -142,10 +142,9 @@ impl Items {
         if has_more {
             eprintln!("majorityd: there may be more than {} items; --limit shows more", items.len());
         }
-        match output {
-            Output::Json => print_message(&v1::ListItemsResponse { items, next_page_token: page_token }),
-            Output::Text => print_line(&items_table(&items, payloads)),
-        }
+        output.print(v1::ListItemsResponse { items, next_page_token: page_token }, |list| {
+            items_table(&list.items, payloads)
+        });
         Ok(End::Done)
     }
 }
@@ -210,10 +209,7 @@ impl Redrive {
             let call = |mut client: QueueStub, message| async move { client.redrive(message).await };
             redriven += ask_for(daemons, SWEEP_TIMEOUT, message, call).await?.redriven;
         }
-        match output {
-            Output::Json => print_message(&v1::RedriveResponse { redriven }),
-            Output::Text => print_line(&format!("{redriven} redriven")),
-        }
+        output.print(v1::RedriveResponse { redriven }, |_| format!("{redriven} redriven"));
         Ok(End::Done)
     }
 }

@@ -9,10 +9,10 @@ use super::items::State;
 use super::settings::Settings;
 use super::show::{block, queue_table, queue_text, settings_rows};
 use crate::cli::failure::Failed;
-use crate::cli::output::{Output, print_answer, print_line, print_message, printable};
+use crate::cli::output::{Output, print_answer, print_line, printable};
+use crate::cli::pages::{PAGE_SIZE, all_pages};
 use crate::client::{Daemons, QueueStub};
 use crate::proto::v1;
-use crate::types::limits;
 
 #[derive(Debug, Args)]
 pub(super) struct OneQueue {
@@ -63,10 +63,7 @@ impl OneQueue {
         let message = v1::GetQueueRequest { queue: self.queue };
         let call = |mut client: QueueStub, message| async move { client.get_queue(message).await };
         let answer = ask(daemons, message, call).await?;
-        match output {
-            Output::Json => print_message(&answer),
-            Output::Text => print_line(&queue_text(&answer.queue.unwrap_or_default())),
-        }
+        output.print(answer, |answer| queue_text(&answer.queue.unwrap_or_default()));
         Ok(End::Done)
     }
 
@@ -74,12 +71,7 @@ impl OneQueue {
         let message = v1::PauseQueueRequest { queue: self.queue.clone() };
         let call = |mut client: QueueStub, message| async move { client.pause_queue(message).await };
         let answer = ask(daemons, message, call).await?;
-        match output {
-            Output::Json => print_message(&answer),
-            Output::Text => {
-                print_line(&format!("paused {:?}: its items stay in the queue", printable(&self.queue)))
-            }
-        }
+        output.print(answer, |_| format!("paused {:?}: its items stay in the queue", printable(&self.queue)));
         Ok(End::Done)
     }
 
@@ -87,41 +79,21 @@ impl OneQueue {
         let message = v1::ResumeQueueRequest { queue: self.queue.clone() };
         let call = |mut client: QueueStub, message| async move { client.resume_queue(message).await };
         let answer = ask(daemons, message, call).await?;
-        match output {
-            Output::Json => print_message(&answer),
-            Output::Text => print_line(&format!("resumed {:?}", printable(&self.queue))),
-        }
+        output.print(answer, |_| format!("resumed {:?}", printable(&self.queue)));
         Ok(End::Done)
     }
 }
 
-fn page_size() -> i32 {
-    i32::try_from(limits::PAGE_SIZE_MAX).unwrap_or(i32::MAX)
-}
-
 impl List {
     pub(super) async fn run(self, daemons: &mut Daemons, output: Output) -> Result<End, Failed> {
-        let mut queues = Vec::new();
-        let mut page_token = String::new();
-        // Stop if a page returns the token that it was asked with: the loop would never end.
-        loop {
-            let message = v1::ListQueuesRequest {
-                prefix: self.prefix.clone(),
-                page_size: page_size(),
-                page_token: page_token.clone(),
-            };
-            let call = |mut client: QueueStub, message| async move { client.list_queues(message).await };
-            let page = ask(daemons, message, call).await?;
-            queues.extend(page.queues);
-            if page.next_page_token.is_empty() || page.next_page_token == page_token {
-                break;
-            }
-            page_token = page.next_page_token;
-        }
-        match output {
-            Output::Json => print_message(&v1::ListQueuesResponse { queues, next_page_token: String::new() }),
-            Output::Text => print_line(&queue_table(&queues)),
-        }
+        let call = |mut client: QueueStub, message| async move { client.list_queues(message).await };
+        let queues = all_pages(async |page_token| {
+            let message =
+                v1::ListQueuesRequest { prefix: self.prefix.clone(), page_size: PAGE_SIZE, page_token };
+            ask(daemons, message, call).await.map(|page| (page.queues, page.next_page_token))
+        });
+        let list = v1::ListQueuesResponse { queues: queues.await?, ..Default::default() };
+        output.print(list, |list| queue_table(&list.queues));
         Ok(End::Done)
     }
 }
@@ -131,10 +103,7 @@ impl Configure {
         let message = self.settings.request(self.queue);
         let call = |mut client: QueueStub, message| async move { client.configure_queue(message).await };
         let answer = ask(daemons, message, call).await?;
-        match output {
-            Output::Json => print_message(&answer),
-            Output::Text => print_line(&block(&settings_rows(&answer.settings.unwrap_or_default()))),
-        }
+        output.print(answer, |answer| block(&settings_rows(&answer.settings.unwrap_or_default())));
         Ok(End::Done)
     }
 }
@@ -148,10 +117,7 @@ impl Purge {
         let message = v1::PurgeRequest { queue: self.queue, states };
         let call = |mut client: QueueStub, message| async move { client.purge(message).await };
         let answer = ask_for(daemons, SWEEP_TIMEOUT, message, call).await?;
-        match output {
-            Output::Json => print_message(&answer),
-            Output::Text => print_line(&format!("{} deleted", answer.purged)),
-        }
+        output.print(answer, |answer| format!("{} deleted", answer.purged));
         Ok(End::Done)
     }
 }

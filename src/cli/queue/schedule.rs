@@ -9,7 +9,8 @@ use super::show::{attributes, block, setting, time};
 use crate::cli::connect::ClientFlags;
 use crate::cli::exit_code::EXIT_OK;
 use crate::cli::failure::Failed;
-use crate::cli::output::{Output, print_line, print_message, printable, table, text_of};
+use crate::cli::output::{Output, printable, table, text_of};
+use crate::cli::pages::all_pages;
 use crate::client::{CALL_TIMEOUT, Daemons, ScheduleStub, request, to_proto};
 use crate::proto::v1;
 use crate::proto::v1::new_item::Content;
@@ -156,7 +157,7 @@ impl ScheduleCommand {
                 let answer = daemons
                     .ask(Daemons::schedules, v1::GetScheduleRequest { name }, CALL_TIMEOUT, call)
                     .await?;
-                print(output, &answer, &schedule_text(answer.schedule.clone()));
+                output.print(answer, |answer| schedule_text(answer.schedule));
             }
             Self::Pause(OneSchedule { name }) => {
                 let call =
@@ -164,7 +165,7 @@ impl ScheduleCommand {
                 let answer = daemons
                     .ask(Daemons::schedules, v1::PauseScheduleRequest { name }, CALL_TIMEOUT, call)
                     .await?;
-                print(output, &answer, &schedule_text(answer.schedule.clone()));
+                output.print(answer, |answer| schedule_text(answer.schedule));
             }
             Self::Resume(OneSchedule { name }) => {
                 let call =
@@ -172,7 +173,7 @@ impl ScheduleCommand {
                 let answer = daemons
                     .ask(Daemons::schedules, v1::ResumeScheduleRequest { name }, CALL_TIMEOUT, call)
                     .await?;
-                print(output, &answer, &schedule_text(answer.schedule.clone()));
+                output.print(answer, |answer| schedule_text(answer.schedule));
             }
             Self::Delete(OneSchedule { name }) => {
                 let text = format!("deleted the schedule {:?}", printable(&name));
@@ -181,7 +182,7 @@ impl ScheduleCommand {
                 let answer = daemons
                     .ask(Daemons::schedules, v1::DeleteScheduleRequest { name }, CALL_TIMEOUT, call)
                     .await?;
-                print(output, &answer, &text);
+                output.print(answer, |_| text);
             }
         }
         Ok(())
@@ -201,7 +202,7 @@ impl Put {
         };
         let call = |mut client: ScheduleStub, message| async move { client.put_schedule(message).await };
         let answer = daemons.ask(Daemons::schedules, message, CALL_TIMEOUT, call).await?;
-        print(output, &answer, &schedule_text(answer.schedule.clone()));
+        output.print(answer, |answer| schedule_text(answer.schedule));
         Ok(())
     }
 }
@@ -218,25 +219,20 @@ impl OneSchedule {
             .run_schedule(request(v1::RunScheduleRequest { name: self.name }, CALL_TIMEOUT))
             .await?
             .into_inner();
-        print(output, &answer, &printable(&answer.id));
+        output.print(answer, |answer| printable(&answer.id));
         Ok(())
     }
 }
 
 impl List {
     async fn run(self, daemons: &mut Daemons, output: Output) -> Result<(), Failed> {
-        let mut message = v1::ListSchedulesRequest { prefix: self.prefix, ..Default::default() };
-        let mut all = v1::ListSchedulesResponse::default();
-        loop {
-            let call =
-                |mut client: ScheduleStub, message| async move { client.list_schedules(message).await };
-            let page = daemons.ask(Daemons::schedules, message.clone(), CALL_TIMEOUT, call).await?;
-            all.schedules.extend(page.schedules);
-            if page.next_page_token.is_empty() || page.next_page_token == message.page_token {
-                break;
-            }
-            message.page_token = page.next_page_token;
-        }
+        let call = |mut client: ScheduleStub, message| async move { client.list_schedules(message).await };
+        let schedules = all_pages(async |page_token| {
+            let message = v1::ListSchedulesRequest { prefix: self.prefix.clone(), page_size: 0, page_token };
+            let page = daemons.ask(Daemons::schedules, message, CALL_TIMEOUT, call).await?;
+            Ok((page.schedules, page.next_page_token))
+        });
+        let all = v1::ListSchedulesResponse { schedules: schedules.await?, ..Default::default() };
         let row = |schedule: &v1::Schedule| {
             let next = schedule.next_local_times.first().map_or("paused", String::as_str).to_owned();
             vec![
@@ -247,22 +243,9 @@ impl List {
                 schedule.runs.to_string(),
             ]
         };
-        print(
-            output,
-            &all,
-            &table(
-                &["NAME", "QUEUE", "TIMES", "NEXT", "RUNS"],
-                &all.schedules.iter().map(row).collect::<Vec<_>>(),
-            ),
-        );
+        let rows: Vec<_> = all.schedules.iter().map(row).collect();
+        output.print(all, |_| table(&["NAME", "QUEUE", "TIMES", "NEXT", "RUNS"], &rows));
         Ok(())
-    }
-}
-
-fn print(output: Output, answer: &impl prost::Name, text: &str) {
-    match output {
-        Output::Json => print_message(answer),
-        Output::Text => print_line(text),
     }
 }
 

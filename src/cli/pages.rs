@@ -1,0 +1,24 @@
+//! Reads a list that the daemon sends in pages.
+
+use tonic::Status;
+
+use crate::types::limits;
+
+/// The largest page that a daemon sends.
+pub const PAGE_SIZE: i32 = limits::PAGE_SIZE_MAX as i32;
+
+/// The entries of all pages. `read` gets the token of a page, and returns its entries and the next token.
+pub async fn all_pages<T>(
+    mut read: impl AsyncFnMut(String) -> Result<(Vec<T>, String), Status>,
+) -> Result<Vec<T>, Status> {
+    let (mut all, mut token) = (Vec::new(), String::new());
+    loop {
+        let (entries, next) = read(token.clone()).await?;
+        all.extend(entries);
+        // Stop if a page returns the token that it was asked with: the loop would never end.
+        if next.is_empty() || next == token {
+            return Ok(all);
+        }
+        token = next;
+    }
+}

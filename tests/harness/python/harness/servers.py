@@ -118,12 +118,14 @@ class Daemon(Process):
         return Process(stack, self.binary, *words, env=self._env | {"MAJORITYD_ENDPOINT": self.endpoint})
 
     def wait_until_healthy(self, binary: Path | None = None) -> None:
-        """Waits until all nodes count. The oldest release has no `status --wait`, and needs another `binary` to ask."""
         self.command("status", "--wait", f"{PATIENCE}s", binary=binary)
 
 
 class Cluster:
-    """New Redis servers and healthy daemons on Unix sockets. With `tcp` they use ports, and the daemons are quiet."""
+    """New Redis servers and daemons on Unix sockets. With `tcp` they use ports, and the daemons are quiet.
+
+    With `wait`, the constructor returns when the cluster is healthy.
+    """
 
     def __init__(
         self,
@@ -134,7 +136,7 @@ class Cluster:
         daemons: int = 1,
         tcp: bool = False,
         redis_flags: Sequence[str] = (),
-        status_binary: Path | None = None,
+        wait: bool = True,
         env: Mapping[str, str] | None = None,
     ) -> None:
         self.nodes = [Redis(stack, *redis_flags, tcp=tcp) for _ in range(nodes)]
@@ -143,7 +145,8 @@ class Cluster:
             Daemon(stack, binary, self.addresses, *settings, unix=not tcp, quiet=tcp, env=env) for _ in range(daemons)
         ]
         self.endpoints = [daemon.endpoint for daemon in self.daemons]
-        self.wait_until_healthy(status_binary)
+        if wait:
+            self.wait_until_healthy()
 
     def wait_until_healthy(self, binary: Path | None = None) -> None:
         for daemon in self.daemons:

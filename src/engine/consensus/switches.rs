@@ -11,6 +11,11 @@ pub(super) fn timers_keep_their_age() -> bool {
     !mutant::is_on(Mutant::CopiesRestartTimers)
 }
 
+/// Timers lose the time that their ages take to reach a node, so a slow attempt is repeated.
+pub(super) fn repeats_ages(was_slow: bool) -> bool {
+    was_slow && !mutant::is_on(Mutant::SlowAgesKept)
+}
+
 /// A daemon raises its tokens above all that it sees, so a daemon with a slow clock is served too.
 pub(super) fn observe_token(tokens: &TokenClock, seen: Token) {
     if !mutant::is_on(Mutant::TokensUnobserved) {

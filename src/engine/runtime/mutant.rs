@@ -116,6 +116,9 @@ mutants! {
     /// Stamps start again on a node that gets them by a join, a recovery or a repair. Restarts in turn
     /// then delay every timer, and expired values come back. Section: Timers keep their age.
     CopiesRestartTimers = "copies-restart-timers",
+    /// A copy does not repeat ages that were slow to arrive. The delays of several joins then add up.
+    /// Section: Timers keep their age.
+    SlowAgesKept = "slow-ages-kept",
     /// A node takes the age of a stamp from a single other node. One clock that jumps then counts twice,
     /// and ends a lease early. Section: Timers keep their age.
     AgeFromOne = "age-from-one",

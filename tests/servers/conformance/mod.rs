@@ -340,8 +340,13 @@ fn upkeep() -> impl Strategy<Value = Operation> {
         .prop_map(|(reached, memory, writes)| NodeReport { reached, memory, writes });
     let node = (0u8..NODES as u8).prop_map(NodeIndex);
     let missed = prop::collection::vec((node.clone(), keys()), 0..3);
+    let ages = (stamps(), 0u64..40).prop_map(|(stamps, age)| {
+        stamps.into_iter().map(|stamp| (stamp, Duration::from_secs(age))).collect()
+    });
     prop_oneof![
         2 => page,
+        1 => keys().prop_map(|keys| Operation::Ages { recovery: None, keys }),
+        2 => prop::collection::vec((key(), ages), 0..4).prop_map(|rows| Operation::Backdate { rows }),
         1 => keys().prop_map(|keys| Operation::Ballots { keys }),
         2 => prop::collection::vec(forgotten, 0..6).prop_map(|records| Operation::Forget { records }),
         2 => (prop::collection::vec(news, 0..=NODES), missed)
@@ -679,10 +684,18 @@ fn messagepack_is_equal_on_both_nodes() {
             format!("return cmsgpack.pack(cmsgpack.unpack(cmsgpack.pack({value})))"),
         ]
     };
+    let info = redis.command(&["INFO", "server"]);
+    let is_valkey =
+        matches!(info, Reply::Bytes(info) if String::from_utf8_lossy(&info).contains("valkey_version"));
     let compare = |value: &str| {
         for script in scripts(value) {
-            let Reply::Bytes(theirs) = redis.command(&["EVAL", &script, "0"]) else { panic!("{script}") };
-            let ours = majorityd::node::embedded::eval(&script, &[], &[]).expect(&script);
+            let Reply::Bytes(mut theirs) = redis.command(&["EVAL", &script, "0"]) else { panic!("{script}") };
+            let mut ours = majorityd::node::embedded::eval(&script, &[], &[]).expect(&script).to_vec();
+            // Valkey's Lua has the named fields of a table in another order.
+            if is_valkey && value.matches("['").count() > 1 {
+                ours.sort_unstable();
+                theirs.sort_unstable();
+            }
             assert_eq!(ours, theirs, "{script}");
         }
     };

@@ -9,6 +9,7 @@ use futures::future;
 use super::{backdating, rounds};
 use crate::consensus::cluster::Cluster;
 use crate::consensus::scan::Walk;
+use crate::consensus::switches;
 use crate::node::operation::{Answer, Operation, PageRequest, RecordPage, RegisterKey, StampAges};
 use crate::node::wire::has_timer;
 use crate::runtime::Moment;
@@ -204,8 +205,8 @@ impl Copy<'_> {
             let began = self.now();
             let done = self.backdate_first(keys, targets).await?;
             attempts += 1;
-            // The timers lose the time that this has taken, and later copies add their own loss.
-            if self.now().since(began) <= backdating::USUAL_LAG || attempts == BACKDATE_ATTEMPTS {
+            let was_slow = self.now().since(began) > backdating::USUAL_LAG;
+            if !switches::repeats_ages(was_slow) || attempts == BACKDATE_ATTEMPTS {
                 (keys, attempts) = (&keys[done..], 0);
             }
         }

@@ -659,6 +659,11 @@ impl Daemon {
         lock(&self.connections[usize::from(node)].plain_reads).clone()
     }
 
+    /// Whether a request to a node, or a reply from it, is being held.
+    pub fn has_held(&self, node: u8) -> bool {
+        !lock(&self.connections[usize::from(node)].held).is_empty()
+    }
+
     /// Delivers held requests to a node, and held replies from it.
     pub fn deliver_held(&self, node: u8) {
         self.connections[usize::from(node)].deliver_held(|_| true);

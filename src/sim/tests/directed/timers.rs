@@ -114,6 +114,26 @@ fn timers_outlast_restarts_in_turn() {
     });
 }
 
+/// Each join would lose the time for which an answer was held, and pass that loss on to the next.
+#[test]
+fn slow_joins_do_not_add_up() {
+    fails_only_without(Mutant::SlowAgesKept, || {
+        let (cluster, daemon) = maintained();
+        let timers = Timers::start(&cluster, &daemon);
+        cluster.advance(10_000);
+        for (node, source) in [(0, 1), (1, 2), (2, 0), (0, 1), (1, 2)] {
+            daemon.link_for(source, AGES, Link::HoldReply);
+            cluster.restart(node, After::Wiped, &[&daemon]);
+            (0..300).find(|_| (cluster.advance(100), daemon.has_held(source)).1).expect("ages are read");
+            cluster.advance(900);
+            daemon.link(source, Link::Open);
+            daemon.deliver_held(source);
+            until_whole(&cluster, &daemon);
+        }
+        timers.are_on_time(&cluster, &daemon)
+    });
+}
+
 #[test]
 fn expired_key_stays_expired_although_no_client_has_looked() {
     fails_only_without(Mutant::CopiesRestartTimers, || {

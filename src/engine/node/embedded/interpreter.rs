@@ -8,7 +8,7 @@ use mlua::state::{GcIncParams, GcMode};
 use mlua::{Function, IntoLuaMulti, Lua, LuaOptions, LuaString, MultiValue, StdLib, Table, Value};
 use parking_lot::{Mutex, MutexGuard};
 
-use super::keyspace::{Keyspace, RespReply};
+use super::keyspace::{Keyspace, Resp, RespReply};
 use super::msgpack;
 
 /// The data and state that commands work on.
@@ -65,15 +65,15 @@ impl Store {
         format!("# Replication\r\nrole:master\r\nmaster_replid:{id}\r\nmaster_replid2:{before:040x}\r\n")
     }
 
-    fn run(&mut self, name: &[u8], args: &[Bytes]) -> RespReply {
+    fn run(&mut self, name: &[u8], args: &[Bytes]) -> Resp {
         if matches!(name, b"SET" | b"MSET" | b"INCR" | b"ZADD" | b"ZREM" | b"UNLINK") {
             let refusal = self.shortage.refusal(name).filter(|_| !self.has_written);
             if let Some(refusal) = refusal {
-                return RespReply::Error(refusal.to_owned());
+                return Err(refusal);
             }
             self.has_written = true;
         }
-        match (name, args) {
+        Ok(match (name, args) {
             (b"TIME", []) => {
                 let number = |number: u64| RespReply::Bytes(Bytes::from(number.to_string()));
                 RespReply::Array(vec![number(self.now_us / 1_000_000), number(self.now_us % 1_000_000)])
@@ -89,11 +89,8 @@ impl Store {
                 RespReply::Bytes(channel.clone()),
                 RespReply::Integer(self.listeners(channel)),
             ]),
-            _ => match self.keyspace.run(name, args) {
-                Some(reply) => reply,
-                None => RespReply::Error("ERR Unknown Redis command called from script".to_owned()),
-            },
-        }
+            _ => self.keyspace.run(name, args)?,
+        })
     }
 
     fn listeners(&self, channel: &Bytes) -> i64 {
@@ -150,7 +147,7 @@ impl Interpreter {
     }
 
     pub(super) fn store(&self) -> MutexGuard<'_, Store> {
-        lock(&self.store)
+        self.store.lock()
     }
 
     /// Runs a script. Returns its string, or the message of the error that it raised.
@@ -187,32 +184,18 @@ impl Interpreter {
     }
 }
 
-fn lock(store: &Mutex<Store>) -> MutexGuard<'_, Store> {
-    store.lock()
-}
-
-/// Implements `redis.pcall`.
+/// Implements `redis.pcall`. The scripts write the names of commands in upper case.
 fn run_command(lua: &Lua, store: &Mutex<Store>, args: MultiValue) -> mlua::Result<Value> {
-    let mut words = Vec::with_capacity(args.len());
-    for arg in args {
-        match word(&arg) {
-            Some(word) => words.push(word),
-            None => {
-                let message = "ERR Lua redis lib command arguments must be strings or integers";
-                return to_lua(lua, RespReply::Error(message.to_owned()));
-            }
-        }
+    let words: Option<Vec<_>> = args.iter().map(word).collect();
+    let reply = match words.as_deref() {
+        None => Err("ERR Lua redis lib command arguments must be strings or integers"),
+        Some([]) => Err("ERR Please specify at least one argument for this redis.call() call"),
+        Some([name, args @ ..]) => store.lock().run(name, args),
+    };
+    match reply {
+        Ok(reply) => to_lua(lua, reply),
+        Err(message) => lua.create_table_from([("err", message)]).map(Value::Table),
     }
-    let Some((name, args)) = words.split_first() else {
-        let message = "ERR Please specify at least one argument for this redis.call() call";
-        return to_lua(lua, RespReply::Error(message.to_owned()));
-    };
-    // Usually it is already in upper case.
-    let reply = match name.iter().any(u8::is_ascii_lowercase) {
-        true => lock(store).run(&name.to_ascii_uppercase(), args),
-        false => lock(store).run(name, args),
-    };
-    to_lua(lua, reply)
 }
 
 /// Converts an argument to the bytes that the command gets.
@@ -239,7 +222,6 @@ fn to_lua(lua: &Lua, reply: RespReply) -> mlua::Result<Value> {
             }
             Value::Table(array)
         }
-        RespReply::Error(message) => Value::Table(lua.create_table_from([("err", message)])?),
     })
 }
 

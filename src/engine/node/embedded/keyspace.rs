@@ -5,7 +5,9 @@
 //! [`crate::node::keyspace`].
 
 use std::collections::BTreeMap;
+use std::num::NonZeroUsize;
 use std::ops::{Bound, RangeBounds};
+use std::str::FromStr;
 
 use bytes::Bytes;
 
@@ -34,20 +36,22 @@ pub(super) enum RespReply {
     Integer(i64),
     Bytes(Bytes),
     Array(Vec<RespReply>),
-    Error(String),
 }
+
+/// An error reply is its message.
+pub(super) type Resp<T = RespReply> = Result<T, &'static str>;
 
 const WRONG_TYPE: &str = "WRONGTYPE Operation against a key holding the wrong kind of value";
-const WRONG_NUMBER: &str = "ERR Wrong number of args calling Redis command from script";
-
-fn wrong_type() -> RespReply {
-    RespReply::Error(WRONG_TYPE.to_owned())
-}
 
 impl Keyspace {
     /// Returns the value of a key.
     pub fn get(&self, key: &[u8]) -> Option<&StoredValue> {
         self.entries.get(key)
+    }
+
+    /// The string of a key. Other types count as missing, as for MGET.
+    pub(super) fn string(&self, key: &[u8]) -> Option<Bytes> {
+        self.checked_string(key).ok().flatten().cloned()
     }
 
     /// Sets the value of a key.
@@ -75,341 +79,211 @@ impl Keyspace {
         self.entries.is_empty()
     }
 
-    /// Runs a command that only works on data; `None` for unknown commands.
-    pub(super) fn run(&mut self, name: &[u8], args: &[Bytes]) -> Option<RespReply> {
-        Some(match (name, args) {
-            (b"GET", [key]) => self.get_string(key),
-            (b"STRLEN", [key]) => match self.get_string(key) {
-                RespReply::Bytes(bytes) => RespReply::Integer(bytes.len() as i64),
-                RespReply::Nil => RespReply::Integer(0),
-                error => error,
-            },
-            (b"EXISTS", keys) if !keys.is_empty() => {
-                RespReply::Integer(keys.iter().filter(|key| self.entries.contains_key(*key)).count() as i64)
+    /// Runs a command that only works on data.
+    pub(super) fn run(&mut self, name: &[u8], args: &[Bytes]) -> Resp {
+        let count = |count: usize| RespReply::Integer(count as i64);
+        let string = |found: Option<Bytes>| found.map_or(RespReply::Nil, RespReply::Bytes);
+        Ok(match (name, args) {
+            (b"GET", [key]) => string(self.checked_string(key)?.cloned()),
+            (b"MGET", [_, ..]) => RespReply::Array(args.iter().map(|key| string(self.string(key))).collect()),
+            (b"STRLEN", [key]) => count(self.checked_string(key)?.map_or(0, Bytes::len)),
+            (b"EXISTS", [_, ..]) => count(args.iter().filter(|key| self.get(key).is_some()).count()),
+            (b"SET", [key, _, nx]) if nx == "NX" && self.get(key).is_some() => RespReply::Nil,
+            (b"SET", [_, _, nx]) if nx == "NX" => self.set(&args[..2]),
+            (b"SET", [_, _]) => self.set(args),
+            (b"MSET", [_, ..]) if args.len().is_multiple_of(2) => self.set(args),
+            (b"UNLINK", [_, ..]) => count(args.iter().filter(|key| self.remove(key)).count()),
+            (b"INCR", [key]) => {
+                let new = self.checked_string(key)?.map_or(Ok(0), |old| integer::<i64>(old))? + 1;
+                self.insert(key.clone(), StoredValue::Bytes(new.to_string().into()));
+                RespReply::Integer(new)
             }
-            (b"SET", [key, value]) => {
-                self.insert(key.clone(), StoredValue::Bytes(value.clone()));
-                RespReply::Status("OK")
-            }
-            (b"SET", [key, _, absent]) if absent.as_ref() == b"NX" && self.entries.contains_key(key) => {
-                RespReply::Nil
-            }
-            (b"SET", [key, value, absent]) if absent.as_ref() == b"NX" => {
-                self.run(b"SET", &[key.clone(), value.clone()])?
-            }
-            (b"MGET", keys) if !keys.is_empty() => {
-                // Other types count as missing, as in Redis.
-                let found = keys.iter().map(|key| match self.get_string(key) {
-                    RespReply::Bytes(bytes) => RespReply::Bytes(bytes),
-                    _ => RespReply::Nil,
-                });
-                RespReply::Array(found.collect())
-            }
-            (b"MSET", pairs) if !pairs.is_empty() && pairs.len().is_multiple_of(2) => {
-                for pair in pairs.chunks_exact(2) {
-                    self.insert(pair[0].clone(), StoredValue::Bytes(pair[1].clone()));
-                }
-                RespReply::Status("OK")
-            }
-            (b"ZADD", [key, absent, score, name]) if absent.as_ref() == b"NX" => match self.sorted(key) {
-                Ok(Some(set)) if set.names().any(|known| known == name) => RespReply::Integer(0),
-                Ok(_) => self.add_names(key, &[score.clone(), name.clone()]),
-                Err(error) => error,
-            },
-            (b"ZADD", [key, rows @ ..]) if !rows.is_empty() && rows.len().is_multiple_of(2) => {
-                self.add_names(key, rows)
-            }
-            (b"ZREM", [key, names @ ..]) if !names.is_empty() => self.remove_names(key, names),
-            (b"ZRANGEBYLEX", [key, min, max, limit, offset, count]) if limit.as_ref() == b"LIMIT" => {
-                self.range(key, min, max, offset, count)
-            }
-            (b"ZRANGE", [key, first, last]) => self.range_by_rank(key, first, last, false),
-            (b"ZRANGE", [key, first, last, scores]) if scores.as_ref() == b"WITHSCORES" => {
-                self.range_by_rank(key, first, last, true)
-            }
-            (b"ZRANGEBYSCORE", [key, min, max, scores @ .., limit, offset, count])
-                if limit.as_ref() == b"LIMIT"
-                    && offset.as_ref() == b"0"
-                    && matches!(scores, [] | [_])
-                    && scores.iter().all(|word| word.as_ref() == b"WITHSCORES") =>
+            (b"SCAN", [cursor, matching, pattern, counting, most])
+                if matching == "MATCH" && counting == "COUNT" =>
             {
-                self.range_by_score(key, min, max, count, !scores.is_empty())
+                self.scan(cursor, pattern, integer(most)?)?
+            }
+            (b"ZADD", [key, nx, _, name]) if nx == "NX" => {
+                let is_known = self.members(key)?.any(|(_, known)| known == name);
+                count(if is_known { 0 } else { self.add_names(key, &args[2..])? })
+            }
+            (b"ZADD", [key, rows @ ..]) if !rows.is_empty() && rows.len().is_multiple_of(2) => {
+                count(self.add_names(key, rows)?)
+            }
+            (b"ZREM", [key, _, ..]) => count(self.remove_names(key, &args[1..])?),
+            (b"ZCARD", [key]) => count(self.sorted(key)?.map_or(0, SortedSet::len)),
+            (b"ZCOUNT", [key, min, max]) => count(self.by_score(key, min, max)?.count()),
+            (b"ZRANK", [key, name]) => {
+                self.members(key)?.position(|(_, known)| known == name).map_or(RespReply::Nil, count)
             }
             // Redis returns random members. Scripts only rely on the number.
-            (b"ZRANDMEMBER", [key, count]) => match integer(count).filter(|count| *count > 0) {
-                Some(count) => self.range_by_rank(key, b"0", (count - 1).to_string().as_bytes(), false),
-                None => RespReply::Error("ERR only positive counts are known here".to_owned()),
-            },
-            (b"ZRANK", [key, name]) => match self.sorted(key) {
-                Ok(set) => set
-                    .and_then(|set| set.iter().position(|(_, known)| known == name))
-                    .map_or(RespReply::Nil, |rank| RespReply::Integer(rank as i64)),
-                Err(error) => error,
-            },
-            (b"ZCOUNT", [key, min, max]) => self.count_between(key, min, max),
-            (b"UNLINK", keys) if !keys.is_empty() => {
-                RespReply::Integer(keys.iter().map(|key| i64::from(self.remove(key))).sum())
+            (b"ZRANDMEMBER", [key, most]) => rows_of(self.members(key)?.take(integer(most)?), &[])?,
+            (b"ZRANGE", [key, first, last, options @ ..]) => {
+                let up_to_last = self.members(key)?.take(integer::<usize>(last)? + 1);
+                rows_of(up_to_last.skip(integer(first)?), options)?
             }
-            (b"INCR", [key]) => self.increment(key),
-            (b"ZCARD", [key]) => match self.sorted(key) {
-                Ok(set) => RespReply::Integer(set.map_or(0, SortedSet::len) as i64),
-                Err(error) => error,
-            },
-            (b"SCAN", [cursor, matching, pattern, counting, count])
-                if matching.as_ref() == b"MATCH" && counting.as_ref() == b"COUNT" =>
-            {
-                self.scan(cursor, pattern, count)
+            (b"ZRANGEBYSCORE", [key, min, max, options @ .., limit, offset, most]) if limit == "LIMIT" => {
+                rows_of(self.by_score(key, min, max)?.skip(integer(offset)?).take(integer(most)?), options)?
             }
-            (
-                b"GET" | b"MGET" | b"STRLEN" | b"EXISTS" | b"SET" | b"MSET" | b"UNLINK" | b"INCR" | b"SCAN"
-                | b"ZADD" | b"ZCARD" | b"ZCOUNT" | b"ZRANK" | b"ZREM" | b"ZRANGE" | b"ZRANGEBYLEX"
-                | b"ZRANGEBYSCORE",
-                _,
-            ) => RespReply::Error(WRONG_NUMBER.to_owned()),
-            _ => return None,
+            (b"ZRANGEBYLEX", [key, min, max, limit, offset, most]) if limit == "LIMIT" => {
+                // A negative count means all.
+                let most = usize::try_from(integer::<i64>(most)?).unwrap_or(usize::MAX);
+                rows_of(
+                    self.by_name(key, min, max)?.skip(integer(offset)?).take(most).map(|name| (0, name)),
+                    &[],
+                )?
+            }
+            _ => return Err("ERR Unknown Redis command called from script, or wrong number of args"),
         })
     }
 
-    fn get_string(&self, key: &[u8]) -> RespReply {
+    fn checked_string(&self, key: &[u8]) -> Resp<Option<&Bytes>> {
         match self.entries.get(key) {
-            None => RespReply::Nil,
-            Some(StoredValue::Bytes(bytes)) => RespReply::Bytes(bytes.clone()),
-            Some(StoredValue::Sorted(_)) => wrong_type(),
+            None => Ok(None),
+            Some(StoredValue::Bytes(bytes)) => Ok(Some(bytes)),
+            Some(StoredValue::Sorted(_)) => Err(WRONG_TYPE),
         }
     }
 
-    fn increment(&mut self, key: &Bytes) -> RespReply {
-        let old = match self.entries.get(key) {
-            None => 0,
-            Some(StoredValue::Bytes(bytes)) => match integer(bytes) {
-                Some(number) => number,
-                None => return RespReply::Error("ERR value is not an integer or out of range".to_owned()),
-            },
-            Some(StoredValue::Sorted(_)) => return wrong_type(),
-        };
-        self.insert(key.clone(), StoredValue::Bytes((old + 1).to_string().into()));
-        RespReply::Integer(old + 1)
+    /// Stores keys, each followed by its value.
+    fn set(&mut self, pairs: &[Bytes]) -> RespReply {
+        pairs
+            .chunks_exact(2)
+            .for_each(|pair| self.insert(pair[0].clone(), StoredValue::Bytes(pair[1].clone())));
+        RespReply::Status("OK")
     }
 
     /// Returns keys that match a prefix pattern (`PREFIX*`), in byte order. Redis returns them in
     /// another order, with numbers as cursors. Scripts only rely on the cursor `0` at the start and
     /// at the end.
-    fn scan(&self, cursor: &[u8], pattern: &[u8], count: &[u8]) -> RespReply {
-        let Some(count) = integer(count).and_then(|count| usize::try_from(count).ok()) else {
-            return RespReply::Error("ERR value is not an integer or out of range".to_owned());
-        };
-        let Some(prefix) = pattern.strip_suffix(b"*") else {
-            return RespReply::Error("ERR only prefixes are known here".to_owned());
-        };
-        if count == 0 {
-            return RespReply::Error("ERR syntax error".to_owned());
-        }
+    fn scan(&self, cursor: &[u8], pattern: &[u8], count: NonZeroUsize) -> Resp {
+        let prefix = pattern.strip_suffix(b"*").ok_or("ERR only prefixes are known here")?;
         let after = match cursor {
             b"0" => Bound::Unbounded,
             [b'k', key @ ..] => Bound::Excluded(Bytes::copy_from_slice(key)),
-            _ => return RespReply::Error("ERR invalid cursor".to_owned()),
+            _ => return Err("ERR invalid cursor"),
         };
         // As in Redis, the count limits the keys that are examined, not the matches.
         let looked_at: Vec<&Bytes> =
-            self.entries.range((after, Bound::Unbounded)).map(|(key, _)| key).take(count).collect();
+            self.entries.range((after, Bound::Unbounded)).map(|(key, _)| key).take(count.get()).collect();
         let next = match looked_at.last() {
-            Some(last) if looked_at.len() == count => Bytes::from([b"k", last.as_ref()].concat()),
+            Some(last) if looked_at.len() == count.get() => Bytes::from([b"k", last.as_ref()].concat()),
             _ => Bytes::from_static(b"0"),
         };
         let shown =
             looked_at.into_iter().filter(|key| key.starts_with(prefix)).cloned().map(RespReply::Bytes);
-        RespReply::Array(vec![RespReply::Bytes(next), RespReply::Array(shown.collect())])
+        Ok(RespReply::Array(vec![RespReply::Bytes(next), RespReply::Array(shown.collect())]))
     }
 
-    fn add_names(&mut self, key: &Bytes, rows: &[Bytes]) -> RespReply {
-        let scores: Option<Vec<_>> = rows.chunks_exact(2).map(|row| integer(&row[0])).collect();
-        let Some(scores) = scores else {
-            return RespReply::Error("ERR only integers are known here as scores".to_owned());
-        };
-        match self.entries.entry(key.clone()).or_insert_with(|| StoredValue::Sorted(SortedSet::default())) {
-            StoredValue::Sorted(set) => {
-                let rows = rows.chunks_exact(2).zip(scores);
-                RespReply::Integer(
-                    rows.map(|(row, score)| i64::from(set.insert(row[1].clone(), score))).sum(),
-                )
-            }
-            StoredValue::Bytes(_) => wrong_type(),
-        }
+    /// Adds scores, each followed by a name. Returns the number of new names.
+    fn add_names(&mut self, key: &Bytes, rows: &[Bytes]) -> Resp<usize> {
+        let rows = rows.chunks_exact(2).map(|row| Ok((row[1].clone(), integer(&row[0])?)));
+        let rows: Vec<_> = rows.collect::<Resp<_>>()?;
+        let entry =
+            self.entries.entry(key.clone()).or_insert_with(|| StoredValue::Sorted(SortedSet::default()));
+        let StoredValue::Sorted(set) = entry else { return Err(WRONG_TYPE) };
+        Ok(rows.into_iter().map(|(name, score)| usize::from(set.insert(name, score))).sum())
     }
 
-    fn remove_names(&mut self, key: &[u8], names: &[Bytes]) -> RespReply {
-        let Some(entry) = self.entries.get_mut(key) else { return RespReply::Integer(0) };
-        let StoredValue::Sorted(set) = entry else { return wrong_type() };
-        let removed = names.iter().map(|name| i64::from(set.remove(name))).sum();
+    fn remove_names(&mut self, key: &[u8], names: &[Bytes]) -> Resp<usize> {
+        let Some(entry) = self.entries.get_mut(key) else { return Ok(0) };
+        let StoredValue::Sorted(set) = entry else { return Err(WRONG_TYPE) };
+        let removed = names.iter().filter(|name| set.remove(name)).count();
         // Redis deletes empty sets.
         if set.is_empty() {
             self.entries.remove(key);
         }
-        RespReply::Integer(removed)
+        Ok(removed)
     }
 
     /// The sorted set of a key; `None` if the key does not exist.
-    fn sorted(&self, key: &[u8]) -> Result<Option<&SortedSet>, RespReply> {
+    fn sorted(&self, key: &[u8]) -> Resp<Option<&SortedSet>> {
         match self.entries.get(key) {
             None => Ok(None),
             Some(StoredValue::Sorted(set)) => Ok(Some(set)),
-            Some(StoredValue::Bytes(_)) => Err(wrong_type()),
+            Some(StoredValue::Bytes(_)) => Err(WRONG_TYPE),
         }
     }
 
-    /// Members in byte order. Only meaningful if all scores are the same.
-    fn range(&self, key: &[u8], min: &Bytes, max: &Bytes, offset: &[u8], count: &[u8]) -> RespReply {
-        let (Some(offset), Some(count)) = (integer(offset), integer(count)) else {
-            return RespReply::Error("ERR value is not an integer or out of range".to_owned());
-        };
-        let (Some(min), Some(max)) = (lex_bound(min), lex_bound(max)) else {
-            return RespReply::Error("ERR min or max not valid string range item".to_owned());
-        };
-        let set = match self.sorted(key) {
-            Ok(Some(set)) => set,
-            Ok(None) => return RespReply::Array(Vec::new()),
-            Err(error) => return error,
-        };
-        let Ok(offset) = usize::try_from(offset) else { return RespReply::Array(Vec::new()) };
-        let inside = set.names().filter(|name| min.is_before(name) && max.is_after(name)).skip(offset);
-        // A negative count means all.
-        let count = usize::try_from(count).unwrap_or(usize::MAX);
-        RespReply::Array(inside.take(count).cloned().map(RespReply::Bytes).collect())
+    /// Scores and names, sorted by score.
+    fn members(&self, key: &[u8]) -> Resp<impl Iterator<Item = (i64, &Bytes)>> {
+        Ok(self.sorted(key)?.into_iter().flat_map(SortedSet::iter))
     }
 
-    /// Members sorted by score, between two ranks counted from 0.
-    fn range_by_rank(&self, key: &[u8], first: &[u8], last: &[u8], scores: bool) -> RespReply {
-        let rank = |text| integer(text).and_then(|rank| usize::try_from(rank).ok());
-        let (Some(first), Some(last)) = (rank(first), rank(last)) else {
-            return RespReply::Error("ERR only ranks from the beginning are known here".to_owned());
+    /// The members between two bounds: `-inf`, `+inf`, `SCORE`, or `(SCORE` to exclude it.
+    fn by_score(&self, key: &[u8], min: &[u8], max: &[u8]) -> Resp<impl Iterator<Item = (i64, &Bytes)>> {
+        let bound = |text: &[u8]| match text {
+            b"-inf" | b"+inf" => Ok(Bound::Unbounded),
+            [b'(', score @ ..] => integer::<i64>(score).map(Bound::Excluded),
+            score => integer(score).map(Bound::Included),
         };
-        let set = match self.sorted(key) {
-            Ok(set) => set,
-            Err(error) => return error,
-        };
-        let inside =
-            set.into_iter().flat_map(SortedSet::iter).skip(first).take((last + 1).saturating_sub(first));
-        rows_of(inside, scores)
+        let range = (bound(min)?, bound(max)?);
+        Ok(self.members(key)?.filter(move |(score, _)| range.contains(score)))
     }
 
-    /// The number of members whose scores are between two bounds.
-    fn count_between(&self, key: &[u8], min: &[u8], max: &[u8]) -> RespReply {
-        let (Some(min), Some(max)) = (score_bound(min), score_bound(max)) else {
-            return RespReply::Error("ERR min or max is not a float".to_owned());
+    /// The names between two bounds: `-`, `+`, `[NAME`, or `(NAME` to exclude it. Only meaningful if all
+    /// scores are the same.
+    fn by_name(&self, key: &[u8], min: &Bytes, max: &Bytes) -> Resp<impl Iterator<Item = &Bytes>> {
+        let bound = |text: &Bytes| match text[..] {
+            [b'-' | b'+'] => Ok(Bound::Unbounded),
+            [b'[', ..] => Ok(Bound::Included(text.slice(1..))),
+            [b'(', ..] => Ok(Bound::Excluded(text.slice(1..))),
+            _ => Err("ERR min or max not valid string range item"),
         };
-        match self.sorted(key) {
-            Ok(set) => {
-                let scores = set.into_iter().flat_map(SortedSet::iter).map(|(score, _)| score);
-                RespReply::Integer(scores.filter(|score| (min, max).contains(score)).count() as i64)
-            }
-            Err(error) => error,
-        }
-    }
-
-    /// The first members whose scores are between two bounds.
-    fn range_by_score(&self, key: &[u8], min: &[u8], max: &[u8], count: &[u8], scores: bool) -> RespReply {
-        let count = integer(count).and_then(|count| usize::try_from(count).ok());
-        let (Some(min), Some(max), Some(count)) = (score_bound(min), score_bound(max), count) else {
-            return RespReply::Error("ERR min or max is not a float".to_owned());
-        };
-        match self.sorted(key) {
-            Ok(set) => {
-                let all = set.into_iter().flat_map(SortedSet::iter);
-                rows_of(all.filter(|(score, _)| (min, max).contains(score)).take(count), scores)
-            }
-            Err(error) => error,
-        }
+        let range = (bound(min)?, bound(max)?);
+        let set = self.sorted(key)?.filter(|_| min != "+" && max != "-");
+        Ok(set.into_iter().flat_map(SortedSet::names).filter(move |name| range.contains(*name)))
     }
 }
 
-/// Members, and their scores if they were asked for.
-fn rows_of<'a>(members: impl Iterator<Item = (i64, &'a Bytes)>, scores: bool) -> RespReply {
+/// Members, and their scores if the options ask for them.
+fn rows_of<'a>(members: impl Iterator<Item = (i64, &'a Bytes)>, options: &[Bytes]) -> Resp {
+    if options.iter().any(|option| option != "WITHSCORES") {
+        return Err("ERR syntax error");
+    }
     let rows = members.flat_map(|(score, name)| {
-        let score = scores.then(|| RespReply::Bytes(Bytes::from(score.to_string())));
-        std::iter::once(RespReply::Bytes(name.clone())).chain(score)
+        let score = options.first().map(|_| Bytes::from(score.to_string()));
+        std::iter::once(name.clone()).chain(score)
     });
-    RespReply::Array(rows.collect())
+    Ok(RespReply::Array(rows.map(RespReply::Bytes).collect()))
 }
 
-fn integer(text: &[u8]) -> Option<i64> {
-    std::str::from_utf8(text).ok()?.parse().ok()
-}
-
-/// One end of a range of scores: `-inf`, `+inf`, `SCORE`, or `(SCORE` to exclude it.
-fn score_bound(text: &[u8]) -> Option<Bound<i64>> {
-    match text {
-        b"-inf" | b"+inf" => Some(Bound::Unbounded),
-        [b'(', score @ ..] => integer(score).map(Bound::Excluded),
-        score => integer(score).map(Bound::Included),
-    }
-}
-
-/// One end of a range for ZRANGEBYLEX.
-enum LexBound {
-    Lowest,
-    Highest,
-    At(Bound<Bytes>),
-}
-
-fn lex_bound(text: &Bytes) -> Option<LexBound> {
-    match text.first()? {
-        b'-' if text.len() == 1 => Some(LexBound::Lowest),
-        b'+' if text.len() == 1 => Some(LexBound::Highest),
-        b'[' => Some(LexBound::At(Bound::Included(text.slice(1..)))),
-        b'(' => Some(LexBound::At(Bound::Excluded(text.slice(1..)))),
-        _ => None,
-    }
-}
-
-impl LexBound {
-    fn is_before(&self, name: &Bytes) -> bool {
-        match self {
-            LexBound::Lowest | LexBound::At(Bound::Unbounded) => true,
-            LexBound::Highest => false,
-            LexBound::At(Bound::Included(bound)) => bound <= name,
-            LexBound::At(Bound::Excluded(bound)) => bound < name,
-        }
-    }
-
-    fn is_after(&self, name: &Bytes) -> bool {
-        match self {
-            LexBound::Highest | LexBound::At(Bound::Unbounded) => true,
-            LexBound::Lowest => false,
-            LexBound::At(Bound::Included(bound)) => name <= bound,
-            LexBound::At(Bound::Excluded(bound)) => name < bound,
-        }
-    }
+fn integer<T: FromStr>(text: &[u8]) -> Resp<T> {
+    let number = std::str::from_utf8(text).ok().and_then(|text| text.parse().ok());
+    number.ok_or("ERR value is not an integer or out of range")
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    fn run(keyspace: &mut Keyspace, words: &[&str]) -> RespReply {
+    fn run(keyspace: &mut Keyspace, words: &[&str]) -> Resp {
         let args: Vec<Bytes> = words[1..].iter().map(|word| Bytes::from(word.to_string())).collect();
-        keyspace.run(words[0].as_bytes(), &args).expect("known")
+        keyspace.run(words[0].as_bytes(), &args)
     }
 
-    fn names(names: &[&str]) -> RespReply {
-        RespReply::Array(names.iter().map(|name| RespReply::Bytes(Bytes::from(name.to_string()))).collect())
+    fn names(names: &[&str]) -> Resp {
+        Ok(RespReply::Array(
+            names.iter().map(|name| RespReply::Bytes(Bytes::from(name.to_string()))).collect(),
+        ))
     }
 
     #[test]
     fn names_are_sorted_and_empty_sets_vanish() {
         let mut keyspace = Keyspace::default();
         for name in ["b", "a", "a/1", "c"] {
-            assert_eq!(run(&mut keyspace, &["ZADD", "set", "0", name]), RespReply::Integer(1));
+            assert_eq!(run(&mut keyspace, &["ZADD", "set", "0", name]), Ok(RespReply::Integer(1)));
         }
-        assert_eq!(run(&mut keyspace, &["ZADD", "set", "0", "a"]), RespReply::Integer(0));
+        assert_eq!(run(&mut keyspace, &["ZADD", "set", "0", "a"]), Ok(RespReply::Integer(0)));
         let mut range =
             |min, max, count| run(&mut keyspace, &["ZRANGEBYLEX", "set", min, max, "LIMIT", "0", count]);
         assert_eq!(range("-", "+", "-1"), names(&["a", "a/1", "b", "c"]));
         assert_eq!(range("[a", "(b", "10"), names(&["a", "a/1"]));
         assert_eq!(range("(a", "[b", "1"), names(&["a/1"]));
         assert_eq!(range("+", "-", "10"), names(&[]));
-        assert!(matches!(range("a", "b", "10"), RespReply::Error(_)));
+        assert!(range("a", "b", "10").is_err());
         for name in ["b", "a", "a/1", "c"] {
-            assert_eq!(run(&mut keyspace, &["ZREM", "set", name]), RespReply::Integer(1));
+            assert_eq!(run(&mut keyspace, &["ZREM", "set", name]), Ok(RespReply::Integer(1)));
         }
         assert!(keyspace.is_empty());
     }
@@ -417,18 +291,21 @@ mod tests {
     #[test]
     fn exists_counts_every_given_key() {
         let mut keyspace = Keyspace::default();
-        run(&mut keyspace, &["SET", "string", "x"]);
-        run(&mut keyspace, &["ZADD", "set", "0", "x"]);
-        assert_eq!(run(&mut keyspace, &["EXISTS", "string", "none", "set", "set"]), RespReply::Integer(3));
-        assert_eq!(run(&mut keyspace, &["EXISTS", "none"]), RespReply::Integer(0));
-        assert!(matches!(run(&mut keyspace, &["EXISTS"]), RespReply::Error(_)));
+        run(&mut keyspace, &["SET", "string", "x"]).unwrap();
+        run(&mut keyspace, &["ZADD", "set", "0", "x"]).unwrap();
+        assert_eq!(
+            run(&mut keyspace, &["EXISTS", "string", "none", "set", "set"]),
+            Ok(RespReply::Integer(3))
+        );
+        assert_eq!(run(&mut keyspace, &["EXISTS", "none"]), Ok(RespReply::Integer(0)));
+        assert!(run(&mut keyspace, &["EXISTS"]).is_err());
     }
 
     #[test]
     fn ranges_are_sorted_by_score_then_name() {
         let mut keyspace = Keyspace::default();
         for (score, name) in [("20", "late"), ("10", "b"), ("10", "a"), ("0", "first")] {
-            assert_eq!(run(&mut keyspace, &["ZADD", "set", score, name]), RespReply::Integer(1));
+            assert_eq!(run(&mut keyspace, &["ZADD", "set", score, name]), Ok(RespReply::Integer(1)));
         }
         assert_eq!(run(&mut keyspace, &["ZRANGE", "set", "0", "2"]), names(&["first", "a", "b"]));
         assert_eq!(run(&mut keyspace, &["ZRANGE", "set", "1", "1", "WITHSCORES"]), names(&["a", "10"]));
@@ -443,50 +320,50 @@ mod tests {
             [("-inf", "+inf", 4), ("(0", "+inf", 3), ("-inf", "10", 3), ("10", "(20", 2), ("(20", "+inf", 0)]
         {
             let counted = run(&mut keyspace, &["ZCOUNT", "set", min, max]);
-            assert_eq!(counted, RespReply::Integer(count), "{min} to {max}");
+            assert_eq!(counted, Ok(RespReply::Integer(count)), "{min} to {max}");
         }
-        assert_eq!(run(&mut keyspace, &["ZRANK", "set", "b"]), RespReply::Integer(2));
-        assert_eq!(run(&mut keyspace, &["ZRANK", "set", "none"]), RespReply::Nil);
-        assert_eq!(run(&mut keyspace, &["ZADD", "set", "30", "first"]), RespReply::Integer(0));
+        assert_eq!(run(&mut keyspace, &["ZRANK", "set", "b"]), Ok(RespReply::Integer(2)));
+        assert_eq!(run(&mut keyspace, &["ZRANK", "set", "none"]), Ok(RespReply::Nil));
+        assert_eq!(run(&mut keyspace, &["ZADD", "set", "30", "first"]), Ok(RespReply::Integer(0)));
         assert_eq!(run(&mut keyspace, &["ZRANGE", "set", "0", "0"]), names(&["a"]));
-        assert_eq!(run(&mut keyspace, &["ZCARD", "set"]), RespReply::Integer(4));
-        assert!(matches!(run(&mut keyspace, &["ZADD", "set", "1.5", "x"]), RespReply::Error(_)));
+        assert_eq!(run(&mut keyspace, &["ZCARD", "set"]), Ok(RespReply::Integer(4)));
+        assert!(run(&mut keyspace, &["ZADD", "set", "1.5", "x"]).is_err());
     }
 
     #[test]
     fn scan_continues_at_its_cursor() {
         let mut keyspace = Keyspace::default();
         for key in ["a", "p:1", "p:2", "p:4", "z"] {
-            run(&mut keyspace, &["SET", key, "x"]);
+            run(&mut keyspace, &["SET", key, "x"]).unwrap();
         }
         let scan = |keyspace: &mut Keyspace, cursor: &str, count| {
             let reply = run(keyspace, &["SCAN", cursor, "MATCH", "p:*", "COUNT", count]);
-            let RespReply::Array(reply) = reply else { panic!("{reply:?}") };
+            let Ok(RespReply::Array(reply)) = reply else { panic!("{reply:?}") };
             let RespReply::Bytes(cursor) = &reply[0] else { panic!("{reply:?}") };
-            (String::from_utf8_lossy(cursor).into_owned(), reply[1].clone())
+            (String::from_utf8_lossy(cursor).into_owned(), Ok(reply[1].clone()))
         };
         assert_eq!(scan(&mut keyspace, "0", "100"), ("0".into(), names(&["p:1", "p:2", "p:4"])));
         let (cursor, shown) = scan(&mut keyspace, "0", "2");
         assert_eq!(shown, names(&["p:1"]));
         // Keys may be deleted and added between two calls, including the one at the cursor.
         keyspace.remove(b"p:1");
-        run(&mut keyspace, &["SET", "p:3", "x"]);
+        run(&mut keyspace, &["SET", "p:3", "x"]).unwrap();
         let (cursor, shown) = scan(&mut keyspace, &cursor, "3");
         assert_eq!(shown, names(&["p:2", "p:3", "p:4"]));
         assert_eq!(scan(&mut keyspace, &cursor, "3"), ("0".into(), names(&[])));
         for bad in [["0", "MATCH", "p:*", "COUNT", "0"], ["5", "MATCH", "p:*", "COUNT", "1"]] {
-            assert!(matches!(run(&mut keyspace, &[&["SCAN"][..], &bad].concat()), RespReply::Error(_)));
+            assert!(run(&mut keyspace, &[&["SCAN"][..], &bad].concat()).is_err());
         }
     }
 
     #[test]
     fn wrong_type_is_refused() {
         let mut keyspace = Keyspace::default();
-        run(&mut keyspace, &["SET", "string", "x"]);
-        run(&mut keyspace, &["ZADD", "set", "0", "x"]);
-        assert_eq!(run(&mut keyspace, &["GET", "set"]), wrong_type());
-        assert_eq!(run(&mut keyspace, &["ZADD", "string", "0", "x"]), wrong_type());
-        assert_eq!(run(&mut keyspace, &["ZREM", "string", "x"]), wrong_type());
-        assert_eq!(run(&mut keyspace, &["SET", "set", "x"]), RespReply::Status("OK"));
+        run(&mut keyspace, &["SET", "string", "x"]).unwrap();
+        run(&mut keyspace, &["ZADD", "set", "0", "x"]).unwrap();
+        assert_eq!(run(&mut keyspace, &["GET", "set"]), Err(WRONG_TYPE));
+        assert_eq!(run(&mut keyspace, &["ZADD", "string", "0", "x"]), Err(WRONG_TYPE));
+        assert_eq!(run(&mut keyspace, &["ZREM", "string", "x"]), Err(WRONG_TYPE));
+        assert_eq!(run(&mut keyspace, &["SET", "set", "x"]), Ok(RespReply::Status("OK")));
     }
 }

@@ -18,7 +18,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Weak};
 
 use bytes::Bytes;
-use futures::FutureExt;
 use futures::future::BoxFuture;
 use parking_lot::{Mutex, MutexGuard};
 
@@ -49,6 +48,7 @@ pub enum After {
 }
 
 const VERSION: &str = "7.0.0-embedded";
+
 /// Replaces one Redis server.
 pub struct EmbeddedServer {
     name: u64,
@@ -125,10 +125,7 @@ impl EmbeddedServer {
 
     /// The data of majorityd on the server; `None` if it is stopped.
     pub fn content(&self) -> Option<ServerContent> {
-        let get = |key: &str| match self.inner().interpreter.store().keyspace.get(key.as_bytes()) {
-            Some(StoredValue::Bytes(value)) => Some(value.clone()),
-            Some(StoredValue::Sorted(_)) | None => None,
-        };
+        let get = |key: &str| self.inner().interpreter.store().keyspace.string(key.as_bytes());
         let replication_id = self.inner().interpreter.store().replication_id();
         let values = ServerContent::KEYS.map(get);
         self.is_up().then(|| ServerContent::of(self.run_id(), &replication_id, self.clock_us(), values))
@@ -247,13 +244,9 @@ impl EmbeddedServer {
             return Err(CallError::Unsent(SCRIPT_MISSING.into()));
         }
         let store = inner.interpreter.store();
-        let value = |key: &Bytes| match store.keyspace.get(key) {
-            Some(StoredValue::Bytes(value)) => Some(value.clone()),
-            Some(StoredValue::Sorted(_)) | None => None,
-        };
         Ok(PlainReadReply {
             now_us: self.clock_us(),
-            values: question.keys().iter().map(value).collect(),
+            values: question.keys().iter().map(|key| store.keyspace.string(key)).collect(),
             replication_id: Some(store.replication_id()),
         })
     }
@@ -479,24 +472,22 @@ impl EmbeddedNode {
         changes_channel(&self.identity.cluster).into()
     }
 
-    fn run(&self, batch: &Batch) -> Result<Bytes, CallError> {
-        let connection = {
-            let link = self.link();
-            let Some(connection) = link.connection else {
-                return Err(CallError::Unsent(link.state.to_string().into()));
-            };
-            connection
-        };
-        let result = self.server.evalsha(connection, &self.batch, batch);
-        self.heed(&result);
-        result
-    }
-
-    /// If the server lacks the script, a new handshake is needed.
-    fn heed<T>(&self, result: &Result<T, CallError>) {
-        if matches!(result, Err(CallError::Unsent(reason)) if reason.as_ref() == SCRIPT_MISSING) {
-            self.connect();
-        }
+    /// Runs a command when the future is polled. If the server lacks the script, a new handshake follows.
+    fn send<T: 'static>(
+        &self,
+        command: impl FnOnce(&Self, u64) -> Result<T, CallError> + Send + 'static,
+    ) -> BoxFuture<'static, Result<T, CallError>> {
+        let node = self.this.upgrade();
+        Box::pin(async move {
+            let node = node.ok_or_else(|| CallError::Unsent("the node was dropped".into()))?;
+            let connection = node.link().connection;
+            let connection = connection.ok_or_else(|| CallError::Unsent(node.state().to_string().into()))?;
+            let result = command(&node, connection);
+            if matches!(&result, Err(CallError::Unsent(reason)) if reason.as_ref() == SCRIPT_MISSING) {
+                node.connect();
+            }
+            result
+        })
     }
 }
 
@@ -518,30 +509,11 @@ impl Node for EmbeddedNode {
     }
 
     fn call(&self, batch: Batch) -> BoxFuture<'static, Result<Bytes, CallError>> {
-        let node = self.this.upgrade();
-        async move {
-            match node {
-                Some(node) => node.run(&batch),
-                None => Err(CallError::Unsent("the node was dropped".into())),
-            }
-        }
-        .boxed()
+        self.send(move |node, connection| node.server.evalsha(connection, &node.batch, &batch))
     }
 
     fn read_plain(&self, question: PlainRead) -> BoxFuture<'static, Result<PlainReadReply, CallError>> {
-        let node = self.this.upgrade();
-        async move {
-            let node = node.ok_or_else(|| CallError::Unsent("the node was dropped".into()))?;
-            let link = node.link();
-            let Some(connection) = link.connection else {
-                return Err(CallError::Unsent(link.state.to_string().into()));
-            };
-            drop(link);
-            let shown = node.server.show(connection, &node.batch, &question);
-            node.heed(&shown);
-            shown
-        }
-        .boxed()
+        self.send(move |node, connection| node.server.show(connection, &node.batch, &question))
     }
 
     fn identity(&self) -> &DaemonIdentity {

@@ -43,11 +43,6 @@ impl CallTime {
         Self { arrived: now, client_deadline, stream_deadline: None }
     }
 
-    /// A call without a deadline that arrives now.
-    pub fn without_deadline(now: Moment) -> Self {
-        Self { arrived: now, client_deadline: None, stream_deadline: None }
-    }
-
     /// The client's deadline. Without one, `default` after the time that the call asks to wait.
     pub fn deadline(&self, default: Duration, wait: Duration) -> Moment {
         self.client_deadline.unwrap_or(self.arrived + wait + default)

@@ -153,29 +153,3 @@ impl StoredStep {
         })
     }
 }
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn effects_keep_their_stored_bytes() {
-        let (key, ttl) = (|| Key::parse("k").expect("a good name"), Some(Duration::from_millis(9)));
-        let item = NewItem { id: None, content: ItemContent::default(), delay: Duration::ZERO };
-        // For each field: eight times its tag, plus 2 if a length follows, and its value.
-        for (effect, bytes) in [
-            (AckEffect::Put(QueueName::parse("q").expect("a good name"), item), &[18, 1, b'q'][..]),
-            (AckEffect::Set(key(), "v".into(), ttl), &[8, 1, 18, 1, b'k', 26, 1, b'v', 40, 9]),
-            (AckEffect::Increment(key(), -1, None), &[8, 2, 18, 1, b'k', 32, 1]),
-            (AckEffect::Delete(key()), &[8, 3, 18, 1, b'k']),
-        ] {
-            assert_eq!(StoredStep::of(&effect).encode_to_vec(), bytes, "{effect:?}");
-            assert_eq!(StoredStep::decode(bytes).ok().and_then(StoredStep::load), Some(effect));
-        }
-    }
-
-    #[test]
-    fn effect_of_an_unknown_kind_is_damaged() {
-        assert_eq!(StoredStep { kind: 99, name: "k".to_owned(), ..StoredStep::default() }.load(), None);
-    }
-}

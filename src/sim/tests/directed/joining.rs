@@ -1,4 +1,4 @@
-//! Nodes that join again (protocol, section 2, "Joining").
+//! Nodes that join again (protocol, "When a node loses its memory").
 
 use majorityd_engine::consensus::members::MemberState;
 use majorityd_engine::lock::change::LockChange;

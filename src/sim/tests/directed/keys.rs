@@ -1,4 +1,4 @@
-//! Keys (protocol, section 4), and what registers do for them.
+//! Keys (protocol, "Keys"), and what registers do for them.
 
 use std::time::Duration;
 

@@ -1,5 +1,5 @@
 //! The member list limits the length of leases, so that a recovery waits no longer than the longest
-//! lease (protocol, section 2, "The wait").
+//! lease (protocol, "How long leases are").
 
 use std::time::Duration;
 

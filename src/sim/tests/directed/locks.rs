@@ -1,4 +1,4 @@
-//! Locks (protocol, section 4).
+//! Locks (protocol, "Locks").
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! Which nodes may vote (protocol, section 2).
+//! Which nodes may vote (protocol, "The member list").
 
 use majorityd_engine::consensus::members::change::MemberChange;
 use majorityd_engine::consensus::members::list_state::ListState;

@@ -1,4 +1,4 @@
-//! Queues (protocol, section 4).
+//! Queues (protocol, "Queues").
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

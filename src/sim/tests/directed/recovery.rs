@@ -1,4 +1,4 @@
-//! Recovery: too many nodes lose their memory at once (protocol, section 2, "Recovery").
+//! Recovery: too many nodes lose their memory at once (protocol, "When too many lose their memory").
 
 use majorityd_engine::consensus::maintenance::recovery::RecoveryMode;
 use majorityd_engine::consensus::members::{EventKind, MemberState, RecoveryLoss};

@@ -1,4 +1,4 @@
-//! Agreement on one register (protocol, section 1).
+//! Agreement on one register (protocol, "Registers").
 
 use majorityd_engine::consensus::register::proposer::ChangeOutcome;
 use majorityd_engine::lock::change::{LockAnswer, LockChange};

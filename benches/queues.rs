@@ -123,10 +123,7 @@ impl Stage {
         let queue = QueueName::parse("bench").unwrap();
         // Keep finished items, so that no garbage collection runs during the measurement.
         let patch = QueueOptionsPatch { done_retention: Some(CALL * 60), ..QueueOptionsPatch::default() };
-        let (name, deadline) = (queue.clone(), callers[0].now() + CALL);
-        let configured =
-            callers[0].call(|queues| async move { queues.configure(&name, patch, deadline).await });
-        configured.await.unwrap().unwrap();
+        callers[0].configure(&queue, patch).await;
         Self { servers, _daemons: daemons, callers, queue, done: Arc::default() }
     }
 

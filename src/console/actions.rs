@@ -19,6 +19,7 @@ use crate::queue::{Edited, ItemState, QueueError};
 use crate::security::access::{Need, Right, Service};
 use crate::types::ids::{ItemId, LockName, QueueName, ScheduleName};
 use crate::types::token::Token;
+use crate::workflow::WorkflowError;
 
 /// The fields of all actions.
 #[derive(Debug, Deserialize)]
@@ -97,6 +98,8 @@ enum Failure {
     Lock(#[from] LockError),
     #[error(transparent)]
     Queue(#[from] QueueError),
+    #[error(transparent)]
+    Workflow(#[from] WorkflowError),
 }
 
 impl Failure {
@@ -107,6 +110,7 @@ impl Failure {
             Self::Name(error) => return (StatusCode::BAD_REQUEST, NOT_DONE, format!("This name {error}.")),
             Self::Lock(error) => error.is_outcome_unknown(),
             Self::Queue(error) => error.is_outcome_unknown(),
+            Self::Workflow(error) => error.is_outcome_unknown(),
         };
         let (title, text) = match is_unknown {
             true => (
@@ -146,14 +150,14 @@ impl Action {
         let queue = QueueName::parse(&form.name).map_err(|error| Failure::Name(error.to_string()))?;
         let item = || ItemId::parse(&form.id).map_err(|error| Failure::Name(error.to_string()));
         let schedule = || ScheduleName::parse(&form.name).map_err(|error| Failure::Name(error.to_string()));
-        let queues = &console.queues;
+        let (queues, schedules) = (&console.queues, &console.workflows.schedules);
         Ok(match self {
             Action::Release => unreachable!("handled above"),
             Action::Pause => queues.pause(&queue, deadline).await.map(|()| true)?,
             Action::Resume => queues.resume(&queue, deadline).await.map(|()| true)?,
-            Action::PauseSchedule => queues.pause_schedule(&schedule()?, deadline).await.map(|_| true)?,
-            Action::ResumeSchedule => queues.resume_schedule(&schedule()?, deadline).await.map(|_| true)?,
-            Action::RunSchedule => queues.run_schedule(&schedule()?, deadline).await.map(|_| true)?,
+            Action::PauseSchedule => schedules.pause(&schedule()?, deadline).await.map(|_| true)?,
+            Action::ResumeSchedule => schedules.resume(&schedule()?, deadline).await.map(|_| true)?,
+            Action::RunSchedule => schedules.run(&schedule()?, deadline).await.map(|_| true)?,
             Action::RedriveAll => queues.redrive(&queue, &[], deadline).await? > 0,
             Action::PurgeDead => queues.purge(&queue, &[ItemState::Dead], deadline).await? > 0,
             Action::Redrive => queues.redrive(&queue, &[item()?], deadline).await? > 0,

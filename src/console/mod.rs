@@ -44,6 +44,7 @@ use crate::queue::Queues;
 use crate::runtime::{Moment, Runtime};
 use crate::security::newcomers::Newcomers;
 use crate::telemetry::calls::CallMeter;
+use crate::workflow::Workflows;
 use pages::{Frame, Tab, Visitor};
 use viewer::Viewer;
 
@@ -87,6 +88,8 @@ pub struct Console {
     pub locks: Locks,
     /// The queues to show.
     pub queues: Queues,
+    /// The schedules to show.
+    pub workflows: Workflows,
     /// The sizes of queues, for metrics and charts.
     pub samples: Arc<QueueSamples>,
     /// The calls to show.

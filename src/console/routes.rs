@@ -262,8 +262,9 @@ async fn list_schedules(
     let live = match viewer.may(READ_QUEUES, AccessScope::Prefix(&asked.prefix)) {
         Err(denial) => denied_list(&denial),
         Ok(()) => match console
-            .queues
-            .list_schedules(&asked.prefix, PAGE_SIZE, &asked.after, console.deadline())
+            .workflows
+            .schedules
+            .list(&asked.prefix, PAGE_SIZE, &asked.after, console.deadline())
             .await
         {
             Ok((page, next)) => schedules::list(&frame, &page, &asked.prefix, next.as_deref(), may_manage),

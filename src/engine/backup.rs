@@ -19,7 +19,7 @@ use crate::types::ids::{Key, LockName, QueueName, ScheduleName};
 use crate::types::kind::{KIND_ITEM, KIND_KEY, KIND_LOCK, KIND_SCHEDULE};
 use crate::types::level::Level;
 use crate::types::token::Token;
-use crate::workflow::{Schedule, StuckPlans};
+use crate::workflow::{Schedule, StuckPlans, Workflows};
 
 /// How long a step of an export is tried. A long export should outlast the failure of a node.
 const PATIENCE: Duration = Duration::from_secs(10);
@@ -77,6 +77,8 @@ pub struct Backups {
     pub queues: Queues,
     /// Has the values.
     pub keys: Keys,
+    /// Has schedules, and effects that have not happened yet.
+    pub workflows: Workflows,
 }
 
 /// An export that is under way.
@@ -164,10 +166,10 @@ impl Backups {
             }
             BackupRecord::Key(key, backup) => self.keys.import(&key, backup, overwrite, deadline).await,
             BackupRecord::Queue(queue, options) => {
-                self.queues.import_settings(&queue, options, overwrite, deadline).await
+                self.workflows.import_settings(&queue, options, overwrite, deadline).await
             }
             BackupRecord::Schedule(name, schedule) => {
-                self.queues.import_schedule(&name, schedule, overwrite, deadline).await
+                self.workflows.schedules.import(&name, schedule, overwrite, deadline).await
             }
             BackupRecord::Item(queue, backup) => self.queues.import_item(&queue, backup, deadline).await,
         }
@@ -200,7 +202,7 @@ impl Backups {
     ) -> Result<Option<BackupRecord>, RegisterError> {
         if kind == KIND_ITEM {
             Ok(self
-                .queues
+                .workflows
                 .export_item(name, stuck, deadline)
                 .await?
                 .map(|(queue, item)| BackupRecord::Item(queue, item)))
@@ -208,18 +210,15 @@ impl Backups {
             && let Ok(key) = Key::parse(name)
         {
             Ok(self
-                .queues
+                .workflows
                 .export_key(&key, stuck, deadline)
                 .await?
                 .map(|backup| BackupRecord::Key(key, backup)))
         } else if kind == KIND_SCHEDULE
             && let Ok(name) = ScheduleName::parse(name)
         {
-            Ok(self
-                .queues
-                .read_schedule(&name, deadline)
-                .await?
-                .map(|schedule| BackupRecord::Schedule(name, schedule)))
+            let schedule = self.workflows.schedules.read(&name, deadline).await?.schedule;
+            Ok(schedule.map(|schedule| BackupRecord::Schedule(name, schedule)))
         } else if kind == KIND_LOCK
             && let Ok(lock) = LockName::parse(name)
         {

@@ -25,6 +25,7 @@ use crate::queue::Queues;
 use crate::runtime::{Clock, Moment};
 use crate::security::access::Refusal;
 use crate::telemetry::calls::CallMeter;
+use crate::workflow::Workflows;
 
 /// Services and settings, shared by all handlers.
 pub struct Api {
@@ -32,6 +33,8 @@ pub struct Api {
     pub locks: Locks,
     /// Does the work of `QueueService`.
     pub queues: Queues,
+    /// Does the work of `ScheduleService`, and the effects of acks.
+    pub workflows: Workflows,
     /// Does the work of `KvService`.
     pub keys: Keys,
     /// Knows the status for `ClusterService`.

@@ -63,6 +63,7 @@ use crate::security::access::Rules;
 use crate::security::tls;
 use crate::telemetry::calls::CallMeter;
 use crate::types::limits;
+use crate::workflow::Workflows;
 use access::Gate;
 use budget::Budgets;
 use call::Api;
@@ -159,6 +160,8 @@ pub struct Services {
     pub locks: Locks,
     /// Does the work of `QueueService`.
     pub queues: Queues,
+    /// Does the work of `ScheduleService`, and the effects of acks.
+    pub workflows: Workflows,
     /// Does the work of `KvService`.
     pub keys: Keys,
     /// Knows the status for `ClusterService`.
@@ -255,6 +258,7 @@ impl Services {
         Arc::new(Api {
             locks: self.locks.clone(),
             queues: self.queues.clone(),
+            workflows: self.workflows.clone(),
             keys: self.keys.clone(),
             observer: self.observer.clone(),
             clock: self.runtime.clock.clone(),

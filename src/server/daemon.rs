@@ -25,6 +25,7 @@ use crate::runtime::Runtime;
 use crate::types::ids::{NodeIndex, ProposerId};
 use crate::types::level::Level;
 use crate::types::quorum::{ClusterSize, InvalidSize};
+use crate::workflow::Workflows;
 
 /// How often the quorum is checked, in addition to the moments when a node's connection changes.
 const HEALTH_INTERVAL: Duration = Duration::from_millis(250);
@@ -37,6 +38,8 @@ pub struct Daemon {
     pub locks: Locks,
     /// The queue service.
     pub queues: Queues,
+    /// Effects and schedules.
+    pub workflows: Workflows,
     /// The key-value service.
     pub keys: Keys,
     /// Reports the state of the cluster.
@@ -87,16 +90,18 @@ impl Daemon {
 
         let locks = Locks::new(cluster.clone(), lock_settings(settings));
         let keys = Keys::new(cluster.clone(), key_settings(settings));
-        let queues = Queues::new(cluster.clone(), keys.clone(), queue_settings(settings));
-        queues.start_chores();
+        let queues = Queues::new(cluster.clone(), queue_settings(settings));
+        let workflows = Workflows::new(queues.clone(), keys.clone());
+        workflows.start_chores();
         hints.connect(locks.clone(), queues.clone(), keys.clone());
 
         let observer = Observer::new(cluster.clone(), facts(settings, &cluster), hints.node_changed.clone());
-        let sweeps: Sweeps = vec![Arc::new(locks.clone()), Arc::new(keys.clone()), Arc::new(queues.clone())];
+        let sweeps: Sweeps =
+            vec![Arc::new(locks.clone()), Arc::new(keys.clone()), Arc::new(workflows.clone())];
         maintenance::start(&cluster, maintenance_settings(settings), sweeps);
         let (sender, serving) = watch::channel(Serving::Nothing);
         runtime.spawner.spawn(watch_quorum(cluster.clone(), hints, sender).boxed());
-        Ok(Self { cluster, locks, queues, keys, observer: Arc::new(observer), serving })
+        Ok(Self { cluster, locks, queues, workflows, keys, observer: Arc::new(observer), serving })
     }
 
     /// Starts a daemon on the Redis servers in the settings.

@@ -158,6 +158,7 @@ pub async fn run(
     let services = grpc::Services {
         locks: daemon.locks.clone(),
         queues: daemon.queues.clone(),
+        workflows: daemon.workflows.clone(),
         keys: daemon.keys,
         observer: daemon.observer,
         runtime: runtime.clone(),
@@ -249,6 +250,7 @@ pub fn console(
         cluster: daemon.cluster.clone(),
         locks: daemon.locks.clone(),
         queues: daemon.queues.clone(),
+        workflows: daemon.workflows.clone(),
         samples,
         calls,
         stopping,

@@ -206,13 +206,14 @@ impl<'a, F: Fn(&str) -> Option<&'a str>> Extractor for Headers<'a, F> {
 
 /// Modules that have moved since filters and readers of logs were written: the name that logs show, and
 /// that of today.
-const MOVED: [(&str, &str); 8] = [
+const MOVED: [(&str, &str); 9] = [
     ("majorityd::node::redis", "majorityd::redis"),
     ("majorityd::consensus", "majorityd_engine::consensus"),
     ("majorityd::kv", "majorityd_engine::kv"),
     ("majorityd::lock", "majorityd_engine::lock"),
     ("majorityd::node", "majorityd_engine::node"),
     ("majorityd::queue", "majorityd_engine::queue"),
+    ("majorityd::queue", "majorityd_engine::workflow"),
     ("majorityd::runtime", "majorityd_engine::runtime"),
     ("majorityd::types", "majorityd_engine::types"),
 ];
@@ -221,13 +222,18 @@ const MOVED: [(&str, &str); 8] = [
 fn current_targets(filter: &str) -> String {
     let filter =
         MOVED.iter().fold(filter.to_owned(), |filter, (shown, current)| filter.replace(shown, current));
-    // The connection to Redis was a part of `node`.
-    let mut directives = filter.split(',');
-    let node = directives.find_map(|directive| directive.trim().strip_prefix("majorityd_engine::node="));
-    match node.filter(|_| !filter.contains("majorityd::redis")) {
-        Some(level) => format!("{filter},majorityd::redis={level}"),
-        None => filter,
-    }
+    // The connection to Redis was a part of `node`, and workflows were a part of `queue`.
+    let parts = [
+        ("majorityd_engine::node=", "majorityd::redis"),
+        ("majorityd_engine::queue=", "majorityd_engine::workflow"),
+    ];
+    parts.iter().fold(filter, |filter, (whole, part)| {
+        let level = filter.split(',').find_map(|directive| directive.trim().strip_prefix(whole));
+        match level.filter(|_| !filter.contains(part)) {
+            Some(level) => format!("{filter},{part}={level}"),
+            None => filter,
+        }
+    })
 }
 
 /// A log line with the module's name as logs show it. In JSON only the field `target` has it.
@@ -302,6 +308,8 @@ mod tests {
         assert_eq!(current_targets(filter), current);
         let both = "warn,majorityd_engine::node=debug,majorityd::redis=debug";
         assert_eq!(current_targets("warn,majorityd::node=debug"), both);
+        let both = "majorityd_engine::queue=debug,majorityd_engine::workflow=debug";
+        assert_eq!(current_targets("majorityd::queue=debug"), both);
     }
 
     #[test]

@@ -2,7 +2,7 @@
 //!
 //! * A module imports only what [`ENGINE`] and [`DAEMON`] allow, and only modules below it. Cargo checks what
 //!   each crate may use.
-//! * Files do not import each other in a circle.
+//! * Neither files nor folders import each other in a circle.
 //! * Files that are listed as pure have no input but their arguments.
 //! * No two public types of a crate share a name.
 //! * Paths and links in documents lead to files that exist.
@@ -29,7 +29,7 @@ const ENGINE: Modules = &[
     ("extension", &[&["runtime"]]),
     ("lock", &[REGISTERS]),
     ("kv", &[REGISTERS]),
-    ("queue", &[REGISTERS, &["kv"]]),
+    ("queue", &[REGISTERS]),
     ("workflow", &[REGISTERS, &["kv", "queue"]]),
     ("backup", &[REGISTERS, &["kv", "lock", "queue", "workflow"]]),
     ("session", &[&["runtime"]]),
@@ -145,6 +145,7 @@ const PURE: &[&str] = &[
     "engine/workflow/schedule/timing.rs",
     "engine/workflow/schedule/value.rs",
     "engine/queue/item/value.rs",
+    "engine/queue/delivery/own_items.rs",
     "engine/kv/change.rs",
     "engine/kv/rules.rs",
     "engine/kv/switches.rs",
@@ -319,9 +320,9 @@ fn forbidden_imports(source: &Source, modules: Modules) -> Vec<String> {
     forbidden.map(|path| format!("src/{} imports crate::{path}", source.file)).collect()
 }
 
-/// Groups of files that import each other, directly or through others. An import of a name that a
-/// `mod.rs` re-exports is an import of the file that defines it.
-fn import_circles(sources: &[Source]) -> Vec<String> {
+/// The files that each file imports. An import of a name that a `mod.rs` re-exports is an import of the
+/// file that defines it.
+fn imported_files(sources: &[Source]) -> BTreeMap<&str, BTreeSet<&str>> {
     let files: BTreeMap<String, &str> =
         sources.iter().map(|source| (source.module.join("::"), source.file.as_str())).collect();
     let re_exports: BTreeMap<String, &String> = sources
@@ -343,10 +344,28 @@ fn import_circles(sources: &[Source]) -> Vec<String> {
             path.truncate(path.rfind("::")?);
         }
     };
-    let imports: BTreeMap<&str, BTreeSet<&str>> = sources
+    sources
         .iter()
         .map(|source| (source.file.as_str(), source.imports.iter().filter_map(file_of).collect()))
-        .collect();
+        .collect()
+}
+
+/// The entry of the innermost folder around both files that has `file` in it: the file itself, or a folder.
+fn entry_beside<'a>(file: &'a str, other: &str) -> &'a str {
+    let mut folders = file.match_indices('/').map(|(at, _)| &file[..=at]);
+    folders.find(|folder| !other.starts_with(folder)).unwrap_or(file)
+}
+
+/// Entries of a folder that import each other, directly or through others. A folder imports what any file
+/// in it does, so files in a circle always show here, as themselves or as their folders.
+fn import_circles(sources: &[Source]) -> Vec<String> {
+    let mut imports: BTreeMap<&str, BTreeSet<&str>> = BTreeMap::new();
+    for (file, others) in imported_files(sources) {
+        for other in others {
+            imports.entry(entry_beside(file, other)).or_default().insert(entry_beside(other, file));
+            imports.entry(entry_beside(other, file)).or_default();
+        }
+    }
     let reached: BTreeMap<&str, BTreeSet<&str>> =
         imports.keys().map(|file| (*file, reachable(&imports, file))).collect();
     let in_circle = reached.iter().filter(|(file, found)| found.contains(*file));
@@ -356,7 +375,7 @@ fn import_circles(sources: &[Source]) -> Vec<String> {
     circles.iter().map(|circle| format!("import each other: {}", circle.join(", "))).collect()
 }
 
-/// All files that `start` imports, directly or through others.
+/// All entries that `start` imports, directly or through others.
 fn reachable<'a>(imports: &BTreeMap<&'a str, BTreeSet<&'a str>>, start: &'a str) -> BTreeSet<&'a str> {
     let (mut found, mut open) = (BTreeSet::new(), vec![start]);
     while let Some(file) = open.pop() {
@@ -447,7 +466,7 @@ fn no_import_points_up() {
 }
 
 #[test]
-fn files_do_not_import_each_other() {
+fn files_and_folders_do_not_import_each_other() {
     let (engine, daemon) = sources();
     assert_none(&[import_circles(&engine), import_circles(&daemon)].concat());
 }
@@ -513,6 +532,8 @@ fn forbidden_imports_are_found() {
             "use crate::{types, node::{batch::Batcher, operation}};",
             Some("node::batch"),
         ),
+        ("engine/queue/calls/put.rs", "use crate::kv::Keys;", Some("crate::kv::Keys")),
+        ("engine/queue/calls/put.rs", "use crate::workflow::Workflows;", Some("crate::workflow")),
         ("nowhere/new.rs", "", Some("tests/repository/tidy.rs")),
         ("engine/lock/hold.rs", "use crate::consensus::Cluster; use super::LockError;", None),
         ("engine/lock/hold.rs", "#[cfg(test)]\nmod tests { use crate::queue; }", None),
@@ -534,6 +555,23 @@ fn import_circles_are_found() {
         import_circles(&files.map(|(file, text)| Source::parse(file, text))).len()
     };
     assert_eq!([circles(""), circles("use super::b;"), circles("fn f() { super::B::new() }")], [0, 1, 1]);
+}
+
+#[test]
+fn folders_that_import_each_other_are_found() {
+    let circles = |last: &str| {
+        let files = [
+            ("a/b/one.rs", "use crate::a::c::two::C;"),
+            ("a/b/two.rs", ""),
+            ("a/c/two.rs", ""),
+            ("a/d.rs", "use super::b::two::B;"),
+            ("a/c/one.rs", last),
+        ];
+        import_circles(&files.map(|(file, text)| Source::parse(file, text)))
+    };
+    assert_eq!(circles("use super::two::C;"), [""; 0]);
+    assert_eq!(circles("use crate::a::b::two::B;"), ["import each other: a/b/, a/c/"]);
+    assert_eq!(circles("use crate::a::d::D;"), ["import each other: a/b/, a/c/, a/d.rs"]);
 }
 
 #[test]

@@ -9,10 +9,11 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-use super::value::{CompletedRequest, Expiry, KeyBackup, KeyValue, Stored, StoredResult, millis};
+use super::value::{CompletedRequest, Expiry, KeyBackup, KeyValue, Stored, StoredResult};
 use super::{Entry, Fence, Mutation, Precondition, Write, WriteResult, Written, rules, switches};
 use crate::consensus::register::{Attempt, Kind, Publish, Verdict};
 use crate::node::operation::{Record, Stamp};
+use crate::types::duration::millis;
 use crate::types::kind::KIND_KEY;
 use crate::types::limits;
 use crate::types::ticket::Ticket;

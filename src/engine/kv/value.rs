@@ -7,6 +7,7 @@ use bytes::Bytes;
 use super::{Entry, WriteResult};
 use crate::consensus::register::Ages;
 use crate::node::operation::Stamp;
+use crate::types::duration::millis;
 use crate::types::ids::RequestId;
 use crate::types::limits;
 use crate::types::ticket::Ticket;
@@ -111,10 +112,6 @@ impl From<StoredResult> for WriteResult {
             StoredResult::Touched(version, ms) => Self::Touched { version, ttl: length(ms) },
         }
     }
-}
-
-pub(super) fn millis(length: Duration) -> u64 {
-    u64::try_from(length.as_millis()).unwrap_or(u64::MAX)
 }
 
 impl Expiry {

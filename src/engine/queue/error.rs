@@ -2,8 +2,7 @@
 
 use crate::consensus::register::RegisterError;
 use crate::consensus::register::leases::Recovering;
-use crate::kv::KvError;
-use crate::types::ids::{ItemId, QueueName, ScheduleName};
+use crate::types::ids::{ItemId, QueueName};
 
 /// Why a call failed, and whether it may have changed anything. One variant for each case that a
 /// client handles differently.
@@ -23,15 +22,6 @@ pub enum QueueError {
         /// The missing item.
         id: ItemId,
     },
-    /// The schedule was never put, or it was deleted. Nothing happened.
-    #[error("there is no schedule {name}")]
-    NoSuchSchedule {
-        /// The missing schedule.
-        name: ScheduleName,
-    },
-    /// An effect on a key is impossible. Nothing happened.
-    #[error(transparent)]
-    Effect(KvError),
     /// The queue has reached its `max_items`. Nothing happened.
     #[error("queue {queue} is full: it has {items} items, and the limit is {max}; nothing happened")]
     QueueFull {

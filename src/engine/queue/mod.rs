@@ -1,37 +1,25 @@
 //! Queues: each item is leased to one consumer at a time, until it is acked.
 //!
 //! **Which consumer gets the next item?** The one that has waited longest at its daemon.
-//! `dispatcher.rs` assigns items to waiters, in the function `start_leasing`. Items come by
+//! `delivery/dispatcher.rs` assigns items to waiters, in the function `start_leasing`. Items come by
 //! priority, then in the order of their puts.
 //!
-//! Every item is a register of its own. From the rules up to the calls:
+//! Every item is a register of its own. Each folder uses only those before it:
 //!
-//! * `value` is what a register stores for one item. `rules` and `change` say how it changes.
-//!   They are pure functions.
-//! * `core` has the state that all calls share.
-//! * `wait_queue` has the calls of this daemon that wait for items. `dispatcher` is the task that
-//!   claims items for them, and `leasing` leases these items. `handoff` brings them items that are
-//!   just being put.
-//! * `queues` is the interface for callers, with `put`, `reserve`, `consume`, `items` and `admin`
-//!   in files of their own. `census` counts items.
-//!
-//! Beside items, queues use other registers. Each has a folder: `value` there has the pure rules, and
-//! `mod.rs` the steps.
-//!
+//! * [`item`]: what a register stores for one item, and how that changes.
+//! * [`settings`]: the settings of a queue, and their cache.
+//! * `index`: what the nodes' indexes say about a queue.
 //! * `group`: which item of a group has the turn.
-//! * `limiter`: the items in flight, and recent deliveries.
-//! * `chore`: work that any daemon does when it is due. `effects` keeps its plans there.
-//! * `schedule`: items that are put at certain times.
-//! * `settings`, a single file: the settings of a queue.
+//! * `delivery`: brings items to the calls that wait for them.
+//! * `calls`: [`Queues`], the interface for callers.
 //!
 //! This file has the requests and answers of that interface.
 
-pub(crate) mod calls;
-pub(crate) mod core;
+mod calls;
 pub(crate) mod delivery;
-pub mod error;
-pub(crate) mod group;
-pub(crate) mod index;
+mod error;
+mod group;
+mod index;
 pub mod item;
 pub mod settings;
 mod switches;
@@ -43,15 +31,39 @@ use bytes::Bytes;
 use crate::runtime::Moment;
 use crate::types::ids::{Attributes, GroupName, ItemId, LeaseId, QueueName};
 use crate::types::level::Level;
+use crate::types::limits;
 use crate::types::token::Token;
 
-pub use self::core::QueueSettings;
 pub use calls::queues::Queues;
 pub use error::QueueError;
 pub use item::value::ItemBackup;
 pub use settings::value::{QueueOptions, QueueOptionsPatch};
 
 pub use crate::node::operation::MemberPosition;
+
+/// The settings of all queues at this daemon.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct QueueSettings {
+    /// How long a round is retried without a quorum.
+    pub patience: Duration,
+    /// About how often the daemon claims items for its waiters if nothing was announced.
+    pub poll_interval: Duration,
+    /// The most bytes of payloads that may be written at a time.
+    pub writes_bytes_max: usize,
+    /// The most calls of this daemon that may wait for items of one queue.
+    pub waiters_per_name_max: usize,
+}
+
+impl Default for QueueSettings {
+    fn default() -> Self {
+        Self {
+            patience: Duration::from_secs(3),
+            poll_interval: Duration::from_secs(2),
+            writes_bytes_max: limits::WRITES_BYTES_MAX,
+            waiters_per_name_max: limits::WAITERS_PER_NAME_MAX,
+        }
+    }
+}
 
 /// The part of an item that its producer chooses. Consumers and operators get it unchanged.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

@@ -2,76 +2,86 @@
 //! daemon left behind that neither a claim nor a chore finds.
 
 use futures::FutureExt;
-use futures::future::BoxFuture;
+use futures::future::{self, BoxFuture};
 
-use super::chore::value::Chore;
+use super::Workflows;
+use super::chore::Chore;
 use crate::consensus::register::Sweep;
-use crate::queue::calls::queues::Queues;
-use crate::queue::core::QueueCore;
-use crate::queue::error::QueueError;
-use crate::queue::item::change::ItemChange;
-use crate::queue::item::value::split;
-use crate::runtime::Moment;
+use crate::queue::QueueError;
+use crate::queue::delivery::GroupNews;
+use crate::queue::item::split;
 use crate::types::ids::{GroupName, ItemId, QueueName, ScheduleName};
 use crate::types::kind::{KIND_GROUP, KIND_ITEM, KIND_KEY, KIND_LIMITER, KIND_QUEUE, KIND_SCHEDULE};
 
-impl Sweep for Queues {
+impl Sweep for Workflows {
     fn letters(&self) -> &'static [char] {
         &[KIND_ITEM, KIND_GROUP, KIND_KEY, KIND_LIMITER, KIND_QUEUE, KIND_SCHEDULE]
     }
 
     fn sweep<'a>(&'a self, letter: char, name: &'a str) -> BoxFuture<'a, bool> {
-        self.core.sweep(letter, name).map(|is_changed| is_changed == Some(true)).boxed()
+        let Some(register) = Swept::parse(letter, name) else { return future::ready(false).boxed() };
+        self.sweep_one(register).map(|is_changed| is_changed.unwrap_or(false)).boxed()
     }
 
     /// Finds done items whose ids need not be remembered any more.
     fn find_unused<'a>(&'a self, found: &'a (dyn Fn(&str) + Send + Sync)) -> BoxFuture<'a, ()> {
         // After an error, the next search finds the rest.
-        self.core.find_forgotten(found).map(drop).boxed()
+        self.queues.find_forgotten(found).map(drop).boxed()
     }
 }
 
-impl QueueCore {
-    /// Returns whether an item was removed; `None` after an error.
-    async fn sweep(&self, letter: char, name: &str) -> Option<bool> {
-        let deadline = self.now() + self.settings.patience;
+/// A register that the comparison has found.
+enum Swept<'a> {
+    Item(QueueName, ItemId),
+    Group(QueueName, GroupName),
+    Key(&'a str),
+    Limiter(QueueName),
+    /// A queue that can expire, or a schedule. Its chore may be missing.
+    Chore(Chore),
+}
+
+impl<'a> Swept<'a> {
+    fn parse(letter: char, name: &'a str) -> Option<Self> {
         let (first, second) = split(name).unwrap_or((name, ""));
         let queue = QueueName::parse(first).ok();
-        match letter {
-            KIND_ITEM => return self.sweep_item(&queue?, ItemId::parse(second).ok()?, deadline).await.ok(),
-            KIND_GROUP => {
-                self.advance_group(&queue?, &GroupName::parse(second).ok()?, deadline).await.ok()?
+        Some(match letter {
+            KIND_ITEM => Self::Item(queue?, ItemId::parse(second).ok()?),
+            KIND_GROUP => Self::Group(queue?, GroupName::parse(second).ok()?),
+            KIND_KEY => Self::Key(name),
+            KIND_LIMITER => Self::Limiter(queue?),
+            KIND_QUEUE => Self::Chore(Chore::Expiry(queue?)),
+            KIND_SCHEDULE => Self::Chore(Chore::Schedule(ScheduleName::parse(name).ok()?)),
+            _ => return None,
+        })
+    }
+}
+
+impl Workflows {
+    /// Returns whether an item was removed.
+    async fn sweep_one(&self, register: Swept<'_>) -> Result<bool, QueueError> {
+        let (queues, keys, deadline) = (&self.queues, &self.effects.keys, self.queues.items.deadline());
+        match register {
+            Swept::Item(queue, id) => {
+                let value = queues.items.inspect(&queue, &id, deadline).await?;
+                for ticket in self.effects.orphans(value.tickets.clone(), deadline).await? {
+                    queues.discard(&queue, &id, ticket, deadline).await?;
+                }
+                return queues.sweep_item(&queue, id, value, deadline).await;
             }
-            KIND_LIMITER => self.sweep_limiter(&queue?, deadline).await.ok()?,
-            KIND_QUEUE => self.add_chore(&Chore::Expiry(queue?), deadline).await.ok()?,
-            KIND_SCHEDULE => {
-                self.add_chore(&Chore::Schedule(ScheduleName::parse(name).ok()?), deadline).await.ok()?
+            Swept::Group(queue, group) => {
+                queues.turns.advance(&queue, &group, GroupNews::None, deadline).await?
             }
-            _ => {
-                let tickets = self.keys.tickets(name, deadline).await.ok()?;
-                for ticket in self.orphans(tickets, deadline).await.ok()? {
-                    self.keys.discard(name, ticket, deadline).await.ok()?;
+            Swept::Key(key) => {
+                for ticket in self.effects.orphans(keys.tickets(key, deadline).await?, deadline).await? {
+                    keys.discard(key, ticket, deadline).await?;
                 }
             }
+            Swept::Limiter(queue) => {
+                let options = queues.options.current(&queue, deadline).await?.unwrap_or_default();
+                queues.limiter.sweep(&queue, options, deadline).await?;
+            }
+            Swept::Chore(chore) => self.chores.add(&chore, deadline).await?,
         }
-        Some(false)
-    }
-
-    async fn sweep_item(&self, queue: &QueueName, id: ItemId, deadline: Moment) -> Result<bool, QueueError> {
-        let value = self.inspect(queue, &id, deadline).await?;
-        for ticket in self.orphans(value.tickets.clone(), deadline).await? {
-            self.change(queue, &id, ItemChange::Discard(ticket), deadline).await?;
-        }
-        // Most blocked items just wait. Reads are enough to see that.
-        if let Some(item) = value.item.filter(|item| item.is_blocked() && item.expiry.is_none())
-            && let Some(group) = &item.content.group
-        {
-            self.advance_group(queue, group, deadline).await?;
-            return Ok(false);
-        }
-        let retention = self.options.current(queue, deadline).await?.unwrap_or_default().done_retention;
-        let removed = self.change_each(queue, vec![id], &ItemChange::Tidy { retention }, deadline).await?;
-        self.meter().expired.add(removed);
-        Ok(removed > 0)
+        Ok(false)
     }
 }

@@ -9,6 +9,11 @@ use crate::backup::Backups;
 
 impl Api {
     fn backups(&self) -> Backups {
-        Backups { locks: self.locks.clone(), queues: self.queues.clone(), keys: self.keys.clone() }
+        Backups {
+            locks: self.locks.clone(),
+            queues: self.queues.clone(),
+            keys: self.keys.clone(),
+            workflows: self.workflows.clone(),
+        }
     }
 }

@@ -21,7 +21,7 @@ use crate::workflow::AckEffect;
 /// Marks an item as done, with what follows.
 pub async fn ack_then(call: Call<'_>, request: v1::AckThenRequest) -> Result<v1::AckThenResponse, Status> {
     let (queue, lease, effects, result) = call.parse(request, parse)?;
-    let settled = call.api.queues.ack_then(&queue, lease, effects, result, call.deadline()).await;
+    let settled = call.api.workflows.ack_then(&queue, lease, effects, result, call.deadline()).await;
     Ok(v1::AckThenResponse { outcome: outcome(settled.map_err(failed)?).into() })
 }
 

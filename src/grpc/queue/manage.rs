@@ -34,7 +34,8 @@ pub async fn configure_queue(
     request: v1::ConfigureQueueRequest,
 ) -> Result<v1::ConfigureQueueResponse, Status> {
     let (queue, patch) = call.parse(request, parse_configure)?;
-    let settings = call.api.queues.configure(&queue, patch, call.deadline()).await.map_err(failed)?;
+    let settings =
+        call.api.workflows.configure_queue(&queue, patch, call.deadline()).await.map_err(failed)?;
     Ok(v1::ConfigureQueueResponse { settings: Some(shown(&settings)) })
 }
 

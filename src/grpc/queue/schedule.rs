@@ -24,7 +24,7 @@ pub async fn put(call: Call<'_>, request: v1::PutScheduleRequest) -> Result<v1::
         let parsed = fields.schedule(request);
         fields.finish(parsed)
     })?;
-    let schedule = call.api.queues.put_schedule(&name, spec, call.deadline()).await.map_err(failed)?;
+    let schedule = call.api.workflows.schedules.put(&name, spec, call.deadline()).await.map_err(failed)?;
     Ok(v1::PutScheduleResponse { schedule: Some(view(&name, schedule)) })
 }
 
@@ -39,8 +39,13 @@ pub async fn list(
         fields.finish(parsed)
     })?;
     let page_size = page_size.min(limits::SCHEDULES_PAGE_SIZE_MAX);
-    let (page, next) =
-        call.api.queues.list_schedules(&prefix, page_size, &after, call.deadline()).await.map_err(failed)?;
+    let (page, next) = call
+        .api
+        .workflows
+        .schedules
+        .list(&prefix, page_size, &after, call.deadline())
+        .await
+        .map_err(failed)?;
     Ok(v1::ListSchedulesResponse {
         schedules: page.into_iter().map(|(name, schedule)| view(&name, schedule)).collect(),
         next_page_token: next.as_deref().map(page_token_from).unwrap_or_default(),
@@ -50,7 +55,7 @@ pub async fn list(
 /// A schedule with its next times.
 pub async fn get(call: Call<'_>, request: v1::GetScheduleRequest) -> Result<v1::GetScheduleResponse, Status> {
     let name = call.parse(request.name, parse_name)?;
-    let schedule = call.api.queues.get_schedule(&name, call.deadline()).await.map_err(failed)?;
+    let schedule = call.api.workflows.schedules.get(&name, call.deadline()).await.map_err(failed)?;
     Ok(v1::GetScheduleResponse { schedule: Some(view(&name, schedule)) })
 }
 
@@ -60,7 +65,7 @@ pub async fn pause(
     request: v1::PauseScheduleRequest,
 ) -> Result<v1::PauseScheduleResponse, Status> {
     let name = call.parse(request.name, parse_name)?;
-    let schedule = call.api.queues.pause_schedule(&name, call.deadline()).await.map_err(failed)?;
+    let schedule = call.api.workflows.schedules.pause(&name, call.deadline()).await.map_err(failed)?;
     Ok(v1::PauseScheduleResponse { schedule: Some(view(&name, schedule)) })
 }
 
@@ -70,7 +75,7 @@ pub async fn resume(
     request: v1::ResumeScheduleRequest,
 ) -> Result<v1::ResumeScheduleResponse, Status> {
     let name = call.parse(request.name, parse_name)?;
-    let schedule = call.api.queues.resume_schedule(&name, call.deadline()).await.map_err(failed)?;
+    let schedule = call.api.workflows.schedules.resume(&name, call.deadline()).await.map_err(failed)?;
     Ok(v1::ResumeScheduleResponse { schedule: Some(view(&name, schedule)) })
 }
 
@@ -78,7 +83,7 @@ pub async fn resume(
 pub async fn run(call: Call<'_>, request: v1::RunScheduleRequest) -> Result<v1::RunScheduleResponse, Status> {
     let name = call.parse(request.name, parse_name)?;
     let id =
-        call.api.queues.run_schedule(&name, call.deadline()).await.map_err(failed_with(Retry::Unsafe))?;
+        call.api.workflows.schedules.run(&name, call.deadline()).await.map_err(failed_with(Retry::Unsafe))?;
     Ok(v1::RunScheduleResponse { id: id.to_string() })
 }
 
@@ -88,7 +93,7 @@ pub async fn delete(
     request: v1::DeleteScheduleRequest,
 ) -> Result<v1::DeleteScheduleResponse, Status> {
     let name = call.parse(request.name, parse_name)?;
-    call.api.queues.delete_schedule(&name, call.deadline()).await.map_err(failed)?;
+    call.api.workflows.schedules.delete(&name, call.deadline()).await.map_err(failed)?;
     Ok(v1::DeleteScheduleResponse {})
 }
 

@@ -26,6 +26,7 @@ use crate::lock::LockError;
 use crate::queue::QueueError;
 use crate::security::access::{Asked, Need, Refusal};
 use crate::types::ids::displayed;
+use crate::workflow::WorkflowError;
 
 /// The domain of every reason in `google.rpc.ErrorInfo`.
 const DOMAIN: &str = "majorityd";
@@ -175,12 +176,22 @@ impl ServiceError for KvError {
     }
 }
 
+impl ServiceError for WorkflowError {
+    fn status(&self, retry: Retry) -> Status {
+        match self {
+            WorkflowError::NoSuchSchedule { name } => {
+                build(Reason::NoSuchSchedule, retry, &self.to_string(), &[("name", name.as_str())], None)
+            }
+            WorkflowError::Effect(error) => error.status(retry),
+            WorkflowError::Queue(error) => error.status(retry),
+        }
+    }
+}
+
 impl ServiceError for QueueError {
     fn status(&self, retry: Retry) -> Status {
         let with = |reason, metadata: &[_]| build(reason, retry, &self.to_string(), metadata, None);
         match self {
-            QueueError::NoSuchSchedule { name } => with(Reason::NoSuchSchedule, &[("name", name.as_str())]),
-            QueueError::Effect(error) => error.status(retry),
             QueueError::NoSuchQueue { queue } => with(Reason::NoSuchQueue, &[("queue", queue.as_str())]),
             QueueError::NoSuchItem { queue, id } => {
                 with(Reason::NoSuchItem, &[("queue", queue.as_str()), ("id", id.as_str())])

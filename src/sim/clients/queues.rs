@@ -334,8 +334,8 @@ pub async fn configure(daemon: Arc<SimDaemon>, judge: Arc<Judge>, work: QueueWor
             done_retention: Some(done_retention),
             ..QueueOptionsPatch::default()
         };
-        let (queues, deadline) = (daemon.queues.clone(), daemon.now() + PATIENCE);
-        let call = async move { queues.configure(&queue, patch, deadline).await };
+        let (workflows, deadline) = (daemon.workflows.clone(), daemon.now() + PATIENCE);
+        let call = async move { workflows.configure_queue(&queue, patch, deadline).await };
         match daemon.call(call).await {
             Some(Ok(options)) if options == work.options => {}
             other => judge.violated(format!("a queue can't be configured at the start: {other:?}")),

@@ -43,11 +43,12 @@ impl Timers {
     pub async fn start(clients: Arc<LockClients>, length: Duration) -> Self {
         let (daemon, began) = (clients.daemons.living()[0].clone(), clients.world.now());
         let (keys, queues, deadline) = (daemon.keys.clone(), daemon.queues.clone(), daemon.now() + PATIENCE);
+        let workflows = daemon.workflows.clone();
         let call = async move {
             let set = Write::Set { data: "x".into(), ttl: Some(length), precondition: Precondition::None };
             keys.write(&key(), set.into(), deadline).await.map_err(|error| error.to_string())?;
             let patch = QueueOptionsPatch { done_retention: Some(Duration::ZERO), ..Default::default() };
-            queues.configure(&queue(), patch, deadline).await.map_err(|error| error.to_string())?;
+            workflows.configure_queue(&queue(), patch, deadline).await.map_err(|error| error.to_string())?;
             let item = NewItem { id: None, content: ItemContent::default(), delay: length };
             let put = queues.put(&queue(), vec![item], deadline).await.and_then(|mut put| put.remove(0));
             put.map_err(|error| error.to_string())

@@ -15,7 +15,7 @@ use majorityd_engine::queue::{
 use majorityd_engine::runtime::Moment;
 use majorityd_engine::types::ids::{GroupName, Key, QueueName, ScheduleName};
 use majorityd_engine::types::kind::{KIND_GROUP, KIND_ITEM, KIND_LIMITER, KIND_SCHEDULE};
-use majorityd_engine::workflow::{AckEffect, ScheduleSpec, Timing};
+use majorityd_engine::workflow::{AckEffect, ScheduleSpec, Timing, WorkflowError};
 use parking_lot::Mutex;
 
 use super::locks::LockClients;
@@ -102,7 +102,7 @@ impl Workflows {
         let unlimited = QueueOptionsPatch { max_in_flight: None, rate_limit: None, ..self.patch.clone() };
         for (queue, patch) in [(flow(), self.patch.clone()), (out(), unlimited)] {
             self.insist(move |daemon, deadline| async move {
-                daemon.queues.configure(&queue, patch, deadline).await
+                daemon.workflows.configure_queue(&queue, patch, deadline).await
             })
             .await;
         }
@@ -113,7 +113,7 @@ impl Workflows {
             skips_missed: false,
         };
         self.insist(|daemon, deadline| async move {
-            daemon.queues.put_schedule(&schedule(), spec, deadline).await
+            daemon.workflows.schedules.put(&schedule(), spec, deadline).await
         })
         .await;
         let LockClients { world, judge, daemons, options, .. } = &*self.clients;
@@ -134,13 +134,13 @@ impl Workflows {
     pub async fn finish(self: Arc<Self>, hosts: Vec<Arc<Host>>) {
         let LockClients { world, judge, .. } = &*self.clients;
         let runs = self
-            .insist(
-                |daemon, deadline| async move { daemon.queues.pause_schedule(&schedule(), deadline).await },
-            )
+            .insist(|daemon, deadline| async move {
+                daemon.workflows.schedules.pause(&schedule(), deadline).await
+            })
             .await
             .runs;
         self.insist(|daemon, deadline| async move {
-            gone(daemon.queues.delete_schedule(&schedule(), deadline).await)
+            gone(daemon.workflows.schedules.delete(&schedule(), deadline).await)
         })
         .await;
         // The limiter is in use for as long as consumers wait.
@@ -283,14 +283,17 @@ impl Workflows {
                 client.deadline(&daemon),
             );
             self.notes.lock().deliveries[delivery].is_acked = None;
+            let workflows = daemon.workflows.clone();
             let answer = client
-                .call(&daemon, |queues| async move {
-                    queues.ack_then(&flow(), lease, effects, None, deadline).await
+                .call(&daemon, |_| async move {
+                    workflows.ack_then(&flow(), lease, effects, None, deadline).await
                 })
                 .await;
             client.log(format_args!("acks delivery {delivery}: {answer:?}"));
-            let now = answer.and_then(|answer| {
-                answer.as_ref().map_or_else(has_happened, |settled| Some(*settled == Settled::Done))
+            let now = answer.and_then(|answer| match answer {
+                Ok(settled) => Some(settled == Settled::Done),
+                Err(WorkflowError::Queue(error)) => has_happened(&error),
+                Err(WorkflowError::Effect(_) | WorkflowError::NoSuchSchedule { .. }) => Some(false),
             });
             if is_acked != Some(true) && now != Some(false) {
                 is_acked = now;
@@ -324,9 +327,12 @@ impl Workflows {
 }
 
 /// A removal has succeeded if there is nothing to remove.
-fn gone<T>(result: Result<T, QueueError>) -> Result<(), QueueError> {
-    match result {
-        Ok(_) | Err(QueueError::NoSuchQueue { .. } | QueueError::NoSuchSchedule { .. }) => Ok(()),
+fn gone<T>(result: Result<T, impl Into<WorkflowError>>) -> Result<(), WorkflowError> {
+    match result.map_err(Into::into) {
+        Ok(_)
+        | Err(WorkflowError::Queue(QueueError::NoSuchQueue { .. }) | WorkflowError::NoSuchSchedule { .. }) => {
+            Ok(())
+        }
         Err(error) => Err(error),
     }
 }

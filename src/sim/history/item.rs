@@ -158,8 +158,6 @@ pub fn outcome_of<T>(error: &QueueError) -> Outcome<T> {
             Outcome::Unknown("outcome unknown".into())
         }
         QueueError::NoSuchQueue { .. }
-        | QueueError::NoSuchSchedule { .. }
-        | QueueError::Effect(_)
         | QueueError::NoSuchItem { .. }
         | QueueError::QueueFull { .. }
         | QueueError::TooManyWaiters { .. }

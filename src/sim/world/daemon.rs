@@ -16,6 +16,7 @@ use majorityd_engine::runtime::Moment;
 use majorityd_engine::types::ids::{NodeIndex, ProposerId};
 use majorityd_engine::types::kind::{KIND_ITEM, KIND_KEY, KIND_LIMITER, KIND_LOCK};
 use majorityd_engine::types::quorum::ClusterSize;
+use majorityd_engine::workflow::Workflows;
 use parking_lot::Mutex;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
@@ -51,6 +52,8 @@ pub struct SimDaemon {
     pub keys: Keys,
     /// The queue service.
     pub queues: Queues,
+    /// Effects and schedules.
+    pub workflows: Workflows,
     /// Bare registers, without the rules of locks, keys or queues.
     pub cells: Registers<CellKind>,
     /// Its view of the cluster.
@@ -394,8 +397,9 @@ impl SimDaemons {
         *cluster.note.lock() = note;
         let locks = Locks::new(cluster.clone(), LockSettings::default());
         let keys = Keys::new(cluster.clone(), KeySettings::default());
-        let queues = Queues::new(cluster.clone(), keys.clone(), QueueSettings::default());
-        queues.start_chores();
+        let queues = Queues::new(cluster.clone(), QueueSettings::default());
+        let workflows = Workflows::new(queues.clone(), keys.clone());
+        workflows.start_chores();
         *room.lock() = Some((locks.clone(), keys.clone(), queues.clone()));
         let cells = Registers::new(cluster.clone(), LockSettings::default().patience);
         let membership = MembershipSettings {
@@ -408,7 +412,8 @@ impl SimDaemons {
             ..MembershipSettings::default()
         };
         let comparing = ComparisonSettings { interval: COMPARING_INTERVAL, ..ComparisonSettings::default() };
-        let sweeps: Sweeps = vec![Arc::new(locks.clone()), Arc::new(keys.clone()), Arc::new(queues.clone())];
+        let sweeps: Sweeps =
+            vec![Arc::new(locks.clone()), Arc::new(keys.clone()), Arc::new(workflows.clone())];
         maintenance::start(&cluster, MaintenanceSettings { membership, comparing }, sweeps);
         let world = self.world.clone();
         Arc::new(SimDaemon {
@@ -417,6 +422,7 @@ impl SimDaemons {
             locks,
             keys,
             queues,
+            workflows,
             cells,
             cluster,
             links,

@@ -129,6 +129,7 @@ impl Cluster {
         let services = Services {
             locks: daemon.locks.clone(),
             queues: daemon.queues.clone(),
+            workflows: daemon.workflows.clone(),
             keys: daemon.keys.clone(),
             observer: daemon.observer.clone(),
             runtime: self.runtime.clone(),

@@ -12,6 +12,7 @@ use majorityd::queue::{
 use majorityd::runtime::{Clock, Moment, system};
 use majorityd::server::{Daemon, check};
 use majorityd::types::ids::QueueName;
+use majorityd::workflow::Workflows;
 
 use crate::redis_server::RedisServer;
 use crate::waiting::seen;
@@ -35,6 +36,7 @@ pub struct LocalDaemon {
 #[derive(Clone)]
 pub struct Caller {
     queues: Queues,
+    workflows: Workflows,
     handle: tokio::runtime::Handle,
     clock: Arc<dyn Clock>,
 }
@@ -63,7 +65,8 @@ impl LocalDaemon {
         let started = handle.spawn(async move { Daemon::on_redis(&own, &system::runtime()) });
         let daemon = started.await.expect("a start does not panic").expect("a good number of servers");
         let clock = daemon.cluster.runtime.clock.clone();
-        let caller = Caller { queues: daemon.queues.clone(), handle, clock };
+        let caller =
+            Caller { queues: daemon.queues.clone(), workflows: daemon.workflows.clone(), handle, clock };
         let local = Self { caller, runtime: Some(runtime), daemon };
         seen("all nodes to count", || async { (local.counting() == local.nodes()).then_some(()) }).await;
         local
@@ -150,7 +153,8 @@ impl Caller {
 
     pub async fn configure(&self, queue: &QueueName, patch: QueueOptionsPatch) -> QueueOptions {
         let (queue, deadline) = (queue.clone(), self.deadline());
-        self.call(|queues| async move { queues.configure(&queue, patch, deadline).await })
+        let workflows = self.workflows.clone();
+        self.call(|_| async move { workflows.configure_queue(&queue, patch, deadline).await })
             .await
             .unwrap()
             .unwrap()

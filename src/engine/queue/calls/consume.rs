@@ -16,13 +16,13 @@ use futures::future::{self, BoxFuture, FusedFuture, OptionFuture};
 use futures::stream::{BoxStream, FuturesUnordered};
 use futures::{FutureExt, Stream, StreamExt, select_biased};
 
-use super::queues::Queues;
 use crate::consensus::register::RegisterError;
 use crate::extension;
-use crate::queue::core::QueueCore;
-use crate::queue::delivery::wait_queue::Wanted;
-use crate::queue::error::QueueError;
-use crate::queue::{ConsumeCommand, ConsumeEvent, ConsumeRequest, Extended, Leased, Nack, Reserved, Settled};
+use crate::queue::delivery::Wanted;
+use crate::queue::{
+    ConsumeCommand, ConsumeEvent, ConsumeRequest, Extended, Leased, Nack, QueueError, Queues, Reserved,
+    Settled,
+};
 use crate::runtime::Moment;
 use crate::runtime::liveness::{self, Liveness};
 use crate::types::ids::{ItemId, LeaseId, QueueName};
@@ -43,16 +43,17 @@ impl Queues {
         liveness: Arc<dyn Liveness>,
         commands: BoxStream<'static, ConsumeCommand>,
     ) -> BoxStream<'static, Event> {
-        let core = self.core.clone();
+        let queues = Arc::new(self.clone());
         // Room for each item in flight and the answer to its ack. If this is full, the client does
         // not read.
         let (events, receiver) = mpsc::channel(2 * request.max_in_flight);
         let (client, client_gone) = oneshot::channel();
-        let runtime = core.runtime().clone();
-        let stream = Events { core: core.clone(), queue: request.queue.clone(), receiver, _client: client };
+        let runtime = queues.items.runtime().clone();
+        let stream =
+            Events { queues: queues.clone(), queue: request.queue.clone(), receiver, _client: client };
         let task = async move {
             let mut consumer = Consumer {
-                core,
+                queues,
                 request,
                 liveness,
                 events,
@@ -70,7 +71,7 @@ impl Queues {
 
 /// The stream that the client reads. Dropping it tells the task that the client is gone.
 struct Events {
-    core: Arc<QueueCore>,
+    queues: Arc<Queues>,
     queue: QueueName,
     receiver: mpsc::Receiver<Event>,
     _client: oneshot::Sender<()>,
@@ -83,8 +84,8 @@ impl Stream for Events {
         loop {
             match ready!(self.receiver.poll_next_unpin(context)) {
                 // The stream is about to end, so the client could not ack the item here.
-                Some(Ok(ConsumeEvent::Item(item))) if self.core.shutdown.has_begun() => {
-                    self.core.return_undelivered(&self.queue, &item.id, item.lease_id);
+                Some(Ok(ConsumeEvent::Item(item))) if self.queues.shutdown.has_begun() => {
+                    self.queues.returns.give_back(&self.queue, &item.id, item.lease_id);
                 }
                 event => return Poll::Ready(event),
             }
@@ -97,7 +98,7 @@ impl Drop for Events {
         self.receiver.close();
         while let Ok(event) = self.receiver.try_recv() {
             if let Ok(ConsumeEvent::Item(item)) = event {
-                self.core.return_undelivered(&self.queue, &item.id, item.lease_id);
+                self.queues.returns.give_back(&self.queue, &item.id, item.lease_id);
             }
         }
     }
@@ -105,7 +106,7 @@ impl Drop for Events {
 
 /// The task behind one stream.
 struct Consumer {
-    core: Arc<QueueCore>,
+    queues: Arc<Queues>,
     request: ConsumeRequest,
     liveness: Arc<dyn Liveness>,
     events: mpsc::Sender<Event>,
@@ -146,17 +147,17 @@ impl Consumer {
         commands: BoxStream<'static, ConsumeCommand>,
         mut client_gone: oneshot::Receiver<()>,
     ) {
-        let (core, request) = (self.core.clone(), self.request.clone());
+        let (queues, request) = (self.queues.clone(), self.request.clone());
         let mut commands = commands.fuse();
         let mut reserving: Option<BoxFuture<'_, Result<Vec<Reserved>, QueueError>>> = None;
         let mut takes_commands = true;
-        let shutdown = core.clone();
+        let shutdown = queues.clone();
         let mut stopping = std::pin::pin!(shutdown.shutdown.wait().fuse());
         // The timer may fire too early, but never too late: most timeouts move on with each item.
         let mut timer_at = self.next_timeout();
-        let mut timer = core.runtime().clock.sleep_until(timer_at).fuse();
+        let mut timer = queues.items.runtime().clock.sleep_until(timer_at).fuse();
         loop {
-            if core.shutdown.has_begun() {
+            if queues.shutdown.has_begun() {
                 return self.shut_down().await;
             }
             if !takes_commands && self.work.is_empty() {
@@ -168,7 +169,7 @@ impl Consumer {
             let free = request.max_in_flight.saturating_sub(self.in_flight.len());
             if takes_commands && free > 0 && reserving.is_none() && self.has_room() {
                 let wanted = Wanted { items: free, lease_ttl: request.lease_ttl, until: Moment::FAR };
-                let items = core.wait_for_items(&request.queue, wanted, Moment::FAR);
+                let items = queues.wait_for_items(&request.queue, wanted, Moment::FAR);
                 let answer = std::mem::take(&mut self.has_expired).then(|| liveness::answer(&*self.liveness));
                 reserving = Some(async { OptionFuture::from(answer).then(|_| items).await }.boxed());
             }
@@ -176,7 +177,8 @@ impl Consumer {
             let has_room = self.has_room();
             let next_timeout = self.next_timeout();
             if next_timeout < timer_at || timer.is_terminated() {
-                (timer_at, timer) = (next_timeout, core.runtime().clock.sleep_until(next_timeout).fuse());
+                (timer_at, timer) =
+                    (next_timeout, queues.items.runtime().clock.sleep_until(next_timeout).fuse());
             }
             // A fixed order, because a simulation must give the same result each time.
             let step = select_biased! {
@@ -224,11 +226,11 @@ impl Consumer {
     /// Sends an event. If the client does not read, this waits for room until the daemon shuts
     /// down.
     async fn send(&mut self, event: ConsumeEvent) -> Next {
-        let core = self.core.clone();
+        let queues = self.queues.clone();
         let mut room = future::poll_fn(|context| self.events.poll_ready(context)).fuse();
         let room = select_biased! {
             room = room => Some(room),
-            () = core.shutdown.wait().fuse() => None,
+            () = queues.shutdown.wait().fuse() => None,
         };
         match room {
             Some(Ok(())) if self.events.start_send(Ok(event)).is_ok() => Next::Continue,
@@ -266,7 +268,7 @@ impl Consumer {
             let in_flight = ItemInFlight {
                 lease_id: item.lease_id,
                 valid_until: item.valid_until,
-                next_extension: extension::next_time(self.core.runtime(), item.ttl),
+                next_extension: extension::next_time(self.queues.items.runtime(), item.ttl),
             };
             self.in_flight.insert(item.id.clone(), in_flight);
             let lease = Leased { id: item.id.clone(), lease_id: item.lease_id };
@@ -274,7 +276,7 @@ impl Consumer {
                 // The client has received neither this item nor the following ones.
                 let rest = items.map(|item| Leased { id: item.id, lease_id: item.lease_id });
                 for Leased { id, lease_id } in std::iter::once(lease).chain(rest) {
-                    self.core.return_undelivered(&self.request.queue, &id, lease_id);
+                    self.queues.returns.give_back(&self.request.queue, &id, lease_id);
                 }
                 return Next::End;
             }
@@ -283,18 +285,18 @@ impl Consumer {
     }
 
     fn on_command(&mut self, command: ConsumeCommand) -> Next {
-        let (core, queue) = (self.core.clone(), self.request.queue.clone());
+        let (queues, queue) = (self.queues.clone(), self.request.queue.clone());
         let lease = match &command {
             ConsumeCommand::Ack(lease) | ConsumeCommand::Nack(Nack { lease, .. }) => lease.clone(),
         };
         if self.in_flight.get(&lease.id).is_some_and(|item| item.lease_id == lease.lease_id) {
             self.in_flight.remove(&lease.id);
         }
-        let deadline = self.core.now() + SETTLE_FOR;
+        let deadline = self.queues.items.now() + SETTLE_FOR;
         let settle = async move {
             let result = match command {
-                ConsumeCommand::Ack(lease) => core.ack(&queue, &lease, deadline).await,
-                ConsumeCommand::Nack(nack) => core.nack(&queue, nack, deadline).await,
+                ConsumeCommand::Ack(lease) => queues.ack_one(&queue, &lease, deadline).await,
+                ConsumeCommand::Nack(nack) => queues.nack_one(&queue, nack, deadline).await,
             };
             Done::Settled(lease, result)
         };
@@ -314,7 +316,7 @@ impl Consumer {
                     Ok(Extended::Until { ttl, valid_until }) => {
                         let event = ConsumeEvent::Extended { lease: lease.clone(), valid_until };
                         let is_told = self.events.try_send(Ok(event)).is_ok();
-                        item.next_extension = extension::next_time(self.core.runtime(), ttl);
+                        item.next_extension = extension::next_time(self.queues.items.runtime(), ttl);
                         // A client that does not read misses this event, and gives the item up when
                         // the time is over that it knows of. Then the item is no longer in flight.
                         if is_told {
@@ -328,7 +330,7 @@ impl Consumer {
                     }
                     Err(error) => {
                         tracing::debug!(queue = %self.request.queue, %error, "could not extend the lease of an item; will retry");
-                        item.next_extension = extension::retry_time(self.core.runtime());
+                        item.next_extension = extension::retry_time(self.queues.items.runtime());
                         Next::Continue
                     }
                 }
@@ -346,7 +348,7 @@ impl Consumer {
 
     /// Extends the leases that are due, and removes the items whose leases have expired.
     fn on_timeout(&mut self) -> Next {
-        let now = self.core.now();
+        let now = self.queues.items.now();
         let expired: Vec<ItemId> = self
             .in_flight
             .iter()
@@ -355,7 +357,7 @@ impl Consumer {
             .collect();
         for id in expired {
             let Some(item) = self.in_flight.remove(&id) else { continue };
-            self.core.meter().leases.expired.inc();
+            self.queues.items.meter().leases.expired.inc();
             self.has_expired = true;
             self.expired.push(Leased { id, lease_id: item.lease_id });
         }
@@ -363,18 +365,19 @@ impl Consumer {
         let has_room = self.has_room();
         for (id, item) in self.in_flight.iter_mut().filter(|(_, item)| item.next_extension <= now) {
             if !has_room {
-                item.next_extension = extension::retry_time(self.core.runtime());
+                item.next_extension = extension::retry_time(self.queues.items.runtime());
                 continue;
             }
             item.next_extension = Moment::FAR;
-            let (core, queue) = (self.core.clone(), self.request.queue.clone());
+            let (queues, queue) = (self.queues.clone(), self.request.queue.clone());
             let lease = Leased { id: id.clone(), lease_id: item.lease_id };
             let deadline = item.valid_until;
             let ttl = self.request.lease_ttl;
             let client = self.liveness.clone();
             let extend = async move {
-                let result = match extension::is_wanted(core.runtime(), now, &*client, deadline).await {
-                    true => core.extend(&queue, &lease, ttl, deadline).await,
+                let result = match extension::is_wanted(queues.items.runtime(), now, &*client, deadline).await
+                {
+                    true => queues.extend_one(&queue, &lease, ttl, deadline).await,
                     false => Err(RegisterError::DeadlineExceeded { waited: deadline.since(now) }.into()),
                 };
                 Done::Extended(lease, result)

@@ -1,9 +1,14 @@
-//! The interface for callers.
+//! The interface for callers. `queues` puts the parts together, and the other files add calls to it.
 
-pub mod admin;
-pub mod backup;
-pub mod consume;
-pub mod items;
-pub mod put;
+mod admin;
+mod backup;
+mod consume;
+mod edit;
+mod items;
+mod put;
+mod putting;
 pub mod queues;
-pub mod reserve;
+mod reserve;
+mod settle;
+mod sweep;
+mod tickets;

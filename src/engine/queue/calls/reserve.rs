@@ -1,23 +1,19 @@
 //! `Reserve`: the call that waits for items.
 //!
-//! The call adds itself to a [`wait queue`](super::wait_queue). The
-//! [`dispatcher`](super::dispatcher) claims and leases items for it, or a
-//! [`handoff`](super::handoff) brings it an item that was just put. When the call ends, its waiter
-//! leaves the queue, and items that came too late are given back.
+//! The call adds itself to a wait queue. The dispatcher claims and leases items for it, or a handoff
+//! brings it an item that was just put. When the call ends, its waiter leaves the queue, and items that
+//! came too late are given back.
 
 use std::sync::Arc;
 
 use futures::channel::oneshot;
 use futures::future::{self, Either};
 
-use super::queues::Queues;
 use crate::consensus::register::RegisterError;
-use crate::queue::core::QueueCore;
-use crate::queue::delivery::wait_queue::Wanted;
-use crate::queue::error::QueueError;
-use crate::queue::{ReserveRequest, Reserved};
+use crate::queue::delivery::{Leasing, Returns, Wanted};
+use crate::queue::{QueueError, Queues, ReserveRequest, Reserved};
 use crate::runtime::Moment;
-use crate::types::ids::QueueName;
+use crate::types::ids::{ItemId, LeaseId, QueueName};
 use crate::types::limits;
 
 impl Queues {
@@ -32,54 +28,29 @@ impl Queues {
         request: ReserveRequest,
         deadline: Moment,
     ) -> Result<Vec<Reserved>, QueueError> {
-        let core = &self.core;
-        core.check_open()?;
-        core.leases.check_grants()?;
+        self.check_open()?;
+        self.leases.check_grants()?;
         let wanted = Wanted {
             items: request.max_items.clamp(1, limits::BATCH_ITEMS_MAX),
             lease_ttl: request.lease_ttl,
-            until: core.now() + request.wait,
+            until: self.items.now() + request.wait,
         };
-        core.wait_for_items(&request.queue, wanted, deadline).await
+        self.wait_for_items(&request.queue, wanted, deadline).await
     }
-}
 
-/// Keeps a waiter in its queue. Dropping it removes the waiter and gives back items that came too
-/// late.
-struct QueuedWaiter<'a> {
-    core: &'a Arc<QueueCore>,
-    queue: &'a QueueName,
-    id: u64,
-    answer: oneshot::Receiver<Vec<Reserved>>,
-}
-
-impl Drop for QueuedWaiter<'_> {
-    fn drop(&mut self) {
-        if let Some(waiting) = self.core.wait_queues.lock().get_mut(self.queue) {
-            waiting.remove(self.id);
-        }
-        // After this, sending fails. So what was sent is received here, or the sender keeps it.
-        self.answer.close();
-        if let Ok(Some(items)) = self.answer.try_recv() {
-            items.iter().for_each(|item| self.core.return_undelivered(self.queue, &item.id, item.lease_id));
-        }
-    }
-}
-
-impl QueueCore {
     /// Waits for items until there is one, or until `wanted.until`. If no claim has been made by
     /// then, it waits for one, up to `deadline`: even the shortest wait tries once.
-    pub async fn wait_for_items(
-        self: &Arc<Self>,
+    pub(super) async fn wait_for_items(
+        &self,
         queue: &QueueName,
         wanted: Wanted,
         deadline: Moment,
     ) -> Result<Vec<Reserved>, QueueError> {
-        let started = self.now();
-        let meter = self.meter();
+        let started = self.items.now();
+        let meter = self.items.meter();
         let result = match self.lease_at_once(queue, wanted).await {
             items if items.is_empty() => {
-                let waiter = self.join_queue(queue, wanted)?;
+                let waiter = self.join(queue, wanted)?;
                 let _waiting = meter.waiters.enter();
                 self.wait_as(waiter, started, wanted.until, deadline).await
             }
@@ -93,39 +64,54 @@ impl QueueCore {
             }
             Err(_) => &meter.waits.failed,
         };
-        waited.observe_duration(self.now().since(started));
+        waited.observe_duration(self.items.now().since(started));
         result
     }
 
-    /// Adds the call to the wait queue, and starts a dispatcher if the queue is new.
-    fn join_queue<'a>(
-        self: &'a Arc<Self>,
-        queue: &'a QueueName,
-        wanted: Wanted,
-    ) -> Result<QueuedWaiter<'a>, QueueError> {
-        let max = self.settings.waiters_per_name_max;
-        let mut queues = self.wait_queues.lock();
-        let is_new = match queues.get(queue).map(|waiting| waiting.waiters.len()) {
-            Some(waiting) if waiting >= max => {
-                return Err(QueueError::TooManyWaiters { queue: queue.clone(), waiting, max });
-            }
-            Some(_) => false,
-            None => true,
+    /// Leases items that this daemon has put for a call that need not wait. Returns none if there are none,
+    /// or if others may come first.
+    async fn lease_at_once(&self, queue: &QueueName, wanted: Wanted) -> Vec<Reserved> {
+        let has_own = || self.wait_queues.with(queue, |waiting| !waiting.own.is_empty()) == Some(true);
+        if self.leases.check_grants().is_err() || !has_own() {
+            return Vec::new();
+        }
+        let options = self.options.or_default(queue, self.items.deadline()).await;
+        let Some(options) = options.ok().filter(|options| options.allows_shortcuts()) else {
+            return Vec::new();
         };
+        let (leaser, now) = (&self.dispatchers.leaser, self.items.now());
+        let items = self.wait_queues.with(queue, |waiting| waiting.take_own_at_once(wanted.items, now));
+        let leases =
+            items.unwrap_or_default().into_iter().map(|item| (item.id, leaser.new_lease_id())).collect();
+        let mut undelivered = Undelivered { returns: &self.returns, queue, leases };
+        let leasing = Leasing { leaser, queue, lease_ttl: wanted.lease_ttl, options: &options };
+        let leased = leasing.lease_own(undelivered.leases.iter().cloned()).await;
+        undelivered.leases.clear();
+        leaser.grant(queue, leased)
+    }
+
+    /// Adds the call to the wait queue, and starts a dispatcher if the queue is new.
+    fn join<'a>(&'a self, queue: &'a QueueName, wanted: Wanted) -> Result<QueuedWaiter<'a>, QueueError> {
+        let max = self.waiters_max;
+        let mut queues = self.wait_queues.lock();
+        let (is_new, waiting) = queues.get(queue).map_or((true, 0), |waiting| (false, waiting.waiters.len()));
+        if !is_new && waiting >= max {
+            return Err(QueueError::TooManyWaiters { queue: queue.clone(), waiting, max });
+        }
         let id = self.wait_queues.next_id();
-        let answer = queues.entry(queue.clone()).or_default().add(id, wanted, self.now());
+        let answer = queues.entry(queue.clone()).or_default().add(id, wanted, self.items.now());
         drop(queues);
         if is_new {
-            self.start_dispatcher(queue);
+            self.dispatchers.start(queue);
         } else {
-            self.lease_own(queue);
+            self.dispatchers.lease_own(queue);
             self.wait_queues.wake_for_waiters(queue);
         }
-        Ok(QueuedWaiter { core: self, queue, id, answer })
+        Ok(QueuedWaiter { queues: self, queue, id, answer })
     }
 
     async fn wait_as(
-        self: &Arc<Self>,
+        &self,
         mut waiter: QueuedWaiter<'_>,
         started: Moment,
         until: Moment,
@@ -137,7 +123,7 @@ impl QueueCore {
             if self.shutdown.has_begun() {
                 return Err(QueueError::ShuttingDown);
             }
-            let timer = self.runtime().clock.sleep_until(limit);
+            let timer = self.items.runtime().clock.sleep_until(limit);
             match future::select(&mut waiter.answer, future::select(timer, self.shutdown.wait())).await {
                 Either::Left((Ok(items), _)) => return Ok(items),
                 // The dispatcher has dropped the waiter: a claim found nothing.
@@ -145,7 +131,9 @@ impl QueueCore {
                 Either::Right((Either::Right(_), _)) => {}
                 Either::Right((Either::Left(_), _)) => {
                     let may_stay = limit < deadline;
-                    if !self.time_out(&waiter, may_stay) && may_stay {
+                    let has_left =
+                        self.wait_queues.with(queue, |waiting| waiting.time_out(waiter.id, may_stay));
+                    if has_left != Some(true) && may_stay {
                         // Items are being leased for it, or it has to wait for its first claim.
                         limit = deadline;
                         continue;
@@ -160,12 +148,6 @@ impl QueueCore {
         }
     }
 
-    /// Removes a waiter whose time is up: see [`super::wait_queue::ItemWaitQueue::time_out`].
-    fn time_out(&self, waiter: &QueuedWaiter<'_>, may_stay: bool) -> bool {
-        let mut queues = self.wait_queues.lock();
-        queues.get_mut(waiter.queue).is_some_and(|waiting| waiting.time_out(waiter.id, may_stay))
-    }
-
     /// The answer to a call that got no items: none if the last claim found none, otherwise why it
     /// failed.
     fn no_items(&self, queue: &QueueName, started: Moment) -> Result<Vec<Reserved>, QueueError> {
@@ -174,9 +156,44 @@ impl QueueCore {
         match error {
             None => Ok(Vec::new()),
             Some(RegisterError::DeadlineExceeded { .. }) => {
-                Err(RegisterError::DeadlineExceeded { waited: self.now().since(started) }.into())
+                Err(RegisterError::DeadlineExceeded { waited: self.items.now().since(started) }.into())
             }
             Some(error) => Err(error.into()),
+        }
+    }
+}
+
+/// Keeps a waiter in its queue. Dropping it removes the waiter and gives back items that came too
+/// late.
+struct QueuedWaiter<'a> {
+    queues: &'a Queues,
+    queue: &'a QueueName,
+    id: u64,
+    answer: oneshot::Receiver<Vec<Reserved>>,
+}
+
+impl Drop for QueuedWaiter<'_> {
+    fn drop(&mut self) {
+        self.queues.wait_queues.with(self.queue, |waiting| waiting.remove(self.id));
+        // After this, sending fails. So what was sent is received here, or the sender keeps it.
+        self.answer.close();
+        if let Ok(Some(items)) = self.answer.try_recv() {
+            items.iter().for_each(|item| self.queues.returns.give_back(self.queue, &item.id, item.lease_id));
+        }
+    }
+}
+
+/// Gives items back when it is dropped, if the call that leases them has ended early.
+struct Undelivered<'a> {
+    returns: &'a Arc<Returns>,
+    queue: &'a QueueName,
+    leases: Vec<(ItemId, LeaseId)>,
+}
+
+impl Drop for Undelivered<'_> {
+    fn drop(&mut self) {
+        for (id, lease_id) in self.leases.drain(..) {
+            self.returns.give_back(self.queue, &id, lease_id);
         }
     }
 }

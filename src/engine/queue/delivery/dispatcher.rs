@@ -2,7 +2,7 @@
 //! them.
 //!
 //! It claims as many items as all waiters want together, and assigns them to the waiters that came
-//! first. Then [`leasing`](super::leasing) leases the items in the background, while the dispatcher
+//! first. Then [`Leasing`] leases the items in the background, while the dispatcher
 //! goes on with the next waiters. It wakes up when a waiter comes, when an item is announced, when
 //! the next delay or lease expires, and every few seconds in case an announcement got lost.
 
@@ -12,29 +12,21 @@ use std::time::Duration;
 
 use futures::{FutureExt, future};
 
-use super::leasing::{ChosenItem, Leasing};
+use super::claim::{ChosenItem, Claim, MARK_TTL, choose, order_time_ms, place_of, share_of};
 use super::limiter::CHECK_INTERVAL;
 use super::wait_queue::{ItemWaitQueue, ItemWaiter};
+use super::{ItemWaitQueues, Leaser, Leasing, OwnItem};
 use crate::consensus::register::RegisterError;
 use crate::consensus::register::queue_claim::ClaimResult;
-use crate::node::operation::{ClaimRequest, ItemOrder, text_to_member};
-use crate::queue::core::QueueCore;
-use crate::queue::item::value::parse_member;
-use crate::queue::settings::value::QueueOptions;
-use crate::queue::switches;
+use crate::queue::item::{Items, parse_member};
+use crate::queue::settings::cache::OptionsCache;
+use crate::queue::{QueueOptions, Reserved};
 use crate::runtime::Moment;
+use crate::runtime::shutdown::Shutdown;
 use crate::types::ids::{NodeIndex, QueueName};
-use crate::types::limits;
 
 /// The most items of one claim.
 const CLAIM_MAX: usize = 128;
-/// The most bytes of records in one node's answer to a claim. The last record may exceed it.
-const CLAIM_BYTES: usize = limits::LIST_BYTES_MAX - limits::VALUE_BYTES_MAX;
-/// How long a node reserves a claimed item for this daemon. Longer than it takes to lease the item.
-const MARK_TTL: Duration = Duration::from_secs(1);
-/// Added to the age of a mark, because nodes measure it in whole milliseconds, by clocks that run
-/// at nearly the same speed.
-const MARK_ROUNDING: Duration = Duration::from_millis(3);
 /// When several daemons have claimed the same items, they ask a single node for this long. It gives
 /// each item to one daemon only.
 const SINGLE_NODE_FOR: Duration = Duration::from_secs(2);
@@ -54,9 +46,19 @@ const AFTER_DUE: Duration = Duration::from_millis(10);
 /// In a queue with limits: the pause until the limiter has counted the items of the last claim.
 const LEASING_PAUSE: Duration = Duration::from_millis(1);
 
+/// Starts the tasks that serve waiters. A waiter that gets no item returns here.
+pub struct Dispatchers {
+    pub items: Items,
+    pub options: Arc<OptionsCache>,
+    pub wait_queues: Arc<ItemWaitQueues>,
+    pub leaser: Leaser,
+    pub poll_interval: Duration,
+    pub shutdown: Arc<Shutdown>,
+}
+
 /// The task of one wait queue.
 struct Dispatcher {
-    core: Arc<QueueCore>,
+    all: Arc<Dispatchers>,
     queue: QueueName,
 }
 
@@ -70,27 +72,11 @@ enum Next {
     Sleep(Duration),
 }
 
-/// The parameters of a claim.
-struct Claim {
-    /// The number of items.
-    wanted: usize,
-    /// Ask a single node only.
-    from_single_node: bool,
-    /// Before the claim: see [`ItemWaitQueue::changes`].
-    changes: u64,
-    /// When the oldest claim was made whose marks are still needed.
-    oldest_claim: Option<Moment>,
-    /// Claim only items that come before this place: those from there on are this daemon's own.
-    before: Option<ItemOrder>,
-    /// The place of the first item that this daemon has put.
-    first_own: Option<ItemOrder>,
-}
-
-impl QueueCore {
+impl Dispatchers {
     /// Starts the task of a wait queue that was just created.
-    pub fn start_dispatcher(self: &Arc<Self>, queue: &QueueName) {
-        let dispatcher = Dispatcher { core: self.clone(), queue: queue.clone() };
-        self.runtime().spawner.spawn(dispatcher.run().boxed());
+    pub fn start(self: &Arc<Self>, queue: &QueueName) {
+        let dispatcher = Dispatcher { all: self.clone(), queue: queue.clone() };
+        self.items.runtime().spawner.spawn(dispatcher.run().boxed());
     }
 
     /// A node passed on that an item may be ready. `author` is the daemon that changed it, as text.
@@ -101,10 +87,54 @@ impl QueueCore {
             if !is_own {
                 waiting.own.note_token(cluster.next_ballot().token);
             }
-            waiting.note_news(is_own, self.now());
+            waiting.note_news(is_own, self.items.now());
             if !waiting.waiters.is_empty() {
-                waiting.hints.add(node, cluster.size().quorum(), self.runtime(), &waiting.wake);
+                waiting.hints.add(node, cluster.size().quorum(), self.items.runtime(), &waiting.wake);
             }
+        }
+    }
+
+    /// Leases the items that this daemon has put for the first waiters, unless others may come first.
+    pub fn lease_own(self: &Arc<Self>, queue: &QueueName) {
+        if self.leaser.leases.check_grants().is_err() {
+            return;
+        }
+        let take = |now| self.wait_queues.with(queue, |waiting| waiting.take_own(now)).flatten();
+        while let Some((waiter, items)) = take(self.items.now()) {
+            self.start_leasing_own(queue, waiter, items);
+        }
+    }
+
+    fn start_leasing_own(self: &Arc<Self>, queue: &QueueName, waiter: ItemWaiter, items: Vec<OwnItem>) {
+        let (all, queue) = (self.clone(), queue.clone());
+        let task = async move {
+            let options = match all.options.or_default(&queue, all.items.deadline()).await {
+                Ok(options) if options.allows_shortcuts() => options,
+                // The dispatcher knows what to do.
+                Ok(_) | Err(_) => return all.put_back(&queue, waiter),
+            };
+            let (leaser, lease_ttl) = (&all.leaser, waiter.lease_ttl);
+            let leasing = Leasing { leaser, queue: &queue, lease_ttl, options: &options };
+            let leased =
+                leasing.lease_own(items.into_iter().map(|item| (item.id, leaser.new_lease_id()))).await;
+            if leased.is_empty() && !waiter.answer.is_canceled() {
+                all.requeue(&queue, waiter);
+                return all.lease_own(&queue);
+            }
+            all.deliver(&queue, waiter, leased);
+        };
+        self.items.runtime().spawner.spawn(task.boxed());
+    }
+
+    /// Sends leased items to a waiter. Items that it can no longer have are given back. If there is
+    /// none left and the call still waits, its waiter returns to the queue.
+    pub fn deliver(self: &Arc<Self>, queue: &QueueName, waiter: ItemWaiter, leased: Vec<Reserved>) {
+        let leased = self.leaser.grant(queue, leased);
+        if leased.is_empty() && !waiter.answer.is_canceled() {
+            return self.put_back(queue, waiter);
+        }
+        for item in waiter.answer.send(leased).err().into_iter().flatten() {
+            self.leaser.returns.give_back(queue, &item.id, item.lease_id);
         }
     }
 
@@ -115,7 +145,7 @@ impl QueueCore {
     }
 
     /// The same, if no item has become ready.
-    pub fn requeue(self: &Arc<Self>, queue: &QueueName, waiter: ItemWaiter) {
+    fn requeue(self: &Arc<Self>, queue: &QueueName, waiter: ItemWaiter) {
         let mut queues = self.wait_queues.lock();
         let is_new = !queues.contains_key(queue);
         let waiting = queues.entry(queue.clone()).or_default();
@@ -123,21 +153,21 @@ impl QueueCore {
         waiting.wake.notify(1);
         drop(queues);
         if is_new {
-            self.start_dispatcher(queue);
+            self.start(queue);
         }
     }
 }
 
 impl Dispatcher {
     async fn run(self) {
-        self.core.items.cluster().watch();
+        self.all.items.cluster().watch();
         let mut idle_since = None;
         loop {
             // Listen before claiming, so that nothing that happens in between is missed.
-            let woken = self.core.wait_queues.lock().get(&self.queue).map(|waiting| waiting.wake.listen());
+            let woken = self.all.wait_queues.lock().get(&self.queue).map(|waiting| waiting.wake.listen());
             let Some(woken) = woken else { break };
-            if self.core.shutdown.has_begun() {
-                self.core.wait_queues.lock().remove(&self.queue);
+            if self.all.shutdown.has_begun() {
+                self.all.wait_queues.lock().remove(&self.queue);
                 break;
             }
             let pause = match self.claim_for_waiters().await {
@@ -150,9 +180,9 @@ impl Dispatcher {
                     pause
                 }
                 Next::Idle => {
-                    let since = *idle_since.get_or_insert(self.core.now());
-                    if self.core.now().since(since) >= LINGER {
-                        let mut queues = self.core.wait_queues.lock();
+                    let since = *idle_since.get_or_insert(self.all.items.now());
+                    if self.all.items.now().since(since) >= LINGER {
+                        let mut queues = self.all.wait_queues.lock();
                         if queues.get(&self.queue).is_none_or(|waiting| waiting.waiters.is_empty()) {
                             queues.remove(&self.queue);
                             break;
@@ -162,23 +192,23 @@ impl Dispatcher {
                     LINGER
                 }
             };
-            let timer = self.core.runtime().clock.sleep_until(self.core.now() + pause);
-            future::select(woken, future::select(timer, self.core.shutdown.wait())).await;
+            let timer = self.all.items.runtime().sleep(pause);
+            future::select(woken, future::select(timer, self.all.shutdown.wait())).await;
         }
-        self.core.items.cluster().unwatch();
+        self.all.items.cluster().unwatch();
     }
 
     /// Claims as many items as the waiters want, and starts to lease them.
     async fn claim_for_waiters(&self) -> Next {
-        let core = &self.core;
-        if core.wait_queues.lock().get(&self.queue).is_none_or(|waiting| waiting.waiters.is_empty()) {
+        let all = &self.all;
+        if all.wait_queues.lock().get(&self.queue).is_none_or(|waiting| waiting.waiters.is_empty()) {
             return Next::Idle;
         }
-        if core.leases.check_grants().is_err() {
+        if all.leaser.leases.check_grants().is_err() {
             return self.fail(None);
         }
-        let deadline = core.now() + core.settings.patience;
-        let options = match core.options.or_default(&self.queue, deadline).await {
+        let deadline = all.items.deadline();
+        let options = match all.options.or_default(&self.queue, deadline).await {
             Ok(options) => options,
             Err(error) => return self.fail(Some(error)),
         };
@@ -189,12 +219,12 @@ impl Dispatcher {
             Ok(room) => room,
             Err(next) => return next,
         };
-        let asked = core.now();
+        let asked = all.items.now();
         let claim = match self.prepare_claim(asked, room) {
             Ok(claim) => claim,
             Err(next) => return next,
         };
-        match self.claim(&claim, deadline).await {
+        match claim.send(&all.items, &self.queue, deadline).await {
             Ok((claimed, is_from_single_node)) => {
                 self.assign(claimed, is_from_single_node, &claim, asked, &options)
             }
@@ -204,22 +234,20 @@ impl Dispatcher {
 
     /// How many items may be claimed. The error says what to do instead, if the limits allow none.
     async fn room(&self, options: &QueueOptions, deadline: Moment) -> Result<usize, Next> {
-        let core = &self.core;
+        let all = &self.all;
         if !options.is_limited() {
             return Ok(CLAIM_MAX);
         }
-        if let Some(waiting) = core.wait_queues.lock().get_mut(&self.queue) {
+        if let Some(waiting) = all.wait_queues.lock().get_mut(&self.queue) {
             if waiting.is_leasing() {
                 return Err(Next::Sleep(LEASING_PAUSE));
             }
             waiting.give_up_own();
         }
-        let room = core
-            .room(&self.queue, options, deadline)
-            .await
-            .map_err(|error| self.fail(Some(core.harmless(error))))?;
+        let room = all.leaser.limiter.room(&self.queue, options, deadline).await;
+        let room = room.map_err(|error| self.fail(Some(all.items.harmless(error))))?;
         if room.items == 0 {
-            core.meter().limited.inc();
+            all.items.meter().limited.inc();
             return Err(self.pause_waiters(Some(room.wait.unwrap_or(CHECK_INTERVAL))));
         }
         Ok(CLAIM_MAX.min(room.items as usize))
@@ -227,8 +255,8 @@ impl Dispatcher {
 
     /// Decides what to claim. The error says what to do instead, if no claim is needed.
     fn prepare_claim(&self, now: Moment, room: usize) -> Result<Claim, Next> {
-        let unix_ms = self.core.order_time_ms();
-        let mut queues = self.core.wait_queues.lock();
+        let unix_ms = order_time_ms(self.all.items.cluster());
+        let mut queues = self.all.wait_queues.lock();
         let Some(waiting) = queues.get_mut(&self.queue) else { return Err(Next::Idle) };
         waiting.hints.clear();
         let wanted = waiting.wanted().min(room);
@@ -254,31 +282,6 @@ impl Dispatcher {
         })
     }
 
-    /// Claims items. Also returns whether they came from a single node.
-    async fn claim(&self, claim: &Claim, deadline: Moment) -> Result<(ClaimResult, bool), RegisterError> {
-        let items = &self.core.items;
-        let request = || {
-            let now = self.core.now();
-            let in_use_for =
-                claim.oldest_claim.map_or(Duration::ZERO, |made| now.since(made) + MARK_ROUNDING);
-            ClaimRequest {
-                queue: self.queue.as_str().to_owned(),
-                count: claim.wanted,
-                bytes: CLAIM_BYTES,
-                mark: MARK_TTL,
-                used: switches::marks_to_keep(in_use_for, MARK_TTL),
-                ballot: items.cluster().next_ballot(),
-                before: claim.before,
-            }
-        };
-        if claim.from_single_node
-            && let Some(claimed) = items.claim_at_first(request()).await
-        {
-            return Ok((claimed, true));
-        }
-        Ok((items.claim(request(), deadline).await?, false))
-    }
-
     /// Assigns claimed items to the waiters, and notes what the claim says about the queue.
     fn assign(
         &self,
@@ -288,32 +291,32 @@ impl Dispatcher {
         asked: Moment,
         options: &QueueOptions,
     ) -> Next {
-        let core = &self.core;
+        let all = &self.all;
         let (next_due, found, is_contended) = (claimed.next_due, claimed.items.len(), claimed.contended);
         let is_full = found >= claim.wanted;
-        let is_crowded = claimed.is_contested(core.items.cluster().size());
+        let is_crowded = claimed.is_contested(all.items.cluster().size());
         let places: Vec<_> = claimed.items.iter().map(|item| place_of(&item.member)).collect();
-        let mut chosen = self.choose(claimed);
+        let mut chosen = choose(claimed, all.items.cluster().size().quorum());
         if options.is_limited() {
             chosen.truncate(claim.wanted);
         }
         // A single node may not know of all items, and items that are left to other daemons may
         // stay. Own items don't wait for those.
         let is_all = !is_full && !is_from_single_node && (chosen.len() == found || claim.first_own.is_some());
-        let mut queues = core.wait_queues.lock();
+        let mut queues = all.wait_queues.lock();
         let Some(waiting) = queues.get_mut(&self.queue) else { return Next::Idle };
         waiting.last_error = None;
         places.into_iter().flatten().for_each(|place| waiting.own.remove(place));
         let in_use = Arc::new(());
         waiting.add_claim(asked, &in_use, chosen.len() < found);
-        waiting.note_claimed(is_contended, found, core.now());
+        waiting.note_claimed(is_contended, found, all.items.now());
         self.start_leasing(waiting, &mut chosen, options, &in_use);
         let is_outdated = waiting.changes() != claim.changes;
         if is_all && chosen.is_empty() {
             self.note_empty(waiting, claim, asked, next_due);
         }
         if is_crowded {
-            waiting.single_node_until = core.now() + SINGLE_NODE_FOR;
+            waiting.single_node_until = all.items.now() + SINGLE_NODE_FOR;
         } else if !(is_from_single_node && is_full) {
             waiting.single_node_until = Moment::ZERO;
         }
@@ -330,7 +333,7 @@ impl Dispatcher {
         // If the claim was full, more items are probably ready.
         match waiting.news_due() {
             _ if is_full => Next::Again,
-            Some(due) => Next::Sleep(due.since(core.now())),
+            Some(due) => Next::Sleep(due.since(all.items.now())),
             None => Next::Sleep(self.pause(next_due)),
         }
     }
@@ -344,35 +347,18 @@ impl Dispatcher {
         asked: Moment,
         next_due: Option<Duration>,
     ) {
-        let (core, is_outdated) = (&self.core, waiting.changes() != claim.changes);
+        let (all, is_outdated) = (&self.all, waiting.changes() != claim.changes);
         if is_outdated && waiting.own.first() != claim.first_own {
             return;
         }
         let until = |longest: Duration| asked + next_due.map_or(longest, |due| due.min(longest));
-        waiting.set_empty(until(core.settings.poll_interval * EMPTY_FOR_POLLS), until(RECENT));
-        while let Some((waiter, items)) = waiting.take_own(core.now()) {
-            core.start_leasing_own(&self.queue, waiter, items);
+        waiting.set_empty(until(all.poll_interval * EMPTY_FOR_POLLS), until(RECENT));
+        while let Some((waiter, items)) = waiting.take_own(all.items.now()) {
+            all.start_leasing_own(&self.queue, waiter, items);
         }
         if is_outdated {
             waiting.note_change();
         }
-    }
-
-    /// Chooses the items that this daemon tries to lease.
-    ///
-    /// An item that a quorum of nodes has promised to this daemon is always chosen. If fewer nodes
-    /// have promised it, and other daemons claim at the same time, they have the remaining
-    /// promises. Exactly one daemon should go on then, or all might leave the item again and again:
-    /// the one that the first node has given its promise to.
-    fn choose(&self, claimed: ClaimResult) -> VecDeque<ChosenItem> {
-        let ClaimResult { items, contended, first, .. } = claimed;
-        let quorum = self.core.items.cluster().size().quorum();
-        let chosen = items.into_iter().filter_map(|item| {
-            let is_contended = contended && item.promised.records.len() < quorum;
-            let has_first_node = item.promised.records.iter().any(|(node, _)| *node == first);
-            (!is_contended || has_first_node).then_some(ChosenItem { item, is_contended })
-        });
-        chosen.collect()
     }
 
     /// Removes the first waiters from the queue, and starts to lease the first items for them.
@@ -392,20 +378,19 @@ impl Dispatcher {
             {
                 waiting.own.note_leased(order, id);
             }
-            let leasing = Leasing {
-                core: self.core.clone(),
-                queue: self.queue.clone(),
-                lease_ttl: waiter.lease_ttl.unwrap_or(options.lease_ttl),
-                options: options.clone(),
-            };
+            let (all, queue, options) = (self.all.clone(), self.queue.clone(), options.clone());
             let (items, claim) = (items.drain(..count).collect(), claim.clone());
-            self.core.runtime().spawner.spawn(async move { leasing.run(waiter, items, claim).await }.boxed());
+            self.all.items.runtime().spawner.spawn(Box::pin(async move {
+                let (leaser, lease_ttl) = (&all.leaser, waiter.lease_ttl);
+                let leasing = Leasing { leaser, queue: &queue, lease_ttl, options: &options };
+                all.deliver(&queue, waiter, leasing.lease_claimed(items, claim).await);
+            }));
         }
     }
 
     /// The queue is paused, or at its limit: calls wait as if it were empty.
     fn pause_waiters(&self, length: Option<Duration>) -> Next {
-        if let Some(waiting) = self.core.wait_queues.lock().get_mut(&self.queue) {
+        if let Some(waiting) = self.all.wait_queues.lock().get_mut(&self.queue) {
             waiting.last_error = None;
             waiting.finish_claim();
         }
@@ -414,35 +399,19 @@ impl Dispatcher {
 
     /// No item can be leased now.
     fn fail(&self, error: Option<RegisterError>) -> Next {
-        if let Some(waiting) = self.core.wait_queues.lock().get_mut(&self.queue) {
+        if let Some(waiting) = self.all.wait_queues.lock().get_mut(&self.queue) {
             waiting.last_error = error;
             waiting.note_change();
             waiting.finish_claim();
         }
-        Next::Sleep(self.core.runtime().entropy.jitter(FAILED_PAUSE))
+        Next::Sleep(self.all.items.runtime().entropy.jitter(FAILED_PAUSE))
     }
 
     /// The time until the next claim if nothing wakes the dispatcher.
     fn pause(&self, next_due: Option<Duration>) -> Duration {
-        let entropy = &self.core.runtime().entropy;
-        let interval = self.core.settings.poll_interval;
+        let entropy = &self.all.items.runtime().entropy;
+        let interval = self.all.poll_interval;
         let slow = interval / 2 + entropy.jitter(interval);
         next_due.map_or(slow, |due| slow.min(due + AFTER_DUE / 5 + entropy.jitter(AFTER_DUE)))
     }
-}
-
-/// The place in the order of the queue, from an item's name in the index.
-fn place_of(member: &str) -> Option<ItemOrder> {
-    text_to_member(member).first_chunk().copied().map(ItemOrder)
-}
-
-/// How many of the items the waiter gets: as many as it wants and as fit into one answer, but at
-/// least one.
-fn share_of(waiter: &ItemWaiter, items: &VecDeque<ChosenItem>) -> usize {
-    let mut bytes = 0;
-    let fits = |chosen: &&ChosenItem| {
-        bytes += chosen.item.bytes;
-        bytes <= limits::LIST_BYTES_MAX
-    };
-    items.iter().take(waiter.wanted).take_while(fits).count().max(1)
 }

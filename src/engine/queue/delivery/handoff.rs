@@ -13,34 +13,33 @@ use std::time::Duration;
 use futures::FutureExt;
 use futures::channel::oneshot;
 
+use super::Dispatchers;
+use super::leasing::reserved;
 use super::wait_queue::ItemWaiter;
 use crate::consensus::register::registers::{ChangeResult, PendingChange};
 use crate::consensus::register::{Committed, Leases, RegisterError};
-use crate::queue::NewItem;
-use crate::queue::core::{QueueCore, reserved};
-use crate::queue::item::change::ItemAnswer;
-use crate::queue::item::value::Item;
-use crate::queue::settings::value::QueueOptions;
+use crate::queue::item::{Item, ItemAnswer};
+use crate::queue::{NewItem, QueueOptions};
 use crate::runtime::Moment;
 use crate::types::ids::{ItemId, LeaseId, QueueName};
 
 /// A waiter that receives an item which is being put.
-pub(crate) struct Handoff {
+pub struct Handoff {
     pub waiter: ItemWaiter,
     lease_id: LeaseId,
     ttl: Duration,
 }
 
 /// Returns the waiter to its queue when it is dropped, unless the put has started.
-pub(crate) struct HandoffGuard<'a> {
-    core: &'a Arc<QueueCore>,
+pub struct HandoffGuard<'a> {
+    dispatchers: &'a Arc<Dispatchers>,
     queue: &'a QueueName,
     handoff: Option<Handoff>,
 }
 
 impl<'a> HandoffGuard<'a> {
-    pub fn new(core: &'a Arc<QueueCore>, queue: &'a QueueName, handoff: Option<Handoff>) -> Self {
-        Self { core, queue, handoff }
+    pub fn new(dispatchers: &'a Arc<Dispatchers>, queue: &'a QueueName, handoff: Option<Handoff>) -> Self {
+        Self { dispatchers, queue, handoff }
     }
 
     /// The id and the length of the lease that the item is put with.
@@ -57,12 +56,12 @@ impl<'a> HandoffGuard<'a> {
 impl Drop for HandoffGuard<'_> {
     fn drop(&mut self) {
         if let Some(handoff) = self.handoff.take() {
-            self.core.put_back(self.queue, handoff.waiter);
+            self.dispatchers.put_back(self.queue, handoff.waiter);
         }
     }
 }
 
-impl QueueCore {
+impl Dispatchers {
     /// Chooses the waiters that receive these items directly, one entry for each item. The items
     /// that come first in the queue go to the waiters that came first.
     pub fn choose_handoffs(
@@ -74,12 +73,12 @@ impl QueueCore {
         let mut handoffs: Vec<Option<Handoff>> = items.iter().map(|_| None).collect();
         let mut ready: Vec<usize> = (0..items.len()).filter(|at| items[*at].delay.is_zero()).collect();
         ready.sort_by_key(|at| items[*at].content.priority);
-        let may_lease = self.leases.check_grants().is_ok();
+        let may_lease = self.leaser.leases.check_grants().is_ok();
         let max = if may_lease && options.allows_shortcuts() { ready.len() } else { 0 };
-        let waiters = self.wait_queues.take_for_handoff(queue, max, self.now());
-        for (at, waiter) in ready.into_iter().zip(waiters) {
+        let waiters = self.wait_queues.with(queue, |waiting| waiting.take_for_handoff(max, self.items.now()));
+        for (at, waiter) in ready.into_iter().zip(waiters.unwrap_or_default()) {
             let ttl = waiter.lease_ttl.unwrap_or(options.lease_ttl);
-            handoffs[at] = Some(Handoff { waiter, lease_id: self.new_lease_id(), ttl });
+            handoffs[at] = Some(Handoff { waiter, lease_id: self.leaser.new_lease_id(), ttl });
         }
         handoffs
     }
@@ -94,15 +93,15 @@ impl QueueCore {
         pending: PendingChange<ItemAnswer>,
         deadline: Moment,
     ) -> oneshot::Receiver<ChangeResult<ItemAnswer>> {
-        let (core, queue, id) = (self.clone(), queue.clone(), id.clone());
+        let (all, queue, id) = (self.clone(), queue.clone(), id.clone());
         let (sender, receiver) = oneshot::channel();
         let task = async move {
-            let result = core.items.wait(pending, deadline).await;
-            core.finish_handoff(&queue, id, handoff, &result);
+            let result = all.items.registers.wait(pending, deadline).await;
+            all.finish_handoff(&queue, id, handoff, &result);
             // This fails if the call has gone away.
             let _ = sender.send(result);
         };
-        self.runtime().spawner.spawn(task.boxed());
+        self.items.runtime().spawner.spawn(task.boxed());
         receiver
     }
 
@@ -120,7 +119,7 @@ impl QueueCore {
                 return self.deliver(queue, waiter, vec![item]);
             }
             // The item may be leased, now or later.
-            Err(RegisterError::OutcomeUnknown) => self.return_undelivered(queue, &id, lease_id),
+            Err(RegisterError::OutcomeUnknown) => self.leaser.returns.give_back(queue, &id, lease_id),
             // The id was known, or the item was not put.
             Ok(_) | Err(_) => {}
         }

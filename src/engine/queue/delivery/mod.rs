@@ -1,8 +1,28 @@
-//! Brings items to the calls that wait for them.
+//! Brings items to the calls that wait for them. Each file uses only those before it:
+//!
+//! * `own_items`, `wait_queue`, `wait_queues`: the waiters, and what this daemon knows of their queues.
+//! * `turns` unblocks the items of groups, `limiter` counts deliveries, and `returns` undoes leases.
+//! * `leasing` leases items, and `claim` finds them.
+//! * `dispatcher`: the task that does both for the waiters of a queue.
+//! * `handoff`: a shortcut for items that are just being put.
 
-pub mod dispatcher;
-pub mod handoff;
-pub mod leasing;
-pub mod limiter;
-pub mod own_items;
-pub mod wait_queue;
+mod claim;
+mod dispatcher;
+mod handoff;
+mod leasing;
+mod limiter;
+mod own_items;
+mod returns;
+mod turns;
+mod wait_queue;
+mod wait_queues;
+
+pub use dispatcher::Dispatchers;
+pub use handoff::{Handoff, HandoffGuard};
+pub use leasing::{Leaser, Leasing};
+pub use limiter::Limiter;
+pub use own_items::OwnItem;
+pub use returns::Returns;
+pub use turns::{GroupNews, Turns};
+pub use wait_queue::Wanted;
+pub use wait_queues::ItemWaitQueues;

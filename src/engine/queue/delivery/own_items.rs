@@ -7,8 +7,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::node::operation::ItemOrder;
-use crate::queue::item::value::parse_order;
-use crate::queue::switches;
+use crate::queue::item::{ITEM_BYTES, parse_order};
+use crate::queue::{ItemContent, switches};
 use crate::types::ids::ItemId;
 use crate::types::limits;
 use crate::types::token::Token;
@@ -20,15 +20,23 @@ const LEASED_MAX: usize = 256;
 
 /// An item that this daemon has put.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct OwnItem {
+pub struct OwnItem {
     pub id: ItemId,
     /// Its size as part of an answer, in bytes.
     pub bytes: usize,
 }
 
+impl OwnItem {
+    pub fn new(id: &ItemId, content: &ItemContent) -> Self {
+        let attributes = content.attributes.iter().map(|(key, value)| key.len() + value.len());
+        let group = content.group.as_ref().map_or(0, |group| group.as_str().len());
+        Self { id: id.clone(), bytes: ITEM_BYTES + content.payload.len() + group + attributes.sum::<usize>() }
+    }
+}
+
 /// The items, in the order of the queue.
 #[derive(Default)]
-pub(crate) struct OwnItems {
+pub struct OwnItems {
     items: BTreeMap<ItemOrder, OwnItem>,
     /// The token of the latest put.
     latest: Token,
@@ -39,7 +47,7 @@ pub(crate) struct OwnItems {
 }
 
 /// The token that the put of an item drew.
-pub(crate) fn token_of(place: ItemOrder) -> Token {
+pub fn token_of(place: ItemOrder) -> Token {
     parse_order(place).map_or(Token::ZERO, |(_, token)| token)
 }
 

@@ -1,26 +1,21 @@
-//! The wait queues of this daemon, one for each queue that its clients wait for. Plain data:
-//! nothing here sends, sleeps or starts tasks.
-//!
-//! Waiters are served in the order in which they came. The [`dispatcher`](super::dispatcher) claims
-//! items for them, [`reserve`](super::reserve) is the waiting call.
+//! [`ItemWaitQueue`]: the waiters for one queue, in the order in which they came. Plain data: nothing here
+//! sends, sleeps or starts tasks.
 
-use std::collections::{HashMap, VecDeque};
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::collections::VecDeque;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use event_listener::Event;
 use futures::channel::oneshot;
-use parking_lot::{Mutex, MutexGuard};
 
-use super::own_items::{OwnItem, OwnItems, token_of};
+use super::OwnItem;
+use super::own_items::{OwnItems, token_of};
 use crate::consensus::register::RegisterError;
 use crate::consensus::register::hint_count::HintCount;
 use crate::node::operation::ItemOrder;
-use crate::queue::item::value::millis;
 use crate::queue::{Reserved, switches};
 use crate::runtime::Moment;
-use crate::types::ids::QueueName;
+use crate::types::duration::millis;
 use crate::types::token::Token;
 
 /// For how long after a sign of them a queue counts as having consumers at other daemons.
@@ -32,18 +27,10 @@ const OTHERS_WAIT: Duration = Duration::from_millis(50);
 /// own: the next put is near.
 const PUTS_FOR: Duration = Duration::from_millis(100);
 
-/// All wait queues of this daemon.
-#[derive(Default)]
-pub(crate) struct ItemWaitQueues {
-    /// Never iterated over, so the order does not matter.
-    queues: Mutex<HashMap<QueueName, ItemWaitQueue>>,
-    waiters: AtomicU64,
-}
-
 /// The calls of this daemon that wait for items of one queue, and what the daemon knows of that
 /// queue.
 #[derive(Default)]
-pub(crate) struct ItemWaitQueue {
+pub struct ItemWaitQueue {
     /// In the order in which they came.
     pub waiters: VecDeque<ItemWaiter>,
     /// Wakes the dispatcher.
@@ -102,7 +89,7 @@ struct ClaimInUse {
 }
 
 /// A call that waits for items.
-pub(crate) struct ItemWaiter {
+pub struct ItemWaiter {
     id: u64,
     /// The most items that it takes.
     pub wanted: usize,
@@ -118,7 +105,7 @@ pub(crate) struct ItemWaiter {
 
 /// The items that a call waits for.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Wanted {
+pub struct Wanted {
     /// The most items that it takes.
     pub items: usize,
     /// The length of the leases; `None` for the default of the queue.
@@ -130,75 +117,6 @@ pub(crate) struct Wanted {
 /// Items from this token on were put within [`OTHERS_WAIT`].
 fn latest_from(unix_ms: u64) -> Token {
     Token::at_unix_ms(unix_ms.saturating_sub(millis(OTHERS_WAIT)))
-}
-
-impl ItemWaitQueues {
-    /// Locks the map. Nothing may wait while it is locked.
-    pub fn lock(&self) -> MutexGuard<'_, HashMap<QueueName, ItemWaitQueue>> {
-        self.queues.lock()
-    }
-
-    /// A new id for a waiter.
-    pub fn next_id(&self) -> u64 {
-        self.waiters.fetch_add(1, Ordering::Relaxed)
-    }
-
-    /// An item of the queue may have become ready.
-    pub fn note_change(&self, queue: &QueueName) {
-        if let Some(waiting) = self.lock().get_mut(queue) {
-            waiting.note_change();
-            waiting.wake.notify(1);
-        }
-    }
-
-    /// See [`ItemWaitQueue::note_due`].
-    pub fn note_due(&self, queue: &QueueName, at: Moment) {
-        if let Some(waiting) = self.lock().get_mut(queue) {
-            waiting.note_due(at);
-        }
-    }
-
-    /// Wakes the dispatcher if calls wait.
-    pub fn wake_for_waiters(&self, queue: &QueueName) {
-        if let Some(waiting) = self.lock().get(queue).filter(|waiting| !waiting.waiters.is_empty()) {
-            waiting.wake.notify(1);
-        }
-    }
-
-    /// See [`ItemWaitQueue::take_own`].
-    pub fn take_own(&self, queue: &QueueName, now: Moment) -> Option<(ItemWaiter, Vec<OwnItem>)> {
-        self.lock().get_mut(queue)?.take_own(now)
-    }
-
-    /// Whether this daemon has put items that may be ready.
-    pub fn has_own(&self, queue: &QueueName) -> bool {
-        self.lock().get(queue).is_some_and(|waiting| !waiting.own.is_empty())
-    }
-
-    /// Removes the first items that this daemon has put, for a call that need not wait. None if others wait, or
-    /// if another item may come first.
-    pub fn take_own_at_once(&self, queue: &QueueName, wanted: Wanted, now: Moment) -> Vec<OwnItem> {
-        match self.lock().get_mut(queue).filter(|waiting| waiting.waiters.is_empty()) {
-            Some(waiting) if switches::may_lease_own(waiting.comes_first(now)) => {
-                waiting.own.take(wanted.items)
-            }
-            Some(_) | None => Vec::new(),
-        }
-    }
-
-    /// See [`ItemWaitQueue::note_conflict`].
-    pub fn note_conflict(&self, queue: &QueueName, now: Moment, unix_ms: u64) {
-        if let Some(waiting) = self.lock().get_mut(queue) {
-            waiting.note_conflict(now, unix_ms);
-        }
-    }
-
-    /// Removes the waiters that the next items put at this daemon are handed to: at most `max`, the
-    /// first ones first. None if a ready item may come before the new ones. Each of them wants a
-    /// single item, unless a single one is put.
-    pub fn take_for_handoff(&self, queue: &QueueName, max: usize, now: Moment) -> Vec<ItemWaiter> {
-        self.lock().get_mut(queue).map_or_else(Vec::new, |waiting| waiting.take_for_handoff(max, now))
-    }
 }
 
 impl ItemWaitQueue {
@@ -257,8 +175,10 @@ impl ItemWaitQueue {
         self.waiters.iter_mut().for_each(|waiter| waiter.has_tried = true);
     }
 
-    /// See [`ItemWaitQueues::take_for_handoff`].
-    fn take_for_handoff(&mut self, max: usize, now: Moment) -> Vec<ItemWaiter> {
+    /// Removes the waiters that the next items put at this daemon are handed to: at most `max`, the
+    /// first ones first. None if a ready item may come before the new ones. Each of them wants a
+    /// single item, unless a single one is put.
+    pub fn take_for_handoff(&mut self, max: usize, now: Moment) -> Vec<ItemWaiter> {
         if !switches::may_hand_off(self.is_known_empty(now)) {
             return Vec::new();
         }
@@ -276,6 +196,12 @@ impl ItemWaitQueue {
         let waiter = self.waiters.pop_front()?;
         let items = self.own.take(waiter.wanted);
         Some((waiter, items))
+    }
+
+    /// The same for a call that need not wait. None if others wait.
+    pub fn take_own_at_once(&mut self, wanted: usize, now: Moment) -> Vec<OwnItem> {
+        let is_next = self.waiters.is_empty() && switches::may_lease_own(self.comes_first(now));
+        if is_next { self.own.take(wanted) } else { Vec::new() }
     }
 
     /// Whether no ready item comes before those that this daemon has put, as far as it knows.

@@ -1,15 +1,13 @@
 //! Finds the first blocked item of a group, by the indexes of a quorum.
 
-use std::time::Duration;
-
-use super::Group;
-use super::value::GroupTurn;
+use super::{Group, GroupTurn};
 use crate::consensus::register::{RegisterError, merge_names};
-use crate::node::operation::{CensusRequest, MemberPosition, Operation, member_to_text};
-use crate::queue::calls::items::full_lists;
-use crate::queue::index::census::census_in;
-use crate::queue::item::value::{Standing, blocked_position, millis, parse_member};
+use crate::node::operation::{MemberPosition, member_to_text};
+use crate::queue::index::census_request;
+use crate::queue::index::listing::full_lists;
+use crate::queue::item::{Standing, blocked_position, parse_member};
 use crate::queue::switches;
+use crate::types::duration::millis;
 use crate::types::token::Token;
 
 /// Members on the first page. Usually the first one is the answer.
@@ -21,7 +19,7 @@ const GROUP_DIGITS: usize = 8;
 
 impl Group<'_> {
     /// A blocked item that no acknowledged one comes before.
-    pub(crate) async fn next(&self) -> Result<Option<GroupTurn>, RegisterError> {
+    pub(super) async fn next(&self) -> Result<Option<GroupTurn>, RegisterError> {
         let mut previous = None;
         while let Some((found, is_certain)) = self.scan().await? {
             // A scan that began after the item was put has met all items that were put before it.
@@ -38,11 +36,11 @@ impl Group<'_> {
     async fn scan(&self) -> Result<Option<(GroupTurn, bool)>, RegisterError> {
         let (mut after, mut limit) = (None, FIRST_PAGE);
         loop {
-            let size = self.core.items.cluster().size();
+            let size = self.registers.cluster().size();
             let lists = self.page(after, limit).await?;
             let (page, last) = merge_names(full_lists(lists.clone(), limit), usize::MAX);
             // A member that a quorum lacks is out of date, or its put has not been acknowledged.
-            let quorum = size.quorum().max(self.core.items.cluster().size().quorum());
+            let quorum = size.quorum().max(self.registers.cluster().size().quorum());
             for member in &page.names {
                 let missing = lists.iter().filter(|list| !list.contains(member)).count();
                 if missing < quorum
@@ -66,18 +64,10 @@ impl Group<'_> {
             member: after.unwrap_or_else(|| start.clone()),
             due_unix_ms: millis(position.due),
         });
-        let request = CensusRequest {
-            queue: self.queue.to_string(),
-            set: position.set,
-            limit,
-            after,
-            kept_for: Duration::ZERO,
-        };
+        let request = census_request(self.queue, position.set, limit, after);
         let answers = match limit {
-            FIRST_PAGE => {
-                self.core.items.ask_fastest(&Operation::Census(request), census_in, self.deadline).await?
-            }
-            _ => self.core.ask_census(request, self.deadline).await?,
+            FIRST_PAGE => self.index.ask_fastest(request, self.deadline).await?,
+            _ => self.index.ask(request, self.deadline).await?,
         };
         let is_of_group = |member: &String| member.starts_with(&start[..GROUP_DIGITS]);
         Ok(answers
@@ -89,7 +79,7 @@ impl Group<'_> {
     /// Reads the item, because the index may be out of date.
     async fn blocked(&self, member: &str) -> Result<Option<GroupTurn>, RegisterError> {
         let Some((order, id)) = parse_member(member) else { return Ok(None) };
-        let item = self.core.inspect(self.queue, &id, self.deadline).await?.item;
+        let item = self.index.items.inspect(self.queue, &id, self.deadline).await?.item;
         let item = item.filter(|item| item.order == order && item.content.group.as_ref() == Some(self.group));
         Ok(match item.map(|item| item.standing) {
             Some(Standing::Blocked { entry }) => Some(GroupTurn { id, entry }),

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use prost::Message;
 
 use crate::consensus::register::stored::{self, StoredForm};
-use crate::consensus::register::{Attempt, Kind, Publish, Verdict};
+use crate::consensus::register::{Attempt, Kind, Verdict};
 use crate::node::operation::{Record, Stamp};
 use crate::queue::switches;
 use crate::types::ids::ItemId;
@@ -100,10 +100,6 @@ impl Kind for GroupKind {
             .ok_or_else(|| stored::damaged(what))
     }
 
-    fn is_soft(_: &GroupChange) -> bool {
-        false
-    }
-
     fn is_read(change: &GroupChange) -> bool {
         matches!(change, GroupChange::Get)
     }
@@ -123,9 +119,5 @@ impl Kind for GroupKind {
     /// Consumers must be able to empty the queues of full nodes.
     fn adds(_: &GroupValue, _: &GroupValue) -> bool {
         false
-    }
-
-    fn publish(_: &GroupValue, _: &GroupValue) -> Publish {
-        Publish::default()
     }
 }

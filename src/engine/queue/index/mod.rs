@@ -1,3 +1,49 @@
-//! The indexes of the nodes.
+//! What the indexes of the nodes say about a queue: how many items it has, and which come next.
+//! They may be out of date, so items are read by a quorum before anything relies on them.
 
-pub mod census;
+mod census;
+pub mod listing;
+
+use std::time::Duration;
+
+use super::item::Items;
+use crate::consensus::register::RegisterError;
+use crate::node::operation::{Answer, Census, CensusRequest, MemberPosition, Operation};
+use crate::runtime::Moment;
+use crate::types::ids::QueueName;
+
+/// Cheap to clone.
+#[derive(Clone)]
+pub struct Index {
+    pub items: Items,
+}
+
+/// Asks for the counts, and for members of a set. [`crate::node::keyspace`] has the letters of the sets.
+pub fn census_request(
+    queue: &QueueName,
+    set: char,
+    limit: usize,
+    after: Option<MemberPosition>,
+) -> CensusRequest {
+    CensusRequest { queue: queue.to_string(), set, limit, after, kept_for: Duration::ZERO }
+}
+
+impl Index {
+    /// Asks the nodes, until a quorum has answered.
+    pub async fn ask(&self, request: CensusRequest, deadline: Moment) -> Result<Vec<Census>, RegisterError> {
+        self.items.registers.ask_quorum(&Operation::Census(request), census_in, deadline).await
+    }
+
+    /// The same, without waiting for slower nodes.
+    pub async fn ask_fastest(
+        &self,
+        request: CensusRequest,
+        deadline: Moment,
+    ) -> Result<Vec<Census>, RegisterError> {
+        self.items.registers.ask_fastest(&Operation::Census(request), census_in, deadline).await
+    }
+}
+
+fn census_in(answer: Answer) -> Option<Census> {
+    if let Answer::Census(census) = answer { Some(census) } else { None }
+}

@@ -9,11 +9,11 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-use super::rules;
-use super::value::{Item, ItemBackup, ItemValue, Standing, StoredState, Timer, millis};
+use super::{Item, ItemValue, Standing, StoredState, Timer, rules};
 use crate::consensus::register::{Attempt, Kind, Publish, Verdict};
 use crate::node::operation::{QueuePosition, Record, Stamp};
-use crate::queue::{Edited, ItemContent, ItemState, Settled, switches};
+use crate::queue::{Edited, ItemBackup, ItemContent, ItemState, Settled, switches};
+use crate::types::duration::millis;
 use crate::types::ids::{GroupName, LeaseId, ProposerId};
 use crate::types::kind::KIND_ITEM;
 use crate::types::level::Level;
@@ -25,7 +25,8 @@ use crate::types::token::{Ballot, Token};
 #[derive(Debug)]
 pub struct ItemKind;
 
-/// A change of an item, as data.
+/// A change of an item, as data. One that ends or extends a lease applies only with the item's current
+/// `lease_id`. `retention` is how long the id of a done item is remembered.
 #[derive(Clone, Debug, PartialEq)]
 pub enum ItemChange {
     /// Put the item into the queue, unless its id is known.
@@ -36,9 +37,7 @@ pub enum ItemChange {
     /// Lease the item. If it has used up its attempts, bury it instead; if it has expired, remove
     /// it.
     Lease {
-        /// The lease gets this id.
         lease_id: LeaseId,
-        /// The length of the lease.
         ttl: Duration,
         /// After this many attempts the item is dead; 0 for no limit.
         max_attempts: u32,
@@ -47,21 +46,14 @@ pub enum ItemChange {
     },
     /// Restart the lease.
     Extend {
-        /// Must be the current lease id of the item.
         lease_id: LeaseId,
         /// The new length of the lease; `None` keeps the old one.
         ttl: Option<Duration>,
     },
     /// The consumer has finished with the item.
-    Ack {
-        /// Must be the current lease id of the item.
-        lease_id: LeaseId,
-        /// How long the id is remembered.
-        retention: Duration,
-    },
+    Ack { lease_id: LeaseId, retention: Duration },
     /// An ack with a result or with effects.
     AckThen {
-        /// Must be the current lease id of the item.
         lease_id: LeaseId,
         /// How long the id and the result are remembered.
         retention: Duration,
@@ -72,7 +64,6 @@ pub enum ItemChange {
     },
     /// The consumer gives the item back.
     Nack {
-        /// Must be the current lease id of the item.
         lease_id: LeaseId,
         /// The time until the item is ready again.
         delay: Delay,
@@ -84,17 +75,11 @@ pub enum ItemChange {
         without_attempt: bool,
     },
     /// Undo a lease that no consumer received. The attempt does not count.
-    Return {
-        /// Must be the current lease id of the item.
-        lease_id: LeaseId,
-    },
+    Return { lease_id: LeaseId },
     /// Read the value.
     Inspect,
     /// End the lease if it has expired, so that it can't be extended any more.
-    Revoke {
-        /// The lease.
-        lease_id: LeaseId,
-    },
+    Revoke { lease_id: LeaseId },
     /// Add a ticket for a put.
     Stage(Ticket),
     /// Put the item if the value has the ticket, and remove the ticket. Otherwise the answer is
@@ -107,22 +92,11 @@ pub enum ItemChange {
     /// Make a dead item ready again.
     Redrive,
     /// Deliver the item after this delay. Not while a consumer has it.
-    Reschedule {
-        /// The time from now on.
-        delay: Duration,
-    },
+    Reschedule { delay: Duration },
     /// Remove the item if it has expired.
-    Tidy {
-        /// How long the id is remembered.
-        retention: Duration,
-    },
+    Tidy { retention: Duration },
     /// Remove the item if it is in one of these states.
-    Purge {
-        /// The states.
-        states: States,
-        /// How long the id is remembered.
-        retention: Duration,
-    },
+    Purge { states: Vec<ItemState>, retention: Duration },
 }
 
 /// A step in the turn of an item.
@@ -139,11 +113,9 @@ pub enum TurnStep {
 /// An item that is put into a queue.
 #[derive(Clone, Debug, PartialEq)]
 pub struct PutItem {
-    /// Payload, attributes, priority and expiry.
     pub content: ItemContent,
     /// Among items of one priority the lower order comes first.
     pub order: Token,
-    /// The daemon that puts the item.
     pub put_by: ProposerId,
     /// The time at that daemon, in milliseconds of Unix time.
     pub now_unix_ms: u64,
@@ -157,26 +129,10 @@ pub struct PutItem {
 /// The time until an item is ready again after a nack.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub enum Delay {
-    /// A fixed time.
     Length(Duration),
     /// The first duration after the first attempt, doubled after each further attempt, up to the
     /// second duration.
     Backoff(Duration, Duration),
-}
-
-/// A set of item states.
-#[derive(Clone, Copy, Debug, Default, PartialEq)]
-pub struct States {
-    /// [`ItemState::Ready`]
-    pub ready: bool,
-    /// [`ItemState::Blocked`]
-    pub blocked: bool,
-    /// [`ItemState::Delayed`]
-    pub delayed: bool,
-    /// [`ItemState::Leased`]
-    pub leased: bool,
-    /// [`ItemState::Dead`]
-    pub dead: bool,
 }
 
 /// The answer to an [`ItemChange`].
@@ -204,9 +160,7 @@ pub enum ItemAnswer {
     Value(Box<ItemValue>),
     /// The caller has to see to it that an item of the group has the turn.
     InGroup {
-        /// The answer to the change.
         answer: Box<ItemAnswer>,
-        /// The group of the item.
         group: GroupName,
         /// The entry of the item, if its turn has ended.
         ended: Option<Token>,
@@ -251,10 +205,6 @@ impl Kind for ItemKind {
 
     fn is_read(change: &ItemChange) -> bool {
         matches!(change, ItemChange::Inspect | ItemChange::Revoke { .. })
-    }
-
-    fn is_soft(_: &ItemChange) -> bool {
-        false
     }
 
     fn stamps(value: &ItemValue) -> Vec<(Stamp, Duration)> {
@@ -332,48 +282,32 @@ fn apply_to_item(change: &ItemChange, old: &ItemValue, attempt: &Attempt<'_>) ->
         ItemChange::Lease { lease_id, ttl, max_attempts, retention } => {
             apply_lease((*lease_id, *ttl), *max_attempts, *retention, old, attempt)
         }
-        ItemChange::Extend { lease_id, ttl } => match leased_item(*lease_id, old) {
-            Err(lost) => Verdict::Unchanged(ItemAnswer::Settled(lost)),
-            Ok((item, timer)) => {
-                let length = ttl.unwrap_or(timer.length());
-                let state = StoredState::Leased(*lease_id, timer_of(length, attempt));
-                changed(old, Item { state, ..item.clone() }, ItemAnswer::Extended(length))
-            }
-        },
-        ItemChange::Ack { lease_id, retention } => match leased_item(*lease_id, old) {
-            Err(lost) => Verdict::Unchanged(ItemAnswer::Settled(lost)),
-            Ok((item, _)) => {
-                changed(old, done(item, *retention, attempt), ItemAnswer::Settled(Settled::Done))
-            }
-        },
-        ItemChange::AckThen { lease_id, retention, result, commit } => match leased_item(*lease_id, old) {
-            Err(lost) => Verdict::Unchanged(ItemAnswer::Settled(lost)),
-            Ok((item, _)) => {
+        ItemChange::Extend { lease_id, ttl } => with_lease(*lease_id, old, |item, timer| {
+            let length = ttl.unwrap_or(timer.length());
+            let state = StoredState::Leased(*lease_id, timer_of(length, attempt));
+            changed(old, Item { state, ..item.clone() }, ItemAnswer::Extended(length))
+        }),
+        ItemChange::Ack { lease_id, retention } => with_lease(*lease_id, old, |item, _| {
+            changed(old, done(item, *retention, attempt), ItemAnswer::Settled(Settled::Done))
+        }),
+        ItemChange::AckThen { lease_id, retention, result, commit } => {
+            with_lease(*lease_id, old, |item, _| {
                 let item = Some(Item { result: result.clone(), ..done(item, *retention, attempt) });
                 let tickets = old.tickets.iter().copied().chain(*commit).collect();
                 Verdict::Changed(ItemValue { item, tickets, ..*old }, ItemAnswer::Settled(Settled::Done))
-            }
-        },
-        ItemChange::Nack { lease_id, delay, max_attempts, reason, without_attempt } => {
-            match leased_item(*lease_id, old) {
-                Err(lost) => Verdict::Unchanged(ItemAnswer::Settled(lost)),
-                Ok((item, _)) => {
-                    let (item, settled) = nacked(item, *delay, *max_attempts, *without_attempt, attempt);
-                    changed(old, Item { reason: reason.clone(), ..item }, ItemAnswer::Settled(settled))
-                }
-            }
+            })
         }
-        ItemChange::Return { lease_id } => match leased_item(*lease_id, old) {
-            Err(lost) => Verdict::Unchanged(ItemAnswer::Settled(lost)),
-            Ok((item, _)) => {
-                let attempts = rules::attempts_without_last(item.attempts);
-                changed(
-                    old,
-                    Item { state: StoredState::Ready, attempts, ..item.clone() },
-                    ItemAnswer::Settled(Settled::Done),
-                )
-            }
-        },
+        ItemChange::Nack { lease_id, delay, max_attempts, reason, without_attempt } => {
+            with_lease(*lease_id, old, |item, _| {
+                let (item, settled) = nacked(item, *delay, *max_attempts, *without_attempt, attempt);
+                changed(old, Item { reason: reason.clone(), ..item }, ItemAnswer::Settled(settled))
+            })
+        }
+        ItemChange::Return { lease_id } => with_lease(*lease_id, old, |item, _| {
+            let attempts = rules::attempts_without_last(item.attempts);
+            let item = Item { state: StoredState::Ready, attempts, ..item.clone() };
+            changed(old, item, ItemAnswer::Settled(Settled::Done))
+        }),
         ItemChange::Inspect => Verdict::Unchanged(ItemAnswer::Value(Box::new(old.clone()))),
         ItemChange::Revoke { lease_id } => {
             let verdict = updated_item(old, |item| {
@@ -398,7 +332,9 @@ fn apply_to_item(change: &ItemChange, old: &ItemValue, attempt: &Attempt<'_>) ->
         }),
         ItemChange::Purge { states, retention } => {
             let purged = |item: &Item| Item { is_purged: true, ..done(item, *retention, attempt) };
-            edit(old, attempt, |item, state| states.contain(state).then(|| purged(item)))
+            edit(old, attempt, |item, state| {
+                (states.contains(&state) && state != ItemState::Done).then(|| purged(item))
+            })
         }
         ItemChange::Tidy { retention } => edit(old, attempt, |item, state| {
             let is_waiting = matches!(state, ItemState::Ready | ItemState::Delayed | ItemState::Blocked);
@@ -565,18 +501,21 @@ fn done(item: &Item, retention: Duration, attempt: &Attempt<'_>) -> Item {
     }
 }
 
-/// The item, if this lease id holds it. The lease may have expired: as long as the value still has
+/// Changes the item if this lease id holds it. The lease may have expired: as long as the value still has
 /// its id, no other consumer has leased the item since.
-fn leased_item(lease_id: LeaseId, value: &ItemValue) -> Result<(&Item, &Timer), Settled> {
-    match &value.item {
-        None => Err(Settled::NoSuchItem),
-        Some(item) => match &item.state {
-            StoredState::Done(_) => Err(Settled::AlreadyDone),
-            StoredState::Leased(current, timer) if rules::holds(*current, lease_id) => Ok((item, timer)),
-            StoredState::Leased(..) | StoredState::Ready | StoredState::Delayed(_) | StoredState::Dead => {
-                Err(Settled::LeaseLost)
-            }
-        },
+fn with_lease(
+    lease_id: LeaseId,
+    old: &ItemValue,
+    change: impl FnOnce(&Item, &Timer) -> ItemVerdict,
+) -> ItemVerdict {
+    let lost = |settled| Verdict::Unchanged(ItemAnswer::Settled(settled));
+    let Some(item) = &old.item else { return lost(Settled::NoSuchItem) };
+    match &item.state {
+        StoredState::Done(_) => lost(Settled::AlreadyDone),
+        StoredState::Leased(current, timer) if rules::holds(*current, lease_id) => change(item, timer),
+        StoredState::Leased(..) | StoredState::Ready | StoredState::Delayed(_) | StoredState::Dead => {
+            lost(Settled::LeaseLost)
+        }
     }
 }
 
@@ -700,19 +639,6 @@ impl Delay {
                 let doubled = 2u32.saturating_pow(attempts.saturating_sub(1).min(31));
                 first.saturating_mul(doubled).min(longest)
             }
-        }
-    }
-}
-
-impl States {
-    fn contain(self, state: ItemState) -> bool {
-        match state {
-            ItemState::Ready => self.ready,
-            ItemState::Delayed => self.delayed,
-            ItemState::Blocked => self.blocked,
-            ItemState::Leased => self.leased,
-            ItemState::Dead => self.dead,
-            ItemState::Done => false,
         }
     }
 }

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-use super::change::{Delay, ItemAnswer, ItemChange, ItemKind, PutItem, States};
+use super::change::{Delay, ItemAnswer, ItemChange, ItemKind, PutItem};
 use super::value::{Item, ItemBackup, ItemValue, StoredState, Timer};
 use crate::consensus::register::stored::record_of;
 use crate::consensus::register::{Ages, Attempt, Kind, Verdict};
@@ -336,10 +336,7 @@ fn restore_replaces_only_items_that_were_discarded_or_forgotten() {
         let view = item.view(ItemId::parse("i").expect("a good id"), &ages);
         ItemChange::Restore(Box::new(ItemBackup { view, order: item.order }))
     };
-    let purge = ItemChange::Purge {
-        states: States { dead: true, ..States::default() },
-        retention: Duration::from_secs(LENGTH),
-    };
+    let purge = ItemChange::Purge { states: vec![ItemState::Dead], retention: Duration::from_secs(LENGTH) };
     let purged = apply(&purge, &dead(), 0).0;
     let purged_by_earlier_version = some(Item { attempts: 0, ..item(StoredState::Done(Some(timer()))) });
     for (old, held_s, backup, answer) in [
@@ -364,9 +361,11 @@ fn redrive_makes_ready_and_purge_removes() {
     assert_eq!(redriven.item.map(|item| (item.attempts, item.order.get())), Some((0, 3)));
     assert!(!apply(&ItemChange::Redrive, &leased(), 99).2);
 
-    let purge = |states| ItemChange::Purge { states, retention: Duration::ZERO };
-    let (none, open) = (States::default(), States { ready: true, ..States::default() });
-    let all = States { ready: true, delayed: true, leased: true, dead: true, blocked: true };
+    let purge =
+        |states: &[ItemState]| ItemChange::Purge { states: states.to_vec(), retention: Duration::ZERO };
+    let (none, open) = (&[][..], &[ItemState::Ready][..]);
+    let all =
+        &[ItemState::Ready, ItemState::Delayed, ItemState::Leased, ItemState::Dead, ItemState::Blocked][..];
     assert_eq!(apply(&purge(all), &ItemValue::default(), 0).1, ItemAnswer::Edited(None));
     for (old, states, held_s, removed) in [
         (ready(), none, 0, false),

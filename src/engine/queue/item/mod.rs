@@ -1,11 +1,20 @@
-//! One item of a queue: [`value`] is what its register stores, and [`change`] says how that changes.
+//! One item of a queue: `value` is what its register stores, and `change` says how that changes.
+//! Both are pure. `store` sends the changes to the nodes.
 
-pub mod change;
+pub(crate) mod change;
 pub(crate) mod rules;
+mod store;
 mod stored;
-pub mod value;
+pub(crate) mod value;
 
 #[cfg(test)]
 mod change_tests;
 #[cfg(test)]
 mod workflow_tests;
+
+pub use change::ItemKind;
+pub(crate) use change::{Delay, ItemAnswer, ItemChange, PutItem, TurnStep};
+pub(crate) use store::{GroupWork, Items, persist};
+pub(crate) use value::{ITEM_BYTES, Standing};
+pub use value::{Item, ItemValue, StoredState, Timer};
+pub(crate) use value::{blocked_position, name_of, parse_member, parse_order, split};

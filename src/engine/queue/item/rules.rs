@@ -1,6 +1,6 @@
 //! The rules of items, one function each. [`super::change`] applies them.
 
-use super::value::{Item, StoredState};
+use super::{Item, StoredState};
 use crate::consensus::register::{Ages, Attempt};
 use crate::runtime::mutant::{self, Mutant};
 use crate::types::ids::{LeaseId, ProposerId};

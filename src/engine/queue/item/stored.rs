@@ -6,10 +6,11 @@ use std::time::Duration;
 use bytes::Bytes;
 use prost::Message;
 
-use super::value::{Item, ItemValue, Standing, StoredState, Timer, millis, parse_order};
+use super::{Item, ItemValue, Standing, StoredState, Timer, parse_order};
 use crate::consensus::register::stored::{self, StoredForm};
 use crate::node::operation::Record;
 use crate::queue::ItemContent;
+use crate::types::duration::millis;
 use crate::types::ids::{GroupName, LeaseId, ProposerId};
 use crate::types::ticket::Ticket;
 use crate::types::token::{Ballot, Token};

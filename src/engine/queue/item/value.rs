@@ -13,6 +13,8 @@ use crate::types::limits;
 use crate::types::ticket::Ticket;
 use crate::types::token::Token;
 
+/// About how many bytes an item has besides its texts and its payload.
+pub(crate) const ITEM_BYTES: usize = 512;
 /// If a finished item still has the turn of its group after this time, claims find it.
 const PASS_WITHIN: Duration = Duration::from_secs(2);
 
@@ -278,10 +280,6 @@ pub(crate) fn blocked_position(group: &GroupName, order: Token) -> QueuePosition
         order: ItemOrder::new(bits as i32, order),
         due: Duration::from_millis((bits >> 88) as u64),
     }
-}
-
-pub(crate) fn millis(length: Duration) -> u64 {
-    u64::try_from(length.as_millis()).unwrap_or(u64::MAX)
 }
 
 /// The name of the register that stores an item.

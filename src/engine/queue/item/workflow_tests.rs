@@ -19,7 +19,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-use super::change::{Delay, ItemAnswer, ItemChange, ItemKind, PutItem, States, TurnStep};
+use super::change::{Delay, ItemAnswer, ItemChange, ItemKind, PutItem, TurnStep};
 use super::value::{Item, ItemBackup, ItemValue, Standing, StoredState, Timer};
 use crate::consensus::register::Kind;
 use crate::consensus::register::kind_tests::{
@@ -156,7 +156,8 @@ fn change(words: &[&str]) -> ItemChange {
         reason: String::new(),
         without_attempt: false,
     };
-    let all = States { ready: true, blocked: true, delayed: true, leased: true, dead: true };
+    let all =
+        vec![ItemState::Ready, ItemState::Blocked, ItemState::Delayed, ItemState::Leased, ItemState::Dead];
     match *words {
         ["put", ref options @ ..] => ItemChange::Put(put(options)),
         ["stage", word] => ItemChange::Stage(ticket(word)),

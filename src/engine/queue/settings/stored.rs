@@ -9,7 +9,7 @@ use super::table::{time_or_count, with_queue_settings};
 use super::value::{QueueOptions, QueueValue};
 use crate::consensus::register::stored::{self, StoredForm};
 use crate::node::operation::Record;
-use crate::queue::item::value::millis;
+use crate::types::duration::millis;
 use crate::types::level::Level;
 
 macro_rules! stored_form {

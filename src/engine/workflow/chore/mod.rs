@@ -8,72 +8,66 @@ mod value_tests;
 
 use std::time::Duration;
 
-use futures::{FutureExt, future};
+use bytes::Bytes;
+use event_listener::Event;
 
-use self::value::{CHORES, Chore, ChoreChange, PendingChore};
-use super::effects::plan::EffectPlan;
-use super::switches;
-use crate::consensus::register::RegisterError;
+use self::value::{CHORES, ChoreKind, PendingChore};
+use crate::consensus::register::registers::ChangeOptions;
+use crate::consensus::register::{RegisterError, Registers};
 use crate::node::operation::ClaimRequest;
-use crate::queue::calls::queues::Queues;
-use crate::queue::core::QueueCore;
-use crate::queue::error::QueueError;
-use crate::queue::settings::value::QueueOptions;
+use crate::queue::item::persist;
 use crate::runtime::Moment;
-use crate::types::ids::QueueName;
 use crate::types::level::Level;
 use crate::types::limits;
 
-/// About how often a daemon looks for chores that others have added.
-const POLL_INTERVAL: Duration = Duration::from_secs(2);
+pub use value::{Chore, ChoreChange, RETRY_AFTER};
+
 /// How long a node hides a claimed chore from other daemons.
 const MARK_TTL: Duration = Duration::from_millis(500);
-/// A daemon claims between one and two of these after a chore is due, so that it is due on all nodes, and
-/// daemons do not all claim at once.
-const AFTER_DUE: Duration = Duration::from_millis(15);
 
-impl Queues {
-    /// Starts the task that does chores until the daemon shuts down.
-    pub fn start_chores(&self) {
-        let core = self.core.clone();
-        let task = async move { future::join(core.do_chores(), core.watch_clocks()).await };
-        self.core.runtime().spawner.spawn(task.map(drop).boxed());
-    }
+pub struct Chores {
+    registers: Registers<ChoreKind>,
+    /// Notified when this daemon has added a chore that is due at once.
+    pub added: Event,
 }
 
-impl QueueCore {
+impl Chores {
+    pub fn new(registers: Registers<ChoreKind>) -> Self {
+        Self { registers, added: Event::new() }
+    }
+
     /// Makes a chore due now.
-    pub async fn add_chore(&self, chore: &Chore, deadline: Moment) -> Result<(), RegisterError> {
-        let name = chore.name();
-        self.persist(deadline, || {
-            self.chores.change(&name, ChoreChange::Add(Duration::ZERO, None), deadline)
-        })
-        .await?;
-        self.new_chore.notify(1);
+    pub async fn add(&self, chore: &Chore, deadline: Moment) -> Result<(), RegisterError> {
+        let add = || self.change(chore, ChoreChange::Add(Duration::ZERO, None), deadline);
+        persist(&self.registers.cluster().runtime, deadline, add).await?;
+        self.added.notify(1);
         Ok(())
     }
 
-    /// Adds the chore of a queue that can expire. If that fails, the comparison adds it.
-    pub async fn watch_expiry(&self, queue: &QueueName, options: &QueueOptions, deadline: Moment) {
-        if !options.idle_expiry.is_zero() {
-            let _ = self.add_chore(&Chore::Expiry(queue.clone()), deadline).await;
-        }
+    /// Stores a plan under a new id.
+    pub async fn add_plan(&self, id: u128, plan: Bytes, deadline: Moment) -> Result<(), RegisterError> {
+        let add = ChoreChange::Add(RETRY_AFTER, Some(plan));
+        let fresh = ChangeOptions::fresh(self.registers.cluster().next_ballot());
+        let pending = self.registers.enqueue_with(&Chore::Plan(id).name(), add, fresh, deadline)?;
+        self.registers.wait(pending, deadline).await.map(drop)
     }
 
-    async fn do_chores(&self) {
-        let (clock, entropy) = (&self.runtime().clock, &self.runtime().entropy);
-        while !self.shutdown.has_begun() && switches::does_chores() {
-            let added = self.new_chore.listen();
-            let poll = POLL_INTERVAL / 2 + entropy.jitter(POLL_INTERVAL);
-            let pause = self.do_due_chores().await.map_or(poll, |due| due.min(poll));
-            future::select(added, clock.sleep_until(self.now() + pause)).await;
-            clock.sleep_until(self.now() + AFTER_DUE + entropy.jitter(AFTER_DUE)).await;
-        }
+    pub async fn change(
+        &self,
+        chore: &Chore,
+        change: ChoreChange,
+        deadline: Moment,
+    ) -> Result<Option<PendingChore>, RegisterError> {
+        Ok(self.registers.change(&chore.name(), change, deadline).await?.answer)
     }
 
-    /// Returns the time until the next one is due, if it is known.
-    async fn do_due_chores(&self) -> Option<Duration> {
-        if !self.chores.has_level(Level::WORKFLOWS) {
+    pub async fn read(&self, chore: &Chore, deadline: Moment) -> Result<Option<PendingChore>, RegisterError> {
+        Ok(self.registers.read(&chore.name(), deadline).await?.value)
+    }
+
+    /// The chores that seem due, and the time until the next one is. `None` if the nodes can't tell.
+    pub async fn claim(&self, deadline: Moment) -> Option<(Vec<Chore>, Option<Duration>)> {
+        if !self.registers.has_level(Level::WORKFLOWS) {
             return None;
         }
         let request = ClaimRequest {
@@ -82,60 +76,10 @@ impl QueueCore {
             bytes: limits::BATCH_BYTES_MAX,
             mark: MARK_TTL,
             used: MARK_TTL,
-            ballot: self.chores.cluster().next_ballot(),
+            ballot: self.registers.cluster().next_ballot(),
             before: None,
         };
-        let claimed = self.chores.claim(request, self.now() + self.settings.patience).await.ok()?;
-        let chores: Vec<_> = claimed.items.iter().filter_map(|item| Chore::parse(&item.member)).collect();
-        let taken = future::join_all(chores.iter().map(|chore| self.take_chore(chore))).await;
-        if taken.contains(&true) { Some(Duration::ZERO) } else { claimed.next_due }
-    }
-
-    /// Does a chore if it is due. Returns whether it was.
-    async fn take_chore(&self, chore: &Chore) -> bool {
-        let (name, deadline) = (chore.name(), self.now() + 2 * self.settings.patience);
-        let taken = self.chores.change(&name, ChoreChange::Take, deadline).await;
-        let Some(taken) = taken.ok().and_then(|taken| taken.answer) else { return false };
-        let finished = async {
-            let again = self.do_chore(chore, &taken, deadline).await?;
-            self.chores
-                .change(&name, ChoreChange::Finish { taken: taken.timer.stamp, again }, deadline)
-                .await?;
-            Ok::<_, QueueError>(())
-        };
-        if let Err(error) = finished.await {
-            self.meter().chores_failed.inc();
-            match chore {
-                Chore::Plan(_) => {
-                    tracing::warn!(%error, "could not finish the effects of an ack or a schedule; will retry")
-                }
-                Chore::Schedule(schedule) => {
-                    tracing::warn!(%schedule, %error, "could not run a schedule; will retry")
-                }
-                Chore::Expiry(queue) => {
-                    tracing::debug!(%queue, %error, "could not check whether a queue has expired; will retry")
-                }
-            }
-        }
-        true
-    }
-
-    /// Returns when the chore is due again; `None` for never.
-    async fn do_chore(
-        &self,
-        chore: &Chore,
-        taken: &PendingChore,
-        deadline: Moment,
-    ) -> Result<Option<Duration>, QueueError> {
-        match (chore, &taken.plan) {
-            (Chore::Plan(id), Some(plan)) => {
-                Ok(self.resume_plan(*id, &EffectPlan::decode(plan.clone())?, deadline).await?)
-            }
-            (Chore::Plan(_), None) => Ok(None),
-            (Chore::Schedule(name), _) => self.tick(name, deadline).await,
-            (Chore::Expiry(queue), _) => {
-                Ok(self.options.expire(queue, self.is_empty(queue, deadline), deadline).await?)
-            }
-        }
+        let claimed = self.registers.claim(request, deadline).await.ok()?;
+        Some((claimed.items.iter().filter_map(|item| Chore::parse(&item.member)).collect(), claimed.next_due))
     }
 }

@@ -6,9 +6,10 @@ use bytes::Bytes;
 use prost::Message;
 
 use crate::consensus::register::stored::{self, StoredForm};
-use crate::consensus::register::{Attempt, Kind, Publish, Verdict};
+use crate::consensus::register::{Attempt, Kind, Verdict};
 use crate::node::operation::{ItemOrder, QueuePosition, Record, Stamp};
-use crate::queue::item::value::{Timer, millis};
+use crate::queue::item::Timer;
+use crate::types::duration::millis;
 use crate::types::ids::{QueueName, ScheduleName};
 use crate::types::kind::KIND_ITEM;
 use crate::types::token::Ballot;
@@ -133,10 +134,6 @@ impl Kind for ChoreKind {
             .transpose()
     }
 
-    fn is_soft(_: &ChoreChange) -> bool {
-        false
-    }
-
     fn stamps(value: &Self::Value) -> Vec<(Stamp, Duration)> {
         value.iter().map(|chore| (chore.timer.stamp, chore.timer.length())).collect()
     }
@@ -161,9 +158,5 @@ impl Kind for ChoreKind {
             order: ItemOrder::new(0, timer.stamp.ballot.token),
             due: timer.length(),
         })
-    }
-
-    fn publish(_: &Self::Value, _: &Self::Value) -> Publish {
-        Publish::default()
     }
 }

@@ -6,8 +6,8 @@ use bytes::Bytes;
 use prost::{Enumeration, Message};
 
 use crate::kv::{Precondition, Write};
-use crate::queue::item::value::millis;
 use crate::queue::{ItemContent, NewItem};
+use crate::types::duration::millis;
 use crate::types::ids::{GroupName, ItemId, Key, QueueName};
 use crate::types::level::Level;
 use crate::types::ticket::Ticket;
@@ -50,7 +50,7 @@ impl AckEffect {
     }
 
     /// An item without an id gets one from the ticket, so all daemons choose the same.
-    pub(super) fn step(&self, ticket: Ticket) -> EffectStep<'_> {
+    pub(crate) fn step(&self, ticket: Ticket) -> EffectStep<'_> {
         let (key, write) = match self {
             Self::Put(queue, item) => {
                 let unique = || ItemId::unique(ticket.plan ^ u128::from(ticket.step));

@@ -3,11 +3,12 @@
 use bytes::Bytes;
 use prost::Message;
 
-use super::kind::{AckEffect, StoredStep};
+use super::kind::StoredStep;
 use crate::consensus::register::{RegisterError, stored};
 use crate::queue::Leased;
 use crate::types::ids::{ItemId, LeaseId, QueueName, ScheduleName};
 use crate::types::token::Token;
+use crate::workflow::AckEffect;
 
 /// Effects that happen if and only if the register of their cause commits them.
 #[derive(Clone, Debug, PartialEq)]

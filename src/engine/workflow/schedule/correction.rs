@@ -5,17 +5,15 @@ use std::time::Duration;
 
 use futures::future;
 
-use super::value::{Schedule, ScheduleChange};
 use crate::consensus::register::RegisterError;
 use crate::node::operation::{Operation, RegisterKey};
-use crate::queue::core::QueueCore;
 use crate::runtime::Moment;
 use crate::types::ids::ScheduleName;
 use crate::types::kind::KIND_SCHEDULE;
 use crate::types::level::Level;
 use crate::types::token::Token;
-use crate::workflow::chore::value::Chore;
-use crate::workflow::switches;
+use crate::workflow::chore::Chore;
+use crate::workflow::{Schedule, Schedules, switches};
 
 /// How often a daemon checks whether it has seen a clock go back.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
@@ -31,24 +29,24 @@ pub(super) enum Correction {
     Undecided,
 }
 
-impl QueueCore {
+impl Schedules {
     /// The time that the clocks of a quorum have reached.
     pub(super) fn unix_ms(&self) -> Result<u64, RegisterError> {
-        let of_nodes = self.items.cluster().connections.clocks.unix_ms(self.now());
-        switches::schedule_time(of_nodes, self.runtime().clock.wall_unix_ms())
-            .ok_or_else(|| self.items.no_quorum())
+        let of_nodes = self.registers.cluster().connections.clocks.unix_ms(self.queues.items.now());
+        switches::schedule_time(of_nodes, self.queues.items.runtime().clock.wall_unix_ms())
+            .ok_or_else(|| self.registers.no_quorum())
     }
 
-    /// A time that the clocks of a quorum have not passed. [`QueueCore::unix_ms`] may be far too early: after a
+    /// A time that the clocks of a quorum have not passed. [`Self::unix_ms`] may be far too early: after a
     /// late reply, or if one clock is behind and another node is silent.
     async fn unix_ms_at_most(&self) -> Option<u64> {
-        let (cluster, asked) = (self.items.cluster(), self.now());
+        let (cluster, asked) = (self.registers.cluster(), self.queues.items.now());
         // Any reply has the node's time, and no schedule has this name.
         let read = Operation::Read { key: RegisterKey::new(KIND_SCHEDULE, "") };
         let view = cluster.views.current()?;
         let nodes: Vec<_> =
             cluster.ask_members(&view, &read).await.into_iter().map(|(node, _)| node).collect();
-        cluster.connections.clocks.unix_ms_at_most(&nodes, asked, self.now())
+        cluster.connections.clocks.unix_ms_at_most(&nodes, asked, self.queues.items.now())
     }
 
     /// Corrects the next occurrence of a schedule that was read with this version.
@@ -70,8 +68,7 @@ impl QueueCore {
                 None => return Ok(Correction::Undecided),
             },
         };
-        let advance = ScheduleChange::Advance { version, next, commit: None };
-        if self.schedules.change(name.as_str(), advance, deadline).await?.answer.is_none() {
+        if !self.advance(name, version, next, None, deadline).await? {
             return Ok(Correction::Undecided);
         }
         let time = schedule.spec.timing.local_time(next);
@@ -86,13 +83,13 @@ impl QueueCore {
     /// Wakes all schedules whenever the clock of a node has gone back, because their chores would sleep until it
     /// has caught up. Also at the start: a clock may have gone back before, and this daemon may have new rules of
     /// time zones.
-    pub async fn watch_clocks(&self) {
+    pub(crate) async fn watch_clocks(&self) {
         let (mut handled, mut asleep) = (None, Vec::new());
-        while !self.shutdown.has_begun() && switches::does_chores() {
-            self.runtime().clock.sleep_until(self.now() + CHECK_INTERVAL).await;
-            let setbacks = Some(self.items.cluster().connections.clocks.setbacks());
+        while !self.queues.shutdown.has_begun() && switches::does_chores() {
+            self.queues.items.runtime().sleep(CHECK_INTERVAL).await;
+            let setbacks = Some(self.registers.cluster().connections.clocks.setbacks());
             if handled != setbacks
-                && self.schedules.has_level(Level::WORKFLOWS)
+                && self.registers.has_level(Level::WORKFLOWS)
                 && let Ok(names) = self.schedule_names().await
             {
                 (handled, asleep) = (setbacks, names);
@@ -104,8 +101,8 @@ impl QueueCore {
     async fn schedule_names(&self) -> Result<Vec<ScheduleName>, RegisterError> {
         let (mut names, mut after) = (Vec::new(), String::new());
         loop {
-            let deadline = self.now() + self.settings.patience;
-            let mut page = self.schedules.list("", &after, WAKE_AT_ONCE, deadline).await?;
+            let deadline = self.queues.items.deadline();
+            let mut page = self.registers.list("", &after, WAKE_AT_ONCE, deadline).await?;
             names.extend(page.names.iter().filter_map(|name| ScheduleName::parse(name).ok()));
             match page.names.pop().filter(|_| page.more) {
                 Some(last) => after = last,
@@ -117,7 +114,7 @@ impl QueueCore {
     /// Returns the schedules that need another try.
     async fn wake_schedules(&self, names: &[ScheduleName]) -> Vec<ScheduleName> {
         let mut asleep = Vec::new();
-        for names in names.chunks(WAKE_AT_ONCE).take_while(|_| !self.shutdown.has_begun()) {
+        for names in names.chunks(WAKE_AT_ONCE).take_while(|_| !self.queues.shutdown.has_begun()) {
             let results = future::join_all(names.iter().map(|name| self.wake_schedule(name))).await;
             for (name, result) in names.iter().zip(results) {
                 match result {
@@ -130,13 +127,13 @@ impl QueueCore {
     }
 
     async fn wake_schedule(&self, name: &ScheduleName) -> Result<(), RegisterError> {
-        let deadline = self.now() + 2 * self.settings.patience;
-        let value = self.schedules.read(name.as_str(), deadline).await?.value;
+        let deadline = self.queues.items.now() + 2 * self.queues.items.patience;
+        let value = self.read(name, deadline).await?;
         let Some(schedule) = value.schedule.filter(|schedule| schedule.next_unix_ms.is_some()) else {
             return Ok(());
         };
         // The chore does this too, unless a daemon of an earlier version takes it.
         self.correct(name, &schedule, value.version, self.unix_ms()?, deadline).await?;
-        self.add_chore(&Chore::Schedule(name.clone()), deadline).await
+        self.chores.add(&Chore::Schedule(name.clone()), deadline).await
     }
 }

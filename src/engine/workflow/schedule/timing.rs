@@ -7,7 +7,7 @@ use croner::parser::{CronParser, FixedTimeRule, Seconds, Year};
 use jiff::Timestamp;
 use jiff::tz::TimeZone;
 
-use crate::queue::item::value::millis;
+use crate::types::duration::millis;
 
 /// Length of a cron expression in bytes: more than a list of all minutes, hours, days and months has.
 const CRON_BYTES_MAX: usize = 512;

@@ -5,20 +5,19 @@ use std::time::Duration;
 use bytes::Bytes;
 use prost::Message;
 
-use super::timing::Timing;
 use crate::consensus::register::stored::{self, StoredForm};
-use crate::consensus::register::{Attempt, Kind, Publish, Verdict};
+use crate::consensus::register::{Attempt, Kind, Verdict};
 use crate::node::operation::{Record, Stamp};
 use crate::queue::NewItem;
-use crate::queue::item::value::millis;
+use crate::types::duration::millis;
 use crate::types::ids::QueueName;
 use crate::types::kind::KIND_SCHEDULE;
 use crate::types::level::Level;
 use crate::types::limits;
 use crate::types::ticket::Ticket;
 use crate::types::token::{Ballot, Token};
-use crate::workflow::effects::kind::{AckEffect, StoredStep};
-use crate::workflow::switches;
+use crate::workflow::effects::kind::StoredStep;
+use crate::workflow::{AckEffect, Timing, switches};
 
 /// An occurrence is missed if it is later than the time to the next one, but within these bounds. The first is
 /// longer than it takes until another daemon steps in for a dead one.
@@ -314,10 +313,6 @@ impl Kind for ScheduleKind {
             .ok_or_else(|| stored::damaged(what))
     }
 
-    fn is_soft(_: &ScheduleChange) -> bool {
-        false
-    }
-
     fn stamps(value: &ScheduleValue) -> Vec<(Stamp, Duration)> {
         value.since.iter().map(|stamp| (*stamp, limits::RECHECK_AFTER)).collect()
     }
@@ -332,10 +327,6 @@ impl Kind for ScheduleKind {
 
     fn is_listed(value: &ScheduleValue) -> bool {
         value.schedule.is_some() || !value.tickets.is_empty()
-    }
-
-    fn publish(_: &ScheduleValue, _: &ScheduleValue) -> Publish {
-        Publish::default()
     }
 }
 

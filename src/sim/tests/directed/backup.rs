@@ -16,7 +16,12 @@ use super::nodes::{ScenarioResult, fails_only_without, guarantee};
 use super::queues::{cluster, new_item, put, queue, reserve};
 
 pub fn backups(daemon: &Daemon) -> Backups {
-    Backups { locks: daemon.locks.clone(), queues: daemon.queues.clone(), keys: daemon.keys.clone() }
+    Backups {
+        locks: daemon.locks.clone(),
+        queues: daemon.queues.clone(),
+        keys: daemon.keys.clone(),
+        workflows: daemon.workflows.clone(),
+    }
 }
 
 pub fn everything() -> Selection {
@@ -168,12 +173,13 @@ fn export_has_the_item_of_each_counted_occurrence() {
         let (item, timing) = (new_item(None, ""), Timing::Every(Duration::from_secs(60)));
         let spec = ScheduleSpec { queue: queue(), item, timing, skips_missed: false };
         let name = ScheduleName::parse("tick").expect("a good name");
-        let put = cluster
-            .ask(&a, |queues, deadline| async move { queues.put_schedule(&name, spec, deadline).await });
+        let put = cluster.ask_schedules(&a, |schedules, deadline| async move {
+            schedules.put(&name, spec, deadline).await
+        });
         let due = put.expect("q nodes answer").next_unix_ms.expect("it is not paused");
         cluster.advance(due - a.cluster.runtime.clock.wall_unix_ms());
         a.pause_after_calls(calls);
-        a.queues.start_chores();
+        a.workflows.start_chores();
         cluster.run_ready();
         a.kill();
         let records = export(&cluster, &b);

@@ -43,6 +43,7 @@ use majorityd_engine::runtime::{Clock, Entropy, Moment, Runtime, Spawn};
 use majorityd_engine::types::ids::{LockName, Owner, ProposerId};
 use majorityd_engine::types::quorum::ClusterSize;
 use majorityd_engine::types::token::Ballot;
+use majorityd_engine::workflow::{Schedules, Workflows};
 
 use super::nodes::{Append, Numbers, TestNodes, first_list, founding};
 
@@ -252,6 +253,7 @@ pub struct Daemon {
     pub locks: Locks,
     pub keys: Keys,
     pub queues: Queues,
+    pub workflows: Workflows,
     connections: Vec<Arc<TestConnection>>,
     tasks: Arc<DaemonTasks>,
 }
@@ -341,8 +343,9 @@ impl TestCluster {
         let cluster = Arc::new(Cluster::over(links, proposer, runtime));
         let locks = Locks::new(cluster.clone(), LockSettings::default());
         let keys = Keys::new(cluster.clone(), KeySettings::default());
-        let queues = Queues::new(cluster.clone(), keys.clone(), QueueSettings::default());
-        Daemon { cluster, locks, keys, queues, connections, tasks }
+        let queues = Queues::new(cluster.clone(), QueueSettings::default());
+        let workflows = Workflows::new(queues.clone(), keys.clone());
+        Daemon { cluster, locks, keys, queues, workflows, connections, tasks }
     }
 
     /// A daemon that maintains the member list, as in production.
@@ -386,7 +389,7 @@ impl TestCluster {
 
     /// Starts the search for done items that need not be remembered any more, on a daemon.
     pub fn start_index_search(&self, daemon: &Daemon) {
-        let sweeps = vec![Arc::new(daemon.queues.clone()) as Arc<dyn Sweep>];
+        let sweeps = vec![Arc::new(daemon.workflows.clone()) as Arc<dyn Sweep>];
         daemon.cluster.runtime.spawner.spawn(search_indexes(daemon.cluster.clone(), sweeps).boxed());
     }
 
@@ -396,7 +399,7 @@ impl TestCluster {
             ComparisonSettings { interval: Duration::from_secs(10), ..ComparisonSettings::default() };
         let (cluster, sweeps) = (
             daemon.cluster.clone(),
-            vec![Arc::new(daemon.locks.clone()) as Arc<dyn Sweep>, Arc::new(daemon.queues.clone())],
+            vec![Arc::new(daemon.locks.clone()) as Arc<dyn Sweep>, Arc::new(daemon.workflows.clone())],
         );
         let task = Comparison { cluster, settings, sweeps }.run();
         daemon.cluster.runtime.spawner.spawn(task.boxed());
@@ -517,7 +520,19 @@ impl TestCluster {
         call
     }
 
-    /// The same, and lets time pass until the call has ended.
+    /// Like [`Self::ask`], for a call about schedules.
+    pub fn ask_schedules<T: Send + 'static, F>(
+        &self,
+        daemon: &Daemon,
+        call: impl FnOnce(Schedules, Moment) -> F,
+    ) -> T
+    where
+        F: Future<Output = T> + Send + 'static,
+    {
+        self.ask(daemon, |_, deadline| call(daemon.workflows.schedules.clone(), deadline))
+    }
+
+    /// Like [`Self::begin`], and lets time pass until the call has ended.
     pub fn ask<T: Send + 'static, F>(&self, daemon: &Daemon, call: impl FnOnce(Queues, Moment) -> F) -> T
     where
         F: Future<Output = T> + Send + 'static,

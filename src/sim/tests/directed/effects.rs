@@ -5,7 +5,7 @@ use std::time::Duration;
 use majorityd_engine::queue::{ItemState, Leased, QueueError, QueueOptionsPatch, Reserved, Settled};
 use majorityd_engine::runtime::mutant::Mutant;
 use majorityd_engine::types::ids::Key;
-use majorityd_engine::workflow::AckEffect;
+use majorityd_engine::workflow::{AckEffect, WorkflowError};
 
 use super::cluster::{Call, Daemon, EXACT, TestCluster};
 use super::nodes::{ScenarioResult, fails_without_any, guarantee};
@@ -40,10 +40,10 @@ pub fn acking(
     daemon: &Daemon,
     item: &Reserved,
     effects: Vec<AckEffect>,
-) -> Call<Result<Settled, QueueError>> {
-    let lease = lease(item);
-    cluster.begin(daemon, |queues, deadline| async move {
-        queues.ack_then(&queue(), lease, effects, Some("42".into()), deadline).await
+) -> Call<Result<Settled, WorkflowError>> {
+    let (lease, workflows) = (lease(item), daemon.workflows.clone());
+    cluster.begin(daemon, |_, deadline| async move {
+        workflows.ack_then(&queue(), lease, effects, Some("42".into()), deadline).await
     })
 }
 
@@ -86,7 +86,7 @@ fn effects_happen_once_wherever_the_daemon_dies() {
                 acking(&cluster, &a, &item, vec![count_up(), next()]);
                 a.kill();
                 let mut puts = drain(&cluster, &b);
-                b.queues.start_chores();
+                b.workflows.start_chores();
                 acking(&cluster, &b, &item, vec![count_up(), next()]);
                 cluster.advance(8_000);
                 puts.extend(drain(&cluster, &b));
@@ -111,7 +111,7 @@ fn late_ack_has_all_effects_or_none() {
             a.pause_after_calls(3 * calls);
             acking(&cluster, &a, &item, vec![count_up()]);
             let was_stopped = a.is_paused();
-            b.queues.start_chores();
+            b.workflows.start_chores();
             cluster.start_comparison(&b);
             cluster.advance(55_000);
             a.resume();
@@ -130,13 +130,13 @@ fn impossible_effect_refuses_the_ack() {
     put(&cluster, &a, "first");
     let item = reserve(&cluster, &a, 60).expect("it is ready");
     let ack = |item, effects| acking(&cluster, &a, item, effects).ended().expect("all nodes answer");
-    assert!(matches!(ack(&item, vec![next(); 3]), Err(QueueError::QueueFull { .. })));
+    assert!(matches!(ack(&item, vec![next(); 3]), Err(WorkflowError::Queue(QueueError::QueueFull { .. }))));
     let effects = vec![next(), next(), AckEffect::Set(key(), "text".into(), None)];
     assert!(matches!(ack(&item, effects.clone()), Ok(Settled::Done)));
     assert!(matches!(ack(&item, effects), Ok(Settled::AlreadyDone)), "although the queue is full now");
 
     let item = reserve(&cluster, &a, 60).expect("the ack has put it");
-    assert!(matches!(ack(&item, vec![next(), count_up()]), Err(QueueError::Effect(_))));
+    assert!(matches!(ack(&item, vec![next(), count_up()]), Err(WorkflowError::Effect(_))));
     assert!(matches!(ack(&item, vec![AckEffect::Delete(key())]), Ok(Settled::Done)));
     assert_eq!((drain(&cluster, &a).len(), count(&cluster, &a)), (1, "0".to_owned()));
 }

@@ -78,7 +78,7 @@ fn rate_holds_in_every_period() {
 fn queue_expires_only_when_empty_and_unused() {
     let (cluster, a, b) =
         with_items(QueueOptionsPatch { idle_expiry: Some(Duration::from_secs(10)), ..Default::default() }, 1);
-    b.queues.start_chores();
+    b.workflows.start_chores();
     let exists_after = |ms| {
         cluster.advance(ms);
         cluster.ask(&a, |queues, deadline| async move { queues.get(&queue(), deadline).await.is_ok() })

@@ -105,8 +105,8 @@ pub fn remember(cluster: &TestCluster, daemon: &Daemon, seconds: u64) {
 }
 
 pub fn configure(cluster: &TestCluster, daemon: &Daemon, patch: QueueOptionsPatch) {
-    let (queues, deadline) = (daemon.queues.clone(), daemon.deadline());
-    let call = cluster.call(async move { queues.configure(&queue(), patch, deadline).await });
+    let (workflows, deadline) = (daemon.workflows.clone(), daemon.deadline());
+    let call = cluster.call(async move { workflows.configure_queue(&queue(), patch, deadline).await });
     cluster.advance(500);
     call.ended().expect("it is answered by now").expect("q nodes answer");
 }

@@ -28,7 +28,10 @@ fn every(seconds: u64) -> Timing {
 fn put_with(cluster: &TestCluster, daemon: &Daemon, timing: Timing, skips_missed: bool) -> Schedule {
     let spec = ScheduleSpec { queue: queue(), item: new_item(None, ""), timing, skips_missed };
     cluster
-        .ask(daemon, |queues, deadline| async move { queues.put_schedule(&name(), spec, deadline).await })
+        .ask_schedules(
+            daemon,
+            |schedules, deadline| async move { schedules.put(&name(), spec, deadline).await },
+        )
         .expect("q nodes answer")
 }
 
@@ -47,11 +50,11 @@ fn one_item_wherever_the_daemon_dies() {
     let result = at_every_message(|calls| {
         let (cluster, a, b) = due(false);
         a.pause_after_calls(calls);
-        a.queues.start_chores();
+        a.workflows.start_chores();
         cluster.run_ready();
         a.kill();
         let early = drain(&cluster, &b).len();
-        b.queues.start_chores();
+        b.workflows.start_chores();
         cluster.advance(10_000);
         (
             a.is_paused(),
@@ -68,11 +71,11 @@ fn one_item_if_two_daemons_see_the_occurrence() {
         at_every_message(|calls| {
             let (cluster, a, b) = due(false);
             a.pause_after_calls(3 * calls);
-            a.queues.start_chores();
+            a.workflows.start_chores();
             cluster.run_ready();
             let was_stopped = a.is_paused();
             put(&cluster, &b, false);
-            b.queues.start_chores();
+            b.workflows.start_chores();
             cluster.advance(100);
             let early = drain(&cluster, &b).len();
             a.resume();
@@ -90,7 +93,7 @@ fn clocks_of_a_quorum_decide() {
     fails_only_without(Mutant::ScheduleByOwnClock, || {
         let (cluster, a, _) = due(false);
         cluster.nodes.jump(0, 3_600);
-        cluster.daemon(3, ClockError { behind_ms: 3_600_000, ..EXACT }).queues.start_chores();
+        cluster.daemon(3, ClockError { behind_ms: 3_600_000, ..EXACT }).workflows.start_chores();
         cluster.advance(122_000);
         guarantee(drain(&cluster, &a).len() == 3, "occurrences are not on time")
     });
@@ -103,7 +106,7 @@ fn missed_occurrences_are_put_once_or_skipped() {
     {
         let (cluster, a, _) = due(skips_missed);
         cluster.advance(late_ms);
-        a.queues.start_chores();
+        a.workflows.start_chores();
         cluster.advance(1_000);
         assert_eq!(drain(&cluster, &a).len(), items, "{skips_missed}, {late_ms}");
         cluster.advance(60_000);
@@ -115,17 +118,17 @@ fn missed_occurrences_are_put_once_or_skipped() {
 fn paused_schedule_misses_nothing() {
     let (cluster, a, _) = due(false);
     cluster
-        .ask(&a, |queues, deadline| async move { queues.pause_schedule(&name(), deadline).await })
+        .ask_schedules(&a, |schedules, deadline| async move { schedules.pause(&name(), deadline).await })
         .expect("it exists");
-    a.queues.start_chores();
+    a.workflows.start_chores();
     assert_eq!(put(&cluster, &a, false).next_unix_ms, None, "a deployment does not resume it");
     cluster.advance(200_000);
     cluster
-        .ask(&a, |queues, deadline| async move { queues.resume_schedule(&name(), deadline).await })
+        .ask_schedules(&a, |schedules, deadline| async move { schedules.resume(&name(), deadline).await })
         .expect("it exists");
     cluster.advance(60_000);
     cluster
-        .ask(&a, |queues, deadline| async move { queues.delete_schedule(&name(), deadline).await })
+        .ask_schedules(&a, |schedules, deadline| async move { schedules.delete(&name(), deadline).await })
         .expect("it exists");
     cluster.advance(200_000);
     assert_eq!(drain(&cluster, &a).len(), 1);
@@ -138,7 +141,7 @@ const DAY: u64 = 86_400;
 
 fn get(cluster: &TestCluster, daemon: &Daemon) -> Schedule {
     cluster
-        .ask(daemon, |queues, deadline| async move { queues.get_schedule(&name(), deadline).await })
+        .ask_schedules(daemon, |schedules, deadline| async move { schedules.get(&name(), deadline).await })
         .expect("it exists")
 }
 
@@ -158,8 +161,8 @@ fn before(seconds: u64, timing: &Timing) -> (TestCluster, Daemon, Daemon) {
     remember(&cluster, &a, 0);
     let first = timing.after(now(&a) + seconds * 1_000).expect("it has occurrences");
     cluster.advance(first - seconds * 1_000 - now(&a));
-    a.queues.start_chores();
-    b.queues.start_chores();
+    a.workflows.start_chores();
+    b.workflows.start_chores();
     cluster.advance(0);
     (cluster, a, b)
 }
@@ -221,7 +224,7 @@ fn schedule_created_under_wrong_clocks_runs_on_time() {
             // No daemon sees the clocks go back.
             a.kill();
             b.kill();
-            c.queues.start_chores();
+            c.workflows.start_chores();
         }
         cluster.advance(30_000);
         assert_eq!(get(&cluster, &c).runs, 0, "restarted: {is_restarted}");
@@ -237,7 +240,7 @@ fn chore_from_wrong_clocks_does_not_delay_an_occurrence() {
     jump(&cluster, &[0, 1, 2], 8 * HOUR);
     put(&cluster, &a, false);
     jump(&cluster, &[0, 1, 2], -8 * HOUR);
-    a.queues.start_chores();
+    a.workflows.start_chores();
     cluster.advance(5_000);
     assert_eq!(get(&cluster, &a).runs, 1);
 }
@@ -277,12 +280,12 @@ fn one_slow_clock_repeats_no_occurrence() {
     let (cluster, a, _) = due(false);
     let b = cluster.daemon(3, EXACT);
     b.link(2, Link::Cut);
-    a.queues.start_chores();
+    a.workflows.start_chores();
     cluster.advance(1_000);
     let right = get(&cluster, &a);
     a.kill();
     cluster.nodes.jump(0, -HOUR);
-    b.queues.start_chores();
+    b.workflows.start_chores();
     cluster.advance(20_000);
     assert_eq!(get(&cluster, &b), right);
 }
@@ -293,10 +296,10 @@ fn late_replies_repeat_no_occurrence() {
     let result = at_every_message(|calls| {
         let (cluster, a, b) = due(false);
         a.pause_after_calls(3 * calls);
-        a.queues.start_chores();
+        a.workflows.start_chores();
         cluster.advance(1_500);
         let was_stopped = a.is_paused();
-        b.queues.start_chores();
+        b.workflows.start_chores();
         cluster.advance(130_000);
         let mut ids = drain(&cluster, &b);
         a.resume();
@@ -325,7 +328,7 @@ fn occurrence_by_old_zone_rules_runs_once_at_the_new_time() {
         cluster
             .ask(&c, |_, deadline| async move { backups.import(records, true, deadline).await })
             .expect("q nodes answer");
-        c.queues.start_chores();
+        c.workflows.start_chores();
         cluster.advance(due - now(&c) - 2_000);
         assert_eq!(get(&cluster, &c).runs, 0, "{off_ms}");
         cluster.advance(4_000);

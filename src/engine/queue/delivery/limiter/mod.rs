@@ -12,22 +12,25 @@ use std::time::Duration;
 
 use futures::future;
 
-use self::value::{LimiterChange, LimiterRoom};
-use crate::consensus::register::RegisterError;
-use crate::node::operation::{CensusRequest, Operation};
-use crate::queue::core::QueueCore;
-use crate::queue::index::census::census_in;
-use crate::queue::item::change::{ItemAnswer, ItemChange};
-use crate::queue::item::value::{name_of, parse_member};
-use crate::queue::settings::value::QueueOptions;
-use crate::queue::{Leased, switches};
+use self::value::{LimiterChange, LimiterKind, LimiterRoom};
+use super::ItemWaitQueues;
+use crate::consensus::register::{RegisterError, Registers};
+use crate::queue::index::{Index, census_request};
+use crate::queue::item::{ItemAnswer, ItemChange, name_of, parse_member, persist};
+use crate::queue::{Leased, QueueOptions, switches};
 use crate::runtime::Moment;
 use crate::types::ids::QueueName;
 
 /// How often a daemon checks the permits while its consumers wait for one.
-pub(crate) const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+pub const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
-impl QueueCore {
+pub struct Limiter {
+    pub registers: Registers<LimiterKind>,
+    pub index: Index,
+    pub wait_queues: Arc<ItemWaitQueues>,
+}
+
+impl Limiter {
     /// How many items are worth claiming now.
     pub async fn room(
         &self,
@@ -35,63 +38,51 @@ impl QueueCore {
         options: &QueueOptions,
         deadline: Moment,
     ) -> Result<LimiterRoom, RegisterError> {
-        let read = || self.limiters.query(queue.as_str(), LimiterChange::Get(options.clone()), deadline);
-        let room = self.persist(deadline, read).await?.answer;
+        let read = || self.registers.query(queue.as_str(), LimiterChange::Get(options.clone()), deadline);
+        let room = persist(self.index.items.runtime(), deadline, read).await?.answer;
         if room.items > 0 || room.wait.is_some() || !self.is_check_due(queue) {
             return Ok(room);
         }
         self.free_ended(queue, room.permits, deadline).await?;
-        Ok(self.persist(deadline, read).await?.answer)
+        Ok(persist(self.index.items.runtime(), deadline, read).await?.answer)
     }
 
     fn is_check_due(&self, queue: &QueueName) -> bool {
-        let (mut queues, now) = (self.wait_queues.lock(), self.now());
+        let (mut queues, now) = (self.wait_queues.lock(), self.index.items.now());
         let due = queues.get_mut(queue).filter(|waiting| waiting.permits_check <= now);
         due.map(|waiting| waiting.permits_check = now + CHECK_INTERVAL).is_some()
     }
 
-    /// Whether a leased item may be delivered. If not, it is given back.
-    pub async fn pass_limiter(
-        self: &Arc<Self>,
+    /// Whether a leased item may be delivered.
+    pub async fn take(
+        &self,
         queue: &QueueName,
         lease: Leased,
         options: &QueueOptions,
         deadline: Moment,
     ) -> bool {
-        let taken = self
-            .limiters
-            .change(queue.as_str(), LimiterChange::Take(options.clone(), lease.clone()), deadline)
-            .await;
-        let may_deliver = taken.is_ok_and(|taken| switches::may_deliver(taken.answer.items));
-        if !may_deliver {
-            self.return_undelivered(queue, &lease.id, lease.lease_id);
-        }
-        may_deliver
+        let take = LimiterChange::Take(options.clone(), lease);
+        let taken = self.registers.change(queue.as_str(), take, deadline).await;
+        taken.is_ok_and(|taken| switches::may_deliver(taken.answer.items))
     }
 
     /// Frees the permit of a lease that has ended. If that fails, the next check of the permits does.
-    pub async fn free_permit(
-        &self,
-        queue: &QueueName,
-        lease: &Leased,
-        options: &QueueOptions,
-        deadline: Moment,
-    ) {
+    pub async fn free(&self, queue: &QueueName, lease: &Leased, options: &QueueOptions, deadline: Moment) {
         if options.max_in_flight > 0 {
-            let _ = Box::pin(self.limiters.change(
-                queue.as_str(),
-                LimiterChange::Free(vec![lease.clone()]),
-                deadline,
-            ))
-            .await;
+            let free = LimiterChange::Free(vec![lease.clone()]);
+            let _ = Box::pin(self.registers.change(queue.as_str(), free, deadline)).await;
             self.wait_queues.wake_for_waiters(queue);
         }
     }
 
     /// Empties the limiter of a queue that has no consumers any more.
-    pub async fn sweep_limiter(&self, queue: &QueueName, deadline: Moment) -> Result<(), RegisterError> {
-        let options = self.options.current(queue, deadline).await?.unwrap_or_default();
-        let room = self.limiters.query(queue.as_str(), LimiterChange::Get(options), deadline).await?.answer;
+    pub async fn sweep(
+        &self,
+        queue: &QueueName,
+        options: QueueOptions,
+        deadline: Moment,
+    ) -> Result<(), RegisterError> {
+        let room = self.registers.query(queue.as_str(), LimiterChange::Get(options), deadline).await?.answer;
         self.free_ended(queue, room.permits, deadline).await
     }
 
@@ -104,12 +95,19 @@ impl QueueCore {
     ) -> Result<(), RegisterError> {
         let checks = self.doubtful(queue, permits, deadline).await?.into_iter().map(|permit| async move {
             let revoke = ItemChange::Revoke { lease_id: permit.lease_id };
-            let answer = self.items.query(&name_of(queue, &permit.id), revoke, deadline).await.ok()?.answer;
+            let answer = self
+                .index
+                .items
+                .registers
+                .query(&name_of(queue, &permit.id), revoke, deadline)
+                .await
+                .ok()?
+                .answer;
             matches!(answer, ItemAnswer::Value(value) if !value.has_lease(permit.lease_id)).then_some(permit)
         });
         let ended: Vec<_> = future::join_all(checks).await.into_iter().flatten().collect();
         if !ended.is_empty() {
-            self.limiters.change(queue.as_str(), LimiterChange::Free(ended), deadline).await?;
+            self.registers.change(queue.as_str(), LimiterChange::Free(ended), deadline).await?;
             self.wait_queues.note_change(queue);
         }
         Ok(())
@@ -122,14 +120,8 @@ impl QueueCore {
         mut permits: Vec<Leased>,
         deadline: Moment,
     ) -> Result<Vec<Leased>, RegisterError> {
-        let request = CensusRequest {
-            queue: queue.to_string(),
-            set: 'l',
-            limit: 2 * permits.len(),
-            after: None,
-            kept_for: Duration::ZERO,
-        };
-        let answers = self.items.ask_fastest(&Operation::Census(request), census_in, deadline).await?;
+        let answers =
+            self.index.ask_fastest(census_request(queue, 'l', 2 * permits.len(), None), deadline).await?;
         // For each item, the confirmations that its permits still need.
         let mut needed = BTreeMap::new();
         for permit in &permits {

@@ -8,9 +8,8 @@ use prost::Message;
 use crate::consensus::register::stored::{self, StoredForm};
 use crate::consensus::register::{Attempt, Kind, Publish, Verdict};
 use crate::node::operation::{Record, Stamp};
-use crate::queue::Leased;
-use crate::queue::item::value::millis;
-use crate::queue::settings::value::QueueOptions;
+use crate::queue::{Leased, QueueOptions};
+use crate::types::duration::millis;
 use crate::types::ids::{ItemId, LeaseId};
 use crate::types::kind::KIND_LIMITER;
 use crate::types::limits;
@@ -164,10 +163,6 @@ impl Kind for LimiterKind {
             .unwrap_or_default()
             .load(&StoredForm::of(record))
             .ok_or_else(|| stored::damaged(what))
-    }
-
-    fn is_soft(_: &LimiterChange) -> bool {
-        false
     }
 
     fn is_read(change: &LimiterChange) -> bool {

@@ -1,0 +1,149 @@
+//! The calls that extend and end leases.
+
+use std::time::Duration;
+
+use futures::future;
+
+use crate::consensus::register::{Leases, RegisterError};
+use crate::counters::Counter;
+use crate::queue::item::{Delay, ItemAnswer, ItemChange, name_of};
+use crate::queue::{Extended, Leased, Nack, QueueError, Queues, Settled};
+use crate::runtime::Moment;
+use crate::types::ids::{LeaseId, QueueName};
+
+impl Queues {
+    /// Restarts leases, with another length if `ttl` is given. Returns one result for each, in
+    /// order.
+    pub async fn extend(
+        &self,
+        queue: &QueueName,
+        leases: Vec<Leased>,
+        ttl: Option<Duration>,
+        deadline: Moment,
+    ) -> Vec<Result<Extended, QueueError>> {
+        let extensions = leases.iter().map(|lease| self.extend_one(queue, lease, ttl, deadline));
+        future::join_all(extensions).await
+    }
+
+    /// Marks items as done. Returns one result for each, in order. Safe to repeat.
+    pub async fn ack(
+        &self,
+        queue: &QueueName,
+        leases: Vec<Leased>,
+        deadline: Moment,
+    ) -> Vec<Result<Settled, QueueError>> {
+        future::join_all(leases.iter().map(|lease| self.ack_one(queue, lease, deadline))).await
+    }
+
+    /// Gives items back. Returns one result for each, in order. Safe to repeat: the repeat is
+    /// answered with [`Settled::LeaseLost`].
+    pub async fn nack(
+        &self,
+        queue: &QueueName,
+        nacks: Vec<Nack>,
+        deadline: Moment,
+    ) -> Vec<Result<Settled, QueueError>> {
+        future::join_all(nacks.into_iter().map(|nack| self.nack_one(queue, nack, deadline))).await
+    }
+
+    pub(super) async fn extend_one(
+        &self,
+        queue: &QueueName,
+        lease: &Leased,
+        ttl: Option<Duration>,
+        deadline: Moment,
+    ) -> Result<Extended, QueueError> {
+        self.check_open()?;
+        let until = self.leases.until(lease.lease_id);
+        self.leases.check_extends(until)?;
+        let change = ItemChange::Extend { lease_id: lease.lease_id, ttl };
+        let committed = self.items.registers.change(&name_of(queue, &lease.id), change, deadline).await?;
+        match committed.answer {
+            // A recovery started in between. The lease was extended, but its holder must not rely
+            // on that.
+            ItemAnswer::Extended(_) if self.leases.check_extends(until).is_err() => {
+                Err(RegisterError::OutcomeUnknown.into())
+            }
+            ItemAnswer::Extended(ttl) => {
+                let from = committed.first_sent.expect("a change that extends a lease was sent");
+                let valid_until = Leases::valid_until(from, ttl);
+                self.leases.note(lease.lease_id, valid_until);
+                self.items.meter().leases.extended.inc();
+                Ok(Extended::Until { ttl, valid_until })
+            }
+            ItemAnswer::Settled(lost) => {
+                self.items.meter().leases.taken.inc();
+                self.leases.lost(lease.lease_id);
+                Ok(Extended::Lost(lost))
+            }
+            other => unreachable!("an extension does not answer {other:?}"),
+        }
+    }
+
+    pub(crate) async fn ack_one(
+        &self,
+        queue: &QueueName,
+        lease: &Leased,
+        deadline: Moment,
+    ) -> Result<Settled, QueueError> {
+        self.check_open()?;
+        let options = self.options.or_default(queue, deadline).await?;
+        let change = ItemChange::Ack { lease_id: lease.lease_id, retention: options.done_retention };
+        let settled = self.end_lease(queue, lease, change, &self.items.meter().acked, deadline).await?;
+        self.limiter.free(queue, lease, &options, deadline).await;
+        Ok(settled)
+    }
+
+    pub(super) async fn nack_one(
+        &self,
+        queue: &QueueName,
+        nack: Nack,
+        deadline: Moment,
+    ) -> Result<Settled, QueueError> {
+        self.check_open()?;
+        let options = self.options.or_default(queue, deadline).await?;
+        let Nack { lease, delay, reason, without_attempt } = nack;
+        let delay = delay.map_or(Delay::Backoff(options.backoff_min, options.backoff_max), Delay::Length);
+        let (lease_id, max_attempts) = (lease.lease_id, options.max_attempts);
+        let change = ItemChange::Nack { lease_id, delay, max_attempts, reason, without_attempt };
+        let settled = self.end_lease(queue, &lease, change, &self.items.meter().nacked, deadline).await;
+        self.wait_queues.note_change(queue);
+        let settled = settled?;
+        self.limiter.free(queue, &lease, &options, deadline).await;
+        Ok(settled)
+    }
+
+    /// Applies an ack or a nack, and passes on the turn if that ends it. `done` is the counter for success.
+    pub(crate) async fn end_lease(
+        &self,
+        queue: &QueueName,
+        lease: &Leased,
+        change: ItemChange,
+        done: &Counter,
+        deadline: Moment,
+    ) -> Result<Settled, RegisterError> {
+        let (answer, work) = self.items.change(queue, &lease.id, change, deadline).await?;
+        self.turns.pass_on(queue, work, deadline).await;
+        let ItemAnswer::Settled(settled) = answer else {
+            unreachable!("an ack or nack does not answer {answer:?}")
+        };
+        self.count_end(lease.lease_id, settled, done);
+        Ok(settled)
+    }
+
+    fn count_end(&self, lease_id: LeaseId, settled: Settled, done: &Counter) {
+        let meter = self.items.meter();
+        match settled {
+            Settled::Done => done.inc(),
+            Settled::Buried => meter.buried.inc(),
+            Settled::LeaseLost => {
+                meter.leases.taken.inc();
+                return self.leases.lost(lease_id);
+            }
+            // Usually a repeat of a call that succeeded, so no lease was lost.
+            Settled::AlreadyDone | Settled::NoSuchItem => return self.leases.lost(lease_id),
+        }
+        self.leases.ended(lease_id);
+        meter.leases.ended.inc();
+    }
+}

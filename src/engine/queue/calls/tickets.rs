@@ -1,0 +1,88 @@
+//! Puts that are effects of an ack or of a schedule.
+
+use std::time::Duration;
+
+use crate::consensus::register::RegisterError;
+use crate::queue::delivery::GroupNews;
+use crate::queue::item::{ItemAnswer, ItemChange, PutItem};
+use crate::queue::{NewItem, QueueError, Queues};
+use crate::runtime::Moment;
+use crate::types::ids::{ItemId, QueueName};
+use crate::types::ticket::Ticket;
+use crate::types::token::Token;
+
+impl Queues {
+    /// Refuses this many more items if they would take the queue above its `max_items`.
+    pub(crate) async fn check_room(
+        &self,
+        queue: &QueueName,
+        added: u64,
+        deadline: Moment,
+    ) -> Result<(), QueueError> {
+        let max = self.options.or_default(queue, deadline).await?.max_items;
+        if max > 0 && added > 0 {
+            let items = self.index.census(queue, Duration::ZERO, deadline).await?.counts.alive();
+            if items + added > max {
+                return Err(QueueError::QueueFull { queue: queue.clone(), items, max });
+            }
+        }
+        Ok(())
+    }
+
+    /// Puts the item if its id still has the ticket. Returns whether it had.
+    pub(crate) async fn redeem(
+        &self,
+        ticket: Ticket,
+        queue: &QueueName,
+        id: &ItemId,
+        item: &NewItem,
+        deadline: Moment,
+    ) -> Result<bool, RegisterError> {
+        let NewItem { content, delay, .. } = item;
+        self.options.of_created(queue, deadline).await?;
+        let order = match &content.group {
+            Some(group) => self.turns.groups.get(queue, group, deadline).draw().await?,
+            None => self.items.cluster().next_ballot().token,
+        };
+        let doubt = self.wait_queues.doubt(queue);
+        let (answer, _) =
+            self.items.change(queue, id, self.redemption(ticket, item, order), deadline).await?;
+        doubt.resolve();
+        self.items.meter().put.add((answer == ItemAnswer::Put).into());
+        self.items.meter().duplicates.add((answer == ItemAnswer::Known).into());
+        match &content.group {
+            Some(group) => self.turns.advance(queue, group, GroupNews::None, deadline).await?,
+            None if answer == ItemAnswer::Put => {
+                self.wait_queues.note_ready(queue, id, content, order, *delay)
+            }
+            None => {}
+        }
+        Ok(answer != ItemAnswer::NotReady)
+    }
+
+    /// Removes the ticket of a put that will not happen. The id may have an item whose turn has ended.
+    pub(crate) async fn discard(
+        &self,
+        queue: &QueueName,
+        id: &ItemId,
+        ticket: Ticket,
+        deadline: Moment,
+    ) -> Result<(), RegisterError> {
+        let (_, work) = self.items.change(queue, id, ItemChange::Discard(ticket), deadline).await?;
+        self.turns.pass_on(queue, work, deadline).await;
+        Ok(())
+    }
+
+    /// The change that puts the item of an effect.
+    pub(crate) fn redemption(&self, ticket: Ticket, item: &NewItem, order: Token) -> ItemChange {
+        let put = PutItem {
+            content: item.content.clone(),
+            order,
+            put_by: self.items.cluster().proposer,
+            now_unix_ms: self.items.runtime().clock.wall_unix_ms(),
+            delay: item.delay,
+            lease: None,
+        };
+        ItemChange::Redeem(ticket, Box::new(put))
+    }
+}

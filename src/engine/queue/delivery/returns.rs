@@ -1,0 +1,66 @@
+//! [`Returns`]: gives back items that were leased, but that no consumer received.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::Duration;
+
+use futures::FutureExt;
+
+use super::ItemWaitQueues;
+use crate::consensus::register::Leases;
+use crate::queue::item::{ItemChange, Items, name_of};
+use crate::types::ids::{ItemId, LeaseId, QueueName};
+
+/// How long the daemon tries to give back an item that no consumer received. After that the lease
+/// runs out.
+const RETURN_FOR: Duration = Duration::from_secs(30);
+/// The usual pause between two such tries.
+const RETURN_PAUSE: Duration = Duration::from_millis(250);
+
+pub struct Returns {
+    items: Items,
+    leases: Arc<Leases>,
+    wait_queues: Arc<ItemWaitQueues>,
+    /// The number of items that are being given back.
+    returning: AtomicUsize,
+}
+
+impl Returns {
+    pub fn new(items: Items, leases: Arc<Leases>, wait_queues: Arc<ItemWaitQueues>) -> Self {
+        Self { items, leases, wait_queues, returning: AtomicUsize::new(0) }
+    }
+
+    /// Gives an item back in the background. If that fails for too long, the lease runs out.
+    pub fn give_back(self: &Arc<Self>, queue: &QueueName, id: &ItemId, lease_id: LeaseId) {
+        let (returns, queue, name) = (self.clone(), queue.clone(), name_of(queue, id));
+        self.returning.fetch_add(1, Ordering::AcqRel);
+        let task = async move {
+            returns.return_lease(&queue, &name, lease_id).await;
+            returns.returning.fetch_sub(1, Ordering::AcqRel);
+        };
+        self.items.runtime().spawner.spawn(task.boxed());
+    }
+
+    /// Whether items are still being given back.
+    pub fn is_returning(&self) -> bool {
+        self.returning.load(Ordering::Acquire) > 0
+    }
+
+    async fn return_lease(&self, queue: &QueueName, name: &str, lease_id: LeaseId) {
+        let deadline = self.items.now() + RETURN_FOR;
+        loop {
+            let changed = self.items.registers.change(name, ItemChange::Return { lease_id }, deadline).await;
+            self.wait_queues.note_change(queue);
+            match changed {
+                Ok(_) => {
+                    self.items.meter().returned.inc();
+                    return self.leases.ended(lease_id);
+                }
+                Err(error) => tracing::debug!(%error, "could not give an item back; will retry"),
+            }
+            if !self.items.runtime().may_retry(RETURN_PAUSE, deadline).await {
+                return;
+            }
+        }
+    }
+}

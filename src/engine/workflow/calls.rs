@@ -1,0 +1,84 @@
+//! The calls about queues that need workflows.
+
+use bytes::Bytes;
+
+use super::chore::Chore;
+use super::effects::{EffectPlan, PlanCause};
+use super::{AckEffect, WorkflowError, Workflows};
+use crate::queue::item::ItemChange;
+use crate::queue::{Leased, QueueError, QueueOptions, QueueOptionsPatch, Settled};
+use crate::runtime::Moment;
+use crate::types::ids::QueueName;
+use crate::types::level::Level;
+
+impl Workflows {
+    /// Marks an item as done. If and only if this ack does that, the result is kept and the effects happen, once
+    /// and in order. They have happened when the call returns, unless the nodes fail meanwhile.
+    ///
+    /// # Errors
+    /// [`WorkflowError`] says whether the ack may have happened. It is safe to repeat the call.
+    pub async fn ack_then(
+        &self,
+        queue: &QueueName,
+        lease: Leased,
+        effects: Vec<AckEffect>,
+        result: Option<Bytes>,
+        deadline: Moment,
+    ) -> Result<Settled, WorkflowError> {
+        let queues = &self.queues;
+        queues.check_open()?;
+        let options = queues.options.or_default(queue, deadline).await?;
+        let level = effects.iter().map(AckEffect::level).fold(Level::WORKFLOWS, Level::max);
+        queues.items.registers.require(level, deadline).await?;
+        let plan = EffectPlan { cause: PlanCause::Ack(queue.clone(), lease.clone()), effects };
+        let commit = match self.effects.stage(&plan, deadline).await {
+            Ok(commit) => commit,
+            Err(error) => {
+                return match queues.items.inspect(queue, &lease.id, deadline).await {
+                    // This may be a repeat of the ack whose effects have filled the queue. A plain ack changes
+                    // nothing now, and tells what became of the item.
+                    Ok(value) if !value.has_lease(lease.lease_id) => {
+                        Ok(queues.ack_one(queue, &lease, deadline).await?)
+                    }
+                    Ok(_) | Err(_) => Err(error),
+                };
+            }
+        };
+        let ack = ItemChange::AckThen {
+            lease_id: lease.lease_id,
+            retention: options.done_retention,
+            result,
+            commit,
+        };
+        let settled = queues.end_lease(queue, &lease, ack, &queues.items.meter().acked, deadline).await?;
+        self.conclude(commit, &plan, settled == Settled::Done, deadline).await;
+        queues.limiter.free(queue, &lease, &options, deadline).await;
+        Ok(settled)
+    }
+
+    /// Changes the settings of a queue, and creates the queue if it does not exist. Other daemons
+    /// use the new settings within seconds.
+    ///
+    /// # Errors
+    /// [`QueueError::Register`] says whether the settings may have changed. It is safe to repeat
+    /// the call.
+    pub async fn configure_queue(
+        &self,
+        queue: &QueueName,
+        patch: QueueOptionsPatch,
+        deadline: Moment,
+    ) -> Result<QueueOptions, QueueError> {
+        self.queues.check_open()?;
+        let options = self.queues.options.configure(queue, patch, deadline).await?;
+        self.watch_expiry(queue, &options, deadline).await;
+        self.queues.wait_queues.wake_for_waiters(queue);
+        Ok(options)
+    }
+
+    /// Adds the chore of a queue that can expire. If that fails, the comparison adds it.
+    pub(super) async fn watch_expiry(&self, queue: &QueueName, options: &QueueOptions, deadline: Moment) {
+        if options.can_expire() {
+            let _ = self.chores.add(&Chore::Expiry(queue.clone()), deadline).await;
+        }
+    }
+}

@@ -1,0 +1,110 @@
+//! The task that does the chores that are due.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures::{FutureExt, future};
+
+use super::chore::{Chore, ChoreChange};
+use super::effects::EffectPlan;
+use super::schedule::occurrence::NextOccurrence;
+use super::{WorkflowError, Workflows, switches};
+use crate::queue::Queues;
+use crate::runtime::Moment;
+use crate::types::ids::ScheduleName;
+
+/// About how often a daemon looks for chores that others have added.
+const POLL_INTERVAL: Duration = Duration::from_secs(2);
+/// A daemon claims between one and two of these after a chore is due, so that it is due on all nodes, and
+/// daemons do not all claim at once.
+const AFTER_DUE: Duration = Duration::from_millis(15);
+
+impl Workflows {
+    /// Starts the task that does chores until the daemon shuts down.
+    pub fn start_chores(&self) {
+        let this = self.clone();
+        let task = async move { future::join(this.do_chores(), this.schedules.watch_clocks()).await };
+        self.queues.items.runtime().spawner.spawn(task.map(drop).boxed());
+    }
+
+    async fn do_chores(&self) {
+        let (clock, entropy) = (&self.queues.items.runtime().clock, &self.queues.items.runtime().entropy);
+        while !self.queues.shutdown.has_begun() && switches::does_chores() {
+            let added = self.chores.added.listen();
+            let poll = POLL_INTERVAL / 2 + entropy.jitter(POLL_INTERVAL);
+            let pause = self.do_due_chores().await.map_or(poll, |due| due.min(poll));
+            future::select(added, clock.sleep_until(clock.now() + pause)).await;
+            clock.sleep_until(clock.now() + AFTER_DUE + entropy.jitter(AFTER_DUE)).await;
+        }
+    }
+
+    /// Returns the time until the next one is due, if it is known.
+    async fn do_due_chores(&self) -> Option<Duration> {
+        let (chores, next_due) = self.chores.claim(self.queues.items.deadline()).await?;
+        let taken = future::join_all(chores.iter().map(|chore| self.take_chore(chore))).await;
+        if taken.contains(&true) { Some(Duration::ZERO) } else { next_due }
+    }
+
+    /// Does a chore if it is due. Returns whether it was.
+    async fn take_chore(&self, chore: &Chore) -> bool {
+        let deadline = self.queues.items.now() + 2 * self.queues.items.patience;
+        let Ok(Some(taken)) = self.chores.change(chore, ChoreChange::Take, deadline).await else {
+            return false;
+        };
+        let finished = async {
+            let again = self.do_chore(chore, taken.plan, deadline).await?;
+            self.chores
+                .change(chore, ChoreChange::Finish { taken: taken.timer.stamp, again }, deadline)
+                .await?;
+            Ok::<_, WorkflowError>(())
+        };
+        if let Err(error) = finished.await {
+            self.queues.items.meter().chores_failed.inc();
+            match chore {
+                Chore::Plan(_) => {
+                    tracing::warn!(%error, "could not finish the effects of an ack or a schedule; will retry")
+                }
+                Chore::Schedule(schedule) => {
+                    tracing::warn!(%schedule, %error, "could not run a schedule; will retry")
+                }
+                Chore::Expiry(queue) => {
+                    tracing::debug!(%queue, %error, "could not check whether a queue has expired; will retry")
+                }
+            }
+        }
+        true
+    }
+
+    /// Returns when the chore is due again; `None` for never.
+    async fn do_chore(
+        &self,
+        chore: &Chore,
+        plan: Option<Bytes>,
+        deadline: Moment,
+    ) -> Result<Option<Duration>, WorkflowError> {
+        let Queues { options, index, .. } = &*self.queues;
+        Ok(match (chore, plan) {
+            (Chore::Plan(id), Some(plan)) => {
+                self.resume_plan(*id, &EffectPlan::decode(plan)?, deadline).await?
+            }
+            (Chore::Plan(_), None) => None,
+            (Chore::Schedule(name), _) => self.tick(name, deadline).await?,
+            (Chore::Expiry(queue), _) => {
+                options.expire(queue, index.is_empty(queue, deadline), deadline).await?
+            }
+        })
+    }
+
+    /// Handles the next occurrence if it is due. Returns when to look again; `None` for never.
+    async fn tick(&self, name: &ScheduleName, deadline: Moment) -> Result<Option<Duration>, WorkflowError> {
+        let occurrence = match self.schedules.next(name, deadline).await? {
+            NextOccurrence::After(wait) => return Ok(wait),
+            NextOccurrence::Due(occurrence) => occurrence,
+        };
+        let commit = self.effects.stage(&occurrence.plan, deadline).await?;
+        let is_committed =
+            self.schedules.advance(name, occurrence.version, occurrence.next, commit, deadline).await?;
+        self.conclude(commit, &occurrence.plan, is_committed, deadline).await;
+        Ok(Some(if is_committed { self.schedules.report(name, &occurrence)? } else { Duration::ZERO }))
+    }
+}

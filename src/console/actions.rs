@@ -153,8 +153,8 @@ impl Action {
         let (queues, schedules) = (&console.queues, &console.workflows.schedules);
         Ok(match self {
             Action::Release => unreachable!("handled above"),
-            Action::Pause => queues.pause(&queue, deadline).await.map(|()| true)?,
-            Action::Resume => queues.resume(&queue, deadline).await.map(|()| true)?,
+            Action::Pause => queues.set_paused(&queue, true, deadline).await.map(|()| true)?,
+            Action::Resume => queues.set_paused(&queue, false, deadline).await.map(|()| true)?,
             Action::PauseSchedule => schedules.pause(&schedule()?, deadline).await.map(|_| true)?,
             Action::ResumeSchedule => schedules.resume(&schedule()?, deadline).await.map(|_| true)?,
             Action::RunSchedule => schedules.run(&schedule()?, deadline).await.map(|_| true)?,

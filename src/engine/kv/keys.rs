@@ -124,10 +124,8 @@ impl Keys {
             rest = others;
             let found = self.core.read_all(chunk, deadline).await?;
             step = next_step(&found, READ_AT_ONCE);
-            bytes += found
-                .iter()
-                .map(|(_, reading)| reading.entry.as_ref().map_or(0, |e| e.data.len()))
-                .sum::<usize>();
+            let entries = found.iter().filter_map(|(_, reading)| reading.entry.as_ref());
+            bytes += entries.map(|entry| entry.data.len()).sum::<usize>();
             // The index may be out of date and still name a removed key.
             keys.extend(
                 found.into_iter().filter_map(|(key, reading)| Some(ListedKey { key, entry: reading.entry? })),

@@ -3,7 +3,7 @@
 //! Watches of a prefix scan all its keys from time to time. One scan serves all watches of these keys:
 //! each page is compared with what the other clients know ([`KeyWatchers::compare`]).
 
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::ops::Bound;
 use std::sync::{Arc, Weak};
@@ -117,20 +117,12 @@ impl ChangedKeys {
 }
 
 impl KeyWatchers {
-    fn keys(&self) -> MutexGuard<'_, HashMap<String, Vec<Weak<ChangedKeys>>>> {
-        self.keys.lock()
-    }
-
-    fn prefixes(&self) -> MutexGuard<'_, Vec<(String, Weak<ChangedKeys>)>> {
-        self.prefixes.lock()
-    }
-
     /// Adds a watch.
     pub fn add(&self, scope: &WatchScope, changed: &Arc<ChangedKeys>) {
         let weak = Arc::downgrade(changed);
         match scope {
-            WatchScope::Key(key) => self.keys().entry(key.as_str().to_owned()).or_default().push(weak),
-            WatchScope::Prefix(prefix) => self.prefixes().push((prefix.clone(), weak)),
+            WatchScope::Key(key) => self.keys.lock().entry(key.as_str().to_owned()).or_default().push(weak),
+            WatchScope::Prefix(prefix) => self.prefixes.lock().push((prefix.clone(), weak)),
         }
     }
 
@@ -139,20 +131,20 @@ impl KeyWatchers {
         let is_same = |weak: &Weak<ChangedKeys>| std::ptr::eq(weak.as_ptr(), Arc::as_ptr(changed));
         match scope {
             WatchScope::Key(key) => {
-                let mut keys = self.keys();
+                let mut keys = self.keys.lock();
                 let Some(watches) = keys.get_mut(key.as_str()) else { return };
                 watches.retain(|weak| !is_same(weak));
                 if watches.is_empty() {
                     keys.remove(key.as_str());
                 }
             }
-            WatchScope::Prefix(_) => self.prefixes().retain(|(_, weak)| !is_same(weak)),
+            WatchScope::Prefix(_) => self.prefixes.lock().retain(|(_, weak)| !is_same(weak)),
         }
     }
 
     /// The watches of prefixes whose keys all begin with this one.
     fn within(&self, prefix: &str) -> Vec<(String, Arc<ChangedKeys>)> {
-        let prefixes = self.prefixes();
+        let prefixes = self.prefixes.lock();
         let within = prefixes.iter().filter(|(other, _)| other.starts_with(prefix));
         within.filter_map(|(other, weak)| Some((other.clone(), weak.upgrade()?))).collect()
     }
@@ -174,8 +166,9 @@ impl KeyWatchers {
 
     /// Notifies all watches that a key belongs to.
     pub fn notify(&self, name: &str) {
-        let of_key: Vec<_> = self.keys().get(name).into_iter().flatten().filter_map(Weak::upgrade).collect();
-        let prefixes = self.prefixes();
+        let of_key: Vec<_> =
+            self.keys.lock().get(name).into_iter().flatten().filter_map(Weak::upgrade).collect();
+        let prefixes = self.prefixes.lock();
         let of_prefix = prefixes.iter().filter(|(prefix, _)| name.starts_with(prefix.as_str()));
         let of_prefix: Vec<_> = of_prefix.filter_map(|(_, weak)| weak.upgrade()).collect();
         drop(prefixes);
@@ -248,6 +241,6 @@ mod tests {
         for (scope, changed, _) in &watches {
             assert!(changed.take().names.is_empty(), "{scope:?}");
         }
-        assert!(watchers.keys().is_empty() && watchers.prefixes().is_empty());
+        assert!(watchers.keys.lock().is_empty() && watchers.prefixes.lock().is_empty());
     }
 }

@@ -21,11 +21,8 @@ impl Workflows {
         deadline: Moment,
     ) {
         let Some(commit) = commit else { return };
-        if let Err(error) = persist(self.queues.items.runtime(), deadline, || {
-            self.finish_plan(commit.plan, plan, is_committed, deadline)
-        })
-        .await
-        {
+        let finish = || self.finish_plan(commit.plan, plan, is_committed, deadline);
+        if let Err(error) = persist(self.queues.items.runtime(), deadline, finish).await {
             tracing::debug!(%error, "could not finish the effects; a chore will");
         }
     }

@@ -53,9 +53,8 @@ impl Workflows {
         };
         let finished = async {
             let again = self.do_chore(chore, taken.plan, deadline).await?;
-            self.chores
-                .change(chore, ChoreChange::Finish { taken: taken.timer.stamp, again }, deadline)
-                .await?;
+            let finish = ChoreChange::Finish { taken: taken.timer.stamp, again };
+            self.chores.change(chore, finish, deadline).await?;
             Ok::<_, WorkflowError>(())
         };
         if let Err(error) = finished.await {

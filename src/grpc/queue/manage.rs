@@ -45,7 +45,7 @@ pub async fn pause_queue(
     request: v1::PauseQueueRequest,
 ) -> Result<v1::PauseQueueResponse, Status> {
     let queue = call.parse(request.queue, queue_name)?;
-    call.api.queues.pause(&queue, call.deadline()).await.map_err(failed)?;
+    call.api.queues.set_paused(&queue, true, call.deadline()).await.map_err(failed)?;
     Ok(v1::PauseQueueResponse {})
 }
 
@@ -55,7 +55,7 @@ pub async fn resume_queue(
     request: v1::ResumeQueueRequest,
 ) -> Result<v1::ResumeQueueResponse, Status> {
     let queue = call.parse(request.queue, queue_name)?;
-    call.api.queues.resume(&queue, call.deadline()).await.map_err(failed)?;
+    call.api.queues.set_paused(&queue, false, call.deadline()).await.map_err(failed)?;
     Ok(v1::ResumeQueueResponse {})
 }
 

@@ -52,21 +52,23 @@ impl Queues {
         Ok(QueuePage { queues, next })
     }
 
-    /// Keeps items in the queue until it is resumed. Consumers keep what they have. Other daemons
-    /// follow within seconds.
+    /// Keeps items in the queue, or delivers them again. Consumers keep what they have. Other daemons follow
+    /// within seconds.
     ///
     /// # Errors
     /// [`QueueError::NoSuchQueue`]. It is safe to repeat the call.
-    pub async fn pause(&self, queue: &QueueName, deadline: Moment) -> Result<(), QueueError> {
-        self.set_paused(queue, true, deadline).await
-    }
-
-    /// Delivers items again after [`Queues::pause`]. Other daemons follow within seconds.
-    ///
-    /// # Errors
-    /// [`QueueError::NoSuchQueue`]. It is safe to repeat the call.
-    pub async fn resume(&self, queue: &QueueName, deadline: Moment) -> Result<(), QueueError> {
-        self.set_paused(queue, false, deadline).await
+    pub async fn set_paused(
+        &self,
+        queue: &QueueName,
+        is_paused: bool,
+        deadline: Moment,
+    ) -> Result<(), QueueError> {
+        self.check_open()?;
+        if !self.options.pause(queue, is_paused, deadline).await? {
+            return Err(QueueError::NoSuchQueue { queue: queue.clone() });
+        }
+        self.wait_queues.note_change(queue);
+        Ok(())
     }
 
     /// Removes the items in these states, as if they had been acked. Returns their number.
@@ -125,20 +127,6 @@ impl Queues {
             oldest_ready_age,
             done_rate: (!window.is_zero()).then(|| census.kept as f64 / window.as_secs_f64()),
         }))
-    }
-
-    async fn set_paused(
-        &self,
-        queue: &QueueName,
-        is_paused: bool,
-        deadline: Moment,
-    ) -> Result<(), QueueError> {
-        self.check_open()?;
-        if !self.options.pause(queue, is_paused, deadline).await? {
-            return Err(QueueError::NoSuchQueue { queue: queue.clone() });
-        }
-        self.wait_queues.note_change(queue);
-        Ok(())
     }
 
     async fn remove_items(

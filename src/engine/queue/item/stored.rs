@@ -110,7 +110,7 @@ struct StoredTimer {
 
 impl ItemValue {
     /// The stored bytes, for a value that is made under this ballot.
-    pub fn encode(&self, vid: Ballot) -> Bytes {
+    pub(super) fn encode(&self, vid: Ballot) -> Bytes {
         let form = StoredForm::new(vid, self.stamps().into_iter().map(|(stamp, _)| stamp));
         let (tickets, waits_since) =
             (Ticket::encode_all(&self.tickets), self.waits_since.map(|stamp| form.position(stamp)));
@@ -162,10 +162,7 @@ impl ItemValue {
     }
 
     /// Reads the value in a record.
-    ///
-    /// # Errors
-    /// A description of the damage, for log and error messages.
-    pub fn decode(record: &Record) -> Result<Self, String> {
+    pub(super) fn decode(record: &Record) -> Result<Self, String> {
         let what = "an item";
         match stored::read::<StoredItem>(record, what)? {
             None => Ok(Self::default()),

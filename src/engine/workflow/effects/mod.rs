@@ -59,16 +59,13 @@ impl Effects {
         deadline: Moment,
     ) -> Result<Result<Ticket, KvError>, RegisterError> {
         self.chores.add_plan(id, plan.encode(), deadline).await?;
-        let mut tickets = Vec::new();
+        let (items, mut tickets) = (&self.queues.items, Vec::new());
         for (ticket, step) in steps(id, plan) {
             tickets.push(async move {
                 match step {
-                    EffectStep::Put(queue, id, _) => self
-                        .queues
-                        .items
-                        .change(queue, &id, ItemChange::Stage(ticket), deadline)
-                        .await
-                        .map(|_| Ok(())),
+                    EffectStep::Put(queue, id, _) => {
+                        items.change(queue, &id, ItemChange::Stage(ticket), deadline).await.map(|_| Ok(()))
+                    }
                     EffectStep::Write(key, write) => self.keys.stage(key, ticket, &write, deadline).await,
                 }
             });

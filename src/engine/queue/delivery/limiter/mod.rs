@@ -93,16 +93,10 @@ impl Limiter {
         permits: Vec<Leased>,
         deadline: Moment,
     ) -> Result<(), RegisterError> {
+        let items = &self.index.items.registers;
         let checks = self.doubtful(queue, permits, deadline).await?.into_iter().map(|permit| async move {
             let revoke = ItemChange::Revoke { lease_id: permit.lease_id };
-            let answer = self
-                .index
-                .items
-                .registers
-                .query(&name_of(queue, &permit.id), revoke, deadline)
-                .await
-                .ok()?
-                .answer;
+            let answer = items.query(&name_of(queue, &permit.id), revoke, deadline).await.ok()?.answer;
             matches!(answer, ItemAnswer::Value(value) if !value.has_lease(permit.lease_id)).then_some(permit)
         });
         let ended: Vec<_> = future::join_all(checks).await.into_iter().flatten().collect();
@@ -127,9 +121,8 @@ impl Limiter {
         for permit in &permits {
             *needed.entry(permit.id.clone()).or_insert(0) += answers.len();
         }
-        for (_, id) in
-            answers.iter().flat_map(|census| &census.members).filter_map(|member| parse_member(member))
-        {
+        let members = answers.iter().flat_map(|census| &census.members);
+        for (_, id) in members.filter_map(|member| parse_member(member)) {
             needed.entry(id).and_modify(|count| *count = count.saturating_sub(1));
         }
         permits.retain(|permit| needed[&permit.id] > 0);

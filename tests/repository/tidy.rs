@@ -169,6 +169,9 @@ const IMPURE: &[&str] = &["HashMap", "HashSet", "futures", "Clock", "Entropy", "
 /// Names that several public types may have.
 const SHARED_NAMES: &[&str] = &["Error", "Settings"];
 
+/// The folders in `src` that are crates of their own. All other files are the daemon's.
+const CRATES: [&str; 3] = ["engine/", "runtime/", "sim/"];
+
 /// Where paths in documents start.
 const PATH_STARTS: &[&str] =
     &["clients/", "src/", "docs/", "tests/", "proto/", "deploy/", ".ci/", ".config/"];
@@ -191,7 +194,7 @@ struct Source {
 
 impl Source {
     fn parse(file: &str, text: &str) -> Self {
-        let inside = file.strip_prefix("engine/").unwrap_or(file);
+        let inside = CRATES.iter().find_map(|folder| file.strip_prefix(folder)).unwrap_or(file);
         let mut module: Vec<String> = inside.trim_end_matches(".rs").split('/').map(str::to_owned).collect();
         module.pop_if(|last| matches!(last.as_str(), "mod" | "lib" | "main"));
         let mut source = Self {
@@ -427,17 +430,23 @@ fn files_under(folder: &Path) -> Vec<PathBuf> {
     files
 }
 
-/// The files of the engine and those of the daemon, without test files.
-fn sources() -> (Vec<Source>, Vec<Source>) {
+/// The files of one of [`CRATES`], or for `None` those of the daemon, without test files.
+fn sources_of(folder: Option<&str>) -> Vec<Source> {
     let root = top().join("src");
-    let is_test = |file: &str| file.ends_with("_tests.rs") || file.ends_with("/tests.rs");
+    let is_test =
+        |file: &str| file.ends_with("_tests.rs") || file.ends_with("/tests.rs") || file.contains("/tests/");
     let files = files_under(&root).into_iter().filter_map(|path| {
         let file = path.strip_prefix(&root).expect("it was found there").to_str().expect("a plain name");
-        let is_other = file.starts_with("sim/") || file.starts_with("runtime/");
-        (file.ends_with(".rs") && !is_other && !is_test(file))
+        let is_inside = CRATES.into_iter().find(|folder| file.starts_with(folder)) == folder;
+        (file.ends_with(".rs") && is_inside && !is_test(file))
             .then(|| Source::parse(file, &fs::read_to_string(&path).expect("sources are text")))
     });
-    files.partition(|source| source.file.starts_with("engine/"))
+    files.collect()
+}
+
+/// The files of the engine and those of the daemon.
+fn sources() -> (Vec<Source>, Vec<Source>) {
+    (sources_of(Some("engine/")), sources_of(None))
 }
 
 fn assert_none(complaints: &[String]) {
@@ -467,8 +476,8 @@ fn no_import_points_up() {
 
 #[test]
 fn files_and_folders_do_not_import_each_other() {
-    let (engine, daemon) = sources();
-    assert_none(&[import_circles(&engine), import_circles(&daemon)].concat());
+    let crates = CRATES.map(Some).into_iter().chain([None]);
+    assert_none(&crates.flat_map(|folder| import_circles(&sources_of(folder))).collect::<Vec<_>>());
 }
 
 #[test]

@@ -1,5 +1,5 @@
-//! Mutants that random seeds find, each within a fixed number of seeds. The other mutants need the
-//! directed steps in `src/sim/tests/directed/`.
+//! Mutants that random seeds find. The other mutants need the directed steps in
+//! `src/sim/tests/directed/`.
 
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -14,51 +14,54 @@ fn first_caught(mutant: Mutant, seeds: u64) -> Option<(u64, String)> {
     (1..=seeds).find_map(|seed| run(seed).violation.map(|message| (seed, message)))
 }
 
-/// Mutants, and the number of seeds within which each is found.
-const CAUGHT_WITHIN: &[(Mutant, u64)] = &[
-    (Mutant::AcceptIgnoresPromise, 5),
-    (Mutant::AcceptRaisesNoPromise, 5),
-    (Mutant::NextNotPromised, 5),
-    (Mutant::SmallQuorum, 5),
-    (Mutant::StampsInheritTime, 5),
-    (Mutant::ExpiredEarly, 5),
-    (Mutant::WarmAnswers, 5),
-    (Mutant::ExtendByAnyone, 5),
-    (Mutant::FenceIgnored, 5),
-    (Mutant::FenceRefusesEqual, 5),
-    (Mutant::IndexTrusted, 20),
-    (Mutant::LeasesOnFewer, 50),
-    (Mutant::PutsAgain, 5),
-    (Mutant::ItemTokenStays, 5),
-    (Mutant::NotTheHighest, 10),
-    (Mutant::ReadsFromOne, 10),
-    (Mutant::StampsWithoutBallot, 10),
-    (Mutant::RetryAppliesAgain, 10),
-    (Mutant::ReleaseByAnyone, 30),
-    (Mutant::ChangesetThaws, 15),
-    (Mutant::LostIsRefused, 60),
-    (Mutant::FencesGoWithValue, 15),
-    (Mutant::RequestIdIgnored, 20),
-    (Mutant::NoOpUnremembered, 20),
-    (Mutant::AckByAnyone, 40),
-    (Mutant::ExpiresAtOnce, 60),
-    (Mutant::LimitIgnored, 10),
-    (Mutant::OtherLimitAccepted, 20),
-    (Mutant::ReaderBesideWriter, 10),
-    (Mutant::MinHoldIgnored, 40),
-    (Mutant::LostDelayIgnored, 40),
-    (Mutant::ExpiredByOne, 80),
-    (Mutant::NeverSwept, 10),
-    (Mutant::OneLeaseOfEachLock, 25),
-    (Mutant::GivenUpLeasesStay, 25),
-    (Mutant::AcquiresSome, 10),
-    (Mutant::WarmTwice, 80),
-    (Mutant::NoChores, 10),
-    (Mutant::EffectsWithoutTicket, 20),
-    (Mutant::EffectsWithoutCommit, 10),
-    (Mutant::TurnEndsAtNack, 10),
-    (Mutant::LimitsUnchecked, 40),
-    (Mutant::CopiesRestartTimers, 20),
+/// The seeds that `tests/run` runs on every change. Any change of timing shifts which of them finds a
+/// mutant, so all mutants have this limit.
+const SEEDS: u64 = 200;
+
+const FOUND_BY_SEEDS: &[Mutant] = &[
+    Mutant::AcceptIgnoresPromise,
+    Mutant::AcceptRaisesNoPromise,
+    Mutant::NextNotPromised,
+    Mutant::SmallQuorum,
+    Mutant::StampsInheritTime,
+    Mutant::ExpiredEarly,
+    Mutant::WarmAnswers,
+    Mutant::ExtendByAnyone,
+    Mutant::FenceIgnored,
+    Mutant::FenceRefusesEqual,
+    Mutant::IndexTrusted,
+    Mutant::LeasesOnFewer,
+    Mutant::PutsAgain,
+    Mutant::ItemTokenStays,
+    Mutant::NotTheHighest,
+    Mutant::ReadsFromOne,
+    Mutant::StampsWithoutBallot,
+    Mutant::RetryAppliesAgain,
+    Mutant::ReleaseByAnyone,
+    Mutant::ChangesetThaws,
+    Mutant::LostIsRefused,
+    Mutant::FencesGoWithValue,
+    Mutant::RequestIdIgnored,
+    Mutant::NoOpUnremembered,
+    Mutant::AckByAnyone,
+    Mutant::ExpiresAtOnce,
+    Mutant::LimitIgnored,
+    Mutant::OtherLimitAccepted,
+    Mutant::ReaderBesideWriter,
+    Mutant::MinHoldIgnored,
+    Mutant::LostDelayIgnored,
+    Mutant::ExpiredByOne,
+    Mutant::NeverSwept,
+    Mutant::OneLeaseOfEachLock,
+    Mutant::GivenUpLeasesStay,
+    Mutant::AcquiresSome,
+    Mutant::WarmTwice,
+    Mutant::NoChores,
+    Mutant::EffectsWithoutTicket,
+    Mutant::EffectsWithoutCommit,
+    Mutant::TurnEndsAtNack,
+    Mutant::LimitsUnchecked,
+    Mutant::CopiesRestartTimers,
 ];
 
 #[test]
@@ -66,18 +69,18 @@ fn random_seeds_find_mutants() {
     let next = AtomicUsize::new(0);
     let missed = Mutex::new(Vec::new());
     let work = || {
-        while let Some((mutant, seeds)) = CAUGHT_WITHIN.get(next.fetch_add(1, Ordering::Relaxed)) {
-            match first_caught(*mutant, *seeds) {
+        while let Some(mutant) = FOUND_BY_SEEDS.get(next.fetch_add(1, Ordering::Relaxed)) {
+            match first_caught(*mutant, SEEDS) {
                 Some((seed, message)) => {
                     println!("{mutant}: seed {seed}: {}", message.lines().next().unwrap_or(""))
                 }
-                None => missed.lock().expect("no run panics").push((mutant.name(), *seeds)),
+                None => missed.lock().expect("no run panics").push(mutant.name()),
             }
         }
     };
     let threads = std::thread::available_parallelism().map_or(1, usize::from);
     std::thread::scope(|scope| (0..threads).for_each(|_| drop(scope.spawn(work))));
-    assert_eq!(missed.into_inner().expect("no run panics"), [], "mutants that no seed found");
+    assert_eq!(missed.into_inner().expect("no run panics"), [""; 0], "mutants that no seed found");
 }
 
 /// Prints for every mutant the first seed that finds it: `SIM_SEEDS=300 cargo test … survey --

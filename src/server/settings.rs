@@ -8,7 +8,7 @@ use crate::consensus::maintenance::recovery::RecoveryMode;
 use crate::grpc;
 use crate::kv::KeySettings;
 use crate::lock::LockSettings;
-use crate::queue::QueueSettings;
+use crate::queue::QueueServiceSettings;
 use crate::redis::{LiveCredentials, RedisOptions};
 use crate::types::limits::{ATTRIBUTES_BYTES_MAX, NAME_BYTES_MAX, OPEN_FILES_SPARE};
 
@@ -25,12 +25,12 @@ pub(super) fn lock_settings(settings: &Settings) -> LockSettings {
     }
 }
 
-pub(super) fn queue_settings(settings: &Settings) -> QueueSettings {
-    QueueSettings {
+pub(super) fn queue_settings(settings: &Settings) -> QueueServiceSettings {
+    QueueServiceSettings {
         patience: settings.quorum.patience,
         poll_interval: settings.queues.poll_interval,
         waiters_per_name_max: settings.queues.waiters_per_name_max,
-        ..QueueSettings::default()
+        ..QueueServiceSettings::default()
     }
 }
 

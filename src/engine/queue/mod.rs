@@ -43,7 +43,7 @@ pub use crate::node::operation::MemberPosition;
 
 /// The settings of all queues at this daemon.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct QueueSettings {
+pub struct QueueServiceSettings {
     /// How long a round is retried without a quorum.
     pub patience: Duration,
     /// About how often the daemon claims items for its waiters if nothing was announced.
@@ -54,7 +54,7 @@ pub struct QueueSettings {
     pub waiters_per_name_max: usize,
 }
 
-impl Default for QueueSettings {
+impl Default for QueueServiceSettings {
     fn default() -> Self {
         Self {
             patience: Duration::from_secs(3),

@@ -11,7 +11,7 @@ use majorityd_engine::consensus::register::Registers;
 use majorityd_engine::kv::{KeySettings, Keys};
 use majorityd_engine::lock::{LockSettings, Locks};
 use majorityd_engine::node::{DaemonIdentity, Hint, HintSink};
-use majorityd_engine::queue::{QueueSettings, Queues};
+use majorityd_engine::queue::{QueueServiceSettings, Queues};
 use majorityd_engine::runtime::Moment;
 use majorityd_engine::types::ids::{NodeIndex, ProposerId};
 use majorityd_engine::types::kind::{KIND_ITEM, KIND_KEY, KIND_LIMITER, KIND_LOCK};
@@ -397,7 +397,7 @@ impl SimDaemons {
         *cluster.note.lock() = note;
         let locks = Locks::new(cluster.clone(), LockSettings::default());
         let keys = Keys::new(cluster.clone(), KeySettings::default());
-        let queues = Queues::new(cluster.clone(), QueueSettings::default());
+        let queues = Queues::new(cluster.clone(), QueueServiceSettings::default());
         let workflows = Workflows::new(queues.clone(), keys.clone());
         workflows.start_chores();
         *room.lock() = Some((locks.clone(), keys.clone(), queues.clone()));

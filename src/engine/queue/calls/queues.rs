@@ -10,7 +10,7 @@ use crate::queue::group::Groups;
 use crate::queue::index::Index;
 use crate::queue::item::{Items, split};
 use crate::queue::settings::cache::OptionsCache;
-use crate::queue::{QueueError, QueueSettings};
+use crate::queue::{QueueError, QueueServiceSettings};
 use crate::runtime::Moment;
 use crate::runtime::shutdown::Shutdown;
 use crate::types::ids::{NodeIndex, QueueName};
@@ -40,8 +40,9 @@ pub struct Queues {
 
 impl Queues {
     /// The queues of this cluster.
-    pub fn new(cluster: Arc<Cluster>, settings: QueueSettings) -> Self {
-        let QueueSettings { patience, poll_interval, waiters_per_name_max: waiters_max, .. } = settings;
+    pub fn new(cluster: Arc<Cluster>, settings: QueueServiceSettings) -> Self {
+        let QueueServiceSettings { patience, poll_interval, waiters_per_name_max: waiters_max, .. } =
+            settings;
         let items = Items { registers: Registers::new(cluster.clone(), patience), patience };
         let options = Arc::new(OptionsCache::new(Registers::new(cluster.clone(), patience)));
         let wait_queues = Arc::new(ItemWaitQueues::new(cluster.runtime.clone()));

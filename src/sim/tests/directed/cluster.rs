@@ -38,7 +38,7 @@ use majorityd_engine::node::embedded::{After, EmbeddedNode};
 use majorityd_engine::node::operation::{Answer, Operation, RegisterKey};
 use majorityd_engine::node::wire::Batch;
 use majorityd_engine::node::{CallError, DaemonIdentity, Node, NodeState, Persistence};
-use majorityd_engine::queue::{QueueSettings, Queues};
+use majorityd_engine::queue::{QueueServiceSettings, Queues};
 use majorityd_engine::runtime::{Clock, Entropy, Moment, Runtime, Spawn};
 use majorityd_engine::types::ids::{LockName, Owner, ProposerId};
 use majorityd_engine::types::quorum::ClusterSize;
@@ -343,7 +343,7 @@ impl TestCluster {
         let cluster = Arc::new(Cluster::over(links, proposer, runtime));
         let locks = Locks::new(cluster.clone(), LockSettings::default());
         let keys = Keys::new(cluster.clone(), KeySettings::default());
-        let queues = Queues::new(cluster.clone(), QueueSettings::default());
+        let queues = Queues::new(cluster.clone(), QueueServiceSettings::default());
         let workflows = Workflows::new(queues.clone(), keys.clone());
         Daemon { cluster, locks, keys, queues, workflows, connections, tasks }
     }

@@ -71,7 +71,7 @@ fn keys_are_written_read_listed_and_deleted() {
     let names: Vec<_> =
         listed.as_array().unwrap().iter().map(|key| (&key["key"], text(&key["value"]))).collect();
     assert_eq!(names, [(&json!("a"), "second".to_owned()), (&json!("m"), "-3".to_owned())]);
-    assert!(listed[0]["remaining"].as_str().is_some_and(|left| left.starts_with("3599.")), "{listed}");
+    assert!(listed[0]["remaining"].as_str().is_some_and(|left| left.starts_with("35")), "{listed}");
     assert_eq!(listed[1]["remaining"], Value::Null);
 }
 

@@ -51,7 +51,8 @@ impl Subject for RedisSubject {
                 client_pair: None,
                 live: Default::default(),
                 connect_timeout: Duration::from_secs(10),
-                call_timeout: Duration::from_secs(10),
+                // Under libfaketime, the largest batch takes a busy machine over ten seconds.
+                call_timeout: Duration::from_secs(60),
                 reconnect_delay_max: Duration::from_millis(100),
                 inspect_interval: Duration::from_secs(60),
                 assume_noeviction: false,

@@ -26,7 +26,7 @@ configMapGenerator:
 images:
   - name: majorityd
     newName: majorityd
-    newTag: 0.4.0
+    newTag: 0.5.0
   - name: redis
     newName: redis
     newTag: 7-bookworm

@@ -7,6 +7,7 @@ A script puts tests/harness/python on `sys.path`, and imports from here. These m
     builds      today's daemon and released versions
     processes   any process, with its log; free ports
     servers     Redis servers, daemons and clusters
+    relay       the program that delays the replies of a server
 
 `workload` has busy clients that check each answer. Call `tools.use_client()` before you import it.
 """

@@ -41,6 +41,18 @@ def parser(description: str | None) -> argparse.ArgumentParser:
     return argparse.ArgumentParser(description=description, formatter_class=argparse.RawDescriptionHelpFormatter)
 
 
+def add_delay_flag(parser: argparse.ArgumentParser) -> None:
+    """`--delay MS`. Its value is in seconds, as `Cluster` takes it."""
+
+    def milliseconds(text: str) -> float:
+        if not 0 <= float(text) <= 1_000:
+            raise argparse.ArgumentTypeError("must be between 0 and 1000")
+        return float(text) / 1e3
+
+    text = "add this to each round trip between a daemon and a server (default: 0)"
+    parser.add_argument("--delay", type=milliseconds, default=0, metavar="MS", help=text)
+
+
 def run(main: Callable[[], None], *failures: type[Exception]) -> None:
     """Runs a script. SIGTERM unwinds it like Ctrl-C, so that it stops its servers."""
     signal.signal(signal.SIGTERM, lambda *_: sys.exit(1))

@@ -1,6 +1,7 @@
 """Redis servers, daemons and clusters. All listen on Unix sockets or on loopback."""
 
 import subprocess
+import sys
 from collections.abc import Mapping, Sequence
 from contextlib import ExitStack
 from pathlib import Path
@@ -56,6 +57,14 @@ def _read_reply(replies: IO[bytes]) -> list[bytes]:
     if kind == b"*":
         return [part for _ in range(int(rest)) for part in _read_reply(replies)]
     return [rest]
+
+
+class Relay(Process):
+    """Another address for the server at HOST:PORT. Each round trip through it takes `delay` seconds longer."""
+
+    def __init__(self, stack: ExitStack, target: str, delay: float) -> None:
+        super().__init__(stack, sys.executable, "-I", Path(__file__).with_name("relay.py"), target, delay)
+        self.address = self.wait_for_log(r"listening at (\S+)\n")[1]
 
 
 class Daemon(Process):
@@ -124,7 +133,8 @@ class Daemon(Process):
 class Cluster:
     """New Redis servers and daemons on Unix sockets. With `tcp` they use ports, and the daemons are quiet.
 
-    With `wait`, the constructor returns when the cluster is healthy.
+    With `wait`, the constructor returns when the cluster is healthy. `delay` adds seconds to each round trip between a
+    daemon and a server.
     """
 
     def __init__(
@@ -135,12 +145,13 @@ class Cluster:
         nodes: int = 3,
         daemons: int = 1,
         tcp: bool = False,
+        delay: float = 0,
         redis_flags: Sequence[str] = (),
         wait: bool = True,
         env: Mapping[str, str] | None = None,
     ) -> None:
-        self.nodes = [Redis(stack, *redis_flags, tcp=tcp) for _ in range(nodes)]
-        self.addresses = [node.address for node in self.nodes]
+        self.nodes = [Redis(stack, *redis_flags, tcp=tcp or delay > 0) for _ in range(nodes)]
+        self.addresses = [Relay(stack, node.address, delay).address if delay else node.address for node in self.nodes]
         self.daemons = [
             Daemon(stack, binary, self.addresses, *settings, unix=not tcp, quiet=tcp, env=env) for _ in range(daemons)
         ]

@@ -241,6 +241,7 @@ mod tests {
             options: QueueOptions::default(),
             counts: QueueCounts { ready, ..QueueCounts::default() },
             oldest_ready_age: None,
+            oldest_blocked_age: None,
             done_rate: None,
         };
         for (seconds, ready) in [(0, 1), (2, 2), (15, 3), (30, 4)] {

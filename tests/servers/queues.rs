@@ -192,7 +192,10 @@ async fn consumer_that_slept_past_its_lease_loses_the_item() {
     assert!(other.take(&queue, 1).await.is_empty());
     other.must_ack(&queue, &next).await;
     for (caller, lease) in [(&sleeper, &slept), (&other, &next), (&sleeper, &next)] {
-        assert_eq!(caller.ack(&queue, lease_of(lease)).await.unwrap().unwrap(), Settled::AlreadyDone);
+        assert_eq!(
+            caller.ack(&queue, lease_of(lease)).await.unwrap().unwrap(),
+            Settled::AlreadyDone(majorityd::queue::Ending::Acked)
+        );
     }
     assert!(sleeper.take(&queue, 1).await.is_empty());
 }

@@ -298,7 +298,7 @@ impl Scene {
         // answer arrives.
         self.ledger.holds_until(item, caller.now());
         match caller.nack(&self.queue, nack).await {
-            Some(Ok(Settled::Done | Settled::LeaseLost | Settled::AlreadyDone)) => {}
+            Some(Ok(Settled::Done | Settled::LeaseLost | Settled::AlreadyDone(_))) => {}
             Some(Ok(other)) => panic!("{other:?} to a nack of {item:?}"),
             Some(Err(error)) => drop(self.ledger.failed("nack", Some(&error))),
             None => drop(self.ledger.failed("nack", None)),
@@ -317,7 +317,7 @@ impl Scene {
                 self.ledger.holds_until(item, valid_until);
                 true
             }
-            Some(Ok(Extended::Lost(Settled::LeaseLost | Settled::AlreadyDone))) => false,
+            Some(Ok(Extended::Lost(Settled::LeaseLost | Settled::AlreadyDone(_)))) => false,
             Some(Ok(other)) => panic!("{other:?} to an extension of {item:?}"),
             Some(Err(error)) => {
                 self.ledger.failed("extend", Some(&error));
@@ -363,7 +363,7 @@ impl Scene {
                         record.acks += 1;
                         assert_eq!(record.acks, 1, "the item was done twice: {item:?}, {record:?}");
                     }
-                    Settled::AlreadyDone => {
+                    Settled::AlreadyDone(_) => {
                         let acked = record.acks > 0 || record.in_doubt || record.under_way > 0;
                         assert!(acked, "the item is done, but no client acked it: {item:?}, {record:?}");
                     }

@@ -145,7 +145,7 @@ impl ItemLease {
     fn print(&self, outcome: v1::LeaseOutcome, output: Output) -> End {
         if output == Output::Json {
             let result = Some(Settled::Outcome(outcome.into()));
-            print_message(&v1::SettleResult { id: self.id.clone(), result });
+            print_message(&v1::SettleResult { id: self.id.clone(), result, ending: None });
         }
         match outcome {
             v1::LeaseOutcome::Ok => End::Done,

@@ -179,6 +179,7 @@ mod tests {
             options: QueueOptions { is_paused, ..QueueOptions::default() },
             counts: QueueCounts { dead, ..QueueCounts::default() },
             oldest_ready_age: Some(Duration::from_secs(60)),
+            oldest_blocked_age: None,
             done_rate: None,
         };
         let frame = frame(Tab::Overview);

@@ -217,6 +217,9 @@ mod tests {
     fn dead_items_have_payload_and_reason() {
         let frame = frame(Tab::Queues);
         let item = ItemView {
+            ending: Default::default(),
+            has_pending_effects: false,
+            left_out: Default::default(),
             id: ItemId::parse("i-1").unwrap(),
             state: ItemState::Dead,
             content: ItemContent {
@@ -239,6 +242,7 @@ mod tests {
             options: QueueOptions::default(),
             counts: QueueCounts { dead: 1, ..QueueCounts::default() },
             oldest_ready_age: None,
+            oldest_blocked_age: None,
             done_rate: None,
         };
         let items = ItemPage { items: vec![item], next };

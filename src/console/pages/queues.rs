@@ -78,6 +78,7 @@ mod tests {
             options: QueueOptions { is_paused: true, ..QueueOptions::default() },
             counts: QueueCounts { ready: 12, dead: 3, ..QueueCounts::default() },
             oldest_ready_age: Some(Duration::from_secs(150)),
+            oldest_blocked_age: None,
             done_rate: Some(1.5),
         };
         let queues = QueuePage { queues: vec![queue], next: None };

@@ -42,7 +42,8 @@ pub enum KeyChange {
     Tidy,
     /// Add a ticket, unless the write would be refused now. Answers like a read otherwise.
     Stage(Ticket, Write),
-    /// Write if the key has the ticket, and remove the ticket. Answers like a read otherwise.
+    /// Write if the key has the ticket, and remove the ticket. Answers like a read otherwise. An impossible
+    /// write leaves [`Ticket::left_out`], and is refused from then on.
     Redeem(Ticket, Write),
     /// Remove a ticket. Answers like a read.
     Discard(Ticket),
@@ -139,10 +140,7 @@ impl Kind for KeyKind {
                 }
                 Err(refused) => (current, KeyAnswer::Refused(refused)),
             },
-            KeyChange::Redeem(ticket, write) => match ticket.redeem(&mut current.tickets) {
-                true => with_write(&write.clone().into(), current, attempt),
-                false => with_reading(current, attempt),
-            },
+            KeyChange::Redeem(ticket, write) => redeemed(*ticket, write, current, attempt),
             KeyChange::Discard(ticket) => {
                 current.tickets.retain(|other| other != ticket);
                 with_reading(current, attempt)
@@ -151,6 +149,11 @@ impl Kind for KeyKind {
         new.tickets_stamp =
             (!new.tickets.is_empty()).then(|| old.tickets_stamp.unwrap_or(stamp(TICKETS_STAMP, attempt)));
         Verdict::of(old, new, answer)
+    }
+
+    /// The memory for an effect was granted with its plan.
+    fn is_granted(change: &KeyChange) -> bool {
+        matches!(change, KeyChange::Stage(..) | KeyChange::Redeem(..))
     }
 
     fn is_soft(change: &KeyChange) -> bool {
@@ -183,8 +186,7 @@ impl Kind for KeyKind {
     fn adds(old: &KeyValue, new: &KeyValue) -> bool {
         let length =
             |value: &KeyValue| value.stored.as_ref().map(|stored| stored.data.len().max(COUNTER_BYTES_MAX));
-        // The memory for an effect was granted with its ticket: it must not be refused after the ack.
-        length(new) > length(old) && old.tickets.iter().all(|ticket| new.tickets.contains(ticket))
+        length(new) > length(old)
     }
 
     fn publish(old: &KeyValue, new: &KeyValue) -> Publish {
@@ -201,6 +203,24 @@ fn stamp(ordinal: u8, attempt: &Attempt<'_>) -> Stamp {
 
 fn read(value: &KeyValue, attempt: &Attempt<'_>) -> KeyReading {
     KeyReading { entry: value.entry(attempt.ages), version: value.version, writes: value.writes }
+}
+
+fn redeemed(
+    ticket: Ticket,
+    write: &Write,
+    mut current: KeyValue,
+    attempt: &Attempt<'_>,
+) -> (KeyValue, KeyAnswer) {
+    if current.tickets.contains(&ticket.left_out()) {
+        let refused = WriteRefusal::Precondition(Some(current.version));
+        return (current, KeyAnswer::Refused(refused));
+    }
+    if !ticket.redeem(&mut current.tickets) {
+        return with_reading(current, attempt);
+    }
+    let (mut new, answer) = with_write(&write.clone().into(), current, attempt);
+    new.tickets.extend(matches!(answer, KeyAnswer::Refused(_)).then_some(ticket.left_out()));
+    (new, answer)
 }
 
 fn with_reading(value: KeyValue, attempt: &Attempt<'_>) -> (KeyValue, KeyAnswer) {

@@ -108,8 +108,9 @@ fn ticket_writes_once() {
         each plan counts       | 5 t1 t2   | redeem t2 add 1, redeem t1 add 1 | 7 v101     | written
         no ticket, no write    | a t1.1 t2 | redeem t1 delete                 | same       | -
         after another write    | 5 t1      | set 8, redeem t1 add 1           | 9 v101     | written
-        the number is gone     | 5 t1      | set a, redeem t1 add 1           | a v100     | NotAnInteger
-        the sum no longer fits | max t1    | redeem t1 add 1                  | max        | Overflow(max)
+        the number is gone     | 5 t1      | set a, redeem t1 add 1           | a v100 t1.128 | NotAnInteger
+        the sum no longer fits | max t1    | redeem t1 add 1                  | max t1.128 | Overflow(max)
+        left out once and for all | 5 t1.128 | redeem t1 add 1              | same       | Precondition(Some(5))
     ";
     table(changing, rows);
 }
@@ -127,16 +128,14 @@ fn ticket_stays_until_it_is_discarded() {
 
 #[test]
 fn full_nodes_accept_the_write_of_an_effect() {
-    let adds = |[old, changes]: [&str; 2]| {
-        let mut new = register(old);
-        new.run(changes, change, words);
-        KeyKind::adds(&register(old).value, &new.value).to_string()
-    };
+    let is_granted =
+        |[words]: [&str; 1]| KeyKind::is_granted(&change(&words.split(' ').collect::<Vec<_>>())).to_string();
     let rows = "
-        an effect needs no more memory | - t1 t2 | redeem t1 set a | false
-        another write does             | - t1 t2 | set a           | true
+        its plan has paid for the ticket | stage t1 set a  | true
+        and for the write                | redeem t1 set a | true
+        another write needs memory       | set a           | false
     ";
-    table(adds, rows);
+    table(is_granted, rows);
 }
 
 #[test]

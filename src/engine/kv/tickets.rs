@@ -1,9 +1,9 @@
 //! Writes that are effects of an ack.
 
-use super::change::{KeyAnswer, KeyChange};
+use super::change::{KeyAnswer, KeyChange, KeyKind};
 use super::keys::{Keys, error_of};
 use super::{KvError, Write};
-use crate::consensus::register::RegisterError;
+use crate::consensus::register::{Kind, RegisterError};
 use crate::runtime::Moment;
 use crate::types::ids::Key;
 use crate::types::ticket::Ticket;
@@ -22,17 +22,17 @@ impl Keys {
         Ok(is_written(key, write, &answer).map(drop))
     }
 
-    /// Writes the key if it still has the ticket. Returns whether it did.
+    /// Writes the key if it still has the ticket. Returns whether it did; `None` if the write is left out.
     pub(crate) async fn redeem(
         &self,
         key: &Key,
         ticket: Ticket,
         write: &Write,
         deadline: Moment,
-    ) -> Result<Result<bool, KvError>, RegisterError> {
+    ) -> Result<Option<bool>, RegisterError> {
         let change = KeyChange::Redeem(ticket, write.clone());
         let answer = self.core.registers.change(key.as_str(), change, deadline).await?.answer;
-        Ok(is_written(key, write, &answer))
+        Ok(is_written(key, write, &answer).ok())
     }
 
     pub(crate) async fn discard(
@@ -42,6 +42,18 @@ impl Keys {
         deadline: Moment,
     ) -> Result<(), RegisterError> {
         self.core.registers.change(key, KeyChange::Discard(ticket), deadline).await.map(drop)
+    }
+
+    /// Whether full nodes would take the write by itself.
+    pub(crate) async fn fits(
+        &self,
+        key: &Key,
+        write: &Write,
+        deadline: Moment,
+    ) -> Result<bool, RegisterError> {
+        let (registers, change) = (&self.core.registers, KeyChange::Write(write.clone().into()));
+        let read = registers.read(key.as_str(), deadline).await?;
+        Ok(!KeyKind::adds(&read.value, &registers.preview(&change, read.value.clone(), &read.ages)))
     }
 
     pub(crate) async fn tickets(&self, key: &str, deadline: Moment) -> Result<Vec<Ticket>, RegisterError> {

@@ -18,6 +18,7 @@
 //! | `{majorityd}:i:g`, `:i:f`, `:i:s` | sorted set | names of groups, limiters and schedules | the same | the same |
 //! | `{majorityd}:i:q:QUEUE` | sorted set | the items of a queue (below) | the same, `claim`, `census` | the same |
 //! | `{majorityd}:i:d:QUEUE` | sorted set | the delayed items of a queue by priority (below) | the same | the same |
+//! | `{majorityd}:i:b:QUEUE` | sorted set | the blocked items of a queue, scored by their orders. Earlier versions don't keep it | the same | the same |
 //! | `{majorityd}:i:rescored` | sorted set | for each queue, up to which score its index was corrected after the clock went back | `claim`, `census` | the same, `report`, a join |
 //! | `{majorityd}:floor` | string | highest promise of any deleted record, 16 bytes | `forget`, `merge` | `begin_join` |
 //! | `{majorityd}:writes` | string | number of batches that changed a record, decimal | these batches | `begin_join` |

@@ -517,6 +517,8 @@ pub struct Census {
     pub kept: u64,
     /// The member that is next in the queue.
     pub first: Option<String>,
+    /// The blocked member that was put first.
+    pub oldest_blocked: Option<String>,
     /// Members of the requested set.
     pub members: Vec<String>,
 }

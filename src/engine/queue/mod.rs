@@ -175,9 +175,48 @@ pub enum Settled {
     /// item since.
     LeaseLost,
     /// The item is done. This is also the answer to a repeated ack.
-    AlreadyDone,
+    AlreadyDone(Ending),
     /// The item was never put, or it is done and no longer remembered.
     NoSuchItem,
+}
+
+/// How a done item ended.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Ending {
+    /// It is not done, or an earlier version ended it and it may have been acked.
+    #[default]
+    Unknown,
+    /// A consumer acked it.
+    Acked,
+    /// It was removed by its id.
+    Cancelled,
+    /// It was removed with all items of its state, or of its queue.
+    Purged,
+    /// No consumer got it in time.
+    Expired,
+    /// An earlier version removed it without an ack.
+    Removed,
+}
+
+/// Positions of effects, one bit for each.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct EffectSet(pub u32);
+
+impl EffectSet {
+    /// The same with one more.
+    pub fn with(self, position: u8) -> Self {
+        Self(self.0 | 1u32.unbounded_shl(position.into()))
+    }
+
+    /// Whether it has this one.
+    pub fn contains(self, position: u8) -> bool {
+        self.with(position) == self
+    }
+
+    /// The positions, the lowest first.
+    pub fn positions(self) -> impl Iterator<Item = u8> {
+        (0..32).filter(move |position| self.contains(*position))
+    }
 }
 
 /// The result of extending a lease.
@@ -255,7 +294,7 @@ pub enum ItemState {
     Leased,
     /// It used up its attempts. It stays until it is redriven or purged.
     Dead,
-    /// It was acked or purged. Its id is remembered for a while.
+    /// It was acked or removed. Its id is remembered for a while.
     Done,
 }
 
@@ -282,6 +321,12 @@ pub struct ItemView {
     pub expires_in: Option<Duration>,
     /// What its ack left as the result.
     pub result: Option<Bytes>,
+    /// How it ended, if it is done.
+    pub ending: Ending,
+    /// Some effects of its ack are still to come.
+    pub has_pending_effects: bool,
+    /// The effects of its ack that had become impossible.
+    pub left_out: EffectSet,
 }
 
 impl ItemView {
@@ -337,6 +382,8 @@ pub struct QueueView {
     pub counts: QueueCounts,
     /// How long ago the first ready item was put, by wall clocks; `None` if no item is ready.
     pub oldest_ready_age: Option<Duration>,
+    /// The same for the oldest blocked item.
+    pub oldest_blocked_age: Option<Duration>,
     /// How many items were done per second, over the last minute at most; `None` if done items are
     /// not remembered.
     pub done_rate: Option<f64>,

@@ -25,6 +25,11 @@ impl Ticket {
         *self == Self::commit(self.plan)
     }
 
+    /// Takes the place of this ticket if its effect has become impossible, until the cause has noted that.
+    pub fn left_out(self) -> Self {
+        Self { step: self.step | 0x80, ..self }
+    }
+
     /// Removes the ticket. Returns whether its effect may happen now.
     pub fn redeem(self, tickets: &mut Vec<Ticket>) -> bool {
         let is_unused = tickets.contains(&self);

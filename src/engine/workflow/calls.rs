@@ -1,19 +1,33 @@
 //! The calls about queues that need workflows.
 
+use std::sync::Arc;
+
 use bytes::Bytes;
 
 use super::chore::Chore;
-use super::effects::{EffectPlan, PlanCause};
+use super::effects::{EffectOutcome, EffectPlan, PlanCause};
+use super::plans::pending;
 use super::{AckEffect, WorkflowError, Workflows};
-use crate::queue::item::ItemChange;
-use crate::queue::{Leased, QueueError, QueueOptions, QueueOptionsPatch, Settled};
+use crate::queue::item::{ItemChange, persist};
+use crate::queue::{Ending, Leased, QueueError, QueueOptions, QueueOptionsPatch, Settled};
 use crate::runtime::Moment;
 use crate::types::ids::QueueName;
 use crate::types::level::Level;
 
+/// The result of [`Workflows::ack_then`].
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Acked {
+    /// As for an ack without effects.
+    pub settled: Settled,
+    /// One for each effect, if this ack has marked the item as done.
+    pub effects: Vec<EffectOutcome>,
+    /// Effects of this ack, or of the one that it repeats, may still be to come.
+    pub is_pending: bool,
+}
+
 impl Workflows {
     /// Marks an item as done. If and only if this ack does that, the result is kept and the effects happen, once
-    /// and in order. They have happened when the call returns, unless the nodes fail meanwhile.
+    /// and in order. The call waits for them until its deadline.
     ///
     /// # Errors
     /// [`WorkflowError`] says whether the ack may have happened. It is safe to repeat the call.
@@ -24,7 +38,7 @@ impl Workflows {
         effects: Vec<AckEffect>,
         result: Option<Bytes>,
         deadline: Moment,
-    ) -> Result<Settled, WorkflowError> {
+    ) -> Result<Acked, WorkflowError> {
         let queues = &self.queues;
         queues.check_open()?;
         let options = queues.options.or_default(queue, deadline).await?;
@@ -38,7 +52,8 @@ impl Workflows {
                     // This may be a repeat of the ack whose effects have filled the queue. A plain ack changes
                     // nothing now, and tells what became of the item.
                     Ok(value) if !value.has_lease(lease.lease_id) => {
-                        Ok(queues.ack_one(queue, &lease, deadline).await?)
+                        let settled = queues.ack_one(queue, &lease, deadline).await?;
+                        Ok(self.repeated(queue, &lease, settled, deadline).await)
                     }
                     Ok(_) | Err(_) => Err(error),
                 };
@@ -51,9 +66,27 @@ impl Workflows {
             commit,
         };
         let settled = queues.end_lease(queue, &lease, ack, &queues.items.meter().acked, deadline).await?;
-        self.conclude(commit, &plan, settled == Settled::Done, deadline).await;
-        queues.limiter.free(queue, &lease, &options, deadline).await;
-        Ok(settled)
+        let outcomes = Arc::new(pending(&plan));
+        let (this, noted, name, ended) = (self.clone(), outcomes.clone(), queue.clone(), lease.clone());
+        let rest = async move {
+            let deadline = deadline.max(this.queues.items.deadline());
+            this.conclude_noting(commit, &plan, settled == Settled::Done, &noted, deadline).await;
+            this.queues.limiter.free(&name, &ended, &options, deadline).await;
+        };
+        queues.items.detached(rest, deadline).await;
+        if settled != Settled::Done {
+            return Ok(self.repeated(queue, &lease, settled, deadline).await);
+        }
+        let effects = outcomes.lock().clone();
+        Ok(Acked { settled, is_pending: effects.contains(&EffectOutcome::Pending), effects })
+    }
+
+    /// The answer to an ack that has changed nothing. If it repeats another one, it waits for the effects of that.
+    async fn repeated(&self, queue: &QueueName, lease: &Leased, settled: Settled, deadline: Moment) -> Acked {
+        let finish = || self.finish_earlier(queue, &lease.id, deadline);
+        let is_pending = matches!(settled, Settled::AlreadyDone(Ending::Acked | Ending::Unknown))
+            && persist(self.queues.items.runtime(), deadline, finish).await.is_err();
+        Acked { settled, effects: Vec::new(), is_pending }
     }
 
     /// Changes the settings of a queue, and creates the queue if it does not exist. Other daemons

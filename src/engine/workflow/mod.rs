@@ -28,7 +28,8 @@ use crate::kv::Keys;
 use crate::queue::Queues;
 
 pub(crate) use backup::StuckPlans;
-pub use effects::kind::AckEffect;
+pub use calls::Acked;
+pub use effects::kind::{AckEffect, EffectOutcome};
 pub use error::WorkflowError;
 pub use schedule::Schedules;
 pub use schedule::timing::{InvalidTiming, Timing};

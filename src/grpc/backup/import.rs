@@ -163,6 +163,9 @@ impl Parser<'_, '_> {
             token: self.token("fencing_token", item.fencing_token)?,
             reason: item.reason,
             result: item.result,
+            ending: Default::default(),
+            has_pending_effects: false,
+            left_out: Default::default(),
             expires_in: self.until(item.expire_time),
         };
         Some(BackupRecord::Item(queue, ItemBackup { view, order: self.token("order", item.order)? }))

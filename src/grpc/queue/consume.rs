@@ -195,11 +195,12 @@ fn consume_event(event: ConsumeEvent, now: Moment) -> v1::ConsumeResponse {
 /// The result of an ack or a nack.
 fn settled(lease: v1::ItemLease, result: Result<Settled, Status>) -> v1::ConsumeResponse {
     use v1::consume_response::{Event, Settled, settled::Result as Sent};
+    let ending = result.as_ref().ok().copied().and_then(super::lease::ending_of);
     let result = match result {
         Ok(settled) => Sent::Outcome(outcome(settled).into()),
         Err(status) => Sent::Error(status::as_message(&status)),
     };
-    let settled = Settled { lease: Some(lease), result: Some(result) };
+    let settled = Settled { lease: Some(lease), result: Some(result), ending };
     v1::ConsumeResponse { event: Some(Event::Settled(settled)) }
 }
 

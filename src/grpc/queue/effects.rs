@@ -6,7 +6,7 @@ use bytes::Bytes;
 use prost::Message;
 use tonic::Status;
 
-use super::lease::outcome;
+use super::lease::{ending_of, outcome};
 use crate::grpc::access::names::{NamedResource, USE_KEY, USE_QUEUE, also, name};
 use crate::grpc::call::{Call, failed};
 use crate::grpc::fields::{Fields, ValidationLimits};
@@ -16,13 +16,30 @@ use crate::proto::v1;
 use crate::queue::Leased;
 use crate::types::ids::{Key, QueueName};
 use crate::types::limits;
-use crate::workflow::AckEffect;
+use crate::workflow::{AckEffect, Acked, EffectOutcome, WorkflowError};
 
 /// Marks an item as done, with what follows.
 pub async fn ack_then(call: Call<'_>, request: v1::AckThenRequest) -> Result<v1::AckThenResponse, Status> {
+    let allows_pending = request.allow_pending;
     let (queue, lease, effects, result) = call.parse(request, parse)?;
-    let settled = call.api.workflows.ack_then(&queue, lease, effects, result, call.deadline()).await;
-    Ok(v1::AckThenResponse { outcome: outcome(settled.map_err(failed)?).into() })
+    let id = lease.id.clone();
+    let acked = call.api.workflows.ack_then(&queue, lease, effects, result, call.deadline()).await;
+    let Acked { settled, effects, is_pending } = acked.map_err(failed)?;
+    // Programs that were written for 0.4 take an answer to mean that the effects have happened.
+    if is_pending && !allows_pending {
+        return Err(failed(WorkflowError::EffectsPending { queue, id }));
+    }
+    let effects = effects.into_iter().map(|effect| effect_outcome(effect).into()).collect();
+    Ok(v1::AckThenResponse { outcome: outcome(settled).into(), effects, ending: ending_of(settled) })
+}
+
+fn effect_outcome(outcome: EffectOutcome) -> v1::EffectOutcome {
+    match outcome {
+        EffectOutcome::Applied => v1::EffectOutcome::Applied,
+        EffectOutcome::Pending => v1::EffectOutcome::Pending,
+        EffectOutcome::LeftOut => v1::EffectOutcome::LeftOut,
+        EffectOutcome::Duplicate => v1::EffectOutcome::Duplicate,
+    }
 }
 
 /// Each effect needs the right of the call that does the same.

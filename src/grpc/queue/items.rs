@@ -14,7 +14,9 @@ use crate::grpc::reason::Reason;
 use crate::grpc::status;
 use crate::grpc::violation::Invalid;
 use crate::proto::v1;
-use crate::queue::{Edited, ItemListRequest, ItemPage, ItemState, ItemView, MemberPosition, QueueError};
+use crate::queue::{
+    Edited, Ending, ItemListRequest, ItemPage, ItemState, ItemView, MemberPosition, QueueError,
+};
 use crate::types::ids::{ItemId, QueueName};
 use crate::types::limits;
 
@@ -249,8 +251,23 @@ fn item_view(view: ItemView) -> v1::Item {
         reason: view.reason,
         result: view.result,
         expires_in: view.expires_in.map(duration),
+        ending: ending(view.ending),
+        effects_pending: view.has_pending_effects.then_some(true),
+        left_out_effects: view.left_out.positions().map(u32::from).collect(),
         ..listed_item(view.content)
     }
+}
+
+pub(in crate::grpc) fn ending(ending: Ending) -> Option<i32> {
+    let ending = match ending {
+        Ending::Unknown => return None,
+        Ending::Acked => v1::ItemEnding::Acked,
+        Ending::Cancelled => v1::ItemEnding::Cancelled,
+        Ending::Purged => v1::ItemEnding::Purged,
+        Ending::Expired => v1::ItemEnding::Expired,
+        Ending::Removed => v1::ItemEnding::Removed,
+    };
+    Some(ending.into())
 }
 
 pub(in crate::grpc) fn state(state: ItemState) -> v1::ItemState {
@@ -309,6 +326,9 @@ mod tests {
 
     fn view(id: &str) -> ItemView {
         ItemView {
+            ending: Ending::Unknown,
+            has_pending_effects: false,
+            left_out: Default::default(),
             id: ItemId::parse(id).unwrap(),
             state: ItemState::Dead,
             content: ItemContent {

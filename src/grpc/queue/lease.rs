@@ -6,6 +6,7 @@ use futures::{FutureExt, TryFutureExt, future};
 use tonic::Status;
 
 use super::content::reserved_item;
+use super::items::ending;
 use crate::grpc::call::{Call, failed};
 use crate::grpc::fields::{Fields, ValidationLimits, duration, timestamp};
 use crate::grpc::status;
@@ -182,9 +183,14 @@ pub(super) fn outcome(settled: Settled) -> v1::LeaseOutcome {
         Settled::Done => v1::LeaseOutcome::Ok,
         Settled::Buried => v1::LeaseOutcome::Buried,
         Settled::LeaseLost => v1::LeaseOutcome::LeaseLost,
-        Settled::AlreadyDone => v1::LeaseOutcome::AlreadyDone,
+        Settled::AlreadyDone(_) => v1::LeaseOutcome::AlreadyDone,
         Settled::NoSuchItem => v1::LeaseOutcome::NoSuchItem,
     }
+}
+
+/// How the item ended, if it was done before.
+pub(super) fn ending_of(settled: Settled) -> Option<i32> {
+    if let Settled::AlreadyDone(done) = settled { ending(done) } else { None }
 }
 
 /// The result for one lease of an `Extend`, with the time that remains `now`.
@@ -209,11 +215,12 @@ fn extend_result(
 /// The result for one lease of an `Ack` or a `Nack`.
 fn settle_result(id: &ItemId, settled: Result<Settled, Status>) -> v1::SettleResult {
     use v1::settle_result::Result as Sent;
+    let ending = settled.as_ref().ok().copied().and_then(ending_of);
     let result = match settled {
         Ok(settled) => Sent::Outcome(outcome(settled).into()),
         Err(status) => Sent::Error(status::as_message(&status)),
     };
-    v1::SettleResult { id: id.as_str().to_owned(), result: Some(result) }
+    v1::SettleResult { id: id.as_str().to_owned(), result: Some(result), ending }
 }
 
 #[cfg(test)]
@@ -313,7 +320,7 @@ mod tests {
             (Settled::Done, v1::LeaseOutcome::Ok),
             (Settled::Buried, v1::LeaseOutcome::Buried),
             (Settled::LeaseLost, v1::LeaseOutcome::LeaseLost),
-            (Settled::AlreadyDone, v1::LeaseOutcome::AlreadyDone),
+            (Settled::AlreadyDone(Default::default()), v1::LeaseOutcome::AlreadyDone),
             (Settled::NoSuchItem, v1::LeaseOutcome::NoSuchItem),
         ];
         let id = ItemId::parse("i").unwrap();
@@ -331,7 +338,8 @@ mod tests {
             panic!("it goes on")
         };
         assert_eq!((extended.ttl, extended.remaining), (wire(30, 0), wire(25, 0)));
-        let lost = extend_result(&id, Ok(Extended::Lost(Settled::AlreadyDone)), now).outcome;
+        let lost =
+            extend_result(&id, Ok(Extended::Lost(Settled::AlreadyDone(Default::default()))), now).outcome;
         assert_eq!(lost, Some(Outcome::Ended(v1::LeaseOutcome::AlreadyDone.into())));
     }
 }

@@ -97,6 +97,7 @@ fn queue_view(view: &QueueView) -> v1::Queue {
         dead: view.counts.dead,
         done: view.counts.done,
         oldest_ready_age: view.oldest_ready_age.map(duration),
+        oldest_blocked_age: view.oldest_blocked_age.map(duration),
         done_per_second: view.done_rate,
     }
 }
@@ -177,6 +178,7 @@ mod tests {
             options: QueueOptions::default(),
             counts: QueueCounts { ready: 1, delayed: 2, leased: 3, dead: 4, done: 5, blocked: 0 },
             oldest_ready_age: Some(Duration::from_secs(7)),
+            oldest_blocked_age: None,
             done_rate: Some(1.5),
         };
         let shown = queue_view(&queue);

@@ -182,6 +182,17 @@ impl ServiceError for WorkflowError {
             WorkflowError::NoSuchSchedule { name } => {
                 build(Reason::NoSuchSchedule, retry, &self.to_string(), &[("name", name.as_str())], None)
             }
+            WorkflowError::Contended { waited } => build(
+                Reason::Overloaded,
+                retry,
+                &self.to_string(),
+                &[("waited", &format!("{waited:?}"))],
+                None,
+            ),
+            WorkflowError::EffectsPending { queue, id } => {
+                let metadata = [("queue", queue.as_str()), ("id", id.as_str())];
+                build(Reason::OutcomeUnknown, retry, &self.to_string(), &metadata, None)
+            }
             WorkflowError::Effect(error) => error.status(retry),
             WorkflowError::Queue(error) => error.status(retry),
         }

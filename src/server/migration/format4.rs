@@ -305,7 +305,8 @@ impl ItemValue4 {
                 reason: item.reason,
                 expiry: None,
                 result: None,
-                is_purged: false,
+                ending: Default::default(),
+                left_out: Default::default(),
                 standing: Default::default(),
             }),
             ..Default::default()

@@ -2,6 +2,7 @@
 
 pub mod cells;
 pub mod consumers;
+pub mod groups;
 pub mod keys;
 pub mod locks;
 pub mod operators;

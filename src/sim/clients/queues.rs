@@ -2,17 +2,20 @@
 //! checks the recorded calls at the end of a run.
 
 use std::sync::Arc;
+use std::task::Poll;
 use std::time::Duration;
 
 use futures::FutureExt;
 use futures::future::{self, Either};
 use majorityd_engine::queue::{
-    Extended, Leased, Nack, QueueError, QueueOptions, QueueOptionsPatch, Queues, Reserved, Settled,
+    Extended, Leased, Nack, QueueError, QueueOptions, QueueOptionsPatch, Queues, ReserveRequest, Reserved,
+    Settled,
 };
 use majorityd_engine::runtime::Moment;
 use majorityd_engine::types::ids::QueueName;
 use majorityd_engine::types::token::Token;
 
+use super::locks::LockClients;
 use crate::history::item::{ItemReply, ItemRequest, delivery, outcome_of};
 use crate::history::{CallId, Outcome};
 use crate::invariants::{ClientEvent, ClientLease, Leasable};
@@ -24,12 +27,37 @@ use crate::world::options::QueueWorkload;
 
 /// Calls that the client cancels halfway, in percent.
 const IMPATIENT: u64 = 5;
+/// Calls that the client cancels when they wait for the first time, or the second, and so on, in percent.
+const INTERRUPTED: u64 = 6;
+/// Calls with a deadline of a few milliseconds, in percent.
+const HURRIED: u64 = 6;
+/// How long consumers wait for one item.
+pub const WAIT: Duration = Duration::from_secs(3);
 /// Longer than any deadline plus any pause, so every call is answered by then.
 const PATIENCE: Duration = Duration::from_secs(60);
 
 /// Name of a queue of the run.
 pub fn name(number: u64) -> QueueName {
     QueueName::parse(&format!("q{number}")).expect("a good name")
+}
+
+/// Repeats a call until it succeeds, at a time without faults.
+pub async fn insist<T, E, F>(
+    clients: &LockClients,
+    call: impl FnOnce(Arc<SimDaemon>, Moment) -> F + Clone,
+) -> T
+where
+    T: Send + 'static,
+    E: Send + 'static,
+    F: Future<Output = Result<T, E>> + Send + 'static,
+{
+    loop {
+        let daemon = clients.daemons.living()[0].clone();
+        if let Some(Ok(answer)) = daemon.call(call.clone()(daemon.clone(), daemon.now() + WAIT)).await {
+            return answer;
+        }
+        clients.world.sleep(WAIT).await;
+    }
 }
 
 /// What producers, consumers and operators of queues have in common.
@@ -116,6 +144,9 @@ impl SimQueueClient {
 
     /// Draws a deadline for a call, by the daemon's clock.
     pub fn deadline(&mut self, daemon: &SimDaemon) -> Moment {
+        if self.random.chance(HURRIED) {
+            return daemon.now() + Duration::from_micros(self.random.below(25_000));
+        }
         let longest = if self.random.chance(15) { 30_000 } else { 4_000 };
         daemon.now() + Duration::from_millis(50 + self.random.below(longest))
     }
@@ -139,11 +170,39 @@ impl SimQueueClient {
         } else {
             PATIENCE
         };
-        let answer = daemon.call(call(daemon.queues.clone()));
+        let mut waits = if self.random.chance(INTERRUPTED) { self.random.below(8) } else { u64::MAX };
+        let mut call = call(daemon.queues.clone()).boxed();
+        let answer = daemon.call(future::poll_fn(move |context| match call.poll_unpin(context) {
+            Poll::Pending if waits == 0 => Poll::Ready(None),
+            poll => {
+                waits = waits.saturating_sub(1);
+                poll.map(Some)
+            }
+        }));
         match future::select(answer.boxed(), self.world.sleep(patience)).await {
-            Either::Left((answer, _)) => answer,
+            Either::Left((answer, _)) => answer.flatten(),
             Either::Right(_) => None,
         }
+    }
+
+    /// The same client, to repeat a call while it still runs.
+    pub fn twin(&self) -> Self {
+        Self::new(&self.world, self.client, &self.judge, &self.daemons, &self.work)
+    }
+
+    /// Waits for an item, without a record in the history. Returns it with the end of its lease by the world's clock.
+    pub async fn reserve_one(&mut self, queue: QueueName) -> Option<(Reserved, Moment)> {
+        let daemon = self.daemon().await?;
+        let request = ReserveRequest { queue, max_items: 1, lease_ttl: Some(self.ttl()), wait: WAIT };
+        let deadline = daemon.now() + 2 * WAIT;
+        let answer =
+            self.call(&daemon, |queues| async move { queues.reserve(request, deadline).await }).await;
+        let Some(item) = answer.and_then(|answer| answer.ok()?.pop()) else {
+            self.rest(WAIT).await;
+            return None;
+        };
+        let until = daemon.clock.global(item.valid_until);
+        Some((item, until))
     }
 
     /// Records the start of a call.

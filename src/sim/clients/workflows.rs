@@ -2,15 +2,15 @@
 //! puts an item into `flow-out`, as the schedule does. [`WorkflowNotes`] checks what they see.
 
 use std::collections::BTreeSet;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use futures::FutureExt;
+use futures::{FutureExt, future};
 use majorityd_engine::kv::Write;
 use majorityd_engine::queue::{
-    Extended, ItemContent, Leased, Nack, NewItem, QueueError, QueueOptions, QueueOptionsPatch,
-    ReserveRequest, Reserved, Settled,
+    Extended, ItemContent, Leased, Nack, NewItem, QueueError, QueueOptions, QueueOptionsPatch, Reserved,
+    Settled,
 };
 use majorityd_engine::runtime::Moment;
 use majorityd_engine::types::ids::{GroupName, Key, QueueName, ScheduleName};
@@ -18,23 +18,22 @@ use majorityd_engine::types::kind::{KIND_GROUP, KIND_ITEM, KIND_LIMITER, KIND_SC
 use majorityd_engine::workflow::{AckEffect, ScheduleSpec, Timing, WorkflowError};
 use parking_lot::Mutex;
 
+use super::groups::Groups;
 use super::locks::LockClients;
-use super::queues::SimQueueClient;
+use super::queues::{SimQueueClient, WAIT, insist};
 use crate::invariants::workflows::{EVERY, NotedDelivery, NotedJob, WorkflowNotes};
 use crate::world::ENVIRONMENT;
-use crate::world::daemon::SimDaemon;
 use crate::world::host::Host;
 
 /// First number for these clients.
 const CLIENTS: u32 = 500;
-/// How long consumers wait for an item.
-const WAIT: Duration = Duration::from_secs(3);
 
 /// What these clients share.
 pub struct Workflows {
     clients: Arc<LockClients>,
     patch: QueueOptionsPatch,
     notes: Mutex<WorkflowNotes>,
+    groups: OnceLock<Arc<Groups>>,
     is_over: AtomicBool,
 }
 
@@ -93,6 +92,7 @@ impl Workflows {
             clients: clients.clone(),
             patch,
             notes: Mutex::default(),
+            groups: OnceLock::new(),
             is_over: AtomicBool::new(false),
         })
     }
@@ -101,7 +101,7 @@ impl Workflows {
     pub async fn start(self: Arc<Self>) {
         let unlimited = QueueOptionsPatch { max_in_flight: None, rate_limit: None, ..self.patch.clone() };
         for (queue, patch) in [(flow(), self.patch.clone()), (out(), unlimited)] {
-            self.insist(move |daemon, deadline| async move {
+            insist(&self.clients, move |daemon, deadline| async move {
                 daemon.workflows.configure_queue(&queue, patch, deadline).await
             })
             .await;
@@ -112,10 +112,12 @@ impl Workflows {
             timing: Timing::Every(Duration::from_secs(EVERY)),
             skips_missed: false,
         };
-        self.insist(|daemon, deadline| async move {
+        insist(&self.clients, |daemon, deadline| async move {
             daemon.workflows.schedules.put(&schedule(), spec, deadline).await
         })
         .await;
+        let groups = Groups::start(&self.clients).await;
+        self.groups.get_or_init(|| groups);
         let LockClients { world, judge, daemons, options, .. } = &*self.clients;
         for at in 0..7 {
             let client = SimQueueClient::new(world, CLIENTS + at, judge, daemons, &options.queues);
@@ -133,16 +135,18 @@ impl Workflows {
     /// Waits until the nodes have no records of workflows any more, and checks the notes.
     pub async fn finish(self: Arc<Self>, hosts: Vec<Arc<Host>>) {
         let LockClients { world, judge, .. } = &*self.clients;
-        let runs = self
-            .insist(|daemon, deadline| async move {
-                daemon.workflows.schedules.pause(&schedule(), deadline).await
-            })
-            .await
-            .runs;
-        self.insist(|daemon, deadline| async move {
+        let runs = insist(&self.clients, |daemon, deadline| async move {
+            daemon.workflows.schedules.pause(&schedule(), deadline).await
+        })
+        .await
+        .runs;
+        insist(&self.clients, |daemon, deadline| async move {
             gone(daemon.workflows.schedules.delete(&schedule(), deadline).await)
         })
         .await;
+        if let Some(groups) = self.groups.get() {
+            groups.finish().await;
+        }
         // The limiter is in use for as long as consumers wait.
         while self.records(&hosts).iter().any(|(kind, _)| *kind != KIND_LIMITER) {
             world.sleep(WAIT).await;
@@ -152,18 +156,22 @@ impl Workflows {
             world.sleep(WAIT).await;
         }
         let entry =
-            self.insist(|daemon, deadline| async move { daemon.keys.get(&counter(), deadline).await }).await;
+            insist(
+                &self.clients,
+                |daemon, deadline| async move { daemon.keys.get(&counter(), deadline).await },
+            )
+            .await;
         let count = entry.and_then(|entry| number(&entry.data)).unwrap_or(0);
         judge.log(format_args!("workflows: {count} acks, {runs} occurrences"));
         judge.expect(self.notes.lock().judge(count, runs));
-        self.insist(|daemon, deadline| async move {
+        insist(&self.clients, |daemon, deadline| async move {
             daemon.keys.write(&counter(), Write::Delete { version: None }.into(), deadline).await
         })
         .await;
         for queue in [flow(), out()] {
-            self.insist(
-                move |daemon, deadline| async move { gone(daemon.queues.delete(&queue, deadline).await) },
-            )
+            insist(&self.clients, move |daemon, deadline| async move {
+                gone(daemon.queues.delete(&queue, deadline).await)
+            })
             .await;
         }
     }
@@ -177,22 +185,6 @@ impl Workflows {
             .flat_map(of_kind)
             .filter(|(_, name)| !name.starts_with('q'))
             .collect()
-    }
-
-    /// Repeats a call until it succeeds, at a time without faults.
-    async fn insist<T, E, F>(&self, call: impl FnOnce(Arc<SimDaemon>, Moment) -> F + Clone) -> T
-    where
-        T: Send + 'static,
-        E: Send + 'static,
-        F: Future<Output = Result<T, E>> + Send + 'static,
-    {
-        loop {
-            let daemon = self.clients.daemons.living()[0].clone();
-            if let Some(Ok(answer)) = daemon.call(call.clone()(daemon.clone(), daemon.now() + WAIT)).await {
-                return answer;
-            }
-            self.clients.world.sleep(WAIT).await;
-        }
     }
 
     /// Puts items of two groups of its own, and some without a group.
@@ -228,12 +220,12 @@ impl Workflows {
     async fn consume(self: Arc<Self>, mut client: SimQueueClient) {
         while !self.is_over.load(Ordering::Relaxed) {
             let asked = client.world.now();
-            let Some((reserved, until)) = reserve(&mut client, flow()).await else { continue };
+            let Some((reserved, until)) = client.reserve_one(flow()).await else { continue };
             let (job, lease) =
                 (number(&reserved.content.payload).expect("a producer put it"), lease_of(&reserved));
             let delivery = self.notes.lock().deliveries.len();
             client.log(format_args!("has item {job} as delivery {delivery}"));
-            self.notes.lock().deliveries.push(NotedDelivery { job, asked, until, is_acked: Some(false) });
+            self.notes.lock().deliveries.push(NotedDelivery { job, asked, until, acks: 0, open_acks: 0 });
             self.relies(delivery, until);
             if client.random.chance(12) {
                 client.rest(3 * reserved.ttl).await;
@@ -244,6 +236,14 @@ impl Workflows {
             match client.random.below(20) {
                 0 => {}
                 1..=3 => nack(&mut client, lease).await,
+                4..=7 => {
+                    let mut other = client.twin();
+                    future::join(
+                        self.ack(&mut client, delivery, lease.clone()),
+                        self.ack(&mut other, delivery, lease),
+                    )
+                    .await;
+                }
                 _ => self.ack(&mut client, delivery, lease).await,
             }
         }
@@ -274,7 +274,6 @@ impl Workflows {
 
     /// Acks once or more often, whatever the answer.
     async fn ack(&self, client: &mut SimQueueClient, delivery: usize, lease: Leased) {
-        let mut is_acked = Some(false);
         while let Some(daemon) = client.daemon().await {
             let put = AckEffect::Put(out(), item(delivery, client.random.chance(30).then_some(0)));
             let (lease, effects, deadline) = (
@@ -282,7 +281,7 @@ impl Workflows {
                 vec![AckEffect::Increment(counter(), 1, None), put],
                 client.deadline(&daemon),
             );
-            self.notes.lock().deliveries[delivery].is_acked = None;
+            self.notes.lock().deliveries[delivery].open_acks += 1;
             let workflows = daemon.workflows.clone();
             let answer = client
                 .call(&daemon, |_| async move {
@@ -291,14 +290,15 @@ impl Workflows {
                 .await;
             client.log(format_args!("acks delivery {delivery}: {answer:?}"));
             let now = answer.and_then(|answer| match answer {
-                Ok(settled) => Some(settled == Settled::Done),
+                Ok(acked) => Some(acked.settled == Settled::Done),
                 Err(WorkflowError::Queue(error)) => has_happened(&error),
-                Err(WorkflowError::Effect(_) | WorkflowError::NoSuchSchedule { .. }) => Some(false),
+                Err(_) => Some(false),
             });
-            if is_acked != Some(true) && now != Some(false) {
-                is_acked = now;
+            {
+                let noted = &mut self.notes.lock().deliveries[delivery];
+                noted.open_acks -= u32::from(now.is_some());
+                noted.acks += u32::from(now == Some(true));
             }
-            self.notes.lock().deliveries[delivery].is_acked = is_acked;
             if client.random.chance(if now.is_none() { 30 } else { 85 }) {
                 return;
             }
@@ -308,7 +308,7 @@ impl Workflows {
     /// Takes the items that effects and the schedule have put.
     async fn collect(self: Arc<Self>, mut client: SimQueueClient) {
         while !self.is_over.load(Ordering::Relaxed) {
-            let Some((item, _)) = reserve(&mut client, out()).await else { continue };
+            let Some((item, _)) = client.reserve_one(out()).await else { continue };
             let (id, put) = (item.id.to_string(), item.put_unix_ms);
             match number(&item.content.payload) {
                 Some(delivery) => self.notes.lock().effects.entry(delivery).or_default().insert((id, put)),
@@ -335,22 +335,6 @@ fn gone<T>(result: Result<T, impl Into<WorkflowError>>) -> Result<(), WorkflowEr
         }
         Err(error) => Err(error),
     }
-}
-
-/// An item, and the end of its lease by the world's clock.
-async fn reserve(client: &mut SimQueueClient, queue: QueueName) -> Option<(Reserved, Moment)> {
-    let daemon = client.daemon().await?;
-    let (request, deadline) = (
-        ReserveRequest { queue, max_items: 1, lease_ttl: Some(client.ttl()), wait: WAIT },
-        daemon.now() + 2 * WAIT,
-    );
-    let answer = client.call(&daemon, |queues| async move { queues.reserve(request, deadline).await }).await;
-    let Some(item) = answer.and_then(|answer| answer.ok()?.pop()) else {
-        client.rest(WAIT).await;
-        return None;
-    };
-    let until = daemon.clock.global(item.valid_until);
-    Some((item, until))
 }
 
 async fn nack(client: &mut SimQueueClient, lease: Leased) {

@@ -113,7 +113,7 @@ fn judge_use(timeline: &ItemTimeline<'_>, one: &LeaseUse<'_>) -> Result<(), Stri
 fn is_explained(timeline: &ItemTimeline<'_>, one: &LeaseUse<'_>, settled: Settled) -> bool {
     match settled {
         Settled::Done | Settled::Buried => return true,
-        Settled::LeaseLost | Settled::AlreadyDone | Settled::NoSuchItem => {}
+        Settled::LeaseLost | Settled::AlreadyDone(_) | Settled::NoSuchItem => {}
     }
     let lease = timeline.leases.iter().find(|lease| lease.delivery.token == one.token);
     let Some(lease) = lease else { return true };
@@ -247,7 +247,7 @@ mod tests {
     #[test]
     fn item_is_done_once_per_put() {
         for (script, fine) in [
-            (acked().ack((5, 6), 5, Settled::AlreadyDone), true),
+            (acked().ack((5, 6), 5, Settled::AlreadyDone(Default::default())), true),
             (acked().ack((5, 6), 5, Settled::Done), false),
             (acked().lease((6, 7), (6, 1), 9, 1).ack((8, 9), 6, Settled::Done), false),
             (
@@ -276,10 +276,13 @@ mod tests {
                 true,
             ),
             (
-                leased().not_acked((4, 5), 5).ack((5, 6), 5, Settled::AlreadyDone).ack_unknown((7, 8), 5),
+                leased()
+                    .not_acked((4, 5), 5)
+                    .ack((5, 6), 5, Settled::AlreadyDone(Default::default()))
+                    .ack_unknown((7, 8), 5),
                 false,
             ),
-            (leased().operate((3, 4), true).ack((5, 6), 5, Settled::AlreadyDone), true),
+            (leased().operate((3, 4), true).ack((5, 6), 5, Settled::AlreadyDone(Default::default())), true),
             // Another client has leased the item by then.
             (leased().lease((10, 11), (6, 2), 20, 1).ack((12, 13), 5, Settled::Done), false),
             (

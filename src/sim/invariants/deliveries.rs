@@ -92,8 +92,10 @@ fn judge_done(timeline: &ItemTimeline<'_>) -> Result<(), String> {
             ));
         }
     }
-    let known =
-        timeline.uses.iter().filter(|one| one.reply == Some(&ItemReply::Settled(Settled::AlreadyDone)));
+    let known = timeline
+        .uses
+        .iter()
+        .filter(|one| matches!(one.reply, Some(ItemReply::Settled(Settled::AlreadyDone(_)))));
     for one in known {
         let again = timeline.leases.iter().find(|lease| {
             let anew = timeline.removals().any(|removal| timeline.may_be_anew(removal, lease.span.end));

@@ -7,6 +7,7 @@ pub mod accounting;
 pub mod deliveries;
 pub mod ended;
 pub mod exclusion;
+pub mod groups;
 pub mod item_history;
 pub mod leftovers;
 pub mod progress;

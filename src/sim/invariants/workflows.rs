@@ -40,8 +40,17 @@ pub struct NotedDelivery {
     pub asked: Moment,
     /// Until when the consumer relies on the lease.
     pub until: Moment,
+    /// The number of acks under this lease that have marked the item as done.
+    pub acks: u32,
+    /// The number of those whose outcome is unknown.
+    pub open_acks: u32,
+}
+
+impl NotedDelivery {
     /// Whether the item was acked under this lease; `None` if that is unknown.
-    pub is_acked: Option<bool>,
+    fn is_acked(&self) -> Option<bool> {
+        (self.acks > 0 || self.open_acks == 0).then_some(self.acks > 0)
+    }
 }
 
 fn expect(holds: bool, message: impl FnOnce() -> String) -> Result<(), String> {
@@ -76,7 +85,7 @@ impl WorkflowNotes {
         for earlier in (0..job).filter(is_of_group).filter(|earlier| self.jobs[*earlier].is_put == Some(true))
         {
             let may_be_done =
-                self.deliveries.iter().any(|other| other.job == earlier && other.is_acked != Some(false));
+                self.deliveries.iter().any(|other| other.job == earlier && other.is_acked() != Some(false));
             expect(may_be_done, || format!("item {job} has overtaken item {earlier} of its group"))?;
         }
         let has_later = self.deliveries.iter().any(|other| other.job > job && is_of_group(&other.job));
@@ -92,7 +101,9 @@ impl WorkflowNotes {
     /// The violation.
     pub fn judge(&self, counter: usize, runs: u64) -> Result<(), String> {
         let mut of_jobs = BTreeMap::new();
-        for (at, NotedDelivery { job, is_acked, .. }) in self.deliveries.iter().enumerate() {
+        for (at, delivery) in self.deliveries.iter().enumerate() {
+            let (job, is_acked) = (&delivery.job, delivery.is_acked());
+            expect(delivery.acks <= 1, || format!("two acks of delivery {at} have succeeded"))?;
             let effects = self.effects.get(&at).map_or(0, BTreeSet::len);
             expect(is_acked.is_none_or(|is_acked| effects == usize::from(is_acked)), || {
                 format!("delivery {at} had {effects} effects; acked: {is_acked:?}")

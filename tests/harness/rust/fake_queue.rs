@@ -290,7 +290,7 @@ impl Shared {
                                 settled::Result::Outcome(self.0.settle(&lease.id, &lease.lease_id, nack).into())
                             }
                         };
-                        tell(Event::Settled(Settled { lease: Some(lease), result: Some(result) }));
+                        tell(Event::Settled(Settled { lease: Some(lease), result: Some(result), ending: None }));
                     }
                     // All settled items are answered by now.
                     None | Some(Err(_)) => return,
@@ -387,7 +387,7 @@ impl QueueService for Shared {
         self.0.calls.fetch_add(1, Ordering::SeqCst);
         let ack = |lease: v1::ItemLease| {
             let outcome = self.0.settle(&lease.id, &lease.lease_id, None);
-            v1::SettleResult { id: lease.id, result: Some(Settle::Outcome(outcome.into())) }
+            v1::SettleResult { id: lease.id, result: Some(Settle::Outcome(outcome.into())), ending: None }
         };
         Ok(Response::new(v1::AckResponse {
             results: request.into_inner().leases.into_iter().map(ack).collect(),
@@ -400,7 +400,7 @@ impl QueueService for Shared {
         let nack = |nack: v1::ItemNack| {
             let (id, lease_id) = (nack.id.clone(), nack.lease_id.clone());
             let outcome = self.0.settle(&id, &lease_id, Some(nack));
-            v1::SettleResult { id, result: Some(Settle::Outcome(outcome.into())) }
+            v1::SettleResult { id, result: Some(Settle::Outcome(outcome.into())), ending: None }
         };
         Ok(Response::new(v1::NackResponse {
             results: request.into_inner().items.into_iter().map(nack).collect(),

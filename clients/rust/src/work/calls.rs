@@ -261,6 +261,7 @@ mod tests {
     #[test]
     fn result_for_another_item_is_ignored() {
         let result = |id: &str, outcome: v1::LeaseOutcome| v1::SettleResult {
+            ending: None,
             id: id.to_owned(),
             result: Some(settle_result::Result::Outcome(outcome.into())),
         };

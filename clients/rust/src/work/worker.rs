@@ -558,7 +558,7 @@ where
     fn on_event_received(&mut self, event: Event) {
         match event {
             Event::Item(item) => self.take(item),
-            Event::Settled(Settled { lease: Some(lease), result }) => {
+            Event::Settled(Settled { lease: Some(lease), result, .. }) => {
                 let result = match result {
                     Some(settled::Result::Outcome(outcome)) => {
                         Ok(v1::LeaseOutcome::try_from(outcome).unwrap_or_default())

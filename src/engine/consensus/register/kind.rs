@@ -96,6 +96,12 @@ pub trait Kind: Send + Sync + 'static {
         Self::is_listed(new) && !Self::is_listed(old)
     }
 
+    /// Whether full nodes take the change even if it [adds](Kind::adds): the caller has made sure that it frees
+    /// as much elsewhere.
+    fn is_granted(_: &Self::Change) -> bool {
+        false
+    }
+
     /// How long to keep a value that is not listed; zero if it may be removed at once. The value
     /// must be guarded for the same time.
     fn retention(_: &Self::Value) -> Duration {

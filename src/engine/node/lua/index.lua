@@ -22,6 +22,9 @@ local function timed(member, score)
   return sub(member, 1, PRIORITY_LENGTH) .. due_bytes(score - STATE_SIZE) .. sub(member, PRIORITY_LENGTH + 1)
 end
 
+-- Blocked items are in a second set as well, scored by the time of their puts. The same holds for it.
+local BY_AGE = '{majorityd}:i:b:'
+
 -- By set: members to remove.
 local removals = {}
 
@@ -55,9 +58,15 @@ local function move_item(key, was, record, times)
     local score = score_of(was, sub(was, #was + 1 - TIME_LENGTH * stamps))
     append(removals, TIMED .. queue, timed(before .. id, score))
   end
+  if before and byte(was, STATE) % LIST == BLOCKED then
+    append(removals, BY_AGE .. queue, before .. id)
+  end
   if order then
     local score = score_of(record, times)
     append(additions, set, score, order .. id)
+    if byte(record, STATE) % LIST == BLOCKED then
+      append(additions, BY_AGE .. queue, string.format('%.0f', number_in(sub(order, PRIORITY_LENGTH + 1))), order .. id)
+    end
     if byte(record, STATE) % LIST == DELAYED then
       append(additions, TIMED .. queue, '0', timed(order .. id, score))
     end

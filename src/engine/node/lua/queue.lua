@@ -259,10 +259,28 @@ local function members_after(set, state, limit, after, due_ms)
   return last >= first and redis.call('ZRANGE', set, first, last) or {}
 end
 
+-- The blocked member that was put first, or ''. Removes entries that daemons of earlier versions have left
+-- behind. Their blocked items have no entries, so then any of them has to do.
+local function oldest_blocked(queue, set)
+  local from, to = scores_of(BLOCKED)
+  for _ = 1, SEARCHES_MAX do
+    local member = redis.call('ZRANGE', BY_AGE .. queue, 0, 0)[1]
+    if not member then
+      break
+    end
+    local score = score_in(set, member)
+    if score and score >= from and score < to then
+      return member
+    end
+    redis.call('ZREM', BY_AGE .. queue, member)
+  end
+  return between(set, from, to, 1)[1] or ''
+end
+
 -- census: counts the items of a queue by this node's index, and lists some members in one state.
 --
 -- Answers: {CENSUS_OF, ready, delayed, leased, dead, done, done items that are remembered for more
--- than `kept_ms`, first ready member or '', [member, …], blocked}.
+-- than `kept_ms`, first ready member or '', [member, …], blocked, oldest blocked member or ''}.
 OTHERS[CENSUS] = function(queue, state, limit, after, due_ms, kept_ms)
   local set = INDEX_OF .. 'q:' .. queue
   advance(queue, state == READY and math.max(limit, 1) or 1)
@@ -275,6 +293,6 @@ OTHERS[CENSUS] = function(queue, state, limit, after, due_ms, kept_ms)
     CENSUS_OF, count(-2 ^ 53, STATE_SIZE + now_ms), count(STATE_SIZE + now_ms, 2 * STATE_SIZE),
     count(scores_of(LEASED)), count(scores_of(DEAD)),
     count(done_from + now_ms + 1, done_to), count(done_from + now_ms + kept_ms + 1, done_to), first,
-    members_after(set, state, limit, after, due_ms), count(scores_of(BLOCKED)),
+    members_after(set, state, limit, after, due_ms), count(scores_of(BLOCKED)), oldest_blocked(queue, set),
   }
 end

@@ -281,7 +281,9 @@ fn decode_census(input: &mut Reader<'_>) -> Result<Census, Malformed> {
     let (dead, done, kept, first) = (input.number()?, input.number()?, input.number()?, input.member()?);
     let members = (0..input.array()?).map(|_| input.member()).collect::<Result<_, Malformed>>()?;
     let first = Some(first).filter(|first| !first.is_empty());
-    Ok(Census { ready, delayed, leased, dead, done, kept, first, members, blocked: input.number()? })
+    let (blocked, oldest_blocked) =
+        (input.number()?, Some(input.member()?).filter(|oldest| !oldest.is_empty()));
+    Ok(Census { ready, delayed, leased, blocked, dead, done, kept, first, oldest_blocked, members })
 }
 
 fn decode_inventory(input: &mut Reader<'_>) -> Result<Inventory, Malformed> {

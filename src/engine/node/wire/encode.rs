@@ -273,8 +273,8 @@ impl Operation {
 /// The code of an accept.
 fn code_of(accept: &Accept) -> u8 {
     let is_item = accept.key.as_bytes().first() == Some(&(KIND_ITEM as u8));
-    // Delayed items are in a second index, and removed ones leave it.
-    let is_special = is_item && accept.place.as_ref().is_none_or(|place| place.set == 'w');
+    // Delayed and blocked items are in a second index, and removed ones leave it.
+    let is_special = is_item && accept.place.as_ref().is_none_or(|place| matches!(place.set, 'w' | 'b'));
     let stamps = match accept.stamps[..] {
         // Without a higher promise, the script has to look whether this is a repetition.
         _ if is_special || !promises_next(accept.next, accept.ballot.token) => OTHER_STAMPS,

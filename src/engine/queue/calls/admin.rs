@@ -9,7 +9,7 @@ use futures::future;
 
 use super::edit::Edit;
 use crate::queue::item::{ItemChange, parse_member};
-use crate::queue::{ItemState, QueueError, QueueOptions, QueuePage, QueueView, Queues};
+use crate::queue::{Ending, ItemState, QueueError, QueueOptions, QueuePage, QueueView, Queues};
 use crate::runtime::Moment;
 use crate::types::ids::QueueName;
 
@@ -115,16 +115,16 @@ impl Queues {
         // An item that was done within the window is remembered for nearly the whole retention time.
         let window = options.done_retention.min(RATE_WINDOW);
         let census = self.index.census(queue, options.done_retention - window, deadline).await?;
-        let first = census.first.and_then(|member| parse_member(&member));
-        let oldest_ready_age = match first {
-            Some((order, id)) => Some(self.index.age_of(queue, &id, order, deadline).await?),
-            None => None,
+        let age = async |member: Option<String>| match member.and_then(|member| parse_member(&member)) {
+            Some((order, id)) => self.index.age_of(queue, &id, order, deadline).await.map(Some),
+            None => Ok(None),
         };
         Ok(Some(QueueView {
             queue: queue.clone(),
             options,
             counts: census.counts,
-            oldest_ready_age,
+            oldest_ready_age: age(census.first).await?,
+            oldest_blocked_age: age(census.oldest_blocked).await?,
             done_rate: (!window.is_zero()).then(|| census.kept as f64 / window.as_secs_f64()),
         }))
     }
@@ -140,7 +140,7 @@ impl Queues {
         let mut states = states.to_vec();
         // Otherwise each would become ready during the purge, and be removed or not by chance.
         states.extend(states.contains(&Ready).then_some(Blocked));
-        let change = ItemChange::Purge { states: states.clone(), retention };
+        let change = ItemChange::Purge { states: states.clone(), retention, ending: Ending::Purged };
         let (edit, mut removed) = (Edit { queues: self, queue, change, deadline }, 0);
         // The index has a set for each state, and one for items that were claimed a moment ago.
         // Items whose delay or lease has expired are in the set of ready items.

@@ -10,7 +10,7 @@ use crate::consensus::register::RegisterError;
 use crate::node::operation::MemberPosition;
 use crate::queue::index::listing::position_after;
 use crate::queue::item::{ITEM_BYTES, ItemChange, blocked_position, name_of, parse_member};
-use crate::queue::{Edited, ItemListRequest, ItemPage, ItemState, ItemView, QueueError, Queues};
+use crate::queue::{Edited, Ending, ItemListRequest, ItemPage, ItemState, ItemView, QueueError, Queues};
 use crate::runtime::Moment;
 use crate::types::duration::millis;
 use crate::types::ids::{ItemId, QueueName};
@@ -60,7 +60,7 @@ impl Queues {
             self.check_open()?;
             let read = self.items.registers.read(&name, deadline).await?;
             if read.value.is_complete() || self.items.now() >= until {
-                let view = read.value.item.map(|item| item.view(id.clone(), &read.ages));
+                let view = read.value.view(id.clone(), &read.ages);
                 return view.ok_or_else(|| QueueError::NoSuchItem { queue: queue.clone(), id: id.clone() });
             }
             drop(read);
@@ -130,7 +130,7 @@ impl Queues {
     ) -> Result<Option<ItemView>, RegisterError> {
         let Some(id) = id else { return Ok(None) };
         let read = self.items.registers.read(&name_of(queue, &id), deadline).await?;
-        Ok(read.value.item.map(|item| item.view(id, &read.ages)))
+        Ok(read.value.view(id, &read.ages))
     }
 
     /// Makes dead items ready again and resets their attempts: the items with these ids, or all of
@@ -182,7 +182,7 @@ impl Queues {
         let retention = self.options.or_default(queue, deadline).await?.done_retention;
         let mut states = vec![ItemState::Ready, ItemState::Blocked, ItemState::Delayed, ItemState::Dead];
         states.extend(even_if_leased.then_some(ItemState::Leased));
-        let change = ItemChange::Purge { states, retention };
+        let change = ItemChange::Purge { states, retention, ending: Ending::Cancelled };
         Ok(Edit { queues: self, queue, change, deadline }.each(ids).await)
     }
 }

@@ -113,6 +113,17 @@ impl Queues {
         Ok(settled)
     }
 
+    /// Ends a lease if it has expired.
+    pub(crate) async fn revoke(
+        &self,
+        queue: &QueueName,
+        lease: &Leased,
+        deadline: Moment,
+    ) -> Result<(), RegisterError> {
+        let revoke = ItemChange::Revoke { lease_id: lease.lease_id };
+        self.items.registers.query(&name_of(queue, &lease.id), revoke, deadline).await.map(drop)
+    }
+
     /// Applies an ack or a nack, and passes on the turn if that ends it. `done` is the counter for success.
     pub(crate) async fn end_lease(
         &self,
@@ -141,7 +152,7 @@ impl Queues {
                 return self.leases.lost(lease_id);
             }
             // Usually a repeat of a call that succeeded, so no lease was lost.
-            Settled::AlreadyDone | Settled::NoSuchItem => return self.leases.lost(lease_id),
+            Settled::AlreadyDone(_) | Settled::NoSuchItem => return self.leases.lost(lease_id),
         }
         self.leases.ended(lease_id);
         meter.leases.ended.inc();

@@ -29,7 +29,8 @@ impl Queues {
         Ok(())
     }
 
-    /// Puts the item if its id still has the ticket. Returns whether it had.
+    /// Puts the item if its id still has the ticket. Returns whether the id was known; `None` if there was no
+    /// ticket.
     pub(crate) async fn redeem(
         &self,
         ticket: Ticket,
@@ -37,7 +38,7 @@ impl Queues {
         id: &ItemId,
         item: &NewItem,
         deadline: Moment,
-    ) -> Result<bool, RegisterError> {
+    ) -> Result<Option<bool>, RegisterError> {
         let NewItem { content, delay, .. } = item;
         self.options.of_created(queue, deadline).await?;
         let order = match &content.group {
@@ -57,7 +58,7 @@ impl Queues {
             }
             None => {}
         }
-        Ok(answer != ItemAnswer::NotReady)
+        Ok((answer != ItemAnswer::NotReady).then_some(answer == ItemAnswer::Known))
     }
 
     /// Removes the ticket of a put that will not happen. The id may have an item whose turn has ended.

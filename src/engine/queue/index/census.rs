@@ -6,7 +6,7 @@ use super::{Index, census_request};
 use crate::consensus::register::RegisterError;
 use crate::node::operation::{Census, CensusRequest};
 use crate::queue::QueueCounts;
-use crate::queue::item::name_of;
+use crate::queue::item::{name_of, parse_member};
 use crate::runtime::Moment;
 use crate::types::ids::{ItemId, QueueName};
 use crate::types::token::Token;
@@ -18,13 +18,18 @@ pub struct QueueCensus {
     pub kept: u64,
     /// The name of the first ready item in the index.
     pub first: Option<String>,
+    /// That of the blocked item that was put first.
+    pub oldest_blocked: Option<String>,
 }
 
-/// The first ready item by the median of the indexes. One index alone may have an item that is done.
-fn first_of(censuses: Vec<Census>) -> Option<String> {
-    let mut firsts: Vec<_> = censuses.into_iter().map(|census| census.first).collect();
-    // An index without a ready item counts like one whose first item is very late.
-    firsts.sort_unstable_by(|a, b| (a.is_none(), a).cmp(&(b.is_none(), b)));
+/// The first member by the median of the indexes. One index alone may have an item that is done.
+fn first_of<R: Ord>(
+    firsts: impl Iterator<Item = Option<String>>,
+    rank: impl Fn(&str) -> R,
+) -> Option<String> {
+    let mut firsts: Vec<_> = firsts.collect();
+    // An index without such an item counts like one whose first item is very late.
+    firsts.sort_by_cached_key(|first| (first.is_none(), first.as_deref().map(&rank)));
     let median = firsts.len() / 2;
     firsts.into_iter().nth(median).flatten()
 }
@@ -71,7 +76,9 @@ impl Index {
             done: median(|census| census.done),
         };
         let kept = median(|census| census.kept);
-        Ok(QueueCensus { counts, kept, first: first_of(censuses) })
+        let first = first_of(censuses.iter().map(|of| of.first.clone()), str::to_owned);
+        let oldest_blocked = first_of(censuses.iter().map(|of| of.oldest_blocked.clone()), parse_member);
+        Ok(QueueCensus { counts, kept, first, oldest_blocked })
     }
 
     /// Whether no index of a quorum has an item that is not done.
@@ -88,11 +95,10 @@ mod tests {
     #[test]
     fn item_in_a_single_index_is_not_the_first() {
         let first = |firsts: &[&str]| {
-            let census = |first: &&str| Census {
-                first: (!first.is_empty()).then(|| (*first).to_owned()),
-                ..Census::default()
-            };
-            first_of(firsts.iter().map(census).collect())
+            first_of(
+                firsts.iter().map(|first| (!first.is_empty()).then(|| (*first).to_owned())),
+                str::to_owned,
+            )
         };
         for (firsts, expected) in [
             (&["", ""][..], None),

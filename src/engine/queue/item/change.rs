@@ -12,7 +12,7 @@ use bytes::Bytes;
 use super::{Item, ItemValue, Standing, StoredState, Timer, rules};
 use crate::consensus::register::{Attempt, Kind, Publish, Verdict};
 use crate::node::operation::{QueuePosition, Record, Stamp};
-use crate::queue::{Edited, ItemBackup, ItemContent, ItemState, Settled, switches};
+use crate::queue::{Edited, EffectSet, Ending, ItemBackup, ItemContent, ItemState, Settled, switches};
 use crate::types::duration::millis;
 use crate::types::ids::{GroupName, LeaseId, ProposerId};
 use crate::types::kind::KIND_ITEM;
@@ -87,6 +87,8 @@ pub enum ItemChange {
     Redeem(Ticket, Box<PutItem>),
     /// Remove a ticket.
     Discard(Ticket),
+    /// Remove a commit ticket: its effects have happened, except for these. Answers with the value.
+    Conclude(Ticket, EffectSet),
     /// Change the [`Standing`] of the item if it has this entry.
     Turn(TurnStep, Token),
     /// Make a dead item ready again.
@@ -96,7 +98,7 @@ pub enum ItemChange {
     /// Remove the item if it has expired.
     Tidy { retention: Duration },
     /// Remove the item if it is in one of these states.
-    Purge { states: Vec<ItemState>, retention: Duration },
+    Purge { states: Vec<ItemState>, retention: Duration, ending: Ending },
 }
 
 /// A step in the turn of an item.
@@ -203,6 +205,11 @@ impl Kind for ItemKind {
         }
     }
 
+    /// The memory for an effect was granted with its plan.
+    fn is_granted(change: &ItemChange) -> bool {
+        matches!(change, ItemChange::Stage(_) | ItemChange::Redeem(..))
+    }
+
     fn is_read(change: &ItemChange) -> bool {
         matches!(change, ItemChange::Inspect | ItemChange::Revoke { .. })
     }
@@ -288,11 +295,12 @@ fn apply_to_item(change: &ItemChange, old: &ItemValue, attempt: &Attempt<'_>) ->
             changed(old, Item { state, ..item.clone() }, ItemAnswer::Extended(length))
         }),
         ItemChange::Ack { lease_id, retention } => with_lease(*lease_id, old, |item, _| {
-            changed(old, done(item, *retention, attempt), ItemAnswer::Settled(Settled::Done))
+            changed(old, done(item, Ending::Acked, *retention, attempt), ItemAnswer::Settled(Settled::Done))
         }),
         ItemChange::AckThen { lease_id, retention, result, commit } => {
             with_lease(*lease_id, old, |item, _| {
-                let item = Some(Item { result: result.clone(), ..done(item, *retention, attempt) });
+                let item =
+                    Some(Item { result: result.clone(), ..done(item, Ending::Acked, *retention, attempt) });
                 let tickets = old.tickets.iter().copied().chain(*commit).collect();
                 Verdict::Changed(ItemValue { item, tickets, ..*old }, ItemAnswer::Settled(Settled::Done))
             })
@@ -320,6 +328,13 @@ fn apply_to_item(change: &ItemChange, old: &ItemValue, attempt: &Attempt<'_>) ->
         ItemChange::Stage(ticket) => updated(old, |new| new.tickets.push(*ticket)),
         ItemChange::Redeem(ticket, put) => apply_redeem(*ticket, put, old, attempt),
         ItemChange::Discard(ticket) => updated(old, |new| new.tickets.retain(|other| other != ticket)),
+        ItemChange::Conclude(commit, left_out) => updated(old, |new| {
+            let is_open = new.tickets.contains(commit);
+            new.tickets.retain(|other| other != commit);
+            if let Some(item) = new.item.as_mut().filter(|item| is_open && item.is_finished()) {
+                item.left_out = *left_out;
+            }
+        }),
         ItemChange::Turn(step, entry) => updated_item(old, |item| apply_turn(*step, *entry, item, attempt)),
         ItemChange::Redrive => edit(old, attempt, |item, state| {
             (state == ItemState::Dead).then(|| rescheduled(item, Duration::ZERO, attempt))
@@ -330,16 +345,14 @@ fn apply_to_item(change: &ItemChange, old: &ItemValue, attempt: &Attempt<'_>) ->
             }
             ItemState::Leased | ItemState::Done => None,
         }),
-        ItemChange::Purge { states, retention } => {
-            let purged = |item: &Item| Item { is_purged: true, ..done(item, *retention, attempt) };
-            edit(old, attempt, |item, state| {
-                (states.contains(&state) && state != ItemState::Done).then(|| purged(item))
-            })
-        }
+        ItemChange::Purge { states, retention, ending } => edit(old, attempt, |item, state| {
+            (states.contains(&state) && state != ItemState::Done)
+                .then(|| done(item, *ending, *retention, attempt))
+        }),
         ItemChange::Tidy { retention } => edit(old, attempt, |item, state| {
             let is_waiting = matches!(state, ItemState::Ready | ItemState::Delayed | ItemState::Blocked);
             let is_over = is_waiting && rules::has_expired(item, attempt.ages);
-            is_over.then(|| done(item, *retention, attempt))
+            is_over.then(|| done(item, Ending::Expired, *retention, attempt))
         }),
     }
 }
@@ -360,11 +373,18 @@ fn update_waiting(old: &ItemValue, new: &mut ItemValue, attempt: &Attempt<'_>) {
 
 /// Adds to the answer that the item's group needs attention, if it does.
 fn with_group(change: &ItemChange, value: &ItemValue, answer: ItemAnswer) -> ItemAnswer {
-    use ItemChange::{Ack, AckThen, Discard, Lease, Nack, Purge, Redrive, Reschedule, Tidy};
+    use ItemChange::{Ack, AckThen, Conclude, Discard, Lease, Nack, Purge, Redrive, Reschedule, Tidy};
     let Some(group) = value.item.as_ref().and_then(|item| item.content.group.clone()) else { return answer };
     let may_end_turn = matches!(
         change,
-        Lease { .. } | Ack { .. } | AckThen { .. } | Nack { .. } | Purge { .. } | Tidy { .. } | Discard(_)
+        Lease { .. }
+            | Ack { .. }
+            | AckThen { .. }
+            | Nack { .. }
+            | Purge { .. }
+            | Tidy { .. }
+            | Discard(_)
+            | Conclude(..)
     );
     let ended = match value.standing() {
         Standing::First { entry, .. } if may_end_turn && value.must_pass_turn() => Some(entry),
@@ -487,7 +507,7 @@ fn expiry_of(delay: Duration, content: &ItemContent, attempt: &Attempt<'_>) -> O
 }
 
 /// The item as it is remembered once it is done: without its content.
-fn done(item: &Item, retention: Duration, attempt: &Attempt<'_>) -> Item {
+fn done(item: &Item, ending: Ending, retention: Duration, attempt: &Attempt<'_>) -> Item {
     let timer = (!retention.is_zero()).then(|| timer_of(retention, attempt));
     Item {
         state: StoredState::Done(timer),
@@ -497,6 +517,7 @@ fn done(item: &Item, retention: Duration, attempt: &Attempt<'_>) -> Item {
             ..ItemContent::default()
         },
         expiry: None,
+        ending,
         ..item.clone()
     }
 }
@@ -511,7 +532,7 @@ fn with_lease(
     let lost = |settled| Verdict::Unchanged(ItemAnswer::Settled(settled));
     let Some(item) = &old.item else { return lost(Settled::NoSuchItem) };
     match &item.state {
-        StoredState::Done(_) => lost(Settled::AlreadyDone),
+        StoredState::Done(_) => lost(Settled::AlreadyDone(item.ending)),
         StoredState::Leased(current, timer) if rules::holds(*current, lease_id) => change(item, timer),
         StoredState::Leased(..) | StoredState::Ready | StoredState::Delayed(_) | StoredState::Dead => {
             lost(Settled::LeaseLost)
@@ -535,7 +556,8 @@ fn apply_put(put: &PutItem, old: &ItemValue, attempt: &Attempt<'_>) -> ItemVerdi
         put_by: put.put_by,
         standing: Standing::Outside,
         result: None,
-        is_purged: false,
+        ending: Ending::Unknown,
+        left_out: EffectSet::default(),
         put_unix_ms: put.now_unix_ms,
         attempts: 0,
         // If the id was used before, the fencing tokens must keep growing.
@@ -556,7 +578,7 @@ fn apply_restore(backup: &ItemBackup, old: &ItemValue, attempt: &Attempt<'_>) ->
             return Verdict::Unchanged(ItemAnswer::Known);
         }
         if !known.is_discarded() {
-            return Verdict::Unchanged(ItemAnswer::Settled(Settled::AlreadyDone));
+            return Verdict::Unchanged(ItemAnswer::Settled(Settled::AlreadyDone(known.ending)));
         }
     }
     let remaining = view.remaining.unwrap_or_default();
@@ -566,7 +588,8 @@ fn apply_restore(backup: &ItemBackup, old: &ItemValue, attempt: &Attempt<'_>) ->
         order: *order,
         standing: Standing::Outside,
         result: view.result.clone(),
-        is_purged: false,
+        ending: Ending::Unknown,
+        left_out: view.left_out,
         put_by: attempt.ballot.proposer,
         put_unix_ms: view.put_unix_ms,
         attempts: view.attempts,
@@ -582,7 +605,7 @@ fn apply_restore(backup: &ItemBackup, old: &ItemValue, attempt: &Attempt<'_>) ->
         ItemState::Ready | ItemState::Leased => item,
         ItemState::Delayed | ItemState::Blocked => Item { state: ready_after(remaining, attempt), ..item },
         ItemState::Dead => Item { state: StoredState::Dead, ..item },
-        ItemState::Done => done(&item, remaining, attempt),
+        ItemState::Done => done(&item, view.ending, remaining, attempt),
     };
     changed(old, item, ItemAnswer::Put)
 }
@@ -608,7 +631,7 @@ fn apply_lease(
         return changed(old, Item { state: StoredState::Dead, reason, ..item.clone() }, ItemAnswer::Buried);
     }
     if rules::has_expired(item, attempt.ages) {
-        return changed(old, done(item, retention, attempt), ItemAnswer::Expired);
+        return changed(old, done(item, Ending::Expired, retention, attempt), ItemAnswer::Expired);
     }
     leased(old, item, lease, attempt)
 }

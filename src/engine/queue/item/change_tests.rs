@@ -10,7 +10,7 @@ use super::value::{Item, ItemBackup, ItemValue, StoredState, Timer};
 use crate::consensus::register::stored::record_of;
 use crate::consensus::register::{Ages, Attempt, Kind, Verdict};
 use crate::node::operation::Stamp;
-use crate::queue::{Edited, ItemContent, ItemState, Settled};
+use crate::queue::{Edited, Ending, ItemContent, ItemState, Settled};
 use crate::types::ids::{ItemId, LeaseId, ProposerId};
 use crate::types::quorum::ClusterSize;
 use crate::types::token::{Ballot, Token};
@@ -51,7 +51,8 @@ fn item(state: StoredState) -> Item {
         reason: String::new(),
         expiry: None,
         result: None,
-        is_purged: false,
+        ending: Ending::Unknown,
+        left_out: Default::default(),
         standing: Default::default(),
     }
 }
@@ -256,8 +257,8 @@ fn only_the_lease_id_acks_nacks_and_extends() {
         (ready(), ack(1), settled(Settled::LeaseLost), "ready"),
         (delayed(), nack(1), settled(Settled::LeaseLost), "delayed"),
         (dead(), extend(1), settled(Settled::LeaseLost), "dead"),
-        (done(), ack(1), settled(Settled::AlreadyDone), "done"),
-        (done(), nack(1), settled(Settled::AlreadyDone), "done"),
+        (done(), ack(1), settled(Settled::AlreadyDone(Ending::Unknown)), "done"),
+        (done(), nack(1), settled(Settled::AlreadyDone(Ending::Unknown)), "done"),
         (ItemValue::default(), ack(1), settled(Settled::NoSuchItem), "none"),
     ] {
         // An expired lease still counts, as long as no other consumer has leased the item since.
@@ -336,21 +337,26 @@ fn restore_replaces_only_items_that_were_discarded_or_forgotten() {
         let view = item.view(ItemId::parse("i").expect("a good id"), &ages);
         ItemChange::Restore(Box::new(ItemBackup { view, order: item.order }))
     };
-    let purge = ItemChange::Purge { states: vec![ItemState::Dead], retention: Duration::from_secs(LENGTH) };
+    let purge = ItemChange::Purge {
+        states: vec![ItemState::Dead],
+        retention: Duration::from_secs(LENGTH),
+        ending: Ending::Purged,
+    };
     let purged = apply(&purge, &dead(), 0).0;
-    let purged_by_earlier_version = some(Item { attempts: 0, ..item(StoredState::Done(Some(timer()))) });
+    let purged_by_earlier_version =
+        some(Item { ending: Ending::Removed, ..item(StoredState::Done(Some(timer()))) });
     for (old, held_s, backup, answer) in [
         (purged.clone(), 0, ready(), ItemAnswer::Put),
         (purged_by_earlier_version, 0, ready(), ItemAnswer::Put),
         (purged, 0, done(), ItemAnswer::Known),
-        (done(), 0, ready(), ItemAnswer::Settled(Settled::AlreadyDone)),
+        (done(), 0, ready(), ItemAnswer::Settled(Settled::AlreadyDone(Ending::Unknown))),
         (done(), 0, done(), ItemAnswer::Known),
         (done(), LENGTH + 1, ready(), ItemAnswer::Put),
         (dead(), 0, ready(), ItemAnswer::Known),
     ] {
         let (new, found, is_changed) = apply(&restore(backup), &old, held_s);
         assert_eq!((&found, is_changed), (&answer, answer == ItemAnswer::Put), "{old:?}");
-        assert!(!is_changed || new.item.is_some_and(|item| !item.is_purged));
+        assert!(!is_changed || new.item.is_some_and(|item| !item.is_discarded()));
     }
 }
 
@@ -361,8 +367,11 @@ fn redrive_makes_ready_and_purge_removes() {
     assert_eq!(redriven.item.map(|item| (item.attempts, item.order.get())), Some((0, 3)));
     assert!(!apply(&ItemChange::Redrive, &leased(), 99).2);
 
-    let purge =
-        |states: &[ItemState]| ItemChange::Purge { states: states.to_vec(), retention: Duration::ZERO };
+    let purge = |states: &[ItemState]| ItemChange::Purge {
+        states: states.to_vec(),
+        retention: Duration::ZERO,
+        ending: Ending::Purged,
+    };
     let (none, open) = (&[][..], &[ItemState::Ready][..]);
     let all =
         &[ItemState::Ready, ItemState::Delayed, ItemState::Leased, ItemState::Dead, ItemState::Blocked][..];

@@ -2,6 +2,11 @@
 
 use std::time::Duration;
 
+use futures::FutureExt;
+use futures::channel::oneshot;
+use futures::future::{self, Either};
+use tracing::Instrument;
+
 use super::{ItemAnswer, ItemChange, ItemKind, ItemValue, name_of};
 use crate::consensus::Cluster;
 use crate::consensus::register::{RegisterError, Registers};
@@ -79,6 +84,20 @@ impl Items {
         match self.registers.query(&name_of(queue, id), ItemChange::Inspect, deadline).await?.answer {
             ItemAnswer::Value(value) => Ok(*value),
             other => unreachable!("a read does not answer {other:?}"),
+        }
+    }
+
+    /// Runs steps to their end, even if the caller goes away. Waits for them until the deadline.
+    pub async fn detached<T: Send + 'static>(
+        &self,
+        steps: impl Future<Output = T> + Send + 'static,
+        deadline: Moment,
+    ) -> Option<T> {
+        let (sender, result) = oneshot::channel();
+        self.runtime().spawner.spawn(steps.map(|result| drop(sender.send(result))).in_current_span().boxed());
+        match future::select(result, self.runtime().clock.sleep_until(deadline)).await {
+            Either::Left((result, _)) => result.ok(),
+            Either::Right(_) => None,
         }
     }
 

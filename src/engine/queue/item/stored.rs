@@ -9,7 +9,7 @@ use prost::Message;
 use super::{Item, ItemValue, Standing, StoredState, Timer, parse_order};
 use crate::consensus::register::stored::{self, StoredForm};
 use crate::node::operation::Record;
-use crate::queue::ItemContent;
+use crate::queue::{EffectSet, Ending, ItemContent};
 use crate::types::duration::millis;
 use crate::types::ids::{GroupName, LeaseId, ProposerId};
 use crate::types::ticket::Ticket;
@@ -17,6 +17,8 @@ use crate::types::token::{Ballot, Token};
 
 /// The state of a value that has only tickets.
 const ABSENT: u32 = 5;
+const ENDINGS: [Ending; 6] =
+    [Ending::Unknown, Ending::Acked, Ending::Cancelled, Ending::Purged, Ending::Expired, Ending::Removed];
 
 #[derive(Clone, PartialEq, Message)]
 struct StoredItem {
@@ -55,8 +57,14 @@ struct StoredItem {
     tickets: Bytes,
     #[prost(uint32, optional, tag = "16")]
     waits_since: Option<u32>,
+    /// It was cancelled or purged. Only some builds of 0.4 wrote this.
     #[prost(bool, tag = "17")]
     is_purged: bool,
+    /// A position in [`ENDINGS`].
+    #[prost(uint32, tag = "18")]
+    ending: u32,
+    #[prost(uint32, tag = "19")]
+    left_out: u32,
 }
 
 /// An item of a group. Its position in the index does not always show its priority and order.
@@ -155,7 +163,9 @@ impl ItemValue {
             expires_after_ms: item.content.expires_after.map_or(0, millis),
             group: StoredMember::of(item),
             result: item.result.clone(),
-            is_purged: item.is_purged,
+            is_purged: false,
+            ending: ENDINGS.iter().position(|ending| *ending == item.ending).unwrap_or_default() as u32,
+            left_out: item.left_out.0,
             tickets,
             waits_since,
         })
@@ -209,6 +219,11 @@ impl StoredItem {
                 member.standing(place)?,
             ),
         };
+        let ending = match ENDINGS.get(self.ending as usize).copied().unwrap_or_default() {
+            // No consumer can have acked an item without an attempt.
+            Ending::Unknown if self.state == 4 && (self.is_purged || self.attempts == 0) => Ending::Removed,
+            ending => ending,
+        };
         let pair = |pair: &[String]| Some((pair.first()?.clone(), pair.get(1)?.clone()));
         let expiry = match self.expiry {
             None => None,
@@ -232,7 +247,8 @@ impl StoredItem {
             reason: self.reason,
             standing,
             result: self.result,
-            is_purged: self.is_purged,
+            ending,
+            left_out: EffectSet(self.left_out),
             expiry,
         })
     }

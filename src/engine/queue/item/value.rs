@@ -7,7 +7,7 @@ use ring::digest;
 
 use crate::consensus::register::Ages;
 use crate::node::operation::{ItemOrder, QueuePosition, Stamp};
-use crate::queue::{ItemContent, ItemState, ItemView};
+use crate::queue::{EffectSet, Ending, ItemContent, ItemState, ItemView};
 use crate::types::ids::{GroupName, ItemId, LeaseId, ProposerId, QueueName};
 use crate::types::limits;
 use crate::types::ticket::Ticket;
@@ -56,8 +56,10 @@ pub struct Item {
     pub standing: Standing,
     /// What its ack left as the result.
     pub result: Option<Bytes>,
-    /// It is done because it was purged or cancelled. Version `1fd34dd` neither sets nor keeps this.
-    pub is_purged: bool,
+    /// How it ended. Earlier versions neither set nor keep this.
+    pub ending: Ending,
+    /// The effects of its ack that had become impossible.
+    pub left_out: EffectSet,
 }
 
 /// Where an item stands in its group. `entry` is new each time that the item enters the group, so a turn
@@ -165,7 +167,7 @@ impl Item {
 
     /// Whether it is done, although no consumer has acked it.
     pub fn is_discarded(&self) -> bool {
-        matches!(self.state, StoredState::Done(_)) && (self.is_purged || self.attempts == 0)
+        !matches!(self.ending, Ending::Unknown | Ending::Acked)
     }
 
     /// The stamps in the value, with the age at which each has expired. That of the state comes
@@ -194,6 +196,9 @@ impl Item {
             token: self.token,
             reason: self.reason.clone(),
             result: self.result.clone(),
+            ending: self.ending,
+            has_pending_effects: false,
+            left_out: self.left_out,
             expires_in: self.expiry.map(|expiry| ages.remaining(expiry.stamp, expiry.length())),
         }
     }
@@ -218,6 +223,18 @@ impl Item {
 }
 
 impl ItemValue {
+    /// The public part of the item, if there is one.
+    pub fn view(&self, id: ItemId, ages: &Ages) -> Option<ItemView> {
+        let view = self.item.as_ref()?.view(id, ages);
+        let has_pending_effects = view.state == ItemState::Done && self.has_commit();
+        Some(ItemView { has_pending_effects, ..view })
+    }
+
+    /// Whether some effects of an ack of this id are still to come.
+    pub fn has_commit(&self) -> bool {
+        self.tickets.iter().any(Ticket::is_commit)
+    }
+
     /// The item, if it is not done.
     pub fn alive(&self) -> Option<&Item> {
         self.item.as_ref().filter(|item| !matches!(item.state, StoredState::Done(_)))
@@ -257,7 +274,7 @@ impl ItemValue {
 
     /// Whether the item is done or dead, and all effects of its ack have happened.
     pub fn is_complete(&self) -> bool {
-        self.item.as_ref().is_some_and(Item::is_finished) && !self.tickets.iter().any(Ticket::is_commit)
+        self.item.as_ref().is_some_and(Item::is_finished) && !self.has_commit()
     }
 
     /// Where the item stands in its group.
@@ -370,7 +387,8 @@ mod tests {
                 reason: "r".into(),
                 expiry: Some(timer(2)),
                 result: None,
-                is_purged: true,
+                ending: Ending::Cancelled,
+                left_out: EffectSet(5),
                 standing: Default::default(),
             };
             let value = ItemValue { item: Some(item), ..Default::default() };

@@ -25,7 +25,7 @@ use crate::consensus::register::Kind;
 use crate::consensus::register::kind_tests::{
     Register, assert_stored, number, seconds, stamp, started, table, ticket, ticket_text, token,
 };
-use crate::queue::{ItemContent, ItemState, ItemView};
+use crate::queue::{EffectSet, Ending, ItemContent, ItemState, ItemView};
 use crate::types::ids::{GroupName, ItemId, LeaseId, ProposerId};
 
 /// An item that was put under token 3, and leased twice.
@@ -42,7 +42,8 @@ fn item() -> Item {
         expiry: None,
         standing: Standing::Outside,
         result: None,
-        is_purged: false,
+        ending: Ending::Unknown,
+        left_out: EffectSet::default(),
     }
 }
 
@@ -67,7 +68,7 @@ fn register(text: &str) -> Register<ItemKind> {
             ["done"] => item.state = StoredState::Done(Some(timer)),
             ["forgotten"] => item.state = StoredState::Done(None),
             ["result"] => item.result = Some("42".into()),
-            ["purged"] => item.is_purged = true,
+            ["purged"] => item.ending = Ending::Purged,
             ["expires"] => (item.expiry, item.content.expires_after) = (Some(timer), Some(timer.length())),
             ["left"] => stand(Standing::Outside),
             ["blocked", entry] => stand(Standing::Blocked { entry: token(number(entry)) }),
@@ -111,7 +112,9 @@ fn words(value: &ItemValue) -> Vec<String> {
     let flags = [
         ("new", item.content.payload == "new"),
         ("result", item.result.is_some()),
-        ("purged", item.is_purged),
+        ("purged", item.ending == Ending::Purged),
+        ("expired", item.ending == Ending::Expired),
+        ("without2", item.left_out == EffectSet(4)),
     ];
     let flags = flags.into_iter().filter(|(_, is_set)| *is_set).map(|(flag, _)| flag.to_owned());
     [state].into_iter().chain(flags).chain(standing).chain(value.tickets.iter().map(ticket_text)).collect()
@@ -131,6 +134,9 @@ fn backup(state: &str, options: &[&str]) -> ItemBackup {
         reason: "why".to_owned(),
         expires_in: None,
         result: options.contains(&"result").then(|| "42".into()),
+        ending: Ending::Unknown,
+        has_pending_effects: false,
+        left_out: EffectSet::default(),
     };
     ItemBackup { view, order: token(2) }
 }
@@ -163,6 +169,8 @@ fn change(words: &[&str]) -> ItemChange {
         ["stage", word] => ItemChange::Stage(ticket(word)),
         ["redeem", word, ref options @ ..] => ItemChange::Redeem(ticket(word), Box::new(put(options))),
         ["discard", word] => ItemChange::Discard(ticket(word)),
+        ["conclude", word] => ItemChange::Conclude(ticket(word), EffectSet::default()),
+        ["conclude", word, "without2"] => ItemChange::Conclude(ticket(word), EffectSet(4)),
         ["then", id, ref options @ ..] => ItemChange::AckThen {
             lease_id: lease(id),
             retention: if options.contains(&"forget") { Duration::ZERO } else { retention },
@@ -181,7 +189,7 @@ fn change(words: &[&str]) -> ItemChange {
         ["nack"] => nack(0),
         ["nack", "last"] => nack(2),
         ["redrive"] => ItemChange::Redrive,
-        ["purge"] => ItemChange::Purge { states: all, retention },
+        ["purge"] => ItemChange::Purge { states: all, retention, ending: Ending::Purged },
         ["tidy"] => ItemChange::Tidy { retention },
         _ => panic!("{words:?} is no change"),
     }
@@ -255,10 +263,22 @@ fn only_the_ack_that_ends_the_item_commits() {
         another lease                  | leased         | then 2 result c1 | same              | LeaseLost
         another consumer came first    | leased!        | lease, then 1 c1 | leased*30         | LeaseLost
         dead                           | dead           | then 1 result c1 | same              | LeaseLost
-        a repeat has no effects        | done c1        | then 1 result c2 | same              | AlreadyDone
-        cancelled                      | done purged    | then 1 result c1 | same              | AlreadyDone
+        a repeat has no effects        | done c1        | then 1 result c2 | same              | AlreadyDone(Unknown)
+        cancelled                      | done purged    | then 1 result c1 | same              | AlreadyDone(Purged)
         absent                         | -              | then 1 result c1 | same              | NoSuchItem
-        the result outlasts the commit | done result c1 | discard c1       | done result       | -
+        the result outlasts the commit | done result c1 | conclude c1      | done result       | -
+    ";
+    table(changing, rows);
+}
+
+#[test]
+fn item_tells_how_it_ended() {
+    let rows = "
+        a repeat meets its own ack | leased         | ack, ack                          | done*60         | AlreadyDone(Acked)
+        or a purge                 | leased         | purge, ack                        | done*60 purged  | AlreadyDone(Purged)
+        or the expiry              | ready expires! | tidy, ack                         | done*60 expired | AlreadyDone(Expired)
+        an effect was left out     | done c1        | conclude c1 without2              | done without2   | -
+        only the first daemon says | done c1        | conclude c1 without2, conclude c1 | done without2   | -
     ";
     table(changing, rows);
 }
@@ -291,7 +311,7 @@ fn turn_ends_when_the_item_is_done_or_dead() {
         ack            | leased turn=7@8         | ack           | done*60 turn=7@8        | Done, pass 7
         last nack      | leased turn=7@8         | nack last     | dead turn=7@8           | Buried, pass 7
         last lease     | leased! turn=7@8        | lease last    | dead turn=7@8           | Buried, pass 7
-        item expired   | ready expires! turn=7@8 | lease         | done*60 turn=7@8        | Expired, pass 7
+        item expired   | ready expires! turn=7@8 | lease         | done*60 expired turn=7@8 | Expired, pass 7
         purge          | leased turn=7@8         | purge         | done*60 purged turn=7@8 | Done, pass 7
         a later claim  | done turn=7@8           | lease         | same                    | NotReady, pass 7
         with a result  | leased turn=7@8         | then 1 result | done*60 result turn=7@8 | Done, pass 7
@@ -299,7 +319,7 @@ fn turn_ends_when_the_item_is_done_or_dead() {
         not at a lease | leased! turn=7@8        | lease         | leased*30 turn=7@8      | Leased
         open effects   | leased turn=7@8         | then 1 c1     | done*60 turn=7@8 c1     | Done
         a claim then   | done turn=7@8 c1        | lease         | same                    | NotReady
-        effects done   | done turn=7@8 c1        | discard c1    | done turn=7@8           | -, pass 7
+        effects done   | done turn=7@8 c1        | conclude c1   | done turn=7@8           | -, pass 7
     ";
     table(changing, rows);
 }
@@ -312,7 +332,7 @@ fn items_leave_their_group_and_enter_it_again() {
         still leased    | leased turn=7@8          | end 7            | same                | -
         an earlier turn | done turn=9@8            | end 7            | same                | -
         purged early    | ready blocked=7          | purge            | done*60 purged left | Done
-        expired early   | ready expires! blocked=7 | tidy             | done*60 left        | Done
+        expired early   | ready expires! blocked=7 | tidy             | done*60 expired left | Done
         a redrive waits | dead left                | redrive          | ready blocked=100   | Blocked, advance
         for a new turn  | dead turn=7@8            | redrive, begin 7 | ready blocked=100   | -
     ";
@@ -349,7 +369,7 @@ fn import_stores_what_the_cluster_lacks() {
         dead is not blocked | -           | restore dead group      | dead new left             | Put
         tickets stay        | - t1        | restore ready           | ready new t1              | Put
         the cluster has it  | leased      | restore ready           | same                      | Known
-        acked since         | done        | restore ready           | same                      | AlreadyDone
+        acked since         | done        | restore ready           | same                      | AlreadyDone(Unknown)
         purged since        | done purged | restore ready           | ready new                 | Put
     ";
     table(changing, rows);
@@ -390,9 +410,10 @@ fn index_shows_what_an_item_waits_for() {
 
 #[test]
 fn full_nodes_accept_the_put_of_an_effect() {
-    let (old, mut register) = (register("- t1").value, register("- t1"));
-    register.apply(&change(&["redeem", "t1"]));
-    assert!(!ItemKind::adds(&old, &register.value));
+    assert!(
+        ItemKind::is_granted(&change(&["redeem", "t1"])) && ItemKind::is_granted(&change(&["stage", "t1"]))
+    );
+    assert!(!ItemKind::is_granted(&change(&["put"])));
 }
 
 #[test]
@@ -402,7 +423,7 @@ fn stored_bytes_stay_the_same() {
     for (value, hex) in [
         ("- t1.2", format!("0318 0805 7a11{plan}02 800100")),
         ("ready blocked=7", format!("0328 22036f6c64 {put} 6a09 0a0167100e18032007 800100")),
-        ("forgotten purged left", format!("0323 0804 {put} 6a07 0a0167100e1803 880101")),
+        ("forgotten purged left", format!("0323 0804 {put} 6a07 0a0167100e1803 900103")),
         (
             "done result turn=7@8 c1",
             format!("0343 0804 120310904e {put} 6a0b 0a0167100e180320072801 72023432 7a11{plan}ff 800101"),

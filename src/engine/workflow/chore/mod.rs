@@ -44,9 +44,16 @@ impl Chores {
         Ok(())
     }
 
-    /// Stores a plan under a new id.
-    pub async fn add_plan(&self, id: u128, plan: Bytes, deadline: Moment) -> Result<(), RegisterError> {
-        let add = ChoreChange::Add(RETRY_AFTER, Some(plan));
+    /// Stores a plan under a new id; on full nodes only if it `is_granted`.
+    pub async fn add_plan(
+        &self,
+        id: u128,
+        plan: Bytes,
+        is_granted: bool,
+        deadline: Moment,
+    ) -> Result<(), RegisterError> {
+        let add =
+            if is_granted { ChoreChange::Grant(plan) } else { ChoreChange::Add(RETRY_AFTER, Some(plan)) };
         let fresh = ChangeOptions::fresh(self.registers.cluster().next_ballot());
         let pending = self.registers.enqueue_with(&Chore::Plan(id).name(), add, fresh, deadline)?;
         self.registers.wait(pending, deadline).await.map(drop)

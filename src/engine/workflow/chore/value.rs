@@ -67,6 +67,8 @@ pub struct PendingChore {
 #[derive(Clone, Debug)]
 pub enum ChoreChange {
     Add(Duration, Option<Bytes>),
+    /// Add a plan, even on full nodes.
+    Grant(Bytes),
     /// If the chore is due, postpone it: the caller does it now.
     Take,
     /// Set when the chore is due again, unless it was added or taken again since the caller took it.
@@ -110,6 +112,7 @@ impl Kind for ChoreKind {
         };
         let new = match (change, old) {
             (ChoreChange::Add(delay, plan), _) => Some(due_in(*delay, plan)),
+            (ChoreChange::Grant(plan), _) => Some(due_in(RETRY_AFTER, &Some(plan.clone()))),
             (ChoreChange::Take, Some(old)) if old.timer.has_expired(attempt.ages) => {
                 Some(due_in(RETRY_AFTER, &old.plan))
             }
@@ -144,6 +147,10 @@ impl Kind for ChoreKind {
 
     fn is_listed(value: &Self::Value) -> bool {
         value.is_some()
+    }
+
+    fn is_granted(change: &ChoreChange) -> bool {
+        matches!(change, ChoreChange::Grant(_))
     }
 
     fn is_final(value: &Self::Value) -> bool {

@@ -25,6 +25,19 @@ pub enum AckEffect {
     Delete(Key),
 }
 
+/// What became of an [`AckEffect`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum EffectOutcome {
+    /// It has happened.
+    Applied,
+    /// It is still to come.
+    Pending,
+    /// It had become impossible.
+    LeftOut,
+    /// Nothing was put, because the id was known.
+    Duplicate,
+}
+
 /// The number under which an effect is stored. It never changes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Enumeration)]
 enum EffectKind {

@@ -11,18 +11,22 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use futures::future;
+use parking_lot::Mutex;
 
 use super::chore::{Chore, ChoreChange, Chores};
 use super::{AckEffect, WorkflowError, switches};
 use crate::consensus::register::RegisterError;
-use crate::kv::{Keys, KvError};
+use crate::kv::{Keys, KvError, Write};
 use crate::queue::item::{ItemChange, persist};
-use crate::queue::{QueueError, Queues};
+use crate::queue::{EffectSet, QueueError, Queues};
 use crate::runtime::Moment;
 use crate::types::ticket::Ticket;
 
-pub use kind::EffectStep;
+pub use kind::{EffectOutcome, EffectStep};
 pub use plan::{EffectPlan, PlanCause};
+
+/// On full nodes, a plan may be this much larger than the payload that its ack frees.
+const SPARE_BYTES: usize = 4 << 10;
 
 #[derive(Clone)]
 pub struct Effects {
@@ -43,12 +47,23 @@ impl Effects {
             return Ok(None);
         }
         self.check_room(plan, deadline).await?;
-        let items = &self.queues.items;
+        let (items, began) = (&self.queues.items, self.queues.items.now());
+        let conflicts = items.cluster().meter.conflicts.get();
         // Each try has a new id, so no ticket is ever added twice.
         let stage = || self.stage_as(items.runtime().entropy.next_u128(), plan, deadline);
-        let staged =
-            persist(items.runtime(), deadline, stage).await.map_err(|error| items.harmless(error))?;
-        staged.map(Some).map_err(WorkflowError::Effect)
+        match persist(items.runtime(), deadline, stage).await {
+            Ok(staged) => staged.map(Some).map_err(WorkflowError::Effect),
+            Err(RegisterError::OutcomeUnknown | RegisterError::NoQuorum { .. })
+                if items.cluster().reachable() >= items.cluster().size().quorum() =>
+            {
+                let waited = items.now().since(began);
+                Err(match items.cluster().meter.conflicts.get() > conflicts {
+                    true => WorkflowError::Contended { waited },
+                    false => RegisterError::DeadlineExceeded { waited }.into(),
+                })
+            }
+            Err(error) => Err(items.harmless(error).into()),
+        }
     }
 
     /// The inner error says why an effect is impossible.
@@ -58,7 +73,12 @@ impl Effects {
         plan: &EffectPlan,
         deadline: Moment,
     ) -> Result<Result<Ticket, KvError>, RegisterError> {
-        self.chores.add_plan(id, plan.encode(), deadline).await?;
+        match self.chores.add_plan(id, plan.encode(), false, deadline).await {
+            Err(RegisterError::OutOfMemory { .. }) if self.pays_for_itself(plan, deadline).await? => {
+                self.chores.add_plan(id, plan.encode(), true, deadline).await?;
+            }
+            added => added?,
+        }
         let (items, mut tickets) = (&self.queues.items, Vec::new());
         for (ticket, step) in steps(id, plan) {
             tickets.push(async move {
@@ -72,7 +92,7 @@ impl Effects {
         }
         let staged: Result<Result<(), _>, _> = future::join_all(tickets).await.into_iter().collect();
         let abandon = || async {
-            self.apply(id, plan, false, deadline).await?;
+            self.discard(id, plan, deadline).await?;
             self.chores.change(&Chore::Plan(id), ChoreChange::Remove, deadline).await
         };
         if !matches!(staged, Ok(Ok(())))
@@ -81,6 +101,22 @@ impl Effects {
             tracing::debug!(%error, "could not finish the effects; a chore will");
         }
         Ok(staged?.map(|()| Ticket::commit(id)))
+    }
+
+    /// Whether full nodes may take a plan. Workers must be able to empty the queues, but not to fill them
+    /// without an end: an item may be replaced by new keys, or by one other item of about its size.
+    async fn pays_for_itself(&self, plan: &EffectPlan, deadline: Moment) -> Result<bool, RegisterError> {
+        let PlanCause::Ack(queue, lease) = &plan.cause else { return Ok(false) };
+        let value = self.queues.items.inspect(queue, &lease.id, deadline).await?;
+        let freed = value.alive().map_or(0, |item| item.content.payload.len());
+        let puts = plan.effects.iter().filter(|effect| matches!(effect, AckEffect::Put(..))).count();
+        let mut fits = puts <= 1 && plan.encode().len() <= freed + SPARE_BYTES;
+        for (_, step) in steps(0, plan) {
+            if let (true, 1, EffectStep::Write(key, write)) = (fits, puts, step) {
+                fits = self.keys.fits(key, &write, deadline).await?;
+            }
+        }
+        Ok(fits)
     }
 
     /// Refuses a plan that would take a queue above its `max_items`.
@@ -98,19 +134,20 @@ impl Effects {
         Ok(())
     }
 
-    /// Redeems the tickets of all effects in their order, or discards them.
+    /// Redeems the tickets of all effects in their order, and notes what became of each. An increment that
+    /// another daemon has redeemed stays pending, because only the cause knows whether it was left out.
     pub async fn apply(
         &self,
         id: u128,
         plan: &EffectPlan,
-        is_committed: bool,
+        outcomes: &Mutex<Vec<EffectOutcome>>,
         deadline: Moment,
     ) -> Result<(), RegisterError> {
         for (ticket, step) in steps(id, plan) {
-            match step {
-                step if switches::carries_out(is_committed) => self.redeem(ticket, step, deadline).await?,
-                EffectStep::Put(queue, id, _) => self.queues.discard(queue, &id, ticket, deadline).await?,
-                EffectStep::Write(key, _) => self.keys.discard(key.as_str(), ticket, deadline).await?,
+            let at = usize::from(ticket.step);
+            if outcomes.lock()[at] == EffectOutcome::Pending {
+                let outcome = self.redeem(ticket, step, deadline).await?;
+                outcomes.lock()[at] = outcome;
             }
         }
         Ok(())
@@ -121,18 +158,51 @@ impl Effects {
         ticket: Ticket,
         step: EffectStep<'_>,
         deadline: Moment,
-    ) -> Result<(), RegisterError> {
-        let redeemed = match step {
+    ) -> Result<EffectOutcome, RegisterError> {
+        let meter = self.queues.items.meter();
+        let (is_by_this_call, outcome) = match step {
             EffectStep::Put(queue, id, item) => {
-                Ok(self.queues.redeem(ticket, queue, &id, item, deadline).await?)
+                match self.queues.redeem(ticket, queue, &id, item, deadline).await? {
+                    Some(true) => (true, EffectOutcome::Duplicate),
+                    is_known => (is_known.is_some(), EffectOutcome::Applied),
+                }
             }
-            EffectStep::Write(key, write) => self.keys.redeem(key, ticket, &write, deadline).await?,
+            EffectStep::Write(key, write) => match self.keys.redeem(key, ticket, &write, deadline).await? {
+                Some(false) if matches!(write, Write::Increment { .. }) => (false, EffectOutcome::Pending),
+                Some(is_written) => (is_written, EffectOutcome::Applied),
+                None => {
+                    meter.effects_refused.inc();
+                    tracing::warn!(%key, "an increment was left out: its key was changed during the ack");
+                    (false, EffectOutcome::LeftOut)
+                }
+            },
         };
-        match redeemed {
-            Ok(is_applied) => self.queues.items.meter().effects_applied.add(is_applied.into()),
-            Err(error) => {
-                self.queues.items.meter().effects_refused.inc();
-                tracing::warn!(%error, "an increment was left out: its key was changed during the ack");
+        meter.effects_applied.add(is_by_this_call.into());
+        Ok(outcome)
+    }
+
+    /// Removes the tickets of a plan that is not committed.
+    pub async fn discard(&self, id: u128, plan: &EffectPlan, deadline: Moment) -> Result<(), RegisterError> {
+        let discards = steps(id, plan).map(|(ticket, step)| async move {
+            match step {
+                EffectStep::Put(queue, id, _) => self.queues.discard(queue, &id, ticket, deadline).await,
+                EffectStep::Write(key, _) => self.keys.discard(key.as_str(), ticket, deadline).await,
+            }
+        });
+        future::try_join_all(discards).await.map(drop)
+    }
+
+    /// Removes the marks of effects that were left out, once their cause has noted them.
+    pub async fn forget_left_out(
+        &self,
+        id: u128,
+        plan: &EffectPlan,
+        left_out: EffectSet,
+        deadline: Moment,
+    ) -> Result<(), RegisterError> {
+        for (ticket, step) in steps(id, plan).filter(|(ticket, _)| left_out.contains(ticket.step)) {
+            if let EffectStep::Write(key, _) = step {
+                self.keys.discard(key.as_str(), ticket.left_out(), deadline).await?;
             }
         }
         Ok(())

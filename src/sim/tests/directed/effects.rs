@@ -43,7 +43,10 @@ pub fn acking(
 ) -> Call<Result<Settled, WorkflowError>> {
     let (lease, workflows) = (lease(item), daemon.workflows.clone());
     cluster.begin(daemon, |_, deadline| async move {
-        workflows.ack_then(&queue(), lease, effects, Some("42".into()), deadline).await
+        workflows
+            .ack_then(&queue(), lease, effects, Some("42".into()), deadline)
+            .await
+            .map(|acked| acked.settled)
     })
 }
 
@@ -133,7 +136,7 @@ fn impossible_effect_refuses_the_ack() {
     assert!(matches!(ack(&item, vec![next(); 3]), Err(WorkflowError::Queue(QueueError::QueueFull { .. }))));
     let effects = vec![next(), next(), AckEffect::Set(key(), "text".into(), None)];
     assert!(matches!(ack(&item, effects.clone()), Ok(Settled::Done)));
-    assert!(matches!(ack(&item, effects), Ok(Settled::AlreadyDone)), "although the queue is full now");
+    assert!(matches!(ack(&item, effects), Ok(Settled::AlreadyDone(_))), "although the queue is full now");
 
     let item = reserve(&cluster, &a, 60).expect("the ack has put it");
     assert!(matches!(ack(&item, vec![next(), count_up()]), Err(WorkflowError::Effect(_))));

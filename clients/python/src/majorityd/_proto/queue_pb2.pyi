@@ -27,6 +27,23 @@ class ItemState(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
     ITEM_STATE_DEAD: _ClassVar[ItemState]
     ITEM_STATE_DONE: _ClassVar[ItemState]
     ITEM_STATE_BLOCKED: _ClassVar[ItemState]
+
+class ItemEnding(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
+    __slots__ = ()
+    ITEM_ENDING_UNSPECIFIED: _ClassVar[ItemEnding]
+    ITEM_ENDING_ACKED: _ClassVar[ItemEnding]
+    ITEM_ENDING_CANCELLED: _ClassVar[ItemEnding]
+    ITEM_ENDING_PURGED: _ClassVar[ItemEnding]
+    ITEM_ENDING_EXPIRED: _ClassVar[ItemEnding]
+    ITEM_ENDING_REMOVED: _ClassVar[ItemEnding]
+
+class EffectOutcome(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
+    __slots__ = ()
+    EFFECT_OUTCOME_UNSPECIFIED: _ClassVar[EffectOutcome]
+    EFFECT_OUTCOME_APPLIED: _ClassVar[EffectOutcome]
+    EFFECT_OUTCOME_PENDING: _ClassVar[EffectOutcome]
+    EFFECT_OUTCOME_LEFT_OUT: _ClassVar[EffectOutcome]
+    EFFECT_OUTCOME_DUPLICATE: _ClassVar[EffectOutcome]
 LEASE_OUTCOME_UNSPECIFIED: LeaseOutcome
 LEASE_OUTCOME_OK: LeaseOutcome
 LEASE_OUTCOME_BURIED: LeaseOutcome
@@ -40,6 +57,17 @@ ITEM_STATE_LEASED: ItemState
 ITEM_STATE_DEAD: ItemState
 ITEM_STATE_DONE: ItemState
 ITEM_STATE_BLOCKED: ItemState
+ITEM_ENDING_UNSPECIFIED: ItemEnding
+ITEM_ENDING_ACKED: ItemEnding
+ITEM_ENDING_CANCELLED: ItemEnding
+ITEM_ENDING_PURGED: ItemEnding
+ITEM_ENDING_EXPIRED: ItemEnding
+ITEM_ENDING_REMOVED: ItemEnding
+EFFECT_OUTCOME_UNSPECIFIED: EffectOutcome
+EFFECT_OUTCOME_APPLIED: EffectOutcome
+EFFECT_OUTCOME_PENDING: EffectOutcome
+EFFECT_OUTCOME_LEFT_OUT: EffectOutcome
+EFFECT_OUTCOME_DUPLICATE: EffectOutcome
 
 class ReservedItem(_message.Message):
     __slots__ = ("id", "payload", "attributes", "priority", "attempt", "put_time", "lease_id", "fencing_token", "ttl", "remaining", "group")
@@ -97,7 +125,7 @@ class ItemNack(_message.Message):
     def __init__(self, id: _Optional[str] = ..., lease_id: _Optional[str] = ..., delay: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., reason: _Optional[str] = ..., without_attempt: bool = ...) -> None: ...
 
 class Item(_message.Message):
-    __slots__ = ("id", "state", "payload", "attributes", "priority", "attempts", "put_time", "remaining", "fencing_token", "reason", "expires_in", "group", "result")
+    __slots__ = ("id", "state", "payload", "attributes", "priority", "attempts", "put_time", "remaining", "fencing_token", "reason", "expires_in", "group", "result", "ending", "effects_pending", "left_out_effects")
     class AttributesEntry(_message.Message):
         __slots__ = ("key", "value")
         KEY_FIELD_NUMBER: _ClassVar[int]
@@ -118,6 +146,9 @@ class Item(_message.Message):
     EXPIRES_IN_FIELD_NUMBER: _ClassVar[int]
     GROUP_FIELD_NUMBER: _ClassVar[int]
     RESULT_FIELD_NUMBER: _ClassVar[int]
+    ENDING_FIELD_NUMBER: _ClassVar[int]
+    EFFECTS_PENDING_FIELD_NUMBER: _ClassVar[int]
+    LEFT_OUT_EFFECTS_FIELD_NUMBER: _ClassVar[int]
     id: str
     state: ItemState
     payload: bytes
@@ -131,7 +162,10 @@ class Item(_message.Message):
     expires_in: _duration_pb2.Duration
     group: str
     result: bytes
-    def __init__(self, id: _Optional[str] = ..., state: _Optional[_Union[ItemState, str]] = ..., payload: _Optional[bytes] = ..., attributes: _Optional[_Mapping[str, str]] = ..., priority: _Optional[int] = ..., attempts: _Optional[int] = ..., put_time: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., remaining: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., fencing_token: _Optional[int] = ..., reason: _Optional[str] = ..., expires_in: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., group: _Optional[str] = ..., result: _Optional[bytes] = ...) -> None: ...
+    ending: ItemEnding
+    effects_pending: bool
+    left_out_effects: _containers.RepeatedScalarFieldContainer[int]
+    def __init__(self, id: _Optional[str] = ..., state: _Optional[_Union[ItemState, str]] = ..., payload: _Optional[bytes] = ..., attributes: _Optional[_Mapping[str, str]] = ..., priority: _Optional[int] = ..., attempts: _Optional[int] = ..., put_time: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., remaining: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., fencing_token: _Optional[int] = ..., reason: _Optional[str] = ..., expires_in: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., group: _Optional[str] = ..., result: _Optional[bytes] = ..., ending: _Optional[_Union[ItemEnding, str]] = ..., effects_pending: bool = ..., left_out_effects: _Optional[_Iterable[int]] = ...) -> None: ...
 
 class QueueSettings(_message.Message):
     __slots__ = ("lease_ttl", "max_attempts", "backoff_min", "backoff_max", "max_items", "done_retention", "paused", "max_in_flight", "rate_limit", "rate_period", "idle_expiry")
@@ -160,7 +194,7 @@ class QueueSettings(_message.Message):
     def __init__(self, lease_ttl: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., max_attempts: _Optional[int] = ..., backoff_min: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., backoff_max: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., max_items: _Optional[int] = ..., done_retention: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., paused: bool = ..., max_in_flight: _Optional[int] = ..., rate_limit: _Optional[int] = ..., rate_period: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., idle_expiry: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ...) -> None: ...
 
 class Queue(_message.Message):
-    __slots__ = ("name", "settings", "ready", "delayed", "leased", "dead", "done", "oldest_ready_age", "done_per_second", "blocked")
+    __slots__ = ("name", "settings", "ready", "delayed", "leased", "dead", "done", "oldest_ready_age", "done_per_second", "blocked", "oldest_blocked_age")
     NAME_FIELD_NUMBER: _ClassVar[int]
     SETTINGS_FIELD_NUMBER: _ClassVar[int]
     READY_FIELD_NUMBER: _ClassVar[int]
@@ -171,6 +205,7 @@ class Queue(_message.Message):
     OLDEST_READY_AGE_FIELD_NUMBER: _ClassVar[int]
     DONE_PER_SECOND_FIELD_NUMBER: _ClassVar[int]
     BLOCKED_FIELD_NUMBER: _ClassVar[int]
+    OLDEST_BLOCKED_AGE_FIELD_NUMBER: _ClassVar[int]
     name: str
     settings: QueueSettings
     ready: int
@@ -181,7 +216,8 @@ class Queue(_message.Message):
     oldest_ready_age: _duration_pb2.Duration
     done_per_second: float
     blocked: int
-    def __init__(self, name: _Optional[str] = ..., settings: _Optional[_Union[QueueSettings, _Mapping]] = ..., ready: _Optional[int] = ..., delayed: _Optional[int] = ..., leased: _Optional[int] = ..., dead: _Optional[int] = ..., done: _Optional[int] = ..., oldest_ready_age: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., done_per_second: _Optional[float] = ..., blocked: _Optional[int] = ...) -> None: ...
+    oldest_blocked_age: _duration_pb2.Duration
+    def __init__(self, name: _Optional[str] = ..., settings: _Optional[_Union[QueueSettings, _Mapping]] = ..., ready: _Optional[int] = ..., delayed: _Optional[int] = ..., leased: _Optional[int] = ..., dead: _Optional[int] = ..., done: _Optional[int] = ..., oldest_ready_age: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., done_per_second: _Optional[float] = ..., blocked: _Optional[int] = ..., oldest_blocked_age: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ...) -> None: ...
 
 class NewItem(_message.Message):
     __slots__ = ("id", "payload", "text", "priority", "delay", "attributes", "expires_after", "group")
@@ -278,14 +314,16 @@ class ConsumeRequest(_message.Message):
 class ConsumeResponse(_message.Message):
     __slots__ = ("item", "settled", "lost", "extended")
     class Settled(_message.Message):
-        __slots__ = ("lease", "outcome", "error")
+        __slots__ = ("lease", "outcome", "error", "ending")
         LEASE_FIELD_NUMBER: _ClassVar[int]
         OUTCOME_FIELD_NUMBER: _ClassVar[int]
         ERROR_FIELD_NUMBER: _ClassVar[int]
+        ENDING_FIELD_NUMBER: _ClassVar[int]
         lease: ItemLease
         outcome: LeaseOutcome
         error: _error_pb2.Status
-        def __init__(self, lease: _Optional[_Union[ItemLease, _Mapping]] = ..., outcome: _Optional[_Union[LeaseOutcome, str]] = ..., error: _Optional[_Union[_error_pb2.Status, _Mapping]] = ...) -> None: ...
+        ending: ItemEnding
+        def __init__(self, lease: _Optional[_Union[ItemLease, _Mapping]] = ..., outcome: _Optional[_Union[LeaseOutcome, str]] = ..., error: _Optional[_Union[_error_pb2.Status, _Mapping]] = ..., ending: _Optional[_Union[ItemEnding, str]] = ...) -> None: ...
     class Lost(_message.Message):
         __slots__ = ("lease",)
         LEASE_FIELD_NUMBER: _ClassVar[int]
@@ -343,14 +381,16 @@ class QueueServiceExtendResponse(_message.Message):
     def __init__(self, results: _Optional[_Iterable[_Union[QueueServiceExtendResponse.Result, _Mapping]]] = ...) -> None: ...
 
 class SettleResult(_message.Message):
-    __slots__ = ("id", "outcome", "error")
+    __slots__ = ("id", "outcome", "error", "ending")
     ID_FIELD_NUMBER: _ClassVar[int]
     OUTCOME_FIELD_NUMBER: _ClassVar[int]
     ERROR_FIELD_NUMBER: _ClassVar[int]
+    ENDING_FIELD_NUMBER: _ClassVar[int]
     id: str
     outcome: LeaseOutcome
     error: _error_pb2.Status
-    def __init__(self, id: _Optional[str] = ..., outcome: _Optional[_Union[LeaseOutcome, str]] = ..., error: _Optional[_Union[_error_pb2.Status, _Mapping]] = ...) -> None: ...
+    ending: ItemEnding
+    def __init__(self, id: _Optional[str] = ..., outcome: _Optional[_Union[LeaseOutcome, str]] = ..., error: _Optional[_Union[_error_pb2.Status, _Mapping]] = ..., ending: _Optional[_Union[ItemEnding, str]] = ...) -> None: ...
 
 class AckRequest(_message.Message):
     __slots__ = ("queue", "leases")
@@ -411,24 +451,30 @@ class Effect(_message.Message):
     def __init__(self, put: _Optional[_Union[Effect.Put, _Mapping]] = ..., set: _Optional[_Union[Effect.Set, _Mapping]] = ..., increment: _Optional[_Union[Effect.Increment, _Mapping]] = ..., delete: _Optional[_Union[Effect.Delete, _Mapping]] = ...) -> None: ...
 
 class AckThenRequest(_message.Message):
-    __slots__ = ("queue", "lease", "effects", "result", "result_text")
+    __slots__ = ("queue", "lease", "effects", "result", "result_text", "allow_pending")
     QUEUE_FIELD_NUMBER: _ClassVar[int]
     LEASE_FIELD_NUMBER: _ClassVar[int]
     EFFECTS_FIELD_NUMBER: _ClassVar[int]
     RESULT_FIELD_NUMBER: _ClassVar[int]
     RESULT_TEXT_FIELD_NUMBER: _ClassVar[int]
+    ALLOW_PENDING_FIELD_NUMBER: _ClassVar[int]
     queue: str
     lease: ItemLease
     effects: _containers.RepeatedCompositeFieldContainer[Effect]
     result: bytes
     result_text: str
-    def __init__(self, queue: _Optional[str] = ..., lease: _Optional[_Union[ItemLease, _Mapping]] = ..., effects: _Optional[_Iterable[_Union[Effect, _Mapping]]] = ..., result: _Optional[bytes] = ..., result_text: _Optional[str] = ...) -> None: ...
+    allow_pending: bool
+    def __init__(self, queue: _Optional[str] = ..., lease: _Optional[_Union[ItemLease, _Mapping]] = ..., effects: _Optional[_Iterable[_Union[Effect, _Mapping]]] = ..., result: _Optional[bytes] = ..., result_text: _Optional[str] = ..., allow_pending: bool = ...) -> None: ...
 
 class AckThenResponse(_message.Message):
-    __slots__ = ("outcome",)
+    __slots__ = ("outcome", "effects", "ending")
     OUTCOME_FIELD_NUMBER: _ClassVar[int]
+    EFFECTS_FIELD_NUMBER: _ClassVar[int]
+    ENDING_FIELD_NUMBER: _ClassVar[int]
     outcome: LeaseOutcome
-    def __init__(self, outcome: _Optional[_Union[LeaseOutcome, str]] = ...) -> None: ...
+    effects: _containers.RepeatedScalarFieldContainer[EffectOutcome]
+    ending: ItemEnding
+    def __init__(self, outcome: _Optional[_Union[LeaseOutcome, str]] = ..., effects: _Optional[_Iterable[_Union[EffectOutcome, str]]] = ..., ending: _Optional[_Union[ItemEnding, str]] = ...) -> None: ...
 
 class NackRequest(_message.Message):
     __slots__ = ("queue", "items")

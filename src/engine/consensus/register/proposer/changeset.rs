@@ -48,7 +48,14 @@ impl<K: Kind> Proposer<K> {
             } else {
                 match K::apply(&queued.change, &changeset.value, attempt) {
                     Verdict::Unchanged(answer) => PendingOutcome::Answer { answer, is_changed: false },
-                    Verdict::Changed(value, answer) => changeset.change(value, answer, memory),
+                    Verdict::Changed(value, answer)
+                        if memory == FreeMemory::Everywhere || !K::is_granted(&queued.change) =>
+                    {
+                        changeset.change(value, answer, memory)
+                    }
+                    Verdict::Changed(value, answer) => {
+                        changeset.change(value, answer, FreeMemory::Everywhere)
+                    }
                 }
             };
             changeset.outcomes.push(outcome);

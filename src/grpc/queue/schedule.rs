@@ -151,7 +151,8 @@ impl Fields<'_> {
             (_, _, Some(_)) => ("every", "must not be set together with `cron` or `zone`".to_owned()),
             (cron, zone, None) => match Timing::cron(cron, if zone.is_empty() { "UTC" } else { zone }) {
                 Ok(timing) => return Some(timing),
-                Err(error) => (if error == InvalidTiming::Zone { "zone" } else { "cron" }, error.to_string()),
+                Err(error @ InvalidTiming::Zone(_)) => ("zone", error.to_string()),
+                Err(error) => ("cron", error.to_string()),
             },
         };
         self.refuse(field, Reason::InvalidSchedule, rule, vec![])

@@ -1,11 +1,17 @@
 //! Schedules: each occurrence is an effect that the schedule's register commits. See "Schedules" in
 //! `docs/internals/protocol.md`.
 
+mod advice;
 mod correction;
+mod cron;
 pub mod occurrence;
 pub mod timing;
 pub mod value;
 
+#[cfg(test)]
+mod cronsim_tests;
+#[cfg(test)]
+mod timing_tests;
 #[cfg(test)]
 mod value_tests;
 

@@ -45,6 +45,10 @@ impl Schedules {
         let Some(schedule @ Schedule { next_unix_ms: Some(due), .. }) = value.schedule else {
             return Ok(NextOccurrence::After(None));
         };
+        if schedule.spec.timing.is_never() {
+            tracing::warn!(schedule = %name, "the expression of a schedule matches no time; put it again with another");
+            return Ok(NextOccurrence::After(None));
+        }
         let now = self.unix_ms()?;
         match self.correct(name, &schedule, value.version, now, deadline).await? {
             Correction::Unneeded => {}

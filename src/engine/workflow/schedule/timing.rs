@@ -2,19 +2,18 @@
 
 use std::time::Duration;
 
-use croner::Cron;
-use croner::parser::{CronParser, FixedTimeRule, Seconds, Year};
 use jiff::Timestamp;
 use jiff::tz::TimeZone;
 
+use super::advice;
+use super::cron::{CronTimes, was_occurrence_in_0_4};
 use crate::types::duration::millis;
 
 /// Length of a cron expression in bytes: more than a list of all minutes, hours, days and months has.
 const CRON_BYTES_MAX: usize = 512;
 
-/// The search for a date that matches starts in the year 4917. The parser gives up after 5000, which would
-/// take 50 ms from today, and every date falls on every weekday within 40 years.
-const SEARCH_FROM: u64 = 93_000_000_000_000;
+/// The search for any date that matches starts in 2030. Zones have had other rules before.
+const SEARCH_FROM: u64 = 1_893_456_000_000;
 
 /// New rules of a time zone move an occurrence by at most this. A move by a whole day keeps its time.
 const MOVED_MS_MAX: u64 = 3 * 3_600_000;
@@ -36,34 +35,19 @@ pub enum Timing {
 /// Why a timing is invalid. The text follows the name of a field.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum InvalidTiming {
-    /// With the parser's message.
-    #[error(
-        "must have five fields (minute 0-59, hour 0-23, day 1-31, month 1-12, weekday 0-7), such as \"0 3 * * *\". {0}"
-    )]
+    /// With the reason, and what to write instead.
+    #[error("{0}")]
     Expression(String),
     /// For example 30 February.
-    #[error("matches no date")]
+    #[error("{NEVER}")]
     Never,
-    /// The database has no such zone.
-    #[error("must be the name of a time zone, such as Europe/Berlin or UTC")]
-    Zone,
+    /// The database has no such zone. With one that may be meant.
+    #[error("must be the name of a time zone, such as {}", .0.as_deref().unwrap_or("Europe/Berlin or UTC"))]
+    Zone(Option<String>),
 }
 
-fn parse(expression: &str) -> Result<Cron, InvalidTiming> {
-    if expression.len() > CRON_BYTES_MAX
-        || !expression.bytes().all(|byte| byte.is_ascii_graphic() || byte == b' ')
-    {
-        return Err(InvalidTiming::Expression(format!(
-            "At most {CRON_BYTES_MAX} printable ASCII characters are allowed"
-        )));
-    }
-    let parser = CronParser::builder()
-        .seconds(Seconds::Disallowed)
-        .year(Year::Disallowed)
-        .fixed_time_rule(FixedTimeRule::NoWildcard)
-        .build();
-    parser.parse(expression).map_err(|error| InvalidTiming::Expression(error.to_string()))
-}
+const NEVER: &str = "matches no time: its months lack such a day, or a change of time always leaves it out. \
+    If the day or the weekday begins with *, both must match. For the last day of a month, write L";
 
 impl Timing {
     /// A timing by a cron expression.
@@ -72,13 +56,39 @@ impl Timing {
     /// [`InvalidTiming`].
     pub fn cron(expression: &str, zone: &str) -> Result<Self, InvalidTiming> {
         let expression = expression.split_ascii_whitespace().collect::<Vec<_>>().join(" ");
-        parse(&expression)?;
+        if expression.len() > CRON_BYTES_MAX {
+            let length = expression.len();
+            return Err(InvalidTiming::Expression(format!(
+                "has {length} bytes, but at most {CRON_BYTES_MAX} are allowed: use ranges such as 1-5"
+            )));
+        }
+        let is_printable = expression.bytes().all(|byte| byte.is_ascii_graphic() || byte == b' ');
+        if !is_printable || CronTimes::parse(&expression).is_err() {
+            return Err(InvalidTiming::Expression(advice::expression_problem(&expression)));
+        }
         let zone = TimeZone::get(zone)
             .ok()
             .and_then(|zone| zone.iana_name().map(str::to_owned))
-            .ok_or(InvalidTiming::Zone)?;
-        let timing = Self::Cron { expression, zone };
-        timing.after(SEARCH_FROM).map(|_| timing).ok_or(InvalidTiming::Never)
+            .ok_or_else(|| InvalidTiming::Zone(advice::similar_zone(zone)))?;
+        Some(Self::Cron { expression, zone }).filter(|timing| !timing.is_never()).ok_or(InvalidTiming::Never)
+    }
+
+    /// Whether it has no occurrences. Version 0.4 has stored such expressions, because it read them differently.
+    /// False if this version can't read the expression or the zone.
+    pub(super) fn is_never(&self) -> bool {
+        let Self::Cron { expression, zone } = self else { return false };
+        self.after(SEARCH_FROM).is_none()
+            && CronTimes::parse(expression).is_ok()
+            && TimeZone::get(zone).is_ok()
+    }
+
+    /// Says how it is read if people often expect something else.
+    pub fn warnings(&self) -> Vec<String> {
+        match self {
+            Self::Every(interval) => advice::interval_warning(*interval).into_iter().collect(),
+            Self::Cron { expression, .. } if self.is_never() => vec![format!("{expression:?} {NEVER}")],
+            Self::Cron { expression, .. } => advice::expression_warnings(expression),
+        }
     }
 
     /// The first occurrence after this time.
@@ -86,19 +96,21 @@ impl Timing {
         match self {
             Self::Every(interval) => unix_ms.checked_add(1)?.checked_next_multiple_of(millis(*interval)),
             Self::Cron { expression, zone } => {
-                let from = timestamp(unix_ms)?.to_zoned_datetime(TimeZone::get(zone).ok()?);
-                let next = parse(expression).ok()?.find_next_occurrence(&from, false).ok()?;
-                next.timestamp().as_millisecond().try_into().ok()
+                let (times, zone) = (CronTimes::parse(expression).ok()?, TimeZone::get(zone).ok()?);
+                times.after(timestamp(unix_ms)?, &zone)?.as_millisecond().try_into().ok()
             }
         }
     }
 
     /// The occurrence that was meant by a time which was computed with other rules of the time zone:
-    /// the nearest one, or the later of two. An occurrence by today's rules means itself.
+    /// the nearest one, or the later of two. An occurrence by today's rules means itself. One that only
+    /// version 0.4 saw in the expression is left out.
     pub(super) fn meant_by(&self, unix_ms: u64) -> Option<u64> {
-        let Self::Cron { .. } = self else { return Some(unix_ms) };
+        let Self::Cron { expression, zone } = self else { return Some(unix_ms) };
         let later = self.after(unix_ms.checked_sub(1)?)?;
-        if later == unix_ms {
+        if later == unix_ms
+            || was_occurrence_in_0_4(expression, TimeZone::get(zone).ok()?, timestamp(unix_ms)?)
+        {
             return Some(later);
         }
         let from = unix_ms.saturating_sub(later.saturating_sub(unix_ms).min(MOVED_MS_MAX + 1));
@@ -121,80 +133,4 @@ impl Timing {
 /// In whole seconds.
 pub fn timestamp(unix_ms: u64) -> Option<Timestamp> {
     Timestamp::from_second((unix_ms / 1_000).cast_signed()).ok()
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    /// Day, time and offset of the next occurrences in Berlin.
-    fn next(expression: &str, from: &str, count: usize) -> Vec<String> {
-        let timing = Timing::cron(expression, "europe/berlin").unwrap();
-        let first = timing.after(from.parse::<Timestamp>().unwrap().as_millisecond() as u64);
-        std::iter::successors(first, |last| timing.after(*last))
-            .take(count)
-            .map(|time| timing.local_time(time)[8..22].to_owned())
-            .collect()
-    }
-
-    #[test]
-    fn fixed_time_runs_once_when_the_clocks_change() {
-        assert_eq!(next("30 2 * * *", "2027-03-27T12:00Z", 2), ["28T03:00:00+02", "29T02:30:00+02"]);
-        assert_eq!(next("30 2,14 * * *", "2027-10-30T20:00Z", 2), ["31T02:30:00+02", "31T14:30:00+01"]);
-        assert_eq!(next("30 2 * * *", "2027-10-31T01:10Z", 1), ["01T02:30:00+01"]);
-    }
-
-    #[test]
-    fn wildcard_follows_real_time_when_the_clocks_change() {
-        assert_eq!(next("30 * * * *", "2027-03-28T00:00Z", 2), ["28T01:30:00+01", "28T03:30:00+02"]);
-        assert_eq!(next("30 * * * *", "2027-10-31T00:00Z", 2), ["31T02:30:00+02", "31T02:30:00+01"]);
-    }
-
-    #[test]
-    fn occurrences_mean_themselves_when_the_clocks_change() {
-        for (zone, days) in [
-            ("Europe/Berlin", ["2027-03-27", "2027-10-30"]),
-            ("Australia/Lord_Howe", ["2027-04-02", "2027-10-01"]),
-            ("America/Santiago", ["2027-04-03", "2027-09-04"]),
-            ("Antarctica/Troll", ["2027-03-27", "2027-10-30"]),
-        ] {
-            for expression in
-                ["30 2 * * *", "0,15,45 0-3,23 * * *", "30 * * * *", "*/20 2 * * *", "10 */2 * * *", "@daily"]
-            {
-                let timing = Timing::cron(expression, zone).unwrap();
-                for day in days {
-                    let from = format!("{day}T00:00Z").parse::<Timestamp>().unwrap().as_millisecond() as u64;
-                    let times = std::iter::successors(timing.after(from), |last| timing.after(*last));
-                    for time in times.take_while(|time| *time < from + 3 * 86_400_000) {
-                        let local = timing.local_time(time);
-                        assert_eq!(timing.meant_by(time), Some(time), "{expression} in {zone} at {local}");
-                    }
-                }
-            }
-        }
-    }
-
-    #[test]
-    fn days_are_those_of_crontab() {
-        for sunday in ["0 0 * * 0", "0 0 * * 7", "0\t0 * * sun\n", "@weekly"] {
-            assert_eq!(next(sunday, "2027-01-01T12:00:00.5Z", 1), ["03T00:00:00+01"], "{sunday}");
-        }
-        assert_eq!(next("0 0 2 * MON", "2027-01-01T12:00Z", 2), ["02T00:00:00+01", "04T00:00:00+01"]);
-    }
-
-    #[test]
-    fn invalid_timings_are_refused() {
-        for expression in ["", "* * * *", "0 0 3 * * *", "61 * * * *", "*/0 * * * *", "@reboot", "ä * * * *"]
-        {
-            assert!(
-                matches!(Timing::cron(expression, "UTC"), Err(InvalidTiming::Expression(_))),
-                "{expression}"
-            );
-        }
-        assert!(Timing::cron("0 0 29 2 *", "UTC").is_ok());
-        assert_eq!(Timing::cron("0 0 30 2 *", "UTC"), Err(InvalidTiming::Never));
-        for zone in ["Berlin", "Etc/Unknown", ""] {
-            assert_eq!(Timing::cron("@daily", zone), Err(InvalidTiming::Zone), "{zone}");
-        }
-    }
 }

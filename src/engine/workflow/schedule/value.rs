@@ -59,7 +59,8 @@ pub struct Schedule {
 impl Schedule {
     /// The next occurrences.
     pub fn upcoming(&self) -> impl Iterator<Item = u64> {
-        std::iter::successors(self.next_unix_ms, |last| self.spec.timing.after(*last))
+        let first = self.next_unix_ms.filter(|_| !self.spec.timing.is_never());
+        std::iter::successors(first, |last| self.spec.timing.after(*last))
     }
 
     /// For an occurrence that is due: the next one, and whether this one was missed.

@@ -5,7 +5,8 @@ use std::path::PathBuf;
 use clap::Args;
 
 use super::input::parse_pair;
-use crate::config::load::Flag;
+use super::misread::print_warning;
+use crate::config::load::{Flag, load_and_warn};
 use crate::config::validate::NodesFrom;
 use crate::config::{Problem, Problems, Settings, Sources};
 
@@ -43,10 +44,8 @@ impl ConfigFlags {
     /// [`Problems`] lists every error in the configuration.
     pub fn load(&self, nodes: NodesFrom) -> Result<Settings, Problems> {
         let file = self.config.clone();
-        crate::config::load(
-            &Sources { file, environment: std::env::vars_os().collect(), flags: self.flags() },
-            nodes,
-        )
+        let sources = Sources { file, environment: std::env::vars_os().collect(), flags: self.flags() };
+        load_and_warn(&sources, nodes, |misread| print_warning(&misread.to_string()))
     }
 
     fn flags(&self) -> Vec<Flag> {

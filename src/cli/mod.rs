@@ -27,6 +27,7 @@ pub mod leased_command;
 pub mod lock;
 pub mod man;
 pub mod message;
+mod misread;
 pub mod nodes;
 pub mod once;
 pub mod output;
@@ -167,7 +168,7 @@ pub fn main() -> ExitCode {
 }
 
 impl Cli {
-    /// Parses the command line of this process or of a test.
+    /// Parses the command line of this process or of a test. Warns of durations that people often misread.
     ///
     /// # Errors
     /// The message for the user, which can also be the help.
@@ -175,6 +176,7 @@ impl Cli {
         let mut command = in_any_case(Self::command());
         let arguments = lock::with_run(arguments.into_iter().map(Into::into).collect());
         let mut matches = command.try_get_matches_from_mut(arguments)?;
+        misread::duration_warnings(&command, &matches).iter().for_each(|text| misread::print_warning(text));
         Self::from_arg_matches_mut(&mut matches).map_err(|error| error.format(&mut command))
     }
 }
@@ -283,6 +285,21 @@ mod tests {
         fn check(command: &clap::Command) {
             let help = command.get_after_help().map(ToString::to_string).unwrap_or_default();
             assert!(help.contains("Example"), "{} --help has no example", command.get_name());
+            command.get_subcommands().for_each(check);
+        }
+        check(&Cli::command());
+    }
+
+    /// The warnings of `misread` find durations by their type.
+    #[test]
+    fn every_duration_has_that_type() {
+        fn check(command: &clap::Command) {
+            for argument in command.get_arguments() {
+                let is_named = argument.get_value_names().is_some_and(|names| names[0] == "DURATION");
+                let has_type =
+                    argument.get_value_parser().type_id() == std::any::TypeId::of::<std::time::Duration>();
+                assert_eq!(is_named, has_type, "{} of {}", argument.get_id(), command.get_name());
+            }
             command.get_subcommands().for_each(check);
         }
         check(&Cli::command());

@@ -17,6 +17,7 @@ use super::leased_command::{End, status_code};
 use super::lock::{Guard, HoldFlags, NotHeld, finish, run_command};
 use super::message::say;
 use crate::client::{CALL_TIMEOUT, Daemons, KeyStub, Lock, request_id, to_proto};
+use crate::config::duration::misreading;
 use crate::proto::v1;
 use crate::runtime::system;
 
@@ -76,7 +77,10 @@ fn parse_period(text: &str) -> Result<Duration, String> {
     let length = humantime::parse_duration(text).map_err(|error| error.to_string())?;
     match (Duration::from_secs(1)..=EVERY_MAX).contains(&length) {
         true => Ok(length),
-        false => Err("must be from 1s to 180days".to_owned()),
+        false => {
+            let read = misreading(text).map(|read| format!(", and {read}"));
+            Err(format!("must be from 1s to 180days{}", read.unwrap_or_default()))
+        }
     }
 }
 

@@ -11,6 +11,7 @@ use std::sync::LazyLock;
 
 use config::{Config, ConfigError, Environment, File, FileFormat, Source, Value, ValueKind};
 
+use super::duration::misreading;
 use super::validate::{NodesFrom, validate};
 use super::{Problem, Problems, Secret, Settings};
 use crate::client::text;
@@ -78,6 +79,18 @@ fn collect_names(prefix: &str, value: &serde_json::Value, names: &mut Vec<String
 /// # Errors
 /// [`Problems`] lists everything that is wrong in any source.
 pub fn load(sources: &Sources, nodes: NodesFrom) -> Result<Settings, Problems> {
+    load_and_warn(sources, nodes, drop)
+}
+
+/// The same. Passes to `warn` each duration that people often misread, with how it is read.
+///
+/// # Errors
+/// As for [`load`].
+pub fn load_and_warn(
+    sources: &Sources,
+    nodes: NodesFrom,
+    warn: impl FnMut(Problem),
+) -> Result<Settings, Problems> {
     let mut problems = Vec::new();
     let mut leaves = Vec::new();
     if let Some(path) = &sources.file {
@@ -87,6 +100,7 @@ pub fn load(sources: &Sources, nodes: NodesFrom) -> Result<Settings, Problems> {
     leaves.extend(sources.flags.iter().map(read_flag));
 
     let (good, mut wrong): (Vec<Leaf>, _) = sort_out(leaves);
+    misread_durations(&good).into_iter().for_each(warn);
     problems.append(&mut wrong);
     let mut settings = merge(&good);
     let origins: BTreeMap<&str, &str> =
@@ -108,6 +122,20 @@ pub fn load(sources: &Sources, nodes: NodesFrom) -> Result<Settings, Problems> {
     // One of these may be why another setting is missing.
     problems.extend(ignored_variables(&sources.environment));
     Err(Problems(problems))
+}
+
+fn misread_durations(leaves: &[Leaf]) -> Vec<Problem> {
+    let defaults = serde_json::to_value(Settings::default()).expect("settings serialize to JSON");
+    let latest: BTreeMap<_, _> = leaves.iter().map(|leaf| (&leaf.setting, leaf)).collect();
+    let misread = |leaf: &Leaf| {
+        // The default shows the type. A password may look like a duration, too.
+        let default = defaults.pointer(&format!("/{}", leaf.setting.replace('.', "/")))?;
+        humantime::parse_duration(default.as_str()?).ok()?;
+        let text = leaf.value.clone().into_string().ok()?;
+        let (setting, origin) = (leaf.setting.clone(), Some(leaf.origin.clone()));
+        Some(Problem { setting, value: Some(format!("{text:?}")), rule: misreading(&text)?, origin })
+    };
+    latest.into_values().filter_map(misread).collect()
 }
 
 /// Environment variables that were meant as settings but are none, because there is one underscore

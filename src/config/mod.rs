@@ -6,6 +6,7 @@
 //! tests compare it with this file.
 
 pub mod address;
+pub mod duration;
 pub mod load;
 pub mod validate;
 

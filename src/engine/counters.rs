@@ -316,6 +316,8 @@ pub struct QueueMeter {
     pub occurrences_put: Counter,
     /// Times that a schedule had missed one or more occurrences.
     pub occurrences_missed: Counter,
+    /// Occurrences that were on time, but put nothing because the last item was unfinished.
+    pub occurrences_overlapping: Counter,
     /// Chores that failed and will be tried again.
     pub chores_failed: Counter,
     /// Times that consumers had to wait because of the limits of a queue.

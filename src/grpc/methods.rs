@@ -341,10 +341,12 @@ mod tests {
     }
 
     /// Text fields of requests that are not the name of a lock, queue or key, nor a prefix of names.
-    const NOT_NAMES: [&str; 15] = [
+    const NOT_NAMES: [&str; 17] = [
         "cron",
         "group",
+        "manual_item_id",
         "next_local_times",
+        "warnings",
         "result_text",
         "zone",
         "add",

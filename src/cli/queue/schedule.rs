@@ -1,14 +1,18 @@
 //! `majorityd schedule`: puts, shows, pauses, runs and deletes schedules.
 
+use std::io;
 use std::time::Duration;
 
 use clap::{ArgGroup, Args, Subcommand};
+use tonic::Status;
 
 use super::put::ItemFlags;
 use super::show::{attributes, block, setting, time};
 use crate::cli::connect::ClientFlags;
 use crate::cli::exit_code::EXIT_OK;
 use crate::cli::failure::Failed;
+use crate::cli::input::read_all;
+use crate::cli::misread::print_warning;
 use crate::cli::output::{Output, printable, table, text_of};
 use crate::cli::pages::all_pages;
 use crate::client::{CALL_TIMEOUT, Daemons, ScheduleStub, request, to_proto};
@@ -109,7 +113,7 @@ struct List {
 struct Put {
     /// The schedule
     name: String,
-    /// The payload of its items [default: empty]
+    /// The payload of its items, or - to read it from stdin [default: empty]
     payload: Option<String>,
     /// The queue for its items
     #[arg(long)]
@@ -126,6 +130,9 @@ struct Put {
     /// Put nothing for missed occurrences [default: one item for all of them]
     #[arg(long)]
     skip_missed: bool,
+    /// Put nothing for an occurrence while the last item is neither done nor dead
+    #[arg(long)]
+    skip_overlapping: bool,
     /// The other properties of its items.
     #[command(flatten)]
     item: ItemFlags,
@@ -157,6 +164,7 @@ impl ScheduleCommand {
                 let answer = daemons
                     .ask(Daemons::schedules, v1::GetScheduleRequest { name }, CALL_TIMEOUT, call)
                     .await?;
+                print_warnings(&answer.schedule);
                 output.print(answer, |answer| schedule_text(answer.schedule));
             }
             Self::Pause(OneSchedule { name }) => {
@@ -191,17 +199,33 @@ impl ScheduleCommand {
 
 impl Put {
     async fn run(self, daemons: &mut Daemons, output: Output) -> Result<(), Failed> {
+        let content = match self.payload.unwrap_or_default() {
+            dash if dash == "-" => {
+                let read = read_all(io::stdin().lock());
+                Content::Payload(
+                    read.map_err(|error| Failed::Usage(format!("can't read stdin: {error}")))?.into(),
+                )
+            }
+            text => Content::Text(text),
+        };
         let message = v1::PutScheduleRequest {
             name: self.name,
             queue: self.queue,
-            item: Some(self.item.item(Content::Text(self.payload.unwrap_or_default()))),
+            item: Some(self.item.item(content)),
             cron: self.cron.unwrap_or_default(),
             zone: self.zone.unwrap_or_default(),
             every: self.every.map(to_proto),
             skip_missed: self.skip_missed,
+            skip_overlapping: self.skip_overlapping,
         };
         let call = |mut client: ScheduleStub, message| async move { client.put_schedule(message).await };
         let answer = daemons.ask(Daemons::schedules, message, CALL_TIMEOUT, call).await?;
+        if self.skip_overlapping && !answer.schedule.as_ref().is_some_and(|stored| stored.skip_overlapping) {
+            let problem = "the schedule is stored, but without --skip-overlapping: upgrade the daemons to 0.5 \
+                or later, and put it again";
+            return Err(Status::failed_precondition(problem).into());
+        }
+        print_warnings(&answer.schedule);
         output.print(answer, |answer| schedule_text(answer.schedule));
         Ok(())
     }
@@ -234,7 +258,8 @@ impl List {
         });
         let all = v1::ListSchedulesResponse { schedules: schedules.await?, ..Default::default() };
         let row = |schedule: &v1::Schedule| {
-            let next = schedule.next_local_times.first().map_or("paused", String::as_str).to_owned();
+            let next =
+                schedule.next_local_times.first().map_or(without_next(schedule), String::as_str).to_owned();
             vec![
                 schedule.name.clone(),
                 schedule.queue.clone(),
@@ -243,10 +268,22 @@ impl List {
                 schedule.runs.to_string(),
             ]
         };
+        print_warnings(&all.schedules);
         let rows: Vec<_> = all.schedules.iter().map(row).collect();
         output.print(all, |_| table(&["NAME", "QUEUE", "TIMES", "NEXT", "RUNS"], &rows));
         Ok(())
     }
+}
+
+fn print_warnings<'a>(schedules: impl IntoIterator<Item = &'a v1::Schedule>) {
+    for v1::Schedule { name, warnings, .. } in schedules {
+        warnings.iter().for_each(|warning| print_warning(&format!("schedule {name:?}: {warning}")));
+    }
+}
+
+/// Stands for the next time of a schedule that has none.
+fn without_next(schedule: &v1::Schedule) -> &'static str {
+    if schedule.paused { "paused" } else { "never" }
 }
 
 fn times(schedule: &v1::Schedule) -> String {
@@ -266,7 +303,8 @@ fn schedule_text(schedule: Option<v1::Schedule>) -> String {
         ("runs", schedule.runs.to_string()),
         ("last", time(schedule.last_time.as_ref())),
     ];
-    rows.extend(schedule.paused.then(|| ("next", "paused".to_owned())));
+    rows.extend(schedule.skip_overlapping.then(|| ("overlaps", format!("{} skipped", schedule.overlaps))));
+    rows.extend(schedule.next_local_times.is_empty().then(|| ("next", without_next(&schedule).to_owned())));
     rows.extend(schedule.next_local_times.into_iter().map(|time| ("next", time)));
     let item = schedule.item.unwrap_or_default();
     rows.extend(item.group.map(|group| ("group", group)));

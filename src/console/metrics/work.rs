@@ -231,8 +231,12 @@ fn write_workflows(page: &mut Page<'_>, queues: &QueueMeter) -> fmt::Result {
         help,
         effects.map(|(outcome, count)| (label("outcome", outcome), count.get())),
     )?;
-    let occurrences = [("on_time", &queues.occurrences_put), ("missed", &queues.occurrences_missed)];
-    let help = "Occurrences of schedules that this daemon handled. Missed ones in a row count once.";
+    let occurrences = [
+        ("on_time", &queues.occurrences_put),
+        ("missed", &queues.occurrences_missed),
+        ("overlapping", &queues.occurrences_overlapping),
+    ];
+    let help = "Occurrences of schedules that this daemon handled. Missed ones in a row count once. overlapping: skipped because the last item was unfinished.";
     page.counters(
         "majorityd_schedule_occurrences",
         help,

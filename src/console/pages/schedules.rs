@@ -60,9 +60,14 @@ fn row(frame: &Frame, name: &str, schedule: &Schedule, may_manage: bool) -> Mark
             td { @match timing {
                 Timing::Every(interval) => { "every " (humantime::format_duration(*interval)) },
                 Timing::Cron { expression, zone } => { code { (expression) } " " (zone) },
-            } }
-            td { @match schedule.next_unix_ms {
-                None => span.tag.warning { "paused" },
+            }
+                @if schedule.spec.skips_overlapping {
+                    div.note { "Skips while the last item is unfinished: " (schedule.overlaps) " so far" }
+                }
+                @for warning in timing.warnings() { div.note { span.tag.warning { "warning" } " " (warning) } }
+            }
+            td { @match schedule.upcoming().next() {
+                None => span.tag.warning { (if schedule.next_unix_ms.is_some() { "never" } else { "paused" }) },
                 Some(next) => {
                     @let time = timing.local_time(next);
                     @let (local, offset) = time.split_at(LOCAL_TIME_LENGTH);

@@ -487,6 +487,12 @@ mutants! {
     /// A daemon's clock decides whether an occurrence is due. Breaks: no occurrence is early.
     /// Section: Schedules.
     ScheduleByOwnClock = "schedule-by-own-clock",
+    /// A schedule does not check its last item. Breaks: no overlap if it skips overlapping occurrences.
+    /// Section: Schedules.
+    OverlapIgnored = "overlap-ignored",
+    /// An item that is committed, but not in its queue yet, counts as finished. Breaks: the same.
+    /// Section: Schedules.
+    PendingPutIgnored = "pending-put-ignored",
     /// The turn is passed on although another daemon has done so. Breaks: one item of a group at a time.
     /// Section: Groups.
     TurnUnchecked = "turn-unchecked",

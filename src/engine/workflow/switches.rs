@@ -31,3 +31,13 @@ pub fn may_advance_schedule(is_expected: bool) -> bool {
 pub fn schedule_time(of_nodes: Option<u64>, of_daemon: u64) -> Option<u64> {
     if mutant::is_on(Mutant::ScheduleByOwnClock) { Some(of_daemon) } else { of_nodes }
 }
+
+/// A schedule with this option puts nothing while its last item is unfinished.
+pub fn skips_overlapping(has_option: bool) -> bool {
+    has_option && !mutant::is_on(Mutant::OverlapIgnored)
+}
+
+/// The item of a committed occurrence is unfinished before it is in its queue.
+pub fn awaits_put(is_putting: bool) -> bool {
+    is_putting && !mutant::is_on(Mutant::PendingPutIgnored)
+}

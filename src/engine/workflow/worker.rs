@@ -101,8 +101,7 @@ impl Workflows {
             NextOccurrence::Due(occurrence) => occurrence,
         };
         let commit = self.effects.stage(&occurrence.plan, deadline).await?;
-        let is_committed =
-            self.schedules.advance(name, occurrence.version, occurrence.next, commit, deadline).await?;
+        let is_committed = self.schedules.commit(name, &occurrence, commit, deadline).await?;
         self.conclude(commit, &occurrence.plan, is_committed, deadline).await;
         Ok(Some(if is_committed { self.schedules.report(name, &occurrence)? } else { Duration::ZERO }))
     }

@@ -64,7 +64,10 @@ fn record(record: BackupRecord, now_unix_ms: u64) -> Record {
         BackupRecord::Lock(name, token) => {
             Record::Lock(v1::BackupLock { name: name.as_str().to_owned(), highest_token: token.get() })
         }
-        BackupRecord::Schedule(name, stored) => Record::Schedule(schedule::view(&name, stored)),
+        BackupRecord::Schedule(name, stored) => {
+            // Earlier versions would refuse the field.
+            Record::Schedule(v1::Schedule { warnings: Vec::new(), ..schedule::view(&name, stored) })
+        }
         BackupRecord::Queue(name, options) => Record::Queue(v1::BackupQueue {
             name: name.as_str().to_owned(),
             settings: Some(settings::shown(&options)),

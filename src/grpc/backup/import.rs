@@ -14,7 +14,7 @@ use crate::kv::{Entry, KeyBackup};
 use crate::proto::v1;
 use crate::proto::v1::backup_record::Record;
 use crate::queue::{ItemBackup, ItemState, ItemView};
-use crate::types::ids::{Key, LockName};
+use crate::types::ids::{ItemId, Key, LockName};
 use crate::types::limits;
 use crate::types::token::Token;
 use crate::workflow::Schedule;
@@ -172,7 +172,9 @@ impl Parser<'_, '_> {
     }
 
     fn schedule(&mut self, schedule: v1::Schedule) -> Option<BackupRecord> {
-        let v1::Schedule { name, queue, item, cron, zone, every, skip_missed, paused, runs, .. } = schedule;
+        let v1::Schedule {
+            name, queue, item, cron, zone, every, skip_missed, skip_overlapping, paused, ..
+        } = schedule;
         let (name, spec) = self.fields.schedule(v1::PutScheduleRequest {
             name,
             queue,
@@ -181,7 +183,12 @@ impl Parser<'_, '_> {
             zone,
             every,
             skip_missed,
+            skip_overlapping,
         })?;
+        let manual_id = match schedule.manual_item_id.as_str() {
+            "" => None,
+            id => Some(self.fields.name_of("manual_item_id", id, ItemId::parse)?),
+        };
         let next =
             schedule.next_times.first().copied().map(unix_ms).or_else(|| spec.timing.after(self.now_unix_ms));
         Some(BackupRecord::Schedule(
@@ -190,7 +197,9 @@ impl Parser<'_, '_> {
                 spec,
                 next_unix_ms: next.filter(|_| !paused),
                 last_unix_ms: schedule.last_time.map(unix_ms),
-                runs,
+                runs: schedule.runs,
+                overlaps: schedule.overlaps,
+                manual_id,
             },
         ))
     }

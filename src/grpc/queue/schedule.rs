@@ -112,9 +112,10 @@ impl Fields<'_> {
         let queue = self.queue("queue", &request.queue);
         let timing = self.timing(&request);
         let item = self.scheduled_item(request.item.unwrap_or_default());
+        let (skips_missed, skips_overlapping) = (request.skip_missed, request.skip_overlapping);
         Some((
             name?,
-            ScheduleSpec { queue: queue?, item: item?, timing: timing?, skips_missed: request.skip_missed },
+            ScheduleSpec { queue: queue?, item: item?, timing: timing?, skips_missed, skips_overlapping },
         ))
     }
 
@@ -161,7 +162,8 @@ impl Fields<'_> {
 
 pub(in crate::grpc) fn view(name: &ScheduleName, schedule: Schedule) -> v1::Schedule {
     let upcoming: Vec<u64> = schedule.upcoming().take(UPCOMING).collect();
-    let ScheduleSpec { queue, item: NewItem { content, delay, .. }, timing, skips_missed } = schedule.spec;
+    let ScheduleSpec { queue, item: NewItem { content, delay, .. }, timing, skips_missed, skips_overlapping } =
+        schedule.spec;
     let (cron, zone, every) = match timing.clone() {
         Timing::Every(interval) => (String::new(), String::new(), Some(duration(interval))),
         Timing::Cron { expression, zone } => (expression, zone, None),
@@ -188,5 +190,9 @@ pub(in crate::grpc) fn view(name: &ScheduleName, schedule: Schedule) -> v1::Sche
         next_times: upcoming.into_iter().map(timestamp).collect(),
         last_time: schedule.last_unix_ms.map(timestamp),
         runs: schedule.runs,
+        skip_overlapping: skips_overlapping,
+        overlaps: schedule.overlaps,
+        manual_item_id: schedule.manual_id.map(|id| id.to_string()).unwrap_or_default(),
+        warnings: timing.warnings(),
     }
 }

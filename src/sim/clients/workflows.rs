@@ -111,6 +111,7 @@ impl Workflows {
             item: item("", None),
             timing: Timing::Every(Duration::from_secs(EVERY)),
             skips_missed: false,
+            skips_overlapping: false,
         };
         insist(&self.clients, |daemon, deadline| async move {
             daemon.workflows.schedules.put(&schedule(), spec, deadline).await

@@ -10,6 +10,7 @@ mod kv;
 mod lock;
 mod queue;
 mod queue_work;
+mod schedule;
 mod status;
 mod words;
 

@@ -10,10 +10,10 @@ from datetime import datetime, timezone
 from majorityd._arguments import Value, duration, text
 from majorityd._daemons import Daemons
 from majorityd._items import NewItem
-from majorityd._lease import seconds
+from majorityd._lease import log, seconds
 from majorityd._proto import schedule_pb2
 from majorityd._puts import to_template
-from majorityd.errors import AccessDenied, NotFound
+from majorityd.errors import AccessDenied, Error, NotFound
 
 
 @dataclass(frozen=True)
@@ -33,6 +33,11 @@ class Schedule:
     #: The last occurrence that put an item, and how many have.
     last_time: datetime | None
     runs: int
+    #: Whether it skips occurrences while its last item is unfinished, and how many it has skipped.
+    skip_overlapping: bool = False
+    overlaps: int = 0
+    #: How `cron` or `every` is read, if many expect something else.
+    warnings: Sequence[str] = ()
 
 
 class Schedules:
@@ -51,6 +56,7 @@ class Schedules:
         zone: str | None = None,
         every: float | None = None,
         skip_missed: bool = False,
+        skip_overlapping: bool = False,
         delay: float = 0,
         priority: int = 0,
         attributes: Mapping[str, str] | None = None,
@@ -62,7 +68,9 @@ class Schedules:
         cron, zone: a line of a crontab such as "0 3 * * *", and its time zone, by default UTC.
         every: instead of `cron`, an interval in whole seconds.
         skip_missed: put nothing for missed occurrences, instead of one item for all of them.
+        skip_overlapping: put nothing for an occurrence while the last item is neither done nor dead.
 
+        Times that people often misread, such as "*/90 * * * *", cause a warning in the logger "majorityd".
         The other arguments describe the item, as for `Queue.put`.
         """
         item = NewItem(
@@ -76,8 +84,16 @@ class Schedules:
             zone=text("zone", zone or ""),
             every=duration("every", every),
             skip_missed=skip_missed,
+            skip_overlapping=skip_overlapping,
         )
         answer = await self._daemons.call("ScheduleService/PutSchedule", request, schedule_pb2.PutScheduleResponse)
+        if skip_overlapping and not answer.schedule.skip_overlapping:
+            raise Error(
+                f"the schedule {name!r} is stored, but without skip_overlapping: "
+                "upgrade the daemons to 0.5 or later, and put it again"
+            )
+        for warning in answer.schedule.warnings:
+            log.warning("schedule %r: %s", name, warning)
         return _schedule(answer.schedule)
 
     async def get(self, name: str) -> Schedule:
@@ -139,4 +155,7 @@ def _schedule(schedule: schedule_pb2.Schedule) -> Schedule:
         next_times=[time.ToDatetime(timezone.utc) for time in schedule.next_times],
         last_time=schedule.last_time.ToDatetime(timezone.utc) if schedule.HasField("last_time") else None,
         runs=schedule.runs,
+        skip_overlapping=schedule.skip_overlapping,
+        overlaps=schedule.overlaps,
+        warnings=list(schedule.warnings),
     )

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use futures::future;
 
+use super::value::ScheduleChange;
 use crate::consensus::register::RegisterError;
 use crate::node::operation::{Operation, RegisterKey};
 use crate::runtime::Moment;
@@ -68,7 +69,8 @@ impl Schedules {
                 None => return Ok(Correction::Undecided),
             },
         };
-        if !self.advance(name, version, next, None, deadline).await? {
+        let advance = ScheduleChange::Advance { version, next, commit: None };
+        if self.registers.change(name.as_str(), advance, deadline).await?.answer.is_none() {
             return Ok(Correction::Undecided);
         }
         let time = schedule.spec.timing.local_time(next);

@@ -5,6 +5,7 @@ mod advice;
 mod correction;
 mod cron;
 pub mod occurrence;
+mod overlap;
 pub mod timing;
 pub mod value;
 
@@ -25,10 +26,10 @@ use super::{Schedule, ScheduleSpec, WorkflowError};
 use crate::consensus::register::backup::Restored;
 use crate::consensus::register::{RegisterError, Registers};
 use crate::queue::Queues;
+use crate::queue::item::persist;
 use crate::runtime::Moment;
 use crate::types::ids::{ItemId, ScheduleName};
 use crate::types::ticket::Ticket;
-use crate::types::token::Token;
 
 /// The schedules of a cluster. Cheap to clone.
 ///
@@ -104,13 +105,22 @@ impl Schedules {
         Ok((existing.collect(), page.names.pop().filter(|_| page.more)))
     }
 
-    /// Puts the item of a schedule now, even if it is paused. Its occurrences stay as they are.
+    /// Puts the item of a schedule now, even if it is paused or its last item is unfinished. Its occurrences stay as they are.
     ///
     /// # Errors
     /// [`WorkflowError::NoSuchSchedule`], or those of [`Queues::put`]. A repeat puts another item.
     pub async fn run(&self, name: &ScheduleName, deadline: Moment) -> Result<ItemId, WorkflowError> {
-        let ScheduleSpec { queue, item, .. } = self.get(name, deadline).await?.spec;
-        Ok(self.queues.put(&queue, vec![item], deadline).await?.remove(0)?.id)
+        let ScheduleSpec { queue, item, skips_overlapping, .. } = self.get(name, deadline).await?.spec;
+        let id = self.queues.put(&queue, vec![item], deadline).await?.remove(0)?.id;
+        let ran = ScheduleChange::RanByHand(queue, id.clone());
+        let remember = || self.registers.change(name.as_str(), ran.clone(), deadline);
+        // The item is in its queue, so the call has succeeded. An error would make the client put another.
+        if skips_overlapping
+            && let Err(error) = persist(self.queues.items.runtime(), deadline, remember).await
+        {
+            tracing::warn!(schedule = %name, item = %id, %error, "the next occurrence may overlap an item that was put by hand");
+        }
+        Ok(id)
     }
 
     pub(crate) async fn read(
@@ -119,19 +129,6 @@ impl Schedules {
         deadline: Moment,
     ) -> Result<ScheduleValue, RegisterError> {
         Ok(self.registers.read(name.as_str(), deadline).await?.value)
-    }
-
-    /// Goes on to the occurrence at `next`. Returns whether the schedule still had this version.
-    pub(crate) async fn advance(
-        &self,
-        name: &ScheduleName,
-        version: Token,
-        next: u64,
-        commit: Option<Ticket>,
-        deadline: Moment,
-    ) -> Result<bool, RegisterError> {
-        let advance = ScheduleChange::Advance { version, next, commit };
-        Ok(self.registers.change(name.as_str(), advance, deadline).await?.answer.is_some())
     }
 
     /// Forgets the commit of an occurrence whose item is in its queue.

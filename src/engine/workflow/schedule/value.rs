@@ -10,7 +10,7 @@ use crate::consensus::register::{Attempt, Kind, Verdict};
 use crate::node::operation::{Record, Stamp};
 use crate::queue::NewItem;
 use crate::types::duration::millis;
-use crate::types::ids::QueueName;
+use crate::types::ids::{ItemId, QueueName};
 use crate::types::kind::KIND_SCHEDULE;
 use crate::types::level::Level;
 use crate::types::limits;
@@ -34,12 +34,14 @@ pub struct ScheduleSpec {
     pub timing: Timing,
     /// Put nothing for missed occurrences, instead of one item for all of them.
     pub skips_missed: bool,
+    /// Put nothing for an occurrence while the last item is unfinished.
+    pub skips_overlapping: bool,
 }
 
 impl ScheduleSpec {
     /// The level that a cluster needs to store this schedule.
     pub(crate) fn level(&self) -> Level {
-        self.item.content.level().max(Level::WORKFLOWS)
+        self.item.content.level().max(if self.skips_overlapping { Level::STAGING } else { Level::WORKFLOWS })
     }
 }
 
@@ -54,9 +56,18 @@ pub struct Schedule {
     pub last_unix_ms: Option<u64>,
     /// The number of occurrences that put an item.
     pub runs: u64,
+    /// The number of occurrences that put nothing because the last item was unfinished.
+    pub overlaps: u64,
+    /// The last item that was put by hand while the schedule skipped overlapping occurrences.
+    pub manual_id: Option<ItemId>,
 }
 
 impl Schedule {
+    /// One that is paused and has never run.
+    pub(super) fn new(spec: ScheduleSpec) -> Self {
+        Self { spec, next_unix_ms: None, last_unix_ms: None, runs: 0, overlaps: 0, manual_id: None }
+    }
+
     /// The next occurrences.
     pub fn upcoming(&self) -> impl Iterator<Item = u64> {
         let first = self.next_unix_ms.filter(|_| !self.spec.timing.is_never());
@@ -151,6 +162,13 @@ pub enum ScheduleChange {
         next: u64,
         commit: Option<Ticket>,
     },
+    /// The same, and count the occurrence as skipped because the last item is unfinished.
+    Overlap {
+        version: Token,
+        next: u64,
+    },
+    /// Remember an item that was put into this queue by hand.
+    RanByHand(QueueName, ItemId),
     Discard(Ticket),
 }
 
@@ -163,7 +181,7 @@ fn changed(change: &ScheduleChange, value: &ScheduleValue) -> Option<Schedule> {
                 Schedule { spec, ..old }
             }
             Some(old) => Schedule { spec, ..old }.started(now),
-            None => Schedule { spec, next_unix_ms: None, last_unix_ms: None, runs: 0 }.started(now),
+            None => Schedule::new(spec).started(now),
         }),
         ScheduleChange::Restore { schedule, overwrite } => match old {
             None => Some(schedule),
@@ -186,6 +204,14 @@ fn changed(change: &ScheduleChange, value: &ScheduleValue) -> Option<Schedule> {
                 (old.last_unix_ms, old.runs)
             };
             Some(Schedule { next_unix_ms: Some(next), last_unix_ms, runs, ..old })
+        }
+        ScheduleChange::Overlap { version, next } => {
+            let old = old.filter(|_| switches::may_advance_schedule(version == value.version))?;
+            Some(Schedule { next_unix_ms: Some(next), overlaps: old.overlaps.saturating_add(1), ..old })
+        }
+        ScheduleChange::RanByHand(queue, id) => {
+            let old = old.filter(|old| old.spec.skips_overlapping && old.spec.queue == queue)?;
+            Some(Schedule { manual_id: Some(id), ..old })
         }
         ScheduleChange::Delete | ScheduleChange::Discard(_) => old,
     }
@@ -215,18 +241,29 @@ struct StoredSchedule {
     version: u64,
     #[prost(bytes = "bytes", tag = "10")]
     tickets: Bytes,
+    #[prost(bool, tag = "11")]
+    skips_overlapping: bool,
+    #[prost(uint64, tag = "12")]
+    overlaps: u64,
+    #[prost(string, optional, tag = "13")]
+    manual_id: Option<String>,
 }
 
 impl StoredSchedule {
     fn of(schedule: Schedule) -> Self {
-        let Schedule {
-            spec: ScheduleSpec { queue, item, timing, skips_missed },
+        let Schedule { spec, next_unix_ms, last_unix_ms, runs, overlaps, manual_id } = schedule;
+        let ScheduleSpec { queue, item, timing, skips_missed, skips_overlapping } = spec;
+        let rest = Self {
+            put: Some(StoredStep::of(&AckEffect::Put(queue, item))),
+            skips_missed,
+            skips_overlapping,
             next_unix_ms,
             last_unix_ms,
             runs,
-        } = schedule;
-        let put = Some(StoredStep::of(&AckEffect::Put(queue, item)));
-        let rest = Self { put, skips_missed, next_unix_ms, last_unix_ms, runs, ..Self::default() };
+            overlaps,
+            manual_id: manual_id.map(|id| id.to_string()),
+            ..Self::default()
+        };
         match timing {
             Timing::Every(interval) => Self { every_ms: millis(interval), ..rest },
             Timing::Cron { expression, zone } => Self { expression, zone, ..rest },
@@ -234,8 +271,7 @@ impl StoredSchedule {
     }
 
     fn load(self, record: &Record) -> Option<ScheduleValue> {
-        let Self { put, every_ms, expression, zone, skips_missed, next_unix_ms, last_unix_ms, runs, .. } =
-            self;
+        let Self { put, every_ms, expression, zone, skips_missed, skips_overlapping, .. } = self;
         let timing = if every_ms > 0 {
             Timing::Every(Duration::from_millis(every_ms))
         } else {
@@ -244,10 +280,12 @@ impl StoredSchedule {
         let schedule = match put.map(StoredStep::load) {
             None => None,
             Some(Some(AckEffect::Put(queue, item))) => Some(Schedule {
-                spec: ScheduleSpec { queue, item, timing, skips_missed },
-                next_unix_ms,
-                last_unix_ms,
-                runs,
+                spec: ScheduleSpec { queue, item, timing, skips_missed, skips_overlapping },
+                next_unix_ms: self.next_unix_ms,
+                last_unix_ms: self.last_unix_ms,
+                runs: self.runs,
+                overlaps: self.overlaps,
+                manual_id: self.manual_id.as_deref().map(ItemId::parse).transpose().ok()?,
             }),
             Some(_) => return None,
         };
@@ -269,6 +307,7 @@ impl Kind for ScheduleKind {
     fn level(change: &ScheduleChange) -> Level {
         match change {
             ScheduleChange::Put { spec, .. } => spec.level(),
+            ScheduleChange::Restore { schedule, .. } => schedule.spec.level(),
             _ => Level::WORKFLOWS,
         }
     }
@@ -287,7 +326,9 @@ impl Kind for ScheduleKind {
             ScheduleChange::Put { .. }
             | ScheduleChange::Restore { .. }
             | ScheduleChange::Pause
-            | ScheduleChange::Resume { .. } => {}
+            | ScheduleChange::Resume { .. }
+            | ScheduleChange::Overlap { .. }
+            | ScheduleChange::RanByHand(..) => {}
         }
         if new.schedule != old.schedule {
             new.version = attempt.token();
@@ -351,8 +392,9 @@ mod tests {
             Err(_) => Timing::cron(timing, "UTC").unwrap(),
         };
         let item = NewItem { id: None, content: ItemContent::default(), delay: Duration::ZERO };
-        let spec = ScheduleSpec { queue: QueueName::parse("q").unwrap(), item, timing, skips_missed: false };
-        Schedule { spec, next_unix_ms: Some(at(next)), last_unix_ms: last.map(at), runs: 1 }
+        let queue = QueueName::parse("q").unwrap();
+        let spec = ScheduleSpec { queue, item, timing, skips_missed: false, skips_overlapping: false };
+        Schedule { next_unix_ms: Some(at(next)), last_unix_ms: last.map(at), runs: 1, ..Schedule::new(spec) }
     }
 
     #[test]

@@ -5,18 +5,23 @@
 //! 60x3>120    three occurrences have put an item, the last at 60; the next one is at 120
 //! >120  60x3  none has put an item yet; the schedule is paused
 //! /45  skip   it runs every 45 s instead of every 60 s; it skips missed occurrences
+//! alone       it skips overlapping occurrences
+//! o2  @a      it has skipped two of them; the item a was put by hand
 //! ```
 
 use std::time::Duration;
 
+use super::overlap::is_unfinished;
 use super::timing::Timing;
 use super::value::{Schedule, ScheduleChange, ScheduleKind, ScheduleSpec, ScheduleValue};
 use crate::consensus::register::Kind;
 use crate::consensus::register::kind_tests::{
     NOW, Register, assert_stored, decoding, number, seconds, table, ticket, ticket_text, token,
 };
+use crate::queue::item::{ItemChange, ItemKind, ItemValue, PutItem, StoredState};
 use crate::queue::{ItemContent, NewItem};
-use crate::types::ids::QueueName;
+use crate::types::ids::{GroupName, ItemId, LeaseId, ProposerId, QueueName};
+use crate::types::level::Level;
 
 fn time(text: &str) -> u64 {
     (text.parse::<f64>().expect("a time") * 1_000.0).round() as u64
@@ -29,6 +34,7 @@ fn spec(words: &[&str]) -> ScheduleSpec {
         item: NewItem { id: None, content: ItemContent::default(), delay: Duration::ZERO },
         timing: Timing::Every(seconds(every)),
         skips_missed: words.contains(&"skip"),
+        skips_overlapping: words.contains(&"alone"),
     }
 }
 
@@ -36,7 +42,14 @@ fn schedule(words: &[&str]) -> Schedule {
     let (past, next) = words[0].split_once('>').map_or((words[0], None), |(past, next)| (past, Some(next)));
     let (last, runs) = past.split_once('x').unzip();
     let runs = runs.map_or(0, number);
-    Schedule { spec: spec(words), next_unix_ms: next.map(time), last_unix_ms: last.map(time), runs }
+    let after = |prefix| words.iter().find_map(|word| word.strip_prefix(prefix));
+    let (overlaps, manual_id) = (after('o').map_or(0, number), after('@').map(id));
+    let (next_unix_ms, last_unix_ms) = (next.map(time), last.map(time));
+    Schedule { spec: spec(words), next_unix_ms, last_unix_ms, runs, overlaps, manual_id }
+}
+
+fn id(text: &str) -> ItemId {
+    ItemId::parse(text).expect("an id")
 }
 
 fn register(text: &str) -> Register<ScheduleKind> {
@@ -55,12 +68,15 @@ fn register(text: &str) -> Register<ScheduleKind> {
 
 fn words(value: &ScheduleValue) -> Vec<String> {
     let mut words = Vec::new();
-    if let Some(Schedule { spec, next_unix_ms, last_unix_ms, runs }) = &value.schedule {
+    if let Some(Schedule { spec, next_unix_ms, last_unix_ms, runs, overlaps, manual_id }) = &value.schedule {
         let past = last_unix_ms.map(|last| format!("{}x{runs}", last / 1_000)).unwrap_or_default();
         words.push(past + &next_unix_ms.map(|next| format!(">{}", next / 1_000)).unwrap_or_default());
         let Timing::Every(every) = spec.timing else { panic!("{spec:?} has no interval") };
         words.extend((every.as_secs() != 60).then(|| format!("/{}", every.as_secs())));
         words.extend(spec.skips_missed.then(|| "skip".to_owned()));
+        words.extend(spec.skips_overlapping.then(|| "alone".to_owned()));
+        words.extend((*overlaps > 0).then(|| format!("o{overlaps}")));
+        words.extend(manual_id.iter().map(|id| format!("@{id}")));
     }
     words.into_iter().chain(value.tickets.iter().map(ticket_text)).collect()
 }
@@ -76,6 +92,10 @@ fn change(words: &[&str]) -> ScheduleChange {
             next: time(next),
             commit: commit.first().map(|word| ticket(word)),
         },
+        ["overlap", version, next] => {
+            ScheduleChange::Overlap { version: token(number(&version[1..])), next: time(next) }
+        }
+        ["ran", queue, item] => ScheduleChange::RanByHand(QueueName::parse(queue).expect("a name"), id(item)),
         ["discard", word] => ScheduleChange::Discard(ticket(word)),
         [verb @ ("import" | "overwrite"), ref rest @ ..] => {
             ScheduleChange::Restore { schedule: schedule(rest), overwrite: verb == "overwrite" }
@@ -153,6 +173,91 @@ fn each_occurrence_is_committed_once() {
 }
 
 #[test]
+fn overlapping_occurrence_is_skipped_once() {
+    let rows = "
+        the last run stays           | 60x3>120 alone       | overlap v5 180                    | 60x3>180 alone o1    | ok
+        and so does its commit       | 60x3>120 alone c1    | overlap v5 180                    | 60x3>180 alone o1 c1 | ok
+        a second daemon is late      | 60x3>120 alone       | overlap v5 180, overlap v5 180    | 60x3>180 alone o1    | -
+        even if the item is done now | 60x3>120 alone       | overlap v5 180, advance v5 180 c1 | 60x3>180 alone o1    | -
+        a late skip undoes no run    | 60x3>120 alone       | advance v5 180 c1, overlap v5 180 | 120x4>180 alone c1   | -
+        not without the option       | 60x3>120 alone       | put 70, overlap v5 180            | 60x3>120             | -
+        a put forgets nothing        | 60x3>120 alone o2 @a | put 70 alone                      | same                 | ok
+        the option knows the last    | 60x3>120             | put 70 alone                      | 60x3>120 alone       | ok
+        an import keeps all          | -                    | import 60x3>120 alone o2 @a       | 60x3>120 alone o2 @a | ok
+    ";
+    table(changing, rows);
+}
+
+#[test]
+fn item_that_was_put_by_hand_is_remembered() {
+    let rows = "
+        the last one                  | 60x3>120 alone @a | ran q b                    | 60x3>120 alone @b     | ok
+        during a pause                | 60x3 alone        | ran q a                    | 60x3 alone @a         | ok
+        after the next occurrence     | 60x3>120 alone @a | advance v5 180 c1          | 120x4>180 alone @a c1 | ok
+        an occurrence has to check it | 60x3>120 alone    | ran q a, advance v5 180 c1 | 60x3>120 alone @a     | -
+        not without the option        | 60x3>120          | ran q a                    | same                  | -
+        not in another queue          | 60x3>120 alone    | ran other a                | same                  | -
+        not after a delete            | -                 | ran q a                    | same                  | -
+    ";
+    table(changing, rows);
+}
+
+/// The inputs are the last item with its tickets, and whether the schedule has a commit.
+#[test]
+fn last_item_is_unfinished_until_it_is_done_or_dead() {
+    let unfinished = |[item, commit]: [&str; 2]| {
+        let words: Vec<_> = item.split(' ').collect();
+        let mut value = item_value(words[0]);
+        value.tickets = words[1..].iter().map(|word| ticket(word)).collect();
+        if is_unfinished(&value, commit != "-") { "skip" } else { "put" }.to_owned()
+    };
+    let rows = "
+        its put is pending             | - t1    | c1 | skip
+        it waits for a consumer        | ready   | -  | skip
+        or for its time                | delayed | -  | skip
+        or for its turn                | blocked | -  | skip
+        a consumer has it              | leased  | -  | skip
+        effects of its ack are pending | done c2 | -  | skip
+        it is done                     | done    | -  | put
+        before the commit is forgotten | done    | c1 | put
+        it is dead                     | dead    | -  | put
+        its id is forgotten            | -       | -  | put
+        a late daemon left a ticket    | - t2    | -  | put
+    ";
+    table(unfinished, rows);
+}
+
+fn item_value(state: &str) -> ItemValue {
+    let group = (state == "blocked").then(|| GroupName::parse("g").expect("a name"));
+    let put = PutItem {
+        content: ItemContent { group, ..ItemContent::default() },
+        order: token(1),
+        put_by: ProposerId(1),
+        now_unix_ms: 0,
+        delay: seconds(if state == "delayed" { "5" } else { "0" }),
+        lease: (state == "leased").then(|| (LeaseId::from_bytes([1; 16]), seconds("5"))),
+    };
+    let mut value = Register::<ItemKind>::after(&ItemChange::Put(put)).value;
+    match (state, &mut value.item) {
+        ("-", item) => *item = None,
+        ("done", Some(item)) => item.state = StoredState::Done(None),
+        ("dead", Some(item)) => item.state = StoredState::Dead,
+        _ => {}
+    }
+    value
+}
+
+#[test]
+fn skipping_overlaps_needs_its_level() {
+    for (words, level) in [([">60", "skip"], Level::WORKFLOWS), ([">60", "alone"], Level::STAGING)] {
+        let import = ScheduleChange::Restore { schedule: schedule(&words), overwrite: true };
+        for change in [ScheduleChange::Put { spec: spec(&words), now: 0 }, import] {
+            assert_eq!(ScheduleKind::level(&change), level, "{change:?}");
+        }
+    }
+}
+
+#[test]
 fn import_repeats_no_occurrence() {
     let rows = "
         it has its exported state    | -             | import 60x3>120         | 60x3>120       | ok
@@ -194,6 +299,9 @@ fn stored_bytes_stay_the_same() {
     let mut value = register("1x3>2 /1 skip c1").value;
     let hex = "0327 0a03120171 10e807 2801 30d00f 38e807 4003 4805 5211 00000000000000000000000000000001ff";
     assert_stored::<ScheduleKind>("an interval and a commit", &value, hex);
+    value = register(">2 /1 alone o3 @a").value;
+    let hex = "0314 0a03120171 10e807 30d00f 4805 5801 6003 6a0161";
+    assert_stored::<ScheduleKind>("overlapping occurrences", &value, hex);
     let spec = ScheduleSpec { timing: Timing::cron("@daily", "UTC").expect("a timing"), ..spec(&[]) };
     value = Register::<ScheduleKind>::after(&ScheduleChange::Put { spec, now: 0 }).value;
     assert_stored::<ScheduleKind>(

@@ -171,7 +171,8 @@ fn export_has_the_item_of_each_counted_occurrence() {
         let cluster = cluster();
         let (a, b) = (cluster.daemon(1, EXACT), cluster.daemon(2, EXACT));
         let (item, timing) = (new_item(None, ""), Timing::Every(Duration::from_secs(60)));
-        let spec = ScheduleSpec { queue: queue(), item, timing, skips_missed: false };
+        let spec =
+            ScheduleSpec { queue: queue(), item, timing, skips_missed: false, skips_overlapping: false };
         let name = ScheduleName::parse("tick").expect("a good name");
         let put = cluster.ask_schedules(&a, |schedules, deadline| async move {
             schedules.put(&name, spec, deadline).await

@@ -11,7 +11,7 @@ use super::backup::backups;
 use super::cluster::{ClockError, Daemon, EXACT, Link, TestCluster};
 use super::effects::{at_every_message, drain};
 use super::nodes::{fails_only_without, guarantee};
-use super::queues::{cluster, new_item, queue, remember};
+use super::queues::{ack, cluster, new_item, queue, remember, reserve};
 
 fn name() -> ScheduleName {
     ScheduleName::parse("tick").expect("a good name")
@@ -26,7 +26,15 @@ fn every(seconds: u64) -> Timing {
 }
 
 fn put_with(cluster: &TestCluster, daemon: &Daemon, timing: Timing, skips_missed: bool) -> Schedule {
-    let spec = ScheduleSpec { queue: queue(), item: new_item(None, ""), timing, skips_missed };
+    let item = new_item(None, "");
+    put_spec(
+        cluster,
+        daemon,
+        ScheduleSpec { queue: queue(), item, timing, skips_missed, skips_overlapping: false },
+    )
+}
+
+fn put_spec(cluster: &TestCluster, daemon: &Daemon, spec: ScheduleSpec) -> Schedule {
     cluster
         .ask_schedules(
             daemon,
@@ -132,6 +140,82 @@ fn paused_schedule_misses_nothing() {
         .expect("it exists");
     cluster.advance(200_000);
     assert_eq!(drain(&cluster, &a).len(), 1);
+}
+
+// ---- overlapping occurrences
+
+/// Puts the schedule again, so that it skips overlapping occurrences.
+fn put_alone(cluster: &TestCluster, daemon: &Daemon) -> Schedule {
+    put_spec(cluster, daemon, ScheduleSpec { skips_overlapping: true, ..get(cluster, daemon).spec })
+}
+
+#[test]
+fn occurrences_are_skipped_while_the_last_item_is_unfinished() {
+    fails_only_without(Mutant::OverlapIgnored, || {
+        let (cluster, a, b) = due(false);
+        put_alone(&cluster, &a);
+        a.workflows.start_chores();
+        b.workflows.start_chores();
+        cluster.advance(61_000);
+        let item = reserve(&cluster, &b, 60).expect("the first occurrence has put it");
+        put_alone(&cluster, &b);
+        cluster.advance(60_000);
+        ack(&cluster, &b, &item);
+        cluster.advance(50_000);
+        guarantee(drain(&cluster, &b).is_empty(), "an occurrence overlapped the last one")?;
+        cluster.advance(10_000);
+        let Schedule { runs, overlaps, .. } = get(&cluster, &a);
+        guarantee((drain(&cluster, &b).len(), runs, overlaps) == (1, 2, 2), "the schedule did not go on")
+    });
+}
+
+/// Daemon a stops anywhere in an occurrence. The next one is due before a chore finishes its plan.
+#[test]
+fn item_is_unfinished_before_it_is_in_its_queue() {
+    fails_only_without(Mutant::PendingPutIgnored, || {
+        at_every_message(|calls| {
+            let (cluster, a, b) = due(false);
+            put_with(&cluster, &a, every(1), false);
+            put_alone(&cluster, &a);
+            cluster.advance(1_000);
+            a.pause_after_calls(3 * calls);
+            a.workflows.start_chores();
+            cluster.run_ready();
+            let was_stopped = a.is_paused();
+            put_alone(&cluster, &b);
+            b.workflows.start_chores();
+            cluster.advance(1_500);
+            a.resume();
+            cluster.advance(8_000);
+            (was_stopped, guarantee(drain(&cluster, &b).len() == 1, "an occurrence overlapped the last one"))
+        })
+    });
+}
+
+#[test]
+fn occurrence_does_not_overlap_an_item_that_was_put_by_hand() {
+    let (cluster, a, _) = due(false);
+    put_alone(&cluster, &a);
+    let run = cluster
+        .ask_schedules(&a, |schedules, deadline| async move { schedules.run(&name(), deadline).await });
+    a.workflows.start_chores();
+    cluster.advance(61_000);
+    assert_eq!(drain(&cluster, &a), [run.expect("it exists").to_string()]);
+    cluster.advance(60_000);
+    assert_eq!(drain(&cluster, &a).len(), 1);
+}
+
+/// No consumer runs, so no claim removes the item.
+#[test]
+fn expired_item_is_finished() {
+    let (cluster, a, _) = due(false);
+    let mut spec = put_alone(&cluster, &a).spec;
+    spec.item.content.expires_after = Some(Duration::from_secs(119));
+    put_spec(&cluster, &a, spec);
+    a.workflows.start_chores();
+    cluster.advance(121_000);
+    let Schedule { runs, overlaps, .. } = get(&cluster, &a);
+    assert_eq!((runs, overlaps), (2, 1));
 }
 
 // ---- wrong clocks
@@ -335,5 +419,29 @@ fn occurrence_by_old_zone_rules_runs_once_at_the_new_time() {
         assert_eq!(get(&cluster, &c).last_unix_ms, Some(due), "{off_ms}");
         cluster.advance(3_700_000);
         assert_eq!(get(&cluster, &c).runs, 1, "{off_ms}");
+    }
+}
+
+/// Version 0.4 ran this expression daily, so it has stored a day that is not the first of its month.
+#[test]
+fn stored_occurrence_takes_the_meaning_of_cron() {
+    for (expression, has_next) in [("0 3 1 * */1", true), ("0 3 30 2 */1", false)] {
+        let daily = Timing::cron("0 3 2 * *", "UTC").expect("it is valid");
+        let (cluster, a, _) = due(false);
+        let timing = Timing::Cron { expression: expression.to_owned(), zone: "UTC".to_owned() };
+        let old = get(&cluster, &a);
+        let past = daily.after(now(&a) - 40 * DAY * 1_000).filter(|_| !has_next);
+        let next_unix_ms = past.or(daily.after(now(&a)));
+        let stored =
+            Schedule { spec: ScheduleSpec { timing: timing.clone(), ..old.spec }, next_unix_ms, ..old };
+        let (backups, records) = (backups(&a), vec![BackupRecord::Schedule(name(), stored)]);
+        cluster
+            .ask(&a, |_, deadline| async move { backups.import(records, true, deadline).await })
+            .expect("q nodes answer");
+        a.workflows.start_chores();
+        cluster.advance(5_000);
+        let corrected = get(&cluster, &a);
+        assert_eq!((corrected.upcoming().next(), corrected.runs), (timing.after(now(&a)), 0), "{expression}");
+        assert!(put(&cluster, &a, false).upcoming().next().is_some(), "it runs again with other times");
     }
 }

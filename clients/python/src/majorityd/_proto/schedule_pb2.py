@@ -17,7 +17,7 @@ from google.protobuf import timestamp_pb2 as google_dot_protobuf_dot_timestamp__
 from majorityd._proto import queue_pb2 as majorityd_dot___proto_dot_queue__pb2
 
 
-DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x1fmajorityd/_proto/schedule.proto\x12\x10majorityd._proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x1cmajorityd/_proto/queue.proto\"\xc2\x02\n\x08Schedule\x12\x0c\n\x04name\x18\x01 \x01(\t\x12\r\n\x05queue\x18\x02 \x01(\t\x12\'\n\x04item\x18\x03 \x01(\x0b\x32\x19.majorityd._proto.NewItem\x12\x0c\n\x04\x63ron\x18\x04 \x01(\t\x12\x0c\n\x04zone\x18\x05 \x01(\t\x12(\n\x05\x65very\x18\x06 \x01(\x0b\x32\x19.google.protobuf.Duration\x12\x13\n\x0bskip_missed\x18\x07 \x01(\x08\x12\x0e\n\x06paused\x18\x08 \x01(\x08\x12.\n\nnext_times\x18\t \x03(\x0b\x32\x1a.google.protobuf.Timestamp\x12\x18\n\x10next_local_times\x18\n \x03(\t\x12-\n\tlast_time\x18\x0b \x01(\x0b\x32\x1a.google.protobuf.Timestamp\x12\x0c\n\x04runs\x18\x0c \x01(\x04\"\xb5\x01\n\x12PutScheduleRequest\x12\x0c\n\x04name\x18\x01 \x01(\t\x12\r\n\x05queue\x18\x02 \x01(\t\x12\'\n\x04item\x18\x03 \x01(\x0b\x32\x19.majorityd._proto.NewItem\x12\x0c\n\x04\x63ron\x18\x04 \x01(\t\x12\x0c\n\x04zone\x18\x05 \x01(\t\x12(\n\x05\x65very\x18\x06 \x01(\x0b\x32\x19.google.protobuf.Duration\x12\x13\n\x0bskip_missed\x18\x07 \x01(\x08\"C\n\x13PutScheduleResponse\x12,\n\x08schedule\x18\x01 \x01(\x0b\x32\x1a.majorityd._proto.Schedule\"\"\n\x12GetScheduleRequest\x12\x0c\n\x04name\x18\x01 \x01(\t\"C\n\x13GetScheduleResponse\x12,\n\x08schedule\x18\x01 \x01(\x0b\x32\x1a.majorityd._proto.Schedule\"M\n\x14ListSchedulesRequest\x12\x0e\n\x06prefix\x18\x01 \x01(\t\x12\x11\n\tpage_size\x18\x02 \x01(\x05\x12\x12\n\npage_token\x18\x03 \x01(\t\"_\n\x15ListSchedulesResponse\x12-\n\tschedules\x18\x01 \x03(\x0b\x32\x1a.majorityd._proto.Schedule\x12\x17\n\x0fnext_page_token\x18\x02 \x01(\t\"$\n\x14PauseScheduleRequest\x12\x0c\n\x04name\x18\x01 \x01(\t\"E\n\x15PauseScheduleResponse\x12,\n\x08schedule\x18\x01 \x01(\x0b\x32\x1a.majorityd._proto.Schedule\"%\n\x15ResumeScheduleRequest\x12\x0c\n\x04name\x18\x01 \x01(\t\"F\n\x16ResumeScheduleResponse\x12,\n\x08schedule\x18\x01 \x01(\x0b\x32\x1a.majorityd._proto.Schedule\"\"\n\x12RunScheduleRequest\x12\x0c\n\x04name\x18\x01 \x01(\t\"!\n\x13RunScheduleResponse\x12\n\n\x02id\x18\x01 \x01(\t\"%\n\x15\x44\x65leteScheduleRequest\x12\x0c\n\x04name\x18\x01 \x01(\t\"\x18\n\x16\x44\x65leteScheduleResponse2\xb3\x05\n\x0fScheduleService\x12Z\n\x0bPutSchedule\x12$.majorityd._proto.PutScheduleRequest\x1a%.majorityd._proto.PutScheduleResponse\x12Z\n\x0bGetSchedule\x12$.majorityd._proto.GetScheduleRequest\x1a%.majorityd._proto.GetScheduleResponse\x12`\n\rListSchedules\x12&.majorityd._proto.ListSchedulesRequest\x1a\'.majorityd._proto.ListSchedulesResponse\x12`\n\rPauseSchedule\x12&.majorityd._proto.PauseScheduleRequest\x1a\'.majorityd._proto.PauseScheduleResponse\x12\x63\n\x0eResumeSchedule\x12\'.majorityd._proto.ResumeScheduleRequest\x1a(.majorityd._proto.ResumeScheduleResponse\x12Z\n\x0bRunSchedule\x12$.majorityd._proto.RunScheduleRequest\x1a%.majorityd._proto.RunScheduleResponse\x12\x63\n\x0e\x44\x65leteSchedule\x12\'.majorityd._proto.DeleteScheduleRequest\x1a(.majorityd._proto.DeleteScheduleResponseb\x06proto3')
+DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x1fmajorityd/_proto/schedule.proto\x12\x10majorityd._proto\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x1cmajorityd/_proto/queue.proto\"\x98\x03\n\x08Schedule\x12\x0c\n\x04name\x18\x01 \x01(\t\x12\r\n\x05queue\x18\x02 \x01(\t\x12\'\n\x04item\x18\x03 \x01(\x0b\x32\x19.majorityd._proto.NewItem\x12\x0c\n\x04\x63ron\x18\x04 \x01(\t\x12\x0c\n\x04zone\x18\x05 \x01(\t\x12(\n\x05\x65very\x18\x06 \x01(\x0b\x32\x19.google.protobuf.Duration\x12\x13\n\x0bskip_missed\x18\x07 \x01(\x08\x12\x0e\n\x06paused\x18\x08 \x01(\x08\x12.\n\nnext_times\x18\t \x03(\x0b\x32\x1a.google.protobuf.Timestamp\x12\x18\n\x10next_local_times\x18\n \x03(\t\x12-\n\tlast_time\x18\x0b \x01(\x0b\x32\x1a.google.protobuf.Timestamp\x12\x0c\n\x04runs\x18\x0c \x01(\x04\x12\x18\n\x10skip_overlapping\x18\r \x01(\x08\x12\x10\n\x08overlaps\x18\x0e \x01(\x04\x12\x16\n\x0emanual_item_id\x18\x0f \x01(\t\x12\x10\n\x08warnings\x18\x10 \x03(\t\"\xcf\x01\n\x12PutScheduleRequest\x12\x0c\n\x04name\x18\x01 \x01(\t\x12\r\n\x05queue\x18\x02 \x01(\t\x12\'\n\x04item\x18\x03 \x01(\x0b\x32\x19.majorityd._proto.NewItem\x12\x0c\n\x04\x63ron\x18\x04 \x01(\t\x12\x0c\n\x04zone\x18\x05 \x01(\t\x12(\n\x05\x65very\x18\x06 \x01(\x0b\x32\x19.google.protobuf.Duration\x12\x13\n\x0bskip_missed\x18\x07 \x01(\x08\x12\x18\n\x10skip_overlapping\x18\x08 \x01(\x08\"C\n\x13PutScheduleResponse\x12,\n\x08schedule\x18\x01 \x01(\x0b\x32\x1a.majorityd._proto.Schedule\"\"\n\x12GetScheduleRequest\x12\x0c\n\x04name\x18\x01 \x01(\t\"C\n\x13GetScheduleResponse\x12,\n\x08schedule\x18\x01 \x01(\x0b\x32\x1a.majorityd._proto.Schedule\"M\n\x14ListSchedulesRequest\x12\x0e\n\x06prefix\x18\x01 \x01(\t\x12\x11\n\tpage_size\x18\x02 \x01(\x05\x12\x12\n\npage_token\x18\x03 \x01(\t\"_\n\x15ListSchedulesResponse\x12-\n\tschedules\x18\x01 \x03(\x0b\x32\x1a.majorityd._proto.Schedule\x12\x17\n\x0fnext_page_token\x18\x02 \x01(\t\"$\n\x14PauseScheduleRequest\x12\x0c\n\x04name\x18\x01 \x01(\t\"E\n\x15PauseScheduleResponse\x12,\n\x08schedule\x18\x01 \x01(\x0b\x32\x1a.majorityd._proto.Schedule\"%\n\x15ResumeScheduleRequest\x12\x0c\n\x04name\x18\x01 \x01(\t\"F\n\x16ResumeScheduleResponse\x12,\n\x08schedule\x18\x01 \x01(\x0b\x32\x1a.majorityd._proto.Schedule\"\"\n\x12RunScheduleRequest\x12\x0c\n\x04name\x18\x01 \x01(\t\"!\n\x13RunScheduleResponse\x12\n\n\x02id\x18\x01 \x01(\t\"%\n\x15\x44\x65leteScheduleRequest\x12\x0c\n\x04name\x18\x01 \x01(\t\"\x18\n\x16\x44\x65leteScheduleResponse2\xb3\x05\n\x0fScheduleService\x12Z\n\x0bPutSchedule\x12$.majorityd._proto.PutScheduleRequest\x1a%.majorityd._proto.PutScheduleResponse\x12Z\n\x0bGetSchedule\x12$.majorityd._proto.GetScheduleRequest\x1a%.majorityd._proto.GetScheduleResponse\x12`\n\rListSchedules\x12&.majorityd._proto.ListSchedulesRequest\x1a\'.majorityd._proto.ListSchedulesResponse\x12`\n\rPauseSchedule\x12&.majorityd._proto.PauseScheduleRequest\x1a\'.majorityd._proto.PauseScheduleResponse\x12\x63\n\x0eResumeSchedule\x12\'.majorityd._proto.ResumeScheduleRequest\x1a(.majorityd._proto.ResumeScheduleResponse\x12Z\n\x0bRunSchedule\x12$.majorityd._proto.RunScheduleRequest\x1a%.majorityd._proto.RunScheduleResponse\x12\x63\n\x0e\x44\x65leteSchedule\x12\'.majorityd._proto.DeleteScheduleRequest\x1a(.majorityd._proto.DeleteScheduleResponseb\x06proto3')
 
 _globals = globals()
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, _globals)
@@ -25,35 +25,35 @@ _builder.BuildTopDescriptorsAndMessages(DESCRIPTOR, 'majorityd._proto.schedule_p
 if _descriptor._USE_C_DESCRIPTORS == False:
   DESCRIPTOR._options = None
   _globals['_SCHEDULE']._serialized_start=149
-  _globals['_SCHEDULE']._serialized_end=471
-  _globals['_PUTSCHEDULEREQUEST']._serialized_start=474
-  _globals['_PUTSCHEDULEREQUEST']._serialized_end=655
-  _globals['_PUTSCHEDULERESPONSE']._serialized_start=657
-  _globals['_PUTSCHEDULERESPONSE']._serialized_end=724
-  _globals['_GETSCHEDULEREQUEST']._serialized_start=726
-  _globals['_GETSCHEDULEREQUEST']._serialized_end=760
-  _globals['_GETSCHEDULERESPONSE']._serialized_start=762
-  _globals['_GETSCHEDULERESPONSE']._serialized_end=829
-  _globals['_LISTSCHEDULESREQUEST']._serialized_start=831
-  _globals['_LISTSCHEDULESREQUEST']._serialized_end=908
-  _globals['_LISTSCHEDULESRESPONSE']._serialized_start=910
-  _globals['_LISTSCHEDULESRESPONSE']._serialized_end=1005
-  _globals['_PAUSESCHEDULEREQUEST']._serialized_start=1007
-  _globals['_PAUSESCHEDULEREQUEST']._serialized_end=1043
-  _globals['_PAUSESCHEDULERESPONSE']._serialized_start=1045
-  _globals['_PAUSESCHEDULERESPONSE']._serialized_end=1114
-  _globals['_RESUMESCHEDULEREQUEST']._serialized_start=1116
-  _globals['_RESUMESCHEDULEREQUEST']._serialized_end=1153
-  _globals['_RESUMESCHEDULERESPONSE']._serialized_start=1155
-  _globals['_RESUMESCHEDULERESPONSE']._serialized_end=1225
-  _globals['_RUNSCHEDULEREQUEST']._serialized_start=1227
-  _globals['_RUNSCHEDULEREQUEST']._serialized_end=1261
-  _globals['_RUNSCHEDULERESPONSE']._serialized_start=1263
-  _globals['_RUNSCHEDULERESPONSE']._serialized_end=1296
-  _globals['_DELETESCHEDULEREQUEST']._serialized_start=1298
-  _globals['_DELETESCHEDULEREQUEST']._serialized_end=1335
-  _globals['_DELETESCHEDULERESPONSE']._serialized_start=1337
-  _globals['_DELETESCHEDULERESPONSE']._serialized_end=1361
-  _globals['_SCHEDULESERVICE']._serialized_start=1364
-  _globals['_SCHEDULESERVICE']._serialized_end=2055
+  _globals['_SCHEDULE']._serialized_end=557
+  _globals['_PUTSCHEDULEREQUEST']._serialized_start=560
+  _globals['_PUTSCHEDULEREQUEST']._serialized_end=767
+  _globals['_PUTSCHEDULERESPONSE']._serialized_start=769
+  _globals['_PUTSCHEDULERESPONSE']._serialized_end=836
+  _globals['_GETSCHEDULEREQUEST']._serialized_start=838
+  _globals['_GETSCHEDULEREQUEST']._serialized_end=872
+  _globals['_GETSCHEDULERESPONSE']._serialized_start=874
+  _globals['_GETSCHEDULERESPONSE']._serialized_end=941
+  _globals['_LISTSCHEDULESREQUEST']._serialized_start=943
+  _globals['_LISTSCHEDULESREQUEST']._serialized_end=1020
+  _globals['_LISTSCHEDULESRESPONSE']._serialized_start=1022
+  _globals['_LISTSCHEDULESRESPONSE']._serialized_end=1117
+  _globals['_PAUSESCHEDULEREQUEST']._serialized_start=1119
+  _globals['_PAUSESCHEDULEREQUEST']._serialized_end=1155
+  _globals['_PAUSESCHEDULERESPONSE']._serialized_start=1157
+  _globals['_PAUSESCHEDULERESPONSE']._serialized_end=1226
+  _globals['_RESUMESCHEDULEREQUEST']._serialized_start=1228
+  _globals['_RESUMESCHEDULEREQUEST']._serialized_end=1265
+  _globals['_RESUMESCHEDULERESPONSE']._serialized_start=1267
+  _globals['_RESUMESCHEDULERESPONSE']._serialized_end=1337
+  _globals['_RUNSCHEDULEREQUEST']._serialized_start=1339
+  _globals['_RUNSCHEDULEREQUEST']._serialized_end=1373
+  _globals['_RUNSCHEDULERESPONSE']._serialized_start=1375
+  _globals['_RUNSCHEDULERESPONSE']._serialized_end=1408
+  _globals['_DELETESCHEDULEREQUEST']._serialized_start=1410
+  _globals['_DELETESCHEDULEREQUEST']._serialized_end=1447
+  _globals['_DELETESCHEDULERESPONSE']._serialized_start=1449
+  _globals['_DELETESCHEDULERESPONSE']._serialized_end=1473
+  _globals['_SCHEDULESERVICE']._serialized_start=1476
+  _globals['_SCHEDULESERVICE']._serialized_end=2167
 # @@protoc_insertion_point(module_scope)

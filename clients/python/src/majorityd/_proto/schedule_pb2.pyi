@@ -9,7 +9,7 @@ from typing import ClassVar as _ClassVar, Iterable as _Iterable, Mapping as _Map
 DESCRIPTOR: _descriptor.FileDescriptor
 
 class Schedule(_message.Message):
-    __slots__ = ("name", "queue", "item", "cron", "zone", "every", "skip_missed", "paused", "next_times", "next_local_times", "last_time", "runs")
+    __slots__ = ("name", "queue", "item", "cron", "zone", "every", "skip_missed", "paused", "next_times", "next_local_times", "last_time", "runs", "skip_overlapping", "overlaps", "manual_item_id", "warnings")
     NAME_FIELD_NUMBER: _ClassVar[int]
     QUEUE_FIELD_NUMBER: _ClassVar[int]
     ITEM_FIELD_NUMBER: _ClassVar[int]
@@ -22,6 +22,10 @@ class Schedule(_message.Message):
     NEXT_LOCAL_TIMES_FIELD_NUMBER: _ClassVar[int]
     LAST_TIME_FIELD_NUMBER: _ClassVar[int]
     RUNS_FIELD_NUMBER: _ClassVar[int]
+    SKIP_OVERLAPPING_FIELD_NUMBER: _ClassVar[int]
+    OVERLAPS_FIELD_NUMBER: _ClassVar[int]
+    MANUAL_ITEM_ID_FIELD_NUMBER: _ClassVar[int]
+    WARNINGS_FIELD_NUMBER: _ClassVar[int]
     name: str
     queue: str
     item: _queue_pb2.NewItem
@@ -34,10 +38,14 @@ class Schedule(_message.Message):
     next_local_times: _containers.RepeatedScalarFieldContainer[str]
     last_time: _timestamp_pb2.Timestamp
     runs: int
-    def __init__(self, name: _Optional[str] = ..., queue: _Optional[str] = ..., item: _Optional[_Union[_queue_pb2.NewItem, _Mapping]] = ..., cron: _Optional[str] = ..., zone: _Optional[str] = ..., every: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., skip_missed: bool = ..., paused: bool = ..., next_times: _Optional[_Iterable[_Union[_timestamp_pb2.Timestamp, _Mapping]]] = ..., next_local_times: _Optional[_Iterable[str]] = ..., last_time: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., runs: _Optional[int] = ...) -> None: ...
+    skip_overlapping: bool
+    overlaps: int
+    manual_item_id: str
+    warnings: _containers.RepeatedScalarFieldContainer[str]
+    def __init__(self, name: _Optional[str] = ..., queue: _Optional[str] = ..., item: _Optional[_Union[_queue_pb2.NewItem, _Mapping]] = ..., cron: _Optional[str] = ..., zone: _Optional[str] = ..., every: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., skip_missed: bool = ..., paused: bool = ..., next_times: _Optional[_Iterable[_Union[_timestamp_pb2.Timestamp, _Mapping]]] = ..., next_local_times: _Optional[_Iterable[str]] = ..., last_time: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., runs: _Optional[int] = ..., skip_overlapping: bool = ..., overlaps: _Optional[int] = ..., manual_item_id: _Optional[str] = ..., warnings: _Optional[_Iterable[str]] = ...) -> None: ...
 
 class PutScheduleRequest(_message.Message):
-    __slots__ = ("name", "queue", "item", "cron", "zone", "every", "skip_missed")
+    __slots__ = ("name", "queue", "item", "cron", "zone", "every", "skip_missed", "skip_overlapping")
     NAME_FIELD_NUMBER: _ClassVar[int]
     QUEUE_FIELD_NUMBER: _ClassVar[int]
     ITEM_FIELD_NUMBER: _ClassVar[int]
@@ -45,6 +53,7 @@ class PutScheduleRequest(_message.Message):
     ZONE_FIELD_NUMBER: _ClassVar[int]
     EVERY_FIELD_NUMBER: _ClassVar[int]
     SKIP_MISSED_FIELD_NUMBER: _ClassVar[int]
+    SKIP_OVERLAPPING_FIELD_NUMBER: _ClassVar[int]
     name: str
     queue: str
     item: _queue_pb2.NewItem
@@ -52,7 +61,8 @@ class PutScheduleRequest(_message.Message):
     zone: str
     every: _duration_pb2.Duration
     skip_missed: bool
-    def __init__(self, name: _Optional[str] = ..., queue: _Optional[str] = ..., item: _Optional[_Union[_queue_pb2.NewItem, _Mapping]] = ..., cron: _Optional[str] = ..., zone: _Optional[str] = ..., every: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., skip_missed: bool = ...) -> None: ...
+    skip_overlapping: bool
+    def __init__(self, name: _Optional[str] = ..., queue: _Optional[str] = ..., item: _Optional[_Union[_queue_pb2.NewItem, _Mapping]] = ..., cron: _Optional[str] = ..., zone: _Optional[str] = ..., every: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., skip_missed: bool = ..., skip_overlapping: bool = ...) -> None: ...
 
 class PutScheduleResponse(_message.Message):
     __slots__ = ("schedule",)

@@ -11,7 +11,7 @@ use crate::backup::{BackupRecord, Selection};
 use crate::grpc::call::{StreamCall, failed, stopped};
 use crate::grpc::fields::{Fields, ValidationLimits, duration, timestamp};
 use crate::grpc::handler::Events;
-use crate::grpc::queue::items::state;
+use crate::grpc::queue::items::{ending, state};
 use crate::grpc::queue::{schedule, settings};
 use crate::grpc::reason::Reason;
 use crate::grpc::violation::Invalid;
@@ -98,6 +98,8 @@ fn record(record: BackupRecord, now_unix_ms: u64) -> Record {
             reason: view.reason,
             group: view.content.group.map(|group| group.to_string()),
             result: view.result,
+            ending: ending(view.ending),
+            left_out_effects: view.left_out.positions().map(u32::from).collect(),
             put_time: Some(timestamp(view.put_unix_ms)),
             due_time: view.remaining.map(after),
             expires_after: view.content.expires_after.map(duration),

@@ -13,7 +13,7 @@ use crate::grpc::reason::Reason;
 use crate::kv::{Entry, KeyBackup};
 use crate::proto::v1;
 use crate::proto::v1::backup_record::Record;
-use crate::queue::{ItemBackup, ItemState, ItemView};
+use crate::queue::{EffectSet, Ending, ItemBackup, ItemState, ItemView};
 use crate::types::ids::{ItemId, Key, LockName};
 use crate::types::limits;
 use crate::types::token::Token;
@@ -163,12 +163,36 @@ impl Parser<'_, '_> {
             token: self.token("fencing_token", item.fencing_token)?,
             reason: item.reason,
             result: item.result,
-            ending: Default::default(),
+            ending: self.ending(item.ending)?,
             has_pending_effects: false,
-            left_out: Default::default(),
+            left_out: self.left_out(&item.left_out_effects)?,
             expires_in: self.until(item.expire_time),
         };
         Some(BackupRecord::Item(queue, ItemBackup { view, order: self.token("order", item.order)? }))
+    }
+
+    fn ending(&mut self, ending: Option<i32>) -> Option<Ending> {
+        Some(match v1::ItemEnding::try_from(ending.unwrap_or_default()) {
+            Ok(v1::ItemEnding::Unspecified) => Ending::Unknown,
+            Ok(v1::ItemEnding::Acked) => Ending::Acked,
+            Ok(v1::ItemEnding::Cancelled) => Ending::Cancelled,
+            Ok(v1::ItemEnding::Purged) => Ending::Purged,
+            Ok(v1::ItemEnding::Expired) => Ending::Expired,
+            Ok(v1::ItemEnding::Removed) => Ending::Removed,
+            // An unknown ending would count as a possible ack.
+            Err(unknown) => {
+                let rule = format!("is {}, which this version does not know: upgrade the daemons", unknown.0);
+                return self.fields.refuse("ending", Reason::InvalidState, rule, vec![]);
+            }
+        })
+    }
+
+    fn left_out(&mut self, positions: &[u32]) -> Option<EffectSet> {
+        if let Some(wrong) = positions.iter().find(|position| **position as usize >= limits::EFFECTS_MAX) {
+            let rule = format!("has {wrong}, but positions must be below {}", limits::EFFECTS_MAX);
+            return self.fields.refuse("left_out_effects", Reason::InvalidValue, rule, vec![]);
+        }
+        Some(positions.iter().fold(EffectSet::default(), |set, position| set.with(*position as u8)))
     }
 
     fn schedule(&mut self, schedule: v1::Schedule) -> Option<BackupRecord> {

@@ -118,6 +118,29 @@ fn every_field_survives_and_nothing_is_added_twice() {
 }
 
 #[test]
+fn endings_survive() {
+    let done = |ending: &str| {
+        let fields =
+            json!({"text": "", "attempts": 1, "dueTime": later(), "ending": format!("ITEM_ENDING_{ending}")});
+        item(ending, "DONE", fields)
+    };
+    let mut records = Vec::from(["ACKED", "CANCELLED", "PURGED", "EXPIRED", "REMOVED"].map(done));
+    records[0]["item"]["leftOutEffects"] = json!([0, 15]);
+    // As earlier versions wrote it.
+    records.push(item("earlier", "DONE", json!({"text": "", "attempts": 1, "dueTime": later()})));
+    let daemon = daemon();
+    assert_eq!(import(&daemon, file_of(&records), &[]).0, 0);
+    let mut items = exported(&daemon, &[]);
+    items.retain(|record| record.get("item").is_some());
+    assert_eq!(items, comparable(records));
+    for (field, value) in [("ending", json!(99)), ("leftOutEffects", json!([16]))] {
+        let (code, text) =
+            import(&daemon, file_of(&[item("x", "DONE", json!({"text": "", field: value}))]), &[]);
+        assert!(code == 1 && (text.contains("is 99") || text.contains("has 16")), "{text}");
+    }
+}
+
+#[test]
 fn items_are_delivered_in_their_order_unless_they_have_expired() {
     let (daemon, past) = (daemon(), "2025-01-01T00:00:00Z");
     let records = [

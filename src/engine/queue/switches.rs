@@ -70,3 +70,38 @@ pub fn revocation<V, A>(verdict: Verdict<V, A>) -> Verdict<V, A> {
         verdict => verdict,
     }
 }
+
+/// The limiter of a queue counts its shares as used.
+pub fn shared(size: [u32; 2]) -> [u32; 2] {
+    if mutant::is_on(Mutant::SharesUncounted) { [0, 0] } else { size }
+}
+
+/// An item is delivered under a share only if it was counted before the share could expire.
+pub fn may_use_share(is_valid: bool) -> bool {
+    is_valid || mutant::is_on(Mutant::ExpiredShareUsed)
+}
+
+/// A share is used only under the limits for which it was renewed.
+pub fn fits_settings(are_same: bool) -> bool {
+    are_same || mutant::is_on(Mutant::ShareOutlastsSettings)
+}
+
+/// The lowest limit counts that this daemon or the holder of an open share knows of.
+pub fn lowest_limit(own: u32, of_holders: impl Iterator<Item = u32>) -> u32 {
+    if mutant::is_on(Mutant::HigherLimitUsed) { own } else { of_holders.fold(own, u32::min) }
+}
+
+/// A renewal keeps what the holder has used or may still use.
+pub fn kept_of_share(kept: u32) -> u32 {
+    if mutant::is_on(Mutant::ShareShrinksAtOnce) { 0 } else { kept }
+}
+
+/// A closed share keeps what its limiter has counted.
+pub fn left_in_share(used: [u32; 2]) -> [u32; 2] {
+    if mutant::is_on(Mutant::ClosedShareForgotten) { [0, 0] } else { used }
+}
+
+/// A share is trimmed only if it has stayed closed since its limiter was read.
+pub fn may_trim(is_unchanged: bool) -> bool {
+    is_unchanged || mutant::is_on(Mutant::TrimUnchecked)
+}

@@ -521,6 +521,27 @@ mutants! {
     /// daemons.
     /// Section: Limits of a queue.
     ExpiredLeaseStays = "expired-lease-stays",
+    /// The limiter of a queue does not count its shares. Breaks: limits hold over all daemons.
+    /// Section: Limits of a queue.
+    SharesUncounted = "shares-uncounted",
+    /// A daemon delivers items under a share that has expired. Breaks: limits hold over all daemons.
+    /// Section: Limits of a queue.
+    ExpiredShareUsed = "expired-share-used",
+    /// A daemon uses its share after the limits have changed. Breaks: limits hold over all daemons.
+    /// Section: Limits of a queue.
+    ShareOutlastsSettings = "share-outlasts-settings",
+    /// A daemon ignores that the holder of a share knows of a lower limit. Breaks: limits hold over all daemons.
+    /// Section: Limits of a queue.
+    HigherLimitUsed = "higher-limit-used",
+    /// A share shrinks below what its holder uses. Breaks: limits hold over all daemons.
+    /// Section: Limits of a queue.
+    ShareShrinksAtOnce = "share-shrinks-at-once",
+    /// A closed share is removed while its items still count. Breaks: limits hold over all daemons.
+    /// Section: Limits of a queue.
+    ClosedShareForgotten = "closed-share-forgotten",
+    /// A share is trimmed although it was opened again. Breaks: limits hold over all daemons.
+    /// Section: Limits of a queue.
+    TrimUnchecked = "trim-unchecked",
 
     // Keys.
 

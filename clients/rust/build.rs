@@ -19,7 +19,7 @@ const FILES: [&str; 8] = [
     "majority/v1/session.proto",
 ];
 /// Messages with a lease id, which must not be logged. `src/proto.rs` implements `Debug` for them.
-const SECRET: [&str; 10] = [
+const SECRET: [&str; 11] = [
     ".majority.v1.Lease",
     ".majority.v1.JointLease",
     ".majority.v1.ExtendAllRequest",
@@ -30,6 +30,7 @@ const SECRET: [&str; 10] = [
     ".majority.v1.ItemLease",
     ".majority.v1.ItemNack",
     ".majority.v1.SessionAnswer.Failure",
+    ".majority.v1.SessionCall.Withdraw",
 ];
 
 fn main() -> Result<(), Box<dyn Error>> {

@@ -158,9 +158,9 @@ reasons! {
         "Fix the client. The request has a content type other than `application/grpc`, does not \
          match the `.proto` file, contains text that is not UTF-8, is compressed without saying \
          how, or is incomplete.";
-    /// A batch sets a key twice.
+    /// A batch, or the effects of an ack, write a key twice.
     DuplicateKey = "DUPLICATE_KEY", InvalidArgument, NotApplied, NEVER,
-        "Set each key only once per batch. A batch is applied in no particular order.";
+        "Write each key only once per batch or ack: combine its changes into one.";
     /// A batch puts an item id twice.
     DuplicateItem = "DUPLICATE_ITEM", InvalidArgument, NotApplied, NEVER,
         "Use each item id only once per batch. Equal ids mean the same item.";
@@ -225,7 +225,7 @@ reasons! {
          error can mean that the first attempt succeeded.";
     /// The queue has no item with this id.
     NoSuchItem = "NO_SUCH_ITEM", NotFound, NotApplied, NEVER,
-        "Check the id. The item was never put, or it was done and its `done_retention` has \
+        "Check the id. The item was never put, or it was done or removed and its `done_retention` has \
          passed.";
     /// There is no schedule with this name.
     NoSuchSchedule = "NO_SUCH_SCHEDULE", NotFound, NotApplied, NEVER,
@@ -287,6 +287,10 @@ reasons! {
         "Give the call a longer deadline. The request itself must arrive within 30 s in any \
          case. A `Hold` that ends like this after `acquired` has treated its lease as the \
          disconnect policy says.";
+    /// The client has withdrawn a call of its session.
+    Withdrawn = "WITHDRAWN", Cancelled, NotApplied, NEVER,
+        "Nothing: the client has ended this wait with `withdraw`. A lease that was granted meanwhile is \
+         given back, or expires.";
     /// Older daemons in the cluster could not read what the call stores.
     LevelTooLow = "LEVEL_TOO_LOW", FailedPrecondition, NotApplied, NEVER,
         "Operators: upgrade all daemons, then run `majorityd cluster upgrade`.";
@@ -409,6 +413,7 @@ mod tests {
             Code::Unknown => "`UNKNOWN`",
             Code::ResourceExhausted => "`RESOURCE_EXHAUSTED`",
             Code::DeadlineExceeded => "`DEADLINE_EXCEEDED`",
+            Code::Cancelled => "`CANCELLED`",
             Code::Internal => "`INTERNAL`",
             Code::Unauthenticated => "`UNAUTHENTICATED`",
             Code::PermissionDenied => "`PERMISSION_DENIED`",

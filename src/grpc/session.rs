@@ -1,18 +1,18 @@
 //! `SessionService`: many calls over one stream. Each takes the same way as a call of its own: it is counted,
 //! traced, limited and checked by the access rules of its moment.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashMap};
 use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures::future::{self, BoxFuture};
+use futures::future::{self, AbortHandle, AbortRegistration, Abortable, BoxFuture};
 use futures::{FutureExt, StreamExt, stream};
 use http::HeaderMap;
 use parking_lot::Mutex;
 use prost::Message;
 use tonic::{Status, Streaming};
-use tonic_types::StatusExt;
+use tonic_types::{ErrorDetails, StatusExt};
 use tracing::Instrument;
 
 use super::call::{self, Api, Call, Origin, StreamCall, failed};
@@ -20,14 +20,15 @@ use super::call_record::CallRecord;
 use super::deadline::CallTime;
 use super::fields::{Fields, ValidationLimits, duration, duration_from_wire};
 use super::handler::{self, Events, UnaryRequest};
-use super::reason::Reason;
+use super::reason::{CallOutcome, Reason, Retry};
 use super::status;
 use super::violation::Invalid;
 use crate::lock::LockError;
-use crate::proto::v1::session_answer::{Beat, Failure, Item, Result as Answer, failure};
-use crate::proto::v1::session_call::Call as Asked;
+use crate::proto::v1::session_answer::{Beat, Failure, Item, Result as Answer, Withdrawal, failure};
+use crate::proto::v1::session_call::{Call as Asked, Withdraw};
 use crate::proto::{grouped, v1};
-use crate::session::{LeasedResource, NotExtended, SessionLease, SessionLeases};
+use crate::runtime::Moment;
+use crate::session::{LeasedResource, NotExtended, REFUSED_LEASE_KEPT_FOR, SessionLease, SessionLeases};
 use crate::types::limits::BATCH_ITEMS_MAX;
 
 /// Most bytes of the failures in one answer to a heartbeat: gRPC clients refuse messages above 4 MiB.
@@ -44,13 +45,21 @@ struct Session {
     origin: Origin,
     /// The leases that heartbeats extend.
     leases: Mutex<SessionLeases>,
+    /// The calls that can be withdrawn.
+    waits: Mutex<BTreeMap<WaitKey, AbortHandle>>,
 }
+
+/// The id of a call, and its position in the stream: a client may give two calls the same id.
+type WaitKey = (u64, usize);
+
+/// A lock or an item, and the id of its lease.
+type NamedLease = (LeasedResource, String);
 
 /// Answers the calls of a stream.
 pub fn session(call: StreamCall, requests: Streaming<v1::SessionRequest>) -> Events<v1::SessionResponse> {
     let StreamCall { api, origin } = call;
     let stopping = api.stopping.clone();
-    let session = Arc::new(Session { api, origin, leases: Mutex::default() });
+    let session = Arc::new(Session { api, origin, leases: Mutex::default(), waits: Mutex::default() });
     // The stream ends at a message that can't be read. Its error comes after the answers to all calls
     // before it, because it says that the calls without an answer were not applied.
     let unreadable = Arc::new(Mutex::new(None));
@@ -62,7 +71,12 @@ pub fn session(call: StreamCall, requests: Streaming<v1::SessionRequest>) -> Eve
             future::ready(message.ok())
         })
         .flat_map(|message| stream::iter(message.calls))
-        .map(move |call| session.clone().answer(call).map(Ok).boxed())
+        .enumerate()
+        .map(move |(position, call)| {
+            // Before the call starts: its withdrawal may be in the same message.
+            let wait = session.add_wait(&call, position);
+            session.clone().answer(call, wait).map(Ok).boxed()
+        })
         .buffer_unordered(CALLS_MAX);
     let end = stream::once(async move {
         let shut_down = || stopping.borrow().then(|| failed(LockError::ShuttingDown));
@@ -77,13 +91,34 @@ pub fn session(call: StreamCall, requests: Streaming<v1::SessionRequest>) -> Eve
 }
 
 impl Session {
-    async fn answer(self: Arc<Self>, call: v1::SessionCall) -> v1::SessionAnswer {
+    /// Lets the client withdraw this call, if it is one that waits.
+    fn add_wait(&self, call: &v1::SessionCall, position: usize) -> Option<(WaitKey, AbortRegistration)> {
+        matches!(call.call, Some(Asked::Acquire(_) | Asked::Reserve(_))).then(|| {
+            let (handle, registration) = AbortHandle::new_pair();
+            self.waits.lock().insert((call.id, position), handle);
+            ((call.id, position), registration)
+        })
+    }
+
+    async fn answer(
+        self: Arc<Self>,
+        call: v1::SessionCall,
+        wait: Option<(WaitKey, AbortRegistration)>,
+    ) -> v1::SessionAnswer {
         let v1::SessionCall { id, timeout, call } = call;
-        let result = match self.api.parse((timeout, call), parse_call) {
-            Ok((timeout, call)) => {
-                self.run(call, CallTime::with_timeout(self.api.clock.now(), timeout)).await
+        let running = async {
+            let (timeout, call) = self.api.parse((timeout, call), parse_call)?;
+            self.run(call, CallTime::with_timeout(self.api.clock.now(), timeout)).await
+        };
+        let running = running.boxed();
+        let result = match wait {
+            None => running.await,
+            Some((key, registration)) => {
+                // A call that is dropped gives back what it was granted.
+                let result = Abortable::new(running, registration).await;
+                self.waits.lock().remove(&key);
+                result.unwrap_or_else(|_| Err(withdrawn(id)))
             }
-            Err(status) => Err(status),
         };
         let result = result.unwrap_or_else(|status| Answer::Error(status::as_message(&status)));
         v1::SessionAnswer { id, result: Some(result) }
@@ -104,8 +139,10 @@ impl Session {
             }
             Asked::Extend(request) => Answer::Extend(self.call(request, time).await?),
             Asked::Release(request) => {
-                self.leases.lock().forget(&LeasedResource::Lock(request.name.clone()), &request.lease_id);
-                Answer::Release(self.call(request, time).await?)
+                let lease = (LeasedResource::Lock(request.name.clone()), request.lease_id.clone());
+                Answer::Release(
+                    self.end_leases(request, &[lease], Some(REFUSED_LEASE_KEPT_FOR), time, |_| &[]).await?,
+                )
             }
             Asked::Put(request) => Answer::Put(self.call(request, time).await?),
             Asked::Reserve(request) => {
@@ -120,24 +157,73 @@ impl Session {
             }
             Asked::ExtendItems(request) => Answer::ExtendItems(self.call(request, time).await?),
             Asked::Ack(request) => {
-                for lease in &request.leases {
-                    self.forget_item(&request.queue, &lease.id, &lease.lease_id);
-                }
-                Answer::Ack(self.call(request, time).await?)
+                let leases = request.leases.iter();
+                let leases: Vec<_> =
+                    leases.map(|lease| item(&request.queue, &lease.id, &lease.lease_id)).collect();
+                let kept_for = Some(REFUSED_LEASE_KEPT_FOR);
+                Answer::Ack(
+                    self.end_leases(request, &leases, kept_for, time, |answer| &answer.results).await?,
+                )
             }
             Asked::AckThen(request) => {
-                if let Some(lease) = &request.lease {
-                    self.forget_item(&request.queue, &lease.id, &lease.lease_id);
-                }
-                Answer::AckThen(self.call(request, time).await?)
+                let lease =
+                    request.lease.as_ref().map(|lease| item(&request.queue, &lease.id, &lease.lease_id));
+                Answer::AckThen(self.end_leases(request, lease.as_slice(), None, time, |_| &[]).await?)
             }
             Asked::Nack(request) => {
-                for item in &request.items {
-                    self.forget_item(&request.queue, &item.id, &item.lease_id);
-                }
-                Answer::Nack(self.call(request, time).await?)
+                let leases = request.items.iter();
+                let leases: Vec<_> =
+                    leases.map(|nack| item(&request.queue, &nack.id, &nack.lease_id)).collect();
+                let kept_for = Some(REFUSED_LEASE_KEPT_FOR);
+                Answer::Nack(
+                    self.end_leases(request, &leases, kept_for, time, |answer| &answer.results).await?,
+                )
             }
+            Asked::Withdraw(request) => Answer::Withdraw(self.withdraw(&request)),
         })
+    }
+
+    /// One task polls all calls of a session, so none of them ends while this runs.
+    fn withdraw(&self, Withdraw { id, lease_id }: &Withdraw) -> Withdrawal {
+        if !lease_id.is_empty() {
+            self.leases.lock().forget_unwanted(lease_id);
+        }
+        let waits = self.waits.lock();
+        let calls = waits.range((*id, 0)..=(*id, usize::MAX));
+        calls.clone().for_each(|(_, call)| call.abort());
+        Withdrawal { withdrawn: calls.count() > 0 }
+    }
+
+    /// Makes a call that ends these leases. The session keeps those for which the call was not applied:
+    /// for `kept_for`, or like any other lease. `results` finds the result for each lease in an answer.
+    async fn end_leases<M: UnaryRequest>(
+        &self,
+        request: M,
+        named: &[NamedLease],
+        kept_for: Option<Duration>,
+        time: CallTime,
+        results: fn(&M::Response) -> &[v1::SettleResult],
+    ) -> Result<M::Response, Status> {
+        for (of, lease_id) in named {
+            self.leases.lock().begin_to_end(of, lease_id);
+        }
+        let answer = self.call(request, time).await;
+        let is_call_refused = answer.as_ref().is_err_and(is_not_applied);
+        let results = answer.as_ref().map_or(&[][..], results);
+        let until = kept_for.map_or(Moment::FAR, |kept_for| self.api.clock.now() + kept_for);
+        let mut leases = self.leases.lock();
+        for (at, (of, lease_id)) in named.iter().enumerate() {
+            let is_refused = match results.get(at).and_then(|result| result.result.as_ref()) {
+                Some(v1::settle_result::Result::Error(error)) => is_not_applied(&status::of_message(error)),
+                Some(v1::settle_result::Result::Outcome(_)) | None => is_call_refused,
+            };
+            if is_refused {
+                leases.keep(of, lease_id, until);
+            } else {
+                leases.forget(of, lease_id);
+            }
+        }
+        answer
     }
 
     /// Makes a call as if it had come by itself: the steps of [`middleware`](super::middleware).
@@ -161,14 +247,10 @@ impl Session {
         answered
     }
 
-    fn forget_item(&self, queue: &str, id: &str, lease_id: &str) {
-        let item = LeasedResource::Item { queue: queue.to_owned(), id: id.to_owned() };
-        self.leases.lock().forget(&item, lease_id);
-    }
-
     /// Extends all leases.
     async fn beat(&self, time: CallTime) -> Beat {
         let (mut locks, mut items) = (Vec::new(), BTreeMap::<String, Vec<_>>::new());
+        self.leases.lock().forget_given_up(time.arrived);
         for (of, lease) in self.leases.lock().all() {
             match of {
                 LeasedResource::Lock(name) => locks.push((name.clone(), lease.clone())),
@@ -208,8 +290,7 @@ impl Session {
     /// report in bytes.
     fn report(&self, beat: &mut Beat, of: LeasedResource, lease: &SessionLease, status: &Status) -> usize {
         // With any other reason, the lease may still be valid.
-        let info = status.get_details_error_info();
-        let is_lost = info.is_some_and(|info| info.reason == Reason::LeaseLost.as_str());
+        let is_lost = reason_of(status) == Some(Reason::LeaseLost);
         let failures = match self.leases.lock().not_extended(&of, lease, is_lost) {
             Some(NotExtended::Failed) => &mut beat.failures,
             Some(NotExtended::Replaced) => &mut beat.replaced,
@@ -265,6 +346,29 @@ impl Session {
 
 /// A lease, and the time for which it is valid now, or why it was not extended.
 type Extended = (LeasedResource, SessionLease, Result<Duration, Status>);
+
+fn item(queue: &str, id: &str, lease_id: &str) -> NamedLease {
+    (LeasedResource::Item { queue: queue.to_owned(), id: id.to_owned() }, lease_id.to_owned())
+}
+
+fn reason_of(status: &Status) -> Option<Reason> {
+    Reason::parse(&status.get_details_error_info()?.reason)
+}
+
+fn is_not_applied(status: &Status) -> bool {
+    reason_of(status).is_some_and(|reason| reason.outcome() == CallOutcome::NotApplied)
+}
+
+/// The answer to a call that the client has withdrawn.
+fn withdrawn(id: u64) -> Status {
+    let (reason, metadata) = (Reason::Withdrawn, HashMap::from([("id".to_owned(), id.to_string())]));
+    let details = ErrorDetails::with_error_info(reason.as_str(), "majorityd", metadata);
+    Status::with_error_details(
+        reason.code(Retry::Safe),
+        format!("the client has withdrawn call {id}"),
+        details,
+    )
+}
 
 /// The timeout of a call, and the call.
 ///

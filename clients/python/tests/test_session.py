@@ -3,9 +3,11 @@ from __future__ import annotations
 import asyncio
 
 import pytest
-from servers import Daemon
+from google.protobuf.duration_pb2 import Duration
+from servers import Daemon, until, waiters
 
 import majorityd
+from majorityd._proto import lock_pb2
 
 
 def test_session_serves_locks_and_queues(daemon: Daemon) -> None:
@@ -40,3 +42,16 @@ def test_new_session_follows_a_failed_daemon(daemons: list[Daemon]) -> None:
     daemons[0].kill()
     queue.put("two")
     assert queue.counts().ready == 2
+
+
+def test_cancelled_wait_is_withdrawn(daemon: Daemon, client: majorityd.Client) -> None:
+    async def work() -> None:
+        daemons = majorityd.aio.connect(daemon.address, session=True)._daemons
+        request = lock_pb2.AcquireRequest(name="withdrawn", wait_timeout=Duration(seconds=600))
+        waiting = asyncio.create_task(daemons.current.call("LockService/Acquire", request, lock_pb2.AcquireResponse, 600))
+        await asyncio.to_thread(until, lambda: waiters(client, "withdrawn") == 1)
+        waiting.cancel()
+        await asyncio.to_thread(until, lambda: waiters(client, "withdrawn") == 0)
+
+    with client.lock("withdrawn"):
+        asyncio.run(work())

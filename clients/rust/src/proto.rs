@@ -69,6 +69,12 @@ impl fmt::Debug for v1::ReservedItem {
     }
 }
 
+impl fmt::Debug for v1::session_call::Withdraw {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Withdraw").field("id", &self.id).finish_non_exhaustive()
+    }
+}
+
 impl fmt::Debug for v1::session_answer::Failure {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Failure")

@@ -8,14 +8,14 @@ use futures::channel::{mpsc, oneshot};
 use futures::{FutureExt, StreamExt};
 use parking_lot::Mutex;
 use prost::Message;
-use tonic::{Status, Streaming};
+use tonic::{Code, Status, Streaming};
 
 use super::call::{item_error, to_proto};
 use super::core::Client;
 use super::daemons::{ANSWER_BYTES_MAX, Connection};
 use crate::proto::v1::acquire_response::Outcome;
 use crate::proto::v1::session_answer::{Beat, Result as Answer};
-use crate::proto::v1::session_call::{Call, Heartbeat};
+use crate::proto::v1::session_call::{Call, Heartbeat, Withdraw};
 use crate::proto::v1::session_service_client::SessionServiceClient;
 use crate::proto::{grouped, v1};
 use crate::runtime::Runtime;
@@ -25,6 +25,9 @@ use crate::runtime::Runtime;
 ///
 /// Any number of calls can be in flight. When the stream ends, all of them fail with `UNAVAILABLE`, and
 /// their outcome is unknown: open a new session, and repeat them as `session.proto` describes.
+///
+/// Dropping the future of [`Session::acquire`] or [`Session::reserve`] withdraws the call. The session
+/// gives back what the daemon has granted meanwhile.
 #[derive(Clone)]
 pub struct Session {
     calls: Arc<mpsc::UnboundedSender<v1::SessionCall>>,
@@ -42,9 +45,12 @@ struct Waiting {
 
 /// Leases to give back if the caller stops waiting for them. Otherwise heartbeats would extend them for
 /// ever.
+#[derive(Clone)]
 enum Unwanted {
-    /// A lock. A named owner can ask for its lease again, and another call of it may rely on it.
+    /// A lock without an owner.
     UnnamedLock,
+    /// A lock with an owner, which may have held it before. Only the daemon knows.
+    NamedLock,
     /// Items of this queue.
     Items(String),
 }
@@ -53,18 +59,23 @@ impl Unwanted {
     fn of(call: &Call) -> Option<Self> {
         match call {
             Call::Acquire(request) if request.owner.is_none() => Some(Self::UnnamedLock),
+            Call::Acquire(_) => Some(Self::NamedLock),
             Call::Reserve(request) => Some(Self::Items(request.queue.clone())),
             _ => None,
         }
     }
 
-    /// The call that gives back what this answer leases.
-    fn returned(self, answer: Answer) -> Option<Call> {
+    /// The call that gives back what the answer to the call `id` leases.
+    fn returned(self, id: u64, answer: Answer) -> Option<Call> {
         match (self, answer) {
             (
                 Self::UnnamedLock,
                 Answer::Acquire(v1::AcquireResponse { outcome: Some(Outcome::Lease(lease)) }),
             ) => Some(Call::Release(v1::ReleaseRequest { name: lease.name, lease_id: lease.lease_id })),
+            (
+                Self::NamedLock,
+                Answer::Acquire(v1::AcquireResponse { outcome: Some(Outcome::Lease(lease)) }),
+            ) => Some(Call::Withdraw(Withdraw { id, lease_id: lease.lease_id })),
             (Self::Items(queue), Answer::Reserve(v1::ReserveResponse { items })) if !items.is_empty() => {
                 let nack = |item: v1::ReservedItem| v1::ItemNack {
                     id: item.id,
@@ -77,6 +88,34 @@ impl Unwanted {
             }
             _ => None,
         }
+    }
+}
+
+/// A call in flight. Dropping it before its answer was read withdraws it.
+struct Pending<'a> {
+    calls: &'a mpsc::UnboundedSender<v1::SessionCall>,
+    id: u64,
+    answer: oneshot::Receiver<Answer>,
+    unwanted: Option<Unwanted>,
+}
+
+impl Drop for Pending<'_> {
+    fn drop(&mut self) {
+        let Some(unwanted) = self.unwanted.take() else { return };
+        // From now on sending fails. So the answer is here, or `receive` gives its leases back.
+        self.answer.close();
+        let call = match self.answer.try_recv() {
+            Ok(Some(unread)) => unwanted.returned(self.id, unread),
+            Ok(None) | Err(_) => Some(Call::Withdraw(Withdraw { id: self.id, lease_id: String::new() })),
+        };
+        send_and_forget(self.calls, call);
+    }
+}
+
+/// Sends a call whose answer is ignored. If that fails, the stream has ended, and its leases run out.
+fn send_and_forget(calls: &mpsc::UnboundedSender<v1::SessionCall>, call: Option<Call>) {
+    if call.is_some() {
+        let _ = calls.unbounded_send(v1::SessionCall { id: 0, timeout: None, call });
     }
 }
 
@@ -155,6 +194,7 @@ impl Session {
 
     async fn call(&self, call: Call, timeout: Duration) -> Result<Answer, Status> {
         let (answer, answered) = oneshot::channel();
+        let unwanted = Unwanted::of(&call);
         let id = {
             let mut waiting = self.waiting.lock();
             if let Some(end) = &waiting.end {
@@ -162,13 +202,16 @@ impl Session {
             }
             waiting.last_id += 1;
             let id = waiting.last_id;
-            waiting.answers.insert(id, (answer, Unwanted::of(&call)));
+            waiting.answers.insert(id, (answer, unwanted.clone()));
             id
         };
         let call = v1::SessionCall { id, timeout: Some(to_proto(timeout)), call: Some(call) };
         // If this fails, the stream has ended, and the receiver drops the sender of the answer.
         let _ = self.calls.unbounded_send(call);
-        match answered.await {
+        let mut pending = Pending { calls: &self.calls, id, answer: answered, unwanted };
+        let answer = (&mut pending.answer).await;
+        pending.unwanted = None;
+        match answer {
             Ok(Answer::Error(error)) => Err(item_error(&error)),
             Ok(answer) => Ok(answer),
             Err(_) => Err(self.waiting.lock().end.clone().unwrap_or_else(ended)),
@@ -190,20 +233,21 @@ async fn receive(
         };
         let mut waiting = waiting.lock();
         for v1::SessionAnswer { id, result } in answers {
-            let call = waiting.answers.remove(&id);
-            // Without a result, the answer is of a kind that this version does not know.
-            let Some(((caller, unwanted), result)) = call.zip(result) else { continue };
-            let Err(unread) = caller.send(result) else { continue };
-            let returned = unwanted.and_then(|unwanted| unwanted.returned(unread));
-            if let (Some(call), Some(calls)) = (returned, calls.upgrade()) {
-                // The answer is ignored. If this fails, the stream has ended, and the lease runs out.
-                let _ = calls.unbounded_send(v1::SessionCall { id: 0, timeout: None, call: Some(call) });
+            let Some((caller, unwanted)) = waiting.answers.remove(&id) else { continue };
+            let Err(unread) = caller.send(result.unwrap_or_else(unknown_answer)) else { continue };
+            if let (Some(unwanted), Some(calls)) = (unwanted, calls.upgrade()) {
+                send_and_forget(&calls, unwanted.returned(id, unread));
             }
         }
     };
     let mut waiting = waiting.lock();
     waiting.end = Some(end);
     waiting.answers.clear();
+}
+
+fn unknown_answer() -> Answer {
+    let message = "the daemon's answer is of a kind that this client does not know".to_owned();
+    Answer::Error(tonic_types::Status { code: Code::Unknown.into(), message, details: Vec::new() })
 }
 
 fn ended() -> Status {

@@ -3,12 +3,13 @@
 use std::time::Duration;
 
 use futures::FutureExt as _;
-use futures::future::join_all;
-use majorityd::client::{CALL_TIMEOUT, Client, Security, Session};
+use futures::future::{join, join_all};
+use majorityd::client::{CALL_TIMEOUT, Client, Security, Session, Then};
 use majorityd::proto::v1;
 use majorityd::proto::v1::acquire_response::Outcome;
 use majorityd::proto::v1::session_answer::failure::Lease as Failed;
 use majorityd::proto::v1::session_answer::{Item, Result as Answer};
+use majorityd::proto::v1::session_call::Call;
 use majorityd::proto::v1::session_service_client::SessionServiceClient;
 use prost::Message;
 use tokio_stream::StreamExt;
@@ -16,7 +17,7 @@ use tonic::Code;
 
 use super::access::{Guarded, grant, identity};
 use super::metrics::{Scrape, scraped};
-use super::queue::{item, patiently, queue_pair, reason_in, reserving};
+use super::queue::{item, patiently, put, queue_pair, reason_in, reserving};
 use super::stage::*;
 
 async fn session(served: &Served) -> Session {
@@ -207,12 +208,14 @@ async fn lease_of_a_dropped_call_is_given_back() {
     let busy = lease(&mut client, asking("busy", "ann")).await;
     let reserve =
         v1::ReserveRequest { queue: "mail".into(), wait_timeout: seconds(60), ..Default::default() };
-    assert!(here.acquire(waiting("busy", ""), LIMIT).now_or_never().is_none());
-    assert!(here.reserve(reserve.clone(), LIMIT).now_or_never().is_none());
+    let mut calls =
+        Box::pin(join(here.acquire(waiting("busy", ""), LIMIT), here.reserve(reserve.clone(), LIMIT)));
+    assert!((&mut calls).now_or_never().is_none());
     until(&client, "busy", |lock| lock.waiters == 1).await;
     assert!(release(&mut client, &busy).await);
     let put = v1::PutRequest { queue: "mail".into(), items: vec![item("a", "x")] };
     within(here.put(put, CALL_TIMEOUT)).await.unwrap();
+    drop(calls);
     until(&client, "busy", |lock| lock.holders.is_empty() && lock.waiters == 0).await;
     let taken = within(here.reserve(reserve, LIMIT)).await.unwrap().items;
     assert_eq!(taken[0].id, "a");
@@ -342,4 +345,122 @@ async fn each_call_is_checked_by_the_rules_of_its_moment() {
     let stranger = Client::new([format!("http://{}", served.address)]).unwrap();
     let refused = within(Session::open(&stranger)).await.map(drop).unwrap_err();
     assert_eq!((refused.code(), reason(&refused).as_str()), (Code::Unauthenticated, "NO_CREDENTIALS"));
+}
+
+/// A session without the client, to send any calls.
+struct RawSession {
+    calls: futures::channel::mpsc::UnboundedSender<v1::SessionRequest>,
+    answers: futures::stream::BoxStream<'static, v1::SessionAnswer>,
+}
+
+impl RawSession {
+    async fn open(served: &Served) -> Self {
+        let (calls, sent) = futures::channel::mpsc::unbounded();
+        let responses = within(SessionServiceClient::new(served.channel().await).session(sent)).await;
+        let answers =
+            |response: Result<v1::SessionResponse, _>| tokio_stream::iter(response.unwrap().answers);
+        Self {
+            calls,
+            answers: Box::pin(futures::StreamExt::flat_map(responses.unwrap().into_inner(), answers)),
+        }
+    }
+
+    /// Sends these calls in one message. Returns the next `count` answers, by id.
+    async fn send(&mut self, calls: Vec<(u64, Call)>, count: usize) -> Vec<Answer> {
+        let calls =
+            calls.into_iter().map(|(id, call)| v1::SessionCall { id, timeout: None, call: Some(call) });
+        self.calls.unbounded_send(v1::SessionRequest { calls: calls.collect() }).unwrap();
+        let mut answers: Vec<_> = within((&mut self.answers).take(count).collect()).await;
+        answers.sort_by_key(|answer: &v1::SessionAnswer| answer.id);
+        answers.into_iter().map(|answer| answer.result.unwrap()).collect()
+    }
+}
+
+#[tokio::test]
+async fn waiting_call_can_be_withdrawn() {
+    let (_cluster, served, [mut client, _]) = pair().await;
+    let mut raw = RawSession::open(&served[0]).await;
+    let withdraw = |id| Call::Withdraw(v1::session_call::Withdraw { id, ..Default::default() });
+    let withdrawn = |withdrawn| Answer::Withdraw(v1::session_answer::Withdrawal { withdrawn });
+    let is_withdrawn = |answers: Vec<Answer>| {
+        let [Answer::Error(error), withdrawal] = &answers[..] else { panic!("{answers:?}") };
+        assert_eq!((reason_in(error).as_str(), withdrawal), ("WITHDRAWN", &withdrawn(true)));
+    };
+    let busy = lease(&mut client, asking("busy", "ann")).await;
+    raw.send(vec![(1, Call::Acquire(waiting("busy", "bob")))], 0).await;
+    until(&client, "busy", |lock| lock.waiters == 1).await;
+    is_withdrawn(raw.send(vec![(2, withdraw(1))], 2).await);
+    assert_eq!(raw.send(vec![(3, withdraw(1))], 1).await, [withdrawn(false)]);
+    assert!(release(&mut client, &busy).await);
+    assert_eq!(lease(&mut client, waiting("busy", "cy")).await.owner, "cy");
+    // In the same message as the call.
+    let reserve = Call::Reserve(patiently(reserving("mail", 1)));
+    is_withdrawn(raw.send(vec![(4, reserve), (5, withdraw(4))], 2).await);
+}
+
+#[tokio::test]
+async fn dropped_call_leaves_the_wait_queue() {
+    let (_cluster, served, [mut client, _]) = pair().await;
+    let here = session(&served[0]).await;
+    lease(&mut client, asking("busy", "ann")).await;
+    let mut call = Box::pin(here.acquire(waiting("busy", "bob"), 10 * LIMIT));
+    assert!((&mut call).now_or_never().is_none());
+    until(&client, "busy", |lock| lock.waiters == 1).await;
+    drop(call);
+    until(&client, "busy", |lock| lock.waiters == 0).await;
+}
+
+/// The daemon has granted the lock when the client drops its call.
+#[tokio::test]
+async fn unread_grant_is_not_extended() {
+    let (_cluster, served, [client, _]) = pair().await;
+    let here = session(&served[0]).await;
+    let kept = acquired(&here, "held before").await;
+    for (name, owner) in [("unnamed", ""), ("named", "bob"), ("held before", "ann")] {
+        let attributes = [("unread".to_owned(), String::new())].into();
+        let asked = v1::AcquireRequest { attributes, ..asking(name, owner) };
+        let mut call = Box::pin(here.acquire(asked, LIMIT));
+        assert!((&mut call).now_or_never().is_none());
+        until(&client, name, |lock| lock.holders.iter().any(|holder| !holder.attributes.is_empty())).await;
+    }
+    until(&client, "unnamed", |lock| lock.holders.is_empty()).await;
+    within(async {
+        loop {
+            let beat = here.heartbeat(CALL_TIMEOUT).await.unwrap();
+            assert_eq!(beat.failures, []);
+            if beat.extended == 1 {
+                break;
+            }
+        }
+    })
+    .await;
+    until(&client, "held before", |lock| lock.holders[0].fencing_token == kept.fencing_token).await;
+}
+
+#[tokio::test]
+async fn refused_calls_keep_their_leases() {
+    let (_cluster, served, [mut queues, _]) = queue_pair().await;
+    let here = session(&served[0]).await;
+    let full = v1::ConfigureQueueRequest { queue: "full".into(), max_items: Some(1), ..Default::default() };
+    within(queues.configure_queue(full)).await.unwrap();
+    for queue in ["mail", "full"] {
+        put(&mut queues, queue, vec![item("a", "x")]).await;
+    }
+    let taken = within(here.reserve(patiently(reserving("mail", 1)), LIMIT)).await.unwrap().items.remove(0);
+    let lease = v1::ItemLease { id: taken.id.clone(), lease_id: taken.lease_id.clone() };
+    let extended = async || within(here.heartbeat(CALL_TIMEOUT)).await.unwrap().extended;
+
+    let then = Then::default().put("full", "y").request("mail", lease.clone());
+    assert_eq!(reason(&within(here.ack_then(then, CALL_TIMEOUT)).await.unwrap_err()), "QUEUE_FULL");
+    assert_eq!(extended().await, 1);
+    let nack =
+        v1::ItemNack { id: taken.id, lease_id: taken.lease_id, delay: seconds(-1), ..Default::default() };
+    let nack = v1::NackRequest { queue: "mail".into(), items: vec![nack] };
+    assert_eq!(reason(&within(here.nack(nack, CALL_TIMEOUT)).await.unwrap_err()), "INVALID_DELAY");
+    assert_eq!(extended().await, 1);
+    let ack = v1::AckRequest { queue: "mail".into(), leases: vec![lease.clone(), Default::default()] };
+    within(here.ack(ack, CALL_TIMEOUT)).await.unwrap_err();
+    assert_eq!(extended().await, 1);
+    within(here.ack_then(Then::default().request("mail", lease), CALL_TIMEOUT)).await.unwrap();
+    assert_eq!(within(here.heartbeat(CALL_TIMEOUT)).await.unwrap(), Default::default());
 }

@@ -12,8 +12,8 @@ from google.protobuf.message import Message
 from majorityd._arguments import duration
 from majorityd._connection import Connection
 from majorityd._endpoints import Metadata
-from majorityd._proto import session_pb2
-from majorityd.errors import Error, from_status
+from majorityd._proto import lock_pb2, queue_pb2, session_pb2
+from majorityd.errors import Error, OutcomeUnknown, from_status
 
 # The methods that a session carries, and the names of their fields in its messages.
 FIELDS = {
@@ -39,7 +39,9 @@ class Session:
         # The calls that wait to be sent, and whether there are any.
         self._calls: collections.deque[session_pb2.SessionCall] = collections.deque()
         self._has_calls = asyncio.Event()
-        self._answers: dict[int, asyncio.Future[Any]] = {}
+        self._answers: dict[int, asyncio.Future[session_pb2.SessionAnswer]] = {}
+        # The calls that were withdrawn and have no answer yet.
+        self._withdrawn: dict[int, session_pb2.SessionCall] = {}
         self._ids = itertools.count(1)
         self._stream = connection.exchange("SessionService/Session", None, session_pb2.SessionResponse, metadata)
         self._reading = asyncio.create_task(self._read())
@@ -59,15 +61,52 @@ class Session:
         # protobuf merges messages of one type only, so this fails if the method has another request.
         call = session_pb2.SessionCall(id=id, timeout=duration("timeout", timeout))
         getattr(call, field).CopyFrom(request)
-        self._calls.append(call)
-        self._has_calls.set()
+        self._send(call)
         try:
             # The daemon answers in time, unless it hangs.
-            return await asyncio.wait_for(answer, timeout + 1)
-        except asyncio.TimeoutError:
-            raise self._stream.late() from None
+            await asyncio.wait({answer}, timeout=timeout + 1)
+            if not answer.done():
+                raise self._stream.late()
+        except BaseException:
+            self._withdraw(call, answer)
+            raise
         finally:
-            self._answers.pop(id, None)
+            del self._answers[id]
+        message = answer.result()
+        if message.HasField("error"):
+            raise from_status(message.error)
+        if not message.HasField(field):  # type: ignore[arg-type]
+            raise OutcomeUnknown("the daemon's answer is of a kind that this client does not know")
+        return getattr(message, field)
+
+    def _send(self, call: session_pb2.SessionCall) -> None:
+        self._calls.append(call)
+        self._has_calls.set()
+
+    def _withdraw(self, call: session_pb2.SessionCall, answer: asyncio.Future[session_pb2.SessionAnswer]) -> None:
+        """Ends the wait of a call whose caller has gone."""
+        if answer.done():
+            if answer.exception() is None:
+                self._give_back(call, answer.result())
+        elif call.WhichOneof("call") in ("acquire", "reserve"):
+            self._withdrawn[call.id] = call
+            self._send(session_pb2.SessionCall(withdraw=session_pb2.SessionCall.Withdraw(id=call.id)))
+
+    def _give_back(self, call: session_pb2.SessionCall, answer: session_pb2.SessionAnswer) -> None:
+        """Ends the leases in an answer that no caller reads."""
+        lease = answer.acquire.lease
+        if lease.lease_id and call.acquire.HasField("owner"):
+            # A release would also end a lease that the owner had before.
+            withdraw = session_pb2.SessionCall.Withdraw(id=call.id, lease_id=lease.lease_id)
+            self._send(session_pb2.SessionCall(withdraw=withdraw))
+        elif lease.lease_id:
+            release = lock_pb2.ReleaseRequest(name=lease.name, lease_id=lease.lease_id)
+            self._send(session_pb2.SessionCall(release=release))
+        elif answer.reserve.items:
+            nack = queue_pb2.NackRequest(queue=call.reserve.queue)
+            for item in answer.reserve.items:
+                nack.items.add(id=item.id, lease_id=item.lease_id, delay=duration("delay", 0), without_attempt=True)
+            self._send(session_pb2.SessionCall(nack=nack))
 
     async def _write(self) -> None:
         while await self._has_calls.wait():
@@ -83,13 +122,10 @@ class Session:
         try:
             while True:
                 for message in (await self._stream.read()).answers:
-                    answer = self._answers.get(message.id)
-                    if answer is None or answer.done():
-                        continue
-                    if message.HasField("error"):
-                        answer.set_exception(from_status(message.error))
-                    else:
-                        answer.set_result(getattr(message, message.WhichOneof("result")))
+                    if message.id in self._withdrawn:
+                        self._give_back(self._withdrawn.pop(message.id), message)
+                    elif (answer := self._answers.get(message.id)) is not None and not answer.done():
+                        answer.set_result(message)
         except Error as error:
             for answer in self._answers.values():
                 if not answer.done():

@@ -22,10 +22,17 @@ class SessionResponse(_message.Message):
     def __init__(self, answers: _Optional[_Iterable[_Union[SessionAnswer, _Mapping]]] = ...) -> None: ...
 
 class SessionCall(_message.Message):
-    __slots__ = ("id", "timeout", "heartbeat", "acquire", "extend", "release", "put", "reserve", "extend_items", "ack", "nack", "ack_then")
+    __slots__ = ("id", "timeout", "heartbeat", "acquire", "extend", "release", "put", "reserve", "extend_items", "ack", "nack", "ack_then", "withdraw")
     class Heartbeat(_message.Message):
         __slots__ = ()
         def __init__(self) -> None: ...
+    class Withdraw(_message.Message):
+        __slots__ = ("id", "lease_id")
+        ID_FIELD_NUMBER: _ClassVar[int]
+        LEASE_ID_FIELD_NUMBER: _ClassVar[int]
+        id: int
+        lease_id: str
+        def __init__(self, id: _Optional[int] = ..., lease_id: _Optional[str] = ...) -> None: ...
     ID_FIELD_NUMBER: _ClassVar[int]
     TIMEOUT_FIELD_NUMBER: _ClassVar[int]
     HEARTBEAT_FIELD_NUMBER: _ClassVar[int]
@@ -38,6 +45,7 @@ class SessionCall(_message.Message):
     ACK_FIELD_NUMBER: _ClassVar[int]
     NACK_FIELD_NUMBER: _ClassVar[int]
     ACK_THEN_FIELD_NUMBER: _ClassVar[int]
+    WITHDRAW_FIELD_NUMBER: _ClassVar[int]
     id: int
     timeout: _duration_pb2.Duration
     heartbeat: SessionCall.Heartbeat
@@ -50,10 +58,11 @@ class SessionCall(_message.Message):
     ack: _queue_pb2.AckRequest
     nack: _queue_pb2.NackRequest
     ack_then: _queue_pb2.AckThenRequest
-    def __init__(self, id: _Optional[int] = ..., timeout: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., heartbeat: _Optional[_Union[SessionCall.Heartbeat, _Mapping]] = ..., acquire: _Optional[_Union[_lock_pb2.AcquireRequest, _Mapping]] = ..., extend: _Optional[_Union[_lock_pb2.ExtendRequest, _Mapping]] = ..., release: _Optional[_Union[_lock_pb2.ReleaseRequest, _Mapping]] = ..., put: _Optional[_Union[_queue_pb2.PutRequest, _Mapping]] = ..., reserve: _Optional[_Union[_queue_pb2.ReserveRequest, _Mapping]] = ..., extend_items: _Optional[_Union[_queue_pb2.QueueServiceExtendRequest, _Mapping]] = ..., ack: _Optional[_Union[_queue_pb2.AckRequest, _Mapping]] = ..., nack: _Optional[_Union[_queue_pb2.NackRequest, _Mapping]] = ..., ack_then: _Optional[_Union[_queue_pb2.AckThenRequest, _Mapping]] = ...) -> None: ...
+    withdraw: SessionCall.Withdraw
+    def __init__(self, id: _Optional[int] = ..., timeout: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., heartbeat: _Optional[_Union[SessionCall.Heartbeat, _Mapping]] = ..., acquire: _Optional[_Union[_lock_pb2.AcquireRequest, _Mapping]] = ..., extend: _Optional[_Union[_lock_pb2.ExtendRequest, _Mapping]] = ..., release: _Optional[_Union[_lock_pb2.ReleaseRequest, _Mapping]] = ..., put: _Optional[_Union[_queue_pb2.PutRequest, _Mapping]] = ..., reserve: _Optional[_Union[_queue_pb2.ReserveRequest, _Mapping]] = ..., extend_items: _Optional[_Union[_queue_pb2.QueueServiceExtendRequest, _Mapping]] = ..., ack: _Optional[_Union[_queue_pb2.AckRequest, _Mapping]] = ..., nack: _Optional[_Union[_queue_pb2.NackRequest, _Mapping]] = ..., ack_then: _Optional[_Union[_queue_pb2.AckThenRequest, _Mapping]] = ..., withdraw: _Optional[_Union[SessionCall.Withdraw, _Mapping]] = ...) -> None: ...
 
 class SessionAnswer(_message.Message):
-    __slots__ = ("id", "error", "heartbeat", "acquire", "extend", "release", "put", "reserve", "extend_items", "ack", "nack", "ack_then")
+    __slots__ = ("id", "error", "heartbeat", "acquire", "extend", "release", "put", "reserve", "extend_items", "ack", "nack", "ack_then", "withdraw")
     class Beat(_message.Message):
         __slots__ = ("extended", "remaining", "failures", "replaced")
         EXTENDED_FIELD_NUMBER: _ClassVar[int]
@@ -65,6 +74,11 @@ class SessionAnswer(_message.Message):
         failures: _containers.RepeatedCompositeFieldContainer[SessionAnswer.Failure]
         replaced: _containers.RepeatedCompositeFieldContainer[SessionAnswer.Failure]
         def __init__(self, extended: _Optional[int] = ..., remaining: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., failures: _Optional[_Iterable[_Union[SessionAnswer.Failure, _Mapping]]] = ..., replaced: _Optional[_Iterable[_Union[SessionAnswer.Failure, _Mapping]]] = ...) -> None: ...
+    class Withdrawal(_message.Message):
+        __slots__ = ("withdrawn",)
+        WITHDRAWN_FIELD_NUMBER: _ClassVar[int]
+        withdrawn: bool
+        def __init__(self, withdrawn: bool = ...) -> None: ...
     class Failure(_message.Message):
         __slots__ = ("lock", "item", "error", "lease_id")
         LOCK_FIELD_NUMBER: _ClassVar[int]
@@ -95,6 +109,7 @@ class SessionAnswer(_message.Message):
     ACK_FIELD_NUMBER: _ClassVar[int]
     NACK_FIELD_NUMBER: _ClassVar[int]
     ACK_THEN_FIELD_NUMBER: _ClassVar[int]
+    WITHDRAW_FIELD_NUMBER: _ClassVar[int]
     id: int
     error: _error_pb2.Status
     heartbeat: SessionAnswer.Beat
@@ -107,4 +122,5 @@ class SessionAnswer(_message.Message):
     ack: _queue_pb2.AckResponse
     nack: _queue_pb2.NackResponse
     ack_then: _queue_pb2.AckThenResponse
-    def __init__(self, id: _Optional[int] = ..., error: _Optional[_Union[_error_pb2.Status, _Mapping]] = ..., heartbeat: _Optional[_Union[SessionAnswer.Beat, _Mapping]] = ..., acquire: _Optional[_Union[_lock_pb2.AcquireResponse, _Mapping]] = ..., extend: _Optional[_Union[_lock_pb2.ExtendResponse, _Mapping]] = ..., release: _Optional[_Union[_lock_pb2.ReleaseResponse, _Mapping]] = ..., put: _Optional[_Union[_queue_pb2.PutResponse, _Mapping]] = ..., reserve: _Optional[_Union[_queue_pb2.ReserveResponse, _Mapping]] = ..., extend_items: _Optional[_Union[_queue_pb2.QueueServiceExtendResponse, _Mapping]] = ..., ack: _Optional[_Union[_queue_pb2.AckResponse, _Mapping]] = ..., nack: _Optional[_Union[_queue_pb2.NackResponse, _Mapping]] = ..., ack_then: _Optional[_Union[_queue_pb2.AckThenResponse, _Mapping]] = ...) -> None: ...
+    withdraw: SessionAnswer.Withdrawal
+    def __init__(self, id: _Optional[int] = ..., error: _Optional[_Union[_error_pb2.Status, _Mapping]] = ..., heartbeat: _Optional[_Union[SessionAnswer.Beat, _Mapping]] = ..., acquire: _Optional[_Union[_lock_pb2.AcquireResponse, _Mapping]] = ..., extend: _Optional[_Union[_lock_pb2.ExtendResponse, _Mapping]] = ..., release: _Optional[_Union[_lock_pb2.ReleaseResponse, _Mapping]] = ..., put: _Optional[_Union[_queue_pb2.PutResponse, _Mapping]] = ..., reserve: _Optional[_Union[_queue_pb2.ReserveResponse, _Mapping]] = ..., extend_items: _Optional[_Union[_queue_pb2.QueueServiceExtendResponse, _Mapping]] = ..., ack: _Optional[_Union[_queue_pb2.AckResponse, _Mapping]] = ..., nack: _Optional[_Union[_queue_pb2.NackResponse, _Mapping]] = ..., ack_then: _Optional[_Union[_queue_pb2.AckThenResponse, _Mapping]] = ..., withdraw: _Optional[_Union[SessionAnswer.Withdrawal, _Mapping]] = ...) -> None: ...

@@ -29,6 +29,13 @@ class Daemon(harness.Daemon):
         super().__init__(stack, Path(BINARY), nodes, *settings)
 
 
+def start(stack: contextlib.ExitStack, worker: majorityd.Worker[Any]) -> None:
+    thread = threading.Thread(target=worker.run, daemon=True)
+    thread.start()
+    stack.callback(thread.join, LIMIT)
+    stack.callback(worker.stop)
+
+
 def waiters(client: majorityd.Client, name: str) -> int:
     request = lock_pb2.GetLockRequest(name=name)
     return run(client._daemons.call("LockService/GetLock", request, lock_pb2.GetLockResponse)).lock.waiters

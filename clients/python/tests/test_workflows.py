@@ -11,17 +11,10 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from servers import BINARY, LIMIT, Daemon, until
+from servers import BINARY, LIMIT, Daemon, start, until
 
 import majorityd
 from majorityd._daemons import Daemons
-
-
-def start(stack: contextlib.ExitStack, worker: majorityd.Worker[Any]) -> None:
-    thread = threading.Thread(target=worker.run, daemon=True)
-    thread.start()
-    stack.callback(thread.join, LIMIT)
-    stack.callback(worker.stop)
 
 
 @pytest.mark.parametrize("session", [False, True])

@@ -104,7 +104,7 @@ class Daemons:
             self._loop = loop
         return self._daemons[self._turn % len(self._daemons)]
 
-    def _advance(self, failed: Daemon) -> None:
+    def advance(self, failed: Daemon) -> None:
         """Makes the next daemon the current one, unless another call has done so."""
         if failed is self.current:
             self._turn += 1
@@ -136,7 +136,7 @@ class Daemons:
                     raise
                 problem = error
             failures += 1
-            self._advance(daemon)
+            self.advance(daemon)
             log.info("%s: %s", daemon.place, problem)
             retry_after = 0.0
             if isinstance(problem, Error):

@@ -7,6 +7,7 @@ from collections.abc import AsyncGenerator, Iterable, Mapping
 from dataclasses import dataclass
 from typing import Literal, get_args
 
+from google.protobuf.internal.enum_type_wrapper import EnumTypeWrapper
 from google.protobuf.message import Message
 
 from majorityd._arguments import UINT32, UINT64, Value, duration, integer, number, text
@@ -17,7 +18,8 @@ from majorityd._proto import queue_pb2
 from majorityd._puts import put, put_many
 from majorityd.errors import NotFound, from_status
 
-State = Literal["ready", "delayed", "blocked", "leased", "dead", "done"]
+#: A state that only a newer daemon has is "unknown".
+State = Literal["ready", "delayed", "blocked", "leased", "dead", "done", "unknown"]
 
 # How long a call may take that changes all items of a queue. A repeated call continues.
 BULK_TIMEOUT = 300.0
@@ -126,28 +128,44 @@ class Queue:
     async def wait_for_item(self, id: str, wait: float = math.inf) -> StoredItem:
         """Returns an item with its `result` as soon as it is done or dead, or as it is after `wait` seconds.
 
-        Raises NotFound if there is no such item by then.
+        Raises NotFound if there is no such item by then, and as soon as the queue forgets an item that it had.
         """
         until = now() + number("wait", wait)
-        request = queue_pb2.WaitForItemRequest(queue=self.name, id=text("id", id))
+        is_seen = False
 
-        async def attempt(daemon: Daemon, seconds: float) -> queue_pb2.Item:
-            step = max(min(until - now(), WAIT_STEP), 0)
+        async def read(daemon: Daemon, step: float, seconds: float) -> queue_pb2.Item:
+            nonlocal is_seen
+            request = queue_pb2.WaitForItemRequest(queue=self.name, id=text("id", id))
             request.wait_timeout.FromNanoseconds(math.ceil(step * 1e9))
-            reply = queue_pb2.WaitForItemResponse
-            return (await daemon.call("QueueService/WaitForItem", request, reply, step + seconds)).item
+            answer = await daemon.call("QueueService/WaitForItem", request, queue_pb2.WaitForItemResponse, step + seconds)
+            is_seen = True
+            return answer.item
+
+        async def attempt(daemon: Daemon, seconds: float) -> queue_pb2.Item | None:
+            """Returns None if the wait goes on."""
+            # A new call would wait for an item that was forgotten since the last one, as for one that is yet to be put.
+            try:
+                await read(daemon, 0, seconds)
+            except NotFound:
+                if is_seen:
+                    raise
+            began = now()
+
+            def goes_on() -> bool:
+                return now() < until and now() - began > WAIT_STEP * 0.99
+
+            try:
+                item = await read(daemon, max(min(until - began, WAIT_STEP), 0), seconds)
+            except NotFound:
+                if not goes_on():
+                    raise
+                return None
+            return None if goes_on() else item
 
         while True:
-            try:
-                item = await self._daemons.repeat(attempt, timeout=max(until - now(), 0) + self._daemons.timeout)
-            except NotFound:
-                if now() < until:
-                    continue
-                raise
-            if item.state == queue_pb2.ITEM_STATE_DONE:
-                return _stored_item(item, None)
-            if item.state == queue_pb2.ITEM_STATE_DEAD or now() >= until:
-                return _stored_item(item, item.payload)
+            item = await self._daemons.repeat(attempt, timeout=max(until - now(), 0) + self._daemons.timeout)
+            if item is not None:
+                return _stored_item(item, None if item.state == queue_pb2.ITEM_STATE_DONE else item.payload)
 
     async def items(self, state: State, *, payloads: bool = False) -> AsyncGenerator[StoredItem, None]:
         """The items in this state: ready, delayed, blocked, leased or dead. The list is not a snapshot."""
@@ -256,13 +274,19 @@ class Queue:
 
 
 def _to_proto(state: State) -> str:
-    if state not in get_args(State):
-        raise ValueError(f"state must be one of {', '.join(get_args(State))}, not {state!r}")
+    known = [name for name in get_args(State) if name != "unknown"]
+    if state not in known:
+        raise ValueError(f"state must be one of {', '.join(known)}, not {state!r}")
     return f"ITEM_STATE_{state.upper()}"
 
 
 def _from_proto(state: queue_pb2.ItemState) -> State:
-    return queue_pb2.ItemState.Name(state).removeprefix("ITEM_STATE_").lower()  # type: ignore[return-value]
+    return _word(queue_pb2.ItemState, state)  # type: ignore[return-value]
+
+
+def _word(enum: EnumTypeWrapper, number: int) -> str:
+    """The last word in the name of an enum's value. A newer daemon may send values that have no name here."""
+    return enum.Name(number).rpartition("_")[2].lower() if number and number in enum.values() else "unknown"
 
 
 def _stored_item(item: queue_pb2.Item, data: bytes | None) -> StoredItem:

@@ -8,14 +8,15 @@ from __future__ import annotations
 
 import asyncio
 import math
+import random
 from collections.abc import AsyncIterator, Awaitable, Callable, Mapping, Sequence
 from typing import Any, Generic, TypeVar
 
 from google.protobuf.duration_pb2 import Duration
 from google.protobuf.message import Message
 
-from majorityd._arguments import UINT32, duration, integer, text
-from majorityd._daemons import Daemon, Daemons
+from majorityd._arguments import UINT32, duration, integer, number, text
+from majorityd._daemons import PAUSE_MAX, PAUSE_MIN, Daemon, Daemons
 from majorityd._endpoints import Metadata
 from majorityd._functions import NotRunError
 from majorityd._lease import Event, Lease, describe, end_in_spite_of_cancellation, log, now, seconds
@@ -27,6 +28,10 @@ from majorityd.errors import Error, LockLost, Retry, from_status, is_temporary
 CLOSE_GRACE = 2.0
 # The longest reason of a nack, in bytes.
 REASON_MAX = 1_024
+# The longest delay of a nack.
+DELAY_MAX = 7 * 86_400.0
+# How long a stream may take to answer an ack or nack. The daemon tries for 10 s.
+SETTLE_TIMEOUT = 15.0
 
 
 class BaseItem(Lease[Event]):
@@ -90,6 +95,7 @@ class Delivery:
     def __init__(self, daemon: Daemon, request: queue_pb2.ConsumeRequest.Open, metadata: Metadata) -> None:
         self._commands: asyncio.Queue[queue_pb2.ConsumeRequest | None] = asyncio.Queue()
         self._commands.put_nowait(queue_pb2.ConsumeRequest(open=request))
+        self.daemon = daemon
         self._is_closed = False
         self._answers: dict[str, asyncio.Future[queue_pb2.ConsumeResponse.Settled | None]] = {}
         self.ended = asyncio.Event()
@@ -116,7 +122,7 @@ class Delivery:
             self._commands.put_nowait(queue_pb2.ConsumeRequest(ack=command))
         else:
             self._commands.put_nowait(queue_pb2.ConsumeRequest(nack=command))
-        settled = await answer
+        settled = answer.result() if (await asyncio.wait({answer}, timeout=SETTLE_TIMEOUT))[0] else None
         return settled.outcome if settled is not None and settled.HasField("outcome") else None
 
     def close(self) -> None:
@@ -175,6 +181,7 @@ class Work(Generic[AnyItem]):
             await asyncio.wait({consuming, stopping}, return_when=asyncio.FIRST_COMPLETED)
             if self._delivery is not None:
                 await asyncio.wait({consuming}, timeout=CLOSE_GRACE)
+            self._stopping.set()
             consuming.cancel()
             await asyncio.wait({consuming, *self._tasks})
             if not consuming.cancelled():
@@ -182,6 +189,8 @@ class Work(Generic[AnyItem]):
             if self._misuse is not None:
                 raise self._misuse
         finally:
+            # An ack must not wait for room any more.
+            self._stopping.set()
             for task in (consuming, stopping, *self._tasks):
                 task.cancel()
             await asyncio.wait({consuming, *self._tasks})
@@ -200,22 +209,31 @@ class Work(Generic[AnyItem]):
                 raise
             return delivery
 
-        has_worked = False
+        # Streams in all, and those in a row that have ended early.
+        streams = failures = 0
         while not self._stopping.is_set():
-            opened = self._daemons.repeat(attempt, timeout=math.inf, is_lasting=has_worked)
+            opened = self._daemons.repeat(attempt, timeout=math.inf, is_lasting=streams > 0)
             self._delivery = delivery = await opened
-            has_worked = True
+            streams, began = streams + 1, now()
             try:
                 while True:
                     self._on_event(await delivery.read(), delivery)
+                    failures = 0
             except Error as error:
-                if not is_temporary(error):
+                if not (is_temporary(error) or (error.retry_after and streams > 1)):
                     raise
                 if not self._stopping.is_set():
                     log.info("queue %r: %s; connecting again", self._queue, error)
             finally:
                 self._delivery = None
                 delivery.end()
+            # A daemon may accept each stream, and end it at once.
+            if now() - began > PAUSE_MAX:
+                failures = 0
+            if failures:
+                self._daemons.advance(delivery.daemon)
+                await _pause(failures - 1, PAUSE_MAX)
+            failures += 1
 
     def _on_event(self, event: queue_pb2.ConsumeResponse, delivery: Delivery) -> None:
         if event.HasField("item"):
@@ -238,6 +256,9 @@ class Work(Generic[AnyItem]):
                     await self._return_unbegun(item, delivery)
                 else:
                     await self._handle(item, extending, delivery)
+        except Exception:
+            log.exception("%s is delivered again, because the worker failed", item)
+            delivery.close()
         finally:
             extending.cancel()
             del self._extending[item._lease.lease_id]
@@ -291,25 +312,48 @@ class Work(Generic[AnyItem]):
         """Acks with effects. Returns what frees the item's place on the stream: an ack only if the lease has ended."""
         request = queue_pb2.AckThenRequest(queue=self._queue, lease=item._lease)
         request.MergeFrom(item._then._request)
-        timeout = max(item._until - now(), self._daemons.timeout)
         try:
-            await self._daemons.call(
-                "QueueService/AckThen", request, queue_pb2.AckThenResponse, timeout=timeout, is_lasting=True
-            )
+            answer = await self._ack_when_there_is_room(item, request)
         except Exception as error:
             log.error("the ack of %s is not confirmed; the item is returned unless it is done: %s", item, error)
-            may_pass = isinstance(error, Error) and (
-                is_temporary(error) or error.reason in ("QUEUE_FULL", "OUT_OF_MEMORY")
-            )
+            may_pass = isinstance(error, Error) and (is_temporary(error) or _lacks_room(error, request))
             return _nack(item, describe(error), without_attempt=may_pass)
+        if answer.outcome not in queue_pb2.LeaseOutcome.values():
+            # A plain ack could finish the item without its effects.
+            return _nack(item, f"the ack has the outcome {answer.outcome}, which this client does not know")
         return item._lease
+
+    async def _ack_when_there_is_room(
+        self, item: AnyItem, request: queue_pb2.AckThenRequest
+    ) -> queue_pb2.AckThenResponse:
+        """Repeats an ack while a queue or the servers are full. `_work` extends the lease meanwhile."""
+        refusals = 0
+        while True:
+            timeout = max(item._until - now(), self._daemons.timeout)
+            try:
+                return await self._daemons.call(
+                    "QueueService/AckThen", request, queue_pb2.AckThenResponse, timeout=timeout, is_lasting=True
+                )
+            except Error as error:
+                # Only workers of this queue can make room in it, so they must not wait for that.
+                is_own = error.reason == "QUEUE_FULL" and error.metadata.get("queue") == self._queue
+                if is_own or not _lacks_room(error, request) or self._stopping.is_set():
+                    raise
+                if not refusals:
+                    log.warning("%s is done, and its ack waits for room: %s", item, error)
+                await _pause(refusals, error.retry_after or 1)
+                refusals += 1
 
     async def _settle(self, item: AnyItem, command: Command, delivery: Delivery) -> None:
         def attempt(daemon: Daemon, seconds: float) -> Awaitable[queue_pb2.LeaseOutcome]:
             return _settle_by_call(daemon, self._queue, command, seconds)
 
         if isinstance(command, queue_pb2.ItemLease) and item._then._request.ListFields():
-            command = await self._ack_then(item)
+            try:
+                command = await self._ack_then(item)
+            except asyncio.CancelledError:
+                await end_in_spite_of_cancellation(lambda: self._settle(item, _stopped(item), delivery))
+                raise
         outcome = await delivery.settle(command)
         try:
             if outcome is None:
@@ -318,6 +362,8 @@ class Work(Generic[AnyItem]):
                 outcome = await self._daemons.repeat(attempt, timeout=timeout, is_lasting=True)
         except Exception as error:
             log.warning("%s is delivered again, because its result was not stored: %s", item, error)
+            # The stream may have refused it, too. Then the daemon extends the lease until the stream ends.
+            delivery.close()
         if outcome == queue_pb2.LEASE_OUTCOME_BURIED:
             log.warning("%s is dead after attempt %d", item, item.attempt)
         if outcome == queue_pb2.LEASE_OUTCOME_LEASE_LOST and isinstance(command, queue_pb2.ItemLease):
@@ -357,9 +403,33 @@ def _result(item: AnyItem, working: asyncio.Future[object]) -> Command:
     if error is None:
         return item._lease
     if isinstance(error, Retry):
-        return _nack(item, str(error), delay=error.delay, without_attempt=error.without_attempt)
+        return _nack(item, str(error), delay=_allowed_delay(item, error.delay), without_attempt=error.without_attempt)
     log.error("%s failed in attempt %d", item, item.attempt, exc_info=error)
     return _nack(item, describe(error))
+
+
+def _allowed_delay(item: AnyItem, delay: float | None) -> float | None:
+    """The nearest delay that daemons accept."""
+    if delay is None:
+        return None
+    delay = number("delay", delay)
+    if delay > DELAY_MAX:
+        log.warning("%s comes again after 7 days, the longest delay, instead of %s s", item, delay)
+    return min(max(delay, 0), DELAY_MAX)
+
+
+def _lacks_room(error: Error, request: queue_pb2.AckThenRequest) -> bool:
+    """Whether the ack may succeed when others have made room for its effects."""
+    if error.reason != "QUEUE_FULL":
+        return error.reason == "OUT_OF_MEMORY"
+    full = error.metadata.get("queue")
+    puts = sum(effect.put.queue == full for effect in request.effects) - (full == request.queue)
+    return puts <= int(error.metadata.get("items_max", puts))
+
+
+async def _pause(failures: int, longest: float) -> None:
+    """Waits twice as long after each failure."""
+    await asyncio.sleep(min(PAUSE_MIN * 2 ** min(failures, 10), longest) * random.uniform(0.5, 1))
 
 
 def _stopped(item: AnyItem) -> queue_pb2.ItemNack:

@@ -83,6 +83,7 @@ class OutcomeUnknown(Unavailable):
 class Retry(Exception):
     """Raise it in a worker's function to get the item again after `delay` seconds, instead of the queue's back-off.
 
+    A negative delay means at once, and one of more than 7 days means 7 days.
     With `without_attempt`, this delivery does not count towards `max_attempts`: use it if the item is not at fault.
     """
 

@@ -8,10 +8,15 @@ use prost::Message as _;
 use tonic::{Code, Request, Status};
 use tonic_types::StatusExt as _;
 
-use crate::runtime::{Moment, Runtime};
+use crate::runtime::{Entropy, Moment, Runtime};
 
 /// Time limit of a call that the daemon answers without waiting for anything.
 pub const CALL_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// The pause after the first failure. It doubles with each further one.
+const BACKOFF_MIN: Duration = Duration::from_millis(100);
+/// The longest such pause.
+const BACKOFF_MAX: Duration = Duration::from_secs(10);
 
 /// A request that tells the daemon its time limit.
 pub fn request<T>(message: T, timeout: Duration) -> Request<T> {
@@ -63,6 +68,28 @@ pub(super) fn may_succeed_elsewhere(status: &Status) -> bool {
     }
 }
 
+/// Whether another attempt may succeed.
+pub(super) fn is_temporary(status: &Status) -> bool {
+    match status.code() {
+        Code::Unavailable | Code::Unknown | Code::Internal | Code::DeadlineExceeded | Code::Cancelled => true,
+        // The same request would be too large again.
+        Code::ResourceExhausted => {
+            status.get_details_error_info().is_none_or(|info| info.reason != "TOO_LARGE")
+        }
+        Code::Aborted => true,
+        Code::InvalidArgument | Code::NotFound | Code::AlreadyExists | Code::FailedPrecondition => false,
+        Code::OutOfRange | Code::Unimplemented | Code::PermissionDenied | Code::Unauthenticated => false,
+        Code::DataLoss | Code::Ok => false,
+    }
+}
+
+/// The pause after this many earlier failures. Half of it is random, so that many workers don't
+/// try again at once.
+pub(super) fn pause_after(failures: u32, entropy: &dyn Entropy) -> Duration {
+    let longest = BACKOFF_MIN.saturating_mul(1 << failures.min(16)).min(BACKOFF_MAX);
+    longest / 2 + entropy.jitter(longest / 2)
+}
+
 /// How long the daemon asks clients to wait before they repeat the call.
 pub(super) fn retry_delay(status: &Status) -> Option<Duration> {
     status.get_details_retry_info().and_then(|info| info.retry_delay)
@@ -77,6 +104,22 @@ pub(super) fn is_lease_lost(status: &Status) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    struct Fixed(u64);
+
+    impl Entropy for Fixed {
+        fn next_u64(&self) -> u64 {
+            self.0
+        }
+    }
+
+    #[test]
+    fn pauses_double_up_to_a_limit() {
+        let shortest: Vec<_> = (0..9).map(|failures| pause_after(failures, &Fixed(0)).as_millis()).collect();
+        assert_eq!(shortest, [50, 100, 200, 400, 800, 1_600, 3_200, 5_000, 5_000]);
+        assert_eq!(pause_after(0, &Fixed(u64::MAX)).as_millis(), 100);
+        assert_eq!(pause_after(u32::MAX, &Fixed(u64::MAX)).as_secs(), 10);
+    }
 
     #[test]
     fn broken_connection_has_no_reason() {

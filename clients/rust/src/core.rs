@@ -2,6 +2,7 @@
 
 use super::daemons::{Daemons, KeyStub, LockStub, QueueStub, ScheduleStub};
 use super::error::ClientError;
+use super::handled::HandledItems;
 use super::security::Security;
 use crate::runtime::{Runtime, system};
 
@@ -11,6 +12,7 @@ pub struct Client {
     daemons: Daemons,
     allow_plaintext_token: bool,
     pub(super) runtime: Runtime,
+    pub(super) handled: HandledItems,
 }
 
 impl Client {
@@ -36,7 +38,12 @@ impl Client {
     ) -> Result<Self, ClientError> {
         let daemons = Daemons::new(endpoints.into_iter().map(Into::into).collect(), security)?;
         let allow_plaintext_token = security.allow_plaintext_token;
-        let client = Self { daemons, allow_plaintext_token, runtime: system::runtime() };
+        let client = Self {
+            daemons,
+            allow_plaintext_token,
+            runtime: system::runtime(),
+            handled: HandledItems::default(),
+        };
         security.token.as_deref().map_or(Ok(()), |token| client.set_token(token))?;
         Ok(client)
     }

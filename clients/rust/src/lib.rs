@@ -17,7 +17,8 @@
 //! lease     when a lease expires and when to extend it, for locks and items
 //! lock      acquires a lock; one task extends it
 //! lead, put, update   one method of the client each
-//! then      effects and results
+//! then      effects and results      ack      sends them      wait     waits for a result
+//! handled   what a worker and an ack in its handler tell each other
 //! session   calls over one stream
 //! text      text files as people save them
 //! work      the worker: a Consume stream, calls beside it, and the jobs in flight
@@ -29,10 +30,12 @@
 //! suspended between checking its lease and writing to the protected resource. So pass on
 //! [`Lock::fencing_token`], and let the resource reject lower tokens than it has seen.
 
+mod ack;
 mod call;
 mod core;
 mod daemons;
 mod error;
+mod handled;
 mod keeper;
 mod lead;
 mod lease;
@@ -46,6 +49,7 @@ pub mod text;
 mod then;
 pub mod tls;
 mod update;
+mod wait;
 mod work;
 
 pub use self::core::Client;

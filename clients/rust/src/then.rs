@@ -1,13 +1,7 @@
 //! What follows an item: effects that happen exactly once, and a result.
 
-use std::time::Duration;
-
 use prost::bytes::Bytes;
-use tonic::Status;
 
-use super::call::{CALL_TIMEOUT, to_proto};
-use super::core::Client;
-use super::daemons::{Daemons, QueueStub};
 use crate::proto::v1;
 use crate::proto::v1::effect::{self, Effect};
 
@@ -55,7 +49,7 @@ impl Then {
         self
     }
 
-    /// Keeps a result for [`Client::wait_for_item`].
+    /// Keeps a result for [`Client::wait_for_item`](crate::Client::wait_for_item).
     pub fn result(mut self, result: impl Into<Bytes>) -> Self {
         self.0.content = Some(v1::ack_then_request::Content::Result(result.into()));
         self
@@ -64,53 +58,5 @@ impl Then {
     /// The request, for a session or a generated client.
     pub fn request(self, queue: &str, lease: v1::ItemLease) -> v1::AckThenRequest {
         v1::AckThenRequest { queue: queue.to_owned(), lease: Some(lease), ..self.0 }
-    }
-}
-
-impl Client {
-    /// Marks an item as done, with what follows. In a handler of [`Client::work`], make this the last step, and
-    /// fail if it fails: a handler that succeeds is acked, with or without effects.
-    ///
-    /// ```no_run
-    /// # use majorityd_client::{Client, Refused, Then, proto::v1};
-    /// async fn charge(client: &Client, order: v1::ReservedItem) -> Result<(), Refused> {
-    ///     let then = Then::default().increment("charged", 1).put("ship", order.payload.clone());
-    ///     client.ack_then("charge", &order, then).await.map_err(|error| error.to_string())?;
-    ///     Ok(())
-    /// }
-    /// ```
-    ///
-    /// # Errors
-    /// That of the last daemon. It is safe to repeat the call, or to nack the item.
-    pub async fn ack_then(
-        &self,
-        queue: &str,
-        item: &v1::ReservedItem,
-        then: Then,
-    ) -> Result<v1::LeaseOutcome, Status> {
-        let message =
-            then.request(queue, v1::ItemLease { id: item.id.clone(), lease_id: item.lease_id.clone() });
-        let call = |mut client: QueueStub, message| async move { client.ack_then(message).await };
-        Ok(self.daemons().ask(Daemons::queues, message, CALL_TIMEOUT, call).await?.outcome())
-    }
-
-    /// Returns an item with its result as soon as it is done or dead, or as it is after `wait`. If a daemon
-    /// fails, the wait starts again at the next one.
-    ///
-    /// # Errors
-    /// That of the last daemon; `NOT_FOUND` if there is no such item.
-    pub async fn wait_for_item(&self, queue: &str, id: &str, wait: Duration) -> Result<v1::Item, Status> {
-        let message = v1::WaitForItemRequest {
-            queue: queue.to_owned(),
-            id: id.to_owned(),
-            wait_timeout: Some(to_proto(wait)),
-        };
-        let call = |mut client: QueueStub, message| async move { client.wait_for_item(message).await };
-        Ok(self
-            .daemons()
-            .ask(Daemons::queues, message, wait.saturating_add(CALL_TIMEOUT), call)
-            .await?
-            .item
-            .unwrap_or_default())
     }
 }

@@ -1,7 +1,7 @@
 //! Runs the command for each item of `majorityd queue work`.
 //!
 //! The command is a [`LeasedCommand`] with the payload on its standard input. Its exit status becomes an
-//! ack or a nack.
+//! ack or a nack. If it has used `queue then`, the ack has its effects and its result.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
@@ -17,15 +17,17 @@ use rustix::process::{Pid, Signal};
 use tokio::io::AsyncWriteExt as _;
 use tokio::process::{ChildStdin, Command};
 use tokio::sync::{Notify, watch};
-use tonic::Code;
+use tonic::{Code, Status};
 
 use super::core::ask;
-use crate::cli::exit_code::{EXIT_LOST, EXIT_NO_COMMAND, EXIT_NOT_EXECUTABLE, EXIT_OK};
+use super::then::{FILE_VARIABLE, ThenFile};
+use crate::cli::exit_code::{EXIT_FAILURE, EXIT_LOST, EXIT_NO_COMMAND, EXIT_NOT_EXECUTABLE, EXIT_OK};
+use crate::cli::failure::{self, exit_code};
 use crate::cli::leased_command::start::{self, StartProblem};
 use crate::cli::leased_command::{End, LeasedCommand, status_code};
 use crate::cli::message::say;
 use crate::cli::signals::send_signal;
-use crate::client::{Daemons, LeaseState, QueueStub, Refused, Settlement};
+use crate::client::{Client, LeaseState, QueueStub, Refused, Settlement};
 use crate::proto::v1;
 use crate::runtime::{Runtime, system};
 
@@ -43,8 +45,8 @@ pub(super) struct Commands {
     /// The command and its arguments.
     words: Vec<OsString>,
     pub(super) runtime: Runtime,
-    /// For questions about the queue and its items.
-    daemons: Daemons,
+    /// The client of the worker.
+    client: Client,
     /// The process groups of running commands.
     groups: RefCell<BTreeSet<i32>>,
     /// Tells the worker to take no more items.
@@ -59,12 +61,12 @@ pub(super) struct Commands {
 }
 
 impl Commands {
-    pub(super) fn new(queue: String, words: Vec<OsString>, daemons: Daemons) -> Self {
+    pub(super) fn new(queue: String, words: Vec<OsString>, client: Client) -> Self {
         Self {
             queue,
             words,
             runtime: system::runtime(),
-            daemons,
+            client,
             groups: RefCell::default(),
             stop: Notify::new(),
             is_stopping: Cell::new(false),
@@ -107,7 +109,8 @@ impl Commands {
         mut item: v1::ReservedItem,
         lease: watch::Receiver<LeaseState>,
     ) -> Settlement {
-        let mut command = match self.start(&item, lease).await {
+        let then = ThenFile::new(&*self.runtime.entropy);
+        let mut command = match self.start(&item, &then, lease).await {
             Ok(command) => command,
             Err(settlement) => return settlement,
         };
@@ -131,7 +134,7 @@ impl Commands {
             Ok(End::Exited(status)) => {
                 self.last.set(status_code(status));
                 match status.success() {
-                    true => Settlement::Ack,
+                    true => self.finish(&item, &then).await,
                     false => failed(&item.id, describe(status)),
                 }
             }
@@ -139,19 +142,48 @@ impl Commands {
         }
     }
 
+    /// Acks the item of a command that has succeeded, if the command has said what follows.
+    async fn finish(&self, item: &v1::ReservedItem, then: &ThenFile) -> Settlement {
+        let id = &item.id;
+        let request = match then.read() {
+            Ok(None) => return Settlement::Ack,
+            Ok(Some(request)) => request,
+            Err(problem) => {
+                self.last.set(EXIT_FAILURE);
+                return failed(id, problem);
+            }
+        };
+        let lease = Some(v1::ItemLease { id: id.clone(), lease_id: item.lease_id.clone() });
+        let request = v1::AckThenRequest { queue: self.queue.clone(), lease, ..request };
+        let on_wait =
+            |status: &Status| say(format!("{id:?} is done, and its ack waits: {}", status.message()));
+        let mut daemons = self.client.daemons();
+        match self.client.ack_with_effects(&mut daemons, request, on_wait).await {
+            Ok(_) => Settlement::Ack,
+            Err(status) => {
+                let why = failure::describe(&status, daemons.address());
+                say(format!(
+                    "the ack of {id:?} is not confirmed; the item is returned unless it is done: {why}"
+                ));
+                self.last.set(exit_code(&status));
+                Settlement::Nack(status.message().into())
+            }
+        }
+    }
+
     /// Says what has become of an item whose lease was lost.
     async fn whereabouts(&self, id: &str) -> &'static str {
         let message = v1::GetItemRequest { queue: self.queue.clone(), id: id.to_owned() };
         let call = |mut client: QueueStub, message| async move { client.get_item(message).await };
-        match ask(&mut self.daemons.clone(), message, call).await {
+        match ask(&mut self.client.daemons(), message, call).await {
             Ok(answer) => match answer.item.unwrap_or_default().state() {
                 v1::ItemState::Done => "the item was cancelled, or another worker has done it",
                 v1::ItemState::Dead => "the item is dead",
                 v1::ItemState::Ready
                 | v1::ItemState::Delayed
                 | v1::ItemState::Blocked
-                | v1::ItemState::Leased
-                | v1::ItemState::Unspecified => "the item is delivered again",
+                | v1::ItemState::Leased => "the item is delivered again",
+                v1::ItemState::Unspecified => "the item is in a state that only a newer daemon has",
             },
             Err(status) if status.code() == Code::NotFound => "the item was deleted",
             Err(_) => "if the item was not cancelled, another worker gets it",
@@ -163,6 +195,7 @@ impl Commands {
     async fn start(
         &self,
         item: &v1::ReservedItem,
+        then: &ThenFile,
         lease: watch::Receiver<LeaseState>,
     ) -> Result<LeasedCommand, Settlement> {
         let clock = &self.runtime.clock;
@@ -171,7 +204,7 @@ impl Commands {
         loop {
             let started = LeasedCommand::start(
                 &self.words,
-                |command| self.configure(command, item),
+                |command| self.configure(command, item, then),
                 clock.clone(),
                 lease.clone(),
             );
@@ -207,7 +240,7 @@ impl Commands {
         }
     }
 
-    fn configure(&self, command: &mut Command, item: &v1::ReservedItem) {
+    fn configure(&self, command: &mut Command, item: &v1::ReservedItem, then: &ThenFile) {
         command.stdin(Stdio::piped());
         // Remove variables of a lock or a worker that runs this process. They say nothing about
         // this item.
@@ -217,6 +250,7 @@ impl Commands {
         command
             .env_remove("MAJORITYD_LOCK_NAME")
             .env_remove("MAJORITYD_GROUP")
+            .env(FILE_VARIABLE, then.path())
             .envs(environment(&self.queue, item));
     }
 }

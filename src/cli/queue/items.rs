@@ -11,7 +11,7 @@ use super::show::{item_result_text, item_text, items_table, state_name};
 use crate::cli::exit_code::EXIT_FAILURE;
 use crate::cli::failure::Failed;
 use crate::cli::output::{Output, print_bytes, print_line, print_message, printable};
-use crate::client::{CALL_TIMEOUT, Daemons, QueueStub, to_proto};
+use crate::client::{Daemons, QueueStub, to_proto};
 use crate::proto::v1;
 use crate::types::limits;
 
@@ -163,16 +163,7 @@ impl OneItem {
                 ask(daemons, v1::GetItemRequest { queue: self.queue, id: self.id }, call).await?
             }
             Some(wait) => {
-                let message = v1::WaitForItemRequest {
-                    queue: self.queue,
-                    id: self.id,
-                    wait_timeout: Some(to_proto(wait)),
-                };
-                let call =
-                    |mut client: QueueStub, message| async move { client.wait_for_item(message).await };
-                v1::GetItemResponse {
-                    item: ask_for(daemons, wait.saturating_add(CALL_TIMEOUT), message, call).await?.item,
-                }
+                v1::GetItemResponse { item: Some(daemons.wait_for_item(&self.queue, &self.id, wait).await?) }
             }
         };
         let item = answer.item.as_ref();

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use clap::Args;
-use tonic::Status;
+use tonic::{Request, Status};
 
 use super::core::{End, ask, ask_for, why_no_item};
 use super::show::{outcome_text, reserved_text};
@@ -14,6 +14,7 @@ use crate::client::{CALL_TIMEOUT, Daemons, QueueStub, Then, from_proto, item_err
 use crate::proto::v1;
 use crate::proto::v1::queue_service_extend_response::result::Outcome as Extended;
 use crate::proto::v1::settle_result::Result as Settled;
+use crate::runtime::system;
 
 #[derive(Debug, Args)]
 pub(super) struct Reserve {
@@ -100,9 +101,16 @@ impl Reserve {
             queue: self.queue.clone(),
             max_items: Some(self.max),
             lease_ttl: self.ttl.map(to_proto),
-            wait_timeout: Some(to_proto(self.wait)),
+            wait_timeout: None,
         };
-        let call = |mut client: QueueStub, message| async move { client.reserve(message).await };
+        let clock = system::runtime().clock;
+        let began = clock.now();
+        let call = |mut client: QueueStub, mut request: Request<v1::ReserveRequest>| {
+            // The next daemon gets only the rest of the wait.
+            request.get_mut().wait_timeout =
+                Some(to_proto(self.wait.saturating_sub(clock.now().since(began))));
+            async move { client.reserve(request).await }
+        };
         // The daemon ends the wait. The additional time is for a daemon that does not answer.
         let timeout = self.wait.saturating_add(CALL_TIMEOUT);
         let answer = ask_for(daemons, timeout, message, call).await?;

@@ -7,6 +7,7 @@
 //! * `put.rs`: `put`
 //! * `lease.rs`: `reserve`, `ack`, `nack` and `extend`
 //! * `work.rs`: `work`, which runs a command for each item
+//! * `then.rs`: `then`, with which that command says what follows
 //! * `items.rs`: `items`, `item`, `redrive`, `reschedule` and `cancel`
 //! * `manage.rs`: everything for whole queues, with the flags in `settings.rs`
 //! * `schedule.rs`: `majorityd schedule`
@@ -20,6 +21,7 @@ mod put;
 pub mod schedule;
 mod settings;
 mod show;
+mod then;
 mod work;
 
 use clap::{Args, Subcommand};
@@ -109,6 +111,10 @@ Example:
     /// letters and digits). Exit code 0 marks the item as done. With any other exit code, the item
     /// is delivered again after the queue's back-off.
     ///
+    /// With `majorityd queue then`, COMMAND can give a result and follow-ups: items to put, and keys
+    /// to write. While another queue or the servers are too full for them, the worker keeps the item
+    /// and repeats the ack.
+    ///
     /// An item is delivered at least once, so COMMAND may run twice for the same item. If the lease
     /// of an item is lost or can't be extended, the process group of its command gets SIGTERM, and
     /// SIGKILL before the lease expires. Processes that left the group (setsid) are not stopped.
@@ -121,8 +127,24 @@ Example:
     #[command(after_help = "\
 Examples:
   majorityd queue work mail --concurrency 4 -- ./send-mail.sh
-  majorityd queue work mail --drain -- ./send-mail.sh            stop when the queue is empty")]
+  majorityd queue work mail --drain -- ./send-mail.sh            stop when the queue is empty
+  majorityd queue work count -- sh -c 'wc -w | majorityd queue then put store -'")]
     Work(work::Work),
+    /// In a command of `queue work`: give a result, or say what follows the item
+    ///
+    /// This only takes a note, in the file that MAJORITYD_THEN_FILE names. If the command ends with
+    /// exit code 0, the worker acks the item, and each effect happens exactly once, in the order of the
+    /// notes. Otherwise none happens. An item can have 16 effects, and 64 KiB together with its result.
+    /// Each key may occur once.
+    #[command(
+        subcommand,
+        after_help = "\
+Examples:
+  majorityd queue then put ship order-7
+  majorityd queue then incr charged
+  wc -w | majorityd queue then result -"
+    )]
+    Then(then::ThenCommand),
     /// Show the number of items in a queue, and its settings
     #[command(visible_aliases = ["stats", "show"], after_help = "\
 Example:
@@ -246,6 +268,7 @@ async fn run(
         QueueCommand::Nack(nack) => nack.run(daemons, output).await,
         QueueCommand::Extend(extend) => extend.run(daemons, output).await,
         QueueCommand::Work(work) => work.run(client).await,
+        QueueCommand::Then(then) => then.run(),
         QueueCommand::Get(queue) => queue.stats(daemons, output).await,
         QueueCommand::Ls(list) => list.run(daemons, output).await,
         QueueCommand::Item(item) => item.run(daemons, output).await,
@@ -308,6 +331,10 @@ mod tests {
             "work q -- sh -c x --json",
             "work q --concurrency 1000 --ttl 10s --drain -- x",
             "work q --once -- x",
+            "then put q - --id i --group g --delay 1m",
+            "then set k -5 --ttl 1h",
+            "then incr k -5",
+            "then result -",
             "work q --max-items 3 -- x",
         ] {
             assert!(parse(good).is_ok(), "{good}: {}", parse(good).unwrap_err());

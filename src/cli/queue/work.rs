@@ -46,7 +46,8 @@ pub(super) struct Work {
     /// queue's `lease ttl`]
     #[arg(long, value_name = "DURATION", value_parser = humantime::parse_duration)]
     ttl: Option<Duration>,
-    /// Stop when no item is ready; delayed items and items of other workers are not waited for
+    /// Stop when no more items can come; delayed items, those that are blocked behind them, and items of
+    /// other workers are not waited for
     #[arg(long)]
     drain: bool,
     /// Stop after one item; same as --max-items 1
@@ -88,7 +89,7 @@ impl Work {
         };
         let queue = self.queue.clone();
         let passes_exit_code = self.exit_code;
-        let commands = Commands::new(self.queue, self.command, client.daemons());
+        let commands = Commands::new(self.queue, self.command, client.clone());
         let handler = |item, lease| commands.handle(item, lease);
         let working = client.work_with_events(&queue, options, handler, report, commands.stop.notified());
         let (mut working, mut reporting_pauses) =

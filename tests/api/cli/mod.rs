@@ -9,6 +9,7 @@ mod hosts;
 mod kv;
 mod lock;
 mod queue;
+mod queue_pipeline;
 mod queue_work;
 mod schedule;
 mod status;

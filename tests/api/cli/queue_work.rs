@@ -94,7 +94,8 @@ fn command_gets_the_item_but_not_the_lease_id() {
     stage.fake.put("i 1", "the payload\n");
     stage.fake.items.lock().unwrap().get_mut("i 1").unwrap().attributes =
         [("content-type".to_owned(), "text".to_owned())].into();
-    let script = "cat > payload; env | grep '^MAJORITYD' | grep -v ENDPOINT | sort > env";
+    let script =
+        "cat > payload; env | grep '^MAJORITYD' | grep -v ENDPOINT | sed '/THEN_FILE/s/=.*//' | sort > env";
     let mut command = stage.work(&["--once"], script);
     // Variables of an outer lock or worker must not reach the command.
     command.env("MAJORITYD_LOCK_NAME", "outer").env("MAJORITYD_ATTRIBUTE_STALE", "x");
@@ -111,6 +112,7 @@ fn command_gets_the_item_but_not_the_lease_id() {
             "MAJORITYD_ITEM_ID=i 1",
             "MAJORITYD_PRIORITY=0",
             "MAJORITYD_QUEUE=q",
+            "MAJORITYD_THEN_FILE",
         ]
     );
 }

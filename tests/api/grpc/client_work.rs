@@ -1,16 +1,19 @@
-//! The worker of the Rust client: what happens to a handler when its daemon hangs or disconnects.
+//! The worker of the Rust client: what happens when its daemon hangs, disconnects or refuses.
 
 use std::sync::Mutex;
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
 use harness::fake_queue::FakeQueue;
-use majorityd::client::Client;
+use majorityd::client::{Client, ClientError, Refused, Security, Settlement, Then, WorkEvent, WorkOptions};
+use majorityd::node::embedded::Shortage;
 use majorityd::proto::v1;
 use tokio::runtime::Runtime;
 use tokio::sync::oneshot;
 
-use super::stage::within;
+use super::access::{Guarded, grant, identity};
+use super::queue::{item, put, queue_alone};
+use super::stage::{pause, seconds, within};
 
 /// Length of a lease.
 const TTL: Duration = Duration::from_secs(2);
@@ -85,4 +88,103 @@ fn worker_returns_the_items_that_it_gives_up() {
     assert_eq!((fake.item("a").attempts, fake.item("a").delay), (2, Some(Duration::ZERO)));
     stop.send(()).unwrap();
     runtime.block_on(async { within(worker).await }).unwrap().unwrap();
+}
+
+fn only(max_items: u64) -> WorkOptions {
+    WorkOptions { max_items: Some(max_items), ..WorkOptions::default() }
+}
+
+fn no_event(event: WorkEvent) {
+    panic!("{event:?}");
+}
+
+#[tokio::test]
+async fn delay_that_daemons_refuse_is_shortened() {
+    let (_cluster, served, mut queues) = queue_alone().await;
+    put(&mut queues, "mail", vec![item("a", "x"), item("b", "x")]).await;
+    let client = client(served.address);
+    let handler =
+        async |_, _| Settlement::Nack(Refused { reason: String::new(), delay: Some(Duration::MAX) });
+    within(client.work_with_events("mail", only(2), handler, no_event, std::future::pending()))
+        .await
+        .unwrap();
+    let returned = client.wait_for_item("mail", "a", Duration::ZERO).await.unwrap();
+    assert_eq!(returned.state(), v1::ItemState::Delayed);
+}
+
+#[tokio::test]
+async fn handler_runs_once_while_its_effects_have_no_room() {
+    let (cluster, served, mut queues) = queue_alone().await;
+    put(&mut queues, "charge", vec![item("a", "x")]).await;
+    let (client, runs, waits) = (&client(served.address), &AtomicU32::new(0), &AtomicU32::new(0));
+    let full = v1::ConfigureQueueRequest { queue: "ship".into(), max_items: Some(1), ..Default::default() };
+    within(queues.configure_queue(full)).await.unwrap();
+    put(&mut queues, "ship", vec![item("earlier", "x")]).await;
+    let set_shortage = |shortage| cluster.servers.iter().for_each(|server| server.set_shortage(shortage));
+    let handler = async |order: v1::ReservedItem, mut lease: tokio::sync::watch::Receiver<_>| {
+        runs.fetch_add(1, Ordering::SeqCst);
+        let count_extensions = async {
+            while lease.changed().await.is_ok() {
+                waits.fetch_add(1, Ordering::SeqCst);
+            }
+            std::future::pending().await
+        };
+        tokio::select! {
+            outcome = client.ack_then("charge", &order, Then::default().put("ship", "y")) => outcome.unwrap(),
+            never = count_extensions => never,
+        };
+        Settlement::Ack
+    };
+    let make_room = async {
+        // For longer than one lease.
+        while waits.load(Ordering::SeqCst) < 4 {
+            pause().await;
+        }
+        set_shortage(Shortage::Memory);
+        let cancel =
+            v1::CancelRequest { queue: "ship".into(), ids: vec!["earlier".into()], even_if_leased: false };
+        queues.cancel(cancel).await.unwrap();
+        while waits.load(Ordering::SeqCst) < 6 {
+            pause().await;
+        }
+        set_shortage(Shortage::None);
+    };
+    let options = WorkOptions { lease_ttl: Some(TTL), ..only(1) };
+    let working = client.work_with_events("charge", options, handler, no_event, std::future::pending());
+    within(async { tokio::join!(working, make_room) }).await.0.unwrap();
+    let done = client.wait_for_item("charge", "a", Duration::ZERO).await.unwrap();
+    assert_eq!((done.state(), runs.load(Ordering::SeqCst)), (v1::ItemState::Done, 1));
+}
+
+#[tokio::test]
+async fn worker_does_not_wait_for_room_in_its_own_queue() {
+    let (_cluster, served, mut queues) = queue_alone().await;
+    let (max_items, max_attempts) = (Some(2), Some(1));
+    let full = v1::ConfigureQueueRequest { queue: "q".into(), max_items, max_attempts, ..Default::default() };
+    within(queues.configure_queue(v1::ConfigureQueueRequest { backoff_min: seconds(60), ..full }))
+        .await
+        .unwrap();
+    put(&mut queues, "q", vec![item("a", "x"), item("b", "x")]).await;
+    let client = &client(served.address);
+    let handler = async |item: v1::ReservedItem, _| {
+        let refusal =
+            client.ack_then("q", &item, Then::default().put("q", "1").put("q", "2")).await.unwrap_err();
+        Settlement::Nack(refusal.message().into())
+    };
+    within(client.work_with_events("q", only(1), handler, no_event, std::future::pending())).await.unwrap();
+    let returned = client.wait_for_item("q", "a", Duration::ZERO).await.unwrap();
+    assert_eq!((returned.state(), returned.attempts), (v1::ItemState::Delayed, 0));
+}
+
+#[tokio::test]
+async fn draining_worker_fails_if_it_may_not_count() {
+    let guarded = Guarded::new(&identity("ann", &[&grant("\"queues\"", "\"mail\"", "\"use\"")]));
+    let served = guarded.cluster.daemon().await;
+    let security = Security { token: Some("ann".into()), ..Default::default() };
+    let client = Client::secured([format!("http://{}", served.address)], &security).unwrap();
+    let options = WorkOptions { drain: true, ..WorkOptions::default() };
+    let working =
+        client.work_with_events("mail", options, async |_, _| Settlement::Ack, drop, std::future::pending());
+    let Err(ClientError::Call(status)) = within(working).await else { panic!("it has counted") };
+    assert_eq!(status.code(), tonic::Code::PermissionDenied);
 }

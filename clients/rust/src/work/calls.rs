@@ -11,6 +11,7 @@ use futures::future::BoxFuture;
 use futures::stream::{FuturesUnordered, StreamExt as _};
 use tonic::{Code, Response, Status};
 
+use super::drain::DrainCheck;
 use super::job::{Job, Key};
 use super::options::Settlement;
 use crate::call::{CALL_TIMEOUT, before, from_proto, item_error, request};
@@ -36,8 +37,11 @@ pub(super) struct Calls {
 pub(super) enum Answer {
     Extended(Vec<(Key, Extension)>),
     Settled(Vec<(Key, Result<v1::LeaseOutcome, Status>)>),
-    /// The number of ready items.
-    Counted(Result<u64, Status>),
+    /// Whether `more` items can come. The worker had `taken` so many when it asked.
+    Counted {
+        taken: u64,
+        more: Result<bool, Status>,
+    },
 }
 
 /// The result of extending one lease.
@@ -81,9 +85,9 @@ impl Calls {
                 self.is_settling = false;
                 results.iter().find_map(|(_, result)| result.as_ref().err())
             }
-            Answer::Counted(result) => {
+            Answer::Counted { more, .. } => {
                 self.is_counting = false;
-                result.as_ref().err()
+                more.as_ref().err()
             }
         };
         // Every daemon would give the same answer to these two.
@@ -168,28 +172,12 @@ impl Calls {
         );
     }
 
-    /// Counts the ready items of the queue. Blocked items count, too, while the worker `has_jobs`: their acks
-    /// may make them ready.
-    pub(super) fn count(&mut self, has_jobs: bool) {
-        let message = v1::GetQueueRequest { queue: self.queue.clone() };
-        let (runtime, mut queues) = (self.runtime.clone(), self.daemons.queues());
+    /// Asks whether more items can come, when the worker has taken this many.
+    pub(super) fn count(&mut self, taken: u64) {
+        let (runtime, queue) = (self.runtime.clone(), self.queue.clone());
+        let check = DrainCheck { runtime, queues: self.daemons.queues(), queue };
         self.is_counting = true;
-        self.in_flight.push(
-            async move {
-                let limit = runtime.clock.now() + CALL_TIMEOUT;
-                let answer = before(&runtime, limit, queues.get_queue(request(message, CALL_TIMEOUT))).await;
-                Answer::Counted(match answer.map(Response::into_inner) {
-                    Ok(v1::GetQueueResponse { queue: Some(queue) }) => {
-                        Ok(queue.ready + if has_jobs { queue.blocked() } else { 0 })
-                    }
-                    Ok(v1::GetQueueResponse { queue: None }) => Err(no_result()),
-                    // A queue that does not exist has no items.
-                    Err(status) if status.code() == Code::NotFound => Ok(0),
-                    Err(status) => Err(status),
-                })
-            }
-            .boxed(),
-        );
+        self.in_flight.push(check.can_more_come().map(move |more| Answer::Counted { taken, more }).boxed());
     }
 }
 

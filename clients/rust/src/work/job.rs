@@ -7,12 +7,15 @@ use tokio::sync::watch;
 
 use super::options::{Refused, Settlement};
 use crate::call::{from_proto, to_proto};
+use crate::handled::{AckProgress, HandledItems, Registration};
 use crate::lease::{LeaseState, first_extension};
 use crate::proto::v1;
 use crate::runtime::Moment;
 
 /// The longest reason that a daemon accepts, in bytes.
 const REASON_BYTES_MAX: usize = 1_024;
+/// The longest delay that a daemon accepts.
+const DELAY_MAX: Duration = Duration::from_secs(7 * 86_400);
 
 /// Identifies a lease: item id and lease id. The lease id is a secret, so never print a key.
 pub(super) type Key = (String, String);
@@ -29,6 +32,7 @@ pub(super) struct Job {
     /// When to extend the lease.
     pub(super) extend_at: Moment,
     pub(super) stage: Stage,
+    pub(super) handled: Registration,
 }
 
 /// The progress of a job.
@@ -48,8 +52,9 @@ pub(super) struct Settling {
     pub(super) is_on_stream: bool,
     /// It was sent in a call, and the call has not returned.
     pub(super) is_in_call: bool,
-    /// The lease has expired, as far as the worker knows, so there is nothing to report.
-    pub(super) is_given_up: bool,
+    /// There is nothing to report: the lease has expired, as far as the worker knows, or the handler has
+    /// acked the item itself.
+    pub(super) is_silent: bool,
     /// The number of calls that failed.
     pub(super) failures: u32,
     /// When to send the next call.
@@ -59,15 +64,22 @@ pub(super) struct Settling {
 impl Job {
     /// A job for an item that has just arrived. Its lease is an estimate until the first extension
     /// is answered; see [`lease`](crate::lease).
-    pub(super) fn new(item: v1::ReservedItem, number: u64, stream: u64, now: Moment) -> Self {
+    pub(super) fn new(
+        item: v1::ReservedItem,
+        number: u64,
+        stream: u64,
+        handled: &HandledItems,
+        now: Moment,
+    ) -> Self {
         let ttl = from_proto(item.ttl);
-        let lease = LeaseState::reported(ttl, from_proto(item.remaining), now);
+        let lease = watch::Sender::new(LeaseState::reported(ttl, from_proto(item.remaining), now));
         Self {
             id: item.id.clone(),
             lease_id: item.lease_id.clone(),
             number,
             stream,
-            lease: watch::Sender::new(lease),
+            handled: handled.add(item.lease_id.clone(), lease.subscribe()),
+            lease,
             extend_at: now + first_extension(ttl),
             stage: Stage::Waiting(item),
         }
@@ -89,6 +101,11 @@ impl Job {
         self.lease.borrow().loss.is_some()
     }
 
+    /// What has become of an `ack_then` of the handler.
+    pub(super) fn own_ack(&self) -> AckProgress {
+        self.handled.item.ack()
+    }
+
     /// Whether the item still needs its lease.
     pub(super) fn needs_lease(&self) -> bool {
         matches!(self.stage, Stage::Waiting(_) | Stage::Running(_)) && !self.is_lost()
@@ -99,7 +116,7 @@ impl Job {
             without_attempt,
             id: self.id.clone(),
             lease_id: self.lease_id.clone(),
-            delay: refused.delay.map(to_proto),
+            delay: refused.delay.map(|delay| to_proto(delay.min(DELAY_MAX))),
             reason: shorten(&refused.reason).to_owned(),
         }
     }

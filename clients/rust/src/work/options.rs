@@ -15,7 +15,9 @@ pub struct WorkOptions {
     pub lease_ttl: Option<Duration>,
     /// Stop after this many items.
     pub max_items: Option<u64>,
-    /// Stop when the queue has no ready item.
+    /// Stop when the worker has no item, and no more can come. It does not wait for delayed items, for
+    /// those that are blocked behind them, or for items that other workers have. This needs the right
+    /// to read the queue.
     pub drain: bool,
     /// Return an error if no daemon can be reached at the start. Otherwise the worker tries until
     /// it is stopped.
@@ -44,7 +46,8 @@ impl Default for WorkOptions {
 pub struct Refused {
     /// Stored with the item, for operators.
     pub reason: String,
-    /// When to deliver the item again. By default, after the queue's back-off.
+    /// When to deliver the item again. By default, after the queue's back-off. More than 7 days
+    /// mean 7 days.
     pub delay: Option<Duration>,
 }
 

@@ -2,7 +2,6 @@
 //! again.
 
 use std::future::pending;
-use std::time::Duration;
 
 use futures::FutureExt as _;
 use futures::channel::mpsc;
@@ -16,12 +15,7 @@ use crate::daemons::Daemons;
 use crate::proto::v1;
 use crate::proto::v1::consume_request::{Command, Open};
 use crate::proto::v1::consume_response::Event;
-use crate::runtime::{Entropy, Moment, Runtime};
-
-/// The pause before the first attempt to open a stream again. It doubles with each further attempt.
-const BACKOFF_MIN: Duration = Duration::from_millis(100);
-/// The longest such pause.
-const BACKOFF_MAX: Duration = Duration::from_secs(10);
+use crate::runtime::{Moment, Runtime};
 
 /// The state of the stream.
 pub(super) enum ItemStream {
@@ -147,33 +141,5 @@ impl OpenStream {
                 Some(v1::ConsumeResponse { event: None }) => {}
             }
         }
-    }
-}
-
-/// The pause after this many earlier failures. Half of it is random, so that many workers don't
-/// reconnect at once.
-pub(super) fn pause_after(failures: u32, entropy: &dyn Entropy) -> Duration {
-    let longest = BACKOFF_MIN.saturating_mul(1 << failures.min(16)).min(BACKOFF_MAX);
-    longest / 2 + entropy.jitter(longest / 2)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    struct Fixed(u64);
-
-    impl Entropy for Fixed {
-        fn next_u64(&self) -> u64 {
-            self.0
-        }
-    }
-
-    #[test]
-    fn pauses_double_up_to_a_limit() {
-        let shortest: Vec<_> = (0..9).map(|failures| pause_after(failures, &Fixed(0)).as_millis()).collect();
-        assert_eq!(shortest, [50, 100, 200, 400, 800, 1_600, 3_200, 5_000, 5_000]);
-        assert_eq!(pause_after(0, &Fixed(u64::MAX)).as_millis(), 100);
-        assert_eq!(pause_after(u32::MAX, &Fixed(u64::MAX)).as_secs(), 10);
     }
 }

@@ -35,16 +35,17 @@ use futures::future::{Abortable, Aborted, abortable};
 use futures::stream::FuturesUnordered;
 use futures::{FutureExt as _, StreamExt as _};
 use tokio::sync::watch;
-use tonic::{Code, Status};
+use tonic::Status;
 
 use super::calls::{Answer, Calls, Extension};
 use super::job::{Job, Key, Settling, Stage};
 use super::options::{Refused, Settlement, WorkEvent, WorkOptions};
-use super::stream::{ItemStream, StreamEvent, pause_after};
-use crate::call::{CALL_TIMEOUT, item_error, retry_delay, to_proto};
+use super::stream::{ItemStream, StreamEvent};
+use crate::call::{CALL_TIMEOUT, is_temporary, item_error, pause_after, retry_delay, to_proto};
 use crate::core::Client;
 use crate::daemons::Daemons;
 use crate::error::ClientError;
+use crate::handled::{AckProgress, HandledItems};
 use crate::lease::{LeaseState, Loss, extension_interval, extension_retry_pause};
 use crate::limits;
 use crate::proto::v1;
@@ -55,8 +56,8 @@ use crate::runtime::{Moment, Runtime};
 /// The longest time between two checks of all leases. Timers stand still while the machine sleeps,
 /// but leases expire.
 const CHECK_INTERVAL: Duration = Duration::from_millis(100);
-/// The pause between two counts of the ready items. The queue is drained when two counts in a row
-/// are zero: while items move, a single count can miss some.
+/// The pause between two counts of the items that can come. The queue is drained when two counts in a
+/// row are zero: while items move, a single count can miss some.
 const COUNT_INTERVAL: Duration = Duration::from_millis(500);
 /// How long a daemon may take to end a stream that the worker has closed. Until then the worker
 /// waits for items that were already sent. It also keeps its nacks back: the daemon could deliver a
@@ -100,7 +101,8 @@ impl Client {
     ///
     /// # Errors
     /// The same as [`Client::work`], and an unreachable daemon if
-    /// [`WorkOptions::fail_without_daemon`] is set.
+    /// [`WorkOptions::fail_without_daemon`] is set. With [`WorkOptions::drain`], a daemon that refuses
+    /// to count the items.
     pub async fn work_with_events<F, W>(
         &self,
         queue: &str,
@@ -127,6 +129,7 @@ impl Client {
             is_disconnected: false,
             is_failing: false,
             jobs: BTreeMap::new(),
+            handled: self.handled.clone(),
             running: FuturesUnordered::new(),
             items: 0,
             streams: 0,
@@ -147,7 +150,7 @@ impl Client {
 /// Why the worker takes no more items.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Stop {
-    /// The queue is empty. Items that still arrive are handled.
+    /// The queue was empty. If an item still arrives, the worker goes on: more may follow from it.
     Drained,
     /// The worker has taken as many items as it should. Items that still arrive are returned.
     Enough,
@@ -176,6 +179,7 @@ struct Worker<F, W, E> {
     /// Extensions fail, and that was reported.
     is_failing: bool,
     jobs: BTreeMap<Key, Job>,
+    handled: HandledItems,
     running: FuturesUnordered<Handler<W>>,
     /// Items taken so far.
     items: u64,
@@ -187,7 +191,7 @@ struct Worker<F, W, E> {
     closed_at: Moment,
     /// When an item, a handler or a stream last changed something.
     last_activity: Moment,
-    /// Counts in a row that found no ready item.
+    /// Counts in a row that found nothing to wait for.
     empty_counts: u32,
     count_at: Moment,
 }
@@ -224,7 +228,10 @@ where
             self.settle_due(now);
             self.count_due(now);
             if self.is_over(now) {
-                return self.failure.map_or(Ok(()), |status| Err(status.into()));
+                if self.stop != Some(Stop::Drained) || self.empty_counts > 0 {
+                    return self.failure.map_or(Ok(()), |status| Err(status.into()));
+                }
+                (self.stop, self.stream) = (None, ItemStream::Paused { open_at: now });
             }
             let check = clock.sleep_until(now + CHECK_INTERVAL);
             tokio::select! {
@@ -262,10 +269,17 @@ where
         }
         self.last_activity = now;
         if why == Stop::Ended {
+            self.jobs.values().for_each(|job| job.handled.item.stop());
             for key in self.keys_where(|job| matches!(job.stage, Stage::Waiting(_))) {
                 self.settle(&key, not_started());
             }
         }
+    }
+
+    fn fail(&mut self, address: String, status: Status) {
+        (self.on_event)(WorkEvent::Failed { address, status: status.clone() });
+        self.failure = Some(status);
+        self.stop(Stop::Ended);
     }
 
     fn keys_where(&self, condition: impl Fn(&Job) -> bool) -> Vec<Key> {
@@ -283,9 +297,10 @@ where
     fn drop_expired(&mut self, now: Moment) {
         let watches_lease = self.options.handler_watches_lease;
         for key in self.keys_where(|job| !job.lease.borrow().is_valid(now)) {
-            match &self.jobs[&key].stage {
+            let job = &self.jobs[&key];
+            match &job.stage {
                 Stage::Waiting(_) => (self.on_event)(WorkEvent::NotStarted { id: key.0.clone() }),
-                Stage::Running(_) if watches_lease => continue,
+                Stage::Running(_) if watches_lease || job.own_ack() == AckProgress::Running => continue,
                 Stage::Running(handle) => handle.abort(),
                 Stage::Settling(_) => continue,
             }
@@ -306,7 +321,7 @@ where
         let reason = "its worker gave it up when the lease had expired".to_owned();
         self.settle(key, Settlement::Nack(Refused { reason, delay: Some(left) }));
         if let Some(settling) = self.settling(key) {
-            settling.is_given_up = true;
+            settling.is_silent = true;
         }
     }
 
@@ -331,10 +346,27 @@ where
         self.last_activity = self.runtime.clock.now();
         // The item was given up if its lease was lost and the handler was dropped.
         let Ok(settlement) = ended else { return };
-        if settlement == Settlement::Expire || self.jobs.get(key).is_some_and(Job::is_lost) {
-            self.give_up(key);
-        } else {
-            self.settle(key, settlement);
+        let Some(job) = self.jobs.get(key) else { return };
+        match (job.own_ack(), settlement) {
+            // A plain ack could finish the item without its effects.
+            (AckProgress::Answered(v1::LeaseOutcome::Unspecified), _) => {
+                let reason = "the ack has an outcome that this client does not know";
+                self.settle(key, Settlement::Nack(reason.into()));
+            }
+            // The lease has ended, so this ack only frees the item's place on the stream.
+            (AckProgress::Answered(outcome), _) => {
+                self.settle(key, Settlement::Ack);
+                if let Some(settling) = self.settling(key) {
+                    settling.is_silent = outcome == v1::LeaseOutcome::Ok;
+                }
+            }
+            (_, settlement) if settlement == Settlement::Expire || job.is_lost() => self.give_up(key),
+            (AckProgress::Postponed, Settlement::Nack(refused)) => {
+                self.settle(key, Settlement::Return(refused))
+            }
+            (AckProgress::None | AckProgress::Running | AckProgress::Postponed, settlement) => {
+                self.settle(key, settlement);
+            }
         }
     }
 
@@ -351,7 +383,7 @@ where
             settlement,
             is_on_stream,
             is_in_call: false,
-            is_given_up: false,
+            is_silent: false,
             failures: 0,
             try_at: now,
         });
@@ -406,7 +438,7 @@ where
         // The first attempt of an ack may have succeeded although its answer was lost.
         let is_success =
             outcome == v1::LeaseOutcome::Ok || (was_done && outcome == v1::LeaseOutcome::AlreadyDone);
-        if !is_success && !settling.is_given_up {
+        if !is_success && !settling.is_silent {
             (self.on_event)(WorkEvent::LeaseEnded { id: key.0.clone(), outcome, was_done });
         }
         self.jobs.remove(key);
@@ -426,10 +458,15 @@ where
         if is_temporary(&status) && !(is_expired && settling.failures >= SETTLE_ATTEMPTS) {
             return;
         }
-        let (was_done, is_given_up) = (settling.settlement == Settlement::Ack, settling.is_given_up);
-        if !is_given_up {
+        let (was_done, is_silent) = (settling.settlement == Settlement::Ack, settling.is_silent);
+        if !is_silent {
             let (id, address) = (key.0.clone(), address.to_owned());
             (self.on_event)(WorkEvent::NotSettled { id, address, status, was_done });
+        }
+        // The item may still be in flight on its stream. Then the daemon extends the lease until the stream ends.
+        if job.stream == self.streams && self.stop.is_none() && self.stream.is_open() {
+            self.leave_stream();
+            self.stream = ItemStream::Paused { open_at: now };
         }
         self.jobs.remove(key);
     }
@@ -460,7 +497,8 @@ where
                 }
             }
             Extension::Ended(outcome) => {
-                if job.needs_lease() {
+                // After an ack of the handler, the outcome of that ack is reported instead.
+                if job.needs_lease() && matches!(job.own_ack(), AckProgress::None | AckProgress::Postponed) {
                     (self.on_event)(WorkEvent::LeaseEnded { id: key.0.clone(), outcome, was_done: false });
                 }
                 self.lose(key);
@@ -497,27 +535,34 @@ where
                 results.into_iter().for_each(|(key, result)| self.on_settled(&key, result, address));
                 self.last_activity = self.runtime.clock.now();
             }
-            Answer::Counted(ready) => self.on_counted(ready.ok()),
+            Answer::Counted { taken, more } => self.on_counted(taken, more, address),
         }
     }
 
     // --------------------------------------------------------------------------------
     // Draining
 
+    /// While the worker has an item, more can come: from its effects, from its group, or the item itself.
     fn count_due(&mut self, now: Moment) {
-        let is_busy = self.jobs.len() >= self.max_in_flight();
         let is_due =
             self.options.drain && self.stop.is_none() && self.stream.is_open() && now >= self.count_at;
-        if is_due && !is_busy && self.calls.can_count() {
-            self.calls.count(!self.jobs.is_empty());
+        if is_due && self.jobs.is_empty() && self.calls.can_count() {
+            self.calls.count(self.items);
         }
     }
 
-    fn on_counted(&mut self, ready: Option<u64>) {
+    fn on_counted(&mut self, taken: u64, more: Result<bool, Status>, address: &str) {
         self.count_at = self.runtime.clock.now() + COUNT_INTERVAL;
-        self.empty_counts = if ready == Some(0) { self.empty_counts + 1 } else { 0 };
-        if self.empty_counts >= 2 && self.stop.is_none() {
-            self.stop(Stop::Drained);
+        if taken != self.items || self.stop.is_some() {
+            return;
+        }
+        // A worker that may not count must not wait for ever.
+        let is_idle = more.as_ref().map_or_else(|status| !is_temporary(status), |more| !more);
+        self.empty_counts = if is_idle { self.empty_counts + 1 } else { 0 };
+        match more {
+            _ if self.empty_counts < 2 => {}
+            Ok(_) => self.stop(Stop::Drained),
+            Err(status) => self.fail(address.to_owned(), status),
         }
     }
 
@@ -579,7 +624,7 @@ where
 
     fn take(&mut self, item: v1::ReservedItem) {
         let now = self.runtime.clock.now();
-        let job = Job::new(item, self.items, self.streams, now);
+        let job = Job::new(item, self.items, self.streams, &self.handled, now);
         let key = job.key();
         if self.jobs.contains_key(&key) {
             return;
@@ -591,28 +636,30 @@ where
             Some(Stop::Enough | Stop::Ended) => self.settle(&key, not_started()),
             Some(Stop::Drained) | None => self.items += 1,
         }
-        if self.stop.is_none() && self.options.max_items.is_some_and(|max| self.items >= max) {
+        let takes_items = matches!(self.stop, Some(Stop::Drained) | None);
+        if takes_items && self.options.max_items.is_some_and(|max| self.items >= max) {
             self.stop(Stop::Enough);
         }
     }
 
-    fn on_stream_broken(&mut self, status: Status) {
-        // Acks and nacks on this stream get no answer any more.
+    /// Acks and nacks on the stream get no answer any more.
+    fn leave_stream(&mut self) {
         for job in self.jobs.values_mut() {
             if let Stage::Settling(settling) = &mut job.stage {
                 settling.is_on_stream = false;
             }
         }
+    }
+
+    fn on_stream_broken(&mut self, status: Status) {
+        self.leave_stream();
         if self.stop.is_some() {
             return;
         }
         let address = self.daemons.address().to_owned();
         self.first_attempts = self.first_attempts.map(|left| left.saturating_sub(1));
         if self.first_attempts == Some(0) || !is_temporary(&status) {
-            (self.on_event)(WorkEvent::Failed { address, status: status.clone() });
-            self.failure = Some(status);
-            self.stop(Stop::Ended);
-            return;
+            return self.fail(address, status);
         }
         self.daemons.advance(&status);
         let pause = pause_after(self.broken_streams, &*self.runtime.entropy);
@@ -630,15 +677,4 @@ where
 fn not_started() -> Settlement {
     let reason = "the worker was stopped before it started this item".to_owned();
     Settlement::Return(Refused { reason, delay: Some(Duration::ZERO) })
-}
-
-/// Whether another attempt may succeed.
-fn is_temporary(status: &Status) -> bool {
-    match status.code() {
-        Code::Unavailable | Code::Unknown | Code::Internal | Code::DeadlineExceeded | Code::Cancelled => true,
-        Code::ResourceExhausted | Code::Aborted => true,
-        Code::InvalidArgument | Code::NotFound | Code::AlreadyExists | Code::FailedPrecondition => false,
-        Code::OutOfRange | Code::Unimplemented | Code::PermissionDenied | Code::Unauthenticated => false,
-        Code::DataLoss | Code::Ok => false,
-    }
 }

@@ -1,0 +1,180 @@
+//! Acks with effects. In the handler of a worker, they wait until there is room for the effects.
+
+use std::time::Duration;
+
+use tonic::Status;
+use tonic_types::StatusExt as _;
+
+use super::call::{CALL_TIMEOUT, is_temporary, pause_after, retry_delay};
+use super::core::Client;
+use super::daemons::{Daemons, QueueStub};
+use super::handled::{AckProgress, HandledItem};
+use super::then::Then;
+use crate::proto::v1;
+use crate::proto::v1::effect::Effect;
+
+/// The longest pause between two attempts, unless the daemon names another one.
+const PAUSE_MAX: Duration = Duration::from_secs(1);
+
+impl Client {
+    /// Marks an item as done, with what follows. The effects have happened when this returns
+    /// [`v1::LeaseOutcome::Ok`].
+    ///
+    /// In a handler of [`Client::work`], make this the last step, and fail if it fails: a handler that succeeds
+    /// is acked, with or without effects. Use the worker's client or a clone. Then the call repeats the ack while
+    /// another queue or the servers are full, and the worker keeps the lease. If the worker is stopped meanwhile,
+    /// the call fails, and the item does not use up an attempt.
+    ///
+    /// ```no_run
+    /// # use majorityd_client::{Client, Refused, Then, proto::v1};
+    /// async fn charge(client: &Client, order: v1::ReservedItem) -> Result<(), Refused> {
+    ///     let then = Then::default().increment("charged", 1).put("ship", order.payload.clone());
+    ///     client.ack_then("charge", &order, then).await.map_err(|error| error.to_string())?;
+    ///     Ok(())
+    /// }
+    /// ```
+    ///
+    /// # Errors
+    /// That of the last daemon. It is safe to repeat the call, or to nack the item.
+    pub async fn ack_then(
+        &self,
+        queue: &str,
+        item: &v1::ReservedItem,
+        then: Then,
+    ) -> Result<v1::LeaseOutcome, Status> {
+        let id = &item.id;
+        let request = then.request(queue, v1::ItemLease { id: id.clone(), lease_id: item.lease_id.clone() });
+        let on_wait = |status: &Status| tracing::warn!(queue, id, "an ack waits: {}", status.message());
+        let answer = self.ack_with_effects(&mut self.daemons(), request, on_wait).await?;
+        Ok(answer.outcome())
+    }
+
+    /// Like [`Client::ack_then`], with the whole answer. Calls `on_wait` before it first repeats the ack.
+    ///
+    /// The client starts at the current one of `daemons`. After an error, that is the daemon which returned it.
+    ///
+    /// # Errors
+    /// The same as [`Client::ack_then`].
+    pub async fn ack_with_effects(
+        &self,
+        daemons: &mut Daemons,
+        request: v1::AckThenRequest,
+        on_wait: impl FnOnce(&Status),
+    ) -> Result<v1::AckThenResponse, Status> {
+        let handled = request.lease.as_ref().and_then(|lease| self.handled.get(&lease.lease_id));
+        let Some(handled) = handled else { return send(daemons, &request).await };
+        let mut running = handled.begin_ack();
+        let answer = self.repeat_ack(daemons, &request, &handled, on_wait).await;
+        running.end = match &answer {
+            Ok(answer) => AckProgress::Answered(answer.outcome()),
+            Err(status) if Obstacle::of(status, &request) == Obstacle::Lasting => AckProgress::None,
+            Err(_) => AckProgress::Postponed,
+        };
+        answer
+    }
+
+    async fn repeat_ack(
+        &self,
+        daemons: &mut Daemons,
+        request: &v1::AckThenRequest,
+        handled: &HandledItem,
+        on_wait: impl FnOnce(&Status),
+    ) -> Result<v1::AckThenResponse, Status> {
+        let clock = &self.runtime.clock;
+        let (mut on_wait, mut failures, mut give_up_at) = (Some(on_wait), 0_u32, None);
+        loop {
+            let status = match send(daemons, request).await {
+                Ok(answer) => return Ok(answer),
+                Err(status) => status,
+            };
+            match Obstacle::of(&status, request) {
+                Obstacle::NoRoom if !handled.is_stopping() => give_up_at = None,
+                // For one lease, as with a plain ack: another worker may have more luck.
+                Obstacle::Outage if clock.now() < *give_up_at.get_or_insert(handled.lease.borrow().until) => {
+                    daemons.advance(&status);
+                }
+                Obstacle::NoRoom | Obstacle::Outage | Obstacle::OwnQueueFull | Obstacle::Lasting => {
+                    return Err(status);
+                }
+            }
+            if let Some(on_wait) = on_wait.take() {
+                on_wait(&status);
+            }
+            let pause = pause_after(failures, &*self.runtime.entropy);
+            clock.sleep_until(clock.now() + pause.min(retry_delay(&status).unwrap_or(PAUSE_MAX))).await;
+            failures = failures.saturating_add(1);
+        }
+    }
+}
+
+async fn send(daemons: &mut Daemons, request: &v1::AckThenRequest) -> Result<v1::AckThenResponse, Status> {
+    let call = |mut client: QueueStub, message| async move { client.ack_then(message).await };
+    daemons.ask(Daemons::queues, request.clone(), CALL_TIMEOUT, call).await
+}
+
+/// Why an ack has failed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Obstacle {
+    /// Another queue or the servers are full.
+    NoRoom,
+    /// Only workers of this queue can make room in it, so they must not wait for that.
+    OwnQueueFull,
+    /// Daemons or nodes fail, or are overloaded.
+    Outage,
+    /// The same ack would be refused again.
+    Lasting,
+}
+
+impl Obstacle {
+    fn of(status: &Status, request: &v1::AckThenRequest) -> Self {
+        match status.get_details_error_info() {
+            Some(info) if info.reason == "OUT_OF_MEMORY" => Self::NoRoom,
+            Some(info) if info.reason == "QUEUE_FULL" => {
+                let full = info.metadata.get("queue");
+                let is_own = full == Some(&request.queue);
+                let is_put_there = |effect: &&v1::Effect| matches!(&effect.effect, Some(Effect::Put(put)) if full == Some(&put.queue));
+                let puts = request.effects.iter().filter(is_put_there).count().saturating_sub(is_own.into());
+                let max = info.metadata.get("items_max").and_then(|max| max.parse().ok());
+                match is_own {
+                    _ if max.is_some_and(|max: usize| puts > max) => Self::Lasting,
+                    true => Self::OwnQueueFull,
+                    false => Self::NoRoom,
+                }
+            }
+            _ if is_temporary(status) => Self::Outage,
+            _ => Self::Lasting,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::HashMap;
+
+    use tonic::Code;
+    use tonic_types::ErrorDetails;
+
+    use super::*;
+
+    #[test]
+    fn ack_waits_only_for_room_that_others_can_make() {
+        let then = Then::default().put("next", "").put("next", "").put("own", "").put("own", "");
+        let request = then.request("own", v1::ItemLease::default());
+        for (code, reason, queue, max, expected) in [
+            (Code::ResourceExhausted, "QUEUE_FULL", "next", "2", Obstacle::NoRoom),
+            (Code::ResourceExhausted, "QUEUE_FULL", "next", "1", Obstacle::Lasting),
+            (Code::ResourceExhausted, "QUEUE_FULL", "own", "1", Obstacle::OwnQueueFull),
+            (Code::ResourceExhausted, "OUT_OF_MEMORY", "", "", Obstacle::NoRoom),
+            (Code::ResourceExhausted, "OVERLOADED", "", "", Obstacle::Outage),
+            (Code::ResourceExhausted, "TOO_LARGE", "", "", Obstacle::Lasting),
+            (Code::Unavailable, "NO_QUORUM", "", "", Obstacle::Outage),
+            (Code::FailedPrecondition, "NOT_AN_INTEGER", "", "", Obstacle::Lasting),
+        ] {
+            let metadata =
+                [("queue", queue), ("items_max", max)].map(|(key, value)| (key.into(), value.into()));
+            let details = ErrorDetails::with_error_info(reason, "majorityd", HashMap::from(metadata));
+            let status = Status::with_error_details(code, "", details);
+            assert_eq!(Obstacle::of(&status, &request), expected, "{reason} {queue} {max}");
+        }
+    }
+}

@@ -1,0 +1,94 @@
+//! [`HandledItems`]: what a worker and [`Client::ack_then`](crate::Client::ack_then) in its handler tell
+//! each other.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use parking_lot::Mutex;
+use tokio::sync::watch;
+
+use crate::lease::LeaseState;
+use crate::proto::v1;
+
+/// The items that the workers of a client have, by their lease ids.
+#[derive(Clone, Default)]
+pub(super) struct HandledItems(Arc<Mutex<BTreeMap<String, Arc<HandledItem>>>>);
+
+/// An item whose lease a worker extends.
+pub(super) struct HandledItem {
+    pub lease: watch::Receiver<LeaseState>,
+    is_stopping: AtomicBool,
+    ack: Mutex<AckProgress>,
+}
+
+/// What has become of the handler's own ack.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum AckProgress {
+    /// There is none, or the daemon has refused it for good.
+    None,
+    /// It is being sent or repeated. If the lease ends now, this ack may have ended it.
+    Running,
+    /// It has failed, and the item is not at fault.
+    Postponed,
+    Answered(v1::LeaseOutcome),
+}
+
+/// Keeps an item among the [`HandledItems`] until it is dropped.
+pub(super) struct Registration {
+    items: HandledItems,
+    lease_id: String,
+    pub item: Arc<HandledItem>,
+}
+
+/// An ack that is [`AckProgress::Running`] until this is dropped.
+pub(super) struct RunningAck<'a> {
+    item: &'a HandledItem,
+    pub end: AckProgress,
+}
+
+impl HandledItems {
+    pub fn add(&self, lease_id: String, lease: watch::Receiver<LeaseState>) -> Registration {
+        let ack = Mutex::new(AckProgress::None);
+        let item = Arc::new(HandledItem { lease, is_stopping: AtomicBool::new(false), ack });
+        self.0.lock().insert(lease_id.clone(), item.clone());
+        Registration { items: self.clone(), lease_id, item }
+    }
+
+    pub fn get(&self, lease_id: &str) -> Option<Arc<HandledItem>> {
+        self.0.lock().get(lease_id).cloned()
+    }
+}
+
+impl HandledItem {
+    /// The worker was stopped, so an ack must not wait for room any more.
+    pub fn stop(&self) {
+        self.is_stopping.store(true, Ordering::Relaxed);
+    }
+
+    pub fn is_stopping(&self) -> bool {
+        self.is_stopping.load(Ordering::Relaxed)
+    }
+
+    pub fn ack(&self) -> AckProgress {
+        *self.ack.lock()
+    }
+
+    pub fn begin_ack(&self) -> RunningAck<'_> {
+        *self.ack.lock() = AckProgress::Running;
+        RunningAck { item: self, end: AckProgress::None }
+    }
+}
+
+impl Drop for Registration {
+    fn drop(&mut self) {
+        self.item.stop();
+        self.items.0.lock().remove(&self.lease_id);
+    }
+}
+
+impl Drop for RunningAck<'_> {
+    fn drop(&mut self) {
+        *self.item.ack.lock() = self.end;
+    }
+}

@@ -16,8 +16,19 @@ const RENAMED: [(&str, &str); 4] = [
     ("measure_time", "measured"),
     ("start_time", "started"),
 ];
-/// Fields that were missing if they had no value, as were the settings of a queue. Others were null.
-const OPTIONAL: [&str; 6] = ["remaining", "previous", "expires_in", "group", "result", "blocked"];
+/// Fields that are missing if they have no value, as are the settings of a queue. Others are null or empty.
+const OPTIONAL: [&str; 10] = [
+    "remaining",
+    "previous",
+    "expires_in",
+    "group",
+    "result",
+    "blocked",
+    "ending",
+    "effects_pending",
+    "left_out_effects",
+    "oldest_blocked_age",
+];
 /// Texts that were null instead of empty.
 const NULL_IF_EMPTY: [&str; 2] = ["problem", "server_version"];
 /// Durations in microseconds.
@@ -77,6 +88,7 @@ fn object_of(message: &DynamicMessage) -> Map<String, Value> {
             OPTIONAL.contains(&field.name()) || field.parent_message().name() == "QueueSettings";
         match &*content {
             _ if is_missing && (is_choice(&field) || is_optional) => {}
+            Content::List(list) if list.is_empty() && is_optional => {}
             Content::Message(chosen) if is_choice(&field) => {
                 if field.containing_oneof().is_some_and(|choice| choice.name() == "event") {
                     object.insert("event".to_owned(), field.name().into());

@@ -145,7 +145,8 @@ def test_unknown_state_is_no_error(client: majorityd.Client, monkeypatch: pytest
     queue.cancel(id)
     for method in ("QueueService/GetItem", "QueueService/WaitForItem"):
         change_answers(monkeypatch, method, lambda request, answer: setattr(answer.item, "state", 99))
-    assert queue.item(id).state == queue.wait_for_item(id).state == "unknown"
+        change_answers(monkeypatch, method, lambda request, answer: setattr(answer.item, "ending", 99))
+    assert queue.item(id).ending == queue.item(id).state == queue.wait_for_item(id).state == "unknown"
 
 
 def test_wait_ends_if_its_item_is_forgotten_during_a_failover(
@@ -166,3 +167,40 @@ def test_wait_ends_if_its_item_is_forgotten_during_a_failover(
     monkeypatch.setattr(_daemons.Daemon, "call", fail_in_the_wait)
     with pytest.raises(majorityd.NotFound):
         queue.wait_for_item(id)
+
+
+def test_removed_item_is_told_from_an_acked_one(
+    client: majorityd.Client, stack: contextlib.ExitStack, caplog: pytest.LogCaptureFixture
+) -> None:
+    queue = client.queue("endings")
+    purged = queue.put("")
+    queue.purge("ready")
+    cancelled, acked = queue.put_many([majorityd.NewItem(text, group="g") for text in ("cancel", "")])
+    assert queue.item(acked).ending is None
+    until(lambda: queue.counts().oldest_blocked_age is not None)
+
+    @client.worker("endings")
+    def work(item: majorityd.Item) -> None:
+        if item.data:
+            queue.cancel(item.id, even_if_leased=True)
+
+    start(stack, work)
+    endings = [queue.wait_for_item(id, LIMIT).ending for id in (purged, cancelled, acked)]
+    assert endings == ["purged", "cancelled", "acked"]
+    until(lambda: f"{cancelled!r} of queue 'endings' was cancelled or purged before its ack" in caplog.text)
+
+
+@pytest.mark.parametrize("outcome", [queue_pb2.EFFECT_OUTCOME_LEFT_OUT, queue_pb2.EFFECT_OUTCOME_PENDING])
+def test_worker_warns_about_an_effect_that_was_left_out(
+    client: majorityd.Client,
+    stack: contextlib.ExitStack,
+    monkeypatch: pytest.MonkeyPatch,
+    caplog: pytest.LogCaptureFixture,
+    outcome: int,
+) -> None:
+    name = f"left out {outcome}"
+    change_answers(monkeypatch, "QueueService/AckThen", lambda request, answer: answer.effects.insert(0, outcome))
+    change_answers(monkeypatch, "QueueService/WaitForItem", lambda _, answer: answer.item.left_out_effects.append(0))
+    client.queue(name).put("")
+    start(stack, client.worker(name)(lambda item: item.then.increment(name)))
+    until(lambda: f"the increment of {name!r} was left out" in caplog.text)

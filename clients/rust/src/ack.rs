@@ -18,7 +18,7 @@ const PAUSE_MAX: Duration = Duration::from_secs(1);
 
 impl Client {
     /// Marks an item as done, with what follows. The effects have happened when this returns
-    /// [`v1::LeaseOutcome::Ok`].
+    /// [`v1::LeaseOutcome::Ok`]. If one had to be left out, this logs a warning with `tracing`.
     ///
     /// In a handler of [`Client::work`], make this the last step, and fail if it fails: a handler that succeeds
     /// is acked, with or without effects. Use the worker's client or a clone. Then the call repeats the ack while
@@ -46,10 +46,25 @@ impl Client {
         let request = then.request(queue, v1::ItemLease { id: id.clone(), lease_id: item.lease_id.clone() });
         let on_wait = |status: &Status| tracing::warn!(queue, id, "an ack waits: {}", status.message());
         let answer = self.ack_with_effects(&mut self.daemons(), request, on_wait).await?;
+        let left_out = i32::from(v1::EffectOutcome::LeftOut);
+        for (position, _) in answer.effects.iter().enumerate().filter(|(_, outcome)| **outcome == left_out) {
+            tracing::warn!(
+                queue,
+                id,
+                position,
+                "an effect was left out: another client has made it impossible"
+            );
+        }
+        if answer.outcome() == v1::LeaseOutcome::Ok && has_pending(&answer) {
+            return Err(Status::unavailable(format!(
+                "the item {id:?} is done, but its effects are still to come"
+            )));
+        }
         Ok(answer.outcome())
     }
 
-    /// Like [`Client::ack_then`], with the whole answer. Calls `on_wait` before it first repeats the ack.
+    /// Like [`Client::ack_then`], with the whole answer: it says what became of each effect, also after a
+    /// repeated ack, and some may still be pending. Calls `on_wait` before it first repeats the ack.
     ///
     /// The client starts at the current one of `daemons`. After an error, that is the daemon which returned it.
     ///
@@ -107,9 +122,37 @@ impl Client {
     }
 }
 
+/// Sends an ack, and waits a while for effects that are still to come.
 async fn send(daemons: &mut Daemons, request: &v1::AckThenRequest) -> Result<v1::AckThenResponse, Status> {
+    let message = v1::AckThenRequest { allow_pending: true, ..request.clone() };
     let call = |mut client: QueueStub, message| async move { client.ack_then(message).await };
-    daemons.ask(Daemons::queues, request.clone(), CALL_TIMEOUT, call).await
+    let mut answer = daemons.ask(Daemons::queues, message, CALL_TIMEOUT, call).await?;
+    // The answer to a repeated ack says nothing about effects.
+    let is_repeated = answer.ending() == v1::ItemEnding::Acked && !request.effects.is_empty();
+    if is_repeated || has_pending(&answer) {
+        let id = request.lease.as_ref().map_or("", |lease| &lease.id);
+        // The item is done, so a failure here must not fail the ack.
+        if let Ok(item) = daemons.wait_for_item(&request.queue, id, CALL_TIMEOUT).await {
+            answer.effects.resize(request.effects.len(), v1::EffectOutcome::Pending.into());
+            update(&mut answer.effects, &item);
+        }
+    }
+    Ok(answer)
+}
+
+fn has_pending(answer: &v1::AckThenResponse) -> bool {
+    answer.effects.contains(&v1::EffectOutcome::Pending.into())
+}
+
+/// Replaces the outcomes that were pending by what the item says now.
+fn update(outcomes: &mut [i32], item: &v1::Item) {
+    for (position, outcome) in (0..).zip(outcomes) {
+        if item.left_out_effects.contains(&position) {
+            *outcome = v1::EffectOutcome::LeftOut.into();
+        } else if *outcome == i32::from(v1::EffectOutcome::Pending) && !item.effects_pending() {
+            *outcome = v1::EffectOutcome::Applied.into();
+        }
+    }
 }
 
 /// Why an ack has failed.
@@ -155,6 +198,19 @@ mod tests {
     use tonic_types::ErrorDetails;
 
     use super::*;
+
+    #[test]
+    fn item_says_what_became_of_pending_effects() {
+        use v1::EffectOutcome::{Applied, Duplicate, LeftOut, Pending};
+        for (effects_pending, last) in [(None, Applied), (Some(true), Pending)] {
+            let mut outcomes = [Duplicate, Pending, Pending].map(i32::from);
+            update(
+                &mut outcomes,
+                &v1::Item { effects_pending, left_out_effects: vec![1], ..Default::default() },
+            );
+            assert_eq!(outcomes, [Duplicate, LeftOut, last].map(i32::from));
+        }
+    }
 
     #[test]
     fn ack_waits_only_for_room_that_others_can_make() {

@@ -13,7 +13,8 @@ use crate::runtime::system;
 
 impl Client {
     /// Returns an item with its result as soon as it is done or dead, or as it is after `wait`. If a daemon
-    /// fails, the wait goes on at the next one.
+    /// fails, the wait goes on at the next one. A done item may have been removed without an ack, so check its
+    /// `ending`.
     ///
     /// # Errors
     /// That of the last daemon. `NOT_FOUND` if there is no such item after `wait`, and as soon as the queue

@@ -20,6 +20,7 @@ use tokio::sync::{Notify, watch};
 use tonic::{Code, Status};
 
 use super::core::ask;
+use super::show::{effect_notes, removal_text};
 use super::then::{FILE_VARIABLE, ThenFile};
 use crate::cli::exit_code::{EXIT_FAILURE, EXIT_LOST, EXIT_NO_COMMAND, EXIT_NOT_EXECUTABLE, EXIT_OK};
 use crate::cli::failure::{self, exit_code};
@@ -158,8 +159,13 @@ impl Commands {
         let on_wait =
             |status: &Status| say(format!("{id:?} is done, and its ack waits: {}", status.message()));
         let mut daemons = self.client.daemons();
-        match self.client.ack_with_effects(&mut daemons, request, on_wait).await {
-            Ok(_) => Settlement::Ack,
+        match self.client.ack_with_effects(&mut daemons, request.clone(), on_wait).await {
+            Ok(answer) => {
+                for note in effect_notes(&request, &answer) {
+                    say(format!("{id:?} is done, but {note}"));
+                }
+                Settlement::Ack
+            }
             Err(status) => {
                 let why = failure::describe(&status, daemons.address());
                 say(format!(
@@ -172,22 +178,25 @@ impl Commands {
     }
 
     /// Says what has become of an item whose lease was lost.
-    async fn whereabouts(&self, id: &str) -> &'static str {
+    async fn whereabouts(&self, id: &str) -> String {
         let message = v1::GetItemRequest { queue: self.queue.clone(), id: id.to_owned() };
         let call = |mut client: QueueStub, message| async move { client.get_item(message).await };
-        match ask(&mut self.client.daemons(), message, call).await {
-            Ok(answer) => match answer.item.unwrap_or_default().state() {
-                v1::ItemState::Done => "the item was cancelled, or another worker has done it",
-                v1::ItemState::Dead => "the item is dead",
-                v1::ItemState::Ready
-                | v1::ItemState::Delayed
-                | v1::ItemState::Blocked
-                | v1::ItemState::Leased => "the item is delivered again",
-                v1::ItemState::Unspecified => "the item is in a state that only a newer daemon has",
-            },
-            Err(status) if status.code() == Code::NotFound => "the item was deleted",
-            Err(_) => "if the item was not cancelled, another worker gets it",
-        }
+        let item = match ask(&mut self.client.daemons(), message, call).await {
+            Ok(answer) => answer.item.unwrap_or_default(),
+            Err(status) if status.code() == Code::NotFound => return "the item was deleted".to_owned(),
+            Err(_) => return "if the item was not cancelled, another worker gets it".to_owned(),
+        };
+        let now = match item.state() {
+            v1::ItemState::Done if item.ending.is_none() => "was cancelled, or another worker has done it",
+            v1::ItemState::Done => removal_text(item.ending).unwrap_or("was done by another worker"),
+            v1::ItemState::Dead => "is dead",
+            v1::ItemState::Ready
+            | v1::ItemState::Delayed
+            | v1::ItemState::Blocked
+            | v1::ItemState::Leased => "is delivered again",
+            v1::ItemState::Unspecified => "is in a state that only a newer daemon has",
+        };
+        format!("the item {now}")
     }
 
     /// Starts the command for one item. If nothing is wrong with the command, for example if it is just

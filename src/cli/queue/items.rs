@@ -7,7 +7,7 @@ use clap::{Args, ValueEnum};
 use tonic::Status;
 
 use super::core::{End, SWEEP_TIMEOUT, ask, ask_for};
-use super::show::{item_result_text, item_text, items_table, state_name};
+use super::show::{item_result_text, item_text, items_table, removal_text, state_name};
 use crate::cli::exit_code::EXIT_FAILURE;
 use crate::cli::failure::Failed;
 use crate::cli::output::{Output, print_bytes, print_line, print_message, printable};
@@ -64,7 +64,8 @@ pub(super) struct OneItem {
     /// Write only the result, as exact bytes; fails if the item has none
     #[arg(long, conflicts_with_all = ["output", "json", "raw"])]
     result: bool,
-    /// Wait up to this long until the item is done or dead; exit code 75 if it is not
+    /// Wait up to this long until the item is done or dead; exit code 75 if it is not, and 1 if it
+    /// was cancelled or purged, or has expired
     #[arg(long, value_name = "DURATION", value_parser = humantime::parse_duration)]
     wait: Option<Duration>,
 }
@@ -175,14 +176,20 @@ impl OneItem {
             Output::Text => print_line(&item_text(item)),
         }
         let (id, state) = (&item.id, state_name(item.state()));
-        Ok(match matches!(item.state(), v1::ItemState::Done | v1::ItemState::Dead) {
-            false if self.result || self.wait.is_some() => {
-                End::Nothing(format!("the item {id:?} is still {state}"))
+        if !self.result && self.wait.is_none() {
+            return Ok(End::Done);
+        }
+        let is_over = matches!(item.state(), v1::ItemState::Done | v1::ItemState::Dead);
+        Ok(match removal_text(item.ending) {
+            Some(removal) => End::Refused(format!("the item {id:?} {removal}")),
+            None if !is_over => End::Nothing(format!("the item {id:?} is still {state}")),
+            None if self.wait.is_some() && item.effects_pending() => {
+                End::Nothing(format!("the item {id:?} is done, but some of its effects are still to come"))
             }
-            true if self.result && item.result.is_none() => {
+            None if self.result && item.result.is_none() => {
                 End::Refused(format!("the item {id:?} is {state} and has no result"))
             }
-            _ => End::Done,
+            None => End::Done,
         })
     }
 }

@@ -6,11 +6,11 @@ use clap::Args;
 use tonic::{Request, Status};
 
 use super::core::{End, ask, ask_for, why_no_item};
-use super::show::{outcome_text, reserved_text};
+use super::show::{effect_notes, outcome_text, removal_text, reserved_text};
 use crate::cli::failure::Failed;
 use crate::cli::input::parse_pair;
-use crate::cli::output::{Output, print_line, print_message};
-use crate::client::{CALL_TIMEOUT, Daemons, QueueStub, Then, from_proto, item_error, to_proto};
+use crate::cli::output::{Output, json_of, print_json, print_line, print_message, printable};
+use crate::client::{CALL_TIMEOUT, Client, Daemons, QueueStub, Then, from_proto, item_error, to_proto};
 use crate::proto::v1;
 use crate::proto::v1::queue_service_extend_response::result::Outcome as Extended;
 use crate::proto::v1::settle_result::Result as Settled;
@@ -140,21 +140,26 @@ impl ItemLease {
     }
 
     fn settled(&self, results: Vec<v1::SettleResult>, output: Output) -> Result<End, Failed> {
-        match results.into_iter().next().and_then(|result| result.result) {
-            Some(Settled::Outcome(outcome)) => {
-                let outcome = v1::LeaseOutcome::try_from(outcome).unwrap_or_default();
-                Ok(self.print(outcome, output))
-            }
+        let result = results.into_iter().next().unwrap_or_default();
+        match result.result {
+            Some(Settled::Outcome(outcome)) => Ok(self.print(outcome, result.ending, output)),
             Some(Settled::Error(error)) => Err(item_error(&error).into()),
             None => Err(no_result()),
         }
     }
 
-    fn print(&self, outcome: v1::LeaseOutcome, output: Output) -> End {
+    fn result(&self, outcome: i32, ending: Option<i32>) -> v1::SettleResult {
+        v1::SettleResult { id: self.id.clone(), result: Some(Settled::Outcome(outcome)), ending }
+    }
+
+    fn print(&self, outcome: i32, ending: Option<i32>, output: Output) -> End {
         if output == Output::Json {
-            let result = Some(Settled::Outcome(outcome.into()));
-            print_message(&v1::SettleResult { id: self.id.clone(), result, ending: None });
+            print_message(&self.result(outcome, ending));
         }
+        if let Some(removal) = removal_text(ending) {
+            return End::Refused(format!("the item {removal}"));
+        }
+        let outcome = v1::LeaseOutcome::try_from(outcome).unwrap_or_default();
         match outcome {
             v1::LeaseOutcome::Ok => End::Done,
             v1::LeaseOutcome::Buried => {
@@ -170,7 +175,12 @@ impl ItemLease {
 }
 
 impl Ack {
-    pub(super) async fn run(self, daemons: &mut Daemons, output: Output) -> Result<End, Failed> {
+    pub(super) async fn run(
+        self,
+        client: &Client,
+        daemons: &mut Daemons,
+        output: Output,
+    ) -> Result<End, Failed> {
         let then = self.result.into_iter().fold(Then::default(), Then::result);
         let then = self.set.into_iter().fold(then, |then, (key, value)| then.set(&key, value));
         let then = self.increment.into_iter().fold(then, |then, (key, delta)| then.increment(&key, delta));
@@ -181,8 +191,16 @@ impl Ack {
         if message.effects.is_empty() && message.content.is_none() {
             return self.lease.ack(daemons, output).await;
         }
-        let call = |mut client: QueueStub, message| async move { client.ack_then(message).await };
-        Ok(self.lease.print(ask(daemons, message, call).await?.outcome(), output))
+        let answer = client.ack_with_effects(daemons, message.clone(), |_| {}).await?;
+        for note in effect_notes(&message, &answer) {
+            eprintln!("majorityd: {}", printable(&note));
+        }
+        if output == Output::Json {
+            let mut json = json_of(&self.lease.result(answer.outcome, answer.ending));
+            json["effects"] = json_of(&answer)["effects"].take();
+            print_json(&json);
+        }
+        Ok(self.lease.print(answer.outcome, answer.ending, Output::Text))
     }
 }
 
@@ -225,8 +243,7 @@ impl Extend {
             }
             Some(Extended::Ended(outcome)) => {
                 // A lease that ended can't have the outcome OK. Never report that as an extension.
-                let outcome = v1::LeaseOutcome::try_from(*outcome).unwrap_or_default();
-                match self.lease.print(outcome, output) {
+                match self.lease.print(*outcome, None, output) {
                     End::Done => Err(no_result()),
                     end => Ok(end),
                 }

@@ -42,7 +42,7 @@ Examples:
 
 Exit codes:
   0   success; `work` was stopped or has finished
-  1   refused, no such queue or item, or the lease was lost
+  1   refused, no such queue or item, the item was removed, or the lease was lost
   64  invalid command line or argument
   69  no daemon answers, no quorum of nodes, or the outcome is unknown
   75  no item is ready, or a temporary failure: retry later
@@ -264,7 +264,7 @@ async fn run(
     match command {
         QueueCommand::Put(put) => put.run(daemons, output).await,
         QueueCommand::Reserve(reserve) => reserve.run(daemons, output).await,
-        QueueCommand::Ack(ack) => ack.run(daemons, output).await,
+        QueueCommand::Ack(ack) => ack.run(client, daemons, output).await,
         QueueCommand::Nack(nack) => nack.run(daemons, output).await,
         QueueCommand::Extend(extend) => extend.run(daemons, output).await,
         QueueCommand::Work(work) => work.run(client).await,

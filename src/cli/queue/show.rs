@@ -73,8 +73,57 @@ pub(super) fn state_name(state: v1::ItemState) -> &'static str {
     }
 }
 
+/// How a done item ended, if the daemon says so.
+fn ending_name(ending: Option<i32>) -> Option<&'static str> {
+    Some(match v1::ItemEnding::try_from(ending?).unwrap_or_default() {
+        v1::ItemEnding::Acked => "acked",
+        v1::ItemEnding::Cancelled => "cancelled",
+        v1::ItemEnding::Purged => "purged",
+        v1::ItemEnding::Expired => "expired",
+        v1::ItemEnding::Removed => "removed",
+        v1::ItemEnding::Unspecified => "unknown",
+    })
+}
+
+/// What happened to an item that is done without an ack. Continues "the item".
+pub(super) fn removal_text(ending: Option<i32>) -> Option<&'static str> {
+    match v1::ItemEnding::try_from(ending?).unwrap_or_default() {
+        v1::ItemEnding::Acked => None,
+        v1::ItemEnding::Cancelled => Some("was cancelled"),
+        v1::ItemEnding::Purged => Some("was purged, or deleted with its queue"),
+        v1::ItemEnding::Expired => Some("has expired"),
+        v1::ItemEnding::Removed | v1::ItemEnding::Unspecified => Some("was removed without an ack"),
+    }
+}
+
+/// A line for each effect of an ack that has not happened.
+pub(super) fn effect_notes(request: &v1::AckThenRequest, answer: &v1::AckThenResponse) -> Vec<String> {
+    use v1::effect::Effect;
+    let note = |(effect, outcome): (&v1::Effect, &i32)| {
+        let what = match effect.effect.as_ref()? {
+            Effect::Put(put) => format!("the put into {:?}", put.queue),
+            Effect::Set(set) => format!("the write of {:?}", set.key),
+            Effect::Increment(increment) => format!("the increment of {:?}", increment.key),
+            Effect::Delete(delete) => format!("the removal of {:?}", delete.key),
+        };
+        let how = match v1::EffectOutcome::try_from(*outcome).unwrap_or_default() {
+            v1::EffectOutcome::Applied => return None,
+            v1::EffectOutcome::Pending => "is still to come",
+            v1::EffectOutcome::LeftOut => "was left out: another client changed the key during the ack",
+            v1::EffectOutcome::Duplicate => "has put nothing: the queue knows the id",
+            v1::EffectOutcome::Unspecified => "has an outcome that only a newer daemon has",
+        };
+        Some(format!("{what} {how}"))
+    };
+    request.effects.iter().zip(&answer.effects).filter_map(note).collect()
+}
+
 pub(super) fn item_text(item: &v1::Item) -> String {
     let mut rows = vec![("id", item.id.clone()), ("state", state_name(item.state()).to_owned())];
+    rows.extend(ending_name(item.ending).map(|name| ("ending", name.to_owned())));
+    rows.extend(item.effects_pending().then(|| ("effects", "some are still to come".to_owned())));
+    let left_out = |position: &u32| ("left out", format!("effect {} of its ack", u64::from(*position) + 1));
+    rows.extend(item.left_out_effects.iter().map(left_out));
     rows.extend(item.remaining.map(|left| ("remaining", seconds(from_proto(Some(left))))));
     rows.extend(item.expires_in.map(|left| ("expires in", seconds(from_proto(Some(left))))));
     rows.push(("attempts", item.attempts.to_string()));
@@ -133,6 +182,10 @@ fn age(queue: &v1::Queue) -> Option<Duration> {
     queue.oldest_ready_age.map(|age| from_proto(Some(age)))
 }
 
+fn blocked_age(queue: &v1::Queue) -> Option<Duration> {
+    queue.oldest_blocked_age.map(|age| from_proto(Some(age)))
+}
+
 fn delivery(queue: &v1::Queue) -> String {
     if is_paused(queue) { "paused".to_owned() } else { "on".to_owned() }
 }
@@ -150,6 +203,7 @@ pub(super) fn queue_text(queue: &v1::Queue) -> String {
         ("done per second", queue.done_per_second.map_or("-".to_owned(), |rate| format!("{rate:.1}"))),
     ];
     rows.extend(queue.blocked.map(|count| ("blocked", count.to_string())));
+    rows.extend(blocked_age(queue).map(|age| ("oldest blocked", seconds(age))));
     let settings = settings_rows(&queue.settings.unwrap_or_default());
     rows.extend(settings.iter().map(|(title, text)| (title.as_str(), text.clone())));
     block(&rows)
@@ -175,12 +229,14 @@ pub(super) fn queue_table(queues: &[v1::Queue]) -> String {
         ];
         row.extend(has_paused.then(|| delivery(queue)));
         row.extend(has_blocked.then(|| queue.blocked().to_string()));
+        row.extend(has_blocked.then(|| blocked_age(queue).map_or("-".to_owned(), seconds)));
         row
     };
     let rows: Vec<_> = queues.iter().map(row).collect();
     let mut titles = vec!["NAME", "READY", "OLDEST", "DELAYED", "LEASED", "DEAD", "DONE"];
     titles.extend(has_paused.then_some("DELIVERY"));
     titles.extend(has_blocked.then_some("BLOCKED"));
+    titles.extend(has_blocked.then_some("OLDEST-BLOCKED"));
     table(&titles, &rows)
 }
 
@@ -244,6 +300,34 @@ pub(super) fn outcome_text(outcome: v1::LeaseOutcome) -> &'static str {
 mod tests {
     use super::*;
     use crate::client::to_proto;
+
+    #[test]
+    fn effects_that_have_not_happened_are_named() {
+        let then = crate::client::Then::default().set("a", "").increment("b", 1).put("c", "").delete("d");
+        let request = then.request("q", v1::ItemLease::default());
+        let effects = vec![
+            v1::EffectOutcome::Applied.into(),
+            v1::EffectOutcome::LeftOut.into(),
+            v1::EffectOutcome::Pending.into(),
+            99,
+        ];
+        assert_eq!(
+            effect_notes(&request, &v1::AckThenResponse { effects, ..Default::default() }),
+            [
+                "the increment of \"b\" was left out: another client changed the key during the ack",
+                "the put into \"c\" is still to come",
+                "the removal of \"d\" has an outcome that only a newer daemon has",
+            ]
+        );
+    }
+
+    #[test]
+    fn values_of_a_newer_daemon_are_shown_as_unknown() {
+        let item = v1::Item { state: 99, ending: Some(99), ..v1::Item::default() };
+        assert_eq!(item_text(&item).matches(" unknown\n").count(), 2);
+        assert_eq!(removal_text(item.ending), Some("was removed without an ack"));
+        assert_eq!(crate::cli::output::json_of(&item)["ending"], 99);
+    }
 
     #[test]
     fn reserved_item_is_shown_with_its_lease_id() {

@@ -209,6 +209,9 @@ fn report(event: WorkEvent) {
         WorkEvent::LeaseEnded { id, outcome: v1::LeaseOutcome::LeaseLost, was_done: true } => {
             format!("{id:?} is done, but its lease was lost before the ack: the item is delivered again")
         }
+        WorkEvent::LeaseEnded { id, outcome: v1::LeaseOutcome::AlreadyDone, was_done: true } => {
+            format!("{id:?} was cancelled or purged before its ack, so it has no result and no effects")
+        }
         WorkEvent::LeaseEnded { id, outcome, .. } => format!("{id:?}: {}", outcome_text(outcome)),
         WorkEvent::NotSettled { id, address, status, was_done } => {
             let what = if was_done { "is done but could not be acked" } else { "could not be returned" };

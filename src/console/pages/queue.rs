@@ -6,7 +6,7 @@ use super::chart::{chart, short};
 use super::overview::tile;
 use super::{Action, Frame, ago, count, link, span};
 use crate::console::history::QueueSample;
-use crate::queue::{ItemPage, ItemState, ItemView, QueueView};
+use crate::queue::{Ending, ItemPage, ItemState, ItemView, QueueView};
 
 /// The most bytes of a payload on the page.
 const PAYLOAD_SHOWN: usize = 4_096;
@@ -59,6 +59,7 @@ pub(in crate::console) fn queue(frame: &Frame, shown: &OneQueue<'_>) -> Markup {
             (tile("Dead", &counts.dead.to_string(), drawn("dead items", |sample| sample.dead as f64)))
             (tile("Done per second", &queue.done_rate.map_or("–".to_owned(), short), drawn("done items per second", |sample| sample.done_rate)))
             (tile("Age of the next item", &queue.oldest_ready_age.map_or("–".to_owned(), span), None))
+            @if let Some(age) = queue.oldest_blocked_age { (tile("Age of the oldest blocked item", &span(age), None)) }
         }
         p.note {
             "A consumer has " (span(settings.lease_ttl)) " for an item, unless it extends its lease. "
@@ -133,6 +134,7 @@ fn items(frame: &Frame, shown: &OneQueue<'_>) -> Markup {
 
 fn item_details(frame: &Frame, queue: &str, item: &ItemView, rights: QueueRights) -> Markup {
     let id = item.id.as_str();
+    let is_removed = !matches!(item.ending, Ending::Acked | Ending::Unknown);
     let action = |path, title, confirm: String| {
         let fields = vec![
             ("name", queue.to_owned()),
@@ -146,6 +148,7 @@ fn item_details(frame: &Frame, queue: &str, item: &ItemView, rights: QueueRights
             summary {
                 code { (id) } " "
                 span { "put " (ago(item.put_unix_ms, frame.now_unix_ms)) ", " (count(item.attempts.into(), "attempt", "attempts")) } " "
+                @if item.state == ItemState::Done { span.tag.warning[is_removed] { (ending_name(item.ending)) } " " }
                 @if !item.reason.is_empty() { span.reason { (item.reason) } }
                 code.beginning { (beginning(&item.content.payload)) }
             }
@@ -154,6 +157,8 @@ fn item_details(frame: &Frame, queue: &str, item: &ItemView, rights: QueueRights
                 @if let Some(left) = item.expires_in { dt { "Expires in" } dd { (span(left)) } }
                 @if let Some(group) = &item.content.group { dt { "Group" } dd { (group) } }
                 @if let Some(result) = &item.result { dt { "Result" } dd { pre { (payload(result)) } } }
+                @if item.has_pending_effects { dt { "Effects" } dd { "Some are still to come" } }
+                @for position in item.left_out.positions() { dt { "Left out" } dd { "Effect " (position + 1) " of its ack" } }
                 @if item.content.priority != 0 { dt { "Priority" } dd { (item.content.priority) } }
                 @for (name, value) in &item.content.attributes { dt { (name) } dd { (value) } }
             }
@@ -166,6 +171,17 @@ fn item_details(frame: &Frame, queue: &str, item: &ItemView, rights: QueueRights
                 }
             }
         }
+    }
+}
+
+fn ending_name(ending: Ending) -> &'static str {
+    match ending {
+        Ending::Unknown => "done",
+        Ending::Acked => "acked",
+        Ending::Cancelled => "cancelled",
+        Ending::Purged => "purged",
+        Ending::Expired => "expired",
+        Ending::Removed => "removed",
     }
 }
 
@@ -209,7 +225,7 @@ mod tests {
     use super::super::testing::{ODD, check, frame};
     use super::super::{Tab, page};
     use super::*;
-    use crate::queue::{ItemContent, MemberPosition, QueueCounts, QueueOptions};
+    use crate::queue::{EffectSet, ItemContent, MemberPosition, QueueCounts, QueueOptions};
     use crate::types::ids::{ItemId, QueueName};
     use crate::types::token::Token;
 
@@ -262,6 +278,15 @@ mod tests {
         }
         let text = queue(&frame, &OneQueue { rights: QueueRights::default(), ..shown }).into_string();
         assert!(!text.contains("<form"));
+
+        let done = ItemView { state: ItemState::Done, ..items.items[0].clone() };
+        let acked = ItemView { ending: Ending::Acked, left_out: EffectSet(0b10), ..done.clone() };
+        for (item, part) in
+            [(ItemView { ending: Ending::Cancelled, ..done }, "warning\">cancelled<"), (acked, "Effect 2 of")]
+        {
+            let text = item_details(&frame, "mail", &item, rights).into_string();
+            assert!(text.contains(part), "{part}: {text}");
+        }
     }
 
     #[test]

@@ -45,7 +45,10 @@ fn row(frame: &Frame, queue: &QueueView, history: &[QueueSample]) -> Markup {
             td {
                 a href=(link("queue", &[("name", name)])) { (name) }
                 @if queue.options.is_paused { " " span.tag.warning { "paused" } }
-                @if queue.counts.blocked > 0 { " " a.tag href=(to("blocked")) { (queue.counts.blocked) " blocked" } }
+                @if queue.counts.blocked > 0 { " " a.tag href=(to("blocked")) {
+                    (queue.counts.blocked) " blocked"
+                    @if let Some(age) = queue.oldest_blocked_age { ", the oldest for " (span(age)) }
+                } }
             }
             td.number { (queue.counts.ready) }
             td.wide { (chart("ready items", frame.now, ready)) }

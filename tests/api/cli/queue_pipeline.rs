@@ -6,7 +6,7 @@ use std::process::{Child, ChildStderr, Command};
 use harness::in_process::{InProcess, told};
 use rustix::process::Signal;
 
-use super::{daemon, expect, signal};
+use super::{daemon, expect, json_of, signal};
 
 struct Stage {
     daemon: InProcess,
@@ -122,4 +122,46 @@ fn draining_worker_waits_for_blocked_items_but_not_for_a_delay() {
     stage.run("queue reserve q --ttl 2s --wait 1m");
     let (code, out, err) = told(stage.work("q --drain", "cat").output().unwrap());
     assert_eq!((code, out.as_str()), (0, "ab"), "{err}");
+}
+
+#[test]
+fn wait_for_a_removed_item_fails() {
+    let stage = Stage::new();
+    for (id, removal, words) in [
+        ("cancelled", Some("queue cancel q cancelled"), "was cancelled"),
+        ("purged", Some("queue purge q --state ready --yes"), "was purged"),
+        ("expired", None, "has expired"),
+    ] {
+        stage.run(&format!("queue put q x --id {id} --expires-after {}", removal.map_or("1s", |_| "1h")));
+        let waiting = stage.command(&format!("queue item q {id} --wait 1m")).spawn().unwrap();
+        if let Some(removal) = removal {
+            stage.run(removal);
+        }
+        let (code, _, err) = told(waiting.wait_with_output().unwrap());
+        assert!(code == 1 && err.contains(words), "{id}: {code} {err}");
+        assert!(stage.run(&format!("queue item q {id}")).contains(&format!("ending:        {id}")));
+        let ending = format!("ITEM_ENDING_{}", id.to_uppercase());
+        assert_eq!(json_of(stage.command(&format!("queue item q {id}")))["item"]["ending"], ending);
+    }
+}
+
+#[test]
+fn ack_says_what_became_of_its_item_and_effects() {
+    let stage = Stage::new();
+    let ack = |id: &str| {
+        stage.run(&format!("queue put q x --id {id}"));
+        let items = json_of(stage.command("queue reserve q --wait 1m"));
+        let lease = items["items"][0]["leaseId"].as_str().unwrap().to_owned();
+        stage.command(&format!("queue ack q {id} {lease} --increment n"))
+    };
+    assert_eq!(json_of(ack("a"))["effects"], serde_json::json!(["EFFECT_OUTCOME_APPLIED"]));
+    let late = ack("b");
+    stage.run("queue cancel q b --even-if-leased");
+    expect(late, 1, "the item was cancelled");
+
+    stage.run("queue put q x --id c");
+    expect(stage.work("q --once", "next put q x --id a"), 0, "the put into \"q\" has put nothing");
+    stage.run("queue put q x --id d");
+    let script = "\"$0\" queue cancel q d --even-if-leased";
+    expect(stage.work("q --once --ttl 5m", script), 0, "was cancelled or purged before its ack");
 }

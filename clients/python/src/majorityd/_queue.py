@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import math
 from collections.abc import AsyncGenerator, Iterable, Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import Literal, get_args
 
 from google.protobuf.internal.enum_type_wrapper import EnumTypeWrapper
@@ -20,6 +20,8 @@ from majorityd.errors import NotFound, from_status
 
 #: A state that only a newer daemon has is "unknown".
 State = Literal["ready", "delayed", "blocked", "leased", "dead", "done", "unknown"]
+#: How a done item ended. "removed" is from versions before 0.5, and "unknown" from a newer one.
+Ending = Literal["acked", "cancelled", "purged", "expired", "removed", "unknown"]
 
 # How long a call may take that changes all items of a queue. A repeated call continues.
 BULK_TIMEOUT = 300.0
@@ -47,6 +49,13 @@ class StoredItem:
     group: str | None = None
     #: The value from `item.then.result`, once the item is done.
     result: bytes | None = None
+    #: How the item ended, if it is done. Only "acked" means that a worker has done it. None if a version before 0.5
+    #: ended it, and it may have been acked.
+    ending: Ending | None = None
+    #: Whether some effects of its ack are still to come.
+    effects_pending: bool = False
+    #: The effects of its ack that had become impossible, by their positions from 0.
+    left_out_effects: tuple[int, ...] = ()
 
 
 @dataclass(frozen=True)
@@ -73,6 +82,9 @@ class Counts:
     paused: bool = False
     #: Items that wait for an earlier one of their group.
     blocked: int = 0
+    #: Seconds since the oldest ready and the oldest blocked item were put, or None if there is no such item.
+    oldest_ready_age: float | None = field(default=None, compare=False)
+    oldest_blocked_age: float | None = field(default=None, compare=False)
 
 
 class Queue:
@@ -116,7 +128,9 @@ class Queue:
         request = queue_pb2.GetQueueRequest(queue=self.name)
         queue = (await self._daemons.call("QueueService/GetQueue", request, queue_pb2.GetQueueResponse)).queue
         return Counts(
-            queue.ready, queue.delayed, queue.leased, queue.dead, queue.done, queue.settings.paused, queue.blocked
+            queue.ready, queue.delayed, queue.leased, queue.dead, queue.done, queue.settings.paused, queue.blocked,
+            oldest_ready_age=seconds(queue.oldest_ready_age) if queue.HasField("oldest_ready_age") else None,
+            oldest_blocked_age=seconds(queue.oldest_blocked_age) if queue.HasField("oldest_blocked_age") else None,
         )
 
     async def item(self, id: str) -> StoredItem:
@@ -128,6 +142,7 @@ class Queue:
     async def wait_for_item(self, id: str, wait: float = math.inf) -> StoredItem:
         """Returns an item with its `result` as soon as it is done or dead, or as it is after `wait` seconds.
 
+        A done item may have been cancelled or purged, or have expired, so check `ending`.
         Raises NotFound if there is no such item by then, and as soon as the queue forgets an item that it had.
         """
         until = now() + number("wait", wait)
@@ -302,4 +317,7 @@ def _stored_item(item: queue_pb2.Item, data: bytes | None) -> StoredItem:
         expires_in=seconds(item.expires_in) if item.HasField("expires_in") else None,
         group=item.group or None,
         result=item.result if item.HasField("result") else None,
+        ending=_word(queue_pb2.ItemEnding, item.ending) if item.HasField("ending") else None,  # type: ignore[arg-type]
+        effects_pending=item.effects_pending,
+        left_out_effects=tuple(item.left_out_effects),
     )

@@ -7,6 +7,7 @@ when the stream breaks, functions finish their items, and calls ack them.
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import math
 import random
 from collections.abc import AsyncIterator, Awaitable, Callable, Mapping, Sequence
@@ -21,6 +22,7 @@ from majorityd._endpoints import Metadata
 from majorityd._functions import NotRunError
 from majorityd._lease import Event, Lease, describe, end_in_spite_of_cancellation, log, now, seconds
 from majorityd._proto import queue_pb2
+from majorityd._queue import Queue
 from majorityd._then import Then
 from majorityd.errors import Error, LockLost, Retry, from_status, is_temporary
 
@@ -32,6 +34,8 @@ REASON_MAX = 1_024
 DELAY_MAX = 7 * 86_400.0
 # How long a stream may take to answer an ack or nack. The daemon tries for 10 s.
 SETTLE_TIMEOUT = 15.0
+# How long a worker waits to learn the outcome of effects that are still to come.
+EFFECTS_WAIT = 10.0
 
 
 class BaseItem(Lease[Event]):
@@ -87,6 +91,7 @@ class BaseItem(Lease[Event]):
 
 AnyItem = TypeVar("AnyItem", bound=BaseItem[Any])
 Command = queue_pb2.ItemLease | queue_pb2.ItemNack
+Settled = queue_pb2.ConsumeResponse.Settled | queue_pb2.SettleResult
 
 
 class Delivery:
@@ -113,7 +118,7 @@ class Delivery:
                 answer.set_result(event.settled)
         return event
 
-    async def settle(self, command: Command) -> queue_pb2.LeaseOutcome | None:
+    async def settle(self, command: Command) -> Settled | None:
         """Sends an ack or nack. Returns None if that failed, and a call has to do it."""
         if self._is_closed:
             return None
@@ -123,7 +128,7 @@ class Delivery:
         else:
             self._commands.put_nowait(queue_pb2.ConsumeRequest(nack=command))
         settled = answer.result() if (await asyncio.wait({answer}, timeout=SETTLE_TIMEOUT))[0] else None
-        return settled.outcome if settled is not None and settled.HasField("outcome") else None
+        return settled if settled is not None and settled.HasField("outcome") else None
 
     def close(self) -> None:
         """Asks the daemon for no more items. It then ends the stream."""
@@ -310,7 +315,7 @@ class Work(Generic[AnyItem]):
 
     async def _ack_then(self, item: AnyItem) -> Command:
         """Acks with effects. Returns what frees the item's place on the stream: an ack only if the lease has ended."""
-        request = queue_pb2.AckThenRequest(queue=self._queue, lease=item._lease)
+        request = queue_pb2.AckThenRequest(queue=self._queue, lease=item._lease, allow_pending=True)
         request.MergeFrom(item._then._request)
         try:
             answer = await self._ack_when_there_is_room(item, request)
@@ -321,7 +326,20 @@ class Work(Generic[AnyItem]):
         if answer.outcome not in queue_pb2.LeaseOutcome.values():
             # A plain ack could finish the item without its effects.
             return _nack(item, f"the ack has the outcome {answer.outcome}, which this client does not know")
+        for position in await self._left_out(request, answer):
+            key = request.effects[position].increment.key
+            log.warning("%s is done, but the increment of %r was left out: the key changed during the ack", item, key)
         return item._lease
+
+    async def _left_out(self, request: queue_pb2.AckThenRequest, answer: queue_pb2.AckThenResponse) -> list[int]:
+        """The positions of the effects that will never happen. Waits a while for those that are still to come."""
+        positions = {at for at, outcome in enumerate(answer.effects) if outcome == queue_pb2.EFFECT_OUTCOME_LEFT_OUT}
+        # The answer to a repeated ack says nothing about effects.
+        if answer.ending == queue_pb2.ITEM_ENDING_ACKED or queue_pb2.EFFECT_OUTCOME_PENDING in answer.effects:
+            with contextlib.suppress(Error):
+                done = await Queue(self._daemons, self._queue).wait_for_item(request.lease.id, EFFECTS_WAIT)
+                positions.update(done.left_out_effects)
+        return sorted(at for at in positions if at < len(request.effects))
 
     async def _ack_when_there_is_room(
         self, item: AnyItem, request: queue_pb2.AckThenRequest
@@ -345,7 +363,7 @@ class Work(Generic[AnyItem]):
                 refusals += 1
 
     async def _settle(self, item: AnyItem, command: Command, delivery: Delivery) -> None:
-        def attempt(daemon: Daemon, seconds: float) -> Awaitable[queue_pb2.LeaseOutcome]:
+        def attempt(daemon: Daemon, seconds: float) -> Awaitable[Settled]:
             return _settle_by_call(daemon, self._queue, command, seconds)
 
         if isinstance(command, queue_pb2.ItemLease) and item._then._request.ListFields():
@@ -354,20 +372,24 @@ class Work(Generic[AnyItem]):
             except asyncio.CancelledError:
                 await end_in_spite_of_cancellation(lambda: self._settle(item, _stopped(item), delivery))
                 raise
-        outcome = await delivery.settle(command)
+        settled = await delivery.settle(command)
         try:
-            if outcome is None:
+            if settled is None:
                 # While the lease lasts, no other worker gets the item.
                 timeout = max(item._until - now(), self._daemons.timeout)
-                outcome = await self._daemons.repeat(attempt, timeout=timeout, is_lasting=True)
+                settled = await self._daemons.repeat(attempt, timeout=timeout, is_lasting=True)
         except Exception as error:
             log.warning("%s is delivered again, because its result was not stored: %s", item, error)
             # The stream may have refused it, too. Then the daemon extends the lease until the stream ends.
             delivery.close()
-        if outcome == queue_pb2.LEASE_OUTCOME_BURIED:
+            return
+        is_ack = isinstance(command, queue_pb2.ItemLease)
+        if settled.outcome == queue_pb2.LEASE_OUTCOME_BURIED:
             log.warning("%s is dead after attempt %d", item, item.attempt)
-        if outcome == queue_pb2.LEASE_OUTCOME_LEASE_LOST and isinstance(command, queue_pb2.ItemLease):
+        if is_ack and settled.outcome == queue_pb2.LEASE_OUTCOME_LEASE_LOST:
             log.warning("%s was done, but its lease had ended before, so it may be done twice", item)
+        if is_ack and settled.HasField("ending") and settled.ending != queue_pb2.ITEM_ENDING_ACKED:
+            log.warning("%s was cancelled or purged before its ack, so it has no result and no effects", item)
 
 
 async def run_all(works: Sequence[Work[Any]]) -> None:
@@ -384,7 +406,7 @@ async def run_all(works: Sequence[Work[Any]]) -> None:
         await asyncio.wait(tasks)
 
 
-async def _settle_by_call(daemon: Daemon, queue: str, command: Command, timeout: float) -> queue_pb2.LeaseOutcome:
+async def _settle_by_call(daemon: Daemon, queue: str, command: Command, timeout: float) -> Settled:
     result: queue_pb2.SettleResult
     if isinstance(command, queue_pb2.ItemLease):
         ack = queue_pb2.AckRequest(queue=queue, leases=[command])
@@ -394,7 +416,7 @@ async def _settle_by_call(daemon: Daemon, queue: str, command: Command, timeout:
         result = (await daemon.call("QueueService/Nack", nack, queue_pb2.NackResponse, timeout)).results[0]
     if result.HasField("error"):
         raise from_status(result.error)
-    return result.outcome
+    return result
 
 
 def _result(item: AnyItem, working: asyncio.Future[object]) -> Command:

@@ -36,12 +36,26 @@ pub(super) struct Calls {
 /// The answer to a call.
 pub(super) enum Answer {
     Extended(Vec<(Key, Extension)>),
-    Settled(Vec<(Key, Result<v1::LeaseOutcome, Status>)>),
+    Settled(Vec<(Key, Result<LeaseEnd, Status>)>),
     /// Whether `more` items can come. The worker had `taken` so many when it asked.
     Counted {
         taken: u64,
         more: Result<bool, Status>,
     },
+}
+
+/// The answer to an ack or nack.
+pub(super) struct LeaseEnd {
+    pub outcome: v1::LeaseOutcome,
+    /// The item is done without an ack.
+    pub is_removed: bool,
+}
+
+impl LeaseEnd {
+    pub(super) fn of(outcome: i32, ending: Option<i32>) -> Self {
+        let is_removed = ending.is_some_and(|ending| ending != i32::from(v1::ItemEnding::Acked));
+        Self { outcome: v1::LeaseOutcome::try_from(outcome).unwrap_or_default(), is_removed }
+    }
 }
 
 /// The result of extending one lease.
@@ -218,17 +232,16 @@ fn extensions(
 fn outcomes(
     keys: Vec<Key>,
     answer: Result<Vec<v1::SettleResult>, Status>,
-) -> Vec<(Key, Result<v1::LeaseOutcome, Status>)> {
+) -> Vec<(Key, Result<LeaseEnd, Status>)> {
     let mut results = match answer {
         Ok(results) => results.into_iter(),
         Err(status) => return keys.into_iter().map(|key| (key, Err(status.clone()))).collect(),
     };
     let outcome = |key: Key| {
         let result = results.next().filter(|result| result.id == key.0);
+        let ending = result.as_ref().and_then(|result| result.ending);
         let outcome = match result.and_then(|result| result.result) {
-            Some(settle_result::Result::Outcome(outcome)) => {
-                Ok(v1::LeaseOutcome::try_from(outcome).unwrap_or_default())
-            }
+            Some(settle_result::Result::Outcome(outcome)) => Ok(LeaseEnd::of(outcome, ending)),
             Some(settle_result::Result::Error(error)) => Err(item_error(&error)),
             None => Err(no_result()),
         };
@@ -255,7 +268,8 @@ mod tests {
         };
         let answer = vec![result("a", v1::LeaseOutcome::Ok), result("other", v1::LeaseOutcome::Ok)];
         let results = outcomes(vec![key("a"), key("b"), key("c")], Ok(answer));
-        let results: Vec<_> = results.iter().map(|(_, outcome)| outcome.as_ref().ok().copied()).collect();
+        let results: Vec<_> =
+            results.iter().map(|(_, outcome)| outcome.as_ref().ok().map(|end| end.outcome)).collect();
         assert_eq!(results, [Some(v1::LeaseOutcome::Ok), None, None]);
     }
 

@@ -113,7 +113,8 @@ pub enum WorkEvent {
     LeaseEnded {
         /// The item.
         id: String,
-        /// The daemon's answer.
+        /// The daemon's answer. `AlreadyDone` after a handler that had succeeded means that the item was
+        /// removed without an ack, for example cancelled.
         outcome: v1::LeaseOutcome,
         /// The handler had succeeded, so its work may be done twice.
         was_done: bool,

@@ -37,7 +37,7 @@ use futures::{FutureExt as _, StreamExt as _};
 use tokio::sync::watch;
 use tonic::Status;
 
-use super::calls::{Answer, Calls, Extension};
+use super::calls::{Answer, Calls, Extension, LeaseEnd};
 use super::job::{Job, Key, Settling, Stage};
 use super::options::{Refused, Settlement, WorkEvent, WorkOptions};
 use super::stream::{ItemStream, StreamEvent};
@@ -428,16 +428,16 @@ where
         }
     }
 
-    fn on_settled(&mut self, key: &Key, result: Result<v1::LeaseOutcome, Status>, address: &str) {
-        let outcome = match result {
-            Ok(outcome) => outcome,
+    fn on_settled(&mut self, key: &Key, result: Result<LeaseEnd, Status>, address: &str) {
+        let LeaseEnd { outcome, is_removed } = match result {
+            Ok(end) => end,
             Err(status) => return self.on_settle_failed(key, status, address),
         };
         let Some(settling) = self.settling(key) else { return };
         let was_done = settling.settlement == Settlement::Ack;
         // The first attempt of an ack may have succeeded although its answer was lost.
-        let is_success =
-            outcome == v1::LeaseOutcome::Ok || (was_done && outcome == v1::LeaseOutcome::AlreadyDone);
+        let is_success = outcome == v1::LeaseOutcome::Ok
+            || (was_done && outcome == v1::LeaseOutcome::AlreadyDone && !is_removed);
         if !is_success && !settling.is_silent {
             (self.on_event)(WorkEvent::LeaseEnded { id: key.0.clone(), outcome, was_done });
         }
@@ -603,11 +603,9 @@ where
     fn on_event_received(&mut self, event: Event) {
         match event {
             Event::Item(item) => self.take(item),
-            Event::Settled(Settled { lease: Some(lease), result, .. }) => {
+            Event::Settled(Settled { lease: Some(lease), result, ending }) => {
                 let result = match result {
-                    Some(settled::Result::Outcome(outcome)) => {
-                        Ok(v1::LeaseOutcome::try_from(outcome).unwrap_or_default())
-                    }
+                    Some(settled::Result::Outcome(outcome)) => Ok(LeaseEnd::of(outcome, ending)),
                     Some(settled::Result::Error(error)) => Err(item_error(&error)),
                     None => Err(Status::unavailable("the daemon's answer has no result")),
                 };

@@ -48,7 +48,9 @@ def test_cancelled_wait_is_withdrawn(daemon: Daemon, client: majorityd.Client) -
     async def work() -> None:
         daemons = majorityd.aio.connect(daemon.address, session=True)._daemons
         request = lock_pb2.AcquireRequest(name="withdrawn", wait_timeout=Duration(seconds=600))
-        waiting = asyncio.create_task(daemons.current.call("LockService/Acquire", request, lock_pb2.AcquireResponse, 600))
+        waiting = asyncio.create_task(
+            daemons.current.call("LockService/Acquire", request, lock_pb2.AcquireResponse, 600)
+        )
         await asyncio.to_thread(until, lambda: waiters(client, "withdrawn") == 1)
         waiting.cancel()
         await asyncio.to_thread(until, lambda: waiters(client, "withdrawn") == 0)

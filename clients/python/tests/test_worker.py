@@ -150,23 +150,24 @@ def test_unknown_state_is_no_error(client: majorityd.Client, monkeypatch: pytest
 
 
 def test_wait_ends_if_its_item_is_forgotten_during_a_failover(
-    client: majorityd.Client, daemon: Daemon, monkeypatch: pytest.MonkeyPatch
+    client: majorityd.Client, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    queue = client.queue("forgotten")
-    queue.configure(done_retention=0)
+    queue, call, waits = client.queue("forgotten"), _daemons.Daemon.call, []
     id = queue.put("")
-
-    call = _daemons.Daemon.call
 
     async def fail_in_the_wait(self: _daemons.Daemon, method: str, request: Any, *args: Any) -> Any:
         if request.wait_timeout.seconds:
-            daemon.command("queue", "cancel", "forgotten", id)
-            raise majorityd.Unavailable("the daemon is stopping")
+            waits.append(request)
+            if len(waits) == 1:
+                raise majorityd.Unavailable("the daemon is stopping")
+        if waits:
+            raise majorityd.NotFound("the item was forgotten meanwhile")
         return await call(self, method, request, *args)
 
     monkeypatch.setattr(_daemons.Daemon, "call", fail_in_the_wait)
     with pytest.raises(majorityd.NotFound):
         queue.wait_for_item(id)
+    assert len(waits) == 1
 
 
 def test_removed_item_is_told_from_an_acked_one(

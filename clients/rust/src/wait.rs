@@ -3,7 +3,7 @@
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use tonic::{Code, Response, Status};
+use tonic::{Code, Status};
 
 use super::call::{CALL_TIMEOUT, request, to_proto};
 use super::core::Client;
@@ -40,14 +40,18 @@ impl Daemons {
         let call = |mut client: QueueStub, _| async move {
             // The next daemon would wait for an item that was forgotten meanwhile, as for one that is yet to be put.
             match client.wait_for_item(read(Duration::ZERO)).await {
+                Ok(answer) if answer.get_ref().item.as_ref().is_some_and(is_over) => return Ok(answer),
                 Ok(_) => is_seen.store(true, Ordering::Relaxed),
                 Err(status) if status.code() == Code::NotFound && !is_seen.load(Ordering::Relaxed) => {}
                 Err(status) => return Err(status),
             }
-            let answer = client.wait_for_item(read(wait.saturating_sub(clock.now().since(began)))).await?;
-            Ok(Response::new(answer.into_inner().item))
+            client.wait_for_item(read(wait.saturating_sub(clock.now().since(began)))).await
         };
-        let item = self.ask(Self::queues, (), CALL_TIMEOUT, call).await?;
+        let item = self.ask(Self::queues, (), CALL_TIMEOUT, call).await?.item;
         item.ok_or_else(|| Status::internal("the daemon's answer contains no item"))
     }
+}
+
+fn is_over(item: &v1::Item) -> bool {
+    matches!(item.state(), v1::ItemState::Done | v1::ItemState::Dead) && !item.effects_pending()
 }

@@ -134,8 +134,11 @@ fn wait_for_a_removed_item_fails() {
     ] {
         stage.run(&format!("queue put q x --id {id} --expires-after {}", removal.map_or("1s", |_| "1h")));
         let waiting = stage.command(&format!("queue item q {id} --wait 1m")).spawn().unwrap();
-        if let Some(removal) = removal {
-            stage.run(removal);
+        // A consumer that comes too late removes the expired item, unless a wait has done so.
+        for line in
+            removal.map_or(vec!["queue item q expired --wait 2s", "queue reserve q"], |line| vec![line])
+        {
+            stage.command(line).output().unwrap();
         }
         let (code, _, err) = told(waiting.wait_with_output().unwrap());
         assert!(code == 1 && err.contains(words), "{id}: {code} {err}");

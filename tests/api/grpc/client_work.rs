@@ -130,7 +130,7 @@ async fn handler_runs_once_while_its_effects_have_no_room() {
             std::future::pending().await
         };
         tokio::select! {
-            outcome = client.ack_then("charge", &order, Then::default().put("ship", "y")) => outcome.unwrap(),
+            outcome = client.ack_then("charge", &order, Then::default().put("ship", vec![0; 50_000])) => outcome.unwrap(),
             never = count_extensions => never,
         };
         Settlement::Ack

@@ -128,7 +128,13 @@ class Queue:
         request = queue_pb2.GetQueueRequest(queue=self.name)
         queue = (await self._daemons.call("QueueService/GetQueue", request, queue_pb2.GetQueueResponse)).queue
         return Counts(
-            queue.ready, queue.delayed, queue.leased, queue.dead, queue.done, queue.settings.paused, queue.blocked,
+            queue.ready,
+            queue.delayed,
+            queue.leased,
+            queue.dead,
+            queue.done,
+            queue.settings.paused,
+            queue.blocked,
             oldest_ready_age=seconds(queue.oldest_ready_age) if queue.HasField("oldest_ready_age") else None,
             oldest_blocked_age=seconds(queue.oldest_blocked_age) if queue.HasField("oldest_blocked_age") else None,
         )
@@ -152,7 +158,9 @@ class Queue:
             nonlocal is_seen
             request = queue_pb2.WaitForItemRequest(queue=self.name, id=text("id", id))
             request.wait_timeout.FromNanoseconds(math.ceil(step * 1e9))
-            answer = await daemon.call("QueueService/WaitForItem", request, queue_pb2.WaitForItemResponse, step + seconds)
+            answer = await daemon.call(
+                "QueueService/WaitForItem", request, queue_pb2.WaitForItemResponse, step + seconds
+            )
             is_seen = True
             return answer.item
 
@@ -160,7 +168,9 @@ class Queue:
             """Returns None if the wait goes on."""
             # A new call would wait for an item that was forgotten since the last one, as for one that is yet to be put.
             try:
-                await read(daemon, 0, seconds)
+                item = await read(daemon, 0, seconds)
+                if item.state in (queue_pb2.ITEM_STATE_DONE, queue_pb2.ITEM_STATE_DEAD) and not item.effects_pending:
+                    return item
             except NotFound:
                 if is_seen:
                     raise

@@ -75,7 +75,7 @@ class Session:
         message = answer.result()
         if message.HasField("error"):
             raise from_status(message.error)
-        if not message.HasField(field):  # type: ignore[arg-type]
+        if not message.HasField(field):
             raise OutcomeUnknown("the daemon's answer is of a kind that this client does not know")
         return getattr(message, field)
 

@@ -1,5 +1,4 @@
-//! [`HandledItems`]: what a worker and [`Client::ack_then`](crate::Client::ack_then) in its handler tell
-//! each other.
+//! [`HandledItems`]: the state that a worker shares with an ack in its handler.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -22,7 +21,7 @@ pub(super) struct HandledItem {
     ack: Mutex<AckProgress>,
 }
 
-/// What has become of the handler's own ack.
+/// The progress of the handler's own ack.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum AckProgress {
     /// There is none, or the daemon has refused it for good.

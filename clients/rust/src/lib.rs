@@ -18,7 +18,7 @@
 //! lock      acquires a lock; one task extends it
 //! lead, put, update   one method of the client each
 //! then      effects and results      ack      sends them      wait     waits for a result
-//! handled   what a worker and an ack in its handler tell each other
+//! handled   the state that a worker shares with an ack in its handler
 //! session   calls over one stream
 //! text      text files as people save them
 //! work      the worker: a Consume stream, calls beside it, and the jobs in flight

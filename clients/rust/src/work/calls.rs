@@ -37,7 +37,7 @@ pub(super) struct Calls {
 pub(super) enum Answer {
     Extended(Vec<(Key, Extension)>),
     Settled(Vec<(Key, Result<LeaseEnd, Status>)>),
-    /// Whether `more` items can come. The worker had `taken` so many when it asked.
+    /// Whether `more` items can come. `taken` counts the items of the worker at the time of the call.
     Counted {
         taken: u64,
         more: Result<bool, Status>,

@@ -101,7 +101,7 @@ impl Job {
         self.lease.borrow().loss.is_some()
     }
 
-    /// What has become of an `ack_then` of the handler.
+    /// The progress of an `ack_then` of the handler.
     pub(super) fn own_ack(&self) -> AckProgress {
         self.handled.item.ack()
     }

@@ -95,7 +95,7 @@ fn every_field_survives_and_nothing_is_added_twice() {
             json!({"text": "", "dueTime": later(), "expiresAfter": "60s", "expireTime": later()}),
         ),
         item("c", "DEAD", json!({"text": "c", "attempts": 7, "fencingToken": "8", "reason": "no such user"})),
-        item("d", "DONE", json!({"text": "", "dueTime": later()})),
+        item("d", "DONE", json!({"text": "", "attempts": 1, "dueTime": later()})),
     ];
     let (first, second) = (daemon(), daemon());
     let from_windows = format!("\u{feff}{}\r\n", file_of(&records).replace('\n', "\r\n"));

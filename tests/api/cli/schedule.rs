@@ -36,7 +36,6 @@ fn misread_times_are_explained_on_stderr() {
         ("schedule put s --queue q --every 1month", "@monthly"),
         ("schedule put s --queue q --every 1week", "Thursdays"),
         ("kv set k v --ttl 5M", r#"--ttl "5M" is read as"#),
-        ("queue put q x --expires-after 1M", r#"--expires-after "1M" is read as"#),
         ("queue configure q --idle-expiry 1M", r#"--idle-expiry "1M" is read as"#),
         ("once k2 --every 1month -- true", r#"--every "1month" is read as"#),
     ] {
@@ -44,6 +43,7 @@ fn misread_times_are_explained_on_stderr() {
         assert!(err.contains(expected), "{line}: {err}");
     }
     assert_eq!(run(command(&daemon, "kv set 5M 5M --ttl 5m")).1, "");
+    expect(command(&daemon, "queue put q x --expires-after 1M"), 64, "M means months");
     expect(
         majorityd(&["once", "k", "--every", "10M", "--endpoint", no_daemon(), "--", "true"]),
         64,

@@ -14,6 +14,8 @@ use crate::runtime::Moment;
 use crate::types::ids::QueueName;
 use crate::types::limits;
 
+/// The most items of one claim.
+pub const CLAIM_MAX: usize = 128;
 /// The most bytes of records in one node's answer to a claim. The last record may exceed it.
 const CLAIM_BYTES: usize = limits::LIST_BYTES_MAX - limits::VALUE_BYTES_MAX;
 /// How long a node reserves a claimed item for this daemon. Longer than it takes to lease the item.

@@ -12,8 +12,9 @@ use std::time::Duration;
 
 use futures::{FutureExt, future};
 
-use super::claim::{ChosenItem, Claim, MARK_TTL, choose, order_time_ms, place_of, share_of};
+use super::claim::{CLAIM_MAX, ChosenItem, Claim, MARK_TTL, choose, order_time_ms, place_of, share_of};
 use super::limiter::CHECK_INTERVAL;
+use super::limiter::keeper::LimitKeeper;
 use super::wait_queue::{ItemWaitQueue, ItemWaiter};
 use super::{ItemWaitQueues, Leaser, Leasing, OwnItem};
 use crate::consensus::register::RegisterError;
@@ -25,8 +26,6 @@ use crate::runtime::Moment;
 use crate::runtime::shutdown::Shutdown;
 use crate::types::ids::{NodeIndex, QueueName};
 
-/// The most items of one claim.
-const CLAIM_MAX: usize = 128;
 /// When several daemons have claimed the same items, they ask a single node for this long. It gives
 /// each item to one daemon only.
 const SINGLE_NODE_FOR: Duration = Duration::from_secs(2);
@@ -60,6 +59,7 @@ pub struct Dispatchers {
 struct Dispatcher {
     all: Arc<Dispatchers>,
     queue: QueueName,
+    limits: Arc<LimitKeeper>,
 }
 
 /// The next step of the dispatcher after a claim.
@@ -75,7 +75,8 @@ enum Next {
 impl Dispatchers {
     /// Starts the task of a wait queue that was just created.
     pub fn start(self: &Arc<Self>, queue: &QueueName) {
-        let dispatcher = Dispatcher { all: self.clone(), queue: queue.clone() };
+        let limits = Arc::new(LimitKeeper::new(self.leaser.limiter.clone(), queue.clone()));
+        let dispatcher = Dispatcher { all: self.clone(), queue: queue.clone(), limits };
         self.items.runtime().spawner.spawn(dispatcher.run().boxed());
     }
 
@@ -99,8 +100,10 @@ impl Dispatchers {
         if self.leaser.leases.check_grants().is_err() {
             return;
         }
-        let take = |now| self.wait_queues.with(queue, |waiting| waiting.take_own(now)).flatten();
-        while let Some((waiter, items)) = take(self.items.now()) {
+        let take = |waiting: &mut ItemWaitQueue| {
+            waiting.take_own(if waiting.is_limited { 0 } else { usize::MAX }, self.items.now())
+        };
+        while let Some((waiter, items)) = self.wait_queues.with(queue, take).flatten() {
             self.start_leasing_own(queue, waiter, items);
         }
     }
@@ -220,7 +223,7 @@ impl Dispatcher {
             Err(next) => return next,
         };
         let asked = all.items.now();
-        let claim = match self.prepare_claim(asked, room) {
+        let claim = match self.prepare_claim(asked, room, &options) {
             Ok(claim) => claim,
             Err(next) => return next,
         };
@@ -238,27 +241,61 @@ impl Dispatcher {
         if !options.is_limited() {
             return Ok(CLAIM_MAX);
         }
-        if let Some(waiting) = all.wait_queues.lock().get_mut(&self.queue) {
-            if waiting.is_leasing() {
-                return Err(Next::Sleep(LEASING_PAUSE));
-            }
-            waiting.give_up_own();
+        if all.wait_queues.with(&self.queue, |waiting| waiting.is_leasing()) == Some(true) {
+            return Err(Next::Sleep(LEASING_PAUSE));
         }
-        let room = all.leaser.limiter.room(&self.queue, options, deadline).await;
+        let room = self.limits.room(options, all.leaser.limiter.wanted(&self.queue), deadline).await;
         let room = room.map_err(|error| self.fail(Some(all.items.harmless(error))))?;
+        let leased = all.wait_queues.with(&self.queue, |waiting| {
+            waiting.is_limited = true;
+            if !self.limits.uses_share() {
+                waiting.give_up_own();
+            }
+            self.lease_own_in_share(waiting, options)
+        });
         if room.items == 0 {
             all.items.meter().limited.inc();
             return Err(self.pause_waiters(Some(room.wait.unwrap_or(CHECK_INTERVAL))));
         }
-        Ok(CLAIM_MAX.min(room.items as usize))
+        match (room.items as usize).saturating_sub(leased.unwrap_or(0)) {
+            0 => Err(Next::Again),
+            left => Ok(CLAIM_MAX.min(left)),
+        }
+    }
+
+    /// Leases items that this daemon has put, as far as its share of the limits has room. Returns their number.
+    fn lease_own_in_share(&self, waiting: &mut ItemWaitQueue, options: &QueueOptions) -> usize {
+        let mut count = 0;
+        while let Some((waiter, items)) =
+            waiting.take_own(self.limits.room_for_own(options), self.all.items.now())
+        {
+            let lease_id = || self.limits.lease_id(self.all.leaser.new_lease_id());
+            let leases: Vec<_> = items.into_iter().map(|item| (item.id, lease_id())).collect();
+            let (all, queue, options) = (self.all.clone(), self.queue.clone(), options.clone());
+            let (limits, number) = (self.limits.clone(), leases.len());
+            count += number;
+            limits.begin_own(number);
+            self.all.items.runtime().spawner.spawn(Box::pin(async move {
+                let (leaser, lease_ttl) = (&all.leaser, waiter.lease_ttl);
+                let leasing = Leasing { leaser, queue: &queue, lease_ttl, options: &options };
+                let leased = leasing.lease_own_under(leases.into_iter(), Some(&limits)).await;
+                limits.end_own(number);
+                if leased.is_empty() && !waiter.answer.is_canceled() {
+                    return all.requeue(&queue, waiter);
+                }
+                all.deliver(&queue, waiter, leased);
+            }));
+        }
+        count
     }
 
     /// Decides what to claim. The error says what to do instead, if no claim is needed.
-    fn prepare_claim(&self, now: Moment, room: usize) -> Result<Claim, Next> {
+    fn prepare_claim(&self, now: Moment, room: usize, options: &QueueOptions) -> Result<Claim, Next> {
         let unix_ms = order_time_ms(self.all.items.cluster());
         let mut queues = self.all.wait_queues.lock();
         let Some(waiting) = queues.get_mut(&self.queue) else { return Err(Next::Idle) };
         waiting.hints.clear();
+        waiting.is_limited = options.is_limited();
         let wanted = waiting.wanted().min(room);
         if wanted == 0 {
             return Err(Next::Idle);
@@ -313,7 +350,7 @@ impl Dispatcher {
         self.start_leasing(waiting, &mut chosen, options, &in_use);
         let is_outdated = waiting.changes() != claim.changes;
         if is_all && chosen.is_empty() {
-            self.note_empty(waiting, claim, asked, next_due);
+            self.note_empty(waiting, claim, asked, next_due, options);
         }
         if is_crowded {
             waiting.single_node_until = all.items.now() + SINGLE_NODE_FOR;
@@ -346,6 +383,7 @@ impl Dispatcher {
         claim: &Claim,
         asked: Moment,
         next_due: Option<Duration>,
+        options: &QueueOptions,
     ) {
         let (all, is_outdated) = (&self.all, waiting.changes() != claim.changes);
         if is_outdated && waiting.own.first() != claim.first_own {
@@ -353,8 +391,12 @@ impl Dispatcher {
         }
         let until = |longest: Duration| asked + next_due.map_or(longest, |due| due.min(longest));
         waiting.set_empty(until(all.poll_interval * EMPTY_FOR_POLLS), until(RECENT));
-        while let Some((waiter, items)) = waiting.take_own(all.items.now()) {
-            all.start_leasing_own(&self.queue, waiter, items);
+        if options.is_limited() {
+            self.lease_own_in_share(waiting, options);
+        } else {
+            while let Some((waiter, items)) = waiting.take_own(usize::MAX, all.items.now()) {
+                all.start_leasing_own(&self.queue, waiter, items);
+            }
         }
         if is_outdated {
             waiting.note_change();
@@ -380,10 +422,11 @@ impl Dispatcher {
             }
             let (all, queue, options) = (self.all.clone(), self.queue.clone(), options.clone());
             let (items, claim) = (items.drain(..count).collect(), claim.clone());
+            let limits = options.is_limited().then(|| self.limits.clone());
             self.all.items.runtime().spawner.spawn(Box::pin(async move {
                 let (leaser, lease_ttl) = (&all.leaser, waiter.lease_ttl);
                 let leasing = Leasing { leaser, queue: &queue, lease_ttl, options: &options };
-                all.deliver(&queue, waiter, leasing.lease_claimed(items, claim).await);
+                all.deliver(&queue, waiter, leasing.lease_claimed(items, claim, limits.as_ref()).await);
             }));
         }
     }

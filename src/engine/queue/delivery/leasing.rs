@@ -6,6 +6,7 @@ use std::time::Duration;
 use futures::future;
 
 use super::claim::{ChosenItem, order_time_ms};
+use super::limiter::keeper::LimitKeeper;
 use super::{ItemWaitQueues, Limiter, Returns, Turns};
 use crate::consensus::register::queue_claim::ClaimedItem;
 use crate::consensus::register::registers::ChangeOptions;
@@ -68,15 +69,30 @@ impl Leaser {
 
 impl Leasing<'_> {
     /// `claim` tells the wait queue that the claim which the items come from is in use. It is dropped before
-    /// the waiter has its answer, because the waiter may ask for more items at once.
-    pub async fn lease_claimed(&self, items: Vec<ChosenItem>, claim: Arc<()>) -> Vec<Reserved> {
-        let leases = items.into_iter().map(|chosen| self.lease_chosen(chosen, &claim));
+    /// the waiter has its answer, because the waiter may ask for more items at once. `limits` counts
+    /// the items if the queue has limits.
+    pub async fn lease_claimed(
+        &self,
+        items: Vec<ChosenItem>,
+        claim: Arc<()>,
+        limits: Option<&Arc<LimitKeeper>>,
+    ) -> Vec<Reserved> {
+        let leases = items.into_iter().map(|chosen| self.lease_chosen(chosen, &claim, limits));
         future::join_all(leases).await.into_iter().flatten().collect()
     }
 
     /// Leases items that this daemon has put, each with its lease id. The puts have left promises for them.
     pub async fn lease_own(&self, items: impl Iterator<Item = (ItemId, LeaseId)>) -> Vec<Reserved> {
-        let leases = items.map(|(id, lease_id)| self.lease(id, lease_id, ChangeOptions::default()));
+        self.lease_own_under(items, None).await
+    }
+
+    /// The same in a queue that may have limits.
+    pub async fn lease_own_under(
+        &self,
+        items: impl Iterator<Item = (ItemId, LeaseId)>,
+        limits: Option<&Arc<LimitKeeper>>,
+    ) -> Vec<Reserved> {
+        let leases = items.map(|(id, lease_id)| self.lease(id, lease_id, ChangeOptions::default(), limits));
         let results = future::join_all(leases).await;
         let Leaser { items, wait_queues, .. } = self.leaser;
         if results.iter().any(|result| matches!(result, Err(NotLeased::Taken))) {
@@ -89,7 +105,12 @@ impl Leasing<'_> {
         results.into_iter().flatten().collect()
     }
 
-    async fn lease_chosen(&self, chosen: ChosenItem, claim: &Arc<()>) -> Option<Reserved> {
+    async fn lease_chosen(
+        &self,
+        chosen: ChosenItem,
+        claim: &Arc<()>,
+        limits: Option<&Arc<LimitKeeper>>,
+    ) -> Option<Reserved> {
         let ClaimedItem { member, promised, outbid, .. } = chosen.item;
         let (_, id) = parse_member(&member)?;
         if chosen.is_contended && !self.is_still_ready(&id).await {
@@ -98,7 +119,9 @@ impl Leasing<'_> {
         let is_prepared = promised.records.len() >= promised.view.list.size().quorum();
         let options =
             if outbid && !is_prepared { ChangeOptions::default() } else { ChangeOptions::promised(promised) };
-        let leased = self.lease(id, self.leaser.new_lease_id(), options).await;
+        let random = self.leaser.new_lease_id();
+        let lease_id = limits.map_or(random, |limits| limits.lease_id(random));
+        let leased = self.lease(id, lease_id, options, limits).await;
         // The clock of a node may be ahead. Without its mark, that node would offer the item again at once.
         if let (Err(NotLeased::Taken), false) = (&leased, is_prepared || chosen.is_contended)
             && let Some(waiting) = self.leaser.wait_queues.lock().get_mut(self.queue)
@@ -113,8 +136,9 @@ impl Leasing<'_> {
         id: ItemId,
         lease_id: LeaseId,
         options: ChangeOptions,
+        limits: Option<&Arc<LimitKeeper>>,
     ) -> Result<Reserved, NotLeased> {
-        let Leaser { items, turns, limiter, returns, .. } = self.leaser;
+        let Leaser { items, turns, returns, .. } = self.leaser;
         let name = name_of(self.queue, &id);
         let ttl = self.lease_ttl.unwrap_or(self.options.lease_ttl);
         let QueueOptions { max_attempts, done_retention: retention, .. } = *self.options;
@@ -146,9 +170,9 @@ impl Leasing<'_> {
             ItemAnswer::NotReady => return Err(NotLeased::Taken),
             other => unreachable!("a lease does not answer {other:?}"),
         };
-        if self.options.is_limited() {
+        if let Some(limits) = limits {
             let lease = Leased { id: id.clone(), lease_id };
-            if !Box::pin(limiter.take(self.queue, lease, self.options, deadline)).await {
+            if !Box::pin(limits.take(lease, self.options, deadline)).await {
                 returns.give_back(self.queue, &id, lease_id);
                 return Err(NotLeased::Other);
             }

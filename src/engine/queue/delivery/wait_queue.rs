@@ -43,6 +43,8 @@ pub struct ItemWaitQueue {
     pub single_node_until: Moment,
     /// When the permits of the queue's limiter may be checked again.
     pub permits_check: Moment,
+    /// The queue has limits, so only the dispatcher leases the items that this daemon has put.
+    pub is_limited: bool,
     stock: Stock,
     /// The ready items that this daemon has put.
     pub own: OwnItems,
@@ -187,14 +189,14 @@ impl ItemWaitQueue {
         self.waiters.drain(..count).collect()
     }
 
-    /// Removes the first waiter and the items for it that this daemon has put. `None` if another item may
-    /// come first, or if there are none.
-    pub fn take_own(&mut self, now: Moment) -> Option<(ItemWaiter, Vec<OwnItem>)> {
-        if self.own.is_empty() || !switches::may_lease_own(self.comes_first(now)) {
+    /// Removes the first waiter and up to `most` items for it that this daemon has put. `None` if another
+    /// item may come first, or if there are none.
+    pub fn take_own(&mut self, most: usize, now: Moment) -> Option<(ItemWaiter, Vec<OwnItem>)> {
+        if most == 0 || self.own.is_empty() || !switches::may_lease_own(self.comes_first(now)) {
             return None;
         }
         let waiter = self.waiters.pop_front()?;
-        let items = self.own.take(waiter.wanted);
+        let items = self.own.take(waiter.wanted.min(most));
         Some((waiter, items))
     }
 

@@ -110,6 +110,14 @@ fn rate_limits_the_deliveries_of_any_period() {
 }
 
 #[test]
+fn growing_limit_adds_no_parts() {
+    let (limiter, answers) = run("rate=32 32x +30 rate=64 32x rate=128 64x ? +61 ?");
+    assert_eq!(answers, ["32", "32", "64", "0/30", "128"]);
+    assert!(LimiterKind::stamps(&limiter.value).is_empty());
+    assert_eq!(LimiterKind::stamps(&run("rate=32 32x rate=64 32x rate=128 64x").0.value).len(), 32);
+}
+
+#[test]
 fn delivery_needs_room_under_both_limits() {
     let rows = "
         the lower room counts           | flight=2 rate=3 ? rate=1 ?           | 2 1

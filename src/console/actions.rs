@@ -13,10 +13,10 @@ use serde::Deserialize;
 use super::Console;
 use super::pages::{self, Tab, link};
 use super::responses::{HTML, TEXT, redirect, respond};
-use super::viewer::Denial;
+use super::viewer::{Denial, Viewer};
 use crate::lock::LockError;
 use crate::queue::{Edited, ItemState, QueueError};
-use crate::security::access::{Need, Right, Service};
+use crate::security::access::{AccessScope, Need, Right, Service};
 use crate::types::ids::{ItemId, LockName, QueueName, ScheduleName};
 use crate::types::token::Token;
 use crate::workflow::WorkflowError;
@@ -41,6 +41,9 @@ pub(super) struct ActionForm {
 const NOT_DONE: &str = "This was not done";
 /// How long an action may take that changes many items. The connection ends soon after.
 const BULK_TIMEOUT: Duration = Duration::from_secs(8);
+
+/// To resume or run a schedule also needs this right for its queue.
+pub(super) const PUT_ITEMS: Need = Need { service: Service::Queues, right: Right::Use };
 
 /// An action, by the last part of its path.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -94,6 +97,9 @@ pub(super) fn notice(name: &str) -> Option<&'static str> {
 enum Failure {
     #[error("{0}")]
     Name(String),
+    /// The viewer may not put items into the queue of a schedule.
+    #[error("{0}")]
+    Denied(String),
     #[error(transparent)]
     Lock(#[from] LockError),
     #[error(transparent)]
@@ -108,6 +114,7 @@ impl Failure {
     fn explained(&self) -> (StatusCode, &'static str, String) {
         let is_unknown = match self {
             Self::Name(error) => return (StatusCode::BAD_REQUEST, NOT_DONE, format!("This name {error}.")),
+            Self::Denied(text) => return (StatusCode::FORBIDDEN, NOT_DONE, text.clone()),
             Self::Lock(error) => error.is_outcome_unknown(),
             Self::Queue(error) => error.is_outcome_unknown(),
             Self::Workflow(error) => error.is_outcome_unknown(),
@@ -141,7 +148,7 @@ impl Action {
     }
 
     /// Returns whether anything was changed.
-    async fn run(self, console: &Console, form: &ActionForm) -> Result<bool, Failure> {
+    async fn run(self, console: &Console, viewer: &Viewer, form: &ActionForm) -> Result<bool, Failure> {
         let is_bulk = matches!(self, Action::RedriveAll | Action::PurgeDead);
         let deadline = if is_bulk { console.runtime.clock.now() + BULK_TIMEOUT } else { console.deadline() };
         if self == Action::Release {
@@ -150,14 +157,20 @@ impl Action {
         let queue = QueueName::parse(&form.name).map_err(|error| Failure::Name(error.to_string()))?;
         let item = || ItemId::parse(&form.id).map_err(|error| Failure::Name(error.to_string()));
         let schedule = || ScheduleName::parse(&form.name).map_err(|error| Failure::Name(error.to_string()));
+        let may_put = |queue: &QueueName| {
+            let allowed = viewer.may(PUT_ITEMS, AccessScope::Name(queue.as_str()));
+            allowed.map_err(|(Denial::SignIn(text) | Denial::Forbidden(text))| Failure::Denied(text))
+        };
         let (queues, schedules) = (&console.queues, &console.workflows.schedules);
         Ok(match self {
             Action::Release => unreachable!("handled above"),
             Action::Pause => queues.set_paused(&queue, true, deadline).await.map(|()| true)?,
             Action::Resume => queues.set_paused(&queue, false, deadline).await.map(|()| true)?,
             Action::PauseSchedule => schedules.pause(&schedule()?, deadline).await.map(|_| true)?,
-            Action::ResumeSchedule => schedules.resume(&schedule()?, deadline).await.map(|_| true)?,
-            Action::RunSchedule => schedules.run(&schedule()?, deadline).await.map(|_| true)?,
+            Action::ResumeSchedule => {
+                schedules.resume(&schedule()?, may_put, deadline).await?.map(|_| true)?
+            }
+            Action::RunSchedule => schedules.run(&schedule()?, may_put, deadline).await?.map(|_| true)?,
             Action::RedriveAll => queues.redrive(&queue, &[], deadline).await? > 0,
             Action::PurgeDead => queues.purge(&queue, &[ItemState::Dead], deadline).await? > 0,
             Action::Redrive => queues.redrive(&queue, &[item()?], deadline).await? > 0,
@@ -210,7 +223,8 @@ pub(super) async fn act(
         let state = Some(("state", form.state.as_str())).filter(|(_, state)| !state.is_empty());
         link(page, &[&[(field, form.name.as_str())], state.as_slice(), more].concat())
     };
-    let frame = console.frame(tab, &console.access.viewer(&headers), "");
+    let viewer = console.access.viewer(&headers);
+    let frame = console.frame(tab, &viewer, "");
     let explain =
         |code, title, text: &str| respond(code, HTML, pages::failure(&frame, title, text, &back(&[])));
     let identity = match console.access.may_act(&headers, action.need(), &form.name) {
@@ -218,7 +232,7 @@ pub(super) async fn act(
         Err(Denial::SignIn(text)) => return explain(StatusCode::UNAUTHORIZED, NOT_DONE, &text),
         Err(Denial::Forbidden(text)) => return explain(StatusCode::FORBIDDEN, NOT_DONE, &text),
     };
-    let result = action.run(&console, &form).await;
+    let result = action.run(&console, &viewer, &form).await;
     let (name, item) = (form.name.escape_debug(), form.id.escape_debug());
     match result {
         Ok(is_changed) => {

@@ -259,6 +259,7 @@ async fn list_schedules(
     let (asked, viewer) = (asked(query), console.access.viewer(&headers));
     let frame = console.frame(Tab::Schedules, &viewer, &asked.did);
     let may_manage = |name: &str| console.access.offers(&viewer, Action::RunSchedule.need(), name);
+    let may_put = |queue: &str| console.access.offers(&viewer, actions::PUT_ITEMS, queue);
     let live = match viewer.may(READ_QUEUES, AccessScope::Prefix(&asked.prefix)) {
         Err(denial) => denied_list(&denial),
         Ok(()) => match console
@@ -267,7 +268,9 @@ async fn list_schedules(
             .list(&asked.prefix, PAGE_SIZE, &asked.after, console.deadline())
             .await
         {
-            Ok((page, next)) => schedules::list(&frame, &page, &asked.prefix, next.as_deref(), may_manage),
+            Ok((page, next)) => {
+                schedules::list(&frame, &page, &asked.prefix, next.as_deref(), may_manage, may_put)
+            }
             Err(_) => unread(),
         },
     };

@@ -70,6 +70,8 @@ impl Api {
 pub struct Call<'a> {
     /// Services and settings.
     pub api: &'a Api,
+    /// The client and its rights.
+    pub caller: &'a ApiCaller,
     /// When the call arrived and how long its client waits.
     pub time: CallTime,
 }
@@ -138,7 +140,7 @@ impl Origin {
 impl StreamCall {
     /// The call without its connection.
     pub fn call(&self) -> Call<'_> {
-        Call { api: &self.api, time: self.origin.time }
+        Call { api: &self.api, caller: &self.origin.caller, time: self.origin.time }
     }
 
     /// Ends an endless stream with an error when the daemon starts to shut down.

@@ -6,7 +6,6 @@ use futures::stream::BoxStream;
 use prost::Message;
 use tonic::{Status, Streaming};
 
-use super::access::ApiCaller;
 use super::access::names::ApiRequest;
 use super::call::{Call, StreamCall};
 
@@ -50,9 +49,9 @@ pub trait ExchangeRequest: ApiRequest {
 /// From the request to the answer of a unary call, by itself or in a session.
 pub(super) fn run<'a, M: UnaryRequest>(
     call: Call<'a>,
-    caller: &ApiCaller,
     request: M,
 ) -> BoxFuture<'a, Result<M::Response, Status>> {
+    let caller = call.caller;
     if let Err(refusal) = caller.permit(&request) {
         return future::ready(Err(refusal)).boxed();
     }

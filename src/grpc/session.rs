@@ -237,7 +237,8 @@ impl Session {
         });
         let answered = match admitted {
             Ok(caller) => {
-                let handled = record.span.in_scope(|| handler::run(Call { api, time }, &caller, request));
+                let handled =
+                    record.span.in_scope(|| handler::run(Call { api, caller: &caller, time }, request));
                 let handled = AssertUnwindSafe(handled.instrument(record.span.clone())).catch_unwind();
                 handled.await.unwrap_or_else(|_| Err(status::panicked()))
             }

@@ -14,7 +14,7 @@ use std::sync::Arc;
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use futures::FutureExt;
-use futures::future::{self, BoxFuture};
+use futures::future::BoxFuture;
 use http::header::CONTENT_TYPE;
 use http::{Extensions, HeaderMap, HeaderName, HeaderValue, Request, Response};
 use http_body::Body as _;
@@ -40,15 +40,12 @@ pub(super) fn answer<M: UnaryRequest>(call: Request<Body>, bytes_max: usize, api
     let request = read::<M>(call, bytes_max).boxed();
     async move {
         let answered = match request.await {
-            Ok((extensions, request)) => {
-                match Origin::of(&extensions) {
-                    Ok(Origin { caller, time, .. }) => {
-                        handler::run(Call { api: &api, time }, &caller, request)
-                    }
-                    Err(refusal) => future::ready(Err(refusal)).boxed(),
+            Ok((extensions, request)) => match Origin::of(&extensions) {
+                Ok(Origin { caller, time, .. }) => {
+                    handler::run(Call { api: &api, caller: &caller, time }, request).await
                 }
-                .await
-            }
+                Err(refusal) => Err(refusal),
+            },
             Err(status) => Err(status),
         };
         Ok(answered.and_then(|answer| encode(&answer)).unwrap_or_else(Status::into_http))

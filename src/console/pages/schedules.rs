@@ -15,13 +15,15 @@ pub(in crate::console) fn list_top(prefix: &str) -> Markup {
     html! { h1 { "Schedules" } (search("schedules", prefix, "Schedules")) }
 }
 
-/// `next` is where the list continues. `may_manage` says whether the viewer may change a schedule.
+/// `next` is where the list continues. `may_manage` says whether the viewer may change a schedule, and
+/// `may_put` whether it may put items into a queue.
 pub(in crate::console) fn list(
     frame: &Frame,
     page: &[(ScheduleName, Schedule)],
     prefix: &str,
     next: Option<&str>,
     may_manage: impl Fn(&str) -> bool,
+    may_put: impl Fn(&str) -> bool,
 ) -> Markup {
     html! {
         @if page.is_empty() {
@@ -32,7 +34,7 @@ pub(in crate::console) fn list(
         } @else {
             div.scroll { table {
                 thead { tr { th { "Schedule" } th { "Queue" } th { "Times" } th { "Next" } th.wide { "Last" } th.number.wide { "Runs" } } }
-                tbody { @for (name, schedule) in page { (row(frame, name.as_str(), schedule, may_manage(name.as_str()))) } }
+                tbody { @for (name, schedule) in page { (row(frame, name.as_str(), schedule, may_manage(name.as_str()), &may_put)) } }
             } }
         }
         @if let Some(next) = next {
@@ -41,7 +43,13 @@ pub(in crate::console) fn list(
     }
 }
 
-fn row(frame: &Frame, name: &str, schedule: &Schedule, may_manage: bool) -> Markup {
+fn row(
+    frame: &Frame,
+    name: &str,
+    schedule: &Schedule,
+    may_manage: bool,
+    may_put: impl Fn(&str) -> bool,
+) -> Markup {
     let (queue, timing) = (schedule.spec.queue.as_str(), &schedule.spec.timing);
     let action = |path, title, confirm| {
         Action { path, name: title, of: name, confirm, fields: vec![("name", name.to_owned())] }.button()
@@ -52,8 +60,8 @@ fn row(frame: &Frame, name: &str, schedule: &Schedule, may_manage: bool) -> Mark
                 (name)
                 @if may_manage { div.actions {
                     @if schedule.next_unix_ms.is_some() { (action("actions/pause-schedule", "Pause", String::new())) }
-                    @else { (action("actions/resume-schedule", "Resume", String::new())) }
-                    (action("actions/run-schedule", "Run now", format!("Put the item of {name} into {queue} now?")))
+                    @else if may_put(queue) { (action("actions/resume-schedule", "Resume", String::new())) }
+                    @if may_put(queue) { (action("actions/run-schedule", "Run now", format!("Put the item of {name} into {queue} now?"))) }
                 } }
             }
             td { a href=(link("queue", &[("name", queue)])) { (queue) } }

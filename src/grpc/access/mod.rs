@@ -22,13 +22,14 @@ use tokio::sync::watch;
 use tonic::Status;
 use tonic::body::Body;
 
-use self::names::{ApiRequest, NamedResource};
+use self::names::{ApiRequest, NamedResource, USE_QUEUE};
 use super::method::{Entrance, Method};
 use super::status;
 use super::transport::{ConnectionInfo, PeerCertificate};
-use crate::security::access::{Credentials, Identity, Need, Refusal, Rules, Service, bearer};
+use crate::security::access::{AccessScope, Credentials, Identity, Need, Refusal, Rules, Service, bearer};
 use crate::telemetry::calls::CallMeter;
 use crate::telemetry::log;
+use crate::types::ids::QueueName;
 
 /// Authenticates calls. Without access rules, it admits all of them.
 #[derive(Clone)]
@@ -210,6 +211,17 @@ impl ApiCaller {
         trace_fields::record(self.service, &resources);
         let Some(Authenticated { identity, need, .. }) = &self.authenticated else { return Ok(()) };
         check(identity, *need, &resources).map_err(|refusal| self.gate.refuse(&refusal.into()))
+    }
+
+    /// Checks the caller's right to put items into a queue that its request does not name: that of a schedule.
+    ///
+    /// # Errors
+    /// The answer to a call that is refused.
+    pub fn permit_put(&self, queue: &QueueName) -> Result<(), Status> {
+        let Some(Authenticated { identity, .. }) = &self.authenticated else { return Ok(()) };
+        identity
+            .may(USE_QUEUE, AccessScope::Name(queue.as_str()))
+            .map_err(|refusal| self.gate.refuse(&refusal.into()))
     }
 
     /// The caller of a call in this session, by the access rules of this moment.

@@ -75,15 +75,17 @@ pub async fn resume(
     request: v1::ResumeScheduleRequest,
 ) -> Result<v1::ResumeScheduleResponse, Status> {
     let name = call.parse(request.name, parse_name)?;
-    let schedule = call.api.workflows.schedules.resume(&name, call.deadline()).await.map_err(failed)?;
+    let resume =
+        call.api.workflows.schedules.resume(&name, |queue| call.caller.permit_put(queue), call.deadline());
+    let schedule = resume.await.map_err(failed)??;
     Ok(v1::ResumeScheduleResponse { schedule: Some(view(&name, schedule)) })
 }
 
 /// Puts the item of a schedule now.
 pub async fn run(call: Call<'_>, request: v1::RunScheduleRequest) -> Result<v1::RunScheduleResponse, Status> {
     let name = call.parse(request.name, parse_name)?;
-    let id =
-        call.api.workflows.schedules.run(&name, call.deadline()).await.map_err(failed_with(Retry::Unsafe))?;
+    let run = call.api.workflows.schedules.run(&name, |queue| call.caller.permit_put(queue), call.deadline());
+    let id = run.await.map_err(failed_with(Retry::Unsafe))??;
     Ok(v1::RunScheduleResponse { id: id.to_string() })
 }
 

@@ -739,3 +739,48 @@ async fn effects_and_schedules_need_the_rights_of_their_targets() {
         assert_eq!(within(schedules.put_schedule(request)).await.err().map(|status| status.code()), code);
     }
 }
+
+#[tokio::test]
+async fn run_and_resume_need_the_right_to_put() {
+    use v1::schedule_service_client::ScheduleServiceClient;
+
+    use super::console::{post, with_token};
+    let rights = |prefix| grant(r#""queues""#, prefix, r#""read", "use", "admin""#);
+    let mut guarded =
+        Guarded::new(&(identity("ann", &[&rights(r#""mine/""#)]) + &identity("root", &[&rights(r#""""#)])));
+    guarded.cluster.settings.http.actions = true;
+    let served = guarded.cluster.daemon().await;
+    let mut ann = ScheduleServiceClient::new(known(&served, "ann").await);
+    let mut root = ScheduleServiceClient::new(known(&served, "root").await);
+    let name = || "mine/s".to_owned();
+    for (queue, is_allowed) in [("mine/a", true), ("yours", false)] {
+        let put = v1::PutScheduleRequest {
+            name: name(),
+            queue: queue.into(),
+            cron: "@yearly".into(),
+            ..Default::default()
+        };
+        within(root.put_schedule(put)).await.unwrap();
+        within(ann.pause_schedule(v1::PauseScheduleRequest { name: name() })).await.unwrap();
+        let page = with_token(&served, "/schedules?prefix=mine/", "ann").await.body;
+        let run = within(ann.run_schedule(v1::RunScheduleRequest { name: name() })).await.err();
+        let resume = within(ann.resume_schedule(v1::ResumeScheduleRequest { name: name() })).await.err();
+        for (action, error) in [("run-schedule", run), ("resume-schedule", resume)] {
+            assert_eq!(
+                error.map(|status| status.code()),
+                (!is_allowed).then_some(Code::PermissionDenied),
+                "{action}"
+            );
+            assert_eq!(page.contains(action), is_allowed, "the button for {action}");
+            let code = post(&served, action, "ann", "name=mine%2Fs").await.code;
+            assert_eq!(code, if is_allowed { 303 } else { 403 }, "{action}");
+        }
+        let stored = within(root.get_schedule(v1::GetScheduleRequest { name: name() })).await.unwrap();
+        assert_eq!(stored.into_inner().schedule.unwrap().paused, !is_allowed);
+        let mut queues = QueueServiceClient::new(known(&served, "root").await);
+        assert_eq!(
+            within(queues.get_queue(v1::GetQueueRequest { queue: queue.into() })).await.is_ok(),
+            is_allowed
+        );
+    }
+}

@@ -10,12 +10,12 @@ use super::operators::{Answer, get, send};
 use super::queue::item;
 use super::stage::*;
 
-async fn with_token(served: &Served, path: &str, token: &str) -> Answer {
+pub async fn with_token(served: &Served, path: &str, token: &str) -> Answer {
     let request = format!("GET {path} HTTP/1.1\r\nHost: x\r\nAuthorization: Bearer {token}\r\n\r\n");
     send(served.http, &request).await
 }
 
-async fn post(served: &Served, action: &str, token: &str, form: &str) -> Answer {
+pub async fn post(served: &Served, action: &str, token: &str, form: &str) -> Answer {
     let authorization =
         if token.is_empty() { String::new() } else { format!("Authorization: Bearer {token}\r\n") };
     let request = format!(

@@ -28,7 +28,7 @@ use crate::consensus::register::{RegisterError, Registers};
 use crate::queue::Queues;
 use crate::queue::item::persist;
 use crate::runtime::Moment;
-use crate::types::ids::{ItemId, ScheduleName};
+use crate::types::ids::{ItemId, QueueName, ScheduleName};
 use crate::types::ticket::Ticket;
 
 /// The schedules of a cluster. Cheap to clone.
@@ -65,11 +65,26 @@ impl Schedules {
         found(name, self.change(name, ScheduleChange::Pause, deadline).await?)
     }
 
-    /// Continues with the first occurrence from now on.
-    pub async fn resume(&self, name: &ScheduleName, deadline: Moment) -> Result<Schedule, WorkflowError> {
+    /// Continues with the first occurrence from now on, if `may_put` allows its queue. The inner error is that of
+    /// `may_put`.
+    pub async fn resume<E>(
+        &self,
+        name: &ScheduleName,
+        may_put: impl Fn(&QueueName) -> Result<(), E>,
+        deadline: Moment,
+    ) -> Result<Result<Schedule, E>, WorkflowError> {
         self.queues.check_open()?;
-        let now = self.read_time(name, deadline).await?;
-        found(name, self.change(name, ScheduleChange::Resume { now }, deadline).await?)
+        loop {
+            let queue = self.get(name, deadline).await?.spec.queue;
+            if let Err(refusal) = may_put(&queue) {
+                return Ok(Err(refusal));
+            }
+            // This does not apply if a put has changed the queue since the read.
+            let resume = ScheduleChange::Resume { now: self.unix_ms()?, queue };
+            if let Some(schedule) = self.change(name, resume, deadline).await? {
+                return Ok(Ok(schedule));
+            }
+        }
     }
 
     /// Deletes a schedule. Its items stay.
@@ -106,11 +121,20 @@ impl Schedules {
     }
 
     /// Puts the item of a schedule now, even if it is paused or its last item is unfinished. Its occurrences stay as they are.
+    /// `may_put` is asked for the queue that gets the item, and the inner error is its own.
     ///
     /// # Errors
     /// [`WorkflowError::NoSuchSchedule`], or those of [`Queues::put`]. A repeat puts another item.
-    pub async fn run(&self, name: &ScheduleName, deadline: Moment) -> Result<ItemId, WorkflowError> {
+    pub async fn run<E>(
+        &self,
+        name: &ScheduleName,
+        may_put: impl Fn(&QueueName) -> Result<(), E>,
+        deadline: Moment,
+    ) -> Result<Result<ItemId, E>, WorkflowError> {
         let ScheduleSpec { queue, item, skips_overlapping, .. } = self.get(name, deadline).await?.spec;
+        if let Err(refusal) = may_put(&queue) {
+            return Ok(Err(refusal));
+        }
         let id = self.queues.put(&queue, vec![item], deadline).await?.remove(0)?.id;
         let ran = ScheduleChange::RanByHand(queue, id.clone());
         let remember = || self.registers.change(name.as_str(), ran.clone(), deadline);
@@ -120,7 +144,7 @@ impl Schedules {
         {
             tracing::warn!(schedule = %name, item = %id, %error, "the next occurrence may overlap an item that was put by hand");
         }
-        Ok(id)
+        Ok(Ok(id))
     }
 
     pub(crate) async fn read(

@@ -152,8 +152,10 @@ pub enum ScheduleChange {
         overwrite: bool,
     },
     Pause,
+    /// Only if the schedule still has this queue: the caller's right was checked for it.
     Resume {
         now: u64,
+        queue: QueueName,
     },
     Delete,
     /// Go on to this occurrence, if the schedule still has this version.
@@ -193,8 +195,9 @@ fn changed(change: &ScheduleChange, value: &ScheduleValue) -> Option<Schedule> {
             Some(_) => Some(schedule),
         },
         ScheduleChange::Pause => Some(Schedule { next_unix_ms: None, ..old? }),
-        ScheduleChange::Resume { now } => {
-            old.map(|old| if old.next_unix_ms.is_some() { old } else { old.started(now) })
+        ScheduleChange::Resume { now, queue } => {
+            let old = old.filter(|old| old.spec.queue == queue)?;
+            Some(if old.next_unix_ms.is_some() { old } else { old.started(now) })
         }
         ScheduleChange::Advance { version, next, commit } => {
             let old = old.filter(|_| switches::may_advance_schedule(version == value.version))?;

@@ -85,7 +85,10 @@ fn change(words: &[&str]) -> ScheduleChange {
     match *words {
         ["put", now, ..] => ScheduleChange::Put { spec: spec(words), now: time(now) },
         ["pause"] => ScheduleChange::Pause,
-        ["resume", now] => ScheduleChange::Resume { now: time(now) },
+        ["resume", now, ref queue @ ..] => ScheduleChange::Resume {
+            now: time(now),
+            queue: QueueName::parse(queue.first().unwrap_or(&"q")).expect("a name"),
+        },
         ["delete"] => ScheduleChange::Delete,
         ["advance", version, next, ref commit @ ..] => ScheduleChange::Advance {
             version: token(number(&version[1..])),
@@ -145,6 +148,7 @@ fn pause_resume_and_delete_can_be_repeated() {
         the pause is not made up | 60x3     | resume 500 | 60x3>540 | ok
         resume repeats nothing   | 60x3     | resume 50  | 60x3>120 | ok
         resume again             | 60x3>120 | resume 500 | same     | ok
+        it has another queue now | 60x3     | resume 70 p | same    | -
         delete                   | 60x3>120 | delete     | -        | ok
         delete again             | -        | delete     | same     | -
         nothing to resume        | -        | resume 70  | same     | -

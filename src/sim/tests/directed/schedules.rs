@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use majorityd_engine::backup::BackupRecord;
 use majorityd_engine::runtime::mutant::Mutant;
-use majorityd_engine::types::ids::ScheduleName;
+use majorityd_engine::types::ids::{QueueName, ScheduleName};
 use majorityd_engine::workflow::{Schedule, ScheduleSpec, Timing};
 
 use super::backup::backups;
@@ -19,6 +19,10 @@ fn name() -> ScheduleName {
 
 fn put(cluster: &TestCluster, daemon: &Daemon, skips_missed: bool) -> Schedule {
     put_with(cluster, daemon, every(60), skips_missed)
+}
+
+fn anyone(_: &QueueName) -> Result<(), ()> {
+    Ok(())
 }
 
 fn every(seconds: u64) -> Timing {
@@ -132,14 +136,50 @@ fn paused_schedule_misses_nothing() {
     assert_eq!(put(&cluster, &a, false).next_unix_ms, None, "a deployment does not resume it");
     cluster.advance(200_000);
     cluster
-        .ask_schedules(&a, |schedules, deadline| async move { schedules.resume(&name(), deadline).await })
-        .expect("it exists");
+        .ask_schedules(
+            &a,
+            |schedules, deadline| async move { schedules.resume(&name(), anyone, deadline).await },
+        )
+        .expect("it exists")
+        .expect("it is allowed");
     cluster.advance(60_000);
     cluster
         .ask_schedules(&a, |schedules, deadline| async move { schedules.delete(&name(), deadline).await })
         .expect("it exists");
     cluster.advance(200_000);
     assert_eq!(drain(&cluster, &a).len(), 1);
+}
+
+/// The caller may put items into the first queue, but not into the one that the schedule gets meanwhile.
+#[test]
+fn resume_never_starts_a_queue_that_was_not_allowed() {
+    let result = at_every_message(|calls| {
+        let (cluster, a, b) = due(false);
+        let pause = || {
+            cluster
+                .ask_schedules(
+                    &b,
+                    |schedules, deadline| async move { schedules.pause(&name(), deadline).await },
+                )
+                .expect("it exists")
+        };
+        let other = ScheduleSpec { queue: QueueName::parse("other").expect("a good name"), ..pause().spec };
+        a.pause_after_calls(calls);
+        let (schedules, deadline) =
+            (a.workflows.schedules.clone(), a.cluster.runtime.clock.now() + Duration::from_secs(9));
+        a.cluster.runtime.spawner.spawn(Box::pin(async move {
+            let may_put = |found: &QueueName| if *found == queue() { Ok(()) } else { Err(()) };
+            let _ = schedules.resume(&name(), may_put, deadline).await;
+        }));
+        cluster.run_ready();
+        let was_stopped = a.is_paused();
+        put_spec(&cluster, &b, other);
+        pause();
+        a.resume();
+        cluster.advance(1_000);
+        (was_stopped, guarantee(get(&cluster, &b).next_unix_ms.is_none(), "the other queue gets items"))
+    });
+    assert_eq!(result, Ok(()));
 }
 
 // ---- overlapping occurrences
@@ -196,11 +236,12 @@ fn item_is_unfinished_before_it_is_in_its_queue() {
 fn occurrence_does_not_overlap_an_item_that_was_put_by_hand() {
     let (cluster, a, _) = due(false);
     put_alone(&cluster, &a);
-    let run = cluster
-        .ask_schedules(&a, |schedules, deadline| async move { schedules.run(&name(), deadline).await });
+    let run = cluster.ask_schedules(&a, |schedules, deadline| async move {
+        schedules.run(&name(), anyone, deadline).await
+    });
     a.workflows.start_chores();
     cluster.advance(61_000);
-    assert_eq!(drain(&cluster, &a), [run.expect("it exists").to_string()]);
+    assert_eq!(drain(&cluster, &a), [run.expect("it exists").expect("it is allowed").to_string()]);
     cluster.advance(60_000);
     assert_eq!(drain(&cluster, &a).len(), 1);
 }

@@ -93,6 +93,7 @@ impl Daemon {
         let queues = Queues::new(cluster.clone(), queue_settings(settings));
         let workflows = Workflows::new(queues.clone(), keys.clone());
         workflows.start_chores();
+        queues.start_reminders();
         hints.connect(locks.clone(), queues.clone(), keys.clone());
 
         let observer = Observer::new(cluster.clone(), facts(settings, &cluster), hints.node_changed.clone());

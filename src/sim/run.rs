@@ -16,6 +16,7 @@ use majorityd_engine::types::limits;
 
 use crate::clients::cells::{CellClient, CellWorkload, run_cell_client};
 use crate::clients::consumers::Consumer;
+use crate::clients::groups::Groups;
 use crate::clients::keys::{self, KeyClient, KeyWorkload, run_key_client};
 use crate::clients::locks::LockClients;
 use crate::clients::operators::Operator;
@@ -106,6 +107,23 @@ pub fn run_workflows(seed: u64) -> RunReport {
     run_with(&world, options, random)
 }
 
+/// Simulates the faults of one seed with the clients of groups alone. That takes a fraction of the time.
+pub fn run_groups(seed: u64) -> RunReport {
+    let world = World::new(seed);
+    let mut random = world.fork();
+    let options = RunOptions {
+        groups: true,
+        only_groups: true,
+        workflows: false,
+        clients: 0,
+        cell_clients: 0,
+        keys: Default::default(),
+        queues: Default::default(),
+        ..RunOptions::draw(&mut random)
+    };
+    run_with(&world, options, random)
+}
+
 /// Simulates one seed with the mistakes of operators.
 pub fn run_mistakes(seed: u64) -> RunReport {
     let world = World::new(seed);
@@ -137,7 +155,9 @@ fn run_with(world: &World, options: RunOptions, mut random: Random) -> RunReport
         options: options.clone(),
         faults_over: Default::default(),
     });
-    start_timers(world, &clients);
+    if !options.only_groups {
+        start_timers(world, &clients);
+    }
     for client in 1..=options.clients {
         judge.progress(|progress| progress.begin(client));
         world.spawn(ENVIRONMENT, clients.clone().live(client).boxed());
@@ -157,6 +177,10 @@ fn run_with(world: &World, options: RunOptions, mut random: Random) -> RunReport
     let workflows = options.workflows.then(|| Workflows::new(&clients));
     if let Some(workflows) = &workflows {
         run_task(world, FOUNDING, workflows.clone().start());
+    }
+    let groups = options.groups.then(|| Groups::new(&clients));
+    if let Some(groups) = &groups {
+        run_task(world, FOUNDING, groups.clone().start());
     }
     if options.spares > 0 {
         world.spawn(ENVIRONMENT, resizer::operate(clients.clone(), world.fork()).boxed());
@@ -189,9 +213,24 @@ fn run_with(world: &World, options: RunOptions, mut random: Random) -> RunReport
         end_judge.observe(&ClientEvent::FaultsOver { skew: 2 * skew });
     };
     world.spawn(ENVIRONMENT, scenario.boxed());
-    let over = || judge.is_violated() || judge.progress(|progress| progress.is_over());
+    let is_calm = || clients.faults_over.load(Ordering::Relaxed);
+    let over = || judge.is_violated() || (is_calm() && judge.progress(|progress| progress.is_over()));
     world.run(world.now() + faults_for + SETTLING + HEALING, over);
     judge.expect(judge.progress(|progress| progress.judge()));
+    if let Some(groups) = groups.filter(|_| !judge.is_violated())
+        && !run_task(world, DRAINING, groups.finish())
+    {
+        judge.violated("the queue with groups does not become empty".to_owned());
+    }
+    let end = || {
+        let report = judge.report();
+        world.end();
+        daemons.end();
+        report
+    };
+    if clients.options.only_groups {
+        return end();
+    }
     if !judge.is_violated() {
         remove_keys(world, &clients);
     }
@@ -218,10 +257,7 @@ fn run_with(world: &World, options: RunOptions, mut random: Random) -> RunReport
         check_queues_forgotten(world, &hosts, &clients);
     }
     judge.judge_histories(&clients.options.queues.options);
-    let report = judge.report();
-    world.end();
-    daemons.end();
-    report
+    end()
 }
 
 /// Starts timers that outlast the faults.

@@ -378,10 +378,12 @@ fn highest_token(answer: &Answer) -> Option<Token> {
             let promised = claimed.items.iter().map(|(_, record)| record.promise.token);
             Some(promised.fold(claimed.floor.token, Token::max))
         }
+        Answer::FirstBlocked(Some((_, Some(record)))) => Some(record.promise.token),
         Answer::Records(batch) => batch.rows.iter().flatten().map(|record| record.promise.token).max(),
         Answer::Record(None)
         | Answer::Ages(_)
         | Answer::Census(_)
+        | Answer::FirstBlocked(_)
         | Answer::Inventory(_)
         | Answer::Accepted
         | Answer::Names(_)

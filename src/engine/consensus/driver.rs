@@ -518,6 +518,7 @@ mod tests {
             listed: false,
             next: Token::ZERO,
             announce: false,
+            reminder: None,
             wake: Vec::new(),
             place: None,
         }));

@@ -1113,6 +1113,7 @@ mod tests {
             listed: true,
             next: Token::ZERO,
             announce: false,
+            reminder: None,
             wake: Vec::new(),
             place: None,
         }));

@@ -10,6 +10,7 @@
 //! | `{majorityd}:r:c:QUEUE` | string | record of the settings of a queue | as for locks | the same |
 //! | `{majorityd}:r:g:QUEUE\x1fGROUP` | string | record of a group | the same | the same |
 //! | `{majorityd}:r:f:QUEUE` | string | record of the limiter of a queue | the same | the same |
+//! | `{majorityd}:r:f:QUEUE\x1fNUMBER` | string | record of the limiter of a share | the same | the same |
 //! | `{majorityd}:r:s:NAME` | string | record of a schedule | the same | the same |
 //! | `{majorityd}:r:q:\x01\x1fID` | string | record of a chore | as for items | the same |
 //! | `{majorityd}:i:l` | sorted set | names of locks with a holder or waiters | `accept`, `merge`, `forget` | a join |
@@ -19,6 +20,7 @@
 //! | `{majorityd}:i:q:QUEUE` | sorted set | the items of a queue (below) | the same, `claim`, `census` | the same |
 //! | `{majorityd}:i:d:QUEUE` | sorted set | the delayed items of a queue by priority (below) | the same | the same |
 //! | `{majorityd}:i:b:QUEUE` | sorted set | the blocked items of a queue, scored by their orders. Earlier versions don't keep it | the same | the same |
+//! | `{majorityd}:i:reminders` | sorted set | reminders, scored by the times when they are due. Earlier versions don't keep it | `accept`, `claim`, `census` | `reminders`, a join |
 //! | `{majorityd}:i:rescored` | sorted set | for each queue, up to which score its index was corrected after the clock went back | `claim`, `census` | the same, `report`, a join |
 //! | `{majorityd}:floor` | string | highest promise of any deleted record, 16 bytes | `forget`, `merge` | `begin_join` |
 //! | `{majorityd}:writes` | string | number of batches that changed a record, decimal | these batches | `begin_join` |
@@ -46,7 +48,7 @@
 //!   at which the setback had ended; and the highest token that a daemon has reported. Times are in
 //!   microseconds. Earlier versions ignore the key.
 //! * [`super::wire::record`] describes the bytes of a record.
-//! * Scores are 0, except for items, and in `{majorityd}:daemons`: the time of the report in
+//! * Scores are 0, except for items and reminders, and in `{majorityd}:daemons`: the time of the report in
 //!   milliseconds of the node's clock.
 //!
 //! A queue has one sorted set. A member is the item's order ([`super::operation::ItemOrder`]) and its
@@ -61,7 +63,7 @@
 //! | 3 × 2^50 | `d`, dead |
 //! | 4 × 2^50 on | `x`, done: plus the time when its id is forgotten |
 //! | 5 × 2^50 on | `b`, blocked: plus 40 bits of the digest of its group. 32 more are in the place of the priority |
-//! | 6 × 2^50 | `h`, hidden: done or absent, but the record has tickets |
+//! | 6 × 2^50 | `h`, hidden: done or absent, but the record has tickets or a draft |
 //!
 //! Delayed items are in a second set. Its members begin with the priority (4 bytes) and the time when the
 //! item is ready (6 bytes, milliseconds); the rest is as in the first set. So an urgent item that is due is

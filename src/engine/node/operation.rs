@@ -123,6 +123,22 @@ pub enum Operation {
     Claim(ClaimRequest),
     /// Counts the items of a queue in the node's index. Answer: [`Answer::Census`]. A hint.
     Census(CensusRequest),
+    /// Finds the first blocked item of a group in the node's index. Answer: [`Answer::FirstBlocked`]. A hint.
+    FirstBlocked {
+        /// Name of the queue.
+        queue: String,
+        /// As in the [`QueuePosition`] of the group's items. Rarely, other groups have the same.
+        due: Duration,
+        /// Whether to return the item's record, unless it is large.
+        with_record: bool,
+    },
+    /// Returns reminders that are due, and postpones them. Answer: [`Answer::Names`].
+    Reminders {
+        /// Reminders to delete first.
+        done: Vec<String>,
+        /// Maximum number of reminders.
+        limit: usize,
+    },
     /// Gives the node its first memory id when a cluster is founded. Answers: [`Answer::Accepted`];
     /// [`Answer::Conflict`] if the node has another member list, a later promise on it, or a memory
     /// id.
@@ -418,6 +434,8 @@ pub struct Accept {
     pub announce: bool,
     /// Daemons to notify.
     pub wake: Vec<ProposerId>,
+    /// The node keeps this text until a daemon deletes it ([`Operation::Reminders`]).
+    pub reminder: Option<String>,
     /// Position of a queue item.
     pub place: Option<QueuePosition>,
 }
@@ -519,6 +537,8 @@ pub struct Census {
     pub first: Option<String>,
     /// The blocked member that was put first.
     pub oldest_blocked: Option<String>,
+    /// Reminders that are due, of all queues. A census adds one for each lease that has expired.
+    pub reminders: u64,
     /// Members of the requested set.
     pub members: Vec<String>,
 }
@@ -630,7 +650,7 @@ pub enum Answer {
     },
     /// Done, now or by an earlier copy of the same operation.
     Accepted,
-    /// Keys of registers in byte order.
+    /// Keys of registers in byte order, or reminders.
     Names(Vec<String>),
     /// Names from the index.
     Listing(NameList),
@@ -646,6 +666,8 @@ pub enum Answer {
     Claimed(ClaimAnswer),
     /// Number of items in a queue.
     Census(Census),
+    /// The member of an item, and perhaps its record; `None` if the group has no blocked item.
+    FirstBlocked(Option<(String, Option<Box<Record>>)>),
     /// Numbers from the node's index, and daemons.
     Inventory(Inventory),
     /// Records of many registers: the result of a plain read ([`super::plain_read`]).

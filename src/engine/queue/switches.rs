@@ -53,6 +53,51 @@ pub fn is_next_in_group(is_confirmed: bool) -> bool {
     is_confirmed || mutant::is_on(Mutant::FirstScanTrusted)
 }
 
+/// The nodes remind daemons of each item that may leave its group without a turn.
+pub fn reminds() -> bool {
+    !mutant::is_on(Mutant::NoReminders)
+}
+
+/// A put takes the turn that its group has given in advance only under a ballot that can be outbid.
+pub fn may_take_turn(is_in_time: bool) -> bool {
+    is_in_time || mutant::is_on(Mutant::LateTurnTaken)
+}
+
+/// Before a turn whose item is missing is passed on, a write rules out that the item still takes it.
+pub fn fences_turn() -> bool {
+    !mutant::is_on(Mutant::TurnUnfenced)
+}
+
+/// A put takes the turn of an idle group only if no item is blocked.
+pub fn has_no_blocked(is_empty: bool) -> bool {
+    is_empty || mutant::is_on(Mutant::TurnPastBlocked)
+}
+
+/// An item gets the turn only after the one before it in its call.
+pub fn follows_links() -> bool {
+    !mutant::is_on(Mutant::LinksIgnored)
+}
+
+/// An item is confirmed only if all before it in its call are stored.
+pub fn stops_at_gap() -> bool {
+    !mutant::is_on(Mutant::GapsConfirmed)
+}
+
+/// Later puts come after all items of a call.
+pub fn reserves_orders() -> bool {
+    !mutant::is_on(Mutant::OrdersUnreserved)
+}
+
+/// The next item of a group waits for the effects of an ack, even if one of them puts the acked id again.
+pub fn holds_turn(has_commit: bool) -> bool {
+    has_commit && !mutant::is_on(Mutant::NewItemEndsTurn)
+}
+
+/// A change of all items in a state leaves those that came after it began.
+pub fn was_there(is_earlier: bool) -> bool {
+    is_earlier || mutant::is_on(Mutant::LaterItemsEdited)
+}
+
 /// An item that gets the turn goes to the end of the queue, behind those of other groups.
 pub fn place_in_turn(order: Token, now: Token) -> Token {
     if mutant::is_on(Mutant::TurnKeepsPlace) { order } else { now }

@@ -508,6 +508,33 @@ mutants! {
     /// The next item of a group is taken from one scan of the indexes. Breaks: order within a group.
     /// Section: Groups.
     FirstScanTrusted = "first-scan-trusted",
+    /// Accepts leave no reminders. A group then stands still after an interrupted call. Liveness only.
+    /// Section: Reminders.
+    NoReminders = "no-reminders",
+    /// A put takes the turn that was given in advance, however late. Breaks: one item of a group at a time.
+    /// Section: Groups.
+    LateTurnTaken = "late-turn-taken",
+    /// A turn whose item is missing is passed on without a write to that item. Breaks: one item of a group
+    /// at a time. Section: Groups.
+    TurnUnfenced = "turn-unfenced",
+    /// A put takes the turn of an idle group although items are blocked. Breaks: the order of a group.
+    /// Section: Groups.
+    TurnPastBlocked = "turn-past-blocked",
+    /// An item gets the turn although the one before it in its call is still a draft. Breaks: the order of a
+    /// call. Section: Groups.
+    LinksIgnored = "links-ignored",
+    /// Drafts are confirmed although an earlier item of their call was not stored. Breaks: the order of a
+    /// call. Section: Groups.
+    GapsConfirmed = "gaps-confirmed",
+    /// A put draws one order, whatever its number of items. Breaks: the order of a group. Section: Groups.
+    OrdersUnreserved = "orders-unreserved",
+    /// A turn ends when an effect puts the id of its item again. Breaks: the next item sees all effects.
+    /// Section: Groups.
+    NewItemEndsTurn = "new-item-ends-turn",
+    /// An item whose last lease has expired is ready until a consumer asks for it. Section: Queues.
+    LastLeaseStaysReady = "last-lease-stays-ready",
+    /// A purge or redrive of all items also changes those that came after it began. Section: Queues.
+    LaterItemsEdited = "later-items-edited",
     /// An item that gets the turn keeps the place of its put. Breaks: groups take turns.
     /// Section: Groups.
     TurnKeepsPlace = "turn-keeps-place",

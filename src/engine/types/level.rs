@@ -30,18 +30,18 @@ impl Level {
     /// Groups, limits and expiry of queues, effects, results and schedules. Version 0.3.0 would drop their
     /// fields.
     pub const WORKFLOWS: Self = Self(3);
-    /// Staged items, turns that begin with the put, and schedules that skip overlapping runs. Version 0.4.0
-    /// would drop their fields, and pass on a turn whose item is still on its way.
-    pub const STAGING: Self = Self(4);
+    /// Drafts of items, turns in advance, shares of limits, and schedules that skip overlapping runs. Version
+    /// 0.4.0 would drop their fields, and pass on a turn whose item is still on its way.
+    pub const DRAFTS: Self = Self(4);
     /// The highest level that this version supports. New clusters have it.
-    pub const LATEST: Self = Self::STAGING;
+    pub const LATEST: Self = Self::DRAFTS;
     /// The first version that supports [`Level::LATEST`].
     pub const LATEST_SINCE: &'static str = "0.5.0";
 
     /// What this level allows, for error messages.
     pub fn purpose(self) -> &'static str {
         match self {
-            Self::STAGING => "schedules that skip an occurrence while the last one is unfinished",
+            Self::DRAFTS => "schedules that skip an occurrence while the last one is unfinished",
             Self::WORKFLOWS => "groups, limits and expiry of queues, effects, results and schedules",
             Self::RESIZING => "adding and removing servers",
             _ => "joiners and other invisible characters in names and owners",

@@ -65,12 +65,15 @@ impl Workflows {
             result,
             commit,
         };
-        let settled = queues.end_lease(queue, &lease, ack, &queues.items.meter().acked, deadline).await?;
+        let (settled, work) =
+            queues.settle(queue, &lease, ack, &queues.items.meter().acked, deadline).await?;
         let outcomes = Arc::new(pending(&plan));
         let (this, noted, name, ended) = (self.clone(), outcomes.clone(), queue.clone(), lease.clone());
         let rest = async move {
             let deadline = deadline.max(this.queues.items.deadline());
             this.conclude_noting(commit, &plan, settled == Settled::Done, &noted, deadline).await;
+            // If an effect has put the id again, only this call knows the group.
+            this.queues.turns.pass_on(&name, work, deadline).await;
             this.queues.limiter.free(&name, &ended, &options, deadline).await;
         };
         queues.items.detached(rest, deadline).await;

@@ -1,5 +1,5 @@
 //! What the comparison does for the registers of queues: it removes what has expired, and finishes what a
-//! daemon left behind that neither a claim nor a chore finds.
+//! daemon left behind that neither a reminder nor a chore finds.
 
 use futures::FutureExt;
 use futures::future::{self, BoxFuture};
@@ -63,13 +63,14 @@ impl Workflows {
         match register {
             Swept::Item(queue, id) => {
                 let value = queues.items.inspect(&queue, &id, deadline).await?;
-                for ticket in self.effects.orphans(value.tickets.clone(), deadline).await? {
+                for ticket in self.effects.orphans(value.tickets, deadline).await? {
                     queues.discard(&queue, &id, ticket, deadline).await?;
                 }
-                return queues.sweep_item(&queue, id, value, deadline).await;
+                return Ok(queues.tidy(&queue, &id, deadline).await?);
             }
             Swept::Group(queue, group) => {
-                queues.turns.advance(&queue, &group, GroupNews::None, deadline).await?
+                // Its item may have been lost with a majority's data, or never stored.
+                queues.turns.advance(&queue, &group, GroupNews::Overdue, deadline).await?;
             }
             Swept::Key(key) => {
                 for ticket in self.effects.orphans(keys.tickets(key, deadline).await?, deadline).await? {

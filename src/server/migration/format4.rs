@@ -88,6 +88,7 @@ fn accept_of<K: Kind>(key: &RegisterKey, old: &Record4, value: &K::Value) -> Acc
         listed: K::is_listed(value),
         next: Token::ZERO,
         announce: false,
+        reminder: None,
         wake: Vec::new(),
         place: K::place(value),
     }
@@ -307,6 +308,7 @@ impl ItemValue4 {
                 result: None,
                 ending: Default::default(),
                 left_out: Default::default(),
+                after: None,
                 standing: Default::default(),
             }),
             ..Default::default()

@@ -27,8 +27,10 @@ const CLIENTS: u32 = 550;
 const PRODUCERS: u32 = 2;
 /// The calls of each producer during the faults, and afterwards.
 const CALLS: [u32; 2] = [6, 3];
-/// Longer than the faults of a run, so that every repeat finds its ids known.
-const RETENTION: Duration = Duration::from_secs(90);
+/// For how long a producer repeats a put.
+const REPEATS_FOR: Duration = Duration::from_secs(12);
+/// Longer than that and the longest deadline together, so that every repeat finds its ids known.
+const RETENTION: Duration = Duration::from_secs(45);
 const SECOND: Duration = Duration::from_secs(1);
 
 /// What these clients share.
@@ -59,8 +61,15 @@ async fn list(queues: Queues, state: ItemState, deadline: Moment) -> Result<Vec<
 }
 
 impl Groups {
+    /// No client runs yet.
+    pub fn new(clients: &Arc<LockClients>) -> Arc<Self> {
+        let (notes, producing, is_over) = (Mutex::default(), PRODUCERS.into(), false.into());
+        Arc::new(Self { clients: clients.clone(), notes, producing, is_over })
+    }
+
     /// Creates the queue, and starts the clients.
-    pub async fn start(clients: &Arc<LockClients>) -> Arc<Self> {
+    pub async fn start(self: Arc<Self>) {
+        let clients = &self.clients;
         let LockClients { world, judge, daemons, options, .. } = &**clients;
         let patch = QueueOptionsPatch {
             max_attempts: Some(2),
@@ -71,25 +80,22 @@ impl Groups {
             daemon.workflows.configure_queue(&queue(), patch, deadline).await
         })
         .await;
-        let (notes, producing, is_over) = (Mutex::default(), PRODUCERS.into(), false.into());
-        let this = Arc::new(Self { clients: clients.clone(), notes, producing, is_over });
         for at in 0..PRODUCERS + 4 {
             let client = SimQueueClient::new(world, CLIENTS + at, judge, daemons, &options.queues);
             let task = match at.checked_sub(PRODUCERS) {
-                None => this.clone().produce(client, at.into()).boxed(),
-                Some(0) => this.clone().operate(client).boxed(),
-                Some(1) => this.clone().watch(client).boxed(),
-                Some(_) => this.clone().consume(client).boxed(),
+                None => self.clone().produce(client, at.into()).boxed(),
+                Some(0) => self.clone().operate(client).boxed(),
+                Some(1) => self.clone().watch(client).boxed(),
+                Some(_) => self.clone().consume(client).boxed(),
             };
             world.spawn(ENVIRONMENT, task);
         }
-        this
     }
 
     /// Waits until the queue is empty, checks the notes, and deletes the queue.
-    pub async fn finish(&self) {
+    pub async fn finish(self: Arc<Self>) {
         let mut empty = 0;
-        while empty < 3 {
+        while empty < 2 {
             self.clients.world.sleep(2 * SECOND).await;
             let is_put = self.producing.load(Ordering::Relaxed) == 0;
             let view = insist(&self.clients, |daemon, deadline| async move {
@@ -119,7 +125,7 @@ impl Groups {
     async fn produce(self: Arc<Self>, mut client: SimQueueClient, producer: u64) {
         let mut other = client.twin();
         for call in 0..CALLS[0] + CALLS[1] {
-            client.rest(if call < CALLS[0] { self.clients.options.faults_for / 3 } else { 8 * SECOND }).await;
+            client.rest(if call < CALLS[0] { self.clients.options.faults_for / 3 } else { 4 * SECOND }).await;
             while call >= CALLS[0] && !self.is_calm() {
                 client.world.sleep(SECOND).await;
             }
@@ -129,10 +135,11 @@ impl Groups {
                 .lock()
                 .items
                 .resize(left.end, GroupItem { group, call: first, ..GroupItem::default() });
-            for _ in 0..3 {
+            let until = client.world.now() + REPEATS_FOR;
+            while client.world.now() < until {
                 let repeat = async {
-                    if other.random.chance(40) {
-                        other.rest(Duration::from_millis(20)).await;
+                    if other.random.chance(50) {
+                        other.rest(Duration::from_millis(10)).await;
                         self.put(&mut other, left.clone()).await;
                     }
                 };

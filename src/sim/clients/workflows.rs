@@ -2,8 +2,8 @@
 //! puts an item into `flow-out`, as the schedule does. [`WorkflowNotes`] checks what they see.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use futures::{FutureExt, future};
@@ -18,7 +18,6 @@ use majorityd_engine::types::kind::{KIND_GROUP, KIND_ITEM, KIND_LIMITER, KIND_SC
 use majorityd_engine::workflow::{AckEffect, ScheduleSpec, Timing, WorkflowError};
 use parking_lot::Mutex;
 
-use super::groups::Groups;
 use super::locks::LockClients;
 use super::queues::{SimQueueClient, WAIT, insist};
 use crate::invariants::workflows::{EVERY, NotedDelivery, NotedJob, WorkflowNotes};
@@ -33,7 +32,6 @@ pub struct Workflows {
     clients: Arc<LockClients>,
     patch: QueueOptionsPatch,
     notes: Mutex<WorkflowNotes>,
-    groups: OnceLock<Arc<Groups>>,
     is_over: AtomicBool,
 }
 
@@ -92,7 +90,6 @@ impl Workflows {
             clients: clients.clone(),
             patch,
             notes: Mutex::default(),
-            groups: OnceLock::new(),
             is_over: AtomicBool::new(false),
         })
     }
@@ -117,8 +114,6 @@ impl Workflows {
             daemon.workflows.schedules.put(&schedule(), spec, deadline).await
         })
         .await;
-        let groups = Groups::start(&self.clients).await;
-        self.groups.get_or_init(|| groups);
         let LockClients { world, judge, daemons, options, .. } = &*self.clients;
         for at in 0..7 {
             let client = SimQueueClient::new(world, CLIENTS + at, judge, daemons, &options.queues);
@@ -145,9 +140,6 @@ impl Workflows {
             gone(daemon.workflows.schedules.delete(&schedule(), deadline).await)
         })
         .await;
-        if let Some(groups) = self.groups.get() {
-            groups.finish().await;
-        }
         // The limiter is in use for as long as consumers wait.
         while self.records(&hosts).iter().any(|(kind, _)| *kind != KIND_LIMITER) {
             world.sleep(WAIT).await;

@@ -33,7 +33,7 @@ pub struct GroupItem {
     pub is_redriven: bool,
     /// An operator may have removed it.
     pub is_removed: bool,
-    /// A consumer has had it.
+    /// A consumer has received it.
     pub is_delivered: bool,
     /// An ack of it has succeeded.
     pub is_acked: bool,

@@ -400,6 +400,7 @@ impl SimDaemons {
         let queues = Queues::new(cluster.clone(), QueueServiceSettings::default());
         let workflows = Workflows::new(queues.clone(), keys.clone());
         workflows.start_chores();
+        queues.start_reminders();
         *room.lock() = Some((locks.clone(), keys.clone(), queues.clone()));
         let cells = Registers::new(cluster.clone(), LockSettings::default().patience);
         let membership = MembershipSettings {

@@ -38,6 +38,10 @@ pub struct RunOptions {
     pub queues: QueueWorkload,
     /// Whether clients use groups, limits, effects and a schedule.
     pub workflows: bool,
+    /// Whether clients cancel and repeat puts into groups, and bury, redrive and purge their items.
+    pub groups: bool,
+    /// The run has no other clients, and ends when the groups are empty.
+    pub only_groups: bool,
     /// Whether the operator has declared the cluster new (`cluster.bootstrap`).
     pub bootstrap: bool,
     /// How long faults are injected.
@@ -285,6 +289,7 @@ impl RunOptions {
         options.keys = KeyOptions::draw(&mut Random::new(!random.clone().bits()));
         options.queues = QueueWorkload::draw(&mut Random::new(random.clone().bits().rotate_left(32)));
         options.workflows = Random::new(random.clone().bits().rotate_left(8)).chance(35);
+        options.groups = Random::new(random.clone().bits().rotate_left(16)).chance(20);
         options.spares = if Random::new(random.clone().bits().rotate_left(48)).chance(30) { 8 } else { 0 };
         if Random::new(random.clone().bits().rotate_left(24)).chance(30) {
             options.add_mistakes();
@@ -325,6 +330,8 @@ impl RunOptions {
             keys: KeyOptions::default(),
             queues: QueueWorkload::default(),
             workflows: false,
+            groups: false,
+            only_groups: false,
             bootstrap: random.chance(80),
             faults_for: Duration::from_secs(10 + random.below(30)),
             fault_every: Duration::from_millis(500 + random.below(4_000)),

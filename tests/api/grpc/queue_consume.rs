@@ -89,6 +89,7 @@ impl Consumer {
                 Ok(Some(Event::Settled(SettledEvent {
                     lease: Some(lease),
                     result: Some(Settled::Outcome(outcome)),
+                    ..
                 }))) => return (lease.id, LeaseOutcome::try_from(outcome).expect("known")),
                 other => panic!("{other:?}"),
             }

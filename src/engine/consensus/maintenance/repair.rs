@@ -122,6 +122,7 @@ fn accept_of(key: &RegisterKey, ballot: Ballot, record: &Record) -> Accept {
         listed: record.listed,
         next: Token::ZERO,
         announce: false,
+        reminder: None,
         wake: Vec::new(),
         place: record.place.as_deref().cloned(),
     }

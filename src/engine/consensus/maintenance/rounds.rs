@@ -155,6 +155,7 @@ pub fn accept_of(ballot: Ballot, vid: Ballot, base: Option<&Record>, list: &Memb
         listed: false,
         next: Token::ZERO,
         announce: false,
+        reminder: None,
         wake: Vec::new(),
         place: None,
     }

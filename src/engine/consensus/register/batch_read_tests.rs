@@ -33,6 +33,7 @@ fn record(token: u64, value: &[u8], stamps: &[Stamp], copied: bool) -> Option<St
         listed: true,
         next: Token::ZERO,
         announce: false,
+        reminder: None,
         wake: Vec::new(),
         place: None,
     };

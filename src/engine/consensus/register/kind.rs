@@ -119,10 +119,21 @@ pub trait Kind: Send + Sync + 'static {
         Duration::ZERO
     }
 
+    /// The subject of a reminder, if this value leaves work for a daemon. The nodes keep it until that is done.
+    fn reminder(_: &Self::Value) -> Option<&str> {
+        None
+    }
+
     /// Which daemons and watchers to notify of this step.
     fn publish(_old: &Self::Value, _new: &Self::Value) -> Publish {
         Publish::default()
     }
+}
+
+/// The reminder that an accept with this token leaves for the register with this name.
+pub fn reminder_text(token: Token, name: &str, subject: &str) -> String {
+    let separator = QueuePosition::SEPARATOR;
+    format!("{token}{separator}{name}{separator}{subject}")
 }
 
 /// The notifications that an accept carries.

@@ -48,7 +48,7 @@ pub(crate) mod kind_tests;
 pub use ages::Ages;
 pub use cancellation::Cancellation;
 pub use error::RegisterError;
-pub use kind::{Attempt, Kind, Publish, Verdict};
+pub use kind::{Attempt, Kind, Publish, Verdict, reminder_text};
 pub use leases::Leases;
 pub use listing::{Names, merge_names};
 pub use queue_claim::{ClaimResult, Promises};

@@ -103,10 +103,6 @@ impl Keyspace {
             {
                 self.scan(cursor, pattern, integer(most)?)?
             }
-            (b"ZADD", [key, nx, _, name]) if nx == "NX" => {
-                let is_known = self.members(key)?.any(|(_, known)| known == name);
-                count(if is_known { 0 } else { self.add_names(key, &args[2..])? })
-            }
             (b"ZADD", [key, rows @ ..]) if !rows.is_empty() && rows.len().is_multiple_of(2) => {
                 count(self.add_names(key, rows)?)
             }

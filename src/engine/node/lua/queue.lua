@@ -1,4 +1,4 @@
--- claim and census: operations on a whole queue (protocol, "Queues").
+-- claim, census and first_blocked: operations on a whole queue (protocol, "Queues").
 
 local now_ms = math.floor(now_us / 1000)
 -- Number of marks, expired leases, and delayed items without an entry by priority that one operation
@@ -151,6 +151,10 @@ local function advance(queue, most, owner, used_from)
           append(additions, set, '0', due[i])
           if is_delayed then
             append(removals, timed_set, timed(due[i], due[i + 1]))
+          else
+            -- If that was its last attempt, the item is dead.
+            local name = queue .. SEPARATOR .. sub(due[i], 12)
+            append(additions, REMINDERS_KEY, text(now_ms), '0' .. SEPARATOR .. name .. SEPARATOR)
           end
         end
       end
@@ -237,8 +241,8 @@ OTHERS[CLAIM] = function(queue, count, max_bytes, mark_ms, used_ms, ballot, befo
 end
 
 -- Returns up to `limit` members in one state in their order, after the member `after` ('' for the
--- start). Of done items, only those that need not be remembered any more. If that is no longer in the set, the list continues where it would be if it were due at
--- `due_ms`.
+-- start). Of done items, only those that need not be remembered any more. If `after` has left
+-- the state, the list continues where it would be if it were due at `due_ms`.
 local function members_after(set, state, limit, after, due_ms)
   local from, to = scores_of(state)
   if state == DELAYED then
@@ -249,10 +253,15 @@ local function members_after(set, state, limit, after, due_ms)
   local last = redis.call('ZCOUNT', set, '-inf', text(to, true)) - 1
   local first = redis.call('ZCOUNT', set, '-inf', text(from, true))
   if after ~= '' then
-    local is_added = redis.call('ZADD', set, 'NX', text(scores_of(state) + due_ms), after)
-    first = redis.call('ZRANK', set, after) + 1 - is_added
-    if is_added == 1 then
-      redis.call('ZREM', set, after)
+    local score, low, high = score_in(set, after), scores_of(state)
+    if score and score >= low and score < high then
+      first = redis.call('ZRANK', set, after) + 1
+    else
+      -- No id has this byte, so the probe comes right after the member.
+      local probe = after .. '\0'
+      redis.call('ZADD', set, text(low + due_ms), probe)
+      first = redis.call('ZRANK', set, probe)
+      redis.call('ZREM', set, probe)
     end
   end
   last = math.min(last, first + limit - 1)
@@ -280,7 +289,8 @@ end
 -- census: counts the items of a queue by this node's index, and lists some members in one state.
 --
 -- Answers: {CENSUS_OF, ready, delayed, leased, dead, done, done items that are remembered for more
--- than `kept_ms`, first ready member or '', [member, …], blocked, oldest blocked member or ''}.
+-- than `kept_ms`, first ready member or '', [member, …], blocked, oldest blocked member or '',
+-- reminders that are due}.
 OTHERS[CENSUS] = function(queue, state, limit, after, due_ms, kept_ms)
   local set = INDEX_OF .. 'q:' .. queue
   advance(queue, state == READY and math.max(limit, 1) or 1)
@@ -294,5 +304,17 @@ OTHERS[CENSUS] = function(queue, state, limit, after, due_ms, kept_ms)
     count(scores_of(LEASED)), count(scores_of(DEAD)),
     count(done_from + now_ms + 1, done_to), count(done_from + now_ms + kept_ms + 1, done_to), first,
     members_after(set, state, limit, after, due_ms), count(scores_of(BLOCKED)), oldest_blocked(queue, set),
+    redis.call('ZCOUNT', REMINDERS_KEY, '-inf', text(now_ms)),
   }
+end
+
+-- first_blocked: finds the first blocked item with this digest of a group.
+--
+-- Answers: {FIRST_OF, member or '', its record or ''}.
+OTHERS[FIRST_BLOCKED] = function(queue, digest, with_record)
+  local score = text(scores_of(BLOCKED) + digest)
+  local member = redis.call('ZRANGEBYSCORE', INDEX_OF .. 'q:' .. queue, score, score, 'LIMIT', 0, 1)[1]
+  local raw = member and with_record == 1 and shown < SHOWN_MAX and load('q:' .. queue .. SEPARATOR .. sub(member, 12))
+  shown = shown + (raw and #raw or 0)
+  return { FIRST_OF, member or '', raw and #raw <= LARGE and raw or '' }
 end

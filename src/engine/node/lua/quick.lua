@@ -108,6 +108,16 @@ for p = 1, #places, 3 do
   end
 end
 
+-- Reminders are written together with the records. One for an accept that is refused does no harm.
+local REMINDERS_KEY, REMIND_AFTER = '{majorityd}:i:reminders', 1500
+if #reminders > 0 and not shut then
+  local rows, due = {}, string.format('%.0f', math.floor(now_us / 1000) + REMIND_AFTER)
+  for j = 1, #reminders do
+    rows[2 * j - 1], rows[2 * j] = due, reminders[j]
+  end
+  additions[REMINDERS_KEY] = rows
+end
+
 -- Whether the batch has changed a record. Such batches are counted, so that a recovery notices nodes
 -- that lost some.
 local wrote = false

@@ -224,6 +224,12 @@ fn decode_answer(input: &mut Reader<'_>, now_us: u64) -> Result<Option<Answer>, 
         14 => Answer::Forgotten(input.number()?),
         16 => Answer::Claimed(decode_claimed(input, now_us)?),
         17 => Answer::Census(decode_census(input)?),
+        23 => {
+            let (member, raw) = (input.member()?, input.bytes()?);
+            Answer::FirstBlocked(
+                (!member.is_empty()).then(|| (member, decode_record(raw, now_us).ok().map(Box::new))),
+            )
+        }
         18 => Answer::Inventory(decode_inventory(input)?),
         15 => Answer::Reported(decode_reported(input)?),
         9 => Answer::Failed { message: input.text()? },
@@ -283,7 +289,19 @@ fn decode_census(input: &mut Reader<'_>) -> Result<Census, Malformed> {
     let first = Some(first).filter(|first| !first.is_empty());
     let (blocked, oldest_blocked) =
         (input.number()?, Some(input.member()?).filter(|oldest| !oldest.is_empty()));
-    Ok(Census { ready, delayed, leased, blocked, dead, done, kept, first, oldest_blocked, members })
+    Ok(Census {
+        ready,
+        delayed,
+        leased,
+        blocked,
+        dead,
+        done,
+        kept,
+        first,
+        oldest_blocked,
+        reminders: input.number()?,
+        members,
+    })
 }
 
 fn decode_inventory(input: &mut Reader<'_>) -> Result<Inventory, Malformed> {

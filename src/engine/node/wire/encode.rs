@@ -42,6 +42,8 @@ const CENSUS: u8 = 51;
 const INVENTORY: u8 = 52;
 const AGES: u8 = 53;
 const BACKDATE: u8 = 54;
+const FIRST_BLOCKED: u8 = 55;
+const REMINDERS: u8 = 56;
 
 /// An encoded operation. Cheap to clone.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -56,6 +58,8 @@ pub struct Encoded {
     argument: Bytes,
     /// Daemons that an accept notifies, separated by spaces.
     wake: Bytes,
+    /// What an accept asks the node to remind daemons of.
+    reminder: Option<Bytes>,
     /// Whether it needs more memory on the node.
     adds: bool,
 }
@@ -156,7 +160,7 @@ impl Operation {
     /// Encodes the operation. The Lua files that define the operations describe their arguments.
     pub fn encode(&self) -> Encoded {
         let mut out = Writer(Vec::with_capacity(64));
-        let mut wake = Bytes::new();
+        let (mut wake, mut reminder) = (Bytes::new(), None);
         let code = match self {
             Operation::Read { .. } => READ,
             Operation::Prepare { ballot, soft, .. } => {
@@ -166,6 +170,7 @@ impl Operation {
             Operation::Accept(accept) => {
                 let daemons: Vec<_> = accept.wake.iter().map(ToString::to_string).collect();
                 wake = daemons.join(" ").into();
+                reminder = accept.reminder.clone().map(Bytes::from);
                 code_of(accept)
             }
             Operation::List { index, prefix, after, limit } => {
@@ -189,6 +194,17 @@ impl Operation {
                 out.code(CENSUS).bytes(census.queue.as_bytes()).number(number_of(census.set).into());
                 out.number(census.limit as u64).bytes(&after).number(due_unix_ms).millis(census.kept_for);
                 CENSUS
+            }
+            Operation::FirstBlocked { queue, due, with_record } => {
+                out.code(FIRST_BLOCKED).bytes(queue.as_bytes()).millis(*due).number((*with_record).into());
+                FIRST_BLOCKED
+            }
+            Operation::Reminders { done, limit } => {
+                out.code(REMINDERS).number(*limit as u64).array(done.len());
+                for reminder in done {
+                    out.bytes(reminder.as_bytes());
+                }
+                REMINDERS
             }
             Operation::Found { founding, memory } => {
                 out.code(FOUND).ballot(*founding).bytes(&memory.to_be_bytes());
@@ -257,7 +273,7 @@ impl Operation {
         let full_key = key
             .as_ref()
             .map_or_else(Bytes::new, |key| [RECORD_PREFIX.as_bytes(), key.as_bytes()].concat().into());
-        Encoded { code, key, full_key, argument, wake, adds: false }
+        Encoded { code, key, full_key, argument, wake, reminder, adds: false }
     }
 
     /// The register that it is about, if there is one.
@@ -332,9 +348,10 @@ pub fn encode<'a>(list: Ballot, operations: impl ExactSizeIterator<Item = &'a En
     args.extend([Bytes::new(), Bytes::new()]);
     let mut codes = Vec::with_capacity(count);
     let mut seen = HashSet::with_capacity(count);
-    let (mut late, mut wakes) = (Vec::new(), Vec::new());
+    let (mut late, mut wakes, mut reminders) = (Vec::new(), Vec::new(), Vec::new());
     let (mut lowest, mut places) = ([u8::MAX; 8], Places::default());
     for operation in operations {
+        reminders.extend(&operation.reminder);
         let is_late = !late.is_empty()
             || operation.key.as_ref().is_none_or(|key| key.is_members() || !seen.insert(key.as_bytes()));
         if is_late {
@@ -363,6 +380,10 @@ pub fn encode<'a>(list: Ballot, operations: impl ExactSizeIterator<Item = &'a En
         head.number(position as u64).bytes(daemons);
     }
     places.write(&mut head);
+    head.array(reminders.len());
+    for reminder in reminders {
+        head.bytes(reminder);
+    }
     (args[0], args[1]) = (head.0.into(), codes.into());
     args.extend(late);
     Batch { keys, args }

@@ -71,7 +71,7 @@ impl Queues {
         Ok(())
     }
 
-    /// Removes the items in these states, as if they had been acked. Returns their number.
+    /// Removes the items that are in these states now. Returns their number.
     ///
     /// # Errors
     /// [`QueueError::NoSuchQueue`]. After any other error some items may have been removed. A
@@ -83,6 +83,7 @@ impl Queues {
         deadline: Moment,
     ) -> Result<u64, QueueError> {
         let options = self.check_exists(queue, deadline).await?;
+        self.settled_census(queue, Duration::ZERO, deadline).await?;
         self.remove_items(queue, states, options.done_retention, deadline).await
     }
 
@@ -114,7 +115,7 @@ impl Queues {
         let Some(options) = self.options.current(queue, deadline).await? else { return Ok(None) };
         // An item that was done within the window is remembered for nearly the whole retention time.
         let window = options.done_retention.min(RATE_WINDOW);
-        let census = self.index.census(queue, options.done_retention - window, deadline).await?;
+        let census = self.settled_census(queue, options.done_retention - window, deadline).await?;
         let age = async |member: Option<String>| match member.and_then(|member| parse_member(&member)) {
             Some((order, id)) => self.index.age_of(queue, &id, order, deadline).await.map(Some),
             None => Ok(None),
@@ -141,7 +142,6 @@ impl Queues {
         // Otherwise each would become ready during the purge, and be removed or not by chance.
         states.extend(states.contains(&Ready).then_some(Blocked));
         let change = ItemChange::Purge { states: states.clone(), retention, ending: Ending::Purged };
-        let (edit, mut removed) = (Edit { queues: self, queue, change, deadline }, 0);
         // The index has a set for each state, and one for items that were claimed a moment ago.
         // Items whose delay or lease has expired are in the set of ready items.
         let open = &[Ready, Delayed, ItemState::Leased][..];
@@ -153,9 +153,9 @@ impl Queues {
             ('l', &[ItemState::Leased]),
             ('d', &[Dead]),
         ];
-        for (set, _) in sets.into_iter().filter(|(_, of)| of.iter().any(|state| states.contains(state))) {
-            removed += edit.all(set).await.map_err(|error| error.after(queue, removed))?;
-        }
-        Ok(removed)
+        let sets = sets.into_iter().filter(|(_, of)| of.iter().any(|state| states.contains(state)));
+        Edit { queues: self, queue, change, deadline }
+            .all(&sets.map(|(set, _)| set).collect::<Vec<_>>())
+            .await
     }
 }

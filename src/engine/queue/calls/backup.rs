@@ -6,8 +6,8 @@ use futures::future;
 
 use crate::consensus::register::backup::Restored;
 use crate::consensus::register::{Observed, RegisterError};
-use crate::queue::delivery::GroupNews;
-use crate::queue::item::{ItemAnswer, ItemChange, ItemValue, name_of};
+use crate::queue::delivery::{GroupNews, Reminder};
+use crate::queue::item::{GroupWork, ItemAnswer, ItemChange, ItemValue, name_of};
 use crate::queue::{ItemBackup, ItemState, ItemView, QueueOptions, Queues};
 use crate::runtime::Moment;
 use crate::types::ids::{ItemId, QueueName};
@@ -42,8 +42,7 @@ impl Queues {
         if has_expired(&backup.view) {
             return Ok(Restored::Expired);
         }
-        let (group, order) = (backup.view.content.group.clone(), backup.order);
-        let group = group.filter(|_| !matches!(backup.view.state, ItemState::Dead | ItemState::Done));
+        let (id, order) = (backup.view.id.clone(), backup.order);
         self.options.of_created(queue, deadline).await?;
         let (name, token) = (name_of(queue, &backup.view.id), backup.order.max(backup.view.token));
         let changed = self
@@ -52,11 +51,17 @@ impl Queues {
             .change_above(&name, ItemChange::Restore(Box::new(backup)), token, deadline)
             .await;
         self.wait_queues.note_change(queue);
-        if let (Some(group), Ok(_)) = (group, &changed) {
-            let advanced = self.turns.advance(queue, &group, GroupNews::Imported(order), deadline).await;
-            advanced.map_err(|_| RegisterError::OutcomeUnknown)?;
+        let (answer, work) = GroupWork::split(&id, changed?.answer);
+        if let Some(GroupWork { group, id, token, .. }) = work {
+            let reminders = vec![Reminder { queue: queue.clone(), group: Some(group.clone()), id, token }];
+            // No reminder makes a later item give up the turn, but a repeat of the import does.
+            let settle =
+                self.turns.clone().settle(queue.clone(), group, GroupNews::Imported(order), reminders);
+            if self.items.detached(settle, deadline).await != Some(true) {
+                return Err(RegisterError::OutcomeUnknown);
+            }
         }
-        Ok(match changed?.answer {
+        Ok(match answer {
             ItemAnswer::Put => Restored::Stored,
             ItemAnswer::Known => Restored::Existing,
             ItemAnswer::Settled(_) => Restored::Done,

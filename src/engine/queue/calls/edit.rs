@@ -2,18 +2,20 @@
 
 use std::collections::BTreeSet;
 
-use futures::{StreamExt, stream};
+use futures::{StreamExt, future, stream};
 
+use crate::node::operation::MemberPosition;
 use crate::queue::index::census_request;
 use crate::queue::item::{ItemAnswer, ItemChange, parse_member};
-use crate::queue::{Edited, QueueError, Queues};
+use crate::queue::{Edited, QueueError, Queues, switches};
 use crate::runtime::Moment;
 use crate::types::ids::{ItemId, QueueName};
+use crate::types::token::Token;
 
 /// How many items are changed at the same time.
 const CHANGE_AT_ONCE: usize = 64;
 /// How many items one request to the indexes returns.
-const PAGE: usize = 512;
+const PAGE: usize = 2_048;
 
 pub struct Edit<'a> {
     pub queues: &'a Queues,
@@ -23,24 +25,66 @@ pub struct Edit<'a> {
 }
 
 impl Edit<'_> {
-    /// Changes all items of a set. The change must remove them from the set. Returns their number.
-    pub async fn all(&self, set: char) -> Result<u64, QueueError> {
+    /// Changes the items that are in these sets now. Returns their number.
+    ///
+    /// The first page of each set is exact. Further pages are read later, so there the order of an item has to
+    /// show that it was put before.
+    pub async fn all(&self, sets: &[char]) -> Result<u64, QueueError> {
+        let began = self.queues.items.cluster().next_ballot().token;
+        let firsts = future::try_join_all(sets.iter().map(|set| self.page(*set, None))).await?;
         let mut changed = 0;
+        for (set, first) in sets.iter().zip(firsts) {
+            self.all_of(*set, first, began, &mut changed)
+                .await
+                .map_err(|error| error.after(self.queue, changed))?;
+        }
+        Ok(changed)
+    }
+
+    async fn all_of(
+        &self,
+        set: char,
+        mut lists: Vec<Vec<String>>,
+        began: Token,
+        changed: &mut u64,
+    ) -> Result<(), QueueError> {
+        let (mut until, mut after, mut passed) = (Token::MAX, None, BTreeSet::new());
         loop {
-            match self.first(set).await {
-                // The index is out of date, or the rest are in another state.
-                Ok(0) => return Ok(changed),
-                Ok(some) => changed += some,
-                Err(error) => return Err(error.after(self.queue, changed)),
+            // Other sets are sorted by scores, so a list of them continues only after a member that stays.
+            let is_by_order = matches!(set, 'r' | 'd');
+            let full =
+                lists.iter().filter(|list| list.len() >= PAGE).filter_map(|list| list.last()).min().cloned();
+            let members: BTreeSet<_> = lists.into_iter().flatten().collect();
+            let members = members
+                .iter()
+                .filter(|member| !is_by_order || full.as_ref().is_none_or(|last| *member <= last));
+            let items = members.filter_map(|member| parse_member(member));
+            let some = self
+                .count(
+                    items
+                        .filter(|(order, _)| switches::was_there(*order <= until))
+                        .map(|(_, id)| id)
+                        .collect(),
+                )
+                .await?;
+            *changed += some;
+            match full {
+                None if switches::was_there(false) && some > 0 => {}
+                None => return Ok(()),
+                Some(_) if !is_by_order && some > 0 => {}
+                Some(last) if passed.insert(last.clone()) => after = Some(last),
+                Some(_) => return Ok(()),
             }
+            (lists, until) = (self.page(set, after.clone()).await?, began);
         }
     }
 
-    async fn first(&self, set: char) -> Result<u64, QueueError> {
+    /// The next members of a set, by each index of a quorum.
+    async fn page(&self, set: char, after: Option<String>) -> Result<Vec<Vec<String>>, QueueError> {
+        let after = after.map(|member| MemberPosition { member, due_unix_ms: 0 });
         let censuses =
-            self.queues.index.ask(census_request(self.queue, set, PAGE, None), self.deadline).await?;
-        let members: BTreeSet<String> = censuses.into_iter().flat_map(|census| census.members).collect();
-        self.count(members.iter().filter_map(|member| parse_member(member)).map(|(_, id)| id).collect()).await
+            self.queues.index.ask(census_request(self.queue, set, PAGE, after), self.deadline).await?;
+        Ok(censuses.into_iter().map(|census| census.members).collect())
     }
 
     /// Changes these items. Returns the number of those that the change applied to.

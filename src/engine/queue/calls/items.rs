@@ -9,7 +9,9 @@ use super::edit::Edit;
 use crate::consensus::register::RegisterError;
 use crate::node::operation::MemberPosition;
 use crate::queue::index::listing::position_after;
-use crate::queue::item::{ITEM_BYTES, ItemChange, blocked_position, name_of, parse_member};
+use crate::queue::item::{
+    ITEM_BYTES, ItemChange, StoredState, blocked_position, name_of, parse_member, rules,
+};
 use crate::queue::{Edited, Ending, ItemListRequest, ItemPage, ItemState, ItemView, QueueError, Queues};
 use crate::runtime::Moment;
 use crate::types::duration::millis;
@@ -44,6 +46,7 @@ impl Queues {
     ///
     /// # Errors
     /// [`QueueError::NoSuchItem`] if there is none after the wait: an effect may still put it meanwhile.
+    /// Also as soon as an item that was there is forgotten.
     /// [`QueueError::Register`] without a quorum.
     pub async fn wait_for_item(
         &self,
@@ -52,18 +55,22 @@ impl Queues {
         wait: Duration,
         deadline: Moment,
     ) -> Result<ItemView, QueueError> {
-        let (name, started) = (name_of(queue, id), self.items.now());
+        let (started, mut was_there) = (self.items.now(), false);
         let (shortest, longest) = RESULT_PAUSES;
         // The last read needs time, too.
         let until = (started + wait).min(deadline - (wait / 8).min(longest));
         loop {
             self.check_open()?;
-            let read = self.items.registers.read(&name, deadline).await?;
-            if read.value.is_complete() || self.items.now() >= until {
-                let view = read.value.view(id.clone(), &read.ages);
-                return view.ok_or_else(|| QueueError::NoSuchItem { queue: queue.clone(), id: id.clone() });
+            let is_last = self.items.now() >= until;
+            match self.view(queue, Some(id.clone()), deadline).await? {
+                Some(view) if is_last || view.state == ItemState::Dead => return Ok(view),
+                Some(view) if view.state == ItemState::Done && !view.has_pending_effects => return Ok(view),
+                Some(_) => was_there = true,
+                None if is_last || was_there => {
+                    return Err(QueueError::NoSuchItem { queue: queue.clone(), id: id.clone() });
+                }
+                None => {}
             }
-            drop(read);
             let pause = (self.items.now().since(started) / 8).clamp(shortest, longest);
             self.items.runtime().clock.sleep_until(until.min(self.items.now() + pause)).await;
         }
@@ -80,6 +87,9 @@ impl Queues {
         deadline: Moment,
     ) -> Result<ItemPage, QueueError> {
         self.check_exists(&request.queue, deadline).await?;
+        if matches!(request.state, ItemState::Dead | ItemState::Ready) && request.after.is_none() {
+            self.settled_census(&request.queue, Duration::ZERO, deadline).await?;
+        }
         let members = self.index.members(request, deadline).await?;
         let mut page = ItemPage { items: Vec::new(), next: None };
         let (mut rest, mut last) = (members.names.as_slice(), request.after.clone());
@@ -129,12 +139,23 @@ impl Queues {
         deadline: Moment,
     ) -> Result<Option<ItemView>, RegisterError> {
         let Some(id) = id else { return Ok(None) };
-        let read = self.items.registers.read(&name_of(queue, &id), deadline).await?;
+        let name = name_of(queue, &id);
+        let mut read = self.items.registers.read(&name, deadline).await?;
+        let may_be_over = read.value.alive().is_some_and(|item| match item.state(&read.ages) {
+            ItemState::Leased | ItemState::Dead | ItemState::Done => false,
+            ItemState::Ready | ItemState::Delayed | ItemState::Blocked => {
+                matches!(item.state, StoredState::Leased(..)) || rules::has_expired(item, &read.ages)
+            }
+        });
+        // Whatever the outcome, the next read shows it.
+        if may_be_over && Box::pin(self.tidy(queue, &id, deadline)).await != Ok(false) {
+            read = self.items.registers.read(&name, deadline).await?;
+        }
         Ok(read.value.view(id, &read.ages))
     }
 
-    /// Makes dead items ready again and resets their attempts: the items with these ids, or all of
-    /// them if `ids` is empty. Returns their number.
+    /// Makes dead items ready again and resets their attempts: the items with these ids, or all that
+    /// are dead now if `ids` is empty. Returns their number.
     ///
     /// # Errors
     /// [`QueueError::NoSuchQueue`]. After any other error some items may have been redriven. A
@@ -146,8 +167,9 @@ impl Queues {
         deadline: Moment,
     ) -> Result<u64, QueueError> {
         self.check_exists(queue, deadline).await?;
+        self.settled_census(queue, Duration::ZERO, deadline).await?;
         let edit = Edit { queues: self, queue, change: ItemChange::Redrive, deadline };
-        let redriven = if ids.is_empty() { edit.all('d').await } else { edit.count(ids.to_vec()).await };
+        let redriven = if ids.is_empty() { edit.all(&['d']).await } else { edit.count(ids.to_vec()).await };
         self.wait_queues.note_change(queue);
         redriven
     }
@@ -161,13 +183,15 @@ impl Queues {
         delay: Duration,
         deadline: Moment,
     ) -> Vec<Result<Edited, QueueError>> {
+        // A dead item starts again with zero attempts. After an error here, the edits fail by themselves.
+        let _ = self.settled_census(queue, Duration::ZERO, deadline).await;
         let change = ItemChange::Reschedule { delay };
         let results = Edit { queues: self, queue, change, deadline }.each(ids).await;
         self.wait_queues.note_change(queue);
         results
     }
 
-    /// Removes items, as if they had been acked. Those that a consumer has only if `even_if_leased`
+    /// Removes items. Those that a consumer has only if `even_if_leased`
     /// is set. Returns one result for each, in order.
     ///
     /// # Errors

@@ -1,11 +1,12 @@
 //! `Put`: adds items to a queue.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use futures::future;
 
+use super::group_put::GroupPut;
 use super::putting::Putting;
-use crate::queue::delivery::GroupNews;
 use crate::queue::item::{name_of, rules};
 use crate::queue::{NewItem, Put, QueueError, Queues};
 use crate::runtime::Moment;
@@ -40,7 +41,7 @@ impl Queues {
         let surplus = items.split_off(room);
         let putting = Putting { queues: self, queue, options: &options, deadline };
         let mut results = if has_groups {
-            Box::pin(putting.put_by_group(items)).await
+            Box::pin(put_by_group(&putting, items)).await
         } else {
             putting.put_together(items).await
         };
@@ -61,13 +62,22 @@ impl Queues {
         let Some(id) = id else { return Err(full) };
         let read = self.items.registers.read(&name_of(queue, &id), deadline).await?;
         // The record of a done item outlasts its retention.
-        let Some(item) = read.value.item.filter(|item| rules::is_duplicate(item, &read.ages)) else {
-            return Err(full);
-        };
-        // The first put may have ended before this step.
-        if let Some(group) = &item.content.group {
-            Box::pin(self.turns.advance(queue, group, GroupNews::None, deadline)).await?;
-        }
-        Ok(Put { id, duplicate: true })
+        let is_known = read.value.item.is_some_and(|item| rules::is_duplicate(&item, &read.ages));
+        if is_known { Ok(Put { id, duplicate: true }) } else { Err(full) }
     }
+}
+
+/// Puts different groups at the same time. Returns one result for each item, in order.
+async fn put_by_group(putting: &Putting<'_>, items: Vec<NewItem>) -> Vec<Result<Put, QueueError>> {
+    let mut groups: BTreeMap<_, (Vec<usize>, Vec<NewItem>)> = BTreeMap::new();
+    for (at, item) in items.into_iter().enumerate() {
+        groups.entry(item.content.group.clone()).or_default().extend([(at, item)]);
+    }
+    let puts = groups.into_iter().map(|(group, (positions, items))| async move {
+        positions.into_iter().zip(match group {
+            Some(group) => GroupPut::new(putting, &group).put(items).await,
+            None => putting.put_together(items).await,
+        })
+    });
+    future::join_all(puts).await.into_iter().flatten().collect::<BTreeMap<_, _>>().into_values().collect()
 }

@@ -1,20 +1,19 @@
-//! [`Putting`]: stores the items of one call, for which the queue has room.
+//! [`Putting`]: stores the items of one call, for which the queue has room. `group_put` builds on it.
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
 use futures::channel::oneshot;
 use futures::future;
 
+use crate::consensus::register::RegisterError;
 use crate::consensus::register::registers::{ChangeOptions, ChangeResult, OrderedRounds, PendingChange};
-use crate::consensus::register::write_budget::WriteBudgetFull;
-use crate::consensus::register::{Committed, RegisterError};
+use crate::consensus::register::write_budget::{WriteBudgetFull, WriteReservation};
 use crate::node::operation::ItemOrder;
-use crate::queue::delivery::{GroupNews, Handoff, HandoffGuard, OwnItem};
+use crate::queue::delivery::{Handoff, HandoffGuard, OwnItem};
 use crate::queue::item::{ItemAnswer, ItemChange, PutItem, name_of};
-use crate::queue::{NewItem, Put, QueueError, QueueOptions, Queues};
+use crate::queue::{ItemContent, NewItem, Put, QueueError, QueueOptions, Queues};
 use crate::runtime::Moment;
-use crate::types::ids::{GroupName, ItemId, QueueName};
+use crate::types::ids::{ItemId, QueueName};
 use crate::types::token::{Ballot, Token};
 
 /// The usual pause before a put with an unknown outcome is tried again.
@@ -62,55 +61,12 @@ enum FirstResult {
 }
 
 impl Putting<'_> {
-    /// Puts different groups at the same time. Returns one result for each item, in order.
-    pub async fn put_by_group(&self, items: Vec<NewItem>) -> Vec<Result<Put, QueueError>> {
-        let mut groups: BTreeMap<_, (Vec<usize>, Vec<NewItem>)> = BTreeMap::new();
-        for (at, item) in items.into_iter().enumerate() {
-            groups.entry(item.content.group.clone()).or_default().extend([(at, item)]);
-        }
-        let puts = groups.into_iter().map(|(group, (positions, items))| async move {
-            positions.into_iter().zip(match group {
-                Some(group) => self.put_in_order(&group, items).await,
-                None => self.put_together(items).await,
-            })
-        });
-        future::join_all(puts).await.into_iter().flatten().collect::<BTreeMap<_, _>>().into_values().collect()
-    }
-
-    /// Puts one item after the other. After an error the rest gets the same error, so that a retry keeps the
-    /// order.
-    async fn put_in_order(&self, name: &GroupName, items: Vec<NewItem>) -> Vec<Result<Put, QueueError>> {
-        let Self { queues: Queues { turns, .. }, queue, deadline, .. } = *self;
-        let (group, count) = (turns.groups.get(queue, name, deadline), items.len());
-        let mut orders = match future::try_join_all((0..count).map(|_| group.draw())).await {
-            Ok(orders) => orders,
-            Err(error) => return vec![Err(error.into()); count],
-        };
-        orders.sort_unstable();
-        let mut results = Vec::with_capacity(count);
-        for (item, order) in items.into_iter().zip(orders) {
-            let result = self.put_blocked(item, order).await;
-            if result.is_err() {
-                results.resize(count, result);
-                break;
-            }
-            results.push(result);
-        }
-        if turns.advance(queue, name, GroupNews::None, deadline).await.is_err() {
-            // No item may have the turn until the comparison comes by. A retry gives it at once.
-            for result in results.iter_mut().filter(|result| result.is_ok()) {
-                *result = Err(RegisterError::OutcomeUnknown.into());
-            }
-        }
-        results
-    }
-
     /// Puts items without a group. They are sent together and in order, so a consumer that reserves meanwhile
     /// gets the first ones.
     pub async fn put_together(&self, items: Vec<NewItem>) -> Vec<Result<Put, QueueError>> {
         let handoffs = self.queues.dispatchers.choose_handoffs(self.queue, &items, self.options);
         let mut rounds = OrderedRounds::default();
-        let start = |(item, handoff)| self.start_put(&mut rounds, item, None, handoff);
+        let start = |(item, handoff)| self.start_put(&mut rounds, item, handoff);
         let puts: Vec<_> = items.into_iter().zip(handoffs).map(start).collect();
         self.queues.items.registers.start_ordered(rounds);
         let doubt = self.queues.wait_queues.doubt(self.queue);
@@ -122,31 +78,26 @@ impl Putting<'_> {
         self.note_put(finished)
     }
 
-    /// Puts an item with the order that its group has drawn.
-    async fn put_blocked(&self, item: NewItem, order: Token) -> Result<Put, QueueError> {
-        let mut rounds = OrderedRounds::default();
-        let started = self.start_put(&mut rounds, item, Some(order), None);
-        self.queues.items.registers.start_ordered(rounds);
-        Ok(self.finish_put(started?).await?.put)
+    /// Takes the memory for a payload from the budget.
+    pub fn reserve(&self, content: &ItemContent) -> Result<WriteReservation, QueueError> {
+        let taken = self.queues.writes.take(content.payload.len());
+        taken.map_err(|WriteBudgetFull { taken, max }| QueueError::TooMuchToWrite { bytes: taken, max })
     }
 
     fn start_put(
         &self,
         rounds: &mut OrderedRounds,
         item: NewItem,
-        order: Option<Token>,
         handoff: Option<Handoff>,
     ) -> Result<StartedPut, QueueError> {
-        let Self { queues: Queues { items, dispatchers, writes, .. }, queue, deadline, .. } = *self;
+        let Self { queues: Queues { items, dispatchers, .. }, queue, deadline, .. } = *self;
         let handoff = HandoffGuard::new(dispatchers, queue, handoff);
-        let reservation = writes
-            .take(item.content.payload.len())
-            .map_err(|WriteBudgetFull { taken, max }| QueueError::TooMuchToWrite { bytes: taken, max })?;
+        let reservation = self.reserve(&item.content)?;
         let cluster = items.cluster();
         let ballot = cluster.next_ballot();
         let put = PutItem {
             content: item.content,
-            order: order.unwrap_or(ballot.token),
+            order: ballot.token,
             put_by: ballot.proposer,
             now_unix_ms: items.runtime().clock.wall_unix_ms(),
             delay: item.delay,
@@ -169,49 +120,55 @@ impl Putting<'_> {
         Ok(StartedPut { id, put: PutItem { lease: None, ..put }, result })
     }
 
-    /// Waits for a put. If its outcome is unknown, puts the item again: the stored item shows
-    /// whether it came from this call.
     async fn finish_put(&self, started: StartedPut) -> Result<FinishedPut, QueueError> {
-        let Self { queues: Queues { items, .. }, queue, deadline, .. } = *self;
+        let items = &self.queues.items;
         let ready = started.ready(items.now());
         let StartedPut { id, put, result } = started;
         let mut result = match result {
-            FirstResult::Pending(pending) => items.registers.wait(pending, deadline).await,
+            FirstResult::Pending(pending) => items.registers.wait(pending, self.deadline).await,
             // The task was dropped because the runtime is stopping.
             FirstResult::FromHandoff(receiver) => {
                 receiver.await.unwrap_or(Err(RegisterError::OutcomeUnknown))
             }
         };
-        let mut is_in_doubt = false;
-        loop {
-            match result {
-                Ok(Committed { answer: answer @ (ItemAnswer::Put | ItemAnswer::Leased(_)), .. }) => {
-                    items.meter().put.inc();
-                    let ready = (answer == ItemAnswer::Put).then_some(ready);
-                    return Ok(FinishedPut { put: Put { id, duplicate: false }, ready });
-                }
-                Ok(Committed { answer: ItemAnswer::Known, .. }) => {
-                    items.meter().duplicates.inc();
-                    return Ok(FinishedPut { put: Put { id, duplicate: true }, ready: None });
-                }
-                Ok(_) => unreachable!("a put is answered with Put, Leased or Known"),
-                Err(RegisterError::OutcomeUnknown) => is_in_doubt = true,
-                // The error says that nothing happened, but that is true of this repeat only.
-                Err(_) if is_in_doubt => return Err(RegisterError::OutcomeUnknown.into()),
-                Err(error) => return Err(error.into()),
-            }
-            if !items.runtime().may_retry(REPEAT_PAUSE, deadline).await {
-                return Err(RegisterError::OutcomeUnknown.into());
-            }
+        if matches!(result, Err(RegisterError::OutcomeUnknown)) {
+            result = Box::pin(self.repeat(&id, put.order, ItemChange::Put(put))).await;
+        }
+        let answer = result?.answer;
+        let duplicate = answer == ItemAnswer::Known;
+        Ok(FinishedPut {
+            put: self.counted(id, duplicate),
+            ready: (answer == ItemAnswer::Put).then_some(ready),
+        })
+    }
+
+    pub fn counted(&self, id: ItemId, duplicate: bool) -> Put {
+        let meter = self.queues.items.meter();
+        if duplicate { &meter.duplicates } else { &meter.put }.inc();
+        Put { id, duplicate }
+    }
+
+    /// Repeats a put whose outcome is unknown: the stored item shows whether it came from this call. No attempt
+    /// had a ballot below the token `first`.
+    pub async fn repeat(&self, id: &ItemId, first: Token, change: ItemChange) -> ChangeResult<ItemAnswer> {
+        let Self { queues: Queues { items, .. }, queue, deadline, .. } = *self;
+        while items.runtime().may_retry(REPEAT_PAUSE, deadline).await {
             // The first attempt may have put the item, and it may be done and forgotten by now.
             let options =
-                ChangeOptions::after_unknown(Ballot { token: put.order, ..items.cluster().next_ballot() });
-            let change = ItemChange::Put(put.clone());
-            result = match items.registers.enqueue_with(&name_of(queue, &id), change, options, deadline) {
-                Ok(pending) => items.registers.wait(pending, deadline).await,
-                Err(error) => Err(error),
+                ChangeOptions::after_unknown(Ballot { token: first, ..items.cluster().next_ballot() });
+            let Ok(pending) =
+                items.registers.enqueue_with(&name_of(queue, id), change.clone(), options, deadline)
+            else {
+                break;
             };
+            match items.registers.wait(pending, deadline).await {
+                Ok(committed) => return Ok(committed),
+                Err(RegisterError::OutcomeUnknown) => {}
+                // The error says that nothing happened, but that is true of this repeat only.
+                Err(_) => break,
+            }
         }
+        Err(RegisterError::OutcomeUnknown)
     }
 
     /// Tells the wait queue of the items that are ready, all at once: their order counts.

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use crate::consensus::Cluster;
 use crate::consensus::register::{Leases, Registers, WriteBudget};
-use crate::queue::delivery::{Dispatchers, ItemWaitQueues, Leaser, Limiter, Returns, Turns};
+use crate::queue::delivery::{Dispatchers, ItemWaitQueues, Leaser, Limiter, Reminders, Returns, Turns};
 use crate::queue::group::Groups;
 use crate::queue::index::Index;
 use crate::queue::item::{Items, split};
@@ -49,7 +49,12 @@ impl Queues {
         let (leases, shutdown) = (Arc::new(Leases::new(cluster.clone())), Arc::<Shutdown>::default());
         let (index, writes) = (Index { items: items.clone() }, WriteBudget::new(settings.writes_bytes_max));
         let groups = Groups { registers: Registers::new(cluster.clone(), patience), index: index.clone() };
-        let turns = Arc::new(Turns { groups, items: items.clone(), wait_queues: wait_queues.clone() });
+        let turns = Arc::new(Turns {
+            groups,
+            items: items.clone(),
+            reminders: Arc::new(Reminders::new(items.clone())),
+            wait_queues: wait_queues.clone(),
+        });
         let limiter = Arc::new(Limiter {
             registers: Registers::new(cluster, patience),
             index: index.clone(),

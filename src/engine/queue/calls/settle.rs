@@ -6,7 +6,7 @@ use futures::future;
 
 use crate::consensus::register::{Leases, RegisterError};
 use crate::counters::Counter;
-use crate::queue::item::{Delay, ItemAnswer, ItemChange, name_of};
+use crate::queue::item::{Delay, GroupWork, ItemAnswer, ItemChange, name_of};
 use crate::queue::{Extended, Leased, Nack, QueueError, Queues, Settled};
 use crate::runtime::Moment;
 use crate::types::ids::{LeaseId, QueueName};
@@ -120,12 +120,13 @@ impl Queues {
         lease: &Leased,
         deadline: Moment,
     ) -> Result<(), RegisterError> {
+        self.tidy(queue, &lease.id, deadline).await?;
         let revoke = ItemChange::Revoke { lease_id: lease.lease_id };
         self.items.registers.query(&name_of(queue, &lease.id), revoke, deadline).await.map(drop)
     }
 
     /// Applies an ack or a nack, and passes on the turn if that ends it. `done` is the counter for success.
-    pub(crate) async fn end_lease(
+    async fn end_lease(
         &self,
         queue: &QueueName,
         lease: &Leased,
@@ -133,13 +134,47 @@ impl Queues {
         done: &Counter,
         deadline: Moment,
     ) -> Result<Settled, RegisterError> {
+        let group = if matches!(change, ItemChange::Ack { .. }) {
+            self.items.group_of(queue, &lease.id)
+        } else {
+            None
+        };
+        let settle = self.settle(queue, lease, change, done, deadline);
+        let Some(name) = group else {
+            let (settled, work) = settle.await?;
+            self.turns.pass_on(queue, work, deadline).await;
+            return Ok(settled);
+        };
+        // Boxed, so that the futures of calls without groups stay small.
+        Box::pin(async {
+            let group = self.turns.groups.get(queue, &name, deadline);
+            let (settled, next) = future::join(settle, group.peek()).await;
+            let (settled, work) = settled?;
+            if let Some(work) = work {
+                // An item may have been put after an empty answer, so only an item counts.
+                let next = next.ok().flatten().flatten().filter(|_| work.group == name);
+                self.turns.pass_to(queue, work, next, deadline).await;
+            }
+            Ok(settled)
+        })
+        .await
+    }
+
+    /// Applies an ack or a nack. The caller has to pass on the turn.
+    pub(crate) async fn settle(
+        &self,
+        queue: &QueueName,
+        lease: &Leased,
+        change: ItemChange,
+        done: &Counter,
+        deadline: Moment,
+    ) -> Result<(Settled, Option<GroupWork>), RegisterError> {
         let (answer, work) = self.items.change(queue, &lease.id, change, deadline).await?;
-        self.turns.pass_on(queue, work, deadline).await;
         let ItemAnswer::Settled(settled) = answer else {
             unreachable!("an ack or nack does not answer {answer:?}")
         };
         self.count_end(lease.lease_id, settled, done);
-        Ok(settled)
+        Ok((settled, work))
     }
 
     fn count_end(&self, lease_id: LeaseId, settled: Settled, done: &Counter) {

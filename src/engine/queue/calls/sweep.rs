@@ -1,35 +1,32 @@
-//! What the comparison does for queues: it removes what has expired, and finishes what a daemon left behind.
+//! What the comparison does for queues: it removes what has expired.
 
-use super::edit::Edit;
 use crate::consensus::register::RegisterError;
-use crate::queue::delivery::GroupNews;
-use crate::queue::item::{ItemChange, ItemValue};
-use crate::queue::{QueueError, Queues};
+use crate::queue::item::{GroupWork, ItemAnswer, ItemChange, name_of};
+use crate::queue::{Edited, ItemState, QueueOptions, Queues};
 use crate::runtime::Moment;
 use crate::types::ids::{ItemId, QueueName};
 use crate::types::limits;
 
 impl Queues {
-    /// Returns whether the item, which was read with this value, has expired and is removed now.
-    pub(crate) async fn sweep_item(
+    /// Buries an item whose last lease has expired, or removes one that has expired. Returns whether it did.
+    pub(crate) async fn tidy(
         &self,
         queue: &QueueName,
-        id: ItemId,
-        value: ItemValue,
+        id: &ItemId,
         deadline: Moment,
-    ) -> Result<bool, QueueError> {
-        // Most blocked items just wait. Reads are enough to see that.
-        if let Some(item) = value.item.filter(|item| item.is_blocked() && item.expiry.is_none())
-            && let Some(group) = &item.content.group
-        {
-            self.turns.advance(queue, group, GroupNews::None, deadline).await?;
-            return Ok(false);
-        }
-        let retention = self.options.current(queue, deadline).await?.unwrap_or_default().done_retention;
-        let tidy = Edit { queues: self, queue, change: ItemChange::Tidy { retention }, deadline };
-        let removed = tidy.count(vec![id]).await?;
-        self.items.meter().expired.add(removed);
-        Ok(removed > 0)
+    ) -> Result<bool, RegisterError> {
+        let QueueOptions { done_retention: retention, max_attempts, .. } =
+            self.options.current(queue, deadline).await?.unwrap_or_default();
+        let tidied = self
+            .items
+            .registers
+            .query(&name_of(queue, id), ItemChange::Tidy { retention, max_attempts }, deadline)
+            .await?;
+        let (answer, work) = GroupWork::split(id, tidied.answer);
+        self.turns.pass_on(queue, work.filter(|_| tidied.first_sent.is_some()), deadline).await;
+        let ItemAnswer::Edited(Some(Edited { is_changed: true, state })) = answer else { return Ok(false) };
+        if state == ItemState::Dead { &self.items.meter().buried } else { &self.items.meter().expired }.inc();
+        Ok(true)
     }
 
     /// Calls `found` with the names of done items that need not be remembered any more.

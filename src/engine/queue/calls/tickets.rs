@@ -3,7 +3,6 @@
 use std::time::Duration;
 
 use crate::consensus::register::RegisterError;
-use crate::queue::delivery::GroupNews;
 use crate::queue::item::{ItemAnswer, ItemChange, PutItem};
 use crate::queue::{NewItem, QueueError, Queues};
 use crate::runtime::Moment;
@@ -42,22 +41,19 @@ impl Queues {
         let NewItem { content, delay, .. } = item;
         self.options.of_created(queue, deadline).await?;
         let order = match &content.group {
-            Some(group) => self.turns.groups.get(queue, group, deadline).draw().await?,
+            Some(group) => self.turns.groups.get(queue, group, deadline).draw(None).await?.last,
             None => self.items.cluster().next_ballot().token,
         };
         let doubt = self.wait_queues.doubt(queue);
-        let (answer, _) =
+        let (answer, work) =
             self.items.change(queue, id, self.redemption(ticket, item, order), deadline).await?;
         doubt.resolve();
         self.items.meter().put.add((answer == ItemAnswer::Put).into());
         self.items.meter().duplicates.add((answer == ItemAnswer::Known).into());
-        match &content.group {
-            Some(group) => self.turns.advance(queue, group, GroupNews::None, deadline).await?,
-            None if answer == ItemAnswer::Put => {
-                self.wait_queues.note_ready(queue, id, content, order, *delay)
-            }
-            None => {}
+        if content.group.is_none() && answer == ItemAnswer::Put {
+            self.wait_queues.note_ready(queue, id, content, order, *delay);
         }
+        self.turns.pass_on(queue, work, deadline).await;
         Ok((answer != ItemAnswer::NotReady).then_some(answer == ItemAnswer::Known))
     }
 

@@ -1,6 +1,7 @@
 //! Brings items to the calls that wait for them. Each file uses only those before it:
 //!
 //! * `own_items`, `wait_queue`, `wait_queues`: the waiters, and what this daemon knows of their queues.
+//! * `reminders` has the items that a daemon must see to.
 //! * `turns` unblocks the items of groups, `limiter` counts deliveries, and `returns` undoes leases.
 //! * `leasing` leases items, and `claim` finds them.
 //! * `dispatcher`: the task that does both for the waiters of a queue.
@@ -12,6 +13,7 @@ mod handoff;
 mod leasing;
 mod limiter;
 mod own_items;
+mod reminders;
 mod returns;
 mod turns;
 mod wait_queue;
@@ -22,6 +24,7 @@ pub use handoff::{Handoff, HandoffGuard};
 pub use leasing::{Leaser, Leasing};
 pub use limiter::Limiter;
 pub use own_items::OwnItem;
+pub use reminders::{REMINDERS_MAX, Reminder, Reminders};
 pub use returns::Returns;
 pub use turns::{GroupNews, Turns};
 pub use wait_queue::Wanted;

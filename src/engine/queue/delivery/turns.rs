@@ -1,48 +1,100 @@
 //! [`Turns`]: begins and ends the turns of items, as their groups say. Any daemon may do each step here, at
 //! any time and more than once.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use super::ItemWaitQueues;
+use super::{ItemWaitQueues, Reminder, Reminders};
 use crate::consensus::register::RegisterError;
-use crate::queue::group::{Group, GroupTurn, Groups, NextTurn};
-use crate::queue::item::{GroupWork, ItemAnswer, ItemChange, ItemValue, Items, Standing, TurnStep, persist};
+use crate::queue::group::{Blocked, Group, GroupTurn, Groups};
+use crate::queue::item::{
+    Draft, GroupStep, GroupWork, ItemAnswer, ItemChange, ItemValue, Items, Link, PutItem, Standing, TurnStep,
+    name_of, persist,
+};
 use crate::queue::switches;
 use crate::runtime::Moment;
-use crate::types::ids::{GroupName, QueueName};
+use crate::types::ids::{GroupName, ItemId, QueueName};
 use crate::types::token::Token;
 
 pub struct Turns {
     pub groups: Groups,
     pub items: Items,
+    pub reminders: Arc<Reminders>,
     pub wait_queues: Arc<ItemWaitQueues>,
 }
 
-/// The reason for a call of [`Turns::advance`].
+/// Facts that the caller of [`Turns::advance`] has about the group.
 pub enum GroupNews {
     None,
-    Ended(GroupTurn),
+    /// The group had this turn a moment ago.
+    Seen(GroupTurn),
+    /// This turn has ended. Perhaps the caller has found the next item already.
+    Ended(GroupTurn, Option<Blocked>),
     /// An item with this order was imported. Imports come in any order.
     Imported(Token),
+    /// Seconds have passed, so an item that is on its way is not waited for.
+    Overdue,
+}
+
+/// The state of a group after [`Turns::advance`].
+#[derive(Debug, PartialEq)]
+pub enum GroupProgress {
+    /// An item has the turn, or none is blocked.
+    Settled,
+    /// The turn ends when the effects of this item's ack have happened.
+    AwaitsEffects(ItemId),
+    /// The turn was given in advance, and its item may still come.
+    AwaitsItem,
 }
 
 impl Turns {
-    /// Does the work that a change has left. If that fails, a claim or the comparison finds the item.
-    pub async fn pass_on(&self, queue: &QueueName, work: Option<GroupWork>, deadline: Moment) {
-        let Some(GroupWork { group, ended }) = work else { return };
-        // Boxed, so that the futures of calls without groups stay small.
-        let steps = Box::pin(async move {
-            let deadline = deadline.min(self.items.deadline());
-            let Some((id, entry)) = ended else {
-                return self.advance(queue, &group, GroupNews::None, deadline).await;
-            };
-            let news = GroupNews::Ended(GroupTurn { id: id.clone(), entry });
-            self.advance(queue, &group, news, deadline).await?;
-            self.items.change(queue, &id, ItemChange::Turn(TurnStep::End, entry), deadline).await.map(drop)
-        });
-        if let Err(error) = steps.await {
-            tracing::debug!(%queue, %error, "could not pass on the turn of a group");
+    /// Does the work that a change has left, and waits for it until the deadline.
+    pub async fn pass_on(self: &Arc<Self>, queue: &QueueName, work: Option<GroupWork>, deadline: Moment) {
+        if let Some(work) = work {
+            // Boxed, so that the futures of calls without groups stay small.
+            Box::pin(self.pass_to(queue, work, None, deadline)).await;
         }
+    }
+
+    /// The same, if the next item may be known.
+    pub async fn pass_to(
+        self: &Arc<Self>,
+        queue: &QueueName,
+        work: GroupWork,
+        next: Option<Blocked>,
+        deadline: Moment,
+    ) {
+        let GroupWork { group, id, ended, token } = work;
+        let news = ended
+            .map_or(GroupNews::None, |entry| GroupNews::Ended(GroupTurn { id: id.clone(), entry }, next));
+        let reminder = Reminder { queue: queue.clone(), group: Some(group.clone()), id, token };
+        self.items.detached(self.clone().settle(queue.clone(), group, news, vec![reminder]), deadline).await;
+    }
+
+    /// Advances a group, and deletes the reminders that this makes needless. If it fails, they come due.
+    pub async fn settle(
+        self: Arc<Self>,
+        queue: QueueName,
+        group: GroupName,
+        news: GroupNews,
+        reminders: Vec<Reminder>,
+    ) -> bool {
+        let is_needed = |reminder: &Reminder, progress: &GroupProgress| match progress {
+            GroupProgress::Settled => false,
+            GroupProgress::AwaitsEffects(id) => reminder.id == *id,
+            GroupProgress::AwaitsItem => true,
+        };
+        let progress = self.advance(&queue, &group, news, self.items.deadline()).await;
+        match &progress {
+            Ok(progress) => reminders
+                .iter()
+                .filter(|one| !is_needed(one, progress))
+                .for_each(|one| self.reminders.delete(one)),
+            Err(error) => {
+                tracing::debug!(%queue, %error, "could not pass on the turn of a group; will retry")
+            }
+        }
+        progress.is_ok()
     }
 
     /// Gives the turn to the first blocked item, unless another one has it.
@@ -52,53 +104,169 @@ impl Turns {
         group: &GroupName,
         news: GroupNews,
         deadline: Moment,
-    ) -> Result<(), RegisterError> {
+    ) -> Result<GroupProgress, RegisterError> {
         let group = self.groups.get(queue, group, deadline);
         persist(self.items.runtime(), deadline, || self.advance_once(&group, &news)).await
     }
 
-    async fn advance_once(&self, group: &Group<'_>, news: &GroupNews) -> Result<(), RegisterError> {
+    async fn advance_once(
+        &self,
+        group: &Group<'_>,
+        news: &GroupNews,
+    ) -> Result<GroupProgress, RegisterError> {
+        // The turn that is known to have ended, and the item that may be next.
+        let (mut ended, mut next) = (None, None);
         let mut turn = match news {
-            GroupNews::Ended(turn) => Some(turn.clone()),
-            GroupNews::None | GroupNews::Imported(_) => group.turn().await?,
+            GroupNews::Ended(turn, found) => {
+                (ended, next) = (Some(turn.clone()), found.clone());
+                ended.clone()
+            }
+            GroupNews::Seen(turn) => match self.check(group, turn, news).await? {
+                Some(progress) => return Ok(progress),
+                None => {
+                    ended = Some(turn.clone());
+                    group.turn().await?
+                }
+            },
+            GroupNews::None | GroupNews::Imported(_) | GroupNews::Overdue => group.turn().await?,
         };
         loop {
-            if let Some(turn) = &turn
-                && self.goes_on(group, turn, news).await?
+            if let Some(turn) = turn.as_ref().filter(|_| turn != ended)
+                && let Some(progress) = self.check(group, turn, news).await?
             {
-                return Ok(());
+                return Ok(progress);
             }
-            turn = match group.pass(turn).await? {
-                NextTurn::Idle => return Ok(()),
-                NextTurn::Begin(next) if self.begin(group, &next).await? => return Ok(()),
-                // The item was removed meanwhile.
-                NextTurn::Begin(next) => Some(next),
-                NextTurn::Check(other) => other,
+            let first = if next.is_some() { next.take() } else { group.next().await? };
+            let to = match first {
+                Some(first) => Some(self.first_of_call(group, first, turn.as_ref()).await?),
+                None => None,
             };
+            turn = group.pass(turn, to.clone()).await?;
+            match to {
+                None if turn.is_none() => return Ok(GroupProgress::Settled),
+                Some(to) if turn.as_ref() == Some(&to) && self.begin(group, &to).await? => {
+                    return Ok(GroupProgress::Settled);
+                }
+                // Another daemon has passed the turn, or the item was removed meanwhile.
+                Some(_) | None => {}
+            }
         }
     }
 
-    /// Whether the turn has not ended. Begins it if no daemon has yet.
-    async fn goes_on(
+    /// `None` if the turn has ended. Begins it if no daemon has yet.
+    async fn check(
         &self,
         group: &Group<'_>,
         turn: &GroupTurn,
         news: &GroupNews,
-    ) -> Result<bool, RegisterError> {
-        if matches!(news, GroupNews::Ended(ended) if ended == turn) {
-            return Ok(false);
-        }
-        let value = self.items.inspect(group.queue, &turn.id, group.deadline).await?;
-        let goes_on = match value.standing() {
-            Standing::Blocked { entry } => entry == turn.entry && self.begin(group, turn).await?,
-            Standing::First { entry, .. } => entry == turn.entry && !has_turn_ended(&value),
-            Standing::Outside => false,
-        };
-        match (news, value.item) {
-            (GroupNews::Imported(order), Some(item)) if goes_on && *order < item.order => {
-                self.step(group, turn, TurnStep::Yield).await
+    ) -> Result<Option<GroupProgress>, RegisterError> {
+        let is_of_turn = |value: &ItemValue| matches!(value.standing(), Standing::Blocked { entry } | Standing::First { entry, .. } if entry == turn.entry);
+        let mut value = self.items.inspect(group.queue, &turn.id, group.deadline).await?;
+        if !is_of_turn(&value) && switches::fences_turn() {
+            if turn.entry > self.items.cluster().next_ballot().token && !matches!(news, GroupNews::Overdue) {
+                return Ok(Some(GroupProgress::AwaitsItem));
             }
-            _ => Ok(goes_on),
+            value = self.touch(group.queue, &turn.id, turn.entry, group.deadline).await?.0;
+        }
+        let awaits_effects = GroupProgress::AwaitsEffects(turn.id.clone());
+        let item = match &value.item {
+            Some(item) if is_of_turn(&value) => item,
+            Some(_) | None => return Ok(switches::holds_turn(value.has_commit()).then_some(awaits_effects)),
+        };
+        let goes_on =
+            if item.is_blocked() { self.begin(group, turn).await? } else { !has_turn_ended(&value) };
+        Ok(match news {
+            _ if !goes_on => None,
+            _ if item.is_finished() => Some(awaits_effects),
+            GroupNews::Imported(order) if *order < item.order => {
+                self.step(group, turn, TurnStep::Yield).await?.then_some(GroupProgress::Settled)
+            }
+            _ => Some(GroupProgress::Settled),
+        })
+    }
+
+    /// Writes an item again, under a ballot above this token. No earlier attempt succeeds afterwards.
+    pub async fn touch(
+        &self,
+        queue: &QueueName,
+        id: &ItemId,
+        above: Token,
+        deadline: Moment,
+    ) -> Result<(ItemValue, Option<GroupWork>), RegisterError> {
+        let touched = self
+            .items
+            .registers
+            .change_above(&name_of(queue, id), ItemChange::Touch, above, deadline)
+            .await?;
+        match GroupWork::split(id, touched.answer) {
+            (ItemAnswer::Value(value), work) => Ok((*value, work)),
+            (other, _) => unreachable!("a touch does not answer {other:?}"),
+        }
+    }
+
+    /// The item that has to come first, among this one and those before it in its call. That is another one
+    /// only if the call was interrupted or repeated.
+    async fn first_of_call(
+        &self,
+        group: &Group<'_>,
+        item: Blocked,
+        last: Option<&GroupTurn>,
+    ) -> Result<GroupTurn, RegisterError> {
+        let Blocked { turn: mut first, mut order, mut after } = item;
+        // Calls with the same ids in different orders can make a circle.
+        let mut seen: BTreeSet<_> =
+            last.iter().map(|turn| turn.id.clone()).chain([first.id.clone()]).collect();
+        while let Some(link) =
+            after.take().filter(|link| switches::follows_links() && seen.insert(link.id.clone()))
+        {
+            let Some(item) = self.linked(group, &link, order).await?.0.item else { break };
+            if item.is_finished() && item.standing == Standing::Outside && item.order < order {
+                // It was removed before its turn.
+                after = item.after.map(|link| *link);
+            } else if let Some(earlier) = group.as_blocked(link.id, item)
+                && link.entry.is_none_or(|entry| entry == earlier.turn.entry)
+            {
+                Blocked { turn: first, order, after } = earlier;
+            }
+        }
+        Ok(first)
+    }
+
+    /// Puts the drafts that come before this item in its call.
+    pub async fn confirm_before(&self, group: &Group<'_>, mut item: Blocked) -> Result<(), RegisterError> {
+        while let Some(link) = item.after.take().filter(|_| switches::follows_links())
+            && let (ItemValue { item: Some(earlier), .. }, true) =
+                self.linked(group, &link, item.order).await?
+            && let Some(earlier) = group.as_blocked(link.id, earlier)
+        {
+            item = earlier;
+        }
+        Ok(())
+    }
+
+    /// The value of the item that comes before one with this order, and whether it was a draft. A draft is put
+    /// now: the later item shows that its call had stored all items up to there.
+    async fn linked(
+        &self,
+        group: &Group<'_>,
+        link: &Link,
+        order: Token,
+    ) -> Result<(ItemValue, bool), RegisterError> {
+        let mut value = self.items.inspect(group.queue, &link.id, group.deadline).await?;
+        let is_linked = |draft: &mut Box<Draft>| {
+            draft.put.content.group.as_ref() == Some(group.group)
+                && link.entry.is_none_or(|entry| entry == draft.entry)
+        };
+        let Some(draft) = value.draft.take_if(is_linked) else { return Ok((value, false)) };
+        let step = GroupStep::Confirm { entry: draft.entry, after: draft.link() };
+        let put = PutItem { order: Token::new(order.get().saturating_sub(1)).unwrap_or(order), ..draft.put };
+        match self
+            .items
+            .change(group.queue, &link.id, ItemChange::Enter(Box::new((put, step))), group.deadline)
+            .await?
+        {
+            (ItemAnswer::Entered(_, value), _) => Ok((*value, true)),
+            (other, _) => unreachable!("a confirmation does not answer {other:?}"),
         }
     }
 

@@ -7,7 +7,7 @@ pub mod value;
 #[cfg(test)]
 mod value_tests;
 
-use self::value::{GroupChange, GroupKind};
+use self::value::{GroupChange, GroupKind, GroupValue};
 use super::index::Index;
 use super::item::persist;
 use super::switches;
@@ -17,6 +17,7 @@ use crate::runtime::Moment;
 use crate::types::ids::{GroupName, QueueName};
 use crate::types::token::Token;
 
+pub use next::Blocked;
 pub use value::GroupTurn;
 
 /// The registers of all groups.
@@ -30,20 +31,10 @@ pub struct Group<'a> {
     registers: &'a Registers<GroupKind>,
     index: &'a Index,
     pub queue: &'a QueueName,
-    group: &'a GroupName,
+    pub group: &'a GroupName,
     /// The name of its register.
     name: String,
     pub deadline: Moment,
-}
-
-/// What the caller of [`Group::pass`] has to do next.
-pub enum NextTurn {
-    /// Nothing: no item is blocked.
-    Idle,
-    /// Begin this turn.
-    Begin(GroupTurn),
-    /// Another daemon has passed the turn. Check whether it goes on.
-    Check(Option<GroupTurn>),
 }
 
 impl Groups {
@@ -54,28 +45,53 @@ impl Groups {
 }
 
 impl Group<'_> {
-    /// An order above those of all items that were put so far.
-    pub async fn draw(&self) -> Result<Token, RegisterError> {
+    /// Draws an order above those of all items that were put so far. An idle group gives this `turn` in advance.
+    pub async fn draw(&self, turn: Option<GroupTurn>) -> Result<GroupValue, RegisterError> {
         let items = &self.index.items;
-        if !switches::orders_by_group() {
-            return Ok(items.cluster().next_ballot().token);
+        let (own, began) = (items.cluster().next_ballot().token, items.now());
+        let draw = || self.registers.change(&self.name, GroupChange::Draw(turn.clone()), self.deadline);
+        let mut drawn = persist(items.runtime(), self.deadline, draw)
+            .await
+            .map_err(|error| items.harmless_since(began, error))?
+            .answer;
+        drawn.last = if switches::orders_by_group() { drawn.last } else { own };
+        Ok(drawn)
+    }
+
+    /// Makes later puts draw orders above this one.
+    pub async fn reserve(&self, order: Token) -> Result<(), RegisterError> {
+        if !switches::reserves_orders() {
+            return Ok(());
         }
-        let draw = || self.registers.change(&self.name, GroupChange::Draw, self.deadline);
-        let drawn = persist(items.runtime(), self.deadline, draw).await;
-        Ok(drawn.map_err(|error| items.harmless(error))?.answer.last)
+        self.registers.cluster().tokens.observe(order);
+        // The promise that this daemon has may be for a lower ballot. The next one is not.
+        while self.draw(None).await?.last <= order {}
+        Ok(())
+    }
+
+    /// Whether an item had the turn when this daemon last changed the group.
+    pub fn seems_busy(&self) -> bool {
+        self.registers.is_idle_with(&self.name, |value| value.turn.is_some())
     }
 
     pub async fn turn(&self) -> Result<Option<GroupTurn>, RegisterError> {
         Ok(self.registers.query(&self.name, GroupChange::Get, self.deadline).await?.answer.turn)
     }
 
-    /// Passes a turn that has ended, or none, to the first blocked item.
-    pub async fn pass(&self, mut turn: Option<GroupTurn>) -> Result<NextTurn, RegisterError> {
-        let next = self.next().await?;
-        if next != turn {
-            let pass = GroupChange::Pass { from: turn, to: next.clone() };
-            turn = self.registers.change(&self.name, pass, self.deadline).await?.answer.turn;
+    /// Passes a turn that has ended, or none, unless another daemon has. Returns the group's turn afterwards.
+    pub async fn pass(
+        &self,
+        from: Option<GroupTurn>,
+        to: Option<GroupTurn>,
+    ) -> Result<Option<GroupTurn>, RegisterError> {
+        if from == to {
+            return Ok(to);
         }
-        Ok(if turn == next { next.map_or(NextTurn::Idle, NextTurn::Begin) } else { NextTurn::Check(turn) })
+        Ok(self
+            .registers
+            .change(&self.name, GroupChange::Pass { from, to }, self.deadline)
+            .await?
+            .answer
+            .turn)
     }
 }

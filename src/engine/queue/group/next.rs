@@ -1,13 +1,14 @@
 //! Finds the first blocked item of a group, by the indexes of a quorum.
 
 use super::{Group, GroupTurn};
-use crate::consensus::register::{RegisterError, merge_names};
-use crate::node::operation::{MemberPosition, member_to_text};
+use crate::consensus::register::{Kind, RegisterError, merge_names};
+use crate::node::operation::{Answer, MemberPosition, Operation, Record, member_to_text};
 use crate::queue::index::census_request;
 use crate::queue::index::listing::full_lists;
-use crate::queue::item::{Standing, blocked_position, parse_member};
+use crate::queue::item::{Item, ItemKind, Link, Standing, blocked_position, parse_member};
 use crate::queue::switches;
 use crate::types::duration::millis;
+use crate::types::ids::ItemId;
 use crate::types::token::Token;
 
 /// Members on the first page. Usually the first one is the answer.
@@ -17,9 +18,59 @@ const PAGE: usize = 512;
 /// The digits at the start of a member that are the same in a whole group.
 const GROUP_DIGITS: usize = 8;
 
+/// The first member of a group on one node, perhaps with its record.
+type First = (String, Option<Box<Record>>);
+
+/// An item that waits for the turn.
+#[derive(Clone, Debug, PartialEq)]
+pub struct Blocked {
+    /// The turn that it gets.
+    pub turn: GroupTurn,
+    pub order: Token,
+    pub after: Option<Link>,
+}
+
 impl Group<'_> {
+    /// `None` unless the item is blocked in this group.
+    pub fn as_blocked(&self, id: ItemId, item: Item) -> Option<Blocked> {
+        let Standing::Blocked { entry } = item.standing else { return None };
+        let blocked =
+            Blocked { turn: GroupTurn { id, entry }, order: item.order, after: item.after.map(|link| *link) };
+        (item.content.group.as_ref() == Some(self.group)).then_some(blocked)
+    }
+
+    /// Whether no index of a quorum has a blocked item.
+    pub async fn is_empty(&self) -> Result<bool, RegisterError> {
+        Ok(self.firsts(false).await?.iter().all(Option::is_none))
+    }
+
+    /// Like [`Group::next`] in one round trip, if a quorum has the same answer. Otherwise `None`.
+    pub async fn peek(&self) -> Result<Option<Option<Blocked>>, RegisterError> {
+        let firsts = self.firsts(true).await?;
+        if firsts.iter().all(Option::is_none) {
+            return Ok(Some(None));
+        }
+        let Some(Some((member, Some(record)))) = firsts.first() else { return Ok(None) };
+        let is_agreed = firsts.iter().all(|first| {
+            matches!(first, Some((same, Some(other))) if same == member && other.ballot == record.ballot && !other.copied)
+        });
+        let item = ItemKind::decode(record).ok().and_then(|value| value.item).filter(|_| is_agreed);
+        Ok(parse_member(member).zip(item).and_then(|((_, id), item)| self.as_blocked(id, item)).map(Some))
+    }
+
+    async fn firsts(&self, with_record: bool) -> Result<Vec<Option<First>>, RegisterError> {
+        let (queue, due) = (self.queue.to_string(), blocked_position(self.group, Token::ZERO).due);
+        let pick = |answer| if let Answer::FirstBlocked(first) = answer { Some(first) } else { None };
+        self.registers
+            .ask_fastest(&Operation::FirstBlocked { queue, due, with_record }, pick, self.deadline)
+            .await
+    }
+
     /// A blocked item that no acknowledged one comes before.
-    pub(super) async fn next(&self) -> Result<Option<GroupTurn>, RegisterError> {
+    pub async fn next(&self) -> Result<Option<Blocked>, RegisterError> {
+        if let Some(next) = self.peek().await? {
+            return Ok(next);
+        }
         let mut previous = None;
         while let Some((found, is_certain)) = self.scan().await? {
             // A scan that began after the item was put has met all items that were put before it.
@@ -33,7 +84,7 @@ impl Group<'_> {
 
     /// The first blocked item, and whether a quorum has it on the first page. One of these nodes has each
     /// earlier item, too.
-    async fn scan(&self) -> Result<Option<(GroupTurn, bool)>, RegisterError> {
+    async fn scan(&self) -> Result<Option<(Blocked, bool)>, RegisterError> {
         let (mut after, mut limit) = (None, FIRST_PAGE);
         loop {
             let size = self.registers.cluster().size();
@@ -77,13 +128,9 @@ impl Group<'_> {
     }
 
     /// Reads the item, because the index may be out of date.
-    async fn blocked(&self, member: &str) -> Result<Option<GroupTurn>, RegisterError> {
+    async fn blocked(&self, member: &str) -> Result<Option<Blocked>, RegisterError> {
         let Some((order, id)) = parse_member(member) else { return Ok(None) };
         let item = self.index.items.inspect(self.queue, &id, self.deadline).await?.item;
-        let item = item.filter(|item| item.order == order && item.content.group.as_ref() == Some(self.group));
-        Ok(match item.map(|item| item.standing) {
-            Some(Standing::Blocked { entry }) => Some(GroupTurn { id, entry }),
-            Some(Standing::First { .. } | Standing::Outside) | None => None,
-        })
+        Ok(item.filter(|item| item.order == order).and_then(|item| self.as_blocked(id, item)))
     }
 }

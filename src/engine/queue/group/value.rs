@@ -38,8 +38,8 @@ pub struct GroupValue {
 #[derive(Clone, Debug)]
 pub enum GroupChange {
     Get,
-    /// Draw the order for an item.
-    Draw,
+    /// Draw the order for a put. If no item has the turn, this one gets it in advance.
+    Draw(Option<GroupTurn>),
     Pass {
         from: Option<GroupTurn>,
         to: Option<GroupTurn>,
@@ -78,7 +78,10 @@ impl Kind for GroupKind {
         attempt: &Attempt<'_>,
     ) -> Verdict<GroupValue, GroupValue> {
         let new = match change {
-            GroupChange::Draw => GroupValue { last: attempt.token(), ..old.clone() },
+            GroupChange::Draw(turn @ Some(_)) if old.turn.is_none() => {
+                GroupValue { turn: turn.clone(), last: attempt.token(), since: Some(attempt.stamp()) }
+            }
+            GroupChange::Draw(_) => GroupValue { last: attempt.token(), ..old.clone() },
             GroupChange::Pass { from, to } if switches::may_pass_turn(*from == old.turn) => {
                 GroupValue { turn: to.clone(), since: to.as_ref().map(|_| attempt.stamp()), ..*old }
             }

@@ -25,7 +25,8 @@ fn words(value: &GroupValue) -> Vec<String> {
 fn change(words: &[&str]) -> GroupChange {
     match *words {
         ["get"] => GroupChange::Get,
-        ["draw"] => GroupChange::Draw,
+        ["draw"] => GroupChange::Draw(None),
+        ["draw", given] => GroupChange::Draw(turn(given)),
         ["pass", from, to] => GroupChange::Pass { from: turn(from), to: turn(to) },
         _ => panic!("{words:?} is no change"),
     }
@@ -65,6 +66,8 @@ fn each_put_draws_a_higher_order() {
         twice            | -   | draw, draw         | order=101
         the turn stays   | a@7 | draw               | a@7 order=100
         the order stays  | a@7 | draw, pass a@7 b@8 | b@8 order=100
+        a turn in advance | -  | draw b@9           | b@9 order=100
+        only if it is idle | a@7 | draw b@9         | a@7 order=100
     ";
     table(changing, rows);
 }
@@ -72,7 +75,7 @@ fn each_put_draws_a_higher_order() {
 #[test]
 fn stored_bytes_stay_the_same() {
     let mut group = register("a@7");
-    group.apply(&GroupChange::Draw);
+    group.apply(&GroupChange::Draw(None));
     assert_stored::<GroupKind>("a turn and an order", &group.value, "0307 0a0161 1007 1864");
     let rows = "
         a turn         | 0305 0a0161 1007 | read

@@ -20,6 +20,8 @@ pub struct QueueCensus {
     pub first: Option<String>,
     /// That of the blocked item that was put first.
     pub oldest_blocked: Option<String>,
+    /// Reminders are due, so some items that count as ready may be dead.
+    pub has_reminders: bool,
 }
 
 /// The first member by the median of the indexes. One index alone may have an item that is done.
@@ -78,7 +80,13 @@ impl Index {
         let kept = median(|census| census.kept);
         let first = first_of(censuses.iter().map(|of| of.first.clone()), str::to_owned);
         let oldest_blocked = first_of(censuses.iter().map(|of| of.oldest_blocked.clone()), parse_member);
-        Ok(QueueCensus { counts, kept, first, oldest_blocked })
+        Ok(QueueCensus {
+            counts,
+            kept,
+            first,
+            oldest_blocked,
+            has_reminders: censuses.iter().any(|of| of.reminders > 0),
+        })
     }
 
     /// Whether no index of a quorum has an item that is not done.

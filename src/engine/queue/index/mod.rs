@@ -12,6 +12,8 @@ use crate::node::operation::{Answer, Census, CensusRequest, MemberPosition, Oper
 use crate::runtime::Moment;
 use crate::types::ids::QueueName;
 
+pub use census::QueueCensus;
+
 /// Cheap to clone.
 #[derive(Clone)]
 pub struct Index {

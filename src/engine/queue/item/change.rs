@@ -9,12 +9,12 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-use super::{Item, ItemValue, Standing, StoredState, Timer, rules};
+use super::put::{self, GroupStep, entering, expiry_of, ready_after, timer_of};
+use super::{Item, ItemValue, PutItem, Standing, StoredState, Timer, rules};
 use crate::consensus::register::{Attempt, Kind, Publish, Verdict};
 use crate::node::operation::{QueuePosition, Record, Stamp};
 use crate::queue::{Edited, EffectSet, Ending, ItemBackup, ItemContent, ItemState, Settled, switches};
-use crate::types::duration::millis;
-use crate::types::ids::{GroupName, LeaseId, ProposerId};
+use crate::types::ids::{GroupName, LeaseId};
 use crate::types::kind::KIND_ITEM;
 use crate::types::level::Level;
 use crate::types::limits;
@@ -31,6 +31,10 @@ pub struct ItemKind;
 pub enum ItemChange {
     /// Put the item into the queue, unless its id is known.
     Put(PutItem),
+    /// A step of a put into a group. Answers with [`ItemAnswer::Entered`].
+    Enter(Box<(PutItem, GroupStep)>),
+    /// Write the value again, so that no earlier attempt can succeed any more. Answers with the value.
+    Touch,
     /// Store an exported item, unless its id is known; a purged item does not count. Answers like a put, or
     /// with [`Settled::AlreadyDone`] if the item was acked since the export.
     Restore(Box<ItemBackup>),
@@ -95,8 +99,8 @@ pub enum ItemChange {
     Redrive,
     /// Deliver the item after this delay. Not while a consumer has it.
     Reschedule { delay: Duration },
-    /// Remove the item if it has expired.
-    Tidy { retention: Duration },
+    /// Bury the item if its last lease has expired. Remove it, or its draft, if that has expired.
+    Tidy { retention: Duration, max_attempts: u32 },
     /// Remove the item if it is in one of these states.
     Purge { states: Vec<ItemState>, retention: Duration, ending: Ending },
 }
@@ -108,24 +112,6 @@ pub enum TurnStep {
     Begin(Token),
     /// An earlier item was imported. This one is blocked again, unless a consumer has it.
     Yield,
-    /// The group has passed the turn on.
-    End,
-}
-
-/// An item that is put into a queue.
-#[derive(Clone, Debug, PartialEq)]
-pub struct PutItem {
-    pub content: ItemContent,
-    /// Among items of one priority the lower order comes first.
-    pub order: Token,
-    pub put_by: ProposerId,
-    /// The time at that daemon, in milliseconds of Unix time.
-    pub now_unix_ms: u64,
-    /// The time until the item is ready.
-    pub delay: Duration,
-    /// Lease the item in the same step, with this id and length: a consumer at this daemon waits
-    /// for it and no other item comes first.
-    pub lease: Option<(LeaseId, Duration)>,
 }
 
 /// The time until an item is ready again after a nack.
@@ -160,12 +146,16 @@ pub enum ItemAnswer {
     Edited(Option<Edited>),
     /// The value after the change.
     Value(Box<ItemValue>),
+    /// Whether the item or its draft is from this put, and the value after the change.
+    Entered(bool, Box<ItemValue>),
     /// The caller has to see to it that an item of the group has the turn.
     InGroup {
         answer: Box<ItemAnswer>,
         group: GroupName,
         /// The entry of the item, if its turn has ended.
         ended: Option<Token>,
+        /// The token in the reminder that the change has left, if it wrote.
+        token: Token,
     },
 }
 
@@ -186,19 +176,27 @@ impl Kind for ItemKind {
     }
 
     fn apply(change: &ItemChange, old: &ItemValue, attempt: &Attempt<'_>) -> ItemVerdict {
-        match apply_to_item(change, old, attempt) {
-            Verdict::Unchanged(answer) => Verdict::Unchanged(with_group(change, old, answer)),
-            Verdict::Changed(mut new, answer) => {
-                update_waiting(old, &mut new, attempt);
-                let answer = with_group(change, &new, answer);
-                Verdict::Changed(new, answer)
+        let (mut new, answer) = match apply_to_item(change, old, attempt) {
+            Verdict::Changed(new, answer) => (new, answer),
+            Verdict::Unchanged(answer) if is_untidy(change, old, attempt) => {
+                (ItemValue { draft: None, ..old.clone() }, answer)
             }
-        }
+            Verdict::Unchanged(answer) => {
+                return Verdict::Unchanged(with_group(change, old, answer, attempt));
+            }
+        };
+        new.waits_since = new.waits().then(|| new.waits_since.unwrap_or(attempt.stamp()));
+        let answer = with_group(change, &new, answer, attempt);
+        Verdict::Changed(new, answer)
     }
 
     fn level(change: &ItemChange) -> Level {
         match change {
             ItemChange::Put(put) => put.content.level(),
+            ItemChange::Enter(step) if matches!(step.1, GroupStep::First { turn: None, .. }) => {
+                Level::WORKFLOWS
+            }
+            ItemChange::Enter(_) => Level::DRAFTS,
             ItemChange::Restore(backup) => backup.view.level(),
             ItemChange::AckThen { .. } | ItemChange::Stage(_) => Level::WORKFLOWS,
             _ => Level::FIRST,
@@ -211,7 +209,7 @@ impl Kind for ItemKind {
     }
 
     fn is_read(change: &ItemChange) -> bool {
-        matches!(change, ItemChange::Inspect | ItemChange::Revoke { .. })
+        matches!(change, ItemChange::Inspect | ItemChange::Revoke { .. } | ItemChange::Tidy { .. })
     }
 
     fn stamps(value: &ItemValue) -> Vec<(Stamp, Duration)> {
@@ -233,7 +231,12 @@ impl Kind for ItemKind {
     }
 
     fn weight(value: &ItemValue) -> usize {
-        value.item.as_ref().map_or(0, |item| item.content.payload.len())
+        let contents = value
+            .item
+            .iter()
+            .map(|item| &item.content)
+            .chain(value.draft.iter().map(|draft| &draft.put.content));
+        contents.map(|content| content.payload.len()).sum()
     }
 
     fn is_listed(value: &ItemValue) -> bool {
@@ -267,8 +270,13 @@ impl Kind for ItemKind {
             | ItemAnswer::Settled(_)
             | ItemAnswer::Edited(_)
             | ItemAnswer::Value(_)
+            | ItemAnswer::Entered(..)
             | ItemAnswer::InGroup { .. } => Duration::ZERO,
         }
+    }
+
+    fn reminder(value: &ItemValue) -> Option<&str> {
+        value.unsettled_group().filter(|_| switches::reminds()).map(GroupName::as_str)
     }
 
     fn publish(old: &ItemValue, new: &ItemValue) -> Publish {
@@ -285,6 +293,11 @@ impl Kind for ItemKind {
 fn apply_to_item(change: &ItemChange, old: &ItemValue, attempt: &Attempt<'_>) -> ItemVerdict {
     match change {
         ItemChange::Put(put) => apply_put(put, old, attempt),
+        ItemChange::Enter(step) => match put::in_group(&step.0, &step.1, old, attempt) {
+            (Some(new), is_own) => Verdict::Changed(new.clone(), ItemAnswer::Entered(is_own, Box::new(new))),
+            (None, is_own) => Verdict::Unchanged(ItemAnswer::Entered(is_own, Box::new(old.clone()))),
+        },
+        ItemChange::Touch => Verdict::Changed(old.clone(), ItemAnswer::Value(Box::new(old.clone()))),
         ItemChange::Restore(backup) => apply_restore(backup, old, attempt),
         ItemChange::Lease { lease_id, ttl, max_attempts, retention } => {
             apply_lease((*lease_id, *ttl), *max_attempts, *retention, old, attempt)
@@ -302,7 +315,10 @@ fn apply_to_item(change: &ItemChange, old: &ItemValue, attempt: &Attempt<'_>) ->
                 let item =
                     Some(Item { result: result.clone(), ..done(item, Ending::Acked, *retention, attempt) });
                 let tickets = old.tickets.iter().copied().chain(*commit).collect();
-                Verdict::Changed(ItemValue { item, tickets, ..*old }, ItemAnswer::Settled(Settled::Done))
+                Verdict::Changed(
+                    ItemValue { item, tickets, draft: None, ..*old },
+                    ItemAnswer::Settled(Settled::Done),
+                )
             })
         }
         ItemChange::Nack { lease_id, delay, max_attempts, reason, without_attempt } => {
@@ -349,7 +365,10 @@ fn apply_to_item(change: &ItemChange, old: &ItemValue, attempt: &Attempt<'_>) ->
             (states.contains(&state) && state != ItemState::Done)
                 .then(|| done(item, *ending, *retention, attempt))
         }),
-        ItemChange::Tidy { retention } => edit(old, attempt, |item, state| {
+        ItemChange::Tidy { retention, max_attempts } => edit(old, attempt, |item, state| {
+            if rules::has_lost_last_lease(item, *max_attempts, attempt.ages) {
+                return Some(buried(item));
+            }
             let is_waiting = matches!(state, ItemState::Ready | ItemState::Delayed | ItemState::Blocked);
             let is_over = is_waiting && rules::has_expired(item, attempt.ages);
             is_over.then(|| done(item, Ending::Expired, *retention, attempt))
@@ -357,41 +376,34 @@ fn apply_to_item(change: &ItemChange, old: &ItemValue, attempt: &Attempt<'_>) ->
     }
 }
 
-/// An item enters its group when it is put or redriven. If it is removed before its turn, it leaves.
-fn update_waiting(old: &ItemValue, new: &mut ItemValue, attempt: &Attempt<'_>) {
-    if let Some(item) = new.item.as_mut().filter(|item| item.content.group.is_some()) {
-        if rules::enters_group(old.item.as_ref(), item) {
-            item.standing = Standing::Blocked { entry: attempt.token() };
-        } else if item.is_finished() && item.is_blocked() {
-            item.standing = Standing::Outside;
-        }
-    }
-    let waits =
-        !new.tickets.is_empty() || new.must_pass_turn() || matches!(new.standing(), Standing::Blocked { .. });
-    new.waits_since = waits.then(|| old.waits_since.unwrap_or(attempt.stamp()));
+/// Whether the value has a draft whose call has long ended, or waits although only version 0.4 needed that.
+fn is_untidy(change: &ItemChange, value: &ItemValue, attempt: &Attempt<'_>) -> bool {
+    let (ItemChange::Lease { .. } | ItemChange::Tidy { .. }, Some(since)) = (change, value.waits_since)
+    else {
+        return false;
+    };
+    !value.waits() || (value.draft.is_some() && attempt.ages.is_older_than(since, limits::RECHECK_AFTER))
 }
 
 /// Adds to the answer that the item's group needs attention, if it does.
-fn with_group(change: &ItemChange, value: &ItemValue, answer: ItemAnswer) -> ItemAnswer {
-    use ItemChange::{Ack, AckThen, Conclude, Discard, Lease, Nack, Purge, Redrive, Reschedule, Tidy};
-    let Some(group) = value.item.as_ref().and_then(|item| item.content.group.clone()) else { return answer };
-    let may_end_turn = matches!(
+fn with_group(
+    change: &ItemChange,
+    value: &ItemValue,
+    answer: ItemAnswer,
+    attempt: &Attempt<'_>,
+) -> ItemAnswer {
+    use ItemChange::{Enter, Extend, Inspect, Put, Return, Revoke, Stage, Turn};
+    // Their callers either see to the group by themselves, or have nothing to do with it.
+    let is_silent = matches!(
         change,
-        Lease { .. }
-            | Ack { .. }
-            | AckThen { .. }
-            | Nack { .. }
-            | Purge { .. }
-            | Tidy { .. }
-            | Discard(_)
-            | Conclude(..)
+        Put(_) | Enter(_) | Extend { .. } | Return { .. } | Inspect | Revoke { .. } | Stage(_) | Turn(..)
     );
+    let Some(group) = value.unsettled_group().filter(|_| !is_silent).cloned() else { return answer };
     let ended = match value.standing() {
-        Standing::First { entry, .. } if may_end_turn && value.must_pass_turn() => Some(entry),
-        Standing::Blocked { .. } if matches!(change, Redrive | Reschedule { .. } | Tidy { .. }) => None,
-        Standing::First { .. } | Standing::Blocked { .. } | Standing::Outside => return answer,
+        Standing::First { entry, .. } => Some(entry).filter(|_| value.is_complete()),
+        Standing::Blocked { .. } | Standing::Outside => None,
     };
-    ItemAnswer::InGroup { answer: Box::new(answer), group, ended }
+    ItemAnswer::InGroup { answer: Box::new(answer), group, ended, token: attempt.ballot.token }
 }
 
 /// Changes the value in place, and answers with the result.
@@ -411,7 +423,12 @@ fn updated_item(old: &ItemValue, update: impl FnOnce(&mut Item)) -> ItemVerdict 
 
 fn changed(old: &ItemValue, item: Item, answer: ItemAnswer) -> ItemVerdict {
     Verdict::Changed(
-        ItemValue { item: Some(item), tickets: old.tickets.clone(), waits_since: old.waits_since },
+        ItemValue {
+            item: Some(item),
+            tickets: old.tickets.clone(),
+            draft: None,
+            waits_since: old.waits_since,
+        },
         answer,
     )
 }
@@ -435,17 +452,8 @@ fn apply_turn(step: TurnStep, entry: Token, item: &mut Item, attempt: &Attempt<'
             Standing::First { entry, place: switches::place_in_turn(item.order, place) }
         }
         TurnStep::Yield if is_first && is_waiting => Standing::Blocked { entry: attempt.token() },
-        TurnStep::End if is_first && item.is_finished() => Standing::Outside,
-        TurnStep::Begin(_) | TurnStep::Yield | TurnStep::End => return,
+        TurnStep::Begin(_) | TurnStep::Yield => return,
     };
-}
-
-fn timer_of(length: Duration, attempt: &Attempt<'_>) -> Timer {
-    Timer { stamp: attempt.stamp(), length_ms: millis(length) }
-}
-
-fn ready_after(delay: Duration, attempt: &Attempt<'_>) -> StoredState {
-    if delay.is_zero() { StoredState::Ready } else { StoredState::Delayed(timer_of(delay, attempt)) }
 }
 
 /// Changes an item by its id. `change` gets the item and its state, and returns the new item, or
@@ -462,7 +470,6 @@ fn edit(
         Some(new) => {
             let state = match new.state {
                 StoredState::Done(_) => ItemState::Done,
-                _ if new.content.group.is_some() && item.is_finished() => ItemState::Blocked,
                 _ => new.state(attempt.ages),
             };
             changed(old, new, answer(true, state))
@@ -479,7 +486,7 @@ fn nacked(
     attempt: &Attempt<'_>,
 ) -> (Item, Settled) {
     if !without_attempt && max_attempts > 0 && item.attempts >= max_attempts {
-        return (Item { state: StoredState::Dead, ..item.clone() }, Settled::Buried);
+        return (dead(item), Settled::Buried);
     }
     let state = ready_after(delay.length(item.attempts), attempt);
     let attempts = if without_attempt { rules::attempts_without_last(item.attempts) } else { item.attempts };
@@ -497,13 +504,9 @@ fn rescheduled(item: &Item, delay: Duration, attempt: &Attempt<'_>) -> Item {
         attempts: if is_dead { 0 } else { item.attempts },
         reason: if is_dead { String::new() } else { item.reason.clone() },
         expiry: expiry_of(delay, &item.content, attempt),
+        standing: if rules::enters_again(is_dead) { entering(&item.content, attempt) } else { item.standing },
         ..item.clone()
     }
-}
-
-/// The expiry of an item that becomes ready after `delay`.
-fn expiry_of(delay: Duration, content: &ItemContent, attempt: &Attempt<'_>) -> Option<Timer> {
-    content.expires_after.map(|after| timer_of(delay + after, attempt))
 }
 
 /// The item as it is remembered once it is done: without its content.
@@ -518,8 +521,28 @@ fn done(item: &Item, ending: Ending, retention: Duration, attempt: &Attempt<'_>)
         },
         expiry: None,
         ending,
+        standing: if item.is_blocked() { Standing::Outside } else { item.standing },
         ..item.clone()
     }
+}
+
+/// Dead items are listed in the order of their puts.
+fn dead(item: &Item) -> Item {
+    let standing = match item.standing {
+        Standing::First { entry, .. } => Standing::First { entry, place: item.order },
+        Standing::Blocked { .. } | Standing::Outside => Standing::Outside,
+    };
+    Item { state: StoredState::Dead, standing, ..item.clone() }
+}
+
+/// The item after its last lease has expired.
+fn buried(item: &Item) -> Item {
+    let reason = match item.reason.as_str() {
+        "" if item.attempts == 1 => "its lease expired".to_owned(),
+        "" => format!("its lease expired {} times", item.attempts),
+        last => format!("{} attempts; the last nack said: {last}", item.attempts),
+    };
+    Item { reason, ..dead(item) }
 }
 
 /// Changes the item if this lease id holds it. The lease may have expired: as long as the value still has
@@ -541,30 +564,10 @@ fn with_lease(
 }
 
 fn apply_put(put: &PutItem, old: &ItemValue, attempt: &Attempt<'_>) -> ItemVerdict {
-    if let Some(item) = &old.item {
-        if rules::is_own_put(item, put.order, put.put_by) {
-            return Verdict::Unchanged(ItemAnswer::Put);
-        }
-        if rules::is_duplicate(item, attempt.ages) {
-            return Verdict::Unchanged(ItemAnswer::Known);
-        }
+    if let Some(is_own) = put::known(put, old, attempt) {
+        return Verdict::Unchanged(if is_own { ItemAnswer::Put } else { ItemAnswer::Known });
     }
-    let item = Item {
-        state: ready_after(put.delay, attempt),
-        content: put.content.clone(),
-        order: put.order,
-        put_by: put.put_by,
-        standing: Standing::Outside,
-        result: None,
-        ending: Ending::Unknown,
-        left_out: EffectSet::default(),
-        put_unix_ms: put.now_unix_ms,
-        attempts: 0,
-        // If the id was used before, the fencing tokens must keep growing.
-        token: old.item.as_ref().map_or(Token::ZERO, |item| item.token),
-        reason: String::new(),
-        expiry: expiry_of(put.delay, &put.content, attempt),
-    };
+    let item = put::new_item(put, old, attempt);
     match put.lease {
         None => changed(old, item, ItemAnswer::Put),
         Some(lease) => leased(old, &item, lease, attempt),
@@ -586,7 +589,8 @@ fn apply_restore(backup: &ItemBackup, old: &ItemValue, attempt: &Attempt<'_>) ->
         state: StoredState::Ready,
         content: view.content.clone(),
         order: *order,
-        standing: Standing::Outside,
+        standing: entering(&view.content, attempt),
+        after: None,
         result: view.result.clone(),
         ending: Ending::Unknown,
         left_out: view.left_out,
@@ -604,7 +608,7 @@ fn apply_restore(backup: &ItemBackup, old: &ItemValue, attempt: &Attempt<'_>) ->
         // No consumer has a lease of this cluster, so it is as if the lease had expired.
         ItemState::Ready | ItemState::Leased => item,
         ItemState::Delayed | ItemState::Blocked => Item { state: ready_after(remaining, attempt), ..item },
-        ItemState::Dead => Item { state: StoredState::Dead, ..item },
+        ItemState::Dead => dead(&item),
         ItemState::Done => done(&item, view.ending, remaining, attempt),
     };
     changed(old, item, ItemAnswer::Put)
@@ -623,12 +627,7 @@ fn apply_lease(
         return Verdict::Unchanged(ItemAnswer::NotReady);
     }
     if max_attempts > 0 && item.attempts >= max_attempts {
-        let reason = match item.reason.as_str() {
-            "" if item.attempts == 1 => "its lease expired".to_owned(),
-            "" => format!("its lease expired {} times", item.attempts),
-            last => format!("{} attempts; the last nack said: {last}", item.attempts),
-        };
-        return changed(old, Item { state: StoredState::Dead, reason, ..item.clone() }, ItemAnswer::Buried);
+        return changed(old, buried(item), ItemAnswer::Buried);
     }
     if rules::has_expired(item, attempt.ages) {
         return changed(old, done(item, Ending::Expired, retention, attempt), ItemAnswer::Expired);

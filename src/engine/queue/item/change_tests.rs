@@ -5,7 +5,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-use super::change::{Delay, ItemAnswer, ItemChange, ItemKind, PutItem};
+use super::change::{Delay, ItemAnswer, ItemChange, ItemKind};
+use super::value::PutItem;
 use super::value::{Item, ItemBackup, ItemValue, StoredState, Timer};
 use crate::consensus::register::stored::record_of;
 use crate::consensus::register::{Ages, Attempt, Kind, Verdict};
@@ -53,6 +54,7 @@ fn item(state: StoredState) -> Item {
         result: None,
         ending: Ending::Unknown,
         left_out: Default::default(),
+        after: None,
         standing: Default::default(),
     }
 }
@@ -431,7 +433,7 @@ fn expiring(value: ItemValue, after_s: u64) -> ItemValue {
 
 #[test]
 fn expired_items_are_removed_instead_of_delivered() {
-    let tidy = ItemChange::Tidy { retention: Duration::from_secs(60) };
+    let tidy = ItemChange::Tidy { retention: Duration::from_secs(60), max_attempts: 0 };
     for (old, held_s, lease, tidied) in [
         (expiring(ready(), 20), 20, "leased", "ready"),
         (expiring(ready(), 20), 21, "done", "done"),

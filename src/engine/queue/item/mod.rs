@@ -1,7 +1,8 @@
-//! One item of a queue: `value` is what its register stores, and `change` says how that changes.
-//! Both are pure. `store` sends the changes to the nodes.
+//! One item of a queue: `value` is what its register stores, and `change` and `put` say how that
+//! changes. These are pure. `store` sends the changes to the nodes.
 
 pub(crate) mod change;
+mod put;
 pub(crate) mod rules;
 mod store;
 mod stored;
@@ -13,8 +14,9 @@ mod change_tests;
 mod workflow_tests;
 
 pub use change::ItemKind;
-pub(crate) use change::{Delay, ItemAnswer, ItemChange, PutItem, TurnStep};
+pub(crate) use change::{Delay, ItemAnswer, ItemChange, TurnStep};
+pub(crate) use put::GroupStep;
 pub(crate) use store::{GroupWork, Items, persist};
+pub use value::{Draft, Item, ItemValue, Link, PutItem, StoredState, Timer};
 pub(crate) use value::{ITEM_BYTES, Standing};
-pub use value::{Item, ItemValue, StoredState, Timer};
 pub(crate) use value::{blocked_position, name_of, parse_member, parse_order, split};

@@ -60,10 +60,14 @@ pub fn attempts_without_last(attempts: u32) -> u32 {
     if mutant::is_on(Mutant::LostClaimsCount) { attempts } else { attempts.saturating_sub(1) }
 }
 
-/// An item of a group waits for the turn when it is put, and again when it is redriven.
-pub fn enters_group(old: Option<&Item>, new: &Item) -> bool {
-    let is_redriven = old.is_some_and(|old| old.state == StoredState::Dead);
-    !new.is_finished()
-        && old.is_none_or(Item::is_finished)
-        && !(is_redriven && mutant::is_on(Mutant::RedriveKeepsTurn))
+/// A dead item of a group waits for the turn again when it is redriven.
+pub fn enters_again(is_dead: bool) -> bool {
+    is_dead && !mutant::is_on(Mutant::RedriveKeepsTurn)
+}
+
+/// An item is dead when its last lease has expired, whether or not a consumer asks for it.
+pub fn has_lost_last_lease(item: &Item, max_attempts: u32, ages: &Ages) -> bool {
+    matches!(&item.state, StoredState::Leased(_, timer) if timer.has_expired(ages))
+        && (1..=item.attempts).contains(&max_attempts)
+        && !mutant::is_on(Mutant::LastLeaseStaysReady)
 }

@@ -27,18 +27,21 @@ pub struct Items {
 }
 
 /// After a change of one of its items, a group may need a new turn.
-#[must_use = "the group stands still until this is passed to `Turns::pass_on`"]
+#[must_use = "the group stands still for seconds unless this is passed to `Turns::pass_on`"]
 pub struct GroupWork {
     pub group: GroupName,
-    /// The item and its entry, if its turn has ended.
-    pub ended: Option<(ItemId, Token)>,
+    pub id: ItemId,
+    /// The entry of the item, if its turn has ended.
+    pub ended: Option<Token>,
+    /// The token in the reminder that the change has left.
+    pub token: Token,
 }
 
 impl GroupWork {
     /// Separates the answer to a change from the work that the change leaves.
     pub fn split(id: &ItemId, answer: ItemAnswer) -> (ItemAnswer, Option<Self>) {
-        let ItemAnswer::InGroup { answer, group, ended } = answer else { return (answer, None) };
-        (*answer, Some(Self { group, ended: ended.map(|entry| (id.clone(), entry)) }))
+        let ItemAnswer::InGroup { answer, group, ended, token } = answer else { return (answer, None) };
+        (*answer, Some(Self { group, id: id.clone(), ended, token }))
     }
 }
 
@@ -87,6 +90,16 @@ impl Items {
         }
     }
 
+    /// The group of an item that this daemon has leased, if it remembers that.
+    pub fn group_of(&self, queue: &QueueName, id: &ItemId) -> Option<GroupName> {
+        let mut group = None;
+        self.registers.is_idle_with(&name_of(queue, id), |value| {
+            group = value.alive().and_then(|item| item.content.group.clone());
+            true
+        });
+        group
+    }
+
     /// Runs steps to their end, even if the caller goes away. Waits for them until the deadline.
     pub async fn detached<T: Send + 'static>(
         &self,
@@ -104,6 +117,16 @@ impl Items {
     /// The error of a step that clients can't see. Whatever became of it, nothing happened for them.
     pub fn harmless(&self, error: RegisterError) -> RegisterError {
         if error == RegisterError::OutcomeUnknown { self.registers.no_quorum() } else { error }
+    }
+
+    /// The same for a step that was repeated from `began` up to its deadline. That may just have been short.
+    pub fn harmless_since(&self, began: Moment, error: RegisterError) -> RegisterError {
+        if error == RegisterError::OutcomeUnknown
+            && self.cluster().reachable() >= self.cluster().size().quorum()
+        {
+            return RegisterError::DeadlineExceeded { waited: self.now().since(began) };
+        }
+        self.harmless(error)
     }
 }
 

@@ -6,16 +6,16 @@ use std::time::Duration;
 use bytes::Bytes;
 use prost::Message;
 
-use super::{Item, ItemValue, Standing, StoredState, Timer, parse_order};
+use super::{Draft, Item, ItemValue, Link, PutItem, Standing, StoredState, Timer, parse_order};
 use crate::consensus::register::stored::{self, StoredForm};
 use crate::node::operation::Record;
 use crate::queue::{EffectSet, Ending, ItemContent};
 use crate::types::duration::millis;
-use crate::types::ids::{GroupName, LeaseId, ProposerId};
+use crate::types::ids::{Attributes, GroupName, ItemId, LeaseId, ProposerId};
 use crate::types::ticket::Ticket;
 use crate::types::token::{Ballot, Token};
 
-/// The state of a value that has only tickets.
+/// The state of a value that has only tickets or a draft.
 const ABSENT: u32 = 5;
 const ENDINGS: [Ending; 6] =
     [Ending::Unknown, Ending::Acked, Ending::Cancelled, Ending::Purged, Ending::Expired, Ending::Removed];
@@ -65,6 +65,82 @@ struct StoredItem {
     ending: u32,
     #[prost(uint32, tag = "19")]
     left_out: u32,
+    #[prost(message, optional, boxed, tag = "20")]
+    draft: Option<Box<StoredDraft>>,
+}
+
+#[derive(Clone, PartialEq, Message)]
+struct StoredDraft {
+    /// With the entry, and the item before it.
+    #[prost(message, optional, tag = "1")]
+    member: Option<StoredMember>,
+    #[prost(bytes = "bytes", tag = "2")]
+    payload: Bytes,
+    /// Keys and values in turn.
+    #[prost(string, repeated, tag = "3")]
+    attributes: Vec<String>,
+    #[prost(uint64, optional, tag = "4")]
+    expires_after_ms: Option<u64>,
+    #[prost(uint64, tag = "5")]
+    delay_ms: u64,
+    #[prost(fixed64, tag = "6")]
+    put_by: u64,
+    #[prost(uint64, tag = "7")]
+    put_unix_ms: u64,
+}
+
+impl StoredDraft {
+    fn of(Draft { put, entry, after }: &Draft) -> Box<Self> {
+        let member = put.content.group.as_ref().map(|group| StoredMember {
+            group: group.to_string(),
+            priority: put.content.priority,
+            order: put.order.get(),
+            entry: Some(entry.get()),
+            after: after.as_ref().map(ItemId::to_string),
+            ..StoredMember::default()
+        });
+        Box::new(Self {
+            member,
+            payload: put.content.payload.clone(),
+            attributes: in_turn(&put.content.attributes),
+            expires_after_ms: put.content.expires_after.map(millis),
+            delay_ms: millis(put.delay),
+            put_by: put.put_by.0,
+            put_unix_ms: put.now_unix_ms,
+        })
+    }
+
+    fn load(self) -> Option<Box<Draft>> {
+        let member = self.member?;
+        let content = ItemContent {
+            payload: self.payload,
+            attributes: in_pairs(&self.attributes)?,
+            priority: member.priority,
+            expires_after: self.expires_after_ms.map(Duration::from_millis),
+            group: Some(GroupName::parse(&member.group).ok()?),
+        };
+        let put = PutItem {
+            content,
+            order: Token::new(member.order)?,
+            put_by: ProposerId(self.put_by),
+            now_unix_ms: self.put_unix_ms,
+            delay: Duration::from_millis(self.delay_ms),
+            lease: None,
+        };
+        Some(Box::new(Draft {
+            put,
+            entry: Token::new(member.entry?)?,
+            after: member.link().map(|link| link.id),
+        }))
+    }
+}
+
+fn in_turn(attributes: &Attributes) -> Vec<String> {
+    attributes.iter().flat_map(|(key, value)| [key.clone(), value.clone()]).collect()
+}
+
+fn in_pairs(texts: &[String]) -> Option<Attributes> {
+    texts.chunks(2).map(|pair| Some((pair.first()?.clone(), pair.get(1)?.clone()))).collect()
 }
 
 /// An item of a group. Its position in the index does not always show its priority and order.
@@ -80,6 +156,10 @@ struct StoredMember {
     entry: Option<u64>,
     #[prost(bool, tag = "5")]
     is_first: bool,
+    #[prost(string, optional, tag = "6")]
+    after: Option<String>,
+    #[prost(uint64, optional, tag = "7")]
+    after_entry: Option<u64>,
 }
 
 impl StoredMember {
@@ -96,7 +176,16 @@ impl StoredMember {
             order: item.order.get(),
             entry,
             is_first,
+            after: item.after.as_ref().map(|link| link.id.to_string()),
+            after_entry: item.after.as_ref().and_then(|link| Some(link.entry?.get())),
         }))
+    }
+
+    fn link(&self) -> Option<Link> {
+        Some(Link {
+            id: ItemId::parse(self.after.as_ref()?).ok()?,
+            entry: self.after_entry.and_then(Token::new),
+        })
     }
 
     fn standing(&self, place: Token) -> Option<Standing> {
@@ -122,14 +211,16 @@ impl ItemValue {
         let form = StoredForm::new(vid, self.stamps().into_iter().map(|(stamp, _)| stamp));
         let (tickets, waits_since) =
             (Ticket::encode_all(&self.tickets), self.waits_since.map(|stamp| form.position(stamp)));
+        let draft = self.draft.as_deref().map(StoredDraft::of);
         let item = match &self.item {
             Some(item) => item,
-            None if tickets.is_empty() => return Bytes::new(),
+            None if !self.waits() => return Bytes::new(),
             None => {
                 return stored::write(&StoredItem {
                     state: ABSENT,
                     tickets,
                     waits_since,
+                    draft,
                     ..StoredItem::default()
                 });
             }
@@ -148,12 +239,7 @@ impl ItemValue {
             timer: item.state.timer().map(timer),
             lease_id,
             payload: item.content.payload.clone(),
-            attributes: item
-                .content
-                .attributes
-                .iter()
-                .flat_map(|(key, value)| [key.clone(), value.clone()])
-                .collect(),
+            attributes: in_turn(&item.content.attributes),
             put_by: item.put_by.0,
             put_after_ms: item.put_unix_ms.cast_signed().wrapping_sub(item.order.unix_ms().cast_signed()),
             attempts: item.attempts,
@@ -168,6 +254,7 @@ impl ItemValue {
             left_out: item.left_out.0,
             tickets,
             waits_since,
+            draft,
         })
     }
 
@@ -183,14 +270,18 @@ impl ItemValue {
 
 impl StoredItem {
     /// `None` if the value is damaged.
-    fn load_value(self, record: &Record) -> Option<ItemValue> {
+    fn load_value(mut self, record: &Record) -> Option<ItemValue> {
         let tickets = Ticket::decode_all(&self.tickets)?;
         let waits_since = match self.waits_since {
             None => None,
             Some(position) => Some(StoredForm::of(record).stamp(position)?),
         };
+        let draft = match self.draft.take() {
+            None => None,
+            Some(draft) => Some(draft.load()?),
+        };
         let item = if self.state == ABSENT { None } else { Some(self.load(record)?) };
-        Some(ItemValue { item, tickets, waits_since })
+        Some(ItemValue { item, tickets, draft, waits_since })
     }
 
     fn load(self, record: &Record) -> Option<Item> {
@@ -210,6 +301,7 @@ impl StoredItem {
             _ => return None,
         };
         let (priority, place) = parse_order(record.place.as_ref()?.order)?;
+        let after = self.group.as_ref().and_then(|member| member.link()).map(Box::new);
         let (group, priority, order, standing) = match self.group {
             None => (None, priority, place, Standing::Outside),
             Some(member) => (
@@ -224,7 +316,6 @@ impl StoredItem {
             Ending::Unknown if self.state == 4 && (self.is_purged || self.attempts == 0) => Ending::Removed,
             ending => ending,
         };
-        let pair = |pair: &[String]| Some((pair.first()?.clone(), pair.get(1)?.clone()));
         let expiry = match self.expiry {
             None => None,
             Some(timer) => Some(load(timer)?),
@@ -232,7 +323,7 @@ impl StoredItem {
         let content = ItemContent {
             payload: self.payload,
             group,
-            attributes: self.attributes.chunks(2).map(pair).collect::<Option<_>>()?,
+            attributes: in_pairs(&self.attributes)?,
             priority,
             expires_after: expiry.map(|_| Duration::from_millis(self.expires_after_ms)),
         };
@@ -246,6 +337,7 @@ impl StoredItem {
             token: form.token(self.token)?,
             reason: self.reason,
             standing,
+            after,
             result: self.result,
             ending,
             left_out: EffectSet(self.left_out),

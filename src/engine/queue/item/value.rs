@@ -15,8 +15,6 @@ use crate::types::token::Token;
 
 /// About how many bytes an item has besides its texts and its payload.
 pub(crate) const ITEM_BYTES: usize = 512;
-/// If a finished item still has the turn of its group after this time, claims find it.
-const PASS_WITHIN: Duration = Duration::from_secs(2);
 
 /// The state of one id. The default is an id without an item.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -25,8 +23,49 @@ pub struct ItemValue {
     pub item: Option<Item>,
     /// For planned puts of this id, and for an ack whose effects have not all happened.
     pub tickets: Vec<Ticket>,
-    /// Set while the value waits for a change of another register, so that the comparison finds it.
+    /// The first step of a put of several items into a group.
+    pub draft: Option<Box<Draft>>,
+    /// Set while the value has tickets or a draft, so that the comparison finds it. Version 0.4 also set it
+    /// for items that were blocked or had to pass on their turn.
     pub waits_since: Option<Stamp>,
+}
+
+/// An item that is put into a queue.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct PutItem {
+    /// Payload, attributes, priority, expiry and group.
+    pub content: ItemContent,
+    /// Among items of one priority the lower order comes first.
+    pub order: Token,
+    /// The daemon that puts it.
+    pub put_by: ProposerId,
+    /// The time at that daemon, in milliseconds of Unix time.
+    pub now_unix_ms: u64,
+    /// The time until the item is ready.
+    pub delay: Duration,
+    /// Lease the item in the same step, with this id and length: a consumer at this daemon waits
+    /// for it and no other item comes first.
+    pub lease: Option<(LeaseId, Duration)>,
+}
+
+/// An item that is stored, but not put yet. No client can see it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Draft {
+    /// The item.
+    pub put: PutItem,
+    /// The item keeps this as the entry of its [`Standing`].
+    pub entry: Token,
+    /// The item before it in its call.
+    pub after: Option<ItemId>,
+}
+
+/// Names the item that came before another one in its call.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Link {
+    /// Its id.
+    pub id: ItemId,
+    /// Tells it from a later item with this id; `None` if the entry is not known.
+    pub entry: Option<Token>,
 }
 
 /// An item of a queue.
@@ -54,6 +93,8 @@ pub struct Item {
     pub expiry: Option<Timer>,
     /// Whether it has the turn of its group.
     pub standing: Standing,
+    /// It never gets the turn before this item.
+    pub after: Option<Box<Link>>,
     /// What its ack left as the result.
     pub result: Option<Bytes>,
     /// How it ended. Earlier versions neither set nor keep this.
@@ -66,7 +107,7 @@ pub struct Item {
 /// that has ended never begins again.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Standing {
-    /// It has no group, or has left it.
+    /// It has no group, or has left it without a turn.
     #[default]
     Outside,
     /// It waits for the turn.
@@ -74,7 +115,7 @@ pub enum Standing {
         /// The token of the change that blocked it.
         entry: Token,
     },
-    /// It has the turn, or has finished and not passed it on yet.
+    /// It has the turn, or had it when it finished.
     First {
         /// As while it was blocked.
         entry: Token,
@@ -250,13 +291,16 @@ impl ItemValue {
     pub fn position(&self) -> Option<QueuePosition> {
         let position = self.item.as_ref().map(Item::position);
         let order = position.map(|position| position.order).unwrap_or_default();
-        if self.must_pass_turn() {
-            Some(QueuePosition { set: 'l', order, due: PASS_WITHIN })
-        } else if self.alive().is_none() && !self.tickets.is_empty() {
+        if self.alive().is_none() && self.waits() {
             Some(QueuePosition { set: 'h', order, due: Duration::ZERO })
         } else {
             position
         }
+    }
+
+    /// Whether it has tickets or a draft.
+    pub fn waits(&self) -> bool {
+        !self.tickets.is_empty() || self.draft.is_some()
     }
 
     /// The stamps of the item, then its own.
@@ -282,9 +326,16 @@ impl ItemValue {
         self.item.as_ref().map_or(Standing::Outside, |item| item.standing)
     }
 
-    /// Whether the next item of its group may still wait for this one, although it is complete.
+    /// Whether version 0.4 has left it in the index like a lease, so that a claim passes on its turn.
     pub fn must_pass_turn(&self) -> bool {
-        matches!(self.standing(), Standing::First { .. }) && self.is_complete()
+        matches!(self.standing(), Standing::First { .. }) && self.is_complete() && self.waits_since.is_some()
+    }
+
+    /// The group of the item, if that may need a new turn because of it.
+    pub fn unsettled_group(&self) -> Option<&GroupName> {
+        let item = self.item.as_ref()?;
+        let group = item.content.group.as_ref()?;
+        (item.is_blocked() || (item.is_finished() && item.standing != Standing::Outside)).then_some(group)
     }
 }
 
@@ -390,6 +441,7 @@ mod tests {
                 ending: Ending::Cancelled,
                 left_out: EffectSet(5),
                 standing: Default::default(),
+                after: None,
             };
             let value = ItemValue { item: Some(item), ..Default::default() };
             let record = record_of::<ItemKind>(ballot, &value);

@@ -10,6 +10,9 @@
 //! blocked=7            it waits in its group, which it entered under token 7
 //! turn=7@8             it has the turn, and place 8 in the queue
 //! left                 it has left its group
+//! after=p              it comes after the item p of its call
+//! draft=7              a draft with this entry, order 40, after the item d, with the content of the put or `other` content
+//! waits                version 0.4 has stored it as waiting for its group
 //! ```
 //!
 //! After an answer, `pass 7` tells the caller that the turn with this entry has ended, and `advance` that the
@@ -19,8 +22,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-use super::change::{Delay, ItemAnswer, ItemChange, ItemKind, PutItem, TurnStep};
-use super::value::{Item, ItemBackup, ItemValue, Standing, StoredState, Timer};
+use super::change::{Delay, ItemAnswer, ItemChange, ItemKind, TurnStep};
+use super::put::GroupStep;
+use super::value::{Draft, Item, ItemBackup, ItemValue, Link, PutItem, Standing, StoredState, Timer};
 use crate::consensus::register::Kind;
 use crate::consensus::register::kind_tests::{
     Register, assert_stored, number, seconds, stamp, started, table, ticket, ticket_text, token,
@@ -41,6 +45,7 @@ fn item() -> Item {
         reason: String::new(),
         expiry: None,
         standing: Standing::Outside,
+        after: None,
         result: None,
         ending: Ending::Unknown,
         left_out: EffectSet::default(),
@@ -56,7 +61,7 @@ fn group(name: &str) -> Option<GroupName> {
 }
 
 fn register(text: &str) -> Register<ItemKind> {
-    let (mut item, mut tickets) = (item(), Vec::new());
+    let (mut item, mut tickets, mut draft) = (item(), Vec::new(), None);
     let timer = Timer { stamp: stamp(5), length_ms: 10_000 };
     for word in text.split(' ') {
         let mut stand = |standing| (item.content.group, item.standing) = (group("g"), standing);
@@ -70,6 +75,16 @@ fn register(text: &str) -> Register<ItemKind> {
             ["result"] => item.result = Some("42".into()),
             ["purged"] => item.ending = Ending::Purged,
             ["expires"] => (item.expiry, item.content.expires_after) = (Some(timer), Some(timer.length())),
+            ["waits" | "other"] => {}
+            ["draft", entry] => {
+                let mut put = PutItem { order: token(40), ..put(&["group"]) };
+                put.content.priority = text.contains("other").into();
+                draft = Some(Box::new(Draft {
+                    put,
+                    entry: token(number(entry)),
+                    after: ItemId::parse("d").ok(),
+                }));
+            }
             ["left"] => stand(Standing::Outside),
             ["blocked", entry] => stand(Standing::Blocked { entry: token(number(entry)) }),
             ["turn", entry, place] => {
@@ -81,20 +96,17 @@ fn register(text: &str) -> Register<ItemKind> {
     if matches!(item.state, StoredState::Done(_)) {
         item.content.payload = Bytes::new();
     }
-    let mut value = ItemValue { item: (!text.starts_with('-')).then_some(item), tickets, waits_since: None };
-    value.waits_since = waits(&value).then(|| stamp(4));
+    let mut value =
+        ItemValue { item: (!text.starts_with('-')).then_some(item), tickets, draft, waits_since: None };
+    value.waits_since = (value.waits() || text.contains("waits")).then(|| stamp(4));
     Register::new(value).aged_as(text)
 }
 
-/// Whether only a change of another register lets the value go on.
-fn waits(value: &ItemValue) -> bool {
-    let is_stopped =
-        |item: &Item| item.is_blocked() || (item.is_finished() && item.standing != Standing::Outside);
-    !value.tickets.is_empty() || value.item.as_ref().is_some_and(is_stopped)
-}
-
 fn words(value: &ItemValue) -> Vec<String> {
-    let Some(item) = &value.item else { return value.tickets.iter().map(ticket_text).collect() };
+    let draft = value.draft.iter().map(|draft| format!("draft={}@{}", draft.entry, draft.put.order));
+    let rest = draft.chain(value.tickets.iter().map(ticket_text));
+    let Some(item) = &value.item else { return rest.collect() };
+    let after = item.after.iter().map(|link| format!("after={} order={}", link.id, item.order));
     let timed = |state: &str, timer: &Timer| format!("{state}{}", started(timer.stamp, timer.length()));
     let state = match &item.state {
         StoredState::Ready => "ready".to_owned(),
@@ -117,7 +129,7 @@ fn words(value: &ItemValue) -> Vec<String> {
         ("without2", item.left_out == EffectSet(4)),
     ];
     let flags = flags.into_iter().filter(|(_, is_set)| *is_set).map(|(flag, _)| flag.to_owned());
-    [state].into_iter().chain(flags).chain(standing).chain(value.tickets.iter().map(ticket_text)).collect()
+    [state].into_iter().chain(flags).chain(standing).chain(after).chain(rest).collect()
 }
 
 fn backup(state: &str, options: &[&str]) -> ItemBackup {
@@ -164,6 +176,8 @@ fn change(words: &[&str]) -> ItemChange {
     };
     let all =
         vec![ItemState::Ready, ItemState::Blocked, ItemState::Delayed, ItemState::Leased, ItemState::Dead];
+    let (enter, before) =
+        (|step| ItemChange::Enter(Box::new((put(&["group"]), step))), ItemId::parse("p").expect("an id"));
     match *words {
         ["put", ref options @ ..] => ItemChange::Put(put(options)),
         ["stage", word] => ItemChange::Stage(ticket(word)),
@@ -179,7 +193,15 @@ fn change(words: &[&str]) -> ItemChange {
         },
         ["begin", entry] => ItemChange::Turn(TurnStep::Begin(token(90)), token(number(entry))),
         ["yield", entry] => ItemChange::Turn(TurnStep::Yield, token(number(entry))),
-        ["end", entry] => ItemChange::Turn(TurnStep::End, token(number(entry))),
+        ["first"] => enter(GroupStep::First { turn: None, has_more: false }),
+        ["first", "more"] => enter(GroupStep::First { turn: None, has_more: true }),
+        ["first", turn] => enter(GroupStep::First { turn: Some(token(number(turn))), has_more: false }),
+        ["draft"] => enter(GroupStep::Draft(before.clone())),
+        ["confirm", entry] => enter(GroupStep::Confirm {
+            entry: token(number(entry)),
+            after: Some(Link { id: before, entry: None }),
+        }),
+        ["touch"] => ItemChange::Touch,
         ["revoke", id] => ItemChange::Revoke { lease_id: lease(id) },
         ["restore", state, ref options @ ..] => ItemChange::Restore(Box::new(backup(state, options))),
         ["lease"] => ItemChange::Lease { lease_id: lease("2"), ttl, max_attempts: 0, retention },
@@ -190,14 +212,15 @@ fn change(words: &[&str]) -> ItemChange {
         ["nack", "last"] => nack(2),
         ["redrive"] => ItemChange::Redrive,
         ["purge"] => ItemChange::Purge { states: all, retention, ending: Ending::Purged },
-        ["tidy"] => ItemChange::Tidy { retention },
+        ["tidy"] => ItemChange::Tidy { retention, max_attempts: 0 },
+        ["tidy", "last"] => ItemChange::Tidy { retention, max_attempts: 2 },
         _ => panic!("{words:?} is no change"),
     }
 }
 
 fn answer_text(answer: &ItemAnswer, after: &ItemValue) -> String {
     match answer {
-        ItemAnswer::InGroup { answer, group, ended } => {
+        ItemAnswer::InGroup { answer, group, ended, .. } => {
             assert_eq!(group.as_str(), "g");
             let next = ended.map_or("advance".to_owned(), |entry| format!("pass {entry}"));
             format!("{}, {next}", answer_text(answer, after))
@@ -208,6 +231,7 @@ fn answer_text(answer: &ItemAnswer, after: &ItemValue) -> String {
         }
         ItemAnswer::Settled(settled) => format!("{settled:?}"),
         ItemAnswer::Edited(Some(edited)) => format!("{:?}", edited.state),
+        ItemAnswer::Entered(is_own, _) => if *is_own { "own" } else { "not own" }.to_owned(),
         ItemAnswer::Leased(_) => "Leased".to_owned(),
         other => format!("{other:?}"),
     }
@@ -217,11 +241,13 @@ fn changing([old, changes]: [&str; 2]) -> String {
     let mut register = register(old);
     let (new, answer) = register.run(changes, change, words);
     let value = &register.value;
-    if waits(value) {
+    if value.waits_since.is_some() {
         assert!(ItemKind::is_listed(value), "garbage collection would remove a value that waits");
         assert!(ItemKind::is_guarded(value), "the comparison would not find a value that waits");
     } else {
         assert_eq!(ItemKind::is_listed(value), value.alive().is_some(), "only a done item may be removed");
+        let is_swept = ItemKind::is_guarded(value) && value.alive().is_some_and(|item| item.expiry.is_none());
+        assert!(!is_swept, "the comparison would read an item that only waits for its turn");
     }
     format!("{new} | {}", answer_text(&answer, value))
 }
@@ -234,7 +260,7 @@ fn ticket_puts_its_item_once() {
         tickets add up         | leased t1        | stage t2              | leased t1 t2          | -
         redeeming puts         | - t1             | redeem t1             | ready new             | Put
         with its delay         | - t1             | redeem t1 delay       | delayed*5 new         | Put
-        into its group         | - t1             | redeem t1 group       | ready new blocked=100 | Put
+        into its group         | - t1             | redeem t1 group       | ready new blocked=100 | Put, advance
         other tickets stay     | - t1 t1.1 t2     | redeem t1.1           | ready new t1 t2       | Put
         no ticket, no put      | -                | redeem t1             | same                  | NotReady
         nor with other tickets | - t1.1 t2 c1     | redeem t1             | same                  | NotReady
@@ -288,8 +314,8 @@ fn only_the_item_with_the_turn_is_delivered() {
     let rows = "
         a put is blocked       | -                  | put group        | ready new blocked=100     | Put
         its delay runs         | -                  | put group delay  | delayed*5 new blocked=100 | Put
-        it is not leased       | ready blocked=7    | lease            | same                      | NotReady
-        nor after its delay    | delayed! blocked=7 | lease            | same                      | NotReady
+        it is not leased       | ready blocked=7    | lease            | same                      | NotReady, advance
+        nor after its delay    | delayed! blocked=7 | lease            | same                      | NotReady, advance
         it gets a new place    | ready blocked=7    | begin 7          | ready turn=7@90           | -
         then it is leased      | ready blocked=7    | begin 7, lease   | leased*30 turn=7@90       | Leased
         not during its delay   | delayed blocked=7  | begin 7, lease   | delayed turn=7@90         | NotReady
@@ -309,16 +335,16 @@ fn only_the_item_with_the_turn_is_delivered() {
 fn turn_ends_when_the_item_is_done_or_dead() {
     let rows = "
         ack            | leased turn=7@8         | ack           | done*60 turn=7@8        | Done, pass 7
-        last nack      | leased turn=7@8         | nack last     | dead turn=7@8           | Buried, pass 7
-        last lease     | leased! turn=7@8        | lease last    | dead turn=7@8           | Buried, pass 7
+        last nack      | leased turn=7@8         | nack last     | dead turn=7@3           | Buried, pass 7
+        last lease     | leased! turn=7@8        | lease last    | dead turn=7@3           | Buried, pass 7
         item expired   | ready expires! turn=7@8 | lease         | done*60 expired turn=7@8 | Expired, pass 7
         purge          | leased turn=7@8         | purge         | done*60 purged turn=7@8 | Done, pass 7
         a later claim  | done turn=7@8           | lease         | same                    | NotReady, pass 7
         with a result  | leased turn=7@8         | then 1 result | done*60 result turn=7@8 | Done, pass 7
         not at a nack  | leased turn=7@8         | nack          | delayed*5 turn=7@8      | Done
         not at a lease | leased! turn=7@8        | lease         | leased*30 turn=7@8      | Leased
-        open effects   | leased turn=7@8         | then 1 c1     | done*60 turn=7@8 c1     | Done
-        a claim then   | done turn=7@8 c1        | lease         | same                    | NotReady
+        open effects   | leased turn=7@8         | then 1 c1     | done*60 turn=7@8 c1     | Done, advance
+        a claim then   | done turn=7@8 c1        | lease         | same                    | NotReady, advance
         effects done   | done turn=7@8 c1        | conclude c1   | done turn=7@8           | -, pass 7
     ";
     table(changing, rows);
@@ -327,16 +353,86 @@ fn turn_ends_when_the_item_is_done_or_dead() {
 #[test]
 fn items_leave_their_group_and_enter_it_again() {
     let rows = "
-        done            | done turn=7@8            | end 7            | done left           | -
-        dead            | dead turn=7@8            | end 7            | dead left           | -
-        still leased    | leased turn=7@8          | end 7            | same                | -
-        an earlier turn | done turn=9@8            | end 7            | same                | -
         purged early    | ready blocked=7          | purge            | done*60 purged left | Done
         expired early   | ready expires! blocked=7 | tidy             | done*60 expired left | Done
         a redrive waits | dead left                | redrive          | ready blocked=100   | Blocked, advance
         for a new turn  | dead turn=7@8            | redrive, begin 7 | ready blocked=100   | -
     ";
     table(changing, rows);
+}
+
+#[test]
+fn first_item_takes_a_turn_that_was_given_in_time() {
+    let rows = "
+        without a turn              | -               | first      | ready new blocked=100                  | own
+        in time                     | -               | first 101  | ready new turn=101@100                 | own
+        too late                    | -               | first 100  | ready new blocked=100                  | own
+        a known id                  | leased          | first 101  | same                                   | not own
+        a repeat of the step        | -               | first, first | ready new blocked=100                | own
+        a draft keeps link and entry | - draft=7      | first 101  | ready new blocked=7 after=d order=50   | own
+        with more items, its order  | - draft=7       | first more | ready new blocked=7 after=d order=40   | own
+        unless it is another put    | - draft=7 other | first more | ready new blocked=7                    | own
+    ";
+    table(changing, rows);
+}
+
+#[test]
+fn draft_is_no_item_until_it_is_confirmed() {
+    let rows = "
+        it is stored              | -               | draft              | draft=100@50                         | own
+        a repeat keeps its place  | - draft=7       | draft              | draft=7@40                           | own
+        other content does not    | - draft=7 other | draft              | draft=7@50                           | own
+        a known id gets none      | done            | draft              | same                                 | not own
+        it can't be leased        | - draft=7       | lease              | same                                 | NotReady
+        nor purged                | - draft=7       | purge              | same                                 | Edited(None)
+        a plain put replaces it   | - draft=7       | put, confirm 7     | ready new                            | own
+        confirmed                 | - draft=7       | confirm 7          | ready new blocked=7 after=p order=50 | own
+        not by another entry      | - draft=7       | confirm 9          | same                                 | not own
+        nor when it is gone       | -               | confirm 7          | same                                 | not own
+        it outlasts its call      | - draft=7       | tidy               | same                                 | Edited(None)
+        but not for ever          | - draft=7!      | tidy               | -                                    | Edited(None)
+    ";
+    table(changing, rows);
+}
+
+#[test]
+fn last_lease_ends_without_a_consumer() {
+    let rows = "
+        it has expired       | leased!          | tidy last | dead          | Dead
+        it ends the turn     | leased! turn=7@8 | tidy last | dead turn=7@3 | Dead, pass 7
+        it is valid          | leased           | tidy last | same          | Leased
+        attempts are left    | leased!          | tidy      | same          | Ready
+    ";
+    table(changing, rows);
+}
+
+#[test]
+fn nodes_remind_of_items_that_may_stop_their_group() {
+    let reminder = |[value]: [&str; 1]| ItemKind::reminder(&register(value).value).unwrap_or("-").to_owned();
+    let rows = "
+        blocked                 | ready blocked=7  | g
+        done with the turn      | done turn=7@8    | g
+        before its effects, too | done turn=7@8 c1 | g
+        dead with the turn      | dead turn=7@8    | g
+        it keeps the turn       | leased turn=7@8  | -
+        removed before its turn | done left        | -
+        without a group         | done             | -
+    ";
+    table(reminder, rows);
+}
+
+#[test]
+fn items_that_version_0_4_left_waiting_go_on() {
+    for (old, step) in
+        [("ready blocked=7 waits", "tidy"), ("done turn=7@8 waits", "lease"), ("dead turn=7@8 waits", "tidy")]
+    {
+        let mut register = register(old);
+        let (_, answer) = register.run(step, change, words);
+        assert!(
+            matches!(answer, ItemAnswer::InGroup { .. }) && register.value.waits_since.is_none(),
+            "{old}"
+        );
+    }
 }
 
 #[test]
@@ -363,9 +459,9 @@ fn import_stores_what_the_cluster_lacks() {
         delayed             | -           | restore delayed=5       | delayed*5 new             | Put
         dead                | -           | restore dead            | dead new                  | Put
         done                | -           | restore done=5 result   | done*5 result             | Put
-        blocked             | -           | restore blocked group   | ready new blocked=100     | Put
-        and delayed         | -           | restore blocked=5 group | delayed*5 new blocked=100 | Put
-        it had the turn     | -           | restore leased=5 group  | ready new blocked=100     | Put
+        blocked             | -           | restore blocked group   | ready new blocked=100     | Put, advance
+        and delayed         | -           | restore blocked=5 group | delayed*5 new blocked=100 | Put, advance
+        it had the turn     | -           | restore leased=5 group  | ready new blocked=100     | Put, advance
         dead is not blocked | -           | restore dead group      | dead new left             | Put
         tickets stay        | - t1        | restore ready           | ready new t1              | Put
         the cluster has it  | leased      | restore ready           | same                      | Known
@@ -400,7 +496,7 @@ fn index_shows_what_an_item_waits_for() {
         blocked, by its group and order          | ready blocked=7   | b 7ee5da20 3 880647177569
         also during a delay                      | delayed blocked=7 | b 7ee5da20 3 880647177569
         with the turn, by priority and new place | ready turn=7@8    | r 80000007 8 0
-        finished, like a lease of two seconds    | dead turn=7@8     | l 80000007 8 2000
+        no claim, count or list finds a draft    | - draft=7         | h 00000000  0
         claims don't find it before its effects  | done turn=7@8 c1  | h 80000007 8 0
         after its turn, by its order again       | dead left         | d 80000007 3 0
         a ticket does not hide an item           | ready t1          | r 80000007 3 0
@@ -422,7 +518,7 @@ fn stored_bytes_stay_the_same() {
     let plan = "00000000000000000000000000000001";
     for (value, hex) in [
         ("- t1.2", format!("0318 0805 7a11{plan}02 800100")),
-        ("ready blocked=7", format!("0328 22036f6c64 {put} 6a09 0a0167100e18032007 800100")),
+        ("ready blocked=7 waits", format!("0328 22036f6c64 {put} 6a09 0a0167100e18032007 800100")),
         ("forgotten purged left", format!("0323 0804 {put} 6a07 0a0167100e1803 900103")),
         (
             "done result turn=7@8 c1",

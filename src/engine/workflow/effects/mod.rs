@@ -48,21 +48,17 @@ impl Effects {
         }
         self.check_room(plan, deadline).await?;
         let (items, began) = (&self.queues.items, self.queues.items.now());
-        let conflicts = items.cluster().meter.conflicts.get();
+        let (cluster, conflicts) = (items.cluster(), items.cluster().meter.conflicts.get());
+        let is_contended =
+            || cluster.meter.conflicts.get() > conflicts && cluster.reachable() >= cluster.size().quorum();
         // Each try has a new id, so no ticket is ever added twice.
         let stage = || self.stage_as(items.runtime().entropy.next_u128(), plan, deadline);
         match persist(items.runtime(), deadline, stage).await {
             Ok(staged) => staged.map(Some).map_err(WorkflowError::Effect),
-            Err(RegisterError::OutcomeUnknown | RegisterError::NoQuorum { .. })
-                if items.cluster().reachable() >= items.cluster().size().quorum() =>
-            {
-                let waited = items.now().since(began);
-                Err(match items.cluster().meter.conflicts.get() > conflicts {
-                    true => WorkflowError::Contended { waited },
-                    false => RegisterError::DeadlineExceeded { waited }.into(),
-                })
+            Err(RegisterError::OutcomeUnknown | RegisterError::NoQuorum { .. }) if is_contended() => {
+                Err(WorkflowError::Contended { waited: items.now().since(began) })
             }
-            Err(error) => Err(items.harmless(error).into()),
+            Err(error) => Err(items.harmless_since(began, error).into()),
         }
     }
 

@@ -90,7 +90,7 @@ impl Field {
         Some(format!("has {shown:?} in its {}, but {problem}: {advice}", self.name))
     }
 
-    /// What is wrong with one entry of a list, and what its author may have meant.
+    /// The fault in one entry of a list, and a spelling that its author may have meant.
     fn entry_problem(&self, entry: &str) -> (String, Option<String>) {
         let (range, step) = entry.split_once('/').map_or((entry, None), |(range, step)| (range, Some(step)));
         let (start, end) = range.split_once('-').map_or((range, None), |(start, end)| (start, Some(end)));

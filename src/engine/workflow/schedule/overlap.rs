@@ -46,18 +46,14 @@ impl Schedules {
         Ok(None)
     }
 
-    /// Removes the item first if it has expired. Without consumers, that would wait for the comparison.
+    /// Tidies the item first. Without consumers, one that has expired would wait for the comparison.
     async fn current_item(
         &self,
         queue: &QueueName,
         id: &ItemId,
         deadline: Moment,
     ) -> Result<ItemValue, QueueError> {
-        let mut value = self.queues.items.inspect(queue, id, deadline).await?;
-        if value.expiry().is_some() {
-            self.queues.sweep_item(queue, id.clone(), value, deadline).await?;
-            value = self.queues.items.inspect(queue, id, deadline).await?;
-        }
-        Ok(value)
+        self.queues.tidy(queue, id, deadline).await?;
+        Ok(self.queues.items.inspect(queue, id, deadline).await?)
     }
 }

@@ -41,7 +41,7 @@ pub struct ScheduleSpec {
 impl ScheduleSpec {
     /// The level that a cluster needs to store this schedule.
     pub(crate) fn level(&self) -> Level {
-        self.item.content.level().max(if self.skips_overlapping { Level::STAGING } else { Level::WORKFLOWS })
+        self.item.content.level().max(if self.skips_overlapping { Level::DRAFTS } else { Level::WORKFLOWS })
     }
 }
 

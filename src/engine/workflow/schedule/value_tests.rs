@@ -253,7 +253,7 @@ fn item_value(state: &str) -> ItemValue {
 
 #[test]
 fn skipping_overlaps_needs_its_level() {
-    for (words, level) in [([">60", "skip"], Level::WORKFLOWS), ([">60", "alone"], Level::STAGING)] {
+    for (words, level) in [([">60", "skip"], Level::WORKFLOWS), ([">60", "alone"], Level::DRAFTS)] {
         let import = ScheduleChange::Restore { schedule: schedule(&words), overwrite: true };
         for change in [ScheduleChange::Put { spec: spec(&words), now: 0 }, import] {
             assert_eq!(ScheduleKind::level(&change), level, "{change:?}");

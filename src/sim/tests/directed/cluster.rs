@@ -70,6 +70,7 @@ pub const ACCEPT: u8 = 16;
 pub const END_JOIN: u8 = 44;
 pub const CLAIM: u8 = 50;
 pub const CENSUS: u8 = 51;
+pub const FIRST_BLOCKED: u8 = 55;
 
 /// A message that is held back, and what delivers it.
 enum HeldMessage {

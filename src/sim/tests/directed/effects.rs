@@ -90,12 +90,19 @@ fn effects_happen_once_wherever_the_daemon_dies() {
                 a.kill();
                 let mut puts = drain(&cluster, &b);
                 b.workflows.start_chores();
+                // A repeat finishes the effects, too, so every other one comes after the chores.
+                cluster.advance(8_000 * u64::from(calls % 2));
+                puts.extend(drain(&cluster, &b));
+                let is_whole = calls % 2 == 0 || count(&cluster, &b) == puts.len().to_string();
                 acking(&cluster, &b, &item, vec![count_up(), next()]);
                 cluster.advance(8_000);
                 puts.extend(drain(&cluster, &b));
                 (
                     a.is_paused(),
-                    guarantee(puts.len() == 1 && count(&cluster, &b) == "1", "an effect was lost or doubled"),
+                    guarantee(
+                        is_whole && puts.len() == 1 && count(&cluster, &b) == "1",
+                        "an effect was lost or doubled",
+                    ),
                 )
             })
         },

@@ -4,37 +4,45 @@ use std::time::Duration;
 
 use futures::TryStreamExt;
 use majorityd_engine::backup::BackupRecord;
-use majorityd_engine::queue::{ItemListRequest, ItemState, Nack, NewItem, QueueOptionsPatch, Reserved};
+use majorityd_engine::node::operation::{Answer, Operation};
+use majorityd_engine::queue::{
+    ItemListRequest, ItemState, Nack, NewItem, QueueCounts, QueueOptionsPatch, Reserved,
+};
 use majorityd_engine::runtime::mutant::Mutant;
 use majorityd_engine::types::ids::{GroupName, ItemId};
+use majorityd_engine::workflow::AckEffect;
 
 use super::backup::{backups, everything};
-use super::cluster::{ACCEPT, CENSUS, ClockError, Daemon, EXACT, Link, TestCluster};
+use super::cluster::{ACCEPT, CENSUS, ClockError, Daemon, EXACT, FIRST_BLOCKED, Link, TestCluster};
 use super::effects::{acking, at_every_message, count, count_up, drain, lease};
 use super::nodes::{fails_only_without, fails_without_any, guarantee};
-use super::queues::{Putting, ack, cluster, configure, new_item, queue, reserve};
+use super::queues::{Putting, ack, cluster, configure, new_item, queue, remember, reserve};
 
-fn putting(cluster: &TestCluster, daemon: &Daemon, ids: &str) -> Putting {
+pub fn members(ids: &str) -> Vec<NewItem> {
     let item = |id: &str| {
         let mut item = new_item(Some(id), "");
         item.content.group = GroupName::parse(&id[..1]).ok();
         item
     };
-    let items: Vec<NewItem> = ids.split(' ').map(item).collect();
+    ids.split(' ').map(item).collect()
+}
+
+pub fn putting(cluster: &TestCluster, daemon: &Daemon, ids: &str) -> Putting {
+    let items = members(ids);
     cluster.begin(daemon, |queues, deadline| async move { queues.put(&queue(), items, deadline).await })
 }
 
-fn put(cluster: &TestCluster, daemon: &Daemon, ids: &str) {
+pub fn put(cluster: &TestCluster, daemon: &Daemon, ids: &str) {
     let putting = putting(cluster, daemon, ids);
     cluster.advance(200);
     assert!(putting.ended().expect("it is put by now").expect("q nodes answer").iter().all(Result::is_ok));
 }
 
-fn take(cluster: &TestCluster, daemon: &Daemon) -> Reserved {
+pub fn take(cluster: &TestCluster, daemon: &Daemon) -> Reserved {
     reserve(cluster, daemon, 60).expect("an item is ready")
 }
 
-fn nacking(cluster: &TestCluster, daemon: &Daemon, item: &Reserved) {
+pub fn nacking(cluster: &TestCluster, daemon: &Daemon, item: &Reserved) {
     let nack = Nack {
         lease: lease(item),
         delay: Some(Duration::from_secs(5)),
@@ -45,7 +53,12 @@ fn nacking(cluster: &TestCluster, daemon: &Daemon, item: &Reserved) {
         .begin(daemon, |queues, deadline| async move { queues.nack(&queue(), vec![nack], deadline).await });
 }
 
-fn two() -> (TestCluster, Daemon, Daemon) {
+pub fn counts(cluster: &TestCluster, daemon: &Daemon) -> QueueCounts {
+    let view = cluster.ask(daemon, |queues, deadline| async move { queues.get(&queue(), deadline).await });
+    view.expect("q nodes answer").counts
+}
+
+pub fn two() -> (TestCluster, Daemon, Daemon) {
     let cluster = cluster();
     let (a, b) = (cluster.daemon(1, EXACT), cluster.daemon(2, EXACT));
     (cluster, a, b)
@@ -104,28 +117,93 @@ fn redriven_item_waits_for_the_turn() {
     });
 }
 
-/// Neither chores nor a comparison run.
+/// Neither chores nor a comparison run, and no consumer waits.
 #[test]
 fn group_goes_on_wherever_the_daemon_dies() {
-    let result = at_every_message(|calls| {
-        let (cluster, a, b) = two();
-        put(&cluster, &a, "a1 a2 a3");
-        let first = reserve(&cluster, &a, 1).expect("it is ready");
-        a.pause_after_calls(calls);
-        acking(&cluster, &a, &first, vec![]);
-        a.kill();
-        cluster.advance(3_000);
-        let first = drain(&cluster, &b);
-        cluster.advance(3_000);
-        (
-            a.is_paused(),
-            guarantee(
-                [first, drain(&cluster, &b)].concat().join(" ").ends_with("a2 a3"),
-                "the group is stuck",
-            ),
-        )
+    let dies_in = |call: &str| {
+        at_every_message(|calls| {
+            let (cluster, a, b) = two();
+            configure(&cluster, &a, QueueOptionsPatch { max_attempts: Some(1), ..Default::default() });
+            put(&cluster, &a, if call == "ack" { "a1 a2" } else { "a1" });
+            let first = take(&cluster, &a);
+            if call != "ack" {
+                nacking(&cluster, &b, &first);
+                cluster.advance(100);
+            }
+            a.pause_after_calls(calls);
+            match call {
+                "ack" => _ = acking(&cluster, &a, &first, vec![]),
+                "put" => _ = putting(&cluster, &a, "a2 a3"),
+                _ => {
+                    _ = cluster.begin(&a, |queues, deadline| async move {
+                        queues.redrive(&queue(), &[], deadline).await
+                    })
+                }
+            }
+            cluster.advance(100);
+            a.kill();
+            b.queues.start_reminders();
+            cluster.advance(4_000);
+            let counts = counts(&cluster, &b);
+            (
+                a.is_paused(),
+                guarantee(counts.blocked == 0 || counts.ready + counts.leased == 1, "the group is stuck"),
+            )
+        })
+    };
+    for call in ["ack", "put", "redrive"] {
+        fails_only_without(Mutant::NoReminders, || dies_in(call));
+    }
+}
+
+#[test]
+fn finished_calls_leave_no_reminders() {
+    let (cluster, a, _) = two();
+    put(&cluster, &a, "a1 a2 a3");
+    acking(&cluster, &a, &take(&cluster, &a), vec![count_up()]);
+    assert_eq!(drain(&cluster, &a), ["a2", "a3"]);
+    cluster.advance(2_000);
+    let due = cluster.nodes.run(0, &Operation::Reminders { done: Vec::new(), limit: 9 });
+    assert_eq!(due, Some(Answer::Names(Vec::new())));
+}
+
+#[test]
+fn next_item_waits_for_the_effects_that_put_the_acked_id_again() {
+    fails_only_without(Mutant::NewItemEndsTurn, || {
+        at_every_message(|calls| {
+            let (cluster, a, b) = two();
+            remember(&cluster, &a, 0);
+            put(&cluster, &a, "a1 a2");
+            let first = take(&cluster, &a);
+            a.pause_after_calls(3 * calls);
+            acking(&cluster, &a, &first, vec![AckEffect::Put(queue(), new_item(Some("a1"), "")), count_up()]);
+            let was_stopped = a.is_paused();
+            put(&cluster, &b, "a3");
+            let mut ids = drain(&cluster, &b);
+            let is_in_time = !ids.contains(&"a2".to_owned()) || count(&cluster, &b) == "1";
+            a.resume();
+            cluster.advance(1_000);
+            ids.extend(drain(&cluster, &b));
+            ids.retain(|id| id != "a1");
+            (was_stopped, guarantee(is_in_time && ids == ["a2", "a3"], "an item came too early, or never"))
+        })
     });
-    assert_eq!(result, Ok(()));
+}
+
+#[test]
+fn backlog_shows_its_age() {
+    let (cluster, a, _) = two();
+    put(&cluster, &a, "a1 a2 a3");
+    cluster.advance(60_000);
+    put(&cluster, &a, "b1 b2 c1 c2 d1 d2");
+    ack(&cluster, &a, &take(&cluster, &a));
+    let age = || {
+        let view = cluster.ask(&a, |queues, deadline| async move { queues.get(&queue(), deadline).await });
+        view.expect("q nodes answer").oldest_blocked_age.map(|age| age.as_secs() / 60)
+    };
+    assert_eq!(age(), Some(1));
+    drain(&cluster, &a);
+    assert_eq!(age(), None);
 }
 
 /// A put passes the turn on while the daemon with the ack is slow.
@@ -155,16 +233,21 @@ fn next_item_comes_alone_and_after_the_effects() {
 fn scan_does_not_skip_an_item() {
     fails_only_without(Mutant::FirstScanTrusted, || {
         let (cluster, a, b) = two();
-        put(&cluster, &a, "a1");
+        // Node 0 keeps a1 as blocked, so the first items of the nodes differ, and daemons have to scan.
+        put(&cluster, &a, "a0 a1");
+        a.link_for(0, ACCEPT, Link::Cut);
+        ack(&cluster, &a, &take(&cluster, &a));
         let first = take(&cluster, &a);
-        a.link(2, Link::Cut);
+        a.link_for(2, FIRST_BLOCKED, Link::Cut);
+        a.link_for(2, CENSUS, Link::Cut);
         a.link_for(1, CENSUS, Link::HoldRequest);
         acking(&cluster, &a, &first, vec![]);
 
         (0..3).for_each(|node| b.link_for(node, CENSUS, Link::HoldRequest));
         b.link_for(1, ACCEPT, Link::Cut);
-        putting(&cluster, &b, "a2 a3");
-        cluster.advance(100);
+        b.link_for(2, FIRST_BLOCKED, Link::Cut);
+        put(&cluster, &b, "a2");
+        put(&cluster, &b, "a3");
         // This read brings the second item to node 1.
         let (c, id) = (cluster.daemon(3, EXACT), ItemId::parse("a3").expect("a good id"));
         c.link(2, Link::Cut);

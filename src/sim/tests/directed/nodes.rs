@@ -125,6 +125,7 @@ fn list_accept(at: Ballot, list: &MemberList) -> Accept {
         listed: false,
         next: Token::ZERO,
         announce: false,
+        reminder: None,
         wake: Vec::new(),
     }
 }

@@ -9,7 +9,8 @@
 //! `SIM_LOG=1` adds the daemons' logs. `SIM_SEEDS=1000` sets how many seeds
 //! `seeds_keep_all_invariants` runs, from `SIM_FROM` on. `tests/seeds` does that with optimised
 //! code. With `SIM_WORKFLOWS=1`, every run has groups, limits, effects and a schedule. With
-//! `SIM_MISTAKES=1`, operators make mistakes in every run.
+//! `SIM_MISTAKES=1`, operators make mistakes in every run. With `SIM_GROUPS=1`, runs have only the
+//! clients of groups, and are short.
 
 mod histories;
 mod mutants;
@@ -28,6 +29,7 @@ fn number(name: &str, otherwise: u64) -> u64 {
 fn run(seed: u64) -> RunReport {
     match mode() {
         Some("SIM_WORKFLOWS") => crate::run::run_workflows(seed),
+        Some("SIM_GROUPS") => crate::run::run_groups(seed),
         Some(_) => crate::run::run_mistakes(seed),
         None => crate::run::run(seed),
     }
@@ -46,7 +48,7 @@ fn shared_run(seed: u64) -> Arc<RunReport> {
 }
 
 fn mode() -> Option<&'static str> {
-    ["SIM_WORKFLOWS", "SIM_MISTAKES"].into_iter().find(|name| number(name, 0) != 0)
+    ["SIM_WORKFLOWS", "SIM_GROUPS", "SIM_MISTAKES"].into_iter().find(|name| number(name, 0) != 0)
 }
 
 fn replay(seed: u64) -> String {

@@ -161,6 +161,7 @@ pub fn accept(key: RegisterKey, ballot: Ballot, value: &str) -> Accept {
         listed: false,
         next: Token::ZERO,
         announce: false,
+        reminder: None,
         wake: Vec::new(),
         place: None,
     }
@@ -448,6 +449,8 @@ cases! {
     queues::due_items_are_ready_by_the_nodes_clock,
     queues::set_members_without_records_are_dropped,
     queues::claim_returns_the_floor,
+    queues::blocked_items_are_found_by_group_and_by_age,
+    queues::reminders_come_until_they_are_deleted,
     queues::census_counts_all_and_lists_the_first,
     queues::census_continues_after_a_member,
     queues::queues_are_separate,

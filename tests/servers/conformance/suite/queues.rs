@@ -514,6 +514,54 @@ pub(super) async fn claim_returns_the_floor(subject: &dyn Subject) {
     assert_eq!(connection.claim(claim_of("none", 1, ballot(4, 1))).await.floor, ballot(5, 5));
 }
 
+pub(super) async fn blocked_items_are_found_by_group_and_by_age(subject: &dyn Subject) {
+    let connection = super::member(subject).await;
+    let (one, two) = (Duration::from_millis(1), Duration::from_millis((1 << 40) - 1));
+    for (order, id, group) in [(3, "c", one), (2, "b", one), (1, "a", two)] {
+        connection.stand(ballot(1, 1), 'b', order, id, group).await;
+    }
+    let first = async |due, with_record| match connection
+        .run(Operation::FirstBlocked { queue: QUEUE.into(), due, with_record })
+        .await
+    {
+        Answer::FirstBlocked(first) => {
+            first.map(|(member, record)| (member, record.map(|record| record.value)))
+        }
+        other => panic!("{other:?}"),
+    };
+    assert_eq!(first(one, true).await, Some((member(2, "b"), Some("value of b".into()))));
+    assert_eq!(first(two, false).await, Some((member(1, "a"), None)));
+    assert_eq!(connection.census('r', 0).await.oldest_blocked, Some(member(1, "a")));
+    connection.stand(ballot(2, 1), 'r', 9, "a", Duration::ZERO).await;
+    assert_eq!(first(two, true).await, None);
+    assert_eq!(connection.census('r', 0).await.oldest_blocked, Some(member(2, "b")));
+}
+
+pub(super) async fn reminders_come_until_they_are_deleted(subject: &dyn Subject) {
+    let connection = super::member(subject).await;
+    let accept = Accept {
+        reminder: Some("note".into()),
+        ..standing(ballot(1, 1), 'l', 1, "a", Duration::from_secs(5))
+    };
+    connection.run(Operation::Accept(Arc::new(accept))).await;
+    let due = async |done: &[&str]| {
+        let done = done.iter().map(|text| (*text).to_owned()).collect();
+        match connection.run(Operation::Reminders { done, limit: 9 }).await {
+            Answer::Names(due) => due,
+            other => panic!("{other:?}"),
+        }
+    };
+    assert!(due(&[]).await.is_empty());
+    subject.set_time(START + 2);
+    assert_eq!(due(&[]).await, ["note"]);
+    assert!(due(&[]).await.is_empty(), "it is postponed");
+    subject.set_time(START - 60);
+    assert_eq!(due(&[]).await, ["note"], "also after the clock went back");
+    subject.set_time(START + 9);
+    assert_eq!(connection.census('r', 0).await.reminders, 2, "the lease has expired");
+    assert_eq!(due(&["note"]).await, ["0\u{1f}jobs\u{1f}a\u{1f}"]);
+}
+
 pub(super) async fn census_counts_all_and_lists_the_first(subject: &dyn Subject) {
     let connection = super::member(subject).await;
     assert_eq!(connection.census('r', 9).await, Census::default());
@@ -529,17 +577,8 @@ pub(super) async fn census_counts_all_and_lists_the_first(subject: &dyn Subject)
     connection.stand(ballot(1, 1), 'x', 6, "x", seconds(9)).await;
     connection.stand(ballot(1, 1), 'x', 7, "forgotten", Duration::ZERO).await;
     let first = Some(member(1, "a"));
-    let expected = Census {
-        ready: 3,
-        delayed: 1,
-        leased: 1,
-        dead: 2,
-        done: 1,
-        kept: 1,
-        first,
-        members: Vec::new(),
-        blocked: 0,
-    };
+    let expected =
+        Census { ready: 3, delayed: 1, leased: 1, dead: 2, done: 1, kept: 1, first, ..Census::default() };
     let shows = |set, limit, members: Vec<String>| (set, limit, Census { members, ..expected.clone() });
     for (set, limit, expected) in [
         shows('r', 0, vec![]),

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::super::ages::Ages;
-use super::super::kind::{Attempt, Kind, Publish};
+use super::super::kind::{Attempt, Kind, Publish, reminder_text};
 use super::super::switches as register_switches;
 use super::changeset::AppliedChangeset;
 use super::core::{BaseValue, MORE_ANSWERS_WAIT, Phase, Proposer, Purpose, SentAttempt, Step};
@@ -111,6 +111,8 @@ impl<K: Kind> Proposer<K> {
             next,
             announce: publish.announce,
             wake: publish.wake,
+            reminder: K::reminder(&new.value)
+                .and_then(|subject| Some(reminder_text(ballot.token, self.key.parts()?.1, subject))),
             place: K::place(&new.value),
         };
         let warm = Box::new(WarmPromise {

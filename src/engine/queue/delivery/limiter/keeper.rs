@@ -150,7 +150,7 @@ impl LimitKeeper {
     fn start(self: &Arc<Self>) {
         let mut own = self.own.lock();
         let can_share =
-            self.limiter.registers.has_level(Level::STAGING) && !limits_of(&own.options).contains(&1);
+            self.limiter.registers.has_level(Level::DRAFTS) && !limits_of(&own.options).contains(&1);
         if !can_share || std::mem::replace(&mut own.is_kept, true) {
             return;
         }

@@ -103,7 +103,7 @@ impl Limiter {
         let room = self.get(queue, None, &options, deadline).await?;
         let known: Vec<_> = room.shares.0.iter().map(|share| share.number).collect();
         self.check(queue, room, None, &options, deadline).await?;
-        if !self.registers.has_level(Level::STAGING) {
+        if !self.registers.has_level(Level::DRAFTS) {
             return Ok(());
         }
         // A change that came too late may have counted an item in a share that no longer exists.

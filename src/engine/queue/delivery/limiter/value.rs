@@ -231,7 +231,7 @@ impl Kind for LimiterKind {
     }
 
     fn level(change: &LimiterChange) -> Level {
-        if matches!(change, LimiterChange::Renew(..)) { Level::STAGING } else { Level::FIRST }
+        if matches!(change, LimiterChange::Renew(..)) { Level::DRAFTS } else { Level::FIRST }
     }
 
     fn is_read(change: &LimiterChange) -> bool {

@@ -1,0 +1,254 @@
+//! [`GroupPut`]: stores the items that one call has for one group, in a number of round trips that does not
+//! depend on their number. See "Groups" in `docs/internals/protocol.md`.
+
+use futures::{FutureExt, future};
+
+use super::putting::Putting;
+use crate::consensus::register::RegisterError;
+use crate::consensus::register::registers::ChangeOptions;
+use crate::queue::delivery::{GroupNews, Reminder};
+use crate::queue::group::{Group, GroupTurn};
+use crate::queue::item::{GroupStep, ItemAnswer, ItemChange, ItemValue, Link, PutItem, Standing, name_of};
+use crate::queue::{NewItem, Put, QueueError, switches};
+use crate::types::ids::{GroupName, ItemId};
+use crate::types::level::Level;
+use crate::types::token::Token;
+
+/// For how many milliseconds after its draw a put may take the turn that it got in advance. Until then, other
+/// daemons wait for its item.
+const ADVANCE_MS: u64 = 250;
+
+pub struct GroupPut<'a> {
+    putting: &'a Putting<'a>,
+    group: Group<'a>,
+    /// Below the ballots of all its attempts.
+    began: Token,
+}
+
+/// An item of the call.
+#[derive(Clone)]
+struct Member {
+    id: ItemId,
+    /// The daemon has drawn the id, and has not used it yet.
+    is_fresh: bool,
+    put: PutItem,
+}
+
+/// The result of a step.
+struct Entered {
+    /// The item or its draft is from this call.
+    is_own: bool,
+    value: ItemValue,
+    reminder: Reminder,
+}
+
+/// The last item so far that has its place among those of this call.
+#[derive(Default)]
+struct Tail {
+    link: Option<Link>,
+    order: Token,
+}
+
+impl Tail {
+    /// Notes an item that is in the queue, or done. One that an earlier call has put keeps its earlier place.
+    fn note(&mut self, id: &ItemId, value: &ItemValue, group: &GroupName) {
+        let item = value.item.as_ref().filter(|item| item.content.group.as_ref() == Some(group));
+        if let Some(item) = item.filter(|item| item.order > self.order) {
+            let entry = if let Standing::Blocked { entry } = item.standing { Some(entry) } else { None };
+            *self = Self { link: Some(Link { id: id.clone(), entry }), order: item.order };
+        }
+    }
+}
+
+impl<'a> GroupPut<'a> {
+    pub fn new(putting: &'a Putting<'a>, name: &'a GroupName) -> Self {
+        let group = putting.queues.turns.groups.get(putting.queue, name, putting.deadline);
+        Self { putting, group, began: putting.queues.items.cluster().next_ballot().token }
+    }
+
+    /// Returns one result for each item, in order. After an error the rest fails, too, so that a retry keeps
+    /// the order.
+    pub async fn put(&self, items: Vec<NewItem>) -> Vec<Result<Put, QueueError>> {
+        let (count, mut results) = (items.len(), Vec::with_capacity(items.len()));
+        let members: Vec<_> = items.into_iter().map(|item| self.member(item)).collect();
+        // Version 0.4 knows no drafts.
+        let at_once = if self.has_drafts() { count } else { 1 };
+        for some in members.chunks(at_once) {
+            if let Err(error) = self.put_some(some.to_vec(), &mut results).await {
+                results.resize(count, Err(error));
+                break;
+            }
+        }
+        results
+    }
+
+    fn has_drafts(&self) -> bool {
+        self.putting.queues.items.registers.has_level(Level::DRAFTS)
+    }
+
+    fn member(&self, NewItem { id, content, delay }: NewItem) -> Member {
+        let items = &self.putting.queues.items;
+        let (put_by, now_unix_ms) = (items.cluster().proposer, items.runtime().clock.wall_unix_ms());
+        Member {
+            is_fresh: id.is_none(),
+            id: id.unwrap_or_else(|| ItemId::unique(items.runtime().entropy.next_u128())),
+            put: PutItem { content, order: Token::ZERO, put_by, now_unix_ms, delay, lease: None },
+        }
+    }
+
+    /// Adds the results of the items that have succeeded, up to the first error.
+    async fn put_some(
+        &self,
+        mut members: Vec<Member>,
+        results: &mut Vec<Result<Put, QueueError>>,
+    ) -> Result<(), QueueError> {
+        let (queues, queue) = (self.putting.queues, self.putting.queue);
+        // An idle group gives its turn in advance. The first item takes it if no other is blocked.
+        let entry = queues.items.cluster().next_ballot().token;
+        let entry = Token::at_unix_ms(entry.unix_ms() + ADVANCE_MS).plus(entry.get() % 4_096);
+        let wanted = (self.has_drafts() && !self.group.seems_busy())
+            .then(|| GroupTurn { id: members[0].id.clone(), entry });
+        let is_empty =
+            async { wanted.is_some() && switches::has_no_blocked(self.group.is_empty().await == Ok(true)) };
+        let (drawn, is_empty) = future::join(self.group.draw(wanted.clone()), is_empty).await;
+        let drawn = drawn?;
+        let given = wanted.filter(|wanted| drawn.turn.as_ref() == Some(wanted));
+
+        let turn = given.as_ref().filter(|_| is_empty).map(|turn| turn.entry);
+        let mut steps = vec![GroupStep::First { turn, has_more: members.len() > 1 }];
+        steps.extend(members.iter().map(|member| GroupStep::Draft(member.id.clone())));
+        members.iter_mut().zip(0..).for_each(|(member, at)| member.put.order = drawn.last.plus(at));
+        let doubt = turn.map(|_| queues.wait_queues.doubt(queue));
+        let stored =
+            future::join_all(members.iter().zip(steps).map(|(member, step)| self.store(member, step))).await;
+
+        let first = stored[0].as_ref().map(|first| (first.value.standing(), first.value.alive().is_some()));
+        let has_commit = stored[0].as_ref().is_ok_and(|first| first.value.has_commit());
+        let (news, is_urgent) = match (first, given, drawn.turn) {
+            (Ok((Standing::First { entry, place }, true)), Some(given), _) if entry == given.entry => {
+                let Member { id, put, .. } = &members[0];
+                doubt.into_iter().for_each(|doubt| doubt.resolve());
+                queues.wait_queues.note_ready(queue, id, &put.content, place, put.delay);
+                (GroupNews::Seen(given), false)
+            }
+            // The item has not taken the turn and never will, or it has finished already.
+            (Ok(_), Some(given), _) if !has_commit => (GroupNews::Ended(given, None), true),
+            (_, Some(_), _) | (_, None, None) => (GroupNews::None, true),
+            (_, None, Some(other)) => (GroupNews::Seen(other), false),
+        };
+        let mut reminders = Vec::new();
+        let confirmed = self.confirm(&members, stored, results, &mut reminders).await;
+        if is_urgent || !reminders.is_empty() {
+            // The item with the turn may have finished meanwhile. That is rare, so the call does not wait for it.
+            let settle =
+                queues.turns.clone().settle(queue.clone(), self.group.group.clone(), news, reminders);
+            match is_urgent {
+                true => _ = queues.items.detached(settle, self.putting.deadline).await,
+                false => queues.items.runtime().spawner.spawn(settle.map(drop).boxed()),
+            }
+        }
+        confirmed
+    }
+
+    /// Puts the drafts that come before the first error. Calls that repeat each other see the same drafts, and
+    /// so choose the same orders.
+    async fn confirm(
+        &self,
+        members: &[Member],
+        stored: Vec<Result<Entered, QueueError>>,
+        results: &mut Vec<Result<Put, QueueError>>,
+        reminders: &mut Vec<Reminder>,
+    ) -> Result<(), QueueError> {
+        let (mut tail, mut steps, mut failure) = (Tail::default(), Vec::new(), Ok(()));
+        for (member, stored) in members.iter().zip(stored) {
+            let stored = match stored {
+                Ok(stored) => stored,
+                Err(error) => {
+                    failure = Err(error);
+                    if switches::stops_at_gap() { break } else { continue }
+                }
+            };
+            let Some(draft) = stored.value.draft.as_ref().filter(|_| stored.is_own) else {
+                tail.note(&member.id, &stored.value, self.group.group);
+                steps.push(future::ready(Ok(stored)).left_future());
+                continue;
+            };
+            let (entry, order) = (draft.entry, draft.put.order.max(tail.order.plus(1)));
+            let link = Some(Link { id: member.id.clone(), entry: Some(entry) });
+            let after = std::mem::replace(&mut tail, Tail { link, order }).link;
+            steps.push(self.confirm_one(member, order, entry, after).right_future());
+        }
+        let reserve = async {
+            if tail.order > members[0].put.order { self.group.reserve(tail.order).await } else { Ok(()) }
+        };
+        let (entered, reserved) = future::join(future::join_all(steps), reserve).await;
+        let is_blocked = |entered: &&Entered| entered.value.unsettled_group().is_some();
+        reminders.extend(entered.iter().flatten().filter(is_blocked).map(|entered| entered.reminder.clone()));
+        for (member, entered) in members.iter().zip(entered) {
+            // A later item may have been confirmed, and then any daemon confirms this one.
+            let Ok(entered) = entered else { return Err(RegisterError::OutcomeUnknown.into()) };
+            // Without the reservation, a later put could come before the item.
+            if reserved.is_err() && entered.value.item.is_some_and(|item| item.order > members[0].put.order) {
+                return Err(RegisterError::OutcomeUnknown.into());
+            }
+            results.push(Ok(self.putting.counted(member.id.clone(), !entered.is_own)));
+        }
+        failure
+    }
+
+    async fn confirm_one(
+        &self,
+        member: &Member,
+        order: Token,
+        entry: Token,
+        after: Option<Link>,
+    ) -> Result<Entered, QueueError> {
+        let member =
+            Member { id: member.id.clone(), is_fresh: false, put: PutItem { order, ..member.put.clone() } };
+        let mut entered =
+            self.send(&member, GroupStep::Confirm { entry, after }, ChangeOptions::default()).await?;
+        match entered.value.item.as_ref().filter(|_| entered.value.draft.is_none()) {
+            // Another daemon may have confirmed the draft of this call.
+            Some(item) => {
+                entered.is_own |=
+                    (item.put_by, item.put_unix_ms) == (member.put.put_by, member.put.now_unix_ms)
+            }
+            None => return Err(RegisterError::OutcomeUnknown.into()),
+        }
+        Ok(entered)
+    }
+
+    async fn store(&self, member: &Member, step: GroupStep) -> Result<Entered, QueueError> {
+        let options = match member.is_fresh {
+            true => ChangeOptions::fresh(self.putting.queues.items.cluster().next_ballot()),
+            false => ChangeOptions::default(),
+        };
+        self.send(member, step, options.with_reservation(self.putting.reserve(&member.put.content)?)).await
+    }
+
+    async fn send(
+        &self,
+        member: &Member,
+        step: GroupStep,
+        options: ChangeOptions,
+    ) -> Result<Entered, QueueError> {
+        let Putting { queues, queue, deadline, .. } = *self.putting;
+        let (registers, change) =
+            (&queues.items.registers, ItemChange::Enter(Box::new((member.put.clone(), step))));
+        let pending =
+            registers.enqueue_with(&name_of(queue, &member.id), change.clone(), options, deadline)?;
+        let committed = match registers.wait(pending, deadline).await {
+            Err(RegisterError::OutcomeUnknown) => self.putting.repeat(&member.id, self.began, change).await?,
+            result => result?,
+        };
+        let ItemAnswer::Entered(is_own, value) = committed.answer else {
+            unreachable!("a put into a group answers with Entered")
+        };
+        let (group, token) = (Some(self.group.group.clone()), committed.ballot.token);
+        Ok(Entered {
+            is_own,
+            value: *value,
+            reminder: Reminder { queue: queue.clone(), group, id: member.id.clone(), token },
+        })
+    }
+}

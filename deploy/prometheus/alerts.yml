@@ -197,18 +197,22 @@ groups:
           summary: "Queue {{ $labels.queue }} has more dead items than an hour ago: {{ $value }}"
           runbook_url: docs/guides/operations.md#majoritydqueuemoredeaditems
 
-      # The limit is 600 seconds. The second condition ends the alert at once when the queue is empty:
+      # The limit is 600 seconds. The counts end the alert at once when the queue is empty:
       # then there is no new age, and the last one would count for another five minutes.
       - alert: MajoritydQueueOldItem
         expr: |
-          max by (job, queue) (last_over_time(majorityd_queue_oldest_ready_seconds[5m])) > 600
-            and max by (job, queue) (last_over_time(majorityd_queue_items{state="ready"}[5m])) > 0
+          (
+            max by (job, queue) (last_over_time(majorityd_queue_oldest_ready_seconds[5m])) > 600
+              and max by (job, queue) (last_over_time(majorityd_queue_items{state="ready"}[5m])) > 0
+            or max by (job, queue) (last_over_time(majorityd_queue_oldest_blocked_seconds[5m])) > 600
+              and max by (job, queue) (last_over_time(majorityd_queue_items{state="blocked"}[5m])) > 0
+          )
             unless max by (job, queue) (last_over_time(majorityd_queue_paused[5m])) == 1
         for: 5m
         labels:
           severity: warning
         annotations:
-          summary: "The next item of queue {{ $labels.queue }} was put {{ $value | humanizeDuration }} ago"
+          summary: "A waiting item of queue {{ $labels.queue }} was put {{ $value | humanizeDuration }} ago"
           runbook_url: docs/guides/operations.md#majoritydqueueolditem
 
       - alert: MajoritydQueuePaused
@@ -219,6 +223,36 @@ groups:
         annotations:
           summary: "Queue {{ $labels.queue }} has been paused for an hour"
           runbook_url: docs/guides/operations.md#majoritydqueuepaused
+
+      - alert: MajoritydScheduleMissed
+        # A daemon that starts after an outage counts before its first scrape, so `increase` alone would miss that.
+        expr: >-
+          increase(majorityd_schedule_occurrences_total{outcome="missed"}[15m]) > 0
+          or (majorityd_schedule_occurrences_total{outcome="missed"} > 0
+          and ignoring (outcome) (time() - majorityd_start_time_seconds < 900))
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.instance }} found that a schedule has missed occurrences"
+          runbook_url: docs/guides/operations.md#majoritydschedulemissed
+
+      # The daemons take turns at a chore that fails.
+      - alert: MajoritydChoresFailing
+        expr: sum by (job) (increase(majorityd_chore_failures_total[2m])) > 0
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "Effects of an ack, or a schedule, have been waiting for 5 minutes"
+          runbook_url: docs/guides/operations.md#majoritydchoresfailing
+
+      - alert: MajoritydEffectLeftOut
+        expr: increase(majorityd_queue_effects_total{outcome="refused"}[15m]) > 0
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.instance }} had to leave out an increment of an ack"
+          runbook_url: docs/guides/operations.md#majoritydeffectleftout
 
       - alert: MajoritydNodeSlow
         expr: histogram_quantile(0.99, rate(majorityd_node_batch_seconds_bucket[5m])) > 0.25

@@ -27,6 +27,9 @@ pub(super) fn write(page: &mut Page<'_>, sizes: &Sizes, most: usize) -> fmt::Res
     let oldest = queues.iter().filter_map(|queue| Some((of(queue), queue.oldest_ready_age?.as_secs_f64())));
     let help = "How long ago the next ready item of the queue was put. Absent if none is ready.";
     page.gauges("majorityd_queue_oldest_ready_seconds", help, oldest)?;
+    let oldest = queues.iter().filter_map(|queue| Some((of(queue), queue.oldest_blocked_age?.as_secs_f64())));
+    let help = "How long ago the oldest item that waits in its group was put. Absent if none is blocked.";
+    page.gauges("majorityd_queue_oldest_blocked_seconds", help, oldest)?;
     let paused = queues.iter().map(|queue| (of(queue), f64::from(queue.options.is_paused)));
     page.gauges("majorityd_queue_paused", "1 while the queue is paused.", paused)?;
     let help = "1 if there are more queues than http.queue_metrics_max. They have no metrics of their own.";

@@ -53,7 +53,7 @@ pub struct PutItem {
 pub struct Draft {
     /// The item.
     pub put: PutItem,
-    /// The item keeps this as the entry of its [`Standing`].
+    /// The item keeps this as its entry in the group.
     pub entry: Token,
     /// The item before it in its call.
     pub after: Option<ItemId>,

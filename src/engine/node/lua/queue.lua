@@ -249,12 +249,15 @@ local function members_after(set, state, limit, after, due_ms)
     from = from + now_ms
   elseif state == DONE then
     to = from + now_ms + 1
+  elseif state < READY then
+    -- The marked items.
+    from = -2 ^ 53
   end
   local last = redis.call('ZCOUNT', set, '-inf', text(to, true)) - 1
   local first = redis.call('ZCOUNT', set, '-inf', text(from, true))
   if after ~= '' then
     local score, low, high = score_in(set, after), scores_of(state)
-    if score and score >= low and score < high then
+    if score and score >= math.min(from, low) and score < high then
       first = redis.call('ZRANK', set, after) + 1
     else
       -- No id has this byte, so the probe comes right after the member.

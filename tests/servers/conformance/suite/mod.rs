@@ -450,6 +450,7 @@ cases! {
     queues::set_members_without_records_are_dropped,
     queues::claim_returns_the_floor,
     queues::blocked_items_are_found_by_group_and_by_age,
+    queues::lists_have_marked_items_and_continue_after_one_that_has_moved,
     queues::reminders_come_until_they_are_deleted,
     queues::census_counts_all_and_lists_the_first,
     queues::census_continues_after_a_member,

@@ -537,6 +537,19 @@ pub(super) async fn blocked_items_are_found_by_group_and_by_age(subject: &dyn Su
     assert_eq!(connection.census('r', 0).await.oldest_blocked, Some(member(2, "b")));
 }
 
+pub(super) async fn lists_have_marked_items_and_continue_after_one_that_has_moved(subject: &dyn Subject) {
+    let connection = super::member(subject).await;
+    for (order, id) in [(1, "a"), (2, "b"), (3, "c")] {
+        connection.ready(order, id).await;
+    }
+    connection.claim(claim(1, ballot(2, 1))).await;
+    assert_eq!(connection.census('m', 9).await.members, [member(1, "a")]);
+    connection.stand(ballot(2, 1), 'd', 2, "b", Duration::ZERO).await;
+    let after = Some(MemberPosition { member: member(2, "b"), due_unix_ms: 0 });
+    let rest = connection.census_with(CensusRequest { after, ..census_request('r', 9) }).await;
+    assert_eq!(rest.members, [member(3, "c")]);
+}
+
 pub(super) async fn reminders_come_until_they_are_deleted(subject: &dyn Subject) {
     let connection = super::member(subject).await;
     let accept = Accept {

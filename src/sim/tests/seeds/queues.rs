@@ -45,7 +45,7 @@ fn runs_cover_all_outcomes_of_items() {
         "reserve: again",
         "extend: until",
         "ack: Done",
-        "ack: AlreadyDone",
+        "ack: AlreadyDone(Acked)",
         "ack: LeaseLost",
         "ack: unknown",
         "nack: Done",

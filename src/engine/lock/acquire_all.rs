@@ -100,11 +100,6 @@ impl Locks {
             if let Ok(Progress::Done) = progress {
                 return Ok(JointAcquisition::Acquired(held.finish(lease_id, owner)));
             }
-            if let Ok(Progress::Contended(name, _)) = &progress
-                && !request.wait.is_zero()
-            {
-                held.tried = Some((name.clone(), lease_id.for_lock(name)));
-            }
             held.release(deadline).await?;
             if let Progress::Contended(name, contention) = progress? {
                 return Ok(JointAcquisition::Contended(name, contention));
@@ -191,7 +186,7 @@ enum Progress {
 struct HeldLocks {
     core: Arc<LockCore>,
     leases: Vec<Lease>,
-    /// The lock that the call has waited for in vain. The last attempt to acquire it may be under way.
+    /// The lock for which the call has stopped waiting. The last attempt to acquire it may succeed.
     tried: Option<(LockName, LeaseId)>,
     extend_at: Moment,
 }
@@ -216,13 +211,17 @@ impl HeldLocks {
                 rank: request.rank,
                 attributes: request.attributes.clone(),
             };
-            let mut acquiring = core.acquire_under(lease_id.for_lock(name), acquire, deadline, None);
+            let lease_id = lease_id.for_lock(name);
+            let mut acquiring = core.acquire_under(lease_id, acquire, deadline, None);
             let acquired = loop {
                 let timer = core.runtime().clock.sleep_until(self.extend_at);
                 match future::select(&mut acquiring, timer).await {
                     Either::Left((acquired, _)) => break acquired?,
                     Either::Right(_) if self.extend(deadline).await => {}
-                    Either::Right(_) => return Ok(Progress::Lost),
+                    Either::Right(_) => {
+                        self.tried = Some((name.clone(), lease_id));
+                        return Ok(Progress::Lost);
+                    }
                 }
             };
             match acquired {
@@ -232,6 +231,7 @@ impl HeldLocks {
                     self.leases.push(lease);
                 }
                 Acquisition::Contended(contention) => {
+                    self.tried = (!request.wait.is_zero()).then(|| (name.clone(), lease_id));
                     return Ok(Progress::Contended(name.clone(), contention));
                 }
             }

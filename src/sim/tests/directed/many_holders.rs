@@ -214,6 +214,17 @@ fn is_refused(acquiring: &AcquiringAll) -> bool {
     matches!(acquiring.ended(), Some(Ok(JointAcquisition::Contended(..))))
 }
 
+fn force_release(cluster: &TestCluster, daemon: &Daemon, name: &str) {
+    let (locks, deadline) = (daemon.locks.clone(), daemon.deadline());
+    let name = LockName::parse(name).expect("a good name");
+    let forced = cluster.call(async move {
+        let token = locks.get(&name, deadline).await?.holders[0].token;
+        locks.force_release(&name, token, deadline).await
+    });
+    cluster.advance(10);
+    assert!(matches!(forced.ended(), Some(Ok(()))));
+}
+
 /// The call loses one lock while it waits for the last, and starts again.
 #[test]
 fn call_that_started_again_keeps_no_lock() {
@@ -222,14 +233,38 @@ fn call_that_started_again_keeps_no_lock() {
     cluster.acquire_one(&a, "c", "first", 60, 0).lease().expect("it was free");
     let all = acquire_all(&cluster, &a, "second", &["a", "b", "c"], 5);
     cluster.advance(1_000);
-    let (locks, deadline, name) = (a.locks.clone(), a.deadline(), LockName::parse("b").expect("a good name"));
-    let forced = cluster.call(async move {
-        let token = locks.get(&name, deadline).await?.holders[0].token;
-        locks.force_release(&name, token, deadline).await
-    });
+    force_release(&cluster, &a, "b");
     cluster.advance(9_000);
-    assert!(matches!(forced.ended(), Some(Ok(()))) && is_refused(&all));
+    assert!(is_refused(&all));
     assert!(is_free(&cluster, &a, "a") && is_free(&cluster, &a, "b"));
+}
+
+/// The call loses its first lock, and gets the second before it learns of either. It starts again, and
+/// is refused the first.
+#[test]
+fn call_that_lost_a_lock_does_not_keep_the_next() {
+    let cluster = TestCluster::on(TestNodes::founded(3));
+    let (a, b) = (cluster.daemon(1, EXACT), cluster.daemon(2, EXACT));
+    let right = cluster.acquire_one(&b, "right", "first", 60, 0).lease().expect("it was free");
+    let all = acquire_all(&cluster, &a, "second", &["left", "right"], 4);
+    cluster.advance(2_900);
+    force_release(&cluster, &b, "left");
+    cluster.acquire_one(&b, "left", "first", 60, 0).lease().expect("it was free");
+    [0, 1, 2].iter().for_each(|node| a.link(*node, Link::HoldReply));
+    cluster.release(&a, &right);
+    // The call's extension is not answered until its wait is over.
+    cluster.advance(1_200);
+    let answer = (0..1_000).find_map(|round_trip| {
+        // Ballots of the other daemon delay the release of the second lock.
+        if round_trip < 20 {
+            cluster.extend(&b, &right);
+        }
+        [0, 1, 2].iter().for_each(|node| a.deliver_held(*node));
+        cluster.advance(10);
+        all.ended()
+    });
+    assert!(matches!(answer, Some(Ok(JointAcquisition::Contended(..)))), "{answer:?}");
+    assert!(is_free(&cluster, &b, "right"), "a refused client keeps a lock");
 }
 
 /// A client cancels its call and asks another daemon at once. The first daemon is late to release the

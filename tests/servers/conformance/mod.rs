@@ -19,7 +19,7 @@ use majorityd::node::operation::{
     Operation, PageRequest, QueuePosition, RegisterKey, Stamp,
 };
 use majorityd::node::wire::{self, Batch, BatchReply};
-use majorityd::node::{Hint, Node, NodeState};
+use majorityd::node::{Hint, Node, NodeState, script};
 use majorityd::redis::{RedisNode, RedisOptions, ServerRuns};
 use majorityd::runtime::system;
 use majorityd::types::ids::{MemoryId, NodeIndex, ProposerId};
@@ -159,6 +159,31 @@ async fn embedded_nodes_lose_what_redis_does_not_save() {
     real.0.revive();
     embedded.restart();
     assert_eq!(saved, [without_run(&real.dump()), without_run(&embedded.dump())]);
+}
+
+/// Redis itself can't forbid the call, so the script gets a `redis` without it.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn server_that_forbids_unsaved_writes_saves_promises() {
+    let mut real =
+        RedisSubject(RedisServer::start_with_clock(&["--appendonly", "yes", "--appendfsync", "always"]));
+    real.set_time(START);
+    real.connect(ProposerId(1)).await.send(Ballot::ZERO, &found()).await.expect("the founding");
+    for (name, set_repl) in [("missing", "nil"), ("refused", "function() error('forbidden') end")] {
+        let prepare = Operation::Prepare { key: lock(name), ballot: ballot(2, 1), soft: false };
+        let Batch { keys, args, .. } = wire::encode(founding(), [prepare.encode().unsaved()].iter());
+        let script = format!(
+            "local redis = {{ call = redis.call, pcall = redis.pcall, set_repl = {set_repl} }}\n{}",
+            script::batch(&identity(ProposerId(1)), INDEX)
+        );
+        let words = ["EVAL".into(), script.into(), keys.len().to_string().into()];
+        let words: Vec<&[u8]> =
+            words.iter().chain(&keys).chain(&args).map(|word: &Bytes| &word[..]).collect();
+        let reply = real.0.command_bytes(&words);
+        assert!(matches!(reply, Reply::Bytes(_)), "{name}: {reply:?}");
+    }
+    real.0.kill();
+    real.0.revive();
+    assert_eq!(real.0.lock_records(), 2, "both promises are on the disk");
 }
 
 fn key() -> impl Strategy<Value = RegisterKey> + Clone {

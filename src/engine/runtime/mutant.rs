@@ -158,6 +158,9 @@ mutants! {
     /// A change is proposed after a soft prepare that only showed records. It then overwrites
     /// changes that came in between. Section: Reading.
     ProposesOnShown = "proposes-on-shown",
+    /// A creation is written again although a node has only shown its record. It then overwrites a value
+    /// that was agreed on in between. Section: New names.
+    FinishesOnShown = "finishes-on-shown",
     /// A retry always applies the change again. A change whose first attempt succeeded then happens
     /// twice. Section: The retry rule.
     RetryAppliesAgain = "retry-applies-again",

@@ -57,6 +57,24 @@ fn creation_needs_all_nodes() {
     });
 }
 
+/// Node 1 has the value of y, so it only shows that to x, and promises nothing.
+#[test]
+fn creation_is_finished_only_with_promises() {
+    fails_only_without(Mutant::FinishesOnShown, || {
+        TOKENS.into_iter().try_for_each(|token| {
+            let cluster = TestNodes::founded(3);
+            let (a, b) = (cluster.daemon(1, token), cluster.daemon(2, 100));
+            let (mut x, mut y) = (creation(&cluster, &a, "x"), creation(&cluster, &b, "y"));
+            y.to(&[1, 2]);
+            y.lose(&[0]);
+            x.to(&[0, 1]);
+            y.to(&[1, 2]);
+            assert!(y.holds());
+            one_holder(&x.run(&[0, 1]), &y)
+        })
+    });
+}
+
 #[test]
 fn read_finishes_a_creation_that_not_all_nodes_show() {
     fails_only_without(Mutant::FastReadByQuorum, || {

@@ -53,6 +53,7 @@ mod own_items;
 mod proxies;
 mod queue_limits;
 mod queues;
+mod races;
 mod recovery;
 mod register;
 mod resizing;

@@ -502,6 +502,11 @@ impl<K: Kind> Round<'_, K> {
         self.sent.clone().expect("something was sent")
     }
 
+    /// Tells the current request from earlier ones. `None` during a pause, and after the end.
+    pub fn request_number(&self) -> Option<u32> {
+        (!self.rests && self.end.is_none()).then_some(self.number)
+    }
+
     /// Delivers the request to these nodes. The replies are still under way.
     pub fn send_to(&mut self, nodes: &[u8]) -> Replies {
         let message = self.message();

@@ -49,6 +49,9 @@ impl<K: Kind> Proposer<K> {
         changeset: AppliedChangeset<K>,
         context: &Context<'_>,
     ) -> Step<K> {
+        if switches::lacks_promises(self.only_shown()) {
+            return self.prepare(false, context);
+        }
         if !self.freeze(&changeset) {
             // A change was withdrawn since it was applied. Apply the changeset again without it.
             return self.prepare(false, context);
@@ -76,9 +79,20 @@ impl<K: Kind> Proposer<K> {
         outcomes: Vec<ChangeOutcome<K::Answer>>,
         context: &Context<'_>,
     ) -> Step<K> {
+        if switches::lacks_promises_to_finish(self.only_shown()) {
+            return self.prepare(false, context);
+        }
         // Full nodes must take it, too.
         self.adds = false;
         self.accept(ballot, base, Publish::default(), Purpose::Finish(outcomes), context)
+    }
+
+    /// How many of the nodes that have answered a prepare have promised nothing.
+    fn only_shown(&self) -> usize {
+        match &self.phase {
+            Phase::Preparing(preparing) => preparing.only_shown,
+            Phase::Idle | Phase::BeforeRead | Phase::Reading { .. } | Phase::Accepting { .. } => 0,
+        }
     }
 
     fn accept(

@@ -103,10 +103,7 @@ impl<K: Kind> Proposer<K> {
             return step;
         }
         if changeset.is_changed {
-            return match switches::lacks_promises(only_shown) {
-                true => self.prepare(false, context),
-                false => self.propose(ballot, base, true, changeset, context),
-            };
+            return self.propose(ballot, base, true, changeset, context);
         }
         let outcomes = changeset.into_unchanged(ballot);
         if is_committed && !switches::needs_accept(!self.sent.is_empty()) {
@@ -116,9 +113,6 @@ impl<K: Kind> Proposer<K> {
             let warm = if only_shown == preparing.records.len() { self.warm.take() } else { None };
             let agreed = Some(Box::new(AgreedValue { value: base.value, vid: base.vid, ages, nodes }));
             return Action::Done(RoundResult { outcomes, warm, agreed, unreadable: None });
-        }
-        if only_shown > 0 {
-            return self.prepare(false, context);
         }
         self.finish(ballot, base, outcomes, context)
     }

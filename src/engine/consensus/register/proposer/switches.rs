@@ -43,6 +43,11 @@ pub(super) fn lacks_promises(only_shown: usize) -> bool {
     only_shown > 0 && !mutant::is_on(Mutant::ProposesOnShown)
 }
 
+/// So does writing a value again. A creation can find its own value beside such a record.
+pub(super) fn lacks_promises_to_finish(only_shown: usize) -> bool {
+    only_shown > 0 && !mutant::is_on(Mutant::FinishesOnShown)
+}
+
 /// No later ballot uses a token that a change of the changeset may have got.
 pub(super) fn reserved_up_to(last: Token) -> Token {
     if mutant::is_on(Mutant::TokensNotReserved) { Token::ZERO } else { last }

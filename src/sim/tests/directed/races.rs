@@ -1,5 +1,5 @@
 //! Rounds that race for one new lock, with their messages in random order. They run the real proposer and
-//! scripts, so they have what the model leaves out: soft prepares, and every branch after an answer.
+//! scripts, so they have the soft prepares that the model leaves out.
 
 use majorityd_engine::consensus::register::proposer::ChangeOutcome;
 use majorityd_engine::lock::change::{Acquire, LockChange, LockKind};

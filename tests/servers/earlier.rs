@@ -16,6 +16,7 @@ const NODE: &str = "majorityd:node";
 const FORMAT_4: &str = include_str!("../released/data/format-4.txt");
 const FORMAT_6: &str = include_str!("../released/data/format-6.txt");
 const LEVEL_3: &str = include_str!("../released/data/level-3.txt");
+const LEVEL_5: &str = include_str!("../released/data/level-5.txt");
 /// The scores of two states of items differ by this.
 const STATE_SIZE: u64 = 1 << 50;
 /// The data belongs to a cluster with the default name.
@@ -204,8 +205,18 @@ async fn data_of_format_6_opens() {
 
 #[tokio::test]
 async fn data_of_level_3_opens() {
-    let (servers, token, version) = restored(LEVEL_3);
-    let leases: Vec<&str> = LEVEL_3.lines().next().unwrap().split(' ').collect();
+    finds_workflows(LEVEL_3).await;
+}
+
+#[tokio::test]
+async fn data_of_level_5_opens() {
+    finds_workflows(LEVEL_5).await;
+}
+
+/// Checks the data of a release that has workflows.
+async fn finds_workflows(saved: &str) {
+    let (servers, token, version) = restored(saved);
+    let leases: Vec<&str> = saved.lines().next().unwrap().split(' ').collect();
     let ["#", "leases", flying, open] = leases[..] else { panic!("{leases:?}") };
     finds_everything(&servers, token, &version).await;
     let daemon = DaemonProcess::start(&addresses(&servers), NAME).await;

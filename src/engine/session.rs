@@ -30,7 +30,7 @@ pub struct SessionLease {
     /// The lease id.
     pub id: String,
     /// The fencing token. Leases with the same token are one lease: its owner has acquired the lock
-    /// again, and only the latest id is valid.
+    /// again.
     pub token: u64,
     /// No other client has a lease of the same lock or item at the same time.
     pub is_alone: bool,
@@ -67,7 +67,8 @@ impl SessionLeases {
         if !keeps_other_leases() {
             entries.clear();
         }
-        let is_repeated = entries.iter().any(|entry| entry.lease.token == lease.token);
+        // One id is enough to extend the lease, and only the latest releases it.
+        let is_repeated = entries.extract_if(.., |entry| entry.lease.token == lease.token).count() > 0;
         entries.push(Entry { lease, is_repeated, ending_calls: 0, kept_until: Moment::FAR });
     }
 
@@ -139,7 +140,7 @@ impl SessionLeases {
         if self.entry(of, &lease.id).is_some_and(|entry| entry.ending_calls > 0) {
             return None;
         }
-        if !self.forget(of, &lease.id) || self.tokens(of).any(|token| token == lease.token) {
+        if !self.forget(of, &lease.id) {
             return None;
         }
         match lease.is_alone && self.tokens(of).any(|token| token > lease.token) {

@@ -106,6 +106,8 @@ pub(super) struct Keeper {
     /// The fencing token of the first lock, unless other clients may hold it, too.
     pub exclusive_token: Option<u64>,
     pub lease_id: String,
+    /// No other client knows the owner. So only an old call of this client can acquire the lock again.
+    pub is_owner_unique: bool,
     pub ttl: Duration,
     pub state: watch::Sender<LeaseState>,
     pub on_event: EventHandler,
@@ -134,6 +136,7 @@ impl Keeper {
                 biased;
                 _ = &mut stopped => break,
                 event = next_event(&mut stream) => match event {
+                    Some(event) if self.may_be_own_call(&event) => extension = self.extend_after(Duration::ZERO),
                     Some(event) => if self.is_loss(&event) {
                         return self.lose(Loss::Taken);
                     },
@@ -155,6 +158,13 @@ impl Keeper {
     fn lose(&self, loss: Loss) -> Released {
         self.state.send_modify(|state| state.loss = Some(loss));
         Released::WasLost
+    }
+
+    /// Whether the stream may have ended because a call that this client had given up was applied late.
+    /// The lease then goes on, and an extension shows that.
+    fn may_be_own_call(&self, event: &Event) -> bool {
+        self.is_owner_unique
+            && matches!(event, Event::Lost(lost) if lost.reason() == v1::LostReason::Replaced)
     }
 
     /// Whether this event of the stream means that the lock is lost.

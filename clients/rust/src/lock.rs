@@ -175,6 +175,7 @@ impl Client {
     ) -> Result<Lock, ClientError> {
         let clock = &self.runtime.clock;
         let give_up_at = clock.now() + options.wait;
+        let is_owner_unique = options.owner.is_none();
         let owner = options.owner.unwrap_or_else(|| unique_owner(&self.runtime));
         let message = v1::AcquireAllRequest {
             names: names.to_vec(),
@@ -228,7 +229,7 @@ impl Client {
             }
         };
         let is_exclusive = !message.shared && message.limit.is_none_or(|limit| limit <= 1);
-        Ok(self.keep(daemons.clone(), lease, is_exclusive, stream, Arc::new(on_event)))
+        Ok(self.keep(daemons.clone(), lease, is_exclusive, is_owner_unique, stream, Arc::new(on_event)))
     }
 
     /// Starts the background task.
@@ -237,6 +238,7 @@ impl Client {
         daemons: Daemons,
         lease: v1::JointLease,
         is_exclusive: bool,
+        is_owner_unique: bool,
         stream: Option<Streaming<v1::HoldResponse>>,
         on_event: EventHandler,
     ) -> Lock {
@@ -251,6 +253,7 @@ impl Client {
             names: lease.locks.iter().map(|lock| lock.name.clone()).collect(),
             exclusive_token: lease.locks.first().filter(|_| is_exclusive).map(|lock| lock.fencing_token),
             lease_id: lease.lease_id,
+            is_owner_unique,
             ttl,
             state,
             on_event,

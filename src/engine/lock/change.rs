@@ -12,9 +12,9 @@ use std::time::Duration;
 use bytes::Bytes;
 
 use super::switches;
-use super::value::{Holder, LockValue, MinHold, Offer, WaitRequest, WaitingDaemon};
+use super::value::{Holder, LockValue, MinHold, Offer, ReplacedLease, WaitRequest, WaitingDaemon};
 use super::{Contention, Terms, rules};
-use crate::consensus::register::{Attempt, Kind, Publish, Verdict};
+use crate::consensus::register::{Attempt, Kind, Leases, Publish, Verdict};
 use crate::node::operation::{Record, Stamp};
 use crate::types::duration::millis;
 use crate::types::ids::{Attributes, LeaseId, Owner, ProposerId};
@@ -46,14 +46,21 @@ pub enum LockChange {
     Read,
     /// Restart a lease.
     Extend {
-        /// Must be the current lease id of the lock.
+        /// The current lease id, or a former one.
         lease_id: LeaseId,
-        /// The new length of the lease; `None` keeps the old one.
+        /// The new length of the lease; `None` keeps the old one. It never ends earlier than before.
         ttl: Option<Duration>,
     },
     /// End a lease at the request of its holder.
     Release {
         /// Must be the current lease id of the lock.
+        lease_id: LeaseId,
+        /// How long the next waiter has the offer.
+        grace: Duration,
+    },
+    /// Release the lease of a stream that has ended, unless another call of its owner may rely on it.
+    Disconnect {
+        /// The lease id of the stream.
         lease_id: LeaseId,
         /// How long the next waiter has the offer.
         grace: Duration,
@@ -188,7 +195,12 @@ impl Kind for LockKind {
             LockChange::Acquire(acquire) => self::acquire(acquire, old, attempt),
             LockChange::Read => Verdict::Unchanged(LockAnswer::Contended(contention(old, attempt))),
             LockChange::Extend { lease_id, ttl } => extend(*lease_id, *ttl, old, attempt),
-            LockChange::Release { lease_id, grace } => release(*lease_id, *grace, old, attempt),
+            LockChange::Release { lease_id, grace } => {
+                release(rules::may_release, *lease_id, *grace, old, attempt)
+            }
+            LockChange::Disconnect { lease_id, grace } => {
+                release(rules::may_disconnect, *lease_id, *grace, old, attempt)
+            }
             LockChange::Abandon { lease_id, grace } => abandon(*lease_id, *grace, old, attempt),
             LockChange::Force { token, grace } => force(*token, *grace, old, attempt),
             LockChange::Tidy { grace } => tidy(*grace, old, attempt),
@@ -213,6 +225,7 @@ impl Kind for LockKind {
             LockChange::Read => true,
             LockChange::Extend { .. }
             | LockChange::Release { .. }
+            | LockChange::Disconnect { .. }
             | LockChange::Abandon { .. }
             | LockChange::Force { .. }
             | LockChange::Tidy { .. }
@@ -343,7 +356,7 @@ fn acquire(acquire: &Acquire, old: &LockValue, attempt: &Attempt<'_>) -> LockVer
 }
 
 /// An owner that holds the lock acquires it again. It keeps its fencing token. The lease restarts
-/// under a new lease id, and the old lease id becomes invalid.
+/// under a new lease id. The old one still extends the lease, but no longer releases it.
 ///
 /// Calls of one owner can be applied out of order: an old call may come here after a newer one
 /// whose answer the owner relies on. That is why the TTL and the delays never get shorter, and why
@@ -353,12 +366,13 @@ fn acquire_again(own: usize, acquire: &Acquire, old: &LockValue, attempt: &Attem
         return Verdict::Unchanged(LockAnswer::OtherLimit { limit: old.limit });
     }
     let mut new = old.clone();
-    let has_few_stamps = new.holders.len() <= rules::OWN_STAMPS_MAX;
     let holder = &mut new.holders[own];
-    holder.replaced = rules::replaced_lease(holder, acquire.lease_id).filter(|_| has_few_stamps);
+    let replaced = rules::replaced_lease(holder, acquire.lease_id);
     holder.is_original = rules::stays_original(holder, acquire.lease_id);
     holder.lease_id = switches::replaced_lease_id(holder.lease_id, acquire.lease_id);
-    holder.ttl_ms = rules::longer_ttl(holder.ttl_ms, millis(acquire.terms.ttl));
+    note_replaced(holder, replaced, old);
+    let longer = |ttl| rules::longer_ttl(millis(ttl), millis(acquire.terms.ttl));
+    holder.set_ttl(longer(holder.ttl()), longer(holder.asked_ttl()));
     holder.lost_delay_ms = holder.lost_delay_ms.max(lost_delay_ms(&acquire.terms));
     holder.min_hold = min_hold(&acquire.terms, holder.min_hold, attempt);
     if !acquire.attributes.is_empty() {
@@ -371,6 +385,14 @@ fn acquire_again(own: usize, acquire: &Acquire, old: &LockValue, attempt: &Attem
     update_offers(&mut new, acquire.grace, attempt);
     let answer = held(acquire, own, &new, attempt);
     Verdict::Changed(new, answer)
+}
+
+/// Remembers the lease of another call of the owner. If the lock has too many stamps, only its id stays.
+fn note_replaced(holder: &mut Holder, replaced: Option<ReplacedLease>, lock: &LockValue) {
+    holder.set_replaced(replaced);
+    if lock.holders.len() > rules::OWN_STAMPS_MAX {
+        holder.set_replaced(None);
+    }
 }
 
 /// The time of a lease starts again, with a stamp of its own. If there are too many of these, all
@@ -387,7 +409,8 @@ fn restart(new: &mut LockValue, position: usize, attempt: &Attempt<'_>) {
     if own().count() > rules::OWN_STAMPS_MAX {
         let shared = switches::shared_stamp(own().min().unwrap_or(latest), latest);
         for holder in new.holders.iter_mut().filter(|holder| !holder.shares_stamp) {
-            (holder.stamp, holder.shares_stamp, holder.replaced) = (shared, true, None);
+            (holder.stamp, holder.shares_stamp) = (shared, true);
+            holder.set_replaced(None);
         }
     }
 }
@@ -417,10 +440,12 @@ fn grant(acquire: &Acquire, mut new: LockValue, attempt: &Attempt<'_>) -> LockVe
         lease_id: Some(acquire.lease_id),
         is_original: true,
         replaced: None,
+        former_ids: Vec::new(),
         owner: acquire.owner.clone(),
         token,
         is_shared: terms.is_shared,
         ttl_ms: millis(terms.ttl),
+        asked_ttl_ms: None,
         lost_delay_ms: lost_delay_ms(terms),
         stamp,
         shares_stamp: false,
@@ -490,12 +515,13 @@ fn remove_expired(new: &mut LockValue, attempt: &Attempt<'_>) {
     remove_expired_entries(new, attempt);
 }
 
-/// Forgets replaced leases that have expired.
+/// Forgets replaced leases that have expired, and the ids that were used even earlier.
 fn forget_replaced(new: &mut LockValue, attempt: &Attempt<'_>) {
     for holder in &mut new.holders {
         let expired = holder.replaced.filter(|_| rules::has_replaced_expired(holder, attempt.ages));
         if let Some(replaced) = expired {
             (holder.replaced, holder.is_original) = (None, replaced.is_original);
+            holder.former_ids.clear();
         }
     }
 }
@@ -593,8 +619,21 @@ fn extend(lease_id: LeaseId, ttl: Option<Duration>, old: &LockValue, attempt: &A
     // have used its slot.
     let mut new = old.clone();
     let holder = &mut new.holders[position];
-    holder.ttl_ms = ttl.map_or(holder.ttl_ms, millis);
-    let (token, owner, ttl) = (holder.token, holder.owner.clone(), holder.ttl());
+    let ttl = ttl.unwrap_or(holder.asked_ttl());
+    let length = Leases::extended_length((holder.stamp, holder.ttl()), ttl, attempt.ages);
+    holder.set_ttl(millis(length), millis(ttl));
+    let (token, owner) = (holder.token, holder.owner.clone());
+    if holder.has_former_id(lease_id) {
+        // If the latest acquire is given up, the lease must still last as long as this answer says.
+        let same = holder.replaced.filter(|replaced| replaced.lease_id == lease_id);
+        let is_original = same.is_some_and(|replaced| replaced.is_original);
+        let stamp = rules::new_stamp(HOLDER_STAMP, Some(holder.stamp), attempt);
+        note_replaced(
+            holder,
+            Some(ReplacedLease { lease_id, is_original, ttl_ms: holder.ttl_ms, stamp }),
+            old,
+        );
+    }
     forget_replaced(&mut new, attempt);
     restart(&mut new, position, attempt);
     let answer = LockAnswer::Held { lease_id, token, owner, ttl, entry: None };
@@ -616,8 +655,9 @@ fn end(
     let mut new = old.clone();
     let holder = new.holders.remove(position);
     if let Some(reserved) = left(&holder) {
-        new.holders
-            .insert(position, Holder { lease_id: None, replaced: None, extended_by: None, ..reserved });
+        let (lease_id, replaced, former_ids, asked_ttl_ms, extended_by) = Default::default();
+        let reserved = Holder { lease_id, replaced, former_ids, asked_ttl_ms, extended_by, ..reserved };
+        new.holders.insert(position, reserved);
     }
     remove_expired(&mut new, attempt);
     update_offers(&mut new, grace, attempt);
@@ -625,13 +665,19 @@ fn end(
 }
 
 /// Ends a lease at the request of its holder. The slot stays reserved for the rest of `min_hold`.
-fn release(lease_id: LeaseId, grace: Duration, old: &LockValue, attempt: &Attempt<'_>) -> LockVerdict {
+fn release(
+    may_end: fn(&Holder, LeaseId) -> bool,
+    lease_id: LeaseId,
+    grace: Duration,
+    old: &LockValue,
+    attempt: &Attempt<'_>,
+) -> LockVerdict {
     let reserved = |holder: &Holder| {
         let MinHold { granted, length_ms } = switches::left_of_min_hold(holder)?;
         Some(Holder { stamp: granted, ttl_ms: length_ms, lost_delay_ms: 0, min_hold: None, ..holder.clone() })
     };
-    match end(|holder| rules::may_release(holder, lease_id), reserved, grace, old, attempt) {
-        // The client does not rely on the lease that it had before it acquired the lock again.
+    match end(|holder| may_end(holder, lease_id), reserved, grace, old, attempt) {
+        // Another call of the owner may rely on the lease, but this one no longer does.
         Verdict::Unchanged(answer) => match without_call(lease_id, old) {
             Some(new) => Verdict::Changed(new, answer),
             None => Verdict::Unchanged(answer),
@@ -659,10 +705,15 @@ fn abandon(lease_id: LeaseId, grace: Duration, old: &LockValue, attempt: &Attemp
 fn without_call(lease_id: LeaseId, old: &LockValue) -> Option<LockValue> {
     let mut new = old.clone();
     new.holders.iter_mut().find_map(|holder| {
+        if holder.former_ids.contains(&lease_id) {
+            holder.former_ids.retain(|id| *id != lease_id);
+            return Some(());
+        }
         let replaced = holder.replaced?;
         if holder.lease_id == Some(lease_id) {
             (holder.lease_id, holder.extended_by) = (Some(replaced.lease_id), None);
-            (holder.ttl_ms, holder.stamp, holder.shares_stamp) = (replaced.ttl_ms, replaced.stamp, false);
+            (holder.stamp, holder.shares_stamp) = (replaced.stamp, false);
+            holder.set_ttl(replaced.ttl_ms, millis(holder.asked_ttl()));
         } else if replaced.lease_id != lease_id {
             return None;
         }

@@ -122,6 +122,8 @@ fn holder(text: &str) -> Holder {
     let ttl = number(parts.next().expect("a ttl"));
     let stamp = Stamp { ballot: ballot(1, number(granted)), ordinal: 0 };
     let mut holder = Holder {
+        former_ids: Vec::new(),
+        asked_ttl_ms: None,
         lease_id: (id != "_").then(|| lease(number(id.trim_end_matches('-')) as u8)),
         is_original: !id.ends_with('-'),
         replaced: None,
@@ -644,7 +646,7 @@ fn slot_stays_reserved_as_long_as_its_holder_asked() {
 }
 
 #[test]
-fn extend_needs_the_current_lease_id() {
+fn extend_needs_a_lease_id_of_the_holder() {
     let extend =
         |ttl: Option<u64>| LockChange::Extend { lease_id: lease(1), ttl: ttl.map(Duration::from_secs) };
     table(
@@ -653,7 +655,7 @@ fn extend_needs_the_current_lease_id() {
             ("H=ann/1@10~30 T=10", "H*=ann/1@10~30 T=10", "held ann/1@10~30"),
             ("H!=ann/1@10~30 T=10", "H*=ann/1@10~30 T=10", "held ann/1@10~30"),
             ("H=ann/1-@10~30 W=2:12x1 T=10", "H*=ann/1-@10~30 W=2:12x1 T=10", "held ann/1@10~30"),
-            // The owner has acquired the lock again under another id.
+            // No call of the owner was answered with this id.
             ("H=ann/2-@10~30 T=10", "same", "lost 0"),
             ("H=bob/7@20~30 T=20", "same", "lost 0"),
             ("T=10", "same", "lost 0"),
@@ -663,7 +665,13 @@ fn extend_needs_the_current_lease_id() {
             ("O=2 W=2:12x1 T=10", "same", "lost 0"),
         ],
     );
-    table(&extend(Some(5)), &[("H=ann/1@10~30 T=10", "H*=ann/1@10~5 T=10", "held ann/1@10~5")]);
+    table(
+        &extend(Some(5)),
+        &[
+            ("H=ann/1@10~30 T=10", "H*=ann/1@10~30 T=10", "held ann/1@10~5"),
+            ("H!=ann/1@10~30 T=10", "H*=ann/1@10~5 T=10", "held ann/1@10~5"),
+        ],
+    );
 }
 
 /// Values with lease 1 and token 10, and what is left when that lease ends.
@@ -1078,11 +1086,14 @@ fn check_step(old: &LockValue, new: &LockValue, change: &LockChange, answer: &Lo
         let has_replaced_expired = are_expired(&holder.replaced_reservations().collect::<Vec<_>>());
         let is_only_call = holder.is_original || holder.replaced.is_some() && has_replaced_expired;
         let given_up = match change {
-            LockChange::Release { lease_id, .. } | LockChange::Abandon { lease_id, .. } => Some(*lease_id),
+            LockChange::Release { lease_id, .. }
+            | LockChange::Disconnect { lease_id, .. }
+            | LockChange::Abandon { lease_id, .. } => Some(*lease_id),
             _ => None,
         };
         let may_end = match change {
             LockChange::Release { .. } => holder.lease_id == given_up,
+            LockChange::Disconnect { .. } => holder.lease_id == given_up && holder.is_original,
             LockChange::Abandon { .. } => holder.lease_id == given_up && is_only_call,
             LockChange::Force { token, .. } => holder.token == *token,
             LockChange::Extend { .. } | LockChange::Leave { .. } | LockChange::Read => false,
@@ -1110,8 +1121,9 @@ fn check_step(old: &LockValue, new: &LockValue, change: &LockChange, answer: &Lo
                 replaced.is_none_or(|replaced| has_replaced_expired || Some(replaced.lease_id) == given_up);
             assert!(is_over && is_replaced_over, "another call may rely on the lease, but is forgotten");
         }
+        let is_extended = matches!(change, LockChange::Extend { .. });
         let may_shorten =
-            matches!(change, LockChange::Extend { .. }) || after.lease_id.is_none() || is_given_up;
+            is_extended && expired.contains(&holder.stamp) || after.lease_id.is_none() || is_given_up;
         assert!(after.ttl_ms >= holder.ttl_ms || may_shorten, "a lease was shortened without its lease id");
     }
     let is_new = |holder: &&Holder| find(old, holder.token).is_none();
@@ -1120,11 +1132,13 @@ fn check_step(old: &LockValue, new: &LockValue, change: &LockChange, answer: &Lo
         granted.len() <= 1
             && granted.iter().all(|holder| holder.token > old.highest_token && holder.is_original)
     );
-    let (after, granted) = (&new.holders, !granted.is_empty());
+    let granted = !granted.is_empty();
     match (answer, change) {
         (LockAnswer::Held { lease_id, token, owner, ttl, .. }, _) => {
-            let holder = after.iter().find(|holder| holder.lease_id == Some(*lease_id)).expect("it is held");
-            assert_eq!((holder.token, &holder.owner, holder.ttl()), (*token, owner, *ttl));
+            let holder = new.holders.iter().find(|holder| rules::may_extend(holder, *lease_id));
+            let holder = holder.expect("it is held");
+            assert_eq!((holder.token, &holder.owner), (*token, owner));
+            assert!(holder.ttl() >= *ttl, "the answer promises more than is stored");
         }
         (LockAnswer::Waiting { contention, ahead, .. }, LockChange::Acquire(acquire)) => {
             let waiting = acquire.waiting.expect("answered Waiting to a single try");

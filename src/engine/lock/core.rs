@@ -172,7 +172,7 @@ impl LockCore {
 
     fn count_end(&self, change: &LockChange) {
         match change {
-            LockChange::Release { lease_id, .. } => {
+            LockChange::Release { lease_id, .. } | LockChange::Disconnect { lease_id, .. } => {
                 self.meter().leases.ended.inc();
                 self.leases.ended(*lease_id);
             }
@@ -190,6 +190,9 @@ impl LockCore {
     /// lock waits for the outcome of that attempt. `None`, and nothing is enqueued, if no client
     /// waits.
     ///
+    /// A waiter has one attempt at a time. A second one could be applied after the waiter's lease has
+    /// ended, and would bring its lease id back.
+    ///
     /// The queues stay locked throughout. Otherwise the waiter could get the lock and its queue
     /// could be removed before the attempt is handed to the dispatcher.
     fn enqueue_with_first_attempt(
@@ -203,13 +206,18 @@ impl LockCore {
         let queue = queues.get_mut(name.as_str())?;
         let attempt = self.first_attempt(queue, false)?;
         let lease_id = attempt.lease_id;
-        let changes = [change.clone(), LockChange::Acquire(attempt)];
-        let enqueued = self.registers.enqueue(name.as_str(), changes, deadline);
-        Some(enqueued.map(|[ended, attempt]| {
-            queue.attempts_after_release.push((lease_id, attempt));
-            queue.wake.notify(1);
-            ended
-        }))
+        let enqueued = if switches::has_attempt(queue.attempted.contains(&lease_id)) {
+            self.registers.enqueue(name.as_str(), [change.clone()], deadline).map(|[ended]| ended)
+        } else {
+            let changes = [change.clone(), LockChange::Acquire(attempt)];
+            self.registers.enqueue(name.as_str(), changes, deadline).map(|[ended, attempt]| {
+                queue.attempts_after_release.push((lease_id, attempt));
+                queue.attempted.push(lease_id);
+                ended
+            })
+        };
+        queue.wake.notify(1);
+        Some(enqueued)
     }
 
     /// The change that acquires the lock for the first waiter of a queue. With `renew` it

@@ -34,10 +34,6 @@ const ATTEMPTS_MAX: usize = 64;
 pub(super) struct Dispatcher {
     core: Arc<LockCore>,
     name: LockName,
-    /// The leases that were passed on to waiters since the last round began, and in the round
-    /// before. A waiter may have had a second attempt by then, which was answered with the same
-    /// lease.
-    delivered: [Vec<LeaseId>; 2],
     /// The number of waiters for which the next round tries. It doubles while there is room for all
     /// of them, because a lock may have many holders.
     attempts: usize,
@@ -82,7 +78,7 @@ impl Dispatcher {
     /// Starts the task for a queue that was just created.
     pub fn start(core: Arc<LockCore>, name: LockName) {
         let spawner = core.runtime().spawner.clone();
-        spawner.spawn(Self { core, name, delivered: Default::default(), attempts: 1 }.run().boxed());
+        spawner.spawn(Self { core, name, attempts: 1 }.run().boxed());
     }
 
     async fn run(mut self) {
@@ -121,32 +117,33 @@ impl Dispatcher {
         let name = self.name.clone();
         let name = name.as_str();
         let deadline = core.now() + core.settings.patience;
+        let may_grant = core.check_grants().is_ok();
         let (mut started, attempts) = {
             let mut queues = core.wait_queues.lock();
             let Some(queue) = queues.get_mut(name) else { return Next::Stop };
             let daemon = core.registers.cluster().proposer;
             let attempts = queue.attempts(self.attempts, daemon, core.entry_ttl(), renew);
+            if queue.attempts_after_release.is_empty() && may_grant {
+                queue.attempted.extend(attempts.iter().map(|attempt| attempt.lease_id));
+            }
             (std::mem::take(&mut queue.attempts_after_release), attempts)
         };
+        let mut next = Next::Again;
         if started.is_empty() {
             if attempts.is_empty() {
                 return self.leave().await;
             }
-            if core.check_grants().is_err() {
+            if !may_grant {
                 return self.try_later();
             }
             for attempt in attempts {
                 let lease_id = attempt.lease_id;
                 match core.registers.enqueue(name, [LockChange::Acquire(attempt)], deadline) {
                     Ok([pending]) => started.push((lease_id, pending)),
-                    Err(error) if started.is_empty() => return self.on_result(lease_id, Err(error)),
-                    Err(_) => break,
+                    Err(error) => next = self.on_result(lease_id, Err(error)),
                 }
             }
         }
-        let [latest, before] = &mut self.delivered;
-        *before = std::mem::take(latest);
-        let mut next = Next::Again;
         for (lease_id, pending) in started {
             let result = core.registers.wait(pending, deadline).await;
             next = self.on_result(lease_id, result);
@@ -190,6 +187,7 @@ impl Dispatcher {
         let mut queues = core.wait_queues.lock();
         let Some(queue) = queues.get_mut(self.name.as_str()) else { return Next::Stop };
         queue.hints.clear();
+        queue.attempted.retain(|attempted| *attempted != lease_id);
         match result {
             Ok(committed) => match &committed.answer {
                 LockAnswer::Waiting { contention, ahead, recorded } => {
@@ -222,12 +220,8 @@ impl Dispatcher {
             },
             Err(error) => {
                 tracing::debug!(lock = %self.name, %error, "could not try to acquire a lock for its waiters");
-                // If the waiter is gone, either it has this lease already, or no client will use
-                // it.
-                if error == RegisterError::OutcomeUnknown
-                    && !queue.mark_unsure(lease_id)
-                    && !self.has_delivered(lease_id)
-                {
+                // If the waiter is gone, no client will use the lease.
+                if error == RegisterError::OutcomeUnknown && !queue.mark_unsure(lease_id) {
                     core.abandon(self.name.clone(), lease_id);
                 }
                 queue.finish_attempt(Err(error));
@@ -240,14 +234,10 @@ impl Dispatcher {
     fn deliver(&mut self, queue: &mut LockWaitQueue, lease: Lease, entry: Option<&EntryView>) -> Next {
         let lease_id = lease.lease_id;
         let Some(waiter) = queue.remove_by_lease(lease_id) else {
-            // Two attempts can succeed for one waiter. Then it has this lease already.
-            if !self.has_delivered(lease_id) {
-                self.core.abandon(self.name.clone(), lease_id);
-            }
+            self.core.abandon(self.name.clone(), lease_id);
             return Next::Again;
         };
         self.core.wait_queues.count_removed();
-        switches::remember_delivery(&mut self.delivered[0], lease_id);
         // Clients may have come after the attempt was sent. The daemon's entry does not count them
         // yet.
         queue.recorded = entry.map(|entry| entry.count);
@@ -270,10 +260,6 @@ impl Dispatcher {
                 Next::Again
             }
         }
-    }
-
-    fn has_delivered(&self, lease_id: LeaseId) -> bool {
-        self.delivered.iter().flatten().any(|delivered| *delivered == lease_id)
     }
 
     /// Other clients use the lock with another limit than the waiters of this queue.

@@ -311,7 +311,7 @@ impl Hold {
             return;
         }
         let grace = self.core.settings.offer_grace;
-        let change = LockChange::Release { lease_id: lease.lease_id, grace };
+        let change = LockChange::Disconnect { lease_id: lease.lease_id, grace };
         if let Err(error) = self.core.end(&lease.name, change, lease.valid_until).await {
             tracing::debug!(lock = %lease.name, %error, "could not release a lock; its lease will expire");
         }

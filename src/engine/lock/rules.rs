@@ -101,9 +101,18 @@ pub fn may_release(holder: &Holder, lease_id: LeaseId) -> bool {
     holder.lease_id == Some(lease_id) || mutant::is_on(Mutant::ReleaseByAnyone)
 }
 
-/// Only the current lease id extends a lease.
+/// The lease id of any acquire of the owner extends its lease. The latest one may be that of an old call,
+/// whose answer no client has read.
 pub fn may_extend(holder: &Holder, lease_id: LeaseId) -> bool {
-    holder.lease_id == Some(lease_id) || mutant::is_on(Mutant::ExtendByAnyone)
+    holder.lease_id == Some(lease_id)
+        || holder.has_former_id(lease_id) && !mutant::is_on(Mutant::FormerIdsInvalid)
+        || mutant::is_on(Mutant::ExtendByAnyone)
+}
+
+/// The end of a stream releases its lease only if no other call of the same owner may rely on it. The
+/// client may have given up this stream before it began.
+pub fn may_disconnect(holder: &Holder, lease_id: LeaseId) -> bool {
+    holder.lease_id == Some(lease_id) && (holder.is_original || mutant::is_on(Mutant::DisconnectEndsAll))
 }
 
 /// Abandoning an acquire ends its lease only if no other call of the same owner may rely on it.

@@ -65,6 +65,12 @@ struct StoredHolder {
     /// abandoned then, and runs out.
     #[prost(message, optional, tag = "14")]
     replaced: Option<StoredReplaced>,
+    /// Versions before 0.7 drop this field and the next. These ids are invalid then, and the lease keeps its
+    /// longer TTL.
+    #[prost(bytes = "vec", repeated, tag = "15")]
+    former_ids: Vec<Vec<u8>>,
+    #[prost(uint64, optional, tag = "16")]
+    asked_ttl_ms: Option<u64>,
 }
 
 /// [`ReplacedLease`].
@@ -165,6 +171,8 @@ fn store_holder(
         extended_by: holder.extended_by.map(|daemon| position(daemons, daemon)),
         attributes: holder.attributes.iter().flat_map(|(key, value)| [key.clone(), value.clone()]).collect(),
         shares_stamp: holder.shares_stamp,
+        former_ids: holder.former_ids.iter().map(|id| id.to_bytes().to_vec()).collect(),
+        asked_ttl_ms: holder.asked_ttl_ms,
         replaced: holder.replaced.map(|replaced| StoredReplaced {
             lease_id: replaced.lease_id.to_bytes().to_vec(),
             ttl_ms: replaced.ttl_ms,
@@ -208,14 +216,15 @@ impl StoredLock {
     }
 
     fn load_holder(&self, stored: &StoredHolder, highest: Token, form: &StoredForm) -> Option<Holder> {
+        let id = |bytes: &[u8]| Some(LeaseId::from_bytes(bytes.try_into().ok()?));
         let lease_id = match stored.lease_id.as_slice() {
             [] => None,
-            bytes => Some(LeaseId::from_bytes(bytes.try_into().ok()?)),
+            bytes => Some(id(bytes)?),
         };
         let replaced = match &stored.replaced {
             None => None,
             Some(replaced) => Some(ReplacedLease {
-                lease_id: LeaseId::from_bytes(replaced.lease_id.as_slice().try_into().ok()?),
+                lease_id: id(&replaced.lease_id)?,
                 is_original: !replaced.is_taken_over,
                 ttl_ms: replaced.ttl_ms,
                 stamp: form.stamp(replaced.stamp)?,
@@ -234,10 +243,12 @@ impl StoredLock {
             lease_id,
             is_original: !stored.is_taken_over,
             replaced,
+            former_ids: stored.former_ids.iter().map(|bytes| id(bytes)).collect::<Option<_>>()?,
             owner: Owner::parse(&stored.owner).ok()?,
             token: Token::new(highest.get().checked_sub(stored.below_highest)?)?,
             is_shared: stored.is_shared,
             ttl_ms: stored.ttl_ms,
+            asked_ttl_ms: stored.asked_ttl_ms,
             lost_delay_ms: stored.lost_delay_ms,
             stamp: form.stamp(stored.stamp)?,
             shares_stamp: stored.shares_stamp,

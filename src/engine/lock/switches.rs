@@ -54,13 +54,9 @@ pub(super) fn poll_at(moment: Moment) -> Moment {
     if mutant::is_on(Mutant::NeverPolls) { Moment::FAR } else { moment }
 }
 
-/// A daemon remembers all leases that it has passed on to waiters lately. A waiter may have had two
-/// attempts, and the second answer must not end its lease.
-pub(super) fn remember_delivery(delivered: &mut Vec<LeaseId>, lease_id: LeaseId) {
-    if mutant::is_on(Mutant::OneDeliveryRemembered) {
-        delivered.clear();
-    }
-    delivered.push(lease_id);
+/// A release starts no attempt for a waiter that has one under way.
+pub(super) fn has_attempt(is_under_way: bool) -> bool {
+    is_under_way && !mutant::is_on(Mutant::SecondAttemptForWaiter)
 }
 
 /// A call that can't get all its locks keeps none.

@@ -43,6 +43,8 @@ pub(super) struct LockWaitQueue {
     /// Attempts for the first waiter that were enqueued right behind a release. The dispatcher
     /// waits for their outcomes.
     pub attempts_after_release: Vec<(LeaseId, PendingChange<LockAnswer>)>,
+    /// The lease ids of all attempts whose outcomes the dispatcher has not handled yet.
+    pub attempted: Vec<LeaseId>,
     /// The number of waiters in this daemon's entry in the register, as far as known; `None`
     /// without an entry.
     pub recorded: Option<u32>,

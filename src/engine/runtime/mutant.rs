@@ -393,6 +393,15 @@ mutants! {
     /// If the same owner acquires a lock again with a shorter TTL, the lease gets shorter. An
     /// answer for the longer lease may still be trusted. Section: Locks.
     TakenShorter = "taken-shorter",
+    /// An extension with a shorter TTL shortens the lease of a lock or item. If it arrives after a longer
+    /// one, a second client gets the lock early. Section: Late calls.
+    ExtendShortens = "extend-shortens",
+    /// Only the latest lease id of an owner extends its lease. An acquire that arrives late then takes the
+    /// lock from its own client. Section: Late calls.
+    FormerIdsInvalid = "former-ids-invalid",
+    /// A stream that releases on disconnect ends a lease that another call of its owner relies on. Two
+    /// clients then hold the lock. Section: Late calls.
+    DisconnectEndsAll = "disconnect-ends-all",
     /// A release does not check the lease id. A late release then frees the lock of another holder.
     /// Section: Locks.
     ReleaseByAnyone = "release-by-anyone",
@@ -424,9 +433,9 @@ mutants! {
     /// A call for several locks acquires them in the order of the request. Two such calls may then
     /// wait for each other for ever. Section: Locks.
     LocksInAnyOrder = "locks-in-any-order",
-    /// A daemon remembers only the last lease that it passed on to a waiter. The second answer to
-    /// an attempt for another waiter then ends that client's lease. Section: Locks.
-    OneDeliveryRemembered = "one-delivery-remembered",
+    /// A release starts an attempt for a waiter that has one under way. If the first attempt succeeds and
+    /// that lease ends, the second grants the same lease id again. Section: Late calls.
+    SecondAttemptForWaiter = "second-attempt-for-waiter",
     /// A call that gets only some of its locks keeps them. Section: Locks.
     AcquiresSome = "acquires-some",
     /// A session remembers only the latest lease of each lock. Its heartbeats then let the other

@@ -152,6 +152,8 @@ struct Holder4 {
 impl LockValue4 {
     fn load(self) -> LockValue {
         let holder = self.holder.map(|holder| Holder {
+            former_ids: Vec::new(),
+            asked_ttl_ms: None,
             lease_id: Some(holder.lease_id),
             is_original: holder.first == Some(holder.lease_id),
             replaced: None,
@@ -308,6 +310,7 @@ impl ItemValue4 {
                 result: None,
                 ending: Default::default(),
                 left_out: Default::default(),
+                asked_ttl_ms: None,
                 after: None,
                 standing: Default::default(),
             }),

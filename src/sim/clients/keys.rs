@@ -97,11 +97,15 @@ impl KeyClient {
 
     /// Makes one call, or sends one request several times. Returns the last answer, if there was
     /// one.
-    async fn round(&mut self, daemons: &SimDaemons) -> Option<KeyReply> {
+    async fn round(&mut self, daemons: &Arc<SimDaemons>) -> Option<KeyReply> {
         let key = name(self.random.below(self.settings.keys));
         let asked = self.ask(&key);
         if asked == KeyRequest::Get && self.random.chance(self.settings.listed) {
             return self.list(daemons).await;
+        }
+        if asked != KeyRequest::Get && daemons.pick_hanging(&mut self.random).is_some() {
+            let (mut other, all, key, asked) = (self.another(), daemons.clone(), key.clone(), asked.clone());
+            daemons.leave_behind(&mut self.random, async move { other.send(&all, &key, &asked).await });
         }
         let KeyRequest::Write(Mutation { request: Some(_), .. }) = &asked else {
             return self.send(daemons, &key, &asked).await;

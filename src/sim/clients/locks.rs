@@ -1,5 +1,5 @@
 //! Clients of locks. They try, wait, use `Hold` streams, extend and release at any daemon, forget
-//! to release, and lose patience. Sometimes one acts as an operator. They report everything that
+//! to release, lose patience, and leave calls behind. Sometimes one acts as an operator. They report everything that
 //! daemons answer as [`ClientEvent`]s.
 
 use std::sync::Arc;
@@ -230,8 +230,12 @@ impl LockClient {
         AcquireRequest { name: name.clone(), owner, terms, wait, rank, attributes: vec![] }
     }
 
+    fn ttl(&mut self) -> Duration {
+        Duration::from_millis(500 + self.random.below(4_500))
+    }
+
     fn terms(&mut self) -> Terms {
-        let terms = Terms::exclusive(Duration::from_millis(500 + self.random.below(4_500)));
+        let terms = Terms::exclusive(self.ttl());
         let locks = &self.all.options.locks;
         if *locks == LockWorkload::default() {
             return terms;
@@ -265,6 +269,7 @@ impl LockClient {
         if !wait.is_zero() {
             self.wants(name);
         }
+        self.leave_acquire_behind(&request);
         let acquired = self.acquire(daemon, request).await;
         match acquired {
             Some(Ok(Acquisition::Acquired(lease))) => {
@@ -305,18 +310,17 @@ impl LockClient {
             if self.random.chance(60) {
                 // A lease can be extended at any daemon.
                 let Some(at) = self.another_daemon() else { break };
-                let ttl =
-                    self.random.chance(30).then(|| Duration::from_millis(500 + self.random.below(4_500)));
-                if let Some(ttl) = ttl {
-                    until = self.shortens(&lease, until, ttl);
-                }
+                let ttl = self.random.chance(30).then(|| self.ttl());
+                self.leave_extension_behind(&lease);
                 match self.extend(&at, &lease, ttl).await {
                     Some(Ok(extended)) => {
                         lease = extended;
-                        until = self.holds(&at, &lease);
+                        until = until.max(self.holds(&at, &lease));
                     }
                     Some(Err(LockError::LeaseLost { .. })) => {
                         self.log(format_args!("has lost {} ({})", lease.name, lease.token));
+                        let (name, token) = ((&lease.name).into(), lease.token);
+                        self.all.judge.observe(&ClientEvent::CannotExtend { name, token });
                         self.lets_go(&lease, Reason::Lost);
                         self.over(&lease);
                         return;
@@ -336,12 +340,25 @@ impl LockClient {
         }
     }
 
-    /// A request for a shorter lease may take effect even if its answer is lost. So the client
-    /// relies on the shorter lease from now on.
-    fn shortens(&self, lease: &Lease, until: Moment, ttl: Duration) -> Moment {
-        let until = until.min(self.all.world.now() + (ttl - ttl / 200));
-        self.relies(lease, until);
-        until
+    fn leave_extension_behind(&mut self, lease: &Lease) {
+        let Some(at) = self.all.daemons.pick_hanging(&mut self.random) else { return };
+        let (ttl, Lease { name, lease_id, .. }) = (self.ttl(), lease.clone());
+        self.log(format_args!("leaves an extension of {name} to {ttl:?} at daemon {}", at.actor.0));
+        self.all.daemons.leave_behind(&mut self.random, async move {
+            let (locks, deadline) = (at.locks.clone(), at.now() + Duration::from_secs(2));
+            at.call(async move { locks.extend(&name, lease_id, Some(ttl), deadline).await }).await
+        });
+    }
+
+    fn leave_acquire_behind(&mut self, request: &AcquireRequest) {
+        let Some(at) = self.all.daemons.pick_hanging(&mut self.random) else { return };
+        let request = AcquireRequest { terms: Terms { ttl: self.ttl(), ..request.terms }, ..request.clone() };
+        let request = AcquireRequest { wait: request.wait.min(Duration::from_secs(2)), ..request };
+        self.log(format_args!("leaves a request for {} at daemon {}", request.name, at.actor.0));
+        self.all.daemons.leave_behind(&mut self.random, async move {
+            let (locks, deadline) = (at.locks.clone(), at.now() + Duration::from_secs(3));
+            at.call(async move { locks.acquire(request, deadline).await }).await
+        });
     }
 
     async fn extend(

@@ -313,19 +313,11 @@ impl SimQueueClient {
 
     /// Extends leases of items of one queue in one call. Returns the items that the client still
     /// has.
-    pub async fn extend(&mut self, mut all: Vec<HeldItem>) -> Vec<HeldItem> {
+    pub async fn extend(&mut self, all: Vec<HeldItem>) -> Vec<HeldItem> {
         let Some(queue) = all.first().map(|held| held.queue.clone()) else { return all };
         let Some(daemon) = self.daemon().await else { return all };
         let ttl = self.random.chance(40).then(|| self.ttl());
-        if let Some(ttl) = ttl {
-            // A request for a shorter lease may take effect even if its answer is lost. So the
-            // client relies on the shorter lease from now on.
-            let shorter = self.world.now() + (ttl - ttl / 200);
-            for held in &mut all {
-                held.until = held.until.min(shorter);
-                self.relies(held);
-            }
-        }
+        self.leave_extension_behind(&all[0]);
         let asked = |held: &HeldItem| ItemRequest::Extend(held.token(), ttl);
         let calls: Vec<CallId> = all.iter().map(|held| self.begin(&held.item, asked(held))).collect();
         let (leases, deadline) = (all.iter().map(HeldItem::lease).collect(), self.deadline(&daemon));
@@ -337,7 +329,7 @@ impl SimQueueClient {
         for ((mut held, call), result) in all.into_iter().zip(calls).zip(results) {
             match result {
                 Some(Ok(Extended::Until { valid_until, .. })) => {
-                    held.until = daemon.clock.global(valid_until);
+                    held.until = held.until.max(daemon.clock.global(valid_until));
                     self.end(call, Outcome::Answered(ItemReply::Until(held.until)));
                     self.relies(&held);
                     kept.push(held);
@@ -357,6 +349,17 @@ impl SimQueueClient {
             }
         }
         kept
+    }
+
+    fn leave_extension_behind(&mut self, held: &HeldItem) {
+        let Some(at) = self.daemons.pick_hanging(&mut self.random) else { return };
+        let (queue, leases, ttl) = (held.queue.clone(), vec![held.lease()], Some(self.ttl()));
+        let call = self.begin(&held.item, ItemRequest::Extend(held.token(), ttl));
+        self.end(call, Outcome::Unknown("left behind".into()));
+        self.daemons.leave_behind(&mut self.random, async move {
+            let (queues, deadline) = (at.queues.clone(), at.now() + Duration::from_secs(2));
+            at.call(async move { queues.extend(&queue, leases, ttl, deadline).await }).await
+        });
     }
 
     /// Draws the length of a lease.

@@ -167,6 +167,7 @@ impl FaultInjector {
         store(&network.late, options.late);
         store(&network.late_bits, options.late_bits);
         store(&network.hints_lost, options.hints_lost);
+        store(&network.left_behind, options.left_behind);
         self.world.set_stalls(options.stalls);
     }
 

@@ -123,17 +123,8 @@ fn is_explained(timeline: &ItemTimeline<'_>, one: &LeaseUse<'_>, settled: Settle
     };
     for other in timeline.uses.iter().filter(earlier) {
         match (other.asked, other.reply) {
-            // An extension to another length may take effect even if its answer is lost.
-            (ItemRequest::Extend(_, Some(ttl)), reply) => {
-                until = until.min(other.span.start + (*ttl - *ttl / 200));
-                if let Some(ItemReply::Until(longer)) = reply.filter(|_| other.span.end <= one.span.start) {
-                    until = *longer;
-                }
-            }
-            (ItemRequest::Extend(_, None), Some(ItemReply::Until(longer)))
-                if other.span.end <= one.span.start =>
-            {
-                until = *longer;
+            (ItemRequest::Extend(..), Some(ItemReply::Until(longer))) if other.span.end <= one.span.start => {
+                until = until.max(*longer);
             }
             (ItemRequest::Ack(_) | ItemRequest::Nack(..), _) if other.applied != Applied::No => return true,
             _ => {}

@@ -1,8 +1,9 @@
-//! A lease that was released or lost never becomes valid again.
+//! A lease that was released or lost never becomes valid again, and no lease changes its token.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use majorityd_engine::runtime::Moment;
+use majorityd_engine::types::token::Token;
 
 use super::{ClientEvent, Invariant, Leasable};
 
@@ -10,6 +11,7 @@ use super::{ClientEvent, Invariant, Leasable};
 #[derive(Default)]
 pub struct EndedLeasesStayEnded {
     over: BTreeSet<(Leasable, String)>,
+    tokens: BTreeMap<(Leasable, String), Token>,
 }
 
 impl Invariant for EndedLeasesStayEnded {
@@ -24,6 +26,15 @@ impl Invariant for EndedLeasesStayEnded {
                     "a lease on {} is valid again: client {} was told that it had ended, and now that it is held with token {}",
                     grant.name, grant.client, grant.token
                 ))
+            }
+            ClientEvent::Holds(grant) => {
+                match self.tokens.insert((grant.name.clone(), grant.lease.expose()), grant.token) {
+                    Some(before) if before != grant.token => Err(format!(
+                        "a lease on {} had token {before}, and now has {}",
+                        grant.name, grant.token
+                    )),
+                    _ => Ok(()),
+                }
             }
             _ => Ok(()),
         }

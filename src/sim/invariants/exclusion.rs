@@ -1,5 +1,5 @@
 //! No lock has more valid leases than its limit allows, or one that is not shared beside others
-//! that are. No queue item has two.
+//! that are. No queue item has two. A lease lasts as long as any answer has said, unless it is released.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -27,6 +27,15 @@ impl Invariant for Exclusion {
                     held.until = *reserved_until;
                 }
                 Ok(())
+            }
+            ClientEvent::CannotExtend { name, token } => {
+                let mut held = self.held.get(name).into_iter().flatten();
+                match held.find(|held| held.token == *token && held.until > now) {
+                    Some(held) if !self.forced.contains(&(name.clone(), *token)) => {
+                        Err(format!("a valid lease of {name} was lost: {held:?}"))
+                    }
+                    _ => Ok(()),
+                }
             }
             ClientEvent::ForceReleases { name, token } => {
                 self.forced.insert((name.clone(), *token));
@@ -60,8 +69,9 @@ impl Exclusion {
         if let Some(other) = other.filter(|_| !is_forced(grant.token)) {
             return Err(format!("too many holders of {}: {grant:?} beside {other:?}", grant.name));
         }
-        held.retain(|held| held.client != grant.client || held.token != grant.token);
-        held.push(grant.clone());
+        let before = held.extract_if(.., |held| held.client == grant.client && held.token == grant.token);
+        let until = before.map(|before| before.until).fold(grant.until, Moment::max);
+        held.push(ClientLease { until, ..grant.clone() });
         Ok(())
     }
 }
@@ -81,6 +91,17 @@ mod tests {
         property.observe(at(12), &grant(2, 6, 20)).unwrap();
         property.observe(at(13), &grant(3, 7, 13)).expect("the answer came after the lease had expired");
         property.observe(at(20), &grant(3, 8, 30)).expect("the lease before has expired");
+    }
+
+    #[test]
+    fn promised_time_counts() {
+        let mut property = Exclusion::default();
+        property.observe(at(0), &grant(1, 5, 60)).unwrap();
+        property.observe(at(1), &grant(1, 5, 4)).unwrap();
+        assert!(property.observe(at(10), &grant(2, 6, 20)).is_err(), "overlap");
+        let lost = ClientEvent::CannotExtend { name: (&name()).into(), token: Token::new(5).unwrap() };
+        assert!(property.observe(at(10), &lost).is_err(), "still valid");
+        property.observe(at(60), &lost).unwrap();
     }
 
     #[test]

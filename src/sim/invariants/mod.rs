@@ -81,6 +81,13 @@ pub enum ClientEvent {
         /// No other client may get the slot before this moment.
         reserved_until: Moment,
     },
+    /// A daemon refuses to extend a lease, because it is lost.
+    CannotExtend {
+        /// Lock or item.
+        name: Leasable,
+        /// Fencing token of the lease.
+        token: Token,
+    },
     /// A daemon answers that a lease has ended by release or loss.
     LeaseEnded {
         /// Lock or item.

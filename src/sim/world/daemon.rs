@@ -31,7 +31,7 @@ use super::host::Host;
 use super::network::{NetworkFaults, NetworkLink, SimNode};
 use super::options::RunOptions;
 use super::proxy::as_node;
-use super::{Actor, ActorClock, World};
+use super::{Actor, ActorClock, ENVIRONMENT, World};
 use crate::history::cell::CellKind;
 use crate::random::Random;
 
@@ -40,6 +40,8 @@ use crate::random::Random;
 pub(crate) const OUT_AFTER: Duration = Duration::from_secs(6);
 /// Time between two comparisons of the nodes' data. Short enough for several in each run.
 const COMPARING_INTERVAL: Duration = Duration::from_secs(15);
+/// A call that was left behind begins up to 2 to the power of this many milliseconds later.
+const LEFT_BEHIND_BITS: u64 = 13;
 /// A running daemon. A restart creates a new one.
 pub struct SimDaemon {
     /// Owner of its tasks.
@@ -270,6 +272,19 @@ impl SimDaemons {
     pub fn pick(&self, random: &mut Random) -> Option<Arc<SimDaemon>> {
         let living = self.living();
         (!living.is_empty()).then(|| living[random.index(living.len())].clone())
+    }
+
+    /// Sometimes, during the faults: the daemon at which a client leaves a call behind.
+    pub fn pick_hanging(&self, random: &mut Random) -> Option<Arc<SimDaemon>> {
+        let percent = self.network.left_behind.load(Ordering::Relaxed);
+        (percent > 0 && random.chance(percent)).then(|| self.pick(random)).flatten()
+    }
+
+    /// Begins a call late, as a daemon does that was frozen when it arrived. Its client has gone on by
+    /// then, and no cancellation reaches the daemon.
+    pub fn leave_behind(&self, random: &mut Random, call: impl Future<Output: Send> + Send + 'static) {
+        let frozen = self.world.sleep(Duration::from_millis(random.magnitude(LEFT_BEHIND_BITS)));
+        self.world.spawn(ENVIRONMENT, frozen.then(|()| call).map(drop).boxed());
     }
 
     /// The latest member list that a daemon has used.

@@ -35,12 +35,14 @@ pub struct NetworkFaults {
     pub late_bits: AtomicU64,
     /// Lost hints, in percent.
     pub hints_lost: AtomicU64,
+    /// Calls before which a client has given up one like it, in percent.
+    pub left_behind: AtomicU64,
 }
 
 impl NetworkFaults {
     /// Ends all network faults. Messages that are already late stay late.
     pub fn clear(&self) {
-        [&self.loss, &self.late, &self.late_bits, &self.hints_lost]
+        [&self.loss, &self.late, &self.late_bits, &self.hints_lost, &self.left_behind]
             .iter()
             .for_each(|trouble| trouble.store(0, Ordering::Relaxed));
     }

@@ -63,6 +63,8 @@ pub struct RunOptions {
     pub late_bits: u64,
     /// Lost hints, in percent.
     pub hints_lost: u64,
+    /// Calls before which a client has left one like it at a daemon that hangs, in percent.
+    pub left_behind: u64,
     /// How often daemons are paused at an `await`.
     pub stalls: Stalls,
     /// Largest error of a daemon's wall clock.
@@ -299,6 +301,9 @@ impl RunOptions {
         if Random::new(random.clone().bits().rotate_left(40)).chance(60) {
             options.roster_size = 1;
         }
+        if Random::new(random.clone().bits().rotate_left(56)).chance(50) {
+            options.left_behind = 30;
+        }
         if Random::new(random.clone().bits().rotate_left(24)).chance(30) {
             options.add_mistakes();
         }
@@ -351,6 +356,7 @@ impl RunOptions {
             // Up to two minutes: longer than any lease, any timeout, and the faults themselves.
             late_bits: 5 + random.below(13),
             hints_lost: if random.chance(20) { 100 } else { some(random, 50, 70) },
+            left_behind: 0,
             stalls: Stalls { per_100_000: some(random, 50, 100), longest_ms: 1 + random.below(16_000) },
             // Most machines keep good time; some runs test those that don't.
             skew: Duration::from_millis(if random.chance(30) { 10_000 } else { 500 }),
@@ -377,6 +383,9 @@ impl fmt::Display for RunOptions {
         )?;
         if self.roster_size < *daemons {
             write!(f, "; {} on duty", self.roster_size)?;
+        }
+        if self.left_behind > 0 {
+            write!(f, "; late calls")?;
         }
         if self.spares > 0 {
             write!(f, "; resized")?;

@@ -274,7 +274,11 @@ class Hold(Lease[Event]):
             while True:
                 reason = (await stream.read()).lost.reason
                 if reason == common_pb2.LOST_REASON_REPLACED:
-                    return LockLost("another client has it, or it was released with its lease id")
+                    # A call that this client had given up may have been applied late. Then the lease goes on.
+                    try:
+                        await self._extend(ATTEMPT_TIMEOUT)
+                    except LockLost:
+                        return LockLost("another client has it, or it was released with its lease id")
                 if reason == common_pb2.LOST_REASON_FORCED:
                     return LockLost("an operator has released it")
                 # An expired lease can be extended until another client takes the lock.

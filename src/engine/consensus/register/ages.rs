@@ -24,6 +24,8 @@ pub struct Ages {
     outstanding: usize,
     /// Whether more answers might have made a difference to [`Ages::is_older_than`].
     undecided: Cell<bool>,
+    /// Whether a change has called [`Ages::lease_left_at_most`].
+    needed: Cell<bool>,
 }
 
 impl Ages {
@@ -41,7 +43,8 @@ impl Ages {
 
     /// Ages from the answers so far. `outstanding` more nodes may still answer.
     pub fn of(size: ClusterSize, answers: Vec<Vec<(Stamp, Duration)>>, outstanding: usize) -> Self {
-        Self { size, answers, estimates: Vec::new(), outstanding, undecided: Cell::new(false) }
+        let (undecided, needed) = Default::default();
+        Self { size, answers, estimates: Vec::new(), outstanding, undecided, needed }
     }
 
     /// Whether q members have held the stamp for longer than `length`, so that what it stands for
@@ -66,6 +69,17 @@ impl Ages {
         let known = self.answers.iter().chain([&self.estimates]);
         let oldest = known.filter_map(|ages| age_in(ages, stamp)).max();
         length.saturating_sub(oldest.unwrap_or_default())
+    }
+
+    /// The longest time for which a client may still rely on a lease of this length.
+    pub fn lease_left_at_most(&self, stamp: Stamp, length: Duration) -> Duration {
+        self.needed.set(true);
+        length.saturating_sub(age_in(&self.proven(), stamp).unwrap_or_default())
+    }
+
+    /// Whether a change would have stored a shorter time if nodes had been asked.
+    pub fn are_needed(&self) -> bool {
+        self.needed.get()
     }
 
     /// For each stamp that q nodes hold, the highest age that q of them confirm. The stamp is at least

@@ -13,8 +13,10 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use super::ages::Ages;
 use super::switches;
 use crate::consensus::cluster::Cluster;
+use crate::node::operation::Stamp;
 use crate::runtime::Moment;
 use crate::types::ids::LeaseId;
 use crate::types::limits;
@@ -86,6 +88,15 @@ impl Leases {
     /// Until when a lease is valid for its holder, if its accept was first sent after this moment.
     pub fn valid_until(first_sent: Moment, ttl: Duration) -> Moment {
         first_sent + (ttl - switches::drift_margin(ttl * DRIFT_PER_MILLE / 1000))
+    }
+
+    /// The length to store when a lease is extended by `ttl`. The lease never ends earlier than it would
+    /// have, because this may be an old call, and the holder may rely on the answer to a later one.
+    pub fn extended_length((stamp, length): (Stamp, Duration), ttl: Duration, ages: &Ages) -> Duration {
+        match switches::keeps_promised_time(length > ttl) {
+            true => ttl.max(ages.lease_left_at_most(stamp, length)),
+            false => ttl,
+        }
     }
 
     /// Remembers a lease that was granted or extended.

@@ -132,3 +132,8 @@ pub(super) fn members_to_scan(size: ClusterSize) -> usize {
 pub(super) fn imported_token(token: Token) -> Token {
     if mutant::is_on(Mutant::ImportIgnoresTokens) { Token::ZERO } else { token }
 }
+
+/// An extension with a shorter TTL keeps the time that the lease has left.
+pub(super) fn keeps_promised_time(is_shorter: bool) -> bool {
+    is_shorter && !mutant::is_on(Mutant::ExtendShortens)
+}

@@ -11,9 +11,10 @@ use bytes::Bytes;
 
 use super::put::{self, GroupStep, entering, expiry_of, ready_after, timer_of};
 use super::{Item, ItemValue, PutItem, Standing, StoredState, Timer, rules};
-use crate::consensus::register::{Attempt, Kind, Publish, Verdict};
+use crate::consensus::register::{Attempt, Kind, Leases, Publish, Verdict};
 use crate::node::operation::{QueuePosition, Record, Stamp};
 use crate::queue::{Edited, EffectSet, Ending, ItemBackup, ItemContent, ItemState, Settled, switches};
+use crate::types::duration::millis;
 use crate::types::ids::{GroupName, LeaseId};
 use crate::types::kind::KIND_ITEM;
 use crate::types::level::Level;
@@ -51,7 +52,7 @@ pub enum ItemChange {
     /// Restart the lease.
     Extend {
         lease_id: LeaseId,
-        /// The new length of the lease; `None` keeps the old one.
+        /// The new length of the lease; `None` keeps the old one. It never ends earlier than before.
         ttl: Option<Duration>,
     },
     /// The consumer has finished with the item.
@@ -303,9 +304,11 @@ fn apply_to_item(change: &ItemChange, old: &ItemValue, attempt: &Attempt<'_>) ->
             apply_lease((*lease_id, *ttl), *max_attempts, *retention, old, attempt)
         }
         ItemChange::Extend { lease_id, ttl } => with_lease(*lease_id, old, |item, timer| {
-            let length = ttl.unwrap_or(timer.length());
+            let ttl = ttl.or(item.asked_ttl_ms.map(Duration::from_millis)).unwrap_or(timer.length());
+            let length = Leases::extended_length((timer.stamp, timer.length()), ttl, attempt.ages);
             let state = StoredState::Leased(*lease_id, timer_of(length, attempt));
-            changed(old, Item { state, ..item.clone() }, ItemAnswer::Extended(length))
+            let asked_ttl_ms = (ttl < length).then(|| millis(ttl));
+            changed(old, Item { state, asked_ttl_ms, ..item.clone() }, ItemAnswer::Extended(ttl))
         }),
         ItemChange::Ack { lease_id, retention } => with_lease(*lease_id, old, |item, _| {
             changed(old, done(item, Ending::Acked, *retention, attempt), ItemAnswer::Settled(Settled::Done))
@@ -598,6 +601,7 @@ fn apply_restore(backup: &ItemBackup, old: &ItemValue, attempt: &Attempt<'_>) ->
         put_unix_ms: view.put_unix_ms,
         attempts: view.attempts,
         token: view.token,
+        asked_ttl_ms: None,
         reason: view.reason.clone(),
         expiry: view
             .content
@@ -646,6 +650,7 @@ fn leased(
         state: StoredState::Leased(lease_id, timer_of(ttl, attempt)),
         attempts: item.attempts.saturating_add(1),
         token: rules::next_token(item, attempt),
+        asked_ttl_ms: None,
         ..item.clone()
     };
     let answer = ItemAnswer::Leased(Box::new(leased.clone()));

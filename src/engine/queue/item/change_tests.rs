@@ -54,6 +54,7 @@ fn item(state: StoredState) -> Item {
         result: None,
         ending: Ending::Unknown,
         left_out: Default::default(),
+        asked_ttl_ms: None,
         after: None,
         standing: Default::default(),
     }

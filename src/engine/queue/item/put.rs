@@ -99,6 +99,7 @@ pub fn new_item(put: &PutItem, old: &ItemValue, attempt: &Attempt<'_>) -> Item {
         result: None,
         ending: Ending::Unknown,
         left_out: EffectSet::default(),
+        asked_ttl_ms: None,
         put_unix_ms: put.now_unix_ms,
         attempts: 0,
         // If the id was used before, the fencing tokens must keep growing.

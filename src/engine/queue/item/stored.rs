@@ -67,6 +67,9 @@ struct StoredItem {
     left_out: u32,
     #[prost(message, optional, boxed, tag = "20")]
     draft: Option<Box<StoredDraft>>,
+    /// Versions before 0.7 drop it. The lease then keeps its longer TTL.
+    #[prost(uint64, optional, tag = "21")]
+    asked_ttl_ms: Option<u64>,
 }
 
 #[derive(Clone, PartialEq, Message)]
@@ -244,6 +247,7 @@ impl ItemValue {
             put_after_ms: item.put_unix_ms.cast_signed().wrapping_sub(item.order.unix_ms().cast_signed()),
             attempts: item.attempts,
             token: form.distance(item.token),
+            asked_ttl_ms: item.asked_ttl_ms,
             reason: item.reason.clone(),
             expiry: item.expiry.as_ref().map(timer),
             expires_after_ms: item.content.expires_after.map_or(0, millis),
@@ -335,6 +339,7 @@ impl StoredItem {
             put_unix_ms: order.unix_ms().wrapping_add_signed(self.put_after_ms),
             attempts: self.attempts,
             token: form.token(self.token)?,
+            asked_ttl_ms: self.asked_ttl_ms,
             reason: self.reason,
             standing,
             after,

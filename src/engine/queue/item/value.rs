@@ -86,6 +86,8 @@ pub struct Item {
     pub attempts: u32,
     /// The fencing token of the last lease; zero before the first.
     pub token: Token,
+    /// The TTL of the latest extension, if the lease is longer because of an earlier promise.
+    pub asked_ttl_ms: Option<u64>,
     /// The reason that the last nack gave, or why the item is dead. For display only.
     pub reason: String,
     /// When the item is removed if no consumer gets it; `None` for never. Lasts as long as its first delay
@@ -440,6 +442,7 @@ mod tests {
                 result: None,
                 ending: Ending::Cancelled,
                 left_out: EffectSet(5),
+                asked_ttl_ms: None,
                 standing: Default::default(),
                 after: None,
             };

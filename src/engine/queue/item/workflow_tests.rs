@@ -49,6 +49,7 @@ fn item() -> Item {
         result: None,
         ending: Ending::Unknown,
         left_out: EffectSet::default(),
+        asked_ttl_ms: None,
     }
 }
 

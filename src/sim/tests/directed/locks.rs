@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use majorityd_engine::lock::Terms;
-use majorityd_engine::lock::change::{Acquire, LockChange};
+use majorityd_engine::lock::change::Acquire;
 use majorityd_engine::runtime::mutant::Mutant;
 
 use super::nodes::{
@@ -169,21 +169,4 @@ fn entry_without_renewal_expires() {
         let z = cluster.take(&a, &cluster.acquire("z"));
         guarantee(z.holds(), "the place of a waiter that crashed a minute ago still blocks others")
     });
-}
-
-/// A request for a shorter lease may take effect although its answer is lost. So its client may
-/// rely only on the shorter lease, as the comment on `ExtendRequest.ttl` says.
-#[test]
-fn unanswered_shorter_extension_can_take_effect() {
-    let cluster = TestNodes::founded(3);
-    let (a, b) = (cluster.daemon(1, 100), cluster.daemon(2, 200));
-    let first = cluster.acquire("x");
-    cluster.take(&a, &first);
-    let shorter = LockChange::Extend { lease_id: first.lease_id, ttl: Some(Duration::from_secs(2)) };
-    let mut shorter = cluster.round(&a, &[shorter]);
-    shorter.to(&[0, 1, 2]);
-    // The extension is accepted, but its daemon gets no reply.
-    shorter.send_to(&[0, 1, 2]);
-    cluster.advance_secs(3);
-    assert!(cluster.take(&b, &cluster.acquire("y")).holds());
 }

@@ -329,10 +329,10 @@ fn refused_call_leaves_an_earlier_lease_as_it_was() {
 // ---- Waiting for a semaphore
 
 /// The daemon tries for its second and third waiter at once. Meanwhile a client releases its lease,
-/// which starts another attempt for the second. So that waiter gets two answers.
+/// which must not start another attempt for the second.
 #[test]
 fn second_answer_does_not_end_the_lease_of_a_waiter() {
-    fails_only_without(Mutant::OneDeliveryRemembered, || {
+    fails_only_without(Mutant::SecondAttemptForWaiter, || {
         let cluster = TestCluster::on(TestNodes::founded(3));
         let (a, b) = (cluster.daemon(1, EXACT), cluster.daemon(2, EXACT));
         let acquire = |daemon: &Daemon, owner: &str, wait| {

@@ -41,6 +41,7 @@ mod identity;
 mod interrupted_joins;
 mod joining;
 mod keys;
+mod late_calls;
 mod lease_limits;
 mod locks;
 mod manual_join;

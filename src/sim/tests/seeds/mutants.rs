@@ -62,6 +62,8 @@ const FOUND_BY_SEEDS: &[Mutant] = &[
     Mutant::TurnEndsAtNack,
     Mutant::LimitsUnchecked,
     Mutant::CopiesRestartTimers,
+    Mutant::ExtendShortens,
+    Mutant::FormerIdsInvalid,
 ];
 
 #[test]

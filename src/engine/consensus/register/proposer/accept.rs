@@ -27,6 +27,9 @@ impl<K: Kind> Proposer<K> {
         }
         let ages = Ages::estimated(self.size, warm.estimated_ages(context.now));
         let changeset = self.apply(&warm.value, &Attempt::new(warm.next, &ages), context);
+        if ages.are_needed() {
+            return None;
+        }
         if !changeset.is_changed || changeset.lacks_memory() {
             return Some(self.answer_by_read(changeset));
         }

@@ -71,6 +71,7 @@ fn promised(promise: Ballot) -> Record {
         vid: Ballot::ZERO,
         recent: Vec::new(),
         ages: Vec::new(),
+        measure: Default::default(),
         copied: false,
         listed: false,
         guard: Duration::ZERO,

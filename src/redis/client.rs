@@ -26,9 +26,10 @@ use crate::node::handshake::{Inspection, ServerRefusal};
 use crate::node::keyspace::NODE_KEY;
 use crate::node::plain_read::{PlainRead, PlainReadReply};
 use crate::node::storage::{MemoryUse, Storage};
-use crate::node::wire::Batch;
+use crate::node::wire::{self, Batch};
 use crate::node::{CallError, Persistence, SCRIPT_MISSING};
 use crate::security::tls;
+use crate::types::token::Ballot;
 
 /// Why there is no usable connection.
 #[derive(Debug)]
@@ -394,6 +395,12 @@ pub(super) async fn evalsha(client: &Client, digest: &str, batch: Batch) -> Resu
     client.evalsha(digest, keys, args).await
 }
 
+/// Runs an empty batch with a script that is not loaded.
+pub(super) async fn eval_empty(client: &Client, script: String) -> Result<Bytes, Error> {
+    let Batch { keys, args, .. } = wire::encode(Ballot::ZERO, [].into_iter());
+    client.eval(script, keys, args.into_iter().map(Value::Bytes).collect::<Vec<_>>()).await
+}
+
 /// Does a plain read ([`crate::node::plain_read`]). Fails with NOSCRIPT if the script is not
 /// loaded.
 pub(super) async fn read_plain(
@@ -409,7 +416,8 @@ pub(super) async fn read_plain(
     let mget = CustomCommand::new_static("MGET", None::<u16>, false);
     let keys: Vec<Value> = question.keys().iter().map(|key| Value::Bytes(key.clone())).collect();
     let _: () = all.custom(mget, keys).await?;
-    let _: () = all.info(Some(InfoKind::Replication)).await?;
+    let info = CustomCommand::new_static("INFO", None::<u16>, false);
+    let _: () = all.custom(info, vec!["replication", "stats"]).await?;
     let ((seconds, micros), (loaded,), values, info): ((u64, u64), (u64,), Vec<Value>, String) =
         all.all().await?;
     if loaded == 0 {
@@ -423,7 +431,8 @@ pub(super) async fn read_plain(
     let values = values.into_iter().map(bytes).collect();
     let is_master = info_field(&info, "role").as_deref() == Some("master");
     let replication_id = info_field(&info, "master_replid").filter(|_| is_master);
-    Ok(PlainReadReply { now_us: unix_us(seconds, micros), values, replication_id })
+    let evicted = info_field(&info, "evicted_keys").and_then(|count| count.parse().ok()).unwrap_or(0);
+    Ok(PlainReadReply { now_us: unix_us(seconds, micros), values, replication_id, evicted })
 }
 
 /// The error code for a script that is not loaded.

@@ -507,7 +507,13 @@ impl Shared {
     async fn inspect(&self, client: &Client) -> Result<(Arc<str>, Arc<str>, String), Failure> {
         let (found, memory) = client::inspect(client, self.options.assume_noeviction).await?;
         self.link().memory = memory;
-        handshake::inspect(&found).map_err(Failure::Refused)?;
+        let judged = handshake::inspect(&found);
+        if let Err(ServerRefusal::Evicts { .. }) = judged {
+            // A restart would hide the evictions. If this fails, the server is refused all the same.
+            let _ =
+                client::eval_empty(client, script::batch_without_handshake(&self.identity, self.index)).await;
+        }
+        judged.map_err(Failure::Refused)?;
         let version = found.version().into();
         let run_id: Arc<str> = found.run_id.unwrap_or_default().into();
         self.runs.forget_dropped();

@@ -367,6 +367,7 @@ mod tests {
             vid: ballot,
             recent: Vec::new(),
             ages: Vec::new(),
+            measure: Default::default(),
             copied: false,
             listed: false,
             guard: Duration::ZERO,

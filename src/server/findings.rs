@@ -289,7 +289,7 @@ fn persistence(node: NodeIndex, survey: &Survey) -> Option<Finding> {
     let warning = |found: String, advice: &str| {
         Some(Finding::of(node, Severity::Warning, FindingKind::Persistence, found, advice))
     };
-    let append = "run CONFIG SET appendonly yes, and set it in the configuration file, unless you can afford to lose all data";
+    let append = "run CONFIG SET appendonly yes appendfsync always, and set both in the configuration file, unless you can afford to lose all data";
     match (survey.appendonly.as_deref(), survey.save.as_deref()) {
         (None, _) => {
             let found = "it hides CONFIG, so its persistence settings are unknown";
@@ -299,7 +299,7 @@ fn persistence(node: NodeIndex, survey: &Survey) -> Option<Finding> {
         (Some("yes"), _) if survey.appendfsync.as_deref() == Some("no") => warning(
             "appendfsync is no: if a quorum loses power at the same time, the writes of about the last 30 seconds are lost"
                 .to_owned(),
-            "run CONFIG SET appendfsync everysec (loses about one second) or always (loses nothing)",
+            "run CONFIG SET appendfsync always (loses nothing) or everysec (loses about one second)",
         ),
         (Some("yes"), _) => None,
         (Some(_), Some("") | None) => warning(

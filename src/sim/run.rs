@@ -1,6 +1,6 @@
 //! [`run`]: one simulated run. Daemons found a cluster, clients work while faults are injected, and
 //! then everything is repaired. At the end, all clients must be served and no data may be left
-//! over.
+//! over. Then the cluster meets a [loss of data](losses).
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -19,6 +19,7 @@ use crate::clients::consumers::Consumer;
 use crate::clients::groups::Groups;
 use crate::clients::keys::{self, KeyClient, KeyWorkload, run_key_client};
 use crate::clients::locks::LockClients;
+use crate::clients::losses;
 use crate::clients::operators::Operator;
 use crate::clients::producers::Producer;
 use crate::clients::queues::{self, SimQueueClient};
@@ -102,7 +103,7 @@ pub fn run_workflows(seed: u64) -> RunReport {
         cell_clients: 0,
         keys: Default::default(),
         queues: Default::default(),
-        ..RunOptions::draw(&mut random)
+        ..RunOptions::draw_without_steps(&mut random)
     };
     run_with(&world, options, random)
 }
@@ -119,7 +120,7 @@ pub fn run_groups(seed: u64) -> RunReport {
         cell_clients: 0,
         keys: Default::default(),
         queues: Default::default(),
-        ..RunOptions::draw(&mut random)
+        ..RunOptions::draw_without_steps(&mut random)
     };
     run_with(&world, options, random)
 }
@@ -128,7 +129,7 @@ pub fn run_groups(seed: u64) -> RunReport {
 pub fn run_new_names(seed: u64) -> RunReport {
     let world = World::new(seed);
     let mut random = world.fork();
-    let drawn = RunOptions::draw(&mut random);
+    let drawn = RunOptions::draw_without_steps(&mut random);
     let options = RunOptions {
         new_names: true,
         is_short: true,
@@ -147,7 +148,7 @@ pub fn run_new_names(seed: u64) -> RunReport {
 pub fn run_mistakes(seed: u64) -> RunReport {
     let world = World::new(seed);
     let mut random = world.fork();
-    let mut options = RunOptions::draw(&mut random);
+    let mut options = RunOptions::draw_without_steps(&mut random);
     options.add_mistakes();
     run_with(&world, options, random)
 }
@@ -249,6 +250,10 @@ fn run_with(world: &World, options: RunOptions, mut random: Random) -> RunReport
         daemons.end();
         report
     };
+    if clients.options.has_clock_steps() {
+        // The histories of items depend on back-offs and other timers.
+        return end();
+    }
     if clients.options.is_short {
         judge.judge_histories(&clients.options.queues.options);
         return end();
@@ -279,6 +284,9 @@ fn run_with(world: &World, options: RunOptions, mut random: Random) -> RunReport
         check_queues_forgotten(world, &hosts, &clients);
     }
     judge.judge_histories(&clients.options.queues.options);
+    if !judge.is_violated() && !run_task(world, HEALING, losses::outlast(clients.clone(), hosts)) {
+        judge.violated("the cluster does not serve again after a loss of data".to_owned());
+    }
     end()
 }
 

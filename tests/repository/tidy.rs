@@ -118,6 +118,8 @@ const CLUSTER_STATE: &[&str] = &[
 const PURE: &[&str] = &[
     "engine/types/",
     "engine/counters.rs",
+    "engine/node/clock_steps.rs",
+    "engine/node/stopwatch.rs",
     "engine/consensus/members/change.rs",
     "engine/consensus/members/lease_limits.rs",
     "engine/consensus/members/lineage.rs",

@@ -15,10 +15,10 @@ const WAIT: Duration = Duration::from_secs(40);
 const HOUR: i64 = 3_600;
 const YEAR: i64 = 365 * 24 * HOUR;
 
-/// Holds a lease while the clocks of fewer than q nodes jump. No other client may get the lock
+/// Holds a lease while the clocks of some nodes jump. No other client may get the lock
 /// while the lease is valid, and another client must get it afterwards.
 async fn clocks_jump(count: usize, jumps: &[&[i64]]) {
-    let bad = count / 2;
+    let bad = jumps[0].len();
     let servers: Vec<_> = (0..count)
         .map(|n| if n < bad { RedisServer::start_with_clock(&[]) } else { RedisServer::start() })
         .collect();
@@ -57,7 +57,13 @@ async fn one_of_three_clocks_may_jump() {
     clocks_jump(3, &[&[HOUR], &[-HOUR], &[10 * YEAR], &[-2 * YEAR]]).await;
 }
 
-/// The same with all but q clocks wrong.
+/// Mechanisms: daemons measure the age of a lease by their own clocks.
+#[tokio::test]
+async fn all_clocks_may_jump() {
+    clocks_jump(3, &[&[22; 3], &[-HOUR; 3], &[10 * YEAR, HOUR, 5]]).await;
+}
+
+/// All but q clocks are wrong.
 #[tokio::test]
 async fn two_of_five_clocks_may_jump() {
     clocks_jump(5, &[&[HOUR, HOUR], &[-HOUR, -HOUR], &[10 * YEAR, -2 * YEAR]]).await;

@@ -400,7 +400,33 @@ async fn cluster_recovers_after_a_power_cut() {
     late.client().await.must_acquire("late", "a", SHORT, NO_WAIT).await;
 }
 
-/// The same. Locks that only the emptied nodes knew are lost, but are not granted before their
+/// Makes the server evict a key, between two times with `noeviction`.
+fn evict(server: &RedisServer) {
+    server.command(&["SET", "cached", "page", "EX", "600"]);
+    server.command(&["CONFIG", "SET", "maxmemory-policy", "volatile-lru", "maxmemory", "1"]);
+    server.command(&["CONFIG", "SET", "maxmemory-policy", "noeviction", "maxmemory", "0"]);
+    assert!(server.keys("cached").is_empty(), "nothing was evicted");
+}
+
+/// Mechanisms: each batch compares `evicted_keys` with the node record.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn servers_that_evicted_unseen_lose_their_memory() {
+    let servers = servers(3);
+    let daemon = started(&servers, &SHORT_TTLS).await;
+    let held = daemon.client().await.must_acquire("held", "a", TTL_MAX, NO_WAIT).await;
+    drop(daemon);
+    for server in &servers {
+        evict(server);
+        // Under allkeys-lru it would be a matter of chance which keys go.
+        server.command(&["DEL", "{majorityd}:r:l:held"]);
+    }
+    let daemon = DaemonProcess::start(&addresses(&servers), &SHORT_TTLS).await;
+    daemon.until_logged(&["the cluster was recovered", "writes may be lost"]).await;
+    acquire_at_last(&daemon.client().await, "held", "b").await;
+    assert!(now() >= held.valid_until, "two holders");
+}
+
+/// The same as after a power cut. Locks that only the emptied nodes knew are lost, but are not granted before their
 /// leases have expired.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn cluster_recovers_after_two_of_three_lost_all_data() {

@@ -30,8 +30,7 @@ pub(super) fn may_begin_lease(is_allowed: bool) -> bool {
 
 /// A round ends when the cluster is recovered: what it relies on may be lost.
 pub(super) fn has_recovered(then: &View, now: &View) -> bool {
-    let recovered = then.list.recovery != now.list.recovery && now.list.recovery.is_some();
-    recovered && !mutant::is_on(Mutant::RoundsCrossRecovery)
+    now.has_recovered_since(then) && !mutant::is_on(Mutant::RoundsCrossRecovery)
 }
 
 /// A late reply counts in its own round and in no other.
@@ -47,4 +46,9 @@ pub(super) fn is_far_ahead(own_ms: u64, limit_ms: u64) -> bool {
 /// A daemon waits after it has lost several attempts to change the member list.
 pub(super) fn may_propose_list(has_waited: bool) -> bool {
     has_waited || mutant::is_on(Mutant::NoListBackoff)
+}
+
+/// A node learns the age of a lease as daemons have measured it.
+pub(super) fn backdates_measured(is_lease: bool) -> bool {
+    is_lease && !mutant::is_on(Mutant::BackdatesByWallClock)
 }

@@ -33,9 +33,10 @@ pub fn next_version(writes: u64, attempt: &Attempt<'_>) -> Token {
 }
 
 /// The version that a watch reports. If the record of a removed key was forgotten, it has no
-/// version any more. The removal is no older than the value that was reported last.
-pub fn version_to_report(found: Token, reported: Option<Token>) -> Token {
-    match reported {
+/// version any more. The removal is no older than the value that was reported last. A value has a lower
+/// version if a recovery has lost the later one.
+pub fn version_to_report(found: Token, has_value: bool, reported: Option<Token>) -> Token {
+    match reported.filter(|_| !has_value || mutant::is_on(Mutant::WatchOutlivesRecovery)) {
         Some(reported) if !mutant::is_on(Mutant::WatchForgetsVersions) => found.max(reported),
         Some(_) | None => found,
     }

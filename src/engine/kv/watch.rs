@@ -55,7 +55,11 @@ impl Keys {
 /// Compares a reading with the state that the client has. Returns the event to send, if any, and
 /// the state that the client has after it.
 fn compare(key: Key, reading: KeyReading, reported: Option<Reported>) -> (Option<WatchEvent>, Reported) {
-    let version = rules::version_to_report(reading.version, reported.map(|reported| reported.version));
+    let version = rules::version_to_report(
+        reading.version,
+        reading.entry.is_some(),
+        reported.map(|reported| reported.version),
+    );
     let now = Reported { version, writes: reading.writes, has_value: reading.entry.is_some() };
     let has_changed = reported.is_none_or(|old| old.version != version || old.has_value != now.has_value);
     if !has_changed {

@@ -97,7 +97,7 @@ impl ChangedKeys {
         let from = Bound::Excluded(page.after);
         let to = page.last.map_or(Bound::Unbounded, Bound::Included);
         let is_outdated = |name: &str, known: &WatchedKey| match page.found.get(name) {
-            Some(version) => *version > known.reported.version || !known.reported.has_value,
+            Some(version) => *version != known.reported.version || !known.reported.has_value,
             None => known.reported.has_value,
         };
         let outdated =

@@ -598,8 +598,7 @@ fn update_entry(waiting: WaitRequest, terms: &Terms, new: &mut LockValue, attemp
 fn contention(value: &LockValue, attempt: &Attempt<'_>) -> Contention {
     // One that has expired says nothing about the others.
     let first = |holder: &&Holder| {
-        let left = holder.reservations().map(|(stamp, length)| attempt.ages.remaining(stamp, length));
-        let left = left.max().unwrap_or_default();
+        let left = holder.remaining(attempt.ages);
         (left.is_zero(), left)
     };
     let holders = || value.holders.iter().filter(|holder| !rules::has_expired(holder, attempt.ages));

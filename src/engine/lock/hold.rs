@@ -226,11 +226,11 @@ impl Hold {
         let Some(holder) = observed.value.holder_of(lease.lease_id) else {
             return Err(self.core.loss_of(lease, &observed.value).unwrap_or(LostReason::Replaced));
         };
-        if observed.ages.is_older_than(holder.stamp, holder.ttl()) {
+        if observed.ages.has_lease_expired(holder.stamp, holder.ttl()) {
             self.core.meter().leases.expired.inc();
             return Err(LostReason::Expired);
         }
-        Ok(observed.ages.remaining(holder.stamp, holder.ttl()))
+        Ok(observed.ages.lease_remaining(holder.stamp, holder.ttl()))
     }
 
     /// Tries once to extend the lease. `None` if that failed and the lease is still valid, or if

@@ -83,12 +83,12 @@ fn blocks(other: &WaitingDaemon, is_shared: bool, place: Option<(Token, Proposer
 /// Others can have the slot of a holder when a quorum of nodes has seen its lease for longer than
 /// it lasts ([`Ages`]), and also `lost_delay` and `min_hold` have passed.
 pub fn has_expired(holder: &Holder, ages: &Ages) -> bool {
-    holder.reservations().all(|(stamp, length)| ages.is_older_than(stamp, length))
+    holder.have_expired(holder.reservations(), ages)
 }
 
 /// Whether a replaced lease has expired, so that no client relies on it.
 pub fn has_replaced_expired(holder: &Holder, ages: &Ages) -> bool {
-    holder.replaced_reservations().all(|(stamp, length)| ages.is_older_than(stamp, length))
+    holder.have_expired(holder.replaced_reservations(), ages)
 }
 
 /// So many holders of a lock have a stamp of their own. With more, they all get the latest one,

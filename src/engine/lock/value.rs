@@ -195,22 +195,40 @@ impl Holder {
         std::iter::once(lease).chain(min_hold)
     }
 
+    /// Whether all of these reservations have expired. The first is a lease, unless that has ended.
+    pub fn have_expired(&self, reservations: impl Iterator<Item = (Stamp, Duration)>, ages: &Ages) -> bool {
+        reservations.enumerate().all(|(at, (stamp, length))| match at == 0 && self.lease_id.is_some() {
+            true => ages.has_lease_expired(stamp, length),
+            false => ages.is_older_than(stamp, length),
+        })
+    }
+
+    /// About how long the slot stays taken.
+    pub fn remaining(&self, ages: &Ages) -> Duration {
+        let left = self.reservations().enumerate().map(|(at, (stamp, length))| {
+            match at == 0 && self.lease_id.is_some() {
+                true => ages.lease_remaining(stamp, length),
+                false => ages.remaining(stamp, length),
+            }
+        });
+        left.max().unwrap_or_default()
+    }
+
     /// Whether the client still has its lease, as far as a quorum can tell. Otherwise only the slot may
     /// be reserved.
     pub fn has_lease(&self, ages: &Ages) -> bool {
-        self.lease_id.is_some() && !ages.is_older_than(self.stamp, self.ttl())
+        self.lease_id.is_some() && !ages.has_lease_expired(self.stamp, self.ttl())
     }
 
     /// The public part: everything but the lease id.
     pub fn view(&self, ages: &Ages) -> HolderView {
-        let remaining = self.reservations().map(|(stamp, length)| ages.remaining(stamp, length));
         HolderView {
             owner: self.owner.clone(),
             token: self.token,
             is_shared: self.is_shared,
             is_released: !self.has_lease(ages),
             ttl: self.asked_ttl(),
-            remaining: remaining.max().unwrap_or_default(),
+            remaining: self.remaining(ages),
             attributes: self.attributes.clone(),
         }
     }

@@ -76,7 +76,7 @@ impl Watch {
                     }
                     if let Some(holder) = holder {
                         let margin = AFTER_EXPIRY + runtime.entropy.jitter(AFTER_EXPIRY);
-                        pause = pause.min(ages.remaining(holder.stamp, holder.ttl()) + margin);
+                        pause = pause.min(ages.lease_remaining(holder.stamp, holder.ttl()) + margin);
                     }
                 }
                 Err(error @ RegisterError::Unreadable { .. }) => return self.fail(error.into()),

@@ -6,6 +6,7 @@
 //! with large values take turns (`Outbox`), so that others do not wait for all of them. Each node
 //! has one [`Batcher`]. [`super::wire`] encodes the batches.
 
+use std::cell::LazyCell;
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
@@ -16,11 +17,13 @@ use futures::stream::FuturesUnordered;
 use futures::{FutureExt, StreamExt};
 use parking_lot::Mutex;
 
+use super::clock_steps::ClockSteps;
 use super::clocks::NodeClocks;
 use super::handshake::{ServerRefusal, Welcome};
 use super::operation::{Answer, RegisterKey};
 use super::pace::Pace;
 use super::plain_read::PlainRead;
+use super::stopwatch::{ClockReading, Stopwatch};
 use super::storage::{Storage, StorageCell, StorageReports};
 use super::wire::{Batch, BatchReply, Encoded, Malformed, decode, decode_accepted, encode};
 use super::write_counts::WriteCounts;
@@ -34,6 +37,7 @@ use crate::types::limits;
 use crate::types::token::Ballot;
 
 const REFUSED: &str = "the daemon refuses this server";
+const LOST_KEYS: &str = "it may have evicted or migrated keys, so its data no longer counts";
 const WENT_BACK: &str = "it has lost writes without a restart (was its machine restored from a snapshot?)";
 
 /// What happened to one operation on one node.
@@ -297,13 +301,22 @@ impl Batcher {
     /// The highest count of writes that the daemon knows of a memory id.
     #[cfg(feature = "sim")]
     pub fn expected_writes(&self, memory: MemoryId) -> u64 {
-        let counts = self.shared.counts.lock();
-        counts.all().iter().find(|(known, _)| *known == memory).map_or(0, |(_, writes)| *writes)
+        self.shared.counts.lock().of(memory)
+    }
+
+    /// The count of the latest saved batch that this daemon has sent to a memory id.
+    pub fn saved_writes(&self, memory: MemoryId) -> u64 {
+        self.shared.saved_counts.lock().of(memory)
     }
 
     /// Information from the latest reply; `None` before the first.
     pub fn last_reply(&self) -> Option<LastReply> {
         self.shared.last.lock().clone()
+    }
+
+    /// Returns a step of the node's clock that operators should hear of now, in milliseconds.
+    pub fn take_clock_step(&self, now: Moment) -> Option<i64> {
+        self.shared.steps.lock().take(now)
     }
 
     /// The usual round trip of a batch. `None` while an answer is overdue.
@@ -342,6 +355,11 @@ impl Batcher {
         let Misses { mut keys, mut refused, overflowed } = std::mem::take(&mut *self.shared.misses.lock());
         keys.append(&mut refused);
         (keys.into_iter().collect(), overflowed)
+    }
+
+    /// Logs that the node's record of a register is damaged, and has it repaired.
+    pub fn note_damage(&self, key: &RegisterKey) {
+        self.sender.note_damage(key, "it was found in a copy");
     }
 
     /// Notes that the node misses an operation, because it is not sent.
@@ -418,6 +436,10 @@ struct Shared {
     last: Mutex<Option<LastReply>>,
     pace: Mutex<Pace>,
     counts: Mutex<WriteCounts>,
+    /// The same for the saved batches of this daemon.
+    saved_counts: Mutex<WriteCounts>,
+    stopwatch: Mutex<Stopwatch>,
+    steps: Mutex<ClockSteps>,
     refusal: Mutex<Option<ServerRefusal>>,
     misses: Mutex<Misses>,
     storage: StorageCell,
@@ -507,7 +529,10 @@ impl Sender {
                 encode(batch[0].list, operations.into_iter())
             }
         };
-        let encoded = encoded.expecting(self.shared.counts.lock().all());
+        let with_checkpoints =
+            batch.iter().any(|item| item.operations().first().is_some_and(Encoded::needs_checkpoints));
+        let clock = self.shared.stopwatch.lock().expectation(sent, with_checkpoints);
+        let encoded = encoded.expecting(self.shared.counts.lock().all(), &clock);
         let is_saved = encoded.is_saved;
         self.shared.pace.lock().on_sent(sent);
         let reply = self.node.call(encoded).await;
@@ -543,7 +568,7 @@ impl Sender {
         done: BatchReply,
         sent: Moment,
     ) {
-        let BatchReply::Done { memory, now_us, writes, is_full, .. } = done else {
+        let BatchReply::Done { memory, now_us, writes, is_full, clock, .. } = done else {
             unreachable!("other replies have no answers")
         };
         let meter = &self.shared.meter;
@@ -551,6 +576,7 @@ impl Sender {
         meter.batches.observe_duration(round_trip);
         meter.answered.add(bundle.accepts.len() as u64);
         self.note(memory, now_us, writes, true, round_trip);
+        self.measure(now_us, clock, sent, &mut []);
         self.update_storage(&[], is_full, None);
         let refused = &mut self.shared.misses.lock().refused;
         if !refused.is_empty() {
@@ -566,7 +592,7 @@ impl Sender {
         match outcome {
             OperationOutcome::Unsent(_) | OperationOutcome::Lost(_) => self.shared.missed(operation),
             OperationOutcome::Answered { answer: Answer::Damaged { detail }, .. } => {
-                self.warn_of_damage(operation, detail);
+                operation.key().into_iter().for_each(|key| self.note_damage(key, detail));
             }
             OperationOutcome::Answered { answer, .. } => self.shared.answered(operation, answer),
             // The round sends it again, unless the other nodes are a quorum.
@@ -616,12 +642,13 @@ impl Sender {
     ) -> Vec<OperationOutcome> {
         let meter = &self.shared.meter;
         let failed = match reply {
-            Ok(Ok(BatchReply::Done { memory, list, now_us, answers, writes, is_full, trial }))
+            Ok(Ok(BatchReply::Done { memory, list, now_us, mut answers, writes, is_full, trial, clock }))
                 if answers.len() == count =>
             {
                 let round_trip = self.runtime.clock.now().since(sent);
                 meter.batches.observe_duration(round_trip);
                 self.note(memory, now_us, writes, is_saved, round_trip);
+                self.measure(now_us, clock, sent, &mut answers);
                 self.update_storage(&answers, is_full, trial);
                 let delivery = move |answered| match answered {
                     Some(Answer::Failed { message }) if Storage::of_refusal(&message).is_some() => {
@@ -651,6 +678,11 @@ impl Sender {
                 self.node.reset(WENT_BACK);
                 OperationOutcome::Unsent(WENT_BACK.into())
             }
+            Ok(Ok(BatchReply::LostKeys)) => {
+                tracing::error!(node = self.node.index().0, address = self.node.address(), "{LOST_KEYS}");
+                self.node.reset(LOST_KEYS);
+                OperationOutcome::Unsent(LOST_KEYS.into())
+            }
             Ok(Ok(BatchReply::Done { .. })) => {
                 OperationOutcome::Lost("the number of answers is wrong".into())
             }
@@ -661,6 +693,26 @@ impl Sender {
         let counted = if matches!(failed, OperationOutcome::Lost(_)) { &meter.lost } else { &meter.unsent };
         counted.add(count as u64);
         vec![failed; count]
+    }
+
+    /// Notes what a reply says about the node's clock, and gives its records their measure.
+    fn measure(
+        &self,
+        node_us: u64,
+        clock: Option<ClockReading>,
+        sent: Moment,
+        answers: &mut [Option<Answer>],
+    ) {
+        let mut stopwatch = self.shared.stopwatch.lock();
+        let now = self.runtime.clock.now();
+        if let Some(clock) = clock {
+            stopwatch.observe(node_us, &clock, sent, now);
+            self.shared.steps.lock().observe(node_us, sent, now);
+        }
+        let measure = LazyCell::new(|| stopwatch.measure(node_us, now));
+        for answer in answers.iter_mut().flatten() {
+            answer.each_measure(|own| own.clone_from(&measure));
+        }
     }
 
     /// Updates what is known about the node's storage, and logs failed operations.
@@ -701,8 +753,10 @@ impl Sender {
         }
     }
 
-    fn warn_of_damage(&self, operation: &Encoded, detail: &str) {
-        let Some(record) = operation.key() else { return };
+    fn note_damage(&self, record: &RegisterKey, detail: &str) {
+        if !record.is_members() && switches::repairs_damage() {
+            self.shared.misses.lock().add(record);
+        }
         let line = format!("{record:?} is damaged");
         if self.shared.storage_reports.lock().is_due(&line, self.runtime.clock.now()).is_some() {
             let (node, address) = (self.node.index().0, self.node.address());
@@ -711,7 +765,7 @@ impl Sender {
                 address,
                 ?record,
                 detail,
-                "a record on this node is damaged: when all other nodes are available, restart its server, and the daemons copy all data to it"
+                "a record on this node is damaged: the daemons repair it if a majority has it intact; check the server's disk and memory"
             );
         }
     }
@@ -747,6 +801,9 @@ impl Sender {
         self.clocks.answered(self.node.index(), node_us / 1_000, now - round_trip, now);
         if let Some((memory, writes)) = memory.zip(writes) {
             self.shared.counts.lock().raise(memory, writes);
+            if is_saved {
+                self.shared.saved_counts.lock().raise(memory, writes);
+            }
         }
         let NodeState::Ready(welcome) = self.node.state() else { return };
         let mut last = self.shared.last.lock();
@@ -1029,7 +1086,7 @@ mod tests {
     /// The script's reply for a batch with one operation and this answer.
     fn reply_of(answer: &[u8]) -> Bytes {
         let no_vid = 0xa0;
-        [&[0x98, 0, no_vid, no_vid, 0, 0x91][..], answer, &[0, 0, 0xc2]].concat().into()
+        [&[0x9c, 0, no_vid, no_vid, 0, 0x91][..], answer, &[0, 0, 0xc2, 0, 0, 0, no_vid]].concat().into()
     }
 
     #[test]
@@ -1109,7 +1166,7 @@ mod tests {
         while !waiting.is_empty() {
             taken.extend(waiting.take_batch().iter().map(Queued::size));
         }
-        let overhead = accept(KIND_ITEM, 0).size();
+        let overhead = accept(KIND_ITEM, 1).size() - 1;
         assert_eq!(taken, sizes.map(|size| size + overhead));
         assert_eq!(waiting.large_items, 0);
     }

@@ -69,7 +69,7 @@ impl Welcome {
 }
 
 /// Why a daemon refuses a server. Each message is "problem: advice"; `majorityd check` splits it at
-/// the last colon. Nothing on the server was changed.
+/// the last colon. No data on the server was changed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ServerRefusal {
     /// The server is older than Redis 7.
@@ -255,6 +255,17 @@ pub struct NodeRecord {
     pub memory: Option<MemoryId>,
     /// Whether no join is in progress.
     pub serving: bool,
+    /// What the script knew when it last looked for lost keys; `None` if it never has.
+    pub checked: Option<KeysChecked>,
+}
+
+/// The statistics by which the script has found that a server has all its keys.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct KeysChecked {
+    /// `evicted_keys`.
+    pub evicted: u64,
+    /// Whether the server runs in cluster mode, in which keys may be migrated.
+    pub is_clustered: bool,
 }
 
 /// Parses and checks a node record, as stored or as returned by the script `hello`.
@@ -278,7 +289,12 @@ pub fn recorded(
     let run = fields.text().map(|run| String::from_utf8_lossy(run).into_owned());
     let memory = fields.memory();
     let (_aside, _begun, phase) = (fields.text(), fields.text(), fields.number());
-    Ok(NodeRecord { run: run.unwrap_or_default(), memory, serving: phase == Some(SERVING) })
+    let (_cursor, _recovery, _merged, _moved) =
+        (fields.text(), fields.text(), fields.number(), fields.number());
+    fields.array();
+    let (_run_id, _at, evicted) = (fields.text(), fields.number(), fields.number());
+    let checked = evicted.map(|evicted| KeysChecked { evicted, is_clustered: fields.number().is_some() });
+    Ok(NodeRecord { run: run.unwrap_or_default(), memory, serving: phase == Some(SERVING), checked })
 }
 
 /// The memory id in a stored node record of any node, if it is valid for this run.

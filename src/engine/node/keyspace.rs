@@ -26,6 +26,8 @@
 //! | `{majorityd}:writes` | string | number of batches that changed a record, decimal | these batches | `begin_join` |
 //! | `{majorityd}:seen` | string | what daemons report about each node | `report` | – |
 //! | `{majorityd}:clock` | string | the latest jump of the node's clock (below) | `report` | – |
+//! | `{majorityd}:time` | string | the setbacks of the node's clock (below) | any batch | – |
+//! | `{majorityd}:measured` | string | the checkpoints of the latest report (below) | `report`, the first batch | – |
 //! | `{majorityd}:sightings` | string | the latest 256 locations at which daemons found memory ids | `report` | – |
 //! | `{majorityd}:daemons` | sorted set | daemons that reported within the last hour | `report` | `report` |
 //! | `{majorityd}:duty` | string | the roster of daemons on duty (below) | `report` | – |
@@ -49,6 +51,10 @@
 //!   after the latest jump; the highest time before any setback, or after a step forward the time
 //!   at which the setback had ended; and the highest token that a daemon has reported. Times are in
 //!   microseconds. Earlier versions ignore the key.
+//! * `{majorityd}:time` has five MessagePack numbers ([`super::stopwatch`]): line, era, the sum of all
+//!   setbacks, the time when it was stored, and the highest such time. `{majorityd}:measured` has the
+//!   line, the steady time of the report, and an array with span and reached time of up to 16
+//!   checkpoints. Times are in microseconds. Versions before 0.7 ignore both keys.
 //! * `{majorityd}:duty` is a MessagePack array: until when daemons may be standing by; `[id, time of
 //!   the last report]` of each daemon on duty; and the number of notes about each node. Times are in
 //!   microseconds. Earlier versions ignore the key.
@@ -81,7 +87,7 @@
 //! | 1 to 4 | format, cluster name, number of nodes (0 if the member list names the servers), index | the first handshake |
 //! | 5 `id` | id of the cluster; empty until the node has a memory id | `found`, `begin_join` |
 //! | 6 `run` | `run_id` and `master_replid` of the server that has the memory | the handshake |
-//! | 7 `memory` | memory id, 8 bytes; empty for none | `found`, `begin_join`; emptied by a handshake after a restart, and by the gate if the count of writes fell |
+//! | 7 `memory` | memory id, 8 bytes; empty for none | `found`, `begin_join`; emptied by a handshake after a restart, and by the gate if the count of writes fell or keys were lost |
 //! | 8 `aside` | previous memory id that a recovery may use; otherwise empty | a handshake after a restart, a recovery's `begin_join`; emptied by other joins and `end_join` |
 //! | 9 `begun` | memory id of the last join that began | `begin_join` |
 //! | 10 `phase` | 0 serving, 1 deleting old data, 2 merging | joins; a handshake after a restart sets 0 |
@@ -89,6 +95,7 @@
 //! | 12 `recovery` | ballot of the recovery that the join belongs to; otherwise empty | joins; a handshake after a restart |
 //! | 13 `merged` | number of merged records | `begin_join`, `merge` |
 //! | 14 `moved` | time of the join's last progress, in microseconds of the node's clock | joins |
+//! | 15 `stats` | an array from `INFO`: `run_id`, time, `evicted_keys`, calls of `MIGRATE` (false outside cluster mode), calls of `CONFIG SET`, all commands, and the first word of the policy. Versions before 0.7 ignore it | a batch, about every second |
 //!
 //! There are two kinds of channels: `majorityd:CLUSTER:d:PROPOSER` notifies one daemon, and `majorityd:CLUSTER:changes` announces
 //! changes. Messages contain a register key. For an item, they name its queue and, instead of its id, the

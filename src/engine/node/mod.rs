@@ -6,10 +6,12 @@
 //!   earlier formats.
 //! * [`connector`]: reaches servers that are not in the configuration.
 //! * [`plain_read`]: reads records without the script.
+//! * [`stopwatch`]: measures the ages of leases by this daemon's clock.
 //! * [`embedded`] runs the Lua scripts inside this process. The daemon's module `redis` connects to a
 //!   Redis server.
 
 pub mod batch;
+mod clock_steps;
 pub mod clocks;
 pub mod connector;
 pub mod earlier;
@@ -20,6 +22,7 @@ pub mod operation;
 pub mod pace;
 pub mod plain_read;
 pub mod script;
+pub mod stopwatch;
 pub mod storage;
 mod switches;
 pub mod wire;

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
+use super::stopwatch::Measure;
 use crate::types::ids::{MemoryId, NodeIndex, ProposerId};
 use crate::types::token::{Ballot, Token};
 
@@ -208,6 +209,14 @@ pub enum Operation {
     Forget {
         /// The records to delete, as they were read.
         records: Vec<ForgetRequest>,
+    },
+    /// Deletes a record that the node answers [`Answer::Damaged`] for by itself. Deletes the member list in any
+    /// case, and the memory id with it. Answer: [`Answer::Accepted`].
+    Discard {
+        /// The register.
+        key: RegisterKey,
+        /// The memory id that the node must have.
+        memory: Option<MemoryId>,
     },
     /// Stores what this daemon knows about all nodes. Answer: [`Answer::Reported`], with what all
     /// daemons have reported. Hints.
@@ -472,7 +481,7 @@ pub struct Accept {
 }
 
 /// What a node has stored for a register.
-#[derive(Clone, Debug, PartialEq)]
+#[derive(Clone, Debug, Default, PartialEq)]
 pub struct Record {
     /// The node refuses ballots below this one.
     pub promise: Ballot,
@@ -487,6 +496,8 @@ pub struct Record {
     /// How long the node has held each stamp, by its own clock, rounded down to milliseconds. Zero
     /// if the clock went back.
     pub ages: StampAges,
+    /// Corrects these ages for leases.
+    pub measure: Measure,
     /// Whether the value was copied from another node, instead of accepted in a round.
     pub copied: bool,
     /// Whether the name is in the index.
@@ -504,6 +515,8 @@ pub struct RecordPage {
     pub cursor: Bytes,
     /// The node's clock in microseconds of Unix time, to compute ages.
     pub now_us: u64,
+    /// As in a [`Record`].
+    pub measure: Measure,
     /// The node's floor.
     pub floor: Ballot,
     /// Keys and stored records. The record is `None` if it was not requested, did not fit, or does
@@ -530,6 +543,8 @@ pub struct ClaimAnswer {
 pub struct RecordBatch {
     /// The node's clock in microseconds of Unix time, to compute ages.
     pub now_us: u64,
+    /// As in a [`Record`].
+    pub measure: Measure,
     /// In the order of the request; `None` if there is no record.
     pub rows: Vec<Option<StoredRecord>>,
 }
@@ -696,9 +711,9 @@ pub enum Answer {
     /// States of records, in the order of the request; `None` if there is no record. May cover only
     /// the first keys if records are large, but at least one.
     Ballots(Vec<Option<RecordSummary>>),
-    /// The stamps of records, in the order of the request. May cover only the first keys, as
+    /// Records without their values, in the order of the request. May cover only the first keys, as
     /// [`Answer::Ballots`] does.
-    Ages(Vec<StampAges>),
+    Ages(Vec<Option<Record>>),
     /// The claimed items of a queue.
     Claimed(ClaimAnswer),
     /// Number of items in a queue.
@@ -715,8 +730,8 @@ pub enum Answer {
     Reported(ReportAnswer),
     /// Old data is still being deleted, so nothing was merged. Send the merge again.
     Wiping,
-    /// The other answers of the batch already contain many bytes of records. Nothing was done. Only
-    /// [`super::batch`] sees this answer, and sends the operation again.
+    /// The other answers of the batch already contain many bytes of records. Nothing was done.
+    /// [`super::batch`] sends the operation again. For a plain read it means that the script must read.
     Postponed,
     /// The node has no memory id, or is not a member yet. Nothing was done.
     NotServing,
@@ -730,4 +745,27 @@ pub enum Answer {
         /// The server's message.
         message: String,
     },
+}
+
+impl Answer {
+    /// Calls `visit` with the measure of everything in the answer that has ages.
+    pub(super) fn each_measure(&mut self, mut visit: impl FnMut(&mut Measure)) {
+        let mut of_record = |record: &mut Record| {
+            if !record.ages.is_empty() {
+                visit(&mut record.measure);
+            }
+        };
+        match self {
+            Self::Record(Some(record)) | Self::Promised { record, .. } | Self::Held { record } => {
+                of_record(record)
+            }
+            Self::FirstBlocked(Some((_, Some(record)))) => of_record(record),
+            Self::Ages(records) => records.iter_mut().flatten().for_each(of_record),
+            Self::Claimed(claimed) => claimed.items.iter_mut().for_each(|(_, record)| of_record(record)),
+            Self::Records(RecordBatch { measure, .. }) | Self::Page(RecordPage { measure, .. }) => {
+                visit(measure)
+            }
+            _ => {}
+        }
+    }
 }

@@ -10,7 +10,8 @@
 //! 3. `MGET` of the node record, the member list, the count of writes and the requested records, so
 //!    all are from the same moment.
 //! 4. `INFO`. If the server is a master that still has the replication id of the node record, it
-//!    was not a replica when it returned the values.
+//!    was not a replica when it returned the values. If it may have evicted or migrated keys since
+//!    the script last looked, an absent record proves nothing, and the script must read it.
 //!
 //! A key with another type than string counts as absent.
 
@@ -22,7 +23,7 @@ use super::DaemonIdentity;
 use super::handshake::recorded;
 use super::keyspace::{MEMBERS_KEY, NODE_KEY, RECORD_PREFIX, WRITES_KEY};
 use super::operation::{Answer, RecordBatch, RegisterKey};
-use super::switches::{has_gone_back, has_kept_its_data};
+use super::switches::{has_gone_back, has_kept_its_data, may_have_lost_keys};
 use super::wire::identity::decode_writes;
 use super::wire::{BatchReply, Malformed, decode_record, show};
 use crate::types::ids::{MemoryId, NodeIndex};
@@ -44,6 +45,8 @@ pub struct PlainReadReply {
     pub values: Vec<Option<Bytes>>,
     /// The server's `master_replid` after the read; `None` for a replica.
     pub replication_id: Option<String>,
+    /// The server's `evicted_keys` after the read.
+    pub evicted: u64,
 }
 
 impl PlainRead {
@@ -78,7 +81,7 @@ impl PlainRead {
         counts: &[(MemoryId, u64)],
         reply: &PlainReadReply,
     ) -> Result<BatchReply, Malformed> {
-        let PlainReadReply { now_us, values, replication_id } = reply;
+        let PlainReadReply { now_us, values, replication_id, evicted } = reply;
         if values.len() != self.0.len() {
             return Err(Malformed::VALUES);
         }
@@ -103,11 +106,18 @@ impl PlainRead {
             None
         } else if record.memory.is_none() || !record.serving {
             Some(Answer::NotServing)
+        } else if may_have_lost_keys(record.checked, *evicted) && values[OWN_KEYS..].contains(&None) {
+            Some(Answer::Postponed)
         } else {
             let rows = values[OWN_KEYS..].iter().map(|raw| raw.as_ref().map(show));
-            Some(Answer::Records(RecordBatch { now_us: *now_us, rows: rows.collect() }))
+            Some(Answer::Records(RecordBatch {
+                now_us: *now_us,
+                measure: Default::default(),
+                rows: rows.collect(),
+            }))
         };
         let (memory, now_us, answers) = (record.memory, *now_us, vec![answer]);
-        Ok(BatchReply::Done { memory, list: own, now_us, answers, writes: None, is_full: None, trial: None })
+        let (writes, is_full, trial, clock) = Default::default();
+        Ok(BatchReply::Done { memory, list: own, now_us, answers, writes, is_full, trial, clock })
     }
 }

@@ -16,7 +16,13 @@ use crate::runtime::mutant::{self, ScriptKind};
 
 /// The script that runs batches.
 pub fn batch(identity: &DaemonIdentity, index: NodeIndex) -> String {
-    let quick = [include_str!("lua/open.lua"), include_str!("lua/gate.lua"), include_str!("lua/quick.lua")];
+    let quick = [
+        include_str!("lua/open.lua"),
+        include_str!("lua/gate.lua"),
+        include_str!("lua/lost_keys.lua"),
+        include_str!("lua/stopwatch.lua"),
+        include_str!("lua/quick.lua"),
+    ];
     let registers = [
         include_str!("lua/index.lua"),
         include_str!("lua/clock.lua"),
@@ -40,6 +46,12 @@ pub fn batch(identity: &DaemonIdentity, index: NodeIndex) -> String {
         include_str!("lua/answers.lua")
     );
     with_constants(&mutant::lua(ScriptKind::Batch, constants(identity, index) + &text))
+}
+
+/// The same script under another digest, for a server that has not passed the handshake. With an empty batch,
+/// it notes whether the server has lost keys.
+pub fn batch_without_handshake(identity: &DaemonIdentity, index: NodeIndex) -> String {
+    batch(identity, index) + "\n"
 }
 
 /// Writes constants into the text where they are used, and removes comments. Constants are lines such

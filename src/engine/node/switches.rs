@@ -1,6 +1,7 @@
 //! Rules of the protocol that tests can switch off, so that the other files show only the correct
 //! protocol. Each function is named after its rule; [`Mutant`] says what goes wrong without it.
 
+use super::handshake::KeysChecked;
 use crate::runtime::mutant::{self, Mutant};
 use crate::types::ids::ClusterId;
 use crate::types::token::Token;
@@ -39,4 +40,35 @@ pub(super) fn skips_disk(is_promise: bool) -> bool {
 /// A recovery expects of a node's disk only the writes up to its latest saved batch.
 pub(super) fn is_on_disk(is_saved: bool) -> bool {
     is_saved || mutant::is_on(Mutant::ExpectsUnsavedWrites)
+}
+
+/// The age of a lease is what daemons have measured, not what the node's wall clock says.
+pub(super) fn measures_leases() -> bool {
+    !mutant::is_on(Mutant::LeasesByWallClock)
+}
+
+/// Of the time since another daemon's report, only the part counts that this daemon has measured.
+pub(super) fn passed_since_report(measured: i64, by_node: i64) -> i64 {
+    if mutant::is_on(Mutant::AbsenceCounts) { by_node.max(0) } else { measured }
+}
+
+/// A read without the script leaves it to the script to judge new evictions, and migrations.
+pub(super) fn may_have_lost_keys(checked: Option<KeysChecked>, evicted: u64) -> bool {
+    checked.is_some_and(|checked| checked.is_clustered || checked.evicted != evicted)
+        && !mutant::is_on(Mutant::ReadsOfEvicted)
+}
+
+/// A value with a wrong checksum is damaged.
+pub(super) fn checks_sums() -> bool {
+    !mutant::is_on(Mutant::ChecksumIgnored)
+}
+
+/// A record whose checksum was made for another register is damaged.
+pub(super) fn checks_names() -> bool {
+    !mutant::is_on(Mutant::NameUnchecked)
+}
+
+/// A damaged record is noted like a missed write, so that it is repaired.
+pub(super) fn repairs_damage() -> bool {
+    !mutant::is_on(Mutant::DamageStays)
 }

@@ -19,6 +19,11 @@ impl WriteCounts {
         self.0.truncate(MEMORIES_MAX);
     }
 
+    /// The count of a memory id; 0 if none is known.
+    pub(super) fn of(&self, memory: MemoryId) -> u64 {
+        self.0.iter().find(|(known, _)| *known == memory).map_or(0, |(_, writes)| *writes)
+    }
+
     /// The counts, the latest first.
     pub(super) fn all(&self) -> &[(MemoryId, u64)] {
         &self.0

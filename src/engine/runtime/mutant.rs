@@ -81,6 +81,41 @@ mutants! {
     /// The gate ignores the count of writes. A server that was restored with its memory then counts
     /// with older data. Section: Servers that go back in time.
     GoesBackUnnoticed = "goes-back-unnoticed",
+    /// A server that has evicted or migrated keys keeps its memory id. Locks are then granted again, and
+    /// keys are gone. Section: Servers that lose keys.
+    EvictionUnnoticed = "eviction-unnoticed",
+    /// A server loses its memory id when it evicts keys with a TTL, which are not the cluster's. Section:
+    /// Servers that lose keys.
+    AnyEvictionCounts = "any-eviction-counts",
+    /// A read without the script takes an evicted record for an absent one. Section: Servers that lose
+    /// keys.
+    ReadsOfEvicted = "reads-of-evicted",
+    /// A node without a memory id counts its writes. The prepare of a recovery then makes up for a lost
+    /// batch. Section: When too many lose their memory.
+    RecoveryCounts = "recovery-counts",
+    /// A recovery says that nothing was lost, although its daemon knows of a later write. Section: When too
+    /// many lose their memory.
+    LossDenied = "loss-denied",
+    /// A warm promise is used after a recovery. The next change then builds on a value that was lost.
+    /// Section: What a daemon remembers.
+    WarmOutlivesRecovery = "warm-outlives-recovery",
+    /// A watch does not report a value with a lower version. After a recovery, its client keeps a value
+    /// that was lost. Section: What a daemon remembers.
+    WatchOutlivesRecovery = "watch-outlives-recovery",
+    /// A value counts although its checksum is wrong. A flipped bit then spreads to all nodes. Section:
+    /// Damaged records.
+    ChecksumIgnored = "checksum-ignored",
+    /// A recovery takes a record that is stored under another name. Section: Damaged records.
+    NameUnchecked = "name-unchecked",
+    /// A damaged record is not repaired. The next failure of another node then makes the register
+    /// unreadable. Section: Damaged records.
+    DamageStays = "damage-stays",
+    /// A joining node keeps a damaged record, although another source has the same one intact. Section:
+    /// Damaged records.
+    StubsStay = "stubs-stay",
+    /// A round finishes a creation that a node has refused. After an import, its token may be below those
+    /// of the backup. Section: New names.
+    FinishesAnyCreation = "finishes-any-creation",
     /// The same for reads without the script. Section: Servers that go back in time.
     ReadsOfThePast = "reads-of-the-past",
     /// A new stamp inherits the age of an earlier one. An extended lease then expires too early.
@@ -92,6 +127,30 @@ mutants! {
     /// A node keeps stamps that are ahead of its clock. After the clock was set back, a lease then
     /// does not expire until the clock catches up. Liveness only. Section: Ages.
     StampsFromTheFuture = "stamps-from-the-future",
+    /// Leases end by the nodes' wall clocks. If these step forward, a second client gets the lock early.
+    /// Section: Leases and clocks.
+    LeasesByWallClock = "leases-by-wall-clock",
+    /// A new daemon believes the node how much time has passed since the last report. A step while no
+    /// daemon ran then ends leases early. Section: Leases and clocks.
+    AbsenceCounts = "absence-counts",
+    /// A node does not add up the setbacks of its clock. A lease that was granted between a setback and a
+    /// step forward ends early. Section: Leases and clocks.
+    SetbacksUncounted = "setbacks-uncounted",
+    /// A daemon that finds a node alone starts no new era. A daemon that was paused meanwhile misses a
+    /// setback, and ends a lease early. Section: Leases and clocks.
+    NewcomersVouch = "newcomers-vouch",
+    /// Reports store no checkpoints. At a daemon that has just started, every lease then lasts a whole TTL.
+    /// Section: Leases and clocks.
+    CheckpointsUnshared = "checkpoints-unshared",
+    /// A claim returns leased items that are due by the wall clock. After a step, they hide the ready ones.
+    /// Section: Leases and clocks.
+    ClaimsByWallClock = "claims-by-wall-clock",
+    /// A node that joins learns the ages of leases by the wall clocks of its sources. It then takes a step
+    /// for time that has passed. Section: Leases and clocks.
+    BackdatesByWallClock = "backdates-by-wall-clock",
+    /// No daemon notes that the wait after a recovery is over. After a setback, new daemons wait again.
+    /// Section: Leases and clocks.
+    WaitRepeats = "wait-repeats",
     /// A soft prepare reports a promise although the node only showed its record. A daemon then
     /// proposes without any promise. Section: Reading.
     SoftPreparePromises = "soft-prepare-promises",
@@ -789,6 +848,14 @@ mod switched {
                     "return ACCEPTED, sub(raw or ZERO, 1, 16) .. sub(record, BALLOT) .. times",
                 ),
                 Mutant::StampsFromTheFuture => (Batch, "return after_jump(since) or now", "return since"),
+                Mutant::SetbacksUncounted => {
+                    (Batch, "if is_on_line and watch[WATCH_LOWEST] > now_us + setback then", "if false then")
+                }
+                Mutant::NewcomersVouch => (Batch, "era, has_new_time = era + 1, true", ""),
+                Mutant::CheckpointsUnshared => {
+                    (Batch, "if checkpoints and #checkpoints > 0 then", "if false then")
+                }
+                Mutant::ClaimsByWallClock => (Batch, "and score_measured(raw, state)", "and score_now(raw)"),
                 Mutant::GateOpen => {
                     (Batch, "if own_list == '' or list_vid ~= own_list then", "if own_list == '' then")
                 }
@@ -811,10 +878,14 @@ mod switched {
                 Mutant::RestartUnnoticed => (Hello, "and node[RUN] ~= run then", "and false then"),
                 Mutant::CopiesUnnoticed => (Batch, " or not has_kept then", " then"),
                 Mutant::GoesBackUnnoticed => (Batch, "if counts[i] == memory and", "if false and"),
-                Mutant::SavedCountLags => (Batch, "if wrote and is_saved == 1 then", "if false then"),
+                Mutant::SavedCountLags => (Batch, "'MSET', '{majorityd}:writes', writes,", "'MSET',"),
                 Mutant::UnsavedUncounted => {
                     (Batch, "local writes = wrote and", "local writes = wrote and is_saved == 1 and")
                 }
+                Mutant::RecoveryCounts => (Batch, "wrote and memory ~= '' and", "wrote and"),
+                Mutant::EvictionUnnoticed => (Batch, "if has_lost and (memory", "if false and (memory"),
+                Mutant::AnyEvictionCounts => (Batch, " and not is_harmless", ""),
+                Mutant::StubsStay => (Batch, "or #own == REST and is_same_ballot", ""),
                 Mutant::OtherListsTaken => {
                     (Batch, "if key == MEMBERS and code >= ACCEPT and cluster_id ~= '' and", "if false and")
                 }

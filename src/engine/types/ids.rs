@@ -30,7 +30,7 @@ impl fmt::Display for NodeIndex {
 
 /// 64 random bits that identify one run of one daemon. Part of every
 /// [ballot](crate::types::token::Ballot).
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct ProposerId(pub u64);
 
 impl fmt::Display for ProposerId {

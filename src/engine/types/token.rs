@@ -76,7 +76,7 @@ impl fmt::Debug for Token {
 
 /// The number of a proposal: `(token, proposer)`, compared in this order. A ballot is used for at
 /// most one value.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Ballot {
     /// The logical time.
     pub token: Token,

@@ -5,6 +5,7 @@ pub mod consumers;
 pub mod groups;
 pub mod keys;
 pub mod locks;
+pub mod losses;
 pub mod operators;
 pub mod producers;
 pub mod queues;

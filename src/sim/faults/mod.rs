@@ -4,7 +4,7 @@
 //! The faults stay within what majorityd tolerates (`docs/internals/protocol.md`). At any time,
 //! fewer than q nodes have lost their memory, or were unreachable for so long that they may be put
 //! `out`, without having joined again. The exception is a restart of all nodes at once in which
-//! they keep their data. Fewer than q clocks jump.
+//! they keep their data. Fewer than q clocks jump, except in runs that check only leases.
 
 pub mod mistakes;
 
@@ -76,7 +76,11 @@ impl FaultInjector {
             let fault = self.options.faults[self.random.index(self.options.faults.len())];
             let forgets = matches!(
                 fault,
-                FaultKind::Crash | FaultKind::Copy | FaultKind::FlushAll | FaultKind::Snapshot
+                FaultKind::Crash
+                    | FaultKind::Copy
+                    | FaultKind::FlushAll
+                    | FaultKind::Snapshot
+                    | FaultKind::Evict
             );
             let nodes = match fault {
                 FaultKind::Jump => &may_jump,
@@ -210,6 +214,13 @@ impl FaultInjector {
                 self.log(format_args!("the clock of node {node} is off by {jump} ms"));
                 self.hosts[node].set_clock(jump);
             }
+            FaultKind::StepAll => self.step_all(),
+            FaultKind::Evict => {
+                self.log(format_args!("node {node} evicts records"));
+                self.hosts[node].evict(&mut self.random);
+                // It shows its memory id until the next batch.
+                self.unreached.lock().insert(node, self.hosts[node].memory());
+            }
             FaultKind::Crash => self.crash(node),
             FaultKind::Copy => {
                 self.log(format_args!("node {node} copies an older state of itself"));
@@ -236,6 +247,19 @@ impl FaultInjector {
                 self.hosts[node].server.flush_scripts();
             }
         }
+    }
+
+    /// Mostly by about the length of a lease, and forward.
+    fn step_all(&mut self) {
+        let draw = |random: &mut Random| {
+            let length = if random.chance(70) { random.below(6_000) } else { random.magnitude(34) } as i64;
+            if random.chance(65) { length } else { -length }
+        };
+        let (common, is_same) = (draw(&mut self.random), self.random.chance(70));
+        let steps: Vec<_> =
+            self.hosts.iter().map(|_| if is_same { common } else { draw(&mut self.random) }).collect();
+        self.log(format_args!("the clocks of the nodes step by {steps:?} ms"));
+        self.hosts.iter().zip(steps).for_each(|(host, step)| host.step_clock(step));
     }
 
     /// Starts a daemon with wrong addresses, unless too many members could lose their places to it.

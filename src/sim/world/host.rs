@@ -3,11 +3,12 @@
 
 use majorityd_engine::node::embedded::{After, EmbeddedServer, Keyspace, StoredValue};
 use majorityd_engine::node::handshake;
-use majorityd_engine::node::keyspace::{NODE_KEY, RECORD_PREFIX, SEEN_KEY, WRITES_KEY};
+use majorityd_engine::node::keyspace::{MEMBERS_KEY, NODE_KEY, RECORD_PREFIX, SEEN_KEY, WRITES_KEY};
 use majorityd_engine::node::operation::PeerReport;
 use majorityd_engine::node::wire::identity::{decode_seen, decode_writes};
 use majorityd_engine::runtime::Moment;
 use majorityd_engine::types::ids::MemoryId;
+use majorityd_engine::types::token::Ballot;
 use parking_lot::Mutex;
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -165,6 +166,36 @@ impl Host {
         if !snapshots.is_empty() {
             self.server.replicate(snapshots[random.index(snapshots.len())].1.clone());
         }
+    }
+
+    /// Evicts about half of the records, under a policy that an operator sets and then takes back.
+    pub fn evict(&self, random: &mut Random) {
+        let is_record =
+            |key: &[u8]| key.starts_with(RECORD_PREFIX.as_bytes()) && key != MEMBERS_KEY.as_bytes();
+        self.server.edit(|keyspace| {
+            let keys: Vec<_> =
+                keyspace.iter().map(|(key, _)| key.clone()).filter(|key| is_record(key)).collect();
+            keys.iter().filter(|_| random.chance(50)).for_each(|key| _ = keyspace.remove(key));
+        });
+        self.server
+            .edit_stats(|stats| (stats.evicted, stats.changes) = (stats.evicted + 1, stats.changes + 2));
+    }
+
+    /// Flips a bit in the record of a register, after its promise.
+    pub fn flip_bit(&self, register: &str, random: &mut Random) {
+        let key = format!("{RECORD_PREFIX}{register}");
+        self.server.edit(|keyspace| {
+            let Some(StoredValue::Bytes(record)) = keyspace.get(key.as_bytes()) else { return };
+            let mut record = record.to_vec();
+            let at = Ballot::BYTES + random.index(record.len() - Ballot::BYTES);
+            record[at] ^= 1 << random.below(8);
+            keyspace.insert(key, StoredValue::Bytes(record.into()));
+        });
+    }
+
+    /// Moves the server's clock by this many milliseconds.
+    pub fn step_clock(&self, ms: i64) {
+        self.skew_us.fetch_add(ms * 1_000, Ordering::Relaxed);
     }
 
     /// Removes all data, like `FLUSHALL`.

@@ -92,6 +92,10 @@ pub enum FaultKind {
     Slow,
     /// A server's clock jumps.
     Jump,
+    /// The clocks of all servers step, mostly by the same length.
+    StepAll,
+    /// A server evicts records.
+    Evict,
     /// A server stops, and restarts with all, most, some or none of its data.
     Crash,
     /// A server becomes a replica of an older copy of itself, and then a master again. Its run id
@@ -124,8 +128,8 @@ impl FaultKind {
         Self::EmptyFormerServers,
     ];
 
-    /// All other kinds of faults.
-    pub const ALL: [FaultKind; 14] = [
+    /// All other kinds of faults that any workload tolerates.
+    pub const ALL: [FaultKind; 15] = [
         Self::Pause,
         Self::Suspend,
         Self::Kill,
@@ -140,6 +144,7 @@ impl FaultKind {
         Self::PowerCut,
         Self::FlushAll,
         Self::FlushScripts,
+        Self::Evict,
     ];
 }
 
@@ -176,7 +181,13 @@ impl LockWorkload {
         if is_delayed {
             // When most nodes lose their data, locks are granted again after the longest lease.
             // Longer delays are forgotten.
-            let forgetful = [FaultKind::Crash, FaultKind::Copy, FaultKind::PowerCut, FaultKind::FlushAll];
+            let forgetful = [
+                FaultKind::Crash,
+                FaultKind::Copy,
+                FaultKind::PowerCut,
+                FaultKind::FlushAll,
+                FaultKind::Evict,
+            ];
             faults.retain(|fault| !forgetful.contains(fault));
         }
         Self {
@@ -288,6 +299,15 @@ impl QueueWorkload {
 impl RunOptions {
     /// Draws the options of a run.
     pub fn draw(random: &mut Random) -> Self {
+        let mut options = Self::draw_without_steps(random);
+        if Random::new(random.clone().bits().rotate_left(4)).chance(20) {
+            options.add_clock_steps();
+        }
+        options
+    }
+
+    /// The same, but the clocks of a quorum stay right.
+    pub fn draw_without_steps(random: &mut Random) -> Self {
         let mut options = Self::draw_the_rest(random);
         // These have generators of their own, so that they don't change the draws for the rest of
         // the run.
@@ -308,6 +328,18 @@ impl RunOptions {
             options.add_mistakes();
         }
         options
+    }
+
+    /// Lets the clocks of all servers step. Only leases outlast that, so the run has no other timers to check.
+    fn add_clock_steps(&mut self) {
+        self.faults.extend([FaultKind::StepAll; 4]);
+        (self.is_short, self.workflows, self.groups, self.cell_clients) = (true, false, false, 0);
+        (self.keys, self.queues.purges) = (KeyOptions::default(), false);
+    }
+
+    /// Whether the clocks of all servers step.
+    pub fn has_clock_steps(&self) -> bool {
+        self.faults.contains(&FaultKind::StepAll)
     }
 
     /// Makes about half of the faults mistakes of operators.

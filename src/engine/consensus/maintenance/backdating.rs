@@ -10,11 +10,25 @@ use crate::consensus::register::Ages;
 use crate::consensus::switches;
 use crate::node::operation::{Operation, Record, RegisterKey, StampAges};
 use crate::types::ids::NodeIndex;
+use crate::types::kind::{KIND_LIMITER, KIND_LOCK};
 use crate::types::quorum::ClusterSize;
 
 /// Ages differ by this much because accepts reach the nodes at different times. Such a difference is
 /// not worth a write.
 pub(super) const USUAL_LAG: Duration = Duration::from_millis(250);
+
+/// The ages that a node confirms with its record. Those of leases are measured, because the node that
+/// learns one takes it for time that has passed.
+pub(super) fn ages_in(key: &RegisterKey, record: Option<&Record>) -> StampAges {
+    let Some(record) = record else { return Vec::new() };
+    let is_leased = record.place.as_ref().is_some_and(|place| place.set == 'l');
+    let has_leases = key.is_members() || matches!(key.parts(), Some((KIND_LOCK | KIND_LIMITER, _)));
+    let confirmed = record.ages.iter().enumerate().map(|(at, (stamp, age))| {
+        let is_lease = switches::backdates_measured(has_leases || is_leased && at == 0);
+        (*stamp, if is_lease { record.measure.at_least(*age) } else { *age })
+    });
+    confirmed.collect()
+}
 
 /// The ages that q of these answers confirm.
 pub(super) fn proven(size: ClusterSize, answers: Vec<StampAges>) -> StampAges {
@@ -35,8 +49,7 @@ pub(super) async fn backdate(
     key: &RegisterKey,
     records: &[(NodeIndex, Option<Record>)],
 ) -> bool {
-    let ages_of =
-        |record: &Option<Record>| record.as_ref().map_or_else(Vec::new, |record| record.ages.clone());
+    let ages_of = |record: &Option<Record>| ages_in(key, record.as_ref());
     let proven = proven(size, records.iter().map(|(_, record)| ages_of(record)).collect());
     let late = records.iter().filter(|(_, record)| is_late(&ages_of(record), &proven));
     let late: Vec<_> = late.map(|(node, _)| *node).collect();

@@ -11,7 +11,7 @@ use crate::consensus::cluster::Cluster;
 use crate::consensus::scan::Walk;
 use crate::consensus::switches;
 use crate::node::operation::{Answer, Operation, PageRequest, RecordPage, RegisterKey, StampAges};
-use crate::node::wire::has_timer;
+use crate::node::wire::{Damage, damage_of, has_timer};
 use crate::runtime::Moment;
 use crate::types::ids::{MemoryId, NodeIndex};
 use crate::types::quorum::ClusterSize;
@@ -118,7 +118,7 @@ impl Copy<'_> {
             let covered = page.rows.iter().rposition(|(_, raw)| raw.is_some()).map(|last| last + 1);
             let mut rows = page.rows;
             keys = rows.drain(covered.unwrap_or(rows.len())..).map(|(key, _)| key).collect();
-            let rows = rows.into_iter().filter_map(|(key, raw)| Some((key, raw?))).collect();
+            let rows = self.checked(source, Some(memory), rows, page.floor).await?;
             self.merge(page.floor, rows, targets).await?;
         }
         Ok(())
@@ -134,7 +134,7 @@ impl Copy<'_> {
     ) -> Result<(), CopyFailed> {
         loop {
             let (shown, left): (Vec<_>, Vec<_>) = page.rows.into_iter().partition(|(_, raw)| raw.is_some());
-            let rows = shown.into_iter().filter_map(|(key, raw)| Some((key, raw?))).collect();
+            let rows = self.checked(source, memory, shown, page.floor).await?;
             self.merge(page.floor, rows, targets).await?;
             let left: Vec<RegisterKey> = left.into_iter().map(|(key, _)| key).collect();
             if left.is_empty() {
@@ -148,6 +148,36 @@ impl Copy<'_> {
                 return Err(CopyFailed::Source);
             }
         }
+    }
+
+    /// The records to copy. A joining node must learn that one is damaged, because it has no other source
+    /// for what this one has accepted. In a recovery the source stays, and tells that itself.
+    async fn checked(
+        &self,
+        source: NodeIndex,
+        memory: Option<MemoryId>,
+        rows: Vec<(RegisterKey, Option<Bytes>)>,
+        floor: Ballot,
+    ) -> Result<Vec<(RegisterKey, Bytes)>, CopyFailed> {
+        let (mut copied, mut misplaced) = (Vec::with_capacity(rows.len()), Vec::new());
+        for (key, raw) in rows.into_iter().filter_map(|(key, raw)| Some((key, raw?))) {
+            let Some(damage) = damage_of(&key, &raw) else {
+                copied.push((key, raw));
+                continue;
+            };
+            self.cluster.batcher(source).inspect(|link| link.note_damage(&key));
+            match (damage, self.recovery) {
+                _ if key.is_members() => return Err(CopyFailed::Source),
+                (Damage::Broken(stub), None) => copied.push((key, stub)),
+                (Damage::Broken(_), Some(_)) => {}
+                (Damage::Misplaced, None) => copied.push((key, Bytes::new())),
+                (Damage::Misplaced, Some(_)) => misplaced.push((key, Bytes::new())),
+            }
+        }
+        if let Some(memory) = memory.filter(|_| !misplaced.is_empty()) {
+            self.send(source, &Operation::Merge { memory, floor, rows: misplaced }).await?;
+        }
+        Ok(copied)
     }
 
     async fn page(
@@ -191,7 +221,10 @@ impl Copy<'_> {
         let question = Operation::Ages { recovery: self.recovery, keys: keys.to_vec() };
         let asked = self.witnesses.iter().map(|(node, memory)| self.ask(*node, Some(*memory), &question));
         let ages_in = |answer| match answer {
-            Some(Answer::Ages(ages)) if !ages.is_empty() && ages.len() <= keys.len() => Some(ages),
+            Some(Answer::Ages(records)) if !records.is_empty() && records.len() <= keys.len() => {
+                let records = keys.iter().zip(&records);
+                Some(records.map(|(key, record)| backdating::ages_in(key, record.as_ref())).collect())
+            }
             _ => None,
         };
         future::join_all(asked).await.into_iter().map(ages_in).collect()

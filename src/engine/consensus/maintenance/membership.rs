@@ -81,7 +81,8 @@ pub struct Membership {
     recovery: Recovery,
     /// The last recovery after which locks were granted again: q nodes said that the wait was over.
     /// This daemon remembers it, because nodes that join later have held the stamp for less long.
-    recovered: Option<Stamp>,
+    /// The length is that of the wait.
+    recovered: Option<(Stamp, Duration)>,
     leases: LeaseTracker,
 }
 
@@ -336,9 +337,10 @@ impl Membership {
         self.waiting_since = None;
         self.recovery.end();
         if wait.is_zero() {
-            self.recovered = list.recovery;
+            self.recovered = list.recovery.map(|stamp| (stamp, list.wait()));
         }
-        let grants = self.recovered == list.recovery;
+        let grants = self.recovered.map(|(stamp, _)| stamp) == list.recovery;
+        let waited = self.recovered.filter(|(_, length)| grants && !wait.is_zero() && list.wait() <= *length);
         if !grants {
             self.cluster.views.expect_grants(self.cluster.runtime.clock.now() + wait);
         }
@@ -365,7 +367,9 @@ impl Membership {
         let limits =
             self.leases.next_change(&self.cluster, &self.settings, &record, &view.list, answers).await;
         let takeover = self.drains.tend(&self.cluster, &view.list, self.settings.join_rate).await;
-        let change = self.member_change(&view.list, answers, stalled).or(takeover);
+        let waited = waited.map(|(recovery, length)| MemberChange::NoteWaited { recovery, length });
+        let change =
+            self.member_change(&view.list, answers, stalled).or(takeover).or(switches::noted(waited));
         let is_for_client = limits.is_some() && self.leases.is_demanded(self.cluster.runtime.clock.now());
         let change =
             change.filter(|_| self.has_turn()).or(limits.filter(|_| is_for_client || self.has_turn()));
@@ -377,8 +381,10 @@ impl Membership {
             }
             if rounds::change(&self.cluster, Some(change.clone())).await {
                 match change {
-                    // Nothing is wrong: a client has asked for a longer lease.
-                    MemberChange::RaiseTtl { .. } | MemberChange::LimitLeases { .. } => {
+                    // Nothing is wrong.
+                    MemberChange::RaiseTtl { .. }
+                    | MemberChange::LimitLeases { .. }
+                    | MemberChange::NoteWaited { .. } => {
                         tracing::info!(%change, "the member list was changed");
                     }
                     _ => tracing::warn!(%change, "the member list was changed"),
@@ -495,7 +501,7 @@ impl Membership {
             let (kind, text) = match (was.map(|was| was.state), entry.state) {
                 (was, MemberState::Joining) if was != Some(MemberState::Joining) => (
                     EventKind::MemoryLost,
-                    "it lost its memory (a restart, FLUSHALL, a snapshot or a new server) and is joining again",
+                    "it lost its memory (a restart, FLUSHALL, eviction, a snapshot or a new server) and is joining again",
                 ),
                 (was, MemberState::Out) if was != Some(MemberState::Out) => (
                     EventKind::PutOut,
@@ -511,7 +517,7 @@ impl Membership {
         }
         let is_new_recovery = before.is_none_or(|before| before.list.recovery != view.list.recovery);
         if view.list.loss != RecoveryLoss::None && is_new_recovery {
-            recovery::report_loss(&self.cluster, view.list.loss, &view.list);
+            recovery::report_loss(&self.cluster, &view.list);
         }
     }
 

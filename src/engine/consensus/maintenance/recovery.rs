@@ -192,12 +192,20 @@ impl Recovery {
         };
         // The list limits the length of the leases that may be running. If too few nodes write to
         // disk, or if some have lost more than they know, the list itself may be too old for that.
-        let is_recorded = are_enough && self.count_persistent(&sources).await >= size.quorum();
-        let new = self.new_list(&list, &sources, &witnesses, (loss, is_recorded), ballot);
+        let persistent = self.persistent(&sources).await;
+        let is_recorded = are_enough && persistent.len() >= size.quorum();
+        let has_all = |(node, persistence): &&(NodeIndex, Persistence)| {
+            *persistence == Persistence::Always && self.has_every_write(&list, &witnesses, *node)
+        };
+        let is_complete = loss == RecoveryLoss::LatestWrites
+            && persistent.iter().filter(has_all).count() >= size.quorum()
+            && (!list.is_recovering() || list.has_lost_nothing());
+        let stamp = Stamp { ballot, ordinal: if is_complete { MemberList::NOTHING_LOST } else { 0 } };
+        let new = self.new_list(&list, &sources, &witnesses, (loss, is_recorded), stamp);
         self.store_sightings(&list, &new, &witnesses).await?;
         tracing::error!(
             sources = sources.len(),
-            %loss,
+            loss = %if is_complete { RecoveryLoss::None } else { loss },
             "too many nodes have lost their memory: recovering the cluster with the data that the nodes still have"
         );
         let accept = Operation::Accept(Arc::new(rounds::accept_of(ballot, ballot, Some(&record), &new)));
@@ -226,10 +234,10 @@ impl Recovery {
         sources: &[NodeIndex],
         witnesses: &Witnesses,
         (loss, is_recorded): (RecoveryLoss, bool),
-        ballot: Ballot,
+        stamp: Stamp,
     ) -> MemberList {
         let is_recorded = is_recorded && !(old.is_recovering() && old.wait_ms.is_none());
-        let mark = LeaseLimits::first_mark(ballot);
+        let mark = LeaseLimits::first_mark(stamp.ballot);
         let leases = match is_recorded {
             true => LeaseLimits { mark, ..old.leases },
             false => old.leases.uncertain(Duration::from_millis(old.ttl_max_ms), mark),
@@ -249,7 +257,7 @@ impl Recovery {
             founding: true,
             ttl_max_ms: old.ttl_max_ms,
             leases,
-            recovery: Some(Stamp { ballot, ordinal: 0 }),
+            recovery: Some(stamp),
             wait_ms: is_recorded.then_some(leases.running_ms),
             loss: loss.max(if old.is_recovering() { old.loss } else { RecoveryLoss::None }),
             level: old.level.clone(),
@@ -287,19 +295,32 @@ impl Recovery {
         }
     }
 
-    /// How many of the nodes have on disk what they have acknowledged, except for the last second
-    /// or so.
-    async fn count_persistent(&self, nodes: &[NodeIndex]) -> usize {
-        let mut count = 0;
-        for node in nodes {
-            let Some(batcher) = self.cluster.batcher(*node) else { continue };
-            let persistence = batcher.node().persistence().await;
-            count += usize::from(matches!(
-                persistence,
-                Some(Persistence::Always | Persistence::EverySecond { .. })
-            ));
+    /// Those of the nodes that have on disk what they have acknowledged, except perhaps for the last second.
+    async fn persistent(&self, nodes: &[NodeIndex]) -> Vec<(NodeIndex, Persistence)> {
+        let mut found = Vec::new();
+        for link in nodes.iter().filter_map(|node| self.cluster.batcher(*node)) {
+            let persistence =
+                link.node().persistence().await.filter(|found| *found != Persistence::Uncertain);
+            found.extend(persistence.map(|persistence| (link.index(), persistence)));
         }
-        count
+        found
+    }
+
+    /// Whether a trusted node is the server that daemons have used, and has all that this daemon has sent it. A copy
+    /// or an adopted server may be of any age.
+    fn has_every_write(&self, list: &MemberList, witnesses: &Witnesses, node: NodeIndex) -> bool {
+        if list.is_recovering() {
+            // The first attempt has checked that.
+            return true;
+        }
+        let Some(((witness, entry), link)) =
+            witnesses.of(node).zip(list.entry(node)).zip(self.cluster.batcher(node))
+        else {
+            return false;
+        };
+        witnesses.is_original(list, witness)
+            && witnesses.have_heard_of(node, entry.memory)
+            && switches::has_own_writes(witness.reported.writes, link.saved_writes(entry.memory))
     }
 
     /// Gives each source the records of the others.
@@ -350,13 +371,21 @@ impl Recovery {
 }
 
 /// Records and logs what a recovery may have lost.
-pub fn report_loss(cluster: &Cluster, loss: RecoveryLoss, list: &MemberList) {
+pub fn report_loss(cluster: &Cluster, list: &MemberList) {
     let members = list.entries.iter().filter(|entry| entry.state == MemberState::Member).count();
-    let text = match loss {
+    if list.has_lost_nothing() {
+        let text = format!(
+            "the cluster was recovered, and nothing was lost: {members} nodes still had their data, and a majority syncs \
+             each write. That does not hold if their files were restored from a backup"
+        );
+        tracing::error!(members, loss = %RecoveryLoss::None, "{text}");
+        return cluster.record_event(EventKind::Recovered, None, text);
+    }
+    let text = match list.loss {
         RecoveryLoss::None => return,
         RecoveryLoss::LatestWrites => format!(
             "the cluster was recovered: {members} nodes still had their data. Acknowledged writes may be lost if they \
-             were not yet on disk (with appendfsync always, none is)"
+             were not yet on disk (see appendfsync), or are newer than restored files"
         ),
         RecoveryLoss::Anything => format!(
             "the cluster was recovered with the data that {members} nodes still had, and too few had all of it: writes \
@@ -369,8 +398,9 @@ pub fn report_loss(cluster: &Cluster, loss: RecoveryLoss, list: &MemberList) {
             "the cluster was recovered with {members} nodes while others did not answer, as healing.recovery says: data \
              that only the others had is lost"
         ),
-    };
-    tracing::error!(members, %loss, "{text}");
+    } + ". The latest fencing tokens and versions may be forgotten, too: new ones are higher only if the daemons' clocks \
+         are right";
+    tracing::error!(members, loss = %list.loss, "{text}");
     cluster.record_event(EventKind::Recovered, None, text.clone());
     cluster.record_event(EventKind::PossibleLoss, None, text);
 }

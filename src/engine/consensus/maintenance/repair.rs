@@ -1,10 +1,14 @@
-//! [`repair`]: brings the agreed value of one register to the members that lack it.
+//! [`repair`]: brings the agreed value of one register to the members that lack it, or whose record is damaged.
 
 use std::sync::Arc;
 
+use futures::future;
+
 use super::backdating::backdate;
-use crate::consensus::cluster::Cluster;
+use super::rounds;
+use crate::consensus::cluster::{Cluster, ROUND_TIMEOUT};
 use crate::consensus::members::View;
+use crate::consensus::members::change::MemberChange;
 use crate::consensus::register::agreement::agree;
 use crate::node::operation::{Accept, Answer, Operation, Record, RegisterKey};
 use crate::node::storage::Storage;
@@ -26,6 +30,7 @@ pub enum RepairResult {
 pub async fn repair(cluster: &Cluster, key: &RegisterKey) -> RepairResult {
     let Some(view) = cluster.views.current() else { return RepairResult::NotNow };
     let answers = cluster.ask_members(&view, &Operation::Read { key: key.clone() }).await;
+    let damaged = damaged_in(&answers);
     let records: Vec<(NodeIndex, Option<Record>)> = answers
         .into_iter()
         .filter_map(|(node, answer)| match answer {
@@ -36,10 +41,53 @@ pub async fn repair(cluster: &Cluster, key: &RegisterKey) -> RepairResult {
     if records.len() < view.list.size().quorum() {
         return RepairResult::NotNow;
     }
+    if !damaged.is_empty() {
+        return Box::pin(replace_damaged(cluster, &view, key)).await;
+    }
     let result = repair_value(cluster, &view, key, &records).await;
     // Also if the values were equal: a later change may have brought an old stamp to a node.
     let is_done = result != RepairResult::NotNow && backdate(cluster, view.list.size(), key, &records).await;
     if is_done { result } else { RepairResult::NotNow }
+}
+
+fn damaged_in(answers: &[(NodeIndex, Answer)]) -> Vec<NodeIndex> {
+    answers
+        .iter()
+        .filter(|(_, answer)| matches!(answer, Answer::Damaged { .. }))
+        .map(|(node, _)| *node)
+        .collect()
+}
+
+/// Replaces the damaged records of a register with the value that a quorum of the other members has.
+async fn replace_damaged(cluster: &Cluster, view: &View, key: &RegisterKey) -> RepairResult {
+    // That is enough for a node that can still read its promise.
+    if write_again(cluster, view, key).await == RepairResult::NotNow {
+        return RepairResult::NotNow;
+    }
+    let damaged = damaged_in(&cluster.ask_members(view, &Operation::Read { key: key.clone() }).await);
+    if damaged.is_empty() {
+        return RepairResult::Repaired;
+    }
+    // Under a new list, no round counts the promise that such a node has forgotten.
+    let refreshed = cluster.views.refreshed();
+    if !rounds::change(cluster, Some(MemberChange::Renew)).await {
+        return RepairResult::NotNow;
+    }
+    cluster.views.request_refresh();
+    future::select(refreshed, cluster.runtime.sleep(ROUND_TIMEOUT)).await;
+    let Some(renewed) = cluster.views.current().filter(|new| new.vid > view.vid && new.list == view.list)
+    else {
+        return RepairResult::NotNow;
+    };
+    if write_again(cluster, &renewed, key).await == RepairResult::NotNow {
+        return RepairResult::NotNow;
+    }
+    let discards = damaged.into_iter().map(|node| {
+        let memory = renewed.list.entry(node).map(|entry| entry.memory);
+        (node, Operation::Discard { key: key.clone(), memory }.encode())
+    });
+    cluster.ask_under(renewed.vid, discards).await;
+    write_again(cluster, &renewed, key).await
 }
 
 async fn repair_value(
@@ -85,9 +133,9 @@ fn must_wait(cluster: &Cluster, node: NodeIndex, record: Option<&Record>, highes
 pub(super) async fn write_again(cluster: &Cluster, view: &View, key: &RegisterKey) -> RepairResult {
     let (ballot, quorum) = (cluster.next_ballot(), view.list.size().quorum());
     let prepare = Operation::Prepare { key: key.clone(), ballot, soft: false };
-    let promised: Vec<_> = cluster
-        .ask_members(view, &prepare)
-        .await
+    let answers = cluster.ask_members(view, &prepare).await;
+    let damaged = damaged_in(&answers);
+    let promised: Vec<_> = answers
         .into_iter()
         .filter_map(|(node, answer)| match answer {
             Answer::Promised { record, .. } => Some((node, Some(record))),
@@ -97,11 +145,14 @@ pub(super) async fn write_again(cluster: &Cluster, view: &View, key: &RegisterKe
     if promised.len() < quorum {
         return RepairResult::NotNow;
     }
-    let Some(highest) = agree(promised.iter().map(|(_, record)| record.as_ref()), view.list.size()).highest
-    else {
-        return RepairResult::Unneeded;
+    let records = promised.iter().map(|(_, record)| record.as_ref());
+    let agreement = agree(records.clone(), view.list.size());
+    let accept = match agreement.to_finish(records) {
+        Some(highest) => accept_of(key, ballot, highest),
+        None if agreement.highest.is_none() && damaged.is_empty() => return RepairResult::Unneeded,
+        None => accept_of(key, ballot, &Record::default()),
     };
-    let accept = Operation::Accept(Arc::new(accept_of(key, ballot, highest)));
+    let accept = Operation::Accept(Arc::new(accept));
     let answers = cluster.ask_members(view, &accept).await;
     let is_accepted = answers.iter().filter(|(_, answer)| *answer == Answer::Accepted).count() >= quorum;
     match is_accepted && backdate(cluster, view.list.size(), key, &promised).await {

@@ -18,9 +18,10 @@ use crate::consensus::cluster::Cluster;
 use crate::consensus::duty::Role;
 use crate::consensus::members::change::MemberChange;
 use crate::consensus::members::list_state::ListAnswer;
-use crate::consensus::members::{Member, MemberList, MemberState, View};
+use crate::consensus::members::{EventKind, Member, MemberList, MemberState, View};
 use crate::node::NodeState;
 use crate::node::operation::{Answer, DaemonReport, NodeReport, Operation, RegisterKey, ReportAnswer};
+use crate::types::duration::duration_as_text;
 use crate::types::ids::NodeIndex;
 
 /// Average time between two reports.
@@ -84,6 +85,7 @@ impl Reporter {
         loop {
             let pause = INTERVAL / 2 + runtime.entropy.jitter(INTERVAL);
             runtime.sleep(pause).await;
+            self.tell_of_clock_steps();
             let Some(view) = self.cluster.views.current() else {
                 self.cluster.duty.set(Role::Undecided, runtime.clock.now());
                 continue;
@@ -116,6 +118,22 @@ impl Reporter {
         }
     }
 
+    fn tell_of_clock_steps(&self) {
+        for link in self.cluster.batchers().iter() {
+            let Some(step_ms) = link.take_clock_step(self.cluster.runtime.clock.now()) else { continue };
+            let (node, address) = (link.index(), link.node().address());
+            let length = Duration::from_millis((step_ms.unsigned_abs() + 50) / 100 * 100);
+            let text = format!(
+                "its clock has jumped {} by about {}. No lease ends early by that, but other timers may: check its \
+                 time service",
+                if step_ms > 0 { "forward" } else { "back" },
+                duration_as_text(length)
+            );
+            tracing::warn!(node = node.0, address, step_ms, "{text}");
+            self.cluster.record_event(EventKind::ClockJumped, Some(node), text);
+        }
+    }
+
     /// Notes the counts of writes and of missed registers that the members have been told.
     fn learn(&self, view: &View, reports: &Reports) {
         reports.iter().for_each(|(_, reported)| learn_counts(&self.cluster, &view.list, reported));
@@ -144,7 +162,9 @@ impl Reporter {
                 writes: last.as_ref().map_or(0, |last| last.writes),
                 saved_writes: last.map_or(0, |last| last.saved_writes),
             });
-            let (missed, has_overflowed) = batcher.take_misses();
+            // They stay with the daemon until a node can keep them.
+            let (missed, has_overflowed) =
+                if reached.is_empty() { Default::default() } else { batcher.take_misses() };
             if has_overflowed {
                 tracing::warn!(
                     node = %node.index(),

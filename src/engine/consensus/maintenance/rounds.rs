@@ -24,8 +24,10 @@ async fn ask(cluster: &Cluster, operation: &Operation) -> (Vec<ListAnswer>, Vec<
     let (links, encoded) = (cluster.batchers(), operation.encode());
     let list = cluster.views.current().map_or(Ballot::ZERO, |view| view.vid);
     let operations: Vec<_> = links.iter().map(|link| (link.index(), encoded.clone())).collect();
-    let answers = cluster.ask_over(&links, list, operations.into_iter()).await.into_iter();
+    let answers = cluster.ask_over(&links, list, operations.into_iter()).await;
+    discard_damaged_lists(cluster, &answers).await;
     let mut answers: Vec<_> = answers
+        .into_iter()
         .filter_map(|(node, memory, answer)| match answer {
             Answer::Record(record) => Some(ListAnswer { node, memory, record }),
             Answer::Promised { record, .. } => Some(ListAnswer { node, memory, record: Some(record) }),
@@ -41,6 +43,18 @@ async fn ask(cluster: &Cluster, operation: &Operation) -> (Vec<ListAnswer>, Vec<
     match discovery::follow(cluster, &links, &answers, !strangers.is_empty()).await {
         true => (answers, strangers),
         false => (Vec::new(), strangers),
+    }
+}
+
+/// A node whose list is damaged does not know what it has promised on it. If another node has a list, it
+/// becomes like an emptied node, and joins.
+async fn discard_damaged_lists(cluster: &Cluster, answers: &[(NodeIndex, Option<MemoryId>, Answer)]) {
+    let has_list = |(_, _, answer): &(_, _, Answer)| matches!(answer, Answer::Record(Some(record)) if !record.value.is_empty());
+    for (node, memory, answer) in answers {
+        if matches!(answer, Answer::Damaged { .. }) && answers.iter().any(has_list) {
+            ask_one(cluster, *node, &Operation::Discard { key: RegisterKey::members(), memory: *memory })
+                .await;
+        }
     }
 }
 

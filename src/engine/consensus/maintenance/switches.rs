@@ -186,3 +186,13 @@ pub(super) fn may_remove(is_time_over: bool) -> bool {
 pub(super) fn may_sweep() -> bool {
     !mutant::is_on(Mutant::NeverSwept)
 }
+
+/// A daemon that has seen the wait after a recovery end says so if the nodes no longer show it.
+pub(super) fn noted<T>(waited: Option<T>) -> Option<T> {
+    waited.filter(|_| !mutant::is_on(Mutant::WaitRepeats))
+}
+
+/// A recovery says that nothing was lost only if the nodes have all saved batches of its own daemon.
+pub(super) fn has_own_writes(counted: u64, sent: u64) -> bool {
+    counted >= sent || mutant::is_on(Mutant::LossDenied)
+}

@@ -61,6 +61,15 @@ pub enum MemberChange {
         /// The stamp of the founding that the change was meant for.
         waiting: Stamp,
     },
+    /// Notes that the wait after a recovery is over, for daemons that can no longer measure it.
+    NoteWaited {
+        /// The stamp of the recovery.
+        recovery: Stamp,
+        /// How long the wait was when it ended.
+        length: Duration,
+    },
+    /// Gives the same list a new vid, so that rounds under way count their answers again.
+    Renew,
     /// Allows daemons to store more.
     RaiseLevel(ClusterLevel),
     /// Records that the settings of a daemon allow longer leases.
@@ -91,6 +100,8 @@ impl std::fmt::Display for MemberChange {
             MemberChange::Remove(_) => f.write_str("a node was removed"),
             MemberChange::ConfirmRecovery { .. } => f.write_str("recovery confirmed"),
             MemberChange::EndWait { .. } => f.write_str("the cluster is new and grants locks"),
+            MemberChange::NoteWaited { .. } => f.write_str("the wait after the last recovery is over"),
+            MemberChange::Renew => f.write_str("the list was renewed"),
             MemberChange::RaiseLevel(level) => write!(f, "the cluster has level {}", level.number),
             MemberChange::RaiseTtl { ttl_max_ms } => {
                 write!(f, "the longest TTL is {}", duration_as_text(Duration::from_millis(*ttl_max_ms)))
@@ -158,6 +169,12 @@ impl MemberChange {
                     list.leases = list.leases.after_wait(*waiting).unwrap_or(list.leases);
                 }
             }
+            MemberChange::NoteWaited { recovery, length } => {
+                if list.recovery == Some(*recovery) && list.wait() <= *length && !list.founding {
+                    list.wait_ms = Some(0);
+                }
+            }
+            MemberChange::Renew => return (!list.founding).then_some(list),
             MemberChange::RaiseLevel(level) if level.number > list.level.number => list.level = level.clone(),
             MemberChange::RaiseLevel(_) => {}
             MemberChange::RaiseTtl { ttl_max_ms } if *ttl_max_ms > list.ttl_max_ms => {

@@ -249,6 +249,16 @@ impl MemberList {
         self.recovery.filter(|_| is_new && !self.founding)
     }
 
+    /// The ordinal in the stamp of a recovery that has lost nothing. Versions before 0.7 could not decode another
+    /// [`RecoveryLoss`].
+    pub const NOTHING_LOST: u8 = 1;
+
+    /// Whether the latest recovery is known to have lost nothing.
+    pub fn has_lost_nothing(&self) -> bool {
+        self.loss == RecoveryLoss::LatestWrites
+            && self.recovery.is_some_and(|stamp| stamp.ordinal == Self::NOTHING_LOST)
+    }
+
     /// Whether the list is that of a recovery which is not confirmed yet.
     pub fn is_recovering(&self) -> bool {
         self.founding && !self.before.is_empty()
@@ -301,6 +311,7 @@ pub(super) mod testing {
             vid: ballot(token),
             recent: vec![],
             ages: list.recovery.map(|stamp| (stamp, Duration::from_millis(1500))).into_iter().collect(),
+            measure: Default::default(),
             copied: false,
             listed: true,
             guard: Duration::ZERO,

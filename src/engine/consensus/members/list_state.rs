@@ -66,7 +66,7 @@ pub enum ListState {
         list: MemberList,
         /// Nodes that answered with an older list.
         behind: Vec<NodeIndex>,
-        /// How long leases from before a recovery may still run, by the clocks of q members; zero
+        /// How long leases from before a recovery may still run, as measured on q members; zero
         /// once they have expired.
         wait: Duration,
     },
@@ -137,7 +137,7 @@ impl ListState {
         let is_behind =
             |answer: &&ListAnswer| answer.ballot() < record.ballot && list.entry(answer.node).is_some();
         let behind = answers.iter().filter(is_behind).map(|answer| answer.node).collect();
-        let wait = list.recovery.map_or(Duration::ZERO, |stamp| {
+        let wait = list.recovery.filter(|_| !list.wait().is_zero()).map_or(Duration::ZERO, |stamp| {
             let mut ages: Vec<_> =
                 counting.iter().map(|answer| age_of(answer, stamp).unwrap_or_default()).collect();
             ages.sort_unstable_by(|a, b| b.cmp(a));
@@ -173,7 +173,7 @@ pub fn founding_size(size: ClusterSize) -> usize {
 
 fn age_of(answer: &ListAnswer, stamp: Stamp) -> Option<Duration> {
     let record = answer.record.as_ref()?;
-    record.ages.iter().find(|(name, _)| *name == stamp).map(|(_, age)| *age)
+    record.ages.iter().find(|(name, _)| *name == stamp).map(|(_, age)| record.measure.at_least(*age))
 }
 
 #[cfg(test)]

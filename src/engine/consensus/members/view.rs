@@ -33,6 +33,12 @@ impl View {
         self.list.counts(node, memory)
     }
 
+    /// Whether the cluster was recovered, adopted or founded again since an earlier view, so that data may be lost.
+    pub fn has_recovered_since(&self, then: &View) -> bool {
+        let (then, now) = (&then.list, &self.list);
+        then.id != now.id || then.recovery != now.recovery && now.recovery.is_some()
+    }
+
     /// Whether creations may be sent under this list: all daemons know fast ballots, and no node can become
     /// a member by a copy that began before.
     pub fn allows_creation(&self) -> bool {

@@ -3,13 +3,15 @@
 //! A stamp marks the start of something that ends by itself, such as a lease. It is older than d
 //! when q members answer the change's own prepare with "older than d". That is safe because one of
 //! any q nodes has a clock that did not jump, and that node received the stamp more than d ago. See
-//! "Ages" in `docs/internals/protocol.md`.
+//! "Ages" in `docs/internals/protocol.md`. For leases, all clocks may jump: each age is first reduced to
+//! what daemons have [measured](crate::node::stopwatch).
 
 use std::cell::Cell;
 use std::time::Duration;
 
 use super::switches;
-use crate::node::operation::{Stamp, StampAges};
+use crate::node::operation::{Record, Stamp, StampAges};
+use crate::node::stopwatch::Measure;
 use crate::types::quorum::ClusterSize;
 
 /// The ages of stamps in the answers of one round.
@@ -18,6 +20,8 @@ pub struct Ages {
     size: ClusterSize,
     /// One list for each answer. Empty on the warm path, where no node was asked.
     answers: Vec<Vec<(Stamp, Duration)>>,
+    /// One for each answer, or none if all are taken as they are.
+    measures: Vec<Measure>,
     /// The ages by this daemon's own clock, if no node was asked. No decision depends on them.
     estimates: Vec<(Stamp, Duration)>,
     /// How many nodes may still answer.
@@ -44,15 +48,42 @@ impl Ages {
     /// Ages from the answers so far. `outstanding` more nodes may still answer.
     pub fn of(size: ClusterSize, answers: Vec<Vec<(Stamp, Duration)>>, outstanding: usize) -> Self {
         let (undecided, needed) = Default::default();
-        Self { size, answers, estimates: Vec::new(), outstanding, undecided, needed }
+        Self { size, answers, measures: Vec::new(), estimates: Vec::new(), outstanding, undecided, needed }
+    }
+
+    /// The same from the records in the answers.
+    pub fn in_records<'a>(
+        size: ClusterSize,
+        records: impl Iterator<Item = &'a Record>,
+        outstanding: usize,
+    ) -> Self {
+        let timed = records.filter(|record| !record.ages.is_empty());
+        let (answers, measures) = timed.map(|record| (record.ages.clone(), record.measure.clone())).unzip();
+        Self { measures, ..Self::of(size, answers, outstanding) }
     }
 
     /// Whether q members have held the stamp for longer than `length`, so that what it stands for
-    /// has expired.
+    /// has expired. Not for leases, because it goes by the nodes' wall clocks.
     pub fn is_older_than(&self, stamp: Stamp, length: Duration) -> bool {
+        self.are_longer(self.answers.iter().filter_map(|ages| age_in(ages, stamp)), length)
+    }
+
+    /// Whether a lease of this length has expired, however the clocks of the nodes have stepped.
+    pub fn has_lease_expired(&self, stamp: Stamp, length: Duration) -> bool {
+        self.are_longer(self.measured(stamp), length)
+    }
+
+    /// The measured age of a stamp in each answer that has it.
+    fn measured(&self, stamp: Stamp) -> impl Iterator<Item = Duration> {
+        self.answers.iter().enumerate().filter_map(move |(at, ages)| {
+            let age = age_in(ages, stamp)?;
+            Some(self.measures.get(at).map_or(age, |measure| measure.at_least(age)))
+        })
+    }
+
+    fn are_longer(&self, ages: impl Iterator<Item = Duration>, length: Duration) -> bool {
         let length = switches::whole_length(length);
-        let longer =
-            self.answers.iter().filter(|ages| age_in(ages, stamp).is_some_and(|age| age > length)).count();
+        let longer = ages.filter(|age| *age > length).count();
         if switches::are_enough_clocks(longer, self.size) {
             return true;
         }
@@ -71,10 +102,19 @@ impl Ages {
         length.saturating_sub(oldest.unwrap_or_default())
     }
 
+    /// Like [`Ages::remaining`], for [`Ages::has_lease_expired`].
+    pub fn lease_remaining(&self, stamp: Stamp, length: Duration) -> Duration {
+        length.saturating_sub(
+            self.measured(stamp).chain(age_in(&self.estimates, stamp)).max().unwrap_or_default(),
+        )
+    }
+
     /// The longest time for which a client may still rely on a lease of this length.
     pub fn lease_left_at_most(&self, stamp: Stamp, length: Duration) -> Duration {
         self.needed.set(true);
-        length.saturating_sub(age_in(&self.proven(), stamp).unwrap_or_default())
+        let mut ages: Vec<_> = self.measured(stamp).collect();
+        ages.sort_unstable_by(|one, other| other.cmp(one));
+        length.saturating_sub(ages.get(self.size.quorum() - 1).copied().unwrap_or_default())
     }
 
     /// Whether a change would have stored a shorter time if nodes had been asked.

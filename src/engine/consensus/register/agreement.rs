@@ -20,6 +20,18 @@ pub struct Agreement<'a, R> {
     pub committed: bool,
 }
 
+impl<'a> Agreement<'a, Record> {
+    /// The value that a round must go on from, given the same records as answers to its prepare. A creation
+    /// that one of these nodes has refused can never be agreed on, and its token may be below a floor.
+    pub fn to_finish(&self, mut records: impl Iterator<Item = Option<&'a Record>>) -> Option<&'a Record> {
+        self.highest.filter(|highest| {
+            let has_it =
+                |record: Option<&Record>| record.is_some_and(|record| record.ballot == highest.ballot);
+            !highest.ballot.is_fast() || switches::may_be_created(records.all(has_it))
+        })
+    }
+}
+
 /// A record with a ballot, whether it is decoded or still as a node stores it.
 pub trait Balloted {
     /// The ballot of the accepted value; [`Ballot::ZERO`] if there is only a promise.
@@ -85,6 +97,7 @@ mod tests {
             vid: ballot,
             recent: vec![],
             ages: vec![],
+            measure: Default::default(),
             copied,
             listed: true,
             guard: std::time::Duration::ZERO,

@@ -14,9 +14,7 @@ use super::agreement::{agree, wait_for_all};
 use super::kind::{Attempt, Kind, Verdict};
 use super::switches;
 use crate::consensus::machine::{Action, Context, Machine, NodeReply};
-use crate::node::operation::{
-    Answer, Operation, PageRequest, RecordBatch, RecordPage, RegisterKey, StoredRecord,
-};
+use crate::node::operation::{Answer, Operation, PageRequest, Record, RecordBatch, RecordPage, RegisterKey};
 use crate::node::wire::show;
 use crate::runtime::Moment;
 use crate::types::ids::NodeIndex;
@@ -150,7 +148,7 @@ fn first_records(page: RecordPage) -> RecordBatch {
         bytes += raw.as_ref().map_or(0, Bytes::len);
         rows.push(raw.as_ref().map(show));
     }
-    RecordBatch { now_us: page.now_us, rows }
+    RecordBatch { now_us: page.now_us, measure: page.measure, rows }
 }
 
 impl BatchReadResult {
@@ -176,11 +174,12 @@ impl BatchReadResult {
         let ages = if K::stamps(&value).is_empty() {
             Ages::unknown(self.size)
         } else {
-            let ages_of = |(now_us, stored): (u64, Option<&StoredRecord>)| {
-                stored.map(|stored| stored.record(now_us).map(|record| record.ages))
+            let decode = |batch: &RecordBatch| {
+                let record = batch.rows[position].as_ref()?.record(batch.now_us);
+                Some(record.map(|record| Record { measure: batch.measure.clone(), ..record }))
             };
-            let answers = records().filter_map(ages_of).collect::<Result<_, _>>().ok()?;
-            Ages::of(self.size, answers, self.outstanding)
+            let records: Vec<_> = self.answers.iter().filter_map(decode).collect::<Result<_, _>>().ok()?;
+            Ages::in_records(self.size, records.iter(), self.outstanding)
         };
         Some(CommittedValue { value, ages })
     }

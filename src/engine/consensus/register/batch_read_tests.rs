@@ -52,7 +52,10 @@ fn numbers(token: u64, count: u8, stamped: bool) -> Option<StoredRecord> {
 /// register needs a round of its own.
 fn answer(change: &Append, rows: [Option<StoredRecord>; 2], second: u64) -> Option<usize> {
     let now_us = second * SECOND_US;
-    let answers = rows.into_iter().map(|row| RecordBatch { now_us, rows: vec![None, row] }).collect();
+    let answers = rows
+        .into_iter()
+        .map(|row| RecordBatch { now_us, measure: Default::default(), rows: vec![None, row] })
+        .collect();
     BatchReadResult { size: three(), answers, outstanding: 1 }.committed::<Appending>(1)?.answer(change)
 }
 
@@ -117,8 +120,13 @@ fn batch_read_needs_quorum_under_one_list() {
                 (node, "*") => (node, Some(2)),
                 (node, _) => (node, None),
             };
-            let answered =
-                |rows| NodeReply::Answer(Answer::Records(RecordBatch { now_us: 0, rows: vec![None; rows] }));
+            let answered = |rows| {
+                NodeReply::Answer(Answer::Records(RecordBatch {
+                    now_us: 0,
+                    measure: Default::default(),
+                    rows: vec![None; rows],
+                }))
+            };
             let reply = rows.map_or(NodeReply::Lost, answered);
             end = match machine.on_reply(NodeIndex(node.parse().unwrap()), reply, &context) {
                 Action::Wait(None) => "waits",

@@ -10,7 +10,9 @@ use super::error::RegisterError;
 use super::kind::Kind;
 use super::proposer::{RoundChange, WarmPromise};
 use super::queue_claim::Promises;
+use super::switches;
 use super::write_budget::WriteReservation;
+use crate::consensus::members::View;
 use crate::runtime::Moment;
 use crate::types::limits;
 use crate::types::token::Ballot;
@@ -134,6 +136,8 @@ pub(super) struct ChangeQueue<K: Kind> {
     /// A task runs rounds for this register, or is about to.
     pub(super) is_running: bool,
     pub(super) warm: Option<Box<WarmPromise<K::Value>>>,
+    /// The member list when the last round began.
+    pub(super) began_under: Option<Arc<View>>,
     /// When the last round ended.
     pub(super) ended: Moment,
     /// How many entries the register has in the [`WarmCache`](super::warm_cache::WarmCache).
@@ -143,20 +147,29 @@ pub(super) struct ChangeQueue<K: Kind> {
 impl<K: Kind> Default for ChangeQueue<K> {
     fn default() -> Self {
         let waiting = VecDeque::new();
-        Self { waiting, is_running: false, warm: None, ended: Moment::ZERO, cache_entries: 0 }
+        Self {
+            waiting,
+            is_running: false,
+            warm: None,
+            began_under: None,
+            ended: Moment::ZERO,
+            cache_entries: 0,
+        }
     }
 }
 
 impl<K: Kind> ChangeQueue<K> {
     /// Takes the changes for the next round, up to [`limits::CHANGESET_MAX`]. `None` if no change
-    /// waits.
-    pub(super) fn take_changeset(&mut self, now: Moment) -> Option<Changeset<K>> {
+    /// waits. `view` is the current member list.
+    pub(super) fn take_changeset(&mut self, now: Moment, view: Option<Arc<View>>) -> Option<Changeset<K>> {
         self.waiting.retain(|change| !change.queued.cancellation.is_withdrawn());
         if self.waiting.is_empty() {
             return None;
         }
         let count = self.waiting.len().min(limits::CHANGESET_MAX);
-        let warm = self.warm.take().filter(|warm| {
+        let is_valid = switches::keeps_warm(self.began_under.as_deref(), view.as_deref());
+        self.began_under = view;
+        let warm = self.warm.take().filter(|_| is_valid).filter(|warm| {
             // Garbage collection may have removed an unlisted value, and the warm promise with it.
             // All nodes refuse an accept that relies on a removed promise. If one of them does not
             // answer, the outcome of that accept stays unknown, so it is better not to send it.

@@ -220,6 +220,7 @@ mod tests {
             vid: Ballot::ZERO,
             recent: vec![],
             ages: vec![],
+            measure: Default::default(),
             copied: false,
             listed: true,
             guard: Duration::ZERO,

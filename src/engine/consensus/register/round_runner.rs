@@ -51,7 +51,7 @@ pub(super) struct Round<K: Kind> {
     callers: Vec<(oneshot::Sender<ChangeResult<K::Answer>>, ChangeOptions)>,
     started: Moment,
     deadline: Moment,
-    /// The member list under which it has got promises from a claim.
+    /// The member list that its promises rely on: those of a claim, or a warm one.
     pub(super) view: Option<Arc<View>>,
     pub(super) span: tracing::Span,
 }
@@ -62,8 +62,9 @@ type BegunRound<K> = (Box<Round<K>>, Action<RoundResult<K>>);
 impl<K: Kind> RoundRunner<K> {
     /// Begins the next round of a register, for the changes that wait. `None` if there are none.
     pub(super) fn begin(&self, name: &Arc<str>) -> Option<BegunRound<K>> {
+        let current = self.cluster.views.current();
         let mut shard = self.shards.lock(name);
-        let Some(changeset) = shard.queues.get_mut(name)?.take_changeset(self.now()) else {
+        let Some(changeset) = shard.queues.get_mut(name)?.take_changeset(self.now(), current.clone()) else {
             shard.set_idle(name);
             return None;
         };
@@ -84,6 +85,8 @@ impl<K: Kind> RoundRunner<K> {
         let key = RegisterKey::new(K::LETTER, name);
         let size = promises.as_ref().map_or_else(|| cluster.size(), |promises| promises.view.list.size());
         let may_create = K::HAS_NEW_NAMES && warm.is_none() && cluster.may_create();
+        let view =
+            promises.as_ref().map(|promises| promises.view.clone()).or(current.filter(|_| warm.is_some()));
         let mut proposer = Proposer::<K>::new(key, size, cluster.proposer, changes, warm);
         if may_create {
             proposer = proposer.creating();
@@ -91,7 +94,6 @@ impl<K: Kind> RoundRunner<K> {
         if let Some(first) = unknown_since {
             proposer = proposer.after_unknown(first);
         }
-        let view = promises.as_ref().map(|promises| promises.view.clone());
         if let Some(promises) = promises {
             proposer = proposer.with_promises(promises);
         }

@@ -100,6 +100,7 @@ pub fn record_of<K: super::Kind>(vid: Ballot, value: &K::Value) -> Record {
         vid,
         recent: Vec::new(),
         ages: ages.collect(),
+        measure: Default::default(),
         copied: false,
         listed: K::is_listed(value),
         guard: Default::default(),

@@ -4,6 +4,7 @@
 
 use std::time::Duration;
 
+use crate::consensus::members::View;
 use crate::node::operation::Stamp;
 use crate::runtime::mutant::{self, Mutant};
 use crate::types::quorum::{ClusterSize, QuorumStatus, Tally};
@@ -136,4 +137,15 @@ pub(super) fn imported_token(token: Token) -> Token {
 /// An extension with a shorter TTL keeps the time that the lease has left.
 pub(super) fn keeps_promised_time(is_shorter: bool) -> bool {
     is_shorter && !mutant::is_on(Mutant::ExtendShortens)
+}
+
+/// A round finishes a creation only if all nodes that have answered show it.
+pub(super) fn may_be_created(is_on_all: bool) -> bool {
+    is_on_all || mutant::is_on(Mutant::FinishesAnyCreation)
+}
+
+/// A warm promise ends with a recovery, because its value may be lost.
+pub(super) fn keeps_warm(then: Option<&View>, now: Option<&View>) -> bool {
+    then.zip(now).is_some_and(|(then, now)| !now.has_recovered_since(then))
+        || mutant::is_on(Mutant::WarmOutlivesRecovery)
 }

@@ -25,12 +25,27 @@ pub(super) struct Store {
     pub(super) histories: u64,
     /// Channels and messages in the order of publishing. Delivered when the script has ended.
     pub(super) published: Vec<(Bytes, Bytes)>,
+    /// What INFO says about evictions.
+    pub(super) stats: Stats,
     /// Which writes are refused.
     pub(super) shortage: Shortage,
     /// Whether the script has written anything.
     pub(super) has_written: bool,
     /// Whether the script keeps its writes out of the append-only file.
     pub(super) skips_disk: bool,
+}
+
+/// The statistics of a server. A restart resets them.
+#[derive(Clone, Debug, Default)]
+pub struct Stats {
+    /// `maxmemory_policy`; `None` for `noeviction`.
+    pub policy: Option<&'static str>,
+    /// `evicted_keys`.
+    pub evicted: u64,
+    /// Calls of CONFIG SET.
+    pub changes: u64,
+    /// `total_commands_processed`.
+    pub commands: u64,
 }
 
 /// A resource that the server lacks.
@@ -63,13 +78,19 @@ impl Store {
         format!("{:040x}", self.histories)
     }
 
-    /// The output of INFO replication.
-    fn replication(&self) -> String {
+    /// What the scripts need of INFO, from all sections.
+    fn info(&self) -> String {
         let (id, before) = (self.replication_id(), self.histories.saturating_sub(1));
-        format!("# Replication\r\nrole:master\r\nmaster_replid:{id}\r\nmaster_replid2:{before:040x}\r\n")
+        let Stats { policy, evicted, changes, commands } = self.stats;
+        format!(
+            "role:master\r\nmaster_replid:{id}\r\nmaster_replid2:{before:040x}\r\nevicted_keys:{evicted}\r\n\
+             maxmemory_policy:{}\r\ncmdstat_config|set:calls={changes}\r\ntotal_commands_processed:{commands}\r\n",
+            policy.unwrap_or("noeviction")
+        )
     }
 
     fn run(&mut self, name: &[u8], args: &[Bytes]) -> Resp {
+        self.stats.commands += 1;
         if matches!(name, b"SET" | b"MSET" | b"INCR" | b"ZADD" | b"ZREM" | b"UNLINK") {
             let refusal = self.shortage.refusal(name).filter(|_| !self.has_written);
             if let Some(refusal) = refusal {
@@ -83,9 +104,7 @@ impl Store {
                 let number = |number: u64| RespReply::Bytes(Bytes::from(number.to_string()));
                 RespReply::Array(vec![number(self.now_us / 1_000_000), number(self.now_us % 1_000_000)])
             }
-            (b"INFO", [section]) if section.as_ref() == b"replication" => {
-                RespReply::Bytes(self.replication().into())
-            }
+            (b"INFO", _) => RespReply::Bytes(self.info().into()),
             (b"PUBLISH", [channel, message]) => {
                 self.published.push((channel.clone(), message.clone()));
                 RespReply::Integer(self.listeners(channel))

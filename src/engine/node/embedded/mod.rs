@@ -24,7 +24,7 @@ use parking_lot::{Mutex, MutexGuard};
 
 use self::disk::Disk;
 use self::interpreter::Interpreter;
-pub use self::interpreter::Shortage;
+pub use self::interpreter::{Shortage, Stats};
 pub use self::keyspace::{Keyspace, StoredValue};
 pub use self::sorted_set::SortedSet;
 use super::connector::ServerContent;
@@ -142,6 +142,11 @@ impl EmbeddedServer {
         change(&mut store.keyspace);
     }
 
+    /// Changes what INFO says, as evictions and CONFIG would.
+    pub fn edit_stats(&self, change: impl FnOnce(&mut Stats)) {
+        change(&mut self.inner().interpreter.store().stats);
+    }
+
     /// Makes the server refuse writes, like a Redis server that is out of memory or disk.
     pub fn set_shortage(&self, shortage: Shortage) {
         self.inner().interpreter.store().shortage = shortage;
@@ -181,6 +186,7 @@ impl EmbeddedServer {
         inner.up = true;
         let mut store = inner.interpreter.store();
         store.histories += 1;
+        store.stats = Stats::default();
         let disk = std::mem::take(&mut store.disk);
         match after {
             After::Kept => disk.load(&mut store.keyspace),
@@ -254,6 +260,7 @@ impl EmbeddedServer {
             now_us: self.clock_us(),
             values: question.keys().iter().map(|key| store.keyspace.string(key)).collect(),
             replication_id: Some(store.replication_id()),
+            evicted: store.stats.evicted,
         })
     }
 

@@ -1,11 +1,35 @@
 -- Returns MessagePack: [BATCH_DONE, memory id, vid of the node's member list, microseconds,
--- [answer, …], writes, room, refusal]. `writes` counts the batches that have changed something on this node;
--- it is 0 if this one has not. `room` is 1 if the server has free memory, 2 if it exceeds its
--- maxmemory, and 0 if this batch did not find out. quick.lua describes `refusal`.
-local writes = wrote and redis.call('INCR', '{majorityd}:writes') or 0
-if wrote and is_saved == 1 then
+-- [answer, …], writes, room, refusal, line, era, setback, stored checkpoints or '']. `writes` counts the batches
+-- that have changed something on this node; it is 0 if this one has not. `room` is 1 if the server has free
+-- memory, 2 if it exceeds its maxmemory, and 0 if this batch did not find out. quick.lua describes
+-- `refusal`, and stopwatch.lua the rest.
+--
+-- A node without a memory id counts nothing: a recovery compares its count with that of the memory before.
+local writes = wrote and memory ~= '' and redis.call('INCR', '{majorityd}:writes') or 0
+local has_saved = writes > 0 and is_saved == 1
+local time = (wrote and is_saved == 1 or measured or has_new_time or now_us - last > LAST_EVERY)
+  and pack(line, era, setback, now_us, math.max(highest, now_us))
+if has_saved then
   -- The file repeats INCR, not its result, and lacks the batches that were not saved.
-  redis.call('SET', '{majorityd}:writes', writes)
+  redis.call('MSET', '{majorityd}:writes', writes, TIME_KEY, time)
+end
+if time and not has_saved or measured or new_stats then
+  if not (wrote or measured or saves_stats) then
+    pcall(redis.set_repl, redis.REPL_NONE)
+  end
+  -- Lets a server that is out of memory accept the writes: see try_write in bulk.lua.
+  redis.pcall('UNLINK', '{majorityd}:none')
+  if time and not has_saved then
+    redis.pcall('SET', TIME_KEY, time)
+  end
+  if measured then
+    redis.pcall('SET', MEASURED_KEY, measured)
+  end
+  if new_stats then
+    local node = unpack_all(redis.call('GET', KEYS[1]))
+    node[NODE_STATS] = new_stats
+    redis.pcall('SET', KEYS[1], pack(node))
+  end
 end
 local room = is_full and 2 or is_full == false and 1 or 0
-return pack({ BATCH_DONE, memory, own_list, now_us, answers, writes, room, refusal })
+return pack({ BATCH_DONE, memory, own_list, now_us, answers, writes, room, refusal, line, era, setback, inherited })

@@ -5,8 +5,6 @@
 -- Fields of the stored array; keyspace.rs describes them.
 local CLOCK_KEY, RESCORED_KEY = '{majorityd}:clock', '{majorityd}:i:rescored'
 local CLOCK_LAST, CLOCK_FROM, CLOCK_TO, CLOCK_EDGE, CLOCK_TOKEN = 1, 2, 3, 4, 5
--- More than the time between two reports, in microseconds.
-local STEP_MAX = 2000000
 
 local clock
 -- Whether the stored array does not have the latest jump yet.

@@ -2,11 +2,11 @@
 -- daemon has the same member list as the node (protocol, "The member list").
 
 -- Results of the whole batch.
-local BATCH_DONE, BATCH_NO_RECORD, BATCH_FOREIGN, BATCH_WENT_BACK = 0, 1, 2, 3
+local BATCH_DONE, BATCH_NO_RECORD, BATCH_FOREIGN, BATCH_WENT_BACK, BATCH_LOST_KEYS = 0, 1, 2, 3, 4
 
 -- Fields of the node record; keyspace.rs describes them.
 local NODE_ID, NODE_MEMORY, NODE_ASIDE, NODE_BEGUN, NODE_PHASE = 5, 7, 8, 9, 10
-local NODE_CURSOR, NODE_RECOVERY, NODE_MERGED, NODE_MOVED = 11, 12, 13, 14
+local NODE_CURSOR, NODE_RECOVERY, NODE_MERGED, NODE_MOVED, NODE_STATS = 11, 12, 13, 14, 15
 local SERVING, WIPING, MERGING = 0, 1, 2
 
 if not raws[1] then
@@ -14,34 +14,33 @@ if not raws[1] then
   return pack({ BATCH_NO_RECORD })
 end
 -- Offset 1 skips the array header.
-local _, format, cluster, _, index, cluster_id, run, memory, _, _, phase =
-  cmsgpack.unpack_limit(raws[1], NODE_PHASE, 1)
+local _, format, cluster, _, index, cluster_id, run, memory, aside, _, phase, _, _, _, _, stats =
+  cmsgpack.unpack_limit(raws[1], NODE_STATS, 1)
 -- A server that was a replica has its master's node record, or an older one of its own. It is
 -- recognized by the replication id. A replica has the id of its master, so the role is checked, too.
-local replication = redis.call('INFO', 'replication')
-local has_kept = find(replication, 'role:master', 1, true)
-  and find(replication, 'master_replid:' .. sub(run, 41), 1, true)
+local info = redis.call('INFO', 'replication', 'stats')
+local has_kept = find(info, 'role:master', 1, true) and find(info, 'master_replid:' .. sub(run, 41), 1, true)
 if format ~= FORMAT or cluster ~= CLUSTER or index ~= INDEX or not has_kept then
   return pack({ BATCH_FOREIGN })
 end
 
--- A machine that was restored with its memory has the same run and older data. It loses its memory id,
--- and none is kept aside: a recovery must not trust the data either.
-for i = 1, counts and #counts or 0, 2 do
-  if counts[i] == memory and tonumber(redis.call('GET', '{majorityd}:writes') or 0) < counts[i + 1] then
-    local node = unpack_all(raws[1])
-    node[NODE_MEMORY], node[NODE_ASIDE], node[NODE_PHASE], node[NODE_RECOVERY] = '', '', SERVING, ''
-    -- Lets a server that is out of memory accept the write: see try_write in bulk.lua.
-    redis.pcall('UNLINK', '{majorityd}:none')
-    redis.pcall('SET', KEYS[1], pack(node))
-    return pack({ BATCH_WENT_BACK })
-  end
+local TIME_KEY = '{majorityd}:time'
+local counters = redis.call('MGET', '{majorityd}:writes', TIME_KEY)
+
+-- Takes the memory id away, and keeps none aside: a recovery must not trust the data either.
+local function forget_memory(node)
+  node[NODE_MEMORY], node[NODE_ASIDE], node[NODE_PHASE], node[NODE_RECOVERY] = '', '', SERVING, ''
+  -- Lets a server that is out of memory accept the write: see try_write in bulk.lua.
+  redis.pcall('UNLINK', '{majorityd}:none')
+  redis.pcall('SET', KEYS[1], pack(node))
 end
 
--- From here on, a batch of promises stays out of the append-only file, so it waits for no sync (protocol,
--- "What reaches the disk"). A server that forbids this call saves the batch.
-if is_saved == 0 then
-  pcall(redis.set_repl, redis.REPL_NONE)
+-- A machine that was restored with its memory has the same run and older data.
+for i = 1, counts and #counts or 0, 2 do
+  if counts[i] == memory and tonumber(counters[1] or 0) < counts[i + 1] then
+    forget_memory(unpack_all(raws[1]))
+    return pack({ BATCH_WENT_BACK })
+  end
 end
 
 -- The vid in the record of a member list; '' if there is no list, or a damaged one.

@@ -1,4 +1,4 @@
--- list, page, ballots and forget: how daemons look at many registers, and remove those without
+-- list, page, ballots, forget and discard: how daemons look at many registers, and remove those without
 -- content.
 
 -- The number of names whose records one operation reads to find out which ones are listed.
@@ -121,4 +121,22 @@ OTHERS[FORGET] = function(rows)
     write_index()
   end
   return { FORGOTTEN, #gone }
+end
+
+-- discard: deletes a damaged record, if the node has the memory id `id` (protocol, "Damaged records"). With
+-- the member list, the memory id goes, too.
+--
+-- Answers: ACCEPTED, also if there was nothing to delete.
+OTHERS[DISCARD] = function(key, id)
+  if key ~= MEMBERS and shut then
+    return shut
+  end
+  if id == memory and key == MEMBERS then
+    forget_memory(node)
+    memory, own_list = '', ''
+    redis.call('UNLINK', RECORDS .. key)
+  elseif id == memory and is_damaged(load(key)) then
+    redis.call('UNLINK', RECORDS .. key)
+  end
+  return ACCEPTED
 end

@@ -11,13 +11,15 @@
 -- ARGV[1]: MessagePack: the vid of the daemon's member list, the lowest token of an accept and that of
 -- a creation as 8 bytes each, an array with the positions of accepts that wake daemons, each followed by
 -- the ids of the daemons, the places of queue items (wire/places.rs), an array with the reminders of the
--- accepts, 1 if the batch must reach the disk or else 0, and perhaps an array of memory ids, each followed
--- by the highest count of writes that the daemon knows of it.
+-- accepts, and 1 if the batch must reach the disk or else 0. Two arrays may follow: memory ids, each
+-- followed by the highest count of writes that the daemon knows of it; and what it knows of the node's
+-- clock (wire/clock.rs).
 -- ARGV[2]: the codes of the operations on registers, one byte each. Their arguments follow, then one
 -- argument for each other operation.
 
 local byte, sub, find, pack, unpack_all = string.byte, string.sub, string.find, cmsgpack.pack, cmsgpack.unpack
-local list_vid, lowest_token, lowest_created, wakes, places, reminders, is_saved, counts = unpack_all(ARGV[1])
+local list_vid, lowest_token, lowest_created, wakes, places, reminders, is_saved, counts, watch =
+  unpack_all(ARGV[1])
 
 -- Records are read in chunks, because they may be large. Once the batch returns SHOWN_MAX bytes of
 -- records, it does nothing for further reads and prepares of large ones: POSTPONED. The daemon sends

@@ -6,7 +6,7 @@
 local OTHERS = {}
 local LISTING, FOUND, BEGIN_JOIN, MERGE, END_JOIN, PAGE, BALLOTS = 40, 41, 42, 43, 44, 45, 46
 local FORGET, REPORT, MISSED, CLAIM, CENSUS, INVENTORY, AGES, BACKDATE = 47, 48, 49, 50, 51, 52, 53, 54
-local FIRST_BLOCKED, REMINDERS, READ_REPORTS = 55, 56, 57
+local FIRST_BLOCKED, REMINDERS, READ_REPORTS, DISCARD = 55, 56, 57, 58
 
 -- More codes of answers.
 local WIPING_YET, PAGE_OF, BALLOTS_OF, FORGOTTEN, REPORTED, CLAIMED, CENSUS_OF = 11, 12, 13, 14, 15, 16, 17
@@ -34,10 +34,6 @@ end
 -- does not count.
 local function load(key)
   return redis.call('MGET', RECORDS .. key)[1]
-end
-
-local function is_damaged(record)
-  return record and (byte(record, VERSION) ~= FORMAT or #record < REST - 1)
 end
 
 -- Reads the records of a chunk of keys: each `step` entries of a list have one. Returns them by key.

@@ -4,8 +4,7 @@ local now_ms = math.floor(now_us / 1000)
 -- Number of marks, expired leases, and delayed items without an entry by priority that one operation
 -- makes ready at most.
 local MOVED_MAX = 1000
--- Number of requests that search for due items by priority: one for each priority, and some for
--- outdated entries.
+-- Number of requests that search for due items: one for each priority, and some for outdated entries.
 local SEARCHES_MAX = 32
 
 -- A claimed item is marked for a moment, which hides it from other claims. The score of a marked
@@ -72,6 +71,18 @@ end
 -- The score of an item by its record, as if this node's clock had not jumped.
 local function score_now(record)
   return tonumber(score_of(record, times_now(times_in(record))))
+end
+
+-- The same, or a later one if the daemon's checkpoints show that a lease lasts longer.
+local function score_measured(record, state)
+  local score, left = score_now(record), nil
+  local length = number_in(sub(record, REST + 11, REST + 15))
+  for i = 1, state == LEASED and checkpoints and #checkpoints or 0, 2 do
+    local by_clock = score % STATE_SIZE - (checkpoints[i + 1] - setback) / 1000
+    left = math.min(left or math.huge, math.max(length - checkpoints[i] / 1000, by_clock))
+  end
+  -- Daemons round ages down to milliseconds.
+  return left and left > -1 and math.max(score, scores_of(LEASED) + now_ms + math.ceil(left)) or score
 end
 
 -- Gives a delayed or leased item another score.
@@ -183,50 +194,58 @@ OTHERS[CLAIM] = function(queue, count, max_bytes, mark_ms, used_ms, ballot, befo
   local next_due, is_contended = advance(queue, 2 * count, owner, mark_score(now_ms - used_ms + mark_ms + 1))
   local mark = text(mark_score(now_ms + mark_ms) + owner)
   local rows, size, changed = {}, 0, {}
-  local members = redis.call('ZRANGEBYSCORE', set, '0', '0', 'LIMIT', 0, 2 * count)
-  if before ~= '' and #members > 0 then
-    local rank = redis.call('ZCOUNT', set, '-inf', '0') - 1
-    if sub(redis.call('ZRANGE', set, rank, rank)[1], 1, PRIORITY_LENGTH) ~= sub(before, 1, PRIORITY_LENGTH) then
-      before = ''
-    end
-  end
-  while before ~= '' and #members > 0 and not below(members[#members], before, #before) do
-    members[#members] = nil
-  end
-  -- Few records are read at once, because the claim ends when they exceed `max_bytes`.
-  for first = 1, #members, 16 do
-    local keys = {}
-    for i = first, math.min(first + 15, #members) do
-      keys[#keys + 1] = RECORDS .. 'q:' .. queue .. SEPARATOR .. sub(members[i], 12)
-    end
-    for i, raw in ipairs(redis.call('MGET', unpack(keys))) do
-      if #rows >= 2 * count or size >= max_bytes then
-        break
-      end
-      local member = members[first + i - 1]
-      local state = raw and not is_damaged(raw) and byte(raw, STATE) % LIST
-      -- The index may be outdated, so the record has to confirm that the item may be ready.
-      local is_here = state and state >= READY and state <= LEASED and sub(raw, REST, REST + 10) == sub(member, 1, 11)
-      local score = is_here and state > READY and score_now(raw)
-      if score and score % STATE_SIZE >= now_ms then
-        -- It became ready while this node's clock was ahead.
-        rescore(queue, member, 0, score)
-        next_due = 0
-      elseif is_here then
-        local _, promised = prepare(raw, ballot, false)
-        if promised then
-          changed[#changed + 1], changed[#changed + 2] = keys[i], promised
-        end
-        append(additions, set, mark, member)
-        rows[#rows + 1], rows[#rows + 2] = member, promised or raw
-        size = size + #raw
-      else
-        append(removals, set, member)
-        if state then
-          move(keys[i], false, raw, times_in(raw))
-        end
+  for _ = 1, SEARCHES_MAX do
+    local has_put_back = false
+    local members = redis.call('ZRANGEBYSCORE', set, '0', '0', 'LIMIT', 0, 2 * count)
+    if before ~= '' and #members > 0 then
+      local rank = redis.call('ZCOUNT', set, '-inf', '0') - 1
+      if sub(redis.call('ZRANGE', set, rank, rank)[1], 1, PRIORITY_LENGTH) ~= sub(before, 1, PRIORITY_LENGTH) then
+        before = ''
       end
     end
+    while before ~= '' and #members > 0 and not below(members[#members], before, #before) do
+      members[#members] = nil
+    end
+    -- Few records are read at once, because the claim ends when they exceed `max_bytes`.
+    for first = 1, #members, 16 do
+      local keys = {}
+      for i = first, math.min(first + 15, #members) do
+        keys[#keys + 1] = RECORDS .. 'q:' .. queue .. SEPARATOR .. sub(members[i], 12)
+      end
+      for i, raw in ipairs(redis.call('MGET', unpack(keys))) do
+        if #rows >= 2 * count or size >= max_bytes then
+          break
+        end
+        local member = members[first + i - 1]
+        local state = raw and not is_damaged(raw) and byte(raw, STATE) % LIST
+        -- The index may be outdated, so the record has to confirm that the item may be ready.
+        local is_here = state and state >= READY and state <= LEASED
+          and sub(raw, REST, REST + 10) == sub(member, 1, 11)
+        local score = is_here and state > READY and score_measured(raw, state)
+        if score and score % STATE_SIZE >= now_ms then
+          -- It became ready while this node's clock was ahead.
+          rescore(queue, member, 0, score)
+          next_due, has_put_back, shown = 0, true, shown + #raw
+        elseif is_here then
+          local _, promised = prepare(raw, ballot, false)
+          if promised then
+            changed[#changed + 1], changed[#changed + 2] = keys[i], promised
+          end
+          append(additions, set, mark, member)
+          rows[#rows + 1], rows[#rows + 2] = member, promised or raw
+          size = size + #raw
+        else
+          append(removals, set, member)
+          if state then
+            move(keys[i], false, raw, times_in(raw))
+          end
+        end
+      end
+    end
+    if not has_put_back or #rows >= 2 * count or shown >= SHOWN_MAX then
+      break
+    end
+    write_index()
   end
   shown = shown + size
   if #changed > 0 then

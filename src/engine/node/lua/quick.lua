@@ -5,6 +5,12 @@
 --
 -- Only this file stores the value of a creation. For the others, a creation is a prepare.
 
+-- From here on, a batch of promises stays out of the append-only file, so it waits for no sync (protocol,
+-- "What reaches the disk"). A server that forbids this call saves the batch.
+if is_saved == 0 and not saves_stats then
+  pcall(redis.set_repl, redis.REPL_NONE)
+end
+
 local answers = {}
 -- Keys and records to write.
 local changes = {}

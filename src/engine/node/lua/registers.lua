@@ -125,10 +125,16 @@ local function prepare(raw, ballot, is_soft)
   return { CONFLICT, sub(raw, 1, 16) }
 end
 
+-- Whether a record can't be used here: it has another format, or a promise above all tokens. Only daemons
+-- compare the checksum.
+local function is_damaged(record)
+  return record and (byte(record, VERSION) ~= FORMAT or #record < REST - 1 or head_of(record) >= 2 ^ 53)
+end
+
 -- Runs one operation on a register. A damaged record does not show what was promised, so nothing may
 -- be done with it.
 local function on_register(code, key, raw, argument)
-  if raw and (byte(raw, VERSION) ~= FORMAT or #raw < REST - 1) then
+  if is_damaged(raw) then
     return { DAMAGED, 'its format is unknown' }
   end
   if code == READ then

@@ -135,6 +135,9 @@ OTHERS[REPORT] = function(news, missed, daemon, sightings, token, offer)
   end
   redis.call('SET', SEEN_KEY, pack(seen, unsaved))
   token = store_clock(token)
+  if checkpoints and #checkpoints > 0 then
+    measured = pack(line, now_us + setback, checkpoints)
+  end
   for i = 1, #missed, 2 do
     local notes = NOTES .. missed[i]
     local room = NOTES_MAX - redis.call('ZCARD', notes)

@@ -4,12 +4,14 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-use super::record::{Malformed, decode_record, decode_summary};
+use super::clock::read_clock;
+use super::record::{Malformed, decode_record, decode_summary, decode_without_value};
 use crate::node::memory_from_wire;
 use crate::node::operation::{
     Answer, Census, ClaimAnswer, Inventory, JoinState, NameList, PeerReport, Record, RecordPage,
-    RecordSummary, RegisterKey, ReportAnswer, Sighting, StampAges, member_to_text,
+    RecordSummary, RegisterKey, ReportAnswer, Sighting, member_to_text,
 };
+use crate::node::stopwatch::{ClockReading, Measure};
 use crate::types::ids::{MemoryId, NodeIndex, ProposerId};
 use crate::types::token::{Ballot, Token};
 
@@ -40,6 +42,8 @@ pub enum BatchReply {
         is_full: Option<bool>,
         /// The error of a refused write, or that the trial of all kinds of writes has passed.
         trial: Option<Result<(), String>>,
+        /// What the node knows of its clock; `None` for a plain read.
+        clock: Option<ClockReading>,
     },
     /// The node record has been deleted (FLUSHALL). Nothing was done.
     NoRecord,
@@ -48,6 +52,8 @@ pub enum BatchReply {
     Foreign,
     /// The node has counted fewer writes than the daemon knows of. Nothing was done.
     WentBack,
+    /// The server has evicted or migrated keys, so the node has lost its memory id. Nothing was done.
+    LostKeys,
 }
 
 pub(super) struct Reader<'a>(pub(super) &'a [u8]);
@@ -165,6 +171,7 @@ fn decode_with(
         1 => return Ok(BatchReply::NoRecord),
         2 => return Ok(BatchReply::Foreign),
         3 => return Ok(BatchReply::WentBack),
+        4 => return Ok(BatchReply::LostKeys),
         _ => return Err(Malformed("unknown tag of a batch")),
     }
     let memory = input.memory()?;
@@ -180,7 +187,8 @@ fn decode_with(
     };
     let refusal = if input.is_false() { None } else { Some(input.text()?) };
     let trial = refusal.map(|refusal| if refusal.is_empty() { Ok(()) } else { Err(refusal) });
-    Ok(BatchReply::Done { memory, list, now_us, answers, writes, is_full, trial })
+    let clock = Some(read_clock(&mut input)?);
+    Ok(BatchReply::Done { memory, list, now_us, answers, writes, is_full, trial, clock })
 }
 
 fn decode_answer(input: &mut Reader<'_>, now_us: u64) -> Result<Option<Answer>, Malformed> {
@@ -255,20 +263,20 @@ fn decode_page(input: &mut Reader<'_>, now_us: u64) -> Result<RecordPage, Malfor
         let raw = if input.is_false() { None } else { Some(Bytes::copy_from_slice(input.bytes()?)) };
         Ok((key, raw))
     });
-    Ok(RecordPage { cursor, now_us, rows: rows.collect::<Result<_, Malformed>>()?, floor })
+    let rows = rows.collect::<Result<_, Malformed>>()?;
+    Ok(RecordPage { cursor, now_us, measure: Measure::default(), rows, floor })
 }
 
 fn decode_state(input: &mut Reader<'_>) -> Result<Option<RecordSummary>, Malformed> {
     let header = if input.is_false() { None } else { Some(input.bytes()?) };
     let is_guarded = input.number()? != 0;
-    header.map(|header| decode_summary(header, is_guarded)).transpose()
+    // A damaged record looks like a missing one, so a comparison repairs it.
+    Ok(header.and_then(|header| decode_summary(header, is_guarded).ok()))
 }
 
-fn decode_ages(input: &mut Reader<'_>, now_us: u64) -> Result<StampAges, Malformed> {
-    if input.is_false() {
-        return Ok(Vec::new());
-    }
-    Ok(decode_record(input.bytes()?, now_us).map(|record| record.ages).unwrap_or_default())
+fn decode_ages(input: &mut Reader<'_>, now_us: u64) -> Result<Option<Record>, Malformed> {
+    let raw = if input.is_false() { None } else { Some(input.bytes()?) };
+    Ok(raw.and_then(|raw| decode_without_value(raw, now_us).ok()).map(|(record, ..)| record))
 }
 
 fn decode_claimed(input: &mut Reader<'_>, now_us: u64) -> Result<ClaimAnswer, Malformed> {

@@ -4,11 +4,13 @@ use std::collections::HashSet;
 
 use bytes::Bytes;
 
+use super::clock::write_expectation;
 use super::places::Places;
 use super::record::{encode_record, has_timer, number_of};
 use super::writer::Writer;
 use crate::node::keyspace::{FLOOR_KEY, NODE_KEY, RECORD_PREFIX};
 use crate::node::operation::{Accept, DaemonReport, ForgetRequest, Operation, RegisterKey, text_to_member};
+use crate::node::stopwatch::ClockExpectation;
 use crate::node::switches::{promises_next, skips_disk};
 use crate::types::ids::MemoryId;
 use crate::types::kind::KIND_ITEM;
@@ -47,6 +49,7 @@ const BACKDATE: u8 = 54;
 const FIRST_BLOCKED: u8 = 55;
 const REMINDERS: u8 = 56;
 const READ_REPORTS: u8 = 57;
+const DISCARD: u8 = 58;
 
 /// An encoded operation. Cheap to clone.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -84,13 +87,14 @@ pub struct Batch {
 
 impl Batch {
     /// Adds the highest counts of writes that the daemon knows of the node's memory ids. A node with
-    /// a lower one does nothing.
-    pub fn expecting(mut self, counts: &[(MemoryId, u64)]) -> Self {
+    /// a lower one does nothing. Also adds what the daemon knows of the node's clock.
+    pub fn expecting(mut self, counts: &[(MemoryId, u64)], clock: &ClockExpectation) -> Self {
         let mut out = Writer(self.args[0].to_vec());
         out.array(2 * counts.len());
         for (memory, writes) in counts {
             out.bytes(&memory.0.to_be_bytes()).number(*writes);
         }
+        write_expectation(&mut out, clock);
         self.args[0] = out.0.into();
         self
     }
@@ -101,6 +105,11 @@ impl Encoded {
     pub fn is_inquiry(&self) -> bool {
         matches!(self.code, REPORT | READ_REPORTS)
             || self.code == READ && self.key.as_ref().is_some_and(RegisterKey::is_members)
+    }
+
+    /// Whether the node uses the daemon's checkpoints for it.
+    pub fn needs_checkpoints(&self) -> bool {
+        matches!(self.code, REPORT | CLAIM)
     }
 
     /// Marks the operation as one that needs more memory, so that full nodes do not get it.
@@ -278,6 +287,10 @@ impl Operation {
                 }
                 FORGET
             }
+            Operation::Discard { key, memory } => {
+                out.code(DISCARD).bytes(key.as_bytes()).memory(*memory);
+                DISCARD
+            }
             Operation::Report(report) => {
                 encode_report(&mut out, report);
                 REPORT
@@ -334,11 +347,7 @@ fn code_of(accept: &Accept) -> u8 {
 fn encode_report(out: &mut Writer, report: &DaemonReport) {
     out.code(REPORT).array(4 * report.nodes.len());
     for news in &report.nodes {
-        out.number(news.reached.into());
-        match news.memory {
-            Some(memory) => out.bytes(&memory.0.to_be_bytes()),
-            None => out.bytes(&[]),
-        };
+        out.number(news.reached.into()).memory(news.memory);
         out.number(news.writes).number(news.saved_writes);
     }
     out.array(2 * report.missed.len());

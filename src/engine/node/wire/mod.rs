@@ -4,6 +4,8 @@
 //! An operation is encoded once and shared by all nodes ([`Encoded`]). Decoding never panics,
 //! whatever the bytes.
 
+mod checksum;
+mod clock;
 mod decode;
 pub mod earlier;
 mod encode;
@@ -14,4 +16,4 @@ mod writer;
 
 pub use decode::{BatchReply, decode, decode_accepted};
 pub use encode::{Batch, Encoded, encode};
-pub use record::{Malformed, decode_record, has_timer, show};
+pub use record::{Damage, Malformed, damage_of, decode_record, has_timer, show};

@@ -11,7 +11,7 @@
 //! | 42 on | for an item, 16 bytes: priority and time of its put ([`ItemOrder`]), and the milliseconds after the first stamp when it is ready again. For the member list, 32 bytes: its vid and the cluster's id. Otherwise nothing |
 //! | then | the names of the stamps, 17 bytes each |
 //! | then | the length of the history in bytes, and the history: the value's vid and those of previous values |
-//! | then | the value, a protobuf message |
+//! | then | the value, a protobuf message, and its checksum of 6 bytes (`checksum.rs`) |
 //! | at the end | for each stamp, since when this node has held it: 8 bytes, in microseconds of its clock |
 //!
 //! A daemon sends all of it but the times at the end; the node adds those. Numbers begin with their
@@ -24,9 +24,13 @@ use std::time::Duration;
 use bytes::Bytes;
 use unsigned_varint::{decode, encode as varint};
 
+use super::checksum::{self, NameSum};
 use crate::node::keyspace::FORMAT;
-use crate::node::operation::{Accept, ItemOrder, QueuePosition, Record, RecordSummary, Stamp, StoredRecord};
-use crate::node::switches::promises_next;
+use crate::node::operation::{
+    Accept, ItemOrder, QueuePosition, Record, RecordSummary, RegisterKey, Stamp, StoredRecord,
+};
+use crate::node::stopwatch::Measure;
+use crate::node::switches::{checks_names, promises_next};
 use crate::types::duration;
 use crate::types::kind::KIND_ITEM;
 use crate::types::limits;
@@ -107,7 +111,7 @@ pub(super) fn encode_record(accept: &Accept) -> Bytes {
     let history = vids_after(*ballot, vids);
     out.extend(varint::usize(history.len(), &mut varint::usize_buffer()));
     out.extend(history);
-    out.extend_from_slice(&accept.value);
+    checksum::append(&mut out, &accept.key, accept.vid, &accept.value);
     out.into()
 }
 
@@ -246,15 +250,46 @@ impl Header {
 /// # Errors
 /// [`Malformed`] if the record is damaged.
 pub fn decode_record(raw: &[u8], now_us: u64) -> Result<Record, Malformed> {
+    decode_named(raw, now_us).map(|(record, _)| record)
+}
+
+/// The same, with the name in the record's checksum.
+fn decode_named(raw: &[u8], now_us: u64) -> Result<(Record, Option<NameSum>), Malformed> {
+    let (mut record, list_vid, body) = decode_without_value(raw, now_us)?;
+    if body.is_empty() && record.ballot == Ballot::ZERO {
+        // Only a promise.
+        return Ok((record, None));
+    }
+    let (length, rest) = decode::usize(body).map_err(|_| Malformed("history expected"))?;
+    let (history, stored) = rest.split_at_checked(length).ok_or(Malformed("history too long"))?;
+    record.recent = decode_vids(record.ballot, history)?;
+    if !record.recent.is_empty() {
+        record.vid = record.recent.remove(0);
+    }
+    record.recent.truncate(limits::RECENT_MAX);
+    let checked = checksum::check(record.vid, stored, list_vid.is_some());
+    let is_consistent = list_vid.is_none_or(|vid| vid == record.vid) && !(stored.is_empty() && record.listed);
+    let checked = checked.filter(|_| is_consistent);
+    let (value, name) = checked.ok_or(Malformed("its checksum is wrong"))?;
+    Ok((Record { value: Bytes::copy_from_slice(value), ..record }, name))
+}
+
+/// Decodes a record, except for its history and value. Also returns the vid that the gate reads if this is the
+/// member list, and the bytes that are left.
+pub(super) fn decode_without_value(
+    raw: &[u8],
+    now_us: u64,
+) -> Result<(Record, Option<Ballot>, &[u8]), Malformed> {
     let mut input = Reader(raw);
     let header = Header::read(&mut input)?;
-    let mut place = None;
+    let (mut place, mut list_vid) = (None, None);
     if header.state & ITEM != 0 {
         let order = ItemOrder(input.take(11)?.try_into().expect("11 bytes"));
         let due = input.millis()?;
         place = header.set().map(|set| Box::new(QueuePosition { set, order, due }));
     } else if header.state & LIST != 0 {
-        input.take(Ballot::BYTES + CLUSTER_ID)?;
+        list_vid = Some(input.ballot()?);
+        input.take(CLUSTER_ID)?;
     }
     let names = input.take(Stamp::BYTES * header.stamps)?;
     let body =
@@ -267,29 +302,42 @@ pub fn decode_record(raw: &[u8], now_us: u64) -> Result<Record, Malformed> {
         Ok((name, Duration::from_millis(now_us.saturating_sub(since) / 1000)))
     });
     let ages = ages.collect::<Result<_, _>>()?;
-    let (mut vids, value) = match body {
-        // Only a promise.
-        [] => (Vec::new(), &[][..]),
-        body => {
-            let (length, rest) = decode::usize(body).map_err(|_| Malformed("history expected"))?;
-            let (history, value) = rest.split_at_checked(length).ok_or(Malformed("history too long"))?;
-            (decode_vids(header.ballot, history)?, value)
-        }
-    };
-    let vid = if vids.is_empty() { Ballot::ZERO } else { vids.remove(0) };
-    vids.truncate(limits::RECENT_MAX);
-    Ok(Record {
+    let record = Record {
         promise: header.promise,
         ballot: header.ballot,
-        value: Bytes::copy_from_slice(value),
-        vid,
-        recent: vids,
+        value: Bytes::new(),
+        vid: Ballot::ZERO,
+        recent: Vec::new(),
         ages,
+        measure: Measure::default(),
         copied: header.is_copied(),
         listed: header.is_listed(),
         guard: header.guard,
         place,
-    })
+    };
+    Ok((record, list_vid, body))
+}
+
+/// What is wrong with a stored record.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Damage {
+    /// It can't be decoded. These bytes stand for it in a copy: as damaged, and with its ballots if they can be read.
+    Broken(Bytes),
+    /// It is whole, but belongs to another register.
+    Misplaced,
+}
+
+/// What is wrong with the record that a node has for this register; `None` if it is intact.
+pub fn damage_of(key: &RegisterKey, raw: &Bytes) -> Option<Damage> {
+    match (decode_named(raw, 0), Header::read(&mut Reader(raw))) {
+        (Ok((_, name)), _) => (name.is_some_and(|name| name != checksum::name_sum(key)) && checks_names())
+            .then_some(Damage::Misplaced),
+        // The last byte is the beginning of a length that does not end.
+        (Err(_), Ok(_)) => {
+            Some(Damage::Broken([&raw[..STATE_AT], &[0; BARE - STATE_AT], &[u8::MAX]].concat().into()))
+        }
+        (Err(_), Err(_)) => Some(Damage::Broken(Bytes::new())),
+    }
 }
 
 /// Decodes the beginning of a stored record.

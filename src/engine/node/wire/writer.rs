@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use crate::node::operation::{RegisterKey, Sighting, StampAges};
 use crate::types::duration::millis;
+use crate::types::ids::MemoryId;
 use crate::types::token::Ballot;
 
 /// Writes MessagePack. All strings are encoded as `str`: Lua makes no difference, and cmsgpack
@@ -49,6 +50,14 @@ impl Writer {
     pub fn recovery(&mut self, recovery: Option<Ballot>) -> &mut Self {
         match recovery {
             Some(ballot) => self.ballot(ballot),
+            None => self.bytes(&[]),
+        }
+    }
+
+    /// Writes a memory id; the empty string for none.
+    pub fn memory(&mut self, memory: Option<MemoryId>) -> &mut Self {
+        match memory {
+            Some(memory) => self.bytes(&memory.0.to_be_bytes()),
             None => self.bytes(&[]),
         }
     }

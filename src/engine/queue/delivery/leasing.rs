@@ -122,8 +122,8 @@ impl Leasing<'_> {
         let random = self.leaser.new_lease_id();
         let lease_id = limits.map_or(random, |limits| limits.lease_id(random));
         let leased = self.lease(id, lease_id, options, limits).await;
-        // The clock of a node may be ahead. Without its mark, that node would offer the item again at once.
-        if let (Err(NotLeased::Taken), false) = (&leased, is_prepared || chosen.is_contended)
+        // The clocks of nodes may be ahead. Without their marks, they would offer the item again at once.
+        if let (Err(NotLeased::Taken), false) = (&leased, chosen.is_contended)
             && let Some(waiting) = self.leaser.wait_queues.lock().get_mut(self.queue)
         {
             waiting.keep_marks(claim);

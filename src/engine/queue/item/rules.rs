@@ -17,15 +17,13 @@ pub fn may_lease(state: &StoredState, ages: &Ages) -> bool {
     let is_index_trusted = mutant::is_on(Mutant::IndexTrusted);
     match state {
         StoredState::Ready => true,
-        StoredState::Delayed(timer) | StoredState::Leased(_, timer) => {
-            timer.has_expired(ages) || is_index_trusted
-        }
+        StoredState::Delayed(timer) => timer.has_expired(ages) || is_index_trusted,
+        StoredState::Leased(_, timer) => timer.has_lease_expired(ages) || is_index_trusted,
         StoredState::Dead | StoredState::Done(_) => is_index_trusted,
     }
 }
 
-/// Whether the item has waited too long for a consumer. Decided by the nodes' clocks, like all
-/// other times.
+/// Whether the item has waited too long for a consumer. Decided by the nodes' clocks.
 pub fn has_expired(item: &Item, ages: &Ages) -> bool {
     item.expiry.is_some_and(|expiry| expiry.has_expired(ages) || mutant::is_on(Mutant::ExpiresAtOnce))
 }
@@ -67,7 +65,7 @@ pub fn enters_again(is_dead: bool) -> bool {
 
 /// An item is dead when its last lease has expired, whether or not a consumer asks for it.
 pub fn has_lost_last_lease(item: &Item, max_attempts: u32, ages: &Ages) -> bool {
-    matches!(&item.state, StoredState::Leased(_, timer) if timer.has_expired(ages))
+    matches!(&item.state, StoredState::Leased(_, timer) if timer.has_lease_expired(ages))
         && (1..=item.attempts).contains(&max_attempts)
         && !mutant::is_on(Mutant::LastLeaseStaysReady)
 }

@@ -166,9 +166,14 @@ impl Timer {
         Duration::from_millis(self.length_ms)
     }
 
-    /// Whether it has expired.
+    /// Whether it has expired. Not for a lease.
     pub fn has_expired(&self, ages: &Ages) -> bool {
         ages.is_older_than(self.stamp, self.length())
+    }
+
+    /// Whether it has expired, if it is that of a lease.
+    pub fn has_lease_expired(&self, ages: &Ages) -> bool {
+        ages.has_lease_expired(self.stamp, self.length())
     }
 }
 
@@ -191,7 +196,7 @@ impl Item {
             _ if self.is_blocked() => ItemState::Blocked,
             StoredState::Ready => ItemState::Ready,
             StoredState::Delayed(timer) if !timer.has_expired(ages) => ItemState::Delayed,
-            StoredState::Leased(_, timer) if !timer.has_expired(ages) => ItemState::Leased,
+            StoredState::Leased(_, timer) if !timer.has_lease_expired(ages) => ItemState::Leased,
             StoredState::Delayed(_) | StoredState::Leased(..) => ItemState::Ready,
             StoredState::Dead => ItemState::Dead,
             StoredState::Done(_) => ItemState::Done,
@@ -226,9 +231,11 @@ impl Item {
     /// The public part: everything but the lease id.
     pub fn view(&self, id: ItemId, ages: &Ages) -> ItemView {
         let state = self.state(ages);
-        let runs = matches!(state, ItemState::Delayed | ItemState::Leased);
-        let remaining =
-            self.state.timer().filter(|_| runs).map(|timer| ages.remaining(timer.stamp, timer.length()));
+        let remaining = self.state.timer().and_then(|timer| match state {
+            ItemState::Delayed => Some(ages.remaining(timer.stamp, timer.length())),
+            ItemState::Leased => Some(ages.lease_remaining(timer.stamp, timer.length())),
+            _ => None,
+        });
         ItemView {
             id,
             state,

@@ -352,6 +352,12 @@ impl TestCluster {
         Daemon { cluster, locks, keys, queues, workflows, connections, tasks }
     }
 
+    /// Lets a daemon read the member list on all nodes, so that it learns their clocks.
+    pub fn contact(&self, daemon: &Daemon) {
+        let (cluster, read) = (daemon.cluster.clone(), Operation::Read { key: RegisterKey::members() });
+        self.call(async move { cluster.ask_all(&read).await });
+    }
+
     /// A daemon that maintains the member list, as in production.
     pub fn maintainer(&self, id: u64, bootstrap: bool) -> Daemon {
         self.maintainer_with(

@@ -14,8 +14,8 @@ use majorityd_engine::types::token::Ballot;
 
 use super::cluster::{Daemon, EXACT, Link, PAGE, PREPARE, TestCluster};
 use super::nodes::{
-    ManualDaemon, Round, TestNodes, extend, fails_only_without, first_list, founding, guarantee, one_holder,
-    release,
+    ManualDaemon, Round, TestNodes, each_is_enough, extend, fails_only_without, first_list, founding,
+    guarantee, one_holder, release,
 };
 use super::resizing;
 
@@ -57,21 +57,21 @@ fn creation_needs_all_nodes() {
     });
 }
 
-/// Node 1 has the value of y, so it only shows that to x, and promises nothing.
+/// Nodes 0 and 1 have the value of x, so they only show that to z, and promise nothing.
 #[test]
 fn creation_is_finished_only_with_promises() {
     fails_only_without(Mutant::FinishesOnShown, || {
-        TOKENS.into_iter().try_for_each(|token| {
-            let cluster = TestNodes::founded(3);
-            let (a, b) = (cluster.daemon(1, token), cluster.daemon(2, 100));
-            let (mut x, mut y) = (creation(&cluster, &a, "x"), creation(&cluster, &b, "y"));
-            y.to(&[1, 2]);
-            y.lose(&[0]);
-            x.to(&[0, 1]);
-            y.to(&[1, 2]);
-            assert!(y.holds());
-            one_holder(&x.run(&[0, 1]), &y)
-        })
+        let cluster = TestNodes::founded(3);
+        let (a, b, c) = (cluster.daemon(1, 100), cluster.daemon(2, 200), cluster.daemon(3, 900));
+        creation(&cluster, &a, "x").send_to(&[0, 1]);
+        let mut z = cluster.round(&c, &[LockChange::Acquire(cluster.acquire("z"))]);
+        let shown = z.send_to(&[0, 1]);
+        let y = cluster.round(&b, &[LockChange::Acquire(cluster.acquire("y"))]).run(&[1, 2]);
+        assert!(y.holds());
+        z.receive(shown);
+        z.run(&[0, 1]);
+        let holder = cluster.holder(&c, &[0, 1]);
+        guarantee(holder.is_some_and(|owner| owner.as_str() == "y"), "a lease that was granted is lost")
     });
 }
 
@@ -91,7 +91,7 @@ fn read_finishes_a_creation_that_not_all_nodes_show() {
 
 #[test]
 fn refused_creation_never_takes_effect() {
-    fails_only_without(Mutant::CreationRefusedByQuorum, || {
+    each_is_enough(&[Mutant::CreationRefusedByQuorum, Mutant::FinishesAnyCreation], || {
         let cluster = TestNodes::founded(3);
         let (a, b, c) = (cluster.daemon(1, 100), cluster.daemon(2, 500), cluster.daemon(3, 900));
         let first = cluster.acquire("x");

@@ -25,8 +25,9 @@ pub fn not_both(one: bool, other: bool) -> ScenarioResult {
 fn lease_ends_first_for_its_holder_despite_drift() {
     fails_only_without(Mutant::NoDriftMargin, || {
         let cluster = TestCluster::on(TestNodes::founded(3));
-        // The clock of daemon 1 runs 0.1 % slow, the clocks of the nodes run 0.1 % fast.
-        let (a, b) = (cluster.daemon(1, ClockError { rate: 999, ..EXACT }), cluster.daemon(2, EXACT));
+        // The clock of daemon 1 runs 0.1 % slow, those of daemon 2 and of the nodes 0.1 % fast.
+        let [a, b] = [(1, 999), (2, 1001)].map(|(id, rate)| cluster.daemon(id, ClockError { rate, ..EXACT }));
+        cluster.contact(&b);
         let x = cluster.acquire(&a, "x", 1000, 0).lease();
         cluster.advance(999_500);
         (0..3).for_each(|node| cluster.nodes.jump(node, 1));

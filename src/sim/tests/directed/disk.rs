@@ -44,8 +44,7 @@ fn earlier_daemons_never_meet_an_unsaved_count() {
     });
 }
 
-/// The nodes count promises and accepts in turn, and then only promises. They learn each other's counts. It
-/// takes several, because a recovery's own prepare is counted, too.
+/// The nodes count promises and accepts in turn, and then only promises. They learn each other's counts.
 #[test]
 fn power_cut_loses_only_promises() {
     fails_without_any(

@@ -187,6 +187,7 @@ fn power_cut_does_not_shorten_the_wait_of_a_founding() {
 fn power_cut_after_a_wait_needs_a_short_one() {
     for is_recovery in [false, true] {
         let (cluster, first) = if is_recovery { founded(Persistence::Uncertain) } else { waiting() };
+        cluster.start_reports(&first);
         if is_recovery {
             power_cut(&cluster, [After::Kept, After::Kept, After::Kept], &[&first]);
         }

@@ -257,7 +257,7 @@ impl TestNodes {
         let reply = from.nodes[usize::from(node)].call(payload).now_or_never().expect("done when polled");
         match wire::decode(&reply.ok()?).expect("a reply of the script") {
             BatchReply::Done { memory, mut answers, .. } => Some((memory, answers.pop().expect("one"))),
-            BatchReply::NoRecord | BatchReply::Foreign | BatchReply::WentBack => None,
+            BatchReply::NoRecord | BatchReply::Foreign | BatchReply::WentBack | BatchReply::LostKeys => None,
         }
     }
 

@@ -204,6 +204,7 @@ fn ack_needs_the_current_lease() {
     fails_only_without(Mutant::AckByAnyone, || {
         let cluster = cluster();
         let (a, b) = (cluster.daemon(1, EXACT), cluster.daemon(2, EXACT));
+        cluster.contact(&b);
         put(&cluster, &a, "i");
         let late = reserve(&cluster, &a, 1).expect("there is an item");
         cluster.advance(3_000);

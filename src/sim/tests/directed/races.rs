@@ -4,10 +4,10 @@
 use majorityd_engine::consensus::register::proposer::ChangeOutcome;
 use majorityd_engine::lock::change::{Acquire, LockChange, LockKind};
 use majorityd_engine::node::operation::Operation;
-use majorityd_engine::runtime::mutant::Mutant;
+use majorityd_engine::runtime::mutant::{Mutant, switch_on};
 use majorityd_engine::types::ids::Owner;
 
-use super::nodes::{ManualDaemon, Replies, Round, ScenarioResult, TestNodes, fails_without_any, guarantee};
+use super::nodes::{ManualDaemon, Replies, Round, ScenarioResult, TestNodes, guarantee};
 use crate::random::Random;
 
 const RACES: u64 = 3_000;
@@ -143,6 +143,17 @@ fn races(nodes: usize) -> ScenarioResult {
     })
 }
 
+/// Checks the real code. Then checks that the races find these mutants, unless the rule for refused creations
+/// makes up for them.
+fn races_find(nodes: usize, mutants: &[Mutant]) {
+    assert_eq!(races(nodes), Ok(()));
+    let _out = switch_on(Mutant::FinishesAnyCreation);
+    for mutant in mutants {
+        let _out = switch_on(*mutant);
+        assert!(races(nodes).is_err(), "no race finds {mutant}");
+    }
+}
+
 #[test]
 fn new_lock_has_one_holder_on_three_nodes() {
     let mutants = [
@@ -152,10 +163,10 @@ fn new_lock_has_one_holder_on_three_nodes() {
         Mutant::CreatesUnderOwnBallot,
         Mutant::FastReadByQuorum,
     ];
-    fails_without_any(&mutants, || races(3));
+    races_find(3, &mutants);
 }
 
 #[test]
 fn new_lock_has_one_holder_on_five_nodes() {
-    fails_without_any(&[Mutant::FinishesOnShown], || races(5));
+    races_find(5, &[Mutant::FinishesOnShown]);
 }

@@ -37,6 +37,7 @@ pub fn waits(maintainer: &Daemon) {
 /// every record of y's lease. Then x extends.
 fn lost_grant(cluster: &TestCluster, passed: u64) -> (Daemon, [Option<Lease>; 2], Daemon) {
     let (a, b) = (cluster.maintainer(1, false), cluster.daemon(2, EXACT));
+    cluster.contact(&b);
     cluster.advance(1_000);
     let x = cluster.acquire(&a, "x", 20, 0).lease().expect("it was free");
     cluster.advance(passed);

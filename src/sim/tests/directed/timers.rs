@@ -83,6 +83,14 @@ impl Timers {
         self.are_not_early(cluster, daemon)?;
         guarantee(self.ended(cluster, daemon, 2_000) == [true; 3], "a timer is more than 2 s late")
     }
+
+    /// The same after the clocks have gone back. The lock may then be late by its TTL.
+    pub fn outlast_a_setback(&self, cluster: &TestCluster, daemon: &Daemon) -> ScenarioResult {
+        self.are_not_early(cluster, daemon)?;
+        let [key, lock, item] = self.ended(cluster, daemon, 2_000);
+        guarantee(key && item, "a timer is more than 2 s late")?;
+        guarantee(lock || self.ended(cluster, daemon, LENGTH as i64 * 1_000)[1], "a lease is late by its TTL")
+    }
 }
 
 pub fn maintained() -> (TestCluster, Daemon) {

@@ -42,7 +42,7 @@ fn everything_works_after_a_correction() {
             cluster.advance(1_000);
             let after = token_of(&cluster, &fresh, "used");
             assert!(before < during && during < after, "{nodes} {daemons}");
-            assert_eq!(timers.are_on_time(&cluster, &daemon), Ok(()), "{nodes} {daemons}");
+            assert_eq!(timers.outlast_a_setback(&cluster, &daemon), Ok(()), "{nodes} {daemons}");
         }
     }
 }
@@ -58,7 +58,7 @@ fn earlier_timers_outlast_clocks_that_were_wrong() {
             assert!(reserve(&cluster, &daemon, 1).is_none());
         }
         jump(&cluster, -off, -off);
-        assert_eq!(timers.are_on_time(&cluster, &daemon), Ok(()), "{off}");
+        assert_eq!(timers.outlast_a_setback(&cluster, &daemon), Ok(()), "{off}");
     }
 }
 
@@ -70,7 +70,7 @@ fn timers_outlast_a_correction_and_then_restarts() {
     cluster.advance(10_000);
     jump(&cluster, -WEEK, -WEEK);
     (0..3).for_each(|node| restart(&cluster, &daemon, node));
-    assert_eq!(timers.are_on_time(&cluster, &daemon), Ok(()));
+    assert_eq!(timers.outlast_a_setback(&cluster, &daemon), Ok(()));
 }
 
 #[test]

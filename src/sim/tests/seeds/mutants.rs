@@ -64,6 +64,11 @@ const FOUND_BY_SEEDS: &[Mutant] = &[
     Mutant::CopiesRestartTimers,
     Mutant::ExtendShortens,
     Mutant::FormerIdsInvalid,
+    Mutant::LeasesByWallClock,
+    Mutant::EvictionUnnoticed,
+    Mutant::WarmOutlivesRecovery,
+    Mutant::ChecksumIgnored,
+    Mutant::FinishesAnyCreation,
 ];
 
 #[test]

@@ -758,8 +758,8 @@ async fn seconds_held(connection: &NodeConnection) -> Vec<u128> {
     let Answer::Ages(ages) = connection.run(Operation::Ages { recovery: None, keys }).await else {
         panic!("ages")
     };
-    assert_eq!(ages[0], []);
-    ages[1].iter().map(|(_, age)| (age.as_millis() + 500) / 1_000).collect()
+    assert_eq!(ages[0], None);
+    ages[1].iter().flat_map(|record| &record.ages).map(|(_, age)| (age.as_millis() + 500) / 1_000).collect()
 }
 
 async fn stamps_can_only_be_made_older(subject: &dyn Subject) {
@@ -1104,8 +1104,10 @@ async fn unreadable_batch_is_refused_as_a_whole(subject: &dyn Subject) {
 /// Whether two nodes gave the same answers. Texts of errors inside the script and the order of
 /// records in a page may differ.
 pub fn same_answers(one: &BatchReply, other: &BatchReply) -> bool {
-    let (BatchReply::Done { memory, list, now_us, answers, writes, is_full, trial }, BatchReply::Done { .. }) =
-        (one, other)
+    let (
+        BatchReply::Done { memory, list, now_us, answers, writes, is_full, trial, clock },
+        BatchReply::Done { .. },
+    ) = (one, other)
     else {
         return one == other;
     };
@@ -1127,16 +1129,18 @@ pub fn same_answers(one: &BatchReply, other: &BatchReply) -> bool {
         writes: writes2,
         is_full: is_full2,
         trial: trial2,
+        clock: clock2,
     } = other
     else {
         return false;
     };
     (memory, list, now_us, writes, is_full, trial) == (memory2, list2, now2, writes2, is_full2, trial2)
+        && clock == clock2
         && answers.len() == answers2.len()
         && answers.iter().zip(answers2).all(alike)
 }
 
-/// A copy of the data without the run id in the node record, which differs between servers.
+/// A copy of the data without the run id and the statistics in the node record, which differ between servers.
 pub fn without_run(keyspace: &Keyspace) -> Keyspace {
     let mut keyspace = keyspace.clone();
     if let Some(StoredValue::Bytes(node)) = keyspace.get(NODE_KEY.as_bytes()) {
@@ -1145,6 +1149,10 @@ pub fn without_run(keyspace: &Keyspace) -> Keyspace {
         // bytes.
         let id = 1 + 1 + 1 + CLUSTER.len() + 1 + 1;
         let run = id + 1 + usize::from(node[id] & 0x1f) + 2;
+        // The statistics are an array of seven that begins with the run id.
+        let stats = [&[0x97, 0xd9, 40], &node[run..run + 40]].concat();
+        node.truncate(node.windows(stats.len()).position(|bytes| bytes == stats).unwrap_or(node.len()));
+        node[0] = 0;
         node[run..run + 80].fill(b'0');
         keyspace.insert(NODE_KEY.as_bytes(), StoredValue::Bytes(node.into()));
     }

@@ -58,7 +58,7 @@ pub(super) async fn plain_reads_match_script_reads(subject: &dyn Subject) {
     subject.set_time(START + 7);
     let names = ["plain", "none", "stamped", "bare", "large"];
     let before = subject.dump();
-    let RecordBatch { now_us, rows } = connection.records_of(&names).await;
+    let RecordBatch { now_us, rows, .. } = connection.records_of(&names).await;
     assert_eq!(now_us / 1_000_000, START + 7);
     assert_eq!(rows.len(), names.len());
     for (name, shown) in names.iter().zip(&rows) {

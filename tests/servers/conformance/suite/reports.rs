@@ -345,7 +345,8 @@ pub(super) async fn lower_count_of_writes_ends_the_memory(subject: &dyn Subject)
     let writes = connection.writes(founding(), &[put("a", ballot(2, 1), "x")]).await.expect("it has written");
     let memory = connection.met().await.0.expect("it is a member");
     let has_gone_back = async |memory, writes| {
-        let batch = wire::encode(founding(), [read("a").encode()].iter()).expecting(&[(memory, writes)]);
+        let batch = wire::encode(founding(), [read("a").encode()].iter())
+            .expecting(&[(memory, writes)], &Default::default());
         wire::decode(&connection.node.call(batch).await.expect("it answers")) == Ok(BatchReply::WentBack)
     };
     assert!(!has_gone_back(memory, writes).await);

@@ -206,7 +206,7 @@ impl<K: Kind> Proposer<K> {
     }
 
     pub(super) fn ages<'a>(&self, records: impl Iterator<Item = &'a Record>, outstanding: usize) -> Ages {
-        Ages::of(self.size, records.map(|record| record.ages.clone()).collect(), outstanding)
+        Ages::in_records(self.size, records, outstanding)
     }
 
     /// Decodes the value of the highest record. If that is damaged, any other record with the same

@@ -135,6 +135,7 @@ impl<V> Creation<V> {
             vid: accept.vid,
             recent: accept.recent.clone(),
             ages: accept.stamps.iter().map(|stamp| (*stamp, Duration::ZERO)).collect(),
+            measure: Default::default(),
             copied: false,
             listed: accept.listed,
             guard: accept.guard,

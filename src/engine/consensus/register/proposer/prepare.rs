@@ -9,7 +9,7 @@ use super::core::{BaseValue, MORE_ANSWERS_WAIT, Phase, Preparing, Proposer, Step
 use super::round::{AgedFrom, AgreedValue, ChangeOutcome, RoundResult};
 use super::switches;
 use crate::consensus::machine::{Action, Context, NodeReply};
-use crate::node::operation::{Answer, Operation};
+use crate::node::operation::{Answer, Operation, Record};
 use crate::types::ids::NodeIndex;
 use crate::types::quorum::QuorumStatus;
 use crate::types::token::{Ballot, Token};
@@ -71,7 +71,7 @@ impl<K: Kind> Proposer<K> {
         let records = || preparing.records.iter().map(|(_, record)| record);
         let agreement = agree(records().map(Some), self.size);
         let ages = self.ages(records(), preparing.tally.outstanding());
-        let mut base = match Self::decode_base(records(), agreement.highest) {
+        let mut base = match Self::decode_base(records(), agreement.to_finish(records().map(Some))) {
             Ok(base) => base,
             Err(error) if self.sent.is_empty() => return self.end(ChangeOutcome::Unreadable(error)),
             Err(_) => return self.end(ChangeOutcome::Unknown),
@@ -89,7 +89,10 @@ impl<K: Kind> Proposer<K> {
             let outcomes = self.sent[found].outcomes.clone();
             return self.finish(ballot, base, outcomes, context);
         }
-        if !self.may_apply(&base, floor) {
+        // While a node has our creation, garbage collection has not removed the register.
+        let is_own = |record: &Record| self.sent.first().is_some_and(|sent| sent.ballot == record.vid);
+        let is_remembered = highest.is_fast() && records().any(is_own);
+        if !self.may_apply(&base, if is_remembered { Ballot::ZERO } else { floor }) {
             return self
                 .wait_for_refusals(has_waited, context)
                 .unwrap_or_else(|| self.end(ChangeOutcome::Unknown));

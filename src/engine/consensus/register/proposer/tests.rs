@@ -205,6 +205,7 @@ fn record(at: Ballot, vid: Ballot, recent: &[Ballot], value: &Numbers, age: Dura
         vid,
         recent: recent.to_vec(),
         ages: value.stamp.iter().map(|stamp| (*stamp, age)).collect(),
+        measure: Default::default(),
         copied: false,
         listed: true,
         guard: Duration::ZERO,

@@ -120,7 +120,7 @@ impl Shares {
 
     pub fn close_expired(&mut self, ages: &Ages) {
         for share in &mut self.0 {
-            share.renewed = share.renewed.filter(|stamp| !ages.is_older_than(*stamp, SHARE_TTL));
+            share.renewed = share.renewed.filter(|stamp| !ages.has_lease_expired(*stamp, SHARE_TTL));
         }
     }
 

@@ -1,0 +1,144 @@
+//! Bits flip in the records of a node (protocol, "Damaged records").
+
+use majorityd_engine::node::embedded::{After, StoredValue};
+use majorityd_engine::runtime::mutant::Mutant;
+
+use super::cluster::{Daemon, EXACT, Link, TestCluster};
+use super::losses::{add, balance};
+use super::nodes::{fails_only_without, guarantee};
+use super::recovery::{RECOVERED, SYNCED, power_cut};
+use super::timers::{maintained, restart};
+
+const BALANCE: &str = "{majorityd}:r:k:balance";
+const MEMBERS: &str = "{majorityd}:r:m:";
+/// The position of the format in a record.
+const FORMAT_AT: usize = 32;
+
+fn record(cluster: &TestCluster, node: u8, key: &str) -> Vec<u8> {
+    match cluster.nodes.snapshot(node).get(key.as_bytes()) {
+        Some(StoredValue::Bytes(record)) => record.to_vec(),
+        other => panic!("{other:?}"),
+    }
+}
+
+fn store(cluster: &TestCluster, node: u8, key: &str, record: Vec<u8>) {
+    let server = &cluster.nodes.servers[usize::from(node)];
+    server.edit(|keyspace| keyspace.insert(key.to_owned(), StoredValue::Bytes(record.into())));
+}
+
+fn flip(cluster: &TestCluster, node: u8, key: &str, at: usize) {
+    let mut record = record(cluster, node, key);
+    record[at] ^= 8;
+    store(cluster, node, key, record);
+}
+
+/// A balance of 1000777, and the position of its first digit in the record.
+fn with_balance() -> (TestCluster, Daemon, usize) {
+    let (cluster, daemon) = maintained();
+    // A read writes a new key again, which would hide the damage.
+    [1_000_000, 777].into_iter().for_each(|delta| _ = add(&cluster, &daemon, delta));
+    let at = record(&cluster, 0, BALANCE).windows(7).position(|bytes| bytes == b"1000777");
+    (cluster, daemon, at.expect("the value is in the record"))
+}
+
+/// Whether the balance is right by each quorum.
+fn is_right_everywhere(cluster: &TestCluster, daemon: &Daemon) -> bool {
+    (0..3).all(|node| {
+        daemon.link(node, Link::Cut);
+        let read = balance(cluster, daemon);
+        daemon.link(node, Link::Open);
+        read.is_ok_and(|read| read == "1000777")
+    })
+}
+
+#[test]
+fn flipped_bit_does_not_count() {
+    fails_only_without(Mutant::ChecksumIgnored, || {
+        let (cluster, _, digit) = with_balance();
+        flip(&cluster, 0, BALANCE, digit);
+        guarantee(add(&cluster, &cluster.daemon(2, EXACT), 1) == 1_000_778, "a wrong value has spread")
+    });
+}
+
+#[test]
+fn damaged_record_is_repaired_when_it_is_read() {
+    for at in [None, Some(0), Some(FORMAT_AT)] {
+        fails_only_without(Mutant::DamageStays, || {
+            let (cluster, a, digit) = with_balance();
+            flip(&cluster, 0, BALANCE, at.unwrap_or(digit));
+            assert_eq!(balance(&cluster, &a).ok().as_deref(), Some("1000777"));
+            cluster.advance(5_000);
+            guarantee(is_right_everywhere(&cluster, &a), "the next failure makes the key unreadable")
+        });
+    }
+}
+
+/// Nothing reads the key before the servers restart in turn.
+#[test]
+fn recovery_repairs_any_flipped_byte() {
+    let (cluster, ..) = with_balance();
+    // A promise has no checksum.
+    for at in 16..record(&cluster, 0, BALANCE).len() {
+        let (cluster, a, _) = with_balance();
+        flip(&cluster, 0, BALANCE, at);
+        power_cut(&cluster, SYNCED, &[&a]);
+        cluster.advance(RECOVERED);
+        restart(&cluster, &a, 1);
+        assert!(is_right_everywhere(&cluster, &a), "byte {at}");
+    }
+}
+
+#[test]
+fn joining_node_gets_the_intact_copy() {
+    for source in [0, 1] {
+        let scenario = || {
+            let (cluster, a, digit) = with_balance();
+            flip(&cluster, source, BALANCE, digit);
+            restart(&cluster, &a, 2);
+            cluster.advance(5_000);
+            guarantee(is_right_everywhere(&cluster, &a), "two nodes have a damaged record")
+        };
+        if source == 0 { fails_only_without(Mutant::StubsStay, scenario) } else { scenario().unwrap() }
+    }
+}
+
+/// Node 1 has missed the write that the damaged record had.
+#[test]
+fn damaged_record_is_not_replaced_by_an_older_one() {
+    let (cluster, a, _) = with_balance();
+    a.kill();
+    let b = cluster.maintainer(2, false);
+    cluster.advance(1_000);
+    b.link(1, Link::Cut);
+    add(&cluster, &b, 1);
+    b.link(1, Link::Open);
+    flip(&cluster, 0, BALANCE, record(&cluster, 0, BALANCE).len() - 1);
+    cluster.restart(2, After::Wiped, &[&b]);
+    cluster.advance(RECOVERED);
+    assert!(balance(&cluster, &b).is_err_and(|error| error.to_string().contains("damaged")));
+}
+
+/// The bit has flipped in the name of a key.
+#[test]
+fn record_under_another_name_does_not_count() {
+    fails_only_without(Mutant::NameUnchecked, || {
+        let (cluster, a, _) = with_balance();
+        (0..2).for_each(|_| _ = cluster.acquire(&a, "x", 60, 0));
+        store(&cluster, 0, BALANCE, record(&cluster, 0, "{majorityd}:r:l:lock"));
+        power_cut(&cluster, SYNCED, &[&a]);
+        cluster.advance(RECOVERED);
+        guarantee(is_right_everywhere(&cluster, &a), "a key has the value of another register")
+    });
+}
+
+#[test]
+fn damaged_member_list_does_not_stop_a_recovery() {
+    let (cluster, ..) = with_balance();
+    for at in [0, FORMAT_AT, 50, record(&cluster, 0, MEMBERS).len() - 20] {
+        let (cluster, a, _) = with_balance();
+        flip(&cluster, 0, MEMBERS, at);
+        power_cut(&cluster, SYNCED, &[&a]);
+        cluster.advance(2 * RECOVERED);
+        assert!(is_right_everywhere(&cluster, &a), "byte {at}");
+    }
+}

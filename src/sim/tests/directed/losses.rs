@@ -1,0 +1,228 @@
+//! Servers lose a part of their data (protocol, "Servers that lose keys" and "What a daemon remembers").
+
+use futures::StreamExt as _;
+use majorityd_engine::backup::BackupRecord;
+use majorityd_engine::consensus::members::{EventKind, RecoveryLoss};
+use majorityd_engine::kv::{KvError, WatchEvent, WatchRequest, WatchScope, Write, WriteResult};
+use majorityd_engine::node::Persistence;
+use majorityd_engine::node::embedded::{After, Keyspace, Stats};
+use majorityd_engine::runtime::mutant::Mutant;
+use majorityd_engine::types::ids::Key;
+use majorityd_engine::types::token::Token;
+
+use super::backup::backups;
+use super::cluster::{Daemon, EXACT, Link, TestCluster};
+use super::daemons::not_both;
+use super::nodes::{fails_only_without, guarantee};
+use super::queues::cluster;
+use super::recovery::{RECOVERED, SYNCED, power_cut};
+use super::timers::{finish, maintained};
+
+fn key() -> Key {
+    Key::parse("balance").expect("a good name")
+}
+
+/// Adds to the balance, and returns the sum.
+pub fn add(cluster: &TestCluster, daemon: &Daemon, delta: i64) -> i64 {
+    let (keys, deadline) = (daemon.keys.clone(), daemon.deadline());
+    let add = Write::Increment { delta, initial: 0, ttl: None };
+    match finish(cluster, async move { keys.write(&key(), add.into(), deadline).await })
+        .map(|done| done.result)
+    {
+        Ok(WriteResult::Counted { number, .. }) => number,
+        other => panic!("{other:?}"),
+    }
+}
+
+/// Reads the balance; the empty text if there is none.
+pub fn balance(cluster: &TestCluster, daemon: &Daemon) -> Result<String, KvError> {
+    let (keys, deadline) = (daemon.keys.clone(), daemon.deadline());
+    let entry = finish(cluster, async move { keys.get(&key(), deadline).await })?;
+    Ok(entry.map(|entry| String::from_utf8_lossy(&entry.data).into_owned()).unwrap_or_default())
+}
+
+/// All servers lose this register, and their statistics change like this.
+fn evict(cluster: &TestCluster, register: &str, change: impl Fn(&mut Stats)) {
+    for server in &cluster.nodes.servers {
+        server.edit(|keyspace| _ = keyspace.remove(format!("{{majorityd}}:r:{register}").as_bytes()));
+        server.edit_stats(&change);
+    }
+}
+
+fn snapshots(cluster: &TestCluster) -> [After; 3] {
+    [0, 1, 2].map(|node| After::Replaced(cluster.nodes.snapshot(node)))
+}
+
+fn losses(daemon: &Daemon) -> u64 {
+    daemon.cluster.history.count(EventKind::PossibleLoss)
+}
+
+#[test]
+fn eviction_that_no_daemon_has_seen_is_a_loss() {
+    // The policy before, what happens to the statistics, and whether the servers have restarted before.
+    type Case = (Option<&'static str>, fn(&mut Stats), bool);
+    let cases: [Case; 5] = [
+        (None, |stats| (stats.evicted, stats.changes) = (9, 2), false),
+        (None, |stats| *stats = Stats::default(), false),
+        (Some("volatile-lru"), |stats| (stats.evicted, stats.changes) = (9, 2), false),
+        (None, |stats| (stats.evicted, stats.changes) = (9, 1), true),
+        (None, |stats| (stats.evicted, stats.changes, stats.policy) = (9, 1, Some("volatile-lru")), true),
+    ];
+    for (policy, change, has_restarted) in cases {
+        fails_only_without(Mutant::EvictionUnnoticed, || {
+            let (cluster, a) = maintained();
+            evict(&cluster, "", |stats| stats.policy = policy);
+            let x = cluster.acquire(&a, "x", 60, 0).lease();
+            cluster.advance(2_000);
+            a.kill();
+            cluster.advance(5_000);
+            if has_restarted {
+                power_cut(&cluster, SYNCED, &[]);
+            }
+            evict(&cluster, "l:lock", change);
+            let b = cluster.maintainer(2, false);
+            cluster.advance(RECOVERED);
+            let y = cluster.acquire(&b, "y", 60, 0);
+            cluster.advance(1_000);
+            not_both(a.relies(x.as_ref()), b.relies(y.lease().as_ref()))?;
+            guarantee(b.view().list.loss == RecoveryLoss::Anything && losses(&b) == 1, "no loss is reported")
+        });
+    }
+}
+
+#[test]
+fn harmless_statistics_cost_no_memory() {
+    fails_only_without(Mutant::AnyEvictionCounts, || {
+        let (cluster, a) = maintained();
+        let vid = a.view().vid;
+        let changes: [fn(&mut Stats); 4] = [
+            |stats| (stats.evicted, stats.changes, stats.policy) = (5, 2, Some("volatile-lru")),
+            |stats| stats.evicted = 9,
+            |stats| (stats.evicted, stats.changes, stats.policy) = (12, 3, None),
+            |stats| *stats = Stats::default(),
+        ];
+        for change in changes {
+            evict(&cluster, "", change);
+            cluster.advance(RECOVERED);
+        }
+        guarantee(a.view().vid == vid, "servers had to join, although they had all data")
+    });
+}
+
+#[test]
+fn evicted_key_is_not_read_as_absent() {
+    fails_only_without(Mutant::ReadsOfEvicted, || {
+        let cluster = cluster();
+        let a = cluster.daemon(1, EXACT);
+        add(&cluster, &a, 100);
+        evict(&cluster, "k:balance", |stats| stats.evicted = 1);
+        let (keys, deadline) = (a.keys.clone(), a.deadline());
+        let read = cluster.call(async move { keys.get(&key(), deadline).await });
+        cluster.advance(1_000);
+        guarantee(!matches!(read.ended(), Some(Ok(None))), "a key is gone without a word")
+    });
+}
+
+#[test]
+fn lost_write_does_not_come_back_from_a_daemon() {
+    for has_new_id in [false, true] {
+        fails_only_without(Mutant::WarmOutlivesRecovery, || {
+            let (cluster, a) = maintained();
+            add(&cluster, &a, 100);
+            let before = snapshots(&cluster);
+            add(&cluster, &a, 50);
+            match has_new_id {
+                false => power_cut(&cluster, before, &[&a]),
+                true => cluster
+                    .nodes
+                    .servers
+                    .iter()
+                    .for_each(|server| server.edit(|all| *all = Keyspace::default())),
+            }
+            cluster.advance(RECOVERED);
+            let read = balance(&cluster, &a).expect("it has recovered").parse().unwrap_or(0);
+            guarantee(add(&cluster, &a, 50) == read + 50, "a write builds on a value that no read shows")
+        });
+    }
+}
+
+#[test]
+fn watch_reports_that_a_write_was_lost() {
+    fails_only_without(Mutant::WatchOutlivesRecovery, || {
+        let (cluster, a) = maintained();
+        add(&cluster, &a, 100);
+        let before = snapshots(&cluster);
+        add(&cluster, &a, 50);
+        let watch = a.keys.watch(WatchRequest { scope: WatchScope::Key(key()), after: None });
+        let third = cluster.call(watch.skip(2).into_future());
+        power_cut(&cluster, before, &[&a]);
+        cluster.advance(2 * RECOVERED);
+        let event = third.ended().and_then(|(event, _)| event);
+        let is_told = matches!(event, Some(Ok(WatchEvent::Value { entry, .. })) if entry.data == "100");
+        guarantee(is_told, "a watcher keeps a value that was lost")
+    });
+}
+
+#[test]
+fn creation_after_an_import_has_a_higher_token() {
+    fails_only_without(Mutant::FinishesAnyCreation, || {
+        let cluster = cluster();
+        let (importer, a) = (cluster.daemon(1, EXACT), cluster.daemon(2, EXACT));
+        let highest = Token::at_unix_ms(cluster.nodes.unix_ms() + 600_000);
+        cluster.contact(&a);
+        importer.link(0, Link::Cut);
+        let (backups, deadline) = (backups(&importer), importer.deadline());
+        let import =
+            async move { backups.import(vec![BackupRecord::HighestToken(highest)], false, deadline).await };
+        finish(&cluster, import).expect("q nodes answer");
+        let x = cluster.acquire(&a, "x", 60, 0);
+        cluster.advance(1_000);
+        guarantee(x.lease().expect("it was free").token > highest, "a token is below those of the backup")
+    });
+}
+
+#[test]
+fn node_that_lost_one_batch_is_not_trusted() {
+    fails_only_without(Mutant::RecoveryCounts, || {
+        let (cluster, a) = maintained();
+        add(&cluster, &a, 100);
+        cluster.advance(3_000);
+        let [first, second, _] = snapshots(&cluster);
+        add(&cluster, &a, 50);
+        cluster.advance(3_000);
+        power_cut(&cluster, [first, second, After::Kept], &[&a]);
+        cluster.advance(RECOVERED);
+        guarantee(a.view().list.loss == RecoveryLoss::Anything, "two nodes pass as complete")
+    });
+}
+
+#[test]
+fn recovery_says_when_nothing_was_lost() {
+    let everysec = Persistence::EverySecond { is_syncing: false };
+    for (persistence, is_certain) in [(Persistence::Always, true), (everysec, false)] {
+        let (cluster, a) = maintained();
+        a.persists(persistence);
+        add(&cluster, &a, 100);
+        power_cut(&cluster, SYNCED, &[&a]);
+        cluster.advance(RECOVERED);
+        let events = a.cluster.history.events();
+        let text =
+            &events.iter().find(|event| event.kind == EventKind::Recovered).expect("it has recovered").text;
+        let told = (text.contains("nothing was lost"), text.contains("fencing tokens"), losses(&a));
+        assert_eq!(told, (is_certain, !is_certain, u64::from(!is_certain)), "{text}");
+    }
+}
+
+/// The disks confirm syncs that they have not done.
+#[test]
+fn recovery_does_not_deny_a_loss_that_its_daemon_knows_of() {
+    fails_only_without(Mutant::LossDenied, || {
+        let (cluster, a) = maintained();
+        a.persists(Persistence::Always);
+        let before = snapshots(&cluster);
+        add(&cluster, &a, 100);
+        power_cut(&cluster, before, &[&a]);
+        cluster.advance(RECOVERED);
+        guarantee(losses(&a) == 1, "it says that nothing was lost")
+    });
+}

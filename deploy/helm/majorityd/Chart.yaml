@@ -1,10 +1,10 @@
 apiVersion: v2
 name: majorityd
 description: Locks, queues and keys over gRPC, on a majority of independent Redis servers
-version: 0.6.0
-appVersion: 0.6.0
+version: 0.7.0
+appVersion: 0.7.0
 # Native sidecars are stable from this version on.
 kubeVersion: ">=1.33.0-0"
 dependencies:
   - name: majorityd-sidecar
-    version: 0.6.0
+    version: 0.7.0

@@ -51,7 +51,7 @@ servers:
   maxmemory: 512mb
   # If all servers stop at once, `everysec` may lose a second of changes. `always` loses nothing,
   # but every write waits for the disk.
-  appendfsync: everysec
+  appendfsync: always
   # More lines for redis.conf.
   extraConfig: ""
   # Leaves the namespace out of the servers' addresses. Sidecars then work only in this namespace.

@@ -4,6 +4,8 @@ use harness::whole::Daemon;
 
 #[path = "1fd34dd/client.rs"]
 mod program_1fd34dd;
+#[path = "45d6bacc/client.rs"]
+mod program_45d6bacc;
 #[path = "6917baf/client.rs"]
 mod program_6917baf;
 #[path = "d32b218/client.rs"]
@@ -12,6 +14,11 @@ mod program_d32b218;
 #[tokio::test]
 async fn program_of_1fd34dd_runs() {
     program_1fd34dd::run(&Daemon::start().await.url()).await;
+}
+
+#[tokio::test]
+async fn program_of_45d6bacc_runs() {
+    program_45d6bacc::run(&Daemon::start().await.url()).await;
 }
 
 #[tokio::test]

@@ -42,6 +42,14 @@ def waiters(client: majorityd.Client, name: str) -> int:
     return run(client._daemons.call("LockService/GetLock", request, lock_pb2.GetLockResponse)).lock.waiters
 
 
+def acquire_again(client: majorityd.Client, lock: Hold[Any]) -> None:
+    """What a daemon does that has hung with an earlier request of the holder."""
+    question = lock_pb2.GetLockRequest(name=lock.name)
+    found = run(client._daemons.call("LockService/GetLock", question, lock_pb2.GetLockResponse))
+    request = lock_pb2.AcquireRequest(name=lock.name, owner=found.lock.holders[0].owner)
+    run(client._daemons.call("LockService/Acquire", request, lock_pb2.AcquireResponse))
+
+
 def force_release(client: majorityd.Client, lock: Hold[Any]) -> None:
     """What an operator does with `majorityd lock release`."""
     request = lock_pb2.ForceReleaseRequest(name=lock.name, fencing_token=lock.token)

@@ -4,7 +4,7 @@ import contextlib
 import threading
 
 import pytest
-from servers import LIMIT, Daemon, force_release, until, waiters
+from servers import LIMIT, Daemon, acquire_again, force_release, until, waiters
 
 import majorityd
 
@@ -59,6 +59,14 @@ def test_lock_outlives_its_ttl(client: majorityd.Client) -> None:
     with client.lock("long", ttl=1) as lock:
         end = lock._until
         until(lambda: lock._until > end + 1)
+        lock.check()
+
+
+def test_lock_outlasts_a_late_call_of_its_own(client: majorityd.Client) -> None:
+    with client.lock("late", ttl=300) as lock:
+        end = lock._until
+        acquire_again(client, lock)
+        until(lambda: lock._until > end or lock.lost.is_set())
         lock.check()
 
 

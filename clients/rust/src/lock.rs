@@ -24,8 +24,9 @@ use crate::runtime::{Moment, Runtime};
 /// How to acquire a lock.
 #[derive(Clone, Debug, Default)]
 pub struct LockOptions {
-    /// The name of the holder. A client that asks with the same owner takes the lock over. By
-    /// default, a unique name with the host and the process id.
+    /// The name of the holder. A client that asks with the same owner gets the lock, too. This one then
+    /// reports a loss, but only while it has the stream on which a single lock was granted. By default, a
+    /// unique name with the host and the process id.
     pub owner: Option<String>,
     /// The length of the lease: how long other clients wait if this process dies. By default, the
     /// daemon's setting.

@@ -58,11 +58,13 @@ async fn same_owner_keeps_the_token_under_a_new_lease_id() {
     assert_ne!(again.lease_id, first.lease_id);
     assert_eq!(again.ttl, seconds(200));
 
+    // The second call may be an old one, whose answer no client has read.
+    assert_eq!(extend(&mut one, &first).await.unwrap().lease_id, first.lease_id);
     for client in [&mut one, &mut two] {
+        assert!(!release(client, &first).await);
         let status = extend(client, &first).await.unwrap_err();
         assert_eq!((status.code(), reason(&status).as_str()), (Code::FailedPrecondition, "LEASE_LOST"));
         assert_eq!(metadata(&status, "lock"), "orders");
-        assert!(!release(client, &first).await);
     }
     let extended = extend(&mut one, &again).await.unwrap();
     assert_eq!((extended.fencing_token, extended.lease_id), (again.fencing_token, again.lease_id));

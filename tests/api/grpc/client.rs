@@ -47,6 +47,20 @@ async fn guard_keeps_and_releases_the_lock() {
 }
 
 #[tokio::test]
+async fn guard_outlasts_a_late_call_of_its_own() {
+    let (_cluster, served, [mut other, _]) = pair().await;
+    let options = LockOptions { ttl: Some(Duration::from_secs(300)), ..Default::default() };
+    let lock = within(client_of(&[&served[0]]).lock("orders", options)).await.unwrap();
+    within(lock.confirm()).await.unwrap();
+    let mut state = lock.state();
+    state.mark_unchanged();
+    let owner = get(&mut other, "orders").await.holders.pop().unwrap().owner;
+    lease(&mut other, asking("orders", &owner)).await;
+    within(state.changed()).await.unwrap();
+    assert_eq!(lock.loss(), None);
+}
+
+#[tokio::test]
 async fn largest_value_can_be_read() {
     let mut cluster = Cluster::new();
     let bytes = majorityd::types::limits::VALUE_BYTES_CEILING;

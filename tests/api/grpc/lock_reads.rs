@@ -1,6 +1,7 @@
 //! Reading locks: GetLock, ListLocks, WatchLock, CheckToken. And ForceRelease.
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 use futures::StreamExt;
 use majorityd::proto::v1;
@@ -218,7 +219,7 @@ async fn force_released_lock_goes_to_the_waiter() {
 
 #[tokio::test]
 async fn check_token_detects_a_newer_holder() {
-    let (_cluster, _served, [mut one, mut two]) = pair().await;
+    let (cluster, _served, [mut one, mut two]) = pair().await;
     let answer = |highest, held, highest_fencing_token| v1::CheckTokenResponse {
         highest,
         held,
@@ -238,7 +239,7 @@ async fn check_token_detects_a_newer_holder() {
     assert_eq!(check_token(&mut two, "orders", token + 1).await, answer(false, false, token));
 
     // The lease has expired, but no other client has had the lock.
-    extend_for(&mut one, &first, seconds(1)).await.unwrap();
+    cluster.advance(Duration::from_secs(400));
     within(async {
         while check_token(&mut two, "orders", token).await.held {
             pause().await;

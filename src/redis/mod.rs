@@ -45,7 +45,7 @@ pub use self::options::RedisOptions;
 
 use self::client::{Connected, Failure};
 use crate::node::handshake::{self, ServerRefusal, Welcome};
-use crate::node::keyspace::{MEMBERS_KEY, changes_channel, daemon_channel};
+use crate::node::keyspace::{MEMBERS_KEY, NODE_KEY, changes_channel, daemon_channel};
 use crate::node::plain_read::{PlainRead, PlainReadReply};
 use crate::node::storage::MemoryUse;
 use crate::node::wire::Batch;
@@ -509,9 +509,8 @@ impl Shared {
         self.link().memory = memory;
         let judged = handshake::inspect(&found);
         if let Err(ServerRefusal::Evicts { .. }) = judged {
-            // A restart would hide the evictions. If this fails, the server is refused all the same.
-            let _ =
-                client::eval_empty(client, script::batch_without_handshake(&self.identity, self.index)).await;
+            // If this fails, the server is refused all the same.
+            let _ = self.note_evictions(client, found.run_id.as_deref().unwrap_or_default()).await;
         }
         judged.map_err(Failure::Refused)?;
         let version = found.version().into();
@@ -519,6 +518,16 @@ impl Shared {
         self.runs.forget_dropped();
         self.runs.claim(self.index, &run_id, self.this.clone()).map_err(Failure::Refused)?;
         Ok((version, run_id, found.replication_id.unwrap_or_default()))
+    }
+
+    /// Lets a refused server note its policy and evictions, if it is a node. Its next restart would hide them.
+    async fn note_evictions(&self, client: &Client, run_id: &str) -> Result<(), Failure> {
+        if client::get(client, NODE_KEY).await?.is_some() {
+            client::eval(client, &self.hello, run_id).await?;
+            let script = script::batch_without_handshake(&self.identity, self.index);
+            client::eval_empty(client, script).await.map_err(Failure::of)?;
+        }
+        Ok(())
     }
 
     /// Serves a connection until it ends. Returns the reason, or `None` if the node was dropped.

@@ -11,6 +11,7 @@ use harness::lock_client::{Client, Held, reason};
 use harness::process::DaemonProcess;
 use harness::redis_server::{Data, RedisServer, addresses, servers};
 use harness::waiting::{beside, now, pause, seen};
+use majorityd::node::embedded::StoredValue;
 use tokio::task::JoinHandle;
 use tonic::{Code, Status};
 use tonic_health::pb::health_check_response::ServingStatus;
@@ -424,6 +425,27 @@ async fn servers_that_evicted_unseen_lose_their_memory() {
     daemon.until_logged(&["the cluster was recovered", "writes may be lost"]).await;
     acquire_at_last(&daemon.client().await, "held", "b").await;
     assert!(now() >= held.valid_until, "two holders");
+}
+
+/// Mechanisms: a server that is refused for its policy notes that in its node record.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn eviction_between_two_restarts_is_reported() {
+    let mut servers = durable_servers(3);
+    drop(started(&servers, &SHORT_TTLS).await);
+    let is_noted = |server: &RedisServer| {
+        let node = server.dump().get(b"{majorityd}:node").cloned();
+        matches!(node, Some(StoredValue::Bytes(node)) if node.windows(7).any(|bytes| bytes == b"allkeys"))
+    };
+    kill_all(&mut servers);
+    for server in &mut servers {
+        server.revive();
+        server.command(&["CONFIG", "SET", "maxmemory-policy", "allkeys-lru"]);
+    }
+    let daemon = DaemonProcess::start(&addresses(&servers), &SHORT_TTLS).await;
+    seen("a note of the policy", || async { servers.iter().all(is_noted).then_some(()) }).await;
+    kill_all(&mut servers);
+    servers.iter_mut().for_each(RedisServer::revive);
+    daemon.until_logged(&["the cluster was recovered", "too few had all of it"]).await;
 }
 
 /// The same as after a power cut. Locks that only the emptied nodes knew are lost, but are not granted before their

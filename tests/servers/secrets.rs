@@ -51,7 +51,7 @@ async fn logs_contain_no_lease_ids_or_passwords() {
     secrets.push(held.lease.lease_id.clone());
     let again = client.must_acquire("x", "a", SHORT, NO_WAIT).await;
     secrets.push(again.lease.lease_id.clone());
-    client.extend(&held).await.unwrap_err();
+    client.extend(&held).await.unwrap();
     client.extend(&again).await.unwrap();
     let waiter = stranger.clone();
     let wait = beside(async move { waiter.must_acquire("x", "b", SHORT, WAIT).await });
@@ -59,6 +59,7 @@ async fn logs_contain_no_lease_ids_or_passwords() {
     assert!(client.release(&again).await.unwrap());
     let next = wait.await.unwrap();
     secrets.push(next.lease.lease_id.clone());
+    client.extend(&again).await.unwrap_err();
     assert!(!client.release(&again).await.unwrap());
     let mut stream = stranger.hold("x", SHORT, DisconnectPolicy::Release).await;
     secrets.push(acquired(&mut stream).await.lease_id);

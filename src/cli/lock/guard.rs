@@ -33,8 +33,8 @@ pub struct HoldFlags {
     #[arg(long, value_name = "DURATION", value_parser = humantime::parse_duration)]
     pub ttl: Option<Duration>,
 
-    /// Name of the holder; a client with the same owner takes the lock over [default: a unique
-    /// name]
+    /// Name of the holder; a client with the same owner gets the lock, too, and this one stops if
+    /// its daemon tells it [default: a unique name]
     #[arg(long)]
     pub owner: Option<String>,
 

@@ -624,14 +624,15 @@ fn extend(lease_id: LeaseId, ttl: Option<Duration>, old: &LockValue, attempt: &A
     let (token, owner) = (holder.token, holder.owner.clone());
     if holder.has_former_id(lease_id) {
         // If the latest acquire is given up, the lease must still last as long as this answer says.
-        let same = holder.replaced.filter(|replaced| replaced.lease_id == lease_id);
-        let is_original = same.is_some_and(|replaced| replaced.is_original);
-        let stamp = rules::new_stamp(HOLDER_STAMP, Some(holder.stamp), attempt);
-        note_replaced(
-            holder,
-            Some(ReplacedLease { lease_id, is_original, ttl_ms: holder.ttl_ms, stamp }),
-            old,
-        );
+        let (stamp, ttl_ms) = (rules::new_stamp(HOLDER_STAMP, Some(holder.stamp), attempt), holder.ttl_ms);
+        holder.replaced = holder.replaced.map(|replaced| ReplacedLease {
+            lease_id: switches::id_to_return_to(replaced.lease_id, lease_id),
+            stamp,
+            ttl_ms,
+            ..replaced
+        });
+        // The id that was used last is dropped last.
+        holder.former_ids.sort_by_key(|id| *id == lease_id);
     }
     forget_replaced(&mut new, attempt);
     restart(&mut new, position, attempt);
@@ -672,7 +673,7 @@ fn release(
     attempt: &Attempt<'_>,
 ) -> LockVerdict {
     let reserved = |holder: &Holder| {
-        let MinHold { granted, length_ms } = switches::left_of_min_hold(holder)?;
+        let MinHold { granted, length_ms } = switches::left_of_min_hold(holder.min_hold)?;
         Some(Holder { stamp: granted, ttl_ms: length_ms, lost_delay_ms: 0, min_hold: None, ..holder.clone() })
     };
     match end(|holder| may_end(holder, lease_id), reserved, grace, old, attempt) {

@@ -3,7 +3,6 @@
 
 use std::time::Duration;
 
-use super::value::{Holder, MinHold};
 use crate::consensus::register::Attempt;
 use crate::node::operation::Stamp;
 use crate::runtime::Moment;
@@ -34,8 +33,8 @@ pub(super) fn lost_delay(requested: Duration) -> Duration {
 }
 
 /// A release leaves the slot reserved until the minimum since the grant has passed.
-pub(super) fn left_of_min_hold(holder: &Holder) -> Option<MinHold> {
-    holder.min_hold.filter(|_| !mutant::is_on(Mutant::MinHoldIgnored))
+pub(super) fn left_of_min_hold<T>(min_hold: Option<T>) -> Option<T> {
+    min_hold.filter(|_| !mutant::is_on(Mutant::MinHoldIgnored))
 }
 
 /// The latest stamp stands for all leases that share it.
@@ -67,4 +66,14 @@ pub(super) fn acquires_all_or_none() -> bool {
 /// A lease that no client will use is released at once instead of running out.
 pub(super) fn releases_unused_leases() -> bool {
     !mutant::is_on(Mutant::NoAbandon)
+}
+
+/// An extension does not change to which lease id a lease returns. A late release with an older one would end it.
+pub(super) fn id_to_return_to(replaced: LeaseId, extended: LeaseId) -> LeaseId {
+    if mutant::is_on(Mutant::ExtendRevivesId) { extended } else { replaced }
+}
+
+/// The `lost_delay` after a forced release is measured like a lease.
+pub(super) fn measures_delay(has_delay: bool) -> bool {
+    has_delay && !mutant::is_on(Mutant::ForcedDelayByWallClock)
 }

@@ -5,6 +5,7 @@
 
 use std::time::Duration;
 
+use super::switches;
 use super::{HolderView, Terms};
 use crate::consensus::register::Ages;
 use crate::node::operation::Stamp;
@@ -195,9 +196,14 @@ impl Holder {
         std::iter::once(lease).chain(min_hold)
     }
 
-    /// Whether all of these reservations have expired. The first is a lease, unless that has ended.
+    /// Whether the client has not released the lock, so that its slot is timed like a lease.
+    fn may_be_working(&self) -> bool {
+        self.lease_id.is_some() || switches::measures_delay(self.lost_delay_ms > 0)
+    }
+
+    /// Whether all of these reservations have expired. The first is that of the lease.
     pub fn have_expired(&self, reservations: impl Iterator<Item = (Stamp, Duration)>, ages: &Ages) -> bool {
-        reservations.enumerate().all(|(at, (stamp, length))| match at == 0 && self.lease_id.is_some() {
+        reservations.enumerate().all(|(at, (stamp, length))| match at == 0 && self.may_be_working() {
             true => ages.has_lease_expired(stamp, length),
             false => ages.is_older_than(stamp, length),
         })
@@ -206,7 +212,7 @@ impl Holder {
     /// About how long the slot stays taken.
     pub fn remaining(&self, ages: &Ages) -> Duration {
         let left = self.reservations().enumerate().map(|(at, (stamp, length))| {
-            match at == 0 && self.lease_id.is_some() {
+            match at == 0 && self.may_be_working() {
                 true => ages.lease_remaining(stamp, length),
                 false => ages.remaining(stamp, length),
             }

@@ -293,9 +293,10 @@ impl Batcher {
         std::mem::replace(&mut *self.shared.refusal.lock(), refusal.clone()) != refusal
     }
 
-    /// Notes that another daemon has seen the node with this count of writes.
-    pub fn expect_writes(&self, memory: MemoryId, writes: u64) {
+    /// Notes that another daemon has seen the node with these counts of all and of saved writes.
+    pub fn expect_writes(&self, memory: MemoryId, writes: u64, saved_writes: u64) {
         self.shared.counts.lock().raise(memory, writes);
+        self.shared.saved_counts.lock().raise(memory, saved_writes);
     }
 
     /// The highest count of writes that the daemon knows of a memory id.
@@ -304,7 +305,7 @@ impl Batcher {
         self.shared.counts.lock().of(memory)
     }
 
-    /// The count of the latest saved batch that this daemon has sent to a memory id.
+    /// The count of the latest saved batch of a memory id that this daemon knows of.
     pub fn saved_writes(&self, memory: MemoryId) -> u64 {
         self.shared.saved_counts.lock().of(memory)
     }
@@ -436,7 +437,7 @@ struct Shared {
     last: Mutex<Option<LastReply>>,
     pace: Mutex<Pace>,
     counts: Mutex<WriteCounts>,
-    /// The same for the saved batches of this daemon.
+    /// The same for saved batches.
     saved_counts: Mutex<WriteCounts>,
     stopwatch: Mutex<Stopwatch>,
     steps: Mutex<ClockSteps>,

@@ -62,7 +62,7 @@ mod tests {
 
     use super::*;
 
-    /// The reported steps, for a clock that is ahead by so many milliseconds in each second.
+    /// The reported steps, for a clock that is ahead by these milliseconds in each second.
     fn reported(ahead_ms: impl IntoIterator<Item = u64>) -> Vec<i64> {
         let mut steps = ClockSteps::default();
         let report = |(second, ahead_ms): (u64, u64)| {

@@ -255,7 +255,7 @@ pub struct NodeRecord {
     pub memory: Option<MemoryId>,
     /// Whether no join is in progress.
     pub serving: bool,
-    /// What the script knew when it last looked for lost keys; `None` if it never has.
+    /// The statistics when the script last looked for lost keys; `None` if it never has.
     pub checked: Option<KeysChecked>,
 }
 
@@ -266,6 +266,13 @@ pub struct KeysChecked {
     pub evicted: u64,
     /// Whether the server runs in cluster mode, in which keys may be migrated.
     pub is_clustered: bool,
+}
+
+impl KeysChecked {
+    /// Whether keys may have left since, given the current `evicted_keys`.
+    pub(super) fn is_outdated(self, evicted: u64) -> bool {
+        self.is_clustered || self.evicted != evicted
+    }
 }
 
 /// Parses and checks a node record, as stored or as returned by the script `hello`.

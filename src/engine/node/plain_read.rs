@@ -106,7 +106,9 @@ impl PlainRead {
             None
         } else if record.memory.is_none() || !record.serving {
             Some(Answer::NotServing)
-        } else if may_have_lost_keys(record.checked, *evicted) && values[OWN_KEYS..].contains(&None) {
+        } else if may_have_lost_keys(record.checked.is_some_and(|checked| checked.is_outdated(*evicted)))
+            && values[OWN_KEYS..].contains(&None)
+        {
             Some(Answer::Postponed)
         } else {
             let rows = values[OWN_KEYS..].iter().map(|raw| raw.as_ref().map(show));

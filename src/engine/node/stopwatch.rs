@@ -41,7 +41,7 @@ pub struct Period {
     pub era: u64,
 }
 
-/// What a reply of the script says about the node's clock.
+/// The state of the node's clock, from a reply of the script.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ClockReading {
     /// The current period.
@@ -52,7 +52,7 @@ pub struct ClockReading {
     pub inherited: Option<(u64, Vec<Checkpoint>)>,
 }
 
-/// What a batch tells the node about its clock.
+/// The daemon's measurements of a node's clock, as sent in a batch.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ClockExpectation {
     /// The period that the daemon knows.
@@ -211,7 +211,7 @@ mod tests {
         Moment::from_start(Duration::from_secs(seconds))
     }
 
-    /// A reply without delay at this second, from a clock that is `ahead` by so many seconds.
+    /// A reply without delay at this second, from a clock that is `ahead` seconds ahead.
     fn observe(watch: &mut Stopwatch, second: u64, ahead: u64, reading: &ClockReading) -> Measure {
         let node_us = NOON + (second + ahead) * SECOND - reading.setback;
         watch.observe(node_us, reading, at(second), at(second));

@@ -1,7 +1,6 @@
 //! Rules of the protocol that tests can switch off, so that the other files show only the correct
 //! protocol. Each function is named after its rule; [`Mutant`] says what goes wrong without it.
 
-use super::handshake::KeysChecked;
 use crate::runtime::mutant::{self, Mutant};
 use crate::types::ids::ClusterId;
 use crate::types::token::Token;
@@ -53,9 +52,8 @@ pub(super) fn passed_since_report(measured: i64, by_node: i64) -> i64 {
 }
 
 /// A read without the script leaves it to the script to judge new evictions, and migrations.
-pub(super) fn may_have_lost_keys(checked: Option<KeysChecked>, evicted: u64) -> bool {
-    checked.is_some_and(|checked| checked.is_clustered || checked.evicted != evicted)
-        && !mutant::is_on(Mutant::ReadsOfEvicted)
+pub(super) fn may_have_lost_keys(has_news: bool) -> bool {
+    has_news && !mutant::is_on(Mutant::ReadsOfEvicted)
 }
 
 /// A value with a wrong checksum is damaged.

@@ -97,10 +97,10 @@ mutants! {
     /// many lose their memory.
     LossDenied = "loss-denied",
     /// A warm promise is used after a recovery. The next change then builds on a value that was lost.
-    /// Section: What a daemon remembers.
+    /// Section: Caches after a recovery.
     WarmOutlivesRecovery = "warm-outlives-recovery",
     /// A watch does not report a value with a lower version. After a recovery, its client keeps a value
-    /// that was lost. Section: What a daemon remembers.
+    /// that was lost. Section: Caches after a recovery.
     WatchOutlivesRecovery = "watch-outlives-recovery",
     /// A value counts although its checksum is wrong. A flipped bit then spreads to all nodes. Section:
     /// Damaged records.
@@ -130,6 +130,8 @@ mutants! {
     /// Leases end by the nodes' wall clocks. If these step forward, a second client gets the lock early.
     /// Section: Leases and clocks.
     LeasesByWallClock = "leases-by-wall-clock",
+    /// The `lost_delay` after a forced release ends by the nodes' wall clocks. Section: Leases and clocks.
+    ForcedDelayByWallClock = "forced-delay-by-wall-clock",
     /// A new daemon believes the node how much time has passed since the last report. A step while no
     /// daemon ran then ends leases early. Section: Leases and clocks.
     AbsenceCounts = "absence-counts",
@@ -458,6 +460,9 @@ mutants! {
     /// Only the latest lease id of an owner extends its lease. An acquire that arrives late then takes the
     /// lock from its own client. Section: Late calls.
     FormerIdsInvalid = "former-ids-invalid",
+    /// A late extension makes its lease id the one that a lease returns to. A late release with that id
+    /// then frees the lock under its holder. Section: Late calls.
+    ExtendRevivesId = "extend-revives-id",
     /// A stream that releases on disconnect ends a lease that another call of its owner relies on. Two
     /// clients then hold the lock. Section: Late calls.
     DisconnectEndsAll = "disconnect-ends-all",

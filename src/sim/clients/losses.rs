@@ -48,11 +48,11 @@ struct Client {
     random: Random,
 }
 
-/// Lets one of the faults happen to these servers.
+/// Lets one of the faults happen to these servers, if they are enough to do without one.
 pub async fn outlast(all: Arc<LockClients>, hosts: Vec<Arc<Host>>) {
     let mut random = all.world.fork();
     let loss = [Loss::Eviction, Loss::PowerCut, Loss::FlippedBits, Loss::Import][random.index(4)];
-    let Some(daemon) = all.daemons.pick(&mut random).filter(|_| hosts.len() > 1) else { return };
+    let Some(daemon) = all.daemons.pick(&mut random).filter(|_| hosts.len() > 2) else { return };
     all.judge.log(format_args!("FAULT     {loss:?}, with calls at daemon {}", daemon.actor.0));
     let mut client = Client { all: all.clone(), daemon, random };
     all.judge.expect(if loss == Loss::Import {

@@ -152,6 +152,10 @@ impl Cluster {
     /// Advances the clocks of the servers, by which everything expires. Other clocks stay.
     pub fn advance(&self, time: Duration) {
         self.ahead.fetch_add(time.as_micros() as u64, Ordering::SeqCst);
+        // A step alone ends no lease. Without this key, daemons take all ages so far as they are.
+        self.servers
+            .iter()
+            .for_each(|server| server.edit(|keyspace| _ = keyspace.remove(b"{majorityd}:time")));
     }
 
     /// Sets the network to the nodes with these indexes.

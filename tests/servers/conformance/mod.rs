@@ -27,7 +27,7 @@ use majorityd::types::token::{Ballot, Token};
 use proptest::prelude::*;
 use suite::{
     CASES, Case, EmbeddedSubject, INDEX, MEMORY, NODES, NodeConnection, START, SourceRecord, Subject, accept,
-    ballot, found, founding, identity, lock, restarted, same_answers, without_run,
+    ballot, found, founding, identity, lock, restarted, same_answers, without_observations, without_run,
 };
 
 struct RedisSubject(RedisServer);
@@ -70,7 +70,7 @@ impl Subject for RedisSubject {
     }
 
     fn dump(&self) -> Keyspace {
-        self.0.dump()
+        without_observations(self.0.dump())
     }
 
     fn put(&self, key: &[u8], entry: StoredValue) {
@@ -88,6 +88,10 @@ impl Subject for RedisSubject {
     fn set_full(&self, is_full: bool) {
         let max = if is_full { "1" } else { "0" };
         assert_eq!(self.0.command(&["CONFIG", "SET", "maxmemory", max]), Reply::Status("OK".into()));
+    }
+
+    fn is_clustered(&self) -> bool {
+        matches!(self.0.command(&["CLUSTER", "INFO"]), Reply::Bytes(_))
     }
 
     #[expect(clippy::disallowed_methods, reason = "tests against real servers wait in real time")]

@@ -306,7 +306,7 @@ impl Recovery {
         found
     }
 
-    /// Whether a trusted node is the server that daemons have used, and has all that this daemon has sent it. A copy
+    /// Whether a trusted node is the server that daemons have used, and has all writes that this daemon knows of. A copy
     /// or an adopted server may be of any age.
     fn has_every_write(&self, list: &MemberList, witnesses: &Witnesses, node: NodeIndex) -> bool {
         if list.is_recovering() {
@@ -376,7 +376,8 @@ pub fn report_loss(cluster: &Cluster, list: &MemberList) {
     if list.has_lost_nothing() {
         let text = format!(
             "the cluster was recovered, and nothing was lost: {members} nodes still had their data, and a majority syncs \
-             each write. That does not hold if their files were restored from a backup"
+             each write. That assumes that they did so before their restart, and that their files are not from a \
+             backup"
         );
         tracing::error!(members, loss = %RecoveryLoss::None, "{text}");
         return cluster.record_event(EventKind::Recovered, None, text);

@@ -56,7 +56,7 @@ fn learn_counts(cluster: &Cluster, list: &MemberList, reported: &ReportAnswer) {
     for (node, entry) in list.nodes().filter(|_| switches::learns_counts()) {
         let peer = reported.nodes.get(usize::from(node.0)).filter(|peer| peer.memory == Some(entry.memory));
         if let Some((link, peer)) = cluster.batcher(node).zip(peer) {
-            link.expect_writes(entry.memory, peer.writes);
+            link.expect_writes(entry.memory, peer.writes, peer.saved_writes);
         }
     }
 }

@@ -192,7 +192,7 @@ pub(super) fn noted<T>(waited: Option<T>) -> Option<T> {
     waited.filter(|_| !mutant::is_on(Mutant::WaitRepeats))
 }
 
-/// A recovery says that nothing was lost only if the nodes have all saved batches of its own daemon.
+/// A recovery says that nothing was lost only if the nodes have all saved batches that its daemon knows of.
 pub(super) fn has_own_writes(counted: u64, sent: u64) -> bool {
     counted >= sent || mutant::is_on(Mutant::LossDenied)
 }

@@ -63,7 +63,7 @@ impl Ages {
     }
 
     /// Whether q members have held the stamp for longer than `length`, so that what it stands for
-    /// has expired. Not for leases, because it goes by the nodes' wall clocks.
+    /// has expired. Not for leases, because it uses the nodes' wall clocks.
     pub fn is_older_than(&self, stamp: Stamp, length: Duration) -> bool {
         self.are_longer(self.answers.iter().filter_map(|ages| age_in(ages, stamp)), length)
     }

@@ -78,7 +78,7 @@ impl Store {
         format!("{:040x}", self.histories)
     }
 
-    /// What the scripts need of INFO, from all sections.
+    /// The fields of INFO that the scripts read, from all sections.
     fn info(&self) -> String {
         let (id, before) = (self.replication_id(), self.histories.saturating_sub(1));
         let Stats { policy, evicted, changes, commands } = self.stats;

@@ -2,7 +2,8 @@
 -- migrated (protocol, "Servers that lose keys"). answers.lua stores `new_stats`.
 
 -- Fields of the stored statistics; keyspace.rs describes them.
-local STATS_RUN, STATS_AT, STATS_EVICTED, STATS_MIGRATED, STATS_CHANGES, STATS_COMMANDS, STATS_POLICY = 1, 2, 3, 4, 5, 6, 7
+local STATS_RUN, STATS_AT, STATS_EVICTED, STATS_MIGRATED = 1, 2, 3, 4
+local STATS_CHANGES, STATS_COMMANDS, STATS_POLICY, STATS_RESET = 5, 6, 7, 8
 -- In microseconds: how often all statistics are read, and for how long they count as recent.
 local STATS_EVERY, STATS_RECENT = 1000000, 3000000
 
@@ -19,14 +20,15 @@ if not stats or stats[STATS_MIGRATED] or math.abs(now_us - stats[STATS_AT]) > ST
   local migrated = count('cluster_enabled:') == 1 and count('cmdstat_migrate:calls=')
   new_stats = {
     sub(run, 1, 40), now_us, count('evicted_keys:'), migrated, count('cmdstat_config|set:calls='),
-    count('total_commands_processed:'), policy,
+    count('total_commands_processed:'), policy, count('cmdstat_config|resetstat:calls='),
   }
   local was, has_lost = stats or new_stats, false
   local is_recent = math.abs(now_us - was[STATS_AT]) < STATS_RECENT
   if was[STATS_RUN] ~= new_stats[STATS_RUN] then
     -- A restart has reset the counts. The server may have evicted until its end.
     has_lost, is_recent, was = was[STATS_POLICY] == 'allkeys', false, { '', 0, 0, 0, 0, 0, '' }
-  elseif new_stats[STATS_COMMANDS] < was[STATS_COMMANDS] or new_stats[STATS_EVICTED] < was[STATS_EVICTED] then
+  elseif new_stats[STATS_RESET] > was[STATS_RESET] or new_stats[STATS_COMMANDS] < was[STATS_COMMANDS]
+    or new_stats[STATS_EVICTED] < was[STATS_EVICTED] or new_stats[STATS_CHANGES] < was[STATS_CHANGES] then
     -- CONFIG RESETSTAT.
     has_lost, was = was[STATS_POLICY] == 'allkeys' or not is_recent, { '', 0, 0, 0, 0, 0, was[STATS_POLICY] }
   end

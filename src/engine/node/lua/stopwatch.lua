@@ -12,10 +12,16 @@ local STEP_MAX, LAST_EVERY, SILENCE_MAX = 2000000, 250000, 3000000
 -- 35 years.
 local STAMP_AGE_MAX = 1125899906842624
 
+-- Damage can turn a stored number into anything.
+local function is_count(value)
+  return type(value) == 'number' and value >= 0 and value < 2 ^ 58 and value % 1 == 0
+end
+
 local _, line, era, setback, last, highest = pcall(unpack_all, counters[2] or '')
 -- Checkpoints to store.
 local measured
-local has_new_time = type(highest) ~= 'number'
+local has_new_time = not (is_count(line) and is_count(era) and is_count(setback) and is_count(last)
+  and is_count(highest) and last <= highest)
 if has_new_time then
   line, era, setback, last, highest = now_us, 0, 0, now_us, now_us
   -- The node is new, or an earlier version has written its stamps. Their ages so far count.

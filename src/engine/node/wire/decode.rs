@@ -4,14 +4,13 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-use super::clock::read_clock;
 use super::record::{Malformed, decode_record, decode_summary, decode_without_value};
 use crate::node::memory_from_wire;
 use crate::node::operation::{
     Answer, Census, ClaimAnswer, Inventory, JoinState, NameList, PeerReport, Record, RecordPage,
     RecordSummary, RegisterKey, ReportAnswer, Sighting, member_to_text,
 };
-use crate::node::stopwatch::{ClockReading, Measure};
+use crate::node::stopwatch::{Checkpoint, ClockReading, Measure, Period};
 use crate::types::ids::{MemoryId, NodeIndex, ProposerId};
 use crate::types::token::{Ballot, Token};
 
@@ -42,7 +41,7 @@ pub enum BatchReply {
         is_full: Option<bool>,
         /// The error of a refused write, or that the trial of all kinds of writes has passed.
         trial: Option<Result<(), String>>,
-        /// What the node knows of its clock; `None` for a plain read.
+        /// The state of the node's clock; `None` for a plain read.
         clock: Option<ClockReading>,
     },
     /// The node record has been deleted (FLUSHALL). Nothing was done.
@@ -348,6 +347,21 @@ fn decode_reported(input: &mut Reader<'_>) -> Result<ReportAnswer, Malformed> {
 fn decode_daemon(input: &mut Reader<'_>) -> Result<ProposerId, Malformed> {
     let id = input.bytes()?.try_into().map_err(|_| Malformed("id of a daemon expected"))?;
     Ok(ProposerId(u64::from_be_bytes(id)))
+}
+
+/// Reads the end of a reply. Stored checkpoints that are damaged or of another line are left out.
+fn read_clock(input: &mut Reader<'_>) -> Result<ClockReading, Malformed> {
+    let (line, era, setback) = (input.number()?, input.number()?, input.number()?);
+    let inherited = read_stored(&mut Reader(input.bytes()?), line);
+    Ok(ClockReading { period: Period { line, era }, setback, inherited })
+}
+
+fn read_stored(input: &mut Reader<'_>, line: u64) -> Option<(u64, Vec<Checkpoint>)> {
+    input.number().ok().filter(|stored| *stored == line)?;
+    let reported = input.number().ok()?;
+    let checkpoints = (0..input.array().ok()? / 2)
+        .map(|_| Some(Checkpoint { span: input.number().ok()?, reached: input.number().ok()? }));
+    Some((reported, checkpoints.collect::<Option<_>>()?))
 }
 
 #[cfg(test)]

@@ -4,7 +4,6 @@ use std::collections::HashSet;
 
 use bytes::Bytes;
 
-use super::clock::write_expectation;
 use super::places::Places;
 use super::record::{encode_record, has_timer, number_of};
 use super::writer::Writer;
@@ -437,6 +436,16 @@ pub fn encode<'a>(list: Ballot, operations: impl ExactSizeIterator<Item = &'a En
     (args[0], args[1]) = (head.0.into(), codes.into());
     args.extend(late);
     Batch { keys, args, is_saved }
+}
+
+/// Writes what `lua/stopwatch.lua` reads: `[line, era, lowest, inherits, [span, reached, …]]`.
+fn write_expectation(out: &mut Writer, expected: &ClockExpectation) {
+    let ClockExpectation { period, lowest, inherits, checkpoints } = expected;
+    out.array(5).number(period.line).number(period.era).number(*lowest).number((*inherits).into());
+    out.array(2 * checkpoints.len());
+    for checkpoint in checkpoints {
+        out.number(checkpoint.span).number(checkpoint.reached);
+    }
 }
 
 #[cfg(test)]

@@ -5,7 +5,6 @@
 //! whatever the bytes.
 
 mod checksum;
-mod clock;
 mod decode;
 pub mod earlier;
 mod encode;

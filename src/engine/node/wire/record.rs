@@ -318,7 +318,7 @@ pub(super) fn decode_without_value(
     Ok((record, list_vid, body))
 }
 
-/// What is wrong with a stored record.
+/// A fault in a stored record.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Damage {
     /// It can't be decoded. These bytes stand for it in a copy: as damaged, and with its ballots if they can be read.
@@ -327,7 +327,7 @@ pub enum Damage {
     Misplaced,
 }
 
-/// What is wrong with the record that a node has for this register; `None` if it is intact.
+/// The fault in the record that a node has for this register; `None` if it is intact.
 pub fn damage_of(key: &RegisterKey, raw: &Bytes) -> Option<Damage> {
     match (decode_named(raw, 0), Header::read(&mut Reader(raw))) {
         (Ok((_, name)), _) => (name.is_some_and(|name| name != checksum::name_sum(key)) && checks_names())

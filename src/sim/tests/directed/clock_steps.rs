@@ -1,16 +1,19 @@
 //! The clocks of all nodes step while clients hold leases (protocol, "Leases and clocks").
 
+use std::time::Duration;
+
 use majorityd_engine::consensus::members::EventKind;
-use majorityd_engine::lock::Lease;
+use majorityd_engine::lock::{AcquireRequest, Acquisition, Lease, Terms};
 use majorityd_engine::node::embedded::After;
 use majorityd_engine::runtime::mutant::Mutant;
+use majorityd_engine::types::ids::LockName;
 
 use super::cluster::{Daemon, EXACT, TestCluster};
 use super::daemons::not_both;
 use super::nodes::{ScenarioResult, each_is_enough, fails_only_without, guarantee};
 use super::queues::{cluster, put, reserve};
 use super::recovery::{RECOVERED, SYNCED, power_cut, waits};
-use super::timers::{maintained, restart};
+use super::timers::{finish, maintained, restart};
 
 /// The TTL of all leases, in seconds.
 const TTL: u64 = 30;
@@ -91,6 +94,29 @@ fn step_ends_no_lease_of_an_item() {
         guarantee((0..55).all(|_| reserve(&cluster, &a, TTL).is_none()), "two consumers have the item")?;
         cluster.advance(3_000);
         guarantee(reserve(&cluster, &a, TTL).is_some(), "the item does not come back")
+    });
+}
+
+#[test]
+fn step_does_not_end_the_delay_after_a_forced_release() {
+    fails_only_without(Mutant::ForcedDelayByWallClock, || {
+        let (cluster, a) = maintained();
+        let (name, length) = (LockName::parse("lock").expect("a good name"), Duration::from_secs(TTL));
+        let terms = Terms { lost_delay: length, ..Terms::exclusive(length) };
+        let request =
+            AcquireRequest { name, owner: None, terms, wait: Duration::ZERO, rank: None, attributes: vec![] };
+        let (locks, deadline) = (a.locks.clone(), a.deadline());
+        finish(&cluster, async move {
+            let Ok(Acquisition::Acquired(x)) = locks.acquire(request, deadline).await else {
+                panic!("it was free")
+            };
+            locks.force_release(&x.name, x.token, deadline).await.expect("q nodes answer");
+        });
+        step(&cluster, 60);
+        guarantee(
+            try_lock(&cluster, &a, "y").is_none(),
+            "the holder that was forced out may still be working",
+        )
     });
 }
 

@@ -142,3 +142,17 @@ fn damaged_member_list_does_not_stop_a_recovery() {
         assert!(is_right_everywhere(&cluster, &a), "byte {at}");
     }
 }
+
+#[test]
+fn damaged_time_does_not_stop_a_node() {
+    const TIME: &str = "{majorityd}:time";
+    let (cluster, a, _) = with_balance();
+    for bit in 0..8 * record(&cluster, 0, TIME).len() {
+        let mut time = record(&cluster, 0, TIME);
+        let at = bit / 8 % time.len();
+        time[at] ^= 1 << (bit % 8);
+        store(&cluster, 0, TIME, time);
+        a.link(1, Link::Cut);
+        add(&cluster, &a, 0);
+    }
+}

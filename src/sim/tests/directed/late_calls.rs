@@ -12,7 +12,7 @@ use majorityd_engine::types::ids::{LockName, Owner};
 
 use super::cluster::{ACCEPT, Daemon, EXACT, Link, TestCluster};
 use super::daemons::not_both;
-use super::nodes::{fails_only_without, guarantee};
+use super::nodes::{self, TestNodes, fails_only_without, guarantee};
 use super::queues::{cluster, put, queue, reserve};
 
 fn extend(cluster: &TestCluster, daemon: &Daemon, lease: &Lease, ttl: Option<u64>) -> Lease {
@@ -156,5 +156,21 @@ fn lease_that_was_forced_out_does_not_come_back() {
         let extended = cluster.extend(&b, &y);
         cluster.advance(100);
         guarantee(extended.lease().is_none(), "a lease came back under another token")
+    });
+}
+
+/// The owner relies on its second lease id. A third call is given up, and late calls have the first id.
+#[test]
+fn late_calls_do_not_bring_back_an_old_lease_id() {
+    fails_only_without(Mutant::ExtendRevivesId, || {
+        let cluster = TestNodes::founded(3);
+        let (a, b) = (cluster.daemon(1, 100), cluster.daemon(2, 900));
+        let calls = [(); 3].map(|()| cluster.acquire("x"));
+        let [first, _, third] = calls.each_ref().map(|call| call.lease_id);
+        let [_, x, _] = calls.each_ref().map(|call| cluster.take(&a, call));
+        for late in [nodes::extend(first), nodes::abandon(third), nodes::release(first)] {
+            cluster.round(&a, &[late]).run(&cluster.all());
+        }
+        nodes::one_holder(&x, &cluster.take(&b, &cluster.acquire("y")))
     });
 }

@@ -1,4 +1,4 @@
-//! Servers lose a part of their data (protocol, "Servers that lose keys" and "What a daemon remembers").
+//! Servers lose a part of their data (protocol, "Servers that lose keys" and "Caches after a recovery").
 
 use futures::StreamExt as _;
 use majorityd_engine::backup::BackupRecord;
@@ -219,8 +219,11 @@ fn recovery_does_not_deny_a_loss_that_its_daemon_knows_of() {
     fails_only_without(Mutant::LossDenied, || {
         let (cluster, a) = maintained();
         a.persists(Persistence::Always);
-        let before = snapshots(&cluster);
-        add(&cluster, &a, 100);
+        let (before, writer) = (snapshots(&cluster), cluster.daemon(2, EXACT));
+        cluster.start_reports(&writer);
+        add(&cluster, &writer, 100);
+        cluster.advance(4_000);
+        writer.kill();
         power_cut(&cluster, before, &[&a]);
         cluster.advance(RECOVERED);
         guarantee(losses(&a) == 1, "it says that nothing was lost")

@@ -55,7 +55,7 @@ pub trait Subject: Send + Sync {
     fn connect(&self, daemon: ProposerId) -> BoxFuture<'_, NodeConnection>;
     /// Sets the server's clock, in seconds of Unix time. It does not advance by itself.
     fn set_time(&self, unix_seconds: u64);
-    /// Returns all data.
+    /// Returns all data, [`without_observations`].
     fn dump(&self) -> Keyspace;
     /// Overwrites a Redis key.
     fn put(&self, key: &[u8], entry: StoredValue);
@@ -67,6 +67,10 @@ pub trait Subject: Send + Sync {
     fn set_full(&self, is_full: bool);
     /// Waits a moment in which hints may arrive.
     fn pause(&self) -> BoxFuture<'_, ()>;
+    /// Whether the server runs in cluster mode.
+    fn is_clustered(&self) -> bool {
+        false
+    }
 }
 
 /// A daemon's connection and the hints that it received.
@@ -117,7 +121,7 @@ impl Subject for EmbeddedSubject {
     }
 
     fn dump(&self) -> Keyspace {
-        self.server.keyspace()
+        without_observations(self.server.keyspace())
     }
 
     fn put(&self, key: &[u8], entry: StoredValue) {
@@ -1140,7 +1144,21 @@ pub fn same_answers(one: &BatchReply, other: &BatchReply) -> bool {
         && answers.iter().zip(answers2).all(alike)
 }
 
-/// A copy of the data without the run id and the statistics in the node record, which differ between servers.
+/// The data without what any batch may note about the server itself: its clock and its statistics.
+pub fn without_observations(mut keyspace: Keyspace) -> Keyspace {
+    keyspace.remove(b"{majorityd}:time");
+    keyspace.remove(b"{majorityd}:measured");
+    if let Some(StoredValue::Bytes(node)) = keyspace.get(NODE_KEY.as_bytes()) {
+        // The statistics are the last field: an array of eight that begins with a run id.
+        if let Some(at) = node.windows(3).position(|bytes| bytes == [0x98, 0xd9, 40]) {
+            let node = [&[node[0] - 1], &node[1..at]].concat();
+            keyspace.insert(NODE_KEY.as_bytes(), StoredValue::Bytes(node.into()));
+        }
+    }
+    keyspace
+}
+
+/// A copy of the data without the run id in the node record, which differs between servers.
 pub fn without_run(keyspace: &Keyspace) -> Keyspace {
     let mut keyspace = keyspace.clone();
     if let Some(StoredValue::Bytes(node)) = keyspace.get(NODE_KEY.as_bytes()) {
@@ -1149,10 +1167,6 @@ pub fn without_run(keyspace: &Keyspace) -> Keyspace {
         // bytes.
         let id = 1 + 1 + 1 + CLUSTER.len() + 1 + 1;
         let run = id + 1 + usize::from(node[id] & 0x1f) + 2;
-        // The statistics are an array of seven that begins with the run id.
-        let stats = [&[0x97, 0xd9, 40], &node[run..run + 40]].concat();
-        node.truncate(node.windows(stats.len()).position(|bytes| bytes == stats).unwrap_or(node.len()));
-        node[0] = 0;
         node[run..run + 80].fill(b'0');
         keyspace.insert(NODE_KEY.as_bytes(), StoredValue::Bytes(node.into()));
     }

@@ -25,13 +25,20 @@ impl NodeConnection {
         }
     }
 
+    /// Whether a plain read leaves these locks to the script. In cluster mode it does so if one is
+    /// missing, because that one may have been migrated.
+    async fn postpones(&self, names: &[&str]) -> bool {
+        let reply = self.read_plain(founding(), names).await;
+        matches!(reply, BatchReply::Done { answers, .. } if answers == [Some(Answer::Postponed)])
+    }
+
     /// Checks that a plain read is refused exactly when a read by the script is. Returns the node's
     /// memory and list, and the refusal if there is one.
     async fn gate(&self, list: Ballot) -> (Option<MemoryId>, Ballot, Option<Option<Answer>>) {
         let gate = |reply| match reply {
             BatchReply::Done { memory, list, mut answers, .. } => {
                 let shut = answers.pop().expect("one answer").map(|answer| match answer {
-                    Answer::Record(_) | Answer::Records(_) => None,
+                    Answer::Record(_) | Answer::Records(_) | Answer::Postponed => None,
                     other => Some(other),
                 });
                 (memory, list, shut)
@@ -56,7 +63,9 @@ pub(super) async fn plain_reads_match_script_reads(subject: &dyn Subject) {
     connection.run(prepare("plain", ballot(5, 2))).await;
     connection.run(prepare("bare", ballot(4, 2))).await;
     subject.set_time(START + 7);
-    let names = ["plain", "none", "stamped", "bare", "large"];
+    let mut names = vec!["plain", "none", "stamped", "bare", "large"];
+    assert_eq!(connection.postpones(&names).await, subject.is_clustered());
+    names.retain(|name| *name != "none" || !subject.is_clustered());
     let before = subject.dump();
     let RecordBatch { now_us, rows, .. } = connection.records_of(&names).await;
     assert_eq!(now_us / 1_000_000, START + 7);
@@ -117,8 +126,12 @@ pub(super) async fn plain_read_ignores_other_values(subject: &dyn Subject) {
     let connection = member(subject).await;
     connection.run(put("plain", ballot(2, 1), "x")).await;
     subject.put(b"{majorityd}:r:l:odd", StoredValue::Sorted(["member".to_owned()].into_iter().collect()));
-    let rows = connection.records_of(&["odd", "none", "plain"]).await.rows;
-    assert_eq!(rows.iter().map(Option::is_some).collect::<Vec<_>>(), [false, false, true]);
+    if subject.is_clustered() {
+        assert!(connection.postpones(&["odd", "plain"]).await);
+    } else {
+        let rows = connection.records_of(&["odd", "none", "plain"]).await.rows;
+        assert_eq!(rows.iter().map(Option::is_some).collect::<Vec<_>>(), [false, false, true]);
+    }
     subject.put(b"{majorityd}:r:l:odd", StoredValue::Bytes("no record".into()));
     let keys = [lock("odd")];
     let question = PlainRead::about(&keys);

@@ -170,6 +170,7 @@ enum Request {
     PlainRead(PlainRead),
 }
 
+#[expect(clippy::large_enum_variant, reason = "nearly all inputs are replies, and none is stored")]
 enum Input {
     Reply(Reply),
     ListRefreshed,

@@ -23,6 +23,8 @@ const HOLDER: u32 = 500;
 /// How many locks it holds.
 const LOCKS: u32 = 6;
 /// The longest lease of a run.
+/// The counter starts with digits that can be found in its record.
+const INITIAL: i64 = 1_000_000;
 const TTL: Duration = Duration::from_secs(10);
 /// Time limit of a call.
 const PATIENCE: Duration = Duration::from_secs(5);
@@ -79,7 +81,7 @@ impl Client {
             let host = &hosts[self.random.index(hosts.len())];
             ["k:counter", "l:lost/1", "m:"]
                 .iter()
-                .for_each(|register| host.flip_bit(register, &mut self.random));
+                .for_each(|register| host.flip_bit(register, written, &mut self.random));
         }
         for host in hosts {
             match loss {
@@ -155,7 +157,7 @@ impl Client {
     /// Adds 1 to the counter. Returns the sum; -1 if the call fails.
     async fn add(&self) -> i64 {
         let (keys, deadline) = (self.daemon.keys.clone(), self.daemon.now() + PATIENCE);
-        let add = Write::Increment { delta: 1, initial: 0, ttl: None };
+        let add = Write::Increment { delta: 1, initial: INITIAL, ttl: None };
         let written =
             self.daemon.call(async move { keys.write(&counter(), add.into(), deadline).await }).await;
         match written.and_then(Result::ok).map(|written| written.result) {
@@ -169,7 +171,7 @@ impl Client {
         let read = self.daemon.call(async move { keys.get(&counter(), deadline).await }).await;
         let entry =
             read.ok_or("the daemon died")?.map_err(|error| format!("the counter can't be read: {error}"))?;
-        entry.map_or(Ok(0), |entry| {
+        entry.map_or(Ok(INITIAL), |entry| {
             String::from_utf8_lossy(&entry.data).parse().map_err(|_| format!("{entry:?}"))
         })
     }

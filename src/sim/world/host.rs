@@ -181,14 +181,20 @@ impl Host {
             .edit_stats(|stats| (stats.evicted, stats.changes) = (stats.evicted + 1, stats.changes + 2));
     }
 
-    /// Flips a bit in the record of a register, after its promise.
-    pub fn flip_bit(&self, register: &str, random: &mut Random) {
+    /// Flips a bit in the record of a register, after its promise. Most flips make a record
+    /// unreadable, so every other one changes the last digit of `number`, if the record has that.
+    pub fn flip_bit(&self, register: &str, number: i64, random: &mut Random) {
         let key = format!("{RECORD_PREFIX}{register}");
         self.server.edit(|keyspace| {
             let Some(StoredValue::Bytes(record)) = keyspace.get(key.as_bytes()) else { return };
             let mut record = record.to_vec();
-            let at = Ballot::BYTES + random.index(record.len() - Ballot::BYTES);
-            record[at] ^= 1 << random.below(8);
+            let digits = number.to_string().into_bytes();
+            let found = record.windows(digits.len()).position(|bytes| bytes == digits);
+            let (at, bit) = match found.filter(|_| random.below(2) == 0) {
+                Some(start) => (start + digits.len() - 1, 0),
+                None => (Ballot::BYTES + random.index(record.len() - Ballot::BYTES), random.below(8)),
+            };
+            record[at] ^= 1 << bit;
             keyspace.insert(key, StoredValue::Bytes(record.into()));
         });
     }

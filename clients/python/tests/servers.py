@@ -46,7 +46,8 @@ def acquire_again(client: majorityd.Client, lock: Hold[Any]) -> None:
     """What a daemon does that has hung with an earlier request of the holder."""
     question = lock_pb2.GetLockRequest(name=lock.name)
     found = run(client._daemons.call("LockService/GetLock", question, lock_pb2.GetLockResponse))
-    request = lock_pb2.AcquireRequest(name=lock.name, owner=found.lock.holders[0].owner)
+    holder = found.lock.holders[0]
+    request = lock_pb2.AcquireRequest(name=lock.name, owner=holder.owner, ttl=holder.ttl)
     run(client._daemons.call("LockService/Acquire", request, lock_pb2.AcquireResponse))
 
 

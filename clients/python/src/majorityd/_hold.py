@@ -276,7 +276,7 @@ class Hold(Lease[Event]):
                 if reason == common_pb2.LOST_REASON_REPLACED:
                     # A call that this client had given up may have been applied late. Then the lease goes on.
                     try:
-                        await self._extend(ATTEMPT_TIMEOUT)
+                        await self._extend_once(ATTEMPT_TIMEOUT)
                     except LockLost:
                         return LockLost("another client has it, or it was released with its lease id")
                 if reason == common_pb2.LOST_REASON_FORCED:

@@ -22,9 +22,9 @@ use crate::world::host::{Host, KeptData};
 const HOLDER: u32 = 500;
 /// How many locks it holds.
 const LOCKS: u32 = 6;
-/// The longest lease of a run.
 /// The counter starts with digits that can be found in its record.
 const INITIAL: i64 = 1_000_000;
+/// The longest lease of a run.
 const TTL: Duration = Duration::from_secs(10);
 /// Time limit of a call.
 const PATIENCE: Duration = Duration::from_secs(5);

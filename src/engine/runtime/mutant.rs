@@ -81,6 +81,8 @@ mutants! {
     /// The gate ignores the count of writes. A server that was restored with its memory then counts
     /// with older data. Section: Servers that go back in time.
     GoesBackUnnoticed = "goes-back-unnoticed",
+    /// The same for reads without the script. Section: Servers that go back in time.
+    ReadsOfThePast = "reads-of-the-past",
     /// A server that has evicted or migrated keys keeps its memory id. Locks are then granted again, and
     /// keys are gone. Section: Servers that lose keys.
     EvictionUnnoticed = "eviction-unnoticed",
@@ -116,8 +118,6 @@ mutants! {
     /// A round finishes a creation that a node has refused. After an import, its token may be below those
     /// of the backup. Section: New names.
     FinishesAnyCreation = "finishes-any-creation",
-    /// The same for reads without the script. Section: Servers that go back in time.
-    ReadsOfThePast = "reads-of-the-past",
     /// A new stamp inherits the age of an earlier one. An extended lease then expires too early.
     /// Section: Ages.
     StampsInheritTime = "stamps-inherit-time",

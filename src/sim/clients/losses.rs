@@ -50,11 +50,13 @@ struct Client {
     random: Random,
 }
 
-/// Lets one of the faults happen to these servers, if they are enough to do without one.
+/// Lets one of the faults happen to these servers.
 pub async fn outlast(all: Arc<LockClients>, hosts: Vec<Arc<Host>>) {
     let mut random = all.world.fork();
-    let loss = [Loss::Eviction, Loss::PowerCut, Loss::FlippedBits, Loss::Import][random.index(4)];
-    let Some(daemon) = all.daemons.pick(&mut random).filter(|_| hosts.len() > 2) else { return };
+    // The last two hit one server, and a quorum of two can't do without one.
+    let losses = [Loss::Eviction, Loss::PowerCut, Loss::FlippedBits, Loss::Import];
+    let loss = losses[random.index(if hosts.len() > 2 { 4 } else { 2 })];
+    let Some(daemon) = all.daemons.pick(&mut random) else { return };
     all.judge.log(format_args!("FAULT     {loss:?}, with calls at daemon {}", daemon.actor.0));
     let mut client = Client { all: all.clone(), daemon, random };
     all.judge.expect(if loss == Loss::Import {

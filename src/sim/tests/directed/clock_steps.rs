@@ -187,6 +187,21 @@ fn lease_of_a_new_daemon_between_two_steps_is_whole() {
     });
 }
 
+/// The same within a second, so the nodes take b for running. Only a delay of every lease would prevent this.
+#[test]
+#[ignore = "KNOWN FAULT: the lease is short by the step (protocol, \"Leases and clocks\")"]
+fn lease_of_a_new_daemon_between_two_quick_steps_is_whole() {
+    let cluster = cluster();
+    let b = cluster.daemon(2, EXACT);
+    cluster.contact(&b);
+    cluster.advance(1_400);
+    step(&cluster, -1);
+    let a = cluster.daemon(1, EXACT);
+    let x = try_lock(&cluster, &a, "x").expect("it was free");
+    step(&cluster, 1);
+    waits_for(&cluster, (&a, &x), &b, 2).unwrap();
+}
+
 #[test]
 fn nodes_that_join_after_a_step_learn_the_true_age() {
     fails_only_without(Mutant::BackdatesByWallClock, || {

@@ -156,3 +156,25 @@ fn damaged_time_does_not_stop_a_node() {
         add(&cluster, &a, 0);
     }
 }
+
+/// These keys have no checksum. A recovery may wait for such a node until an operator empties it.
+#[test]
+fn damaged_bookkeeping_changes_no_value() {
+    let (cluster, ..) = with_balance();
+    for name in ["node", "writes", "seen", "clock", "measured", "sightings", "duty"] {
+        let key = format!("{{majorityd}}:{name}");
+        for at in 0..record(&cluster, 0, &key).len() {
+            let (cluster, a, _) = with_balance();
+            let mut bytes = record(&cluster, 0, &key);
+            bytes[at] ^= 0x40 >> (at % 3);
+            store(&cluster, 0, &key, bytes);
+            power_cut(&cluster, SYNCED, &[&a]);
+            cluster.advance(RECOVERED);
+            if balance(&cluster, &a).is_err() {
+                cluster.restart(0, After::Wiped, &[&a]);
+                cluster.advance(RECOVERED);
+            }
+            assert_eq!(balance(&cluster, &a).ok().as_deref(), Some("1000777"), "byte {at} of {key}");
+        }
+    }
+}

@@ -90,6 +90,24 @@ fn eviction_that_no_daemon_has_seen_is_a_loss() {
     }
 }
 
+/// The restart resets the statistics, and no daemon has noted the policy that evicted.
+#[test]
+#[ignore = "KNOWN FAULT: the recovery trusts the files (protocol, \"Servers that lose keys\")"]
+fn eviction_and_restart_without_daemons_is_a_loss() {
+    let (cluster, a) = maintained();
+    let x = cluster.acquire(&a, "x", 60, 0).lease();
+    cluster.advance(2_000);
+    a.kill();
+    evict(&cluster, "l:lock", |stats| (stats.evicted, stats.changes) = (9, 2));
+    power_cut(&cluster, SYNCED, &[]);
+    let b = cluster.maintainer(2, false);
+    cluster.advance(RECOVERED);
+    let y = cluster.acquire(&b, "y", 60, 0);
+    cluster.advance(1_000);
+    not_both(a.relies(x.as_ref()), b.relies(y.lease().as_ref())).unwrap();
+    assert_eq!(losses(&b), 1, "no loss is reported");
+}
+
 #[test]
 fn harmless_statistics_cost_no_memory() {
     fails_only_without(Mutant::AnyEvictionCounts, || {

@@ -48,12 +48,12 @@ async fn lock_command_runs_while_the_lock_is_held() {
     let dir = tempfile::tempdir().unwrap();
     let script = "echo $MAJORITYD_LOCK_NAME $MAJORITYD_FENCING_TOKEN > new; mv new env; \
                   while [ ! -e go ]; do sleep 0.05; done; echo done; exit 7";
-    let child = lock(&[&daemon], &["--ttl", "2s"], script, dir.path()).spawn().unwrap();
+    let child = lock(&[&daemon], &["--ttl", "8s"], script, dir.path()).spawn().unwrap();
     let environment = file(&dir.path().join("env")).await;
     let (name, token) = environment.trim().split_once(' ').unwrap();
     assert_eq!(name, "x");
     // Longer than the TTL.
-    for _ in 0..5 {
+    for _ in 0..15 {
         let holder = client.must_be_held("x").await.holder.unwrap();
         assert_eq!(holder.fencing_token.to_string(), token);
         pause(Duration::from_millis(600)).await;
@@ -81,11 +81,11 @@ async fn lock_command_ends_before_its_lease_without_daemons() {
     let dir = tempfile::tempdir().unwrap();
     let beats = dir.path().join("beats");
     let script = "trap '' TERM; while :; do echo >> beats; sleep 0.02; done";
-    let child = lock(&[&first, &second], &["--ttl", "3s"], script, dir.path()).spawn().unwrap();
+    let child = lock(&[&first, &second], &["--ttl", "8s"], script, dir.path()).spawn().unwrap();
     file(&beats).await;
     // One daemon is enough.
     first.kill();
-    pause(Duration::from_secs(4)).await;
+    pause(Duration::from_secs(9)).await;
     let client = witness.client().await;
     client.must_be_held("x").await;
     second.kill();

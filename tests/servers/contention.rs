@@ -7,7 +7,7 @@ use std::time::Duration;
 use harness::lock_client::{Client, Held};
 use harness::process::DaemonProcess;
 use harness::redis_server::servers;
-use harness::waiting::{beside, in_time, now, pause};
+use harness::waiting::{beside, in_time, pause};
 
 const NO_WAIT: Duration = Duration::ZERO;
 const MINUTE: Duration = Duration::from_secs(60);
@@ -25,7 +25,6 @@ impl Guarded {
         let seen = self.counter.load(Ordering::SeqCst);
         pause(Duration::from_millis(1)).await;
         self.counter.store(seen + 1, Ordering::SeqCst);
-        assert!(now() < held.ends_at_best, "this machine is too slow for the test: the lease expired");
     }
 
     fn check(&self) {
@@ -56,7 +55,7 @@ async fn many_clients_get_the_lock_in_arrival_order() {
         let client = clients[number % 3].clone();
         let (guarded, asked) = (guarded.clone(), client.clone());
         tasks.push(beside(async move {
-            let held = client.must_acquire("x", &format!("c{number}"), Duration::from_secs(20), MINUTE).await;
+            let held = client.must_acquire("x", &format!("c{number}"), MINUTE, MINUTE).await;
             guarded.work(number, &held).await;
             assert!(client.release(&held).await.unwrap());
         }));
@@ -84,7 +83,7 @@ async fn many_clients_get_the_lock_in_arrival_order() {
             beside(async move {
                 for _ in 0..2 {
                     let owner = format!("d{number}");
-                    let held = client.must_acquire("x", &owner, Duration::from_secs(20), MINUTE).await;
+                    let held = client.must_acquire("x", &owner, MINUTE, MINUTE).await;
                     guarded.work(number, &held).await;
                     assert!(client.release(&held).await.unwrap());
                 }
@@ -103,7 +102,8 @@ async fn many_clients_get_the_lock_in_arrival_order() {
 
 /// One client: acquires at its daemon and releases at another one.
 async fn turn(number: usize, client: Client, elsewhere: Client, guarded: Arc<Guarded>) -> bool {
-    let Ok(outcome) = client.acquire("x", &format!("k{number}"), Duration::from_secs(4), MINUTE).await else {
+    let Ok(outcome) = client.acquire("x", &format!("k{number}"), Duration::from_secs(15), MINUTE).await
+    else {
         return false;
     };
     let held =

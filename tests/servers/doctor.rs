@@ -260,7 +260,8 @@ async fn check_finds_server_with_pauses() {
             std::thread::sleep(Duration::from_millis(30));
         }
     });
-    let checked = Checked::of(&servers, &["--set", "nodes.connect_timeout=30s"]);
+    let timeouts = ["--set", "nodes.connect_timeout=30s", "--set", "nodes.call_timeout=500ms"];
+    let checked = Checked::of(&servers, &timeouts);
     stop.store(true, Ordering::SeqCst);
     stutter.join().unwrap();
     checked.has("warning", "latency", Some(1), &["9 pings", "nodes.call_timeout is 500ms", "SLOWLOG"]);

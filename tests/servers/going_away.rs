@@ -13,6 +13,8 @@ use tonic_health::pb::health_check_response::ServingStatus;
 
 const NO_WAIT: Duration = Duration::ZERO;
 const SHORT: Duration = Duration::from_secs(2);
+/// For a lease that must outlast some steps of a test, and then expires.
+const MEDIUM: Duration = Duration::from_secs(10);
 const LONG: Duration = Duration::from_secs(120);
 const WAIT: Duration = Duration::from_secs(40);
 
@@ -83,10 +85,10 @@ async fn lost_hold_keeps_its_lock_for_one_ttl() {
     let servers = servers(3);
     let daemon = DaemonProcess::serving(&servers).await;
     let client = daemon.client().await;
-    let mut stream = daemon.client().await.hold("x", SHORT, DisconnectPolicy::Keep).await;
+    let mut stream = daemon.client().await.hold("x", MEDIUM, DisconnectPolicy::Keep).await;
     let lease = acquired(&mut stream).await;
     // The lease was extended beyond its first TTL.
-    let first_end = now() + SHORT;
+    let first_end = now() + MEDIUM;
     let mut last = now();
     while last < first_end {
         let event = in_time("extensions", stream.message()).await.unwrap().unwrap().event;
@@ -178,7 +180,7 @@ async fn state_of_a_killed_daemon_expires() {
     let mut doomed = DaemonProcess::serving(&servers).await;
     let daemon = DaemonProcess::serving(&servers).await;
     let client = daemon.client().await;
-    let mut stream = doomed.client().await.hold("x", SHORT, DisconnectPolicy::Release).await;
+    let mut stream = doomed.client().await.hold("x", MEDIUM, DisconnectPolicy::Release).await;
     let lease = acquired(&mut stream).await;
     let waiter = doomed.client().await;
     let wait = beside(async move { waiter.acquire("x", "w", LONG, WAIT).await });

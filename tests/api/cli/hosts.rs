@@ -78,7 +78,7 @@ fn call_is_due_after_most_of_the_period_unless_calls_come_often() {
 #[test]
 fn next_host_leads_when_the_leader_is_killed() {
     let stage = daemon();
-    let elect = ["elect", "boss", "--ttl", "1s", "--", "sh", "-c", "echo leader; exec sleep 60"];
+    let elect = ["elect", "boss", "--ttl", "6s", "--", "sh", "-c", "echo leader; exec sleep 60"];
     let mut first = start(&mut stage.command(&elect));
     assert_eq!(line(&mut first), "leader");
     let mut second = start(&mut stage.command(&elect));

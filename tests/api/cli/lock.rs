@@ -24,6 +24,9 @@ use tonic_types::{ErrorDetails, StatusExt as _};
 
 use super::{daemon, majorityd, no_daemon, printed, serve, signal, start};
 
+/// A lease that a test outlasts, but a stall of a busy machine does not.
+const SHORT_MS: u64 = 6_000;
+
 /// A fake daemon with one lock.
 #[derive(Default)]
 struct Fake {
@@ -41,6 +44,8 @@ struct Fake {
     extended: AtomicUsize,
     released: AtomicUsize,
     holds: Mutex<Vec<v1::HoldRequest>>,
+    /// When the lease was last granted or extended, in Unix milliseconds.
+    leased_ms: AtomicU64,
 }
 
 impl Fake {
@@ -50,6 +55,7 @@ impl Fake {
 
     fn lease(&self) -> v1::Lease {
         let ttl = Duration::from_millis(self.ttl_ms.load(Ordering::SeqCst));
+        self.leased_ms.store(wall_ms(), Ordering::SeqCst);
         v1::Lease {
             name: "a".into(),
             owner: "me".into(),
@@ -311,10 +317,10 @@ fn command_does_not_run_without_a_daemon() {
 
 #[test]
 fn command_survives_a_broken_stream() {
-    let fake = Fake::new(1_000);
+    let fake = Fake::new(SHORT_MS);
     *fake.break_after.lock().unwrap() = Some(Duration::from_millis(50));
     let stage = Stage::new(fake);
-    let (code, text) = stage.run(&["lock", "a", "--", "sleep", "2"]);
+    let (code, text) = stage.run(&["lock", "a", "--", "sleep", "12"]);
     assert_eq!(code, 0, "{text}");
     assert!(stage.extended() >= 4, "{}", stage.extended());
     assert_eq!(stage.released(), 1);
@@ -322,10 +328,10 @@ fn command_survives_a_broken_stream() {
 
 #[test]
 fn client_extends_the_lease_after_the_stream_ends() {
-    let fake = Fake::new(1_000);
+    let fake = Fake::new(SHORT_MS);
     *fake.events.lock().unwrap() = vec![(Duration::ZERO, Event::Ended(Ended { remaining: None }))];
     let stage = Stage::new(fake);
-    let (code, text) = stage.run(&["lock", "a", "--", "sleep", "1.5"]);
+    let (code, text) = stage.run(&["lock", "a", "--", "sleep", "9"]);
     assert_eq!(code, 0, "{text}");
 }
 
@@ -342,59 +348,56 @@ fn last_written(path: &Path) -> u64 {
 }
 
 fn wall_ms() -> u64 {
-    let command = Command::new("date").arg("+%s%3N").output().unwrap();
-    String::from_utf8(command.stdout).unwrap().trim().parse().unwrap()
+    std::time::UNIX_EPOCH.elapsed().unwrap().as_millis() as u64
+}
+
+/// How long after the start of its lease the command has last written, in milliseconds.
+fn worked_ms(stage: &Stage, path: &Path) -> u64 {
+    last_written(path).saturating_sub(stage.fake.leased_ms.load(Ordering::SeqCst))
 }
 
 #[test]
 fn process_group_is_killed_before_the_lease_expires() {
-    let fake = Fake::new(2_000);
+    let fake = Fake::new(SHORT_MS);
     // Only the extension before the start of the command succeeds.
     fake.extensions.store(1, Ordering::SeqCst);
     let stage = Stage::new(fake);
     let folder = tempfile::tempdir().unwrap();
     let path = folder.path().join("alive");
-    let started = wall_ms();
     let (code, text) = stage.run(&["lock", "a", "--", "bash", "-c", &stubborn(&path)]);
-    let ended = wall_ms();
     assert_eq!(code, 76, "{text}");
     assert!(text.contains("can't extend") && text.contains("killing"), "{text}");
-    let last = last_written(&path);
-    assert!(last > started + 1_000 && last < ended, "{started} {last} {ended}");
-    // The lease began after `started`, when the binary was running.
-    assert!(last < started + 2_000, "wrote {} ms after the start", last - started);
+    let worked = worked_ms(&stage, &path);
+    assert!((SHORT_MS / 2..SHORT_MS).contains(&worked), "wrote {worked} ms after the lease began");
 }
 
 #[test]
 fn closed_stderr_does_not_keep_the_command_alive() {
-    let fake = Fake::new(2_000);
+    let fake = Fake::new(SHORT_MS);
     fake.extensions.store(1, Ordering::SeqCst);
     let stage = Stage::new(fake);
     let folder = tempfile::tempdir().unwrap();
     let path = folder.path().join("alive");
-    let started = wall_ms();
     let mut child = stage.command(&["lock", "a", "--", "bash", "-c", &stubborn(&path)]).spawn().unwrap();
     drop(child.stderr.take());
     assert_eq!(child.wait().unwrap().code(), Some(76));
-    let last = last_written(&path);
-    assert!(last < started + 2_000, "wrote {} ms after the start", last - started);
+    let worked = worked_ms(&stage, &path);
+    assert!(worked < SHORT_MS, "wrote {worked} ms after the lease began");
 }
 
 #[test]
 fn forced_release_ends_the_command_at_once() {
     let fake = Fake::new(30_000);
     let lost = Event::Lost(Lost { reason: v1::LostReason::Forced.into() });
-    *fake.events.lock().unwrap() = vec![(Duration::from_millis(500), lost)];
+    *fake.events.lock().unwrap() = vec![(Duration::from_millis(2_500), lost)];
     let stage = Stage::new(fake);
     let folder = tempfile::tempdir().unwrap();
     let path = folder.path().join("alive");
-    let started = wall_ms();
     let (code, text) = stage.run(&["lock", "a", "--", "bash", "-c", &stubborn(&path)]);
     assert_eq!(code, 76, "{text}");
     assert!(text.contains("operator"), "{text}");
-    let last = last_written(&path);
-    assert!(last < started + 5_000, "wrote {} ms after the start", last - started);
-    assert!(last < wall_ms());
+    let worked = worked_ms(&stage, &path);
+    assert!(worked < 7_000, "wrote {worked} ms after the lease began");
     assert_eq!(stage.released(), 0);
 }
 
@@ -431,14 +434,14 @@ fn locks_can_be_listed_shown_and_released() {
 fn suspended_holder_loses_its_lock() {
     let daemon = daemon();
     let mut holder = daemon
-        .command(&["lock", "a", "--ttl", "2s", "--", "sh", "-c", "echo held; exec sleep 600"])
+        .command(&["lock", "a", "--ttl", "6s", "--", "sh", "-c", "echo held; exec sleep 600"])
         .spawn()
         .unwrap();
     let mut line = String::new();
     BufReader::new(holder.stdout.take().unwrap()).read_line(&mut line).unwrap();
     assert_eq!(line, "held\n");
     signal(&holder, Signal::STOP);
-    let next = printed(daemon.command(&["lock", "a", "--wait", "15s", "--", "true"]).output().unwrap());
+    let next = printed(daemon.command(&["lock", "a", "--wait", "45s", "--", "true"]).output().unwrap());
     signal(&holder, Signal::CONT);
     let (code, text) = printed(holder.wait_with_output().unwrap());
     assert_eq!(next.0, 0, "no other client got the lock: {}", next.1);

@@ -200,7 +200,7 @@ fn worker_goes_on_and_takes_no_more_than_it_can_run() {
     let stage = Stage::new();
     stage.run("queue put mail x --id a");
     let script = "echo $MAJORITYD_ITEM_ID >>started; until [ -e open ]; do sleep 0.05; done";
-    let mut worker = stage.behind_relay("queue work mail --concurrency 1 --ttl 3s", script);
+    let mut worker = stage.behind_relay("queue work mail --concurrency 1 --ttl 6s", script);
     until("the first command", || stage.file("started") == "a\n");
     stage.run("queue put mail x --id b");
     // Each extension opens a connection, so this takes longer than the lease.

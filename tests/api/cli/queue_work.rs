@@ -20,7 +20,7 @@ use super::{majorityd, no_daemon, printed, runtime, signal};
 /// A lease that does not expire during a test.
 const LONG: Duration = Duration::from_secs(60);
 /// The shortest lease that a daemon grants. It is extended several times during a test.
-const SHORT: Duration = Duration::from_secs(1);
+const SHORT: Duration = Duration::from_secs(5);
 
 struct Stage {
     fake: Arc<FakeQueue>,

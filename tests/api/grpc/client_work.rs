@@ -16,7 +16,7 @@ use super::queue::{item, put, queue_alone};
 use super::stage::{pause, seconds, within};
 
 /// Length of a lease.
-const TTL: Duration = Duration::from_secs(2);
+const TTL: Duration = Duration::from_secs(5);
 
 fn client(address: std::net::SocketAddr) -> Client {
     Client::new([format!("http://{address}")]).unwrap()

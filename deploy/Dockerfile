@@ -28,8 +28,8 @@ COPY src/runtime/Cargo.toml src/runtime/
 COPY src/sim/Cargo.toml src/sim/
 COPY tests/harness/rust/Cargo.toml tests/harness/rust/
 RUN mkdir clients/rust/src \
- && echo 'fn main() {}' | tee build.rs clients/rust/build.rs src/main.rs > /dev/null \
- && touch clients/rust/src/lib.rs docs/model/lib.rs src/lib.rs src/engine/lib.rs src/runtime/lib.rs src/sim/lib.rs \
+ && echo 'fn main() {}' | tee build.rs clients/rust/build.rs src/main.rs src/sim/main.rs > /dev/null \
+ && touch clients/rust/src/lib.rs docs/model/lib.rs src/lib.rs src/engine/lib.rs src/runtime/lib.rs \
     tests/harness/rust/lib.rs \
  && cargo build --locked --profile dist --bin majorityd
 

@@ -14,7 +14,8 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
 use clap::Parser as _;
-use harness::{clear_settings, free_ports};
+use harness::ports::free_ports;
+use harness::{clear_settings, has_program};
 use majorityd::cli::Cli;
 
 const README: &str = include_str!("../../README.md");
@@ -96,10 +97,6 @@ fn top() -> &'static Path {
     Path::new(env!("CARGO_MANIFEST_DIR"))
 }
 
-fn is_installed(program: &str, path: &str) -> bool {
-    std::env::split_paths(path).any(|folder| folder.join(program).is_file())
-}
-
 fn write_program(path: &Path, text: &str) {
     fs::create_dir_all(path.parent().unwrap()).unwrap();
     fs::write(path, text).unwrap();
@@ -119,21 +116,20 @@ fn with_ports(text: String, free: &[u16]) -> String {
 fn run(name: &str, document: &str, tools: &[&str]) -> Option<String> {
     let sandbox = tempfile::tempdir().unwrap();
     let path = [
-        sandbox.path().join("target/release"),
+        sandbox.path().join("target/debug"),
         sandbox.path().join("bin"),
         top().join("target/tools/bin"),
         PathBuf::from(std::env::var("PATH").unwrap_or_default()),
     ];
     let path = path.map(|folder| folder.display().to_string()).join(":");
-    if let Some(missing) = tools.iter().find(|tool| !is_installed(tool, &path)) {
-        eprintln!("SKIPPED: {name} needs {missing}; tests/run installs it");
+    if !tools.iter().all(|tool| has_program(tool)) {
         return None;
     }
     write_program(&sandbox.path().join("bin/cargo"), CARGO);
     // This test is one of those that tests/run would run.
     write_program(&sandbox.path().join("tests/run"), "#!/bin/sh\n");
-    fs::create_dir_all(sandbox.path().join("target/release")).unwrap();
-    symlink(env!("CARGO_BIN_EXE_majorityd"), sandbox.path().join("target/release/majorityd")).unwrap();
+    fs::create_dir_all(sandbox.path().join("target/debug")).unwrap();
+    symlink(harness::binary(), sandbox.path().join("target/debug/majorityd")).unwrap();
 
     let mut script = PRELUDE.to_owned();
     let ports: [u16; PORTS.len()] = free_ports();

@@ -1,8 +1,7 @@
 //! Explores the model in `docs/model` completely within bounds, and checks that it finds each
 //! mutant.
 //!
-//! `docs/model/README.md` has the bounds. `cargo nextest run --test repository model:: --run-ignored all`
-//! explores wider bounds, too.
+//! `docs/model/README.md` has the bounds. `tests/run --long repository` explores wider ones.
 
 use register_model::bounds::{Bounds, Role, attempt, copied, forgotten, joining, promoted};
 use register_model::explore;

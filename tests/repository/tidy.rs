@@ -183,8 +183,7 @@ const SHARED_NAMES: &[&str] = &["Error", "Settings"];
 const CRATES: [&str; 3] = ["engine/", "runtime/", "sim/"];
 
 /// Where paths in documents start.
-const PATH_STARTS: &[&str] =
-    &["clients/", "src/", "docs/", "tests/", "proto/", "deploy/", ".ci/", ".config/"];
+const PATH_STARTS: &[&str] = &["clients/", "src/", "docs/", "tests/", "proto/", "deploy/", ".ci/"];
 
 /// A source file without its tests.
 struct Source {
@@ -535,6 +534,17 @@ fn paths_in_documents_exist() {
 
 // ---------------------------------------------------------------------------------------------------------------------
 // The checks can fail
+
+/// `tests/run` checks the same for the Rust tests.
+#[test]
+fn every_script_belongs_to_a_tier() {
+    let ci = include_str!("../../.ci/run");
+    for entry in fs::read_dir(Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/scripts")).unwrap() {
+        let entry = entry.unwrap();
+        let script = format!("tests/scripts/{}", entry.file_name().to_string_lossy());
+        assert!(entry.path().is_dir() || ci.contains(&script), ".ci/run does not run {script}");
+    }
+}
 
 #[test]
 fn forbidden_imports_are_found() {

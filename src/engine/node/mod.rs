@@ -21,6 +21,8 @@ pub mod keyspace;
 pub mod operation;
 pub mod pace;
 pub mod plain_read;
+#[cfg(feature = "sim")]
+pub mod proxy;
 pub mod script;
 pub mod stopwatch;
 pub mod storage;

@@ -45,7 +45,20 @@ pub fn batch(identity: &DaemonIdentity, index: NodeIndex) -> String {
         "{quick}\nif not is_done then\n{registers}\nif #ARGV > #codes + 2 then\n{others}\nend\nend\n{}",
         include_str!("lua/answers.lua")
     );
-    with_constants(&mutant::lua(ScriptKind::Batch, constants(identity, index) + &text))
+    finished(mutant::lua(ScriptKind::Batch, constants(identity, index) + &text))
+}
+
+#[cfg(not(feature = "sim"))]
+fn finished(text: String) -> String {
+    with_constants(&text)
+}
+
+/// Tests start thousands of daemons with a few different scripts, and would spend most of their time here.
+#[cfg(feature = "sim")]
+fn finished(text: String) -> String {
+    use std::collections::BTreeMap;
+    static KNOWN: parking_lot::Mutex<BTreeMap<String, String>> = parking_lot::Mutex::new(BTreeMap::new());
+    KNOWN.lock().entry(text).or_insert_with_key(|text| with_constants(text)).clone()
 }
 
 /// The same script under another digest, for a server that has not passed the handshake. With an empty batch,

@@ -13,7 +13,6 @@ pub mod daemon;
 pub mod host;
 pub mod network;
 pub mod options;
-pub mod proxy;
 
 use majorityd_engine::runtime::{Clock, Entropy, Moment, Runtime, Spawn};
 use parking_lot::{Mutex, MutexGuard};

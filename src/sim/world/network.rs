@@ -11,11 +11,11 @@ use futures::FutureExt;
 use futures::channel::oneshot;
 use futures::future::{self, Either};
 use majorityd_engine::node::embedded::EmbeddedNode;
+use majorityd_engine::node::proxy::{NodeProxy, Pending, ProxiedRequest};
 use majorityd_engine::node::{CallError, DaemonIdentity, HintSink, Node, NodeState, Persistence};
 use majorityd_engine::types::ids::NodeIndex;
 
 use super::host::Host;
-use super::proxy::{NodeProxy, Pending, ProxiedRequest};
 use super::{ENVIRONMENT, World};
 
 /// Time after which a daemon gives up on a batch.

@@ -61,7 +61,7 @@ fn ctrl_z_suspends_the_command_and_fg_continues_it() {
 fn suspended_command_ends_with_its_lease() {
     let daemon = daemon();
     let mut terminal = Terminal::shell(&daemon);
-    terminal.type_until("$MAJORITYD lock a --ttl 2s -- sh -c 'echo up; read x; echo said $x'\n", "\nup");
+    terminal.type_until("$MAJORITYD lock a --ttl 6s -- sh -c 'echo up; read x; echo said $x'\n", "\nup");
     terminal.type_until("\x1a", "Stopped");
     terminal.type_until("$MAJORITYD lock a --wait 30s -- echo next has it\n", "\nnext has it");
     terminal.type_until("fg; echo code $?\n", "code 76");
@@ -180,7 +180,7 @@ fn first_process_reaps_orphans() {
     let output = command.output().unwrap();
     let text = String::from_utf8_lossy(&output.stderr);
     if text.contains("Operation not permitted") {
-        eprintln!("SKIPPED: a process id namespace needs root");
+        harness::skipped("a process id namespace needs root");
         return;
     }
     assert_eq!(String::from_utf8_lossy(&output.stdout), "clean\n", "{text}");

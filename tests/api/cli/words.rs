@@ -28,7 +28,7 @@ fn version_of_a_checkout_is_one_of_its_commits() {
         output.ok().filter(|output| output.status.success()).map(|output| output.stdout)
     };
     if git(&["rev-parse", "--show-prefix"]).is_none_or(|prefix| prefix != b"\n") {
-        eprintln!("SKIPPED: this is no checkout");
+        harness::skipped("this is no checkout");
         return;
     }
     let version = run(&["--version"]).1;

@@ -20,7 +20,7 @@ use majorityd::proto::v1::queue_service_client::QueueServiceClient;
 use majorityd::runtime::{Runtime, system};
 use majorityd::server::{self, Daemon, reload};
 use majorityd::types::ids::NodeIndex;
-use majorityd_sim::world::proxy::{NodeProxy, Pending, ProxiedRequest, as_node};
+use majorityd_engine::node::proxy::{NodeProxy, Pending, ProxiedRequest, as_node};
 use tokio::net::{TcpListener, UnixListener};
 use tokio::sync::{oneshot, watch};
 use tokio::task::JoinHandle;

@@ -20,6 +20,7 @@ pub mod http;
 pub mod in_process;
 pub mod local;
 pub mod lock_client;
+pub mod ports;
 pub mod process;
 pub mod raw_http2;
 pub mod redis_server;
@@ -29,7 +30,7 @@ pub mod verify;
 pub mod waiting;
 pub mod whole;
 
-use std::net::TcpListener;
+use std::io::Write as _;
 use std::path::PathBuf;
 use std::process::{Command, Stdio};
 
@@ -61,8 +62,25 @@ pub fn clear_settings(command: &mut Command) {
     command.env_remove("NOTIFY_SOCKET").env_remove("WATCHDOG_USEC").env_remove("WATCHDOG_PID");
 }
 
-/// Different free ports: each listener stays open until all ports are known.
-pub fn free_ports<const N: usize>() -> [u16; N] {
-    let listeners: [TcpListener; N] = std::array::from_fn(|_| TcpListener::bind("127.0.0.1:0").unwrap());
-    listeners.map(|listener| listener.local_addr().unwrap().port())
+/// Whether a program is in PATH. If not, says that the test is skipped.
+pub fn has_program(name: &str) -> bool {
+    let is_there = program(name).is_some();
+    if !is_there {
+        skipped(&format!("it needs {name}, which tests/run installs"));
+    }
+    is_there
+}
+
+/// Finds a program among the tools that `tests/run` has installed, or in PATH.
+pub fn program(name: &str) -> Option<PathBuf> {
+    let tools = PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("../../../target/tools/bin");
+    let path = std::env::var_os("PATH").unwrap_or_default();
+    let folders = std::iter::once(tools).chain(std::env::split_paths(&path));
+    folders.map(|folder| folder.join(name)).find(|file| file.is_file())
+}
+
+/// Says why the running test checks nothing. Cargo would hide the output of `eprintln!`.
+pub fn skipped(why: &str) {
+    let line = format!("\nSKIPPED: {}: {why}\n", std::thread::current().name().unwrap_or("a test"));
+    std::io::stderr().write_all(line.as_bytes()).unwrap();
 }

@@ -48,8 +48,7 @@ pub fn settings(servers: &[RedisServer]) -> Settings {
     settings.cluster.bootstrap = true;
     let addresses = servers.iter().map(|server| NodeAddress::parse(&server.address()).expect("an address"));
     settings.nodes.addresses = addresses.collect();
-    settings.nodes.connect_timeout = Duration::from_secs(1);
-    settings.nodes.call_timeout = Duration::from_millis(500);
+    settings.nodes.connect_timeout = Duration::from_secs(5);
     settings.nodes.reconnect_delay_max = Duration::from_millis(300);
     settings.nodes.inspect_interval = Duration::from_millis(300);
     settings

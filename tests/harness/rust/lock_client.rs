@@ -50,15 +50,13 @@ pub struct Held {
     /// Until when the holder may rely on the lease, counted from when the request was sent. Too
     /// early for a lease that was waited for.
     pub valid_until: Instant,
-    /// End of the lease if the answer took no time.
-    pub ends_at_best: Instant,
 }
 
 impl Held {
     /// A lease that was requested at `sent` and has just arrived.
     pub fn new(lease: v1::Lease, sent: Instant) -> Self {
         let remaining = length(lease.remaining);
-        Self { lease, valid_until: sent + remaining, ends_at_best: now() + remaining }
+        Self { lease, valid_until: sent + remaining }
     }
 }
 

@@ -18,9 +18,10 @@ use tonic_health::pb::health_client::HealthClient;
 use tonic_health::pb::{HealthCheckRequest, HealthCheckResponse};
 
 use crate::lock_client::Client;
+use crate::ports::free_ports;
 use crate::redis_server::{RedisServer, addresses};
 use crate::waiting::{PATIENCE, in_time, now, seen};
-use crate::{free_ports, http, majorityd};
+use crate::{http, majorityd};
 
 /// A running `majorityd serve` or `dev`, killed when dropped. If the test fails, the end of its log is
 /// printed.
@@ -33,11 +34,11 @@ pub struct DaemonProcess {
     dir: TempDir,
 }
 
-/// Settings for tests: short timeouts for failed nodes, but long enough for a busy machine.
+/// Settings for tests. Daemons find a server soon after its return, and no timeout is below its default.
 pub fn config(addresses: &[String]) -> String {
     format!(
         "[cluster]\nname = \"e2e\"\nbootstrap = true\n\n\
-         [nodes]\naddresses = {addresses:?}\nconnect_timeout = \"1s\"\ncall_timeout = \"500ms\"\n\
+         [nodes]\naddresses = {addresses:?}\nconnect_timeout = \"5s\"\n\
          reconnect_delay_max = \"300ms\"\ninspect_interval = \"300ms\"\n\n\
          [grpc]\nlisten = \"127.0.0.1:0\"\n\n[http]\nlisten = \"off\"\n\n\
          [log]\nformat = \"json\"\nfilter = \"info,majorityd=debug,fred=error\"\n"

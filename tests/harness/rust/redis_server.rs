@@ -5,21 +5,43 @@ use std::io::{BufRead, BufReader, Write};
 use std::net::TcpStream;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
+use std::sync::Once;
 use std::time::Duration;
 
 use majorityd::node::embedded::{Keyspace, SortedSet, StoredValue};
 use rustix::process::{Pid, Signal, kill_process};
 use tempfile::TempDir;
 
-const FAKETIME: &str = "/usr/lib/x86_64-linux-gnu/faketime/libfaketimeMT.so.1";
+use crate::ports::Port;
+use crate::waiting::eventually;
+
+/// Options of a server in cluster mode.
+pub const CLUSTERED: [&str; 2] = ["--cluster-enabled", "yes"];
+
 const INSTALL_REDIS: &str =
     "these tests need redis-server (7 or later) in PATH; on Debian and Ubuntu: apt-get install redis-server";
-const INSTALL_FAKETIME: &str = "these tests need libfaketime; on Debian and Ubuntu: apt-get install faketime";
+
+fn faketime() -> String {
+    format!("/usr/lib/{}-linux-gnu/faketime/libfaketimeMT.so.1", std::env::consts::ARCH)
+}
+
+/// Ends the test program `servers` before its first server, if a tool is missing. Nearly all its tests need
+/// them, and a test can't be skipped from within.
+fn skip_without_tools() {
+    static CHECK: Once = Once::new();
+    CHECK.call_once(|| {
+        let is_test = std::env::args().next().is_some_and(|path| path.contains("deps/servers-"));
+        if is_test && (crate::program("redis-server").is_none() || !Path::new(&faketime()).exists()) {
+            crate::skipped("all of tests/servers needs redis-server and faketime, which tests/run installs");
+            std::process::exit(0);
+        }
+    });
+}
 
 /// A running `redis-server`.
 pub struct RedisServer {
     child: Option<Child>,
-    port: u16,
+    port: Port,
     options: Vec<String>,
     /// The server reads its clock from a file in `dir`.
     steered: bool,
@@ -85,31 +107,36 @@ impl RedisServer {
 
     /// Starts a server whose clock can be set while it runs. It starts with the real time.
     pub fn start_with_clock(options: &[&str]) -> Self {
-        assert!(Path::new(FAKETIME).exists(), "{INSTALL_FAKETIME}");
         Self::launch(options, true)
     }
 
+    /// Makes a [`CLUSTERED`] server a cluster of one shard.
+    pub async fn with_all_slots(self) -> Self {
+        self.command(&["CLUSTER", "ADDSLOTSRANGE", "0", "16383"]);
+        let is_ready = || match self.command(&["CLUSTER", "INFO"]) {
+            Reply::Bytes(info) => String::from_utf8_lossy(&info).contains("cluster_state:ok").then_some(()),
+            _ => None,
+        };
+        eventually("the cluster is ready", is_ready).await;
+        self
+    }
+
     fn launch(options: &[&str], steered: bool) -> Self {
+        skip_without_tools();
         let dir = tempfile::Builder::new().prefix("majorityd-redis").tempdir().expect("a directory");
         let options = options.iter().map(|option| option.to_string()).collect();
-        let mut server = Self { child: None, port: 0, options, steered, dir };
+        let mut server = Self { child: None, port: Port::reserve(), options, steered, dir };
         if steered {
             server.set_time(ServerTime::Shifted(0));
         }
-        // Another process may take the port before the server does.
-        for _ in 0..10 {
-            [server.port] = crate::free_ports();
-            if server.run() {
-                return server;
-            }
-        }
-        panic!("redis-server does not start; its log:\n{}", server.log());
+        server.revive();
+        server
     }
 
     /// Starts the process and waits for it. Returns whether it runs.
     fn run(&mut self) -> bool {
         let mut command = Command::new("redis-server");
-        let port = self.port.to_string();
+        let port = self.port.number.to_string();
         command.args(["--port", &port, "--bind", "127.0.0.1", "--save", "", "--appendonly", "no"]);
         command.args(["--dir", &self.dir.path().to_string_lossy(), "--logfile", "redis.log"]);
         command.args(["--unixsocket", &self.socket().to_string_lossy()]);
@@ -117,7 +144,7 @@ impl RedisServer {
         if self.steered {
             // libc must come before jemalloc, which would read the clock before libfaketime is
             // ready.
-            command.env("LD_PRELOAD", format!("{FAKETIME}:libc.so.6"));
+            command.env("LD_PRELOAD", format!("{}:libc.so.6", faketime()));
             command.env("FAKETIME_TIMESTAMP_FILE", self.clock_file()).env("FAKETIME_FMT", "%s");
             command.env("FAKETIME_NO_CACHE", "1").env("FAKETIME_DONT_FAKE_MONOTONIC", "1").env("TZ", "UTC");
         }
@@ -147,12 +174,12 @@ impl RedisServer {
 
     /// TCP port.
     pub fn port(&self) -> u16 {
-        self.port
+        self.port.number
     }
 
     /// Address in the form of the settings: `redis://127.0.0.1:PORT`.
     pub fn address(&self) -> String {
-        format!("redis://127.0.0.1:{}", self.port)
+        format!("redis://127.0.0.1:{}", self.port.number)
     }
 
     /// Path of the additional Unix socket.
@@ -192,7 +219,7 @@ impl RedisServer {
     pub fn revive(&mut self) {
         assert!(self.child.is_none(), "the server is still running");
         let up = (0..10).any(|_| self.run());
-        assert!(up, "redis-server does not start again; its log:\n{}", self.log());
+        assert!(up, "redis-server does not start; its log:\n{}", self.log());
     }
 
     /// Kills the server and starts it again on its port.
@@ -249,7 +276,7 @@ impl RedisServer {
     }
 
     fn try_command(&self, words: &[&[u8]]) -> std::io::Result<Reply> {
-        let mut stream = TcpStream::connect(("127.0.0.1", self.port))?;
+        let mut stream = TcpStream::connect(("127.0.0.1", self.port.number))?;
         stream.set_read_timeout(Some(Duration::from_secs(30)))?;
         let mut replies = BufReader::new(stream.try_clone()?);
         if let Some(password) = self.password() {

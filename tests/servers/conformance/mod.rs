@@ -10,7 +10,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::channel::mpsc;
 use futures::future::BoxFuture;
-use harness::redis_server::{RedisServer, Reply, ServerTime};
+use harness::redis_server::{CLUSTERED, RedisServer, Reply, ServerTime};
 use harness::waiting::eventually;
 use majorityd::config::NodeAddress;
 use majorityd::node::embedded::{Keyspace, StoredValue};
@@ -108,13 +108,7 @@ async fn redis_passes_the_conformance_suite() {
 /// Managed services often offer clusters only. One with a single shard can be a node.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn cluster_with_one_shard_passes_the_conformance_suite() {
-    let subject = RedisSubject(RedisServer::start_with_clock(&["--cluster-enabled", "yes"]));
-    subject.0.command(&["CLUSTER", "ADDSLOTSRANGE", "0", "16383"]);
-    let is_ready = || match subject.0.command(&["CLUSTER", "INFO"]) {
-        Reply::Bytes(info) => String::from_utf8_lossy(&info).contains("cluster_state:ok").then_some(()),
-        _ => None,
-    };
-    eventually("the cluster is ready", is_ready).await;
+    let subject = RedisSubject(RedisServer::start_with_clock(&CLUSTERED).with_all_slots().await);
     // REPLICAOF does not work in clusters.
     let cases: Vec<_> = CASES
         .iter()

@@ -17,7 +17,6 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use crate::world::connector::SimConnector;
-use crate::world::proxy::{NodeProxy, Pending, ProxiedRequest, as_node};
 use futures::channel::oneshot;
 use futures::executor::LocalPool;
 use futures::future::{AbortHandle, BoxFuture, abortable};
@@ -36,6 +35,7 @@ use majorityd_engine::kv::{KeySettings, Keys};
 use majorityd_engine::lock::{AcquireRequest, Acquisition, Lease, LockError, LockSettings, Locks, Terms};
 use majorityd_engine::node::embedded::{After, EmbeddedNode};
 use majorityd_engine::node::operation::{Answer, Operation, RegisterKey};
+use majorityd_engine::node::proxy::{NodeProxy, Pending, ProxiedRequest, as_node};
 use majorityd_engine::node::wire::Batch;
 use majorityd_engine::node::{CallError, DaemonIdentity, Node, NodeState, Persistence};
 use majorityd_engine::queue::{QueueServiceSettings, Queues};

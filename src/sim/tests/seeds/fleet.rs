@@ -203,6 +203,7 @@ fn hundred_daemons_share_a_cluster() {
 
 /// A long test.
 #[test]
+#[ignore = "tests/run --long"]
 fn thousand_daemons_share_a_cluster() {
     let _out = super::chosen_mutant().map(switch_on);
     assert_eq!(Fleet::start(super::number("SIM_DAEMONS", 1_000) as usize).live(), Ok(()));

@@ -2,7 +2,7 @@
 //!
 //! ```sh
 //! # One run with its trace.
-//! cargo test --profile soak --package majorityd-sim one_seed -- --nocapture
+//! SIM_SEED=7 tests/run one_seed
 //! ```
 //!
 //! `SIM_SEED=7` selects the seed, `SIM_MUTANT=expired-by-one` switches a mechanism off, and
@@ -63,7 +63,7 @@ fn chosen_mutant() -> Option<Mutant> {
 
 fn replay(seed: u64) -> String {
     let mode = mode().map(|name| format!("{name}=1 ")).unwrap_or_default();
-    format!("replay: {mode}SIM_SEED={seed} cargo test --package majorityd-sim one_seed -- --nocapture")
+    format!("replay: {mode}SIM_SEED={seed} tests/run one_seed")
 }
 
 #[test]
@@ -147,6 +147,7 @@ fn new_names_keep_all_invariants() {
 }
 
 #[test]
+#[ignore = "tests/run --long"]
 fn new_names_find_mutants() {
     for mutant in [Mutant::CreatesUnderOwnBallot, Mutant::CreatedByQuorum] {
         let _out = switch_on(mutant);

@@ -14,8 +14,8 @@ fn first_caught(mutant: Mutant, seeds: u64) -> Option<(u64, String)> {
     (1..=seeds).find_map(|seed| run(seed).violation.map(|message| (seed, message)))
 }
 
-/// The seeds that `tests/run` runs on every change. Any change of timing shifts which of them finds a
-/// mutant, so all mutants have this limit.
+/// As many seeds as CI runs. Any change of timing shifts which of them finds a mutant, so all mutants
+/// have this limit.
 const SEEDS: u64 = 200;
 
 const FOUND_BY_SEEDS: &[Mutant] = &[
@@ -72,6 +72,7 @@ const FOUND_BY_SEEDS: &[Mutant] = &[
 ];
 
 #[test]
+#[ignore = "tests/run --long"]
 fn random_seeds_find_mutants() {
     let next = AtomicUsize::new(0);
     let missed = Mutex::new(Vec::new());
@@ -90,8 +91,7 @@ fn random_seeds_find_mutants() {
     assert_eq!(missed.into_inner().expect("no run panics"), [""; 0], "mutants that no seed found");
 }
 
-/// Prints for every mutant the first seed that finds it: `SIM_SEEDS=300 cargo test … survey --
-/// --ignored --nocapture`.
+/// Prints for every mutant the first seed that finds it: `SIM_SEEDS=300 tests/run survey`.
 #[test]
 #[ignore = "a survey, not a test"]
 fn survey_of_all_mutants() {

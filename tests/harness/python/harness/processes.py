@@ -1,13 +1,16 @@
 """Processes that end with an `ExitStack`."""
 
+import atexit
 import contextlib
 import os
+import random
 import re
 import signal
 import socket
 import subprocess
 import sys
 import tempfile
+from collections import deque
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import ExitStack
 from pathlib import Path
@@ -19,10 +22,28 @@ def temporary_folder(stack: ExitStack) -> Path:
     return Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="majorityd-")))
 
 
+# A script that starts thousands of processes has long ended the first ones.
+RESERVATIONS_MAX = 200
+reservations: deque[socket.socket] = deque()
+atexit.register(lambda: [reservation.close() for reservation in reservations])
+
+
 def free_ports(count: int) -> list[int]:
-    """Different ports of 127.0.0.1. Another program may take them first, so tests prefer Unix sockets or port 0."""
-    with ExitStack() as stack:
-        return [stack.enter_context(socket.create_server(("127.0.0.1", 0))).getsockname()[1] for _ in range(count)]
+    """TCP ports of 127.0.0.1 that neither the kernel nor another test takes: see tests/harness/rust/ports.rs."""
+    ports: list[int] = []
+    while len(ports) < count:
+        port, reservation = random.SystemRandom().randrange(10_000, 20_000), socket.socket(type=socket.SOCK_DGRAM)
+        try:
+            reservation.bind(("127.0.0.1", port))
+            socket.create_server(("127.0.0.1", port)).close()
+        except OSError:
+            reservation.close()
+            continue
+        ports.append(port)
+        reservations.append(reservation)
+        if len(reservations) > RESERVATIONS_MAX:
+            reservations.popleft().close()
+    return ports
 
 
 def connect(address: str) -> socket.socket:

@@ -5,14 +5,14 @@
 
 use std::sync::Arc;
 
+use crate::node::embedded::EmbeddedNode;
+use crate::node::plain_read::{PlainRead, PlainReadReply};
+use crate::node::wire::Batch;
+use crate::node::{CallError, DaemonIdentity, Node, NodeState, Persistence};
+use crate::types::ids::NodeIndex;
 use bytes::Bytes;
 use futures::FutureExt;
 use futures::future::{self, BoxFuture};
-use majorityd_engine::node::embedded::EmbeddedNode;
-use majorityd_engine::node::plain_read::{PlainRead, PlainReadReply};
-use majorityd_engine::node::wire::Batch;
-use majorityd_engine::node::{CallError, DaemonIdentity, Node, NodeState, Persistence};
-use majorityd_engine::types::ids::NodeIndex;
 
 /// The reply to a request.
 pub type Pending<T> = BoxFuture<'static, Result<T, CallError>>;

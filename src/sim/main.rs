@@ -13,7 +13,7 @@
 //!
 //! Of the API, only sessions run here, because they keep state: the leases that a heartbeat extends.
 //!
-//! Only tests import this crate. Each module imports only those before it in this list: [`random`],
+//! This crate is one test program. Each module imports only those before it in this list: [`random`],
 //! [`history`], [`invariants`], [`world`], [`judge`], [`faults`], [`clients`], [`run`].
 
 pub mod clients;
@@ -23,6 +23,5 @@ pub mod invariants;
 pub mod judge;
 pub mod random;
 pub mod run;
-#[cfg(test)]
 mod tests;
 pub mod world;

@@ -12,7 +12,7 @@ use crate::node::operation::Stamp;
 use crate::types::ids::{Attributes, LeaseId, Owner, ProposerId};
 use crate::types::token::Token;
 
-/// A lease keeps this many former ids. A client loses its lease only if more of its old acquires arrive
+/// A lease keeps this many former ids. A client loses its lease only if as many of its old acquires arrive
 /// between two of its extensions.
 const FORMER_IDS_MAX: usize = 4;
 

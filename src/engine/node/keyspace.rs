@@ -95,7 +95,7 @@
 //! | 12 `recovery` | ballot of the recovery that the join belongs to; otherwise empty | joins; a handshake after a restart |
 //! | 13 `merged` | number of merged records | `begin_join`, `merge` |
 //! | 14 `moved` | time of the join's last progress, in microseconds of the node's clock | joins |
-//! | 15 `stats` | an array from `INFO`: `run_id`, time, `evicted_keys`, calls of `MIGRATE` (false outside cluster mode), calls of `CONFIG SET`, all commands, the first word of the policy, and calls of `CONFIG RESETSTAT`. Versions before 0.7 ignore it | a batch, about every second |
+//! | 15 `stats` | an array from `INFO`: `run_id`, time, `evicted_keys`, calls of `MIGRATE` and `RESTORE-ASKING` (false outside cluster mode), calls of `CONFIG SET`, all commands, the first word of the policy, and calls of `CONFIG RESETSTAT`. Versions before 0.7 ignore it | a batch, about every second |
 //!
 //! There are two kinds of channels: `majorityd:CLUSTER:d:PROPOSER` notifies one daemon, and `majorityd:CLUSTER:changes` announces
 //! changes. Messages contain a register key. For an item, they name its queue and, instead of its id, the

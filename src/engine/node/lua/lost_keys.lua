@@ -16,8 +16,9 @@ if not stats or stats[STATS_MIGRATED] or math.abs(now_us - stats[STATS_AT]) > ST
     return before and tonumber(string.match(all, '^%d+', before + 1)) or 0
   end
   local policy = string.match(all, '^maxmemory_policy:(%l+)', find(all, 'maxmemory_policy:', 1, true)) or ''
-  -- Outside cluster mode, MIGRATE moves only the keys that its caller names.
-  local migrated = count('cluster_enabled:') == 1 and count('cmdstat_migrate:calls=')
+  -- Outside cluster mode, MIGRATE moves only the keys that its caller names. Keys arrive by RESTORE-ASKING.
+  local is_clustered = count('cluster_enabled:') == 1
+  local migrated = is_clustered and count('cmdstat_migrate:calls=') + count('cmdstat_restore-asking:calls=')
   new_stats = {
     sub(run, 1, 40), now_us, count('evicted_keys:'), migrated, count('cmdstat_config|set:calls='),
     count('total_commands_processed:'), policy, count('cmdstat_config|resetstat:calls='),
@@ -25,12 +26,13 @@ if not stats or stats[STATS_MIGRATED] or math.abs(now_us - stats[STATS_AT]) > ST
   local was, has_lost = stats or new_stats, false
   local is_recent = math.abs(now_us - was[STATS_AT]) < STATS_RECENT
   if was[STATS_RUN] ~= new_stats[STATS_RUN] then
-    -- A restart has reset the counts. The server may have evicted until its end.
-    has_lost, is_recent, was = was[STATS_POLICY] == 'allkeys', false, { '', 0, 0, 0, 0, 0, '' }
+    -- A restart has reset the counts. The server may have evicted or migrated keys until its end.
+    has_lost, is_recent, was = was[STATS_POLICY] == 'allkeys' or is_clustered, false, { '', 0, 0, 0, 0, 0, '' }
   elseif new_stats[STATS_RESET] > was[STATS_RESET] or new_stats[STATS_COMMANDS] < was[STATS_COMMANDS]
     or new_stats[STATS_EVICTED] < was[STATS_EVICTED] or new_stats[STATS_CHANGES] < was[STATS_CHANGES] then
     -- CONFIG RESETSTAT.
-    has_lost, was = was[STATS_POLICY] == 'allkeys' or not is_recent, { '', 0, 0, 0, 0, 0, was[STATS_POLICY] }
+    has_lost = was[STATS_POLICY] == 'allkeys' or is_clustered or not is_recent
+    was = { '', 0, 0, 0, 0, 0, was[STATS_POLICY] }
   end
   -- A volatile policy evicts only keys with a TTL, which are those of other programs. It must have been
   -- the only one that evicts.

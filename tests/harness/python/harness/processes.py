@@ -25,7 +25,12 @@ def temporary_folder(stack: ExitStack) -> Path:
 # A script that starts thousands of processes has long ended the first ones.
 RESERVATIONS_MAX = 200
 reservations: deque[socket.socket] = deque()
-atexit.register(lambda: [reservation.close() for reservation in reservations])
+
+
+@atexit.register
+def release_ports() -> None:
+    for reservation in reservations:
+        reservation.close()
 
 
 def free_ports(count: int) -> list[int]:

@@ -683,8 +683,22 @@ async fn running_server_can_be_replaced() {
 
 /// Holds this many locks.
 async fn hold_many(client: &Client, count: usize) -> Vec<Held> {
+    // The first calls wait until the member list allows such long leases. On a busy machine, they may give up.
+    let hold = async |name: &String| {
+        let attempt = || async {
+            match client.acquire(name, "m", Duration::from_secs(300), NO_WAIT).await {
+                Err(status) if status.code() == tonic::Code::Unavailable => None,
+                answer => Some(answer.unwrap().expect("no other client wants the lock")),
+            }
+        };
+        seen("a lock", attempt).await
+    };
     let names: Vec<String> = (0..count).map(|number| format!("many-{number}")).collect();
-    join_all(names.iter().map(|name| client.must_acquire(name, "m", Duration::from_secs(300), NO_WAIT))).await
+    let mut held = Vec::new();
+    for some in names.chunks(25) {
+        held.extend(join_all(some.iter().map(hold)).await);
+    }
+    held
 }
 
 /// Mechanism: a join progresses in steps that other daemons can see, however low its rate limit is.

@@ -82,13 +82,16 @@ impl Bystander {
 }
 
 /// Acquires and releases a lock. During a flood, a round may take longer than the daemon waits for it.
-/// Then the client repeats the call, which is safe after UNAVAILABLE.
+/// Then the client goes on with another lock, because the failed call may keep the first for a TTL.
 async fn turn(client: &Client) {
+    static FAILURES: AtomicUsize = AtomicUsize::new(0);
     let held = loop {
-        match client.acquire("bystander", "b", LONG, LONG).await {
+        let name = format!("bystander-{}", FAILURES.load(Ordering::SeqCst));
+        match client.acquire(&name, "b", LONG, LONG).await {
             Ok(held) => break held.expect("no other client wants the lock"),
             Err(status) => assert_eq!(status.code(), Code::Unavailable, "{status}"),
         }
+        FAILURES.fetch_add(1, Ordering::SeqCst);
     };
     while let Err(status) = client.release(&held).await {
         assert_eq!(status.code(), Code::Unavailable, "{status}");

@@ -2,6 +2,7 @@
 //! compiles one program instead of several.
 
 mod directed;
+mod exploration;
 mod seeds;
 
 /// Most allocations of a run are Lua garbage, which mimalloc handles faster.

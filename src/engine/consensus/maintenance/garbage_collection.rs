@@ -159,7 +159,7 @@ fn must_be_kept(summaries: impl Iterator<Item = Option<RecordSummary>>) -> bool 
 
 /// The ballot that all members have, and the highest token promised, if the register may be
 /// removed.
-fn removable(
+pub fn removable(
     summaries: impl Iterator<Item = Option<RecordSummary>> + Clone,
     quorum: usize,
 ) -> Option<(Ballot, Token)> {

@@ -51,7 +51,7 @@ mod manual_join;
 mod many_holders;
 mod members;
 mod mistakes;
-mod nodes;
+pub mod nodes;
 mod order;
 mod own_items;
 mod proxies;

@@ -112,7 +112,7 @@ pub fn first_view(nodes: usize) -> View {
 }
 
 /// An accept of a member list.
-fn list_accept(at: Ballot, list: &MemberList) -> Accept {
+pub fn list_accept(at: Ballot, list: &MemberList) -> Accept {
     Accept {
         key: RegisterKey::members(),
         ballot: at,
@@ -239,6 +239,11 @@ impl TestNodes {
         daemons.iter().chain([&&self.operator]).for_each(|daemon| daemon.nodes[node].connect());
     }
 
+    /// Repeats the handshake of the scenario's own connection to a server.
+    pub fn connect(&self, node: u8) {
+        self.operator.nodes[usize::from(node)].connect();
+    }
+
     /// All data of a server, to be restored by a restart.
     pub fn snapshot(&self, node: u8) -> Keyspace {
         self.servers[usize::from(node)].keyspace()
@@ -268,7 +273,17 @@ impl TestNodes {
 
     /// Runs an operation under another member list.
     pub fn run_by(&self, list: Ballot, node: u8, operation: &Operation) -> Option<Answer> {
-        self.send(&self.operator, list, node, operation)?.1
+        self.send_by(list, node, operation)?.1
+    }
+
+    /// The same, with the node's memory id.
+    pub fn send_by(
+        &self,
+        list: Ballot,
+        node: u8,
+        operation: &Operation,
+    ) -> Option<(Option<MemoryId>, Option<Answer>)> {
+        self.send(&self.operator, list, node, operation)
     }
 
     /// Prepares and accepts a member list on one node.

@@ -156,3 +156,19 @@ fn new_names_find_mutants() {
         assert!(found.is_some(), "no seed finds {mutant}");
     }
 }
+
+/// A daemon starts with only the address of a server that is being added, and the addition is cancelled. It
+/// refuses that server as a copy for ever.
+#[test]
+#[ignore = "a known fault"]
+fn daemon_serves_after_a_cancelled_addition() {
+    assert_eq!(run(361_795_955_150).violation, None);
+}
+
+/// After a power cut beside wrong addresses and a trial restore, daemons refuse node 1 as part of a copy, and
+/// never recover.
+#[test]
+#[ignore = "a known fault"]
+fn recovery_ends_beside_a_trial_restore() {
+    assert_eq!(run(361_795_955_164).violation, None);
+}

@@ -35,7 +35,9 @@ local function time_of(record, name)
   while found and found % NAME_LENGTH ~= 1 do
     found = find(names, name, found + 1, true)
   end
-  return found and #record + 1 - TIME_LENGTH * (count - (found - 1) / NAME_LENGTH)
+  local at = found and #record + 1 - TIME_LENGTH * (count - (found - 1) / NAME_LENGTH)
+  -- A damaged count may lead out of the record.
+  return at and at >= REST and at or nil
 end
 
 -- Returns the times since when this node has held the stamps of a new record: as in the old record

@@ -172,3 +172,9 @@ fn daemon_serves_after_a_cancelled_addition() {
 fn recovery_ends_beside_a_trial_restore() {
     assert_eq!(run(361_795_955_164).violation, None);
 }
+
+/// A flipped bit raises the number of stamps in a record. The recovery still backdates the others.
+#[test]
+fn recovery_ends_beside_a_damaged_count_of_stamps() {
+    assert_eq!(run(673_803_290_144).violation, None);
+}

@@ -217,7 +217,7 @@ impl Workflows {
             let (job, lease) =
                 (number(&reserved.content.payload).expect("a producer put it"), lease_of(&reserved));
             let delivery = self.notes.lock().deliveries.len();
-            client.log(format_args!("has item {job} as delivery {delivery}"));
+            client.log(format_args!("has item {job} as delivery {delivery} until {until:?}"));
             self.notes.lock().deliveries.push(NotedDelivery { job, asked, until, acks: 0, open_acks: 0 });
             self.relies(delivery, until);
             if client.random.chance(12) {
@@ -261,7 +261,9 @@ impl Workflows {
             })
             .await;
         if let Some(Ok(Extended::Until { valid_until, .. })) = answer {
-            self.relies(delivery, daemon.clock.global(valid_until));
+            let until = daemon.clock.global(valid_until);
+            client.log(format_args!("extends delivery {delivery} until {until:?}"));
+            self.relies(delivery, until);
         }
     }
 

@@ -276,7 +276,9 @@ impl World {
                 fired.into_iter().for_each(Waker::wake);
                 continue;
             };
-            let polled = future.as_mut().poll(&mut Context::from_waker(&waker));
+            let actor = || lock(&self.state).tasks[id].as_ref().map(|task| task.actor.0);
+            let span = tracing::info_span!("daemon", number = actor(), at = ?self.now());
+            let polled = span.in_scope(|| future.as_mut().poll(&mut Context::from_waker(&waker)));
             let mut state = lock(&self.state);
             match (polled, &mut state.tasks[id]) {
                 (Poll::Pending, Some(task)) => task.future = Some(future),

@@ -39,7 +39,7 @@ local function append(sets, set, one, two)
 end
 
 local function score_of(record, times)
-  local since = times == '' and 0 or number_in(sub(times, 1, TIME_LENGTH))
+  local since = #times < TIME_LENGTH and 0 or number_in(sub(times, 1, TIME_LENGTH))
   return score_at(byte(record, STATE) % LIST, number_in(sub(record, REST + 11, REST + 15)), since)
 end
 

@@ -8,11 +8,13 @@ local function is_forgotten(ballot)
   return not below(floor, ballot, 8)
 end
 
--- The number of stamps in a record, and the position of the first name.
+-- The number of stamps in a record, and the position of the first name. A damaged count must not lead
+-- out of the record, or the whole batch would fail.
 local function stamps_in(record)
   local high, low = byte(record, STAMPS, STAMPS + 1)
   local state = byte(record, STATE) % COPIED
-  return high * 256 + low, state >= ITEM and ITEM_NAMES or state >= LIST and LIST_NAMES or REST
+  local count, first = high * 256 + low, state >= ITEM and ITEM_NAMES or state >= LIST and LIST_NAMES or REST
+  return first + NAME_LENGTH * count <= #record + 1 and count or 0, first
 end
 
 -- The times of a record's stamps.
@@ -35,9 +37,7 @@ local function time_of(record, name)
   while found and found % NAME_LENGTH ~= 1 do
     found = find(names, name, found + 1, true)
   end
-  local at = found and #record + 1 - TIME_LENGTH * (count - (found - 1) / NAME_LENGTH)
-  -- A damaged count may lead out of the record.
-  return at and at >= REST and at or nil
+  return found and #record + 1 - TIME_LENGTH * (count - (found - 1) / NAME_LENGTH)
 end
 
 -- Returns the times since when this node has held the stamps of a new record: as in the old record

@@ -13,6 +13,8 @@ const BALANCE: &str = "{majorityd}:r:k:balance";
 const MEMBERS: &str = "{majorityd}:r:m:";
 /// The position of the format in a record.
 const FORMAT_AT: usize = 32;
+/// The position of the number of its stamps.
+const STAMPS_AT: usize = 39;
 
 fn record(cluster: &TestCluster, node: u8, key: &str) -> Vec<u8> {
     match cluster.nodes.snapshot(node).get(key.as_bytes()) {
@@ -140,6 +142,22 @@ fn damaged_member_list_does_not_stop_a_recovery() {
         power_cut(&cluster, SYNCED, &[&a]);
         cluster.advance(2 * RECOVERED);
         assert!(is_right_everywhere(&cluster, &a), "byte {at}");
+    }
+}
+
+/// The scripts find the times of a record by this count.
+#[test]
+fn damaged_count_of_stamps_does_not_stop_a_recovery() {
+    for key in [MEMBERS, BALANCE] {
+        for count in (0..16).map(|bit| 1u16 << bit) {
+            let (cluster, a, _) = with_balance();
+            let mut damaged = record(&cluster, 0, key);
+            damaged[STAMPS_AT..][..2].copy_from_slice(&count.to_be_bytes());
+            store(&cluster, 0, key, damaged);
+            power_cut(&cluster, SYNCED, &[&a]);
+            cluster.advance(2 * RECOVERED);
+            assert!(is_right_everywhere(&cluster, &a), "{count} stamps in {key}");
+        }
     }
 }
 

@@ -351,7 +351,14 @@ fn identify(
     }
     let nodes = fields.number();
     if identity.nodes != DaemonIdentity::ANY_SIZE && nodes != Some(identity.nodes as u64) {
-        let advice = "list as many addresses as before, the same in every daemon, and change the number of nodes with majorityd cluster add or remove";
+        let advice = match nodes == Some(DaemonIdentity::ANY_SIZE as u64) {
+            true => {
+                "it was added to a running cluster, so list other servers of that cluster in nodes.addresses, too"
+            }
+            false => {
+                "list as many addresses as before, the same in every daemon, and change the number of nodes with majorityd cluster add or remove"
+            }
+        };
         let found = nodes.map(|nodes| nodes.to_string());
         return Err(mismatch("number of nodes", found, identity.nodes.to_string(), advice));
     }
@@ -437,6 +444,7 @@ mod tests {
         assert!(refused(record(99, "blue", 3, 1, "", b"")).contains("format 99"));
         assert!(refused(record(FORMAT, "red", 3, 1, "", b"")).contains("cluster red"));
         assert!(refused(record(FORMAT, "blue", 5, 1, "", b"")).contains("number of nodes 5"));
+        assert!(refused(record(FORMAT, "blue", 0, 1, "", b"")).contains("nodes.addresses"));
         let order = refused(record(FORMAT, "blue", 3, 2, "", b""));
         assert!(order.contains("index 2") && order.contains("same order"));
         let other = refused(record(FORMAT, "blue", 3, 1, "00000000000000ff", b""));

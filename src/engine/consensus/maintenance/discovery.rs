@@ -24,7 +24,7 @@ const SEARCH_INTERVAL: Duration = Duration::from_millis(500);
 pub enum DiscoveryDoubt {
     /// They have the files of members, but are not those.
     #[error(
-        "the servers at {} have the files of a cluster whose servers are {}, so they are a copy of it, or were moved: to make them a cluster of their own, run majorityd cluster adopt",
+        "the servers at {} have the files of a cluster whose servers are {}, so they are a copy of it, or were moved: correct nodes.addresses, or, to make them a cluster of their own, run majorityd cluster adopt",
         .copies.join(", "), .listed.join(", ")
     )]
     Copy {

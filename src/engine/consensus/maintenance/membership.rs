@@ -202,7 +202,7 @@ impl Membership {
                 self.on_too_few(counted, founding_stuck, &list, &answers).await
             }
             ListState::Absent { .. } if self.cluster.connections.listed().is_some() => {
-                self.on_list_missing(answers.len());
+                self.on_list_missing(&answers);
                 NextRead::Soon
             }
             ListState::Absent { new_cluster: true } => {
@@ -264,8 +264,9 @@ impl Membership {
 
     /// A cluster that was resized is not founded again: its daemons may be configured with different
     /// servers, and each group would found a cluster of its own.
-    fn on_list_missing(&mut self, answered: usize) {
-        if answered < self.cluster.size().nodes() {
+    fn on_list_missing(&mut self, answers: &[ListAnswer]) {
+        // A node that is being added may answer, too.
+        if !self.cluster.size().indexes().all(|node| answers.iter().any(|answer| answer.node == node)) {
             return self
                 .warn(format!("no node has answered with a member list: {}", self.cluster.describe_nodes()));
         }

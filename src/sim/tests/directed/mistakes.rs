@@ -266,6 +266,23 @@ fn one_address_among_strange_ones_does_not_lead_to_a_resized_cluster() {
     });
 }
 
+/// The daemon adds server 1, and loses server 0 before the new one has the member list.
+#[test]
+fn new_server_does_not_make_the_members_look_empty() {
+    let (cluster, daemon) = founded(&[0]);
+    let _begun = begin(&cluster, &daemon, Some(1), None);
+    cluster.stop(1);
+    cluster.advance(3_000);
+    assert_eq!(daemon.view().list.servers.adding(), Some(NodeIndex(1)));
+    daemon.link(0, Link::Cut);
+    cluster.restart(1, After::Wiped, &[]);
+    daemon.cluster.batchers()[1].node().reset("it has restarted");
+    settle(&cluster, &daemon);
+    assert!(matches!(daemon.cluster.batchers()[1].state(), NodeState::Ready(_)));
+    let problem = daemon.cluster.describe_problems();
+    assert!(!problem.contains("bootstrap"), "{problem}");
+}
+
 #[test]
 fn members_lead_to_their_cluster_after_a_restart() {
     let (cluster, daemon) = resized();

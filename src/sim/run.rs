@@ -210,7 +210,7 @@ fn run_with(world: &World, options: RunOptions, mut random: Random) -> RunReport
     let mistakes =
         options.mistakes.then(|| Mistakes::start((world, &judge), &options, &hosts, &daemons, &mut random));
     mistakes.iter().for_each(Mistakes::keep_checking);
-    let rage = FaultInjector {
+    let mut rage = FaultInjector {
         world: world.clone(),
         options,
         hosts: hosts.clone(),
@@ -226,6 +226,7 @@ fn run_with(world: &World, options: RunOptions, mut random: Random) -> RunReport
     let scenario = async move {
         rage.run().await;
         end_world.sleep(SETTLING - CORRECTING).await;
+        rage.mistakes.iter().for_each(|mistakes| mistakes.empty_refused(&rage.displaced));
         for problem in at_end.daemons.correct_addresses(&mut end_world.fork()) {
             end_judge.log(format_args!("a daemon gets the right addresses after it has said: {problem}"));
         }

@@ -12,7 +12,9 @@ use futures::FutureExt;
 use majorityd_engine::consensus::maintenance::adoption;
 use majorityd_engine::consensus::members::MemberList;
 use majorityd_engine::consensus::members::lineage::Lineage;
+use majorityd_engine::node::NodeState;
 use majorityd_engine::node::embedded::{After, StoredValue};
+use majorityd_engine::node::handshake::ServerRefusal;
 use majorityd_engine::node::keyspace::MEMBERS_KEY;
 use majorityd_engine::node::wire::decode_record;
 
@@ -210,6 +212,18 @@ impl Mistakes {
                 self.judge.log(format_args!(
                     "server {host} has joined the copy while it was empty, and is emptied again"
                 ));
+                self.hosts[host].flush();
+            }
+        }
+    }
+
+    /// A recovery by a daemon with wrong addresses makes the members that it has `displaced` look like copies.
+    /// The status then advises to empty them.
+    pub fn empty_refused(&self, displaced: &[usize]) {
+        for link in self.daemons.living().iter().flat_map(|daemon| daemon.cluster.batchers().to_vec()) {
+            let host = link.location.parse().expect("a number");
+            if displaced.contains(&host) && link.state() == NodeState::Refused(ServerRefusal::OtherLineage) {
+                self.judge.log(format_args!("server {host} has lost its place, and is emptied"));
                 self.hosts[host].flush();
             }
         }

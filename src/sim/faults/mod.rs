@@ -62,7 +62,7 @@ pub struct FaultInjector {
 
 impl FaultInjector {
     /// Injects faults for the time that the options give, and then repairs everything.
-    pub async fn run(mut self) {
+    pub async fn run(&mut self) {
         let fewer = self.options.nodes_min() / 2;
         let mut struck = BTreeSet::new();
         let may_jump = self.random.pick(self.options.nodes + self.options.spares, fewer);
@@ -329,7 +329,9 @@ impl FaultInjector {
         let Some(daemon) = self.a_daemon() else { return };
         self.log(format_args!("daemon {} dies", daemon.actor.0));
         self.daemons.kill(&daemon);
-        let (world, daemons, mut random) = (self.world.clone(), self.daemons.clone(), self.random.clone());
+        let (world, daemons) = (self.world.clone(), self.daemons.clone());
+        // Plain clones would repeat each other's numbers, and give two daemons the same id.
+        let mut random = Random::new(self.random.clone().bits());
         let later = self.length(PAUSE_MS_MAX);
         let task = async move {
             world.sleep(later).await;

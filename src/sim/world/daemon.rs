@@ -19,8 +19,9 @@ use majorityd_engine::types::kind::{KIND_ITEM, KIND_KEY, KIND_LIMITER, KIND_LOCK
 use majorityd_engine::types::quorum::ClusterSize;
 use majorityd_engine::workflow::Workflows;
 use parking_lot::Mutex;
+use std::collections::BTreeSet;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use futures::channel::oneshot;
@@ -169,7 +170,8 @@ pub struct SimDaemons {
     mistaken: Mutex<Option<Arc<SimDaemon>>>,
     /// Daemons of other clusters. Clients don't call them.
     strangers: Mutex<Vec<Arc<SimDaemon>>>,
-    started: AtomicU32,
+    /// The ids of all daemons that were started.
+    started: Mutex<BTreeSet<ProposerId>>,
     latest: Mutex<Option<Arc<View>>>,
 }
 
@@ -192,7 +194,7 @@ impl SimDaemons {
             slots: Mutex::default(),
             mistaken: Mutex::default(),
             strangers: Mutex::default(),
-            started: AtomicU32::new(0),
+            started: Mutex::default(),
             latest: Mutex::default(),
         };
         for _ in 0..options.daemons {
@@ -255,7 +257,7 @@ impl SimDaemons {
         for slot in 0..slots {
             let daemon = self.slots.lock()[slot].clone();
             let problem =
-                daemon.cluster.history.problem().filter(|_| daemon.cluster.views.current().is_none());
+                daemon.cluster.views.current().is_none().then(|| daemon.cluster.describe_problems());
             if let Some(problem) =
                 problem.filter(|problem| problem.contains("nodes.addresses") || problem.contains("bootstrap"))
             {
@@ -369,7 +371,7 @@ impl SimDaemons {
 
     fn launch(&self, setup: Setup, random: &mut Random) -> Arc<SimDaemon> {
         let Setup { configured, bootstrap, is_manual, note } = setup;
-        let actor = Actor(self.started.fetch_add(1, Ordering::Relaxed) + 1);
+        let actor = Actor(self.started.lock().len() as u32 + 1);
         // Clock rates up to the allowed limit of 0.1 %, and wall clocks as wrong as on machines
         // without NTP.
         let clock = ActorClock {
@@ -378,6 +380,7 @@ impl SimDaemons {
         };
         let runtime = self.world.runtime(actor, clock);
         let proposer = ProposerId(random.bits());
+        assert!(self.started.lock().insert(proposer), "the simulation has drawn a daemon's id twice");
         let size = ClusterSize::new(configured.len()).expect("an odd number");
         let identity = DaemonIdentity {
             cluster: "sim".into(),

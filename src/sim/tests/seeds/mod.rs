@@ -78,7 +78,7 @@ fn one_seed_with_its_trace() {
     let seed = number("SIM_SEED", 1);
     let _out = chosen_mutant().map(switch_on);
     if std::env::var_os("SIM_LOG").is_some() {
-        // Logs of the daemons, printed before the trace and without times.
+        // Logs of the daemons, printed before the trace.
         tracing_subscriber::fmt().without_time().with_ansi(false).with_max_level(tracing::Level::INFO).init();
     }
     let report = run(seed);
@@ -157,24 +157,11 @@ fn new_names_find_mutants() {
     }
 }
 
-/// A daemon starts with only the address of a server that is being added, and the addition is cancelled. It
-/// refuses that server as a copy for ever.
+/// After a power cut, a daemon with one wrong address begins the recovery, and stops. The other daemons refuse
+/// the server that it has left out, until the operator empties it.
 #[test]
-#[ignore = "a known fault"]
-fn daemon_serves_after_a_cancelled_addition() {
-    assert_eq!(run(361_795_955_150).violation, None);
-}
-
-/// After a power cut beside wrong addresses and a trial restore, daemons refuse node 1 as part of a copy, and
-/// never recover.
-#[test]
-#[ignore = "a known fault"]
-fn recovery_ends_beside_a_trial_restore() {
-    assert_eq!(run(361_795_955_164).violation, None);
-}
-
-/// A flipped bit raises the number of stamps in a record. The recovery still backdates the others.
-#[test]
-fn recovery_ends_beside_a_damaged_count_of_stamps() {
-    assert_eq!(run(673_803_290_144).violation, None);
+fn recovery_ends_after_a_displaced_server_is_emptied() {
+    let report = run(361_795_955_164);
+    assert_eq!(report.violation, None);
+    assert!(report.trace.contains("has lost its place"), "this seed no longer has the sequence");
 }

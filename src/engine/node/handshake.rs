@@ -353,7 +353,7 @@ fn identify(
     if identity.nodes != DaemonIdentity::ANY_SIZE && nodes != Some(identity.nodes as u64) {
         let advice = match nodes == Some(DaemonIdentity::ANY_SIZE as u64) {
             true => {
-                "it was added to a running cluster, so list other servers of that cluster in nodes.addresses, too"
+                "it belongs to a cluster that was resized, so list other servers of that cluster in nodes.addresses, too"
             }
             false => {
                 "list as many addresses as before, the same in every daemon, and change the number of nodes with majorityd cluster add or remove"

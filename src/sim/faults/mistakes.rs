@@ -220,9 +220,16 @@ impl Mistakes {
     /// A recovery by a daemon with wrong addresses makes the members that it has `displaced` look like copies.
     /// The status then advises to empty them.
     pub fn empty_refused(&self, displaced: &[usize]) {
-        for link in self.daemons.living().iter().flat_map(|daemon| daemon.cluster.batchers().to_vec()) {
-            let host = link.location.parse().expect("a number");
-            if displaced.contains(&host) && link.state() == NodeState::Refused(ServerRefusal::OtherLineage) {
+        let living = self.daemons.living();
+        for host in displaced.iter().copied() {
+            let advises_it = |daemon: &Arc<SimDaemon>| {
+                let is_refused = daemon.cluster.batchers().iter().any(|link| {
+                    *link.location == *host.to_string()
+                        && link.state() == NodeState::Refused(ServerRefusal::OtherLineage)
+                });
+                is_refused && daemon.cluster.describe_problems().contains("FLUSHDB")
+            };
+            if living.iter().all(advises_it) {
                 self.judge.log(format_args!("server {host} has lost its place, and is emptied"));
                 self.hosts[host].flush();
             }

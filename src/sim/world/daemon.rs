@@ -256,14 +256,18 @@ impl SimDaemons {
         let slots = self.slots.lock().len();
         for slot in 0..slots {
             let daemon = self.slots.lock()[slot].clone();
-            let problem =
-                daemon.cluster.views.current().is_none().then(|| daemon.cluster.describe_problems());
+            let right = self.current_servers(self.adding());
+            let configured = daemon.cluster.connections.configured_locations();
+            // With the right addresses, a refusal would be the daemon's fault.
+            let differs = configured != Vec::from_iter(right.iter().map(usize::to_string));
+            let problem = (differs && daemon.cluster.views.current().is_none())
+                .then(|| daemon.cluster.describe_problems());
             if let Some(problem) =
                 problem.filter(|problem| problem.contains("nodes.addresses") || problem.contains("bootstrap"))
             {
                 problems.push(problem);
                 self.kill(&daemon);
-                let corrected = self.launch(Setup::manual(self.current_servers(self.adding())), random);
+                let corrected = self.launch(Setup::manual(right), random);
                 self.slots.lock()[slot] = corrected;
             }
         }

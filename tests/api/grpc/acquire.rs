@@ -281,7 +281,7 @@ async fn daemon_answers_before_the_clients_deadline() {
         let timeout = Duration::from_secs(timeout);
         fn by<T>(message: T, timeout: Duration) -> Request<T> {
             let mut request = Request::new(message);
-            request.set_timeout(timeout);
+            set_daemon_timeout(&mut request, timeout);
             request
         }
         let (name, lease_id) = (held.name.clone(), held.lease_id.clone());
@@ -374,7 +374,7 @@ async fn unknown_acquire_of_a_cancelled_waiter_is_undone() {
         let waiter = start({
             let mut client = client.clone();
             let mut request = Request::new(waiting("orders", "bob"));
-            request.set_timeout(Duration::from_secs(5));
+            set_daemon_timeout(&mut request, Duration::from_secs(5));
             async move { client.acquire(request).await }
         });
         until(&elsewhere, "orders", |lock| lock.holders.first().is_some_and(|h| h.owner == "bob")).await;

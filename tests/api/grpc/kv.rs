@@ -363,7 +363,7 @@ async fn only_writes_with_request_id_are_retryable() {
     let (mut one, mut two) = (deaf.kv().await, other.kv().await);
     let in_a_second = |message| {
         let mut request = Request::new(message);
-        request.set_timeout(Duration::from_secs(1));
+        set_daemon_timeout(&mut request, Duration::from_secs(1));
         request
     };
     for (key, id, code) in [("a", None, Code::Unknown), ("b", request_id(1), Code::Unavailable)] {

@@ -371,7 +371,7 @@ async fn timed_out_reserve_returns_no_items() {
     assert_eq!(reserve(&mut client, briefly).await, []);
     // The wait ends with the call, a little before its deadline.
     let mut request = Request::new(patiently(reserving("mail", 1)));
-    request.set_timeout(Duration::from_secs(1));
+    set_daemon_timeout(&mut request, Duration::from_secs(1));
     let answer = within(client.reserve(request)).await.unwrap().into_inner();
     assert_eq!(answer.items, []);
 }
@@ -432,7 +432,7 @@ async fn only_puts_with_item_id_are_retryable() {
         cluster.set_network(&[0, 1, 2], Network::Mute);
         let mut request =
             Request::new(v1::PutRequest { queue: "mail".to_owned(), items: vec![item(id, "x")] });
-        request.set_timeout(Duration::from_secs(1));
+        set_daemon_timeout(&mut request, Duration::from_secs(1));
         let reported = match within(one.put(request)).await {
             Err(status) => (i32::from(status.code()), reason(&status)),
             Ok(answer) => match answer.into_inner().results.remove(0).outcome.expect("set") {

@@ -199,6 +199,12 @@ pub async fn held(stream: &mut Streaming<v1::HoldResponse>) -> v1::Lease {
     }
 }
 
+/// Sets a deadline that only the daemon knows. With `grpc-timeout`, tonic's own timer ends the call 100 ms after
+/// the daemon's, and wins on a busy machine.
+pub fn set_daemon_timeout<T>(request: &mut tonic::Request<T>, timeout: Duration) {
+    request.metadata_mut().insert("connect-timeout-ms", (timeout.as_millis() as u64).into());
+}
+
 pub fn reason(status: &Status) -> String {
     let info = status.get_details_error_info().unwrap_or_else(|| panic!("no ErrorInfo: {status:?}"));
     assert_eq!(info.domain, "majorityd");

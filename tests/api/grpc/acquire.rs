@@ -281,7 +281,7 @@ async fn daemon_answers_before_the_clients_deadline() {
         let timeout = Duration::from_secs(timeout);
         fn by<T>(message: T, timeout: Duration) -> Request<T> {
             let mut request = Request::new(message);
-            set_daemon_timeout(&mut request, timeout);
+            request.set_timeout(timeout);
             request
         }
         let (name, lease_id) = (held.name.clone(), held.lease_id.clone());

@@ -371,7 +371,7 @@ async fn timed_out_reserve_returns_no_items() {
     assert_eq!(reserve(&mut client, briefly).await, []);
     // The wait ends with the call, a little before its deadline.
     let mut request = Request::new(patiently(reserving("mail", 1)));
-    set_daemon_timeout(&mut request, Duration::from_secs(1));
+    request.set_timeout(Duration::from_secs(1));
     let answer = within(client.reserve(request)).await.unwrap().into_inner();
     assert_eq!(answer.items, []);
 }

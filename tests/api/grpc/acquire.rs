@@ -204,12 +204,13 @@ async fn timed_out_acquire_reports_the_holder() {
 
 #[tokio::test]
 async fn long_wait_is_answered_before_the_deadline() {
-    let (_cluster, _served, [mut one, mut two]) = pair().await;
+    let cluster = Cluster::in_virtual_time();
+    let served = [cluster.daemon().await, cluster.daemon().await];
+    let (mut one, mut two) = (served[0].client().await, served[1].client().await);
     let held = lease(&mut one, asking("orders", "ann")).await;
-    let mut request = Request::new(waiting("orders", "bob"));
-    // The client itself gives up at the deadline, so an answer means that the daemon was in time.
-    request.set_timeout(Duration::from_secs(3));
-    let answer = within(two.acquire(request)).await.unwrap().into_inner();
+    let call = cluster
+        .before_deadline(Duration::from_secs(3), waiting("orders", "bob"), async |it| two.acquire(it).await);
+    let answer = call.await.unwrap().into_inner();
     match answer.outcome.unwrap() {
         v1::acquire_response::Outcome::Contention(contention) => {
             assert_eq!(contention.holder.unwrap().fencing_token, held.fencing_token);
@@ -271,7 +272,7 @@ async fn owner_does_not_wait_for_its_own_lock() {
 
 #[tokio::test]
 async fn daemon_answers_before_the_clients_deadline() {
-    let cluster = Cluster::new();
+    let cluster = Cluster::in_virtual_time();
     let served = cluster.daemon_behind_network().await;
     let mut client = served.client().await;
     let held = lease(&mut client, asking("orders", "ann")).await;
@@ -279,19 +280,22 @@ async fn daemon_answers_before_the_clients_deadline() {
     // One deadline is before the daemon's own timeout for the nodes, one after it.
     for timeout in [1, 6] {
         let timeout = Duration::from_secs(timeout);
-        fn by<T>(message: T, timeout: Duration) -> Request<T> {
-            let mut request = Request::new(message);
-            request.set_timeout(timeout);
-            request
+        macro_rules! refused {
+            ($method:ident, $message:expr) => {
+                cluster
+                    .before_deadline(timeout, $message, async |it| client.$method(it).await)
+                    .await
+                    .unwrap_err()
+            };
         }
         let (name, lease_id) = (held.name.clone(), held.lease_id.clone());
         let extending = v1::ExtendRequest { name: name.clone(), lease_id, ttl: None };
         let statuses = [
-            client.get_lock(by(v1::GetLockRequest { name }, timeout)).await.unwrap_err(),
-            client.acquire(by(asking("orders", "bob"), timeout)).await.unwrap_err(),
-            client.acquire(by(waiting("other", "bob"), timeout)).await.unwrap_err(),
-            client.extend(by(extending, timeout)).await.unwrap_err(),
-            client.list_locks(by(v1::ListLocksRequest::default(), timeout)).await.unwrap_err(),
+            refused!(get_lock, v1::GetLockRequest { name }),
+            refused!(acquire, asking("orders", "bob")),
+            refused!(acquire, waiting("other", "bob")),
+            refused!(extend, extending),
+            refused!(list_locks, v1::ListLocksRequest::default()),
         ];
         for status in statuses {
             let reason = reason(&status);

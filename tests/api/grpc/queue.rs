@@ -366,14 +366,15 @@ async fn reserve_can_wait_for_a_new_queue() {
 
 #[tokio::test]
 async fn timed_out_reserve_returns_no_items() {
-    let (_cluster, _served, mut client) = queue_alone().await;
+    let cluster = Cluster::in_virtual_time();
+    let served = cluster.daemon().await;
+    let mut client = served.queues().await;
     let briefly = v1::ReserveRequest { wait_timeout: millis(50), ..reserving("mail", 1) };
     assert_eq!(reserve(&mut client, briefly).await, []);
     // The wait ends with the call, a little before its deadline.
-    let mut request = Request::new(patiently(reserving("mail", 1)));
-    request.set_timeout(Duration::from_secs(1));
-    let answer = within(client.reserve(request)).await.unwrap().into_inner();
-    assert_eq!(answer.items, []);
+    let request = patiently(reserving("mail", 1));
+    let call = cluster.before_deadline(Duration::from_secs(1), request, async |it| client.reserve(it).await);
+    assert_eq!(call.await.unwrap().into_inner().items, []);
 }
 
 /// Every item goes to one consumer, and none is lost.

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use futures::FutureExt;
-pub use harness::embedded::{Client, Cluster, KvClient, Network, QueueClient, Served};
+pub use harness::embedded::{Client, Cluster, KvClient, Network, QueueClient, Served, set_daemon_timeout};
 pub use harness::waiting::{PATIENCE as LIMIT, beside as start, within};
 use majorityd::proto::v1;
 use majorityd::proto::v1::hold_response::Event;
@@ -197,12 +197,6 @@ pub async fn held(stream: &mut Streaming<v1::HoldResponse>) -> v1::Lease {
         Event::Acquired(lease) => lease,
         other => panic!("{other:?}"),
     }
-}
-
-/// Sets a deadline that only the daemon knows. With `grpc-timeout`, tonic's own timer ends the call 100 ms after
-/// the daemon's, and wins on a busy machine.
-pub fn set_daemon_timeout<T>(request: &mut tonic::Request<T>, timeout: Duration) {
-    request.metadata_mut().insert("connect-timeout-ms", (timeout.as_millis() as u64).into());
 }
 
 pub fn reason(status: &Status) -> String {

@@ -24,8 +24,10 @@ use majorityd_engine::node::proxy::{NodeProxy, Pending, ProxiedRequest, as_node}
 use tokio::net::{TcpListener, UnixListener};
 use tokio::sync::{oneshot, watch};
 use tokio::task::JoinHandle;
+use tonic::Request;
 use tonic::transport::{Channel, Endpoint};
 
+use crate::virtual_time;
 use crate::waiting::{beside, within};
 
 pub type Client = LockServiceClient<Channel>;
@@ -63,7 +65,15 @@ impl Default for Cluster {
 
 impl Cluster {
     pub fn new() -> Self {
-        let runtime = system::runtime();
+        Self::on(system::runtime())
+    }
+
+    /// For a test with one thread that calls [`Cluster::before_deadline`].
+    pub fn in_virtual_time() -> Self {
+        Self::on(Runtime { clock: virtual_time::clock(), ..system::runtime() })
+    }
+
+    fn on(runtime: Runtime) -> Self {
         let mut settings = config::Settings::default();
         settings.cluster.bootstrap = true;
         let ahead = Arc::new(AtomicU64::new(0));
@@ -158,6 +168,22 @@ impl Cluster {
             .for_each(|server| server.edit(|keyspace| _ = keyspace.remove(b"{majorityd}:time")));
     }
 
+    /// Makes a call with a deadline. Panics unless the answer comes before it, by the cluster's clock.
+    pub async fn before_deadline<M, A>(
+        &self,
+        timeout: Duration,
+        message: M,
+        call: impl AsyncFnOnce(Request<M>) -> A,
+    ) -> A {
+        let (mut request, clock) = (Request::new(message), &self.runtime.clock);
+        set_daemon_timeout(&mut request, timeout);
+        tokio::select! {
+            biased;
+            () = clock.sleep_until(clock.now() + timeout) => panic!("no answer within {timeout:?}"),
+            answer = call(request) => answer,
+        }
+    }
+
     /// Sets the network to the nodes with these indexes.
     pub fn set_network(&self, nodes: &[usize], network: Network) {
         nodes.iter().for_each(|node| self.networks[*node].store(network as u8, Ordering::SeqCst));
@@ -166,6 +192,12 @@ impl Cluster {
     pub fn stop_servers(&self, nodes: &[usize]) {
         nodes.iter().for_each(|node| self.servers[*node].stop());
     }
+}
+
+/// Sets a deadline that only the daemon knows. With `grpc-timeout`, tonic's own timer ends the call 100 ms after
+/// the daemon's, and wins on a busy machine.
+pub fn set_daemon_timeout<T>(request: &mut Request<T>, timeout: Duration) {
+    request.metadata_mut().insert("connect-timeout-ms", (timeout.as_millis() as u64).into());
 }
 
 /// A connection through the network.

@@ -27,6 +27,7 @@ pub mod redis_server;
 pub mod relay;
 pub mod terminal;
 pub mod verify;
+mod virtual_time;
 pub mod waiting;
 pub mod whole;
 

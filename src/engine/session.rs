@@ -3,8 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use crate::runtime::Moment;
-use crate::runtime::mutant::{self, Mutant};
+use crate::runtime::{Moment, mutant};
 
 /// How long a session keeps a lease after it has refused to release, ack or nack it. The client may
 /// repeat the call, but it may also give up and count on the lease to run out.
@@ -61,12 +60,10 @@ struct Entry {
 }
 
 impl SessionLeases {
-    /// Adds a lease.
+    /// Adds a lease. A session may have several of one lock, for example of a semaphore.
     pub fn remember(&mut self, of: LeasedResource, lease: SessionLease) {
         let entries = self.0.entry(of).or_default();
-        if !keeps_other_leases() {
-            entries.clear();
-        }
+        mutant!(OneLeaseOfEachLock, entries.clear());
         // One id is enough to extend the lease, and only the latest releases it.
         let is_repeated = entries.extract_if(.., |entry| entry.lease.token == lease.token).count() > 0;
         entries.push(Entry { lease, is_repeated, ending_calls: 0, kept_until: Moment::FAR });
@@ -153,11 +150,6 @@ impl SessionLeases {
     fn tokens(&self, of: &LeasedResource) -> impl Iterator<Item = u64> {
         self.0.get(of).into_iter().flatten().map(|entry| entry.lease.token)
     }
-}
-
-/// A session may have several leases of one lock, for example of a semaphore.
-fn keeps_other_leases() -> bool {
-    !mutant::is_on(Mutant::OneLeaseOfEachLock)
 }
 
 #[cfg(test)]

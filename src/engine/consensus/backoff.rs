@@ -7,8 +7,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 
-use super::switches;
-use crate::runtime::{Moment, Runtime};
+use crate::runtime::{Moment, Runtime, mutant};
 
 /// This many lost attempts cost no wait, unless there are more daemons than those on duty.
 const FREE_LOSSES: u32 = 2;
@@ -37,7 +36,8 @@ impl ListBackoff {
         if now.since(attempts.next) > WAIT_MAX {
             attempts.lost = 0;
         }
-        let is_due = switches::may_propose_list(now >= attempts.next);
+        let is_due = now >= attempts.next;
+        mutant!(NoListBackoff, let is_due = true);
         attempts.is_open |= is_due;
         is_due
     }

@@ -12,7 +12,6 @@ use super::duty::Duty;
 use super::idle::IdleRegisters;
 use super::machine::{Context, FreeMemory};
 use super::members::{ClusterHistory, ClusterNote, EventKind, MemberState, View, Views};
-use super::switches;
 use crate::counters::Meter;
 use crate::node::batch::{OperationOutcome, memory_of};
 use crate::node::operation::{Answer, Operation};
@@ -20,7 +19,7 @@ use crate::node::storage::Storage;
 use crate::node::wire::Encoded;
 use crate::node::{KnownCluster, Node, NodeState, pace};
 use crate::runtime::inbox::Inbox;
-use crate::runtime::{Moment, Runtime};
+use crate::runtime::{Moment, Runtime, mutant};
 use crate::types::ids::{MemoryId, NodeIndex, ProposerId};
 use crate::types::quorum::ClusterSize;
 use crate::types::token::{Ballot, Token, TokenClock};
@@ -146,7 +145,10 @@ impl Cluster {
         let clock = &self.runtime.clock;
         let own = clock.wall_unix_ms();
         match self.connections.clocks.unix_ms(clock.now()) {
-            Some(of_nodes) if switches::is_far_ahead(own, of_nodes + CLOCK_AHEAD_MS_MAX) => of_nodes,
+            Some(of_nodes) if own > of_nodes + CLOCK_AHEAD_MS_MAX => {
+                mutant!(TokensFarAhead, return own);
+                of_nodes
+            }
             None if self.views.current().is_none() => 0,
             Some(_) | None => own,
         }
@@ -407,7 +409,8 @@ impl Cluster {
             self.meter.conflicts.inc();
         }
         if let Some(token) = highest_token(answer) {
-            switches::observe_token(&self.tokens, token);
+            mutant!(TokensUnobserved, return);
+            self.tokens.observe(token);
         }
     }
 }

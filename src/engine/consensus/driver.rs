@@ -16,13 +16,12 @@ use futures::future::{self, BoxFuture, Either};
 use super::cluster::{Cluster, ROUND_TIMEOUT};
 use super::machine::{Action, Context, Machine, NodeReply};
 use super::members::{MemberState, View};
-use super::switches;
 use crate::node::batch::{OperationOutcome, Reply};
 use crate::node::operation::{Answer, Operation};
 use crate::node::plain_read::PlainRead;
 use crate::node::wire::Encoded;
-use crate::runtime::Moment;
 use crate::runtime::inbox::Inbox;
+use crate::runtime::{Moment, mutant};
 use crate::types::ids::NodeIndex;
 use crate::types::limits::NODE_INDEXES;
 use crate::types::quorum::ClusterSize;
@@ -299,8 +298,9 @@ impl<'a> Drive<'a> {
         self.round.number += 1;
         self.round.list_refreshed = None;
         let is_allowed = view.as_ref().is_none_or(|view| view.list.leases.allow(lease));
+        mutant!(LeaseBeforeRaise, let is_allowed = true);
         let is_creation = matches!(&self.round.request, Some(Request::Operation(sent)) if sent.is_creation());
-        let refusal = if !switches::may_begin_lease(is_allowed) {
+        let refusal = if !is_allowed {
             self.cluster.views.request_lease(lease);
             Some("the member list does not allow leases of this length yet")
         } else {
@@ -346,7 +346,8 @@ impl<'a> Drive<'a> {
 
     /// Whether the cluster was recovered between the last round and the current member list.
     fn has_recovered(&self, now: Option<&View>) -> bool {
-        self.round.view.as_ref().zip(now).is_some_and(|(then, now)| switches::has_recovered(then, now))
+        mutant!(RoundsCrossRecovery, return false);
+        self.round.view.as_ref().zip(now).is_some_and(|(then, now)| now.has_recovered_since(then))
     }
 
     /// Sends the latest request again, under the current member list. After a recovery it gives up
@@ -387,7 +388,8 @@ impl<'a> Drive<'a> {
             futures::select_biased! {
                 reply = self.replies.next(needed).fuse() => {
                     let reply = reply.expect("only this loop closes the inbox");
-                    let is_current = switches::is_of_round(reply.round, self.round.number);
+                    let is_current = reply.round == self.round.number;
+                    mutant!(LateAnswersCount, let is_current = true);
                     if is_current && self.round.outstanding & (1 << reply.node.0) != 0 {
                         return Input::Reply(reply);
                     }

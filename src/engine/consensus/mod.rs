@@ -58,7 +58,6 @@ pub mod readiness;
 pub mod register;
 mod scan;
 pub mod status;
-mod switches;
 
 pub use cluster::Cluster;
 pub use inventory::{ClusterInventory, KnownDaemon};

@@ -10,9 +10,10 @@ use std::time::Duration;
 use bytes::Bytes;
 
 use super::value::{CompletedRequest, Expiry, KeyBackup, KeyValue, Stored, StoredResult};
-use super::{Entry, Fence, Mutation, Precondition, Write, WriteResult, Written, rules, switches};
+use super::{Entry, Fence, Mutation, Precondition, Write, WriteResult, Written, rules};
 use crate::consensus::register::{Attempt, Kind, Publish, Verdict};
 use crate::node::operation::{Record, Stamp};
+use crate::runtime::mutant;
 use crate::types::duration::millis;
 use crate::types::kind::KIND_KEY;
 use crate::types::limits;
@@ -116,7 +117,10 @@ impl Kind for KeyKind {
         let (mut new, answer) = match change {
             KeyChange::Get => {
                 let answer = KeyAnswer::Read(read(&current, attempt));
-                (switches::value_after_read(old, current), answer)
+                mutant!(AbsentUnagreed, let current = old.clone());
+                // An expired value is removed before the answer. Otherwise it could come back for a reader whose
+                // nodes have other clocks.
+                (current, answer)
             }
             KeyChange::Tidy => with_reading(current, attempt),
             KeyChange::Restore { backup, overwrite } => {
@@ -257,7 +261,7 @@ fn without_expired(old: &KeyValue, attempt: &Attempt<'_>) -> KeyValue {
 fn remove(value: &mut KeyValue, attempt: &Attempt<'_>) {
     value.stored = None;
     count_write(value, attempt);
-    value.fences = switches::fences_after_removal(std::mem::take(&mut value.fences));
+    mutant!(FencesGoWithValue, value.fences.clear());
     value.fences_stamp = (!value.fences.is_empty()).then(|| stamp(FENCES_STAMP, attempt));
 }
 
@@ -300,9 +304,10 @@ fn write(
     if let Some(fence) = &mutation.fence {
         note_fence(fence.lock.as_str(), fence.token, &mut new, attempt);
     }
-    if let Some(id) = mutation.request
-        && switches::must_remember(&result)
-    {
+    // A request is remembered also if it had nothing to do.
+    let request = mutation.request;
+    mutant!(NoOpUnremembered, let request = match result { WriteResult::Deleted { version: None } | WriteResult::Touched { version: None, .. } => None, _ => request });
+    if let Some(id) = request {
         let (fingerprint, result) = (fingerprint(mutation), StoredResult::from(&result));
         new.requests.push(CompletedRequest { id, fingerprint, result });
         let surplus = new.requests.len().saturating_sub(limits::REQUESTS_MAX);

@@ -8,12 +8,12 @@ use futures::future::BoxFuture;
 
 use super::change::{KeyAnswer, KeyChange, WriteRefusal};
 use super::core::{KeyCore, KeySettings, next_step};
-use super::{Entry, Fence, KeyPage, KvError, ListedKey, Mutation, Write, Written, switches};
+use super::{Entry, Fence, KeyPage, KvError, ListedKey, Mutation, Write, Written};
 use crate::consensus::Cluster;
 use crate::consensus::register::registers::ChangeOptions;
 use crate::consensus::register::write_budget::WriteBudgetFull;
 use crate::consensus::register::{RegisterError, Sweep};
-use crate::runtime::Moment;
+use crate::runtime::{Moment, mutant};
 use crate::types::ids::Key;
 use crate::types::kind::KIND_KEY;
 use crate::types::limits;
@@ -89,7 +89,8 @@ impl Keys {
                     is_in_doubt = true;
                 }
                 // The error says that nothing happened, but that is true of this repeat only.
-                Err(_) if switches::is_outcome_unknown(is_in_doubt) => {
+                Err(error) if is_in_doubt => {
+                    mutant!(RepeatForgetsDoubt, return Err(error.into()));
                     return Err(RegisterError::OutcomeUnknown.into());
                 }
                 Err(error) => return Err(error.into()),

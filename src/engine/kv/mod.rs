@@ -18,7 +18,6 @@ pub mod error;
 pub mod keys;
 mod rules;
 mod stored;
-mod switches;
 mod tickets;
 pub mod value;
 mod watch;

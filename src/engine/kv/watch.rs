@@ -22,9 +22,9 @@ use super::change::KeyReading;
 use super::core::{KeyCore, next_step};
 use super::keys::Keys;
 use super::watchers::{ChangedKeys, Changes, KnownKeys, Reported, ScannedPage, WatchedKey};
-use super::{KvError, WatchEvent, WatchRequest, WatchScope, rules, switches};
+use super::{KvError, WatchEvent, WatchRequest, WatchScope, rules};
 use crate::consensus::register::RegisterError;
-use crate::runtime::Moment;
+use crate::runtime::{Moment, mutant};
 use crate::types::ids::Key;
 use crate::types::limits;
 use crate::types::token::Token;
@@ -230,7 +230,8 @@ impl Watch {
     fn time_of_next_scan(&self) -> Moment {
         let interval = self.scan_interval();
         let pause = interval / 2 + self.core.runtime().entropy.jitter(interval);
-        switches::scan_at(self.core.now() + pause)
+        mutant!(WatchNeverScans, return Moment::FAR);
+        self.core.now() + pause
     }
 
     /// The names of the keys whose values can have expired by now.

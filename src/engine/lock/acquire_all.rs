@@ -16,11 +16,10 @@ use futures::future::{self, Either};
 use super::change::LockChange;
 use super::core::LockCore;
 use super::locks::Locks;
-use super::switches;
 use super::{AcquireRequest, Acquisition, Contention, Lease, LockError, Terms, rules};
 use crate::consensus::register::RegisterError;
 use crate::extension;
-use crate::runtime::Moment;
+use crate::runtime::{Moment, mutant};
 use crate::types::ids::{Attributes, LeaseId, LockName, Owner};
 use crate::types::token::Token;
 
@@ -274,9 +273,7 @@ impl HeldLocks {
     /// Releases the locks before the client gets its answer, or before the call starts again. If that
     /// fails, dropping the locks tries again in the background.
     async fn release(&mut self, deadline: Moment) -> Result<(), LockError> {
-        if !switches::acquires_all_or_none() {
-            return Ok(());
-        }
+        mutant!(AcquiresSome, return Ok(()));
         let grace = self.core.settings.offer_grace;
         let release = async |name: &LockName, lease_id| {
             self.core.end(name, LockChange::Abandon { lease_id, grace }, deadline).await.is_ok()
@@ -304,9 +301,7 @@ impl HeldLocks {
 
 impl Drop for HeldLocks {
     fn drop(&mut self) {
-        if !switches::acquires_all_or_none() {
-            return;
-        }
+        mutant!(AcquiresSome, return);
         let held = self.leases.drain(..).map(|lease| (lease.name, lease.lease_id));
         for (name, lease_id) in held.chain(self.tried.take()) {
             self.core.abandon(name, lease_id);

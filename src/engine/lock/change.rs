@@ -11,11 +11,11 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-use super::switches;
 use super::value::{Holder, LockValue, MinHold, Offer, ReplacedLease, WaitRequest, WaitingDaemon};
 use super::{Contention, Terms, rules};
 use crate::consensus::register::{Attempt, Kind, Leases, Publish, Verdict};
 use crate::node::operation::{Record, Stamp};
+use crate::runtime::mutant;
 use crate::types::duration::millis;
 use crate::types::ids::{Attributes, LeaseId, Owner, ProposerId};
 use crate::types::kind::KIND_LOCK;
@@ -369,7 +369,10 @@ fn acquire_again(own: usize, acquire: &Acquire, old: &LockValue, attempt: &Attem
     let holder = &mut new.holders[own];
     let replaced = rules::replaced_lease(holder, acquire.lease_id);
     holder.is_original = rules::stays_original(holder, acquire.lease_id);
-    holder.lease_id = switches::replaced_lease_id(holder.lease_id, acquire.lease_id);
+    // A late release under the old id has no effect.
+    let lease_id = Some(acquire.lease_id);
+    mutant!(KeepsLeaseId, let lease_id = holder.lease_id);
+    holder.lease_id = lease_id;
     note_replaced(holder, replaced, old);
     let longer = |ttl| rules::longer_ttl(millis(ttl), millis(acquire.terms.ttl));
     holder.set_ttl(longer(holder.ttl()), longer(holder.asked_ttl()));
@@ -407,9 +410,9 @@ fn restart(new: &mut LockValue, position: usize, attempt: &Attempt<'_>) {
     }
     let own = || new.holders.iter().filter(|holder| !holder.shares_stamp).map(|holder| holder.stamp);
     if own().count() > rules::OWN_STAMPS_MAX {
-        let shared = switches::shared_stamp(own().min().unwrap_or(latest), latest);
+        mutant!(EarliestStampShared, let latest = own().min().unwrap_or(latest));
         for holder in new.holders.iter_mut().filter(|holder| !holder.shares_stamp) {
-            (holder.stamp, holder.shares_stamp) = (shared, true);
+            (holder.stamp, holder.shares_stamp) = (latest, true);
             holder.set_replaced(None);
         }
     }
@@ -434,7 +437,9 @@ fn held(acquire: &Acquire, position: usize, new: &LockValue, attempt: &Attempt<'
 
 fn grant(acquire: &Acquire, mut new: LockValue, attempt: &Attempt<'_>) -> LockVerdict {
     let terms = &acquire.terms;
-    let token = switches::new_token(attempt);
+    // Each change of a round has its own, so tokens also grow if a round grants several leases.
+    let token = attempt.token();
+    mutant!(SecondTokenInRound, let token = attempt.ballot.token);
     let stamp = rules::new_stamp(HOLDER_STAMP, None, attempt);
     new.holders.push(Holder {
         lease_id: Some(acquire.lease_id),
@@ -463,7 +468,8 @@ fn grant(acquire: &Acquire, mut new: LockValue, attempt: &Attempt<'_>) -> LockVe
 }
 
 fn lost_delay_ms(terms: &Terms) -> u64 {
-    millis(switches::lost_delay(terms.lost_delay))
+    mutant!(LostDelayIgnored, return 0);
+    millis(terms.lost_delay)
 }
 
 /// The slot is reserved from the first grant on. An owner that acquires again can make that longer.
@@ -625,12 +631,12 @@ fn extend(lease_id: LeaseId, ttl: Option<Duration>, old: &LockValue, attempt: &A
     if holder.has_former_id(lease_id) {
         // If the latest acquire is given up, the lease must still last as long as this answer says.
         let (stamp, ttl_ms) = (rules::new_stamp(HOLDER_STAMP, Some(holder.stamp), attempt), holder.ttl_ms);
-        holder.replaced = holder.replaced.map(|replaced| ReplacedLease {
-            lease_id: switches::id_to_return_to(replaced.lease_id, lease_id),
-            stamp,
-            ttl_ms,
-            ..replaced
-        });
+        // It keeps the lease id to return to: a late release with an older one would end it.
+        holder.replaced = holder.replaced.map(|replaced| ReplacedLease { stamp, ttl_ms, ..replaced });
+        mutant!(
+            ExtendRevivesId,
+            holder.replaced = holder.replaced.map(|it| ReplacedLease { lease_id, ..it })
+        );
         // The id that was used last is dropped last.
         holder.former_ids.sort_by_key(|id| *id == lease_id);
     }
@@ -673,7 +679,8 @@ fn release(
     attempt: &Attempt<'_>,
 ) -> LockVerdict {
     let reserved = |holder: &Holder| {
-        let MinHold { granted, length_ms } = switches::left_of_min_hold(holder.min_hold)?;
+        mutant!(MinHoldIgnored, return None);
+        let MinHold { granted, length_ms } = holder.min_hold?;
         Some(Holder { stamp: granted, ttl_ms: length_ms, lost_delay_ms: 0, min_hold: None, ..holder.clone() })
     };
     match end(|holder| may_end(holder, lease_id), reserved, grace, old, attempt) {

@@ -10,14 +10,14 @@ use super::change::{Acquire, LockAnswer, LockChange, LockKind};
 use super::value::LockValue;
 use super::wait_queue::{LockWaitQueue, LockWaitQueues};
 use super::watchers::LockWatchers;
-use super::{Lease, LockError, LostReason, switches};
+use super::{Lease, LockError, LostReason};
 use crate::consensus::Cluster;
 use crate::consensus::register::Cancellation;
 use crate::consensus::register::registers::{ChangeResult, PendingChange};
 use crate::consensus::register::{Committed, Leases, RegisterError, Registers};
 use crate::counters::LockMeter;
 use crate::runtime::shutdown::Shutdown;
-use crate::runtime::{Moment, Runtime};
+use crate::runtime::{Moment, Runtime, mutant};
 use crate::types::ids::{LeaseId, LockName};
 use crate::types::limits;
 use crate::types::token::Token;
@@ -206,7 +206,9 @@ impl LockCore {
         let queue = queues.get_mut(name.as_str())?;
         let attempt = self.first_attempt(queue, false)?;
         let lease_id = attempt.lease_id;
-        let enqueued = if switches::has_attempt(queue.attempted.contains(&lease_id)) {
+        let has_attempt = queue.attempted.contains(&lease_id);
+        mutant!(SecondAttemptForWaiter, let has_attempt = false);
+        let enqueued = if has_attempt {
             self.registers.enqueue(name.as_str(), [change.clone()], deadline).map(|[ended]| ended)
         } else {
             let changes = [change.clone(), LockChange::Acquire(attempt)];
@@ -235,9 +237,7 @@ impl LockCore {
     /// Ends a lease that no client will use, in the background. If that fails for too long, the
     /// lease runs out.
     pub fn abandon(self: &Arc<Self>, name: LockName, lease_id: LeaseId) {
-        if !switches::releases_unused_leases() {
-            return;
-        }
+        mutant!(NoAbandon, return);
         let core = self.clone();
         let task = async move {
             let give_up = core.now() + ABANDON_FOR;

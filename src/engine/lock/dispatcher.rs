@@ -15,9 +15,10 @@ use futures::future;
 use super::change::{EntryView, LockAnswer, LockChange};
 use super::core::LockCore;
 use super::wait_queue::{LockWaitQueue, WaitUpdate};
-use super::{Contention, Lease, switches};
+use super::{Contention, Lease};
 use crate::consensus::register::RegisterError;
 use crate::consensus::register::registers::ChangeResult;
+use crate::runtime::mutant;
 use crate::types::ids::{LeaseId, LockName, NodeIndex};
 
 /// When the number of waiters in the daemon's entry is wrong, it is written again after this time.
@@ -102,7 +103,9 @@ impl Dispatcher {
                     if renew || !has_entry {
                         renewed = now;
                     }
-                    let until = switches::poll_at(self.core.now() + pause);
+                    // Wake-ups can be lost.
+                    let until = self.core.now() + pause;
+                    mutant!(NeverPolls, let until = crate::runtime::Moment::FAR);
                     let timer = self.core.runtime().clock.sleep_until(until);
                     future::select(woken, timer).await;
                 }

@@ -27,7 +27,6 @@ mod hold;
 pub mod locks;
 mod rules;
 mod stored;
-mod switches;
 pub mod value;
 mod wait_queue;
 mod waiter;

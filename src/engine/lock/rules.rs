@@ -2,17 +2,14 @@
 //!
 //! **The order of waiters** is decided here: [`is_next`] when a client asks for a lock with room,
 //! and [`is_next_daemon`] when a lock gets room while clients wait for it.
-//!
-//! Tests switch single rules off ([`mutant`]) to prove that another test notices. Without such a
-//! switch each function is exactly the rule that its name states.
 
 use std::time::Duration;
 
+use super::Terms;
 use super::value::{Holder, LockValue, Offer, ReplacedLease, WaitRequest, WaitingDaemon};
-use super::{Terms, switches};
 use crate::consensus::register::{Ages, Attempt};
 use crate::node::operation::Stamp;
-use crate::runtime::mutant::{self, Mutant};
+use crate::runtime::mutant;
 use crate::types::ids::{LeaseId, LockName, ProposerId};
 use crate::types::limits;
 use crate::types::token::{Ballot, Token};
@@ -25,9 +22,11 @@ pub fn has_room<'a>(is_shared: bool, limit: u32, holders: impl Iterator<Item = &
         count += 1;
         is_held_alone |= !holder.is_shared;
     }
+    mutant!(ReaderBesideWriter, is_held_alone = false);
+    mutant!(LimitIgnored, let limit = limits::HOLDERS_MAX);
     match is_shared {
-        true => !switches::excludes_readers(is_held_alone) && count < limits::HOLDERS_MAX,
-        false => count < switches::most_holders(limit),
+        true => !is_held_alone && count < limits::HOLDERS_MAX,
+        false => count < limit,
     }
 }
 
@@ -41,7 +40,8 @@ pub fn is_open_for(value: &LockValue, terms: &Terms) -> bool {
 /// All clients that use a lock at the same time must name the same limit. Otherwise a client with a
 /// higher one would get in beside holders that rely on the lower one.
 pub fn is_same_limit(agreed: u32, requested: u32) -> bool {
-    agreed == requested || mutant::is_on(Mutant::OtherLimitAccepted)
+    mutant!(OtherLimitAccepted, return true);
+    agreed == requested
 }
 
 /// Decides whether a client that asks for the lock now is next. `client` is its place among the
@@ -57,7 +57,8 @@ pub fn is_next(is_shared: bool, client: Option<WaitRequest>, value: &LockValue) 
         let is_own_entry = client.is_some_and(|client| client.first && client.daemon == other.daemon);
         !is_own_entry && blocks(other, is_shared, place)
     };
-    !value.wait_queue.iter().any(|other| is_ahead(&other)) || mutant::is_on(Mutant::WaitQueueIgnored)
+    mutant!(WaitQueueIgnored, return true);
+    !value.wait_queue.iter().any(|other| is_ahead(&other))
 }
 
 /// Whether the first waiter of this daemon can have the lock now. Then the lock is offered to the
@@ -73,10 +74,13 @@ pub fn is_next_daemon(entry: &WaitingDaemon, value: &LockValue) -> bool {
 
 /// Whether a waiter of this daemon has to get the lock before a client with this place.
 fn blocks(other: &WaitingDaemon, is_shared: bool, place: Option<(Token, ProposerId)>) -> bool {
-    let rank = match is_shared {
-        true => other.exclusive.filter(|_| !mutant::is_on(Mutant::ReadersPassWriters)),
-        false => Some(other.rank),
-    };
+    mutant!(
+        ReadersPassWriters,
+        if is_shared {
+            return false;
+        }
+    );
+    let rank = if is_shared { other.exclusive } else { Some(other.rank) };
     rank.is_some_and(|rank| place.is_none_or(|place| (rank, other.daemon) < place))
 }
 
@@ -98,41 +102,44 @@ pub const OWN_STAMPS_MAX: usize = 64;
 
 /// Only the current lease id releases a lock.
 pub fn may_release(holder: &Holder, lease_id: LeaseId) -> bool {
-    holder.lease_id == Some(lease_id) || mutant::is_on(Mutant::ReleaseByAnyone)
+    mutant!(ReleaseByAnyone, return true);
+    holder.lease_id == Some(lease_id)
 }
 
 /// The lease id of any acquire of the owner extends its lease. The latest one may be that of an old call,
 /// whose answer no client has read.
 pub fn may_extend(holder: &Holder, lease_id: LeaseId) -> bool {
-    holder.lease_id == Some(lease_id)
-        || holder.has_former_id(lease_id) && !mutant::is_on(Mutant::FormerIdsInvalid)
-        || mutant::is_on(Mutant::ExtendByAnyone)
+    mutant!(ExtendByAnyone, return true);
+    mutant!(FormerIdsInvalid, return holder.lease_id == Some(lease_id));
+    holder.lease_id == Some(lease_id) || holder.has_former_id(lease_id)
 }
 
 /// The end of a stream releases its lease only if no other call of the same owner may rely on it. The
 /// client may have given up this stream before it began.
 pub fn may_disconnect(holder: &Holder, lease_id: LeaseId) -> bool {
-    holder.lease_id == Some(lease_id) && (holder.is_original || mutant::is_on(Mutant::DisconnectEndsAll))
+    mutant!(DisconnectEndsAll, return holder.lease_id == Some(lease_id));
+    holder.lease_id == Some(lease_id) && holder.is_original
 }
 
 /// Abandoning an acquire ends its lease only if no other call of the same owner may rely on it.
 pub fn may_abandon(holder: &Holder, lease_id: LeaseId) -> bool {
-    let is_original = holder.is_original || mutant::is_on(Mutant::AbandonIgnoresFirst);
-    holder.lease_id == Some(lease_id) && is_original
+    mutant!(AbandonIgnoresFirst, return holder.lease_id == Some(lease_id));
+    holder.lease_id == Some(lease_id) && holder.is_original
 }
 
 /// Whether the lease may still be abandoned after its owner has acquired the lock again under this
 /// lease id: not if it is another one.
 pub fn stays_original(holder: &Holder, lease_id: LeaseId) -> bool {
-    let is_taken_over = holder.lease_id != Some(lease_id) && !mutant::is_on(Mutant::FirstStays);
-    holder.is_original && !is_taken_over
+    mutant!(FirstStays, return holder.is_original);
+    holder.is_original && holder.lease_id == Some(lease_id)
 }
 
 /// When an owner acquires its lock again, the lease remembers what it was before. If the new call is
 /// given up, that is undone, so that a client that polls does not keep the lock. If the call before
 /// is given up, only the new one relies on the lease.
 pub fn replaced_lease(holder: &Holder, new: LeaseId) -> Option<ReplacedLease> {
-    let old = holder.lease_id.filter(|_| !mutant::is_on(Mutant::GivenUpLeasesStay))?;
+    mutant!(GivenUpLeasesStay, return None);
+    let old = holder.lease_id?;
     if old == new {
         return holder.replaced;
     }
@@ -145,37 +152,37 @@ pub fn replaced_lease(holder: &Holder, new: LeaseId) -> Option<ReplacedLease> {
 /// When an owner acquires its lock again, the lease keeps the longer of the two TTLs. The owner may
 /// rely on the answer to the other call.
 pub fn longer_ttl(current_ms: u64, requested_ms: u64) -> u64 {
-    if mutant::is_on(Mutant::TakenShorter) { requested_ms } else { current_ms.max(requested_ms) }
+    mutant!(TakenShorter, return requested_ms);
+    current_ms.max(requested_ms)
 }
 
 /// The daemon that has an offer must take the lock within the grace period.
 pub fn has_offer_expired(offer: &Offer, ages: &Ages) -> bool {
+    mutant!(OffersNeverExpire, return false);
     ages.is_older_than(offer.stamp, Duration::from_millis(offer.grace_ms))
-        && !mutant::is_on(Mutant::OffersNeverExpire)
 }
 
 /// A daemon that does not renew its entry in the wait queue has probably crashed.
 pub fn has_entry_expired(waiting: &WaitingDaemon, ages: &Ages) -> bool {
+    mutant!(EntriesNeverExpire, return false);
     ages.is_older_than(waiting.stamp, Duration::from_millis(waiting.ttl_ms))
-        && !mutant::is_on(Mutant::EntriesNeverExpire)
 }
 
 /// A new stamp, in place of the one before. Its name contains the ballot, so a node can't have
 /// received the same name earlier from another attempt that was late or failed.
 pub fn new_stamp(ordinal: u8, before: Option<Stamp>, attempt: &Attempt<'_>) -> Stamp {
-    if mutant::is_on(Mutant::StampsWithoutBallot) {
+    mutant!(StampsWithoutBallot, {
         let count = before.map_or(0, |stamp| stamp.ballot.token.get()) + 1;
         let token = Token::new(count).expect("a test extends a lease a few times only");
         return Stamp { ballot: Ballot { token, proposer: ProposerId(0) }, ordinal };
-    }
+    });
     Stamp { ballot: attempt.ballot, ordinal }
 }
 
 /// The order in which a call acquires several locks. It must be the same for all calls, or two of
 /// them could wait for each other for ever.
 pub fn acquire_order(mut names: Vec<LockName>) -> Vec<LockName> {
-    if !mutant::is_on(Mutant::LocksInAnyOrder) {
-        names.sort_unstable();
-    }
+    mutant!(LocksInAnyOrder, return names);
+    names.sort_unstable();
     names
 }

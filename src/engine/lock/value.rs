@@ -5,10 +5,10 @@
 
 use std::time::Duration;
 
-use super::switches;
 use super::{HolderView, Terms};
 use crate::consensus::register::Ages;
 use crate::node::operation::Stamp;
+use crate::runtime::mutant;
 use crate::types::ids::{Attributes, LeaseId, Owner, ProposerId};
 use crate::types::token::Token;
 
@@ -198,7 +198,8 @@ impl Holder {
 
     /// Whether the client has not released the lock, so that its slot is timed like a lease.
     fn may_be_working(&self) -> bool {
-        self.lease_id.is_some() || switches::measures_delay(self.lost_delay_ms > 0)
+        mutant!(ForcedDelayByWallClock, return self.lease_id.is_some());
+        self.lease_id.is_some() || self.lost_delay_ms > 0
     }
 
     /// Whether all of these reservations have expired. The first is that of the lease.

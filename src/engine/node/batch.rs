@@ -27,10 +27,10 @@ use super::stopwatch::{ClockReading, Stopwatch};
 use super::storage::{Storage, StorageCell, StorageReports};
 use super::wire::{Batch, BatchReply, Encoded, Malformed, decode, decode_accepted, encode};
 use super::write_counts::WriteCounts;
-use super::{CallError, Node, NodeState, switches};
+use super::{CallError, Node, NodeState};
 use crate::counters::NodeMeter;
 use crate::runtime::inbox::{Inbox, InboxSender};
-use crate::runtime::{Moment, Runtime};
+use crate::runtime::{Moment, Runtime, mutant};
 use crate::types::ids::{MemoryId, NodeIndex};
 use crate::types::kind::KIND_ITEM;
 use crate::types::limits;
@@ -553,9 +553,10 @@ impl Sender {
                 self.shared.postponed.lock().push(item);
                 continue;
             }
-            if switches::is_miss_noted(|| item.has_ended()) {
-                let outcomes = item.operations().iter().zip(own);
-                outcomes.for_each(|(operation, outcome)| self.note_outcome(operation, outcome));
+            mutant!(LateMissesIgnored, let own = if item.has_ended() { &[] } else { own });
+            // A missed accept is remembered, also if its round has ended.
+            for (operation, outcome) in item.operations().iter().zip(own) {
+                self.note_outcome(operation, outcome);
             }
             item.answer(index, outcomes.by_ref());
         }
@@ -755,7 +756,10 @@ impl Sender {
     }
 
     fn note_damage(&self, record: &RegisterKey, detail: &str) {
-        if !record.is_members() && switches::repairs_damage() {
+        // It is repaired like a missed write.
+        let needs_repair = !record.is_members();
+        mutant!(DamageStays, let needs_repair = false);
+        if needs_repair {
             self.shared.misses.lock().add(record);
         }
         let line = format!("{record:?} is damaged");
@@ -809,7 +813,8 @@ impl Sender {
         let NodeState::Ready(welcome) = self.node.state() else { return };
         let mut last = self.shared.last.lock();
         let known = last.as_ref().filter(|last| last.memory == memory);
-        let saved_writes = writes.filter(|_| switches::is_on_disk(is_saved));
+        mutant!(ExpectsUnsavedWrites, let is_saved = true);
+        let saved_writes = writes.filter(|_| is_saved);
         let saved_writes = saved_writes.max(known.map(|last| last.saved_writes)).unwrap_or(0);
         let writes = writes.max(known.map(|last| last.writes)).unwrap_or(0);
         *last =

@@ -8,8 +8,8 @@
 use std::sync::Arc;
 
 use super::keyspace::FORMAT;
-use super::switches::is_of_other_cluster;
 use super::{DaemonIdentity, memory_from_wire};
+use crate::runtime::mutant;
 use crate::types::ids::{ClusterId, MemoryId, NodeIndex};
 
 /// Length of a `run_id`, in hexadecimal digits.
@@ -288,8 +288,10 @@ pub fn recorded(
     let mut fields = Fields(record);
     identify(identity, index, &mut fields)?;
     let id = fields.cluster_id();
-    if let (Some(found), Some(ours)) = (id, identity.known.get())
-        && is_of_other_cluster(found, ours)
+    let known = identity.known.get();
+    mutant!(OtherClustersJoin, let known = None);
+    if let (Some(found), Some(ours)) = (id, known)
+        && found != ours
     {
         return Err(ServerRefusal::OtherCluster { found, ours });
     }

@@ -26,7 +26,6 @@ pub mod proxy;
 pub mod script;
 pub mod stopwatch;
 pub mod storage;
-mod switches;
 pub mod wire;
 mod write_counts;
 

@@ -7,6 +7,7 @@ use std::time::Duration;
 use bytes::Bytes;
 
 use super::stopwatch::Measure;
+use crate::runtime::mutant;
 use crate::types::ids::{MemoryId, NodeIndex, ProposerId};
 use crate::types::token::{Ballot, Token};
 
@@ -478,6 +479,14 @@ pub struct Accept {
     pub reminder: Option<String>,
     /// Position of a queue item.
     pub place: Option<QueuePosition>,
+}
+
+impl Accept {
+    /// The token that a node promises with it: the proposer's next one, if it announces that.
+    pub fn promise(&self) -> Token {
+        mutant!(NextNotPromised, return self.ballot.token);
+        self.next.max(self.ballot.token)
+    }
 }
 
 /// What a node has stored for a register.

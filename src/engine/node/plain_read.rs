@@ -23,9 +23,9 @@ use super::DaemonIdentity;
 use super::handshake::recorded;
 use super::keyspace::{MEMBERS_KEY, NODE_KEY, RECORD_PREFIX, WRITES_KEY};
 use super::operation::{Answer, RecordBatch, RegisterKey};
-use super::switches::{has_gone_back, has_kept_its_data, may_have_lost_keys};
 use super::wire::identity::decode_writes;
 use super::wire::{BatchReply, Malformed, decode_record, show};
+use crate::runtime::mutant;
 use crate::types::ids::{MemoryId, NodeIndex};
 use crate::types::token::Ballot;
 
@@ -87,14 +87,17 @@ impl PlainRead {
         }
         let Some(record) = &values[0] else { return Ok(BatchReply::NoRecord) };
         let Ok(record) = recorded(identity, index, record) else { return Ok(BatchReply::Foreign) };
-        if !has_kept_its_data(&record.run, replication_id.as_deref()) {
+        // A server that was a replica in the meantime may hold older data. It has another replication id.
+        let has_kept_its_data = replication_id.as_deref().is_some_and(|id| record.run.ends_with(id));
+        mutant!(CopiesUnnoticed, let has_kept_its_data = true);
+        if !has_kept_its_data {
             return Ok(BatchReply::Foreign);
         }
         let writes = decode_writes(values[2].as_deref());
-        if counts
-            .iter()
-            .any(|(memory, known)| record.memory == Some(*memory) && has_gone_back(writes, *known))
-        {
+        let has_gone_back =
+            counts.iter().any(|(memory, known)| record.memory == Some(*memory) && writes < *known);
+        mutant!(ReadsOfThePast, let has_gone_back = false);
+        if has_gone_back {
             return Ok(BatchReply::WentBack);
         }
         let own = match &values[1] {
@@ -102,13 +105,14 @@ impl PlainRead {
             Some(own) => decode_record(own, *now_us).map_or(Ballot::ZERO, |record| record.vid),
             None => Ballot::ZERO,
         };
+        // The script judges new evictions, and migrations.
+        let may_have_lost_keys = record.checked.is_some_and(|checked| checked.is_outdated(*evicted));
+        mutant!(ReadsOfEvicted, let may_have_lost_keys = false);
         let answer = if own == Ballot::ZERO || own != list {
             None
         } else if record.memory.is_none() || !record.serving {
             Some(Answer::NotServing)
-        } else if may_have_lost_keys(record.checked.is_some_and(|checked| checked.is_outdated(*evicted)))
-            && values[OWN_KEYS..].contains(&None)
-        {
+        } else if may_have_lost_keys && values[OWN_KEYS..].contains(&None) {
             Some(Answer::Postponed)
         } else {
             let rows = values[OWN_KEYS..].iter().map(|raw| raw.as_ref().map(show));

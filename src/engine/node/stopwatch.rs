@@ -11,8 +11,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::switches;
-use crate::runtime::Moment;
+use crate::runtime::{Moment, mutant};
 
 /// Two clocks may drift apart by one part in this many. That is a little more than twice 0.1 %.
 pub(super) const DRIFT_PARTS: i64 = 400;
@@ -80,7 +79,8 @@ struct Bound {
 impl Measure {
     /// How old a stamp is at least, if the node says `age`.
     pub fn at_least(&self, age: Duration) -> Duration {
-        let Some(bounds) = self.0.as_ref().filter(|_| switches::measures_leases()) else { return age };
+        mutant!(LeasesByWallClock, return age);
+        let Some(bounds) = &self.0 else { return age };
         bounds.iter().map(|bound| bound.span.min(age.saturating_sub(bound.gain))).max().unwrap_or_default()
     }
 }
@@ -176,7 +176,7 @@ impl Stopwatch {
         let now = latest.since;
         let measured = |mark: &Mark| (now - mark.since).min(now + mark.offset - reported);
         let passed = self.marks.iter().map(measured).max().unwrap_or(0).max(0);
-        let passed = switches::passed_since_report(passed, now + latest.offset - reported);
+        mutant!(AbsenceCounts, let passed = (now + latest.offset - reported).max(0));
         self.marks.extend(checkpoints.iter().map(|checkpoint| Mark {
             since: now - passed - signed(checkpoint.span),
             offset: (signed(checkpoint.reached).min(reported) + passed - now).min(latest.offset),

@@ -22,7 +22,6 @@ mod group;
 mod index;
 pub mod item;
 pub mod settings;
-mod switches;
 
 use std::time::Duration;
 

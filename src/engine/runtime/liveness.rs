@@ -9,7 +9,7 @@ use std::future;
 use futures::FutureExt;
 use futures::future::BoxFuture;
 
-use crate::runtime::mutant::{self, Mutant};
+use crate::runtime::mutant;
 
 /// The client of a stream.
 pub trait Liveness: Send + Sync {
@@ -19,9 +19,7 @@ pub trait Liveness: Send + Sync {
 
 /// The sign of life that every extension by the daemon has to wait for.
 pub fn answer(client: &dyn Liveness) -> BoxFuture<'static, ()> {
-    if mutant::is_on(Mutant::ExtendsForTheSilent) {
-        return future::ready(()).boxed();
-    }
+    mutant!(ExtendsForTheSilent, return future::ready(()).boxed());
     client.answer()
 }
 

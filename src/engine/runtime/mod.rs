@@ -11,6 +11,8 @@ pub mod shutdown;
 
 pub use majorityd_runtime::{Clock, Entropy, Moment, Runtime, Spawn, system};
 
+pub(crate) use self::mutant::point as mutant;
+
 /// Lets all tasks run that are ready now.
 pub async fn yield_once() {
     let mut has_yielded = false;

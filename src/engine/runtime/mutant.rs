@@ -1,13 +1,26 @@
 //! Mutants: switches with which tests remove one rule of the protocol at a time.
 //!
-//! A test that finds no error proves little unless it would find one if a rule were missing. So the
-//! code asks [`is_on`] wherever a rule applies, and some test must fail when its mutant is
-//! [switched on](switch_on). In builds without the feature `sim`, `is_on` is a constant `false`,
-//! and the compiler removes the switches.
+//! A test that finds no error proves little unless it would find one if a rule were missing. So a
+//! `mutant!` statement stands beside each rule, and some test must fail when it is [switched on](switch_on).
+//! These statements do nothing in builds without the feature `sim`. To read the protocol, skip them.
 //!
 //! Switches apply to one thread: a simulation runs on one thread, so tests can run in parallel.
 //! Several can be on at once, because rules back each other up. Mutants of the Lua scripts must be
 //! on before the nodes are created.
+
+/// If the mutant is on, runs the expression or replaces the variable.
+macro_rules! point {
+    ($name:ident, let $variable:ident = $value:expr) => {
+        let is_on = $crate::runtime::mutant::is_on($crate::runtime::mutant::Mutant::$name);
+        let $variable = if is_on { $value } else { $variable };
+    };
+    ($name:ident, $effect:expr) => {
+        if $crate::runtime::mutant::is_on($crate::runtime::mutant::Mutant::$name) {
+            $effect;
+        }
+    };
+}
+pub(crate) use point;
 
 macro_rules! mutants {
     ($($(#[$doc:meta])* $variant:ident = $name:literal,)*) => {

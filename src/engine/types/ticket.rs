@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 
-use crate::runtime::mutant::{self, Mutant};
+use crate::runtime::mutant;
 
 /// In the register that an effect changes: the effect has not happened yet. In the register that causes
 /// the effects: they must happen.
@@ -34,7 +34,8 @@ impl Ticket {
     pub fn redeem(self, tickets: &mut Vec<Ticket>) -> bool {
         let is_unused = tickets.contains(&self);
         tickets.retain(|ticket| *ticket != self);
-        is_unused || mutant::is_on(Mutant::EffectsWithoutTicket)
+        mutant!(EffectsWithoutTicket, return true);
+        is_unused
     }
 
     /// The stored bytes, 17 for each.

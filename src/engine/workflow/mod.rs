@@ -16,7 +16,6 @@ mod error;
 mod plans;
 mod schedule;
 mod sweep;
-mod switches;
 mod worker;
 
 use std::sync::Arc;

@@ -4,13 +4,13 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 
+use super::Workflows;
 use super::chore::{Chore, ChoreChange, RETRY_AFTER};
 use super::effects::{EffectOutcome, EffectPlan, PlanCause};
-use super::{Workflows, switches};
 use crate::consensus::register::RegisterError;
 use crate::queue::item::{ItemAnswer, ItemChange, persist};
 use crate::queue::{EffectSet, Leased};
-use crate::runtime::Moment;
+use crate::runtime::{Moment, mutant};
 use crate::types::ids::{ItemId, QueueName};
 use crate::types::ticket::Ticket;
 
@@ -54,7 +54,8 @@ impl Workflows {
             self.queues.revoke(queue, lease, deadline).await?;
         }
         let (is_open, tickets) = self.read_cause(&plan.cause, deadline).await?;
-        if switches::keeps_plan(is_open) {
+        mutant!(OpenPlansDropped, let is_open = false);
+        if is_open {
             return Ok(Some(RETRY_AFTER));
         }
         self.finish_plan(id, plan, tickets.contains(&Ticket::commit(id)), deadline).await.map(|()| None)
@@ -97,7 +98,8 @@ impl Workflows {
         outcomes: &Mutex<Vec<EffectOutcome>>,
         deadline: Moment,
     ) -> Result<(), RegisterError> {
-        if switches::carries_out(is_committed) {
+        mutant!(EffectsWithoutCommit, let is_committed = true);
+        if is_committed {
             self.effects.apply(id, plan, outcomes, deadline).await?;
         } else {
             self.effects.discard(id, plan, deadline).await?;

@@ -9,9 +9,9 @@ use futures::future::{self, Either};
 use super::chore::{Chore, ChoreChange};
 use super::effects::EffectPlan;
 use super::schedule::occurrence::NextOccurrence;
-use super::{WorkflowError, Workflows, switches};
+use super::{WorkflowError, Workflows};
 use crate::queue::Queues;
-use crate::runtime::Moment;
+use crate::runtime::{Moment, mutant};
 use crate::types::ids::ScheduleName;
 
 /// About how often a daemon on duty looks for chores that others have added.
@@ -31,7 +31,8 @@ impl Workflows {
     async fn do_chores(&self) {
         let (clock, entropy) = (&self.queues.items.runtime().clock, &self.queues.items.runtime().entropy);
         let (duty, mut helps_until) = (&self.queues.items.registers.cluster().duty, Moment::ZERO);
-        while !self.queues.shutdown.has_begun() && switches::does_chores() {
+        mutant!(NoChores, return);
+        while !self.queues.shutdown.has_begun() {
             let added = self.chores.added.listen();
             let poll = POLL_INTERVAL / 2 + entropy.jitter(POLL_INTERVAL);
             let due =

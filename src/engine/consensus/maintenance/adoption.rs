@@ -8,14 +8,14 @@ use std::collections::BTreeSet;
 use futures::future;
 use ring::digest;
 
-use super::{rounds, switches};
+use super::rounds;
 use crate::consensus::members::lineage::Lineage;
 use crate::consensus::members::witnesses::{Witness, Witnesses};
 use crate::consensus::members::{Member, MemberList, MemberState, Servers};
 use crate::node::connector::{Connector, ServerContent};
 use crate::node::operation::Sighting;
 use crate::node::wire::identity::StoredNode;
-use crate::runtime::Runtime;
+use crate::runtime::{Runtime, mutant};
 use crate::types::ids::{ClusterId, MemoryId, NodeIndex, ProposerId};
 use crate::types::level::Level;
 use crate::types::token::{Ballot, TokenClock};
@@ -117,7 +117,8 @@ pub async fn adopt(
     let servers = read_all(connector).await?;
     let lists = || servers.iter().filter_map(|server| Some((server, server.list.as_ref()?)));
     for (server, (_, list)) in lists() {
-        if server.witness().is_some_and(|witness| switches::is_in_use(witness.shows_quorum_in_use(list))) {
+        mutant!(AdoptsMembers, break);
+        if server.witness().is_some_and(|witness| witness.shows_quorum_in_use(list)) {
             return Err(AdoptionError::InUse(server.location.clone()));
         }
     }
@@ -246,7 +247,8 @@ async fn check_left_behind(
             locations.iter().zip(&contents).find(|(_, content)| content.as_ref().is_ok_and(is_member));
         others.extend(found.map(|(location, _)| (*location).to_owned()));
     }
-    match switches::is_in_use(others.len() >= list.size().quorum()) {
+    mutant!(AdoptsMembers, return Ok(()));
+    match others.len() >= list.size().quorum() {
         true => Err(AdoptionError::LeavesQuorum { member: member.location.clone(), others }),
         false => Ok(()),
     }

@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use crate::consensus::cluster::Cluster;
 use crate::consensus::register::Ages;
-use crate::consensus::switches;
 use crate::node::operation::{Operation, Record, RegisterKey, StampAges};
+use crate::runtime::mutant;
 use crate::types::ids::NodeIndex;
 use crate::types::kind::{KIND_LIMITER, KIND_LOCK};
 use crate::types::quorum::ClusterSize;
@@ -24,7 +24,8 @@ pub(super) fn ages_in(key: &RegisterKey, record: Option<&Record>) -> StampAges {
     let is_leased = record.place.as_ref().is_some_and(|place| place.set == 'l');
     let has_leases = key.is_members() || matches!(key.parts(), Some((KIND_LOCK | KIND_LIMITER, _)));
     let confirmed = record.ages.iter().enumerate().map(|(at, (stamp, age))| {
-        let is_lease = switches::backdates_measured(has_leases || is_leased && at == 0);
+        let is_lease = has_leases || is_leased && at == 0;
+        mutant!(BackdatesByWallClock, let is_lease = false);
         (*stamp, if is_lease { record.measure.at_least(*age) } else { *age })
     });
     confirmed.collect()
@@ -32,7 +33,8 @@ pub(super) fn ages_in(key: &RegisterKey, record: Option<&Record>) -> StampAges {
 
 /// The ages that q of these answers confirm.
 pub(super) fn proven(size: ClusterSize, answers: Vec<StampAges>) -> StampAges {
-    if switches::timers_keep_their_age() { Ages::of(size, answers, 0).proven() } else { Vec::new() }
+    mutant!(CopiesRestartTimers, return Vec::new());
+    Ages::of(size, answers, 0).proven()
 }
 
 /// Whether a node that has answered with `own` lacks a stamp, or has it for too short a time.

@@ -17,13 +17,12 @@ use std::time::Duration;
 use bytes::Bytes;
 
 use super::repair::{RepairResult, repair};
-use super::switches;
 use crate::consensus::cluster::Cluster;
 use crate::consensus::members::MemberState;
 use crate::consensus::register::Sweep;
 use crate::consensus::scan::Walk;
 use crate::node::operation::{Answer, Operation, RecordPage, RecordSummary, RegisterKey};
-use crate::runtime::Moment;
+use crate::runtime::{Moment, mutant};
 use crate::types::ids::NodeIndex;
 use crate::types::limits;
 use crate::types::token::Ballot;
@@ -146,9 +145,10 @@ impl Comparison {
     /// Removes expired data from a register. Returns whether that changed anything.
     async fn sweep(&self, key: &RegisterKey) -> bool {
         let Some((kind, name)) = key.parts() else { return false };
+        mutant!(NeverSwept, return false);
         let mut is_changed = false;
         for sweep in &self.sweeps {
-            if sweep.letters().contains(&kind) && switches::may_sweep() {
+            if sweep.letters().contains(&kind) {
                 is_changed |= sweep.sweep(kind, name).await;
             }
         }

@@ -9,10 +9,9 @@ use futures::future;
 use super::{backdating, rounds};
 use crate::consensus::cluster::Cluster;
 use crate::consensus::scan::Walk;
-use crate::consensus::switches;
 use crate::node::operation::{Answer, Operation, PageRequest, RecordPage, RegisterKey, StampAges};
 use crate::node::wire::{Damage, damage_of, has_timer};
-use crate::runtime::Moment;
+use crate::runtime::{Moment, mutant};
 use crate::types::ids::{MemoryId, NodeIndex};
 use crate::types::quorum::ClusterSize;
 use crate::types::token::Ballot;
@@ -239,7 +238,8 @@ impl Copy<'_> {
             let done = self.backdate_first(keys, targets).await?;
             attempts += 1;
             let was_slow = self.now().since(began) > backdating::USUAL_LAG;
-            if !switches::repeats_ages(was_slow) || attempts == BACKDATE_ATTEMPTS {
+            mutant!(SlowAgesKept, let was_slow = false);
+            if !was_slow || attempts == BACKDATE_ATTEMPTS {
                 (keys, attempts) = (&keys[done..], 0);
             }
         }

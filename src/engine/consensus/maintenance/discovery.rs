@@ -8,12 +8,13 @@ use futures::future;
 
 use crate::consensus::cluster::Cluster;
 use crate::consensus::connections::NodeLink;
+use crate::consensus::members::MemberList;
 use crate::consensus::members::lineage::Lineage;
 use crate::consensus::members::list_state::ListAnswer;
 use crate::consensus::members::past_locations::PastLocations;
-use crate::consensus::members::{MemberList, switches};
 use crate::node::DaemonIdentity;
 use crate::node::connector::{Connector, ServerContent};
+use crate::runtime::mutant;
 use crate::types::token::Ballot;
 
 /// Shortest time between two searches. Each one opens new connections.
@@ -77,8 +78,8 @@ pub(super) async fn follow(
             || links.iter().any(|link| link.index() == holder.node && is_listed(list, link) == Some(true));
         let goes_on =
             cluster.connections.lineage().is_some_and(|ours| is_member || ours == Lineage::of(list));
-        switches::is_member_itself(goes_on || counting.count() >= list.size().quorum())
-            && connect(cluster, holder.ballot(), list)
+        mutant!(FollowsCopies, let goes_on = true);
+        (goes_on || counting.count() >= list.size().quorum()) && connect(cluster, holder.ballot(), list)
     });
     let with_memory = answers.iter().filter(|answer| answer.memory.is_some()).count();
     if may_be_resized && with_memory < cluster.size().quorum() || latest.is_some() && !is_ours {
@@ -145,7 +146,9 @@ pub async fn find(
     };
     let (mut leads, mut copies) = (Vec::new(), Vec::new());
     for seed in &seeds {
-        if switches::is_member_itself(servers.is_member_itself(seed).await) {
+        let is_member = servers.is_member_itself(seed).await;
+        mutant!(FollowsCopies, let is_member = true);
+        if is_member {
             leads.push((&seed.location, servers.latest_from(seed).await));
         } else if seed.content.reported.aside.is_some() {
             copies.push(seed.location.clone());
@@ -160,7 +163,8 @@ pub async fn find(
     past.add(leads.iter().flat_map(|(_, latest)| latest.listed()), false);
     // They are stopped, empty or of another cluster, and were never this one's.
     let is_stranger = |location: &&String| {
-        seeds.iter().all(|seed| seed.location != **location) && switches::is_stranger(past.excludes(location))
+        mutant!(FollowsMinority, return false);
+        seeds.iter().all(|seed| seed.location != **location) && past.excludes(location)
     };
     let strangers: Vec<_> = locations.iter().filter(is_stranger).cloned().collect();
     let has_most = |latest: &&Server| {

@@ -11,13 +11,13 @@ use std::time::Duration;
 use futures::{FutureExt, future};
 
 use super::repair::{RepairResult, write_again};
-use super::{rounds, switches, upgrade};
+use super::{rounds, upgrade};
 use crate::consensus::cluster::Cluster;
 use crate::consensus::members::change::MemberChange;
 use crate::consensus::members::{MemberList, Resize, View};
 use crate::consensus::scan::Walk;
 use crate::node::operation::{Answer, Operation, PageRequest, RecordSummary, RegisterKey};
-use crate::runtime::Moment;
+use crate::runtime::{Moment, mutant};
 use crate::types::ids::{MemoryId, NodeIndex};
 use crate::types::token::Ballot;
 
@@ -94,7 +94,7 @@ impl Drain {
     async fn run(&self) {
         let node = self.resize.removing.map(|node| node.0);
         tracing::info!(node, "a node is being removed: the others get the records that they lack");
-        let is_drained = !switches::must_drain() || self.spread_all().await.is_some();
+        let is_drained = self.spread_all().await.is_some();
         if is_drained && self.retry(|view| self.remove(view)).await.is_some() {
             self.cluster.views.request_refresh();
         } else if self
@@ -117,6 +117,7 @@ impl Drain {
     }
 
     async fn spread_all(&self) -> Option<()> {
+        mutant!(RemovedUndrained, return Some(()));
         let cluster = &*self.cluster;
         let page_of = |node, cursor: bytes::Bytes| {
             self.retry(move |view| {
@@ -130,10 +131,9 @@ impl Drain {
         for (node, _) in &self.sources {
             floor = floor.max(page_of(*node, PageRequest::START).await?.floor);
         }
-        if switches::must_spread_floor() {
-            self.retry(|view| async move { cluster.raise_floor(&view, floor.token).await.then_some(()) })
-                .await?;
-        }
+        let token = floor.token;
+        mutant!(DrainIgnoresFloors, let token = Ballot::ZERO.token);
+        self.retry(|view| async move { cluster.raise_floor(&view, token).await.then_some(()) }).await?;
         for (node, _) in &self.sources {
             let mut walk = Walk::new(self.rate);
             while !walk.is_complete() {
@@ -209,6 +209,7 @@ impl Drain {
 fn is_spread(first: &Summaries, now: &Summaries, floor: Ballot) -> bool {
     let Some(ballot) = first.iter().flatten().map(|record| record.ballot).max() else { return true };
     let promises = first.iter().map(|record| record.map_or(floor, |record| record.promise));
-    let promise = switches::promise_to_spread(promises.fold(Ballot::ZERO, Ballot::max));
+    let promise = promises.fold(Ballot::ZERO, Ballot::max);
+    mutant!(DrainIgnoresPromises, let promise = Ballot::ZERO);
     now.iter().all(|record| record.is_some_and(|record| record.ballot >= ballot && record.promise >= promise))
 }

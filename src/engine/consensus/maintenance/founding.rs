@@ -5,12 +5,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::membership::Membership;
+use super::noted_cluster;
 use super::recovery::RecoveryMode;
-use super::{rounds, switches};
+use super::rounds;
 use crate::consensus::members::change::{MemberChange, founding_list};
 use crate::consensus::members::list_state::{ListState, founding_size};
 use crate::consensus::members::{EventKind, LeaseLimits, MemberList, RecoveryLoss};
 use crate::node::operation::{Answer, Operation, Stamp};
+use crate::runtime::mutant;
 use crate::types::duration::millis;
 
 /// How long after a daemon saw that all nodes were clean it may finish a founding with
@@ -28,7 +30,7 @@ impl Membership {
             return None;
         }
         let (note, configured) =
-            (switches::note_of(&self.cluster), self.cluster.connections.configured_locations());
+            (noted_cluster::note_of(&self.cluster), self.cluster.connections.configured_locations());
         let command = "run majorityd cluster bootstrap";
         if let Some(note) = note.as_ref().filter(|note| note.servers_besides(&configured).next().is_some()) {
             return Some(format!(
@@ -37,7 +39,8 @@ impl Membership {
                 note.servers.join(", ")
             ));
         }
-        let is_manual = switches::needs_operator(self.settings.founds_on_request);
+        let is_manual = self.settings.founds_on_request;
+        mutant!(FoundsUnasked, let is_manual = false);
         let has_served = self.cluster.views.current().is_some();
         let lost = format!(
             "all servers are empty, but they have had a cluster. If it has moved to other servers, correct \
@@ -94,7 +97,8 @@ impl Membership {
         // If they have a list, it is true only if this daemon saw a moment ago that they were
         // clean, because no cluster can have been in use since.
         let seen_clean = self.seen_clean.is_some_and(|at| runtime.clock.now().since(at) < CLEAN_FOR);
-        let was_clean = switches::may_grant_at_once(kept.is_none() || seen_clean);
+        let was_clean = kept.is_none() || seen_clean;
+        mutant!(FoundingTrusted, let was_clean = true);
         let grants_at_once = self.settings.bootstrap && was_clean && !has_lost_everything;
         let recovery = (!grants_at_once).then_some(Stamp { ballot, ordinal: 0 });
         // The leases of a lost cluster may be as long as its list allowed.

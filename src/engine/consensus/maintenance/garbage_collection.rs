@@ -11,11 +11,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::comparison::Sweeps;
-use super::switches;
 use crate::consensus::cluster::Cluster;
 use crate::consensus::members::{MemberState, View};
 use crate::node::operation::{Answer, ForgetRequest, Operation, RecordSummary, RegisterKey};
-use crate::runtime::{Moment, Runtime};
+use crate::runtime::{Moment, Runtime, mutant};
 use crate::types::limits::FORGET_LAG;
 use crate::types::token::{Ballot, Token};
 
@@ -80,7 +79,8 @@ impl GarbageCollector {
     fn view(&self) -> Option<Arc<View>> {
         let view = self.cluster.views.current()?;
         let is_joining = view.list.entries.iter().any(|entry| entry.state == MemberState::Joining);
-        switches::may_collect(is_joining || view.list.servers.removing().is_some()).then_some(view)
+        mutant!(ForgottenWhileJoining, return Some(view));
+        (!is_joining && view.list.servers.removing().is_none()).then_some(view)
     }
 
     /// The first step: asks all members for the ballots of these registers.
@@ -95,7 +95,8 @@ impl GarbageCollector {
                 _ => None,
             })
             .collect();
-        if summaries.len() < switches::answers_needed(members, view.list.size()) {
+        mutant!(ForgottenByQuorum, let members = members.min(view.list.size().quorum()));
+        if summaries.len() < members {
             return self.put_back(&keys);
         }
         // If records are large, a member answers for the first ones only.
@@ -154,7 +155,8 @@ impl GarbageCollector {
 
 /// Whether an unlisted register must still be kept for a while, by the clock of a member.
 fn must_be_kept(summaries: impl Iterator<Item = Option<RecordSummary>>) -> bool {
-    summaries.flatten().any(|summary| switches::is_kept(summary.guarded) && !summary.listed)
+    mutant!(DoneForgottenEarly, return false);
+    summaries.flatten().any(|summary| summary.guarded && !summary.listed)
 }
 
 /// The ballot that all members have, and the highest token promised, if the register may be
@@ -176,7 +178,8 @@ pub fn removable(
     let was_never_guarded = records().all(|record| !record.guard_expired && !record.guarded);
     let is_time_over = was_never_guarded || records().filter(|record| record.guard_expired).count() >= quorum;
     let promise = records().map(|record| record.promise.token).max()?;
-    (are_same && !is_listed && is_proven && switches::may_remove(is_time_over)).then_some((first, promise))
+    mutant!(DoneForgottenEarly, let is_time_over = true);
+    (are_same && !is_listed && is_proven && is_time_over).then_some((first, promise))
 }
 
 #[cfg(test)]

@@ -10,12 +10,12 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use super::copy::{Copy, CopyFailed};
-use super::{rounds, switches};
+use super::rounds;
 use crate::consensus::cluster::Cluster;
 use crate::consensus::members::change::MemberChange;
 use crate::consensus::members::{JoinProgress, MemberState, View};
 use crate::node::operation::{Answer, Operation, RegisterKey};
-use crate::runtime::Moment;
+use crate::runtime::{Moment, mutant};
 use crate::types::ids::{MemoryId, NodeIndex};
 use crate::types::token::Ballot;
 
@@ -47,7 +47,16 @@ impl Join {
     pub async fn run(self) {
         let started = self.cluster.runtime.clock.now();
         let begin = Operation::BeginJoin { list: self.list, memory: self.memory, recovery: None };
-        if switches::begin_once(&self.cluster, self.node, begin).await != Some(Answer::Accepted) {
+        // It is sent once: a late repeat would empty a node that has got data since.
+        let begun = rounds::ask_one(&self.cluster, self.node, &begin).await;
+        mutant!(BegunTwice, {
+            let (cluster, node) = (self.cluster.clone(), self.node);
+            self.cluster.runtime.spawner.spawn(Box::pin(async move {
+                cluster.runtime.sleep(Duration::from_secs(2)).await;
+                rounds::ask_one(&cluster, node, &begin).await;
+            }))
+        });
+        if !matches!(begun, Some((_, Answer::Accepted))) {
             tracing::info!(node = %self.node, "a join could not begin; it will be started over");
             return;
         }
@@ -90,7 +99,8 @@ impl Join {
             witnesses: &[],
             on_page: &on_page,
         };
-        let (needed, mut sources) = (switches::sources_needed(size), Vec::new());
+        let (needed, mut sources) = (size.quorum(), Vec::new());
+        mutant!(CopiedFromOne, let needed = 1);
         for source in size.indexes().filter(|source| *source != self.node) {
             if sources.len() == needed {
                 break;
@@ -104,7 +114,14 @@ impl Join {
             // The last source has every stamp whose age all of them can confirm.
             let witnesses = if sources.len() == needed { &sources[..] } else { &[] };
             let (copy, target) = (Copy { witnesses, ..copy.clone() }, (self.node, self.memory));
-            if let Err(error) = switches::copy_everything(&copy, source, Some(entry.memory), target).await {
+            mutant!(PromotedEarly, {
+                let nothing = Operation::Merge { memory: self.memory, floor: Ballot::ZERO, rows: Vec::new() };
+                if copy.send(self.node, &nothing).await.is_err() {
+                    sources.pop();
+                }
+                continue;
+            });
+            if let Err(error) = copy.all(source, Some(entry.memory), &[target]).await {
                 tracing::info!(node = %self.node, %source, %error, "a copy is not complete");
                 sources.pop();
             }

@@ -23,7 +23,7 @@ use super::lease_tracker::LeaseTracker;
 use super::places::{Places, Rivals};
 use super::recovery::{self, Obstacle, Recovery};
 use super::stalled_joins::StalledJoins;
-use super::{noted_cluster, reports, rounds, switches, upgrade};
+use super::{noted_cluster, reports, rounds, upgrade};
 use crate::consensus::cluster::Cluster;
 use crate::consensus::connections::NodeLink;
 use crate::consensus::members::change::MemberChange;
@@ -34,7 +34,7 @@ use crate::consensus::members::{
 use crate::node::NodeState;
 use crate::node::handshake::ServerRefusal;
 use crate::node::operation::{Accept, Answer, Operation, Record, Stamp};
-use crate::runtime::Moment;
+use crate::runtime::{Moment, mutant};
 use crate::types::duration::millis;
 use crate::types::ids::{ClusterId, MemoryId, NodeIndex};
 use crate::types::token::Ballot;
@@ -316,7 +316,9 @@ impl Membership {
         if list.is_recovering() {
             return self.recover(&list, answers).await;
         }
-        if switches::is_unconfirmed(list.founding) {
+        let is_unconfirmed = list.founding;
+        mutant!(FoundingServed, let is_unconfirmed = false);
+        if is_unconfirmed {
             // Usually the founder confirms it. If it does not, this daemon confirms it or starts
             // over.
             if self.has_waited(PATIENCE) {
@@ -369,8 +371,8 @@ impl Membership {
             self.leases.next_change(&self.cluster, &self.settings, &record, &view.list, answers).await;
         let takeover = self.drains.tend(&self.cluster, &view.list, self.settings.join_rate).await;
         let waited = waited.map(|(recovery, length)| MemberChange::NoteWaited { recovery, length });
-        let change =
-            self.member_change(&view.list, answers, stalled).or(takeover).or(switches::noted(waited));
+        mutant!(WaitRepeats, let waited = None);
+        let change = self.member_change(&view.list, answers, stalled).or(takeover).or(waited);
         let is_for_client = limits.is_some() && self.leases.is_demanded(self.cluster.runtime.clock.now());
         let change =
             change.filter(|_| self.has_turn()).or(limits.filter(|_| is_for_client || self.has_turn()));
@@ -398,7 +400,9 @@ impl Membership {
 
     /// Checks that a committed list continues what this daemon has served.
     async fn allow(&self, record: &Record, list: &MemberList) -> Result<(), String> {
-        if self.used.is_some_and(|(id, vid)| id == list.id && switches::has_gone_back(record.vid, vid)) {
+        let has_gone_back = self.used.is_some_and(|(id, vid)| id == list.id && record.vid < vid);
+        mutant!(ListGoesBack, let has_gone_back = false);
+        if has_gone_back {
             return Err("the servers have gone back to an earlier state with their memory (were their machines restored \
                         from snapshots?): restart all Redis servers, and the cluster recovers"
                 .to_owned());
@@ -629,7 +633,8 @@ impl Membership {
 
     /// Whether a cluster without a list is not new, but has lost everything.
     pub(super) fn has_lost_everything(&self) -> bool {
-        switches::has_lost_everything(self.has_seen_list)
+        mutant!(FoundsAgain, return false);
+        self.has_seen_list
     }
 
     /// Sends the committed list to nodes that have an older one.

@@ -40,7 +40,6 @@ pub mod rounds;
 mod settings;
 mod stalled_joins;
 mod standby;
-mod switches;
 pub mod upgrade;
 
 use std::sync::Arc;

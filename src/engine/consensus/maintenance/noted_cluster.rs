@@ -3,15 +3,21 @@
 
 use futures::future;
 
-use super::switches;
 use crate::consensus::cluster::Cluster;
+use crate::consensus::members::ClusterNote;
 use crate::consensus::members::MemberList;
 use crate::node::connector::ServerContent;
+use crate::runtime::mutant;
+
+/// A daemon that has belonged to a cluster founds no other one, and revives none on servers that it has left.
+pub(super) fn note_of(cluster: &Cluster) -> Option<ClusterNote> {
+    mutant!(NoteIgnored, return None);
+    cluster.note.lock().clone()
+}
 
 /// The noted servers that are not configured and still have the noted cluster.
 pub(super) async fn found_elsewhere(cluster: &Cluster) -> Vec<String> {
-    let Some((note, connector)) = switches::note_of(cluster).zip(cluster.connections.connector.as_ref())
-    else {
+    let Some((note, connector)) = note_of(cluster).zip(cluster.connections.connector.as_ref()) else {
         return Vec::new();
     };
     let others: Vec<_> = note.servers_besides(&connector.configured()).cloned().collect();
@@ -29,7 +35,7 @@ pub(super) async fn found_elsewhere(cluster: &Cluster) -> Vec<String> {
 /// the configuration since. The error is a message for operators.
 pub(super) async fn allow(cluster: &Cluster, list: &MemberList) -> Result<(), String> {
     let configured = cluster.connections.configured_locations();
-    if !switches::note_of(cluster).is_some_and(|note| note.id != list.id && note.configured == configured) {
+    if !note_of(cluster).is_some_and(|note| note.id != list.id && note.configured == configured) {
         return Ok(());
     }
     match found_elsewhere(cluster).await.as_slice() {

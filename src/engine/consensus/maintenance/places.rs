@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use super::{rounds, switches};
+use super::rounds;
 use crate::consensus::cluster::Cluster;
 use crate::consensus::members::list_state::ListAnswer;
 use crate::consensus::members::past_locations::PastLocations;
@@ -14,7 +14,7 @@ use crate::consensus::members::witnesses::Witnesses;
 use crate::consensus::members::{MemberList, MemberState};
 use crate::node::handshake::ServerRefusal;
 use crate::node::operation::DaemonReport;
-use crate::runtime::Moment;
+use crate::runtime::{Moment, mutant};
 use crate::types::ids::{MemoryId, NodeIndex};
 
 /// A daemon that has made a server a member reports it within this time.
@@ -71,12 +71,13 @@ impl Places {
                 *missing = (memory, now);
             }
             let waited = now.since(missing.1);
-            let is_new = cluster.views.current().is_some()
-                || switches::awaits_first_report(!witnesses.have_heard_of(node, memory));
+            let is_new = cluster.views.current().is_some() || !witnesses.have_heard_of(node, memory);
+            mutant!(NewPlaceTakenOver, let is_new = cluster.views.current().is_some());
             let is_unreported = is_new && waited < FIRST_REPORT_WITHIN && list.counts(node, Some(memory));
             let own = witnesses.of(node).map(|witness| &*witness.location);
             let known_as = own.and_then(|own| known_as_other(list, &witnesses, node, own));
-            if !switches::is_taken(known_as.is_some() || witnesses.is_in_use(list, node) || is_unreported) {
+            mutant!(PlaceTakenOver, continue);
+            if known_as.is_none() && !witnesses.is_in_use(list, node) && !is_unreported {
                 continue;
             }
             let found_at =

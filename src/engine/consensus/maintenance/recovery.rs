@@ -11,7 +11,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::copy::Copy;
-use super::{rounds, switches};
+use super::noted_cluster;
+use super::rounds;
 use crate::consensus::cluster::Cluster;
 use crate::consensus::members::change::MemberChange;
 use crate::consensus::members::list_state::{ListAnswer, ListState};
@@ -19,7 +20,7 @@ use crate::consensus::members::witnesses::{RecoveryDoubt, Witnesses};
 use crate::consensus::members::{EventKind, LeaseLimits, Member, MemberList, MemberState, RecoveryLoss};
 use crate::node::Persistence;
 use crate::node::operation::{Answer, DaemonReport, Operation, Stamp};
-use crate::runtime::Moment;
+use crate::runtime::{Moment, mutant};
 use crate::types::ids::NodeIndex;
 use crate::types::quorum::ClusterSize;
 use crate::types::token::Ballot;
@@ -88,7 +89,8 @@ impl Recovery {
             let missing =
                 format!("{counted} of {nodes} nodes have their memory, and {quorum} are needed: {problems}");
             let has_lost_memory = answers.iter().any(|answer| !list.counts(answer.node, answer.memory));
-            let may_leave_out = switches::may_leave_out_nodes(self.mode == RecoveryMode::Available);
+            let may_leave_out = self.mode == RecoveryMode::Available;
+            mutant!(RecoversWithQuorum, let may_leave_out = true);
             if !(may_leave_out && answered >= quorum && counted < quorum && has_lost_memory) {
                 let condition = match has_lost_memory {
                     true => "; the cluster is recovered when all nodes answer (see healing.recovery)",
@@ -117,7 +119,7 @@ impl Recovery {
         let ballot = answers.iter().map(|answer| answer.ballot()).max().unwrap_or(Ballot::ZERO);
         let configured = self.cluster.connections.configured_locations();
         if let Some(note) =
-            switches::note_of(&self.cluster).filter(|note| note.has_left(ballot, list, configured))
+            noted_cluster::note_of(&self.cluster).filter(|note| note.has_left(ballot, list, configured))
         {
             return Some(Obstacle::Doubt(format!(
                 "these servers have old data of a cluster that has moved to {}: correct nodes.addresses, or, to make \
@@ -318,9 +320,11 @@ impl Recovery {
         else {
             return false;
         };
+        let sent = link.saved_writes(entry.memory);
+        mutant!(LossDenied, let sent = 0);
         witnesses.is_original(list, witness)
             && witnesses.have_heard_of(node, entry.memory)
-            && switches::has_own_writes(witness.reported.writes, link.saved_writes(entry.memory))
+            && witness.reported.writes >= sent
     }
 
     /// Gives each source the records of the others.
@@ -349,7 +353,8 @@ impl Recovery {
             on_page: &|_| {},
         };
         let all: Vec<_> = sources.iter().map(|node| (*node, memory_of(node))).collect();
-        for source in switches::to_merge(sources) {
+        for source in sources {
+            mutant!(RecoversUnmerged, break);
             let others = sources.iter().filter(|node| *node != source);
             let targets: Vec<_> = others.map(|node| (*node, memory_of(node))).collect();
             // The last source has the records of all others by then.

@@ -13,7 +13,7 @@ use futures::{StreamExt, future, stream};
 
 use super::repair::{RepairResult, repair};
 use super::standby::{Reports, Standby, read_reports};
-use super::{rounds, switches, upgrade};
+use super::{rounds, upgrade};
 use crate::consensus::cluster::Cluster;
 use crate::consensus::duty::Role;
 use crate::consensus::members::change::MemberChange;
@@ -21,6 +21,7 @@ use crate::consensus::members::list_state::ListAnswer;
 use crate::consensus::members::{EventKind, Member, MemberList, MemberState, View};
 use crate::node::NodeState;
 use crate::node::operation::{Answer, DaemonReport, NodeReport, Operation, RegisterKey, ReportAnswer};
+use crate::runtime::mutant;
 use crate::types::duration::duration_as_text;
 use crate::types::ids::NodeIndex;
 
@@ -53,7 +54,8 @@ pub(super) async fn refresh_counts(cluster: &Cluster) {
 
 /// Lets the daemon expect the counts of writes that a member has been told.
 fn learn_counts(cluster: &Cluster, list: &MemberList, reported: &ReportAnswer) {
-    for (node, entry) in list.nodes().filter(|_| switches::learns_counts()) {
+    mutant!(OwnCountsOnly, return);
+    for (node, entry) in list.nodes() {
         let peer = reported.nodes.get(usize::from(node.0)).filter(|peer| peer.memory == Some(entry.memory));
         if let Some((link, peer)) = cluster.batcher(node).zip(peer) {
             link.expect_writes(entry.memory, peer.writes, peer.saved_writes);
@@ -189,7 +191,8 @@ impl Reporter {
             }
             let is_out = |reported: &ReportAnswer| {
                 let peer = reported.nodes.get(usize::from(node.0));
-                peer.is_some_and(|peer| switches::is_out(peer.unreached, self.out_after))
+                mutant!(NeverOut, return false);
+                peer.is_some_and(|peer| peer.unreached > self.out_after)
             };
             if reports.iter().filter(|(_, reported)| is_out(reported)).count() >= quorum {
                 let change = MemberChange::PutOut { node, was: *entry };

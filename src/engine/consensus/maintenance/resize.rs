@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use futures::future::{self, Either};
 
-use super::{rounds, switches, upgrade};
+use super::{rounds, upgrade};
 use crate::consensus::cluster::Cluster;
 use crate::consensus::connections::NodeLink;
 use crate::consensus::members::change::MemberChange;
@@ -14,7 +14,7 @@ use crate::consensus::members::{MemberList, Resize, View};
 use crate::consensus::register::RegisterError;
 use crate::node::NodeState;
 use crate::node::connector::Connector;
-use crate::runtime::Moment;
+use crate::runtime::{Moment, mutant};
 use crate::types::ids::NodeIndex;
 use crate::types::level::Level;
 use crate::types::quorum::ClusterSize;
@@ -179,7 +179,8 @@ async fn check_configured(cluster: &Cluster, view: &View) -> Result<(), ResizeEr
         let (node, location) = (link.index(), &*link.location);
         // A server that has been down since an earlier version can't be checked, and must be replaceable.
         let is_long_gone = witnesses.locations(list, node).is_empty() && !witnesses.is_in_use(list, node);
-        if !switches::may_store(witnesses.is_known_at(list, node, location) || is_long_gone) {
+        mutant!(StoresUnchecked, continue);
+        if !witnesses.is_known_at(list, node, location) && !is_long_gone {
             return Err(ResizeError::Unchecked { node, location: location.to_owned() });
         }
     }

@@ -2,12 +2,11 @@
 
 use std::time::Duration;
 
-use super::switches;
 use crate::consensus::cluster::Cluster;
 use crate::consensus::duty::Role;
 use crate::consensus::members::View;
 use crate::node::operation::{Answer, DaemonReport, DutyOffer, Operation, ReportAnswer};
-use crate::runtime::Moment;
+use crate::runtime::{Moment, mutant};
 use crate::types::ids::NodeIndex;
 
 /// Shortest time between two checks. `STANDBY_CHECK_WITHIN` in `witnesses.rs` must be above the longest.
@@ -48,7 +47,9 @@ impl Standby {
         let writes: Vec<_> = report.nodes.iter().map(|node| node.writes).collect();
         let has_written = std::mem::replace(&mut self.writes, writes) != self.writes;
         let has_quorum = cluster.reachable() >= cluster.size().quorum();
-        if switches::has_news(has_written || !report.missed.is_empty()) || !has_quorum {
+        let has_news = has_written || !report.missed.is_empty();
+        mutant!(WritesInStandby, let has_news = false);
+        if has_news || !has_quorum {
             cluster.duty.wake(now);
         }
         report.duty = (has_quorum && !cluster.duty.has_resigned()).then(|| DutyOffer {
@@ -73,7 +74,9 @@ impl Standby {
         }
         self.next_check = now + CHECK_INTERVAL;
         let reports = read_reports(cluster, view, true).await;
-        if switches::is_spared(self.is_spared(cluster, view, &reports)) {
+        let is_spared = self.is_spared(cluster, view, &reports);
+        mutant!(StandsByForever, let is_spared = true);
+        if is_spared {
             return Some(reports);
         }
         // The gate may have refused.

@@ -8,7 +8,7 @@ use crate::types::ids::{ClusterId, MemoryId, NodeIndex, ProposerId};
 
 use super::list_state::ListAnswer;
 use super::resize::ResizeRequest;
-use super::{ClusterLevel, LeaseLimits, Member, MemberList, MemberState, RecoveryLoss, Resize, switches};
+use super::{ClusterLevel, LeaseLimits, Member, MemberList, MemberState, RecoveryLoss, Resize};
 
 /// A change of the member list. It names the entry that it was meant for and applies to no other,
 /// so a repeat is harmless.
@@ -138,8 +138,7 @@ impl MemberChange {
                 }
             }
             MemberChange::PutOut { node, was } => {
-                let leaves_quorum =
-                    switches::leaves_quorum(list.members_besides(*node), list.size().quorum());
+                let leaves_quorum = list.has_quorum_besides(*node);
                 let entry = list.entries.get_mut(usize::from(node.0))?;
                 if entry == was && leaves_quorum {
                     entry.state = MemberState::Out;
@@ -153,7 +152,7 @@ impl MemberChange {
             MemberChange::Remove(was) => {
                 let node = list.servers.resize.take_if(|resize| resize.mark == was.mark)?.removing?;
                 list.remove(node);
-                if !switches::leaves_quorum(list.members_besides(node), list.size().quorum()) {
+                if !list.has_quorum_besides(node) {
                     return None;
                 }
             }

@@ -19,8 +19,8 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use super::switches;
 use crate::node::operation::Stamp;
+use crate::runtime::mutant;
 use crate::types::token::Ballot;
 
 /// The limit for longer leases is rounded up to one of these, in seconds, so that the list changes
@@ -109,7 +109,8 @@ impl LeaseLimits {
         if wanted > self.granted_ms {
             let running_ms = self.running_ms.max(wanted);
             let recorded = wanted <= self.running_ms && (self.saved || demand.saved);
-            return if switches::may_grant_longer(recorded || demand.saves_at_once) {
+            mutant!(RaiseNotSaved, let recorded = true);
+            return if recorded || demand.saves_at_once {
                 Some(Self { granted_ms: wanted, running_ms, saved: true, ..new })
             } else if wanted > self.running_ms {
                 Some(Self { running_ms, saved: false, ..new })
@@ -122,7 +123,8 @@ impl LeaseLimits {
         }
         // 0.2 % more, because the clocks of two machines may run at different speeds.
         let have_expired = demand.seen_for > Duration::from_millis(self.running_ms + self.running_ms / 500);
-        let may_lower = switches::may_lower(have_expired) && self.running_ms > self.granted_ms;
+        mutant!(LowersTooSoon, let have_expired = true);
+        let may_lower = have_expired && self.running_ms > self.granted_ms;
         may_lower.then_some(Self { running_ms: self.granted_ms, ..new })
     }
 }

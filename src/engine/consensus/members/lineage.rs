@@ -4,8 +4,9 @@
 
 use super::list_state::ListAnswer;
 use super::witnesses::Witnesses;
-use super::{MemberList, MemberState, RecoveryLoss, switches};
+use super::{MemberList, MemberState, RecoveryLoss};
 use crate::node::operation::Stamp;
+use crate::runtime::mutant;
 use crate::types::ids::{ClusterId, NodeIndex};
 use crate::types::token::Ballot;
 
@@ -22,7 +23,8 @@ impl Lineage {
     pub fn of(list: &MemberList) -> Self {
         // The stamp of a founding changes when the founding starts over, and when its wait is ended.
         let has_recovered = !matches!(list.loss, RecoveryLoss::None | RecoveryLoss::Everything);
-        Self { id: list.id, recovery: list.recovery.filter(|_| switches::has_own_lineage(has_recovered)) }
+        mutant!(CopiesMerge, let has_recovered = false);
+        Self { id: list.id, recovery: list.recovery.filter(|_| has_recovered) }
     }
 }
 
@@ -76,7 +78,9 @@ impl Fork {
                 || list.entry(*node).is_some_and(|entry| entry.state != MemberState::Member);
             let locations = ours.locations(list, *node);
             let is_known = locations.contains(&&*witness.location) || locations.is_empty() && was_left_out;
-            if !is_known || switches::is_alive(witness.shows_quorum_in_use(own)) {
+            let is_alive = witness.shows_quorum_in_use(own);
+            mutant!(LivingClusterTaken, let is_alive = false);
+            if !is_known || is_alive {
                 strangers.push(*node);
             }
         }

@@ -11,7 +11,8 @@ use crate::types::level::Level;
 use crate::types::limits::NODE_INDEXES;
 use crate::types::quorum::ClusterSize;
 
-use super::{LeaseLimits, switches};
+use super::LeaseLimits;
+use crate::runtime::mutant;
 
 /// How MessagePack begins an array with as many elements as [`MemberList`] has fields.
 const FIELDS_HEADER: u8 = 0x90 + 11;
@@ -207,8 +208,16 @@ impl MemberList {
 
     /// The nodes that quorums are made of.
     pub fn size(&self) -> ClusterSize {
-        let adding = switches::not_counted_yet(self.servers.adding());
+        // A node that is being added raises no quorum while it can't answer.
+        let adding = self.servers.adding();
+        mutant!(NewNodeCountedEarly, let adding = None);
         ClusterSize::of(self.nodes().map(|(node, _)| node).filter(|node| Some(*node) != adding))
+    }
+
+    /// Whether a quorum of members is left without this node.
+    pub fn has_quorum_besides(&self, node: NodeIndex) -> bool {
+        mutant!(OutBelowQuorum, return true);
+        self.members_besides(node) >= self.size().quorum()
     }
 
     /// The number of members besides this node.
@@ -232,7 +241,8 @@ impl MemberList {
     /// Whether an answer of this node counts, if it gave the answer with this memory.
     pub fn counts(&self, node: NodeIndex, memory: Option<MemoryId>) -> bool {
         self.entry(node).is_some_and(|entry| {
-            entry.state == MemberState::Member && switches::is_listed_memory(entry.memory, memory)
+            mutant!(MemoryIgnored, let memory = Some(entry.memory));
+            entry.state == MemberState::Member && memory == Some(entry.memory)
         })
     }
 
@@ -245,7 +255,8 @@ impl MemberList {
     /// The stamp that a new cluster waits for. `None` without a wait, and after a recovery, when leases
     /// from before may still run.
     pub fn founding_wait(&self) -> Option<Stamp> {
-        let is_new = switches::is_new_cluster(self.loss == RecoveryLoss::None);
+        let is_new = self.loss == RecoveryLoss::None;
+        mutant!(RecoveredIsNew, let is_new = true);
         self.recovery.filter(|_| is_new && !self.founding)
     }
 

@@ -14,7 +14,8 @@ use crate::types::level::Level;
 use crate::types::quorum::ClusterSize;
 use crate::types::token::Ballot;
 
-use super::{ClusterLevel, MemberList, switches};
+use super::{ClusterLevel, MemberList};
+use crate::runtime::mutant;
 
 /// One node's answer to a read or prepare of the list.
 #[derive(Clone, Debug, PartialEq)]
@@ -41,7 +42,8 @@ impl ListAnswer {
 
 /// The cluster that each node belongs to, by its member list. Leaves out nodes without a list.
 pub fn clusters(answers: &[ListAnswer]) -> Vec<(NodeIndex, ClusterId)> {
-    switches::told_apart(answers.iter().filter_map(|answer| Some((answer.node, answer.list()?.id))).collect())
+    mutant!(OtherClustersJoin, return Vec::new());
+    answers.iter().filter_map(|answer| Some((answer.node, answer.list()?.id))).collect()
 }
 
 /// The cluster that a quorum of the nodes belongs to.
@@ -131,7 +133,9 @@ impl ListState {
         let agreed = counting.iter().filter(|answer| {
             answer.ballot() == record.ballot && answer.record.as_ref().is_some_and(|record| !record.copied)
         });
-        if !switches::is_agreed(agreed.count(), size) {
+        let is_agreed = agreed.count() >= size.quorum();
+        mutant!(ListUncommitted, let is_agreed = true);
+        if !is_agreed {
             return Self::Unfinished { record, list };
         }
         let is_behind =
@@ -168,7 +172,8 @@ impl ListState {
 /// How many nodes a founding needs: all of them, because one that is left out might hold the list
 /// of an existing cluster.
 pub fn founding_size(size: ClusterSize) -> usize {
-    switches::founding_size(size)
+    mutant!(FoundsWithQuorum, return size.quorum());
+    size.nodes()
 }
 
 fn age_of(answer: &ListAnswer, stamp: Stamp) -> Option<Duration> {

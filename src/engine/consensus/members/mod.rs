@@ -27,7 +27,6 @@ pub mod list_state;
 pub mod note;
 pub mod past_locations;
 pub mod resize;
-pub(super) mod switches;
 pub mod view;
 pub mod witnesses;
 

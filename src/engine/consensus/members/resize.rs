@@ -3,7 +3,8 @@
 //! A resize leaves the N nodes as they are. They change when a join or a drain ends, and those begin only
 //! under a committed resize. "Growing and shrinking" in `docs/internals/protocol.md` has the reasons.
 
-use super::{Member, MemberList, MemberState, Resize, switches};
+use super::{Member, MemberList, MemberState, Resize};
+use crate::runtime::mutant;
 use crate::types::ids::{MemoryId, NodeIndex, ProposerId};
 use crate::types::limits::NODES_MAX;
 
@@ -84,7 +85,9 @@ impl ResizeRequest {
 
     fn begin(&self, list: &mut MemberList, removing: Option<NodeIndex>) -> Result<(), ResizeRefusal> {
         let servers = &list.servers;
-        if switches::must_wait(servers.resize.is_some()) {
+        let is_resizing = servers.resize.is_some();
+        mutant!(ResizesOverlap, let is_resizing = false);
+        if is_resizing {
             let location = |node: Option<NodeIndex>| Some(servers.location(node?)?.to_owned());
             return Err(match location(servers.adding()) {
                 Some(adding) => ResizeRefusal::StillAdding(adding),

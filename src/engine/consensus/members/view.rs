@@ -8,8 +8,8 @@ use std::time::Duration;
 use arc_swap::ArcSwapOption;
 use event_listener::{Event, EventListener};
 
-use super::{MemberList, switches};
-use crate::runtime::Moment;
+use super::MemberList;
+use crate::runtime::{Moment, mutant};
 use crate::types::ids::{MemoryId, NodeIndex};
 use crate::types::level::Level;
 use crate::types::token::Ballot;
@@ -42,14 +42,16 @@ impl View {
     /// Whether creations may be sent under this list: all daemons know fast ballots, and no node can become
     /// a member by a copy that began before.
     pub fn allows_creation(&self) -> bool {
-        switches::knows_fast_ballots(self.list.level.number >= Level::CREATIONS)
-            && switches::is_settled(self.list.servers.resize.is_none())
+        mutant!(CreatesBelowLevel, return self.list.servers.resize.is_none());
+        mutant!(CreatesWhileResizing, return self.list.level.number >= Level::CREATIONS);
+        self.list.level.number >= Level::CREATIONS && self.list.servers.resize.is_none()
     }
 
     /// Whether nodes may keep promises out of their append-only files: all daemons know that the count of
     /// writes on a disk may be behind.
     pub fn allows_unsaved_promises(&self) -> bool {
-        switches::knows_unsaved_writes(self.list.level.number >= Level::CREATIONS)
+        mutant!(UnsavedBelowLevel, return true);
+        self.list.level.number >= Level::CREATIONS
     }
 }
 

@@ -5,9 +5,10 @@
 
 use std::time::Duration;
 
-use super::{MemberList, MemberState, RecoveryLoss, switches};
+use super::{MemberList, MemberState, RecoveryLoss};
 use crate::node::connector::ServerContent;
 use crate::node::operation::{ReportAnswer, Sighting};
+use crate::runtime::mutant;
 use crate::types::ids::{MemoryId, NodeIndex};
 
 /// A node is in use if a daemon has reported it within this time: twice the longest pause between
@@ -73,7 +74,8 @@ impl Witness {
     }
 
     fn in_use_within(&self) -> Duration {
-        match switches::has_standby(self.reported.has_standby) {
+        mutant!(StandbyOverlooked, return IN_USE_WITHIN);
+        match self.reported.has_standby {
             true => IN_USE_WITHIN + STANDBY_CHECK_WITHIN,
             false => IN_USE_WITHIN,
         }
@@ -156,7 +158,8 @@ impl Witnesses {
             let reports = self.0.iter().filter_map(|other| other.reported.nodes.get(index));
             let remembered = reports.filter(|report| report.memory == Some(entry.memory));
             let remembered = remembered.map(|report| report.saved_writes).max().unwrap_or(0);
-            witness.has_data_of(entry.memory) && switches::has_all_writes(witness.reported.writes, remembered)
+            mutant!(CountsIgnored, let remembered = 0);
+            witness.has_data_of(entry.memory) && witness.reported.writes >= remembered
         })
     }
 
@@ -165,7 +168,8 @@ impl Witnesses {
     /// # Errors
     /// A [`RecoveryDoubt`].
     pub fn allow_recovery(&self, list: &MemberList) -> Result<(), RecoveryDoubt> {
-        let alive = self.0.iter().find(|witness| switches::is_alive(witness.shows_quorum_in_use(list)));
+        let alive = self.0.iter().find(|witness| witness.shows_quorum_in_use(list));
+        mutant!(LivingClusterTaken, let alive = None);
         if let Some(witness) = alive {
             return Err(RecoveryDoubt::InUse(witness.location.clone()));
         }
@@ -176,10 +180,10 @@ impl Witnesses {
         let may_pass = |witness: &Witness| {
             self.locations(list, witness.node).is_empty() && (witness.has_files(list) || !is_member(witness))
         };
-        let (known, unknown): (Vec<_>, Vec<_>) = self
-            .0
-            .iter()
-            .partition(|witness| switches::is_known(self.is_original(list, witness) || may_pass(witness)));
+        let (known, unknown): (Vec<_>, Vec<_>) = self.0.iter().partition(|witness| {
+            mutant!(RecoversAnywhere, return true);
+            self.is_original(list, witness) || may_pass(witness)
+        });
         let quorum = list.size().quorum();
         let are_members = known.len() >= quorum && !unknown.iter().any(|witness| is_member(witness));
         let have_all_data = known.iter().filter(|witness| self.has_kept_all(list, witness)).count() >= quorum;

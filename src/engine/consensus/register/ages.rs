@@ -9,9 +9,9 @@
 use std::cell::Cell;
 use std::time::Duration;
 
-use super::switches;
 use crate::node::operation::{Record, Stamp, StampAges};
 use crate::node::stopwatch::Measure;
+use crate::runtime::mutant;
 use crate::types::quorum::ClusterSize;
 
 /// The ages of stamps in the answers of one round.
@@ -82,9 +82,15 @@ impl Ages {
     }
 
     fn are_longer(&self, ages: impl Iterator<Item = Duration>, length: Duration) -> bool {
-        let length = switches::whole_length(length);
+        mutant!(ExpiredEarly, let length = length / 2);
         let longer = ages.filter(|age| *age > length).count();
-        if switches::are_enough_clocks(longer, self.size) {
+        mutant!(
+            ExpiredByOne,
+            if longer > 0 {
+                return true;
+            }
+        );
+        if longer >= self.size.quorum() {
             return true;
         }
         // Some nodes say yes and others no. Their clocks differ a little, so more answers may help.
@@ -128,7 +134,9 @@ impl Ages {
         let mut held: Vec<_> = self.answers.iter().flatten().copied().collect();
         held.sort_unstable_by(|one, other| other.cmp(one));
         let of_stamps = held.chunk_by(|(one, _), (other, _)| one == other);
-        of_stamps.filter_map(|ages| ages.get(switches::witnesses_of_age(self.size) - 1).copied()).collect()
+        let witnesses = self.size.quorum();
+        mutant!(AgeFromOne, let witnesses = 1);
+        of_stamps.filter_map(|ages| ages.get(witnesses - 1).copied()).collect()
     }
 
     /// Ages by which [`Ages::remaining`] is never too short, whichever clocks have jumped.
@@ -143,7 +151,8 @@ impl Ages {
 }
 
 fn age_in(ages: &[(Stamp, Duration)], stamp: Stamp) -> Option<Duration> {
-    ages.iter().find(|(held, _)| switches::is_same_stamp(*held, stamp)).map(|(_, age)| *age)
+    mutant!(ExpiredByAnyStamp, let stamp = ages.first()?.0);
+    ages.iter().find(|(held, _)| *held == stamp).map(|(_, age)| *age)
 }
 
 #[cfg(test)]

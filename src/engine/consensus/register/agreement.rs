@@ -6,9 +6,9 @@
 
 use std::time::Duration;
 
-use super::switches;
 use crate::node::operation::{Record, StoredRecord};
-use crate::types::quorum::ClusterSize;
+use crate::runtime::mutant;
+use crate::types::quorum::{ClusterSize, QuorumStatus, Tally};
 use crate::types::token::Ballot;
 
 /// The value that the answers of one read or prepare show together.
@@ -20,14 +20,24 @@ pub struct Agreement<'a, R> {
     pub committed: bool,
 }
 
+impl<R> Agreement<'_, R> {
+    /// A read returns only what is committed.
+    pub fn may_answer_read(&self) -> bool {
+        mutant!(AnswersUnfinished, return true);
+        mutant!(ReadsFromOne, return true);
+        self.committed
+    }
+}
+
 impl<'a> Agreement<'a, Record> {
     /// The value that a round must go on from, given the same records as answers to its prepare. A creation
     /// that one of these nodes has refused can never be agreed on, and its token may be below a floor.
     pub fn to_finish(&self, mut records: impl Iterator<Item = Option<&'a Record>>) -> Option<&'a Record> {
+        mutant!(FinishesAnyCreation, return self.highest);
         self.highest.filter(|highest| {
             let has_it =
                 |record: Option<&Record>| record.is_some_and(|record| record.ballot == highest.ballot);
-            !highest.ballot.is_fast() || switches::may_be_created(records.all(has_it))
+            !highest.ballot.is_fast() || records.all(has_it)
         })
     }
 }
@@ -69,11 +79,29 @@ pub fn agree<'a, R: Balloted>(
     let ballot_of = |record: &Option<&R>| record.map_or(Ballot::ZERO, Balloted::ballot);
     let ballot = records.clone().map(|record| ballot_of(&record)).max().unwrap_or(Ballot::ZERO);
     let agreeing = records.clone().filter(|record| {
-        ballot_of(record) == ballot && record.is_none_or(|record| switches::took_part(record.copied()))
+        let is_copied = record.is_some_and(|record| record.copied());
+        mutant!(CopiedCounts, let is_copied = false);
+        ballot_of(record) == ballot && !is_copied
     });
-    let committed = agreeing.count() >= switches::nodes_to_commit(ballot, size);
-    let highest = records.flatten().find(|record| switches::is_current(record.ballot(), ballot));
+
+    let needed = if ballot.is_fast() { size.nodes() } else { size.quorum() };
+    mutant!(FastReadByQuorum, let needed = size.quorum());
+    let committed = agreeing.count() >= needed;
+    let mut written = records.flatten().filter(|record| record.ballot() != Ballot::ZERO);
+    mutant!(NotTheHighest, return Agreement { highest: written.next(), committed });
+    let highest = written.find(|record| record.ballot() == ballot);
     Agreement { highest, committed }
+}
+
+/// A read needs the answers of q nodes.
+pub fn read_status(tally: &Tally) -> QuorumStatus {
+    mutant!(
+        ReadsFromOne,
+        if tally.yes() > 0 {
+            return QuorumStatus::Reached;
+        }
+    );
+    tally.status()
 }
 
 /// How long to wait for the other nodes if a fast ballot needs them all, and q have answered after `took`.

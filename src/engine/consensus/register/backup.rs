@@ -10,12 +10,11 @@ use super::error::RegisterError;
 use super::kind::{Attempt, Kind, Verdict};
 use super::listing::pause;
 use super::registers::{ChangeOptions, ChangeResult, Registers};
-use super::switches;
 use crate::consensus::cluster::Cluster;
 use crate::consensus::members::View;
 use crate::consensus::scan::Walk;
 use crate::node::operation::{Answer, Operation, PageRequest, RegisterKey};
-use crate::runtime::Moment;
+use crate::runtime::{Moment, mutant};
 use crate::types::ids::{MemoryId, NodeIndex};
 use crate::types::quorum::ClusterSize;
 use crate::types::token::Token;
@@ -61,7 +60,7 @@ impl RegisterScan {
         is_wanted: impl Fn(&RegisterKey) -> bool,
         deadline: Moment,
     ) -> Result<Option<Vec<RegisterKey>>, RegisterError> {
-        while self.complete.len() < switches::members_to_scan(self.size) {
+        while !self.has_scanned_quorum() {
             if let Some(view) = self.cluster.views.current()
                 && let Some(mut keys) = self.page(&view).await
             {
@@ -71,6 +70,12 @@ impl RegisterScan {
             pause(&self.cluster, deadline).await?;
         }
         Ok(None)
+    }
+
+    /// Any member may have missed a register.
+    fn has_scanned_quorum(&self) -> bool {
+        mutant!(ExportsFromOne, return !self.complete.is_empty());
+        self.complete.len() >= self.size.quorum()
     }
 
     async fn page(&mut self, view: &View) -> Option<Vec<RegisterKey>> {
@@ -129,10 +134,11 @@ impl<K: Kind> Registers<K> {
     /// # Errors
     /// [`RegisterError::NoQuorum`].
     pub async fn raise_floor(&self, token: Token, deadline: Moment) -> Result<(), RegisterError> {
+        mutant!(ImportIgnoresTokens, let token = Token::ZERO);
         let cluster = self.cluster();
         loop {
             if let Some(view) = cluster.views.current()
-                && cluster.raise_floor(&view, switches::imported_token(token)).await
+                && cluster.raise_floor(&view, token).await
             {
                 return Ok(());
             }
@@ -151,7 +157,8 @@ impl<K: Kind> Registers<K> {
         deadline: Moment,
     ) -> Result<(), RegisterError> {
         let (cluster, key) = (self.cluster(), RegisterKey::new(K::LETTER, name));
-        cluster.tokens.observe(switches::imported_token(token));
+        mutant!(ImportIgnoresTokens, let token = Token::ZERO);
+        cluster.tokens.observe(token);
         cluster.idle.add(&key, self.runner.now());
         let prepare = Operation::Prepare { key, ballot: cluster.next_ballot(), soft: false };
         // A conflict means that the node has promised even more.
@@ -171,7 +178,8 @@ impl<K: Kind> Registers<K> {
         token: Token,
         deadline: Moment,
     ) -> ChangeResult<K::Answer> {
-        self.cluster().tokens.observe(switches::imported_token(token));
+        mutant!(ImportIgnoresTokens, let token = Token::ZERO);
+        self.cluster().tokens.observe(token);
         // This daemon may have the promise for a lower ballot.
         let is_in_use = self.runner.shards.lock(name).queues.contains_key(name);
         if is_in_use {

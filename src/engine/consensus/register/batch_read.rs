@@ -10,13 +10,12 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use super::ages::Ages;
-use super::agreement::{agree, wait_for_all};
+use super::agreement::{agree, read_status, wait_for_all};
 use super::kind::{Attempt, Kind, Verdict};
-use super::switches;
 use crate::consensus::machine::{Action, Context, Machine, NodeReply};
 use crate::node::operation::{Answer, Operation, PageRequest, Record, RecordBatch, RecordPage, RegisterKey};
 use crate::node::wire::show;
-use crate::runtime::Moment;
+use crate::runtime::{Moment, mutant};
 use crate::types::ids::NodeIndex;
 use crate::types::limits;
 use crate::types::quorum::{ClusterSize, QuorumStatus, Tally};
@@ -51,7 +50,7 @@ impl BatchRead {
     }
 
     fn next_action(&mut self, context: &Context<'_>) -> Action<Option<BatchReadResult>> {
-        match switches::read_status(&self.tally) {
+        match read_status(&self.tally) {
             QuorumStatus::Pending => Action::Wait(None),
             QuorumStatus::Impossible => Action::Done(None),
             QuorumStatus::Reached if self.needs_all() => {
@@ -72,7 +71,7 @@ impl BatchRead {
 
     fn result(&mut self) -> Option<BatchReadResult> {
         let (answers, outstanding) = (std::mem::take(&mut self.answers), self.tally.outstanding());
-        let has_quorum = switches::read_status(&self.tally) == QuorumStatus::Reached;
+        let has_quorum = read_status(&self.tally) == QuorumStatus::Reached;
         has_quorum.then_some(BatchReadResult { size: self.size, answers, outstanding })
     }
 }
@@ -121,10 +120,9 @@ impl Machine for BatchRead {
     }
 
     fn on_resend(&mut self) {
-        if switches::counts_anew_under_new_list() {
-            self.tally = Tally::new(self.size);
-            self.answers.clear();
-        }
+        mutant!(MixedLists, return);
+        self.tally = Tally::new(self.size);
+        self.answers.clear();
     }
 
     fn on_send(&mut self, size: ClusterSize) {
@@ -164,7 +162,7 @@ impl BatchReadResult {
         let agreement = agree(records().map(|(_, record)| record), self.size);
         let is_ahead =
             records().any(|(now_us, stored)| stored.is_some_and(|stored| stored.is_ahead_of(now_us)));
-        if is_ahead || !switches::is_read_committed(agreement.committed) {
+        if is_ahead || !agreement.may_answer_read() {
             return None;
         }
         let value = match agreement.highest {

@@ -2,7 +2,7 @@
 
 use std::sync::atomic::{AtomicU8, Ordering};
 
-use super::switches;
+use crate::runtime::mutant;
 
 /// Whether a change can still be withdrawn. The change and its caller share it.
 #[derive(Debug, Default)]
@@ -27,7 +27,8 @@ impl Cancellation {
     /// Rules out a withdrawal, before the change is sent. Returns `false` if it was withdrawn
     /// already.
     pub(super) fn freeze(&self) -> bool {
-        self.replace_open(switches::state_once_sent(Self::FROZEN))
+        mutant!(ChangesetThaws, return self.replace_open(Self::OPEN));
+        self.replace_open(Self::FROZEN)
     }
 
     /// Allows a withdrawal again: the change was certainly not applied.

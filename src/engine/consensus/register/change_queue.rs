@@ -10,10 +10,9 @@ use super::error::RegisterError;
 use super::kind::Kind;
 use super::proposer::{RoundChange, WarmPromise};
 use super::queue_claim::Promises;
-use super::switches;
 use super::write_budget::WriteReservation;
 use crate::consensus::members::View;
-use crate::runtime::Moment;
+use crate::runtime::{Moment, mutant};
 use crate::types::limits;
 use crate::types::token::Ballot;
 
@@ -167,7 +166,10 @@ impl<K: Kind> ChangeQueue<K> {
             return None;
         }
         let count = self.waiting.len().min(limits::CHANGESET_MAX);
-        let is_valid = switches::keeps_warm(self.began_under.as_deref(), view.as_deref());
+        // A warm promise ends with a recovery, because its value may be lost.
+        let views = self.began_under.as_deref().zip(view.as_deref());
+        let is_valid = views.is_some_and(|(then, now)| !now.has_recovered_since(then));
+        mutant!(WarmOutlivesRecovery, let is_valid = true);
         self.began_under = view;
         let warm = self.warm.take().filter(|_| is_valid).filter(|warm| {
             // Garbage collection may have removed an unlisted value, and the warm promise with it.

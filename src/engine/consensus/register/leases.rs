@@ -14,10 +14,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::ages::Ages;
-use super::switches;
 use crate::consensus::cluster::Cluster;
 use crate::node::operation::Stamp;
-use crate::runtime::Moment;
+use crate::runtime::{Moment, mutant};
 use crate::types::ids::LeaseId;
 use crate::types::limits;
 
@@ -87,13 +86,15 @@ impl Leases {
 
     /// Until when a lease is valid for its holder, if its accept was first sent after this moment.
     pub fn valid_until(first_sent: Moment, ttl: Duration) -> Moment {
-        first_sent + (ttl - switches::drift_margin(ttl * DRIFT_PER_MILLE / 1000))
+        mutant!(NoDriftMargin, return first_sent + ttl);
+        first_sent + (ttl - ttl * DRIFT_PER_MILLE / 1000)
     }
 
     /// The length to store when a lease is extended by `ttl`. The lease never ends earlier than it would
     /// have, because this may be an old call, and the holder may rely on the answer to a later one.
     pub fn extended_length((stamp, length): (Stamp, Duration), ttl: Duration, ages: &Ages) -> Duration {
-        match switches::keeps_promised_time(length > ttl) {
+        mutant!(ExtendShortens, return ttl);
+        match length > ttl {
             true => ttl.max(ages.lease_left_at_most(stamp, length)),
             false => ttl,
         }
@@ -135,8 +136,9 @@ impl Leases {
     /// # Errors
     /// [`Recovering`] while earlier leases may still run.
     pub fn check_grants(&self) -> Result<(), Recovering> {
+        mutant!(GrantsWhileRecovering, return Ok(()));
         match self.cluster.views.current() {
-            Some(view) if !switches::may_grant(view.grants) => {
+            Some(view) if !view.grants => {
                 let left = self.cluster.views.time_until_grants(self.cluster.runtime.clock.now());
                 // The nodes' clocks decide, so it may take a little longer than estimated.
                 let wait_ms = left.as_millis().max(500) as u64;
@@ -159,8 +161,9 @@ impl Leases {
     /// [`Recovering`] if the lease may have expired.
     pub fn check_extends(&self, until: Option<Moment>) -> Result<(), Recovering> {
         let is_running = until.is_some_and(|until| self.cluster.runtime.clock.now() < until);
+        mutant!(ExtendsWhileRecovering, let is_running = true);
         match self.check_grants() {
-            Err(_) if switches::may_extend(is_running) => Ok(()),
+            Err(_) if is_running => Ok(()),
             checked => checked,
         }
     }

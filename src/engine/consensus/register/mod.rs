@@ -36,7 +36,6 @@ mod shards;
 mod spans;
 pub mod stored;
 pub mod sweep;
-mod switches;
 mod warm_cache;
 pub mod write_budget;
 

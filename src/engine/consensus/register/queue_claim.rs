@@ -9,10 +9,10 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::switches;
 use crate::consensus::machine::{Action, Context, Machine, NodeReply};
 use crate::consensus::members::View;
 use crate::node::operation::{Answer, ClaimAnswer, ClaimRequest, Operation, Record};
+use crate::runtime::mutant;
 use crate::types::ids::NodeIndex;
 use crate::types::quorum::{ClusterSize, QuorumStatus, Tally};
 use crate::types::token::{Ballot, Token};
@@ -177,9 +177,13 @@ impl ClaimAnswers {
         let next_due = due.get(size.quorum() - 1).or(due.last()).copied();
         let mut found: BTreeMap<String, ClaimedItem> = BTreeMap::new();
         for (node, claimed) in answers {
-            let items = claimed.items.into_iter();
-            for (member, record) in items.filter(|(_, record)| switches::is_claimed(record.promise == ballot))
-            {
+            for (member, record) in claimed.items {
+                mutant!(
+                    OutbidLeftOut,
+                    if record.promise != ballot {
+                        continue;
+                    }
+                );
                 let item = found.entry(member).or_insert_with_key(|member| ClaimedItem {
                     member: member.clone(),
                     promised: Promises { ballot, records: Vec::new(), floor, view: view.clone() },

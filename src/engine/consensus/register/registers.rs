@@ -20,11 +20,10 @@ use super::queue_claim::{ClaimAnswers, ClaimResult, Claimer};
 use super::read_batcher::{self, PendingRead, ReadBatcher};
 use super::round_runner::RoundRunner;
 use super::shards::Shards;
-use super::switches;
 use crate::consensus::cluster::Cluster;
 use crate::consensus::driver::{drive, drive_from};
 use crate::node::operation::{Answer, ClaimRequest, Operation, RegisterKey};
-use crate::runtime::Moment;
+use crate::runtime::{Moment, mutant};
 use crate::types::ids::NodeIndex;
 use crate::types::level::Level;
 use crate::types::limits;
@@ -177,7 +176,7 @@ impl<K: Kind> Registers<K> {
     /// Starts rounds in their order.
     pub fn start_ordered(&self, ordered: OrderedRounds) {
         let OrderedRounds { names, has_large } = ordered;
-        let names = switches::in_order(names);
+        mutant!(PutsScattered, let names = names.into_iter().rev().collect());
         if !has_large {
             return self.runner.start(names);
         }

@@ -10,7 +10,7 @@ use serde::de::IgnoredAny;
 use unsigned_varint::decode;
 
 use crate::node::operation::RegisterKey;
-use crate::node::switches;
+use crate::runtime::mutant;
 use crate::types::token::Ballot;
 
 /// The part of a checksum that names its register.
@@ -49,9 +49,10 @@ pub(super) fn check(vid: Ballot, stored: &[u8], is_list: bool) -> Option<(&[u8],
         let (value, name) = named_value.split_last_chunk()?;
         is_right(vid, named_value, *found).then_some((value, Some(*name)))
     };
-    checked(|vid, named_value, found| sum(vid, named_value) == found)
-        .or_else(|| is_whole_without_sum(stored, is_list).then_some((stored, None)))
-        .or_else(|| checked(|_, _, _| !switches::checks_sums()))
+    let parts = checked(|vid, named_value, found| sum(vid, named_value) == found)
+        .or_else(|| is_whole_without_sum(stored, is_list).then_some((stored, None)));
+    mutant!(ChecksumIgnored, return parts.or_else(|| checked(|_, _, _| true)));
+    parts
 }
 
 /// Whether the bytes end where the value says that it ends, so that no checksum follows.

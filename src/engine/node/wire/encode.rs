@@ -10,7 +10,7 @@ use super::writer::Writer;
 use crate::node::keyspace::{FLOOR_KEY, NODE_KEY, RECORD_PREFIX};
 use crate::node::operation::{Accept, DaemonReport, ForgetRequest, Operation, RegisterKey, text_to_member};
 use crate::node::stopwatch::ClockExpectation;
-use crate::node::switches::{promises_next, skips_disk};
+use crate::runtime::mutant;
 use crate::types::ids::MemoryId;
 use crate::types::kind::KIND_ITEM;
 use crate::types::token::{Ballot, Token};
@@ -125,7 +125,8 @@ impl Encoded {
     /// sender must not use that promise after a recovery.
     pub fn unsaved(self) -> Self {
         let is_promise = matches!(self.code, READ | PREPARE | SOFT_PREPARE);
-        Self { is_saved: !skips_disk(is_promise), ..self }
+        mutant!(AcceptsUnsaved, let is_promise = true);
+        Self { is_saved: !is_promise, ..self }
     }
 
     /// The register that it is about, if there is one.
@@ -335,7 +336,7 @@ fn code_of(accept: &Accept) -> u8 {
     let is_special = is_item && accept.place.as_ref().is_none_or(|place| matches!(place.set, 'w' | 'b'));
     let stamps = match accept.stamps[..] {
         // Without a higher promise, the script has to look whether this is a repetition.
-        _ if is_special || !promises_next(accept.next, accept.ballot.token) => OTHER_STAMPS,
+        _ if is_special || accept.promise() == accept.ballot.token => OTHER_STAMPS,
         [] => 0,
         [stamp] if stamp.ballot == accept.ballot => ONE_NEW_STAMP,
         _ => OTHER_STAMPS,

@@ -30,7 +30,7 @@ use crate::node::operation::{
     Accept, ItemOrder, QueuePosition, Record, RecordSummary, RegisterKey, Stamp, StoredRecord,
 };
 use crate::node::stopwatch::Measure;
-use crate::node::switches::{checks_names, promises_next};
+use crate::runtime::mutant;
 use crate::types::duration;
 use crate::types::kind::KIND_ITEM;
 use crate::types::limits;
@@ -79,12 +79,12 @@ pub(super) fn number_of(set: char) -> u8 {
 
 /// The record that an accept stores, without the times of its stamps.
 pub(super) fn encode_record(accept: &Accept) -> Bytes {
-    let Accept { ballot, next, stamps, .. } = accept;
+    let Accept { ballot, stamps, .. } = accept;
     let mut out = Vec::with_capacity(accept.value.len() + Stamp::BYTES * stamps.len() + 96);
-    let promise = if promises_next(*next, ballot.token) { *next } else { ballot.token };
+
     // A fast ballot does not name its daemon.
     let proposer = if ballot.is_fast() { accept.vid.proposer } else { ballot.proposer };
-    out.extend(Ballot { token: promise, proposer }.to_bytes());
+    out.extend(Ballot { token: accept.promise(), proposer }.to_bytes());
     out.extend(ballot.to_bytes());
     out.push(FORMAT);
     let is_item = accept.key.as_bytes().first() == Some(&(KIND_ITEM as u8));
@@ -330,8 +330,10 @@ pub enum Damage {
 /// The fault in the record that a node has for this register; `None` if it is intact.
 pub fn damage_of(key: &RegisterKey, raw: &Bytes) -> Option<Damage> {
     match (decode_named(raw, 0), Header::read(&mut Reader(raw))) {
-        (Ok((_, name)), _) => (name.is_some_and(|name| name != checksum::name_sum(key)) && checks_names())
-            .then_some(Damage::Misplaced),
+        (Ok((_, name)), _) => {
+            mutant!(NameUnchecked, return None);
+            name.is_some_and(|name| name != checksum::name_sum(key)).then_some(Damage::Misplaced)
+        }
         // The last byte is the beginning of a length that does not end.
         (Err(_), Ok(_)) => {
             Some(Damage::Broken([&raw[..STATE_AT], &[0; BARE - STATE_AT], &[u8::MAX]].concat().into()))

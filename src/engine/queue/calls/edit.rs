@@ -7,8 +7,8 @@ use futures::{StreamExt, future, stream};
 use crate::node::operation::MemberPosition;
 use crate::queue::index::census_request;
 use crate::queue::item::{ItemAnswer, ItemChange, parse_member};
-use crate::queue::{Edited, QueueError, Queues, switches};
-use crate::runtime::Moment;
+use crate::queue::{Edited, QueueError, Queues};
+use crate::runtime::{Moment, mutant};
 use crate::types::ids::{ItemId, QueueName};
 use crate::types::token::Token;
 
@@ -59,18 +59,22 @@ impl Edit<'_> {
                 .iter()
                 .filter(|member| !is_by_order || full.as_ref().is_none_or(|last| *member <= last));
             let items = members.filter_map(|member| parse_member(member));
-            let some = self
-                .count(
-                    items
-                        .filter(|(order, _)| switches::was_there(*order <= until))
-                        .map(|(_, id)| id)
-                        .collect(),
-                )
-                .await?;
+            // Items that came after the change began stay as they are.
+            mutant!(LaterItemsEdited, until = Token::MAX);
+            let some =
+                self.count(items.filter(|(order, _)| *order <= until).map(|(_, id)| id).collect()).await?;
             *changed += some;
             match full {
-                None if switches::was_there(false) && some > 0 => {}
-                None => return Ok(()),
+                None => {
+                    mutant!(
+                        LaterItemsEdited,
+                        if some > 0 {
+                            lists = self.page(set, after.clone()).await?;
+                            continue;
+                        }
+                    );
+                    return Ok(());
+                }
                 Some(_) if !is_by_order && some > 0 => {}
                 Some(last) if passed.insert(last.clone()) => after = Some(last),
                 Some(_) => return Ok(()),

@@ -9,7 +9,8 @@ use crate::consensus::register::registers::ChangeOptions;
 use crate::queue::delivery::{GroupNews, Reminder};
 use crate::queue::group::{Group, GroupTurn};
 use crate::queue::item::{GroupStep, ItemAnswer, ItemChange, ItemValue, Link, PutItem, Standing, name_of};
-use crate::queue::{NewItem, Put, QueueError, switches};
+use crate::queue::{NewItem, Put, QueueError};
+use crate::runtime::mutant;
 use crate::types::ids::{GroupName, ItemId};
 use crate::types::level::Level;
 use crate::types::token::Token;
@@ -108,9 +109,9 @@ impl<'a> GroupPut<'a> {
         let entry = Token::at_unix_ms(entry.unix_ms() + ADVANCE_MS).plus(entry.get() % 4_096);
         let wanted = (self.has_drafts() && !self.group.seems_busy())
             .then(|| GroupTurn { id: members[0].id.clone(), entry });
-        let is_empty =
-            async { wanted.is_some() && switches::has_no_blocked(self.group.is_empty().await == Ok(true)) };
+        let is_empty = async { wanted.is_some() && self.group.is_empty().await == Ok(true) };
         let (drawn, is_empty) = future::join(self.group.draw(wanted.clone()), is_empty).await;
+        mutant!(TurnPastBlocked, let is_empty = wanted.is_some());
         let drawn = drawn?;
         let given = wanted.filter(|wanted| drawn.turn.as_ref() == Some(wanted));
 
@@ -165,7 +166,8 @@ impl<'a> GroupPut<'a> {
                 Ok(stored) => stored,
                 Err(error) => {
                     failure = Err(error);
-                    if switches::stops_at_gap() { break } else { continue }
+                    mutant!(GapsConfirmed, continue);
+                    break;
                 }
             };
             let Some(draft) = stored.value.draft.as_ref().filter(|_| stored.is_own) else {
@@ -209,9 +211,9 @@ impl<'a> GroupPut<'a> {
             self.send(&member, GroupStep::Confirm { entry, after }, ChangeOptions::default()).await?;
         let (is_alive, group) = (entered.value.alive().is_some(), &member.put.content.group);
         let item = entered.value.item.as_ref().filter(|_| entered.value.draft.is_none());
-        match item.filter(|item| {
-            switches::counts_as_put(is_alive || (item.content.group == *group && item.order >= order))
-        }) {
+        mutant!(EarlierItemConfirms, let is_alive = true);
+        // If a draft was removed, a done item from an earlier use of its id may be left. That is no duplicate.
+        match item.filter(|item| is_alive || (item.content.group == *group && item.order >= order)) {
             // Another daemon may have confirmed the draft of this call.
             Some(item) => {
                 entered.is_own |=

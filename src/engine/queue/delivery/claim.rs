@@ -9,8 +9,7 @@ use crate::consensus::register::RegisterError;
 use crate::consensus::register::queue_claim::{ClaimResult, ClaimedItem};
 use crate::node::operation::{ClaimRequest, ItemOrder, text_to_member};
 use crate::queue::item::Items;
-use crate::queue::switches;
-use crate::runtime::Moment;
+use crate::runtime::{Moment, mutant};
 use crate::types::ids::QueueName;
 use crate::types::limits;
 
@@ -55,12 +54,14 @@ impl Claim {
         let request = || {
             let now = items.now();
             let in_use_for = self.oldest_claim.map_or(Duration::ZERO, |made| now.since(made) + MARK_ROUNDING);
+            mutant!(MarksOutlastUse, let in_use_for = 2 * MARK_TTL);
             ClaimRequest {
                 queue: queue.to_string(),
                 count: self.wanted,
                 bytes: CLAIM_BYTES,
                 mark: MARK_TTL,
-                used: switches::marks_to_keep(in_use_for, MARK_TTL),
+                // Older marks of this daemon end, so that no later item overtakes a marked one.
+                used: in_use_for,
                 ballot: items.cluster().next_ballot(),
                 before: self.before,
             }

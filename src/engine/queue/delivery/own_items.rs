@@ -7,8 +7,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::node::operation::ItemOrder;
+use crate::queue::ItemContent;
 use crate::queue::item::{ITEM_BYTES, parse_order};
-use crate::queue::{ItemContent, switches};
+use crate::runtime::mutant;
 use crate::types::ids::ItemId;
 use crate::types::limits;
 use crate::types::token::Token;
@@ -85,10 +86,9 @@ impl OwnItems {
 
     /// Leaves all items that were put so far to claims.
     pub fn give_up(&mut self) {
-        if switches::gives_up_own() {
-            self.items.clear();
-            self.given_up = self.latest;
-        }
+        mutant!(OwnItemsKept, return);
+        self.items.clear();
+        self.given_up = self.latest;
     }
 
     /// Items up to this token count as put, although their answers may come later.

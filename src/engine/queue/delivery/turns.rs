@@ -11,8 +11,7 @@ use crate::queue::item::{
     Draft, GroupStep, GroupWork, ItemAnswer, ItemChange, ItemValue, Items, Link, PutItem, Standing, TurnStep,
     name_of, persist,
 };
-use crate::queue::switches;
-use crate::runtime::Moment;
+use crate::runtime::{Moment, mutant};
 use crate::types::ids::{GroupName, ItemId, QueueName};
 use crate::types::token::Token;
 
@@ -162,7 +161,10 @@ impl Turns {
     ) -> Result<Option<GroupProgress>, RegisterError> {
         let is_of_turn = |value: &ItemValue| matches!(value.standing(), Standing::Blocked { entry } | Standing::First { entry, .. } if entry == turn.entry);
         let mut value = self.items.inspect(group.queue, &turn.id, group.deadline).await?;
-        if !is_of_turn(&value) && switches::fences_turn() {
+        // Before a turn whose item is missing is passed on, a write rules out that the item still takes it.
+        let is_missing = !is_of_turn(&value);
+        mutant!(TurnUnfenced, let is_missing = false);
+        if is_missing {
             if turn.entry > self.items.cluster().next_ballot().token && !matches!(news, GroupNews::Overdue) {
                 return Ok(Some(GroupProgress::AwaitsItem));
             }
@@ -171,7 +173,11 @@ impl Turns {
         let awaits_effects = GroupProgress::AwaitsEffects(turn.id.clone());
         let item = match &value.item {
             Some(item) if is_of_turn(&value) => item,
-            Some(_) | None => return Ok(switches::holds_turn(value.has_commit()).then_some(awaits_effects)),
+            // The next item waits for the effects of an ack, even if one of them puts the acked id again.
+            Some(_) | None => {
+                mutant!(NewItemEndsTurn, return Ok(None));
+                return Ok(value.has_commit().then_some(awaits_effects));
+            }
         };
         let goes_on =
             if item.is_blocked() { self.begin(group, turn).await? } else { !has_turn_ended(&value) };
@@ -216,9 +222,8 @@ impl Turns {
         // Calls with the same ids in different orders can make a circle.
         let mut seen: BTreeSet<_> =
             last.iter().map(|turn| turn.id.clone()).chain([first.id.clone()]).collect();
-        while let Some(link) =
-            after.take().filter(|link| switches::follows_links() && seen.insert(link.id.clone()))
-        {
+        mutant!(LinksIgnored, after = None);
+        while let Some(link) = after.take().filter(|link| seen.insert(link.id.clone())) {
             let Some(item) = self.linked(group, &link, order).await?.0.item else { break };
             if item.is_finished() && item.standing == Standing::Outside && item.order < order {
                 // It was removed before its turn.
@@ -234,7 +239,8 @@ impl Turns {
 
     /// Puts the drafts that come before this item in its call.
     pub async fn confirm_before(&self, group: &Group<'_>, mut item: Blocked) -> Result<(), RegisterError> {
-        while let Some(link) = item.after.take().filter(|_| switches::follows_links())
+        mutant!(LinksIgnored, return Ok(()));
+        while let Some(link) = item.after.take()
             && let (ItemValue { item: Some(earlier), .. }, true) =
                 self.linked(group, &link, item.order).await?
             && let Some(earlier) = group.as_blocked(link.id, earlier)
@@ -291,6 +297,8 @@ impl Turns {
     }
 }
 
+/// The turn of an item ends when the effects of its ack have happened, so the next one sees them.
 fn has_turn_ended(value: &ItemValue) -> bool {
-    switches::has_turn_ended(value.is_complete(), value.alive().is_none())
+    mutant!(TurnEndsBeforeEffects, return value.is_complete() || value.alive().is_none());
+    value.is_complete()
 }

@@ -13,8 +13,8 @@ use super::own_items::{OwnItems, token_of};
 use crate::consensus::register::RegisterError;
 use crate::consensus::register::hint_count::HintCount;
 use crate::node::operation::ItemOrder;
-use crate::queue::{Reserved, switches};
-use crate::runtime::Moment;
+use crate::queue::Reserved;
+use crate::runtime::{Moment, mutant};
 use crate::types::duration::millis;
 use crate::types::token::Token;
 
@@ -181,7 +181,9 @@ impl ItemWaitQueue {
     /// first ones first. None if a ready item may come before the new ones. Each of them wants a
     /// single item, unless a single one is put.
     pub fn take_for_handoff(&mut self, max: usize, now: Moment) -> Vec<ItemWaiter> {
-        if !switches::may_hand_off(self.is_known_empty(now)) {
+        let is_known_empty = self.is_known_empty(now);
+        mutant!(HandsOffPastReady, let is_known_empty = true);
+        if !is_known_empty {
             return Vec::new();
         }
         let fits = |waiter: &&ItemWaiter| waiter.has_tried && (max == 1 || waiter.wanted == 1);
@@ -192,7 +194,7 @@ impl ItemWaitQueue {
     /// Removes the first waiter and up to `most` items for it that this daemon has put. `None` if another
     /// item may come first, or if there are none.
     pub fn take_own(&mut self, most: usize, now: Moment) -> Option<(ItemWaiter, Vec<OwnItem>)> {
-        if most == 0 || self.own.is_empty() || !switches::may_lease_own(self.comes_first(now)) {
+        if most == 0 || self.own.is_empty() || !self.comes_first(now) {
             return None;
         }
         let waiter = self.waiters.pop_front()?;
@@ -202,12 +204,13 @@ impl ItemWaitQueue {
 
     /// The same for a call that need not wait. None if others wait.
     pub fn take_own_at_once(&mut self, wanted: usize, now: Moment) -> Vec<OwnItem> {
-        let is_next = self.waiters.is_empty() && switches::may_lease_own(self.comes_first(now));
+        let is_next = self.waiters.is_empty() && self.comes_first(now);
         if is_next { self.own.take(wanted) } else { Vec::new() }
     }
 
     /// Whether no ready item comes before those that this daemon has put, as far as it knows.
     fn comes_first(&self, now: Moment) -> bool {
+        mutant!(OwnItemsFirst, return true);
         let Stock::Empty { until, .. } = self.stock else { return false };
         now < until && self.news_due().is_none_or(|due| now < due)
     }

@@ -10,10 +10,9 @@ mod value_tests;
 use self::value::{GroupChange, GroupKind, GroupValue};
 use super::index::Index;
 use super::item::persist;
-use super::switches;
 use crate::consensus::register::{RegisterError, Registers};
 use crate::node::operation::QueuePosition;
-use crate::runtime::Moment;
+use crate::runtime::{Moment, mutant};
 use crate::types::ids::{GroupName, QueueName};
 use crate::types::token::Token;
 
@@ -54,15 +53,13 @@ impl Group<'_> {
             .await
             .map_err(|error| items.harmless_since(began, error))?
             .answer;
-        drawn.last = if switches::orders_by_group() { drawn.last } else { own };
+        mutant!(OrderByClock, drawn.last = own);
         Ok(drawn)
     }
 
     /// Makes later puts draw orders above this one.
     pub async fn reserve(&self, order: Token) -> Result<(), RegisterError> {
-        if !switches::reserves_orders() {
-            return Ok(());
-        }
+        mutant!(OrdersUnreserved, return Ok(()));
         self.registers.cluster().tokens.observe(order);
         // The promise that this daemon has may be for a lower ballot. The next one is not.
         while self.draw(None).await?.last <= order {}

@@ -6,7 +6,7 @@ use crate::node::operation::{Answer, MemberPosition, Operation, Record, member_t
 use crate::queue::index::census_request;
 use crate::queue::index::listing::full_lists;
 use crate::queue::item::{Item, ItemKind, Link, Standing, blocked_position, parse_member};
-use crate::queue::switches;
+use crate::runtime::mutant;
 use crate::types::duration::millis;
 use crate::types::ids::ItemId;
 use crate::types::token::Token;
@@ -73,8 +73,9 @@ impl Group<'_> {
         }
         let mut previous = None;
         while let Some((found, is_certain)) = self.scan().await? {
+            mutant!(FirstScanTrusted, let is_certain = true);
             // A scan that began after the item was put has met all items that were put before it.
-            if switches::is_next_in_group(is_certain || previous.as_ref() == Some(&found)) {
+            if is_certain || previous.as_ref() == Some(&found) {
                 return Ok(Some(found));
             }
             previous = Some(found);

@@ -8,7 +8,7 @@ use prost::Message;
 use crate::consensus::register::stored::{self, StoredForm};
 use crate::consensus::register::{Attempt, Kind, Verdict};
 use crate::node::operation::{Record, Stamp};
-use crate::queue::switches;
+use crate::runtime::mutant;
 use crate::types::ids::ItemId;
 use crate::types::kind::KIND_GROUP;
 use crate::types::limits;
@@ -66,6 +66,14 @@ impl StoredGroup {
     }
 }
 
+impl GroupValue {
+    /// Of the daemons that pass on the same turn, only the first one does.
+    fn has_turn(&self, turn: Option<&GroupTurn>) -> bool {
+        mutant!(TurnUnchecked, return true);
+        self.turn.as_ref() == turn
+    }
+}
+
 impl Kind for GroupKind {
     const LETTER: char = KIND_GROUP;
     type Value = GroupValue;
@@ -82,7 +90,7 @@ impl Kind for GroupKind {
                 GroupValue { turn: turn.clone(), last: attempt.token(), since: Some(attempt.stamp()) }
             }
             GroupChange::Draw(_) => GroupValue { last: attempt.token(), ..old.clone() },
-            GroupChange::Pass { from, to } if switches::may_pass_turn(*from == old.turn) => {
+            GroupChange::Pass { from, to } if old.has_turn(from.as_ref()) => {
                 GroupValue { turn: to.clone(), since: to.as_ref().map(|_| attempt.stamp()), ..*old }
             }
             GroupChange::Get | GroupChange::Pass { .. } => old.clone(),

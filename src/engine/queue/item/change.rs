@@ -13,7 +13,8 @@ use super::put::{self, GroupStep, entering, expiry_of, ready_after, timer_of};
 use super::{Item, ItemValue, PutItem, Standing, StoredState, Timer, rules};
 use crate::consensus::register::{Attempt, Kind, Leases, Publish, Verdict};
 use crate::node::operation::{QueuePosition, Record, Stamp};
-use crate::queue::{Edited, EffectSet, Ending, ItemBackup, ItemContent, ItemState, Settled, switches};
+use crate::queue::{Edited, EffectSet, Ending, ItemBackup, ItemContent, ItemState, Settled};
+use crate::runtime::mutant;
 use crate::types::duration::millis;
 use crate::types::ids::{GroupName, LeaseId};
 use crate::types::kind::KIND_ITEM;
@@ -277,7 +278,8 @@ impl Kind for ItemKind {
     }
 
     fn reminder(value: &ItemValue) -> Option<&str> {
-        value.unsettled_group().filter(|_| switches::reminds()).map(GroupName::as_str)
+        mutant!(NoReminders, return None);
+        value.unsettled_group().map(GroupName::as_str)
     }
 
     fn publish(old: &ItemValue, new: &ItemValue) -> Publish {
@@ -342,7 +344,13 @@ fn apply_to_item(change: &ItemChange, old: &ItemValue, attempt: &Attempt<'_>) ->
                     item.state = StoredState::Ready;
                 }
             });
-            switches::revocation(verdict)
+            mutant!(
+                ExpiredLeaseStays,
+                if let Verdict::Changed(_, answer) = verdict {
+                    return Verdict::Unchanged(answer);
+                }
+            );
+            verdict
         }
         ItemChange::Stage(ticket) => updated(old, |new| new.tickets.push(*ticket)),
         ItemChange::Redeem(ticket, put) => apply_redeem(*ticket, put, old, attempt),
@@ -452,7 +460,8 @@ fn apply_turn(step: TurnStep, entry: Token, item: &mut Item, attempt: &Attempt<'
     let is_waiting = matches!(item.state, StoredState::Ready | StoredState::Delayed(_));
     item.standing = match step {
         TurnStep::Begin(place) if item.standing == (Standing::Blocked { entry }) => {
-            Standing::First { entry, place: switches::place_in_turn(item.order, place) }
+            mutant!(TurnKeepsPlace, let place = item.order);
+            Standing::First { entry, place }
         }
         TurnStep::Yield if is_first && is_waiting => Standing::Blocked { entry: attempt.token() },
         TurnStep::Begin(_) | TurnStep::Yield => return,
@@ -493,21 +502,24 @@ fn nacked(
     }
     let state = ready_after(delay.length(item.attempts), attempt);
     let attempts = if without_attempt { rules::attempts_without_last(item.attempts) } else { item.attempts };
-    (
-        Item { state, attempts, standing: switches::standing_after_nack(item.standing), ..item.clone() },
-        Settled::Done,
-    )
+    // It keeps its standing, and so holds up its group.
+    let item = Item { state, attempts, ..item.clone() };
+    mutant!(TurnEndsAtNack, let item = Item { standing: Standing::default(), ..item });
+    (item, Settled::Done)
 }
 
 /// The item as if it had been put again now, with this delay.
 fn rescheduled(item: &Item, delay: Duration, attempt: &Attempt<'_>) -> Item {
+    // A dead item of a group waits for the turn again.
     let is_dead = item.state == StoredState::Dead;
+    let enters_again = is_dead;
+    mutant!(RedriveKeepsTurn, let enters_again = false);
     Item {
         state: ready_after(delay, attempt),
         attempts: if is_dead { 0 } else { item.attempts },
         reason: if is_dead { String::new() } else { item.reason.clone() },
         expiry: expiry_of(delay, &item.content, attempt),
-        standing: if rules::enters_again(is_dead) { entering(&item.content, attempt) } else { item.standing },
+        standing: if enters_again { entering(&item.content, attempt) } else { item.standing },
         ..item.clone()
     }
 }

@@ -4,7 +4,8 @@ use std::time::Duration;
 
 use super::{Draft, Item, ItemValue, Link, PutItem, Standing, StoredState, Timer, rules};
 use crate::consensus::register::Attempt;
-use crate::queue::{EffectSet, Ending, ItemContent, switches};
+use crate::queue::{EffectSet, Ending, ItemContent};
+use crate::runtime::mutant;
 use crate::types::duration::millis;
 use crate::types::ids::ItemId;
 use crate::types::token::Token;
@@ -46,15 +47,14 @@ pub fn in_group(
         after: after.map(Box::new),
         ..new_item(put, old, attempt)
     };
+    // A turn that the group has given in advance is taken only under a ballot that can be outbid.
+    let token = attempt.token();
+    mutant!(LateTurnTaken, let token = Token::ZERO);
     let new = match step {
-        GroupStep::First { turn: Some(turn), .. }
-            if draft.is_none() && switches::may_take_turn(attempt.token() < *turn) =>
-        {
-            with(Item {
-                standing: Standing::First { entry: *turn, place: attempt.token() },
-                ..new_item(put, old, attempt)
-            })
-        }
+        GroupStep::First { turn: Some(turn), .. } if draft.is_none() && token < *turn => with(Item {
+            standing: Standing::First { entry: *turn, place: attempt.token() },
+            ..new_item(put, old, attempt)
+        }),
         GroupStep::First { has_more, .. } => {
             let order = repeated.filter(|_| *has_more).map_or(put.order, |draft| draft.put.order);
             with(blocked(order, repeated.and_then(Draft::link)))

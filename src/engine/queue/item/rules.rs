@@ -2,70 +2,72 @@
 
 use super::{Item, StoredState};
 use crate::consensus::register::{Ages, Attempt};
-use crate::runtime::mutant::{self, Mutant};
+use crate::runtime::mutant;
 use crate::types::ids::{LeaseId, ProposerId};
 use crate::types::token::Token;
 
 /// Only the current lease id acks, nacks, extends or returns an item.
 pub fn holds(current: LeaseId, lease_id: LeaseId) -> bool {
-    current == lease_id || mutant::is_on(Mutant::AckByAnyone)
+    mutant!(AckByAnyone, return true);
+    current == lease_id
 }
 
 /// Whether an item can be leased now: it is ready, or its delay or earlier lease has expired. The
 /// indexes of the nodes may be out of date, so this is decided from the agreed value.
 pub fn may_lease(state: &StoredState, ages: &Ages) -> bool {
-    let is_index_trusted = mutant::is_on(Mutant::IndexTrusted);
+    mutant!(IndexTrusted, return true);
     match state {
         StoredState::Ready => true,
-        StoredState::Delayed(timer) => timer.has_expired(ages) || is_index_trusted,
-        StoredState::Leased(_, timer) => timer.has_lease_expired(ages) || is_index_trusted,
-        StoredState::Dead | StoredState::Done(_) => is_index_trusted,
+        StoredState::Delayed(timer) => timer.has_expired(ages),
+        StoredState::Leased(_, timer) => timer.has_lease_expired(ages),
+        StoredState::Dead | StoredState::Done(_) => false,
     }
 }
 
 /// Whether the item has waited too long for a consumer. Decided by the nodes' clocks.
 pub fn has_expired(item: &Item, ages: &Ages) -> bool {
-    item.expiry.is_some_and(|expiry| expiry.has_expired(ages) || mutant::is_on(Mutant::ExpiresAtOnce))
+    mutant!(ExpiresAtOnce, return item.expiry.is_some());
+    item.expiry.is_some_and(|expiry| expiry.has_expired(ages))
 }
 
 /// Whether the item was put by an earlier attempt of the same put: its order and daemon identify a
 /// put.
 pub fn is_own_put(item: &Item, order: Token, put_by: ProposerId) -> bool {
-    (item.order, item.put_by) == (order, put_by) && !mutant::is_on(Mutant::PutsAgain)
+    mutant!(PutsAgain, return false);
+    (item.order, item.put_by) == (order, put_by)
 }
 
 /// Whether the id is taken: the item is in the queue, or it is done and still remembered.
 pub fn is_duplicate(item: &Item, ages: &Ages) -> bool {
-    let is_known = match &item.state {
+    mutant!(PutsAgain, return false);
+    match &item.state {
         // Not to be remembered, although the record still exists.
         StoredState::Done(None) => false,
         StoredState::Done(Some(timer)) => !timer.has_expired(ages),
         StoredState::Ready | StoredState::Delayed(_) | StoredState::Leased(..) | StoredState::Dead => true,
-    };
-    is_known && !mutant::is_on(Mutant::PutsAgain)
+    }
 }
 
 /// Each lease of an item has a higher fencing token than the one before.
 pub fn next_token(item: &Item, attempt: &Attempt<'_>) -> Token {
-    if mutant::is_on(Mutant::ItemTokenStays) && item.token != Token::ZERO {
-        return item.token;
-    }
+    mutant!(
+        ItemTokenStays,
+        if item.token != Token::ZERO {
+            return item.token;
+        }
+    );
     attempt.token()
 }
 
 /// A lease that no consumer received does not count as an attempt.
 pub fn attempts_without_last(attempts: u32) -> u32 {
-    if mutant::is_on(Mutant::LostClaimsCount) { attempts } else { attempts.saturating_sub(1) }
-}
-
-/// A dead item of a group waits for the turn again when it is redriven.
-pub fn enters_again(is_dead: bool) -> bool {
-    is_dead && !mutant::is_on(Mutant::RedriveKeepsTurn)
+    mutant!(LostClaimsCount, return attempts);
+    attempts.saturating_sub(1)
 }
 
 /// An item is dead when its last lease has expired, whether or not a consumer asks for it.
 pub fn has_lost_last_lease(item: &Item, max_attempts: u32, ages: &Ages) -> bool {
+    mutant!(LastLeaseStaysReady, return false);
     matches!(&item.state, StoredState::Leased(_, timer) if timer.has_lease_expired(ages))
         && (1..=item.attempts).contains(&max_attempts)
-        && !mutant::is_on(Mutant::LastLeaseStaysReady)
 }

@@ -1,6 +1,6 @@
 //! [`ClusterSize`]: the number of nodes N, and the quorum q.
 
-use crate::runtime::mutant::{self, Mutant};
+use crate::runtime::mutant;
 use crate::types::ids::NodeIndex;
 use crate::types::limits;
 
@@ -55,10 +55,8 @@ impl ClusterSize {
 
 /// More than half of the nodes, so that two quorums always share a node.
 fn majority(nodes: usize) -> usize {
-    match mutant::is_on(Mutant::SmallQuorum) {
-        true => (nodes / 2).max(1),
-        false => nodes / 2 + 1,
-    }
+    mutant!(SmallQuorum, return (nodes / 2).max(1));
+    nodes / 2 + 1
 }
 
 #[cfg(test)]

@@ -14,12 +14,12 @@ use futures::future;
 use parking_lot::Mutex;
 
 use super::chore::{Chore, ChoreChange, Chores};
-use super::{AckEffect, WorkflowError, switches};
+use super::{AckEffect, WorkflowError};
 use crate::consensus::register::RegisterError;
 use crate::kv::{Keys, KvError, Write};
 use crate::queue::item::{ItemChange, persist};
 use crate::queue::{EffectSet, QueueError, Queues};
-use crate::runtime::Moment;
+use crate::runtime::{Moment, mutant};
 use crate::types::ticket::Ticket;
 
 pub use kind::{EffectOutcome, EffectStep};
@@ -213,7 +213,8 @@ impl Effects {
         let mut orphans = Vec::new();
         for ticket in tickets {
             let has_plan = self.chores.read(&Chore::Plan(ticket.plan), deadline).await?.is_some();
-            orphans.extend((!switches::keeps_ticket(has_plan)).then_some(ticket));
+            mutant!(LiveTicketsSwept, let has_plan = false);
+            orphans.extend((!has_plan).then_some(ticket));
         }
         Ok(orphans)
     }

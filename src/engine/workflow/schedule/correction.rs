@@ -8,13 +8,13 @@ use futures::future;
 use super::value::ScheduleChange;
 use crate::consensus::register::RegisterError;
 use crate::node::operation::{Operation, RegisterKey};
-use crate::runtime::Moment;
+use crate::runtime::{Moment, mutant};
 use crate::types::ids::ScheduleName;
 use crate::types::kind::KIND_SCHEDULE;
 use crate::types::level::Level;
 use crate::types::token::Token;
 use crate::workflow::chore::Chore;
-use crate::workflow::{Schedule, Schedules, switches};
+use crate::workflow::{Schedule, Schedules};
 
 /// How often a daemon checks whether it has seen a clock go back.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
@@ -34,8 +34,8 @@ impl Schedules {
     /// The time that the clocks of a quorum have reached.
     pub(super) fn unix_ms(&self) -> Result<u64, RegisterError> {
         let of_nodes = self.registers.cluster().connections.clocks.unix_ms(self.queues.items.now());
-        switches::schedule_time(of_nodes, self.queues.items.runtime().clock.wall_unix_ms())
-            .ok_or_else(|| self.registers.no_quorum())
+        mutant!(ScheduleByOwnClock, return Ok(self.queues.items.runtime().clock.wall_unix_ms()));
+        of_nodes.ok_or_else(|| self.registers.no_quorum())
     }
 
     /// A time that the clocks of a quorum have not passed. [`Self::unix_ms`] may be far too early: after a
@@ -87,7 +87,8 @@ impl Schedules {
     /// time zones. A daemon that is not on duty does this when it goes on duty.
     pub(crate) async fn watch_clocks(&self) {
         let (mut handled, mut asleep) = (None, Vec::new());
-        while !self.queues.shutdown.has_begun() && switches::does_chores() {
+        mutant!(NoChores, return);
+        while !self.queues.shutdown.has_begun() {
             self.queues.items.runtime().sleep(CHECK_INTERVAL).await;
             let setbacks = Some(self.registers.cluster().connections.clocks.setbacks());
             if handled != setbacks

@@ -4,9 +4,9 @@
 use super::timing::timestamp;
 use crate::queue::QueueError;
 use crate::queue::item::ItemValue;
-use crate::runtime::Moment;
+use crate::runtime::{Moment, mutant};
 use crate::types::ids::{ItemId, QueueName, ScheduleName};
-use crate::workflow::{Schedule, Schedules, switches};
+use crate::workflow::{Schedule, Schedules};
 
 /// The id of the item that an occurrence puts.
 pub(super) fn occurrence_id(name: &ScheduleName, unix_ms: u64) -> Option<ItemId> {
@@ -16,9 +16,10 @@ pub(super) fn occurrence_id(name: &ScheduleName, unix_ms: u64) -> Option<ItemId>
 /// Whether an item of a schedule is unfinished. `is_putting` says whether the schedule had a commit before the
 /// item was read. If it had none, an id without an item was put and is forgotten.
 pub(super) fn is_unfinished(value: &ItemValue, is_putting: bool) -> bool {
+    mutant!(PendingPutIgnored, let is_putting = false);
     match value.item {
         Some(_) => !value.is_complete(),
-        None => switches::awaits_put(is_putting),
+        None => is_putting,
     }
 }
 
@@ -32,7 +33,8 @@ impl Schedules {
         is_putting: bool,
         deadline: Moment,
     ) -> Result<Option<ItemId>, QueueError> {
-        if !switches::skips_overlapping(schedule.spec.skips_overlapping) {
+        mutant!(OverlapIgnored, return Ok(None));
+        if !schedule.spec.skips_overlapping {
             return Ok(None);
         }
         let last = schedule.last_unix_ms.and_then(|last| occurrence_id(name, last));

@@ -9,6 +9,7 @@ use crate::consensus::register::stored::{self, StoredForm};
 use crate::consensus::register::{Attempt, Kind, Verdict};
 use crate::node::operation::{Record, Stamp};
 use crate::queue::NewItem;
+use crate::runtime::mutant;
 use crate::types::duration::millis;
 use crate::types::ids::{ItemId, QueueName};
 use crate::types::kind::KIND_SCHEDULE;
@@ -17,7 +18,7 @@ use crate::types::limits;
 use crate::types::ticket::Ticket;
 use crate::types::token::{Ballot, Token};
 use crate::workflow::effects::kind::StoredStep;
-use crate::workflow::{AckEffect, Timing, switches};
+use crate::workflow::{AckEffect, Timing};
 
 /// An occurrence is missed if it is later than the time to the next one, but within these bounds. The first is
 /// longer than it takes until another daemon steps in for a dead one.
@@ -200,7 +201,9 @@ fn changed(change: &ScheduleChange, value: &ScheduleValue) -> Option<Schedule> {
             Some(if old.next_unix_ms.is_some() { old } else { old.started(now) })
         }
         ScheduleChange::Advance { version, next, commit } => {
-            let old = old.filter(|_| switches::may_advance_schedule(version == value.version))?;
+            mutant!(OccurrenceUnchecked, let version = value.version);
+            // Of the daemons that put the same occurrence, only the first one does.
+            let old = old.filter(|_| version == value.version)?;
             let (last_unix_ms, runs) = if commit.is_some() {
                 (old.next_unix_ms, old.runs.saturating_add(1))
             } else {
@@ -209,7 +212,8 @@ fn changed(change: &ScheduleChange, value: &ScheduleValue) -> Option<Schedule> {
             Some(Schedule { next_unix_ms: Some(next), last_unix_ms, runs, ..old })
         }
         ScheduleChange::Overlap { version, next } => {
-            let old = old.filter(|_| switches::may_advance_schedule(version == value.version))?;
+            mutant!(OccurrenceUnchecked, let version = value.version);
+            let old = old.filter(|_| version == value.version)?;
             Some(Schedule { next_unix_ms: Some(next), overlaps: old.overlaps.saturating_add(1), ..old })
         }
         ScheduleChange::RanByHand(queue, id) => {

@@ -5,13 +5,12 @@ use std::time::Duration;
 
 use super::super::ages::Ages;
 use super::super::kind::{Attempt, Kind, Publish, reminder_text};
-use super::super::switches as register_switches;
 use super::changeset::AppliedChangeset;
 use super::core::{BaseValue, MORE_ANSWERS_WAIT, Phase, Proposer, Purpose, SentAttempt, Step};
 use super::round::{AgedFrom, AgreedValue, ChangeOutcome, RoundResult, WarmPromise};
-use super::switches;
 use crate::consensus::machine::{Action, Context, NodeReply};
 use crate::node::operation::{Accept, Answer, Operation};
+use crate::runtime::mutant;
 use crate::types::ids::NodeIndex;
 use crate::types::limits;
 use crate::types::quorum::{QuorumStatus, Tally};
@@ -22,7 +21,9 @@ impl<K: Kind> Proposer<K> {
     /// now. If one may be, the change must know the ages, and only a prepare shows them.
     pub(super) fn start_warm(&mut self, context: &Context<'_>) -> Option<Step<K>> {
         let warm = self.warm.as_ref()?;
-        if register_switches::needs_ages(warm.may_be_aged(context.now)) {
+        let may_be_aged = warm.may_be_aged(context.now);
+        mutant!(WarmNeverExpires, let may_be_aged = false);
+        if may_be_aged {
             return None;
         }
         let ages = Ages::estimated(self.size, warm.estimated_ages(context.now));
@@ -31,9 +32,24 @@ impl<K: Kind> Proposer<K> {
             return None;
         }
         if !changeset.is_changed || changeset.lacks_memory() {
-            return Some(self.answer_by_read(changeset));
+            mutant!(
+                WarmAnswers,
+                if !changeset.is_changed {
+                    let (outcomes, warm) = (changeset.into_unchanged(Ballot::ZERO), self.warm.take());
+                    return Some(Action::Done(RoundResult {
+                        outcomes,
+                        warm,
+                        agreed: None,
+                        unreadable: None,
+                    }));
+                }
+            );
+            // Another daemon may have changed the value that this one remembers.
+            return Some(self.read());
         }
-        let warm = switches::use_once(&mut self.warm).expect("it was there a moment ago");
+        // It is used once, because one ballot carries one value.
+        let warm = self.warm.take().expect("it was there a moment ago");
+        mutant!(WarmTwice, self.warm = Some(warm.clone()));
         let WarmPromise { value, vid, recent, next, aged_from } = *warm;
         let base = BaseValue { raw: Default::default(), value, vid, recent, aged_from };
         self.first_ballot.get_or_insert(next);
@@ -52,7 +68,10 @@ impl<K: Kind> Proposer<K> {
         changeset: AppliedChangeset<K>,
         context: &Context<'_>,
     ) -> Step<K> {
-        if switches::lacks_promises(self.only_shown()) {
+        // A node that only showed its record has promised nothing.
+        let lacks_promises = self.only_shown() > 0;
+        mutant!(ProposesOnShown, let lacks_promises = false);
+        if lacks_promises {
             return self.prepare(false, context);
         }
         if !self.freeze(&changeset) {
@@ -82,7 +101,10 @@ impl<K: Kind> Proposer<K> {
         outcomes: Vec<ChangeOutcome<K::Answer>>,
         context: &Context<'_>,
     ) -> Step<K> {
-        if switches::lacks_promises_to_finish(self.only_shown()) {
+        // A creation can find its own value beside a record that was only shown.
+        let lacks_promises = self.only_shown() > 0;
+        mutant!(FinishesOnShown, let lacks_promises = false);
+        if lacks_promises {
             return self.prepare(false, context);
         }
         // Full nodes must take it, too.
@@ -120,7 +142,10 @@ impl<K: Kind> Proposer<K> {
         publish: Publish,
         context: &Context<'_>,
     ) -> (Accept, Box<WarmPromise<K::Value>>) {
-        let next = (context.tokens)(switches::reserved_up_to(self.last_token(ballot)));
+        // No later ballot uses a token that a change of the changeset may have got.
+        let reserved = self.last_token(ballot);
+        mutant!(TokensNotReserved, let reserved = crate::types::token::Token::ZERO);
+        let next = (context.tokens)(reserved);
         let stamps = K::stamps(&new.value);
         let guard = match stamps.first() {
             Some((_, length)) if K::is_guarded(&new.value) => K::guard(&new.value, *length),
@@ -172,8 +197,9 @@ impl<K: Kind> Proposer<K> {
                 tally.count(node, false);
             }
             NodeReply::Answer(_) | NodeReply::Lost => {
-                *maybe_stored |= switches::lost_may_be_stored();
                 tally.count(node, false);
+                mutant!(LostIsRefused, return);
+                *maybe_stored = true;
             }
         }
     }
@@ -211,12 +237,8 @@ impl<K: Kind> Proposer<K> {
                     let (ages, nodes) = (Ages::unknown(self.size), Vec::new());
                     Box::new(AgreedValue { value: warm.value.clone(), vid: warm.vid, ages, nodes })
                 });
-                Action::Done(RoundResult {
-                    outcomes: switches::count_leases_from_sending(outcomes, context.now),
-                    warm: Some(warm),
-                    agreed,
-                    unreadable: None,
-                })
+                mutant!(LeaseFromAnswer, let outcomes = ChangeOutcome::as_if_sent_at(outcomes, context.now));
+                Action::Done(RoundResult { outcomes, warm: Some(warm), agreed, unreadable: None })
             }
         }
     }

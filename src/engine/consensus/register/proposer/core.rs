@@ -8,11 +8,10 @@ use bytes::Bytes;
 use super::super::ages::Ages;
 use super::super::kind::Kind;
 use super::super::queue_claim::Promises;
-use super::super::switches;
 use super::round::{AgedFrom, ChangeOutcome, RoundChange, RoundResult, WarmPromise};
 use crate::consensus::machine::{Action, Context};
 use crate::node::operation::{Accept, Operation, Record, RegisterKey};
-use crate::runtime::Moment;
+use crate::runtime::{Moment, mutant};
 use crate::types::ids::{NodeIndex, ProposerId};
 use crate::types::quorum::{ClusterSize, Tally};
 use crate::types::token::Ballot;
@@ -190,7 +189,9 @@ impl<K: Kind> Proposer<K> {
             ChangeOutcome::Unreadable(detail) => Some(detail),
             _ => None,
         };
-        RoundResult { outcomes, warm: switches::after_use(self.warm.take()), agreed: None, unreadable }
+        mutant!(WarmTwice, return RoundResult { outcomes, warm: self.warm.take(), agreed: None, unreadable });
+        self.warm = None;
+        RoundResult { outcomes, warm: None, agreed: None, unreadable }
     }
 
     /// Ends the round if the record is damaged on so many nodes that no quorum can tell the agreed

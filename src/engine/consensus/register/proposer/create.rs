@@ -12,9 +12,9 @@ use super::super::agreement::wait_for_all;
 use super::super::kind::{Attempt, Kind};
 use super::core::{BaseValue, Creation, Phase, Preparing, Proposer, SentAttempt, Step};
 use super::round::RoundResult;
-use super::switches;
 use crate::consensus::machine::{Action, Context, NodeReply};
 use crate::node::operation::{Accept, Answer, Operation, Record};
+use crate::runtime::mutant;
 use crate::types::ids::NodeIndex;
 use crate::types::limits;
 use crate::types::quorum::QuorumStatus;
@@ -42,7 +42,10 @@ impl<K: Kind> Proposer<K> {
         let raw = K::encode(&value, vid);
         let new = BaseValue { value, raw, vid, recent: vec![Ballot::ZERO], aged_from: Vec::new() };
         let (accept, warm) = self.accept_of(vid, new, publish, context);
-        let accept = Arc::new(Accept { ballot: switches::ballot_of_creation(vid), ..accept });
+        // Every value from an ordinary round takes precedence over a fast ballot.
+        let ballot = vid.to_fast();
+        mutant!(CreatesUnderOwnBallot, let ballot = vid);
+        let accept = Arc::new(Accept { ballot, ..accept });
         let preparing = Preparing::new(warm.next, self.size);
         let creation = Creation { accept: accept.clone(), warm, stored: 0, shown: 0, maybe_stored: false };
         self.sent_at = context.now;
@@ -61,7 +64,10 @@ impl<K: Kind> Proposer<K> {
             NodeReply::Answer(Answer::Accepted) => {
                 creation.stored |= u8::from(preparing.tally.count(node, true)) << node.0;
             }
-            NodeReply::Lost => creation.maybe_stored |= switches::lost_may_be_stored(),
+            NodeReply::Lost => {
+                mutant!(LostIsRefused, return);
+                creation.maybe_stored = true;
+            }
             NodeReply::Answer(_) | NodeReply::Refused => {}
         }
     }
@@ -72,10 +78,18 @@ impl<K: Kind> Proposer<K> {
             return None;
         };
         let (tally, stored) = (preparing.tally, creation.stored.count_ones() as usize);
-        if stored >= switches::nodes_to_create(self.size) {
+        mutant!(
+            CreatedByQuorum,
+            if stored >= self.size.quorum() {
+                return self.created(context);
+            }
+        );
+        if stored >= self.size.nodes() {
             return self.created(context);
         }
-        if creation.is_nowhere() && switches::have_all_answered(tally) {
+        let have_all_answered = tally.outstanding() == 0;
+        mutant!(CreationRefusedByQuorum, let have_all_answered = have_all_answered || tally.yes() > 1);
+        if creation.is_nowhere() && have_all_answered {
             // It is as if the value had never been sent.
             self.creation = None;
             self.sent.clear();
@@ -110,8 +124,10 @@ impl<K: Kind> Proposer<K> {
     /// All nodes have stored the value.
     fn created(&mut self, context: &Context<'_>) -> Option<Step<K>> {
         (self.phase, self.has_created) = (Phase::Idle, true);
+        let outcomes = self.sent.pop()?.outcomes;
+        mutant!(LeaseFromAnswer, let outcomes = super::round::ChangeOutcome::as_if_sent_at(outcomes, context.now));
         Some(Action::Done(RoundResult {
-            outcomes: switches::count_leases_from_sending(self.sent.pop()?.outcomes, context.now),
+            outcomes,
             warm: Some(self.creation.take()?.warm),
             agreed: None,
             unreadable: None,

@@ -27,7 +27,6 @@ mod create;
 mod prepare;
 mod read;
 mod round;
-mod switches;
 
 #[cfg(test)]
 pub(super) mod tests;
@@ -36,10 +35,9 @@ use std::time::Duration;
 
 use super::kind::Kind;
 use super::queue_claim::Promises;
-use super::switches as register_switches;
 use crate::consensus::machine::{Action, Context, FreeMemory, Machine, NodeReply};
 use crate::node::operation::{Answer, RegisterKey};
-use crate::runtime::Moment;
+use crate::runtime::{Moment, mutant};
 use crate::types::ids::{NodeIndex, ProposerId};
 use crate::types::quorum::{ClusterSize, Tally};
 use crate::types::token::Ballot;
@@ -208,13 +206,13 @@ impl<K: Kind> Machine for Proposer<K> {
     }
 
     fn on_resend(&mut self) {
-        if register_switches::counts_anew_under_new_list() {
-            self.forget_answers();
-        }
+        mutant!(MixedLists, return);
+        self.forget_answers();
     }
 
     fn on_send(&mut self, size: ClusterSize) {
-        if self.size == size || !register_switches::counts_by_new_size() {
+        mutant!(RoundKeepsSize, return);
+        if self.size == size {
             return;
         }
         self.size = size;

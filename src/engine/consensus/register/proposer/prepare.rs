@@ -4,12 +4,11 @@
 use super::super::agreement::agree;
 use super::super::kind::{Attempt, Kind};
 use super::super::queue_claim::Promises;
-use super::super::switches as register_switches;
 use super::core::{BaseValue, MORE_ANSWERS_WAIT, Phase, Preparing, Proposer, Step};
 use super::round::{AgedFrom, AgreedValue, ChangeOutcome, RoundResult};
-use super::switches;
 use crate::consensus::machine::{Action, Context, NodeReply};
 use crate::node::operation::{Answer, Operation, Record};
+use crate::runtime::mutant;
 use crate::types::ids::NodeIndex;
 use crate::types::quorum::QuorumStatus;
 use crate::types::token::{Ballot, Token};
@@ -39,7 +38,9 @@ impl<K: Kind> Proposer<K> {
         let Promises { ballot, records, floor, .. } = promises;
         self.first_ballot.get_or_insert(ballot);
         let mut preparing = Preparing { floor, ..Preparing::new(ballot, self.size) };
-        if records.len() < switches::promises_needed(self.size) {
+        let needed = self.size.quorum();
+        mutant!(LeasesOnFewer, let needed = 0);
+        if records.len() < needed {
             self.sent_at = context.now;
             self.phase = Phase::Preparing(preparing);
             return Action::Send(Operation::Prepare { key: self.key.clone(), ballot, soft: false });
@@ -80,7 +81,8 @@ impl<K: Kind> Proposer<K> {
             |(stamp, length)| AgedFrom { stamp, length, at: context.now + ages.remaining(stamp, length) };
         base.aged_from = K::stamps(&base.value).into_iter().map(age_left).collect();
         let (ballot, only_shown, floor) = (preparing.ballot, preparing.only_shown, preparing.floor);
-        let is_committed = register_switches::is_committed(agreement.committed);
+        let is_committed = agreement.committed;
+        mutant!(AnswersUnfinished, let is_committed = true);
         let highest = agreement.highest.map_or(Ballot::ZERO, |record| record.ballot);
 
         if let Some(found) = self.find_own_attempt(&base) {
@@ -109,7 +111,10 @@ impl<K: Kind> Proposer<K> {
             return self.propose(ballot, base, true, changeset, context);
         }
         let outcomes = changeset.into_unchanged(ballot);
-        if is_committed && !switches::needs_accept(!self.sent.is_empty()) {
+        // After an accept was sent, there is no answer without another accept.
+        let has_sent = !self.sent.is_empty();
+        mutant!(AnswersWithoutAccept, let has_sent = false);
+        if is_committed && !has_sent {
             let agreeing = preparing.records.iter().filter(|(_, record)| record.ballot == highest);
             let nodes = agreeing.map(|(node, _)| *node).collect();
             // If no node has promised anything, the warm promise is still valid.
@@ -127,28 +132,30 @@ impl<K: Kind> Proposer<K> {
     /// The latest of our attempts that made the value, or one of the values before it.
     fn find_own_attempt(&self, base: &BaseValue<K::Value>) -> Option<usize> {
         let is_in_history = |ballot: &Ballot| *ballot == base.vid || base.recent.contains(ballot);
-        switches::own_attempt(self.sent.iter().rposition(|sent| is_in_history(&sent.ballot)))
+        mutant!(RetryAppliesAgain, return None);
+        self.sent.iter().rposition(|sent| is_in_history(&sent.ballot))
     }
 
     /// Whether the changeset may be applied, given that none of our attempts is in the known history of
     /// the value. It may if the history is complete: it must reach back to the base of our last
     /// attempt.
     fn may_apply(&self, base: &BaseValue<K::Value>, floor: Ballot) -> bool {
+        mutant!(RetryIgnoresFloor, let floor = Ballot::ZERO);
+        let may_be_forgotten = |first| floor >= first;
         let Some(last) = self.sent.last() else {
-            let may_be_forgotten = |first| switches::may_be_forgotten(first, floor);
             return base.vid != Ballot::ZERO || !self.unknown_since.is_some_and(may_be_forgotten);
         };
         let is_known = last.base == base.vid || base.recent.contains(&last.base);
         // An attempt on an absent register may have been agreed on, removed, and forgotten by
         // garbage collection. Then the floor is at least as high as our first ballot.
         let first = self.first_ballot.expect("set before the first accept");
-        let is_complete =
-            is_known && (last.base != Ballot::ZERO || !switches::may_be_forgotten(first, floor));
+        let is_complete = is_known && (last.base != Ballot::ZERO || !may_be_forgotten(first));
         // A value from before our first ballot shows that the register was not absent. Its history may
         // be long, but it does not begin with our attempt.
         let is_older = |vid: &Ballot| *vid != Ballot::ZERO && *vid < first;
         let has_existed = last.base == Ballot::ZERO && base.recent.iter().chain([&base.vid]).any(is_older);
-        switches::may_apply_again(is_complete || has_existed)
+        mutant!(RetryAppliesAgain, return true);
+        is_complete || has_existed
     }
 }
 

@@ -3,9 +3,8 @@
 
 use std::time::Duration;
 
-use super::super::agreement::{agree, wait_for_all};
+use super::super::agreement::{agree, read_status, wait_for_all};
 use super::super::kind::{Attempt, Kind};
-use super::super::switches;
 use super::core::{MORE_ANSWERS_WAIT, Phase, Proposer, Step};
 use super::round::{AgreedValue, ChangeOutcome, RoundResult};
 use crate::consensus::machine::{Action, Context, FreeMemory};
@@ -28,7 +27,7 @@ impl<K: Kind> Proposer<K> {
 
     pub(super) fn on_read(&mut self, context: &Context<'_>) -> Step<K> {
         let Phase::Reading { tally, answers } = &self.phase else { unreachable!("called while reading") };
-        match switches::read_status(tally) {
+        match read_status(tally) {
             QuorumStatus::Pending => return Action::Wait(None),
             QuorumStatus::Impossible => {
                 return self.end_if_damaged().unwrap_or_else(|| self.prepare(true, context));
@@ -36,7 +35,7 @@ impl<K: Kind> Proposer<K> {
             QuorumStatus::Reached => {}
         }
         let agreement = agree(answers.iter().map(|(_, record)| record.as_ref()), self.size);
-        if !switches::is_read_committed(agreement.committed) {
+        if !agreement.may_answer_read() {
             // The slow nodes may show that the write has been finished.
             let needs_all = agreement.highest.is_some_and(|record| record.ballot.is_fast());
             return match tally.outstanding() > 0 {

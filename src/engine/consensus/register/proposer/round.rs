@@ -96,6 +96,18 @@ pub enum ChangeOutcome<A> {
     OutOfMemory,
 }
 
+impl<A> ChangeOutcome<A> {
+    /// For a mutant.
+    pub(super) fn as_if_sent_at(mut outcomes: Vec<Self>, moment: Moment) -> Vec<Self> {
+        for outcome in &mut outcomes {
+            if let Self::Done { first_sent: Some(first_sent), .. } = outcome {
+                *first_sent = moment;
+            }
+        }
+        outcomes
+    }
+}
+
 /// The result of a round.
 #[derive(Debug)]
 pub struct RoundResult<K: Kind> {

@@ -12,8 +12,8 @@ use super::shares::{SHARE_TTL, limits_of, mark_lease, share_of_lease};
 use super::value::{LimiterChange, LimiterRoom};
 use super::{Limiter, limiter_name};
 use crate::consensus::register::{Leases, RegisterError};
-use crate::queue::{Leased, QueueOptions, switches};
-use crate::runtime::{Moment, Runtime};
+use crate::queue::{Leased, QueueOptions};
+use crate::runtime::{Moment, Runtime, mutant};
 use crate::types::ids::{LeaseId, QueueName};
 use crate::types::level::Level;
 
@@ -110,7 +110,8 @@ impl LimitKeeper {
         if self.own.lock().note_delivery(contended, self.now()) {
             self.start();
         }
-        switches::may_deliver(taken.answer.items)
+        mutant!(LimitsUnchecked, return true);
+        taken.answer.items > 0
     }
 
     async fn take_in_share(

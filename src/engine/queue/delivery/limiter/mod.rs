@@ -25,8 +25,8 @@ use crate::consensus::register::{RegisterError, Registers};
 use crate::node::operation::QueuePosition;
 use crate::queue::index::{Index, census_request};
 use crate::queue::item::{ItemAnswer, ItemChange, name_of, parse_member, persist, split};
-use crate::queue::{Leased, QueueOptions, switches};
-use crate::runtime::Moment;
+use crate::queue::{Leased, QueueOptions};
+use crate::runtime::{Moment, mutant};
 use crate::types::ids::QueueName;
 use crate::types::level::Level;
 
@@ -144,7 +144,8 @@ impl Limiter {
         let LimiterRoom { permits, used, .. } =
             self.get(queue, Some(share.number), options, deadline).await?;
         let freed = self.free_ended(queue, Some(share.number), permits, deadline).await?;
-        let used = switches::left_in_share([used[0] - freed, used[1]]);
+        let used = [used[0] - freed, used[1]];
+        mutant!(ClosedShareForgotten, let used = [0, 0]);
         if !share.is_open() && (used == [0, 0] || (0..2).any(|at| used[at] < share.size[at])) {
             let trim = LimiterChange::Trim { version: share.version, used };
             self.registers.change(queue.as_str(), trim, deadline).await?;

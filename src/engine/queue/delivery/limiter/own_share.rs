@@ -4,8 +4,8 @@ use std::array;
 use std::time::Duration;
 
 use super::shares::{Allowance, Amount, ShareRequest, limits_of};
-use crate::queue::{QueueOptions, switches};
-use crate::runtime::Moment;
+use crate::queue::QueueOptions;
+use crate::runtime::{Moment, mutant};
 
 /// The usual time between two renewals. The count of recent deliveries is halved as often.
 pub const RENEW_INTERVAL: Duration = Duration::from_millis(500);
@@ -67,9 +67,9 @@ impl OwnShare {
     pub fn usable(&self, options: &QueueOptions, now: Moment) -> Option<&HeldShare> {
         let limits = |options: &QueueOptions| (limits_of(options), options.rate_period);
         self.held.as_ref().filter(|held| {
-            switches::may_use_share(now < held.until)
-                && switches::fits_settings(limits(&held.options) == limits(options))
-                && held.allowance.amount != [0, 0]
+            mutant!(ExpiredShareUsed, let now = Moment::ZERO);
+            mutant!(ShareOutlastsSettings, let options = &held.options);
+            now < held.until && limits(&held.options) == limits(options) && held.allowance.amount != [0, 0]
         })
     }
 

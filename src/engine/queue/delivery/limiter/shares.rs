@@ -10,7 +10,8 @@ use prost::Message;
 
 use crate::consensus::register::{Ages, Attempt};
 use crate::node::operation::Stamp;
-use crate::queue::{QueueOptions, switches};
+use crate::queue::QueueOptions;
+use crate::runtime::mutant;
 use crate::types::ids::LeaseId;
 use crate::types::token::Token;
 
@@ -112,9 +113,10 @@ impl Shares {
     /// A holder relies on the limits that it knows of until its next renewal. So a daemon that knows of higher
     /// ones must not use them yet.
     pub fn lowest(&self, limits: Amount) -> Amount {
+        mutant!(HigherLimitUsed, return limits);
         array::from_fn(|at| {
             let of_holders = self.open().map(|share| share.limits[at]).filter(|limit| *limit > 0);
-            switches::lowest_limit(limits[at], of_holders)
+            of_holders.fold(limits[at], u32::min)
         })
     }
 
@@ -130,7 +132,10 @@ impl Shares {
 
     /// Shrinks a closed share to what its limiter had counted after this version was closed.
     pub fn trim(&mut self, version: Token, used: Amount) {
-        let is_it = |share: &&mut Share| switches::may_trim(share.version == version && !share.is_open());
+        let is_it = |share: &&mut Share| {
+            mutant!(TrimUnchecked, return true);
+            share.version == version && !share.is_open()
+        };
         for share in self.0.iter_mut().filter(is_it) {
             share.size = array::from_fn(|at| share.size[at].min(used[at]));
         }
@@ -154,7 +159,8 @@ impl Shares {
         }
         // The holder learns only from the answer that it has less, so the share shrinks at the next renewal.
         let kept = kept.filter(|(version, _)| *version == old.version).map_or(old.size, |(_, kept)| kept);
-        let size = array::from_fn(|at| amount[at].max(switches::kept_of_share(kept[at].min(old.size[at]))));
+        mutant!(ShareShrinksAtOnce, let kept = [0, 0]);
+        let size = array::from_fn(|at| amount[at].max(kept[at].min(old.size[at])));
         let (number, version, renewed) = (old.number, attempt.token(), Some(attempt.stamp()));
         self.0.push(Share { number, holder, version, renewed, size, need, limits, is_busy });
         let is_short = (0..2).any(|at| limits[at] > 0 && amount[at] < need[at]);

@@ -12,7 +12,8 @@ use super::shares::{
 use crate::consensus::register::stored::{self, StoredForm};
 use crate::consensus::register::{Attempt, Kind, Publish, Verdict};
 use crate::node::operation::{Record, Stamp};
-use crate::queue::{Leased, QueueOptions, switches};
+use crate::queue::{Leased, QueueOptions};
+use crate::runtime::mutant;
 use crate::types::duration::millis;
 use crate::types::ids::{ItemId, LeaseId};
 use crate::types::kind::KIND_LIMITER;
@@ -78,7 +79,8 @@ impl LimiterValue {
         self.parts.retain(|(stamp, _)| !attempt.ages.is_older_than(*stamp, options.rate_period));
         self.shares.close_expired(attempt.ages);
         let deliveries = self.parts.iter().fold(0, |sum, (_, count)| count.saturating_add(sum));
-        let (used, shared) = ([self.permits.len() as u32, deliveries], switches::shared(self.shares.size()));
+        let (used, shared) = ([self.permits.len() as u32, deliveries], self.shares.size());
+        mutant!(SharesUncounted, let shared = [0, 0]);
         let limits = self.shares.lowest(limits_of(options));
         let [by_permits, by_rate] = [0, 1].map(|at| match limits[at] {
             0 => u32::MAX,

@@ -377,7 +377,10 @@ fn acquire_again(own: usize, acquire: &Acquire, old: &LockValue, attempt: &Attem
     let longer = |ttl| rules::longer_ttl(millis(ttl), millis(acquire.terms.ttl));
     holder.set_ttl(longer(holder.ttl()), longer(holder.asked_ttl()));
     holder.lost_delay_ms = holder.lost_delay_ms.max(lost_delay_ms(&acquire.terms));
-    holder.min_hold = min_hold(&acquire.terms, holder.min_hold, attempt);
+    // If the daemon repeats the call that got the lock, no client has heard of the earlier grant.
+    let before = holder.min_hold.filter(|_| !holder.is_original);
+    mutant!(MinHoldFromLostGrant, let before = holder.min_hold);
+    holder.min_hold = min_hold(&acquire.terms, before, attempt);
     if !acquire.attributes.is_empty() {
         holder.attributes = acquire.attributes.clone();
     }

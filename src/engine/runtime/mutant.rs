@@ -505,6 +505,9 @@ mutants! {
     EarliestStampShared = "earliest-stamp-shared",
     /// Others can have a lock before `min_hold` has passed. Section: Locks.
     MinHoldIgnored = "min-hold-ignored",
+    /// `min_hold` counts from an attempt whose outcome was unknown, so it may be over when the client gets
+    /// the lock. Section: Locks.
+    MinHoldFromLostGrant = "min-hold-from-lost-grant",
     /// Others can have a lost lock before `lost_delay` has passed. Section: Locks.
     LostDelayIgnored = "lost-delay-ignored",
     /// A call for several locks acquires them in the order of the request. Two such calls may then

@@ -133,6 +133,24 @@ fn released_lock_stays_reserved_for_min_hold() {
     });
 }
 
+/// The replies to a waiter's first attempt are lost, and its daemon tries again much later.
+#[test]
+fn min_hold_counts_from_the_attempt_that_is_answered() {
+    fails_only_without(Mutant::MinHoldFromLostGrant, || {
+        let cluster = TestNodes::founded(3);
+        let (a, b) = (cluster.daemon(1, 100), cluster.daemon(2, 200));
+        let terms = Terms { min_hold: Duration::from_secs(5), ..Terms::exclusive(Duration::from_secs(60)) };
+        let acquire = Acquire { terms, ..cluster.acquire("x") };
+        cluster.take(&a, &acquire);
+        cluster.advance_secs(7);
+        assert!(cluster.take(&a, &acquire).holds());
+        cluster.round(&a, &[release(acquire.lease_id)]).run(&[0, 1, 2]);
+        cluster.advance_secs(4);
+        let has_next = cluster.take(&b, &cluster.acquire("y")).holds();
+        guarantee(!has_next, "a client got the lock before min_hold had passed")
+    });
+}
+
 #[test]
 fn lost_lock_stays_reserved_for_lost_delay() {
     let terms = Terms { lost_delay: Duration::from_secs(30), ..Terms::exclusive(Duration::from_secs(10)) };

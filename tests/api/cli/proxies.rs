@@ -169,12 +169,22 @@ fn status_watch_prints_each_change_once() {
     let stage = Stage::new();
     let mut watch = stage.behind_relay("status --watch -o json", "");
     let mut next = watch.lines();
-    let mut counting =
-        || serde_json::from_str::<serde_json::Value>(&next()).unwrap()["status"]["counting"].take();
-    assert_eq!(counting(), 3);
+    let mut status = || {
+        let mut status = serde_json::from_str::<serde_json::Value>(&next()).unwrap()["status"].take();
+        for node in status["nodes"].as_array_mut().unwrap() {
+            ["roundTrip", "clockOffset", "measureTime"].into_iter().for_each(|field| _ = node[field].take());
+        }
+        status
+    };
+    let mut last = status();
+    assert_eq!(last["counting"], 3);
     stage.relay.cut(|| {});
     stage.relay.cut(|| stage.daemon.servers[0].stop());
-    assert_eq!(counting(), 2);
+    // Other parts of the status may change first, because the cluster is new.
+    while last["counting"] != 2 {
+        let before = std::mem::replace(&mut last, status());
+        assert_ne!(before, last, "the same status was printed twice");
+    }
 }
 
 #[test]

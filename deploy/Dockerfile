@@ -22,14 +22,14 @@ ENV SOURCE_DATE_EPOCH=0
 # the dependencies change.
 COPY Cargo.toml Cargo.lock ./
 COPY clients/rust/Cargo.toml clients/rust/
-COPY docs/model/Cargo.toml docs/model/
+COPY tests/model/Cargo.toml docs/model/
 COPY src/engine/Cargo.toml src/engine/
 COPY src/runtime/Cargo.toml src/runtime/
 COPY src/sim/Cargo.toml src/sim/
 COPY tests/harness/rust/Cargo.toml tests/harness/rust/
 RUN mkdir clients/rust/src \
  && echo 'fn main() {}' | tee build.rs clients/rust/build.rs src/main.rs src/sim/main.rs > /dev/null \
- && touch clients/rust/src/lib.rs docs/model/lib.rs src/lib.rs src/engine/lib.rs src/runtime/lib.rs \
+ && touch clients/rust/src/lib.rs tests/model/lib.rs src/lib.rs src/engine/lib.rs src/runtime/lib.rs \
     tests/harness/rust/lib.rs \
  && cargo build --locked --profile dist --bin majorityd
 

@@ -1,7 +1,7 @@
-//! Explores the model in `docs/model` completely within bounds, and checks that it finds each
+//! Explores the model in `tests/model` completely within bounds, and checks that it finds each
 //! mutant.
 //!
-//! `docs/model/README.md` has the bounds. `tests/run --long repository` explores wider ones.
+//! `tests/model/README.md` has the bounds. `tests/run --long repository` explores wider ones.
 
 use register_model::bounds::{Bounds, Role, attempt, copied, forgotten, joining, promoted};
 use register_model::explore;

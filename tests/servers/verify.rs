@@ -79,6 +79,9 @@ async fn local_run_survives_its_faults_and_a_pause() {
         "loses all",
         "cut off",
         "frozen",
+        "the clocks of all servers are",
+        "evicts keys",
+        "of unconfirmed writes",
     ] {
         verify.until_shown(event);
     }

@@ -32,6 +32,7 @@ use tokio::signal::unix::{Signal, SignalKind, signal};
 use self::call::clock_time;
 use self::caller::starting_at;
 use self::judge::Conclusion;
+use self::local::clocks;
 use self::local::cluster::LocalCluster;
 use self::local::faults::{self, Fault};
 use self::report::Report;
@@ -208,8 +209,16 @@ impl VerifyArgs {
         let programs = locate(&self.redis_server)
             .and_then(|redis| Ok((redis, self.daemon.as_ref().map_or_else(std::env::current_exe, locate)?)));
         let (redis, majorityd) = programs.map_err(|error| format!("can't find the programs: {error}"))?;
+        let steps_clocks = self.faults.is_empty() || self.faults.contains(&Fault::ClockStep);
+        let faketime = clocks::find_library().filter(|_| steps_clocks);
+        if steps_clocks && faketime.is_none() {
+            if !self.faults.is_empty() {
+                return Err("the fault clock-step needs libfaketime: install the package faketime".to_owned());
+            }
+            show("libfaketime is not installed, so the clocks of the servers are not stepped.");
+        }
         show("Starting three Redis servers and two daemons in a temporary folder.");
-        LocalCluster::start(&redis, &majorityd, self.ttl).await
+        LocalCluster::start(&redis, &majorityd, faketime, self.ttl).await
     }
 
     /// Runs the clients and the faults until the time is up. Returns how long that took.

@@ -54,6 +54,9 @@ questions! {
     ReleaseRequest: locks.release, |r| format!("Release {:?}", r.name);
         |answer| -> bool { Ok(answer.released()) },
         if *answer { "released" } else { "nothing to release" }.into();
+    GetLockRequest: locks.get_lock, |r| format!("GetLock {:?}", r.name);
+        |answer| -> Vec<v1::Holder> { Ok(answer.lock.ok_or_else(incomplete)?.holders) },
+        format!("held with the tokens {:?}", Vec::from_iter(answer.iter().map(|holder| holder.fencing_token)));
 
     GetRequest: keys.get, |r| format!("Get {:?}", r.key);
         |answer| -> Option<v1::KeyValue> { Ok(answer.key_value) },
@@ -92,8 +95,8 @@ questions! {
         |answer| -> v1::LeaseOutcome { settled(answer.results) },
         answer.as_str_name().into();
     GetItemRequest: queues.get_item, |r| format!("GetItem {:?} of {:?}", r.id, r.queue);
-        |answer| -> v1::ItemState { Ok(answer.item.ok_or_else(incomplete)?.state()) },
-        answer.as_str_name().into();
+        |answer| -> v1::Item { answer.item.ok_or_else(incomplete) },
+        answer.state().as_str_name().into();
     CancelRequest: queues.cancel, |r| format!("Cancel {:?}", r.ids);
         |answer| -> usize { Ok(answer.results.len()) },
         format!("{answer} items");

@@ -37,6 +37,9 @@ pub struct Run {
     clock: Arc<dyn Clock>,
     start: Moment,
     is_ending: Cell<bool>,
+    events: Cell<u64>,
+    /// Since when the clocks of the servers have been right, as far as this run knows.
+    clocks_right_since: Cell<Time>,
     next_call: Cell<Time>,
     random: RefCell<fastrand::Rng>,
 }
@@ -53,6 +56,8 @@ impl Run {
             start: clock.now(),
             clock,
             is_ending: Cell::new(false),
+            events: Cell::default(),
+            clocks_right_since: Cell::default(),
             next_call: Cell::default(),
             random: RefCell::new(fastrand::Rng::with_seed(plan.seed)),
             plan,
@@ -105,6 +110,20 @@ impl Run {
         let (now, text) = (self.now(), printable(text));
         show(&format!("{:>8}  {}{text}", clock_time(now), if is_fault { "FAULT: " } else { "" }));
         self.timeline.borrow_mut().add_event(now, text, is_fault);
+        self.events.update(|count| count + 1);
+    }
+
+    /// The number of events so far.
+    pub fn events(&self) -> u64 {
+        self.events.get()
+    }
+
+    pub fn set_clocks_wrong(&self, are_wrong: bool) {
+        self.clocks_right_since.set(if are_wrong { Time::MAX } else { self.now() });
+    }
+
+    pub fn were_clocks_right_since(&self, since: Time) -> bool {
+        self.clocks_right_since.get() <= since
     }
 
     pub fn problem(&self, text: &str) {

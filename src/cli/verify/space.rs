@@ -19,7 +19,7 @@ pub const ITEMS: &str = "items";
 pub const DELAYS: &str = "delays";
 
 /// If this process is killed, its keys and empty queues go away by themselves after this time.
-const LEFT_FOR: Duration = Duration::from_secs(86_400);
+pub const LEFT_FOR: Duration = Duration::from_secs(86_400);
 /// How long the cluster may take to answer at the start, and at the end.
 const START_WITHIN: Duration = Duration::from_secs(10);
 const REMOVE_WITHIN: Duration = Duration::from_secs(60);
@@ -31,6 +31,8 @@ pub struct Space {
     pub has_workflows: bool,
     /// `None` if the daemons allow no TTL that is long enough.
     pub key_ttl: Option<prost_types::Duration>,
+    /// A little shorter than the TTL of the run, if the daemons allow that. So an extension shows in the lock.
+    pub short_ttl: Duration,
 }
 
 impl Space {
@@ -70,12 +72,15 @@ impl Space {
         allow(inner(daemons.queues().delete_queue(request(delete, TIMEOUT))).await, Reason::NoSuchQueue)?;
         let force = v1::ForceReleaseRequest { name: name.clone(), fencing_token: 1 };
         allow(inner(daemons.locks().force_release(request(force, TIMEOUT))).await, Reason::TokenNotHeld)?;
-        let (lease_id, ttl) = ("0".repeat(32), Some(to_proto(run.plan.ttl)));
-        let extend = inner(
-            daemons.locks().extend(request(v1::ExtendRequest { name: name.clone(), lease_id, ttl }, TIMEOUT)),
-        )
-        .await;
-        allow(allow(extend, Reason::Recovering), Reason::LeaseLost)?;
+        let try_ttl = async |ttl| {
+            let extend =
+                v1::ExtendRequest { name: name.clone(), lease_id: "0".repeat(32), ttl: Some(to_proto(ttl)) };
+            let extended = inner(daemons.locks().extend(request(extend, TIMEOUT))).await;
+            allow(allow(extended, Reason::Recovering), Reason::LeaseLost)
+        };
+        try_ttl(run.plan.ttl).await?;
+        let shorter = run.plan.ttl - Duration::from_millis(10);
+        let short_ttl = allow(try_ttl(shorter).await, Reason::InvalidTtl)?.map_or(run.plan.ttl, |_| shorter);
         let nack = v1::NackRequest { queue: name.clone(), items: Vec::new() };
         inner(daemons.queues().nack(request(nack, TIMEOUT))).await?;
         let key_ttl = Some(to_proto(LEFT_FOR));
@@ -89,7 +94,7 @@ impl Space {
         {
             run.judge.doubt(guarantee, "needs level 3; see `majorityd cluster upgrade`");
         }
-        Ok(Self { has_workflows, key_ttl: touched.and(key_ttl) })
+        Ok(Self { has_workflows, key_ttl: touched.and(key_ttl), short_ttl })
     }
 
     /// The request that writes a key of the run.

@@ -72,7 +72,8 @@ impl Verify {
         report
     }
 
-    fn until(&mut self, what: &str, mut is_there: impl FnMut(&mut Self) -> bool) {
+    /// Waits until something is there.
+    pub fn until(&mut self, what: &str, mut is_there: impl FnMut(&mut Self) -> bool) {
         let give_up = now() + 4 * PATIENCE;
         while !is_there(self) {
             assert!(now() < give_up, "timed out waiting for {what:?} of verify:\n{}", self.read("log"));

@@ -44,6 +44,8 @@ pub struct ItemsCheck {
     effects_min: (u64, Option<Rc<SeenCall>>),
     /// The number of items whose effect may have happened.
     effects_max: u64,
+    /// The latest read of the counter. Reads do not overlap.
+    counted: Option<(u64, Rc<SeenCall>)>,
 }
 
 impl ItemsCheck {
@@ -227,6 +229,11 @@ impl ItemsCheck {
         self.items.get(&number).is_some_and(|item| item.acks > 0)
     }
 
+    /// The put that was acknowledged.
+    pub fn put_of(&self, number: u64) -> Option<&Rc<SeenCall>> {
+        self.items.get(&number)?.put.as_ref()
+    }
+
     /// The number of items that are not known to be done.
     pub fn backlog(&self) -> usize {
         self.open.len()
@@ -250,12 +257,18 @@ impl ItemsCheck {
     }
 
     pub fn counted(
-        &self,
+        &mut self,
         judge: &Judge,
         (min, ack): &(u64, Option<Rc<SeenCall>>),
         count: u64,
         call: &Rc<SeenCall>,
     ) {
+        if let Some((before, earlier)) = self.counted.replace((count, call.clone()))
+            && count < before
+        {
+            let text = format!("the counter of effects went back from {before} to {count}");
+            return judge.fail(Guarantee::EffectsOnce, text, [&earlier, call]);
+        }
         let text = match count {
             count if count < *min => {
                 format!("{min} acks with an increment were confirmed, but the counter is {count}")

@@ -61,6 +61,10 @@ pub async fn flow(
     );
 }
 
+fn payload_of(id: &str) -> String {
+    format!("item {id} of majorityd verify")
+}
+
 impl Flow<'_> {
     async fn produce(&self, mut caller: Caller<'_>, group: Option<usize>) {
         let run = caller.run;
@@ -75,7 +79,7 @@ impl Flow<'_> {
             let number = self.check.borrow_mut().begin_put(group, has_effect, run.now());
             let item = v1::NewItem {
                 id: Some(number.to_string()),
-                content: Some(v1::new_item::Content::Text("from majorityd verify".to_owned())),
+                content: Some(v1::new_item::Content::Text(payload_of(&number.to_string()))),
                 group: group.map(|group| group.to_string()),
                 ..Default::default()
             };
@@ -104,6 +108,14 @@ impl Flow<'_> {
             let note = |item: v1::ReservedItem| {
                 let (number, until) =
                     (item.id.parse().unwrap_or_default(), call.sent + from_proto(item.remaining));
+                if item.payload != payload_of(&item.id).as_bytes() {
+                    let text = format!("item {:?} was delivered with another payload", item.id);
+                    run.judge.fail(
+                        Guarantee::NoItemLost,
+                        text,
+                        self.check.borrow().put_of(number).into_iter().chain([&call]),
+                    );
+                }
                 let has_effect =
                     self.check.borrow_mut().delivered(&run.judge, number, item.fencing_token, until, &call);
                 (number, item, has_effect)
@@ -189,6 +201,7 @@ impl Flow<'_> {
         let judge = &caller.run.judge;
         let (outcome, call) =
             caller.call(v1::GetItemRequest { queue: self.queue.clone(), id: number.to_string() }).await;
+        let outcome = outcome.map(|item| item.state());
         match outcome {
             // Its consumer's answer says whether the effects have happened, too.
             Outcome::Done(v1::ItemState::Done)
@@ -214,7 +227,7 @@ impl Flow<'_> {
         if let (Outcome::Done(found), call) = caller.call(v1::GetRequest { key: self.counter.clone() }).await
         {
             let count = found.map_or(Some(0), |found| str::from_utf8(&found.value).ok()?.parse().ok());
-            self.check.borrow().counted(&caller.run.judge, &floor, count.unwrap_or(u64::MAX), &call);
+            self.check.borrow_mut().counted(&caller.run.judge, &floor, count.unwrap_or(u64::MAX), &call);
         }
     }
 }

@@ -33,11 +33,19 @@ pub async fn share(key: String, space: &Space, callers: Vec<Caller<'_>>) {
         let mut client = Client { caller, key: &key, space, check: &check, version: None };
         while !client.caller.run.is_ending() {
             client.caller.pace().await;
-            match (client.caller.random.u8(..16), client.version) {
-                (0..7, _) => client.read().await,
-                (7, Some(version)) => client.write(Some(version), true).await,
-                (8..13, version) => client.write(version, false).await,
-                _ => client.write(None, false).await,
+            // A write without a condition hides whether the one before it was lost, so it is rare.
+            let is_written = match (client.caller.random.u8(..32), client.version) {
+                (0..2, Some(version)) => client.write(Some(version), true).await,
+                (2..20, Some(version)) => client.write(Some(version), false).await,
+                (..8, None) | (20, _) => client.write(None, false).await,
+                _ => {
+                    client.read().await;
+                    false
+                }
+            };
+            if is_written {
+                client.caller.run.take_turn();
+                client.read().await;
             }
         }
     }))
@@ -52,12 +60,16 @@ impl Client<'_> {
                 self.check.borrow_mut().read(judge, &floor, &found.value, found.version, &call);
                 self.version = Some(found.version);
             }
-            (Outcome::Done(None), call) => self.check.borrow_mut().found_nothing(judge, &floor, &call),
+            (Outcome::Done(None), call) => {
+                self.check.borrow_mut().found_nothing(judge, &floor, &call);
+                self.version = None;
+            }
             (Outcome::Refused(_) | Outcome::Unknown, _) => {}
         }
     }
 
-    async fn write(&mut self, replaces: Option<u64>, is_delete: bool) {
+    /// Returns whether it has succeeded.
+    async fn write(&mut self, replaces: Option<u64>, is_delete: bool) -> bool {
         let (judge, floor) = (&self.caller.run.judge, self.check.borrow().floor());
         let number = self.check.borrow_mut().begin_write(replaces, is_delete);
         // With an id, the daemon repeats a write by itself. Both ways are checked.
@@ -78,22 +90,28 @@ impl Client<'_> {
         };
         let mut check = self.check.borrow_mut();
         let found = match &outcome {
-            Outcome::Unknown => return,
+            Outcome::Unknown => return false,
             Outcome::Done(Some(version)) => {
                 self.version = Some(*version).filter(|_| !is_delete);
-                return check.written(judge, number, *version, &call);
+                check.written(judge, number, *version, &call);
+                return true;
             }
             Outcome::Done(None) => None,
             Outcome::Refused(status) if is_refused(&outcome, Reason::PreconditionFailed) => status
                 .get_details_error_info()
                 .and_then(|info| info.metadata.get("current_version")?.parse().ok()),
-            Outcome::Refused(_) => return check.refused(judge, number, &call),
+            Outcome::Refused(_) => {
+                check.refused(judge, number, &call);
+                return false;
+            }
         };
         check.refused(judge, number, &call);
         match found {
             Some(version) => check.found_version(judge, &floor, replaces.unwrap_or_default(), version, &call),
             None => check.found_nothing(judge, &floor, &call),
         }
+        self.version = found;
+        false
     }
 }
 

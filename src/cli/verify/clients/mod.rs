@@ -4,6 +4,7 @@ mod cluster;
 mod items;
 mod keys;
 mod locks;
+mod resting;
 mod timers;
 
 use std::cell::Cell;
@@ -22,12 +23,13 @@ pub async fn work(run: &Run, daemons: &Daemons, space: &Space) {
         positions.map(|position| Caller::new(run, starting_at(daemons, position % daemons.count()))).collect()
     };
     futures::join!(
-        locks::contend(run.name("lock"), 1, callers(3)),
-        locks::contend(run.name("semaphore"), 2, callers(4)),
+        locks::contend(run.name("lock"), 1, space, callers(3)),
+        locks::contend(run.name("semaphore"), 2, space, callers(4)),
         keys::share(run.name("key"), space, callers(4)),
         keys::count(run.name("counter"), space, callers(1)),
         items::flow(space, callers(3), callers(3), callers(1)),
         timers::watch(space, callers(5)),
+        resting::keep(space, callers(2)),
         cluster::compare(run, daemons, space),
     );
 }

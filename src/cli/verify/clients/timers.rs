@@ -1,11 +1,13 @@
 //! Clients that start a timer, and ask again and again whether it still runs: the TTL of a key, the delay of an
 //! item, or a lease.
 
+use std::cell::Cell;
 use std::rc::Rc;
 use std::time::Duration;
 
 use futures::future;
 
+use super::locks;
 use crate::cli::verify::call::{Outcome, Seen, SeenCall, length};
 use crate::cli::verify::caller::{Caller, is_refused};
 use crate::cli::verify::judge::Guarantee;
@@ -43,6 +45,8 @@ struct Timer<'a> {
     /// Of the key or lock, or the id of the item.
     name: String,
     length: Duration,
+    /// An acquire had an unknown outcome, so its owner may hold the lock after a refusal.
+    is_unsure: Cell<bool>,
 }
 
 pub async fn watch(space: &Space, callers: Vec<Caller<'_>>) {
@@ -50,9 +54,19 @@ pub async fn watch(space: &Space, callers: Vec<Caller<'_>>) {
     future::join_all(clients.map(async |(client, (mut caller, (kind, shortest, longest)))| {
         let run = caller.run;
         for number in (0_u64..).take_while(|_| !run.is_ending()) {
+            while kind != Kind::Lease && !run.were_clocks_right_since(run.now()) && !run.is_ending() {
+                caller.end_gap(run.now());
+                run.sleep(POLL_PAUSE).await;
+            }
             let seconds = Duration::from_secs(caller.random.u64(shortest..=longest));
             let length = if kind == Kind::Lease { run.plan.ttl } else { seconds };
-            let timer = Timer { space, kind, name: run.name(&format!("timer/{client}/{number}")), length };
+            let timer = Timer {
+                space,
+                kind,
+                name: run.name(&format!("timer/{client}/{number}")),
+                length,
+                is_unsure: false.into(),
+            };
             match timer.start(&mut caller).await {
                 (Outcome::Done(true), start) => timer.follow(&mut caller, &start).await,
                 (Outcome::Done(false) | Outcome::Refused(_), _) => continue,
@@ -105,7 +119,7 @@ impl Timer<'_> {
                 .await
             {
                 (outcome, call) if is_refused(&outcome, Reason::NoSuchItem) => (Outcome::Done(true), call),
-                (outcome, call) => (outcome.map(|state| state != v1::ItemState::Delayed), call),
+                (outcome, call) => (outcome.map(|item| item.state() != v1::ItemState::Delayed), call),
             },
             // If the answer is lost, the same owner gets the lease again.
             Kind::Lease => self.acquire(caller, "verify successor").await,
@@ -114,8 +128,12 @@ impl Timer<'_> {
 
     async fn acquire(&self, caller: &mut Caller<'_>, owner: &str) -> Seen<bool> {
         let (name, owner, ttl) = (self.name.clone(), Some(owner.to_owned()), Some(to_proto(self.length)));
-        let (outcome, call) =
-            caller.paced(v1::AcquireRequest { name, owner, ttl, ..Default::default() }).await;
+        let request = v1::AcquireRequest { name, owner, ttl, ..Default::default() };
+        let (outcome, call) = caller.paced(request.clone()).await;
+        self.is_unsure.update(|is_unsure| is_unsure || !locks::is_final(&request, &outcome, &call));
+        if !self.is_unsure.get() {
+            locks::confirm_acquire(caller, &request, &outcome, &call).await;
+        }
         (outcome.map(|lease| lease.is_some()), call)
     }
 
@@ -130,6 +148,10 @@ impl Timer<'_> {
         let (mut seen_running, mut latest) = (Duration::ZERO, start.answered);
         while !run.is_ending() {
             let (Outcome::Done(has_ended), call) = self.ask(caller).await else { continue };
+            // Only leases are independent of the servers' clocks.
+            if self.kind != Kind::Lease && !run.were_clocks_right_since(start.sent) {
+                return;
+            }
             let took = call.answered - start.sent;
             seen_running += call.sent.saturating_sub(latest).min(STEP_MAX);
             latest = call.sent;

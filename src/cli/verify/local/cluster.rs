@@ -7,8 +7,10 @@ use std::time::Duration;
 use futures::future;
 use tempfile::TempDir;
 
+use super::clocks::ServerClocks;
 use super::link::ServerLink;
 use super::process::Process;
+use super::server::LocalServer;
 use crate::cli::verify::caller::starting_at;
 use crate::cli::verify::events::status_of;
 use crate::client::{Client, Daemons};
@@ -23,17 +25,12 @@ const SETTINGS: &str = "majorityd.toml";
 const POLLS_MAX: u32 = 1_200;
 const POLL_PAUSE: Duration = Duration::from_millis(100);
 
-pub struct LocalServer {
-    pub process: Process,
-    pub link: ServerLink,
-    /// Of its link.
-    pub address: PathBuf,
-}
-
 pub struct LocalCluster {
     pub servers: Vec<LocalServer>,
     pub daemons: Vec<Process>,
     pub endpoints: Daemons,
+    /// `None` if the servers have the real time.
+    pub clocks: Option<ServerClocks>,
     redis: PathBuf,
     ttl: Duration,
     /// The number of servers that there have been.
@@ -47,7 +44,12 @@ impl LocalCluster {
     ///
     /// # Errors
     /// A message for the user.
-    pub async fn start(redis: &Path, majorityd: &Path, ttl: Duration) -> Result<Self, String> {
+    pub async fn start(
+        redis: &Path,
+        majorityd: &Path,
+        faketime: Option<PathBuf>,
+        ttl: Duration,
+    ) -> Result<Self, String> {
         let folder = tempfile::Builder::new().prefix("majorityd-verify-").tempdir();
         let folder = folder.map_err(|error| format!("can't create a temporary folder: {error}"))?;
         let sockets = (0..DAEMONS).map(|number| folder.path().join(format!("daemon-{number}.sock")));
@@ -55,8 +57,17 @@ impl LocalCluster {
         let client = Client::new(sockets.iter().map(|socket| format!("unix://{socket}")).collect::<Vec<_>>());
         let endpoints = client.map_err(|error| error.to_string())?.daemons();
         let (servers, daemons) = Default::default();
-        let mut cluster =
-            Self { servers, daemons, endpoints, redis: redis.to_owned(), ttl, servers_made: 0, folder };
+        let clocks = faketime.map(|library| ServerClocks::new(library, folder.path())).transpose()?;
+        let mut cluster = Self {
+            servers,
+            daemons,
+            endpoints,
+            clocks,
+            redis: redis.to_owned(),
+            ttl,
+            servers_made: 0,
+            folder,
+        };
         for _ in 0..SERVERS {
             let server = cluster.new_server().map_err(|error| {
                 format!("{error}\n`--local` needs redis-server 7 or later, or Valkey: see --redis-server")
@@ -98,11 +109,12 @@ impl LocalCluster {
             .into_iter()
             .chain(options.map(OsString::from))
             .chain([socket.clone().into()]);
-        let link = ServerLink::open(&address, socket)
+        let link = ServerLink::open(&address, socket.clone())
             .map_err(|error| format!("can't listen at {}: {error}", address.display()))?;
         let mut process = Process::new(format!("server {number}"), words.collect(), folder);
+        process.variables.extend(self.clocks.iter().flat_map(ServerClocks::variables));
         process.start()?;
-        Ok(LocalServer { process, link, address })
+        Ok(LocalServer { process, link, address, socket })
     }
 
     /// Writes the settings for the next start of a daemon, with the servers that the cluster has now.
@@ -149,10 +161,7 @@ impl LocalCluster {
     ) -> Result<(), String> {
         let (clock, mut last) = (system::clock(), String::new());
         for _ in 0..POLLS_MAX {
-            let processes =
-                self.servers.iter_mut().map(|server| &mut server.process).chain(&mut self.daemons);
-            if let Some(process) =
-                processes.into_iter().find_map(|process| process.has_ended().then_some(process))
+            if let Some(process) = self.processes().find_map(|process| process.has_ended().then_some(process))
             {
                 return Err(format!("{} has ended by itself:\n{}", process.name, process.tail()));
             }
@@ -171,6 +180,11 @@ impl LocalCluster {
             clock.sleep_until(clock.now() + POLL_PAUSE).await;
         }
         Err(format!("the cluster did not {what} in time: {last}"))
+    }
+
+    /// The servers first.
+    pub fn processes(&mut self) -> impl Iterator<Item = &mut Process> {
+        self.servers.iter_mut().map(|server| &mut server.process).chain(&mut self.daemons)
     }
 
     /// Ends all processes, and keeps the folder with their logs and data.

@@ -6,12 +6,15 @@ use std::time::Duration;
 use clap::ValueEnum;
 use rustix::process::Signal;
 
+use super::clocks::FOLLOW_WITHIN;
 use super::cluster::LocalCluster;
+use super::link::Cut;
 use super::process::Process;
 use crate::cli::verify::caller::{TIMEOUT, inner};
 use crate::cli::verify::run::Run;
 use crate::client::request;
 use crate::proto::v1;
+use crate::runtime::system;
 
 /// The range of a fault's length, in milliseconds. The longest outlast a lease of the default length.
 const FAULT_MS: std::ops::Range<u64> = 500..5_000;
@@ -19,6 +22,10 @@ const FAULT_MS: std::ops::Range<u64> = 500..5_000;
 const CALM: Duration = Duration::from_millis(1_500);
 const PAUSE: Duration = Duration::from_millis(100);
 const RESIZE_ATTEMPTS: u32 = 100;
+/// Far longer than a lease of the default length, and shorter than the queues remember done items.
+const STEP_SECONDS: i64 = 30;
+/// For so long before a power cut, the servers write what no daemon hears of.
+const UNCONFIRMED_FOR: Duration = Duration::from_millis(300);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub enum Fault {
@@ -32,10 +39,14 @@ pub enum Fault {
     DataLoss,
     /// Restart all servers in turn
     Restarts,
-    /// Kill all servers and daemons at once
+    /// Kill all servers and daemons at once, and tear the unconfirmed end off each file
     PowerCut,
     /// Replace a server by a new one
     Resize,
+    /// Step the clocks of all servers, and back; needs libfaketime
+    ClockStep,
+    /// Let a server evict some keys
+    Eviction,
 }
 
 /// Inflicts the faults until the run ends, each once in each round. The seed decides their order and details.
@@ -53,6 +64,7 @@ pub async fn inflict(
         run.sleep(CALM).await;
         if round.is_empty() {
             round = faults.to_vec();
+            round.retain(|fault| *fault != Fault::ClockStep || cluster.clocks.is_some());
             random.shuffle(&mut round);
         }
         let Some(fault) = round.pop().filter(|_| !run.is_ending()) else { return Ok(()) };
@@ -68,8 +80,12 @@ pub async fn inflict(
             (Fault::Cut, choice) => scene.cut(choice < 4, choice >= 2).await,
             (Fault::DataLoss, _) => scene.kill_server(true).await?,
             (Fault::Restarts, _) => scene.restart_in_turn().await?,
-            (Fault::PowerCut, _) => scene.cut_power().await?,
+            (Fault::PowerCut, _) => scene.cut_power(random.fork()).await?,
             (Fault::Resize, _) => scene.replace_server().await?,
+            (Fault::ClockStep, choice) => {
+                scene.step_clocks(if choice < 4 { STEP_SECONDS } else { -STEP_SECONDS }).await?
+            }
+            (Fault::Eviction, _) => scene.evict().await?,
         }
         cluster.wait_until_whole().await?;
         run.timeline.borrow_mut().end_fault(run.now());
@@ -145,9 +161,10 @@ impl Scene<'_> {
             ([server], _) => format!("{} is cut off from all daemons", server.process.name),
             _ => format!("{} is cut off from all servers", daemons[0].name),
         });
-        servers.iter().for_each(|server| server.link.cut(daemons.iter().filter_map(Process::id).collect()));
+        let cut = Cut::Daemons(daemons.iter().filter_map(Process::id).collect());
+        servers.iter().for_each(|server| server.link.cut(cut.clone()));
         self.run.sleep(self.length).await;
-        servers.iter().for_each(|server| server.link.cut(Vec::new()));
+        servers.iter().for_each(|server| server.link.cut(Cut::None));
     }
 
     async fn restart_in_turn(&mut self) -> Result<(), String> {
@@ -161,14 +178,65 @@ impl Scene<'_> {
         Ok(())
     }
 
-    async fn cut_power(&mut self) -> Result<(), String> {
+    /// A server syncs before it replies. So only writes whose replies no daemon has got can be lost.
+    async fn cut_power(&mut self, mut random: fastrand::Rng) -> Result<(), String> {
         self.announce("power cut: all servers and daemons are killed");
-        let servers = self.cluster.servers.iter_mut().map(|server| &mut server.process);
-        let mut processes: Vec<_> = servers.chain(&mut self.cluster.daemons).collect();
-        processes.iter().for_each(|process| process.signal(Signal::KILL));
-        processes.iter_mut().for_each(|process| process.kill());
+        self.cluster.servers.iter().for_each(|server| server.link.cut(Cut::Replies));
+        let confirmed: Vec<_> = self.cluster.servers.iter().map(|server| server.end_of_file()).collect();
+        self.run.sleep(UNCONFIRMED_FOR).await;
+        self.cluster.processes().for_each(|process| process.signal(Signal::KILL));
+        self.cluster.processes().for_each(Process::kill);
+        let mut lost = 0;
+        for (server, end) in self.cluster.servers.iter().zip(confirmed) {
+            lost += end.map_or(Ok(0), |end| server.tear_file(&end, &mut random))?;
+            server.link.cut(Cut::None);
+        }
+        self.run.event(&format!("the files have lost {lost} bytes of unconfirmed writes"), false);
         self.run.sleep(self.length / 2).await;
-        processes.into_iter().try_for_each(Process::start)
+        self.cluster.processes().try_for_each(Process::start)
+    }
+
+    async fn step_clocks(&self, seconds: i64) -> Result<(), String> {
+        let way = if seconds > 0 { "ahead" } else { "behind" };
+        self.announce(&format!("the clocks of all servers are {} s {way}", seconds.abs()));
+        self.run.set_clocks_wrong(true);
+        self.set_clocks(seconds).await?;
+        self.run.sleep(self.length).await;
+        self.set_clocks(0).await?;
+        // The nodes note a setback with the next report.
+        self.run.sleep(CALM).await;
+        self.run.set_clocks_wrong(false);
+        Ok(())
+    }
+
+    /// Waits until all servers show this offset from the real time.
+    async fn set_clocks(&self, seconds: i64) -> Result<(), String> {
+        self.cluster.clocks.iter().try_for_each(|clocks| clocks.set_offset(seconds))?;
+        for server in &self.cluster.servers {
+            let mut polls = 0..FOLLOW_WITHIN.as_millis() / PAUSE.as_millis();
+            while (server.unix_ms().await? - seconds * 1_000 - system::clock().wall_unix_ms().cast_signed())
+                .abs()
+                > STEP_SECONDS * 500
+            {
+                if polls.next().is_none() {
+                    return Err(format!(
+                        "libfaketime does not move the clock of {}: leave clock-step out of --faults",
+                        server.process.name
+                    ));
+                }
+                self.run.sleep(PAUSE).await;
+            }
+        }
+        Ok(())
+    }
+
+    async fn evict(&self) -> Result<(), String> {
+        let server = &self.cluster.servers[self.server];
+        self.announce(&format!("{} evicts keys", server.process.name));
+        server.evict().await?;
+        // Until the daemons have noticed, the cluster would seem whole.
+        self.run.sleep(CALM).await;
+        Ok(())
     }
 
     async fn replace_server(&mut self) -> Result<(), String> {

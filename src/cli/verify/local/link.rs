@@ -18,8 +18,17 @@ const BUFFER_BYTES: usize = 32 << 10;
 
 /// Dropping it stops the listener.
 pub struct ServerLink {
-    /// The process ids of the daemons that are cut off.
-    cut: watch::Sender<Vec<i32>>,
+    cut: watch::Sender<Cut>,
+}
+
+/// Which bytes are held back.
+#[derive(Clone)]
+pub enum Cut {
+    None,
+    /// All from and to the daemons with these process ids.
+    Daemons(Vec<i32>),
+    /// All that the server sends.
+    Replies,
 }
 
 impl ServerLink {
@@ -29,7 +38,7 @@ impl ServerLink {
     /// It can't listen.
     pub fn open(address: &Path, server: PathBuf) -> io::Result<Self> {
         let (listener, spawner) = (UnixListener::bind(address)?, system::runtime().spawner);
-        let (cut, mut dropped) = watch::channel(Vec::new());
+        let (cut, mut dropped) = watch::channel(Cut::None);
         let (cuts, tasks) = (dropped.clone(), spawner.clone());
         let accept = async move {
             while let Ok((daemon, _)) = listener.accept().await {
@@ -43,31 +52,40 @@ impl ServerLink {
         Ok(Self { cut })
     }
 
-    /// Cuts off these daemons, and no others.
-    pub fn cut(&self, daemons: Vec<i32>) {
-        self.cut.send_replace(daemons);
+    /// Replaces the earlier cut.
+    pub fn cut(&self, cut: Cut) {
+        self.cut.send_replace(cut);
     }
 }
 
-async fn relay(mut daemon: UnixStream, server: PathBuf, cuts: watch::Receiver<Vec<i32>>) -> io::Result<()> {
+async fn relay(mut daemon: UnixStream, server: PathBuf, cuts: watch::Receiver<Cut>) -> io::Result<()> {
     let id = daemon.peer_cred()?.pid().unwrap_or_default();
     let mut server = UnixStream::connect(server).await?;
     let ((requests, to_daemon), (replies, to_server)) = (daemon.split(), server.split());
-    let both =
-        (pin!(pass_on(requests, to_server, id, cuts.clone())), pin!(pass_on(replies, to_daemon, id, cuts)));
+    let is_open = |is_reply: bool| {
+        move |cut: &Cut| match cut {
+            Cut::None => true,
+            Cut::Daemons(daemons) => !daemons.contains(&id),
+            Cut::Replies => !is_reply,
+        }
+    };
+    let both = (
+        pin!(pass_on(requests, to_server, is_open(false), cuts.clone())),
+        pin!(pass_on(replies, to_daemon, is_open(true), cuts)),
+    );
     future::select(both.0, both.1).await.factor_first().0
 }
 
 async fn pass_on(
     mut from: ReadHalf<'_>,
     mut to: WriteHalf<'_>,
-    id: i32,
-    mut cuts: watch::Receiver<Vec<i32>>,
+    is_open: impl Fn(&Cut) -> bool + Copy,
+    mut cuts: watch::Receiver<Cut>,
 ) -> io::Result<()> {
     let mut bytes = vec![0; BUFFER_BYTES];
     loop {
         let length = from.read(&mut bytes).await?;
-        if cuts.wait_for(|cut| !cut.contains(&id)).await.is_err() || length == 0 {
+        if cuts.wait_for(is_open).await.is_err() || length == 0 {
             return Ok(());
         }
         to.write_all(&bytes[..length]).await?;

@@ -2,7 +2,9 @@
 //!
 //! All servers and daemons listen on Unix sockets in that folder. Signals go only to children of this process.
 
+pub mod clocks;
 pub mod cluster;
 pub mod faults;
 mod link;
 mod process;
+mod server;

@@ -23,12 +23,14 @@ pub struct Process {
     words: Vec<OsString>,
     /// Its working directory, which has its log.
     pub folder: PathBuf,
+    /// More variables of its environment.
+    pub variables: Vec<(&'static str, OsString)>,
     child: Option<(Child, WatchedCommand)>,
 }
 
 impl Process {
     pub fn new(name: String, words: Vec<OsString>, folder: PathBuf) -> Self {
-        Self { name, words, folder, child: None }
+        Self { name, words, folder, variables: Vec::new(), child: None }
     }
 
     /// # Errors
@@ -43,7 +45,8 @@ impl Process {
         command
             .env_clear()
             .envs(std::env::var_os("PATH").map(|path| ("PATH", path)))
-            .envs([watched.variable()]);
+            .envs([watched.variable()])
+            .envs(self.variables.clone());
         command.args(&self.words[1..]).current_dir(&self.folder).env("STATE_DIRECTORY", &self.folder);
         // In a group of its own, it does not get the Ctrl-C that is meant for this process.
         command.process_group(0).stdin(Stdio::null()).stdout(log.try_clone().map_err(failed)?).stderr(log);

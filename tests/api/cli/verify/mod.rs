@@ -1,115 +1,32 @@
 //! `majorityd verify`: each guarantee is reported as violated when it is, and a run leaves nothing behind.
 //! `tests/servers/verify.rs` has the runs on real servers.
 
-use std::convert::Infallible;
-use std::sync::Mutex;
+mod relay;
+mod single_lies;
 
-use bytes::Bytes;
+use std::sync::Mutex;
+use std::sync::atomic::{AtomicBool, Ordering};
+
 use harness::verify::Verify;
-use http_body_util::{BodyExt, Full};
 use majorityd::consensus::register::RegisterError;
 use majorityd::grpc::reason::Retry;
 use majorityd::grpc::status::ServiceError;
 use majorityd::proto::v1;
 use majorityd::security::access::bearer;
-use prost::Message;
 use serde_json::Value;
-use tonic::Status;
-use tonic::body::Body;
-use tonic::transport::{Channel, Endpoint};
-use tower::ServiceExt;
 
+use self::relay::{Exchange, verify_behind};
 use super::*;
 
-/// A call on its way through the relay. A lie sees it twice: before and after the daemon has answered. If it sets
-/// an answer the first time, the daemon never gets the call.
-struct Exchange {
-    method: String,
-    request: Bytes,
-    answer: Option<Result<Bytes, Status>>,
-}
-
 type Lie = fn(&mut Exchange);
-
-impl Exchange {
-    fn change_request<M: Message + Default>(&mut self, method: &str, change: impl FnOnce(&mut M)) {
-        if self.method == method && self.answer.is_none() {
-            changed(&mut self.request, change);
-        }
-    }
-
-    fn change_answer<M: Message + Default>(&mut self, method: &str, change: impl FnOnce(&mut M)) {
-        if let (true, Some(Ok(answer))) = (self.method == method, &mut self.answer) {
-            changed(answer, change);
-        }
-    }
-
-    fn swallow(&mut self, method: &str, answer: impl Message) {
-        if self.method == method {
-            self.answer = Some(Ok(answer.encode_to_vec().into()));
-        }
-    }
-
-    fn names(&self, end_of_name: &str) -> bool {
-        String::from_utf8_lossy(&self.request).contains(end_of_name)
-    }
-}
-
-fn changed<M: Message + Default>(bytes: &mut Bytes, change: impl FnOnce(&mut M)) {
-    let mut message = M::decode(bytes.clone()).unwrap();
-    change(&mut message);
-    *bytes = message.encode_to_vec().into();
-}
 
 fn url_of(daemon: &InProcess) -> String {
     format!("http://{}", daemon.address)
 }
 
-fn framed(message: &[u8]) -> Full<Bytes> {
-    Full::new(harness::raw_http2::message(message).into())
-}
-
-async fn relay(
-    call: axum::extract::Request,
-    daemon: Channel,
-    lie: Lie,
-) -> Result<http::Response<Body>, Infallible> {
-    let (head, body) = call.into_parts();
-    let Ok(request) = body.collect().await else { return Ok(Status::cancelled("").into_http()) };
-    let method = head.uri.path().trim_start_matches("/majority.v1.").to_owned();
-    let mut exchange = Exchange { method, request: request.to_bytes().slice(5..), answer: None };
-    lie(&mut exchange);
-    if exchange.answer.is_none() {
-        let answer =
-            daemon.oneshot(http::Request::from_parts(head, Body::new(framed(&exchange.request)))).await;
-        let Ok(answer) = answer else { return Ok(Status::unavailable("").into_http()) };
-        exchange.answer = Some(match Status::from_header_map(answer.headers()) {
-            Some(error) => Err(error),
-            None => answer.into_body().collect().await.map(|body| body.to_bytes().slice(5..)),
-        });
-        lie(&mut exchange);
-    }
-    let answer = exchange.answer.unwrap().map(|message| {
-        let (mut head, ()) = Status::ok("").into_http().into_parts();
-        let trailers = head
-            .headers
-            .remove("grpc-status")
-            .map(|ok| http::HeaderMap::from_iter([("grpc-status".parse().unwrap(), ok)]));
-        http::Response::from_parts(
-            head,
-            Body::new(framed(&message).with_trailers(async { trailers.map(Ok) })),
-        )
-    });
-    Ok(answer.unwrap_or_else(Status::into_http))
-}
-
 /// Runs `verify` behind a relay that lies, until it reports a violation with these words.
 fn finds(lie: Lie, guarantee: &str, words: &str) {
-    let (daemon, threads) = (daemon(), runtime());
-    let channel = threads.block_on(async { Endpoint::from_shared(url_of(&daemon)).unwrap().connect_lazy() });
-    let relay = tower::service_fn(move |call| relay(call, channel.clone(), lie));
-    let (address, _relay) = serve(axum::Router::new().fallback_service(relay).into());
-    let mut verify = Verify::start(&["--endpoint", &address.to_string(), "--ttl=1s", "--rate=200"]);
+    let (mut verify, _running) = verify_behind(lie, &["--ttl=1s", "--rate=200"]);
     verify.until_shown(words);
     expect_violated(verify.stop(), guarantee, words);
 }
@@ -233,6 +150,49 @@ fn finds_an_early_timer() {
 fn finds_a_late_timer() {
     let lie: Lie = |call| call.change_request("KvService/Set", |it: &mut v1::SetRequest| it.ttl = None);
     finds(lie, "timers", "but had not ended after");
+}
+
+#[test]
+fn finds_losses_at_rest_when_it_ends() {
+    static STORED: AtomicBool = AtomicBool::new(false);
+    let lie: Lie = |call| {
+        if call.names("/resting/") {
+            STORED.fetch_or(call.names("/resting/3") && call.method == "QueueService/Put", Ordering::Relaxed);
+            call.change_answer("KvService/Get", |it: &mut v1::GetResponse| it.key_value = None);
+            call.change_answer("QueueService/GetItem", |it: &mut v1::GetItemResponse| {
+                it.item = Some(Default::default())
+            });
+            call.change_answer("LockService/GetLock", |it: &mut v1::GetLockResponse| {
+                it.lock = Some(Default::default())
+            });
+        }
+    };
+    let (mut verify, _running) = verify_behind(lie, &[]);
+    verify.until("the last write", |_| STORED.load(Ordering::Relaxed));
+    verify.until_shown("lacks a lease that is still valid");
+    let ended = verify.stop();
+    expect_violated(ended.clone(), "keys", "was lost while it rested");
+    expect_violated(ended, "no-item-lost", "has changed while it rested");
+}
+
+#[test]
+fn finds_a_refused_acquire_that_took_effect() {
+    let lie: Lie = |call| {
+        call.change_answer("LockService/Acquire", |it: &mut v1::AcquireResponse| {
+            it.outcome = Some(v1::acquire_response::Outcome::Contention(Default::default()))
+        })
+    };
+    finds(lie, "not-applied", "whose acquire was refused");
+}
+
+#[test]
+fn finds_a_wrong_payload() {
+    let lie: Lie = |call| {
+        call.change_answer("QueueService/Reserve", |it: &mut v1::ReserveResponse| {
+            it.items.iter_mut().for_each(|item| item.payload = "wrong".into())
+        })
+    };
+    finds(lie, "no-item-lost", "with another payload");
 }
 
 #[test]

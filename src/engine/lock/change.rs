@@ -378,7 +378,9 @@ fn acquire_again(own: usize, acquire: &Acquire, old: &LockValue, attempt: &Attem
     holder.set_ttl(longer(holder.ttl()), longer(holder.asked_ttl()));
     holder.lost_delay_ms = holder.lost_delay_ms.max(lost_delay_ms(&acquire.terms));
     // If the daemon repeats the call that got the lock, no client has heard of the earlier grant.
-    let before = holder.min_hold.filter(|_| !holder.is_original);
+    // The length stays, because it may be that of an earlier call.
+    let restarted = |min| MinHold { granted: rules::new_stamp(HOLDER_STAMP, None, attempt), ..min };
+    let before = if holder.is_original { holder.min_hold.map(restarted) } else { holder.min_hold };
     mutant!(MinHoldFromLostGrant, let before = holder.min_hold);
     holder.min_hold = min_hold(&acquire.terms, before, attempt);
     if !acquire.attributes.is_empty() {

@@ -152,6 +152,20 @@ fn min_hold_counts_from_the_attempt_that_is_answered() {
 }
 
 #[test]
+fn repeated_call_keeps_the_min_hold_of_an_earlier_one() {
+    let cluster = TestNodes::founded(3);
+    let (a, b) = (cluster.daemon(1, 100), cluster.daemon(2, 200));
+    let terms = Terms { min_hold: Duration::from_secs(3_600), ..Terms::exclusive(Duration::from_secs(10)) };
+    let (first, second) = (Acquire { terms, ..cluster.acquire("x") }, cluster.acquire("x"));
+    cluster.take(&a, &first);
+    cluster.take(&a, &second);
+    cluster.round(&a, &[release(first.lease_id)]).run(&[0, 1, 2]);
+    assert!(cluster.take(&a, &second).holds());
+    cluster.round(&a, &[release(second.lease_id)]).run(&[0, 1, 2]);
+    assert!(!cluster.take(&b, &cluster.acquire("y")).holds());
+}
+
+#[test]
 fn lost_lock_stays_reserved_for_lost_delay() {
     let terms = Terms { lost_delay: Duration::from_secs(30), ..Terms::exclusive(Duration::from_secs(10)) };
     assert!(gets_it_after(terms, 41, false), "it is free after that");

@@ -89,7 +89,7 @@ pub fn is_final(request: &v1::AcquireRequest, outcome: &Outcome<Option<v1::Lease
     }
 }
 
-/// Checks that the owner holds the lock if it was told so, and only then. No other call of the owner may be open.
+/// Checks that the owner holds the lock if the answer says so, and only then. No other call of the owner may be open.
 pub async fn confirm_acquire(
     caller: &mut Caller<'_>,
     request: &v1::AcquireRequest,

@@ -25,7 +25,10 @@ pub fn verify_behind(
     let channel = threads.block_on(async { Endpoint::from_shared(url_of(&daemon)).unwrap().connect_lazy() });
     let relay = tower::service_fn(move |call| relay(call, channel.clone(), lie.clone()));
     let (address, relay) = serve(axum::Router::new().fallback_service(relay).into());
-    (Verify::start(&[&["--endpoint", &address.to_string()], flags].concat()), Box::new((relay, threads, daemon)))
+    (
+        Verify::start(&[&["--endpoint", &address.to_string()], flags].concat()),
+        Box::new((relay, threads, daemon)),
+    )
 }
 
 /// A call on its way through the relay. A lie sees it twice: before and after the daemon has answered. If it sets

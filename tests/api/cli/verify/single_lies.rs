@@ -16,7 +16,7 @@ const RUN: Duration = Duration::from_secs(20);
 /// An answer that has left the relay so long ago has reached `verify`.
 const ARRIVED_AFTER: Duration = Duration::from_millis(100);
 
-/// What the daemon has really answered.
+/// The true answers of the daemon.
 #[derive(Default)]
 struct Truth {
     requests: BTreeSet<Bytes>,
@@ -56,7 +56,7 @@ type Lie = fn(&mut Exchange, &Truth);
 
 struct Liar {
     truth: Truth,
-    /// It lies at a later chance: after this time, and after so many chances more.
+    /// The lie comes after this time, and after `chances_to_skip` further calls that would allow one.
     from: Instant,
     chances_to_skip: u8,
     told: Option<String>,

@@ -22,7 +22,7 @@ ENV SOURCE_DATE_EPOCH=0
 # the dependencies change.
 COPY Cargo.toml Cargo.lock ./
 COPY clients/rust/Cargo.toml clients/rust/
-COPY tests/model/Cargo.toml docs/model/
+COPY tests/model/Cargo.toml tests/model/
 COPY src/engine/Cargo.toml src/engine/
 COPY src/runtime/Cargo.toml src/runtime/
 COPY src/sim/Cargo.toml src/sim/

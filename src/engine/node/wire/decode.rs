@@ -174,7 +174,8 @@ fn decode_with(
         _ => return Err(Malformed("unknown tag of a batch")),
     }
     let memory = input.memory()?;
-    let list = input.vid()?;
+    // A damaged vid counts as no list. Every reply contains it, so an error would also prevent its repair.
+    let list = Ballot::from_bytes(input.bytes()?).unwrap_or(Ballot::ZERO);
     let now_us = input.number()?;
     let answers = decode_answers(&mut input, now_us)?;
     let writes = Some(input.number()?).filter(|writes| *writes != 0);

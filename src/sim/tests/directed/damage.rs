@@ -10,11 +10,16 @@ use super::recovery::{RECOVERED, SYNCED, power_cut};
 use super::timers::{maintained, restart};
 
 const BALANCE: &str = "{majorityd}:r:k:balance";
+const LOCK: &str = "{majorityd}:r:l:lock";
 const MEMBERS: &str = "{majorityd}:r:m:";
 /// The position of the format in a record.
 const FORMAT_AT: usize = 32;
 /// The position of the number of its stamps.
 const STAMPS_AT: usize = 39;
+/// The position of the vid that the gate reads. Every reply of the node contains it.
+const LIST_VID_AT: usize = 41;
+/// The checksum covers everything after so many bytes, except times.
+const HEADERS: usize = 96;
 
 fn record(cluster: &TestCluster, node: u8, key: &str) -> Vec<u8> {
     match cluster.nodes.snapshot(node).get(key.as_bytes()) {
@@ -126,7 +131,7 @@ fn record_under_another_name_does_not_count() {
     fails_only_without(Mutant::NameUnchecked, || {
         let (cluster, a, _) = with_balance();
         (0..2).for_each(|_| _ = cluster.acquire(&a, "x", 60, 0));
-        store(&cluster, 0, BALANCE, record(&cluster, 0, "{majorityd}:r:l:lock"));
+        store(&cluster, 0, BALANCE, record(&cluster, 0, LOCK));
         power_cut(&cluster, SYNCED, &[&a]);
         cluster.advance(RECOVERED);
         guarantee(is_right_everywhere(&cluster, &a), "a key has the value of another register")
@@ -136,12 +141,35 @@ fn record_under_another_name_does_not_count() {
 #[test]
 fn damaged_member_list_does_not_stop_a_recovery() {
     let (cluster, ..) = with_balance();
-    for at in [0, FORMAT_AT, 50, record(&cluster, 0, MEMBERS).len() - 20] {
+    for at in [0, FORMAT_AT, LIST_VID_AT, 50, record(&cluster, 0, MEMBERS).len() - 20] {
         let (cluster, a, _) = with_balance();
         flip(&cluster, 0, MEMBERS, at);
         power_cut(&cluster, SYNCED, &[&a]);
         cluster.advance(2 * RECOVERED);
         assert!(is_right_everywhere(&cluster, &a), "byte {at}");
+    }
+}
+
+/// After a first recovery the list has a stamp, as the lock does. The highest bit makes most numbers invalid.
+#[test]
+fn any_flipped_byte_beside_a_stamp_lets_a_recovery_end() {
+    let recovered = || {
+        let (cluster, a, _) = with_balance();
+        cluster.acquire(&a, "x", 600, 0);
+        power_cut(&cluster, SYNCED, &[&a]);
+        cluster.advance(RECOVERED);
+        (cluster, a)
+    };
+    for key in [MEMBERS, LOCK] {
+        for at in 0..record(&recovered().0, 0, key).len().min(HEADERS) {
+            let (cluster, a) = recovered();
+            let mut damaged = record(&cluster, 0, key);
+            damaged[at] ^= 0x80;
+            store(&cluster, 0, key, damaged);
+            power_cut(&cluster, SYNCED, &[&a]);
+            cluster.advance(2 * RECOVERED);
+            assert!(is_right_everywhere(&cluster, &a), "byte {at} of {key}");
+        }
     }
 }
 

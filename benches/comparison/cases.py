@@ -5,8 +5,6 @@ from typing import Literal
 
 # So many names that no caller uses one twice.
 NEW = 10**12
-# With new names, majorityd is also measured with this setting of `[cluster]`.
-FAST = "fast_creation"
 # When the other systems sync. Redis is set to the same, or to the nearest that it has.
 APPENDFSYNC = {"etcd": "always", "rabbitmq-3": "always", "nats-3": "everysec", "rslock": "off", "echo": "off"}
 

@@ -4,7 +4,7 @@ import math
 import statistics
 from collections.abc import Iterator
 
-from comparison.cases import CASES, FAST
+from comparison.cases import CASES
 from comparison.measure import Measurement
 
 # The measurements of all rounds, by case and system. The other system comes last.
@@ -12,7 +12,6 @@ Results = dict[str, dict[str, list[Measurement]]]
 
 COLOURS = {
     "majorityd": "#2b6cb0",
-    FAST: "#63b3ed",
     "etcd": "#d69e2e",
     "rslock": "#9b2c2c",
     "nats-3": "#2f855a",

@@ -7,7 +7,7 @@ from contextlib import ExitStack, suppress
 from dataclasses import dataclass, field
 from pathlib import Path
 
-from comparison.cases import FAST, Case
+from comparison.cases import Case
 from harness import Daemon, Process, Redis, free_ports, temporary_folder, until
 
 # The values of --appendfsync: the flags of redis-server, and when a write reaches the disk.
@@ -60,9 +60,7 @@ class Starter:
             "nats-3": self._nats,
             "echo": self._echo,
         }
-        system = (
-            starters[name]() if name in starters else self._majorityd([f"cluster.{FAST}=true"] if name == FAST else [])
-        )
+        system = starters.get(name, self._majorityd)()
         if self.relays:
             system.groups["relays"] = self.relays
         return system
@@ -84,10 +82,10 @@ class Starter:
         flags, syncs = REDIS_DISK[self.appendfsync]
         return [Redis(self.stack, *flags, tcp=True) for _ in range(3)], syncs
 
-    def _majorityd(self, settings: list[str]) -> System:
+    def _majorityd(self) -> System:
         nodes, syncs = self._redis()
         addresses = [self._far(node.address) for node in nodes]
-        daemons = [Daemon(self.stack, self.daemon, addresses, *settings, quiet=True) for _ in range(self.case.daemons)]
+        daemons = [Daemon(self.stack, self.daemon, addresses, quiet=True) for _ in range(self.case.daemons)]
         for daemon in daemons:
             daemon.wait_until_healthy()
         endpoints = [f"--endpoint=http://{self._far(daemon.address)}" for daemon in daemons]

@@ -141,7 +141,7 @@ pub struct ClusterConfig {
     pub bootstrap: bool,
     /// Whether the daemon founds a cluster on empty servers by itself.
     pub founding: FoundingPolicy,
-    /// Creates locks and keys in one round trip: see `docs/internals/protocol.md`, "New names".
+    /// Has no effect. Files that were written for version 0.6 may have it.
     pub fast_creation: bool,
 }
 

@@ -237,8 +237,6 @@ pub struct KindMeter {
     pub changes: SizeHistogram,
     /// Rounds that had a promise already and skipped the prepare phase.
     pub warm: Counter,
-    /// Rounds that created a register in one round trip.
-    pub created: Counter,
     /// Durations of reads that found a quorum.
     pub reads: DurationHistogram,
     /// Changes by outcome.

@@ -82,8 +82,7 @@ impl Daemon {
         let hints = Arc::new(HintRouter::default());
         let (nodes, connector) = nodes(&identity, hints.sink());
         let connections = Connections::new(size, nodes, connector, runtime.clone());
-        let cluster = Cluster::over(connections, proposer, runtime.clone());
-        let cluster = Arc::new(cluster.with_fast_creation(settings.cluster.fast_creation));
+        let cluster = Arc::new(Cluster::over(connections, proposer, runtime.clone()));
         if let Some(file) = note {
             let stored = file.load();
             cluster.note.lock().clone_from(&stored);

@@ -129,7 +129,6 @@ impl Judge {
             violation: self.violation.lock().clone(),
             trace: self.trace.lock().clone(),
             grants: self.grants.load(Ordering::Relaxed),
-            creations: 0,
             cells: self.cells.lock().clone(),
             keys: self.keys.lock().clone(),
             queues: self.queues(|notes| notes.clone()),
@@ -146,8 +145,6 @@ pub struct RunReport {
     pub trace: String,
     /// How often a client got a lock.
     pub grants: u64,
-    /// How many locks the surviving daemons have created in one round trip.
-    pub creations: u64,
     /// Recorded calls for cells.
     pub cells: CellHistory,
     /// Recorded calls for keys.

@@ -245,8 +245,7 @@ fn run_with(world: &World, options: RunOptions, mut random: Random) -> RunReport
         judge.violated("the queue with groups does not become empty".to_owned());
     }
     let end = || {
-        let created = |daemon: &Arc<SimDaemon>| daemon.cluster.meter.kinds.of(KIND_LOCK).created.get();
-        let report = RunReport { creations: daemons.living().iter().map(created).sum(), ..judge.report() };
+        let report = judge.report();
         world.end();
         daemons.end();
         report

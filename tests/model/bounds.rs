@@ -15,10 +15,6 @@ pub enum Role {
     NoChange,
     /// The same daemon's retry of the write under this ballot, whose outcome is unknown.
     RetryOf(u8),
-    /// Sends a first value with its prepare, under a fast ballot.
-    Create,
-    /// Goes on with the promises of the creation before it, by the retry rule.
-    AfterCreate,
 }
 
 /// Bounds of an exploration.
@@ -40,8 +36,6 @@ pub struct Bounds {
     /// Whether node 2 may save its data at any time before its first restart, and come back with
     /// it.
     pub saves: bool,
-    /// Whether a later creation has the lower fast ballot. Their order is random.
-    pub reverses_fast: bool,
     /// Whether there is a quorum read.
     pub reads: bool,
     /// Whether there is an attempt to remove the record.

@@ -55,7 +55,7 @@ impl Register {
     fn may_begin(&self, state: &State, ballot: u8) -> bool {
         match self.role(ballot) {
             Role::RetryOf(first) => state.rounds[usize::from(first)].phase == Phase::Accept,
-            Role::NoChange | Role::Write | Role::Clear | Role::Create | Role::AfterCreate => true,
+            Role::NoChange | Role::Write | Role::Clear => true,
         }
     }
 
@@ -90,21 +90,18 @@ impl Register {
     pub fn propose(&self, state: &mut State, ballot: u8, quorum: Set) {
         let promised = state.rounds[usize::from(ballot)].promised;
         let seen = || (0..N).filter(|node| has(quorum, *node)).filter_map(|node| promised[node]);
-        let highest = seen().map(|(held, ..)| held).max_by_key(|held| self.rank(*held)).unwrap_or(0);
+        let highest = seen().map(|(held, ..)| held).max().unwrap_or(0);
         let old = state.vid(highest);
         let agreed = seen().filter(|(held, copied, _)| *held == highest && !copied).count();
         let floors = seen().map(|(.., floor)| floor).max().unwrap_or(0);
         let (base, vid) = match self.role(ballot) {
             Role::Write | Role::Clear => (old, ballot),
-            Role::Create => unreachable!("a creation begins with its value"),
-            Role::RetryOf(_) | Role::AfterCreate => {
-                match self.retry(state, self.first_of(ballot), old, floors) {
-                    Retry::Finish => (0, old),
-                    Retry::Apply => (old, ballot),
-                    Retry::Unknown => return,
-                }
-            }
-            Role::NoChange if agreed >= self.needed(highest) as usize => {
+            Role::RetryOf(first) => match self.retry(state, first, old, floors) {
+                Retry::Finish => (0, old),
+                Retry::Apply => (old, ballot),
+                Retry::Unknown => return,
+            },
+            Role::NoChange if agreed >= Q as usize => {
                 let began = state.rounds[usize::from(ballot)].began;
                 self.answer(state, began, highest);
                 let round = &mut state.rounds[usize::from(ballot)];
@@ -123,17 +120,14 @@ impl Register {
     pub fn first_of(&self, ballot: u8) -> u8 {
         match self.role(ballot) {
             Role::RetryOf(first) => first,
-            Role::AfterCreate => ballot - 1,
-            Role::NoChange | Role::Write | Role::Clear | Role::Create => ballot,
+            Role::NoChange | Role::Write | Role::Clear => ballot,
         }
     }
 
     /// The retry rule. A value's chain stands for its `recent` list, which here is never too short.
     fn retry(&self, state: &State, first: u8, found: u8, floors: u8) -> Retry {
         let base = state.rounds[usize::from(first)].base;
-        if self.is(Mutant::NoRetryRule) {
-            Retry::Apply
-        } else if state.comes_from(found, first) {
+        if state.comes_from(found, first) {
             Retry::Finish
         } else if base == 0 && found != 0 && state.root(found) < first {
             Retry::Apply
@@ -151,16 +145,12 @@ impl Register {
             return;
         }
         let counts = self.counts(state, list, node);
-        let is_stored = if self.role(ballot) == Role::Create {
-            self.deliver_creation(state, ballot, node, list)
-        } else {
-            let Node { record, floor, .. } = &mut state.nodes[node];
-            self.accept(record, *floor, ballot)
-        };
+        let Node { record, floor, .. } = &mut state.nodes[node];
+        let is_stored = self.accept(record, *floor, ballot);
         let round = &mut state.rounds[usize::from(ballot)];
         if is_stored && !round.committed && round.list == list && counts {
             round.accepted = with(round.accepted, node);
-            if round.accepted.count_ones() >= self.needed(ballot) {
+            if round.accepted.count_ones() >= Q {
                 // The daemon may have started a retry and ignore this, but another one could learn
                 // of the commit.
                 round.committed = true;
@@ -199,7 +189,7 @@ impl Register {
             actions.extend((0..N).map(|node| Action::Read { node }));
             for ballot in std::iter::once(0).chain(self.ballots()) {
                 let agreeing = reader.answers.iter().filter(|answer| **answer == Some((ballot, false)));
-                if agreeing.count() >= self.needed(ballot) as usize {
+                if agreeing.count() >= Q as usize {
                     actions.push(Action::AnswerRead { ballot });
                 }
             }

@@ -6,13 +6,12 @@
 //! - [`state`]: the state. [`model`]: the possible steps, in the form of stateright. [`bounds`]:
 //!   the size of an exploration.
 //! - [`node`]: how a node handles a message.
-//! - [`data`], [`creation`], [`members`], [`garbage_collection`]: what daemons do.
+//! - [`data`], [`members`], [`garbage_collection`]: what daemons do.
 //! - [`properties`]: the rules that must hold. [`mutants`]: mechanisms that can be switched off to
 //!   see the rules broken.
 //! - [`resize`]: models of their own for a cluster that grows and shrinks.
 
 pub mod bounds;
-pub mod creation;
 pub mod data;
 pub mod garbage_collection;
 pub mod members;

@@ -213,8 +213,6 @@ impl Model for Register {
             let round = &mut state.rounds[usize::from(ballot)];
             match self.role(ballot) {
                 Role::Write | Role::Clear => (round.phase, round.prepares) = (Phase::Prepare, 1),
-                Role::Create => (round.phase, round.accepts, round.vid) = (Phase::Accept, 1, ballot),
-                Role::AfterCreate => round.phase = Phase::Prepare,
                 Role::NoChange | Role::RetryOf(_) => {}
             }
         }

@@ -3,8 +3,6 @@
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Mutant {
-    /// A node accepts below its promise.
-    AcceptIgnoresPromise,
     /// A node accepts batches under any member list.
     NoGate,
     /// A daemon uses a list that only one node has.
@@ -33,8 +31,6 @@ pub enum Mutant {
     MergeForgetsPromise,
     /// A joining node accepts prepares and accepts.
     LiveWhileJoining,
-    /// A retry always applies its change again.
-    NoRetryRule,
     /// The floor refuses nothing.
     NoFloor,
     /// A merge does not include the floor.
@@ -45,12 +41,4 @@ pub enum Mutant {
     ForgottenWhileJoining,
     /// The retry of a change to an absent record does not check the floor.
     RetryIgnoresFloor,
-    /// A creation has an ordinary ballot.
-    CreatesUnderOwnBallot,
-    /// q nodes commit a fast ballot.
-    CreatedByQuorum,
-    /// A node stores a creation although it has given a promise.
-    CreatesOverPromise,
-    /// A node stores a creation at or below its floor.
-    CreatesBelowFloor,
 }

@@ -42,7 +42,7 @@ impl Register {
         if record.ballot == ballot && again {
             return true;
         }
-        let refused = ballot < record.promise && !self.is(Mutant::AcceptIgnoresPromise);
+        let refused = ballot < record.promise;
         if self.under_floor(record, floor, ballot) || refused {
             return false;
         }
@@ -72,16 +72,16 @@ impl Register {
         if node.memory != id || node.ended && !self.is(Mutant::MergedAfterEnd) {
             return false;
         }
-        self.merge_record(&mut node.record, from.0, |ballot| self.rank(ballot));
-        self.merge_record(&mut node.list, from.2, |ballot| ballot);
+        self.merge_record(&mut node.record, from.0);
+        self.merge_record(&mut node.list, from.2);
         if !self.is(Mutant::MergeForgetsFloor) {
             node.floor = node.floor.max(from.1);
         }
         true
     }
 
-    fn merge_record(&self, record: &mut Record, from: Record, rank: impl Fn(u8) -> u8) {
-        if rank(from.ballot) > rank(record.ballot) {
+    fn merge_record(&self, record: &mut Record, from: Record) {
+        if from.ballot > record.ballot {
             record.ballot = from.ballot;
             record.copied = true;
             record.promise = record.promise.max(from.ballot);

@@ -22,9 +22,7 @@ pub fn all(bounds: &Bounds) -> Vec<Property<Register>> {
         Property::always(FRESH, |model, state: &State| first(model, !state.stale)),
         Property::sometimes("all attempts are committed in turn", |model: &Register, state: &State| {
             model.ballots().all(|ballot| {
-                // A creation can't succeed after an earlier value.
-                model.role(ballot) == Role::Create && ballot > 1
-                    || state.rounds[usize::from(ballot)].committed
+                state.rounds[usize::from(ballot)].committed
                     || state.rounds[usize::from(ballot)].phase == Phase::Over
             })
         }),

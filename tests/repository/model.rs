@@ -9,7 +9,7 @@ use register_model::model::{Action, Keeps};
 use register_model::mutants::Mutant;
 use register_model::resize::{self, ResizeMutant};
 
-use Role::{AfterCreate, Clear, Create, NoChange, RetryOf, Write};
+use Role::{Clear, NoChange, RetryOf, Write};
 
 fn of(roles: &[Role]) -> Bounds {
     Bounds { roles: roles.to_vec(), mirrors: true, ..Bounds::default() }
@@ -36,14 +36,6 @@ fn holds(name: &str, bounds: Bounds) {
 }
 
 #[test]
-fn model_changes_reads_and_retries() {
-    holds("three writes", of(&[Write; 3]));
-    holds("a look among writes", of(&[Write, NoChange, Write]));
-    holds("a retry", of(&[Write, Write, RetryOf(1)]));
-    holds("two writes and a read", Bounds { reads: true, ..of(&[Write; 2]) });
-}
-
-#[test]
 fn model_two_writes_and_a_join() {
     holds("two writes, a join", Bounds { saves: true, ..with_join(&[Write; 2]) });
 }
@@ -59,48 +51,6 @@ fn model_garbage_collection() {
     holds("forgetting", Bounds { forgets: true, ..of(&[Write, Clear, Write]) });
     holds("forgetting and a retry", Bounds { forgets: true, ..of(&[Write, Clear, RetryOf(1)]) });
     holds("forgetting and a join", Bounds { forgets: true, ..with_join(&[Clear]) });
-}
-
-#[test]
-fn model_creations() {
-    let reads = |roles: &[Role]| Bounds { reads: true, ..of(roles) };
-    holds("a write, a creation, a read", reads(&[Write, Create, AfterCreate]));
-    holds("a creation, a write, a look", of(&[Create, AfterCreate, Write, NoChange]));
-    for reverses_fast in [false, true] {
-        holds("two creations, a read", Bounds { reverses_fast, ..reads(&[Create, Create, AfterCreate]) });
-        holds(
-            "two creations that go on",
-            Bounds { reverses_fast, ..of(&[Create, AfterCreate, Create, AfterCreate]) },
-        );
-    }
-}
-
-#[test]
-fn model_creations_and_garbage_collection() {
-    let forgets = |roles: &[Role]| Bounds { forgets: true, ..of(roles) };
-    holds("a creation after forgetting", forgets(&[Write, Clear, Create, AfterCreate]));
-    holds("two creations, forgetting", forgets(&[Create, Clear, Create, AfterCreate]));
-}
-
-#[test]
-fn model_garbage_collection_after_a_creation() {
-    let bounds = Bounds { forgets: true, ..of(&[Create, AfterCreate, Clear, Write]) };
-    holds("a creation before forgetting", bounds);
-}
-
-#[test]
-fn model_creation_and_join() {
-    holds("a creation, a write, a join", Bounds { saves: true, ..with_join(&[Create, Write]) });
-    holds("a creation, a read, a join", Bounds { reads: true, ..with_join(&[Create]) });
-}
-
-#[test]
-#[ignore = "some minutes"]
-fn model_creations_and_joins() {
-    holds("a write, a creation, a join", with_join(&[Write, Create, AfterCreate]));
-    for reverses_fast in [false, true] {
-        holds("two creations, a join", Bounds { reverses_fast, ..with_join(&[Create, Create, AfterCreate]) });
-    }
 }
 
 // Wider bounds, with the time that each takes on one core.
@@ -180,12 +130,6 @@ fn mutants() -> Vec<(Mutant, Bounds)> {
     };
     let all = &[0, 1, 2];
     vec![
-        (Mutant::AcceptIgnoresPromise, plain(&[Write, Write])),
-        (Mutant::CreatesUnderOwnBallot, plain(&[Write, Create, Write])),
-        (Mutant::CreatedByQuorum, plain(&[Create, Create, Write])),
-        (Mutant::CreatesOverPromise, plain(&[Create, Write])),
-        (Mutant::CreatesBelowFloor, forgets(plain(&[Create, Clear, Write]))),
-        (Mutant::NoRetryRule, plain(&[Write, Write, RetryOf(1)])),
         (Mutant::MemoryNotChecked, reads(join(&[Write]))),
         (Mutant::NoGate, reads(join(&[Write])).after(&[proposed()])),
         (

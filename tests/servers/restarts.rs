@@ -94,24 +94,16 @@ async fn timers_outlast_restarts_in_turn() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn created_locks_outlast_a_power_cut() {
+async fn locks_outlast_a_power_cut() {
     let syncing = ["--appendonly", "yes", "--appendfsync", "always"];
     let mut servers: Vec<_> = (0..3).map(|_| RedisServer::start_with(&syncing)).collect();
+    // The setting of version 0.6 is accepted, and has no effect.
     let daemon = DaemonProcess::start(&addresses(&servers), &[("cluster.fast_creation", "true")]).await;
     wait_for_members(&daemon);
     let client = daemon.client().await;
-    let is_created = |name: &str| {
-        let key = format!("{{majorityd}}:r:l:{name}");
-        // A fast ballot has no token.
-        servers[0].command(&["GETRANGE", &key, "16", "23"]) == Reply::Bytes(vec![0; 8])
-    };
-    let (mut held, mut created) = (Vec::new(), 0);
-    // A daemon does not try it while one server is slow.
-    while created < 10 {
-        assert!(held.len() < 1_000, "only {created} locks were created in one round trip");
-        let name = format!("order/{}", held.len());
+    let mut held = Vec::new();
+    for name in (0..10).map(|number| format!("order/{number}")) {
         held.push(client.must_acquire(&name, "a", Duration::from_secs(120), Duration::ZERO).await);
-        created += usize::from(is_created(&name));
     }
     servers.iter_mut().for_each(RedisServer::kill);
     servers.iter_mut().for_each(RedisServer::revive);

@@ -17,7 +17,7 @@ use crate::node::batch::{OperationOutcome, memory_of};
 use crate::node::operation::{Answer, Operation};
 use crate::node::storage::Storage;
 use crate::node::wire::Encoded;
-use crate::node::{KnownCluster, Node, NodeState, pace};
+use crate::node::{KnownCluster, Node, NodeState};
 use crate::runtime::inbox::Inbox;
 use crate::runtime::{Moment, Runtime, mutant};
 use crate::types::ids::{MemoryId, NodeIndex, ProposerId};
@@ -53,8 +53,6 @@ pub struct Cluster {
     pub tokens: TokenClock,
     /// Identifies this run of this daemon in its ballots.
     pub proposer: ProposerId,
-    /// The setting `cluster.fast_creation`.
-    fast_creation: bool,
     /// What this daemon tells others about itself ([`super::KnownDaemon`]). Unset: nothing.
     pub introduction: OnceLock<String>,
     /// The cluster that this daemon has served last. Set it before maintenance starts, and store it
@@ -83,18 +81,11 @@ impl Cluster {
             runtime,
             tokens: TokenClock::default(),
             proposer,
-            fast_creation: false,
             introduction: OnceLock::new(),
             note: Mutex::default(),
             founding_requested: Mutex::default(),
             list_backoff: ListBackoff::default(),
         }
-    }
-
-    /// Lets this daemon create locks and keys in one round trip. It is off by default, because a call that
-    /// meets the loss of the quorum then has an unknown outcome instead of none.
-    pub fn with_fast_creation(self, fast_creation: bool) -> Self {
-        Self { fast_creation, ..self }
     }
 
     /// N and q at this moment. Answers must be counted by the list that they were given under instead.
@@ -240,20 +231,6 @@ impl Cluster {
         let NodeState::Ready(welcome) = batcher.state() else { return false };
         !batcher.storage().refuses_writes()
             && view.counts(node, memory_of(&welcome, batcher.last_reply().as_ref()))
-    }
-
-    /// Whether a creation is allowed and likely to succeed: all nodes are members, and answer about equally
-    /// fast.
-    pub(super) fn may_create(&self) -> bool {
-        let Some(view) = self.views.current().filter(|view| self.fast_creation && view.allows_creation())
-        else {
-            return false;
-        };
-        let (now, size) = (self.runtime.clock.now(), view.list.size());
-        let round_trip =
-            |node| self.batcher(node).filter(|_| self.is_reachable(&view, node))?.round_trip(now);
-        let round_trips: Option<Vec<_>> = size.indexes().map(round_trip).collect();
-        round_trips.is_some_and(|mut round_trips| pace::are_even(&mut round_trips, size.quorum()))
     }
 
     /// Notes the accepts with timers that a joining node does not get. Its copy may be past them, and

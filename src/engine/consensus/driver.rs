@@ -291,22 +291,17 @@ impl<'a> Drive<'a> {
     /// Begins a new round: sends the latest request to all members of a list.
     ///
     /// If the request begins a longer lease than the list allows, it goes to no node, and the
-    /// machine sees a refusal from each. It can try again when the list has been changed. The same holds
-    /// for a creation that the list does not allow.
+    /// machine sees a refusal from each. It can try again when the list has been changed.
     fn send(&mut self, view: Option<Arc<View>>, machine: &mut impl Machine) {
         let lease = machine.lease();
         self.round.number += 1;
         self.round.list_refreshed = None;
         let is_allowed = view.as_ref().is_none_or(|view| view.list.leases.allow(lease));
         mutant!(LeaseBeforeRaise, let is_allowed = true);
-        let is_creation = matches!(&self.round.request, Some(Request::Operation(sent)) if sent.is_creation());
-        let refusal = if !is_allowed {
+        let refusal = (!is_allowed).then(|| {
             self.cluster.views.request_lease(lease);
-            Some("the member list does not allow leases of this length yet")
-        } else {
-            let is_refused = is_creation && view.as_ref().is_some_and(|view| !view.allows_creation());
-            is_refused.then_some("the member list does not allow creations")
-        };
+            "the member list does not allow leases of this length yet"
+        });
         self.round.view = view;
         self.round.outstanding = 0;
         self.alarm = Some((self.now() + ROUND_TIMEOUT, Alarm::Round));

@@ -99,7 +99,6 @@ type KeyVerdict = Verdict<KeyValue, KeyAnswer>;
 
 impl Kind for KeyKind {
     const LETTER: char = KIND_KEY;
-    const HAS_NEW_NAMES: bool = true;
     type Value = KeyValue;
     type Change = KeyChange;
     type Answer = KeyAnswer;

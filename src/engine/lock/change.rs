@@ -177,7 +177,6 @@ type LockVerdict = Verdict<LockValue, LockAnswer>;
 
 impl Kind for LockKind {
     const LETTER: char = KIND_LOCK;
-    const HAS_NEW_NAMES: bool = true;
     type Value = LockValue;
     type Change = LockChange;
     type Answer = LockAnswer;

@@ -21,7 +21,6 @@ use super::clock_steps::ClockSteps;
 use super::clocks::NodeClocks;
 use super::handshake::{ServerRefusal, Welcome};
 use super::operation::{Answer, RegisterKey};
-use super::pace::Pace;
 use super::plain_read::PlainRead;
 use super::stopwatch::{ClockReading, Stopwatch};
 use super::storage::{Storage, StorageCell, StorageReports};
@@ -320,11 +319,6 @@ impl Batcher {
         self.shared.steps.lock().take(now)
     }
 
-    /// The usual round trip of a batch. `None` while an answer is overdue.
-    pub fn round_trip(&self, now: Moment) -> Option<Duration> {
-        self.shared.pace.lock().round_trip(now)
-    }
-
     /// Whether the node can store new data, according to its latest answers.
     pub fn storage(&self) -> Storage {
         self.shared.storage.get()
@@ -435,7 +429,6 @@ struct Shared {
     /// Operations that the node has [postponed](Answer::Postponed).
     postponed: Mutex<Vec<Queued>>,
     last: Mutex<Option<LastReply>>,
-    pace: Mutex<Pace>,
     counts: Mutex<WriteCounts>,
     /// The same for saved batches.
     saved_counts: Mutex<WriteCounts>,
@@ -535,9 +528,7 @@ impl Sender {
         let clock = self.shared.stopwatch.lock().expectation(sent, with_checkpoints);
         let encoded = encoded.expecting(self.shared.counts.lock().all(), &clock);
         let is_saved = encoded.is_saved;
-        self.shared.pace.lock().on_sent(sent);
         let reply = self.node.call(encoded).await;
-        self.shared.pace.lock().on_ended(sent, self.runtime.clock.now());
         if let [Queued { parcel: Parcel::Bundle { bundle, reply: receiver }, .. }] = &batch[..]
             && let Some(done) = reply.as_ref().ok().and_then(|reply| decode_accepted(reply, count))
         {

@@ -19,7 +19,6 @@ pub mod embedded;
 pub mod handshake;
 pub mod keyspace;
 pub mod operation;
-pub mod pace;
 pub mod plain_read;
 #[cfg(feature = "sim")]
 pub mod proxy;

@@ -110,16 +110,6 @@ pub enum Operation {
     },
     /// Stores a value. Answers: [`Answer::Accepted`] or [`Answer::Conflict`].
     Accept(std::sync::Arc<Accept>),
-    /// Stores the first value of a lock or key, if the node has no record of it and the floor is below the
-    /// value's vid (protocol, "New names"). Answer: [`Answer::Accepted`]. Otherwise this is a prepare of the
-    /// accept's next ballot, with the answers of a prepare.
-    Create {
-        /// The value, under a [fast ballot](Ballot::is_fast). It must be listed. It wakes no daemon and
-        /// leaves no reminder.
-        accept: std::sync::Arc<Accept>,
-        /// As for a prepare.
-        soft: bool,
-    },
     /// Lists names from the node's index in byte order. Answer: [`Answer::Listing`]. A hint.
     List {
         /// The letter of a kind ([`crate::types::kind`]).

@@ -70,12 +70,6 @@ mutants! {
     /// Nodes accept ballots at or below the floor for deleted registers. A late message then brings
     /// a deleted value back. Section: Garbage collection.
     FloorIgnored = "floor-ignored",
-    /// Nodes store a creation whose token is not above the floor. A fencing token is then lower than an
-    /// earlier one. Section: New names.
-    CreatesBelowFloor = "creates-below-floor",
-    /// Nodes store a creation although they have given a promise. The accept with that promise then
-    /// overwrites an agreed value. Section: New names.
-    CreatesOverPromise = "creates-over-promise",
     /// Nodes take the `found` message without checks. A late copy of it then replaces the memory id
     /// of a member that is serving. Section: The founding.
     FoundUnchecked = "found-unchecked",
@@ -128,8 +122,8 @@ mutants! {
     /// A joining node keeps a damaged record, although another source has the same one intact. Section:
     /// Damaged records.
     StubsStay = "stubs-stay",
-    /// A round finishes a creation that a node has refused. After an import, its token may be below those
-    /// of the backup. Section: New names.
+    /// A round finishes a value with a fast ballot that a node has refused. After an import, its token may be
+    /// below those of the backup. Section: Fast ballots.
     FinishesAnyCreation = "finishes-any-creation",
     /// A new stamp inherits the age of an earlier one. An extended lease then expires too early.
     /// Section: Ages.
@@ -232,8 +226,8 @@ mutants! {
     /// A change is proposed after a soft prepare that only showed records. It then overwrites
     /// changes that came in between. Section: Reading.
     ProposesOnShown = "proposes-on-shown",
-    /// A creation is written again although a node has only shown its record. It then overwrites a value
-    /// that was agreed on in between. Section: New names.
+    /// A half-written value is written again although a node has only shown its record. It then overwrites a
+    /// value that was agreed on in between. Section: Reading.
     FinishesOnShown = "finishes-on-shown",
     /// A retry always applies the change again. A change whose first attempt succeeded then happens
     /// twice. Section: The retry rule.
@@ -241,24 +235,9 @@ mutants! {
     /// A retry that started from an absent register does not check whether nodes have deleted
     /// something since. A change may then happen twice. Section: The retry rule.
     RetryIgnoresFloor = "retry-ignores-floor",
-    /// A creation has an ordinary ballot. On a node that has missed the register, it then takes precedence
-    /// over the agreed value. Section: New names.
-    CreatesUnderOwnBallot = "creates-under-own-ballot",
-    /// A creation succeeds with q nodes. Another one on the remaining node may then replace it. Section:
-    /// New names.
-    CreatedByQuorum = "created-by-quorum",
-    /// A read takes a fast ballot on q nodes for a committed value, which may still be lost. Section: New
-    /// names.
+    /// A read takes a fast ballot on q nodes for a committed value, which may still be lost. Section: Fast
+    /// ballots.
     FastReadByQuorum = "fast-read-by-quorum",
-    /// A creation counts as never sent when most nodes have refused it. It may then take effect after the
-    /// caller has heard that it did not. Section: New names.
-    CreationRefusedByQuorum = "creation-refused-by-quorum",
-    /// Registers are created during a resize. The new node may lack one, and store another first value.
-    /// Section: New names.
-    CreatesWhileResizing = "creates-while-resizing",
-    /// Registers are created before the level allows it. Earlier daemons then read values that may still
-    /// be lost. Section: New names.
-    CreatesBelowLevel = "creates-below-level",
     /// An accept does not reserve the tokens that the changes of its group received. A later write
     /// can then get the same version. Section: Keys.
     TokensNotReserved = "tokens-not-reserved",
@@ -885,12 +864,6 @@ mod switched {
                     (Batch, "if below(raw, ballot, 8) then", "if below(raw, ballot, 16) then")
                 }
                 Mutant::FloorIgnored => (Batch, "return not below(floor, ballot, 8)", "return false"),
-                Mutant::CreatesBelowFloor => (Batch, "below(floor, lowest_created, 8)", "true"),
-                Mutant::CreatesOverPromise => (
-                    Batch,
-                    "raw == false and may_create",
-                    "(raw == false or raw and #raw < REST) and may_create",
-                ),
                 Mutant::FoundUnchecked => (
                     Batch,
                     "if own_list ~= founding or sub(list, 1, 16) ~= founding or memory ~= '' then",

@@ -33,8 +33,8 @@ impl Level {
     /// Drafts of items, turns in advance, shares of limits, and schedules that skip overlapping runs. Version
     /// 0.4.0 would drop their fields, and pass on a turn whose item is still on its way.
     pub const DRAFTS: Self = Self(4);
-    /// Locks and keys are created under fast ballots, and promises stay out of the append-only file. Version
-    /// 0.5.0 would take such a value on q nodes for a committed one, and a lost promise for lost data.
+    /// Promises stay out of the append-only file, and version 0.6 may write fast ballots. Version 0.5.0 would
+    /// take a lost promise for lost data, and such a value on q nodes for a committed one.
     pub const CREATIONS: Self = Self(5);
     /// The highest level that this version supports. New clusters have it.
     pub const LATEST: Self = Self::CREATIONS;
@@ -44,7 +44,7 @@ impl Level {
     /// What this level allows, for error messages.
     pub fn purpose(self) -> &'static str {
         match self {
-            Self::CREATIONS => "new locks and keys in one round trip",
+            Self::CREATIONS => "fewer syncs for new locks and keys",
             Self::DRAFTS => "schedules that skip an occurrence while the last one is unfinished",
             Self::WORKFLOWS => "groups, limits and expiry of queues, effects, results and schedules",
             Self::RESIZING => "adding and removing servers",

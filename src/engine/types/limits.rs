@@ -240,6 +240,3 @@ pub const ROSTER_SIZE: usize = 3;
 /// How many bytes are read from one connection before it is another's turn: about a hundred calls,
 /// or a millisecond's work.
 pub const READ_IN_TURN_BYTES: usize = 32 << 10;
-
-/// The largest value that is sent with its prepare, in bytes. If the register exists, it is sent in vain.
-pub const CREATION_BYTES_MAX: usize = 4_096;

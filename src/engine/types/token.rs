@@ -92,15 +92,8 @@ impl Ballot {
     /// Length of [`Ballot::to_bytes`].
     pub const BYTES: usize = 16;
 
-    /// The fast ballot of the attempt with this ballot: lower than every ballot that is prepared, and
-    /// different for each attempt (protocol, "New names").
-    pub fn to_fast(self) -> Self {
-        // An odd factor keeps the tokens of one daemon apart. Those of others differ by their random ids.
-        let id = self.token.0.wrapping_mul(0x9e37_79b9_7f4a_7c15).wrapping_add(self.proposer.0);
-        Self { token: Token::ZERO, proposer: ProposerId(id.max(1)) }
-    }
-
-    /// Whether this is a [fast ballot](Ballot::to_fast). Its value needs all N nodes instead of a quorum.
+    /// Whether version 0.6 has stored a value under this ballot without a prepare. It is below all other
+    /// ballots, and its value needs all N nodes instead of a quorum (protocol, "Fast ballots").
     pub fn is_fast(self) -> bool {
         self.token == Token::ZERO && self != Self::ZERO
     }

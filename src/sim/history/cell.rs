@@ -100,7 +100,6 @@ fn effect(change: &CellChange, old: Option<u64>) -> (Option<u64>, Stay) {
 impl Kind for CellKind {
     // No register kind of the product uses this letter (`majorityd_engine::node::keyspace`).
     const LETTER: char = 'x';
-    const HAS_NEW_NAMES: bool = true;
     type Value = CellValue;
     type Change = CellChange;
     type Answer = CellAnswer;

@@ -417,9 +417,7 @@ impl SimDaemons {
         let servers = self.hosts.iter().map(|host| host.server.clone()).collect();
         let connector = Arc::new(SimConnector { servers, configured, aliases: Default::default(), connect });
         let connections = Connections::new(size, nodes, Some(connector), runtime.clone());
-        // Daemons with and without the setting serve together.
-        let is_fast = !proposer.0.is_multiple_of(3);
-        let cluster = Arc::new(Cluster::over(connections, proposer, runtime).with_fast_creation(is_fast));
+        let cluster = Arc::new(Cluster::over(connections, proposer, runtime));
         *cluster.note.lock() = note;
         let locks = Locks::new(cluster.clone(), LockSettings::default());
         let keys = Keys::new(cluster.clone(), KeySettings::default());

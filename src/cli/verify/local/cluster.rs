@@ -78,12 +78,8 @@ impl LocalCluster {
         for (number, socket) in sockets.iter().enumerate() {
             let (socket, settings) =
                 (format!("--set=grpc.unix_socket={socket}"), cluster.folder.path().join(SETTINGS));
-            let mut words =
+            let words =
                 vec![majorityd.into(), "serve".into(), socket.into(), "--config".into(), settings.into()];
-            // One daemon tests this setting, unless it may be of an earlier version.
-            if number == 0 && std::env::current_exe().is_ok_and(|own| own == majorityd) {
-                words.push("--set=cluster.fast_creation=true".into());
-            }
             let folder = cluster.folder.path().join(format!("daemon-{number}"));
             let mut daemon = Process::new(format!("daemon {number}"), words, folder);
             daemon.start()?;

@@ -39,14 +39,6 @@ impl View {
         then.id != now.id || then.recovery != now.recovery && now.recovery.is_some()
     }
 
-    /// Whether creations may be sent under this list: all daemons know fast ballots, and no node can become
-    /// a member by a copy that began before.
-    pub fn allows_creation(&self) -> bool {
-        mutant!(CreatesBelowLevel, return self.list.servers.resize.is_none());
-        mutant!(CreatesWhileResizing, return self.list.level.number >= Level::CREATIONS);
-        self.list.level.number >= Level::CREATIONS && self.list.servers.resize.is_none()
-    }
-
     /// Whether nodes may keep promises out of their append-only files: all daemons know that the count of
     /// writes on a disk may be behind.
     pub fn allows_unsaved_promises(&self) -> bool {

@@ -1,9 +1,9 @@
 //! Starts the rounds of registers, and sends those together that begin with an accept.
 //!
 //! That is the warm path: the daemon has the promises already, so a round is one accept on each node.
-//! A creation travels in the same way. One task sends the accepts of many registers as one bundle and
-//! takes the answers for all of them. It only counts answers. A round that needs anything else, such as
-//! another ballot after a conflict, goes on in a task of its own ([`crate::consensus::driver`]).
+//! One task sends the accepts of many registers as one bundle and takes the answers for all of them. It
+//! only counts answers. A round that needs anything else, such as another ballot after a conflict, goes on
+//! in a task of its own ([`crate::consensus::driver`]).
 //!
 //! While a bundle is under way, changes collect for the next one. If the nodes are far away, bundles
 //! overlap, as batches do ([`crate::node::batch`]).
@@ -139,7 +139,6 @@ impl<K: Kind> RoundRunner<K> {
     fn accept_of(&self, round: &Round<K>, action: &Action<RoundResult<K>>, view: &View) -> Option<Encoded> {
         let operation = match action {
             Action::Send(operation @ Operation::Accept(_)) => operation,
-            Action::Send(operation @ Operation::Create { .. }) if view.allows_creation() => operation,
             Action::Add(operation @ Operation::Accept(_))
                 if self.cluster.free_memory() == FreeMemory::Everywhere =>
             {

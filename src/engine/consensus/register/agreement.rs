@@ -30,8 +30,8 @@ impl<R> Agreement<'_, R> {
 }
 
 impl<'a> Agreement<'a, Record> {
-    /// The value that a round must go on from, given the same records as answers to its prepare. A creation
-    /// that one of these nodes has refused can never be agreed on, and its token may be below a floor.
+    /// The value that a round must go on from, given the same records as answers to its prepare. A value with
+    /// a fast ballot that one of these nodes lacks can never be agreed on, and its token may be below a floor.
     pub fn to_finish(&self, mut records: impl Iterator<Item = Option<&'a Record>>) -> Option<&'a Record> {
         mutant!(FinishesAnyCreation, return self.highest);
         self.highest.filter(|highest| {

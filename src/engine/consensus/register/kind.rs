@@ -18,9 +18,6 @@ use crate::types::token::{Ballot, Token};
 pub trait Kind: Send + Sync + 'static {
     /// The letter that begins the keys of this kind ([`crate::types::kind`]).
     const LETTER: char;
-    /// Whether clients often use new names, so that a change without a warm promise begins with a creation.
-    /// Not for kinds with a [place](Kind::place).
-    const HAS_NEW_NAMES: bool = false;
     /// The value of a register. The default stands for "absent".
     type Value: Clone + Default + Debug + PartialEq + Send + Sync;
     /// A change of the value, as data.

@@ -84,13 +84,9 @@ impl<K: Kind> RoundRunner<K> {
             changes.into_iter().map(|change| (change.queued, (change.result, change.options))).unzip();
         let key = RegisterKey::new(K::LETTER, name);
         let size = promises.as_ref().map_or_else(|| cluster.size(), |promises| promises.view.list.size());
-        let may_create = K::HAS_NEW_NAMES && warm.is_none() && cluster.may_create();
         let view =
             promises.as_ref().map(|promises| promises.view.clone()).or(current.filter(|_| warm.is_some()));
         let mut proposer = Proposer::<K>::new(key, size, cluster.proposer, changes, warm);
-        if may_create {
-            proposer = proposer.creating();
-        }
         if let Some(first) = unknown_since {
             proposer = proposer.after_unknown(first);
         }
@@ -118,9 +114,6 @@ impl<K: Kind> RoundRunner<K> {
 
     /// Sends the results of a round. Returns the register's name if changes wait for the next one.
     pub(super) fn end(&self, round: Box<Round<K>>, result: RoundResult<K>) -> Option<Arc<str>> {
-        if round.proposer.has_created() {
-            self.meter().created.inc();
-        }
         let Round { name, callers, started, .. } = *round;
         let RoundResult { outcomes, warm, .. } = result;
         let now = self.now();

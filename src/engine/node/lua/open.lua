@@ -8,18 +8,16 @@
 -- after another: others.lua.
 --
 -- KEYS: the node record, the member list, the floor, then the registers of the first part.
--- ARGV[1]: MessagePack: the vid of the daemon's member list, the lowest token of an accept and that of
--- a creation as 8 bytes each, an array with the positions of accepts that wake daemons, each followed by
--- the ids of the daemons, the places of queue items (wire/places.rs), an array with the reminders of the
--- accepts, and 1 if the batch must reach the disk or else 0. Two arrays may follow: memory ids, each
--- followed by the highest count of writes that the daemon knows of it; and what it knows of the node's
--- clock (wire/encode.rs).
+-- ARGV[1]: MessagePack: the vid of the daemon's member list, the lowest token of an accept as 8 bytes,
+-- an array with the positions of accepts that wake daemons, each followed by the ids of the daemons, the
+-- places of queue items (wire/places.rs), an array with the reminders of the accepts, and 1 if the batch
+-- must reach the disk or else 0. Two arrays may follow: memory ids, each followed by the highest count of
+-- writes that the daemon knows of it; and what it knows of the node's clock (wire/encode.rs).
 -- ARGV[2]: the codes of the operations on registers, one byte each. Their arguments follow, then one
 -- argument for each other operation.
 
 local byte, sub, find, pack, unpack_all = string.byte, string.sub, string.find, cmsgpack.pack, cmsgpack.unpack
-local list_vid, lowest_token, lowest_created, wakes, places, reminders, is_saved, counts, watch =
-  unpack_all(ARGV[1])
+local list_vid, lowest_token, wakes, places, reminders, is_saved, counts, watch = unpack_all(ARGV[1])
 
 -- Records are read in chunks, because they may be large. Once the batch returns SHOWN_MAX bytes of
 -- records, it does nothing for further reads and prepares of large ones: POSTPONED. The daemon sends
@@ -37,8 +35,8 @@ local now = sub(pack(now_us), 2)
 
 -- Codes of operations on registers. The code of an accept also says what is in the record: plus 1 for
 -- one stamp, which is new, or 2 if the old record may have its stamps; plus ITEM_CODE for an item. Plus
--- ANNOUNCED if daemons that watch for changes are notified, also for a creation.
-local READ, PREPARE, SOFT_PREPARE, CREATE, SOFT_CREATE = 1, 2, 3, 6, 7
+-- ANNOUNCED if daemons that watch for changes are notified.
+local READ, PREPARE, SOFT_PREPARE = 1, 2, 3
 local ACCEPT, ITEM_CODE, ANNOUNCED = 16, 4, 8
 
 -- Codes of answers: either the number alone, or the first element of an array.

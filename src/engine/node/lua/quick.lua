@@ -2,8 +2,6 @@
 -- that is new here; and the record has no stamp, or a new one whose time begins now. Everything else
 -- is left to registers.lua, which decides the same for these accepts. Each call of a function counts
 -- here, so there are few.
---
--- Only this file stores the value of a creation. For the others, a creation is a prepare.
 
 -- From here on, a batch of promises stays out of the append-only file, so it waits for no sync (protocol,
 -- "What reaches the disk"). A server that forbids this call saves the batch.
@@ -22,7 +20,6 @@ local left = {}
 local floor = raws[3] and raws[3] ~= '' and raws[3] or ZERO
 -- Whether no deleted record can have had a ballot of this batch.
 local are_new = below(floor, lowest_token, 8)
-local may_create = below(floor, lowest_created, 8)
 
 -- Positions of kind and name in a full key. A separator is between a queue and the id of its item.
 local KIND_AT, NAME_AT, SEPARATOR = 15, 17, '\31'
@@ -87,15 +84,6 @@ for i = 1, #codes do
     if code >= ACCEPT + ANNOUNCED and code % ANNOUNCED < ITEM_CODE then
       news[#news + 1] = i
     end
-  elseif raw == false and may_create and code < ACCEPT and code % ANNOUNCED >= CREATE then
-    local key, high, low = KEYS[i + 3], byte(record, STAMPS, STAMPS + 1)
-    changes[#changes + 1] = key
-    changes[#changes + 1] = record .. string.rep(now, high * 256 + low)
-    local set = INDEX_OF .. sub(key, KIND_AT, KIND_AT)
-    local members = additions[set] or {}
-    members[#members + 1], members[#members + 2], additions[set] = '0', sub(key, NAME_AT), members
-    answers[i] = ACCEPTED
-    news[#news + 1] = code >= ANNOUNCED and i or nil
   elseif raw == nil or code < ACCEPT and shown >= SHOWN_MAX and raw and #raw > LARGE then
     answers[i] = POSTPONED
   else

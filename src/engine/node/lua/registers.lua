@@ -145,6 +145,5 @@ local function on_register(code, key, raw, argument)
   if code >= ACCEPT then
     return accept(code, key, raw, argument)
   end
-  -- The record of a creation begins with the ballot to promise.
-  return prepare(raw, sub(argument, 1, 16), code == SOFT_PREPARE or code % ANNOUNCED == SOFT_CREATE)
+  return prepare(raw, argument, code == SOFT_PREPARE)
 end

@@ -13,16 +13,14 @@ use crate::node::stopwatch::ClockExpectation;
 use crate::runtime::mutant;
 use crate::types::ids::MemoryId;
 use crate::types::kind::KIND_ITEM;
-use crate::types::token::{Ballot, Token};
+use crate::types::token::Ballot;
 
 // Codes of operations on registers. That of an accept also says what is in the record: plus one of
 // the next two for its stamps, plus ITEM for an item, plus ANNOUNCED if the daemons that watch for
-// changes are notified. ANNOUNCED is added to the code of a creation, too.
+// changes are notified.
 const READ: u8 = 1;
 const PREPARE: u8 = 2;
 const SOFT_PREPARE: u8 = 3;
-const CREATE: u8 = 6;
-const SOFT_CREATE: u8 = 7;
 const ACCEPT: u8 = 16;
 const ONE_NEW_STAMP: u8 = 1;
 const OTHER_STAMPS: u8 = 2;
@@ -58,15 +56,13 @@ pub struct Encoded {
     key: Option<RegisterKey>,
     /// The key on the server; empty if it is not about a register.
     full_key: Bytes,
-    /// For an accept or a creation the new record, for a prepare the ballot, for a read nothing. For all others,
+    /// For an accept the new record, for a prepare the ballot, for a read nothing. For all others,
     /// code and arguments as MessagePack.
     argument: Bytes,
     /// Daemons that an accept notifies, separated by spaces.
     wake: Bytes,
     /// What an accept asks the node to remind daemons of.
     reminder: Option<Bytes>,
-    /// For a creation, the token that must be above the node's floor.
-    created: Option<Token>,
     /// Whether it needs more memory on the node.
     adds: bool,
     /// Whether its changes must reach the node's disk.
@@ -154,11 +150,6 @@ impl Encoded {
         self.key.as_ref().filter(|_| self.code >= ACCEPT)
     }
 
-    /// Whether this is an [`Operation::Create`].
-    pub fn is_creation(&self) -> bool {
-        self.created.is_some()
-    }
-
     /// Whether this is the accept of a value with a timer.
     pub fn accepts_timer(&self) -> bool {
         self.accepts().is_some() && has_timer(&self.argument)
@@ -191,7 +182,7 @@ impl Operation {
     /// Encodes the operation. The Lua files that define the operations describe their arguments.
     pub fn encode(&self) -> Encoded {
         let mut out = Writer(Vec::with_capacity(64));
-        let (mut wake, mut reminder, mut created) = (Bytes::new(), None, None);
+        let (mut wake, mut reminder) = (Bytes::new(), None);
         let code = match self {
             Operation::Read { .. } => READ,
             Operation::Prepare { ballot, soft, .. } => {
@@ -203,10 +194,6 @@ impl Operation {
                 wake = daemons.join(" ").into();
                 reminder = accept.reminder.clone().map(Bytes::from);
                 code_of(accept)
-            }
-            Operation::Create { accept, soft } => {
-                created = Some(accept.vid.token);
-                u8::from(accept.announce) * ANNOUNCED + if *soft { SOFT_CREATE } else { CREATE }
             }
             Operation::List { index, prefix, after, limit } => {
                 let (min, max) = lex_range(prefix, after);
@@ -309,21 +296,21 @@ impl Operation {
             }
         };
         let argument = match self {
-            Operation::Accept(accept) | Operation::Create { accept, .. } => encode_record(accept),
+            Operation::Accept(accept) => encode_record(accept),
             _ => out.0.into(),
         };
         let key = self.key().cloned();
         let full_key = key
             .as_ref()
             .map_or_else(Bytes::new, |key| [RECORD_PREFIX.as_bytes(), key.as_bytes()].concat().into());
-        Encoded { code, key, full_key, argument, wake, reminder, created, adds: false, is_saved: true }
+        Encoded { code, key, full_key, argument, wake, reminder, adds: false, is_saved: true }
     }
 
     /// The register that it is about, if there is one.
     fn key(&self) -> Option<&RegisterKey> {
         match self {
             Operation::Read { key } | Operation::Prepare { key, .. } => Some(key),
-            Operation::Accept(accept) | Operation::Create { accept, .. } => Some(&accept.key),
+            Operation::Accept(accept) => Some(&accept.key),
             _ => None,
         }
     }
@@ -395,7 +382,6 @@ pub fn encode<'a>(list: Ballot, operations: impl ExactSizeIterator<Item = &'a En
     let mut seen = HashSet::with_capacity(count);
     let (mut late, mut wakes, mut reminders) = (Vec::new(), Vec::new(), Vec::new());
     let (mut lowest, mut places) = ([u8::MAX; 8], Places::default());
-    let mut lowest_created = Token::MAX;
     let mut is_saved = false;
     for operation in operations {
         is_saved |= operation.is_saved;
@@ -409,7 +395,6 @@ pub fn encode<'a>(list: Ballot, operations: impl ExactSizeIterator<Item = &'a En
         if let Some(ballot) = operation.accepted_token() {
             lowest = lowest.min(ballot);
         }
-        lowest_created = lowest_created.min(operation.created.unwrap_or(Token::MAX));
         codes.push(operation.code);
         if let Some(key) = operation.key().filter(|_| operation.is_quick_item()) {
             places.add(codes.len(), key, &operation.argument);
@@ -424,7 +409,7 @@ pub fn encode<'a>(list: Ballot, operations: impl ExactSizeIterator<Item = &'a En
     // No list is the empty string, as on a new node.
     let vid = list.to_bytes();
     head.bytes(if list == Ballot::ZERO { &[] } else { &vid });
-    head.bytes(&lowest).bytes(&lowest_created.get().to_be_bytes()).array(2 * wakes.len());
+    head.bytes(&lowest).array(2 * wakes.len());
     for (position, daemons) in wakes {
         head.number(position as u64).bytes(daemons);
     }

@@ -82,9 +82,7 @@ pub(super) fn encode_record(accept: &Accept) -> Bytes {
     let Accept { ballot, stamps, .. } = accept;
     let mut out = Vec::with_capacity(accept.value.len() + Stamp::BYTES * stamps.len() + 96);
 
-    // A fast ballot does not name its daemon.
-    let proposer = if ballot.is_fast() { accept.vid.proposer } else { ballot.proposer };
-    out.extend(Ballot { token: accept.promise(), proposer }.to_bytes());
+    out.extend(Ballot { token: accept.promise(), ..*ballot }.to_bytes());
     out.extend(ballot.to_bytes());
     out.push(FORMAT);
     let is_item = accept.key.as_bytes().first() == Some(&(KIND_ITEM as u8));

@@ -74,26 +74,11 @@ fn concurrent_reads_share_one_request_per_node() {
 }
 
 #[test]
-fn created_key_is_read_without_a_node() {
-    for way in [Link::Cut, Link::HoldRequest] {
-        let cluster = TestCluster::on(TestNodes::founded(3));
-        let (a, b) = (cluster.daemon(1, EXACT), cluster.daemon(2, EXACT));
-        assert!(set(&cluster, &a, "first", "x", None) && set(&cluster, &a, "k", "new", None));
-        assert_eq!(a.cluster.meter.kinds.of('k').created.get(), 1);
-        cluster.advance(10);
-        b.link(2, way);
-        assert_eq!(get(&cluster, &b, &["k"], 10), Some(vec![found("new")]));
-        assert_eq!(get(&cluster, &b, &["k"], 0), Some(vec![found("new")]), "a quorum is enough now");
-    }
-}
-
-#[test]
 fn batch_read_leaves_partial_writes_to_a_round() {
     let cluster = TestCluster::on(TestNodes::founded(3));
     let (a, b) = (cluster.daemon(1, EXACT), cluster.daemon(2, EXACT));
     assert!(set(&cluster, &a, "k", "old", None));
-    // A key that was only created would need all nodes.
-    assert!(set(&cluster, &a, "other", "first", None) && set(&cluster, &a, "other", "x", None));
+    assert!(set(&cluster, &a, "other", "x", None));
     assert_eq!(get(&cluster, &b, &["k", "other"], 0), Some(vec![found("old"), found("x")]));
     // The write reaches one node and is under way to the others.
     for node in [1, 2] {

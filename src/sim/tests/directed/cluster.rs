@@ -103,8 +103,7 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().expect("no holder of this lock panics")
 }
 
-/// Code of the first operation of a batch. A soft prepare counts as a prepare, and a creation as an
-/// accept.
+/// Code of the first operation of a batch. A soft prepare counts as a prepare.
 fn kind_of(batch: &Batch) -> u8 {
     // The codes of operations on registers come first. All others begin with their code.
     let code = batch.args[1].first().or_else(|| batch.args[2].first());
@@ -344,7 +343,7 @@ impl TestCluster {
         let connector =
             Arc::new(SimConnector { servers: self.nodes.servers.clone(), configured, aliases, connect });
         let links = Connections::new(size, nodes, Some(connector), runtime.clone());
-        let cluster = Arc::new(Cluster::over(links, proposer, runtime).with_fast_creation(true));
+        let cluster = Arc::new(Cluster::over(links, proposer, runtime));
         let locks = Locks::new(cluster.clone(), LockSettings::default());
         let keys = Keys::new(cluster.clone(), KeySettings::default());
         let queues = Queues::new(cluster.clone(), QueueServiceSettings::default());

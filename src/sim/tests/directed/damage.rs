@@ -42,8 +42,7 @@ fn flip(cluster: &TestCluster, node: u8, key: &str, at: usize) {
 /// A balance of 1000777, and the position of its first digit in the record.
 fn with_balance() -> (TestCluster, Daemon, usize) {
     let (cluster, daemon) = maintained();
-    // A read writes a new key again, which would hide the damage.
-    [1_000_000, 777].into_iter().for_each(|delta| _ = add(&cluster, &daemon, delta));
+    add(&cluster, &daemon, 1_000_777);
     let at = record(&cluster, 0, BALANCE).windows(7).position(|bytes| bytes == b"1000777");
     (cluster, daemon, at.expect("the value is in the record"))
 }

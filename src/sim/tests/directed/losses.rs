@@ -1,17 +1,14 @@
 //! Servers lose a part of their data (protocol, "Servers that lose keys" and "Caches after a recovery").
 
 use futures::StreamExt as _;
-use majorityd_engine::backup::BackupRecord;
 use majorityd_engine::consensus::members::{EventKind, RecoveryLoss};
 use majorityd_engine::kv::{KvError, WatchEvent, WatchRequest, WatchScope, Write, WriteResult};
 use majorityd_engine::node::Persistence;
 use majorityd_engine::node::embedded::{After, Keyspace, Stats};
 use majorityd_engine::runtime::mutant::Mutant;
 use majorityd_engine::types::ids::Key;
-use majorityd_engine::types::token::Token;
 
-use super::backup::backups;
-use super::cluster::{Daemon, EXACT, Link, TestCluster};
+use super::cluster::{Daemon, EXACT, TestCluster};
 use super::daemons::not_both;
 use super::nodes::{fails_only_without, guarantee};
 use super::queues::cluster;
@@ -178,24 +175,6 @@ fn watch_reports_that_a_write_was_lost() {
         let event = third.ended().and_then(|(event, _)| event);
         let is_told = matches!(event, Some(Ok(WatchEvent::Value { entry, .. })) if entry.data == "100");
         guarantee(is_told, "a watcher keeps a value that was lost")
-    });
-}
-
-#[test]
-fn creation_after_an_import_has_a_higher_token() {
-    fails_only_without(Mutant::FinishesAnyCreation, || {
-        let cluster = cluster();
-        let (importer, a) = (cluster.daemon(1, EXACT), cluster.daemon(2, EXACT));
-        let highest = Token::at_unix_ms(cluster.nodes.unix_ms() + 600_000);
-        cluster.contact(&a);
-        importer.link(0, Link::Cut);
-        let (backups, deadline) = (backups(&importer), importer.deadline());
-        let import =
-            async move { backups.import(vec![BackupRecord::HighestToken(highest)], false, deadline).await };
-        finish(&cluster, import).expect("q nodes answer");
-        let x = cluster.acquire(&a, "x", 60, 0);
-        cluster.advance(1_000);
-        guarantee(x.lease().expect("it was free").token > highest, "a token is below those of the backup")
     });
 }
 

@@ -124,8 +124,6 @@ fn gone_for_long(cluster: &TestCluster) -> (Daemon, Vec<u8>) {
     cluster.start_garbage_collection(&maintainer);
     cluster.advance(1_000);
     let x = cluster.acquire(&maintainer, "x", 60, 0).lease().expect("it was free");
-    // A new lock alone would not come back: no round finishes a creation that a node lacks.
-    cluster.extend(&maintainer, &x);
     cluster.stop(2);
     cluster.release(&maintainer, &x);
     cluster.advance(30_000);

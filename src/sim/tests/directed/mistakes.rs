@@ -10,7 +10,7 @@ use majorityd_engine::node::handshake::ServerRefusal;
 use majorityd_engine::runtime::mutant::Mutant;
 use majorityd_engine::types::ids::NodeIndex;
 
-use super::cluster::{ACCEPT, Daemon, EXACT, Link, PREPARE, TestCluster};
+use super::cluster::{ACCEPT, Daemon, EXACT, Link, PAGE, PREPARE, TestCluster};
 use super::daemons::bootstrap;
 use super::nodes::{ScenarioResult, TestNodes, fails_only_without, fails_without_any, guarantee};
 use super::resizing::{begin, resize};
@@ -232,6 +232,25 @@ fn own_server_with_files_from_before_a_recovery_joins() {
     cluster.restart(2, After::Replaced(old), &[&daemon]);
     cluster.advance(5_000);
     assert_eq!(daemon.cluster.reachable(), 3);
+}
+
+/// After a power cut, a daemon with one wrong address begins the recovery, and dies. The other daemons refuse
+/// the server that it has left out, until the operator empties it.
+#[test]
+fn recovery_ends_after_a_displaced_server_is_emptied() {
+    let (cluster, first) = founded(&ORIGINAL);
+    first.kill();
+    (0..3).for_each(|server| cluster.restart(server, After::Kept, &[]));
+    let wrong = cluster.maintainer_of(2, MembershipSettings::default(), &[0, 1, 3]);
+    wrong.link_for(0, PAGE, Link::HoldRequest);
+    (0..300).find(|_| (cluster.advance(100), wrong.has_held(0)).1).expect("it begins a recovery");
+    wrong.kill();
+    let right = started(&cluster, 3, &ORIGINAL);
+    assert_eq!(refusal(&right, 2), Some(ServerRefusal::OtherLineage));
+    assert!(right.cluster.describe_problems().contains("FLUSHDB"));
+    go_back(&cluster, 2, Keyspace::default());
+    settle(&cluster, &right);
+    assert_eq!(cluster.numbers(&right), [1]);
 }
 
 /// Servers 0, 1 and 3, after server 2 was replaced.

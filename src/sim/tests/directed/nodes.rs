@@ -341,26 +341,11 @@ impl TestNodes {
         changes: Vec<K::Change>,
         warm: Option<Box<WarmPromise<K::Value>>>,
     ) -> Round<'a, K> {
-        self.start_as(daemon, changes, warm, |machine| machine)
-    }
-
-    /// A round of one change to the lock that may begin with a creation.
-    pub fn creating<'a>(&'a self, daemon: &'a ManualDaemon, change: LockChange) -> Round<'a, LockKind> {
-        self.start_as(daemon, vec![change], None, Proposer::creating)
-    }
-
-    fn start_as<'a, K: Kind>(
-        &'a self,
-        daemon: &'a ManualDaemon,
-        changes: Vec<K::Change>,
-        warm: Option<Box<WarmPromise<K::Value>>>,
-        adjust: fn(Proposer<K>) -> Proposer<K>,
-    ) -> Round<'a, K> {
         let entries: Vec<RoundChange<K>> =
             changes.into_iter().map(|change| RoundChange { change, cancellation: Arc::default() }).collect();
         let claims = entries.iter().map(|entry| entry.cancellation.clone()).collect();
         let key = RegisterKey::new(K::LETTER, LOCK);
-        let machine = adjust(Proposer::new(key, self.size, daemon.id, entries, warm));
+        let machine = Proposer::new(key, self.size, daemon.id, entries, warm);
         let view = daemon.view.borrow().clone();
         let mut round = Round {
             cluster: self,
@@ -517,11 +502,6 @@ impl<K: Kind> Round<'_, K> {
         self.sent.clone().expect("something was sent")
     }
 
-    /// Tells the current request from earlier ones. `None` during a pause, and after the end.
-    pub fn request_number(&self) -> Option<u32> {
-        (!self.rests && self.end.is_none()).then_some(self.number)
-    }
-
     /// Delivers the request to these nodes. The replies are still under way.
     pub fn send_to(&mut self, nodes: &[u8]) -> Replies {
         let message = self.message();
@@ -596,15 +576,6 @@ impl<K: Kind> Round<'_, K> {
             }
         }
         self
-    }
-
-    /// The same, but the round stops waiting for the first answer of the other nodes before that is lost.
-    pub fn run_beside_a_slow_node(mut self, nodes: &[u8]) -> Self {
-        self.to(nodes);
-        if self.end.is_none() {
-            self.wake();
-        }
-        self.run(nodes)
     }
 
     /// Cancels the first change.

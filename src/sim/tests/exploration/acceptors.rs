@@ -8,11 +8,12 @@ use majorityd_engine::consensus::machine::NodeReply;
 use majorityd_engine::consensus::members::View;
 use majorityd_engine::consensus::members::change::MemberChange;
 use majorityd_engine::node::embedded::{After, Keyspace, Stats};
-use majorityd_engine::node::operation::{Answer, Operation};
+use majorityd_engine::node::operation::{Accept, Answer, Operation};
 use majorityd_engine::types::ids::{MemoryId, NodeIndex};
 
 use super::calls::Time;
 use super::table::{Id, Table, fingerprint};
+use crate::tests::directed::fast_ballots;
 use crate::tests::directed::nodes::{TestNodes, ballot, first_view};
 
 /// The node that restarts, and the memory id that it gets.
@@ -98,6 +99,14 @@ impl Acceptors {
         let keyspace = self.founded[usize::from(server)].clone();
         let state = self.state(NodeState { server, has_restarted: false, keyspace });
         Node { state, late: self.late.add(BTreeSet::new()) }
+    }
+
+    pub fn store_creation(&mut self, node: Node, creation: &Accept) -> Node {
+        let state = &self.states[node.state];
+        let cluster = self.load(state, 0);
+        fast_ballots::store(cluster, self.views[0].vid, state.server, creation);
+        let next = NodeState { keyspace: cluster.snapshot(state.server), ..*state };
+        Node { state: self.state(next), ..node }
     }
 
     pub fn request(&mut self, list: List, operation: Operation) -> Id {

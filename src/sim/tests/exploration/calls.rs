@@ -31,6 +31,8 @@ pub enum Call {
     Read,
     /// Tries once.
     Acquire,
+    /// Tries once, with another lease id and owner.
+    AcquireAgain,
     /// Acquires, or joins the wait queue.
     Wait,
     Extend,
@@ -89,7 +91,12 @@ pub trait Subject: Kind + Debug + Sized {
 
 impl Subject for LockKind {
     fn change(call: Call, client: u8, _: Option<u64>) -> LockChange {
-        let lease_id = LeaseId::from_bytes([client + 1; 16]);
+        // A leading zero makes another owner, which a read takes for the same client.
+        let (id, owner) = match call {
+            Call::AcquireAgain => (client + 11, format!("0{client}")),
+            _ => (client + 1, client.to_string()),
+        };
+        let lease_id = LeaseId::from_bytes([id; 16]);
         let waiting = WaitRequest {
             daemon: ProposerId(u64::from(client) + 1),
             rank: Token::ZERO.plus(u64::from(client) + 1),
@@ -102,9 +109,9 @@ impl Subject for LockKind {
         };
         match call {
             Call::Read => LockChange::Read,
-            Call::Acquire | Call::Wait => LockChange::Acquire(Acquire {
+            Call::Acquire | Call::AcquireAgain | Call::Wait => LockChange::Acquire(Acquire {
                 lease_id,
-                owner: Owner::parse(&client.to_string()).expect("a digit"),
+                owner: Owner::parse(&owner).expect("digits"),
                 terms: Terms::exclusive(Duration::from_secs(TTL.into())),
                 attributes: Vec::new(),
                 grace: GRACE,
@@ -153,7 +160,9 @@ impl Subject for KeyKind {
             Call::Swap(number) => set(number, seen),
             Call::Increment => Write::Increment { delta: 1, initial: 0, ttl: None },
             Call::Delete => Write::Delete { version: None },
-            Call::Acquire | Call::Wait | Call::Extend | Call::Release => panic!("a key has no {call:?}"),
+            Call::Acquire | Call::AcquireAgain | Call::Wait | Call::Extend | Call::Release => {
+                panic!("a key has no {call:?}")
+            }
         };
         KeyChange::Write(write.into())
     }

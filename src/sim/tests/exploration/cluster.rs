@@ -8,10 +8,11 @@ use majorityd_engine::consensus::machine::NodeReply;
 use majorityd_engine::node::operation::{Answer, Operation};
 
 use super::acceptors::{Acceptors, JOINER, List, Node, Variants};
-use super::calls::{Call, Subject, Time, Told};
+use super::calls::{Call, Outcome, Subject, Time, Told};
 use super::history::{CallId, History, OpenCall};
 use super::proposers::{Input, Output, Proposers, Reaction, Setup, Summary};
 use super::table::{Id, Table, fingerprint};
+use crate::tests::directed::fast_ballots;
 
 /// More than half a TTL, and less than a whole one.
 const TICK: Time = 6;
@@ -25,8 +26,8 @@ pub const COLLECTOR: usize = 3;
 pub struct Scene {
     /// The calls of up to three clients, each at a daemon of its own.
     pub clients: &'static [&'static [Call]],
-    /// Whether the daemons have `cluster.fast_creation`.
-    pub creates: bool,
+    /// A call of the first client that version 0.6 has stored under a fast ballot, on one, two or all nodes.
+    pub created: Option<Call>,
     /// How often rounds start again after a pause, in all.
     pub retries: u8,
     /// How often [`TICK`] seconds pass.
@@ -117,7 +118,7 @@ pub struct Cluster<K> {
 impl<K: Subject> Cluster<K> {
     pub fn new(scene: Scene) -> Self {
         let (mut nodes, mut proposers) = (Acceptors::new(), Proposers::new());
-        let setup = Setup { client: PROBE, calls: &[Call::Read], first_token: 1_000, creates: false };
+        let setup = Setup { client: PROBE, calls: &[Call::Read], first_token: 1_000 };
         let probe = proposers.start::<K>(&mut nodes, setup);
         let (histories, begun, ended, probed) = Default::default();
         Self { scene, nodes, proposers, histories, begun, ended, probe, probed, kind: PhantomData }
@@ -129,16 +130,35 @@ impl<K: Subject> Cluster<K> {
             1 | 2 => &[[1, 1, 0], [1, 2, 0], [2, 1, 0]],
             _ => &[[1, 1, 1], [1, 2, 3], [1, 3, 2], [2, 1, 3], [2, 3, 1], [3, 1, 2], [3, 2, 1]],
         };
-        clocks.iter().map(|clocks| self.first_state(*clocks)).collect()
+        let states = Vec::from_iter(clocks.iter().map(|clocks| self.first_state(*clocks)));
+        let Some(call) = self.scene.created else { return states };
+        let cases = states.into_iter().flat_map(|state| (1..=3).map(move |nodes| (state, nodes)));
+        cases.map(|(state, nodes)| self.after_creation(state, call, nodes)).collect()
+    }
+
+    /// The client has its answer only if all nodes have the value.
+    fn after_creation(&mut self, mut state: State, call: Call, nodes: usize) -> State {
+        let creation = fast_ballots::creation::<K>(K::change(call, 0, None));
+        for column in &mut state.columns[..nodes] {
+            column.node = self.nodes.store_creation(column.node, &creation);
+        }
+        let (id, token) = ((0, u8::MAX), Some(fast_ballots::TOKEN));
+        let told =
+            if nodes == 3 { Told::Answer { outcome: Outcome::Done, token, until: 0 } } else { Told::Unknown };
+        state.history = state.history.and_then(|history| {
+            let history = self.begin(history, OpenCall { id, call, began: 0, seen: None });
+            self.end(history, id, told, 0)
+        });
+        state
     }
 
     fn first_state(&mut self, clocks: [u64; 3]) -> State {
-        let Scene { clients, creates, retries, collections, joins, .. } = self.scene;
+        let Scene { clients, retries, collections, joins, .. } = self.scene;
         // Without a join the nodes are interchangeable, so one server plays them all.
         let nodes = [0, 1, 2].map(|server| self.nodes.founded(if joins { server } else { 0 }));
         let daemons = [0, 1, 2].map(|at| {
             let calls = clients.get(at).copied().unwrap_or_default();
-            let setup = Setup { client: at as u8, calls, first_token: 100 * clocks[at], creates };
+            let setup = Setup { client: at as u8, calls, first_token: 100 * clocks[at] };
             self.proposers.start::<K>(&mut self.nodes, setup)
         });
         let columns = nodes.map(|node| Column { node, replies: [None; 4] });

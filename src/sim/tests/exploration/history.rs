@@ -127,9 +127,11 @@ impl Order {
             // The holder can still extend an expired lease, unless a change has removed it.
             Call::Read if self.has_expired(now) => vec![read(self.value), read(None)],
             Call::Read => vec![read(self.value)],
-            Call::Acquire | Call::Wait if self.value.is_some() => vec![refused],
-            Call::Acquire | Call::Wait if self.has_waiter => vec![refused, done(write(client, end))],
-            Call::Acquire | Call::Wait => vec![done(write(client, end))],
+            Call::Acquire | Call::AcquireAgain | Call::Wait if self.value.is_some() => vec![refused],
+            Call::Acquire | Call::AcquireAgain | Call::Wait if self.has_waiter => {
+                vec![refused, done(write(client, end))]
+            }
+            Call::Acquire | Call::AcquireAgain | Call::Wait => vec![done(write(client, end))],
             Call::Extend | Call::Release if self.value != client => vec![refused],
             Call::Extend => vec![done(Self { expires: self.expires.max(end), ..self.clone() })],
             Call::Swap(_) if self.value != open.seen => vec![refused],

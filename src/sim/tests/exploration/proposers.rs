@@ -21,7 +21,7 @@ use super::history::OpenCall;
 use super::table::{Id, Table, fingerprint};
 
 pub fn register<K: Subject>() -> RegisterKey {
-    RegisterKey::new(K::LETTER, "x")
+    RegisterKey::new(K::LETTER, "lock")
 }
 
 /// A daemon with one client.
@@ -30,8 +30,6 @@ pub struct Setup {
     pub client: u8,
     pub calls: &'static [Call],
     pub first_token: u64,
-    /// `cluster.fast_creation`.
-    pub creates: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -243,14 +241,11 @@ impl<K: Subject> Daemon<K> {
     }
 
     fn begin(&mut self) {
-        let Setup { client, calls, creates, .. } = self.setup;
+        let Setup { client, calls, .. } = self.setup;
         let change = K::change(calls[self.position], client, self.seen.map(|(_, version)| version));
         let changes = vec![RoundChange { change, cancellation: Arc::default() }];
         let (size, id) = (ClusterSize::new(3).expect("an odd number"), ProposerId(u64::from(client) + 1));
-        let mut proposer = Proposer::new(register::<K>(), size, id, changes, self.warm.take());
-        if creates && self.list != List::Joining {
-            proposer = proposer.creating();
-        }
+        let proposer = Proposer::new(register::<K>(), size, id, changes, self.warm.take());
         self.round = Some(Round { proposer, request: None, replies: 0, may_wake: false });
     }
 

@@ -55,13 +55,9 @@ impl<K: Subject> Cluster<K> {
     }
 
     fn request(&self, request: Id) -> String {
-        let soft = |soft: &bool| if *soft { "soft " } else { "" };
         match &self.nodes.requests[request].operation {
-            Operation::Prepare { ballot, soft: is_soft, .. } => {
-                format!("{}prepare({})", soft(is_soft), name(*ballot))
-            }
-            Operation::Create { accept, soft: is_soft } => {
-                format!("{}create({})", soft(is_soft), name(accept.vid))
+            Operation::Prepare { ballot, soft, .. } => {
+                format!("{}prepare({})", if *soft { "soft " } else { "" }, name(*ballot))
             }
             Operation::Accept(accept) if accept.key.is_members() => {
                 format!("accept(list {})", accept.vid.token)

@@ -68,7 +68,6 @@ const FOUND_BY_SEEDS: &[Mutant] = &[
     Mutant::EvictionUnnoticed,
     Mutant::WarmOutlivesRecovery,
     Mutant::ChecksumIgnored,
-    Mutant::FinishesAnyCreation,
 ];
 
 #[test]

@@ -414,7 +414,6 @@ cases! {
     stamps_keep_their_start_time,
     stamps_are_found_only_at_their_boundaries,
     soft_prepare_only_shows_guarded_records,
-    creation_stores_or_prepares,
     ballots_do_not_depend_on_the_clock,
     stamps_can_only_be_made_older,
     stamps_keep_their_age_when_the_clock_goes_back,
@@ -669,50 +668,6 @@ async fn stamps_are_found_only_at_their_boundaries(subject: &dyn Subject) {
     }
     let ages = connection.record("a").await.expect("stored").ages;
     assert_eq!(ages, [(across, Duration::ZERO), (held[1], Duration::from_secs(5))]);
-}
-
-async fn creation_stores_or_prepares(subject: &dyn Subject) {
-    let connection = member(subject).await;
-    let create = |name, vid: Ballot, soft| {
-        let accept = Accept {
-            ballot: vid.to_fast(),
-            stamps: [0, 1].map(|ordinal| Stamp { ballot: vid, ordinal }).into(),
-            guard: Duration::from_secs(10),
-            listed: true,
-            next: vid.token.plus(1),
-            ..accept(lock(name), vid, "first")
-        };
-        Operation::Create { accept: Arc::new(accept), soft }
-    };
-    subject.set_full(true);
-    assert_eq!(connection.run(create("a", ballot(4, 1), true)).await, Answer::Accepted);
-    subject.set_full(false);
-    subject.set_time(START + 5);
-    let stored = connection.record("a").await.expect("stored");
-    assert_eq!(
-        (stored.promise, stored.ballot, stored.vid),
-        (ballot(5, 1), ballot(4, 1).to_fast(), ballot(4, 1))
-    );
-    assert_eq!(stored.ages.iter().map(|(_, age)| age.as_secs()).collect::<Vec<_>>(), [5, 5]);
-    let Answer::Listing(list) = connection.run(names_from("")).await else { panic!("a list") };
-    assert_eq!(list.names, ["a"]);
-
-    assert_eq!(
-        connection.run(create("a", ballot(7, 2), true)).await,
-        Answer::Held { record: stored.clone() }
-    );
-    assert_eq!(connection.run(create("a", ballot(2, 2), false)).await, conflict(ballot(5, 1)));
-    let promised =
-        Answer::Promised { record: Record { promise: ballot(8, 2), ..stored }, floor: Ballot::ZERO };
-    assert_eq!(connection.run(create("a", ballot(7, 2), false)).await, promised);
-
-    connection.run(prepare("b", ballot(1, 1))).await;
-    assert!(is_bare(&connection.run(create("b", ballot(7, 2), false)).await, ballot(8, 2)), "over a promise");
-    let records = vec![ForgetRequest { key: lock("b"), ballot: Ballot::ZERO, promise: ballot(8, 2).token }];
-    connection.run(Operation::Forget { records }).await;
-    assert_eq!(connection.run(create("c", ballot(7, 3), false)).await, conflict(ballot(8, 2)));
-    assert_ne!(connection.run(create("d", ballot(8, 3), false)).await, Answer::Accepted, "at the floor");
-    assert_eq!(connection.run(create("e", ballot(9, 3), false)).await, Answer::Accepted);
 }
 
 async fn soft_prepare_only_shows_guarded_records(subject: &dyn Subject) {

@@ -101,7 +101,6 @@ impl<K: Kind> Proposer<K> {
         outcomes: Vec<ChangeOutcome<K::Answer>>,
         context: &Context<'_>,
     ) -> Step<K> {
-        // A creation can find its own value beside a record that was only shown.
         let lacks_promises = self.only_shown() > 0;
         mutant!(FinishesOnShown, let lacks_promises = false);
         if lacks_promises {
@@ -135,7 +134,7 @@ impl<K: Kind> Proposer<K> {
     }
 
     /// The accept of a value, and the promise that it leaves.
-    pub(super) fn accept_of(
+    fn accept_of(
         &self,
         ballot: Ballot,
         new: BaseValue<K::Value>,

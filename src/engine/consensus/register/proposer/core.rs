@@ -1,6 +1,5 @@
 //! The state of a [`Proposer`], and the steps that its phases share.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -10,7 +9,7 @@ use super::super::kind::Kind;
 use super::super::queue_claim::Promises;
 use super::round::{AgedFrom, ChangeOutcome, RoundChange, RoundResult, WarmPromise};
 use crate::consensus::machine::{Action, Context};
-use crate::node::operation::{Accept, Operation, Record, RegisterKey};
+use crate::node::operation::{Operation, Record, RegisterKey};
 use crate::runtime::{Moment, mutant};
 use crate::types::ids::{NodeIndex, ProposerId};
 use crate::types::quorum::{ClusterSize, Tally};
@@ -41,12 +40,6 @@ pub struct Proposer<K: Kind> {
     /// An earlier round with an unknown outcome may have applied the changes to an absent register,
     /// under this ballot or a later one.
     pub(super) unknown_since: Option<Ballot>,
-    /// Whether the round may begin with a creation.
-    pub(super) may_create: bool,
-    /// The latest prepare was part of this creation.
-    pub(super) creation: Option<Creation<K::Value>>,
-    /// All nodes have stored the value of a creation.
-    pub(super) has_created: bool,
     pub(super) phase: Phase<K>,
     /// The accepts that were sent with the changeset's changes. Their outcome is open.
     pub(super) sent: Vec<SentAttempt<K::Answer>>,
@@ -104,19 +97,6 @@ impl Preparing {
         let records = Vec::new();
         Self { ballot, tally, records, only_shown: 0, floor: Ballot::ZERO }
     }
-}
-
-/// A first value that was sent with a prepare.
-#[derive(Debug)]
-pub(super) struct Creation<V> {
-    pub(super) accept: Arc<Accept>,
-    pub(super) warm: Box<WarmPromise<V>>,
-    /// The nodes that have stored it, one bit each.
-    pub(super) stored: u8,
-    /// Those of them that are in [`Preparing::records`].
-    pub(super) shown: u8,
-    /// Another node may have stored it.
-    pub(super) maybe_stored: bool,
 }
 
 /// Why an accept was sent.

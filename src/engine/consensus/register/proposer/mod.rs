@@ -16,14 +16,12 @@
 //! retry rule decides about it as a whole: no change is applied twice, and if that can't be told,
 //! its outcome is [`ChangeOutcome::Unknown`].
 //!
-//! `read`, `prepare` and `accept` hold the phases, and `changeset` applies the changes. `create` sends
-//! the first value of a register with its prepare. `core` has the state, and `round` what goes in and
-//! comes out.
+//! `read`, `prepare` and `accept` hold the phases, and `changeset` applies the changes. `core` has the
+//! state, and `round` what goes in and comes out.
 
 mod accept;
 mod changeset;
 mod core;
-mod create;
 mod prepare;
 mod read;
 mod round;
@@ -65,9 +63,6 @@ impl<K: Kind> Proposer<K> {
             warm,
             promises: None,
             unknown_since: None,
-            may_create: false,
-            creation: None,
-            has_created: false,
             phase: Phase::Idle,
             sent: Vec::new(),
             first_ballot: None,
@@ -86,17 +81,6 @@ impl<K: Kind> Proposer<K> {
         self
     }
 
-    /// Lets the round begin with a creation, which needs the answers of all nodes.
-    pub fn creating(mut self) -> Self {
-        self.may_create = true;
-        self
-    }
-
-    /// Whether the round has created the register in one round trip.
-    pub fn has_created(&self) -> bool {
-        self.has_created
-    }
-
     /// For changes that were tried before with an unknown outcome, on an absent register, under
     /// this ballot or a later one. They must recognize their own effect in the value. If the
     /// register is absent again, it may have been forgotten, and the outcome may stay unknown.
@@ -108,10 +92,6 @@ impl<K: Kind> Proposer<K> {
     /// Drops the answers so far, because the latest operation is sent again.
     fn forget_answers(&mut self) {
         self.damaged.clear();
-        if let Some(creation) = &mut self.creation {
-            // A node may have stored the value under the other list.
-            (creation.stored, creation.shown, creation.maybe_stored) = (0, 0, true);
-        }
         match &mut self.phase {
             Phase::Idle | Phase::BeforeRead => {}
             Phase::Reading { tally, answers } => {
@@ -142,7 +122,7 @@ impl<K: Kind> Machine for Proposer<K> {
             // A prepare of an absent register stores a record. If nodes are full, that must not
             // happen for a change which is then refused.
             None if only_reads || (context.free_memory)() != FreeMemory::Everywhere => self.read(),
-            None => self.start_creation(context).unwrap_or_else(|| self.prepare(true, context)),
+            None => self.prepare(true, context),
         }
     }
 
@@ -153,7 +133,6 @@ impl<K: Kind> Machine for Proposer<K> {
         if matches!(reply, NodeReply::Answer(Answer::Damaged { .. })) {
             self.damaged.push(node);
         }
-        self.count_creation(node, &reply);
         match &mut self.phase {
             Phase::Idle | Phase::BeforeRead => Action::Wait(None),
             Phase::Reading { tally, answers } => {
@@ -193,7 +172,6 @@ impl<K: Kind> Machine for Proposer<K> {
         let outcomes = match &self.phase {
             Phase::Accepting { purpose: Purpose::Apply(sent), .. } => &self.sent[*sent].outcomes,
             Phase::Accepting { purpose: Purpose::Finish(outcomes), .. } => outcomes,
-            Phase::Preparing(_) if self.creation.is_some() => &self.sent[0].outcomes,
             Phase::Idle | Phase::BeforeRead | Phase::Reading { .. } | Phase::Preparing(_) => {
                 return Duration::ZERO;
             }

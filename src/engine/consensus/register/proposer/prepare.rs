@@ -7,7 +7,7 @@ use super::super::queue_claim::Promises;
 use super::core::{BaseValue, MORE_ANSWERS_WAIT, Phase, Preparing, Proposer, Step};
 use super::round::{AgedFrom, AgreedValue, ChangeOutcome, RoundResult};
 use crate::consensus::machine::{Action, Context, NodeReply};
-use crate::node::operation::{Answer, Operation, Record};
+use crate::node::operation::{Answer, Operation};
 use crate::runtime::mutant;
 use crate::types::ids::NodeIndex;
 use crate::types::quorum::QuorumStatus;
@@ -19,7 +19,6 @@ impl<K: Kind> Proposer<K> {
     pub(super) fn prepare(&mut self, may_be_soft: bool, context: &Context<'_>) -> Step<K> {
         self.sent_at = context.now;
         self.damaged.clear();
-        self.creation = None;
         let ballot = Ballot { token: (context.tokens)(Token::ZERO), proposer: self.proposer };
         self.first_ballot.get_or_insert(ballot);
         // After an accept was sent the changeset must be finished: with real promises, and on full
@@ -55,9 +54,6 @@ impl<K: Kind> Proposer<K> {
 
     /// `has_waited`: the time for further answers is over.
     pub(super) fn on_prepare(&mut self, has_waited: bool, context: &Context<'_>) -> Step<K> {
-        if let Some(step) = self.on_creation(has_waited, context) {
-            return step;
-        }
         let Phase::Preparing(preparing) = &self.phase else { unreachable!("called while preparing") };
         match preparing.tally.status() {
             QuorumStatus::Pending => Action::Wait(None),
@@ -91,21 +87,12 @@ impl<K: Kind> Proposer<K> {
             let outcomes = self.sent[found].outcomes.clone();
             return self.finish(ballot, base, outcomes, context);
         }
-        // While a node has our creation, garbage collection has not removed the register.
-        let is_own = |record: &Record| self.sent.first().is_some_and(|sent| sent.ballot == record.vid);
-        let is_remembered = highest.is_fast() && records().any(is_own);
-        if !self.may_apply(&base, if is_remembered { Ballot::ZERO } else { floor }) {
-            return self
-                .wait_for_refusals(has_waited, context)
-                .unwrap_or_else(|| self.end(ChangeOutcome::Unknown));
+        if !self.may_apply(&base, floor) {
+            return self.end(ChangeOutcome::Unknown);
         }
         let changeset = self.apply(&base.value, &Attempt::new(ballot, &ages), context);
         if ages.is_undecided() && !has_waited {
             return Action::Wait(Some(MORE_ANSWERS_WAIT));
-        }
-        let is_accept_next = changeset.is_changed && only_shown == 0;
-        if let Some(step) = self.wait_for_refusals(has_waited || is_accept_next, context) {
-            return step;
         }
         if changeset.is_changed {
             return self.propose(ballot, base, true, changeset, context);

@@ -689,7 +689,7 @@ fn release(
     };
     match end(|holder| may_end(holder, lease_id), reserved, grace, old, attempt) {
         // Another call of the owner may rely on the lease, but this one no longer does.
-        Verdict::Unchanged(answer) => match without_call(lease_id, old) {
+        Verdict::Unchanged(answer) => match without_call(lease_id, true, old) {
             Some(new) => Verdict::Changed(new, answer),
             None => Verdict::Unchanged(answer),
         },
@@ -699,7 +699,7 @@ fn release(
 
 fn abandon(lease_id: LeaseId, grace: Duration, old: &LockValue, attempt: &Attempt<'_>) -> LockVerdict {
     match end(|holder| rules::may_abandon(holder, lease_id), |_| None, grace, old, attempt) {
-        Verdict::Unchanged(answer) => match without_call(lease_id, old) {
+        Verdict::Unchanged(answer) => match without_call(lease_id, false, old) {
             Some(mut new) => {
                 remove_expired(&mut new, attempt);
                 update_offers(&mut new, grace, attempt);
@@ -712,8 +712,10 @@ fn abandon(lease_id: LeaseId, grace: Duration, old: &LockValue, attempt: &Attemp
 }
 
 /// A lease that two calls of its owner have acquired, after one of them was given up. `None` if there
-/// is no such lease.
-fn without_call(lease_id: LeaseId, old: &LockValue) -> Option<LockValue> {
+/// is no such lease. If that call `was_answered`, its client relies on `min_hold`. Abandoning the other
+/// call would end that, so it no longer can.
+fn without_call(lease_id: LeaseId, was_answered: bool, old: &LockValue) -> Option<LockValue> {
+    mutant!(AbandonEndsMinHold, let was_answered = false);
     let mut new = old.clone();
     new.holders.iter_mut().find_map(|holder| {
         if holder.former_ids.contains(&lease_id) {
@@ -728,7 +730,8 @@ fn without_call(lease_id: LeaseId, old: &LockValue) -> Option<LockValue> {
         } else if replaced.lease_id != lease_id {
             return None;
         }
-        (holder.replaced, holder.is_original) = (None, replaced.is_original);
+        let keeps_min_hold = was_answered && holder.min_hold.is_some();
+        (holder.replaced, holder.is_original) = (None, replaced.is_original && !keeps_min_hold);
         Some(())
     })?;
     Some(new)

@@ -487,6 +487,8 @@ mutants! {
     /// `min_hold` counts from an attempt whose outcome was unknown, so it may be over when the client gets
     /// the lock. Section: Locks.
     MinHoldFromLostGrant = "min-hold-from-lost-grant",
+    /// After one call of an owner has released the lock, abandoning another one ends its `min_hold`. Section: Locks.
+    AbandonEndsMinHold = "abandon-ends-min-hold",
     /// Others can have a lost lock before `lost_delay` has passed. Section: Locks.
     LostDelayIgnored = "lost-delay-ignored",
     /// A call for several locks acquires them in the order of the request. Two such calls may then

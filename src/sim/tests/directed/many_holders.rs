@@ -166,6 +166,31 @@ fn repeated_call_keeps_the_min_hold_of_an_earlier_one() {
 }
 
 #[test]
+fn abandoned_call_keeps_the_min_hold_of_another_one() {
+    for is_answered_first in [true, false] {
+        fails_only_without(Mutant::AbandonEndsMinHold, || {
+            let cluster = TestNodes::founded(3);
+            let (a, b) = (cluster.daemon(1, 100), cluster.daemon(2, 200));
+            let terms =
+                Terms { min_hold: Duration::from_secs(3_600), ..Terms::exclusive(Duration::from_secs(10)) };
+            let (answered, late) = (Acquire { terms, ..cluster.acquire("x") }, cluster.acquire("x"));
+            for acquire in if is_answered_first { [&answered, &late] } else { [&late, &answered] } {
+                cluster.take(&a, acquire);
+            }
+            cluster
+                .round(&a, &[LockChange::Disconnect { lease_id: answered.lease_id, grace: GRACE }])
+                .run(&[0, 1, 2]);
+            cluster
+                .round(&a, &[LockChange::Abandon { lease_id: late.lease_id, grace: GRACE }])
+                .run(&[0, 1, 2]);
+            cluster.advance_secs(60);
+            let has_next = cluster.take(&b, &cluster.acquire("y")).holds();
+            guarantee(!has_next, "a client got the lock before min_hold had passed")
+        });
+    }
+}
+
+#[test]
 fn lost_lock_stays_reserved_for_lost_delay() {
     let terms = Terms { lost_delay: Duration::from_secs(30), ..Terms::exclusive(Duration::from_secs(10)) };
     assert!(gets_it_after(terms, 41, false), "it is free after that");

@@ -171,9 +171,10 @@ impl ItemWaitQueue {
         self.waiters.iter().any(|waiter| waiter.is_last_try)
     }
 
-    /// A claim has ended. Waiters that wait only for one claim leave without an item.
+    /// A claim has ended. Waiters that wait only for one claim leave without an item. So do those whose
+    /// calls have ended while items were being leased for them, and that came back without any.
     pub fn finish_claim(&mut self) {
-        self.waiters.retain(|waiter| !waiter.is_last_try);
+        self.waiters.retain(|waiter| !waiter.is_last_try && !waiter.answer.is_canceled());
         self.waiters.iter_mut().for_each(|waiter| waiter.has_tried = true);
     }
 
@@ -381,6 +382,18 @@ mod tests {
 
     fn wanted(items: usize, until_ms: u64) -> Wanted {
         Wanted { items, lease_ttl: None, until: at(until_ms) }
+    }
+
+    #[test]
+    fn waiter_that_comes_back_after_its_call_has_ended_leaves() {
+        let mut queue = ItemWaitQueue::default();
+        let answer = queue.add(1, wanted(1, 9_000), at(0));
+        let waiter = queue.waiters.pop_front().expect("it was added");
+        queue.remove(1);
+        drop(answer);
+        queue.waiters.push_front(waiter);
+        queue.finish_claim();
+        assert!(queue.waiters.is_empty(), "it would keep the dispatcher polling");
     }
 
     #[test]

@@ -185,6 +185,35 @@ fn repair_keeps_the_age() {
     }
 }
 
+/// Why random runs let their timers reach all nodes before the faults begin.
+#[test]
+fn timer_is_late_by_the_time_that_it_was_on_too_few_nodes() {
+    let (cluster, daemon) = maintained();
+    daemon.link(2, Link::Cut);
+    let timers = Timers::start(&cluster, &daemon);
+    cluster.advance(4_000);
+    cluster.restart(0, After::Wiped, &[&daemon]);
+    daemon.link(2, Link::Open);
+    until_whole(&cluster, &daemon);
+    assert_eq!(timers.ended(&cluster, &daemon, 2_000), [false; 3]);
+    assert_eq!(timers.ended(&cluster, &daemon, 12_000), [true; 3]);
+}
+
+/// Why timers may be late in random runs in which a clock jumps. A node that took the higher age would also
+/// take that of a clock that is ahead: see `joining_node_takes_no_age_from_one_clock`.
+#[test]
+fn timer_is_late_after_a_join_from_a_clock_that_is_behind() {
+    let (cluster, daemon) = maintained();
+    let timers = Timers::start(&cluster, &daemon);
+    cluster.advance(20_000);
+    cluster.nodes.jump(0, -10);
+    restart(&cluster, &daemon, 2);
+    cluster.nodes.jump(0, 10);
+    cluster.stop(1);
+    assert!(!timers.ended(&cluster, &daemon, 2_000)[0]);
+    assert!(timers.ended(&cluster, &daemon, 13_000)[0]);
+}
+
 #[test]
 fn timers_that_are_set_during_a_join_keep_their_age() {
     let (cluster, daemon) = maintained();

@@ -15,6 +15,8 @@ use crate::invariants::progress::ClientProgress;
 use crate::invariants::watches::WatchRecords;
 use crate::invariants::{self, ClientEvent, Invariant, Leasable};
 use crate::world::World;
+use crate::world::daemon::TTL_MAX;
+use majorityd_engine::runtime::Moment;
 
 /// Most steps for the history of one cell or key. A typical history takes a thousand.
 pub const CELL_STEPS_MAX: u64 = 2_000_000;
@@ -28,6 +30,8 @@ pub struct Judge {
     watches: Mutex<WatchRecords>,
     queues: Mutex<QueueNotes>,
     grants: AtomicU64,
+    /// Answers until this moment may be about leases from before a loss of data.
+    in_doubt_until: Mutex<Moment>,
     /// Recorded calls for cells.
     pub cells: Arc<Mutex<CellHistory>>,
     /// Recorded calls for keys.
@@ -46,6 +50,7 @@ impl Judge {
             watches: Mutex::default(),
             queues: Mutex::default(),
             grants: AtomicU64::new(0),
+            in_doubt_until: Mutex::new(Moment::ZERO),
             cells: Arc::default(),
             keys: Mutex::default(),
         }
@@ -53,7 +58,7 @@ impl Judge {
 
     /// Adds a line to the trace.
     pub fn log(&self, message: fmt::Arguments<'_>) {
-        let seconds = self.world.now().since(majorityd_engine::runtime::Moment::ZERO).as_secs_f64();
+        let seconds = self.world.now().since(Moment::ZERO).as_secs_f64();
         let mut trace = self.trace.lock();
         writeln!(trace, "{seconds:10.4}  {message}").expect("a string takes all");
     }
@@ -65,12 +70,20 @@ impl Judge {
         }
         self.watches(|watches| watches.observe(event));
         let now = self.world.now();
+        let is_in_doubt = now < *self.in_doubt_until.lock();
         let mut invariants = self.invariants.lock();
-        for invariant in invariants.iter_mut() {
+        for invariant in invariants.iter_mut().filter(|rule| !is_in_doubt || rule.outlasts_losses(event)) {
             if let Err(message) = invariant.observe(now, event) {
                 self.violated(message);
             }
         }
+    }
+
+    /// All servers lose their latest writes now. Exclusion is judged throughout. The other rules begin again
+    /// when the leases from before have ended.
+    pub fn note_loss(&self) {
+        *self.in_doubt_until.lock() = self.world.now() + TTL_MAX;
+        self.invariants.lock().iter_mut().for_each(|rule| rule.forget());
     }
 
     /// Records a violation. The first one is reported.

@@ -160,6 +160,7 @@ fn run_with(world: &World, options: RunOptions, mut random: Random) -> RunReport
     let hosts: Vec<Arc<Host>> = (0..options.nodes + options.spares + Mistakes::hosts(&options))
         .map(|name| Host::new(world, name as u64, rate(&mut random)))
         .collect();
+    hosts.iter().for_each(|host| host.syncs_late.store(options.has_losses(), Ordering::Relaxed));
     let network = Arc::new(NetworkFaults::default());
     let daemons = SimDaemons::start(world, &options, &hosts, &network, &mut random);
     let founded = || daemons.living().iter().all(|daemon| serves(daemon));
@@ -250,8 +251,8 @@ fn run_with(world: &World, options: RunOptions, mut random: Random) -> RunReport
         daemons.end();
         report
     };
-    if clients.options.has_clock_steps() {
-        // The histories of items depend on back-offs and other timers.
+    if clients.options.has_clock_steps() || clients.options.has_losses() {
+        // The histories of items depend on back-offs and other timers, and on every confirmed write.
         return end();
     }
     if clients.options.is_short {

@@ -31,6 +31,8 @@ const CLIENTS: u32 = 500;
 pub struct Workflows {
     clients: Arc<LockClients>,
     patch: QueueOptionsPatch,
+    /// Many items come at once and take no time, so that daemons ask for shares of the limits.
+    is_busy: bool,
     notes: Mutex<WorkflowNotes>,
     is_over: AtomicBool,
 }
@@ -77,19 +79,25 @@ impl Workflows {
     /// Draws the settings of the queue.
     pub fn new(clients: &Arc<LockClients>) -> Arc<Self> {
         let mut random = clients.world.fork();
+        let is_busy = clients.options.daemons > 1 && random.chance(20);
+        let scale = if is_busy { 3 } else { 1 };
+        let notes = WorkflowNotes { skips_overlapping: random.chance(40), ..WorkflowNotes::default() };
         let patch = QueueOptionsPatch {
             max_attempts: Some(0),
             done_retention: Some(Duration::from_secs(random.below(2))),
-            max_in_flight: Some([0, 0, 1, 2][random.index(4)]),
-            rate_limit: Some([0, 0, 3][random.index(3)]),
+            max_in_flight: Some([0, 0, 1, 2][random.index(4)].max(u32::from(is_busy)) * scale),
+            rate_limit: Some([0, 0, 3][random.index(3)] * scale * scale),
             rate_period: Some(Duration::from_secs(2)),
             ..QueueOptionsPatch::default()
         };
-        clients.judge.log(format_args!("workflows: {patch:?}"));
+        clients
+            .judge
+            .log(format_args!("workflows: {patch:?}, busy: {is_busy}, skips: {}", notes.skips_overlapping));
         Arc::new(Self {
             clients: clients.clone(),
             patch,
-            notes: Mutex::default(),
+            is_busy,
+            notes: Mutex::new(notes),
             is_over: AtomicBool::new(false),
         })
     }
@@ -108,14 +116,14 @@ impl Workflows {
             item: item("", None),
             timing: Timing::Every(Duration::from_secs(EVERY)),
             skips_missed: false,
-            skips_overlapping: false,
+            skips_overlapping: self.notes.lock().skips_overlapping,
         };
         insist(&self.clients, |daemon, deadline| async move {
             daemon.workflows.schedules.put(&schedule(), spec, deadline).await
         })
         .await;
         let LockClients { world, judge, daemons, options, .. } = &*self.clients;
-        for at in 0..7 {
+        for at in 0..if self.is_busy { 11 } else { 7 } {
             let client = SimQueueClient::new(world, CLIENTS + at, judge, daemons, &options.queues);
             world.spawn(
                 ENVIRONMENT,
@@ -189,8 +197,11 @@ impl Workflows {
             }
             let Some(daemon) = client.daemon().await else { continue };
             let (first, mut items) = (self.notes.lock().jobs.len(), Vec::new());
-            for job in first..=first + client.random.index(3) {
-                let group = client.random.chance(85).then(|| 2 * producer + client.random.below(2));
+            for job in first..=first + client.random.index(if self.is_busy { 20 } else { 3 }) {
+                let group = client
+                    .random
+                    .chance(if self.is_busy { 5 } else { 85 })
+                    .then(|| 2 * producer + client.random.below(2));
                 self.notes.lock().jobs.push(NotedJob { group, is_put: None });
                 let mut item = item(job, group);
                 item.content.priority = client.random.below(2) as i32;
@@ -224,7 +235,7 @@ impl Workflows {
                 client.rest(3 * reserved.ttl).await;
                 self.extend(&mut client, delivery, lease.clone()).await;
             }
-            client.rest(Duration::from_millis(400)).await;
+            client.rest(Duration::from_millis(if self.is_busy { 40 } else { 400 })).await;
             self.relies(delivery, Moment::ZERO);
             match client.random.below(20) {
                 0 => {}
@@ -305,10 +316,17 @@ impl Workflows {
         while !self.is_over.load(Ordering::Relaxed) {
             let Some((item, _)) = client.reserve_one(out()).await else { continue };
             let (id, put) = (item.id.to_string(), item.put_unix_ms);
-            match number(&item.content.payload) {
-                Some(delivery) => self.notes.lock().effects.entry(delivery).or_default().insert((id, put)),
-                None => self.notes.lock().occurrences.entry(id).or_default().insert(put),
-            };
+            if let Some(delivery) = number(&item.content.payload) {
+                self.notes.lock().effects.entry(delivery).or_default().insert((id, put));
+            } else {
+                // Its lease then expires, and the next occurrence may be due before that.
+                let is_left = !self.clients.faults_over.load(Ordering::Relaxed) && client.random.chance(25);
+                client.log(format_args!("has occurrence {id}; leaves it: {is_left}"));
+                self.clients.judge.expect(self.notes.lock().note_occurrence(id, put, !is_left));
+                if is_left {
+                    continue;
+                }
+            }
             let Some(daemon) = client.daemon().await else { continue };
             let deadline = client.deadline(&daemon);
             client

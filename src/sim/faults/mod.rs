@@ -4,7 +4,8 @@
 //! The faults stay within what majorityd tolerates (`docs/internals/protocol.md`). At any time,
 //! fewer than q nodes have lost their memory, or were unreachable for so long that they may be put
 //! `out`, without having joined again. The exception is a restart of all nodes at once in which
-//! they keep their data. Fewer than q clocks jump, except in runs that check only leases.
+//! they keep their data. Only in runs that check nothing but leases do they lose their latest writes
+//! then, or do q or more clocks jump.
 
 pub mod mistakes;
 
@@ -226,13 +227,10 @@ impl FaultInjector {
                 self.log(format_args!("node {node} copies an older state of itself"));
                 self.hosts[node].copy_older(&mut self.random);
             }
-            FaultKind::PowerCut => {
-                let down = self.length(CUT_MS_MAX);
-                self.log(format_args!("all nodes stop, and start with what they had after up to {down:?}"));
-                for node in 0..self.hosts.len() {
-                    let down = Duration::from_millis(self.random.below(down.as_millis().max(1) as u64));
-                    self.stop_for(node, down, KeptData::Everything);
-                }
+            FaultKind::PowerCut => self.power_cut(KeptData::Everything),
+            FaultKind::LoseLatest => {
+                self.judge.note_loss();
+                self.power_cut(KeptData::AllButTheLatest);
             }
             FaultKind::FlushAll => {
                 self.log(format_args!("node {node} is sent FLUSHALL"));
@@ -246,6 +244,15 @@ impl FaultInjector {
                 self.log(format_args!("node {node} is sent SCRIPT FLUSH"));
                 self.hosts[node].server.flush_scripts();
             }
+        }
+    }
+
+    fn power_cut(&mut self, remains: KeptData) {
+        let down = self.length(CUT_MS_MAX);
+        self.log(format_args!("all nodes stop, and after up to {down:?} start with: {remains:?}"));
+        for node in 0..self.hosts.len() {
+            let down = Duration::from_millis(self.random.below(down.as_millis().max(1) as u64));
+            self.stop_for(node, down, remains);
         }
     }
 
@@ -387,6 +394,10 @@ impl FaultInjector {
         let host = self.hosts[node].clone();
         if down.is_zero() {
             return host.restart(remains, &mut self.random);
+        }
+        if remains == KeptData::AllButTheLatest {
+            // Otherwise the next snapshot would save the latest writes while the server is down.
+            host.restart(remains, &mut self.random);
         }
         host.server.stop();
         let (world, mut random) = (self.world.clone(), self.random.clone());

@@ -15,6 +15,14 @@ pub struct EndedLeasesStayEnded {
 }
 
 impl Invariant for EndedLeasesStayEnded {
+    fn outlasts_losses(&self, _: &ClientEvent) -> bool {
+        false
+    }
+
+    fn forget(&mut self) {
+        *self = Self::default();
+    }
+
     fn observe(&mut self, _now: Moment, event: &ClientEvent) -> Result<(), String> {
         match event {
             ClientEvent::LeaseEnded { name, lease } => {

@@ -18,6 +18,10 @@ pub struct Exclusion {
 }
 
 impl Invariant for Exclusion {
+    fn outlasts_losses(&self, event: &ClientEvent) -> bool {
+        !matches!(event, ClientEvent::CannotExtend { .. })
+    }
+
     fn observe(&mut self, now: Moment, event: &ClientEvent) -> Result<(), String> {
         match event {
             ClientEvent::Holds(grant) => self.holds(now, grant),

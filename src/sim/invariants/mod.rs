@@ -149,6 +149,14 @@ pub trait Invariant: Send {
     /// # Errors
     /// The violation, for the reader of the trace.
     fn observe(&mut self, now: Moment, event: &ClientEvent) -> Result<(), String>;
+
+    /// Whether the event counts although it may be about writes that all servers have lost.
+    fn outlasts_losses(&self, _event: &ClientEvent) -> bool {
+        true
+    }
+
+    /// Forgets what a loss of data may undo.
+    fn forget(&mut self) {}
 }
 
 /// All rules that are checked event by event.

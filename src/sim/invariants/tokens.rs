@@ -24,6 +24,14 @@ struct Seen {
 }
 
 impl Invariant for TokensGrow {
+    fn outlasts_losses(&self, event: &ClientEvent) -> bool {
+        !matches!(event, ClientEvent::Holds(_))
+    }
+
+    fn forget(&mut self) {
+        self.seen.clear();
+    }
+
     fn observe(&mut self, now: Moment, event: &ClientEvent) -> Result<(), String> {
         match event {
             // An answer that arrives after its lease has expired may arrive after later grants.

@@ -20,6 +20,10 @@ pub struct WorkflowNotes {
     pub effects: BTreeMap<usize, BTreeSet<(String, u64)>>,
     /// For each id of an item of the schedule, the times of its puts.
     pub occurrences: BTreeMap<String, BTreeSet<u64>>,
+    /// Whether the schedule skips occurrences while its last item is unfinished.
+    pub skips_overlapping: bool,
+    /// The id of the last item of the schedule that was delivered, and whether an ack was ever sent for it.
+    pub last_occurrence: Option<(String, bool)>,
 }
 
 /// An item. One client puts all items of a group, call after call.
@@ -94,6 +98,19 @@ impl WorkflowNotes {
         })
     }
 
+    /// The only consumer of the schedule has got an item, and may be about to ack it.
+    ///
+    /// # Errors
+    /// The violation.
+    pub fn note_occurrence(&mut self, id: String, put: u64, acks: bool) -> Result<(), String> {
+        self.occurrences.entry(id.clone()).or_default().insert(put);
+        let (last, was_acked) = self.last_occurrence.take().unwrap_or_else(|| (id.clone(), false));
+        self.last_occurrence = Some((id.clone(), acks || id == last && was_acked));
+        expect(!self.skips_overlapping || id == last || id > last && was_acked, || {
+            format!("the occurrences {last} and {id} were unfinished at the same time")
+        })
+    }
+
     /// Checks everything when the queues are empty. Each ack has added one to `counter`; the schedule says that it
     /// had `runs`.
     ///
@@ -132,7 +149,7 @@ impl WorkflowNotes {
         };
         all.keys().zip(all.keys().skip(1)).try_for_each(|(first, next)| {
             let gap = (3_600 + second(next) - second(first)) % 3_600;
-            expect(gap == EVERY || gap > 10 || gap == 0, || {
+            expect(gap == EVERY || gap > 10 || gap == 0 || self.skips_overlapping, || {
                 format!("an occurrence that was on time is missing after {first}")
             })
         })

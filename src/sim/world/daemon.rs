@@ -39,6 +39,8 @@ use crate::random::Random;
 /// Time without contact after which a node may be put `out`. Shorter than the longest network cuts
 /// of a run, so that it happens.
 pub(crate) const OUT_AFTER: Duration = Duration::from_secs(6);
+/// The longest lease of a run.
+pub(crate) const TTL_MAX: Duration = Duration::from_secs(10);
 /// Time between two comparisons of the nodes' data. Short enough for several in each run.
 const COMPARING_INTERVAL: Duration = Duration::from_secs(15);
 /// A call that was left behind begins up to 2 to the power of this many milliseconds later.
@@ -165,6 +167,7 @@ pub struct SimDaemons {
     network: Arc<NetworkFaults>,
     skew_ms: u64,
     roster_size: usize,
+    join_rate: usize,
     slots: Mutex<Vec<Arc<SimDaemon>>>,
     /// The daemon with wrong addresses. It is not restarted.
     mistaken: Mutex<Option<Arc<SimDaemon>>>,
@@ -191,6 +194,7 @@ impl SimDaemons {
             network: network.clone(),
             skew_ms: options.skew.as_millis() as u64,
             roster_size: options.roster_size,
+            join_rate: options.join_rate,
             slots: Mutex::default(),
             mistaken: Mutex::default(),
             strangers: Mutex::default(),
@@ -430,11 +434,12 @@ impl SimDaemons {
         let membership = MembershipSettings {
             bootstrap,
             founds_on_request: is_manual,
-            ttl_max: Duration::from_secs(10),
+            ttl_max: TTL_MAX,
             ttl_default: Duration::from_secs(2),
             ttl_keep: Duration::from_secs(3),
             out_after: OUT_AFTER,
             roster_size: self.roster_size,
+            join_rate: self.join_rate,
             ..MembershipSettings::default()
         };
         let comparing = ComparisonSettings { interval: COMPARING_INTERVAL, ..ComparisonSettings::default() };

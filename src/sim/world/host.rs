@@ -52,6 +52,8 @@ pub struct Host {
     pub slow_ms: AtomicU64,
     /// Whether the server has been empty since the cluster was founded. Nothing shows whose it is then.
     pub was_empty: AtomicBool,
+    /// Whether the server says that it syncs once a second, instead of each write.
+    pub syncs_late: AtomicBool,
     /// How often the machine was restored from a snapshot.
     pub restores: AtomicU64,
     snapshots: Mutex<VecDeque<(Moment, Keyspace)>>,
@@ -75,6 +77,7 @@ impl Host {
             frozen_until: Mutex::new(Moment::ZERO),
             slow_ms: AtomicU64::new(0),
             was_empty: AtomicBool::new(false),
+            syncs_late: AtomicBool::new(false),
             restores: AtomicU64::new(0),
             snapshots: Mutex::default(),
         })

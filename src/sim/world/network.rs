@@ -200,10 +200,11 @@ impl NodeProxy for SimNode {
         self.inner.disconnect(reason);
     }
 
-    /// A simulated power cut loses no data ([`super::host::KeptData`]), so nodes report that they
-    /// persist each write.
     fn reported_persistence(&self) -> Persistence {
-        Persistence::Always
+        match self.host.syncs_late.load(Ordering::Relaxed) {
+            true => Persistence::EverySecond { is_syncing: false },
+            false => Persistence::Always,
+        }
     }
 
     /// Request and reply may each be lost or late.

@@ -7,7 +7,7 @@ use std::fmt;
 use std::time::Duration;
 
 use majorityd_engine::queue::QueueOptions;
-use majorityd_engine::types::limits::ROSTER_SIZE;
+use majorityd_engine::types::limits::{JOIN_RATE, ROSTER_SIZE};
 
 use super::Stalls;
 use crate::random::Random;
@@ -25,6 +25,8 @@ pub struct RunOptions {
     pub daemons: usize,
     /// How many of them are on duty. The others stand by whenever they are unused.
     pub roster_size: usize,
+    /// How many records a join copies each second. At the lowest rates, a page has two or four keys.
+    pub join_rate: usize,
     /// Number of lock clients.
     pub clients: u32,
     /// Number of locks that they share.
@@ -103,6 +105,8 @@ pub enum FaultKind {
     Copy,
     /// All servers stop at once and restart with their data.
     PowerCut,
+    /// The same, but they lose the writes of up to a second.
+    LoseLatest,
     /// An operator sends `FLUSHALL`.
     FlushAll,
     /// An operator sends `SCRIPT FLUSH`.
@@ -300,13 +304,21 @@ impl RunOptions {
     /// Draws the options of a run.
     pub fn draw(random: &mut Random) -> Self {
         let mut options = Self::draw_without_steps(random);
-        if Random::new(random.clone().bits().rotate_left(4)).chance(20) {
-            options.add_clock_steps();
+        let mut random = Random::new(random.clone().bits().rotate_left(4));
+        if random.chance(20) {
+            options.judge_only_leases(&[FaultKind::StepAll; 4]);
+        } else if random.chance(15) {
+            options.judge_only_leases(&[FaultKind::LoseLatest]);
+            options.locks.delayed = 0;
+        }
+        let has_few_records = options.queues.producers == 0 && !options.workflows && !options.groups;
+        if has_few_records && random.chance(40) {
+            options.join_rate = 1 + random.index(2);
         }
         options
     }
 
-    /// The same, but the clocks of a quorum stay right.
+    /// The same, but the clocks of a quorum stay right, and no confirmed write is lost before the end.
     pub fn draw_without_steps(random: &mut Random) -> Self {
         let mut options = Self::draw_the_rest(random);
         // These have generators of their own, so that they don't change the draws for the rest of
@@ -330,9 +342,9 @@ impl RunOptions {
         options
     }
 
-    /// Lets the clocks of all servers step. Only leases outlast that, so the run has no other timers to check.
-    fn add_clock_steps(&mut self) {
-        self.faults.extend([FaultKind::StepAll; 4]);
+    /// Adds faults that only leases outlast, so the run has no other timers and no histories to check.
+    fn judge_only_leases(&mut self, faults: &[FaultKind]) {
+        self.faults.extend(faults);
         (self.is_short, self.workflows, self.groups, self.cell_clients) = (true, false, false, 0);
         (self.keys, self.queues.purges) = (KeyOptions::default(), false);
     }
@@ -340,6 +352,11 @@ impl RunOptions {
     /// Whether the clocks of all servers step.
     pub fn has_clock_steps(&self) -> bool {
         self.faults.contains(&FaultKind::StepAll)
+    }
+
+    /// Whether the servers sync only once a second, and lose confirmed writes during the faults.
+    pub fn has_losses(&self) -> bool {
+        self.faults.contains(&FaultKind::LoseLatest)
     }
 
     /// Makes about half of the faults mistakes of operators.
@@ -368,6 +385,7 @@ impl RunOptions {
             mistakes: false,
             daemons: 1 + random.index(3),
             roster_size: ROSTER_SIZE,
+            join_rate: JOIN_RATE,
             clients: 2 + random.below(6) as u32,
             names: 1 + random.below(3),
             cell_clients: random.below(5) as u32,
@@ -415,6 +433,9 @@ impl fmt::Display for RunOptions {
         )?;
         if self.roster_size < *daemons {
             write!(f, "; {} on duty", self.roster_size)?;
+        }
+        if self.join_rate < JOIN_RATE {
+            write!(f, "; joins copy {} records a second", self.join_rate)?;
         }
         if self.left_behind > 0 {
             write!(f, "; late calls")?;

@@ -26,6 +26,8 @@ use crate::world::host::Host;
 
 /// First number for these clients.
 const CLIENTS: u32 = 500;
+/// The start of the lease ids that are counted in a share of the limits.
+const SHARE_MARK: &str = "5aa7e1";
 
 /// What these clients share.
 pub struct Workflows {
@@ -228,7 +230,8 @@ impl Workflows {
             let (job, lease) =
                 (number(&reserved.content.payload).expect("a producer put it"), lease_of(&reserved));
             let delivery = self.notes.lock().deliveries.len();
-            client.log(format_args!("has item {job} as delivery {delivery} until {until:?}"));
+            let share = if lease.lease_id.expose().starts_with(SHARE_MARK) { ", in a share" } else { "" };
+            client.log(format_args!("has item {job} as delivery {delivery} until {until:?}{share}"));
             self.notes.lock().deliveries.push(NotedDelivery { job, asked, until, acks: 0, open_acks: 0 });
             self.relies(delivery, until);
             if client.random.chance(12) {

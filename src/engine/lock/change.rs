@@ -480,7 +480,8 @@ fn lost_delay_ms(terms: &Terms) -> u64 {
 fn min_hold(terms: &Terms, before: Option<MinHold>, attempt: &Attempt<'_>) -> Option<MinHold> {
     let granted = before.map_or_else(|| rules::new_stamp(HOLDER_STAMP, None, attempt), |min| min.granted);
     let length_ms = before.map_or(0, |min| min.length_ms).max(millis(terms.min_hold));
-    (length_ms > 0).then_some(MinHold { granted, length_ms })
+    let is_relied_on = before.is_some_and(|min| min.is_relied_on);
+    (length_ms > 0).then_some(MinHold { granted, length_ms, is_relied_on })
 }
 
 /// The client no longer waits. The entry of its daemon passes to that daemon's next waiter, if any.
@@ -682,12 +683,7 @@ fn release(
     old: &LockValue,
     attempt: &Attempt<'_>,
 ) -> LockVerdict {
-    let reserved = |holder: &Holder| {
-        mutant!(MinHoldIgnored, return None);
-        let MinHold { granted, length_ms } = holder.min_hold?;
-        Some(Holder { stamp: granted, ttl_ms: length_ms, lost_delay_ms: 0, min_hold: None, ..holder.clone() })
-    };
-    match end(|holder| may_end(holder, lease_id), reserved, grace, old, attempt) {
+    match end(|holder| may_end(holder, lease_id), reserved_for_min_hold, grace, old, attempt) {
         // Another call of the owner may rely on the lease, but this one no longer does.
         Verdict::Unchanged(answer) => match without_call(lease_id, true, old) {
             Some(new) => Verdict::Changed(new, answer),
@@ -697,8 +693,17 @@ fn release(
     }
 }
 
+fn reserved_for_min_hold(holder: &Holder) -> Option<Holder> {
+    mutant!(MinHoldIgnored, return None);
+    let MinHold { granted, length_ms, .. } = holder.min_hold?;
+    Some(Holder { stamp: granted, ttl_ms: length_ms, lost_delay_ms: 0, min_hold: None, ..holder.clone() })
+}
+
 fn abandon(lease_id: LeaseId, grace: Duration, old: &LockValue, attempt: &Attempt<'_>) -> LockVerdict {
-    match end(|holder| rules::may_abandon(holder, lease_id), |_| None, grace, old, attempt) {
+    let reserved = |holder: &Holder| {
+        holder.min_hold.filter(|min| min.is_relied_on).and_then(|_| reserved_for_min_hold(holder))
+    };
+    match end(|holder| rules::may_abandon(holder, lease_id), reserved, grace, old, attempt) {
         Verdict::Unchanged(answer) => match without_call(lease_id, false, old) {
             Some(mut new) => {
                 remove_expired(&mut new, attempt);
@@ -712,8 +717,7 @@ fn abandon(lease_id: LeaseId, grace: Duration, old: &LockValue, attempt: &Attemp
 }
 
 /// A lease that two calls of its owner have acquired, after one of them was given up. `None` if there
-/// is no such lease. If that call `was_answered`, its client relies on `min_hold`. Abandoning the other
-/// call would end that, so it no longer can.
+/// is no such lease. If that call `was_answered`, its client relies on `min_hold`.
 fn without_call(lease_id: LeaseId, was_answered: bool, old: &LockValue) -> Option<LockValue> {
     mutant!(AbandonEndsMinHold, let was_answered = false);
     let mut new = old.clone();
@@ -730,8 +734,8 @@ fn without_call(lease_id: LeaseId, was_answered: bool, old: &LockValue) -> Optio
         } else if replaced.lease_id != lease_id {
             return None;
         }
-        let keeps_min_hold = was_answered && holder.min_hold.is_some();
-        (holder.replaced, holder.is_original) = (None, replaced.is_original && !keeps_min_hold);
+        (holder.replaced, holder.is_original) = (None, replaced.is_original);
+        holder.min_hold.iter_mut().for_each(|min| min.is_relied_on |= was_answered);
         Some(())
     })?;
     Some(new)

@@ -152,7 +152,8 @@ fn holder(text: &str) -> Holder {
             }
             ("m", seconds) => {
                 let granted = Stamp { ordinal: 7, ..stamp };
-                holder.min_hold = Some(MinHold { granted, length_ms: number(seconds) * 1_000 });
+                holder.min_hold =
+                    Some(MinHold { granted, length_ms: number(seconds) * 1_000, is_relied_on: false });
             }
             _ => panic!("{part}"),
         }

@@ -71,6 +71,9 @@ struct StoredHolder {
     former_ids: Vec<Vec<u8>>,
     #[prost(uint64, optional, tag = "16")]
     asked_ttl_ms: Option<u64>,
+    /// Versions before 0.7 drop this field, too.
+    #[prost(bool, tag = "17")]
+    is_min_hold_relied_on: bool,
 }
 
 /// [`ReplacedLease`].
@@ -173,6 +176,7 @@ fn store_holder(
         shares_stamp: holder.shares_stamp,
         former_ids: holder.former_ids.iter().map(|id| id.to_bytes().to_vec()).collect(),
         asked_ttl_ms: holder.asked_ttl_ms,
+        is_min_hold_relied_on: holder.min_hold.is_some_and(|min| min.is_relied_on),
         replaced: holder.replaced.map(|replaced| StoredReplaced {
             lease_id: replaced.lease_id.to_bytes().to_vec(),
             ttl_ms: replaced.ttl_ms,
@@ -232,7 +236,11 @@ impl StoredLock {
         };
         let min_hold = match stored.min_hold_ms {
             0 => None,
-            length_ms => Some(MinHold { granted: form.stamp(stored.granted)?, length_ms }),
+            length_ms => Some(MinHold {
+                granted: form.stamp(stored.granted)?,
+                length_ms,
+                is_relied_on: stored.is_min_hold_relied_on,
+            }),
         };
         let extended_by = match stored.extended_by {
             None => None,

@@ -94,6 +94,8 @@ pub struct MinHold {
     pub granted: Stamp,
     /// The length in milliseconds.
     pub length_ms: u64,
+    /// Another call of the owner was answered and has let go. So abandoning this one keeps the slot reserved.
+    pub is_relied_on: bool,
 }
 
 /// Reserves a free slot for the first waiter of one daemon until this offer expires.

@@ -191,6 +191,20 @@ fn abandoned_call_keeps_the_min_hold_of_another_one() {
 }
 
 #[test]
+fn stream_that_has_taken_over_releases_after_min_hold() {
+    let cluster = TestNodes::founded(3);
+    let (a, b) = (cluster.daemon(1, 100), cluster.daemon(2, 200));
+    let terms = Terms { min_hold: Duration::from_secs(1), ..Terms::exclusive(Duration::from_secs(60)) };
+    let streams = [(); 2].map(|()| Acquire { terms, ..cluster.acquire("x") });
+    streams.iter().for_each(|stream| assert!(cluster.take(&a, stream).holds()));
+    for Acquire { lease_id, .. } in streams {
+        cluster.round(&a, &[LockChange::Disconnect { lease_id, grace: GRACE }]).run(&[0, 1, 2]);
+    }
+    cluster.advance_secs(2);
+    assert!(cluster.take(&b, &cluster.acquire("y")).holds());
+}
+
+#[test]
 fn lost_lock_stays_reserved_for_lost_delay() {
     let terms = Terms { lost_delay: Duration::from_secs(30), ..Terms::exclusive(Duration::from_secs(10)) };
     assert!(gets_it_after(terms, 41, false), "it is free after that");

@@ -381,12 +381,15 @@ fn acquire_again(own: usize, acquire: &Acquire, old: &LockValue, attempt: &Attem
     let restarted = |min| MinHold { granted: rules::new_stamp(HOLDER_STAMP, None, attempt), ..min };
     let before = if holder.is_original { holder.min_hold.map(restarted) } else { holder.min_hold };
     mutant!(MinHoldFromLostGrant, let before = holder.min_hold);
-    holder.min_hold = min_hold(&acquire.terms, before, attempt);
+    // No client relies on a lease that has expired, so this grant is the first.
+    let is_over = rules::has_expired(&old.holders[own], attempt.ages);
+    mutant!(MinHoldFromExpiredLease, let is_over = false);
     if !acquire.attributes.is_empty() {
         holder.attributes = acquire.attributes.clone();
     }
     holder.extended_by = acquire.extended_by;
     forget_replaced(&mut new, attempt);
+    new.holders[own].min_hold = min_hold(&acquire.terms, before.filter(|_| !is_over), attempt);
     restart(&mut new, own, attempt);
     leave_wait_queue(acquire, &mut new, attempt);
     update_offers(&mut new, acquire.grace, attempt);
@@ -750,7 +753,18 @@ fn force(token: Token, grace: Duration, old: &LockValue, attempt: &Attempt<'_>) 
         let stamp = rules::new_stamp(HOLDER_STAMP, Some(holder.stamp), attempt);
         is_lost.then(|| Holder { stamp, ttl_ms: 0, min_hold: None, ..holder.clone() })
     };
-    match end(|holder| holder.token == token && !was_forced, reserved, grace, old, attempt) {
+    // Another lease may have been forced out between this call and its repetition.
+    let is_delayed = |holder: &Holder| {
+        mutant!(ForceEndsLostDelay, return false);
+        holder.lease_id.is_none() && holder.lost_delay_ms > 0
+    };
+    match end(
+        |holder| holder.token == token && !was_forced && !is_delayed(holder),
+        reserved,
+        grace,
+        old,
+        attempt,
+    ) {
         Verdict::Changed(new, answer) => Verdict::Changed(LockValue { forced_token: token, ..new }, answer),
         unchanged => unchanged,
     }

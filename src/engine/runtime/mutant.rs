@@ -489,6 +489,10 @@ mutants! {
     MinHoldFromLostGrant = "min-hold-from-lost-grant",
     /// After one call of an owner has released the lock, abandoning another one ends its `min_hold`. Section: Locks.
     AbandonEndsMinHold = "abandon-ends-min-hold",
+    /// If an owner acquires a lock after its lease has expired, `min_hold` counts from the old grant. Section: Locks.
+    MinHoldFromExpiredLease = "min-hold-from-expired-lease",
+    /// A repeated forced release ends the `lost_delay` that the first one has begun. Section: Locks.
+    ForceEndsLostDelay = "force-ends-lost-delay",
     /// Others can have a lost lock before `lost_delay` has passed. Section: Locks.
     LostDelayIgnored = "lost-delay-ignored",
     /// A call for several locks acquires them in the order of the request. Two such calls may then

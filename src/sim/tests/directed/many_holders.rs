@@ -7,6 +7,7 @@ use majorityd_engine::lock::change::{Acquire, LockChange};
 use majorityd_engine::lock::{AcquireAllRequest, AcquireRequest, JointAcquisition, Terms};
 use majorityd_engine::runtime::mutant::Mutant;
 use majorityd_engine::types::ids::{LockName, Owner};
+use majorityd_engine::types::token::Token;
 
 use super::cluster::{Call, Daemon, EXACT, Link, TestCluster};
 use super::nodes::{
@@ -202,6 +203,41 @@ fn stream_that_has_taken_over_releases_after_min_hold() {
     }
     cluster.advance_secs(2);
     assert!(cluster.take(&b, &cluster.acquire("y")).holds());
+}
+
+#[test]
+fn min_hold_begins_again_after_the_lease_of_its_owner_has_expired() {
+    fails_only_without(Mutant::MinHoldFromExpiredLease, || {
+        let cluster = TestNodes::founded(3);
+        let (a, b) = (cluster.daemon(1, 100), cluster.daemon(2, 200));
+        let terms = Terms { min_hold: Duration::from_secs(3), ..Terms::exclusive(Duration::from_secs(1)) };
+        let [crashed, next] = [(); 2].map(|()| Acquire { terms, ..cluster.acquire("x") });
+        cluster.take(&a, &crashed);
+        cluster.advance_secs(5);
+        assert!(cluster.take(&a, &next).holds());
+        cluster.round(&a, &[release(next.lease_id)]).run(&[0, 1, 2]);
+        let has_next = cluster.take(&b, &cluster.acquire("y")).holds();
+        guarantee(!has_next, "a client got the lock before min_hold had passed")
+    });
+}
+
+#[test]
+fn repeated_force_keeps_the_lost_delay_of_a_semaphore() {
+    fails_only_without(Mutant::ForceEndsLostDelay, || {
+        let cluster = TestNodes::founded(3);
+        let a = cluster.daemon(1, 100);
+        let terms = Terms {
+            limit: 2,
+            lost_delay: Duration::from_secs(20),
+            ..Terms::exclusive(Duration::from_secs(60))
+        };
+        let take = |owner| cluster.take(&a, &Acquire { terms, ..cluster.acquire(owner) });
+        let [x, y] = ["x", "y"].map(|owner| Token::ZERO.plus(take(owner).tokens()[0]));
+        for token in [x, y, x] {
+            cluster.round(&a, &[LockChange::Force { token, grace: GRACE }]).run(&[0, 1, 2]);
+        }
+        guarantee(!take("z").holds(), "a client got a lost lock before lost_delay had passed")
+    });
 }
 
 #[test]

@@ -152,7 +152,7 @@ impl Dispatchers {
         let mut queues = self.wait_queues.lock();
         let is_new = !queues.contains_key(queue);
         let waiting = queues.entry(queue.clone()).or_default();
-        waiting.waiters.push_front(waiter);
+        waiting.put_first(waiter, self.items.now());
         waiting.wake.notify(1);
         drop(queues);
         if is_new {

@@ -101,6 +101,8 @@ pub struct ItemWaiter {
     has_tried: bool,
     /// It leaves after the next claim, also without an item.
     is_last_try: bool,
+    /// When its wait ends.
+    until: Moment,
     /// Where the waiting call receives its items. Dropping this tells it that there are none.
     pub answer: oneshot::Sender<Vec<Reserved>>,
 }
@@ -135,9 +137,16 @@ impl ItemWaitQueue {
             lease_ttl,
             has_tried,
             is_last_try,
+            until,
             answer: sender,
         });
         answer
+    }
+
+    /// A waiter comes back without items. If its wait has ended meanwhile, it leaves after the next claim.
+    pub fn put_first(&mut self, mut waiter: ItemWaiter, now: Moment) {
+        waiter.is_last_try |= waiter.until <= now;
+        self.waiters.push_front(waiter);
     }
 
     /// Removes a waiter whose call has ended.
@@ -391,9 +400,21 @@ mod tests {
         let waiter = queue.waiters.pop_front().expect("it was added");
         queue.remove(1);
         drop(answer);
-        queue.waiters.push_front(waiter);
+        queue.put_first(waiter, at(1));
         queue.finish_claim();
         assert!(queue.waiters.is_empty(), "it would keep the dispatcher polling");
+    }
+
+    #[test]
+    fn waiter_that_comes_back_after_its_wait_has_ended_leaves() {
+        let mut queue = ItemWaitQueue::default();
+        let _answer = queue.add(1, wanted(1, 100), at(0));
+        for (back_ms, staying) in [(99, 1), (100, 0)] {
+            let waiter = queue.waiters.pop_front().expect("it waits");
+            queue.put_first(waiter, at(back_ms));
+            queue.finish_claim();
+            assert_eq!(queue.waiters.len(), staying);
+        }
     }
 
     #[test]

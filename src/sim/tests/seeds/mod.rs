@@ -142,3 +142,8 @@ fn new_names_keep_all_invariants() {
         assert_eq!(report.violation, None, "replay with SIM_NEW_NAMES=1 SIM_SEED={seed}");
     }
 }
+
+#[test]
+fn random_runs_reach_shares_of_limits() {
+    assert!((1..=100).any(|seed| crate::run::run_workflows(seed).trace.contains("in a share")));
+}

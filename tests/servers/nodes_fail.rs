@@ -2,10 +2,11 @@
 
 use std::time::Duration;
 
-use harness::lock_client::{Client, reason, request};
+use harness::embedded::set_daemon_timeout;
+use harness::lock_client::reason;
 use harness::process::{DaemonProcess, until_health};
 use harness::redis_server::{Data, Reply, addresses, servers};
-use tonic::{Code, Status};
+use tonic::{Code, Request};
 use tonic_health::pb::health_check_response::ServingStatus;
 
 use majorityd::proto::v1;
@@ -75,7 +76,9 @@ async fn calls_without_quorum_fail_in_time_without_effect() {
             ttl: Some(prost_types::Duration { seconds: 2, nanos: 0 }),
             ..v1::AcquireRequest::default()
         };
-        let status = refusal_before_deadline(&client, &message).await;
+        let mut call = Request::new(message);
+        set_daemon_timeout(&mut call, Duration::from_secs(1));
+        let status = client.inner.clone().acquire(call).await.unwrap_err();
         assert_eq!(reason(&status).as_deref(), Some("NO_QUORUM"), "{status:?}");
         assert_eq!(status.code(), Code::Unavailable);
     }
@@ -95,19 +98,6 @@ async fn calls_without_quorum_fail_in_time_without_effect() {
     for held in [fresh, third, held] {
         assert!(client.release(&held).await.unwrap());
     }
-}
-
-/// The daemon's answer to a call with a deadline of one second. On a busy machine, the client's own timer can be faster
-/// than an answer that left in time; then the call is made again.
-async fn refusal_before_deadline(client: &Client, message: &v1::AcquireRequest) -> Status {
-    for _ in 0..20 {
-        let call = request(message.clone(), Duration::from_secs(1));
-        let status = client.inner.clone().acquire(call).await.unwrap_err();
-        if status.code() != Code::Cancelled {
-            return status;
-        }
-    }
-    panic!("the daemon never answered before the deadline");
 }
 
 /// The same. If an accept was under way when its node froze, the outcome is unknown until the

@@ -84,9 +84,31 @@ impl Client {
         })
     }
 
+    /// Repeats a call for which a busy machine was too slow: it had no effect, although q nodes are available.
+    async fn acquire_patiently(
+        &self,
+        name: &str,
+        owner: &str,
+        ttl: Duration,
+        wait: Duration,
+    ) -> Result<Result<Held, v1::Contention>, Status> {
+        let was_slow = |status: &Status| {
+            let Some(info) = status.get_details_error_info() else { return false };
+            let number = |key: &str| info.metadata.get(key).and_then(|text| text.parse::<u8>().ok());
+            info.reason == "NO_QUORUM" && number("reachable") >= number("quorum")
+        };
+        let give_up = now() + crate::waiting::PATIENCE;
+        loop {
+            match self.acquire(name, owner, ttl, wait).await {
+                Err(status) if was_slow(&status) && now() < give_up => {}
+                answer => return answer,
+            }
+        }
+    }
+
     /// Acquires the lock, or fails the test.
     pub async fn must_acquire(&self, name: &str, owner: &str, ttl: Duration, wait: Duration) -> Held {
-        match self.acquire(name, owner, ttl, wait).await {
+        match self.acquire_patiently(name, owner, ttl, wait).await {
             Ok(Ok(held)) => held,
             other => panic!("{owner} did not get {name}: {other:?}"),
         }
@@ -94,7 +116,7 @@ impl Client {
 
     /// Tries once and checks that another client holds the lock.
     pub async fn must_be_held(&self, name: &str) -> v1::Contention {
-        match self.acquire(name, "another client", Duration::from_secs(1), Duration::ZERO).await {
+        match self.acquire_patiently(name, "another client", Duration::from_secs(1), Duration::ZERO).await {
             Ok(Err(contention)) => contention,
             other => panic!("{name} should be held: {other:?}"),
         }

@@ -106,7 +106,8 @@ fn has_order_by_wgl_checker(calls: &[Timed<'_, CellCall>]) -> bool {
 fn checker_agrees_with_wgl_checker() {
     let (mut compared, mut refused) = (0, 0);
     let mut random = Random::new(1);
-    for seed in 1..=20 {
+    // Only about half of the runs have cells.
+    for seed in 1..=40 {
         let history = &plain_run(seed).cells;
         for (_, calls) in history.keys() {
             // The other checker is slower, so it gets only the start of each history. Calls that

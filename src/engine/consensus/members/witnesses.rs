@@ -62,7 +62,9 @@ impl Witness {
     /// Whether it is a member with its memory, and daemons use a quorum of its cluster.
     pub fn shows_quorum_in_use(&self, list: &MemberList) -> bool {
         let size = list.size();
-        size.indexes().filter(|node| self.shows_in_use(list, *node)).count() >= size.quorum()
+        // Daemons that have missed the list still report a node that it has put out. It is part of no quorum.
+        let is_in = |node: &NodeIndex| list.entry(*node).is_some_and(|entry| entry.state != MemberState::Out);
+        size.indexes().filter(is_in).filter(|node| self.shows_in_use(list, *node)).count() >= size.quorum()
     }
 
     fn shows_in_use(&self, list: &MemberList, node: NodeIndex) -> bool {
@@ -293,6 +295,16 @@ mod tests {
         ] {
             assert_eq!(witnesses(servers).allow_recovery(&list()), expected, "{servers}");
         }
+    }
+
+    /// Otherwise daemons with an older list would keep each other from the recovery for ever.
+    #[test]
+    fn node_that_is_out_is_no_part_of_a_quorum_in_use() {
+        let (mut witnesses, mut list) = (witnesses("a! b+ c-"), list());
+        witnesses.0[0].reported.nodes[2].unreached = IN_USE_WITHIN;
+        assert_eq!(witnesses.allow_recovery(&list), Err(RecoveryDoubt::InUse("a".into())));
+        list.entries[1].state = MemberState::Out;
+        assert_eq!(witnesses.allow_recovery(&list), Ok(()));
     }
 
     #[test]

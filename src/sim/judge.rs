@@ -165,3 +165,33 @@ pub struct RunReport {
     /// Recorded calls for queue items.
     pub queues: QueueNotes,
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::invariants::tests::{grant, lets_go};
+
+    #[test]
+    fn loss_excuses_lower_tokens_for_a_while_but_never_a_second_holder() {
+        let world = World::new(1);
+        let judge = Judge::new(&world);
+        judge.observe(&grant(1, 9, 100));
+        judge.note_loss();
+        judge.observe(&grant(2, 10, 100));
+        assert!(judge.is_violated(), "two holders");
+
+        let judge = Judge::new(&world);
+        let turn = |token: u64| {
+            [grant(token as u32, token, 100), lets_go(token as u32, token)]
+                .iter()
+                .for_each(|event| judge.observe(event));
+            world.run_until(world.now() + TTL_MAX);
+        };
+        turn(9);
+        judge.note_loss();
+        [8, 7].into_iter().for_each(turn);
+        assert!(!judge.is_violated(), "the loss may have undone tokens");
+        turn(6);
+        assert!(judge.is_violated(), "a token has fallen after the loss");
+    }
+}

@@ -5,13 +5,15 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::future::join_all;
+use majorityd_engine::kv::change::{KeyChange, KeyKind};
 use majorityd_engine::kv::{Precondition, Write};
 use majorityd_engine::runtime::mutant::Mutant;
 use majorityd_engine::types::ids::Key;
 use majorityd_engine::types::limits;
 
 use super::cluster::{ACCEPT, Daemon, EXACT, Link, READ, TestCluster};
-use super::nodes::{TestNodes, fails_only_without, guarantee};
+use super::fast_ballots::{creation, store};
+use super::nodes::{TestNodes, fails_only_without, founding, guarantee};
 
 fn key(name: &str) -> Key {
     Key::parse(name).expect("a good name")
@@ -71,6 +73,21 @@ fn concurrent_reads_share_one_request_per_node() {
         assert_eq!(got, vec![Ok(None); names.len()]);
     }
     assert_eq!(a.plain_reads(0), [4, 1, limits::BATCH_OPERATIONS_MAX, 1]);
+}
+
+/// Version 0.6 stored new keys under a fast ballot.
+#[test]
+fn created_key_is_read_without_a_node() {
+    for way in [Link::Cut, Link::HoldRequest] {
+        let cluster = TestCluster::on(TestNodes::founded(3));
+        let write = Write::Set { data: "new".into(), ttl: None, precondition: Precondition::None };
+        let created = creation::<KeyKind>(KeyChange::Write(write.into()));
+        (0..3).for_each(|node| store(&cluster.nodes, founding(), node, &created));
+        let reader = cluster.daemon(2, EXACT);
+        reader.link(2, way);
+        assert_eq!(get(&cluster, &reader, &["lock"], 10), Some(vec![found("new")]));
+        assert_eq!(get(&cluster, &reader, &["lock"], 0), Some(vec![found("new")]), "a quorum is enough now");
+    }
 }
 
 #[test]

@@ -95,7 +95,8 @@ impl Client {
         let was_slow = |status: &Status| {
             let Some(info) = status.get_details_error_info() else { return false };
             let number = |key: &str| info.metadata.get(key).and_then(|text| text.parse::<u8>().ok());
-            info.reason == "NO_QUORUM" && number("reachable") >= number("quorum")
+            let counts = number("reachable").zip(number("quorum"));
+            info.reason == "NO_QUORUM" && counts.is_some_and(|(reachable, quorum)| reachable >= quorum)
         };
         let give_up = now() + crate::waiting::PATIENCE;
         loop {

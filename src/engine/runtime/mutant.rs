@@ -346,6 +346,9 @@ mutants! {
     /// A daemon recovers, or takes a server of, a cluster that other daemons are using. There are two
     /// clusters then. Section: Wrong addresses and copies.
     LivingClusterTaken = "living-cluster-taken",
+    /// Reports of a node that joins or is out pass for a quorum in use, so no recovery ever begins.
+    /// Section: Wrong addresses and copies.
+    OwnReportsBlockRecovery = "own-reports-block-recovery",
     /// A recovery takes any servers for members. The real ones go on as a second cluster. Section:
     /// Wrong addresses and copies.
     RecoversAnywhere = "recovers-anywhere",

@@ -62,9 +62,7 @@ impl Witness {
     /// Whether it is a member with its memory, and daemons use a quorum of its cluster.
     pub fn shows_quorum_in_use(&self, list: &MemberList) -> bool {
         let size = list.size();
-        // Daemons that have missed the list still report a node that it has put out. It is part of no quorum.
-        let is_in = |node: &NodeIndex| list.entry(*node).is_some_and(|entry| entry.state != MemberState::Out);
-        size.indexes().filter(is_in).filter(|node| self.shows_in_use(list, *node)).count() >= size.quorum()
+        size.indexes().filter(|node| self.shows_in_use(list, *node)).count() >= size.quorum()
     }
 
     fn shows_in_use(&self, list: &MemberList, node: NodeIndex) -> bool {
@@ -165,12 +163,23 @@ impl Witnesses {
         })
     }
 
+    /// Whether a node that this server shows in use is none of these servers. Daemons also report nodes that join
+    /// or are out, so a quorum that seems in use may be unable to serve. If all of it takes part, none is left behind.
+    fn lack_a_node_in_use(&self, list: &MemberList, witness: &Witness) -> bool {
+        mutant!(OwnReportsBlockRecovery, return true);
+        let is_here = |node| self.of(node).and_then(|own| own.memory) == list.entry(node).map(|it| it.memory);
+        list.size().indexes().any(|node| witness.shows_in_use(list, node) && !is_here(node))
+    }
+
     /// Checks that a recovery with these servers leaves no quorum of the real members behind.
     ///
     /// # Errors
     /// A [`RecoveryDoubt`].
     pub fn allow_recovery(&self, list: &MemberList) -> Result<(), RecoveryDoubt> {
-        let alive = self.0.iter().find(|witness| witness.shows_quorum_in_use(list));
+        let alive = self
+            .0
+            .iter()
+            .find(|witness| witness.shows_quorum_in_use(list) && self.lack_a_node_in_use(list, witness));
         mutant!(LivingClusterTaken, let alive = None);
         if let Some(witness) = alive {
             return Err(RecoveryDoubt::InUse(witness.location.clone()));
@@ -297,14 +306,17 @@ mod tests {
         }
     }
 
-    /// Otherwise daemons with an older list would keep each other from the recovery for ever.
     #[test]
-    fn node_that_is_out_is_no_part_of_a_quorum_in_use() {
-        let (mut witnesses, mut list) = (witnesses("a! b+ c-"), list());
-        witnesses.0[0].reported.nodes[2].unreached = IN_USE_WITHIN;
-        assert_eq!(witnesses.allow_recovery(&list), Err(RecoveryDoubt::InUse("a".into())));
-        list.entries[1].state = MemberState::Out;
-        assert_eq!(witnesses.allow_recovery(&list), Ok(()));
+    fn quorum_in_use_is_recovered_only_if_all_of_it_takes_part() {
+        for state in [MemberState::Out, MemberState::Joining] {
+            let in_use = Err(RecoveryDoubt::InUse("a".into()));
+            for (servers, expected) in [("a! b+ c-", Ok(())), ("a! b- c-", in_use)] {
+                let (mut witnesses, mut list) = (witnesses(servers), list());
+                witnesses.0[0].reported.nodes[2].unreached = IN_USE_WITHIN;
+                list.entries[1].state = state;
+                assert_eq!(witnesses.allow_recovery(&list), expected, "{servers}, {state:?}");
+            }
+        }
     }
 
     #[test]

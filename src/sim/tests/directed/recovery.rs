@@ -1,12 +1,15 @@
 //! Recovery: too many nodes lose their memory at once (protocol, "When too many lose their memory").
 
 use majorityd_engine::consensus::maintenance::recovery::RecoveryMode;
+use majorityd_engine::consensus::maintenance::rounds;
+use majorityd_engine::consensus::members::change::MemberChange;
 use majorityd_engine::consensus::members::{EventKind, MemberState, RecoveryLoss};
 use majorityd_engine::lock::Lease;
 use majorityd_engine::node::embedded::After;
 use majorityd_engine::runtime::mutant::Mutant;
+use majorityd_engine::types::ids::NodeIndex;
 
-use super::cluster::{ACCEPT, ClockError, Daemon, EXACT, Link, TestCluster};
+use super::cluster::{ACCEPT, ClockError, Daemon, EXACT, Link, PAGE, TestCluster};
 use super::daemons::{bootstrap, not_both};
 use super::nodes::{TestNodes, fails_only_without, guarantee};
 
@@ -29,6 +32,49 @@ pub fn waits(maintainer: &Daemon) {
     let view = maintainer.view();
     assert!(!view.grants && view.list.recovery.is_some(), "it has been recovered: {view:?}");
     assert!(view.list.entries.iter().all(|entry| entry.state == MemberState::Member), "{view:?}");
+}
+
+/// Nodes 1 and 2 freeze. Node 2 is put out, and node 0 restarts before the daemon has read that list.
+#[test]
+fn reports_of_a_node_that_is_out_do_not_prevent_a_recovery() {
+    fails_only_without(Mutant::OwnReportsBlockRecovery, || {
+        let cluster = TestCluster::on(TestNodes::founded(3));
+        let (stale, other) = (cluster.maintainer(1, false), cluster.daemon(2, EXACT));
+        cluster.start_reports(&stale);
+        cluster.advance(3_000);
+        (1..3).for_each(|node| stale.link(node, Link::Cut));
+        other.link(2, Link::Cut);
+        cluster.contact(&other);
+        let out = MemberChange::PutOut { node: NodeIndex(2), was: stale.view().list.entries[2] };
+        let nodes = other.cluster.clone();
+        let changed = cluster.call(async move { rounds::change(&nodes, Some(out)).await });
+        cluster.advance(100);
+        assert_eq!(changed.ended(), Some(true));
+        cluster.restart(0, After::Kept, &[&stale]);
+        (1..3).for_each(|node| stale.link(node, Link::Open));
+        assert_eq!(stale.view().list.entries[2].state, MemberState::Member, "it has missed the list");
+        cluster.advance(RECOVERED + 5_000);
+        guarantee(stale.view().list.recovery.is_some(), "no recovery begins")
+    });
+}
+
+/// Node 0 restarts while node 2 joins, as in a rolling restart that is too fast.
+#[test]
+fn reports_of_a_joining_node_do_not_prevent_a_recovery() {
+    fails_only_without(Mutant::OwnReportsBlockRecovery, || {
+        let cluster = TestCluster::on(TestNodes::founded(3));
+        let daemon = cluster.maintainer(1, false);
+        cluster.start_reports(&daemon);
+        cluster.advance(3_000);
+        daemon.link_for(0, PAGE, Link::Cut);
+        cluster.restart(2, After::Wiped, &[&daemon]);
+        cluster.advance(4_000);
+        assert_eq!(daemon.view().list.entries[2].state, MemberState::Joining);
+        cluster.restart(0, After::Kept, &[&daemon]);
+        daemon.link(0, Link::Open);
+        cluster.advance(RECOVERED + 5_000);
+        guarantee(daemon.view().list.recovery.is_some(), "no recovery begins")
+    });
 }
 
 // ---- during the wait

@@ -112,7 +112,7 @@ impl LockCore {
         self.check_grants()
     }
 
-    fn change_of(
+    pub(super) fn change_of(
         &self,
         lease_id: LeaseId,
         owner: Option<Owner>,
@@ -130,7 +130,7 @@ impl LockCore {
         }
     }
 
-    async fn try_once(
+    pub(super) async fn try_once(
         self: &Arc<Self>,
         name: &LockName,
         acquire: Acquire,

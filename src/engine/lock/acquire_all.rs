@@ -235,6 +235,21 @@ impl HeldLocks {
                 }
             }
         }
+        // `min_hold` counts from the last attempt of a call, so it must not pass while the call waits.
+        let restarts = !request.terms.min_hold.is_zero() && !request.wait.is_zero();
+        mutant!(MinHoldPassesInWait, let restarts = false);
+        for lease in self.leases.iter_mut().rev().skip(1).filter(|_| restarts) {
+            let again = core.change_of(
+                lease.lease_id,
+                Some(owner.clone()),
+                request.terms,
+                request.attributes.clone(),
+            );
+            match core.try_once(&lease.name, again, deadline).await? {
+                Acquisition::Acquired(again) if again.token == lease.token => *lease = again,
+                Acquisition::Acquired(_) | Acquisition::Contended(_) => return Ok(Progress::Lost),
+            }
+        }
         // The client gets nearly the whole time on all locks.
         if core.now() >= self.extend_at && !self.extend(deadline).await {
             return Ok(Progress::Lost);

@@ -381,20 +381,39 @@ fn acquire_again(own: usize, acquire: &Acquire, old: &LockValue, attempt: &Attem
     let restarted = |min| MinHold { granted: rules::new_stamp(HOLDER_STAMP, None, attempt), ..min };
     let before = if holder.is_original { holder.min_hold.map(restarted) } else { holder.min_hold };
     mutant!(MinHoldFromLostGrant, let before = holder.min_hold);
-    // No client relies on a lease that has expired, so this grant is the first.
-    let is_over = rules::has_expired(&old.holders[own], attempt.ages);
-    mutant!(MinHoldFromExpiredLease, let is_over = false);
+    holder.min_hold = min_hold(&acquire.terms, before, attempt);
+    follow_expired(holder, &old.holders[own], &acquire.terms, attempt);
     if !acquire.attributes.is_empty() {
         holder.attributes = acquire.attributes.clone();
     }
     holder.extended_by = acquire.extended_by;
     forget_replaced(&mut new, attempt);
-    new.holders[own].min_hold = min_hold(&acquire.terms, before.filter(|_| !is_over), attempt);
     restart(&mut new, own, attempt);
     leave_wait_queue(acquire, &mut new, attempt);
     update_offers(&mut new, acquire.grace, attempt);
     let answer = held(acquire, own, &new, attempt);
     Verdict::Changed(new, answer)
+}
+
+/// If the owner's lease had expired, this grant is a new one, and `min_hold` counts from it. The rest of the earlier
+/// `min_hold` still holds.
+fn follow_expired(holder: &mut Holder, old: &Holder, terms: &Terms, attempt: &Attempt<'_>) {
+    mutant!(MinHoldFromExpiredLease, return);
+    if rules::has_expired(old, attempt.ages) {
+        // No other call relies on anything.
+        (holder.is_original, holder.replaced, holder.former_ids) = (true, None, Vec::new());
+        holder.min_hold = min_hold(terms, None, attempt);
+    } else if !terms.min_hold.is_zero() && attempt.ages.remaining(old.stamp, old.ttl()).is_zero() {
+        // An estimate is enough, because the slot is never free earlier by this.
+        let rest = |min: MinHold| MinHold {
+            granted: rules::new_stamp(HOLDER_STAMP, None, attempt),
+            length_ms: millis(
+                attempt.ages.cautious().remaining(min.granted, Duration::from_millis(min.length_ms)),
+            ),
+            ..min
+        };
+        holder.min_hold = min_hold(terms, old.min_hold.map(rest), attempt);
+    }
 }
 
 /// Remembers the lease of another call of the owner. If the lock has too many stamps, only its id stays.

@@ -494,6 +494,8 @@ mutants! {
     AbandonEndsMinHold = "abandon-ends-min-hold",
     /// If an owner acquires a lock after its lease has expired, `min_hold` counts from the old grant. Section: Locks.
     MinHoldFromExpiredLease = "min-hold-from-expired-lease",
+    /// `min_hold` passes while a call for several locks waits for the last one. Section: Locks.
+    MinHoldPassesInWait = "min-hold-passes-in-wait",
     /// A repeated forced release ends the `lost_delay` that the first one has begun. Section: Locks.
     ForceEndsLostDelay = "force-ends-lost-delay",
     /// Others can have a lost lock before `lost_delay` has passed. Section: Locks.

@@ -207,18 +207,50 @@ fn stream_that_has_taken_over_releases_after_min_hold() {
 
 #[test]
 fn min_hold_begins_again_after_the_lease_of_its_owner_has_expired() {
-    fails_only_without(Mutant::MinHoldFromExpiredLease, || {
-        let cluster = TestNodes::founded(3);
-        let (a, b) = (cluster.daemon(1, 100), cluster.daemon(2, 200));
-        let terms = Terms { min_hold: Duration::from_secs(3), ..Terms::exclusive(Duration::from_secs(1)) };
-        let [crashed, next] = [(); 2].map(|()| Acquire { terms, ..cluster.acquire("x") });
-        cluster.take(&a, &crashed);
-        cluster.advance_secs(5);
-        assert!(cluster.take(&a, &next).holds());
-        cluster.round(&a, &[release(next.lease_id)]).run(&[0, 1, 2]);
-        let has_next = cluster.take(&b, &cluster.acquire("y")).holds();
-        guarantee(!has_next, "a client got the lock before min_hold had passed")
-    });
+    // Both lengths of `min_hold`, `lost_delay`, and when the slot is free. The second call comes after 5 s.
+    for (first, second, lost_delay, free_after) in [(3, 3, 0, 3), (3, 3, 60, 3), (6, 6, 0, 6), (20, 3, 0, 15)]
+    {
+        let scene = || {
+            let cluster = TestNodes::founded(3);
+            let (a, b) = (cluster.daemon(1, 100), cluster.daemon(2, 200));
+            let [crashed, next] = [first, second].map(|min_hold| {
+                let [min_hold, lost_delay, ttl] = [min_hold, lost_delay, 1].map(Duration::from_secs);
+                Acquire {
+                    terms: Terms { min_hold, lost_delay, ..Terms::exclusive(ttl) },
+                    ..cluster.acquire("x")
+                }
+            });
+            cluster.take(&a, &crashed);
+            cluster.advance_secs(5);
+            assert!(cluster.take(&a, &next).holds());
+            cluster.round(&a, &[release(next.lease_id)]).run(&[0, 1, 2]);
+            cluster.advance_secs(free_after - 1);
+            let has_next = cluster.take(&b, &cluster.acquire("y")).holds();
+            guarantee(!has_next, "a client got the lock before min_hold had passed")?;
+            cluster.advance_secs(2);
+            guarantee(cluster.take(&b, &cluster.acquire("y")).holds(), "the slot is reserved for too long")
+        };
+        match first > second {
+            true => scene().unwrap(),
+            false => fails_only_without(Mutant::MinHoldFromExpiredLease, scene),
+        }
+    }
+}
+
+#[test]
+fn abandoned_call_after_an_expired_lease_reserves_nothing() {
+    let cluster = TestNodes::founded(3);
+    let a = cluster.daemon(1, 100);
+    let terms = Terms::exclusive(Duration::from_secs(1));
+    for _ in 0..2 {
+        cluster.take(&a, &Acquire { terms, ..cluster.acquire("x") });
+    }
+    cluster.advance_secs(5);
+    let terms = Terms { min_hold: Duration::from_secs(3_600), ..terms };
+    let cancelled = Acquire { terms, ..cluster.acquire("x") };
+    cluster.take(&a, &cancelled);
+    cluster.round(&a, &[LockChange::Abandon { lease_id: cancelled.lease_id, grace: GRACE }]).run(&[0, 1, 2]);
+    assert!(cluster.take(&a, &cluster.acquire("y")).holds());
 }
 
 #[test]
@@ -261,10 +293,21 @@ fn acquire_all(
     names: &[&str],
     wait: u64,
 ) -> AcquiringAll {
+    acquire_all_on(Terms::exclusive(Duration::from_secs(10)), cluster, daemon, owner, names, wait)
+}
+
+fn acquire_all_on(
+    terms: Terms,
+    cluster: &TestCluster,
+    daemon: &Daemon,
+    owner: &str,
+    names: &[&str],
+    wait: u64,
+) -> AcquiringAll {
     let request = AcquireAllRequest {
         names: names.iter().map(|name| LockName::parse(name).expect("a good name")).collect(),
         owner: Some(Owner::parse(owner).expect("a good owner")),
-        terms: Terms::exclusive(Duration::from_secs(10)),
+        terms,
         wait: Duration::from_secs(wait),
         rank: None,
         attributes: Vec::new(),
@@ -307,6 +350,25 @@ fn client_without_all_its_locks_keeps_none() {
         cluster.advance(100);
         let left = cluster.acquire_one(&a, "left", "third", 60, 0);
         guarantee(left.lease().is_some(), "a client without all its locks keeps one of them")
+    });
+}
+
+#[test]
+fn min_hold_of_several_locks_counts_from_the_end_of_the_wait() {
+    fails_only_without(Mutant::MinHoldPassesInWait, || {
+        let cluster = TestCluster::on(TestNodes::founded(3));
+        let a = cluster.daemon(1, EXACT);
+        cluster.acquire_one(&a, "right", "first", 6, 0).lease().expect("it was free");
+        let terms = Terms { min_hold: Duration::from_secs(5), ..Terms::exclusive(Duration::from_secs(10)) };
+        let all = acquire_all_on(terms, &cluster, &a, "second", &["left", "right"], 60);
+        cluster.advance(7_000);
+        let Some(Ok(JointAcquisition::Acquired(lease))) = all.ended() else { panic!("both are free") };
+        let (locks, deadline) = (a.locks.clone(), a.deadline());
+        let names = Vec::from_iter(lease.locks.into_iter().map(|(name, _)| name));
+        let released =
+            cluster.call(async move { locks.release_all(&names, lease.lease_id, deadline).await.is_ok() });
+        assert_eq!(released.ended(), Some(true));
+        guarantee(!is_free(&cluster, &a, "left"), "a client got the lock before min_hold had passed")
     });
 }
 

@@ -123,7 +123,8 @@ OTHERS[REPORT] = function(news, missed, daemon, sightings, token, offer)
   local duty, seen, unsaved = duty_in(stored[2]), seen_in(stored[1], #news / 4)
   for i = 1, #seen do
     local reached, id, writes, saved = unpack(news, 4 * i - 3, 4 * i)
-    if reached == 1 then
+    -- Free indexes are reported as reached, without an id. By another list, a member may have that index.
+    if reached == 1 and (id ~= '' or list_vid == own_list) then
       seen[i][1] = now_us
     end
     if id == seen[i][2] then

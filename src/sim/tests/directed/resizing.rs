@@ -201,3 +201,24 @@ fn configuration_with_a_minority_of_the_servers_is_reported() {
     (1..3).for_each(|server| resize(&cluster, &daemon, Some(server), None));
     assert!(advice().expect("one address is too few").contains("only 1 of 3 servers"));
 }
+
+/// A daemon sleeps through a replacement whose new server takes an index that is free in its list.
+#[test]
+fn reports_by_an_outdated_list_do_not_prevent_a_recovery() {
+    let (cluster, daemon) = founded(&[0, 1, 2]);
+    cluster.start_reports(&daemon);
+    resize(&cluster, &daemon, Some(3), Some(2));
+    let stale = started(&cluster, 2, &[0, 1, 3]);
+    cluster.start_reports(&stale);
+    cluster.advance(3_000);
+    stale.pause_after_calls(0);
+    cluster.advance(3_000);
+    resize(&cluster, &daemon, Some(4), Some(1));
+    cluster.advance(3_000);
+    daemon.kill();
+    (3..5).for_each(|node| cluster.restart(node, After::Kept, &[]));
+    stale.resume();
+    let fresh = started(&cluster, 3, &[0, 3, 4]);
+    cluster.advance(40_000);
+    assert!(fresh.cluster.views.current().is_some_and(|view| view.list.recovery.is_some()));
+}

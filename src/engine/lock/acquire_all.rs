@@ -235,26 +235,44 @@ impl HeldLocks {
                 }
             }
         }
-        // `min_hold` counts from the last attempt of a call, so it must not pass while the call waits.
-        let restarts = !request.terms.min_hold.is_zero() && !request.wait.is_zero();
-        mutant!(MinHoldPassesInWait, let restarts = false);
-        for lease in self.leases.iter_mut().rev().skip(1).filter(|_| restarts) {
-            let again = core.change_of(
-                lease.lease_id,
-                Some(owner.clone()),
-                request.terms,
-                request.attributes.clone(),
-            );
-            match core.try_once(&lease.name, again, deadline).await? {
-                Acquisition::Acquired(again) if again.token == lease.token => *lease = again,
-                Acquisition::Acquired(_) | Acquisition::Contended(_) => return Ok(Progress::Lost),
-            }
+        if !request.terms.min_hold.is_zero()
+            && !request.wait.is_zero()
+            && !self.restart_min_hold(request, deadline).await?
+        {
+            return Ok(Progress::Lost);
         }
         // The client gets nearly the whole time on all locks.
         if core.now() >= self.extend_at && !self.extend(deadline).await {
             return Ok(Progress::Lost);
         }
         Ok(Progress::Done)
+    }
+
+    /// Acquires all locks but the last again, because their `min_hold` has passed during the wait. `false` if one is lost.
+    async fn restart_min_hold(
+        &mut self,
+        request: &AcquireAllRequest,
+        deadline: Moment,
+    ) -> Result<bool, LockError> {
+        mutant!(MinHoldPassesInWait, return Ok(true));
+        let core = &self.core;
+        let Some((_, earlier)) = self.leases.split_last_mut() else { return Ok(true) };
+        let again = earlier.iter().map(|lease| {
+            let (owner, attributes) = (Some(lease.owner.clone()), request.attributes.clone());
+            core.try_once(
+                &lease.name,
+                core.change_of(lease.lease_id, owner, request.terms, attributes),
+                deadline,
+            )
+        });
+        let again = future::join_all(again).await;
+        for (lease, again) in earlier.iter_mut().zip(again) {
+            match again? {
+                Acquisition::Acquired(again) if again.token == lease.token => *lease = again,
+                Acquisition::Acquired(_) | Acquisition::Contended(_) => return Ok(false),
+            }
+        }
+        Ok(true)
     }
 
     /// Extends the leases. `false` if one is lost. The client need not answer a ping first, because the

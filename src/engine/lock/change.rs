@@ -376,13 +376,20 @@ fn acquire_again(own: usize, acquire: &Acquire, old: &LockValue, attempt: &Attem
     let longer = |ttl| rules::longer_ttl(millis(ttl), millis(acquire.terms.ttl));
     holder.set_ttl(longer(holder.ttl()), longer(holder.asked_ttl()));
     holder.lost_delay_ms = holder.lost_delay_ms.max(lost_delay_ms(&acquire.terms));
-    // If the daemon repeats the call that got the lock, no client has heard of the earlier grant.
-    // The length stays, because it may be that of an earlier call.
-    let restarted = |min| MinHold { granted: rules::new_stamp(HOLDER_STAMP, None, attempt), ..min };
-    let before = if holder.is_original { holder.min_hold.map(restarted) } else { holder.min_hold };
-    mutant!(MinHoldFromLostGrant, let before = holder.min_hold);
-    holder.min_hold = min_hold(&acquire.terms, before, attempt);
-    follow_expired(holder, &old.holders[own], &acquire.terms, attempt);
+    let is_over = rules::has_expired(&old.holders[own], attempt.ages);
+    mutant!(MinHoldFromExpiredLease, let is_over = false);
+    if is_over {
+        // No other call relies on anything, so this grant is the first.
+        (holder.is_original, holder.replaced, holder.former_ids) = (true, None, Vec::new());
+        holder.min_hold = None;
+    } else if rules::restarts_min_hold(&old.holders[own], acquire.lease_id, &acquire.terms, attempt.ages) {
+        // The length stays, because it may be that of an earlier call.
+        holder
+            .min_hold
+            .iter_mut()
+            .for_each(|min| min.granted = rules::new_stamp(HOLDER_STAMP, None, attempt));
+    }
+    holder.min_hold = min_hold(&acquire.terms, holder.min_hold, attempt);
     if !acquire.attributes.is_empty() {
         holder.attributes = acquire.attributes.clone();
     }
@@ -393,27 +400,6 @@ fn acquire_again(own: usize, acquire: &Acquire, old: &LockValue, attempt: &Attem
     update_offers(&mut new, acquire.grace, attempt);
     let answer = held(acquire, own, &new, attempt);
     Verdict::Changed(new, answer)
-}
-
-/// If the owner's lease had expired, this grant is a new one, and `min_hold` counts from it. The rest of the earlier
-/// `min_hold` still holds.
-fn follow_expired(holder: &mut Holder, old: &Holder, terms: &Terms, attempt: &Attempt<'_>) {
-    mutant!(MinHoldFromExpiredLease, return);
-    if rules::has_expired(old, attempt.ages) {
-        // No other call relies on anything.
-        (holder.is_original, holder.replaced, holder.former_ids) = (true, None, Vec::new());
-        holder.min_hold = min_hold(terms, None, attempt);
-    } else if !terms.min_hold.is_zero() && attempt.ages.remaining(old.stamp, old.ttl()).is_zero() {
-        // An estimate is enough, because the slot is never free earlier by this.
-        let rest = |min: MinHold| MinHold {
-            granted: rules::new_stamp(HOLDER_STAMP, None, attempt),
-            length_ms: millis(
-                attempt.ages.cautious().remaining(min.granted, Duration::from_millis(min.length_ms)),
-            ),
-            ..min
-        };
-        holder.min_hold = min_hold(terms, old.min_hold.map(rest), attempt);
-    }
 }
 
 /// Remembers the lease of another call of the owner. If the lock has too many stamps, only its id stays.
@@ -753,6 +739,10 @@ fn without_call(lease_id: LeaseId, was_answered: bool, old: &LockValue) -> Optio
             (holder.lease_id, holder.extended_by) = (Some(replaced.lease_id), None);
             (holder.stamp, holder.shares_stamp) = (replaced.stamp, false);
             holder.set_ttl(replaced.ttl_ms, millis(holder.asked_ttl()));
+            // Otherwise a client that polls would prolong the reservation. No other grant is later than that stamp.
+            if let Some(min) = holder.min_hold.as_mut().filter(|min| !was_answered && !min.is_relied_on) {
+                min.granted = min.granted.min(replaced.stamp);
+            }
         } else if replaced.lease_id != lease_id {
             return None;
         }

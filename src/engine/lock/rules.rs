@@ -149,6 +149,16 @@ pub fn replaced_lease(holder: &Holder, new: LeaseId) -> Option<ReplacedLease> {
     Some(ReplacedLease { lease_id: old, is_original, ttl_ms: holder.ttl_ms, stamp: holder.stamp })
 }
 
+/// Whether `min_hold` counts from this acquire of the holder's owner: if a daemon repeats a call, whose client has
+/// not heard of the earlier grant, or if the lease has ended. An estimate is enough, because a restart frees nothing.
+pub fn restarts_min_hold(holder: &Holder, lease_id: LeaseId, terms: &Terms, ages: &Ages) -> bool {
+    let is_repeated = holder.lease_id == Some(lease_id);
+    mutant!(MinHoldFromLostGrant, let is_repeated = false);
+    let has_ended = ages.remaining(holder.stamp, holder.ttl()).is_zero();
+    mutant!(MinHoldFromExpiredLease, let has_ended = false);
+    !terms.min_hold.is_zero() && (is_repeated || has_ended)
+}
+
 /// When an owner acquires its lock again, the lease keeps the longer of the two TTLs. The owner may
 /// rely on the answer to the other call.
 pub fn longer_ttl(current_ms: u64, requested_ms: u64) -> u64 {

@@ -208,7 +208,7 @@ fn stream_that_has_taken_over_releases_after_min_hold() {
 #[test]
 fn min_hold_begins_again_after_the_lease_of_its_owner_has_expired() {
     // Both lengths of `min_hold`, `lost_delay`, and when the slot is free. The second call comes after 5 s.
-    for (first, second, lost_delay, free_after) in [(3, 3, 0, 3), (3, 3, 60, 3), (6, 6, 0, 6), (20, 3, 0, 15)]
+    for (first, second, lost_delay, free_after) in [(3, 3, 0, 3), (3, 3, 60, 3), (6, 6, 0, 6), (20, 3, 0, 20)]
     {
         let scene = || {
             let cluster = TestNodes::founded(3);
@@ -230,10 +230,23 @@ fn min_hold_begins_again_after_the_lease_of_its_owner_has_expired() {
             cluster.advance_secs(2);
             guarantee(cluster.take(&b, &cluster.acquire("y")).holds(), "the slot is reserved for too long")
         };
-        match first > second {
-            true => scene().unwrap(),
-            false => fails_only_without(Mutant::MinHoldFromExpiredLease, scene),
-        }
+        fails_only_without(Mutant::MinHoldFromExpiredLease, scene);
+    }
+}
+
+#[test]
+fn abandoned_polls_do_not_prolong_min_hold() {
+    let cluster = TestNodes::founded(3);
+    let a = cluster.daemon(1, 100);
+    let terms = Terms { min_hold: Duration::from_secs(60), ..Terms::exclusive(Duration::from_secs(1)) };
+    cluster.take(&a, &Acquire { terms, ..cluster.acquire("x") });
+    for is_free in [false, false, true] {
+        cluster.advance_secs(15);
+        let poll = Acquire { terms, ..cluster.acquire("x") };
+        cluster.take(&a, &poll);
+        cluster.round(&a, &[LockChange::Abandon { lease_id: poll.lease_id, grace: GRACE }]).run(&[0, 1, 2]);
+        cluster.advance_secs(10);
+        assert_eq!(cluster.take(&a, &cluster.acquire("y")).holds(), is_free);
     }
 }
 
@@ -355,9 +368,12 @@ fn client_without_all_its_locks_keeps_none() {
 
 #[test]
 fn min_hold_of_several_locks_counts_from_the_end_of_the_wait() {
-    fails_only_without(Mutant::MinHoldPassesInWait, || {
+    let scene = |is_retry: bool| {
         let cluster = TestCluster::on(TestNodes::founded(3));
         let a = cluster.daemon(1, EXACT);
+        if is_retry {
+            cluster.acquire_one(&a, "left", "second", 10, 0).lease().expect("it was free");
+        }
         cluster.acquire_one(&a, "right", "first", 6, 0).lease().expect("it was free");
         let terms = Terms { min_hold: Duration::from_secs(5), ..Terms::exclusive(Duration::from_secs(10)) };
         let all = acquire_all_on(terms, &cluster, &a, "second", &["left", "right"], 60);
@@ -369,7 +385,10 @@ fn min_hold_of_several_locks_counts_from_the_end_of_the_wait() {
             cluster.call(async move { locks.release_all(&names, lease.lease_id, deadline).await.is_ok() });
         assert_eq!(released.ended(), Some(true));
         guarantee(!is_free(&cluster, &a, "left"), "a client got the lock before min_hold had passed")
-    });
+    };
+    for is_retry in [false, true] {
+        fails_only_without(Mutant::MinHoldPassesInWait, || scene(is_retry));
+    }
 }
 
 /// Whether a third client gets the lock at once.

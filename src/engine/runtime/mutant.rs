@@ -385,6 +385,9 @@ mutants! {
     /// The first resize stores a mistyped address, and all daemons lose a server. Liveness only.
     /// Section: Growing and shrinking.
     StoresUnchecked = "stores-unchecked",
+    /// A cancellation that comes after the end of its resize begins the opposite one, without any check. Liveness only.
+    /// Section: Growing and shrinking.
+    LateCancelResizes = "late-cancel-resizes",
     /// A daemon forgets its cluster at a restart, and founds or revives a second one. Section: The
     /// founding.
     NoteIgnored = "note-ignored",

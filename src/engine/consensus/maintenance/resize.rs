@@ -101,12 +101,13 @@ pub async fn begin(
             .transpose()
             .map_err(|rule| ResizeError::Address { field, rule })
     };
-    let request = ResizeRequest {
+    let mut request = ResizeRequest {
         add: locate("add", add)?,
         remove: locate("remove", remove)?,
         configured: connector.configured(),
         daemon: cluster.proposer,
         mark: rounds::fresh_memory(cluster).0,
+        may_begin: true,
     };
     let view = cluster.views.current().filter(|view| cluster.reachable() >= view.list.size().quorum());
     let view = view.ok_or_else(|| RegisterError::no_quorum(cluster))?;
@@ -116,7 +117,10 @@ pub async fn begin(
         );
     }
     let next = request.apply(&view.list)?;
-    if let Some(resize) = next.servers.resize.filter(|resize| resize.mark == request.mark) {
+    let new = next.servers.resize.filter(|resize| resize.mark == request.mark);
+    request.may_begin = new.is_some();
+    mutant!(LateCancelResizes, request.may_begin = true);
+    if let Some(resize) = new {
         check_remaining(cluster, &view, resize)?;
         check_configured(cluster, &view).await?;
         if let Some(location) = &request.add {

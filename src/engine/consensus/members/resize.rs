@@ -21,6 +21,8 @@ pub struct ResizeRequest {
     pub daemon: ProposerId,
     /// See [`Resize::mark`].
     pub mark: u64,
+    /// `false` if the servers were not checked, because the request only canceled or repeated a resize.
+    pub may_begin: bool,
 }
 
 /// Why the member list does not allow a request.
@@ -44,6 +46,9 @@ pub enum ResizeRefusal {
     /// The cluster has one node.
     #[error("the last node can't be removed")]
     LastNode,
+    /// The resize that the request would cancel or repeat has ended.
+    #[error("the servers have changed meanwhile")]
+    Overtaken,
 }
 
 impl ResizeRequest {
@@ -68,7 +73,8 @@ impl ResizeRequest {
             (Some(add), _) if known.is_some() => return Err(ResizeRefusal::KnownNode(add.clone())),
             (_, Some(remove)) if removing.is_none() => return Err(ResizeRefusal::NoSuchNode(remove.clone())),
             (None, _) if removing == under_way.1 => return Ok(old.clone()),
-            _ => self.begin(&mut list, removing)?,
+            _ if self.may_begin => self.begin(&mut list, removing)?,
+            _ => return Err(ResizeRefusal::Overtaken),
         }
         Ok(list)
     }
@@ -125,7 +131,7 @@ mod tests {
     fn apply(old: &MemberList, add: &str, remove: &str) -> Result<MemberList, ResizeRefusal> {
         let [add, remove] = [add, remove].map(|text| (!text.is_empty()).then(|| text.to_owned()));
         let configured = ('a'..).take(old.entries.len()).map(String::from).collect();
-        ResizeRequest { add, remove, configured, daemon: ProposerId(1), mark: 7 }.apply(old)
+        ResizeRequest { add, remove, configured, daemon: ProposerId(1), mark: 7, may_begin: true }.apply(old)
     }
 
     #[test]

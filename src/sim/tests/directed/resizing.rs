@@ -222,3 +222,22 @@ fn reports_by_an_outdated_list_do_not_prevent_a_recovery() {
     cluster.advance(40_000);
     assert!(fresh.cluster.views.current().is_some_and(|view| view.list.recovery.is_some()));
 }
+
+/// The removed server still has its data, so it would never join, and no other resize could begin.
+#[test]
+fn late_cancellation_of_a_removal_adds_no_server() {
+    fails_only_without(Mutant::LateCancelResizes, || {
+        let (cluster, daemon) = founded(&[0, 1, 2, 3, 4]);
+        let _removal = begin(&cluster, &daemon, None, Some(4));
+        let mut views = (0..1_000).inspect(|_| cluster.advance(1)).map(|_| daemon.view());
+        let view = views.find(|view| view.list.servers.resize.is_some()).expect("it begins");
+        cluster.advance(5_000);
+        assert_eq!(servers(&daemon), "0123");
+        let late = cluster.stranger(2, EXACT, &[0, 1, 2, 3, 4]);
+        late.use_list(view.vid, view.list);
+        cluster.contact(&late);
+        let _cancellation = begin(&cluster, &late, Some(4), None);
+        cluster.advance(5_000);
+        guarantee(servers(&daemon) == "0123", "a server is being added that can't join")
+    });
+}

@@ -376,7 +376,8 @@ fn acquire_again(own: usize, acquire: &Acquire, old: &LockValue, attempt: &Attem
     let longer = |ttl| rules::longer_ttl(millis(ttl), millis(acquire.terms.ttl));
     holder.set_ttl(longer(holder.ttl()), longer(holder.asked_ttl()));
     holder.lost_delay_ms = holder.lost_delay_ms.max(lost_delay_ms(&acquire.terms));
-    let is_over = rules::has_expired(&old.holders[own], attempt.ages);
+    let is_over = rules::has_expired(&old.holders[own], attempt.ages)
+        && rules::has_replaced_expired(&old.holders[own], attempt.ages);
     mutant!(MinHoldFromExpiredLease, let is_over = false);
     if is_over {
         // No other call relies on anything, so this grant is the first.

@@ -8,10 +8,10 @@ use majorityd_engine::runtime::mutant::{Mutant, switch_on};
 
 use super::run;
 
-/// The first of `seeds` that finds the mutant.
+/// The first of `seeds` in which the judge finds the mutant. A run that the mutant makes panic does not count.
 fn first_caught(mutant: Mutant, seeds: u64) -> Option<(u64, String)> {
     let _out = switch_on(mutant);
-    (1..=seeds).find_map(|seed| run(seed).violation.map(|message| (seed, message)))
+    (1..=seeds).find_map(|seed| Some((seed, std::panic::catch_unwind(|| run(seed)).ok()?.violation?)))
 }
 
 /// As many seeds as CI runs. Any change of timing shifts which of them finds a mutant, so all mutants
@@ -104,13 +104,11 @@ fn survey_of_all_mutants() {
             if only.as_ref().is_some_and(|only| only != mutant.name()) {
                 continue;
             }
-            let caught = std::panic::catch_unwind(|| first_caught(*mutant, seeds));
-            match caught {
-                Ok(Some((seed, message))) => {
+            match first_caught(*mutant, seeds) {
+                Some((seed, message)) => {
                     println!("{mutant}: {seed}: {}", message.lines().next().unwrap_or_default());
                 }
-                Ok(None) => println!("{mutant}: not within {seeds}"),
-                Err(_) => println!("{mutant}: panics"),
+                None => println!("{mutant}: not within {seeds}"),
             }
         }
     };

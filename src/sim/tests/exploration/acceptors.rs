@@ -23,6 +23,9 @@ pub const JOINER: (NodeIndex, MemoryId) = (NodeIndex(2), MemoryId(33));
 /// make each path a state of its own.
 const BOOKKEEPING: [&str; 3] = ["{majorityd}:writes", "{majorityd}:time", "{majorityd}:measured"];
 
+/// Seconds between the founding and the time zero, so that a clock can step back.
+const START: u64 = 60;
+
 /// The member lists, in their order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum List {
@@ -51,6 +54,8 @@ pub type Variants = Rc<[(Node, Vec<Id>)]>;
 struct NodeState {
     server: u8,
     has_restarted: bool,
+    /// Seconds by which its clock is ahead.
+    skew: i8,
     keyspace: Keyspace,
 }
 
@@ -97,7 +102,7 @@ impl Acceptors {
 
     pub fn founded(&mut self, server: u8) -> Node {
         let keyspace = self.founded[usize::from(server)].clone();
-        let state = self.state(NodeState { server, has_restarted: false, keyspace });
+        let state = self.state(NodeState { server, has_restarted: false, skew: 0, keyspace });
         Node { state, late: self.late.add(BTreeSet::new()) }
     }
 
@@ -156,6 +161,16 @@ impl Acceptors {
         self.variants.entry((node, now)).or_insert(found.into()).clone()
     }
 
+    pub fn step_clock(&mut self, node: Node, skew: i8) -> Node {
+        Node { state: self.state(NodeState { skew, ..self.states[node.state].clone() }), ..node }
+    }
+
+    /// The node after any of its earlier requests, in any order. That includes all data that it has had.
+    pub fn snapshots(&mut self, node: Node, now: Time) -> Variants {
+        let founded = self.founded(self.states[node.state].server);
+        self.variants(Node { late: node.late, ..founded }, now)
+    }
+
     /// The node after a restart and a handshake.
     pub fn restart(&mut self, node: Node, keeps_data: bool, now: Time) -> Node {
         let mut state = NodeState { has_restarted: true, ..self.states[node.state].clone() };
@@ -186,7 +201,8 @@ impl Acceptors {
     fn load(&self, state: &NodeState, now: Time) -> &TestNodes {
         let cluster = &self.clusters[usize::from(state.has_restarted)];
         let server = &cluster.servers[usize::from(state.server)];
-        cluster.clock_ms.store(u64::from(now) * 1000, Ordering::Relaxed);
+        let seconds = (START + u64::from(now)).saturating_add_signed(state.skew.into());
+        cluster.clock_ms.store(seconds * 1000, Ordering::Relaxed);
         server.edit(|keyspace| *keyspace = state.keyspace.clone());
         // The same count each time, and above that of the founding: a lower one would look like a reset.
         server.edit_stats(|stats| *stats = Stats { commands: 1_000, ..Stats::default() });

@@ -36,12 +36,22 @@ pub enum Call {
     /// Acquires, or joins the wait queue.
     Wait,
     Extend,
+    /// Extends by a second, which must not shorten the lease.
+    ExtendBriefly,
     Release,
     Set(i64),
+    SetWithTtl(i64),
     /// Compare-and-swap: sets the key if it is as the client has last seen it. At first that is absent.
     Swap(i64),
     Increment,
     Delete,
+}
+
+impl Call {
+    /// The owner of the lease that a client means with this call.
+    pub fn owner(self, client: u8) -> u8 {
+        if self == Self::AcquireAgain { client + 10 } else { client }
+    }
 }
 
 /// The part of an answer that follows from the order of the calls.
@@ -49,7 +59,7 @@ pub enum Call {
 pub enum Outcome {
     Done,
     Refused,
-    /// The number of the client that holds the lock, or the number in the key.
+    /// The [owner](Call::owner) that holds the lock, or the number in the key.
     Value(Option<i64>),
 }
 
@@ -74,7 +84,7 @@ impl Told {
     pub fn of<K: Subject>(outcome: &ChangeOutcome<K::Answer>, call: Call) -> Self {
         match outcome {
             ChangeOutcome::Done { answer, first_sent, .. } => K::told(call, answer, *first_sent),
-            ChangeOutcome::NotApplied => Self::NotApplied,
+            ChangeOutcome::NotApplied | ChangeOutcome::Withdrawn => Self::NotApplied,
             ChangeOutcome::Unknown => Self::Unknown,
             other => panic!("no scene leads to {other:?}"),
         }
@@ -91,12 +101,8 @@ pub trait Subject: Kind + Debug + Sized {
 
 impl Subject for LockKind {
     fn change(call: Call, client: u8, _: Option<u64>) -> LockChange {
-        // A leading zero makes another owner, which a read takes for the same client.
-        let (id, owner) = match call {
-            Call::AcquireAgain => (client + 11, format!("0{client}")),
-            _ => (client + 1, client.to_string()),
-        };
-        let lease_id = LeaseId::from_bytes([id; 16]);
+        let owner = call.owner(client);
+        let lease_id = LeaseId::from_bytes([owner + 1; 16]);
         let waiting = WaitRequest {
             daemon: ProposerId(u64::from(client) + 1),
             rank: Token::ZERO.plus(u64::from(client) + 1),
@@ -111,7 +117,7 @@ impl Subject for LockKind {
             Call::Read => LockChange::Read,
             Call::Acquire | Call::AcquireAgain | Call::Wait => LockChange::Acquire(Acquire {
                 lease_id,
-                owner: Owner::parse(&owner).expect("digits"),
+                owner: Owner::parse(&owner.to_string()).expect("digits"),
                 terms: Terms::exclusive(Duration::from_secs(TTL.into())),
                 attributes: Vec::new(),
                 grace: GRACE,
@@ -119,8 +125,11 @@ impl Subject for LockKind {
                 extended_by: None,
             }),
             Call::Extend => extend(lease_id),
+            Call::ExtendBriefly => LockChange::Extend { lease_id, ttl: Some(Duration::from_secs(1)) },
             Call::Release => release(lease_id),
-            Call::Set(_) | Call::Swap(_) | Call::Increment | Call::Delete => panic!("a lock has no {call:?}"),
+            Call::Set(_) | Call::SetWithTtl(_) | Call::Swap(_) | Call::Increment | Call::Delete => {
+                panic!("a lock has no {call:?}")
+            }
         }
     }
 
@@ -132,8 +141,8 @@ impl Subject for LockKind {
                 until: first_sent.map_or(0, |sent| (sent + *ttl).since(moment(0)).as_secs() as Time),
             },
             LockAnswer::Contended(contention) if call == Call::Read => {
-                let client = contention.holder.as_ref().map(|holder| holder.owner.as_str().parse());
-                Told::plain(Outcome::Value(client.map(|client| client.expect("a digit"))), None)
+                let owner = contention.holder.as_ref().map(|holder| holder.owner.as_str().parse());
+                Told::plain(Outcome::Value(owner.map(|owner| owner.expect("digits"))), None)
             }
             LockAnswer::Ended => Told::plain(Outcome::Done, None),
             LockAnswer::Contended(_)
@@ -149,18 +158,23 @@ impl Subject for KeyKind {
     fn change(call: Call, _: u8, version: Option<u64>) -> KeyChange {
         let set = |number: i64, precondition| Write::Set {
             data: number.to_string().into(),
-            ttl: None,
+            ttl: matches!(call, Call::SetWithTtl(_)).then_some(Duration::from_secs(TTL.into())),
             precondition,
         };
         let seen =
             version.map_or(Precondition::Absent, |version| Precondition::Version(Token::ZERO.plus(version)));
         let write = match call {
             Call::Read => return KeyChange::Get,
-            Call::Set(number) => set(number, Precondition::None),
+            Call::Set(number) | Call::SetWithTtl(number) => set(number, Precondition::None),
             Call::Swap(number) => set(number, seen),
             Call::Increment => Write::Increment { delta: 1, initial: 0, ttl: None },
             Call::Delete => Write::Delete { version: None },
-            Call::Acquire | Call::AcquireAgain | Call::Wait | Call::Extend | Call::Release => {
+            Call::Acquire
+            | Call::AcquireAgain
+            | Call::Wait
+            | Call::Extend
+            | Call::ExtendBriefly
+            | Call::Release => {
                 panic!("a key has no {call:?}")
             }
         };

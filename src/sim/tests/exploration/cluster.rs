@@ -6,6 +6,7 @@ use std::rc::Rc;
 
 use majorityd_engine::consensus::machine::NodeReply;
 use majorityd_engine::node::operation::{Answer, Operation};
+use majorityd_engine::types::ids::NodeIndex;
 
 use super::acceptors::{Acceptors, JOINER, List, Node, Variants};
 use super::calls::{Call, Outcome, Subject, Time, Told};
@@ -32,9 +33,11 @@ pub struct Scene {
     pub retries: u8,
     /// How often [`TICK`] seconds pass.
     pub ticks: u8,
+    /// Seconds by which the clock of one node steps, at any moment.
+    pub clock_step: i8,
     /// How often garbage collection checks the register.
     pub collections: u8,
-    /// Whether a node restarts and joins.
+    /// Whether a node restarts and joins. It has its data or none; with one client, also any older data.
     pub joins: bool,
 }
 
@@ -52,6 +55,8 @@ pub struct State {
     /// The broken promise, if there is one.
     pub history: Result<Id, &'static str>,
     pub now: Time,
+    /// Zero after the step.
+    pub clock_step: i8,
     pub retries: u8,
     pub collections: u8,
     /// The request of the collector.
@@ -81,6 +86,9 @@ pub enum Event {
         variant: usize,
         request: Id,
     },
+    Unsent {
+        daemon: usize,
+    },
     Late {
         node: usize,
         variant: usize,
@@ -94,10 +102,16 @@ pub enum Event {
         list: List,
     },
     Ticks,
+    ClockSteps {
+        node: usize,
+    },
     Checks,
     Removes,
     Restarts {
         keeps_data: bool,
+    },
+    RestartsFromSnapshot {
+        snapshot: usize,
     },
 }
 
@@ -127,7 +141,8 @@ impl<K: Subject> Cluster<K> {
     /// One state for each order of the daemons' clocks, and one in which they draw the same tokens.
     pub fn first_states(&mut self) -> Vec<State> {
         let clocks: &[[u64; 3]] = match self.scene.clients.len() {
-            1 | 2 => &[[1, 1, 0], [1, 2, 0], [2, 1, 0]],
+            1 => &[[1, 0, 0]],
+            2 => &[[1, 1, 0], [1, 2, 0], [2, 1, 0]],
             _ => &[[1, 1, 1], [1, 2, 3], [1, 3, 2], [2, 1, 3], [2, 3, 1], [3, 1, 2], [3, 2, 1]],
         };
         let states = Vec::from_iter(clocks.iter().map(|clocks| self.first_state(*clocks)));
@@ -153,7 +168,7 @@ impl<K: Subject> Cluster<K> {
     }
 
     fn first_state(&mut self, clocks: [u64; 3]) -> State {
-        let Scene { clients, retries, collections, joins, .. } = self.scene;
+        let Scene { clients, retries, clock_step, collections, joins, .. } = self.scene;
         // Without a join the nodes are interchangeable, so one server plays them all.
         let nodes = [0, 1, 2].map(|server| self.nodes.founded(if joins { server } else { 0 }));
         let daemons = [0, 1, 2].map(|at| {
@@ -163,7 +178,18 @@ impl<K: Subject> Cluster<K> {
         });
         let columns = nodes.map(|node| Column { node, replies: [None; 4] });
         let history = Ok(self.histories.add(History::new()));
-        State { columns, daemons, history, now: 0, retries, collections, check: None, join: 0, page: None }
+        State {
+            columns,
+            daemons,
+            history,
+            now: 0,
+            clock_step,
+            retries,
+            collections,
+            check: None,
+            join: 0,
+            page: None,
+        }
     }
 
     pub fn steps(&mut self, state: &State, steps: &mut Steps) {
@@ -172,15 +198,24 @@ impl<K: Subject> Cluster<K> {
         }
         self.steps_of_collector(state, steps);
         self.steps_of_join(state, steps);
-        if state.now < self.scene.ticks * TICK {
-            steps.push((Event::Ticks, State { now: state.now + TICK, ..*state }));
-            // Otherwise a late request shows only in the next reply of its node, and is delivered just before.
-            for node in 0..3 {
-                for (variant, (changed, _)) in self.variants(state, node).iter().enumerate().skip(1) {
-                    let mut next = *state;
-                    next.columns[node].node = *changed;
-                    steps.push((Event::Late { node, variant }, next));
-                }
+        self.steps_of_clocks(state, steps);
+    }
+
+    fn steps_of_clocks(&mut self, state: &State, steps: &mut Steps) {
+        let (may_tick, may_step) = (state.now < self.scene.ticks * TICK, state.clock_step != 0);
+        steps.extend(may_tick.then_some((Event::Ticks, State { now: state.now + TICK, ..*state })));
+        for node in (0..3).filter(|_| may_step) {
+            let mut next = State { clock_step: 0, ..*state };
+            next.columns[node].node = self.nodes.step_clock(state.columns[node].node, state.clock_step);
+            steps.push((Event::ClockSteps { node }, next));
+        }
+        // Once the clocks stand still, a late request shows only in the next reply of its node, and is delivered
+        // just before.
+        for node in (0..3).filter(|_| may_tick || may_step) {
+            for (variant, (changed, _)) in self.variants(state, node).iter().enumerate().skip(1) {
+                let mut next = *state;
+                next.columns[node].node = *changed;
+                steps.push((Event::Late { node, variant }, next));
             }
         }
     }
@@ -189,14 +224,12 @@ impl<K: Subject> Cluster<K> {
         let id = state.daemons[daemon];
         let summary = self.proposers.daemons[id];
         let Some(call) = summary.call else { return };
-        for list in [List::Joining, List::Joined] {
-            if summary.list < list && list <= state.committed_list() {
+        let Some(request) = summary.request else {
+            for list in summary.lists_to_learn(state.committed_list()) {
                 let (after, output) =
                     self.proposers.step::<K>(&mut self.nodes, id, Input::Refresh(list), state.now);
                 steps.push((Event::Refreshes { daemon, list }, self.follow(*state, daemon, after, output)));
             }
-        }
-        let Some(request) = summary.request else {
             let (after, output) = self.proposers.step::<K>(&mut self.nodes, id, Input::Begin, state.now);
             let history =
                 state.history.map(|history| self.begin(history, OpenCall { began: state.now, ..call }));
@@ -206,6 +239,7 @@ impl<K: Subject> Cluster<K> {
             ));
         };
         self.deliveries(state, daemon, request, steps);
+        self.fail_to_send(state, daemon, request, steps);
         for (reaction, next) in self.reactions(state, daemon).iter().enumerate() {
             let is_allowed = match next.output {
                 Output::Retries => state.retries > 0,
@@ -222,6 +256,21 @@ impl<K: Subject> Cluster<K> {
         }
     }
 
+    /// The daemon has no connection to the nodes that have not replied. That differs from lost messages only if it
+    /// proves that no node has an accept.
+    fn fail_to_send(&mut self, state: &State, daemon: usize, request: Id, steps: &mut Steps) {
+        let (mut next, refused) = (*state, self.nodes.reply(NodeReply::Refused));
+        let mut replies = next.columns[self.members(request)]
+            .iter_mut()
+            .map(|column| &self.nodes.replies[*column.replies[daemon].get_or_insert(refused)]);
+        if matches!(self.nodes.requests[request].operation, Operation::Accept(_))
+            && replies
+                .all(|reply| matches!(reply, NodeReply::Refused | NodeReply::Answer(Answer::Conflict { .. })))
+        {
+            steps.push((Event::Unsent { daemon }, next));
+        }
+    }
+
     pub fn variants(&mut self, state: &State, node: usize) -> Variants {
         self.nodes.variants(state.columns[node].node, state.now)
     }
@@ -231,8 +280,12 @@ impl<K: Subject> Cluster<K> {
         if self.proposers.daemons[state.daemons[daemon]].list == List::Joining {
             replies[usize::from(JOINER.0.0)] = Some(self.nodes.reply(NodeReply::Refused));
         }
-        replies.sort_unstable();
-        self.proposers.reactions::<K>(&mut self.nodes, state.daemons[daemon], replies, state.now)
+        // The proposer treats all nodes alike. Only in a join can it meet a node twice in one phase.
+        if !self.scene.joins {
+            replies.sort_unstable();
+        }
+        let (id, list) = (state.daemons[daemon], state.committed_list());
+        self.proposers.reactions::<K>(&mut self.nodes, id, replies, list, state.now)
     }
 
     pub fn daemon(&self, state: &State, daemon: usize) -> Summary {
@@ -309,7 +362,7 @@ impl<K: Subject> Cluster<K> {
         Ok(())
     }
 
-    /// The answers that a new daemon can read from these nodes, after any late requests.
+    /// The answers that a new daemon can read from these nodes, after any late requests and in either order.
     fn reads(&mut self, nodes: [Node; 2], list: List, now: Time) -> Rc<[Told]> {
         if let Some(known) = self.probed.get(&(nodes, list, now)) {
             return known.clone();
@@ -318,7 +371,9 @@ impl<K: Subject> Cluster<K> {
         let mut found = Vec::new();
         for (one, _) in ones.iter() {
             for (other, _) in others.iter() {
-                found.extend(self.read([*one, *other], list, now).filter(|told| !found.contains(told)));
+                for order in [[*one, *other], [*other, *one]] {
+                    found.extend(self.read(order, list, now).filter(|told| !found.contains(told)));
+                }
             }
         }
         self.probed.entry((nodes, list, now)).or_insert(found.into()).clone()
@@ -332,10 +387,11 @@ impl<K: Subject> Cluster<K> {
         loop {
             let request = self.proposers.daemons[daemon].request?;
             let mut inputs = Vec::new();
-            for node in &mut nodes {
+            for (index, node) in (0..).zip(&mut nodes) {
                 let (after, reply) = self.nodes.run(*node, request, now);
                 *node = after;
                 inputs.push(Input::Reply(
+                    NodeIndex(index),
                     reply.filter(|id| matches!(self.nodes.replies[*id], NodeReply::Answer(_)))?,
                 ));
             }

@@ -3,7 +3,7 @@
 //! It keeps every order in which one sequential lock or key could have run the calls so far. An answer
 //! removes the orders that would have given another. If none is left, the calls are not linearizable.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::calls::{Call, Outcome, TTL, Time, Told};
 
@@ -23,8 +23,6 @@ pub struct OpenCall {
 pub struct History {
     /// Calls without an answer. One with an unknown outcome stays, because it may still take effect.
     open: BTreeSet<OpenCall>,
-    /// The tokens and versions that clients have got.
-    tokens: BTreeSet<(CallId, u64)>,
     orders: BTreeSet<Order>,
 }
 
@@ -33,19 +31,20 @@ pub struct History {
 struct Order {
     /// The holder, or the number in the key.
     value: Option<i64>,
-    /// From when the lease may be taken away. `None` for a key.
+    /// From when the lease or the key may be taken away.
     expires: Option<Time>,
+    is_lock: bool,
     /// A free lock may be kept for a waiter.
     has_waiter: bool,
-    /// The open calls that have run.
-    outcomes: BTreeSet<(CallId, Outcome)>,
-    /// The calls that have drawn a token or a version, in order.
-    drawers: Vec<CallId>,
+    /// The open calls that have run, each with the length of `tokens` after it.
+    outcomes: BTreeMap<CallId, (Outcome, usize)>,
+    /// The token or version of each write, once a client has seen it.
+    tokens: Vec<Option<u64>>,
 }
 
 impl History {
     pub fn new() -> Self {
-        Self { open: BTreeSet::new(), tokens: BTreeSet::new(), orders: [Order::default()].into() }
+        Self { open: BTreeSet::new(), orders: [Order::default()].into() }
     }
 
     pub fn begin(&mut self, call: OpenCall) {
@@ -58,22 +57,24 @@ impl History {
             return Ok(());
         }
         self.run_open_calls(now);
+        let owner = self.open.iter().find(|open| open.id == id).map(|open| open.call.owner(id.0).into());
         self.open.retain(|open| open.id != id);
         let Told::Answer { outcome, token, until } = told else {
             return self.keep("a call that was not applied has had an effect", |order| !order.has_run(id));
         };
-        self.keep("no order of the calls gives this answer", |order| order.outcomes.remove(&(id, outcome)))?;
+        self.keep("no order of the calls gives this answer", |order| {
+            order.outcomes.get(&id).is_some_and(|(own, _)| *own == outcome)
+        })?;
         if now < until {
             self.keep("a client relies on a lease that has ended", |order| {
                 order.expires = order.expires.max(Some(until));
-                order.value == Some(id.0.into())
+                order.value == owner
             })?;
         }
-        self.tokens.extend(token.map(|token| (id, token)));
-        let tokens = self.tokens.clone();
-        self.keep("a token or version is not above the earlier ones", |order| {
-            let token = |id: &CallId| tokens.iter().find(|(call, _)| call == id).map(|(_, token)| token);
-            order.drawers.iter().filter_map(token).is_sorted_by(|earlier, later| earlier < later)
+        self.keep("a token or version has changed, or is not above the earlier ones", |order| {
+            let (_, writes) = order.outcomes.remove(&id).expect("it has run");
+            token.is_none_or(|token| *order.tokens[writes - 1].get_or_insert(token) == token)
+                && order.tokens.iter().flatten().is_sorted_by(|earlier, later| earlier < later)
         })
     }
 
@@ -83,7 +84,7 @@ impl History {
         if self.orders.is_empty() { Err(broken) } else { Ok(()) }
     }
 
-    /// Adds the orders in which further open calls have run, or the lease has ended.
+    /// Adds the orders in which further open calls have run, or the lease or key has expired.
     fn run_open_calls(&mut self, now: Time) {
         let mut new = Vec::from_iter(self.orders.iter().cloned());
         while let Some(order) = new.pop() {
@@ -101,7 +102,7 @@ impl History {
 
 impl Order {
     fn has_run(&self, id: CallId) -> bool {
-        self.outcomes.iter().any(|(call, _)| *call == id)
+        self.outcomes.contains_key(&id)
     }
 
     fn has_expired(&self, now: Time) -> bool {
@@ -111,34 +112,37 @@ impl Order {
     /// The sequential lock and key. Returns everything that they may do.
     fn run(&self, open: &OpenCall, now: Time) -> Vec<Self> {
         let answer = |outcome, mut order: Self| {
-            order.outcomes.insert((open.id, outcome));
+            order.outcomes.insert(open.id, (outcome, order.tokens.len()));
             order
         };
         let write = |value, expires| {
-            let drawers = [&self.drawers[..], &[open.id]].concat();
-            Self { value, expires, drawers, ..self.clone() }
+            let tokens = [&self.tokens[..], &[None]].concat();
+            Self { value, expires, tokens, ..self.clone() }
         };
-        let (client, end) = (Some(open.id.0.into()), Some(open.began + TTL));
+        let (owner, end) = (Some(open.call.owner(open.id.0).into()), Some(open.began + TTL));
         let has_waiter = self.has_waiter || open.call == Call::Wait;
         let refused = answer(Outcome::Refused, Self { has_waiter, ..self.clone() });
         let read = |value| answer(Outcome::Value(value), self.clone());
         let done = |order| answer(Outcome::Done, order);
+        let granted = || done(Self { is_lock: true, ..write(owner, end) });
         match open.call {
             // The holder can still extend an expired lease, unless a change has removed it.
-            Call::Read if self.has_expired(now) => vec![read(self.value), read(None)],
+            Call::Read if self.is_lock && self.has_expired(now) => vec![read(self.value), read(None)],
             Call::Read => vec![read(self.value)],
             Call::Acquire | Call::AcquireAgain | Call::Wait if self.value.is_some() => vec![refused],
             Call::Acquire | Call::AcquireAgain | Call::Wait if self.has_waiter => {
-                vec![refused, done(write(client, end))]
+                vec![refused, granted()]
             }
-            Call::Acquire | Call::AcquireAgain | Call::Wait => vec![done(write(client, end))],
-            Call::Extend | Call::Release if self.value != client => vec![refused],
+            Call::Acquire | Call::AcquireAgain | Call::Wait => vec![granted()],
+            Call::Extend | Call::ExtendBriefly | Call::Release if self.value != owner => vec![refused],
             Call::Extend => vec![done(Self { expires: self.expires.max(end), ..self.clone() })],
+            Call::ExtendBriefly => vec![done(self.clone())],
             Call::Swap(_) if self.value != open.seen => vec![refused],
             Call::Set(number) | Call::Swap(number) => vec![done(write(Some(number), None))],
+            Call::SetWithTtl(number) => vec![done(write(Some(number), end))],
             Call::Increment => {
                 let sum = Some(self.value.unwrap_or(0) + 1);
-                vec![answer(Outcome::Value(sum), write(sum, None))]
+                vec![answer(Outcome::Value(sum), write(sum, self.expires))]
             }
             Call::Delete if self.value.is_none() => vec![refused],
             Call::Release | Call::Delete => vec![done(Self { value: None, expires: None, ..self.clone() })],

@@ -94,6 +94,13 @@ impl<K: Subject> Cluster<K> {
                         self.nodes.restart(state.columns[joiner].node, keeps_data, state.now);
                     steps.push((Event::Restarts { keeps_data }, next));
                 }
+                if self.scene.clients.len() == 1 {
+                    let snapshots = self.nodes.snapshots(state.columns[joiner].node, state.now);
+                    for (snapshot, (node, _)) in snapshots.iter().enumerate() {
+                        next.columns[joiner].node = self.nodes.restart(*node, true, state.now);
+                        steps.push((Event::RestartsFromSnapshot { snapshot }, next));
+                    }
+                }
                 return;
             }
             JoinStep::Put(list, node) => {

@@ -18,14 +18,15 @@ use majorityd_engine::lock::change::LockKind;
 use majorityd_engine::runtime::mutant::{Mutant, switch_on};
 
 use self::calls::Call::{
-    self, Acquire, AcquireAgain, Delete, Extend, Increment, Read, Release, Set, Swap, Wait,
+    self, Acquire, AcquireAgain, Delete, Extend, ExtendBriefly, Increment, Read, Release, Set, SetWithTtl,
+    Swap, Wait,
 };
 use self::calls::Subject;
 use self::cluster::Scene;
 use self::search::explore;
 
 fn scene(clients: &'static [&'static [Call]]) -> Scene {
-    Scene { clients, created: None, retries: 0, ticks: 0, collections: 0, joins: false }
+    Scene { clients, created: None, retries: 0, ticks: 0, clock_step: 0, collections: 0, joins: false }
 }
 
 /// Checks the real code. Then checks that the scene breaks a promise without each of these mechanisms.
@@ -51,6 +52,7 @@ fn two_acquires() {
         Mutant::SmallQuorum,
         Mutant::ReadsFromOne,
         Mutant::LimitIgnored,
+        Mutant::ChangesetThaws,
     ];
     finds::<LockKind>(scene(&[&[Acquire], &[Acquire]]), &mutants);
 }
@@ -86,10 +88,34 @@ fn leases_while_time_passes() {
     finds::<LockKind>(Scene { ticks: 1, ..scene(&[&[Acquire], &[Acquire]]) }, &[Mutant::ExpiredEarly]);
     let mutants = [Mutant::StampsInheritTime, Mutant::LeaseFromAnswer];
     finds::<LockKind>(Scene { ticks: 2, ..scene(&[&[Acquire, Extend]]) }, &mutants);
+    finds::<LockKind>(Scene { ticks: 1, ..scene(&[&[Acquire, ExtendBriefly]]) }, &[Mutant::ExtendShortens]);
+}
+
+/// The daemons believe the nodes' clocks here. Real ones also measure how much time has passed.
+#[test]
+fn one_wrong_clock() {
+    let steps = |ticks, clock_step, clients| Scene { ticks, clock_step, ..scene(clients) };
+    finds::<KeyKind>(steps(0, 12, &[&[SetWithTtl(100)]]), &[Mutant::ExpiredByOne]);
+    finds::<LockKind>(steps(2, 12, &[&[Acquire, Extend]]), &[Mutant::ExpiredByAnyStamp]);
+    finds::<LockKind>(steps(2, -6, &[&[Acquire]]), &[]);
+}
+
+#[test]
+fn key_that_expires() {
+    finds::<KeyKind>(Scene { ticks: 2, ..scene(&[&[SetWithTtl(100), Read]]) }, &[Mutant::AbsentUnagreed]);
+}
+
+#[test]
+fn daemons_that_draw_the_same_token() {
+    // These two mechanisms back each other up.
+    let scene = scene(&[&[Set(100)], &[Set(200)]]);
+    finds::<KeyKind>(scene, &[]);
+    breaks::<KeyKind>(scene, &[Mutant::PrepareByBallot, Mutant::NextNotPromised]);
 }
 
 #[test]
 fn warm_promises() {
+    finds::<LockKind>(scene(&[&[Acquire, Extend, Release]]), &[Mutant::WarmTwice]);
     finds::<KeyKind>(scene(&[&[Increment, Increment], &[Increment]]), &[Mutant::NextNotPromised]);
     finds::<KeyKind>(scene(&[&[Set(100), Read], &[Set(200)]]), &[Mutant::WarmAnswers]);
 }
@@ -117,7 +143,31 @@ fn garbage_collection() {
 
 #[test]
 fn join() {
-    finds::<KeyKind>(Scene { joins: true, ..scene(&[&[Increment]]) }, &[Mutant::GateOpen]);
+    let scene = Scene { joins: true, ..scene(&[&[Increment]]) };
+    finds::<KeyKind>(scene, &[Mutant::GateOpen, Mutant::MixedLists]);
+    // These two mechanisms back each other up.
+    breaks::<KeyKind>(scene, &[Mutant::ServesWithoutMemory, Mutant::MemoryIgnored]);
+}
+
+#[test]
+#[ignore = "tests/run --long"]
+fn large_join_beside_garbage_collection() {
+    let scene = Scene { joins: true, collections: 1, ..scene(&[&[Set(100), Delete]]) };
+    finds::<KeyKind>(scene, &[Mutant::KeepsOldData]);
+}
+
+#[test]
+#[ignore = "tests/run --long"]
+fn large_extensions_beside_a_wrong_clock() {
+    let scene = Scene { ticks: 2, clock_step: 12, ..scene(&[&[Acquire, Extend, Extend]]) };
+    finds::<LockKind>(scene, &[Mutant::StampsWithoutBallot]);
+}
+
+#[test]
+#[ignore = "tests/run --long"]
+fn large_retry_while_a_lease_expires() {
+    let scene = Scene { ticks: 2, retries: 1, ..scene(&[&[Acquire, AcquireAgain]]) };
+    finds::<LockKind>(scene, &[Mutant::AnswersWithoutAccept]);
 }
 
 #[test]
@@ -131,6 +181,14 @@ fn large_soft_prepare_beside_a_second_lease() {
 fn large_join_beside_two_daemons() {
     let scene = Scene { joins: true, ..scene(&[&[Increment], &[Increment]]) };
     finds::<KeyKind>(scene, &[Mutant::MergeForgetsPromise]);
+}
+
+#[test]
+#[ignore = "tests/run --long"]
+fn large_join_needs_the_mark_on_copies() {
+    let scene = Scene { joins: true, ..scene(&[&[Increment], &[Increment]]) };
+    breaks::<KeyKind>(scene, &[Mutant::MergeUnmarked]);
+    breaks::<KeyKind>(scene, &[Mutant::CopiedCounts]);
 }
 
 #[test]

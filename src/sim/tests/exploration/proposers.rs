@@ -9,7 +9,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use majorityd_engine::consensus::machine::{Action, Context, FreeMemory, Machine, NodeReply};
-use majorityd_engine::consensus::register::proposer::{Proposer, RoundChange, RoundResult, WarmPromise};
+use majorityd_engine::consensus::register::proposer::{
+    Cancellation, Proposer, RoundChange, RoundResult, WarmPromise,
+};
 use majorityd_engine::node::operation::{Answer, Operation, RegisterKey};
 use majorityd_engine::types::ids::{NodeIndex, ProposerId};
 use majorityd_engine::types::quorum::ClusterSize;
@@ -36,8 +38,7 @@ pub struct Setup {
 pub enum Input {
     /// The client makes its next call.
     Begin,
-    /// The proposer treats all nodes alike, so they get their indexes in the order of their replies.
-    Reply(Id),
+    Reply(NodeIndex, Id),
     Wake,
     Deadline,
     /// The daemon learns of this list, and sends its request again.
@@ -74,19 +75,25 @@ pub struct Summary {
     origin: Origin,
 }
 
+impl Summary {
+    pub fn lists_to_learn(self, committed: List) -> impl Iterator<Item = List> {
+        [List::Joining, List::Joined].into_iter().filter(move |list| self.list < *list && *list <= committed)
+    }
+}
+
 #[derive(Clone, Copy)]
 enum Origin {
     Start(Setup),
     Step(Id, Input, Time),
 }
 
-/// The replies that have been made to a request, sorted.
+/// The reply of each node to a request, if it has made one.
 pub type Replies = [Option<Id>; 3];
 
 pub struct Proposers {
     pub daemons: Table<Summary>,
     steps: HashMap<(Id, Input, Time), (Id, Output)>,
-    reactions: HashMap<(Id, Replies, Time), Rc<[Reaction]>>,
+    reactions: HashMap<(Id, Replies, List, Time), Rc<[Reaction]>>,
 }
 
 impl Proposers {
@@ -114,28 +121,33 @@ impl Proposers {
         *self.steps.entry((id, input, now)).or_insert((next, output))
     }
 
-    /// Everything that the daemon can do next, if these replies arrive in any order, or are lost, and its timers
-    /// fire at any moment.
+    /// Everything that the daemon can do next, if these replies arrive in any order, or are lost, and if at any
+    /// moment a timer fires or it learns of a list up to `committed`.
     pub fn reactions<K: Subject>(
         &mut self,
         nodes: &mut Acceptors,
         id: Id,
         replies: Replies,
+        committed: List,
         now: Time,
     ) -> Rc<[Reaction]> {
-        if let Some(known) = self.reactions.get(&(id, replies, now)) {
+        if let Some(known) = self.reactions.get(&(id, replies, committed, now)) {
             return known.clone();
         }
         let lost = nodes.reply(NodeReply::Lost);
         let mut found: Vec<Reaction> = Vec::new();
-        let (mut open, mut done) = (vec![(id, replies.to_vec(), Vec::new())], 0);
+        let (mut open, mut done) = (vec![(id, replies.map(Some), Vec::new())], 0);
         while let Some((at, left, path)) = open.get(done).cloned() {
             done += 1;
-            let mut inputs = vec![(Input::Deadline, left.clone())];
-            inputs.extend(self.daemons[at].may_wake.then(|| (Input::Wake, left.clone())));
-            for (node, reply) in left.iter().enumerate() {
-                let rest = [&left[..node], &left[node + 1..]].concat();
-                inputs.extend(reply.iter().chain([&lost]).map(|reply| (Input::Reply(*reply), rest.clone())));
+            let mut inputs = vec![(Input::Deadline, left)];
+            inputs.extend(self.daemons[at].may_wake.then_some((Input::Wake, left)));
+            inputs
+                .extend(self.daemons[at].lists_to_learn(committed).map(|list| (Input::Refresh(list), left)));
+            // A node is `None` once the daemon has its reply, or has given it up.
+            for (node, reply) in (0..).zip(left).filter_map(|(node, reply)| Some((NodeIndex(node), reply?))) {
+                let mut rest = left;
+                rest[usize::from(node.0)] = None;
+                inputs.extend(reply.into_iter().chain([lost]).map(|reply| (Input::Reply(node, reply), rest)));
             }
             for (input, rest) in inputs {
                 let (daemon, output) = self.step::<K>(nodes, at, input, now);
@@ -149,7 +161,7 @@ impl Proposers {
                 }
             }
         }
-        self.reactions.entry((id, replies, now)).or_insert(found.into()).clone()
+        self.reactions.entry((id, replies, committed, now)).or_insert(found.into()).clone()
     }
 
     fn replay<K: Subject>(&self, nodes: &Acceptors, id: Id) -> Daemon<K> {
@@ -204,8 +216,8 @@ struct Daemon<K: Subject> {
 #[derive(Debug)]
 struct Round<K: Subject> {
     proposer: Proposer<K>,
+    cancellation: Arc<Cancellation>,
     request: Option<Operation>,
-    replies: u8,
     may_wake: bool,
 }
 
@@ -219,7 +231,7 @@ impl<K: Subject> Daemon<K> {
         match input {
             Input::Begin => self.begin(),
             Input::Refresh(list) => self.list = list,
-            Input::Reply(reply) => self.observe(&nodes.replies[reply]),
+            Input::Reply(_, reply) => self.observe(&nodes.replies[reply]),
             Input::Wake | Input::Deadline => {}
         }
         let Some(round) = &mut self.round else { return Output::Waits };
@@ -243,10 +255,11 @@ impl<K: Subject> Daemon<K> {
     fn begin(&mut self) {
         let Setup { client, calls, .. } = self.setup;
         let change = K::change(calls[self.position], client, self.seen.map(|(_, version)| version));
-        let changes = vec![RoundChange { change, cancellation: Arc::default() }];
+        let cancellation = Arc::<Cancellation>::default();
+        let changes = vec![RoundChange { change, cancellation: cancellation.clone() }];
         let (size, id) = (ClusterSize::new(3).expect("an odd number"), ProposerId(u64::from(client) + 1));
         let proposer = Proposer::new(register::<K>(), size, id, changes, self.warm.take());
-        self.round = Some(Round { proposer, request: None, replies: 0, may_wake: false });
+        self.round = Some(Round { proposer, cancellation, request: None, may_wake: false });
     }
 
     /// Later tokens are above all that the daemon has seen.
@@ -285,15 +298,15 @@ impl<K: Subject> Round<K> {
     ) -> Result<Output, RoundResult<K>> {
         let action = match input {
             Input::Begin => self.proposer.start(context),
-            Input::Reply(reply) => {
-                self.replies += 1;
-                self.proposer.on_reply(NodeIndex(self.replies - 1), nodes.replies[reply].clone(), context)
-            }
+            Input::Reply(node, reply) => self.proposer.on_reply(node, nodes.replies[reply].clone(), context),
             Input::Wake => {
                 self.may_wake = false;
                 self.proposer.on_wake(context)
             }
-            Input::Deadline => Action::Done(self.proposer.give_up()),
+            Input::Deadline => {
+                self.cancellation.withdraw();
+                Action::Done(self.proposer.give_up())
+            }
             Input::Refresh(_) => {
                 self.proposer.on_resend();
                 Action::Send(self.request.take().expect("a round has a request"))
@@ -301,7 +314,7 @@ impl<K: Subject> Round<K> {
         };
         match action {
             Action::Send(operation) | Action::Add(operation) => {
-                (self.request, self.replies, self.may_wake) = (Some(operation), 0, false);
+                (self.request, self.may_wake) = (Some(operation), false);
                 Ok(Output::Sends)
             }
             Action::Wait(limit) => {

@@ -26,6 +26,7 @@ impl<K: Subject> Cluster<K> {
                 let late = self.late(before, node, variant);
                 format!("node {node} runs {late}{}", self.request(request))
             }
+            Event::Unsent { daemon } => format!("daemon {daemon} has no connection to the other nodes"),
             Event::Late { node, variant } => {
                 format!("node {node} runs {}waits", self.late(before, node, variant))
             }
@@ -42,10 +43,18 @@ impl<K: Subject> Cluster<K> {
             }
             Event::Refreshes { daemon, list } => format!("daemon {daemon} learns of the list {list:?}"),
             Event::Ticks => format!("the time is {} s", after.now),
+            Event::ClockSteps { node } => {
+                format!("the clock of node {node} steps by {} s", before.clock_step)
+            }
             Event::Checks => "garbage collection begins".into(),
             Event::Removes => "garbage collection sends forget".into(),
             Event::Restarts { keeps_data: true } => "node 2 restarts with its data".into(),
             Event::Restarts { keeps_data: false } => "node 2 restarts empty".into(),
+            Event::RestartsFromSnapshot { snapshot } => {
+                let requests = &self.nodes.snapshots(before.columns[2].node, before.now)[snapshot].1;
+                let requests = Vec::from_iter(requests.iter().map(|request| self.request(*request)));
+                format!("node 2 restarts with old data: [{}]", requests.join(", "))
+            }
         }
     }
 
@@ -70,7 +79,11 @@ impl<K: Subject> Cluster<K> {
     }
 
     fn input(&self, input: Input) -> String {
-        let Input::Reply(reply) = input else { return variant_name(&input) };
+        let reply = match input {
+            Input::Reply(_, reply) => reply,
+            Input::Refresh(list) => return format!("the list {list:?}"),
+            Input::Begin | Input::Wake | Input::Deadline => return variant_name(&input),
+        };
         match &self.nodes.replies[reply] {
             NodeReply::Answer(
                 answer @ (Answer::Promised { record, .. }

@@ -1085,7 +1085,13 @@ fn check_step(old: &LockValue, new: &LockValue, change: &LockChange, answer: &Lo
         };
         let has_expired = are_expired(&holder.reservations().collect::<Vec<_>>());
         let has_replaced_expired = are_expired(&holder.replaced_reservations().collect::<Vec<_>>());
-        let is_only_call = holder.is_original || holder.replaced.is_some() && has_replaced_expired;
+        // If the latest call is abandoned, no client relies on a `min_hold` that began with it.
+        let is_only_call = holder.is_original
+            || holder.replaced.is_some_and(|replaced| {
+                let is_own =
+                    holder.min_hold.is_some_and(|min| !min.is_relied_on && min.granted > replaced.stamp);
+                has_replaced_expired || is_own && expired.contains(&replaced.stamp)
+            });
         let given_up = match change {
             LockChange::Release { lease_id, .. }
             | LockChange::Disconnect { lease_id, .. }

@@ -21,7 +21,7 @@ pub enum Role {
     OnDuty,
     /// It is on no roster, and does not know that enough others are: it is starting, or has no quorum.
     Undecided,
-    /// It leaves chores, walks over all data and changes of the members to the daemons on duty.
+    /// It leaves chores, repairs, walks over all data and changes of the members to the daemons on duty.
     OffDuty,
     /// It leaves all background work to them.
     Standby,

@@ -115,6 +115,9 @@ impl Reporter {
             upgrade::note_outdated(&self.cluster, &view).await;
             if !self.cluster.duty.stands_by() {
                 self.put_out(&view, &reports).await;
+            }
+            // All daemons read the same notes. If hundreds repaired one register, no ballot would get through.
+            if !self.cluster.duty.gives_way() {
                 self.repair_missed(&view, &reports).await;
             }
         }

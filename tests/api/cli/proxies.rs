@@ -178,13 +178,20 @@ fn status_watch_prints_each_change_once() {
     };
     let mut last = status();
     assert_eq!(last["counting"], 3);
-    stage.relay.cut(|| {});
+    // Other parts of the status may change first.
+    let mut expect = |counting: u64| {
+        while last["counting"] != counting {
+            let before = std::mem::replace(&mut last, status());
+            assert_ne!(before, last, "the same status was printed twice");
+        }
+    };
+    // Each cut follows a message. An earlier one is an error, after which the status is printed again.
     stage.relay.cut(|| stage.daemon.servers[0].stop());
-    // Other parts of the status may change first, because the cluster is new.
-    while last["counting"] != 2 {
-        let before = std::mem::replace(&mut last, status());
-        assert_ne!(before, last, "the same status was printed twice");
-    }
+    expect(2);
+    stage.relay.cut(|| {});
+    stage.relay.let_connect();
+    stage.daemon.servers[1].stop();
+    expect(1);
 }
 
 #[test]

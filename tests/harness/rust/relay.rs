@@ -34,15 +34,19 @@ impl Relay {
         Self { url, sockets }
     }
 
-    /// Waits for a connection, and then for as long as a proxy would. Then cuts all connections. New
-    /// ones get through when `meanwhile` has returned.
-    pub fn cut(&self, meanwhile: impl FnOnce()) {
+    /// Waits for a connection, and then for as long as a proxy would.
+    pub fn let_connect(&self) {
         let deadline = crate::waiting::now() + crate::waiting::PATIENCE;
         while self.sockets.lock().unwrap().is_empty() {
             assert!(crate::waiting::now() < deadline, "timed out waiting for: a connection to the relay");
             thread::sleep(Duration::from_millis(20));
         }
         thread::sleep(CUT_AFTER);
+    }
+
+    /// Cuts all connections after [`Relay::let_connect`]. New ones get through when `meanwhile` has returned.
+    pub fn cut(&self, meanwhile: impl FnOnce()) {
+        self.let_connect();
         let mut sockets = self.sockets.lock().unwrap();
         for socket in sockets.drain(..) {
             let _ = socket.shutdown(Shutdown::Both);

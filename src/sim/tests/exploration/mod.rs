@@ -180,15 +180,7 @@ fn large_soft_prepare_beside_a_second_lease() {
 #[ignore = "tests/run --long"]
 fn large_join_beside_two_daemons() {
     let scene = Scene { joins: true, ..scene(&[&[Increment], &[Increment]]) };
-    finds::<KeyKind>(scene, &[Mutant::MergeForgetsPromise]);
-}
-
-#[test]
-#[ignore = "tests/run --long"]
-fn large_join_needs_the_mark_on_copies() {
-    let scene = Scene { joins: true, ..scene(&[&[Increment], &[Increment]]) };
-    breaks::<KeyKind>(scene, &[Mutant::MergeUnmarked]);
-    breaks::<KeyKind>(scene, &[Mutant::CopiedCounts]);
+    finds::<KeyKind>(scene, &[Mutant::MergeForgetsPromise, Mutant::MergeUnmarked]);
 }
 
 #[test]

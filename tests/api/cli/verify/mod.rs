@@ -25,13 +25,23 @@ fn url_of(daemon: &InProcess) -> String {
 }
 
 /// Runs `verify` behind a relay that lies, until it reports a violation with these words.
-fn finds(lie: Lie, guarantee: &str, words: &str) {
+fn ends_with(lie: Lie, words: &str) -> (i32, Value) {
     let (mut verify, _running) = verify_behind(lie, &["--ttl=1s", "--rate=200"]);
     verify.until_shown(words);
-    expect_violated(verify.stop(), guarantee, words);
+    verify.stop()
 }
 
-fn expect_violated((code, report): (i32, Value), guarantee: &str, words: &str) {
+fn finds(lie: Lie, guarantee: &str, words: &str) {
+    expect_violated(ends_with(lie, words), guarantee, words);
+}
+
+fn expect_violated(ended: (i32, Value), guarantee: &str, words: &str) {
+    let calls = proof(ended, guarantee, words);
+    assert!((2..=4).contains(&calls.len()), "{calls:#?}");
+}
+
+/// The calls that prove the first violation of the guarantee.
+fn proof((code, report): (i32, Value), guarantee: &str, words: &str) -> Vec<Value> {
     assert_eq!((code, &report["verdict"]), (1, &"violated".into()));
     let finding = finding(&report, guarantee);
     let proof = &finding["proofs"][0];
@@ -39,7 +49,7 @@ fn expect_violated((code, report): (i32, Value), guarantee: &str, words: &str) {
         finding["verdict"] == "violated" && proof["text"].as_str().unwrap().contains(words),
         "{finding:#}"
     );
-    assert!((2..=4).contains(&proof["calls"].as_array().unwrap().len()), "{finding:#}");
+    proof["calls"].as_array().unwrap().clone()
 }
 
 fn finding<'a>(report: &'a Value, guarantee: &str) -> &'a Value {
@@ -192,7 +202,11 @@ fn finds_a_wrong_payload() {
             it.items.iter_mut().for_each(|item| item.payload = "wrong".into())
         })
     };
-    finds(lie, "no-item-lost", "with another payload");
+    let words = "with another payload";
+    let calls = proof(ends_with(lie, words), "no-item-lost", words);
+    let verbs: Vec<_> = calls.iter().filter_map(|call| call["request"].as_str()?.split(' ').next()).collect();
+    // A delivery can overtake the answer to its put. The delivery alone is the proof then.
+    assert!(verbs == ["Put", "Reserve"] || verbs == ["Reserve"], "{calls:#?}");
 }
 
 #[test]

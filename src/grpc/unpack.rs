@@ -7,7 +7,7 @@
 use std::io::Read;
 
 use bytes::{Buf, Bytes, BytesMut};
-use flate2::bufread::MultiGzDecoder;
+use flate2::bufread::GzDecoder;
 use futures::stream;
 use http::Request;
 use http_body::{Body as _, Frame};
@@ -24,6 +24,11 @@ use crate::types::limits::ARRIVING_SMALL_BYTES;
 
 /// A message may be this many times as long in JSON: base64 adds a third, and each field has its name.
 const JSON_FACTOR: usize = 2;
+/// Unpacked bytes that allow one more gzip member. A member costs about as much as unpacking these, even if it
+/// is empty.
+const BYTES_PER_MEMBER: usize = 1 << 10;
+/// Number of gzip members that are always allowed.
+const MEMBERS_FREE: usize = 64;
 
 /// The request as plain gRPC. `bytes_max` is the limit for each of its messages.
 ///
@@ -155,12 +160,23 @@ impl Unpacker {
     }
 
     /// Stops one byte past the limit.
-    fn decompress(&mut self, compressed: &[u8]) -> Result<Bytes, Status> {
-        let (mut message, max) = (Vec::new(), self.packed_bytes_max());
-        let read = MultiGzDecoder::new(compressed).take(max as u64 + 1).read_to_end(&mut message);
-        read.map_err(|error| status::malformed("", &format!("is not gzip: {error}")))?;
-        if message.len() > max {
-            return Err(status::too_long_unpacked(max));
+    fn decompress(&mut self, mut compressed: &[u8]) -> Result<Bytes, Status> {
+        let (mut message, max, mut members) = (Vec::new(), self.packed_bytes_max(), 0);
+        while !compressed.is_empty() {
+            members += 1;
+            if members > MEMBERS_FREE + message.len() / BYTES_PER_MEMBER {
+                let problem = format!(
+                    "has {members} gzip members for {} bytes: compress it in one piece",
+                    message.len()
+                );
+                return Err(status::malformed("", &problem));
+            }
+            let room = (max + 1 - message.len()) as u64;
+            let read = GzDecoder::new(&mut compressed).take(room).read_to_end(&mut message);
+            read.map_err(|error| status::malformed("", &format!("is not gzip: {error}")))?;
+            if message.len() > max {
+                return Err(status::too_long_unpacked(max));
+            }
         }
         let (largest, taken) = &mut self.largest;
         if message.len() > ARRIVING_SMALL_BYTES.max(*largest) {
@@ -215,6 +231,18 @@ mod tests {
         for size in [1, 2, 5, 6, 100, stream.len()] {
             assert_eq!(read(&stream, size).unwrap(), expected, "{size} bytes at a time");
         }
+    }
+
+    #[test]
+    fn number_of_gzip_members_follows_their_content() {
+        let joined = |count: usize, size: usize| {
+            let members = compressed(&vec![7; size])[PREFIX_BYTES..].repeat(count);
+            read(&[&prefix(1, members.len()), &*members].concat(), usize::MAX)
+        };
+        assert_eq!(joined(MEMBERS_FREE, 1).unwrap(), plain(&[7; MEMBERS_FREE]));
+        assert_eq!(joined(MEMBERS_FREE + 2, 100).unwrap(), plain(&[7; 100 * (MEMBERS_FREE + 2)]));
+        assert!(joined(400, 0).unwrap_err().message().contains("has 65 gzip members for 0 bytes"));
+        assert!(joined(2, BYTES_MAX).unwrap_err().message().contains("when it is unpacked"));
     }
 
     #[test]

@@ -4,7 +4,7 @@
 //! each page is compared with what the other clients know ([`KeyWatchers::compare`]).
 
 use parking_lot::Mutex;
-use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 use std::sync::{Arc, Weak};
 
@@ -15,12 +15,14 @@ use crate::runtime::Moment;
 use crate::types::limits;
 use crate::types::token::Token;
 
+type Watches = BTreeMap<Vec<u8>, Vec<Weak<ChangedKeys>>>;
+
 /// The watches of this daemon.
 #[derive(Default)]
 pub(super) struct KeyWatchers {
-    /// Watches of one key, by its name. Never iterated over, so the order does not matter.
-    keys: Mutex<HashMap<String, Vec<Weak<ChangedKeys>>>>,
-    prefixes: Mutex<Vec<(String, Weak<ChangedKeys>)>>,
+    /// Watches of one key, by its name.
+    keys: Mutex<Watches>,
+    prefixes: Mutex<Watches>,
 }
 
 /// The last state of a key that was sent to a client.
@@ -89,7 +91,7 @@ impl ChangedKeys {
     }
 
     /// Notifies the watch of the keys that its client knows in another state.
-    fn compare(&self, page: &ScannedPage<'_>, prefix: &str) {
+    fn compare(&self, page: &ScannedPage<'_>, prefix: &[u8]) {
         let known = self.known.lock();
         if known.synced.is_none() {
             return;
@@ -102,8 +104,10 @@ impl ChangedKeys {
         };
         let outdated =
             known.keys.range::<str, _>((from, to)).filter(|(name, known)| is_outdated(name, known));
-        let new =
-            page.found.keys().filter(|name| name.starts_with(prefix) && !known.keys.contains_key(**name));
+        let new = page
+            .found
+            .keys()
+            .filter(|name| name.as_bytes().starts_with(prefix) && !known.keys.contains_key(**name));
         let changed: Vec<String> =
             outdated.map(|(name, _)| name.clone()).chain(new.map(|name| (*name).to_owned())).collect();
         drop(known);
@@ -119,34 +123,37 @@ impl ChangedKeys {
 impl KeyWatchers {
     /// Adds a watch.
     pub fn add(&self, scope: &WatchScope, changed: &Arc<ChangedKeys>) {
-        let weak = Arc::downgrade(changed);
-        match scope {
-            WatchScope::Key(key) => self.keys.lock().entry(key.as_str().to_owned()).or_default().push(weak),
-            WatchScope::Prefix(prefix) => self.prefixes.lock().push((prefix.clone(), weak)),
-        }
+        let (watches, name) = self.place_of(scope);
+        watches.lock().entry(name.to_vec()).or_default().push(Arc::downgrade(changed));
     }
 
     /// Removes a watch.
     pub fn remove(&self, scope: &WatchScope, changed: &Arc<ChangedKeys>) {
-        let is_same = |weak: &Weak<ChangedKeys>| std::ptr::eq(weak.as_ptr(), Arc::as_ptr(changed));
+        let (watches, name) = self.place_of(scope);
+        let mut watches = watches.lock();
+        let Some(of_name) = watches.get_mut(name) else { return };
+        of_name.retain(|weak| !std::ptr::eq(weak.as_ptr(), Arc::as_ptr(changed)));
+        if of_name.is_empty() {
+            watches.remove(name);
+        }
+    }
+
+    fn place_of<'a>(&self, scope: &'a WatchScope) -> (&Mutex<Watches>, &'a [u8]) {
         match scope {
-            WatchScope::Key(key) => {
-                let mut keys = self.keys.lock();
-                let Some(watches) = keys.get_mut(key.as_str()) else { return };
-                watches.retain(|weak| !is_same(weak));
-                if watches.is_empty() {
-                    keys.remove(key.as_str());
-                }
-            }
-            WatchScope::Prefix(_) => self.prefixes.lock().retain(|(_, weak)| !is_same(weak)),
+            WatchScope::Key(key) => (&self.keys, key.as_str().as_bytes()),
+            WatchScope::Prefix(prefix) => (&self.prefixes, prefix.as_bytes()),
         }
     }
 
     /// The watches of prefixes whose keys all begin with this one.
-    fn within(&self, prefix: &str) -> Vec<(String, Arc<ChangedKeys>)> {
-        let prefixes = self.prefixes.lock();
-        let within = prefixes.iter().filter(|(other, _)| other.starts_with(prefix));
-        within.filter_map(|(other, weak)| Some((other.clone(), weak.upgrade()?))).collect()
+    fn within(&self, prefix: &str) -> Vec<(Vec<u8>, Arc<ChangedKeys>)> {
+        let (prefixes, prefix) = (self.prefixes.lock(), prefix.as_bytes());
+        let from = prefixes.range::<[u8], _>((Bound::Included(prefix), Bound::Unbounded));
+        from.take_while(|(other, _)| other.starts_with(prefix))
+            .flat_map(|(other, watches)| {
+                watches.iter().filter_map(|weak| Some((other.clone(), weak.upgrade()?)))
+            })
+            .collect()
     }
 
     /// Compares a page of a scan of this prefix with what the clients know.
@@ -166,14 +173,25 @@ impl KeyWatchers {
 
     /// Notifies all watches that a key belongs to.
     pub fn notify(&self, name: &str) {
-        let of_key: Vec<_> =
-            self.keys.lock().get(name).into_iter().flatten().filter_map(Weak::upgrade).collect();
-        let prefixes = self.prefixes.lock();
-        let of_prefix = prefixes.iter().filter(|(prefix, _)| name.starts_with(prefix.as_str()));
-        let of_prefix: Vec<_> = of_prefix.filter_map(|(_, weak)| weak.upgrade()).collect();
-        drop(prefixes);
-        of_key.into_iter().chain(of_prefix).for_each(|changed| changed.add(name));
+        let mut found = self.keys.lock().get(name.as_bytes()).cloned().unwrap_or_default();
+        found.extend(covering(&self.prefixes.lock(), name.as_bytes()));
+        found.iter().filter_map(Weak::upgrade).for_each(|changed| changed.add(name));
     }
+}
+
+/// The watches of all prefixes of a name. Each step finds one, or skips all that share less with the name.
+fn covering(prefixes: &Watches, name: &[u8]) -> Vec<Weak<ChangedKeys>> {
+    let (mut found, mut end) = (Vec::new(), Bound::Included(name));
+    while let Some((prefix, watches)) = prefixes.range::<[u8], _>((Bound::Unbounded, end)).next_back() {
+        let shared = &name[..prefix.iter().zip(name).take_while(|(one, other)| one == other).count()];
+        end = if shared == prefix {
+            found.extend_from_slice(watches);
+            Bound::Excluded(shared)
+        } else {
+            Bound::Included(shared)
+        };
+    }
+    found
 }
 
 #[cfg(test)]
@@ -225,13 +243,15 @@ mod tests {
             (WatchScope::Key(Key::parse("a/b").unwrap()), true),
             (WatchScope::Key(Key::parse("a/c").unwrap()), false),
             (WatchScope::Prefix("a/".to_owned()), true),
-            (WatchScope::Prefix("b".to_owned()), false),
         ];
-        let watches = scopes.map(|(scope, is_notified)| {
+        let prefixes = ["", "0", "a", "a.", "a/a", "a/a/b", "a/b", "a/b/", "a/ä", "b"]
+            .map(|prefix| (WatchScope::Prefix(prefix.to_owned()), "a/b".starts_with(prefix)));
+        let watches = scopes.into_iter().chain(prefixes).map(|(scope, is_notified)| {
             let changed = Arc::new(ChangedKeys::default());
             watchers.add(&scope, &changed);
             (scope, changed, is_notified)
         });
+        let watches: Vec<_> = watches.collect();
         watchers.notify("a/b");
         for (scope, changed, is_notified) in &watches {
             assert_eq!(changed.take().names.contains("a/b"), *is_notified, "{scope:?}");

@@ -183,7 +183,8 @@ impl Fields<'_> {
     pub(in crate::grpc) fn content(&mut self, content: Option<v1::set_request::Content>) -> Option<Bytes> {
         use v1::set_request::Content;
         let (field, data) = match content {
-            Some(Content::Value(value)) => ("value", value),
+            // A slice would keep the whole request in memory for as long as the value is cached.
+            Some(Content::Value(value)) => ("value", Bytes::copy_from_slice(&value)),
             Some(Content::Text(text)) => ("text", text.into()),
             None => {
                 let text = "is missing: set `value` or `text` (an empty value is allowed)".to_owned();

@@ -39,7 +39,8 @@ impl Fields<'_> {
     fn payload(&mut self, content: Option<v1::new_item::Content>) -> Option<Bytes> {
         use v1::new_item::Content;
         let (field, data) = match content {
-            Some(Content::Payload(payload)) => ("payload", payload),
+            // A slice would keep the whole request in memory for as long as the item is cached.
+            Some(Content::Payload(payload)) => ("payload", Bytes::copy_from_slice(&payload)),
             Some(Content::Text(text)) => ("text", text.into()),
             None => {
                 let text = "is missing: set `payload` or `text` (an empty value is allowed)".to_owned();

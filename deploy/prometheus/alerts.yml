@@ -49,6 +49,15 @@ groups:
           summary: "If one more node loses its data, acknowledged changes may be lost (seen by {{ $labels.instance }})"
           runbook_url: docs/guides/operations.md#majoritydmemorymarginzero
 
+      - alert: MajoritydGarbagePilesUp
+        expr: majorityd_garbage_collection_lag_seconds > 120
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: "Garbage collection is {{ $value }} s behind, so the servers fill up (seen by {{ $labels.instance }})"
+          runbook_url: docs/guides/operations.md#majoritydgarbagepilesup
+
       - alert: MajoritydNodeDown
         expr: majorityd_node_connection{state="unreachable"} == 1
         for: 5m

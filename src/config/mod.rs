@@ -85,6 +85,8 @@ pub struct Settings {
     pub queues: QueuesConfig,
     /// Limits for keys.
     pub keys: KeysConfig,
+    /// The memory of this daemon.
+    pub memory: MemoryConfig,
     /// Calls that find no quorum.
     pub quorum: QuorumConfig,
     /// How lost or outdated nodes are repaired.
@@ -498,6 +500,14 @@ impl Default for KeysConfig {
             poll_interval: Duration::from_secs(5),
         }
     }
+}
+
+/// `[memory]`
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub struct MemoryConfig {
+    /// The memory that caches and buffers are sized for. 0 for the limit of the daemon's cgroup.
+    pub bytes_max: usize,
 }
 
 /// `[quorum]`

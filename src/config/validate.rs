@@ -13,6 +13,7 @@ use super::{
 };
 use crate::types::duration::duration_as_text;
 use crate::types::limits;
+use crate::types::memory::MemoryBudget;
 
 /// The cluster name is part of scripts and of Pub/Sub channel names, so it is kept short.
 const CLUSTER_NAME_BYTES_MAX: usize = 64;
@@ -51,6 +52,7 @@ pub fn validate(settings: &Settings, nodes: NodesFrom) -> Vec<Problem> {
     check_locks(&mut found, &settings.locks);
     check_queues(&mut found, &settings.queues);
     check_keys(&mut found, &settings.keys);
+    check_memory(&mut found, settings.memory.bytes_max);
     check_healing(&mut found, &settings.healing);
     check_tracing(&mut found, &settings.tracing);
     check_between(&mut found, settings);
@@ -280,6 +282,13 @@ fn check_keys(found: &mut Found, keys: &KeysConfig) {
     found.duration("keys.ttl_max", keys.ttl_max, limits::TTL_MIN, limits::KEY_TTL_MAX);
     found.count("keys.value_bytes_max", keys.value_bytes_max, limits::VALUE_BYTES_CEILING);
     found.duration("keys.look_interval", keys.poll_interval, limits::TTL_FLOOR, WAIT_MAX);
+}
+
+fn check_memory(found: &mut Found, bytes: usize) {
+    if (1..MemoryBudget::MIN).contains(&bytes) {
+        let rule = format!("must be at least {} bytes, or 0 for the limit of the cgroup", MemoryBudget::MIN);
+        found.push("memory.bytes_max", bytes.to_string(), rule);
+    }
 }
 
 fn check_healing(found: &mut Found, healing: &HealingConfig) {

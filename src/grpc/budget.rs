@@ -19,10 +19,7 @@ use std::sync::{Arc, Weak};
 use event_listener::{Event, EventListener};
 use parking_lot::Mutex;
 
-use crate::types::limits::{
-    ARRIVING_BYTES_MAX, ARRIVING_BYTES_PER_CONNECTION_MAX, LEAVING_BYTES_MAX,
-    LEAVING_BYTES_PER_CONNECTION_MAX, OPEN_CALLS_MAX, OPEN_CALLS_PER_CONNECTION_MAX,
-};
+use crate::types::limits::{OPEN_CALLS_MAX, OPEN_CALLS_PER_CONNECTION_MAX};
 
 /// A resource that calls use.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -78,17 +75,6 @@ impl Budget {
         Arc::new(Self { max, used: Default::default(), freed: Event::new() })
     }
 
-    /// The budget of a connection that may have `calls_max` calls in flight.
-    pub fn of_connection(calls_max: usize) -> Arc<Self> {
-        let max = [
-            calls_max,
-            OPEN_CALLS_PER_CONNECTION_MAX,
-            ARRIVING_BYTES_PER_CONNECTION_MAX,
-            LEAVING_BYTES_PER_CONNECTION_MAX,
-        ];
-        Self::new(max)
-    }
-
     /// The amount in use.
     pub fn used(&self, resource: Resource) -> usize {
         self.used[resource as usize].load(Ordering::Relaxed)
@@ -138,10 +124,16 @@ pub struct Budgets {
 }
 
 impl Budgets {
-    /// The budgets of a daemon that accepts `calls_max` calls at a time.
-    pub fn new(calls_max: usize) -> Self {
-        let max = [calls_max, OPEN_CALLS_MAX, ARRIVING_BYTES_MAX, LEAVING_BYTES_MAX];
+    /// The budgets of a daemon that accepts `calls_max` calls at a time, and `bytes_max` in each direction.
+    pub fn new(calls_max: usize, bytes_max: usize) -> Self {
+        let max = [calls_max, OPEN_CALLS_MAX, bytes_max, bytes_max];
         Self { daemon: Budget::new(max), clients: Arc::default() }
+    }
+
+    /// The budget of a new connection that may have `calls_max` calls in flight.
+    pub fn of_connection(&self, calls_max: usize) -> Arc<Budget> {
+        let [_, _, arriving, leaving] = self.daemon.max;
+        Budget::new([calls_max, OPEN_CALLS_PER_CONNECTION_MAX, arriving / 4, leaving / 4])
     }
 
     /// The budget of a client. It exists while one of the client's calls or connections uses it.
@@ -276,9 +268,9 @@ mod tests {
 
     #[test]
     fn greedy_clients_leave_something_for_others() {
-        let budgets = Budgets::new(CALLS_MAX);
+        let budgets = Budgets::new(CALLS_MAX, usize::MAX);
         let of = |name: &str| {
-            budgets.of_call(Budget::of_connection(usize::MAX), budgets.of_client(identity(name)))
+            budgets.of_call(budgets.of_connection(usize::MAX), budgets.of_client(identity(name)))
         };
         let greedy = [of("a"), of("a"), of("b"), of("c")].map(|client| take_all(&client));
         // A client may have 600 calls. The first connection of `a` gets half of them and its second
@@ -295,8 +287,8 @@ mod tests {
 
     #[test]
     fn refusal_takes_nothing_and_names_the_budget() {
-        let budgets = Budgets::new(CALLS_MAX);
-        let call = budgets.of_call(Budget::of_connection(2), budgets.of_client(ClientName::Local));
+        let budgets = Budgets::new(CALLS_MAX, usize::MAX);
+        let call = budgets.of_call(budgets.of_connection(2), budgets.of_client(ClientName::Local));
         let mut taken = call.take(Resource::Calls, 1).unwrap();
         taken.grow(1).unwrap();
         let exceeded =
@@ -312,7 +304,7 @@ mod tests {
 
     #[test]
     fn budgets_of_gone_clients_are_removed() {
-        let budgets = Budgets::new(CALLS_MAX);
+        let budgets = Budgets::new(CALLS_MAX, usize::MAX);
         let first = budgets.of_client(identity("a"));
         for number in 0..10_000 {
             budgets.of_client(identity(&number.to_string()));

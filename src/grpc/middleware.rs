@@ -235,7 +235,7 @@ mod tests {
         let middleware = Middleware {
             requests: RequestLimits::new(clock.clone(), Duration::from_secs(1)),
             gate: Gate::new(None, calls.clone()),
-            budgets: Budgets::new(2),
+            budgets: Budgets::new(2, usize::MAX),
             message_bytes_max: 100,
             operators: None,
             calls: calls.clone(),

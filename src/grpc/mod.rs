@@ -71,6 +71,7 @@ use crate::security::access::Rules;
 use crate::security::tls;
 use crate::telemetry::calls::CallMeter;
 use crate::types::limits;
+use crate::types::memory::MemoryBudget;
 use crate::workflow::Workflows;
 use access::Gate;
 use budget::Budgets;
@@ -127,6 +128,8 @@ pub struct Settings {
     pub calls_per_connection_max: usize,
     /// Most calls in flight in the daemon, including streams. Each needs about 10 KiB.
     pub calls_max: usize,
+    /// Limits the bytes of requests and answers.
+    pub memory: MemoryBudget,
     /// Most TLS handshakes in progress. If there are more, the oldest is given up. Each needs some
     /// tens of KiB.
     pub handshakes_max: usize,
@@ -135,6 +138,13 @@ pub struct Settings {
     pub handshake_timeout: Duration,
     /// The port for metrics and probes. The server names it to clients that ask for a page.
     pub operators: Option<SocketAddr>,
+}
+
+impl Settings {
+    /// Most bytes of incomplete requests in the daemon, and likewise of unread answers.
+    pub fn transfer_bytes_max(&self) -> usize {
+        self.memory.transfers(self.message_bytes_max)
+    }
 }
 
 impl Default for Settings {
@@ -157,6 +167,7 @@ impl Default for Settings {
             calls_per_connection_max: limits::WAITERS_PER_NAME_MAX,
             // All waiters, and as many calls that do not wait.
             calls_max: 2 * limits::WAITERS_MAX,
+            memory: MemoryBudget::MAX,
             handshakes_max: 1_024,
             handshake_timeout: Duration::from_secs(10),
             operators: None,
@@ -227,7 +238,7 @@ pub async fn serve(
     };
     let api = services.api(stopping.clone());
     let routes = Routes::new(api, health.server(), services.settings.message_bytes_max)?;
-    let budgets = Budgets::new(services.settings.calls_max);
+    let budgets = Budgets::new(services.settings.calls_max, services.settings.transfer_bytes_max());
     let server = ApiServer {
         routes,
         middleware: services.middleware(budgets.clone()),

@@ -83,6 +83,7 @@ impl Daemon {
         let (nodes, connector) = nodes(&identity, hints.sink());
         let connections = Connections::new(size, nodes, connector, runtime.clone());
         let cluster = Arc::new(Cluster::over(connections, proposer, runtime.clone()));
+        cluster.warm.set_bytes_max(super::memory::budget(settings).cache());
         if let Some(file) = note {
             let stored = file.load();
             cluster.note.lock().clone_from(&stored);

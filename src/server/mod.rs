@@ -14,6 +14,7 @@ pub mod findings;
 mod hints;
 mod last_clients;
 mod logins;
+mod memory;
 pub mod migration;
 mod note_file;
 pub mod open_files;

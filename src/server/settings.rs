@@ -1,5 +1,6 @@
-//! Translates the configuration into the settings of each module. Pure.
+//! Translates the configuration into the settings of each module.
 
+use super::memory;
 use crate::config::{FoundingPolicy, RecoveryPolicy, Settings};
 use crate::consensus::maintenance::MaintenanceSettings;
 use crate::consensus::maintenance::comparison::ComparisonSettings;
@@ -30,7 +31,7 @@ pub(super) fn queue_settings(settings: &Settings) -> QueueServiceSettings {
         patience: settings.quorum.patience,
         poll_interval: settings.queues.poll_interval,
         waiters_per_name_max: settings.queues.waiters_per_name_max,
-        ..QueueServiceSettings::default()
+        writes_bytes_max: writes_bytes_max(settings),
     }
 }
 
@@ -38,8 +39,13 @@ pub(super) fn key_settings(settings: &Settings) -> KeySettings {
     KeySettings {
         patience: settings.quorum.patience,
         poll_interval: settings.keys.poll_interval,
-        ..KeySettings::default()
+        writes_bytes_max: writes_bytes_max(settings),
     }
+}
+
+/// A daemon must be able to write the largest batch, however little memory it has.
+fn writes_bytes_max(settings: &Settings) -> usize {
+    memory::budget(settings).writes().max(grpc_settings(settings).limits.batch_bytes_max)
 }
 
 pub(super) fn maintenance_settings(settings: &Settings) -> MaintenanceSettings {
@@ -111,6 +117,7 @@ pub(super) fn grpc_settings(settings: &Settings) -> grpc::Settings {
         shutdown_grace: settings.grpc.shutdown_grace,
         connections_max: settings.grpc.max_connections as usize,
         calls_per_connection_max: settings.grpc.max_streams_per_connection as usize,
+        memory: memory::budget(settings),
         operators: settings.http.listen,
         ..defaults
     }

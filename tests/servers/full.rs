@@ -155,3 +155,26 @@ async fn servers_that_cannot_save_do_not_vote() {
     daemon.until_health(ServingStatus::Serving).await;
     assert!(locks.release(&held).await.unwrap());
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn missing_server_is_put_out_before_garbage_fills_the_others() {
+    let mut servers = harness::redis_server::servers(3);
+    let daemon = DaemonProcess::serving(&servers).await;
+    let mut keys = keys_of(&daemon).await;
+    servers[2].kill();
+    let item = |number: u32| v1::SetRequest {
+        key: number.to_string(),
+        content: Some(Content::Text("x".into())),
+        ttl: Some(Duration::from_secs(1).try_into().unwrap()),
+        ..v1::SetRequest::default()
+    };
+    for first in (0..1_500).step_by(100) {
+        let message = v1::BatchSetRequest { items: (first..first + 100).map(item).collect() };
+        keys.batch_set(request(message, CALL)).await.unwrap();
+    }
+    // Less than twice the garbage is free.
+    ok(&servers[0], &["CONFIG", "SET", "maxmemory", &(used(&servers[0]) + (1 << 20)).to_string()]);
+    daemon.until_logged(&["while garbage fills the others"]).await;
+    let has_no_keys = || servers[0].command(&["ZCARD", "{majorityd}:i:k"]) == Reply::Integer(0);
+    seen("no records", || async { has_no_keys().then_some(()) }).await;
+}

@@ -17,7 +17,8 @@ use harness::waiting::{beside, in_time, seen};
 use majorityd::proto::v1;
 use majorityd::proto::v1::kv_service_client::KvServiceClient;
 use majorityd::server::open_files::raise_open_files;
-use majorityd::types::limits::{LEAVING_BYTES_MAX, OPEN_FILES_SPARE, VALUE_BYTES_MAX};
+use majorityd::types::limits::{OPEN_FILES_SPARE, VALUE_BYTES_MAX};
+use majorityd::types::memory::MemoryBudget;
 use prost::Message;
 use rustix::process::{Pid, Resource, Rlimit, prlimit};
 use tonic::Code;
@@ -341,7 +342,7 @@ async fn unread_answers_use_limited_memory() {
     println!("{CONNECTIONS} connections with {STREAMS} values unread: {} MiB more", grown / MIB);
     // Without the limit this would use 1.6 GiB or more. Besides the answers, the daemon stores
     // values that it is reading from the nodes.
-    assert!(grown < LEAVING_BYTES_MAX + 256 * MIB, "{} MiB", grown / MIB);
+    assert!(grown < MemoryBudget::MAX.transfers(VALUE_BYTES_MAX) + 256 * MIB, "{} MiB", grown / MIB);
 }
 
 /// Mechanism: a failed accept is repeated after a pause, and open connections keep their

@@ -26,6 +26,9 @@ pub(super) fn write(page: &mut Page<'_>, sources: &MetricSources) -> fmt::Result
     let written = [("item", sources.queues.writes_bytes()), ("key", sources.keys.writes_bytes())];
     write_budgets(page, written)?;
     write_maintenance(page, &meter.maintenance)?;
+    let help = "How far garbage collection is behind. 0 in standby.";
+    let lag = sources.cluster.backlog.lock().lag;
+    page.gauge("majorityd_garbage_collection_lag_seconds", help, lag.as_secs_f64())?;
     write_dropped(page)
 }
 
@@ -280,7 +283,7 @@ fn write_maintenance(page: &mut Page<'_>, meter: &MaintenanceMeter) -> fmt::Resu
     page.counter("majorityd_compared_registers", help, meter.compared.get())?;
     let help = "Registers that differed between nodes and were repaired.";
     page.counter("majorityd_mended_registers", help, meter.mended.get())?;
-    let help = "Registers from which comparisons removed expired entries.";
+    let help = "Registers from which expired entries were removed.";
     page.counter("majorityd_swept_registers", help, meter.swept.get())?;
     let help = "Empty registers that were deleted.";
     page.counter("majorityd_forgotten_registers", help, meter.forgotten.get())

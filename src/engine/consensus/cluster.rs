@@ -9,12 +9,12 @@ use parking_lot::Mutex;
 use super::backoff::ListBackoff;
 use super::connections::{Connections, NodeLink};
 use super::duty::Duty;
-use super::idle::IdleRegisters;
 use super::machine::{Context, FreeMemory};
 use super::members::{ClusterHistory, ClusterNote, EventKind, MemberState, View, Views};
+use super::warm_cache::WarmCache;
 use crate::counters::Meter;
 use crate::node::batch::{OperationOutcome, memory_of};
-use crate::node::operation::{Answer, Operation};
+use crate::node::operation::{Answer, Backlog, DueRequest, Operation, RegisterKey};
 use crate::node::storage::Storage;
 use crate::node::wire::Encoded;
 use crate::node::{KnownCluster, Node, NodeState};
@@ -41,8 +41,10 @@ pub struct Cluster {
     pub views: Views,
     /// Events and problems of the nodes, for operators.
     pub history: ClusterHistory,
-    /// Registers that garbage collection may be able to remove.
-    pub idle: IdleRegisters,
+    /// How far garbage collection was behind when this daemon last asked.
+    pub backlog: Mutex<Backlog>,
+    /// The idle registers that keep their warm promise.
+    pub warm: Arc<WarmCache>,
     /// This daemon's part in maintenance.
     pub duty: Duty,
     /// Counters of everything that happens here.
@@ -75,7 +77,8 @@ impl Cluster {
             connections,
             views: Views::default(),
             history: ClusterHistory::default(),
-            idle: IdleRegisters::default(),
+            backlog: Mutex::default(),
+            warm: WarmCache::new(runtime.clone()),
             duty: Duty::default(),
             meter: Meter::default(),
             runtime,
@@ -328,11 +331,7 @@ impl Cluster {
     /// Sends one operation to the members of a list. Returns only answers that count under it.
     pub async fn ask_members(&self, view: &View, operation: &Operation) -> Vec<(NodeIndex, Answer)> {
         let encoded = operation.encode();
-        let members =
-            view.list.size().indexes().filter(|node| {
-                view.list.entry(*node).is_some_and(|entry| entry.state == MemberState::Member)
-            });
-        let answers = self.ask_under(view.vid, members.map(|node| (node, encoded.clone()))).await;
+        let answers = self.ask_under(view.vid, view.members().map(|node| (node, encoded.clone()))).await;
         let counted = answers.into_iter().filter(|(node, memory, _)| view.counts(*node, *memory));
         counted.map(|(node, _, answer)| (node, answer)).collect()
     }
@@ -380,6 +379,14 @@ impl Cluster {
         answers
     }
 
+    /// Shows garbage collection a register that may have only a promise. Waits for no answer.
+    pub(super) fn note_bare(&self, key: RegisterKey) {
+        let Some(view) = self.views.current() else { return };
+        let note = Operation::Due(DueRequest { bare: vec![key], ..DueRequest::default() }).encode().unsaved();
+        let ignored = Inbox::with_capacity(0).sender();
+        self.batchers().iter().for_each(|link| link.submit(view.vid, note.clone(), 0, &ignored));
+    }
+
     /// Raises this daemon's tokens above those in an answer, and counts conflicts.
     pub(super) fn observe(&self, answer: &Answer) {
         if matches!(answer, Answer::Conflict { .. }) {
@@ -415,6 +422,7 @@ fn highest_token(answer: &Answer) -> Option<Token> {
         | Answer::Accepted
         | Answer::Names(_)
         | Answer::Listing(_)
+        | Answer::Due(_)
         | Answer::Forgotten(_)
         | Answer::Wiping
         | Answer::Postponed

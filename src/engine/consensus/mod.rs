@@ -48,7 +48,6 @@ pub mod cluster;
 pub mod connections;
 pub mod driver;
 pub mod duty;
-pub mod idle;
 mod inventory;
 pub mod machine;
 pub mod maintenance;
@@ -58,6 +57,7 @@ pub mod readiness;
 pub mod register;
 mod scan;
 pub mod status;
+pub mod warm_cache;
 
 pub use cluster::Cluster;
 pub use inventory::{ClusterInventory, KnownDaemon};

@@ -176,11 +176,6 @@ impl Kind for KeyKind {
         !value.stamps().is_empty()
     }
 
-    fn weight(value: &KeyValue) -> usize {
-        let data = value.stored.as_ref().map_or(0, |stored| stored.data.len());
-        data + value.requests.len() * size_of::<CompletedRequest>()
-    }
-
     fn is_listed(value: &KeyValue) -> bool {
         value.has_content()
     }

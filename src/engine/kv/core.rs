@@ -14,6 +14,7 @@ use crate::runtime::shutdown::Shutdown;
 use crate::runtime::{Moment, Runtime};
 use crate::types::ids::Key;
 use crate::types::limits;
+use crate::types::memory::MemoryBudget;
 
 /// The settings of keys.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -31,7 +32,7 @@ impl Default for KeySettings {
         Self {
             patience: Duration::from_secs(3),
             poll_interval: Duration::from_secs(5),
-            writes_bytes_max: limits::WRITES_BYTES_MAX,
+            writes_bytes_max: MemoryBudget::MAX.writes(),
         }
     }
 }

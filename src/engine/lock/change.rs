@@ -27,9 +27,6 @@ const HOLDER_STAMP: u8 = 0;
 const OFFER_STAMP: u8 = 1;
 const WAITING_STAMP: u8 = 2;
 
-/// About how much memory a holder takes up in a record.
-const HOLDER_BYTES: usize = 60;
-
 /// The kind of register that stores a lock.
 #[derive(Debug)]
 pub struct LockKind;
@@ -258,10 +255,6 @@ impl Kind for LockKind {
     /// only once can't get the lock.
     fn is_guarded(value: &LockValue) -> bool {
         guard(value).is_some()
-    }
-
-    fn weight(value: &LockValue) -> usize {
-        value.holders.len() * HOLDER_BYTES
     }
 
     fn is_listed(value: &LockValue) -> bool {

@@ -148,6 +148,11 @@ impl Queued {
         self.operations().iter().map(Encoded::size).sum()
     }
 
+    /// Memory in bytes, with an estimate for the lists and names around each operation.
+    fn memory(&self) -> usize {
+        self.size() + self.len() * 2 * size_of::<Encoded>()
+    }
+
     /// Whether the round of the operations has ended.
     fn has_ended(&self) -> bool {
         match &self.parcel {
@@ -319,6 +324,11 @@ impl Batcher {
         self.shared.steps.lock().take(now)
     }
 
+    /// Whether the node's clock has stepped forward a short while ago.
+    pub fn may_be_ahead(&self, now: Moment) -> bool {
+        self.shared.steps.lock().may_be_ahead(now)
+    }
+
     /// Whether the node can store new data, according to its latest answers.
     pub fn storage(&self) -> Storage {
         self.shared.storage.get()
@@ -476,12 +486,18 @@ impl Sender {
             let open = waiting.take_all(&mut next);
             next.drain(..).for_each(|item| outbox.add(item));
             outbox.large.extend(self.shared.postponed.lock().drain(..));
-            let abandoned = outbox.drop_abandoned();
-            self.shared.queued.fetch_sub(abandoned, Ordering::Relaxed);
+            let has_room = in_flight.len() < limits::BATCHES_IN_FLIGHT_MAX;
+            if has_room {
+                self.shared.queued.fetch_sub(outbox.drop_abandoned(), Ordering::Relaxed);
+            }
+            for item in outbox.shed() {
+                self.shared.queued.fetch_sub(item.len(), Ordering::Relaxed);
+                self.shared.meter.unsent.add(item.len() as u64);
+                item.operations().iter().for_each(|operation| self.shared.missed(operation));
+            }
             if !open && in_flight.is_empty() && outbox.is_empty() {
                 return;
             }
-            let has_room = in_flight.len() < limits::BATCHES_IN_FLIGHT_MAX;
             if !outbox.is_empty() && has_room {
                 let now = self.runtime.clock.now();
                 if in_flight.is_empty() || overlaps_from <= now {
@@ -494,7 +510,7 @@ impl Sender {
                 future::select(in_flight.next(), timer).await;
             } else if open && in_flight.is_empty() {
                 next.extend(waiting.next(1).await);
-            } else if open && has_room {
+            } else if open {
                 if let Either::Right((item, _)) = future::select(in_flight.next(), waiting.next(1)).await {
                     next.extend(item);
                 }
@@ -828,6 +844,8 @@ struct Outbox {
     large: VecDeque<Queued>,
     /// Number of accepts of queue items among the large ones.
     large_items: usize,
+    /// Memory of the operations that were added since the last [`Outbox::shed`], in bytes.
+    added: usize,
 }
 
 /// Whether this is an accept of a queue item. They keep their order, so that a consumer gets the items
@@ -839,6 +857,7 @@ fn is_item(item: &Queued) -> bool {
 
 impl Outbox {
     fn add(&mut self, item: Queued) {
+        self.added += item.memory();
         let is_item = is_item(&item);
         let is_large = matches!(&item.parcel, Parcel::Single { operation, .. } if operation.size() > limits::OPERATION_LARGE_BYTES);
         if is_large || is_item && self.large_items > 0 {
@@ -858,6 +877,31 @@ impl Outbox {
         let before = self.large.len();
         self.large.retain(|item| !item.is_abandoned());
         before - self.large.len()
+    }
+
+    /// Removes the oldest operations of ended rounds that exceed [`limits::ENDED_QUEUED_BYTES_MAX`], large ones
+    /// first. No caller waits for them, so nothing else limits them.
+    fn shed(&mut self) -> Vec<Queued> {
+        if self.added < limits::ENDED_QUEUED_BYTES_MAX / 4 {
+            return Vec::new();
+        }
+        self.added = 0;
+        let ended = self.large.iter().chain(&self.small).filter(|item| item.has_ended());
+        let mut surplus =
+            ended.map(Queued::memory).sum::<usize>().saturating_sub(limits::ENDED_QUEUED_BYTES_MAX);
+        let mut shed = Vec::new();
+        for queue in [&mut self.large, &mut self.small] {
+            for item in std::mem::take(queue) {
+                if surplus > 0 && item.has_ended() {
+                    surplus = surplus.saturating_sub(item.memory());
+                    shed.push(item);
+                } else {
+                    queue.push_back(item);
+                }
+            }
+        }
+        self.large_items = self.large.iter().filter(|item| is_item(item)).count();
+        shed
     }
 
     /// Takes the next operations that share a member list and fit into a batch; at least one.
@@ -1166,6 +1210,23 @@ mod tests {
         let overhead = accept(KIND_ITEM, 1).size() - 1;
         assert_eq!(taken, sizes.map(|size| size + overhead));
         assert_eq!(waiting.large_items, 0);
+    }
+
+    #[test]
+    fn slow_node_misses_the_oldest_writes_of_ended_rounds() {
+        let mut play = Play::new();
+        for _ in 0..limits::BATCHES_IN_FLIGHT_MAX {
+            play.comes(1);
+            play.passes(limits::BATCHES_OVERLAP_AFTER);
+        }
+        let (ended, running) = (Inbox::with_capacity(0).sender(), play.replies.sender());
+        let megabyte = accept('k', 1 << 20).operations()[0].clone();
+        for reply in [&running; 20].into_iter().chain([&ended; 100]) {
+            play.batcher.submit(Ballot::ZERO, megabyte.clone(), 0, reply);
+            play.pool.run_until_stalled();
+        }
+        assert!((20 + 7..=20 + 10).contains(&play.batcher.queued()), "{}", play.batcher.queued());
+        assert_eq!(play.batcher.take_misses().0, [RegisterKey::new('k', "x")]);
     }
 
     #[test]

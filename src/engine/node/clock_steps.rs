@@ -10,6 +10,9 @@ const COMPARED_FOR: i64 = 60_000_000;
 /// The shortest time between two reported steps, in microseconds.
 const REPORT_EVERY: i64 = 10_000_000;
 
+/// The longest time for which a step forward may still be undone, in microseconds.
+const DOUBTED_FOR: i64 = 600_000_000;
+
 /// The steps of one node's clock.
 #[derive(Debug, Default)]
 pub(super) struct ClockSteps {
@@ -18,6 +21,7 @@ pub(super) struct ClockSteps {
     /// The largest step that has not been reported, in microseconds.
     unreported: i64,
     quiet_until: i64,
+    doubted_until: i64,
 }
 
 /// The node's clock minus this daemon's is within these bounds.
@@ -42,9 +46,17 @@ impl ClockSteps {
         if is_step && step.abs() > self.unreported.abs() {
             self.unreported = step;
         }
+        if is_step {
+            self.doubted_until = (self.doubted_until.max(at) + step).min(at + DOUBTED_FOR);
+        }
         if is_step || at - old.at > COMPARED_FOR {
             self.reference = Some(new);
         }
+    }
+
+    /// Whether the clock has just stepped forward. The doubt lasts as long as the step, ten minutes at most.
+    pub(super) fn may_be_ahead(&self, now: Moment) -> bool {
+        micros(now) < self.doubted_until
     }
 
     /// The step to report now, in milliseconds. It is negative if the clock went back.

@@ -21,6 +21,8 @@
 //! | `{majorityd}:i:d:QUEUE` | sorted set | the delayed items of a queue by priority (below) | the same | the same |
 //! | `{majorityd}:i:b:QUEUE` | sorted set | the blocked items of a queue, scored by their orders. Earlier versions don't keep it | the same | the same |
 //! | `{majorityd}:i:reminders` | sorted set | reminders, scored by the times when they are due. Earlier versions don't keep it | `accept`, `claim`, `census` | `reminders`, a join |
+//! | `{majorityd}:i:due` | sorted set | register keys for garbage collection, scored by the second when they are due (`lua/due.lua`). Versions before 0.7 don't keep it | `accept`, `merge`, `due` | `forget`, `due`, a join |
+//! | `{majorityd}:i:parked` | sorted set | those of them that wait until records can be removed again, scored by the second since when | `due` | `due`, a join |
 //! | `{majorityd}:i:rescored` | sorted set | for each queue, up to which score its index was corrected after the clock went back | `claim`, `census` | the same, `report`, a join |
 //! | `{majorityd}:floor` | string | highest promise of any deleted record, 16 bytes | `forget`, `merge` | `begin_join` |
 //! | `{majorityd}:writes` | string | number of batches that changed a record, decimal | these batches | `begin_join` |
@@ -59,7 +61,7 @@
 //!   the last report]` of each daemon on duty; and the number of notes about each node. Times are in
 //!   microseconds. Earlier versions ignore the key.
 //! * [`super::wire::record`] describes the bytes of a record.
-//! * Scores are 0, except for items and reminders, and in `{majorityd}:daemons`: the time of the report in
+//! * Scores are 0, except for items, reminders and the due index, and in `{majorityd}:daemons`: the time of the report in
 //!   milliseconds of the node's clock. A daemon that stands by has the latest time of its next report.
 //!
 //! A queue has one sorted set. A member is the item's order ([`super::operation::ItemOrder`]) and its

@@ -134,6 +134,11 @@ pub enum Operation {
         /// Whether to return the item's record, unless it is large.
         with_record: bool,
     },
+    /// Returns the queues that a waiting consumer has to ask about. Answer: [`Answer::Names`].
+    Occupied {
+        /// The registers with the settings of the queues.
+        queues: Vec<RegisterKey>,
+    },
     /// Returns reminders that are due, and postpones them. Answer: [`Answer::Names`].
     Reminders {
         /// Reminders to delete first.
@@ -196,6 +201,8 @@ pub enum Operation {
         /// Registers, each with ages that q nodes have confirmed.
         rows: Vec<(RegisterKey, StampAges)>,
     },
+    /// Adds to the node's due index, and takes from it. Answer: [`Answer::Due`].
+    Due(DueRequest),
     /// Deletes records without content. Answer: [`Answer::Forgotten`].
     Forget {
         /// The records to delete, as they were read.
@@ -371,6 +378,39 @@ impl PageRequest {
     pub fn of_keys(cursor: Bytes, count: usize) -> Self {
         Self { cursor, count, bytes: 0, recovery: None, with_values: false, keys: Vec::new() }
     }
+}
+
+/// A request to the index of the registers that garbage collection has to see to.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct DueRequest {
+    /// Registers to add, because they may have only a promise. Accepts add their registers by themselves.
+    pub bare: Vec<RegisterKey>,
+    /// Maximum number of entries to look at.
+    pub limit: usize,
+    /// Leaves entries alone that have not been due for this long.
+    pub late: Duration,
+    /// Whether records can be removed now. If not, the node parks the entries of those that say nothing.
+    pub may_remove: bool,
+}
+
+/// Registers that are due by one node. It hands them out again after a while.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct DuePage {
+    /// The registers. Their records have about 1 MiB at most.
+    pub keys: Vec<RegisterKey>,
+    /// Whether further entries may be due.
+    pub has_more: bool,
+    /// The state of the whole index.
+    pub backlog: Backlog,
+}
+
+/// How far garbage collection is behind.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Backlog {
+    /// For how long the first entry has been due.
+    pub lag: Duration,
+    /// Number of records that wait until they can be removed.
+    pub parked: u64,
 }
 
 /// A record to delete, as it was read.
@@ -723,6 +763,8 @@ pub enum Answer {
     Inventory(Inventory),
     /// Records of many registers: the result of a plain read ([`super::plain_read`]).
     Records(RecordBatch),
+    /// Registers from the due index.
+    Due(DuePage),
     /// Number of deleted records.
     Forgotten(u64),
     /// What daemons have reported.

@@ -38,6 +38,7 @@ pub fn batch(identity: &DaemonIdentity, index: NodeIndex) -> String {
         include_str!("lua/report.lua"),
         include_str!("lua/queue.lua"),
         include_str!("lua/reminders.lua"),
+        include_str!("lua/due.lua"),
         include_str!("lua/run.lua"),
     ];
     let [quick, registers, others] = [&quick[..], &registers, &others].map(|files| files.join("\n"));

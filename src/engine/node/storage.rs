@@ -66,6 +66,9 @@ impl Storage {
     }
 }
 
+/// Memory of a record without content and with a short name, with its entries in the indexes, in bytes.
+const EMPTY_RECORD_BYTES: u64 = 512;
+
 /// Memory use of a server, in bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct MemoryUse {
@@ -84,6 +87,13 @@ impl MemoryUse {
     /// Memory in use, in percent of `maxmemory`.
     pub fn percent(self) -> Option<u64> {
         self.max.map(|max| self.used.saturating_mul(100) / max)
+    }
+
+    /// Whether these records without content threaten to fill the server: they take half as much memory as
+    /// is free, and enough to be worth removing.
+    pub fn is_crowded_by(self, records: u64) -> bool {
+        let garbage = records.saturating_mul(EMPTY_RECORD_BYTES);
+        self.max.is_some_and(|max| garbage >= (max.saturating_sub(self.used) / 2).max(max / 20))
     }
 
     /// Whether data that needs this many bytes on another server fits. It may exceed the limit by a
@@ -270,6 +280,16 @@ mod tests {
         let memory = MemoryUse::new(Some(93), Some(100)).unwrap();
         assert_eq!(memory.percent(), Some(93));
         assert!(memory.has_space_for(125) && !memory.has_space_for(126));
+    }
+
+    #[test]
+    fn garbage_crowds_a_server_by_its_share_of_the_free_memory() {
+        // In records: the memory in use, `maxmemory`, and the least garbage that is too much.
+        for (used, max, least) in [(0, 1_000, 500), (600, 1_000, 200), (990, 1_000, 50), (1_100, 1_000, 50)] {
+            let memory = MemoryUse { used: used * EMPTY_RECORD_BYTES, max: Some(max * EMPTY_RECORD_BYTES) };
+            assert!(memory.is_crowded_by(least) && !memory.is_crowded_by(least - 1), "{used} of {max}");
+        }
+        assert!(!MemoryUse { used: 1, max: None }.is_crowded_by(u64::MAX));
     }
 
     #[test]

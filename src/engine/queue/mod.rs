@@ -31,6 +31,7 @@ use crate::runtime::Moment;
 use crate::types::ids::{Attributes, GroupName, ItemId, LeaseId, QueueName};
 use crate::types::level::Level;
 use crate::types::limits;
+use crate::types::memory::MemoryBudget;
 use crate::types::token::Token;
 
 pub use calls::queues::Queues;
@@ -58,7 +59,7 @@ impl Default for QueueServiceSettings {
         Self {
             patience: Duration::from_secs(3),
             poll_interval: Duration::from_secs(2),
-            writes_bytes_max: limits::WRITES_BYTES_MAX,
+            writes_bytes_max: MemoryBudget::MAX.writes(),
             waiters_per_name_max: limits::WAITERS_PER_NAME_MAX,
         }
     }

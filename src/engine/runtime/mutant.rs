@@ -405,7 +405,10 @@ mutants! {
     /// Registers are deleted while a node is joining. The copy can then bring deleted registers
     /// back. Section: Garbage collection.
     ForgottenWhileJoining = "forgotten-while-joining",
-    /// Comparisons do not remove expired entries. Locks of crashed clients that nobody asks for
+    /// Garbage collection trusts clocks that have just stepped forward. A short mistake of a time service then
+    /// ends all TTLs. Section: Clocks that were wrong.
+    SweptAfterClockStep = "swept-after-clock-step",
+    /// Maintenance does not remove expired entries. Locks of crashed clients that nobody asks for
     /// then stay in the lists. Liveness only. Section: Repair.
     NeverSwept = "never-swept",
     /// Locks are granted before the wait after a recovery is over. A client may then get a lock

@@ -22,9 +22,6 @@ pub const VALUE_BYTES_CEILING: usize = 16 << 20;
 /// Size of a request to import, in bytes, whatever the settings: the largest value that any cluster can have,
 /// and smaller records beside it.
 pub const IMPORT_BYTES_MAX: usize = VALUE_BYTES_CEILING + (1 << 20);
-/// Total size of the values that one daemon writes at a time, in bytes. Slow servers take this much in
-/// less than a second, the default of `nodes.call_timeout`.
-pub const WRITES_BYTES_MAX: usize = 32 << 20;
 /// Longest TTL of a key that may be configured. Ten years in microseconds are far below 2^53.
 pub const KEY_TTL_MAX: Duration = Duration::from_secs(3_650 * 86_400);
 /// Default maximum TTL of a key. Values that should live longer can be stored without a TTL.
@@ -159,18 +156,8 @@ pub const STREAM_REQUEST_BYTES_MAX: usize = 64 << 10;
 /// Requests up to this size, in bytes, are not counted while they arrive. All calls together have
 /// at most 0.5 GiB of them.
 pub const ARRIVING_SMALL_BYTES: usize = 4 << 10;
-/// Total size of partly received requests on one connection, in bytes: about 30 of the largest
-/// batches.
-pub const ARRIVING_BYTES_PER_CONNECTION_MAX: usize = ARRIVING_BYTES_MAX / 4;
-/// Total size of partly received requests in one daemon, in bytes. One client may use half of it.
-pub const ARRIVING_BYTES_MAX: usize = 512 << 20;
 /// Responses up to this size, in bytes, are not counted while they wait to be read.
 pub const LEAVING_SMALL_BYTES: usize = 4 << 10;
-/// Total size of unread responses on one connection, in bytes: those of about 60 calls for the
-/// largest values.
-pub const LEAVING_BYTES_PER_CONNECTION_MAX: usize = LEAVING_BYTES_MAX / 4;
-/// Total size of unread responses in one daemon, in bytes. One client may use half of it.
-pub const LEAVING_BYTES_MAX: usize = 512 << 20;
 /// Default maximum number of waiters for one lock, and for one queue, in one daemon.
 pub const WAITERS_PER_NAME_MAX: usize = 4_096;
 /// Default maximum number of waiters for locks in one daemon.
@@ -193,6 +180,9 @@ pub const BATCHES_OVERLAP_AFTER: Duration = Duration::from_millis(1);
 /// Number of operations that may wait for one node. Further ones are refused at once instead of
 /// timing out in the queue.
 pub const OPERATIONS_QUEUED_MAX: usize = 65_536;
+/// Size of the operations that may wait for one node after their rounds have ended, in bytes. A slower node
+/// misses the oldest, and is repaired later.
+pub const ENDED_QUEUED_BYTES_MAX: usize = 8 << 20;
 /// Number of unanswered plain reads per node. A node that was silent answers all of them at once.
 pub const PLAIN_READS_IN_FLIGHT_MAX: usize = 8;
 /// Number of concurrent batch reads. The reasons are those of [`BATCHES_IN_FLIGHT_MAX`].
@@ -216,10 +206,7 @@ pub const PAGE_SIZE_DEFAULT: usize = 100;
 /// Number of registers that a daemon remembers to have missed a node, until it has reported them to
 /// the other nodes. About one second's work.
 pub const MISSES_MAX: usize = 10_000;
-/// Number of empty registers that a daemon remembers for garbage collection. About ten seconds'
-/// work.
-pub const IDLE_MAX: usize = 200_000;
-/// How long an empty register stays untouched before it is checked, and again before it is deleted.
+/// How long an empty register stays untouched between its check and its removal.
 /// This keeps the floor (the highest deleted promise) below the ballots in use, even if clocks
 /// differ a little.
 pub const FORGET_LAG: Duration = Duration::from_secs(5);

@@ -6,6 +6,7 @@ pub mod ids;
 pub mod kind;
 pub mod level;
 pub mod limits;
+pub mod memory;
 pub mod quorum;
 pub mod ticket;
 pub mod token;

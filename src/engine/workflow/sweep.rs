@@ -1,4 +1,4 @@
-//! What the comparison does for the registers of queues: it removes what has expired, and finishes what a
+//! What maintenance does for the registers of queues: it removes what has expired, and finishes what a
 //! daemon left behind that neither a reminder nor a chore finds.
 
 use futures::FutureExt;
@@ -22,15 +22,9 @@ impl Sweep for Workflows {
         let Some(register) = Swept::parse(letter, name) else { return future::ready(false).boxed() };
         self.sweep_one(register).map(|is_changed| is_changed.unwrap_or(false)).boxed()
     }
-
-    /// Finds done items whose ids need not be remembered any more.
-    fn find_unused<'a>(&'a self, found: &'a (dyn Fn(&str) + Send + Sync)) -> BoxFuture<'a, ()> {
-        // After an error, the next search finds the rest.
-        self.queues.find_forgotten(found).map(drop).boxed()
-    }
 }
 
-/// A register that the comparison has found.
+/// A register that maintenance has found.
 enum Swept<'a> {
     Item(QueueName, ItemId),
     Group(QueueName, GroupName),

@@ -24,7 +24,7 @@ use super::peer_certificate::{self, PeerCertificate};
 use super::preface::{self, Protocol};
 use super::refusal;
 use super::slow_reader::{SlowReaderCheck, UnreadAnswers};
-use crate::grpc::budget::{Budget, Budgets, ClientName};
+use crate::grpc::budget::{Budgets, ClientName};
 use crate::grpc::status;
 use crate::runtime::Runtime;
 use crate::telemetry::calls::CallMeter;
@@ -246,7 +246,7 @@ impl Acceptor {
             certificate,
             is_http1: protocol != Protocol::Http2,
             heartbeat: Arc::default(),
-            budget: Budget::of_connection(self.settings.calls_max),
+            budget: self.budgets.of_connection(self.settings.calls_max),
             address_budget: self.budgets.of_client(client),
             unread: UnreadAnswers::default(),
             permit: admission.permit().clone(),

@@ -35,13 +35,14 @@ pub struct ConnectionInfo {
 impl ConnectionInfo {
     pub(in crate::grpc) fn testing(certificate: Option<PeerCertificate>) -> Arc<Self> {
         use crate::grpc::budget::{Budgets, ClientName};
+        let budgets = Budgets::new(2, usize::MAX);
         Arc::new(Self {
             address: None,
             certificate,
             is_http1: false,
             heartbeat: Arc::default(),
-            budget: Budget::of_connection(1),
-            address_budget: Budgets::new(2).of_client(ClientName::Local),
+            budget: budgets.of_connection(1),
+            address_budget: budgets.of_client(ClientName::Local),
             unread: UnreadAnswers::default(),
             permit: ConnectionPermit::testing(),
         })

@@ -4,7 +4,8 @@ use bytes::Bytes;
 use h2::client::SendRequest;
 use harness::raw_http2::message;
 use majorityd::proto::v1;
-use majorityd::types::limits::{LEAVING_BYTES_PER_CONNECTION_MAX, VALUE_BYTES_MAX};
+use majorityd::types::limits::VALUE_BYTES_MAX;
+use majorityd::types::memory::MemoryBudget;
 use prost::Message;
 use tokio::net::TcpStream;
 use tonic::{Code, Status};
@@ -56,7 +57,7 @@ async fn unread_answers_are_limited() {
     set(&mut other, large(1)).await;
     let sender = without_window(&served).await;
     // Each answer counts with twice its size.
-    let most = LEAVING_BYTES_PER_CONNECTION_MAX / VALUE_BYTES_MAX / 2;
+    let most = MemoryBudget::MAX.transfers(VALUE_BYTES_MAX) / 4 / VALUE_BYTES_MAX / 2;
     let (waiting, refused) = gets(&sender, most + 40).await;
     assert_eq!((waiting.len(), refused.len()), (most - 1, 41), "with its overhead, one value less fits");
     for status in &refused {

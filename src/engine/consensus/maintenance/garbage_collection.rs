@@ -1,156 +1,261 @@
-//! [`GarbageCollector`]: removes registers that say nothing, such as free locks, so that the nodes'
-//! memory holds only what is in use.
+//! [`GarbageCollector`]: removes what has expired, and registers that say nothing, such as free locks. So the
+//! nodes' memory holds only what is in use.
 //!
-//! It takes two steps, with a pause in between. First all members must have the same ballot, q of
-//! them from a round and not from a copy. Then, under the same member list, each member removes the
+//! Each node has an index of the registers that are due. A daemon takes them from there, and asks all members
+//! for their ballots. If something has expired on q members, the module of that kind removes it ([`Sweep`]).
+//!
+//! Removing a register takes two steps, with a pause in between. First all members must have the same ballot, q
+//! of them from a round and not from a copy. Then, under the same member list, each member removes the
 //! record if it has not changed since, and remembers its promise in the floor. Nothing is removed
 //! while a node joins. "Garbage collection" in `docs/internals/protocol.md` has the reasons.
 
-use std::collections::VecDeque;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
-use super::comparison::Sweeps;
+use futures::channel::mpsc;
+use futures::future::BoxFuture;
+use futures::{FutureExt, StreamExt, future, stream};
+
+use super::repair::{REPAIRS_AT_ONCE, repair};
 use crate::consensus::cluster::Cluster;
 use crate::consensus::members::{MemberState, View};
-use crate::node::operation::{Answer, ForgetRequest, Operation, RecordSummary, RegisterKey};
-use crate::runtime::{Moment, Runtime, mutant};
+use crate::consensus::register::Sweep;
+use crate::node::operation::{
+    Answer, Backlog, DuePage, DueRequest, ForgetRequest, Operation, RecordSummary, RegisterKey,
+};
+use crate::runtime::{Moment, mutant};
+use crate::types::ids::NodeIndex;
+use crate::types::kind::KIND_LOCK;
 use crate::types::limits::FORGET_LAG;
 use crate::types::token::{Ballot, Token};
 
-/// Time between two looks for idle registers.
-const INTERVAL: Duration = Duration::from_millis(250);
-/// Average time between two searches of the indexes for registers that can be removed.
-const SEARCH_INTERVAL: Duration = Duration::from_secs(60);
+/// Average time between two looks at the index of the first node.
+const INTERVAL: Duration = Duration::from_secs(1);
+/// The other nodes have nearly the same entries. They are asked at every fifth look, and only for entries that
+/// have been due for [`LEFT_FOR`].
+const LOOKS_PER_TOUR: u32 = 5;
+/// Longer than it takes to remove a register that the first node has handed out.
+const LEFT_FOR: Duration = Duration::from_secs(20);
 /// How many registers one operation covers. A node needs some milliseconds for it.
-const BATCH: usize = 500;
-/// The most registers that are checked each second.
-const RATE: usize = 20_000;
+const PAGE: usize = 500;
+/// How many pages are served at a time, so that a distant node does not set the pace.
+const PAGES_AT_ONCE: usize = 4;
+/// After the daemon had no quorum, holders get this time to extend their leases.
+const HOLDERS_FIRST_FOR: Duration = Duration::from_secs(30);
+/// Memory for the registers between the two steps, in bytes. Enough for 30,000 short names a second.
+const CHECKED_BYTES_MAX: usize = 16 << 20;
 
-/// Adds registers that the indexes show to be unused. The daemon remembers only
-/// [`IDLE_MAX`](crate::types::limits::IDLE_MAX) of those that it has used itself. Runs until the daemon stops.
-pub async fn search_indexes(cluster: Arc<Cluster>, sweeps: Sweeps) {
-    let Runtime { clock, entropy, .. } = &cluster.runtime;
-    loop {
-        clock.sleep_until(clock.now() + entropy.jitter(SEARCH_INTERVAL * 2)).await;
-        for sweep in sweeps.iter().filter(|_| cluster.duty.is_on()) {
-            let found =
-                |name: &str| cluster.idle.found(&RegisterKey::new(sweep.letters()[0], name), clock.now());
-            sweep.find_unused(&found).await;
-        }
-    }
+/// Removes expired data, with one entry for each kind of register that can have some.
+pub type Sweeps = Vec<Arc<dyn Sweep>>;
+
+/// Sees to registers that are due. Cheap to clone.
+#[derive(Clone)]
+pub struct GarbageCollector {
+    pub(super) cluster: Arc<Cluster>,
+    sweeps: Arc<Sweeps>,
+    /// The second steps. One task runs them.
+    removals: mpsc::UnboundedSender<BoxFuture<'static, ()>>,
+    checked_bytes: Arc<AtomicUsize>,
 }
 
-/// The task that removes registers.
-pub struct GarbageCollector {
-    cluster: Arc<Cluster>,
-    /// Registers that passed the first step: when that was, under which member list, and their
-    /// records.
-    checked: VecDeque<(Moment, Ballot, Vec<ForgetRequest>)>,
+/// What [`GarbageCollector::serve`] has done, and what it has left.
+#[derive(Default)]
+pub(super) struct Served {
+    /// Number of registers from which expired data was removed.
+    pub(super) swept: u64,
+    /// Registers that need a repair, with their highest ballots.
+    pub(super) differing: Vec<(RegisterKey, Ballot)>,
 }
 
 impl GarbageCollector {
     /// Creates the task; [`GarbageCollector::run`] runs it.
-    pub fn new(cluster: Arc<Cluster>) -> Self {
-        Self { cluster, checked: VecDeque::new() }
+    pub fn new(cluster: Arc<Cluster>, sweeps: Sweeps) -> Self {
+        let (removals, waiting) = mpsc::unbounded();
+        cluster.runtime.spawner.spawn(waiting.for_each_concurrent(None, |removal| removal).boxed());
+        Self { cluster, sweeps: Arc::new(sweeps), removals, checked_bytes: Arc::default() }
     }
 
-    /// Runs until the daemon stops.
-    pub async fn run(mut self) {
-        let clock = self.cluster.runtime.clock.clone();
-        loop {
-            clock.sleep_until(clock.now() + INTERVAL).await;
-            let most = RATE * INTERVAL.as_millis() as usize / 1_000;
-            let mut keys = self.cluster.idle.take(clock.now(), FORGET_LAG, most);
-            while !keys.is_empty() {
-                let rest = keys.split_off(keys.len().min(BATCH));
-                self.check(keys).await;
-                keys = rest;
-            }
-            while self.checked.front().is_some_and(|(at, ..)| clock.now().since(*at) >= FORGET_LAG) {
-                if let Some((_, list, records)) = self.checked.pop_front() {
-                    self.remove(list, records).await;
-                }
-            }
-        }
-    }
-
-    /// The current view, unless a node is joining or being removed.
-    fn view(&self) -> Option<Arc<View>> {
-        let view = self.cluster.views.current()?;
-        let is_joining = view.list.entries.iter().any(|entry| entry.state == MemberState::Joining);
-        mutant!(ForgottenWhileJoining, return Some(view));
-        (!is_joining && view.list.servers.removing().is_none()).then_some(view)
-    }
-
-    /// The first step: asks all members for the ballots of these registers.
-    async fn check(&mut self, mut keys: Vec<RegisterKey>) {
-        let Some(view) = self.view() else { return self.put_back(&keys) };
-        let members = view.list.entries.iter().filter(|entry| entry.state == MemberState::Member).count();
-        let answers = self.cluster.ask_members(&view, &Operation::Ballots { keys: keys.clone() }).await;
-        let summaries: Vec<Vec<Option<RecordSummary>>> = answers
-            .into_iter()
-            .filter_map(|(_, answer)| match answer {
-                Answer::Ballots(summaries) => Some(summaries),
-                _ => None,
-            })
-            .collect();
-        mutant!(ForgottenByQuorum, let members = members.min(view.list.size().quorum()));
-        if summaries.len() < members {
-            return self.put_back(&keys);
-        }
-        // If records are large, a member answers for the first ones only.
-        let answered = summaries.iter().map(Vec::len).min().unwrap_or(0).min(keys.len());
-        self.put_back(&keys.split_off(answered));
-        let quorum = view.list.size().quorum();
-        let mut records = Vec::new();
-        for (at, key) in keys.into_iter().enumerate() {
-            if must_be_kept(summaries.iter().map(|summaries| summaries[at])) {
-                self.put_back(&[key]);
+    /// Runs until the daemon stops. A node hands each entry to one daemon, so all that are in use take part.
+    pub async fn run(self) {
+        let Cluster { runtime, views, duty, backlog, .. } = &*self.cluster;
+        let mut locks_from = Moment::ZERO;
+        for look in (0..LOOKS_PER_TOUR).cycle() {
+            runtime.sleep(INTERVAL / 2 + runtime.entropy.jitter(INTERVAL)).await;
+            let Some(view) = views.current().filter(|_| !duty.stands_by()) else {
+                *backlog.lock() = Backlog::default();
                 continue;
-            }
-            // If this finds nothing to remove, the register is in use again, or the members differ.
-            // Then a comparison repairs it and adds it to the idle registers again.
-            let removable = removable(summaries.iter().map(|summaries| summaries[at]), quorum);
-            if let Some((ballot, promise)) = removable {
-                records.push(ForgetRequest { key, ballot, promise });
+            };
+            let mut nodes = view.list.size().indexes().filter(|node| self.cluster.is_reachable(&view, *node));
+            let Some(first) = nodes.next().filter(|_| self.cluster.reachable() >= view.list.size().quorum())
+            else {
+                locks_from = runtime.clock.now() + HOLDERS_FIRST_FOR;
+                continue;
+            };
+            self.drain(first, Duration::ZERO, locks_from).await;
+            for node in nodes.filter(|_| look == 0) {
+                self.drain(node, LEFT_FOR, locks_from).await;
             }
         }
-        if !records.is_empty() {
-            self.checked.push_back((self.cluster.runtime.clock.now(), view.vid, records));
+    }
+
+    /// Serves all entries of a node that have been due for `late`. Expired leases stay until `locks_from`.
+    async fn drain(&self, node: NodeIndex, late: Duration, locks_from: Moment) {
+        let next = |has_more: bool| async move {
+            let page = if has_more { self.take(node, late).await? } else { return None };
+            if late.is_zero() {
+                *self.cluster.backlog.lock() = page.backlog;
+            }
+            Some((page.keys, page.has_more))
+        };
+        stream::unfold(true, next)
+            .for_each_concurrent(PAGES_AT_ONCE, |keys| self.serve_due(keys, locks_from))
+            .await;
+    }
+
+    async fn take(&self, node: NodeIndex, late: Duration) -> Option<DuePage> {
+        let cluster = &self.cluster;
+        while self.checked_bytes.load(Ordering::Relaxed) > CHECKED_BYTES_MAX {
+            cluster.runtime.sleep(INTERVAL / 10).await;
         }
+        let view = cluster.views.current()?;
+        let may_remove =
+            allows_removal(&view) && view.members().all(|node| cluster.is_reachable(&view, node));
+        let request = Operation::Due(DueRequest { bare: Vec::new(), limit: PAGE, late, may_remove });
+        match cluster.ask_under(view.vid, std::iter::once((node, request.encode().unsaved()))).await.pop()? {
+            (.., Answer::Due(page)) => Some(page),
+            _ => None,
+        }
+    }
+
+    /// Serves a page of the index. What fails here, the node hands out again.
+    async fn serve_due(&self, keys: Vec<RegisterKey>, locks_from: Moment) {
+        let cluster = &self.cluster;
+        let may_sweep = |key: &RegisterKey| {
+            let (links, now) = (cluster.batchers(), cluster.runtime.clock.now());
+            // Clocks that were set ahead by mistake must not end all TTLs at once.
+            let ahead = links.iter().filter(|link| link.may_be_ahead(now)).count();
+            mutant!(SweptAfterClockStep, let ahead = 0);
+            ahead < cluster.size().quorum()
+                && (now >= locks_from || key.parts().is_some_and(|(kind, _)| kind != KIND_LOCK))
+        };
+        let Served { differing, .. } = self.serve(keys, may_sweep).await;
+        // A recent ballot is probably a write under way.
+        let rested = Token::at_unix_ms(cluster.token_time_ms());
+        let resting =
+            differing.into_iter().filter(|(_, ballot)| rested.since(ballot.token) >= FORGET_LAG / 2);
+        let repair = |(key, _)| async move { _ = repair(cluster, &key).await };
+        stream::iter(resting).for_each_concurrent(REPAIRS_AT_ONCE, repair).await;
+    }
+
+    /// Removes expired data from these registers, and begins to remove those that say nothing. Leaves them out
+    /// if fewer than q members answer. `may_sweep` is asked when the answers have shown the nodes' clocks.
+    pub(super) async fn serve(
+        &self,
+        mut keys: Vec<RegisterKey>,
+        may_sweep: impl Fn(&RegisterKey) -> bool,
+    ) -> Served {
+        let mut served = Served::default();
+        while !keys.is_empty()
+            && let Some(view) = self.cluster.views.current()
+            && let Some(rows) = self.summaries(&view, &keys).await
+        {
+            let (quorum, members) = (view.list.size().quorum(), view.members().count());
+            mutant!(ForgottenByQuorum, let members = members.min(quorum));
+            let rows: Vec<_> = keys.drain(..rows.len()).zip(rows).collect();
+            let records = rows.iter().filter(|(_, row)| row.len() >= members).filter_map(|(key, row)| {
+                let (ballot, promise) = removable(row.iter().copied(), quorum)?;
+                (!must_be_kept(row.iter().copied())).then(|| ForgetRequest {
+                    key: key.clone(),
+                    ballot,
+                    promise,
+                })
+            });
+            self.remove_later(&view, records.collect());
+            let (expired, mut rest): (Vec<_>, Vec<_>) =
+                rows.into_iter().partition(|(key, row)| has_expired(row, quorum) && may_sweep(key));
+            let outcomes = future::join_all(expired.iter().map(|(key, _)| self.sweep(key))).await;
+            served.swept += outcomes.iter().filter(|is_swept| **is_swept).count() as u64;
+            // A sweep that writes also repairs.
+            rest.extend(
+                expired.into_iter().zip(outcomes).filter_map(|(row, is_swept)| (!is_swept).then_some(row)),
+            );
+            served
+                .differing
+                .extend(rest.into_iter().filter_map(|(key, row)| Some((key, to_repair(&row, quorum)?))));
+        }
+        self.cluster.meter.maintenance.swept.add(served.swept);
+        served
+    }
+
+    /// For each of the first registers, the answers of at least q members. Large records leave room for few.
+    async fn summaries(&self, view: &View, keys: &[RegisterKey]) -> Option<Vec<Vec<Option<RecordSummary>>>> {
+        let answers = self.cluster.ask_members(view, &Operation::Ballots { keys: keys.to_vec() }).await;
+        let pick = |(_, answer)| if let Answer::Ballots(column) = answer { Some(column) } else { None };
+        let columns: Vec<_> = answers.into_iter().filter_map(pick).collect();
+        let answered = columns.iter().map(Vec::len).min()?.min(keys.len());
+        let rows = (0..answered).map(|at| columns.iter().map(|column| column[at]).collect());
+        (answered > 0 && columns.len() >= view.list.size().quorum()).then(|| rows.collect())
+    }
+
+    /// Removes expired data from a register. Returns whether that changed anything.
+    async fn sweep(&self, key: &RegisterKey) -> bool {
+        let Some((kind, name)) = key.parts() else { return false };
+        mutant!(NeverSwept, return false);
+        for sweep in self.sweeps.iter().filter(|sweep| sweep.letters().contains(&kind)) {
+            // If more is due, the write makes a new entry.
+            if sweep.sweep(kind, name).await {
+                return true;
+            }
+        }
+        false
     }
 
     /// The second step: lets all members remove these records, if they have not changed since.
-    async fn remove(&mut self, list: Ballot, records: Vec<ForgetRequest>) {
-        let keys =
-            |records: &[ForgetRequest]| records.iter().map(|record| record.key.clone()).collect::<Vec<_>>();
-        match self.view().filter(|view| view.vid == list) {
-            Some(view) => {
-                let (count, all) = (records.len(), keys(&records));
-                let answers = self.cluster.ask_members(&view, &Operation::Forget { records }).await;
-                let removed = answers.iter().map(|(_, answer)| match answer {
-                    Answer::Forgotten(removed) => *removed,
-                    _ => 0,
-                });
-                let removed = removed.collect::<Vec<u64>>();
-                // Each member returns how many records it has removed. The highest number is nearly
-                // the total.
-                self.cluster.meter.maintenance.forgotten.add(removed.iter().copied().max().unwrap_or(0));
-                tracing::debug!(count, ?removed, "unused registers were removed");
-                if removed.iter().all(|removed| *removed == 0) {
-                    self.put_back(&all);
-                }
-            }
-            // The member list has changed since the first step, which must be repeated.
-            None => self.put_back(&keys(&records)),
+    fn remove_later(&self, checked_under: &View, records: Vec<ForgetRequest>) {
+        if records.is_empty() || !allows_removal(checked_under) {
+            return;
         }
+        let (this, list) = (self.clone(), checked_under.vid);
+        let bytes =
+            records.iter().map(|record| size_of::<ForgetRequest>() + 2 * record.key.as_bytes().len()).sum();
+        self.checked_bytes.fetch_add(bytes, Ordering::Relaxed);
+        let task = async move {
+            let cluster = &this.cluster;
+            cluster.runtime.sleep(FORGET_LAG).await;
+            if let Some(view) = cluster.views.current().filter(|view| view.vid == list) {
+                let answers = cluster.ask_members(&view, &Operation::Forget { records }).await;
+                let removed = answers
+                    .iter()
+                    .map(|(_, answer)| if let Answer::Forgotten(count) = answer { *count } else { 0 });
+                // Each member returns how many records it has removed. The highest number is nearly the total.
+                cluster.meter.maintenance.forgotten.add(removed.max().unwrap_or(0));
+            }
+            this.checked_bytes.fetch_sub(bytes, Ordering::Relaxed);
+        };
+        // It fails only while the daemon stops.
+        let _ = self.removals.unbounded_send(task.boxed());
     }
+}
 
-    fn put_back(&self, keys: &[RegisterKey]) {
-        let now = self.cluster.runtime.clock.now();
-        keys.iter().for_each(|key| self.cluster.idle.add(key, now));
-    }
+/// Whether no node is joining or being removed.
+fn allows_removal(view: &View) -> bool {
+    let is_joining = view.list.entries.iter().any(|entry| entry.state == MemberState::Joining);
+    mutant!(ForgottenWhileJoining, return true);
+    !is_joining && view.list.servers.removing().is_none()
+}
+
+/// Whether something in a listed register has expired, by the clocks of q members.
+fn has_expired(summaries: &[Option<RecordSummary>], quorum: usize) -> bool {
+    summaries.iter().flatten().filter(|record| record.listed && record.guard_expired).count() >= quorum
+}
+
+/// The highest ballot, if the members differ, or too few have the value by a round of their own.
+fn to_repair(summaries: &[Option<RecordSummary>], quorum: usize) -> Option<Ballot> {
+    let ballots = || summaries.iter().map(|summary| summary.map_or(Ballot::ZERO, |summary| summary.ballot));
+    let highest = ballots().max().filter(|highest| *highest != Ballot::ZERO)?;
+    let not_copied = summaries.iter().flatten().filter(|record| !record.copied).count();
+    (ballots().any(|ballot| ballot != highest) || not_copied < quorum).then_some(highest)
 }
 
 /// Whether an unlisted register must still be kept for a while, by the clock of a member.
@@ -187,41 +292,66 @@ mod tests {
     use super::*;
     use crate::types::ids::ProposerId;
 
-    fn summary(token: u64, promise: u64, copied: bool, listed: bool) -> Option<RecordSummary> {
-        let ballot = |token| Ballot {
-            token: Token::new(token).unwrap(),
-            proposer: if token == 0 { Ballot::ZERO.proposer } else { ProposerId(1) },
+    /// A member's answer as a word: the ballot, then `c` for copied, `l` for listed, `g` for
+    /// guarded and `e` for an expired guard. `-` stands for no record.
+    fn summary(word: &str) -> Option<RecordSummary> {
+        let (ballot, flags) = word.split_at(1);
+        let token = ballot.parse().ok()?;
+        let ballot = match token {
+            0 => Ballot::ZERO,
+            token => Ballot { token: Token::new(token).unwrap(), proposer: ProposerId(1) },
         };
-        let (ballot, promise) = (ballot(token), ballot(promise));
-        Some(RecordSummary { ballot, promise, copied, listed, guard_expired: false, guarded: false })
+        let has = |flag| flags.contains(flag);
+        let (copied, listed, guarded, guard_expired) = (has('c'), has('l'), has('g'), has('e'));
+        Some(RecordSummary { ballot, promise: ballot, copied, listed, guard_expired, guarded })
     }
 
     #[test]
-    fn only_registers_that_all_members_agree_on_are_removed() {
-        let plain = summary(5, 5, false, false);
-        let copied = summary(5, 5, true, false);
-        let guarded = plain.map(|record| RecordSummary { guarded: true, ..record });
-        let expired = plain.map(|record| RecordSummary { guard_expired: true, ..record });
-        for (records, expected) in [
-            (vec![plain, plain, plain], Some(5)),
-            (vec![plain, plain, summary(5, 9, false, false)], Some(9)),
-            (vec![plain, plain, copied], Some(5)),
-            (vec![plain, copied, copied], None),
-            (vec![plain, plain, summary(6, 6, false, false)], None),
-            (vec![plain, plain, None], None),
-            (vec![plain, plain, summary(5, 5, false, true)], None),
-            (vec![None, None, None], None),
-            (vec![summary(0, 4, false, false), None, None], Some(4)),
-            (vec![summary(0, 4, true, false), summary(0, 6, true, false), None], Some(6)),
-            (vec![summary(0, 4, false, false), None, plain], None),
-            // Records that had to be kept for a while.
-            (vec![guarded, guarded, guarded], None),
-            (vec![expired, guarded, guarded], None),
-            (vec![expired, expired, guarded], Some(5)),
-            (vec![expired, expired, expired], Some(5)),
+    fn answers_of_the_members_decide_what_a_register_needs() {
+        for (words, expected) in [
+            ("5l 5l 5l", ""),
+            ("5l 5l", ""),
+            ("5 5 5", "removal"),
+            ("5 5 5c", "removal"),
+            ("5 5c 5c", "repair"),
+            ("5 5 6", "repair"),
+            ("5 5 -", "repair"),
+            ("5 5 5l", ""),
+            ("0 0 -", "removal"),
+            ("0c 0c -", "removal"),
+            ("0 - 5", "repair"),
+            ("- - -", ""),
+            ("5l 5l 6l", "repair"),
+            ("5l 5l -", "repair"),
+            ("5lc 5lc 5l", "repair"),
+            ("5lc 5l 5l", ""),
+            // The clocks of q members decide what has expired.
+            ("5le 5l 5l", ""),
+            ("5le 5le 5l", "sweep"),
+            ("5le 5le", "sweep"),
+            ("5le 5lec 5l", "sweep"),
+            ("5le 5le 6l", "sweep repair"),
+            ("5lec 5lec 5le", "sweep repair"),
+            // An unlisted value is kept until its guard has expired.
+            ("5e 5e 5e", "removal"),
+            ("5e 5e 5g", "removal"),
+            ("5e 5g 5g", ""),
+            ("5g 5g 5g", ""),
         ] {
-            let found = removable(records.iter().copied(), 2).map(|(_, promise)| promise.get());
-            assert_eq!(found, expected, "{records:?}");
+            let row: Vec<_> = words.split_whitespace().map(summary).collect();
+            let needs = [
+                has_expired(&row, 2).then_some("sweep"),
+                to_repair(&row, 2).map(|_| "repair"),
+                removable(row.iter().copied(), 2).map(|_| "removal"),
+            ];
+            assert_eq!(needs.into_iter().flatten().collect::<Vec<_>>().join(" "), expected, "{words}");
         }
+    }
+
+    #[test]
+    fn removal_names_the_highest_promise() {
+        let (plain, later) = (summary("5").unwrap(), summary("9").unwrap().ballot);
+        let row = [plain, RecordSummary { promise: later, ..plain }, plain].map(Some);
+        assert_eq!(removable(row.into_iter(), 2), Some((plain.ballot, later.token)));
     }
 }

@@ -10,8 +10,8 @@
 //! * [`adoption`]: makes restored or moved servers a cluster of their own.
 //! * [`reports`]: brings to nodes the changes that they have missed, and puts out nodes that are
 //!   gone. With `standby`, which lets an unused daemon pause.
-//! * [`comparison`]: finds differences that no daemon has noted, and data that has expired.
-//! * [`garbage_collection`]: removes registers that say nothing.
+//! * [`comparison`]: finds differences that no daemon has noted.
+//! * [`garbage_collection`]: removes expired data, and registers that say nothing.
 //!
 //! [`copy`], [`repair`], `backdating`, [`rounds`] and [`persistence`] are shared. [`start`] starts all
 //! tasks.
@@ -48,11 +48,11 @@ use futures::FutureExt;
 
 use crate::consensus::cluster::Cluster;
 use comparison::{Comparison, ComparisonSettings};
-use garbage_collection::{GarbageCollector, search_indexes};
+use garbage_collection::GarbageCollector;
 use membership::{Membership, MembershipSettings};
 use reports::Reporter;
 
-pub use comparison::Sweeps;
+pub use garbage_collection::Sweeps;
 
 /// The settings of all maintenance tasks.
 #[derive(Clone, Copy, Debug, Default)]
@@ -70,7 +70,7 @@ pub fn start(cluster: &Arc<Cluster>, settings: MaintenanceSettings, sweeps: Swee
     spawner.spawn(Membership::new(cluster.clone(), membership).run().boxed());
     let MembershipSettings { out_after, roster_size, .. } = membership;
     spawner.spawn(Reporter { cluster: cluster.clone(), out_after, roster_size }.run().boxed());
-    spawner.spawn(GarbageCollector::new(cluster.clone()).run().boxed());
-    spawner.spawn(search_indexes(cluster.clone(), sweeps.clone()).boxed());
-    spawner.spawn(Comparison { cluster: cluster.clone(), settings: comparing, sweeps }.run().boxed());
+    let collector = GarbageCollector::new(cluster.clone(), sweeps);
+    spawner.spawn(collector.clone().run().boxed());
+    spawner.spawn(Comparison { collector, settings: comparing }.run().boxed());
 }

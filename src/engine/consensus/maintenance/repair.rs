@@ -15,6 +15,9 @@ use crate::node::storage::Storage;
 use crate::types::ids::NodeIndex;
 use crate::types::token::{Ballot, Token};
 
+/// How many registers are repaired at a time. Their values are in memory together.
+pub(super) const REPAIRS_AT_ONCE: usize = 8;
+
 /// The result of a repair.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum RepairResult {

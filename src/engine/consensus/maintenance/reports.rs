@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use futures::{StreamExt, future, stream};
 
-use super::repair::{RepairResult, repair};
+use super::repair::{REPAIRS_AT_ONCE, RepairResult, repair};
 use super::standby::{Reports, Standby, read_reports};
 use super::{rounds, upgrade};
 use crate::consensus::cluster::Cluster;
@@ -27,12 +27,12 @@ use crate::types::ids::NodeIndex;
 
 /// Average time between two reports.
 const INTERVAL: Duration = Duration::from_secs(1);
+/// A node that is unreachable for less than this is never put out because of garbage.
+const CROWDED_OUT_AFTER: Duration = Duration::from_secs(10);
 /// How many notes about missed registers are read at a time.
 const MISSED_BATCH: usize = 100;
 /// For how long after a report the notes of one node are repaired. The next report has to wait.
 const REPAIR_FOR: Duration = Duration::from_millis(100);
-/// How many registers are repaired at a time. Their values are in memory together.
-const REPAIRS_AT_ONCE: usize = 8;
 
 /// Asks the members that have answered for the counts of writes that other daemons have seen. Returns
 /// whether a quorum has told them.
@@ -184,26 +184,36 @@ impl Reporter {
         report
     }
 
-    /// Puts out nodes that no daemon has reached for long.
+    /// Puts out nodes that no daemon has reached for long, or for so long that garbage would fill the others.
     async fn put_out(&self, view: &View, reports: &Reports) {
-        let quorum = view.list.size().quorum();
+        let (quorum, parked) = (view.list.size().quorum(), self.cluster.backlog.lock().parked);
+        let mut memories =
+            reports.iter().filter_map(|(node, _)| self.cluster.batcher(*node)?.node().memory_use());
+        let is_connected =
+            |node| self.cluster.batcher(node).is_some_and(|link| matches!(link.state(), NodeState::Ready(_)));
+        // A node that joins or refuses writes would keep the garbage anyway.
+        let helps = view.list.servers.removing().is_none()
+            && view.list.nodes().all(|(node, entry)| {
+                entry.state == MemberState::Out
+                    || !is_connected(node)
+                    || self.cluster.is_reachable(view, node)
+            });
+        let is_crowded = helps && memories.any(|memory| memory.is_crowded_by(parked));
+        let out_after = if is_crowded { self.out_after.min(CROWDED_OUT_AFTER) } else { self.out_after };
         for (node, entry) in view.list.nodes() {
-            let state = self.cluster.batcher(node).map(|batcher| batcher.state());
-            if entry.state == MemberState::Out || matches!(state, Some(NodeState::Ready(_))) {
+            if entry.state == MemberState::Out || is_connected(node) {
                 continue;
             }
             let is_out = |reported: &ReportAnswer| {
                 let peer = reported.nodes.get(usize::from(node.0));
                 mutant!(NeverOut, return false);
-                peer.is_some_and(|peer| peer.unreached > self.out_after)
+                peer.is_some_and(|peer| peer.unreached > out_after)
             };
             if reports.iter().filter(|(_, reported)| is_out(reported)).count() >= quorum {
                 let change = MemberChange::PutOut { node, was: *entry };
                 if rounds::change(&self.cluster, Some(change)).await {
-                    tracing::warn!(
-                        %node,
-                        "no daemon has reached it for long: it is out, and must join again when it is back"
-                    );
+                    let why = if is_crowded { "while garbage fills the others" } else { "for long" };
+                    tracing::warn!(%node, "no daemon has reached it {why}: it is out, and must join again when it is back");
                     self.cluster.views.request_refresh();
                 }
             }

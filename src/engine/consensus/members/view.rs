@@ -8,7 +8,7 @@ use std::time::Duration;
 use arc_swap::ArcSwapOption;
 use event_listener::{Event, EventListener};
 
-use super::MemberList;
+use super::{MemberList, MemberState};
 use crate::runtime::{Moment, mutant};
 use crate::types::ids::{MemoryId, NodeIndex};
 use crate::types::level::Level;
@@ -28,6 +28,13 @@ pub struct View {
 }
 
 impl View {
+    /// The nodes that are members.
+    pub fn members(&self) -> impl Iterator<Item = NodeIndex> {
+        let is_member =
+            |node: &NodeIndex| self.list.entry(*node).is_some_and(|entry| entry.state == MemberState::Member);
+        self.list.size().indexes().filter(is_member)
+    }
+
     /// Whether an answer of this node counts, if it gave the answer with this memory.
     pub fn counts(&self, node: NodeIndex, memory: Option<MemoryId>) -> bool {
         self.list.counts(node, memory)

@@ -159,7 +159,7 @@ impl<K: Kind> Registers<K> {
         let (cluster, key) = (self.cluster(), RegisterKey::new(K::LETTER, name));
         mutant!(ImportIgnoresTokens, let token = Token::ZERO);
         cluster.tokens.observe(token);
-        cluster.idle.add(&key, self.runner.now());
+        cluster.note_bare(key.clone());
         let prepare = Operation::Prepare { key, ballot: cluster.next_ballot(), soft: false };
         // A conflict means that the node has promised even more.
         let is_raised =

@@ -139,21 +139,14 @@ pub(super) struct ChangeQueue<K: Kind> {
     pub(super) began_under: Option<Arc<View>>,
     /// When the last round ended.
     pub(super) ended: Moment,
-    /// How many entries the register has in the [`WarmCache`](super::warm_cache::WarmCache).
-    pub(super) cache_entries: u32,
+    /// Its bytes in the [`WarmCache`](crate::consensus::warm_cache::WarmCache); 0 if it has no entry there.
+    pub(super) cached: usize,
 }
 
 impl<K: Kind> Default for ChangeQueue<K> {
     fn default() -> Self {
         let waiting = VecDeque::new();
-        Self {
-            waiting,
-            is_running: false,
-            warm: None,
-            began_under: None,
-            ended: Moment::ZERO,
-            cache_entries: 0,
-        }
+        Self { waiting, is_running: false, warm: None, began_under: None, ended: Moment::ZERO, cached: 0 }
     }
 }
 

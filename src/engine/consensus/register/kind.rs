@@ -74,11 +74,6 @@ pub trait Kind: Send + Sync + 'static {
         first
     }
 
-    /// About how many bytes of memory the value takes, beyond a few hundred.
-    fn weight(_: &Self::Value) -> usize {
-        0
-    }
-
     /// Whether nodes list the register in their index. A value that is not listed says nothing, and
     /// garbage collection removes it.
     fn is_listed(value: &Self::Value) -> bool;
@@ -100,12 +95,6 @@ pub trait Kind: Send + Sync + 'static {
     /// as much elsewhere.
     fn is_granted(_: &Self::Change) -> bool {
         false
-    }
-
-    /// How long to keep a value that is not listed; zero if it may be removed at once. The value
-    /// must be guarded for the same time.
-    fn retention(_: &Self::Value) -> Duration {
-        Duration::ZERO
     }
 
     /// The position of the register among the items of its queue, if it is an item.

@@ -3,11 +3,12 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use futures::StreamExt;
 use futures::stream::FuturesUnordered;
+use futures::{StreamExt, future};
 
 use super::error::RegisterError;
 use super::kind::Kind;
+use super::proposer::MORE_ANSWERS_WAIT;
 use super::registers::Registers;
 use crate::consensus::cluster::Cluster;
 use crate::node::operation::{Answer, NameList, Operation};
@@ -55,57 +56,67 @@ impl<K: Kind> Registers<K> {
         }
     }
 
-    /// Like [`Registers::ask_quorum`], but does not wait for slow nodes once q have answered.
+    /// Asks all nodes a question that changes nothing, until at least q members have answered it.
+    /// Each answer shows the state of one node only. If they differ, slower nodes get a moment more.
     ///
     /// # Errors
     /// [`RegisterError::NoQuorum`].
-    pub async fn ask_fastest<T>(
+    pub async fn ask_quorum<T: PartialEq>(
         &self,
         question: &Operation,
         pick: impl Fn(Answer) -> Option<T>,
         deadline: Moment,
     ) -> Result<Vec<T>, RegisterError> {
-        let cluster = self.cluster();
-        if let Some(view) = cluster.views.current() {
-            let (size, encoded) = (view.list.size(), question.encode());
-            let ask = |node| cluster.ask_under(view.vid, std::iter::once((node, encoded.clone())));
-            let mut replies: FuturesUnordered<_> = size.indexes().map(ask).collect();
-            let mut counted = Vec::new();
-            while let Some(mut reply) = replies.next().await {
-                let answer = reply.pop().filter(|(node, memory, _)| view.counts(*node, *memory));
-                counted.extend(answer.and_then(|(.., answer)| pick(answer)));
-                if counted.len() >= size.quorum() {
-                    return Ok(counted);
-                }
-            }
-        }
-        self.ask_quorum(question, pick, deadline).await
+        self.ask(
+            question,
+            pick,
+            |answers| wait_unless(answers.windows(2).all(|pair| pair[0] == pair[1])),
+            deadline,
+        )
+        .await
     }
 
-    /// Asks all nodes a question that changes nothing, until at least q members have answered it.
-    /// Each answer shows the state of one node only.
+    /// The same. `wait` gets the first q answers, and returns how long to wait for the others.
     ///
     /// # Errors
     /// [`RegisterError::NoQuorum`].
-    pub async fn ask_quorum<T>(
+    pub async fn ask<T>(
         &self,
         question: &Operation,
         pick: impl Fn(Answer) -> Option<T>,
+        wait: impl Fn(&[T]) -> Duration,
         deadline: Moment,
     ) -> Result<Vec<T>, RegisterError> {
-        let (runner, cluster) = (&self.runner, self.cluster());
+        let (runner, cluster, encoded) = (&self.runner, self.cluster(), question.encode());
         let deadline = deadline.min(runner.now() + runner.patience);
         loop {
             if let Some(view) = cluster.views.current() {
-                let answers = cluster.ask_members(&view, question).await;
-                let counted: Vec<_> = answers.into_iter().filter_map(|(_, answer)| pick(answer)).collect();
-                if counted.len() >= view.list.size().quorum() {
+                let ask = |node| cluster.ask_under(view.vid, std::iter::once((node, encoded.clone())));
+                let replies: FuturesUnordered<_> = view.members().map(ask).collect();
+                let mut answers = replies.filter_map(|mut reply| {
+                    let counted = reply.pop().filter(|(node, memory, _)| view.counts(*node, *memory));
+                    future::ready(counted.and_then(|(.., answer)| pick(answer)))
+                });
+                let quorum = view.list.size().quorum();
+                let mut counted: Vec<_> = answers.by_ref().take(quorum).collect().await;
+                if counted.len() == quorum {
+                    let wait = wait(&counted);
+                    if !wait.is_zero() {
+                        counted.extend(
+                            answers.take_until(cluster.runtime.sleep(wait)).collect::<Vec<_>>().await,
+                        );
+                    }
                     return Ok(counted);
                 }
             }
             pause(cluster, deadline).await?;
         }
     }
+}
+
+/// How long to wait for slower nodes if the first q answers may not be enough.
+pub fn wait_unless(is_settled: bool) -> Duration {
+    if is_settled { Duration::ZERO } else { MORE_ANSWERS_WAIT }
 }
 
 /// Waits before the nodes are asked again, perhaps under a newer member list.

@@ -36,7 +36,6 @@ mod shards;
 mod spans;
 pub mod stored;
 pub mod sweep;
-mod warm_cache;
 pub mod write_budget;
 
 #[cfg(test)]
@@ -49,7 +48,7 @@ pub use cancellation::Cancellation;
 pub use error::RegisterError;
 pub use kind::{Attempt, Kind, Publish, Verdict, reminder_text};
 pub use leases::Leases;
-pub use listing::{Names, merge_names};
+pub use listing::{Names, merge_names, wait_unless};
 pub use queue_claim::{ClaimResult, Promises};
 pub use registers::{Committed, Observed, Registers};
 pub use sweep::Sweep;

@@ -77,9 +77,9 @@ impl<K: Kind> Registers<K> {
         let reads = ReadBatcher::new(cluster.clone());
         Self {
             runner: Arc::new(RoundRunner {
+                shards: Shards::new(cluster.warm.clone()),
                 cluster,
                 patience,
-                shards: Shards::new(),
                 starts: Default::default(),
             }),
             reads,

@@ -25,13 +25,14 @@ use crate::consensus::members::View;
 use crate::counters::KindMeter;
 use crate::node::operation::RegisterKey;
 use crate::runtime::Moment;
+use crate::types::token::Ballot;
 
 /// Runs the rounds of all registers of one kind.
 pub(super) struct RoundRunner<K: Kind> {
     pub(super) cluster: Arc<Cluster>,
     /// How long a round is retried without a quorum.
     pub(super) patience: Duration,
-    pub(super) shards: Shards<K>,
+    pub(super) shards: Arc<Shards<K>>,
     pub(super) starts: Mutex<RoundStarts>,
 }
 
@@ -65,7 +66,7 @@ impl<K: Kind> RoundRunner<K> {
         let current = self.cluster.views.current();
         let mut shard = self.shards.lock(name);
         let Some(changeset) = shard.queues.get_mut(name)?.take_changeset(self.now(), current.clone()) else {
-            shard.set_idle(name);
+            self.shards.set_idle(shard, name);
             return None;
         };
         drop(shard);
@@ -114,13 +115,13 @@ impl<K: Kind> RoundRunner<K> {
 
     /// Sends the results of a round. Returns the register's name if changes wait for the next one.
     pub(super) fn end(&self, round: Box<Round<K>>, result: RoundResult<K>) -> Option<Arc<str>> {
+        let is_absent = result.agreed.as_ref().is_some_and(|agreed| agreed.vid == Ballot::ZERO);
+        if is_absent && round.proposer.has_ballot() {
+            self.cluster.note_bare(RegisterKey::new(K::LETTER, &round.name));
+        }
         let Round { name, callers, started, .. } = *round;
         let RoundResult { outcomes, warm, .. } = result;
         let now = self.now();
-        if let Some(warm) = warm.as_ref().filter(|warm| !K::is_listed(warm.value())) {
-            let key = RegisterKey::new(K::LETTER, &name);
-            self.cluster.idle.add(&key, now + K::retention(warm.value()));
-        }
         let is_cold = callers.iter().all(|(_, options)| options.is_cold);
         for (outcome, (result, _options)) in outcomes.into_iter().zip(callers) {
             // If the caller has gone away, nothing waits for the result.
@@ -134,7 +135,7 @@ impl<K: Kind> RoundRunner<K> {
         if !queue.waiting.is_empty() {
             return Some(name);
         }
-        shard.set_idle(&name);
+        self.shards.set_idle(shard, &name);
         None
     }
 

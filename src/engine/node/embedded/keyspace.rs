@@ -103,9 +103,8 @@ impl Keyspace {
             {
                 self.scan(cursor, pattern, integer(most)?)?
             }
-            (b"ZADD", [key, rows @ ..]) if !rows.is_empty() && rows.len().is_multiple_of(2) => {
-                count(self.add_names(key, rows)?)
-            }
+            (b"ZADD", [key, option, rows @ ..]) if option == "LT" => count(self.add_names(key, rows, true)?),
+            (b"ZADD", [key, rows @ ..]) => count(self.add_names(key, rows, false)?),
             (b"ZREM", [key, _, ..]) => count(self.remove_names(key, &args[1..])?),
             (b"ZCARD", [key]) => count(self.sorted(key)?.map_or(0, SortedSet::len)),
             (b"ZCOUNT", [key, min, max]) => count(self.by_score(key, min, max)?.count()),
@@ -172,13 +171,20 @@ impl Keyspace {
     }
 
     /// Adds scores, each followed by a name. Returns the number of new names.
-    fn add_names(&mut self, key: &Bytes, rows: &[Bytes]) -> Resp<usize> {
+    fn add_names(&mut self, key: &Bytes, rows: &[Bytes], only_lowers: bool) -> Resp<usize> {
+        if rows.is_empty() || !rows.len().is_multiple_of(2) {
+            return Err("ERR syntax error");
+        }
         let rows = rows.chunks_exact(2).map(|row| Ok((row[1].clone(), integer(&row[0])?)));
         let rows: Vec<_> = rows.collect::<Resp<_>>()?;
         let entry =
             self.entries.entry(key.clone()).or_insert_with(|| StoredValue::Sorted(SortedSet::default()));
         let StoredValue::Sorted(set) = entry else { return Err(WRONG_TYPE) };
-        Ok(rows.into_iter().map(|(name, score)| usize::from(set.insert(name, score))).sum())
+        let add = |(name, score): (Bytes, i64)| {
+            let stays = only_lowers && set.score(&name).is_some_and(|old| old <= score);
+            usize::from(!stays && set.insert(name, score))
+        };
+        Ok(rows.into_iter().map(add).sum())
     }
 
     fn remove_names(&mut self, key: &[u8], names: &[Bytes]) -> Resp<usize> {
@@ -214,7 +220,9 @@ impl Keyspace {
             score => integer(score).map(Bound::Included),
         };
         let range = (bound(min)?, bound(max)?);
-        Ok(self.members(key)?.filter(move |(score, _)| range.contains(score)))
+        let from_min =
+            self.members(key)?.skip_while(move |(score, _)| !(range.0, Bound::Unbounded).contains(score));
+        Ok(from_min.take_while(move |(score, _)| range.contains(score)))
     }
 
     /// The names between two bounds: `-`, `+`, `[NAME`, or `(NAME` to exclude it. Only meaningful if all
@@ -323,6 +331,8 @@ mod tests {
         assert_eq!(run(&mut keyspace, &["ZADD", "set", "30", "first"]), Ok(RespReply::Integer(0)));
         assert_eq!(run(&mut keyspace, &["ZRANGE", "set", "0", "0"]), names(&["a"]));
         assert_eq!(run(&mut keyspace, &["ZCARD", "set"]), Ok(RespReply::Integer(4)));
+        run(&mut keyspace, &["ZADD", "set", "LT", "40", "a", "5", "late", "9", "new"]).unwrap();
+        assert_eq!(run(&mut keyspace, &["ZRANGE", "set", "0", "2"]), names(&["late", "new", "a"]));
         assert!(run(&mut keyspace, &["ZADD", "set", "1.5", "x"]).is_err());
     }
 

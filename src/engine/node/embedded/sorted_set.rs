@@ -22,6 +22,11 @@ impl SortedSet {
         before.is_none()
     }
 
+    /// The score of a name.
+    pub fn score(&self, name: &[u8]) -> Option<i64> {
+        self.scores.get(name).copied()
+    }
+
     /// Removes a name. Returns whether it existed.
     pub fn remove(&mut self, name: &[u8]) -> bool {
         match self.scores.remove_entry(name) {

@@ -2,10 +2,8 @@
 -- its items. It is a hint: daemons read the records by quorum before they rely on it. Changes are
 -- collected, and written after the records.
 
--- States of locks, keys and queues. All that have a value are in the index until garbage collection
--- removes them, so a lock that is used again and again causes no writes there. Only the listed ones
--- mean something.
-local LISTED = 1
+-- All locks, keys and queues that have a value are in the index until garbage collection removes them,
+-- so a lock that is used again and again causes no writes there. Only the listed ones mean something.
 
 -- Delayed items are in a second set, too, so that those that are due are found by priority, however
 -- many there are. A member begins with the priority, then the time when the item is due, and the rest is
@@ -73,9 +71,20 @@ local function move_item(key, was, record, times)
   end
 end
 
--- The same for any register.
+-- The seconds since the first of these times.
+local function age_of(times)
+  return #times < TIME_LENGTH and 0 or math.max(now_us - head_of(times), 0) / 1000000
+end
+
+-- The same for any register, also in the due index.
 local function move(key, was, record, times)
   local kind = sub(key, KIND_AT, KIND_AT)
+  local wait = record and kind ~= 'm' and wait_of(kind, record)
+  if wait then
+    add_due(sub(key, KIND_AT), wait - age_of(times))
+  elseif not record then
+    append(removals, DUE_KEY, sub(key, KIND_AT))
+  end
   if kind == 'q' then
     return move_item(key, was, record, times)
   end
@@ -91,8 +100,6 @@ local function write_index()
   for set, members in pairs(removals) do
     redis.call('ZREM', set, unpack(members))
   end
-  for set, members in pairs(additions) do
-    redis.call('ZADD', set, unpack(members))
-  end
-  removals, additions = {}, {}
+  write_additions()
+  removals, additions, dues = {}, {}, { 'LT' }
 end

@@ -1,4 +1,4 @@
--- claim, census and first_blocked: operations on a whole queue (protocol, "Queues").
+-- claim, census, first_blocked and occupied: operations on a whole queue (protocol, "Queues").
 
 local now_ms = math.floor(now_us / 1000)
 -- Number of marks, expired leases, and delayed items without an entry by priority that one operation
@@ -339,4 +339,22 @@ OTHERS[FIRST_BLOCKED] = function(queue, digest, with_record)
   local raw = member and with_record == 1 and shown < SHOWN_MAX and load('q:' .. queue .. SEPARATOR .. sub(member, 12))
   shown = shown + (raw and #raw or 0)
   return { FIRST_OF, member or '', raw and #raw <= LARGE and raw or '' }
+end
+
+-- occupied: returns those of the queues that have a ready, delayed or leased item, or that expire without use.
+--
+-- Answers: {NAMES, [queue, …]}.
+OTHERS[OCCUPIED] = function(settings)
+  local found, records, dead = {}, nil, text(scores_of(DEAD), true)
+  for i, key in ipairs(settings) do
+    if i % CHUNK == 1 then
+      records = load_chunk(settings, i, 1)
+    end
+    local queue, record = sub(key, 3), records[key]
+    if record and (is_damaged(record) or stamps_in(record) > 0)
+      or redis.call('ZCOUNT', INDEX_OF .. 'q:' .. queue, '-inf', dead) > 0 then
+      found[#found + 1] = queue
+    end
+  end
+  return { NAMES, found }
 end

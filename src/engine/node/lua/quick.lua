@@ -43,6 +43,49 @@ local function score_at(state, due, since_us)
   return string.format('%.0f', (state - READY) * STATE_SIZE + due)
 end
 
+-- The due index has the keys of records that expire or say nothing, scored by a second of this node's clock
+-- (due.lua). A write only makes an entry earlier, so a register that is in use seldom moves there.
+local DUE_KEY = '{majorityd}:i:due'
+-- Seconds until a record that says nothing is due.
+local FORGET_LAG = 5
+-- The state of a lock, key or queue that is in use.
+local LISTED = 1
+local now_s = math.floor(now_us / 1000000)
+
+-- For how many seconds after its first stamp a record is not due, or nil if it never is; and whether it is
+-- listed. Listed records of other kinds stay long after their guards, so they are left to the comparison.
+local function wait_of(kind, record)
+  local state, a, b, c, d, e = byte(record, STATE, STAMPS - 1)
+  local guard = (((a * 256 + b) * 256 + c) * 256 + d) * 256 + e
+  state = state % LIST
+  if state == 0 or state == DONE or state ~= LISTED and kind ~= 'q' then
+    return guard > 0 and guard / 1000 or FORGET_LAG, false
+  end
+  return guard > 0 and (kind == 'q' or kind == 'l' or kind == 'k') and guard / 1000 or nil, true
+end
+
+-- The score of a moment that is `wait` seconds ahead, rounded up.
+local seconds = {}
+local function second_in(wait)
+  seconds[wait] = seconds[wait] or string.format('%.0f', now_s + 1 + math.max(math.ceil(wait), 0))
+  return seconds[wait]
+end
+
+-- Arguments of ZADD.
+local dues = { 'LT' }
+local function add_due(key, wait)
+  dues[#dues + 1], dues[#dues + 2] = second_in(wait), key
+end
+
+local function write_additions()
+  for set, members in pairs(additions) do
+    redis.call('ZADD', set, unpack(members))
+  end
+  if #dues > 1 then
+    redis.call('ZADD', DUE_KEY, unpack(dues))
+  end
+end
+
 -- Positions of the accepts that are announced to the daemons that watch for changes.
 local news = {}
 
@@ -81,6 +124,13 @@ for i = 1, #codes do
     changes[#changes + 1] = KEYS[i + 3]
     changes[#changes + 1] = code % 2 == 1 and record .. now or record
     answers[i] = ACCEPTED
+    -- With the same state and guard as before, the record has its entry already.
+    if not raw or sub(raw, STATE, STAMPS - 1) ~= sub(record, STATE, STAMPS - 1) then
+      local wait = wait_of(sub(KEYS[i + 3], KIND_AT, KIND_AT), record)
+      if wait then
+        add_due(sub(KEYS[i + 3], KIND_AT), wait)
+      end
+    end
     if code >= ACCEPT + ANNOUNCED and code % ANNOUNCED < ITEM_CODE then
       news[#news + 1] = i
     end
@@ -166,9 +216,7 @@ local is_done = #left == 0 and #ARGV == #codes + 2 and #wakes == 0
 if is_done and #changes > 0 then
   is_done = pcall(function()
     redis.call('MSET', unpack(changes))
-    for set, members in pairs(additions) do
-      redis.call('ZADD', set, unpack(members))
-    end
+    write_additions()
   end)
   wrote = is_done
   if is_done then

@@ -80,11 +80,7 @@ local function accept(code, key, raw, record)
   elseif stamps == 2 then
     times = times_of(record, raw)
   end
-  if code % ANNOUNCED >= ITEM_CODE then
-    move_item(key, raw, record, times)
-  else
-    move(key, raw, record, times)
-  end
+  move(key, raw, record, times)
   return ACCEPTED, record .. times
 end
 

@@ -32,7 +32,7 @@ for i = #codes + 3, #ARGV do
   if not is_done then
     answer = { FAILED, tostring(type(answer) == 'table' and answer.err or answer) }
     -- It may have left changes of the index behind.
-    removals, additions = {}, {}
+    removals, additions, dues = {}, {}, { 'LT' }
   end
   answers[#answers + 1] = answer
   shut = closed()

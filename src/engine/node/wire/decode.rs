@@ -7,8 +7,8 @@ use bytes::Bytes;
 use super::record::{Malformed, decode_record, decode_summary, decode_without_value};
 use crate::node::memory_from_wire;
 use crate::node::operation::{
-    Answer, Census, ClaimAnswer, Inventory, JoinState, NameList, PeerReport, Record, RecordPage,
-    RecordSummary, RegisterKey, ReportAnswer, Sighting, member_to_text,
+    Answer, Backlog, Census, ClaimAnswer, DuePage, Inventory, JoinState, NameList, PeerReport, Record,
+    RecordPage, RecordSummary, RegisterKey, ReportAnswer, Sighting, member_to_text,
 };
 use crate::node::stopwatch::{Checkpoint, ClockReading, Measure, Period};
 use crate::types::ids::{MemoryId, NodeIndex, ProposerId};
@@ -229,6 +229,11 @@ fn decode_answer(input: &mut Reader<'_>, now_us: u64) -> Result<Option<Answer>, 
         22 => {
             Answer::Ages((0..input.array()?).map(|_| decode_ages(input, now_us)).collect::<Result<_, _>>()?)
         }
+        24 => Answer::Due(DuePage {
+            keys: (0..input.array()?).map(|_| input.key()).collect::<Result<_, _>>()?,
+            has_more: input.number()? == 1,
+            backlog: Backlog { lag: Duration::from_secs(input.number()?), parked: input.number()? },
+        }),
         14 => Answer::Forgotten(input.number()?),
         16 => Answer::Claimed(decode_claimed(input, now_us)?),
         17 => Answer::Census(decode_census(input)?),

@@ -47,6 +47,8 @@ const FIRST_BLOCKED: u8 = 55;
 const REMINDERS: u8 = 56;
 const READ_REPORTS: u8 = 57;
 const DISCARD: u8 = 58;
+const DUE: u8 = 59;
+const OCCUPIED: u8 = 60;
 
 /// An encoded operation. Cheap to clone.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -117,10 +119,10 @@ impl Encoded {
         self.adds
     }
 
-    /// Lets the node keep the operation out of its append-only file, if it can only leave a promise. The
+    /// Lets the node keep the operation out of its append-only file, if it can only leave a promise or a hint. The
     /// sender must not use that promise after a recovery.
     pub fn unsaved(self) -> Self {
-        let is_promise = matches!(self.code, READ | PREPARE | SOFT_PREPARE);
+        let is_promise = matches!(self.code, READ | PREPARE | SOFT_PREPARE | DUE);
         mutant!(AcceptsUnsaved, let is_promise = true);
         Self { is_saved: !is_promise, ..self }
     }
@@ -221,6 +223,10 @@ impl Operation {
                 out.code(FIRST_BLOCKED).bytes(queue.as_bytes()).millis(*due).number((*with_record).into());
                 FIRST_BLOCKED
             }
+            Operation::Occupied { queues } => {
+                out.code(OCCUPIED).keys(queues);
+                OCCUPIED
+            }
             Operation::Reminders { done, limit } => {
                 out.code(REMINDERS).number(*limit as u64).array(done.len());
                 for reminder in done {
@@ -266,6 +272,11 @@ impl Operation {
                     out.bytes(key.as_bytes()).ages(ages);
                 }
                 BACKDATE
+            }
+            Operation::Due(due) => {
+                out.code(DUE).keys(&due.bare).number(due.limit as u64);
+                out.number(due.late.as_secs()).number(due.may_remove.into());
+                DUE
             }
             Operation::Forget { records } => {
                 out.code(FORGET).array(3 * records.len());

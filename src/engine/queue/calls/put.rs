@@ -1,7 +1,6 @@
 //! `Put`: adds items to a queue.
 
 use std::collections::BTreeMap;
-use std::time::Duration;
 
 use futures::future;
 
@@ -35,7 +34,7 @@ impl Queues {
         let max = options.max_items;
         let (mut alive, mut room) = (0, items.len());
         if max > 0 {
-            alive = self.index.census(queue, Duration::ZERO, deadline).await?.counts.alive();
+            alive = self.index.alive(queue, max.saturating_sub(room as u64), deadline).await?;
             room = max.saturating_sub(alive).min(room as u64) as usize;
         }
         let surplus = items.split_off(room);

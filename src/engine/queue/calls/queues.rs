@@ -5,7 +5,9 @@ use std::time::Duration;
 
 use crate::consensus::Cluster;
 use crate::consensus::register::{Leases, Registers, WriteBudget};
-use crate::queue::delivery::{Dispatchers, ItemWaitQueues, Leaser, Limiter, Reminders, Returns, Turns};
+use crate::queue::delivery::{
+    Dispatchers, IdleQueues, ItemWaitQueues, Leaser, Limiter, Reminders, Returns, Turns,
+};
 use crate::queue::group::Groups;
 use crate::queue::index::Index;
 use crate::queue::item::{Items, split};
@@ -73,6 +75,7 @@ impl Queues {
             items: items.clone(),
             options: options.clone(),
             wait_queues: wait_queues.clone(),
+            idle_queues: IdleQueues::new(items.clone(), wait_queues.clone(), poll_interval),
             leaser,
             poll_interval,
             shutdown: shutdown.clone(),

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use futures::{FutureExt, future};
 
-use crate::consensus::register::RegisterError;
+use crate::consensus::register::{RegisterError, wait_unless};
 use crate::queue::Queues;
 use crate::queue::delivery::{GroupNews, REMINDERS_MAX, Reminder};
 use crate::queue::index::QueueCensus;
@@ -24,7 +24,7 @@ impl Queues {
             while !this.shutdown.has_begun() {
                 runtime.sleep(POLL_INTERVAL + runtime.entropy.jitter(POLL_INTERVAL)).await;
                 if !this.items.registers.cluster().duty.stands_by() {
-                    this.serve_reminders(Moment::FAR).await;
+                    this.serve_reminders(POLL_INTERVAL, Moment::FAR).await;
                 }
             }
         };
@@ -44,12 +44,14 @@ impl Queues {
         }
         let now = self.items.now();
         let (this, until) = (self.clone(), now + (deadline.since(now) / 4).min(POLL_INTERVAL));
-        self.items.detached(async move { this.serve_reminders(until).await }, until).await;
+        self.items
+            .detached(async move { this.serve_reminders(wait_unless(false), until).await }, until)
+            .await;
         self.index.census(queue, kept_for, deadline).await
     }
 
-    async fn serve_reminders(&self, until: Moment) {
-        while let Ok(due) = self.turns.reminders.take(self.items.deadline()).await {
+    async fn serve_reminders(&self, wait: Duration, until: Moment) {
+        while let Ok(due) = self.turns.reminders.take(wait, self.items.deadline()).await {
             let (is_all, mut groups) = (due.len() < REMINDERS_MAX, BTreeMap::<_, Vec<_>>::new());
             for reminder in due {
                 groups.entry((reminder.queue.clone(), reminder.group.clone())).or_default().push(reminder);

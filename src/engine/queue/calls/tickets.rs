@@ -1,7 +1,5 @@
 //! Puts that are effects of an ack or of a schedule.
 
-use std::time::Duration;
-
 use crate::consensus::register::RegisterError;
 use crate::queue::item::{ItemAnswer, ItemChange, PutItem};
 use crate::queue::{NewItem, QueueError, Queues};
@@ -20,7 +18,7 @@ impl Queues {
     ) -> Result<(), QueueError> {
         let max = self.options.or_default(queue, deadline).await?.max_items;
         if max > 0 && added > 0 {
-            let items = self.index.census(queue, Duration::ZERO, deadline).await?.counts.alive();
+            let items = self.index.alive(queue, max.saturating_sub(added), deadline).await?;
             if items + added > max {
                 return Err(QueueError::QueueFull { queue: queue.clone(), items, max });
             }

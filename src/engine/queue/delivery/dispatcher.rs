@@ -10,13 +10,14 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures::{FutureExt, future};
+use futures::FutureExt;
+use futures::future::{self, Either};
 
 use super::claim::{CLAIM_MAX, ChosenItem, Claim, MARK_TTL, choose, order_time_ms, place_of, share_of};
 use super::limiter::CHECK_INTERVAL;
 use super::limiter::keeper::LimitKeeper;
-use super::wait_queue::{ItemWaitQueue, ItemWaiter};
-use super::{ItemWaitQueues, Leaser, Leasing, OwnItem};
+use super::wait_queue::{EMPTY_FOR_POLLS, ItemWaitQueue, ItemWaiter};
+use super::{IdleQueues, ItemWaitQueues, Leaser, Leasing, OwnItem};
 use crate::consensus::register::RegisterError;
 use crate::consensus::register::queue_claim::ClaimResult;
 use crate::queue::item::{Items, parse_member};
@@ -31,9 +32,6 @@ use crate::types::ids::{NodeIndex, QueueName};
 const SINGLE_NODE_FOR: Duration = Duration::from_secs(2);
 /// Waiters that come this soon after a claim that found nothing need no claim of their own.
 const RECENT: Duration = Duration::from_millis(250);
-/// For how many poll intervals the queue may be assumed to be empty. Bounded because announcements
-/// from other daemons can get lost.
-const EMPTY_FOR_POLLS: u32 = 2;
 /// How long the task stays when no call waits. Consumers often come back at once.
 const LINGER: Duration = Duration::from_secs(5);
 /// The longest pause after a failed claim, or while no item may be leased after a recovery.
@@ -50,6 +48,7 @@ pub struct Dispatchers {
     pub items: Items,
     pub options: Arc<OptionsCache>,
     pub wait_queues: Arc<ItemWaitQueues>,
+    pub idle_queues: Arc<IdleQueues>,
     pub leaser: Leaser,
     pub poll_interval: Duration,
     pub shutdown: Arc<Shutdown>,
@@ -70,6 +69,8 @@ enum Next {
     Again,
     /// Wait this long, or until the queue's event wakes the dispatcher.
     Sleep(Duration),
+    /// The queue has no item, and none is due.
+    Empty,
 }
 
 impl Dispatchers {
@@ -164,7 +165,7 @@ impl Dispatchers {
 impl Dispatcher {
     async fn run(self) {
         self.all.items.cluster().watch();
-        let mut idle_since = None;
+        let (mut idle_since, mut has_slept) = (None, false);
         loop {
             // Listen before claiming, so that nothing that happens in between is missed.
             let woken = self.all.wait_queues.lock().get(&self.queue).map(|waiting| waiting.wake.listen());
@@ -182,6 +183,17 @@ impl Dispatcher {
                     idle_since = None;
                     pause
                 }
+                // A queue in use is woken before its first poll, and saves the trouble.
+                Next::Empty if std::mem::take(&mut has_slept) => {
+                    idle_since = None;
+                    let woken = future::select(woken, self.all.shutdown.wait());
+                    self.all.idle_queues.poll_until(&self.queue, woken).await;
+                    continue;
+                }
+                Next::Empty => {
+                    idle_since = None;
+                    self.pause(None)
+                }
                 Next::Idle => {
                     let since = *idle_since.get_or_insert(self.all.items.now());
                     if self.all.items.now().since(since) >= LINGER {
@@ -196,7 +208,8 @@ impl Dispatcher {
                 }
             };
             let timer = self.all.items.runtime().sleep(pause);
-            future::select(woken, future::select(timer, self.all.shutdown.wait())).await;
+            let ended = future::select(woken, future::select(timer, self.all.shutdown.wait())).await;
+            has_slept = matches!(ended, Either::Right(_));
         }
         self.all.items.cluster().unwatch();
     }
@@ -371,6 +384,9 @@ impl Dispatcher {
         match waiting.news_due() {
             _ if is_full => Next::Again,
             Some(due) => Next::Sleep(due.since(all.items.now())),
+            None if found == 0 && next_due.is_none() && !options.is_limited() && !options.can_expire() => {
+                Next::Empty
+            }
             None => Next::Sleep(self.pause(next_due)),
         }
     }

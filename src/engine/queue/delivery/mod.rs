@@ -10,6 +10,7 @@
 mod claim;
 mod dispatcher;
 mod handoff;
+mod idle_queues;
 mod leasing;
 mod limiter;
 mod own_items;
@@ -21,6 +22,7 @@ mod wait_queues;
 
 pub use dispatcher::Dispatchers;
 pub use handoff::{Handoff, HandoffGuard};
+pub use idle_queues::IdleQueues;
 pub use leasing::{Leaser, Leasing};
 pub use limiter::Limiter;
 pub use own_items::OwnItem;

@@ -54,9 +54,14 @@ impl Reminders {
         Self { items, done: Mutex::default() }
     }
 
-    /// Some of the reminders that are due. Unless they are deleted, they are soon due again.
-    pub async fn take(self: &Arc<Self>, deadline: Moment) -> Result<BTreeSet<Reminder>, RegisterError> {
-        let texts = self.ask(Vec::new(), REMINDERS_MAX, deadline).await?;
+    /// Some of the reminders that are due. Unless they are deleted, they are soon due again. Slow nodes get
+    /// `wait` to add theirs.
+    pub async fn take(
+        self: &Arc<Self>,
+        wait: Duration,
+        deadline: Moment,
+    ) -> Result<BTreeSet<Reminder>, RegisterError> {
+        let texts = self.ask(Vec::new(), REMINDERS_MAX, wait, deadline).await?;
         let mut due = BTreeSet::new();
         for text in texts.into_iter().flatten() {
             match Reminder::parse(&text) {
@@ -89,7 +94,7 @@ impl Reminders {
         let done = std::mem::take(&mut *self.done.lock());
         let deadline = self.items.deadline();
         futures::future::join_all(
-            done.chunks(REMINDERS_MAX).map(|done| self.ask(done.to_vec(), 0, deadline)),
+            done.chunks(REMINDERS_MAX).map(|done| self.ask(done.to_vec(), 0, COLLECT_FOR, deadline)),
         )
         .await;
     }
@@ -98,9 +103,10 @@ impl Reminders {
         &self,
         done: Vec<String>,
         limit: usize,
+        wait: Duration,
         deadline: Moment,
     ) -> Result<Vec<Vec<String>>, RegisterError> {
         let pick = |answer| if let Answer::Names(texts) = answer { Some(texts) } else { None };
-        self.items.registers.ask_quorum(&Operation::Reminders { done, limit }, pick, deadline).await
+        self.items.registers.ask(&Operation::Reminders { done, limit }, pick, |_| wait, deadline).await
     }
 }

@@ -18,6 +18,9 @@ use crate::runtime::{Moment, mutant};
 use crate::types::duration::millis;
 use crate::types::token::Token;
 
+/// For how many poll intervals the queue may be assumed to be empty. Bounded because announcements
+/// from other daemons can get lost.
+pub const EMPTY_FOR_POLLS: u32 = 2;
 /// For how long after a sign of them a queue counts as having consumers at other daemons.
 const SHARED_FOR: Duration = Duration::from_secs(1);
 /// In such a queue: how long items that another daemon has announced may be passed by items that this daemon
@@ -328,6 +331,20 @@ impl ItemWaitQueue {
     /// A claim found no ready item that it did not take, apart from those that this daemon has put.
     pub fn set_empty(&mut self, until: Moment, recent_until: Moment) {
         self.stock = Stock::Empty { until, recent_until };
+    }
+
+    /// Until when the queue counts as empty.
+    pub fn empty_until(&self) -> Option<Moment> {
+        if let Stock::Empty { until, .. } = self.stock { Some(until) } else { None }
+    }
+
+    /// A poll has found no item. `before` is [`Self::empty_until`] from when it began. Returns `false` if something
+    /// has happened since.
+    pub fn stays_empty(&mut self, before: Option<Moment>, new: Moment) -> bool {
+        let Stock::Empty { until, .. } = &mut self.stock else { return false };
+        let is_same = before == Some(*until);
+        *until = if is_same { new } else { *until };
+        is_same
     }
 
     /// Something becomes ready at this moment.

@@ -1,5 +1,7 @@
 //! Finds the first blocked item of a group, by the indexes of a quorum.
 
+use std::time::Duration;
+
 use super::{Group, GroupTurn};
 use crate::consensus::register::{Kind, RegisterError, merge_names};
 use crate::node::operation::{Answer, MemberPosition, Operation, Record, member_to_text};
@@ -62,7 +64,12 @@ impl Group<'_> {
         let (queue, due) = (self.queue.to_string(), blocked_position(self.group, Token::ZERO).due);
         let pick = |answer| if let Answer::FirstBlocked(first) = answer { Some(first) } else { None };
         self.registers
-            .ask_fastest(&Operation::FirstBlocked { queue, due, with_record }, pick, self.deadline)
+            .ask(
+                &Operation::FirstBlocked { queue, due, with_record },
+                pick,
+                |_| Duration::ZERO,
+                self.deadline,
+            )
             .await
     }
 

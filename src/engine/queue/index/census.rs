@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use super::{Index, census_request};
-use crate::consensus::register::RegisterError;
-use crate::node::operation::{Census, CensusRequest};
+use super::{Index, census_in, census_request};
+use crate::consensus::register::{RegisterError, wait_unless};
+use crate::node::operation::{Census, CensusRequest, Operation};
 use crate::queue::QueueCounts;
 use crate::queue::item::{name_of, parse_member};
 use crate::runtime::Moment;
@@ -87,6 +87,26 @@ impl Index {
             oldest_blocked,
             has_reminders: censuses.iter().any(|of| of.reminders > 0),
         })
+    }
+
+    /// The number of items that are not done, as far as it matters whether it is above `enough`.
+    pub async fn alive(
+        &self,
+        queue: &QueueName,
+        enough: u64,
+        deadline: Moment,
+    ) -> Result<u64, RegisterError> {
+        let question = Operation::Census(census_request(queue, 'r', 0, None));
+        let pick =
+            |answer| census_in(answer).map(|of| of.ready + of.delayed + of.blocked + of.leased + of.dead);
+        let wait = |counts: &[u64]| {
+            wait_unless(
+                counts.iter().all(|count| *count <= enough) || counts.iter().all(|count| *count == counts[0]),
+            )
+        };
+        let mut counts = self.items.registers.ask(&question, pick, wait, deadline).await?;
+        counts.sort_unstable();
+        Ok(counts[(counts.len() - 1) / 2])
     }
 
     /// Whether no index of a quorum has an item that is not done.

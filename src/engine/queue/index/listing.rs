@@ -6,15 +6,10 @@ use std::time::Duration;
 use super::{Index, census_request};
 use crate::consensus::register::{Names, RegisterError, merge_names};
 use crate::node::operation::{MemberPosition, NameList};
-use crate::queue::item::{name_of, parse_member};
 use crate::queue::{ItemListRequest, ItemState};
 use crate::runtime::Moment;
 use crate::types::duration::millis;
-use crate::types::ids::QueueName;
 use crate::types::limits;
-
-/// Pause between two pages of done items. Garbage collection takes about as many in this time.
-const SEARCH_PAUSE: Duration = Duration::from_millis(50);
 
 impl Index {
     /// The next members of the set that has the items in a state, by the indexes of a quorum.
@@ -41,29 +36,6 @@ impl Index {
             ItemState::Leased => merge_by_rank(in_set('l').await?, *page_size),
             ItemState::Done => Names { names: Vec::new(), more: false },
         })
-    }
-
-    /// Calls `found` with the names of done items that need not be remembered any more.
-    pub async fn find_forgotten(
-        &self,
-        queue: &QueueName,
-        found: &(dyn Fn(&str) + Send + Sync),
-    ) -> Result<(), RegisterError> {
-        let clock = &self.items.runtime().clock;
-        let mut after = None;
-        loop {
-            let request = census_request(queue, 'x', limits::PAGE_SIZE_MAX, after);
-            let censuses = self.ask(request, self.items.deadline()).await?;
-            // One index is enough, because all nodes are asked before anything is removed.
-            let members = censuses.into_iter().map(|census| census.members).max_by_key(Vec::len);
-            let members = members.unwrap_or_default();
-            for (_, id) in members.iter().filter_map(|member| parse_member(member)) {
-                found(&name_of(queue, &id));
-            }
-            let Some(last) = members.into_iter().nth(limits::PAGE_SIZE_MAX - 1) else { return Ok(()) };
-            after = Some(MemberPosition { member: last, due_unix_ms: clock.wall_unix_ms() });
-            clock.sleep_until(clock.now() + SEARCH_PAUSE).await;
-        }
     }
 }
 

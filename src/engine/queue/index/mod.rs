@@ -42,7 +42,7 @@ impl Index {
         request: CensusRequest,
         deadline: Moment,
     ) -> Result<Vec<Census>, RegisterError> {
-        self.items.registers.ask_fastest(&Operation::Census(request), census_in, deadline).await
+        self.items.registers.ask(&Operation::Census(request), census_in, |_| Duration::ZERO, deadline).await
     }
 }
 

@@ -221,7 +221,7 @@ impl Kind for ItemKind {
     /// A lease needs no guard, because items have no soft changes. Maintenance needs one, to see
     /// when a done item may be forgotten, or when an item has probably expired.
     fn is_guarded(value: &ItemValue) -> bool {
-        !Self::retention(value).is_zero() || value.expiry().is_some() || value.waits_since.is_some()
+        !value.retention().is_zero() || value.expiry().is_some() || value.waits_since.is_some()
     }
 
     /// The first stamp may be that of a delay or lease, which began later than the expiry.
@@ -232,28 +232,12 @@ impl Kind for ItemKind {
         value.expiry().map_or(first, |expiry| expiry.length().max(first))
     }
 
-    fn weight(value: &ItemValue) -> usize {
-        let contents = value
-            .item
-            .iter()
-            .map(|item| &item.content)
-            .chain(value.draft.iter().map(|draft| &draft.put.content));
-        contents.map(|content| content.payload.len()).sum()
-    }
-
     fn is_listed(value: &ItemValue) -> bool {
         value.alive().is_some() || value.waits_since.is_some()
     }
 
     fn is_final(value: &ItemValue) -> bool {
         !Self::is_listed(value)
-    }
-
-    fn retention(value: &ItemValue) -> Duration {
-        match &value.item {
-            Some(Item { state: StoredState::Done(Some(timer)), .. }) => timer.length(),
-            Some(_) | None => Duration::ZERO,
-        }
     }
 
     fn place(value: &ItemValue) -> Option<QueuePosition> {

@@ -452,7 +452,7 @@ fn expired_items_are_removed_instead_of_delivered() {
     }
     let (removed, answer, _) = apply(&lease_as(2, 0), &expiring(ready(), 20), 21);
     assert_eq!(answer, ItemAnswer::Expired);
-    assert_eq!(ItemKind::retention(&removed), Duration::from_secs(60), "its id is remembered");
+    assert_eq!(removed.retention(), Duration::from_secs(60), "its id is remembered");
 }
 
 #[test]
@@ -502,7 +502,7 @@ fn guard_covers_the_expiry() {
 fn done_items_are_kept_without_payload() {
     let ack = |seconds| ItemChange::Ack { lease_id: lease(1), retention: Duration::from_secs(seconds) };
     let (kept, _, _) = apply(&ack(60), &leased(), 0);
-    assert_eq!(ItemKind::retention(&kept), Duration::from_secs(60));
+    assert_eq!(kept.retention(), Duration::from_secs(60));
     assert!(ItemKind::is_guarded(&kept) && !ItemKind::is_listed(&kept));
     let (gone, _, _) = apply(&ack(0), &leased(), 0);
     assert!(!ItemKind::is_guarded(&gone) && ItemKind::stamps(&gone).is_empty());

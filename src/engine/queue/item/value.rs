@@ -296,6 +296,14 @@ impl ItemValue {
         item.expiry.as_ref()
     }
 
+    /// For how long the id of a done item is remembered.
+    pub fn retention(&self) -> Duration {
+        match &self.item {
+            Some(Item { state: StoredState::Done(Some(timer)), .. }) => timer.length(),
+            Some(_) | None => Duration::ZERO,
+        }
+    }
+
     /// Its position in the index of its queue.
     pub fn position(&self) -> Option<QueuePosition> {
         let position = self.item.as_ref().map(Item::position);

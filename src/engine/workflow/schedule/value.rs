@@ -370,10 +370,6 @@ impl Kind for ScheduleKind {
         value.since.is_some()
     }
 
-    fn weight(value: &ScheduleValue) -> usize {
-        value.schedule.as_ref().map_or(0, |schedule| schedule.spec.item.content.payload.len())
-    }
-
     fn is_listed(value: &ScheduleValue) -> bool {
         value.schedule.is_some() || !value.tickets.is_empty()
     }

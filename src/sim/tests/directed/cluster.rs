@@ -25,12 +25,13 @@ use futures::{Future, FutureExt};
 use majorityd_engine::consensus::Cluster;
 use majorityd_engine::consensus::connections::Connections;
 use majorityd_engine::consensus::maintenance::comparison::{Comparison, ComparisonSettings};
-use majorityd_engine::consensus::maintenance::garbage_collection::{GarbageCollector, search_indexes};
+use majorityd_engine::consensus::maintenance::garbage_collection::GarbageCollector;
 use majorityd_engine::consensus::maintenance::membership::{Membership, MembershipSettings};
 use majorityd_engine::consensus::maintenance::recovery::RecoveryMode;
 use majorityd_engine::consensus::maintenance::reports::Reporter;
+use majorityd_engine::consensus::maintenance::{self, MaintenanceSettings, Sweeps};
 use majorityd_engine::consensus::members::{MemberList, View};
-use majorityd_engine::consensus::register::{RegisterError, Registers, Sweep};
+use majorityd_engine::consensus::register::{RegisterError, Registers};
 use majorityd_engine::kv::{KeySettings, Keys};
 use majorityd_engine::lock::{AcquireRequest, Acquisition, Lease, LockError, LockSettings, Locks, Terms};
 use majorityd_engine::node::embedded::{After, EmbeddedNode};
@@ -70,6 +71,7 @@ pub const PREPARE: u8 = 2;
 pub const ACCEPT: u8 = 16;
 pub const END_JOIN: u8 = 44;
 pub const PAGE: u8 = 45;
+pub const FORGET: u8 = 47;
 pub const CLAIM: u8 = 50;
 pub const CENSUS: u8 = 51;
 pub const FIRST_BLOCKED: u8 = 55;
@@ -398,26 +400,28 @@ impl TestCluster {
         daemon.cluster.runtime.spawner.spawn(task.boxed());
     }
 
-    /// Starts garbage collection on a daemon.
+    /// Starts garbage collection by the due index on a daemon.
     pub fn start_garbage_collection(&self, daemon: &Daemon) {
-        daemon.cluster.runtime.spawner.spawn(GarbageCollector::new(daemon.cluster.clone()).run().boxed());
+        daemon.cluster.runtime.spawner.spawn(collector_of(daemon).run().boxed());
     }
 
-    /// Starts the search for done items that need not be remembered any more, on a daemon.
-    pub fn start_index_search(&self, daemon: &Daemon) {
-        let sweeps = vec![Arc::new(daemon.workflows.clone()) as Arc<dyn Sweep>];
-        daemon.cluster.runtime.spawner.spawn(search_indexes(daemon.cluster.clone(), sweeps).boxed());
+    /// A daemon with all background tasks, as in production.
+    pub fn full_daemon(&self, id: u64) -> Daemon {
+        let daemon = self.stranger(id, EXACT, &self.nodes.all());
+        daemon.cluster.introduction.get_or_init(|| id.to_string());
+        let membership = MembershipSettings { ttl_default: TTL_MAX, ttl_max: TTL_MAX, ..Default::default() };
+        let settings = MaintenanceSettings { membership, ..Default::default() };
+        maintenance::start(&daemon.cluster, settings, sweeps_of(&daemon));
+        daemon.workflows.start_chores();
+        daemon.queues.start_reminders();
+        daemon
     }
 
-    /// Starts the comparison of members, and the removal of expired values, on a daemon.
+    /// Starts the comparison of members on a daemon.
     pub fn start_comparison(&self, daemon: &Daemon) {
         let settings =
             ComparisonSettings { interval: Duration::from_secs(10), ..ComparisonSettings::default() };
-        let (cluster, sweeps) = (
-            daemon.cluster.clone(),
-            vec![Arc::new(daemon.locks.clone()) as Arc<dyn Sweep>, Arc::new(daemon.workflows.clone())],
-        );
-        let task = Comparison { cluster, settings, sweeps }.run();
+        let task = Comparison { collector: collector_of(daemon), settings }.run();
         daemon.cluster.runtime.spawner.spawn(task.boxed());
     }
 
@@ -669,6 +673,11 @@ impl Daemon {
         self.cluster.views.install(View { vid, list, grants: true });
     }
 
+    /// Breaks all connections, until [`Daemon::reconnect`].
+    pub fn disconnect(&self) {
+        self.connections.iter().for_each(|connection| connection.inner.disconnect("as told"));
+    }
+
     /// Reconnects to nodes that the daemon has refused, as it does in production after a while.
     pub fn reconnect(&self) {
         for connection in &self.connections {
@@ -744,4 +753,12 @@ impl Daemon {
     pub fn deadline(&self) -> Moment {
         self.cluster.runtime.clock.now() + Duration::from_secs(100)
     }
+}
+
+fn sweeps_of(Daemon { locks, keys, workflows, .. }: &Daemon) -> Sweeps {
+    vec![Arc::new(locks.clone()), Arc::new(keys.clone()), Arc::new(workflows.clone())]
+}
+
+fn collector_of(daemon: &Daemon) -> GarbageCollector {
+    GarbageCollector::new(daemon.cluster.clone(), sweeps_of(daemon))
 }

@@ -3,7 +3,7 @@
 
 use majorityd_engine::lock::change::LockChange;
 use majorityd_engine::node::embedded::After;
-use majorityd_engine::node::operation::RegisterKey;
+use majorityd_engine::node::operation::{DueRequest, Operation, RegisterKey};
 use majorityd_engine::runtime::mutant::Mutant;
 
 use super::cluster::{END_JOIN, EXACT, Link, PREPARE, TestCluster};
@@ -116,11 +116,9 @@ fn no_record_is_removed_during_a_join() {
         cluster.start_garbage_collection(&maintainer);
         cluster.advance(1_000);
         let x = cluster.acquire(&a, "x", 60, 0).lease().expect("it was free");
-        // Lets the maintainer treat the lock as free for a long time.
-        maintainer
-            .cluster
-            .idle
-            .add(&RegisterKey::from_bytes(LOCK.as_bytes()), maintainer.cluster.runtime.clock.now());
+        // Makes the lock due just after its release.
+        let bare = vec![RegisterKey::from_bytes(LOCK.as_bytes())];
+        cluster.nodes.run(0, &Operation::Due(DueRequest { bare, ..DueRequest::default() }));
         cluster.advance(3_500);
         // Node 2 joins. Its copy is complete, and its `end_join` is under way.
         maintainer.link_for(2, END_JOIN, Link::HoldRequest);
@@ -150,11 +148,10 @@ fn no_record_is_removed_during_a_join() {
 
 /// The daemons of the holder x and the waiter y die. No other client uses the lock.
 #[test]
-fn abandoned_expired_lock_is_removed() {
+fn comparison_removes_an_abandoned_lock() {
     fails_only_without(Mutant::NeverSwept, || {
         let cluster = TestCluster::on(TestNodes::founded(3));
         let (a, b, c) = (cluster.daemon(1, EXACT), cluster.daemon(2, EXACT), cluster.daemon(3, EXACT));
-        cluster.start_garbage_collection(&c);
         cluster.start_comparison(&c);
         assert!(cluster.acquire(&a, "x", 20, 0).lease().is_some(), "it was free");
         let y = cluster.acquire(&b, "y", 20, 90);

@@ -6,9 +6,9 @@ use futures::{FutureExt, future};
 use majorityd_engine::queue::{NewItem, QueueOptionsPatch};
 use majorityd_engine::runtime::mutant::Mutant;
 use majorityd_engine::types::ids::ItemId;
-use majorityd_engine::types::limits;
+use majorityd_engine::types::memory::MemoryBudget;
 
-use super::cluster::{CENSUS, ClockError, EXACT, FIRST_BLOCKED, Link, PREPARE};
+use super::cluster::{CENSUS, ClockError, EXACT, FIRST_BLOCKED, FORGET, Link, PREPARE};
 use super::effects::{at_every_message, drain, lease};
 use super::groups::{members, put, putting, take, two};
 use super::nodes::{fails_only_without, fails_without_any, guarantee};
@@ -76,7 +76,7 @@ fn items_after_a_failed_one_are_not_put() {
     fails_only_without(Mutant::GapsConfirmed, || {
         let (cluster, a, _) = two();
         let mut items = members("a1 a2 a3");
-        items[1].content.payload = vec![0; limits::WRITES_BYTES_MAX + 1].into();
+        items[1].content.payload = vec![0; MemoryBudget::MAX.writes() + 1].into();
         let results =
             cluster.ask(&a, |queues, deadline| async move { queues.put(&queue(), items, deadline).await });
         let are_put: Vec<_> = results.expect("q nodes answer").iter().map(Result::is_ok).collect();
@@ -122,6 +122,8 @@ fn done_item_does_not_stand_in_for_a_removed_draft() {
                 putting.as_mut().now_or_never();
                 cluster.advance(10);
             }
+            // The record of the done item stays.
+            (0..3).for_each(|node| b.link_for(node, FORGET, Link::Cut));
             cluster.start_comparison(&b);
             cluster.advance(pause * 1_000);
             let putting = cluster.call(async move {

@@ -282,25 +282,20 @@ fn done_item_id_is_remembered_for_its_retention() {
         let cluster = cluster();
         let (a, b) = (cluster.daemon(1, EXACT), cluster.daemon(2, EXACT));
         cluster.start_garbage_collection(&a);
-        remember(&cluster, &a, 2);
+        remember(&cluster, &a, 60);
         put(&cluster, &a, "i");
         done(&cluster, &a);
-        // The retention time has ended when the item is put again, so garbage collection checks it
-        // soon. But by then the item is done again, with a longer retention time.
-        cluster.advance(2_000);
-        assert!(!put(&cluster, &b, "i").duplicate);
-        remember(&cluster, &b, 60);
-        done(&cluster, &b);
+        // By this clock alone, the item is due.
+        cluster.nodes.jump(0, 100);
         cluster.advance(30_000);
         guarantee(put(&cluster, &b, "i").duplicate, "the id of an item that was just done was forgotten")
     });
 }
 
 #[test]
-fn done_items_are_removed_after_retention() {
+fn comparison_removes_done_items_after_retention() {
     let cluster = cluster();
     let a = cluster.daemon(1, EXACT);
-    cluster.start_garbage_collection(&a);
     cluster.start_comparison(&a);
     put(&cluster, &a, "i");
     done(&cluster, &a);
@@ -317,8 +312,7 @@ fn unnoticed_done_items_are_removed_after_retention() {
     done(&cluster, &a);
     // This daemon has not seen the item.
     cluster.start_garbage_collection(&b);
-    cluster.start_index_search(&b);
-    cluster.advance(400_000);
+    cluster.advance(75_000);
     assert_eq!(cluster.nodes_with_record(&b, "q:jobs\x1fi").len(), 0);
 }
 

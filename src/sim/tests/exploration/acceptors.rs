@@ -19,9 +19,10 @@ use crate::tests::directed::nodes::{TestNodes, ballot, first_view};
 /// The node that restarts, and the memory id that it gets.
 pub const JOINER: (NodeIndex, MemoryId) = (NodeIndex(2), MemoryId(33));
 
-/// Counts of batches and measurements of the clock. Only the daemon's connections use them, and they would
+/// Counts of batches, measurements of the clock, and the due index. No round reads them, and they would
 /// make each path a state of its own.
-const BOOKKEEPING: [&str; 3] = ["{majorityd}:writes", "{majorityd}:time", "{majorityd}:measured"];
+const BOOKKEEPING: [&str; 4] =
+    ["{majorityd}:writes", "{majorityd}:time", "{majorityd}:measured", "{majorityd}:i:due"];
 
 /// Seconds between the founding and the time zero, so that a clock can step back.
 const START: u64 = 60;

@@ -187,6 +187,7 @@ pub(super) async fn join_removes_old_data_in_slices(subject: &dyn Subject) {
     let after = subject.dump();
     let ours = [
         "{majorityd}:clock",
+        "{majorityd}:i:due",
         "{majorityd}:i:l",
         "{majorityd}:node",
         "{majorityd}:r:l:merged",

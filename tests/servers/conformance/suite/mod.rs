@@ -466,6 +466,8 @@ cases! {
     queues::census_counts_all_and_lists_the_first,
     queues::census_continues_after_a_member,
     queues::queues_are_separate,
+    queues::occupied_queues_have_items_that_are_or_get_ready,
+    records::due_registers_are_handed_out_until_they_are_removed,
     queues::batch_announces_each_queue_once,
     queues::claims_and_censuses_check_the_member_list,
     queues::merge_moves_items_and_restarts_their_times,

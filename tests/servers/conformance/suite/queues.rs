@@ -778,3 +778,14 @@ pub(super) async fn claim_with_a_promise_counts_as_write(subject: &dyn Subject) 
     assert!(after.is_some());
     assert_eq!(connection.writes(founding(), &[claim(3)]).await, None, "there was nothing to claim");
 }
+
+pub(super) async fn occupied_queues_have_items_that_are_or_get_ready(subject: &dyn Subject) {
+    let connection = super::member(subject).await;
+    let queues = ["other", QUEUE].map(|queue| RegisterKey::new('c', queue)).to_vec();
+    for (token, set) in (1..).zip("rwldx".chars()) {
+        connection.stand(ballot(token, 1), set, 1, "a", Duration::from_secs(u64::from(set != 'r'))).await;
+        let expected = "rwl".contains(set).then(|| QUEUE.to_owned());
+        let answer = connection.run(Operation::Occupied { queues: queues.clone() }).await;
+        assert_eq!(answer, Answer::Names(Vec::from_iter(expected)), "{set}");
+    }
+}

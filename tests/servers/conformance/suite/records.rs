@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use majorityd::node::operation::{ForgetRequest, RecordSummary};
+use majorityd::node::operation::{DuePage, DueRequest, ForgetRequest, RecordSummary};
 
 use super::*;
 
@@ -358,4 +358,44 @@ pub(super) async fn member_list_is_never_removed(subject: &dyn Subject) {
     let list = ForgetRequest { key: RegisterKey::members(), ballot: founding(), promise: ballot(9, 9).token };
     assert_eq!(forgotten(&connection, vec![list]).await, 0);
     assert_eq!(subject.dump(), before);
+}
+
+pub(super) async fn due_registers_are_handed_out_until_they_are_removed(subject: &dyn Subject) {
+    let connection = member(subject).await;
+    let (stamps, guard) = (vec![stamp(ballot(1, 1))], Duration::from_secs(10));
+    connection
+        .run(Operation::Accept(Arc::new(Accept {
+            stamps,
+            guard,
+            listed: true,
+            ..accept(lock("held"), ballot(1, 1), "x")
+        })))
+        .await;
+    connection.run(listed("free", ballot(1, 1), false)).await;
+    connection.run(listed("used", ballot(1, 1), false)).await;
+    connection.run(listed("used", ballot(2, 1), true)).await;
+    connection.run(prepare("bare", ballot(1, 1))).await;
+    connection
+        .run(Operation::Due(DueRequest { bare: vec![lock("bare"), lock("absent")], ..Default::default() }))
+        .await;
+    // The second, whether records can be removed, the names, and how many were parked before.
+    for (second, may_remove, names, parked) in [
+        (5, true, &[][..], 0),
+        (6, true, &["bare", "free"], 0),
+        (21, true, &[], 0),
+        (22, false, &[], 0),
+        (41, false, &["held"], 2),
+        (42, true, &["bare", "free"], 2),
+        (43, true, &[], 0),
+    ] {
+        subject.set_time(START + second);
+        let answer =
+            connection.run(Operation::Due(DueRequest { limit: 9, may_remove, ..Default::default() })).await;
+        let Answer::Due(DuePage { keys, backlog, .. }) = answer else { panic!("{answer:?}") };
+        let expected: Vec<_> = names.iter().map(|name| lock(name)).collect();
+        assert_eq!((keys, backlog.parked), (expected, parked), "after {second} s");
+    }
+    let all = [("bare", Ballot::ZERO), ("free", ballot(1, 1)), ("held", ballot(1, 1))];
+    assert_eq!(forgotten(&connection, all.map(|(name, at)| forget(name, at, ballot(9, 9))).into()).await, 3);
+    assert_eq!(subject.dump().get(b"{majorityd}:i:due"), None);
 }

@@ -50,7 +50,7 @@ impl<K: Kind> Proposer<K> {
         // It is used once, because one ballot carries one value.
         let warm = self.warm.take().expect("it was there a moment ago");
         mutant!(WarmTwice, self.warm = Some(warm.clone()));
-        let WarmPromise { value, vid, recent, next, aged_from } = *warm;
+        let WarmPromise { value, vid, recent, next, aged_from, .. } = *warm;
         let base = BaseValue { raw: Default::default(), value, vid, recent, aged_from };
         self.first_ballot.get_or_insert(next);
         // This daemon knows that its last value was agreed on, and no other daemon ever looks for it.
@@ -173,6 +173,7 @@ impl<K: Kind> Proposer<K> {
         let warm = Box::new(WarmPromise {
             aged_from: aged_from.collect(),
             value: new.value,
+            stored_bytes: accept.value.len(),
             vid: new.vid,
             recent: new.recent,
             next: Ballot { token: next, proposer: self.proposer },

@@ -16,7 +16,7 @@ use crate::types::quorum::{ClusterSize, Tally};
 use crate::types::token::Ballot;
 
 /// How long to wait for more answers if the first q leave something undecided.
-pub(super) const MORE_ANSWERS_WAIT: Duration = Duration::from_millis(50);
+pub const MORE_ANSWERS_WAIT: Duration = Duration::from_millis(50);
 /// Bounds of the pause after a conflict. The pause is random, up to twice the duration of the
 /// round, and this maximum doubles with each further conflict.
 ///

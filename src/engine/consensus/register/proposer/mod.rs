@@ -42,7 +42,7 @@ use crate::types::token::Ballot;
 
 use self::core::{Phase, Preparing, Purpose, Step};
 
-pub use self::core::Proposer;
+pub use self::core::{MORE_ANSWERS_WAIT, Proposer};
 pub use super::cancellation::Cancellation;
 pub use round::{AgreedValue, ChangeOutcome, RoundChange, RoundResult, WarmPromise};
 
@@ -87,6 +87,11 @@ impl<K: Kind> Proposer<K> {
     pub fn after_unknown(mut self, first: Ballot) -> Self {
         self.unknown_since = Some(first);
         self
+    }
+
+    /// Whether the round has done more than read.
+    pub fn has_ballot(&self) -> bool {
+        self.first_ballot.is_some()
     }
 
     /// Drops the answers so far, because the latest operation is sent again.

@@ -20,12 +20,17 @@ pub struct RoundChange<K: Kind> {
     pub cancellation: Arc<Cancellation>,
 }
 
+/// So many bytes of a stored value are assumed to be small fields.
+const FIELDS_BYTES: usize = 256;
+
 /// A promise from q nodes for this daemon's next ballot, left by its last accept. With it the next
 /// change takes one round trip. It is used once, and forgotten before the change is sent.
 #[derive(Clone, Debug, PartialEq)]
 pub struct WarmPromise<V> {
     /// The value that this daemon wrote last.
     pub(super) value: V,
+    /// Its length as it is stored.
+    pub(super) stored_bytes: usize,
     pub(super) vid: Ballot,
     pub(super) recent: Vec<Ballot>,
     /// The ballot that was promised.
@@ -49,11 +54,18 @@ impl<V: Default> WarmPromise<V> {
     /// needs no prepare.
     pub fn absent(next: Ballot) -> Self {
         let aged_from = Vec::new();
-        Self { value: V::default(), vid: Ballot::ZERO, recent: Vec::new(), next, aged_from }
+        Self { value: V::default(), stored_bytes: 0, vid: Ballot::ZERO, recent: Vec::new(), next, aged_from }
     }
 }
 
 impl<V> WarmPromise<V> {
+    /// About how much memory it takes, in bytes. Small fields take several times their stored length, and
+    /// payloads just that.
+    pub fn memory(&self) -> usize {
+        let lists = size_of_val(&self.recent[..]) + size_of_val(&self.aged_from[..]);
+        2 * (size_of::<Self>() + lists) + self.stored_bytes + 3 * self.stored_bytes.min(FIELDS_BYTES)
+    }
+
     /// The value that this daemon wrote last. Another daemon may have changed it since.
     pub fn value(&self) -> &V {
         &self.value

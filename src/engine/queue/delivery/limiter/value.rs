@@ -254,10 +254,6 @@ impl Kind for LimiterKind {
         Self::is_listed(value)
     }
 
-    fn weight(value: &LimiterValue) -> usize {
-        value.permits.iter().map(|permit| size_of::<Leased>() + permit.id.as_str().len()).sum()
-    }
-
     fn is_listed(value: &LimiterValue) -> bool {
         !value.permits.is_empty() || !value.parts.is_empty() || !value.shares.0.is_empty()
     }

@@ -1,0 +1,63 @@
+//! Finds out how much memory the daemon has.
+
+use std::fs;
+use std::path::Path;
+use std::sync::LazyLock;
+
+use crate::config::Settings;
+use crate::types::memory::MemoryBudget;
+
+static CGROUP_LIMIT: LazyLock<Option<usize>> = LazyLock::new(|| {
+    cgroup_limit(&fs::read_to_string("/proc/self/cgroup").ok()?, Path::new("/sys/fs/cgroup"))
+});
+
+pub(super) fn budget(settings: &Settings) -> MemoryBudget {
+    let configured = Some(settings.memory.bytes_max).filter(|bytes| *bytes > 0);
+    configured.or_else(|| *CGROUP_LIMIT).map_or(MemoryBudget::MAX, MemoryBudget::new)
+}
+
+/// The lowest limit of the process's cgroup and of those above it, in version 1 or 2 (cgroups(7)). A container
+/// may see its own cgroup at the root, under another path than `membership` names.
+fn cgroup_limit(membership: &str, root: &Path) -> Option<usize> {
+    let limit = |line: &str| {
+        let (controllers, path) = line.split_once(':')?.1.split_once(":/")?;
+        let (mount, file) = match controllers {
+            "" => ("", "memory.max"),
+            "memory" => ("memory", "memory.limit_in_bytes"),
+            _ => return None,
+        };
+        let read = |group: &Path| {
+            fs::read_to_string(root.join(mount).join(group).join(file)).ok()?.trim().parse().ok()
+        };
+        Path::new(path).ancestors().filter_map(read).min()
+    };
+    membership.lines().filter_map(limit).min()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn lowest_limit_above_the_process_counts() {
+        for (membership, files, expected) in [
+            ("0::/\n", &[("memory.max", "64\n")][..], Some(64)),
+            ("0::/\n", &[("memory.max", "max\n")], None),
+            (
+                "0::/a/b\n",
+                &[("a/b/memory.max", "max"), ("a/memory.max", "7"), ("c/memory.max", "1")],
+                Some(7),
+            ),
+            ("5:cpu:/a\n4:memory:/docker/1f\n0::/\n", &[("memory/memory.limit_in_bytes", "9")], Some(9)),
+            ("", &[("memory.max", "64")], None),
+        ] {
+            let root = tempfile::tempdir().unwrap();
+            for (file, text) in files {
+                let path = root.path().join(file);
+                fs::create_dir_all(path.parent().unwrap()).unwrap();
+                fs::write(path, text).unwrap();
+            }
+            assert_eq!(cgroup_limit(membership, root.path()), expected, "{membership}");
+        }
+    }
+}

@@ -68,3 +68,4 @@ mod time;
 mod timers;
 mod warm_cache;
 mod wrong_clocks;
+mod year;

@@ -292,6 +292,23 @@ fn done_item_id_is_remembered_for_its_retention() {
     });
 }
 
+/// The entry in the due index is that of the first, shorter retention.
+#[test]
+fn item_that_is_done_again_is_remembered_for_its_new_retention() {
+    let cluster = cluster();
+    let (a, b) = (cluster.daemon(1, EXACT), cluster.daemon(2, EXACT));
+    cluster.start_garbage_collection(&a);
+    remember(&cluster, &a, 2);
+    put(&cluster, &a, "i");
+    done(&cluster, &a);
+    cluster.advance(2_000);
+    assert!(!put(&cluster, &b, "i").duplicate);
+    remember(&cluster, &b, 60);
+    done(&cluster, &b);
+    cluster.advance(30_000);
+    assert!(put(&cluster, &b, "i").duplicate, "the id of an item that was just done was forgotten");
+}
+
 #[test]
 fn comparison_removes_done_items_after_retention() {
     let cluster = cluster();

@@ -51,7 +51,7 @@ groups:
 
       - alert: MajoritydGarbagePilesUp
         expr: majorityd_garbage_collection_lag_seconds > 120
-        for: 10m
+        for: 2m
         labels:
           severity: warning
         annotations:

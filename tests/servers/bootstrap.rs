@@ -62,7 +62,8 @@ async fn power_cut_after_bootstrap_waits_for_the_default_ttl() {
         daemon.until_logged(&["from before the recovery"]).await;
         let log = daemon.log();
         let seconds = log.rsplit("granted for another ").next().and_then(|rest| rest.split(' ').next());
-        return assert!(seconds.and_then(|text| text.parse::<u64>().ok()) > Some(3_000), "{log}");
+        let seconds = seconds.and_then(|text| text.parse::<u64>().ok());
+        return assert!(matches!(seconds, Some(3_001..=3_700)), "the wait is not locks.ttl_max: {log}");
     }
     let granted = || async { (ask(&daemon, &["lock", "a", "--", "true"]).0 == Some(0)).then_some(()) };
     seen("a lock, long before locks.ttl_max", granted).await;

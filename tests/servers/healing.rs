@@ -543,7 +543,9 @@ async fn recovery_waits_only_for_earlier_leases() {
     kill_all(&mut servers);
     servers.iter_mut().for_each(RedisServer::revive);
     if RedisServer::are_managed() {
-        return assert!(recovery_wait_ms(&client).await > 60_000, "without CONFIG, the list may be too old");
+        // Without CONFIG, the list may be too old. The tests that call `recovers` see such a wait end.
+        let wait_ms = recovery_wait_ms(&client).await;
+        return assert!((60_001..=310_000).contains(&wait_ms), "{wait_ms} ms is not locks.ttl_max");
     }
     let (_, was_recovering) = acquire_at_last(&client, "fresh", "b").await;
     assert!(was_recovering, "locks were granted without a wait after the recovery");

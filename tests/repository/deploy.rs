@@ -136,8 +136,9 @@ fn package_reports_missing_tools() {
     let reported = String::from_utf8(output.stderr).unwrap();
     let commands: Vec<&str> = reported.lines().skip(1).collect();
     assert!(!output.status.success(), "{reported}");
-    assert_eq!(commands.len(), 6, "{reported}");
-    assert!(commands[0] == "apt-get install musl-tools" && commands[1].starts_with("rustup target add"));
+    assert_eq!(commands.len(), 7, "{reported}");
+    assert!(commands[0].contains("install Rust"), "{reported}");
+    assert!(commands[1] == "apt-get install musl-tools" && commands[2].starts_with("rustup target add"));
 }
 
 /// Cargo.toml has the version. These files can't read it from there.

@@ -134,7 +134,8 @@ local function rescore(queue, member, old, new)
 end
 
 -- After this node's clock went back, delays and leases end too late by their scores. Corrects some of
--- these, and notes the score up to which it has come. Returns whether some are left.
+-- these, and notes the score up to which it has come, and how many items with that score were right.
+-- Returns whether some are left.
 local function rescore_some(queue, set)
   local _, from, to, highest = unpack(load_clock())
   if from <= to or now_us > highest then
@@ -142,27 +143,32 @@ local function rescore_some(queue, set)
   end
   local last = select(2, scores_of(LEASED))
   local done = score_in(RESCORED_KEY, queue) or STATE_SIZE + now_ms
+  local right = score_in(RESCORED_KEY, queue .. SEPARATOR) or 0
   local rows, spent_max = between(set, done, last, CHUNK * 8), spent + SPENT_MAX
   for i = 1, #rows, 2 do
     local score = tonumber(rows[i + 1])
     if score >= done and spent < spent_max then
-      -- All items with one score, because the next call begins above it.
-      local members, has_moved = range('ZRANGEBYSCORE', set, text(score), text(score), 'LIMIT', 0, MOVED_MAX), false
+      right = score == done and right or 0
+      local members = range('ZRANGEBYSCORE', set, text(score), text(score), 'LIMIT', right, MOVED_MAX)
       local visited = visit_items(queue, members, function(j, record)
         local new = record and not is_damaged(record) and score_now(record)
         if new and new < score and new >= score - score % STATE_SIZE then
           rescore(queue, members[j], score, new)
-          has_moved = true
+        else
+          right = right + 1
         end
       end)
       write_index()
-      done = visited < #members and has_moved and score or score + 1
+      done = score
+      if visited == #members and visited < MOVED_MAX then
+        done, right = score + 1, 0
+      end
     end
   end
   if #rows > 0 then
-    redis.call('ZADD', RESCORED_KEY, text(done), queue)
+    redis.call('ZADD', RESCORED_KEY, text(done), queue, right, queue .. SEPARATOR)
   elseif #between(set, STATE_SIZE, last, 1) == 0 then
-    redis.call('ZREM', RESCORED_KEY, queue)
+    redis.call('ZREM', RESCORED_KEY, queue, queue .. SEPARATOR)
   end
   return #rows > 0
 end

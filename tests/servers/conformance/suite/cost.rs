@@ -157,3 +157,31 @@ async fn lists_hold_up_no_other_kind_of_operation() {
     let postponed: Vec<_> = answers.iter().map(|answer| *answer == Some(Answer::Postponed)).collect();
     assert_eq!(postponed, [&[false][..], &[true; COUNT - 1], &[false; 2]].concat());
 }
+
+/// All items have one score. The large ones came after the setback, so theirs is right.
+#[tokio::test]
+async fn large_items_do_not_keep_a_small_one_late() {
+    let subject = EmbeddedSubject::default();
+    let connection = member(&subject).await;
+    let put = async |order: usize, seconds, length| {
+        let item = standing(ballot(1, 1), 'w', order, &order.to_string(), Duration::from_secs(seconds));
+        let accept = Accept { value: Bytes::from(vec![b'x'; length]), ..item };
+        assert_eq!(connection.run(Operation::Accept(Arc::new(accept))).await, Answer::Accepted);
+    };
+    subject.set_time(START + 100);
+    put(9, 5, 1).await;
+    connection.report(DaemonReport::default()).await;
+    subject.set_time(START);
+    connection.report(DaemonReport::default()).await;
+    for order in 0..4 {
+        put(order, 105, VALUE_BYTES_MAX).await;
+    }
+    subject.set_time(START + 6);
+    let mut claimed = 0;
+    for token in 2..9 {
+        if let Answer::Claimed(answer) = connection.run(Operation::Claim(claim(1, ballot(token, 1)))).await {
+            claimed += answer.items.len();
+        }
+    }
+    assert_ne!(claimed, 0, "the small item is due");
+}

@@ -64,8 +64,7 @@ pub(super) async fn follow(
     let holder = answers.iter().max_by_key(|answer| answer.ballot());
     let latest = holder.and_then(|holder| Some((holder, holder.list()?)));
     if let Some((holder, list)) = &latest {
-        let answering = links.iter().filter(|link| answers.iter().any(|answer| answer.node == link.index()));
-        follow_undone_resize(cluster, holder.ballot(), list, &answering.collect::<Vec<_>>());
+        follow_undone_resize(cluster, holder.ballot(), list, links, answers);
     }
     let latest = latest.filter(|(_, list)| !list.servers.are_configured());
     let may_be_resized = latest.is_some()
@@ -98,16 +97,23 @@ pub(super) async fn follow(
 
 /// Goes back to the servers of an older list if a quorum has none that is later: a power cut has undone a resize.
 /// A recovery would otherwise wait for a server that this daemon has dropped.
-fn follow_undone_resize(cluster: &Cluster, ballot: Ballot, list: &MemberList, answering: &[&NodeLink]) {
+fn follow_undone_resize(
+    cluster: &Cluster,
+    ballot: Ballot,
+    list: &MemberList,
+    links: &[NodeLink],
+    answers: &[ListAnswer],
+) {
     mutant!(UndoneResizeIgnored, return);
     let Some(view) = cluster.views.current().filter(|view| view.vid > ballot) else { return };
     // A list from before the first resize names no servers, and nodes.addresses may have been changed since.
     let configured = cluster.connections.configured_locations();
-    let is_configured = |link: &&NodeLink| {
-        configured.get(usize::from(link.index().0)).is_none_or(|it| **it == *link.location)
-    };
-    if answering.len() >= view.list.size().quorum()
-        && (!list.servers.are_configured() || answering.iter().all(is_configured))
+    let is_configured =
+        |link: &NodeLink| configured.get(usize::from(link.index().0)).is_none_or(|it| **it == *link.location);
+    // A server that the resize had added is empty again.
+    let has_list = |link: &&NodeLink| answers.iter().any(|it| it.node == link.index() && it.list().is_some());
+    if answers.len() >= view.list.size().quorum()
+        && (!list.servers.are_configured() || links.iter().filter(has_list).all(is_configured))
         && view.list.id == list.id
         && Lineage::of(&view.list) == Lineage::of(list)
         && view.list.servers.locations != list.servers.locations

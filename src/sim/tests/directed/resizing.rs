@@ -185,17 +185,23 @@ fn resized_cluster_recovers_without_its_former_nodes() {
     assert_eq!((servers(&daemon).as_str(), cluster.numbers(&daemon)), ("234", vec![1]));
 }
 
-/// Servers are added and removed. Then all restart with their files from before the last `undone` resizes.
-fn undo(resizes: &[(Option<u8>, Option<u8>)], undone: usize) -> ScenarioResult {
+/// Servers are added and removed. Then all restart with their files from before the last `count` resizes.
+/// Also returns the servers of that time.
+fn undone(resizes: &[(Option<u8>, Option<u8>)], count: usize) -> (TestCluster, Daemon, String) {
     let (cluster, daemon) = founded(&[0, 1, 2]);
     cluster.append(&daemon, 1);
-    let (kept, lost) = resizes.split_at(resizes.len() - undone);
+    let (kept, lost) = resizes.split_at(resizes.len() - count);
     kept.iter().for_each(|(add, remove)| resize(&cluster, &daemon, *add, *remove));
     let (before, files) = (servers(&daemon), Vec::from_iter((0..5).map(|node| cluster.nodes.snapshot(node))));
     lost.iter().for_each(|(add, remove)| resize(&cluster, &daemon, *add, *remove));
     (0..).zip(files).for_each(|(server, files)| cluster.restart(server, After::Replaced(files), &[]));
     daemon.cluster.batchers().iter().for_each(|link| link.node().reset("it has restarted"));
     cluster.advance(40_000);
+    (cluster, daemon, before)
+}
+
+fn undo(resizes: &[(Option<u8>, Option<u8>)], count: usize) -> ScenarioResult {
+    let (cluster, daemon, before) = undone(resizes, count);
     guarantee(daemon.view().list.recovery.is_some(), "the recovery waits for a server that runs")?;
     assert_eq!((servers(&daemon), cluster.numbers(&daemon)), (before, vec![1]));
     Ok(())
@@ -210,6 +216,14 @@ fn recovery_follows_a_resize_that_was_undone() {
     assert_eq!(undo(&[add(3), (None, Some(0))], 1), Ok(()));
     // The new server gets the index of the one that was removed.
     assert_eq!(undo(&[(None, Some(2)), add(3)], 2), Ok(()));
+}
+
+/// These may be the former servers of a cluster that lives on. Only an operator knows.
+#[test]
+fn undone_replacement_of_a_majority_is_reported() {
+    let (_cluster, daemon, _) = undone(&[(Some(3), Some(1)), (Some(4), Some(2))], 2);
+    let problem = daemon.cluster.describe_problems();
+    assert!(problem.contains("has moved to") && problem.contains("cluster adopt"), "{problem}");
 }
 
 #[test]

@@ -49,6 +49,8 @@ const FOUNDING: Duration = Duration::from_secs(30);
 const SETTLING: Duration = Duration::from_secs(15);
 /// The end of that time, in which daemons with corrected addresses start.
 const CORRECTING: Duration = Duration::from_secs(2);
+/// After the faults, an operator follows the advice of a cluster that has stood still for this long.
+const NOTICING: Duration = Duration::from_secs(30);
 /// Time in which all clients must finish after the faults.
 const HEALING: Duration = Duration::from_secs(240);
 /// Time in which all nodes must be members again after the faults.
@@ -267,6 +269,10 @@ fn run_with(world: &World, options: RunOptions, mut random: Random) -> RunReport
         at_end.faults_over.store(true, Ordering::Relaxed);
         end_judge.lateness(|rule| rule.calm_since = rule.calm_since.min(end_world.now()));
         end_judge.observe(&ClientEvent::FaultsOver { skew: 2 * skew });
+        end_world.sleep(NOTICING).await;
+        if let Some(adopted) = at_end.daemons.adopt_if_advised(&rage.displaced).await {
+            end_judge.log(format_args!("the servers are adopted, as the daemons advise: {adopted}"));
+        }
     };
     world.spawn(ENVIRONMENT, scenario.boxed());
     let is_calm = || clients.faults_over.load(Ordering::Relaxed);

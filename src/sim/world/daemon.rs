@@ -5,7 +5,7 @@ use majorityd_engine::consensus::Cluster;
 use majorityd_engine::consensus::connections::Connections;
 use majorityd_engine::consensus::maintenance::anti_entropy::AntiEntropySettings;
 use majorityd_engine::consensus::maintenance::membership::MembershipSettings;
-use majorityd_engine::consensus::maintenance::{self, MaintenanceSettings, Sweeps};
+use majorityd_engine::consensus::maintenance::{self, MaintenanceSettings, Sweeps, adoption};
 use majorityd_engine::consensus::members::{ClusterNote, View};
 use majorityd_engine::consensus::register::Registers;
 use majorityd_engine::kv::{KeySettings, Keys};
@@ -319,6 +319,28 @@ impl SimDaemons {
             }
         }
         problems
+    }
+
+    /// Adopts the servers if all daemons advise that, and the run has given them a reason for their doubt: a daemon
+    /// with wrong addresses has `displaced` members, or a power cut has emptied the servers that a resize had added.
+    pub async fn adopt_if_advised(&self, displaced: &[usize]) -> Option<String> {
+        let living = self.living();
+        let cluster = &living.first()?.cluster;
+        let connector = cluster.connections.connector.as_deref().expect("simulated daemons have one");
+        let problem = cluster.describe_problems();
+        if !living.iter().all(|daemon| daemon.cluster.describe_problems().contains("cluster adopt")) {
+            return None;
+        }
+        let named = |words| Some(problem.split_once(words)?.1.split(['.', ':']).next()?.split(", "));
+        if let Some(mut unknown) = named("never had these servers as members: ") {
+            unknown.all(|host| host.parse().is_ok_and(|host| displaced.contains(&host))).then_some(())?;
+        } else {
+            let configured = connector.configured();
+            for added in named("has moved to ")?.filter(|host| !configured.iter().any(|it| it == host)) {
+                connector.inspect(added).await.ok()?.members.is_none().then_some(())?;
+            }
+        }
+        Some(format!("{:?}", adoption::adopt(connector, "sim", &cluster.runtime, false).await))
     }
 
     /// Picks a running daemon, if there is one.

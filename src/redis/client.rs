@@ -23,7 +23,7 @@ use super::options::RedisOptions;
 use crate::config::NodeServer;
 use crate::node::earlier::EARLIER_NODE_KEY;
 use crate::node::handshake::{Inspection, Replicated, ServerRefusal};
-use crate::node::keyspace::NODE_KEY;
+use crate::node::keyspace::{AOF_KEY, NODE_KEY};
 use crate::node::plain_read::{PlainRead, PlainReadReply};
 use crate::node::storage::{MemoryUse, Storage};
 use crate::node::wire::{self, Batch};
@@ -327,6 +327,18 @@ pub(super) async fn persistence(client: &Client) -> Result<Persistence, Error> {
     };
     let info = CustomCommand::new_static("INFO", None::<u16>, false);
     let info: String = client.custom(info, vec!["server", "persistence"]).await?;
+    let (run_id, has_file) = (info_field(&info, "run_id"), info_field(&info, "aof_enabled"));
+    // INFO does not show that a server had a file earlier in its run.
+    let command = |name| CustomCommand::new_static(name, None::<u16>, false);
+    let had_file = client.custom::<Option<String>, _>(command("GET"), vec![AOF_KEY]).await? == run_id;
+    match (has_file.as_deref(), run_id) {
+        (Some("0"), Some(_)) if had_file => return Ok(Persistence::ABANDONED),
+        (Some("1"), Some(run_id)) if !had_file => {
+            // A server that refuses writes gets the mark at a later look.
+            let _ = client.custom::<Value, _>(command("SET"), vec![AOF_KEY, &run_id]).await;
+        }
+        _ => {}
+    }
     Ok(Persistence::of(|name| settings.get(name).cloned().or_else(|| info_field(&info, name))))
 }
 

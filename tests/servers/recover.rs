@@ -92,6 +92,28 @@ async fn settings_that_a_restart_undoes_still_count() {
 }
 
 #[tokio::test]
+async fn long_leases_wait_while_append_only_files_are_switched_off() {
+    if RedisServer::are_managed() {
+        return println!("SKIPPED: managed servers have no CONFIG SET");
+    }
+    let servers = durable_servers();
+    let daemon = serving(&servers, &[("locks.ttl_max", "1h")]).await;
+    let is_marked =
+        |server: &RedisServer| matches!(server.command(&["GET", "{majorityd}:aof"]), Reply::Bytes(_));
+    seen("a look at the settings", || async { servers.iter().all(is_marked).then_some(()) }).await;
+    let switch =
+        |value| servers.iter().for_each(|server| _ = server.command(&["CONFIG", "SET", "appendonly", value]));
+    switch("no");
+    until_status(&daemon, "CONFIG SET appendonly yes").await;
+    let lock = |ttl| ask(&daemon, &["lock", "a", "--ttl", ttl, "--", "true"]);
+    assert_eq!(lock("5s").0, Some(0));
+    let (code, printed) = lock("50m");
+    assert!(code == Some(69) && printed.contains("was switched off"), "{printed}");
+    switch("yes");
+    seen("a long lease", || async { (lock("50m").0 == Some(0)).then_some(()) }).await;
+}
+
+#[tokio::test]
 async fn status_names_a_reset_of_the_statistics() {
     if RedisServer::are_managed() {
         return println!("SKIPPED: managed servers have no CONFIG RESETSTAT");

@@ -23,7 +23,7 @@
 //! | `{majorityd}:i:reminders` | sorted set | reminders, scored by the times when they are due. Earlier versions don't keep it | `accept`, `claim`, `census` | `reminders`, a join |
 //! | `{majorityd}:i:due` | sorted set | register keys for garbage collection, scored by the second when they are due (`lua/due.lua`). Versions before 0.7 don't keep it | `accept`, `merge`, `due` | `forget`, `due`, a join |
 //! | `{majorityd}:i:parked` | sorted set | those of them that wait until records can be removed again, scored by the second since when | `due` | `due`, a join |
-//! | `{majorityd}:i:rescored` | sorted set | for each queue, up to which score its index was corrected after the clock went back | `claim`, `census` | the same, `report`, a join |
+//! | `{majorityd}:i:rescored` | sorted set | for each queue, up to which score its index was corrected after the clock went back; under `QUEUE\x1f`, how many items with that score were right | `claim`, `census` | the same, `report`, a join |
 //! | `{majorityd}:floor` | string | highest promise of any deleted record, 16 bytes | `forget`, `merge` | `begin_join` |
 //! | `{majorityd}:writes` | string | number of batches that changed a record, decimal | these batches | `begin_join` |
 //! | `{majorityd}:seen` | string | what daemons report about each node | `report` | – |
@@ -31,6 +31,7 @@
 //! | `{majorityd}:time` | string | the setbacks of the node's clock, and doubts about it (below) | any batch | – |
 //! | `{majorityd}:measured` | string | the checkpoints of the latest report (below) | `report`, the first batch | – |
 //! | `{majorityd}:stats` | string | field 15 of the node record, then the highest time in this run and the number of a [`KeyLoss`](super::key_loss::KeyLoss), or 0. Versions before 0.10 ignore it | a batch, about every second | – |
+//! | `{majorityd}:aof` | string | the latest `run_id` with which a daemon saw `appendonly yes`. Versions before 0.12 ignore it | a look at the settings | – |
 //! | `{majorityd}:sightings` | string | the latest 256 locations at which daemons found incarnation ids | `report` | – |
 //! | `{majorityd}:daemons` | sorted set | daemons that reported within the last hour | `report` | `report` |
 //! | `{majorityd}:duty` | string | the roster of daemons on duty (below) | `report` | – |
@@ -122,6 +123,8 @@ pub const SEEN_KEY: &str = "{majorityd}:seen";
 pub const DUTY_KEY: &str = "{majorityd}:duty";
 /// Key of the locations at which daemons have found incarnation ids.
 pub const SIGHTINGS_KEY: &str = "{majorityd}:sightings";
+/// Key of the latest run of the server in which it had an append-only file.
+pub const AOF_KEY: &str = "{majorityd}:aof";
 /// Prefix of the keys of records.
 pub const RECORD_PREFIX: &str = "{majorityd}:r:";
 /// Prefix of the keys of indexes.

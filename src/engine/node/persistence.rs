@@ -6,6 +6,10 @@ use serde::{Deserialize, Serialize};
 
 use crate::runtime::mutant;
 
+/// The problem of a server whose file is [abandoned](FileState::Abandoned), for operators.
+pub const OLD_FILES: &str = "its append-only file was switched off while it ran, and a restart could load the old one: run \
+                             CONFIG SET appendonly yes, or delete the files and restart it with appendonly no";
+
 /// When a server syncs a write. The weakest comes first. The names are part of the stored format.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum SyncPolicy {
@@ -27,6 +31,9 @@ pub enum FileState {
     /// A rewrite is running or scheduled, or the last write has failed. `INFO` does not tell the first rewrite
     /// from later ones, and until the first one ends, the disk has nothing.
     Unsettled,
+    /// The server has had the file in this run, until `CONFIG SET appendonly no`. A restart may load it again, and
+    /// nothing in it says that it is old.
+    Abandoned,
 }
 
 /// How well a server's latest writes are protected against a power cut.
@@ -41,6 +48,8 @@ pub struct Persistence {
 impl Persistence {
     /// The settings that [`Persistence::of`] asks for.
     pub const SETTINGS: [&str; 3] = ["appendfsync", "no-appendfsync-on-rewrite", "io-threads"];
+    /// A server whose file is [abandoned](FileState::Abandoned).
+    pub const ABANDONED: Self = Self { policy: Some(SyncPolicy::Never), file: FileState::Abandoned };
     /// A server that shows nothing.
     pub const UNKNOWN: Self = Self { policy: None, file: FileState::Idle };
 

@@ -497,6 +497,8 @@ mutants! {
     /// A node that is rewriting its append-only file counts as having saved a longer limit. After a power cut, the
     /// recovery relies on its older one. Section: How long leases are.
     RewriteCountsAsSaved = "rewrite-counts-as-saved",
+    /// A node whose append-only file was switched off counts as one without files. Section: Settings of the servers.
+    OldFilesTrusted = "old-files-trusted",
     /// A node whose clock has gone back counts as having synced within a second. Section: How long leases are.
     SetbackSyncs = "setback-syncs",
     /// A node with `no-appendfsync-on-rewrite yes` counts as one that syncs. Section: Settings of the servers.

@@ -13,7 +13,7 @@ use crate::consensus::members::MemberList;
 use crate::consensus::members::change::MemberChange;
 use crate::consensus::members::list_state::ListAnswer;
 use crate::node::operation::Record;
-use crate::node::persistence::FileState;
+use crate::node::persistence::{FileState, OLD_FILES};
 use crate::node::{Persistence, SyncPolicy};
 use crate::runtime::{Moment, mutant};
 use crate::types::ids::NodeIndex;
@@ -39,6 +39,8 @@ pub struct PersistenceCheck {
     settings_due: Moment,
     /// The policies at the latest look.
     policies: Vec<(NodeIndex, SyncPolicy)>,
+    /// Whether that look found an abandoned file.
+    has_old_files: bool,
 }
 
 /// Whether writes are on disk.
@@ -96,7 +98,8 @@ impl PersistenceCheck {
         list: &MemberList,
         answers: &[ListAnswer],
     ) -> Option<MemberChange> {
-        let is_due = cluster.runtime.clock.now() >= self.settings_due && !cluster.duty.gives_way();
+        let is_due = cluster.runtime.clock.now() >= self.settings_due
+            && (self.has_old_files || !cluster.duty.gives_way());
         if is_due && list.has_evidence() {
             let members = answers.iter().filter(|answer| list.counts(answer.node, answer.incarnation));
             self.look(cluster, members.map(|answer| answer.node).collect()).await;
@@ -110,6 +113,14 @@ impl PersistenceCheck {
         let disks = rounds::persistence(cluster, nodes).await;
         self.policies =
             disks.iter().filter_map(|(node, disk)| Some((*node, disk.settled_policy()?))).collect();
+        self.has_old_files = disks.iter().any(|(_, disk)| disk.file == FileState::Abandoned);
+        for (node, disk) in &disks {
+            let has_old_files = disk.file == FileState::Abandoned;
+            if has_old_files && !cluster.history.notes(*node).has_old_files {
+                tracing::warn!(node = node.0, "{OLD_FILES}");
+            }
+            cluster.history.note(*node, |notes| notes.has_old_files = has_old_files);
+        }
         let are_hidden = !disks.is_empty() && disks.iter().all(|(_, disk)| disk.policy.is_none());
         let pause = if are_hidden { HIDDEN_SETTINGS_EVERY } else { SETTINGS_EVERY };
         self.settings_due = cluster.runtime.clock.now() + pause;
@@ -134,7 +145,10 @@ fn saves_at_once(list: &MemberList, node: NodeIndex, disk: Persistence) -> bool 
             return true;
         }
     );
+    mutant!(OldFilesTrusted, let disk = Persistence { file: FileState::Idle, ..disk });
     match disk.settled_policy() {
+        // The note of its policy does not reach that file.
+        _ if disk.file == FileState::Abandoned => false,
         Some(SyncPolicy::Always) => true,
         // A restart may bring back other settings. Then only the list tells the recovery about these.
         Some(SyncPolicy::Never) => !list.has_evidence() || list.noted_policy(node) == SyncPolicy::Never,

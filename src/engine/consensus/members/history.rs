@@ -103,6 +103,8 @@ pub struct NodeNotes {
     pub is_unstable: bool,
     /// Why it has lost its incarnation id, if it may have lost keys.
     pub key_loss: Option<KeyLoss>,
+    /// Whether its append-only file is [abandoned](crate::node::persistence::FileState::Abandoned).
+    pub has_old_files: bool,
 }
 
 /// The events, notes and problems that one daemon shows to operators.

@@ -100,16 +100,32 @@ fn stronger_settings_count_once_a_daemon_has_seen_them() {
 /// After `CONFIG SET appendonly no`, nothing reaches the files any more, not even the note about it. The configuration
 /// file still says yes.
 #[test]
+fn abandoned_files_mean_not_saved() {
+    fails_only_without(Mutant::OldFilesTrusted, || {
+        let (cluster, a) = founded(ALWAYS);
+        let files = snapshots(&cluster);
+        a.persists(Persistence::ABANDONED);
+        cluster.advance(10_000);
+        let (x, _) = first_long_lease(&cluster, &a);
+        a.kill();
+        power_cut(&cluster, files, &[]);
+        has_one_holder(&cluster, &newcomer(&cluster, ALWAYS), x.as_ref())
+    });
+}
+
+#[test]
 #[ignore = "KNOWN FAULT: the files look like those of servers that synced until the power failed"]
-fn append_only_files_switched_off_long_before_a_power_cut_are_not_trusted() {
+fn loss_after_append_only_files_switched_off_is_reported() {
     let (cluster, a) = founded(ALWAYS);
     let files = snapshots(&cluster);
-    a.persists(super::cluster::NEVER);
+    a.persists(Persistence::ABANDONED);
     cluster.advance(600_000);
-    let (x, _) = first_long_lease(&cluster, &a);
+    add(&cluster, &a, 100);
     a.kill();
     power_cut(&cluster, files, &[]);
-    has_one_holder(&cluster, &newcomer(&cluster, ALWAYS), x.as_ref()).unwrap();
+    let b = newcomer(&cluster, ALWAYS);
+    cluster.advance(RECOVERED);
+    assert_eq!(b.cluster.history.count(EventKind::PossibleLoss), 1, "it says that nothing was lost");
 }
 
 /// Redis syncs again when its wall clock is a second past the last sync.

@@ -150,13 +150,16 @@ impl Membership {
             matches!(link.node().state(), NodeState::Ready(_))
                 && !view.counts(link.index(), link.incarnation())
         };
-        // Only a read ends this state.
-        let is_unstable = |link: &NodeLink| cluster.history.notes(link.index()).is_unstable;
+        // Only a read ends these states.
+        let is_noted = |link: &NodeLink| {
+            let notes = cluster.history.notes(link.index());
+            notes.is_unstable || notes.has_old_files
+        };
         view.grants
             && view.list.servers.resize.is_none()
             && !view.list.awaits_drain()
             && cluster.history.problem().is_none()
-            && !cluster.batchers().iter().any(|link| must_join(link) || is_unstable(link))
+            && !cluster.batchers().iter().any(|link| must_join(link) || is_noted(link))
     }
 
     /// Reads the list once, and does what it needs.

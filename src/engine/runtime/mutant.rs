@@ -735,6 +735,8 @@ mutants! {
     /// No daemon finishes what another one began. Breaks: each effect happens once.
     /// Section: Background jobs.
     NoChores = "no-chores",
+    /// Chores are done in the order of the nodes, so one team's schedules delay another's. Section: Background jobs.
+    ChoresInOneOrder = "chores-in-one-order",
     /// A schedule commits an occurrence that another daemon has put. Breaks: one item for each occurrence.
     /// Section: Schedules.
     OccurrenceUnchecked = "occurrence-unchecked",

@@ -6,7 +6,8 @@ use bytes::Bytes;
 use futures::FutureExt;
 use futures::future::{self, Either};
 
-use super::chore::{Chore, ChoreChange};
+use super::chore::backlog::DueChores;
+use super::chore::{Chore, ChoreChange, PASS};
 use super::effects::EffectPlan;
 use super::schedule::occurrence::NextOccurrence;
 use super::{WorkflowError, Workflows};
@@ -28,15 +29,21 @@ impl Workflows {
         self.queues.items.runtime().spawner.spawn(task.map(drop).boxed());
     }
 
+    /// Lets the schedules under each of these prefixes take turns with all others, when too many are due.
+    pub fn share_among(&self, prefixes: Vec<String>) {
+        *self.chores.prefixes.lock() = prefixes;
+    }
+
     async fn do_chores(&self) {
         let (clock, entropy) = (&self.queues.items.runtime().clock, &self.queues.items.runtime().entropy);
         let (duty, mut helps_until) = (&self.queues.items.registers.cluster().duty, Moment::ZERO);
+        let mut backlog = DueChores::default();
         mutant!(NoChores, return);
         while !self.queues.shutdown.has_begun() {
             let added = self.chores.added.listen();
             let poll = POLL_INTERVAL / 2 + entropy.jitter(POLL_INTERVAL);
-            let due =
-                if duty.is_on() || clock.now() < helps_until { self.do_due_chores().await } else { None };
+            let is_needed = duty.is_on() || clock.now() < helps_until || backlog.count() > 0;
+            let due = if is_needed { self.do_due_chores(&mut backlog).await } else { None };
             let timer = clock.sleep_until(clock.now() + due.map_or(poll, |due| due.min(poll)));
             if let Either::Left(_) = future::select(added, timer).await {
                 // By then, the daemons on duty have found the new chore.
@@ -48,10 +55,11 @@ impl Workflows {
     }
 
     /// Returns the time until the next one is due, if it is known.
-    async fn do_due_chores(&self) -> Option<Duration> {
-        let (chores, next_due) = self.chores.claim(self.queues.items.deadline()).await?;
+    async fn do_due_chores(&self, backlog: &mut DueChores) -> Option<Duration> {
+        let next_due = self.chores.claim_all(backlog, self.queues.items.deadline()).await;
+        let chores: Vec<_> = std::iter::from_fn(|| backlog.take()).take(PASS).collect();
         let taken = future::join_all(chores.iter().map(|chore| self.take_chore(chore))).await;
-        if taken.contains(&true) { Some(Duration::ZERO) } else { next_due }
+        if taken.contains(&true) || backlog.count() > 0 { Some(Duration::ZERO) } else { next_due }
     }
 
     /// Does a chore if it is due. Returns whether it was.

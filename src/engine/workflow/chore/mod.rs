@@ -1,6 +1,7 @@
 //! Chores: stored timers that any daemon may serve. A chore may be done early, twice, or by two daemons at once.
 //! See "Background jobs" in `src/engine/workflow/DESIGN.md`.
 
+pub mod backlog;
 pub mod value;
 
 #[cfg(test)]
@@ -10,13 +11,15 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use event_listener::Event;
+use parking_lot::Mutex;
 
+use self::backlog::DueChores;
 use self::value::{CHORES, ChoreKind, PendingChore};
 use crate::consensus::register::registers::ChangeOptions;
 use crate::consensus::register::{RegisterError, Registers};
 use crate::node::operation::ClaimRequest;
 use crate::queue::item::persist;
-use crate::runtime::Moment;
+use crate::runtime::{Moment, mutant};
 use crate::types::level::Level;
 use crate::types::limits;
 
@@ -24,16 +27,24 @@ pub use value::{Chore, ChoreChange, RETRY_AFTER};
 
 /// How long a node hides a claimed chore from other daemons.
 const MARK_TTL: Duration = Duration::from_millis(500);
+/// The same for chores that go into a backlog. Each is claimed again after this time.
+const BACKLOG_MARK_TTL: Duration = RETRY_AFTER;
+/// The most chores in a backlog: about 3 MB, or 20 MB with the longest names. Further ones wait on the nodes.
+const BACKLOG_MAX: usize = 16_384;
+/// The number of chores that a daemon claims, and does, at a time.
+pub const PASS: usize = limits::BATCH_OPERATIONS_MAX;
 
 pub struct Chores {
     registers: Registers<ChoreKind>,
     /// Notified when this daemon has added a chore that is due at once.
     pub added: Event,
+    /// The prefixes of names that take turns.
+    pub prefixes: Mutex<Vec<String>>,
 }
 
 impl Chores {
     pub fn new(registers: Registers<ChoreKind>) -> Self {
-        Self { registers, added: Event::new() }
+        Self { registers, added: Event::new(), prefixes: Mutex::default() }
     }
 
     /// Makes a chore due now.
@@ -72,17 +83,31 @@ impl Chores {
         Ok(self.registers.read(&chore.name(), deadline).await?.value)
     }
 
-    /// The chores that seem due, and the time until the next one is. `None` if the nodes can't tell.
-    pub async fn claim(&self, deadline: Moment) -> Option<(Vec<Chore>, Option<Duration>)> {
+    /// Adds the chores that seem due to the backlog. Returns the time until the next one is, if the nodes can tell.
+    pub async fn claim_all(&self, backlog: &mut DueChores, deadline: Moment) -> Option<Duration> {
+        for _ in 0..BACKLOG_MAX.saturating_sub(backlog.count()).div_ceil(PASS) {
+            let mark = if backlog.count() == 0 { MARK_TTL } else { BACKLOG_MARK_TTL };
+            let (chores, next_due) = self.claim(mark, deadline).await?;
+            let (is_all, prefixes) = (chores.len() < PASS, self.prefixes.lock());
+            chores.into_iter().for_each(|chore| backlog.add(chore, &prefixes));
+            mutant!(ChoresInOneOrder, return next_due);
+            if is_all {
+                return next_due;
+            }
+        }
+        None
+    }
+
+    async fn claim(&self, mark: Duration, deadline: Moment) -> Option<(Vec<Chore>, Option<Duration>)> {
         if !self.registers.has_level(Level::WORKFLOWS) {
             return None;
         }
         let request = ClaimRequest {
             queue: CHORES.to_owned(),
-            count: limits::BATCH_OPERATIONS_MAX,
+            count: PASS,
             bytes: limits::BATCH_BYTES_MAX,
-            mark: MARK_TTL,
-            used: MARK_TTL,
+            mark,
+            used: mark,
             ballot: self.registers.cluster().next_ballot(),
             before: None,
         };

@@ -486,3 +486,36 @@ fn stored_occurrence_takes_the_meaning_of_cron() {
         assert!(put(&cluster, &a, false).upcoming().next().is_some(), "it runs again with other times");
     }
 }
+
+#[test]
+fn many_schedules_do_not_delay_another_prefix() {
+    fails_only_without(Mutant::ChoresInOneOrder, || {
+        let cluster = cluster();
+        let daemon = cluster.daemon(1, EXACT);
+        for name in (0..140).map(|number| format!("ads/{number}")).chain(["billing/report".to_owned()]) {
+            let (name, item) = (ScheduleName::parse(&name).expect("a good name"), new_item(None, ""));
+            let spec = ScheduleSpec {
+                queue: queue(),
+                item,
+                timing: every(60),
+                skips_missed: false,
+                skips_overlapping: false,
+            };
+            let put = cluster.ask_schedules(&daemon, |schedules, deadline| async move {
+                schedules.put(&name, spec, deadline).await
+            });
+            put.expect("q nodes answer");
+            cluster.advance(1);
+        }
+        cluster.advance(61_000);
+        // The first pass ends at once, and the next one begins after a pause.
+        daemon.workflows.start_chores();
+        cluster.run_ready();
+        let name = ScheduleName::parse("billing/report").expect("a good name");
+        let report = cluster.ask_schedules(&daemon, |schedules, deadline| async move {
+            schedules.get(&name, deadline).await
+        });
+        let next = report.expect("q nodes answer").next_unix_ms;
+        guarantee(next > Some(daemon.cluster.runtime.clock.wall_unix_ms()), "it waits for all others")
+    });
+}

@@ -16,6 +16,7 @@ use super::validate::{NodesFrom, validate};
 use super::{Problem, Problems, Secret, Settings};
 use crate::client::text;
 use crate::security::access::{BadRules, Rules};
+use crate::security::revocations::Revocations;
 use crate::security::tls::{self, Part, Unfit};
 
 /// An environment variable is a setting if it starts with `MAJORITYD__`. Kubernetes creates
@@ -168,7 +169,10 @@ fn read_file(path: &Path, leaves: &mut Vec<Leaf>, problems: &mut Vec<Problem>) {
     let text = match text::read(path) {
         Ok(text) => text,
         Err(error) => {
-            problems.push(whole(format!("can't read the configuration file {}: {error}", path.display())));
+            problems.push(whole(format!(
+                "can't read the configuration file {}: {error}",
+                text::shown_path(path)
+            )));
             return;
         }
     };
@@ -381,7 +385,7 @@ fn read_password_file(settings: &mut Settings) -> Option<Problem> {
     let path = settings.nodes.password_file.clone()?;
     let problem = |rule: String| Problem {
         setting: "nodes.password_file".into(),
-        value: Some(format!("{:?}", path.display().to_string())),
+        value: Some(format!("{:?}", text::shown_path(&path))),
         rule,
         origin: None,
     };
@@ -407,7 +411,7 @@ fn try_files(settings: &Settings) -> Vec<Problem> {
     );
     let revoked = grpc.client_crl_file.as_deref();
     if let (Some(path), Some(text)) = (revoked, files.read("grpc.tls.client_crl_file", revoked))
-        && let Err(Unfit { rule, .. }) = tls::revocations(&text)
+        && let Err(Unfit { rule, .. }) = Revocations::parse(&text)
     {
         files.push("grpc.tls.client_crl_file", path, rule);
     }
@@ -442,7 +446,7 @@ struct Tried {
 
 impl Tried {
     fn push(&mut self, setting: &str, path: &Path, rule: String) {
-        let value = Some(format!("{:?}", path.display().to_string()));
+        let value = Some(format!("{:?}", text::shown_path(path)));
         self.problems.push(Problem { setting: setting.to_owned(), value, rule, origin: None });
     }
 

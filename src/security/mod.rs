@@ -3,4 +3,5 @@
 
 pub mod access;
 pub mod newcomers;
+pub mod revocations;
 pub mod tls;

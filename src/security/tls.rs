@@ -1,4 +1,4 @@
-//! TLS for the gRPC port: parses certificates, keys and revocation lists (PEM), and builds the
+//! TLS for the gRPC port: parses certificates and keys (PEM), and builds the
 //! rustls configuration.
 //!
 //! Pure: callers read the files. All cryptography is done by ring. Sessions are not resumed:
@@ -9,19 +9,18 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
-use majorityd_client::text;
 pub use majorityd_client::tls::{Pair, Part, Unfit, pair, roots};
-use majorityd_client::tls::{in_words, provider, unfit};
-use rustls::pki_types::pem::PemObject;
-use rustls::pki_types::{CertificateDer, CertificateRevocationListDer, UnixTime};
+use majorityd_client::tls::{provider, unfit};
+use rustls::pki_types::{CertificateDer, UnixTime};
 use rustls::server::danger::ClientCertVerifier;
 use rustls::server::{NoServerSessionStorage, VerifierBuilderError, WebPkiClientVerifier};
 use rustls::{Error, ServerConfig};
 use x509_cert::Certificate;
-use x509_cert::crl::CertificateList;
 use x509_cert::der::Decode;
 use x509_cert::ext::pkix::SubjectAltName;
 use x509_cert::ext::pkix::name::GeneralName;
+
+use super::revocations::{EveryList, Revocations};
 
 /// The application protocols. HTTP/1.1 is for calls in JSON.
 const ALPN: [&[u8]; 2] = [b"h2", b"http/1.1"];
@@ -136,52 +135,26 @@ type Verifier = (Arc<dyn ClientCertVerifier>, Option<u64>);
 
 fn verifier(clients: ClientVerification<'_>) -> Result<Verifier, Vec<Unfit>> {
     let roots = roots(clients.authorities);
-    let revoked = clients.revoked.map(revocations).transpose();
+    let revoked = clients.revoked.map(Revocations::parse).transpose();
     let (roots, revoked) = match (roots, revoked) {
         (Ok(roots), Ok(revoked)) => (roots, revoked),
         (roots, revoked) => return Err(roots.err().into_iter().chain(revoked.err()).collect()),
     };
-    let (lists, until) =
-        revoked.map_or((Vec::new(), None), |Revocations { lists, until_unix_s }| (lists, Some(until_unix_s)));
-    let verifier = WebPkiClientVerifier::builder_with_provider(roots.into(), provider()).with_crls(lists);
-    let verifier = if clients.required { verifier } else { verifier.allow_unauthenticated() };
-    match verifier.build() {
-        Ok(verifier) => Ok((verifier, until)),
+    let (roots, until) = (Arc::new(roots), revoked.as_ref().map(Revocations::until_unix_s));
+    let build = |lists| {
+        let verifier =
+            WebPkiClientVerifier::builder_with_provider(roots.clone(), provider()).with_crls(lists);
+        if clients.required { verifier } else { verifier.allow_unauthenticated() }.build()
+    };
+    let orders = revoked.map_or_else(|| vec![Vec::new()], |revoked| revoked.orders());
+    match orders.into_iter().map(build).collect() {
+        Ok(verifiers) => Ok((Arc::new(EveryList(verifiers)), until)),
         Err(VerifierBuilderError::InvalidCrl(_)) => {
             let rule = "has a list that is damaged or of an unsupported kind";
             Err(vec![unfit(Part::Revoked, rule.to_owned())])
         }
         Err(error) => Err(vec![unfit(Part::Authorities, error.to_string())]),
     }
-}
-
-/// Parsed certificate revocation lists.
-pub struct Revocations {
-    lists: Vec<CertificateRevocationListDer<'static>>,
-    /// Earliest date by which one must be replaced, in Unix seconds.
-    until_unix_s: u64,
-}
-
-/// Parses certificate revocation lists (PEM).
-///
-/// # Errors
-/// The problem of the file.
-pub fn revocations(pem: &[u8]) -> Result<Revocations, Unfit> {
-    let of = |rule: String| unfit(Part::Revoked, rule);
-    let lists: Result<Vec<_>, _> =
-        CertificateRevocationListDer::pem_slice_iter(&text::normalize(pem)).collect();
-    let lists = lists.map_err(|error| of(format!("must be lists in PEM: {}", in_words(&error))))?;
-    if lists.is_empty() {
-        return Err(of("must have a list in PEM (-----BEGIN X509 CRL-----)".to_owned()));
-    }
-    let mut until_unix_s = u64::MAX;
-    for list in &lists {
-        let parsed = CertificateList::from_der(list)
-            .map_err(|error| of(format!("has an invalid X.509 list: {error}")))?;
-        let next = parsed.tbs_cert_list.next_update;
-        until_unix_s = until_unix_s.min(next.map_or(u64::MAX, |next| next.to_unix_duration().as_secs()));
-    }
-    Ok(Revocations { lists, until_unix_s })
 }
 
 fn config(pair: Pair, clients: Option<Arc<dyn ClientCertVerifier>>) -> Result<ServerConfig, Vec<Unfit>> {
@@ -334,6 +307,90 @@ mod tests {
             let found = server(certificate.as_bytes(), key.as_bytes(), clients).err().unwrap();
             assert!(found[0].part == Part::Revoked && found[0].rule.contains(rule), "{found:?}");
         }
+    }
+
+    /// A CA with the same name as all others, and a client's certificate with the serial number 1.
+    struct Authority {
+        issuer: rcgen::CertifiedIssuer<'static, rcgen::KeyPair>,
+        client: CertificateDer<'static>,
+    }
+
+    impl Authority {
+        fn new() -> Self {
+            let (mut asked, key) =
+                (rcgen::CertificateParams::default(), || rcgen::KeyPair::generate().unwrap());
+            asked.is_ca = rcgen::IsCa::Ca(rcgen::BasicConstraints::Unconstrained);
+            let issuer = rcgen::CertifiedIssuer::self_signed(asked, key()).unwrap();
+            let mut asked = rcgen::CertificateParams::new(["client.example".to_owned()]).unwrap();
+            asked.distinguished_name.push(rcgen::DnType::CommonName, "client");
+            asked.serial_number = Some(1.into());
+            Self { client: asked.signed_by(&key(), &issuer).unwrap().der().clone(), issuer }
+        }
+
+        fn list(&self, serials: &[u64]) -> String {
+            let time = |year| rcgen::date_time_ymd(year, 1, 1);
+            let revoked = |serial: &u64| rcgen::RevokedCertParams {
+                serial_number: (*serial).into(),
+                revocation_time: time(2020),
+                reason_code: None,
+                invalidity_date: None,
+            };
+            let list = rcgen::CertificateRevocationListParams {
+                this_update: time(2020),
+                next_update: time(2090),
+                crl_number: 1.into(),
+                issuing_distribution_point: None,
+                revoked_certs: serials.iter().map(revoked).collect(),
+                key_identifier_method: rcgen::KeyIdMethod::Sha256,
+            };
+            list.signed_by(&self.issuer).unwrap().pem().unwrap()
+        }
+    }
+
+    #[test]
+    fn every_list_and_authority_counts_however_the_files_are_joined() {
+        let ((certificate, key), [old, new]) = (made(&["a.example"]), [(); 2].map(|()| Authority::new()));
+        let joints: [fn(&[String]) -> String; 3] = [
+            |parts| parts.concat(),
+            |parts| parts.iter().map(|part| part.trim_end()).collect(),
+            |parts| parts.iter().map(|part| format!("\u{feff}  {}", part.replace('\n', "\r\n  "))).collect(),
+        ];
+        let daily = Vec::from_iter((2..40).map(|day| old.list(&Vec::from_iter(2..day))));
+        for (lists, expected, warnings) in [
+            (vec![old.list(&[]), new.list(&[])], [true, true], 0),
+            (vec![old.list(&[]), new.list(&[]), old.list(&[1])], [false, true], 0),
+            (vec![new.list(&[1]), old.list(&[]), new.list(&[2])], [true, false], 0),
+            (daily, [true, false], 1),
+        ] {
+            for join in joints {
+                let (authorities, lists) = (join(&[old.issuer.pem(), new.issuer.pem()]), join(&lists));
+                let verification = Some(clients(&authorities, Some(&lists)));
+                let server = server(certificate.as_bytes(), key.as_bytes(), verification).unwrap();
+                let is_served = |ca: &Authority| {
+                    server.vouches(std::slice::from_ref(&ca.client), Duration::from_secs(1 << 31)).is_ok()
+                };
+                assert_eq!([&old, &new].map(is_served), expected, "{lists}");
+                let found =
+                    crate::security::revocations::warnings(authorities.as_bytes(), Some(lists.as_bytes()));
+                assert_eq!(found.len(), warnings, "{found:?}");
+            }
+        }
+    }
+
+    #[test]
+    fn refusal_names_the_cause() {
+        let ((certificate, key), (other, _)) = (made(&["a.example"]), made(&["b.example"]));
+        let utf16 = other.chars().flat_map(|c| [c, '\0']).collect::<String>();
+        for (second, cause) in [
+            (utf16, "UTF-16"),
+            (other.replace(" CERTIFICATE", " TRUSTED CERTIFICATE"), "TRUSTED CERTIFICATE"),
+            (other.replace("-----BEGIN", "BEGIN"), "has no start"),
+            (other.replace("-----END CERTIFICATE-----", "") + &other, "has no end"),
+        ] {
+            let found = refused(&(certificate.clone() + &second), &key, None);
+            assert!(found[0].1.contains(cause), "{found:?}");
+        }
+        assert!(refused(&(other + &certificate), &key, None)[0].1.contains("must begin with"));
     }
 
     #[test]

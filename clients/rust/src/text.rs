@@ -45,6 +45,23 @@ pub fn only_line(text: &str) -> Option<&str> {
     (!line.is_empty() && !line.contains('\n')).then_some(line)
 }
 
+/// A path for a message. A variable that should name a file may have the secret itself, so a text that shows no sign
+/// of a path is left out.
+pub fn shown_path(path: &Path) -> String {
+    const ENDINGS: [&str; 10] =
+        ["pem", "crt", "cer", "key", "crl", "toml", "txt", "token", "password", "conf"];
+    let text = path.to_string_lossy();
+    let is_plain = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit() || "/._-".contains(c);
+    let is_path = path.exists()
+        || path.parent().is_some_and(|folder| folder.parent().is_some() && folder.is_dir())
+        || path.extension().is_some_and(|ending| ENDINGS.iter().any(|known| ending == *known))
+        || text.starts_with('/') && text.chars().all(is_plain);
+    match is_path && !text.contains(char::is_control) {
+        true => text.into_owned(),
+        false => "(not shown: it may be a secret instead of the name of a file)".to_owned(),
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -56,6 +73,18 @@ mod tests {
             assert_eq!(decode(saved.as_bytes()).as_deref(), Ok("a\n\nb\n"), "{saved:?}");
         }
         assert!(decode(b"\xff\xfea\0").is_err());
+    }
+
+    #[test]
+    fn secrets_are_no_paths() {
+        for path in ["Cargo.toml", "src/missing", "billing.token", "/run/secrets/missing"] {
+            assert_eq!(shown_path(Path::new(path)), path);
+        }
+        for secret in
+            ["mjd_abc", "hunter2", "/Zm9v", "/Zm9v/YmFy", "eyJh.eyJz.c2ln", "-----BEGIN\nAA/A\na.key"]
+        {
+            assert!(shown_path(Path::new(secret)).starts_with("(not shown"), "{secret}");
+        }
     }
 
     #[test]

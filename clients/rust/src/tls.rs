@@ -55,11 +55,18 @@ pub fn pair(certificate: &[u8], key: &[u8]) -> Result<Pair, Vec<Unfit>> {
     match CertifiedKey::from_der(chain.clone(), key.clone_key(), &provider()) {
         Ok(_) => Ok(Pair { chain, key }),
         Err(Error::InconsistentKeys(InconsistentKeys::KeyMismatch)) => {
+            let has_key = |own: &CertificateDer<'static>| {
+                CertifiedKey::from_der(vec![own.clone()], key.clone_key(), &provider()).is_ok()
+            };
+            if chain.iter().any(has_key) {
+                let rule = "must begin with the certificate of the key, and have its issuers after it";
+                return Err(vec![unfit(Part::Certificate, rule.to_owned())]);
+            }
             let rule = "must be the key of the certificate: they do not match".to_owned();
             Err(vec![unfit(Part::Key, rule)])
         }
         Err(Error::InvalidCertificate(_)) => Err(vec![unfit(Part::Certificate, UNUSABLE.to_owned())]),
-        Err(error) => Err(vec![unfit(Part::Key, format!("has an unusable key: {error}"))]),
+        Err(error) => Err(vec![unfit(Part::Key, format!("has an unusable key ({error}): use {KEY_KINDS}"))]),
     }
 }
 
@@ -86,7 +93,7 @@ pub fn unfit(part: Part, rule: String) -> Unfit {
 /// # Errors
 /// A description of the first problem.
 pub fn certificates(pem: &[u8]) -> Result<Vec<CertificateDer<'static>>, String> {
-    let read: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(&text::normalize(pem)).collect();
+    let read: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(&sections(pem)?).collect();
     match read {
         Ok(certificates) if certificates.is_empty() => {
             Err("must have a certificate in PEM (-----BEGIN CERTIFICATE-----)".to_owned())
@@ -96,11 +103,43 @@ pub fn certificates(pem: &[u8]) -> Result<Vec<CertificateDer<'static>>, String> 
     }
 }
 
+/// A file in PEM with each line as the parser needs it. The parser silently skips a section that is indented, or that
+/// follows a byte order mark or a file without a last line end. Text between the sections is a comment.
+///
+/// # Errors
+/// A part of the file would still be skipped.
+pub fn sections(pem: &[u8]) -> Result<Vec<u8>, String> {
+    let text = String::from_utf8_lossy(&text::normalize(pem)).replace('\u{feff}', "");
+    if text.trim_end_matches(['\0', '\n']).contains(|c| c < '\t') {
+        return Err("must be PEM in UTF-8, but has binary data such as UTF-16 or DER".to_owned());
+    }
+    let (mut normal, mut is_open) = (String::new(), false);
+    for line in text.lines().map(str::trim).filter(|line| !line.starts_with('#')) {
+        let (before, start) = line
+            .find("-----BEGIN ")
+            .filter(|_| line.starts_with("-----"))
+            .map_or((line, ""), |at| line.split_at(at));
+        if before.starts_with("-----END ") && !std::mem::take(&mut is_open) {
+            return Err("must be PEM: a section has no start".to_owned());
+        }
+        if !start.is_empty() && std::mem::replace(&mut is_open, true) {
+            return Err("must be PEM: a section has no end".to_owned());
+        }
+        if let Some(label) = SKIPPED.iter().find(|label| start.contains(*label)) {
+            return Err(format!("has a section {label}, which can't be used: convert it to CERTIFICATE"));
+        }
+        normal.extend(
+            [before.trim(), start].iter().filter(|part| !part.is_empty()).flat_map(|part| [part, "\n"]),
+        );
+    }
+    Ok(normal.into_bytes())
+}
+
 fn private_key(pem: &[u8]) -> Result<PrivateKeyDer<'static>, String> {
     if pem.windows(ENCRYPTED.len()).any(|window| window == ENCRYPTED) {
         return Err("must not be encrypted, because the daemon can't ask for a passphrase".to_owned());
     }
-    PrivateKeyDer::from_pem_slice(&text::normalize(pem)).map_err(|error| match error {
+    PrivateKeyDer::from_pem_slice(&sections(pem)?).map_err(|error| match error {
         pem::Error::NoItemsFound => "must have a private key in PEM (-----BEGIN PRIVATE KEY-----)".to_owned(),
         error => format!("must be a private key in PEM: {}", in_words(&error)),
     })
@@ -120,6 +159,10 @@ pub fn in_words(error: &pem::Error) -> &'static str {
 
 /// The rule for a certificate that rustls can't parse.
 const UNUSABLE: &str = "has a certificate that is damaged or of an unsupported kind";
+/// The keys that ring can sign with.
+const KEY_KINDS: &str = "ECDSA with P-256 or P-384, Ed25519, or RSA with 2,048 to 4,096 bits";
+/// Sections with certificates that the parser does not know.
+const SKIPPED: [&str; 3] = ["TRUSTED CERTIFICATE", "X509 CERTIFICATE", "PKCS7"];
 /// Appears in all encrypted PEM keys, PKCS #8 and older formats.
 const ENCRYPTED: &[u8] = b"ENCRYPTED";
 

@@ -83,7 +83,10 @@ impl<R: io::Read> LineReader<R> {
             return Err(format!("line {} is longer than the largest allowed item", self.count + 1));
         }
         if self.count == 0 {
-            if UTF_16_MARKS.iter().any(|mark| line.starts_with(mark)) {
+            if line.starts_with(GZIP_START) {
+                return Err("stdin is compressed. Unpack it first: gzip -dc".to_owned());
+            }
+            if is_utf16(&line) {
                 return Err("stdin is UTF-16 text. Convert it first: iconv -f UTF-16 -t UTF-8".to_owned());
             }
             if line.starts_with(text::BYTE_ORDER_MARK) {
@@ -96,6 +99,15 @@ impl<R: io::Read> LineReader<R> {
 
 /// What UTF-16 text begins with. No line of it could be used.
 const UTF_16_MARKS: [&[u8]; 2] = [b"\xff\xfe", b"\xfe\xff"];
+
+const GZIP_START: &[u8] = b"\x1f\x8b\x08";
+
+/// Without a byte order mark, every other byte of Latin text is zero.
+fn is_utf16(line: &[u8]) -> bool {
+    let has_zeros_at = |parity| line.iter().enumerate().all(|(at, byte)| (*byte == 0) == (at % 2 == parity));
+    UTF_16_MARKS.iter().any(|mark| line.starts_with(mark))
+        || line.len() > 1 && (has_zeros_at(0) || has_zeros_at(1))
+}
 
 fn is_line_end(byte: &u8) -> bool {
     matches!(byte, b'\n' | b'\r')

@@ -4,6 +4,7 @@
 //! ack or a nack. If it has used `queue then`, the ack has its effects and its result.
 
 use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
 use std::collections::BTreeSet;
 use std::ffi::{OsStr, OsString};
 use std::io;
@@ -286,10 +287,16 @@ async fn feed(input: Option<ChildStdin>, payload: impl AsRef<[u8]>) {
 
 /// The environment variables that describe an item. The lease id is secret and not among them.
 fn environment(queue: &str, item: &v1::ReservedItem) -> Vec<(String, String)> {
-    let attributes = item
-        .attributes
-        .iter()
-        .map(|(name, value)| (format!("{ATTRIBUTE_PREFIX}{}", variable_name(name)), value.clone()));
+    let mut attributes = BTreeMap::new();
+    for (name, value) in &item.attributes {
+        let variable = format!("{ATTRIBUTE_PREFIX}{}", variable_name(name));
+        if attributes.insert(variable.clone(), value.clone()).is_some() {
+            eprintln!(
+                "majorityd: warning: several attributes of item {:?} become {variable}; it has {name:?}",
+                item.id
+            );
+        }
+    }
     let own = [
         ("MAJORITYD_QUEUE", queue.to_owned()),
         ("MAJORITYD_ITEM_ID", item.id.clone()),

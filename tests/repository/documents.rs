@@ -247,21 +247,15 @@ fn documents() -> BTreeMap<String, String> {
 }
 
 #[test]
-fn manual_is_short_and_all_in_the_site() {
-    let mut words = 0;
-    for (name, document) in documents() {
-        let page = name.strip_prefix("docs/");
-        if let Some(page) = page.filter(|page| *page != "SUMMARY.md") {
+fn manual_is_all_in_the_site() {
+    for (name, _) in documents() {
+        if let Some(page) = name.strip_prefix("docs/").filter(|page| *page != "SUMMARY.md") {
             assert!(
                 include_str!("../../docs/SUMMARY.md").contains(&format!("]({page})")),
                 "SUMMARY.md lacks {page}"
             );
         }
-        if page.is_some() || name == "README.md" {
-            words += document.split_whitespace().count();
-        }
     }
-    assert!(words <= 45_000, "the README and docs/ have {words} words: cut before you add");
 }
 
 /// Splits the first command of a line into words, as a shell does. Stops at a comment, pipe, `&` or

@@ -79,6 +79,7 @@ struct NodeLine {
     has_memory: bool,
     member_state: String,
     merged_records: Option<u64>,
+    missed_records: Option<u64>,
     refusal: Option<String>,
 }
 
@@ -156,6 +157,7 @@ fn line(report: NodeCheck) -> NodeLine {
         has_memory: welcome.is_some_and(|welcome| welcome.incarnation.is_some()),
         member_state: report.member_state,
         merged_records: report.merged_records,
+        missed_records: report.missed_records,
         refusal,
     }
 }
@@ -206,6 +208,7 @@ mod tests {
         let welcome = Welcome { version: "7.2.4".into(), run: "r".into(), incarnation: Some(Incarnation(1)) };
         NodeCheck {
             merged_records: None,
+            missed_records: None,
             index: NodeIndex(index),
             address: format!("redis://n{index}:6379"),
             state: if usable { Ok(welcome) } else { Err("connection refused".into()) },

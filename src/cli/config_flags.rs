@@ -14,7 +14,7 @@ use crate::config::{Problem, Problems, Settings, Sources};
 #[derive(Clone, Debug, Default, Args)]
 pub struct ConfigFlags {
     /// Configuration file (TOML)
-    #[arg(long, value_name = "FILE", env = "MAJORITYD_CONFIG")]
+    #[arg(long, value_name = "FILE", env = "MAJORITYD_CONFIG", hide_env_values = true)]
     pub config: Option<PathBuf>,
 
     /// Override a setting (repeatable)

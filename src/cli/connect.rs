@@ -1,12 +1,16 @@
 //! [`ClientFlags`]: which daemons to call, and how to authenticate.
 
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use clap::Args;
+use clap::builder::{OsStringValueParser, TypedValueParser};
+use futures::FutureExt;
 
 use super::exit_code::EXIT_USAGE;
 use crate::client::text;
 use crate::client::{Client, ClientCertificate, Security, parse_address};
+use crate::runtime::system;
 use crate::security::tls::{Part, Unfit};
 
 /// The heading of these flags in `--help`, below the flags of the command itself.
@@ -31,25 +35,60 @@ pub struct ClientFlags {
 
     /// CA certificates (PEM) that sign the daemon's certificate [default: the CA certificates of
     /// this machine]
-    #[arg(long, global = true, help_heading = CONNECTION, value_name = "FILE", env = "MAJORITYD_TLS_CA")]
+    #[arg(
+        long,
+        global = true,
+        help_heading = CONNECTION,
+        value_name = "FILE",
+        env = "MAJORITYD_TLS_CA",
+        hide_env_values = true,
+        value_parser = file_name()
+    )]
     pub tls_ca: Option<PathBuf>,
 
     /// Client certificate (PEM) with its chain, for mTLS
-    #[arg(long, global = true, help_heading = CONNECTION, value_name = "FILE", env = "MAJORITYD_TLS_CERT")]
+    #[arg(
+        long,
+        global = true,
+        help_heading = CONNECTION,
+        value_name = "FILE",
+        env = "MAJORITYD_TLS_CERT",
+        hide_env_values = true,
+        value_parser = file_name()
+    )]
     pub tls_cert: Option<PathBuf>,
 
     /// Private key (PEM) of the client certificate
-    #[arg(long, global = true, help_heading = CONNECTION, value_name = "FILE", env = "MAJORITYD_TLS_KEY")]
+    #[arg(
+        long,
+        global = true,
+        help_heading = CONNECTION,
+        value_name = "FILE",
+        env = "MAJORITYD_TLS_KEY",
+        hide_env_values = true,
+        value_parser = file_name()
+    )]
     pub tls_key: Option<PathBuf>,
 
     /// File with the bearer token; or set MAJORITYD_TOKEN to the token itself
-    #[arg(long, global = true, help_heading = CONNECTION, value_name = "FILE", env = "MAJORITYD_TOKEN_FILE")]
+    #[arg(
+        long,
+        global = true,
+        help_heading = CONNECTION,
+        value_name = "FILE",
+        env = "MAJORITYD_TOKEN_FILE",
+        hide_env_values = true,
+        value_parser = file_name()
+    )]
     pub token_file: Option<PathBuf>,
 }
 
 /// The token itself. There is no flag for it, because other users of this machine can read command
 /// lines.
 const TOKEN_VARIABLE: &str = "MAJORITYD_TOKEN";
+
+/// How often a command that runs for long reads its token file.
+const TOKEN_READ_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The port of a host that is given alone.
 const DEFAULT_PORT: u16 = 7480;
@@ -64,6 +103,14 @@ fn parse_endpoint(text: &str) -> Result<String, String> {
         false => format!("http://{text}:{DEFAULT_PORT}"),
     };
     parse_address(&address).map(|_| address).map_err(|_| usage.to_owned())
+}
+
+/// Parses the name of a file. For an empty variable, clap would ask for the value of a flag that the user never typed.
+fn file_name() -> impl TypedValueParser<Value = PathBuf> {
+    OsStringValueParser::new().try_map(|name| match name.is_empty() {
+        true => Err("it is empty: name a file, or unset the environment variable of this flag"),
+        false => Ok(PathBuf::from(name)),
+    })
 }
 
 impl ClientFlags {
@@ -91,6 +138,10 @@ impl ClientFlags {
         if let (Some(_), Some(address)) = (&security.token, client.daemons().unencrypted_address()) {
             eprintln!("majorityd: warning: the token is sent to {address} without encryption");
         }
+        // A pipe can be read only once.
+        if let Some(file) = self.token_file.clone().filter(|file| file.is_file()) {
+            system::runtime().spawner.spawn(follow_token(file, client.clone()).boxed());
+        }
         Ok(client)
     }
 
@@ -109,7 +160,7 @@ impl ClientFlags {
     /// Reads and checks the TLS files here, so that an error can name the file.
     fn read_certificates(&self, security: &mut Security) -> Result<(), String> {
         let read = |file: &PathBuf| {
-            std::fs::read(file).map_err(|error| format!("can't read {}: {error}", file.display()))
+            std::fs::read(file).map_err(|error| format!("can't read {}: {error}", text::shown_path(file)))
         };
         security.authorities = self.tls_ca.as_ref().map(read).transpose()?;
         security.certificate = match (&self.tls_cert, &self.tls_key) {
@@ -133,16 +184,30 @@ impl ClientFlags {
     }
 }
 
+/// Gives the client each new token in the file. While the file is missing or empty, the last one stays.
+async fn follow_token(file: PathBuf, client: Client) {
+    loop {
+        system::runtime().sleep(TOKEN_READ_INTERVAL).await;
+        if let Some(token) = tokio::fs::read(&file).await.ok().and_then(|bytes| text::decode(&bytes).ok()) {
+            let _ = client.set_token(&token);
+        }
+    }
+}
+
 /// Reads the token in a file, without spaces and line ends around it.
 ///
 /// # Errors
 /// A message for the user.
 pub fn read_token(file: &Path) -> Result<String, String> {
     let text = text::read(file);
-    let text = text.map_err(|error| format!("can't read the token file {}: {error}", file.display()))?;
+    let text =
+        text.map_err(|error| format!("can't read the token file {}: {error}", text::shown_path(file)))?;
     let token = text.trim();
     if token.is_empty() || token.contains(char::is_whitespace) {
-        return Err(format!("the token file {} must contain one line with the token", file.display()));
+        return Err(format!(
+            "the token file {} must contain one line with the token",
+            text::shown_path(file)
+        ));
     }
     Ok(token.to_owned())
 }

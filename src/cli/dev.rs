@@ -50,7 +50,7 @@ impl DevArgs {
         // New nodes have no earlier leases, so there is nothing to wait for.
         settings.cluster.bootstrap = true;
         let greet = |settings: &Settings| stderr::print(greeting(self.nodes, settings) + "\n");
-        serve(settings, NodesKind::Embedded(self.nodes), greet).await
+        serve(settings, self.config.config, NodesKind::Embedded(self.nodes), greet).await
     }
 }
 

@@ -35,7 +35,16 @@ impl Output {
 /// Prints a value as indented JSON.
 pub fn print_json(value: &impl Serialize) {
     let text = serde_json::to_string_pretty(value).expect("all keys are strings");
-    print_line(&text);
+    print_line(&escaped(&text));
+}
+
+/// The same JSON, without characters that could control the terminal or reverse the text next to them.
+pub fn escaped(json: &str) -> String {
+    let escape = |c| match c != '\n' && (is_control(c) || is_bidi_control(c)) {
+        true => format!("\\u{:04x}", c as u32),
+        false => c.into(),
+    };
+    json.chars().map(escape).collect()
 }
 
 /// Prints a message of the API as indented JSON.

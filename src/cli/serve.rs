@@ -1,6 +1,9 @@
 //! `majorityd serve`: runs the daemon.
 
+use std::path::PathBuf;
+
 use clap::Args;
+use futures::FutureExt;
 use tokio::signal::unix::{SignalKind, signal};
 
 use super::config_flags::{ConfigFlags, ignored_variables, print_problems};
@@ -9,6 +12,7 @@ use super::hangup;
 use super::output::chain;
 use crate::config::Settings;
 use crate::config::validate::NodesFrom;
+use crate::runtime::system;
 use crate::server::{self, NodesKind, ServeError};
 use crate::telemetry::{log, stderr};
 
@@ -38,7 +42,7 @@ impl ServeArgs {
     /// Serves until SIGTERM or SIGINT. Returns the exit code.
     pub async fn run(self) -> u8 {
         match self.config.load(NodesFrom::Addresses) {
-            Ok(settings) => serve(settings, NodesKind::Redis, |_| ()).await,
+            Ok(settings) => serve(settings, self.config.config, NodesKind::Redis, |_| ()).await,
             Err(problems) => {
                 print_problems(&problems);
                 EXIT_CONFIG
@@ -48,8 +52,14 @@ impl ServeArgs {
 }
 
 /// Sets up logging and serves until SIGTERM or SIGINT. Calls `listening` once the ports are open.
+/// `file` is the configuration file.
 /// Returns the exit code.
-pub(super) async fn serve(settings: Settings, nodes: NodesKind, listening: impl FnOnce(&Settings)) -> u8 {
+pub(super) async fn serve(
+    settings: Settings,
+    file: Option<PathBuf>,
+    nodes: NodesKind,
+    listening: impl FnOnce(&Settings),
+) -> u8 {
     // At the size limit of its file (ulimit -f), a write to the log must fail, not end the process.
     let _file_too_large = signal(SignalKind::from_raw(rustix::process::Signal::XFSZ.as_raw()));
     // Some systems give huge pages to every process, 2 MB for the first byte that it uses. A failure only costs memory.
@@ -66,6 +76,12 @@ pub(super) async fn serve(settings: Settings, nodes: NodesKind, listening: impl 
         }
     };
     stderr::buffer_panics();
+    if let Some(file) = file {
+        let runtime = system::runtime();
+        runtime
+            .spawner
+            .spawn(server::log_filter::follow(file, settings.log.filter.clone(), runtime.clone()).boxed());
+    }
     let code = serve_logged(settings, nodes, listening).await;
     // Wait for the last spans and log lines. The process ends now, whether that succeeded or not.
     let _ = tokio::task::spawn_blocking(|| telemetry.end()).await;

@@ -1,6 +1,6 @@
 //! `majorityd status`: shows the cluster as one daemon sees it.
 
-use std::collections::HashSet;
+use std::collections::{HashMap, HashSet};
 use std::io::{self, IsTerminal as _, Write as _};
 use std::time::Duration;
 
@@ -10,7 +10,7 @@ use tonic::Request;
 use super::connect::ClientFlags;
 use super::exit_code::{EXIT_FAILURE, EXIT_OK, EXIT_TRY_LATER, EXIT_UNAVAILABLE};
 use super::failure::{self, explain};
-use super::output::{Output, json_of, printable, table};
+use super::output::{Output, escaped, json_of, printable, table};
 use crate::client::{
     AttemptEnd, Attempts, CALL_TIMEOUT, ClusterStub, Daemons, HEARTBEAT_INTERVAL, is_broken, to_proto,
 };
@@ -40,8 +40,8 @@ Examples:
 Exit codes:
   0   healthy: all nodes are available
   1   no daemon answers, or the daemon stopped during --watch
-  3   degraded: the cluster serves, but a node is unavailable, is out of memory, or joins again and again,
-      or a record is damaged
+  3   degraded: the cluster serves, but a node is unavailable, is slow, is out of memory, or joins again
+      and again, or a record is damaged; with --wait also if a node has stalled lately, or lacks writes
   4   down: no quorum of nodes is available, or too few have memory for new data
   5   starting: no locks are granted yet, because the cluster is new or has recovered
   64  invalid command line")]
@@ -59,13 +59,16 @@ pub struct StatusArgs {
     /// Wait until all nodes are available, for at most this long, such as 5m
     ///
     /// Use this after restarting a Redis server. Every node must have answered since the command
-    /// started. If the time runs out, the exit code says what is still missing.
+    /// started, and have caught up with the writes that it missed. After a stall, it must have
+    /// answered in time for ten seconds. If the time runs out, the exit code says what is still
+    /// missing.
     #[arg(long, value_name = "DURATION", value_parser = humantime::parse_duration, conflicts_with = "watch")]
     wait: Option<Duration>,
 
     /// With --wait, wait for as long as a join advances
     ///
-    /// The time starts again whenever a joining node has more records than before.
+    /// The time starts again whenever a joining node has more records than before, or a node lacks
+    /// fewer writes.
     #[arg(long, requires = "wait")]
     follow_joins: bool,
 
@@ -119,13 +122,15 @@ impl StatusArgs {
         let clock = system::runtime().clock;
         let mut end = clock.now() + self.wait.unwrap_or_default();
         let (mut first, mut most_merged) = (None::<v1::ClusterStatus>, 0);
+        let mut catching_up = CatchingUp::default();
         loop {
             let answer = ask(daemons, self.events).await;
             let joins = answer.iter().flat_map(|status| &status.nodes).filter_map(|node| node.join);
             // Only a new maximum counts, or a join that starts over again and again would never end the wait.
             let merged = joins.map(|join| join.merged_records).max().unwrap_or(0);
-            if self.follow_joins && merged > most_merged {
-                (most_merged, end) = (merged, clock.now() + self.wait.unwrap_or_default());
+            let has_advanced = answer.as_ref().is_ok_and(|status| catching_up.advances(status));
+            if self.follow_joins && (merged > most_merged || has_advanced) {
+                (most_merged, end) = (most_merged.max(merged), clock.now() + self.wait.unwrap_or_default());
             }
             let is_over = clock.now() >= end;
             match answer {
@@ -137,9 +142,11 @@ impl StatusArgs {
                         Some(_) => exit_code_since(&since, &status),
                         None => exit_code(&status),
                     };
-                    if code == EXIT_OK || is_over {
+                    let lag = self.wait.filter(|_| code == EXIT_OK).and_then(|_| catching_up.lag(&status));
+                    if code == EXIT_OK && lag.is_none() || is_over {
                         write(&self.render(&status, false));
-                        return code;
+                        lag.iter().for_each(|lag| eprintln!("majorityd: restart no other node yet: {lag}"));
+                        return lag.map_or(code, |_| EXIT_DEGRADED);
                     }
                     first = Some(since);
                 }
@@ -198,11 +205,41 @@ impl StatusArgs {
     fn render(&self, status: &v1::ClusterStatus, more: bool) -> String {
         let json = || json_of(&v1::GetStatusResponse { status: Some(status.clone()) });
         match (self.output(), more) {
-            (Output::Json, false) => format!("{:#}\n", json()),
-            (Output::Json, true) => format!("{}\n", json()),
+            (Output::Json, false) => format!("{}\n", escaped(&format!("{:#}", json()))),
+            (Output::Json, true) => format!("{}\n", escaped(&json().to_string())),
             (Output::Text, false) => format!("{}\n", render(status)),
             (Output::Text, true) => format!("{}\n\n", render(status)),
         }
+    }
+}
+
+/// The fewest writes that each node has lacked while it was available. Under load, any node may lack a few.
+#[derive(Default)]
+struct CatchingUp(HashMap<u32, u64>);
+
+impl CatchingUp {
+    /// Takes note of a status. Returns whether a node lacks fewer writes than ever.
+    fn advances(&mut self, status: &v1::ClusterStatus) -> bool {
+        self.0.retain(|index, _| status.nodes.iter().any(|node| node.index == *index && node.counts));
+        let mut has_advanced = false;
+        for node in status.nodes.iter().filter(|node| node.counts) {
+            let fewest = self.0.entry(node.index).or_insert(node.missed_records);
+            // A node that keeps stalling catches up again and again.
+            has_advanced |= node.missed_records < *fewest && !node.stalled() && !node.unstable();
+            *fewest = node.missed_records.min(*fewest);
+        }
+        has_advanced
+    }
+
+    /// Why the other nodes can't rely on some node yet, although it is available.
+    fn lag(&self, status: &v1::ClusterStatus) -> Option<String> {
+        status.nodes.iter().find_map(|node| match self.0.get(&node.index) {
+            _ if node.stalled() => {
+                Some(format!("node {} has stalled within the last ten seconds", node.index))
+            }
+            Some(1..) => Some(format!("node {} lacks writes to {} records", node.index, node.missed_records)),
+            Some(0) | None => None,
+        })
     }
 }
 
@@ -360,7 +397,11 @@ fn row(node: &v1::NodeStatus) -> Vec<String> {
     vec![
         node.index.to_string(),
         node.address.clone(),
-        word(node.connection().as_str_name(), "CONNECTION_STATE_"),
+        if node.slow() {
+            "slow".to_owned()
+        } else {
+            word(node.connection().as_str_name(), "CONNECTION_STATE_")
+        },
         member(node),
         if node.counts { "yes" } else { "no" }.to_owned(),
         or_dash(node.round_trip.map(|length| format_micros(micros(length), false))),
@@ -458,6 +499,22 @@ mod tests {
         assert_eq!(exit_code_since(&first, &measured([11, 11, 10])), EXIT_DEGRADED);
         assert_eq!(exit_code_since(&first, &measured([11, 11, 11])), EXIT_OK);
         assert_eq!(exit_code_since(&first, &status(&[true, false, false])), EXIT_DOWN);
+    }
+
+    #[test]
+    fn wait_needs_a_quiet_node_that_has_caught_up() {
+        let mut catching_up = CatchingUp::default();
+        // Missed writes, a stall; whether that is progress, and whether the node still lags.
+        for (missed_records, stalled, expected) in [
+            (9, None, (false, true)),
+            (4, None, (true, true)),
+            (0, Some(true), (false, true)),
+            (2, None, (false, false)),
+        ] {
+            let nodes = vec![v1::NodeStatus { missed_records, stalled, ..node(true) }];
+            let status = v1::ClusterStatus { nodes, ..status(&[]) };
+            assert_eq!((catching_up.advances(&status), catching_up.lag(&status).is_some()), expected);
+        }
     }
 
     #[test]

@@ -11,6 +11,7 @@ use super::{
     ClientAuth, GrpcConfig, GrpcTlsConfig, HealingConfig, KeysConfig, LocksConfig, NodesConfig, Problem,
     QueuesConfig, Settings, TracingConfig,
 };
+use crate::client::text::shown_path;
 use crate::types::duration::duration_as_text;
 use crate::types::limits;
 use crate::types::memory::MemoryBudget;
@@ -142,7 +143,7 @@ fn check_addresses(found: &mut Found, nodes: &NodesConfig) {
             && !nodes.addresses.iter().any(|address| address.tls)
         {
             let rule = "needs a rediss:// address in nodes.addresses";
-            found.push(setting, quoted(file.display()), rule);
+            found.push(setting, quoted(shown_path(file)), rule);
         }
     }
 }
@@ -151,8 +152,8 @@ fn check_addresses(found: &mut Found, nodes: &NodesConfig) {
 fn check_pair(found: &mut Found, section: &str, certificate: Option<&Path>, key: Option<&Path>) {
     let names = [format!("{section}.cert_file"), format!("{section}.key_file")];
     match (certificate, key) {
-        (Some(path), None) => found.push(&names[0], quoted(path.display()), format!("needs {}", names[1])),
-        (None, Some(path)) => found.push(&names[1], quoted(path.display()), format!("needs {}", names[0])),
+        (Some(path), None) => found.push(&names[0], quoted(shown_path(path)), format!("needs {}", names[1])),
+        (None, Some(path)) => found.push(&names[1], quoted(shown_path(path)), format!("needs {}", names[0])),
         (None, None) | (Some(_), Some(_)) => {}
     }
 }
@@ -211,12 +212,12 @@ fn check_grpc_tls(found: &mut Found, tls: &GrpcTlsConfig) {
     if let Some(path) = &tls.client_ca_file
         && tls.cert_file.is_none()
     {
-        found.push("grpc.tls.client_ca_file", quoted(path.display()), "needs grpc.tls.cert_file");
+        found.push("grpc.tls.client_ca_file", quoted(shown_path(path)), "needs grpc.tls.cert_file");
     }
     if let Some(path) = &tls.client_crl_file
         && tls.client_ca_file.is_none()
     {
-        found.push("grpc.tls.client_crl_file", quoted(path.display()), "needs grpc.tls.client_ca_file");
+        found.push("grpc.tls.client_crl_file", quoted(shown_path(path)), "needs grpc.tls.client_ca_file");
     }
     if tls.client_auth == ClientAuth::Optional && tls.client_ca_file.is_none() {
         let rule = "needs grpc.tls.client_ca_file; without it clients are not asked for a certificate";
@@ -318,7 +319,7 @@ fn check_tracing(found: &mut Found, tracing: &TracingConfig) {
     if let Some(path) = &tracing.ca_file
         && !is_encrypted
     {
-        found.push("tracing.ca_file", quoted(path.display()), "needs tracing.otlp_endpoint with https://");
+        found.push("tracing.ca_file", quoted(shown_path(path)), "needs tracing.otlp_endpoint with https://");
     }
     let ratio = tracing.sample_ratio.0;
     if !(0.0..=1.0).contains(&ratio) {

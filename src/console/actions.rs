@@ -16,6 +16,7 @@ use super::responses::{HTML, TEXT, redirect, respond};
 use super::viewer::{Denial, Viewer};
 use crate::lock::LockError;
 use crate::queue::{Edited, ItemState, QueueError};
+use crate::runtime::AUDIT;
 use crate::security::access::{AccessScope, Need, Right, Service};
 use crate::types::ids::{ItemId, LockName, QueueName, ScheduleName};
 use crate::types::token::Token;
@@ -236,11 +237,11 @@ pub(super) async fn act(
     let (name, item) = (form.name.escape_debug(), form.id.escape_debug());
     match result {
         Ok(is_changed) => {
-            tracing::info!(action = path, %name, %item, identity, is_changed, "an operator has used the console");
+            tracing::info!(target: AUDIT, action = path, %name, %item, identity, is_changed, outcome = "OK", "an operator has used the console");
             redirect(&back(&[("did", if is_changed { "changed" } else { "unchanged" })]))
         }
         Err(error) => {
-            tracing::warn!(action = path, %name, %item, identity, %error, "an action on the console has failed");
+            tracing::warn!(target: AUDIT, action = path, %name, %item, identity, %error, "an action on the console has failed");
             let (code, title, text) = error.explained();
             explain(code, title, &text)
         }

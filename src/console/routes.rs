@@ -198,6 +198,7 @@ async fn show_overview(State(console): State<Arc<Console>>, headers: HeaderMap) 
         recent: history.recent_calls(),
         errors: &history.errors(&console.calls),
         queues,
+        identities: &console.calls.identities.all(),
     };
     let frame = console.frame(Tab::Overview, &viewer, "");
     answer(&frame, "Overview", &html! {}, &overview::overview(&frame, &shown))

@@ -153,6 +153,9 @@ fn credentials(headers: &HeaderMap) -> Result<Credentials, Refusal> {
         }
         _ => return Err(Refusal::Malformed),
     };
+    if token.is_empty() {
+        return Err(Refusal::NoCredentials);
+    }
     Ok(Credentials { token: Some(bearer::hash(&token)), certificate: Arc::default() })
 }
 
@@ -218,6 +221,13 @@ mod tests {
         assert!(matches!(may(Some(&token), AccessScope::Prefix("")), Err(Denial::Forbidden(_))));
         for wrong in [None, Some("Basic !"), Some("Digest x"), Some(basic("other").as_str())] {
             assert!(matches!(may(wrong, AccessScope::Name("a/1")), Err(Denial::SignIn(_))), "{wrong:?}");
+        }
+    }
+
+    #[test]
+    fn empty_password_is_no_token() {
+        for authorization in [basic(""), "Bearer ".to_owned()] {
+            assert!(credentials(&headers(&[("authorization", &authorization)])).is_err(), "{authorization}");
         }
     }
 

@@ -367,8 +367,10 @@ pub struct MaintenanceMeter {
 /// Counts the batches sent to one node.
 #[derive(Debug, Default)]
 pub struct NodeMeter {
-    /// Durations of answered batches.
+    /// Durations of batches that were answered, or given up after a stall.
     pub batches: DurationHistogram,
+    /// [Stalls](crate::node::stalls).
+    pub stalls: Counter,
     /// Number of operations per batch.
     pub operations: SizeHistogram,
     /// Answered operations.

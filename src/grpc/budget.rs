@@ -10,6 +10,9 @@
 //!
 //! A client is an identity of the access rules. Callers without a credential count as one client
 //! per address.
+//!
+//! Other limits belong to the whole daemon, and a single program may need most of one: connections, waiters, and so
+//! on. If the rules have several identities, each gets a [share](CallBudgets::take_share) of these.
 
 use std::collections::HashMap;
 use std::net::{IpAddr, Ipv6Addr};
@@ -19,7 +22,7 @@ use std::sync::{Arc, Weak};
 use event_listener::{Event, EventListener};
 use parking_lot::Mutex;
 
-use crate::types::limits::{OPEN_CALLS_MAX, OPEN_CALLS_PER_CONNECTION_MAX};
+use crate::types::limits::{OPEN_CALLS_MAX, OPEN_CALLS_PER_CONNECTION_MAX, OPERATIONS_QUEUED_MAX};
 
 /// A resource that calls use.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -32,10 +35,36 @@ pub enum Resource {
     ArrivingBytes,
     /// Memory for unread answers, in bytes.
     LeavingBytes,
+    /// Connections that may stay.
+    Connections,
+    /// Operations for the nodes.
+    Operations,
+    /// Calls that may wait for a lock.
+    Waiters,
+    /// Bytes of requests with values or payloads.
+    WrittenBytes,
+    /// Memory for the keys that watches remember, in bytes.
+    WatchedBytes,
 }
 
+/// The limits of the daemon of which an identity gets a share.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct SharedLimits {
+    /// Connections that may stay.
+    pub connections: usize,
+    /// Calls that wait for locks.
+    pub waiters: usize,
+    /// Bytes of values that are being written.
+    pub written_bytes: usize,
+    /// Memory of watches, in bytes.
+    pub watched_bytes: usize,
+}
+
+/// An identity may have this many times as much as stays free. So it leaves an eighth.
+const SHARE_FACTOR: usize = 7;
+
 /// The number of kinds of resources.
-const RESOURCES: usize = 4;
+const RESOURCES: usize = 9;
 
 /// The owner of a budget, from the narrowest to the widest.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -125,15 +154,30 @@ pub struct Budgets {
 
 impl Budgets {
     /// The budgets of a daemon that accepts `calls_max` calls at a time, and `bytes_max` in each direction.
-    pub fn new(calls_max: usize, bytes_max: usize) -> Self {
-        let max = [calls_max, OPEN_CALLS_MAX, bytes_max, bytes_max];
+    pub fn new(calls_max: usize, bytes_max: usize, shared: SharedLimits) -> Self {
+        let SharedLimits { connections, waiters, written_bytes, watched_bytes } = shared;
+        // The rest of a node's queue is for extensions and background work.
+        let operations = OPERATIONS_QUEUED_MAX / 2;
+        let max = [
+            calls_max,
+            OPEN_CALLS_MAX,
+            bytes_max,
+            bytes_max,
+            connections,
+            operations,
+            waiters,
+            written_bytes,
+            watched_bytes,
+        ];
         Self { daemon: Budget::new(max), clients: Arc::default() }
     }
 
     /// The budget of a new connection that may have `calls_max` calls in flight.
     pub fn of_connection(&self, calls_max: usize) -> Arc<Budget> {
-        let [_, _, arriving, leaving] = self.daemon.max;
-        Budget::new([calls_max, OPEN_CALLS_PER_CONNECTION_MAX, arriving / 4, leaving / 4])
+        let mut max = self.daemon.max.map(|max| max / 4);
+        (max[Resource::Calls as usize], max[Resource::OpenCalls as usize]) =
+            (calls_max, OPEN_CALLS_PER_CONNECTION_MAX);
+        Budget::new(max)
     }
 
     /// The budget of a client. It exists while one of the client's calls or connections uses it.
@@ -183,6 +227,29 @@ impl CallBudgets {
     /// [`Exceeded`], and nothing is taken.
     pub fn take_after_wait(&self, resource: Resource, amount: usize) -> Result<Taken, Exceeded> {
         self.take_checked(resource, amount, BudgetScope::Client)
+    }
+
+    /// Takes an amount of one of the [`SharedLimits`]. With `has_neighbours`, the client must leave some for them,
+    /// unless it has nothing yet. The engine has limits of its own for all but the memory of watches.
+    ///
+    /// # Errors
+    /// [`Exceeded`], and nothing is taken.
+    pub fn take_share(
+        &self,
+        resource: Resource,
+        amount: usize,
+        has_neighbours: bool,
+    ) -> Result<Taken, Exceeded> {
+        let (taken, [_, own, all]) = self.add(resource, amount);
+        let max = self.0[BudgetScope::Daemon as usize].max[resource as usize];
+        let free = max.saturating_sub(all + amount);
+        if has_neighbours && own > 0 && own + amount > free.saturating_mul(SHARE_FACTOR) {
+            return Err(Exceeded { scope: BudgetScope::Client, resource, amount, max: own });
+        }
+        if resource == Resource::WatchedBytes && all + amount > max {
+            return Err(Exceeded { scope: BudgetScope::Daemon, resource, amount, max });
+        }
+        Ok(taken)
     }
 
     /// Takes an amount even if the budgets do not allow it.
@@ -237,6 +304,20 @@ impl Taken {
         self.amount += std::mem::take(&mut more.amount);
         Ok(())
     }
+
+    /// Makes a [share](CallBudgets::take_share) larger or smaller.
+    ///
+    /// # Errors
+    /// [`Exceeded`], and the amount stays.
+    pub fn resize(&mut self, amount: usize, has_neighbours: bool) -> Result<(), Exceeded> {
+        if amount > self.amount {
+            self.from.take_share(self.resource, amount - self.amount, has_neighbours)?.amount = 0;
+        } else {
+            drop(Taken { resource: self.resource, amount: self.amount - amount, from: self.from.clone() });
+        }
+        self.amount = amount;
+        Ok(())
+    }
 }
 
 impl Drop for Taken {
@@ -268,7 +349,7 @@ mod tests {
 
     #[test]
     fn greedy_clients_leave_something_for_others() {
-        let budgets = Budgets::new(CALLS_MAX, usize::MAX);
+        let budgets = Budgets::new(CALLS_MAX, usize::MAX, Default::default());
         let of = |name: &str| {
             budgets.of_call(budgets.of_connection(usize::MAX), budgets.of_client(identity(name)))
         };
@@ -287,7 +368,7 @@ mod tests {
 
     #[test]
     fn refusal_takes_nothing_and_names_the_budget() {
-        let budgets = Budgets::new(CALLS_MAX, usize::MAX);
+        let budgets = Budgets::new(CALLS_MAX, usize::MAX, Default::default());
         let call = budgets.of_call(budgets.of_connection(2), budgets.of_client(ClientName::Local));
         let mut taken = call.take(Resource::Calls, 1).unwrap();
         taken.grow(1).unwrap();
@@ -304,13 +385,30 @@ mod tests {
 
     #[test]
     fn budgets_of_gone_clients_are_removed() {
-        let budgets = Budgets::new(CALLS_MAX, usize::MAX);
+        let budgets = Budgets::new(CALLS_MAX, usize::MAX, Default::default());
         let first = budgets.of_client(identity("a"));
         for number in 0..10_000 {
             budgets.of_client(identity(&number.to_string()));
         }
         assert!(Arc::ptr_eq(&first, &budgets.of_client(identity("a"))));
         assert!(budgets.clients.lock().len() < 100);
+    }
+
+    #[test]
+    fn identity_leaves_an_eighth_of_a_shared_limit() {
+        let budgets =
+            Budgets::new(CALLS_MAX, 0, SharedLimits { watched_bytes: 800, ..SharedLimits::default() });
+        let grow = |name, has_neighbours| {
+            let call = budgets.of_call(budgets.of_connection(1), budgets.of_client(identity(name)));
+            let mut taken = call.take_anyway(Resource::WatchedBytes, 0);
+            while taken.resize(taken.amount + 1, has_neighbours).is_ok() {}
+            taken
+        };
+        assert_eq!(grow("alone", false).amount, 800);
+        let [mut a, b] = ["a", "b"].map(|name| grow(name, true));
+        assert_eq!([a.amount, b.amount], [700, 87]);
+        a.resize(13, true).unwrap();
+        assert_eq!(budgets.daemon.used(Resource::WatchedBytes), 100);
     }
 
     #[test]

@@ -11,7 +11,7 @@ use tokio::sync::watch;
 use tonic::{Extensions, Status};
 
 use super::access::ApiCaller;
-use super::budget::CallBudgets;
+use super::budget::{CallBudgets, Resource, Taken};
 use super::deadline::CallTime;
 use super::fields::ValidationLimits;
 use super::reason::Retry;
@@ -77,6 +77,8 @@ pub struct Call<'a> {
     pub time: CallTime,
     /// The client's connection.
     pub connection: &'a ConnectionInfo,
+    /// The limits for what the client has in flight.
+    pub budgets: &'a CallBudgets,
 }
 
 impl Call<'_> {
@@ -90,6 +92,15 @@ impl Call<'_> {
         parse: impl FnOnce(M, &ValidationLimits) -> Result<T, Invalid>,
     ) -> Result<T, Status> {
         self.api.parse(request, parse)
+    }
+
+    /// Takes an amount from the caller's share of the daemon, until the result is dropped.
+    ///
+    /// # Errors
+    /// The answer to a call that is refused.
+    pub fn take_share(&self, resource: Resource, amount: usize) -> Result<Taken, Status> {
+        let taken = self.budgets.take_share(resource, amount, self.caller.has_neighbours());
+        taken.map_err(|exceeded| status::exceeded(&exceeded))
     }
 
     /// The current time.
@@ -151,6 +162,7 @@ impl StreamCall {
             caller: &self.origin.caller,
             time: self.origin.time,
             connection: &self.origin.connection,
+            budgets: &self.origin.budgets,
         }
     }
 

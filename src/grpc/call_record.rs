@@ -12,6 +12,7 @@ use super::method::{Entrance, Method};
 use super::status;
 use crate::runtime::{Clock, Moment};
 use crate::telemetry::calls::{CODES, CallMeter, MethodMeter, ReasonMeter};
+use crate::telemetry::identities::IdentityMeter;
 use crate::telemetry::log;
 use crate::telemetry::log::field;
 
@@ -26,6 +27,7 @@ pub(super) struct CallRecord {
     in_flight: Option<Taken>,
     pub(super) method: Arc<MethodMeter>,
     reasons: Arc<ReasonMeter>,
+    identity: Option<Arc<IdentityMeter>>,
 }
 
 impl CallRecord {
@@ -57,6 +59,7 @@ impl CallRecord {
             in_flight: None,
             method,
             reasons: calls.reasons.clone(),
+            identity: None,
         }
     }
 
@@ -77,8 +80,15 @@ impl CallRecord {
         Ok(())
     }
 
-    pub(super) fn set_identity(&self, identity: &str) {
+    /// Counts the call for this identity. Returns its counters.
+    pub(super) fn set_identity(&mut self, identity: &str, calls: &CallMeter) -> &Arc<IdentityMeter> {
         self.span.record(field::IDENTITY, identity);
+        self.identity.get_or_insert_with(|| {
+            let meter = calls.identities.of(identity);
+            meter.calls.inc();
+            meter.in_flight.inc();
+            meter
+        })
     }
 
     /// The call has ended with this result.
@@ -113,6 +123,14 @@ impl Drop for CallRecord {
     fn drop(&mut self) {
         let took = self.clock.now().since(self.started);
         self.method.ended(self.code.map(|code| code as usize), took);
+        if let Some(identity) = &self.identity {
+            identity.in_flight.dec();
+            match self.code {
+                Some(Code::PermissionDenied) => identity.denied.inc(),
+                Some(Code::ResourceExhausted) => identity.limited.inc(),
+                _ => {}
+            }
+        }
         let duration_ms = took.as_secs_f64() * 1000.0;
         match self.code {
             Some(code @ (Code::Internal | Code::DataLoss)) => {

@@ -14,7 +14,7 @@ use super::status::{ServiceError, bounded};
 use super::violation::Invalid;
 use crate::consensus::{
     ClusterEvent, ClusterStatus, DaemonFacts, EventKind, JoinProgress, LevelStatus, MemberState, NodeChange,
-    NodeConnection, NodeStatus, ResizeError,
+    NodeConnection, NodeStatus, Pace, ResizeError,
 };
 use crate::proto::v1;
 use crate::types::level::Level;
@@ -161,6 +161,8 @@ fn node_status(node: &NodeStatus) -> v1::NodeStatus {
         }),
         counts: node.counts,
         unstable: node.is_unstable.then_some(true),
+        stalled: (node.pace != Pace::Steady).then_some(true),
+        slow: (node.pace == Pace::Slow).then_some(true),
         problem: node.problem.as_deref().map(bounded).unwrap_or_default(),
         has_listed_memory: node.has_listed_incarnation,
         join: node.join.as_ref().map(join_progress),
@@ -275,6 +277,7 @@ mod tests {
             counts: false,
             is_full: false,
             is_unstable: false,
+            pace: Pace::Steady,
             joins: 0,
             problem: Some("ü".repeat(2_000)),
             has_listed_incarnation: Some(false),

@@ -6,7 +6,10 @@ use futures::stream::BoxStream;
 use prost::{Message, Name};
 use tonic::{Status, Streaming};
 
+use super::access::audit::AuditEntry;
+use super::access::load::Load;
 use super::access::names::ApiRequest;
+use super::budget::{Resource, Taken};
 use super::call::{Call, StreamCall};
 
 /// Answers a request.
@@ -59,13 +62,39 @@ pub(super) fn run<'a, M: UnaryRequest>(
     call: Call<'a>,
     request: M,
 ) -> BoxFuture<'a, Result<M::Response, Status>> {
-    let caller = call.caller;
-    if let Err(refusal) = caller.permit(&request) {
-        return future::ready(Err(refusal)).boxed();
+    let (caller, method) = (call.caller, &M::METHOD);
+    let audit = method
+        .is_audited()
+        .then(|| AuditEntry::of(method, caller.identity(), call.connection.address, &request.resources()));
+    let (answer, shares) = match caller.permit(&request).and_then(|()| take_shares(call, &request)) {
+        Err(refusal) => (future::ready(Err(refusal)).boxed(), Vec::new()),
+        Ok(shares) if !method.waits => (M::HANDLER(call, request), shares),
+        Ok(shares) => {
+            let copy = caller.copy_if_revocable(&request);
+            (caller.unless_revoked(copy, M::HANDLER(call, request)), shares)
+        }
+    };
+    if audit.is_none() && shares.is_empty() {
+        return answer;
     }
-    if !M::METHOD.waits {
-        return M::HANDLER(call, request);
+    let audit = audit.flatten();
+    let ended = answer.map(move |answer| {
+        drop(shares);
+        audit.into_iter().for_each(|audit| audit.end(answer.as_ref().err()));
+        answer
+    });
+    ended.boxed()
+}
+
+/// Takes the call's load from the caller's share of the daemon, if there are other identities.
+fn take_shares(call: Call<'_>, request: &impl ApiRequest) -> Result<Vec<Taken>, Status> {
+    if !call.caller.has_neighbours() {
+        return Ok(Vec::new());
     }
-    let copy = caller.copy_if_revocable(&request);
-    caller.unless_revoked(copy, M::HANDLER(call, request))
+    let Load { operations, waiters, stores } = request.load();
+    let bytes = if stores { request.encoded_len() } else { 0 };
+    let amounts =
+        [(Resource::Operations, operations), (Resource::Waiters, waiters), (Resource::WrittenBytes, bytes)];
+    let needed = amounts.into_iter().filter(|(_, amount)| *amount > 0);
+    needed.map(|(resource, amount)| call.take_share(resource, amount)).collect()
 }

@@ -20,6 +20,8 @@ pub struct Method {
     /// Whether a call may be repeated after an unknown outcome, whatever its fields are. Only a method that
     /// writes needs this mark.
     pub repeatable: bool,
+    /// Whether some of its calls also need the permission `force`.
+    pub may_force: bool,
     /// The longest message of the client, in bytes; `None` for the limit in the settings.
     pub bytes_max: Option<usize>,
     /// Whether the client sends one message or a stream.
@@ -50,6 +52,7 @@ impl Method {
             unlimited: false,
             waits: false,
             repeatable: false,
+            may_force: false,
             bytes_max: None,
             client_streams: false,
             server_streams: false,
@@ -84,6 +87,11 @@ impl Method {
         Self { repeatable: true, ..self }
     }
 
+    /// The same method, whose calls [may need `force`](Self::may_force).
+    pub const fn may_force(self) -> Self {
+        Self { may_force: true, ..self }
+    }
+
     /// The same method, whose request may have the largest values that any settings allow.
     pub const fn large(self) -> Self {
         Self { bytes_max: Some(IMPORT_BYTES_MAX), ..self }
@@ -99,11 +107,21 @@ impl Method {
         matches!(self.entrance, Entrance::Needs(need) if need.right != Right::Read)
     }
 
-    /// The service whose names the request has.
-    pub fn service(&self) -> Option<Service> {
+    /// The permission that every call needs.
+    pub fn need(&self) -> Option<Need> {
         match self.entrance {
-            Entrance::Needs(need) => Some(need.service),
+            Entrance::Needs(need) => Some(need),
             Entrance::Open | Entrance::Reflection | Entrance::Session => None,
         }
+    }
+
+    /// The service whose names the request has.
+    pub fn service(&self) -> Option<Service> {
+        self.need().map(|need| need.service)
+    }
+
+    /// Whether a call may need the permission `force` or `admin`.
+    pub fn is_audited(&self) -> bool {
+        self.may_force || self.need().is_some_and(|need| need.right.is_audited())
     }
 }

@@ -9,6 +9,7 @@ use http::{Request, Response};
 use prost::Message;
 use tonic::body::Body;
 
+use super::access::load::{Load, locks, page, records, values};
 use super::access::names::{
     ApiRequest, NamedResource, canceled, consumed, each, exported, imported, name, prefix, scheduled,
     watched, written,
@@ -66,7 +67,7 @@ pub fn calls() -> CallMeter {
 macro_rules! methods {
     ($(
         $kind:ident($path:literal, $request:ident => $response:ident, $handler:path)
-            needs($entrance:expr, $names:expr) $($mark:ident)*;
+            needs($entrance:expr, $names:expr $(, $load:expr)?) $($mark:ident)*;
     )*) => {
         /// The methods of the API.
         static API: &[Method] = &[$(<v1::$request as ApiRequest>::METHOD),*];
@@ -79,6 +80,11 @@ macro_rules! methods {
                     let names: fn(&Self) -> Vec<NamedResource<'_>> = $names;
                     names(self)
                 }
+
+                $(fn load(&self) -> Load {
+                    let load: fn(&Self) -> Load = $load;
+                    load(self)
+                })?
             }
 
             methods!(@$kind $request $response $handler);
@@ -134,16 +140,16 @@ macro_rules! methods {
 }
 
 // For each method: its kind, path, request, answer and handler; then the right that a call needs, and the
-// locks, queues and keys that the request names. `Method` explains the marks at the end.
+// locks, queues and keys that the request names, and its load if that is unusual. `Method` explains the marks at the end.
 methods! {
     unary("LockService/Acquire", AcquireRequest => AcquireResponse, lock::acquire::acquire)
-        needs(USE_LOCK, |r| name(&r.name)) waits;
+        needs(USE_LOCK, |r| name(&r.name), |r| locks(1, r.wait_timeout)) waits;
     unary("LockService/Extend", ExtendRequest => ExtendResponse, lock::lease::extend)
         needs(USE_LOCK, |r| name(&r.name)) unlimited repeatable;
     unary("LockService/Release", ReleaseRequest => ReleaseResponse, lock::lease::release)
         needs(USE_LOCK, |r| name(&r.name)) unlimited repeatable;
     unary("LockService/AcquireAll", AcquireAllRequest => AcquireAllResponse, lock::acquire::acquire_all)
-        needs(USE_LOCK, |r| each(&r.names)) waits;
+        needs(USE_LOCK, |r| each(&r.names), |r| locks(r.names.len(), r.wait_timeout)) waits;
     unary("LockService/ExtendAll", ExtendAllRequest => ExtendAllResponse, lock::lease::extend_all)
         needs(USE_LOCK, |r| each(&r.names)) unlimited repeatable;
     unary("LockService/ReleaseAll", ReleaseAllRequest => ReleaseAllResponse, lock::lease::release_all)
@@ -153,7 +159,7 @@ methods! {
     unary("LockService/GetLock", GetLockRequest => GetLockResponse, lock::view::get_lock)
         needs(READ_LOCK, |r| name(&r.name));
     unary("LockService/ListLocks", ListLocksRequest => ListLocksResponse, lock::view::list_locks)
-        needs(READ_LOCK, |r| prefix(&r.prefix));
+        needs(READ_LOCK, |r| prefix(&r.prefix), |r| page(r.page_size));
     stream("LockService/WatchLock", WatchLockRequest => WatchLockResponse, lock::view::watch_lock)
         needs(READ_LOCK, |r| name(&r.name));
     unary("LockService/CheckToken", CheckTokenRequest => CheckTokenResponse, lock::token::check_token)
@@ -162,7 +168,7 @@ methods! {
         needs(FORCE_LOCK, |r| name(&r.name)) repeatable;
 
     unary("QueueService/Put", PutRequest => PutResponse, queue::put::put)
-        needs(USE_QUEUE, |r| name(&r.queue));
+        needs(USE_QUEUE, |r| name(&r.queue), |r| values(r.items.len()));
     unary("QueueService/Reserve", ReserveRequest => ReserveResponse, queue::lease::reserve)
         needs(USE_QUEUE, |r| name(&r.queue)) waits repeatable;
     exchange("QueueService/Consume", ConsumeRequest => ConsumeResponse, queue::consume::consume)
@@ -171,23 +177,23 @@ methods! {
         queue::lease::extend)
         needs(USE_QUEUE, |r| name(&r.queue)) unlimited repeatable;
     unary("QueueService/Ack", AckRequest => AckResponse, queue::lease::ack)
-        needs(USE_QUEUE, |r| name(&r.queue)) repeatable;
+        needs(USE_QUEUE, |r| name(&r.queue), |r| records(r.leases.len())) repeatable;
     unary("QueueService/AckThen", AckThenRequest => AckThenResponse, queue::effects::ack_then)
         needs(USE_QUEUE, queue::effects::resources) repeatable;
     unary("QueueService/Nack", NackRequest => NackResponse, queue::lease::nack)
-        needs(USE_QUEUE, |r| name(&r.queue)) repeatable;
+        needs(USE_QUEUE, |r| name(&r.queue), |r| records(r.items.len())) repeatable;
     unary("QueueService/GetItem", GetItemRequest => GetItemResponse, queue::items::get_item)
         needs(READ_QUEUE, |r| name(&r.queue));
     unary("QueueService/WaitForItem", WaitForItemRequest => WaitForItemResponse, queue::items::wait_for_item)
         needs(READ_QUEUE, |r| name(&r.queue)) waits;
     unary("QueueService/ListItems", ListItemsRequest => ListItemsResponse, queue::items::list_items)
-        needs(READ_QUEUE, |r| name(&r.queue));
+        needs(READ_QUEUE, |r| name(&r.queue), |r| page(r.page_size));
     unary("QueueService/ListDead", ListDeadRequest => ListDeadResponse, queue::items::list_dead)
-        needs(READ_QUEUE, |r| name(&r.queue));
+        needs(READ_QUEUE, |r| name(&r.queue), |r| page(r.page_size));
     unary("QueueService/Reschedule", RescheduleRequest => RescheduleResponse, queue::items::reschedule)
         needs(USE_QUEUE, |r| name(&r.queue)) repeatable;
     unary("QueueService/Cancel", CancelRequest => CancelResponse, queue::items::cancel)
-        needs(USE_QUEUE, |r| canceled(&r.queue, r.even_if_leased)) repeatable;
+        needs(USE_QUEUE, |r| canceled(&r.queue, r.even_if_leased)) repeatable may_force;
     unary("QueueService/Redrive", RedriveRequest => RedriveResponse, queue::items::redrive)
         needs(FORCE_QUEUE, |r| name(&r.queue));
     unary("QueueService/Purge", PurgeRequest => PurgeResponse, queue::items::purge)
@@ -195,7 +201,7 @@ methods! {
     unary("QueueService/GetQueue", GetQueueRequest => GetQueueResponse, queue::manage::get_queue)
         needs(READ_QUEUE, |r| name(&r.queue));
     unary("QueueService/ListQueues", ListQueuesRequest => ListQueuesResponse, queue::manage::list_queues)
-        needs(READ_QUEUE, |r| prefix(&r.prefix));
+        needs(READ_QUEUE, |r| prefix(&r.prefix), |r| page(r.page_size));
     unary("QueueService/ConfigureQueue", ConfigureQueueRequest => ConfigureQueueResponse,
         queue::manage::configure_queue)
         needs(MANAGE_QUEUE, |r| name(&r.queue));
@@ -224,13 +230,13 @@ methods! {
     unary("KvService/Get", GetRequest => GetResponse, kv::read::get)
         needs(READ_KEY, |r| name(&r.key));
     unary("KvService/BatchGet", BatchGetRequest => BatchGetResponse, kv::read::batch_get)
-        needs(READ_KEY, |r| each(&r.keys));
+        needs(READ_KEY, |r| each(&r.keys), |r| records(r.keys.len()));
     unary("KvService/ListKeys", ListKeysRequest => ListKeysResponse, kv::read::list_keys)
-        needs(READ_KEY, |r| prefix(&r.prefix));
+        needs(READ_KEY, |r| prefix(&r.prefix), |r| page(r.page_size));
     stream("KvService/Watch", WatchRequest => WatchResponse, kv::watch::watch)
         needs(READ_KEY, watched);
     unary("KvService/Set", SetRequest => SetResponse, kv::write::set)
-        needs(USE_KEY, |r| written(&r.key, &r.fence, r.return_previous));
+        needs(USE_KEY, |r| written(&r.key, &r.fence, r.return_previous), |_| values(1));
     unary("KvService/Delete", DeleteRequest => DeleteResponse, kv::write::delete)
         needs(USE_KEY, |r| written(&r.key, &r.fence, r.return_previous));
     unary("KvService/Increment", IncrementRequest => IncrementResponse, kv::write::increment)
@@ -238,7 +244,7 @@ methods! {
     unary("KvService/Touch", TouchRequest => TouchResponse, kv::write::touch)
         needs(USE_KEY, |r| written(&r.key, &r.fence, false));
     unary("KvService/BatchSet", BatchSetRequest => BatchSetResponse, kv::write::batch_set)
-        needs(USE_KEY, |r| r.items.iter().flat_map(ApiRequest::resources).collect());
+        needs(USE_KEY, |r| r.items.iter().flat_map(ApiRequest::resources).collect(), |r| values(r.items.len()));
 
     unary("ClusterService/GetStatus", GetStatusRequest => GetStatusResponse, cluster::get_status)
         needs(READ_CLUSTER, |_| vec![]) unlimited;
@@ -265,7 +271,8 @@ methods! {
     stream("BackupService/Export", ExportRequest => ExportResponse, backup::export::export)
         needs(READ_CLUSTER, exported);
     unary("BackupService/Import", ImportRequest => ImportResponse, backup::import::import)
-        needs(MANAGE_CLUSTER, |r| r.records.iter().flat_map(imported).collect()) large repeatable;
+        needs(MANAGE_CLUSTER, |r| r.records.iter().flat_map(imported).collect(), |r| values(r.records.len()))
+        large repeatable;
 
     exchange("SessionService/Session", SessionRequest => SessionResponse, session::session)
         needs(Entrance::Session, |_| vec![]);

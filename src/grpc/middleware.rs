@@ -27,8 +27,8 @@ use tonic::Status;
 use tonic::body::Body;
 use tracing::Instrument;
 
-use super::access::Gate;
-use super::budget::{Budgets, ClientName};
+use super::access::{ApiCaller, Gate};
+use super::budget::{Budgets, CallBudgets, ClientName, Resource};
 use super::call::Origin;
 use super::call_record::CallRecord;
 use super::connect::{self, Connect, Leftover, NoCall, Protocol};
@@ -41,6 +41,7 @@ use super::unpack::unpack;
 use super::{methods, request_limits, status, web_pages};
 use crate::runtime::Clock;
 use crate::telemetry::calls::CallMeter;
+use crate::telemetry::identities::IdentityMeter;
 
 /// The layer around all services.
 #[derive(Clone)]
@@ -92,6 +93,27 @@ impl Middleware {
         Ok(request)
     }
 
+    /// Lets the connection stay if the caller has a credential, and its share allows that.
+    fn keep(
+        &self,
+        connection: &ConnectionInfo,
+        caller: &ApiCaller,
+        budgets: &CallBudgets,
+        meter: &Arc<IdentityMeter>,
+    ) -> Result<(), Status> {
+        let Some(credentials) = caller.credentials() else { return Ok(()) };
+        let share = || budgets.take_share(Resource::Connections, 1, caller.has_neighbours());
+        connection.permit.keep_for(credentials, meter, share).inspect_err(|_| {
+            if connection.permit.is_first_refusal() {
+                self.calls.connections.refused.inc();
+            }
+            if meter.may_warn(self.clock.now()) {
+                let (identity, connections) = (caller.identity(), meter.connections.get());
+                tracing::warn!(identity, connections, "refusing further connections (grpc.max_connections)");
+            }
+        })
+    }
+
     /// Steps 3 to 6.
     fn admit(
         &self,
@@ -104,17 +126,19 @@ impl Middleware {
         web_pages::check(request.headers())?;
         request_limits::check_headers(request.headers())?;
         let caller = self.gate.admit(request, method)?;
-        if let Some(identity) = caller.identity() {
-            call.set_identity(identity);
-        }
         let client = match caller.authenticated_identity() {
-            Some(identity) => {
-                connection.permit.keep()?;
-                self.budgets.of_client(ClientName::Identity(identity.to_owned()))
-            }
+            Some(identity) => self.budgets.of_client(ClientName::Identity(identity.to_owned())),
             None => connection.address_budget.clone(),
         };
         let budgets = self.budgets.of_call(connection.budget.clone(), client);
+        if let Some(identity) = caller.identity() {
+            let meter = call.set_identity(identity, &self.calls);
+            let kept = self.keep(&connection, &caller, &budgets, meter);
+            // A holder can extend its lease on a connection that may not stay.
+            if !method.is_some_and(|method| method.unlimited) {
+                kept?;
+            }
+        }
         call.enter(&budgets, method)?;
         let time = CallTime::of(request.headers(), call.started);
         Ok(Origin { caller, time, budgets, connection, is_grpc: matches!(protocol, Protocol::Grpc) })
@@ -241,7 +265,7 @@ mod tests {
         let middleware = Middleware {
             requests: RequestLimits::new(clock.clone(), Duration::from_secs(1)),
             gate: Gate::new(None, calls.clone()),
-            budgets: Budgets::new(2, usize::MAX),
+            budgets: Budgets::new(2, usize::MAX, Default::default()),
             message_bytes_max: 100,
             operators: None,
             calls: calls.clone(),

@@ -75,7 +75,7 @@ use crate::types::limits;
 use crate::types::memory::MemoryBudget;
 use crate::workflow::Workflows;
 use access::Gate;
-use budget::Budgets;
+use budget::{Budgets, SharedLimits};
 use call::{Api, stopped};
 use fields::ValidationLimits;
 use health::Health;
@@ -129,7 +129,9 @@ pub struct Settings {
     pub calls_per_connection_max: usize,
     /// Most calls in flight in the daemon, including streams. Each needs about 10 KiB.
     pub calls_max: usize,
-    /// Limits the bytes of requests and answers.
+    /// Most calls that wait for locks.
+    pub waiters_max: usize,
+    /// Limits the bytes of requests, answers and watches.
     pub memory: MemoryBudget,
     /// Most TLS handshakes in progress. If there are more, the oldest is given up. Each needs some
     /// tens of KiB.
@@ -168,6 +170,7 @@ impl Default for Settings {
             calls_per_connection_max: limits::WAITERS_PER_NAME_MAX,
             // All waiters, and as many calls that do not wait.
             calls_max: 2 * limits::WAITERS_MAX,
+            waiters_max: limits::WAITERS_MAX,
             memory: MemoryBudget::MAX,
             handshakes_max: 1_024,
             handshake_timeout: Duration::from_secs(10),
@@ -239,7 +242,11 @@ pub async fn serve(
     };
     let api = services.api(stopping.clone());
     let routes = Routes::new(api, health.server(), services.settings.message_bytes_max)?;
-    let budgets = Budgets::new(services.settings.calls_max, services.settings.transfer_bytes_max());
+    let budgets = Budgets::new(
+        services.settings.calls_max,
+        services.settings.transfer_bytes_max(),
+        services.shared_limits(),
+    );
     let server = ApiServer {
         routes,
         middleware: services.middleware(budgets.clone()),
@@ -302,6 +309,15 @@ impl Services {
         })
     }
 
+    fn shared_limits(&self) -> SharedLimits {
+        SharedLimits {
+            connections: transport::permits_beside_newcomers(self.settings.connections_max),
+            waiters: self.settings.waiters_max,
+            written_bytes: self.keys.writes_bytes().1,
+            watched_bytes: self.settings.memory.watches(),
+        }
+    }
+
     fn middleware(&self, budgets: Budgets) -> Middleware {
         let clock = self.runtime.clock.clone();
         Middleware {
@@ -323,7 +339,7 @@ impl Services {
             reading_timeout: self.settings.reading_timeout,
             probation: self.access.as_ref().map(|_| self.settings.newcomer_timeout),
         };
-        Acceptor::new(settings, budgets, self.runtime.clone(), self.calls.clone())
+        Acceptor::new(settings, budgets, self.access.clone(), self.runtime.clone(), self.calls.clone())
     }
 
     /// `None` if TCP is not encrypted.

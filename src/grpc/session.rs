@@ -71,9 +71,12 @@ pub fn session(call: StreamCall, requests: Streaming<EncodedCalls>) -> Events<v1
     // The stream ends at a message that can't be read. Its error comes after the answers to all calls
     // before it, because it says that the calls without an answer were not applied.
     let unreadable = Arc::new(Mutex::new(None));
-    let problem = unreadable.clone();
+    let (problem, refusal) = (unreadable.clone(), unreadable.clone());
+    // The same if the token is removed. Otherwise the client would never open a session with its new one.
+    let forgotten = session.origin.caller.forgotten().map(move |status| *refusal.lock() = Some(status));
     let answers = requests
         .take_until(call::stopped(stopping.clone()))
+        .take_until(forgotten)
         .map_ok(|message| stream::iter(message.calls).map(lists::decode::<v1::SessionCall>))
         .try_flatten()
         .scan((), move |(), call| {
@@ -240,17 +243,15 @@ impl Session {
         let (api, Origin { caller, budgets, connection, .. }) = (&*self.api, &self.origin);
         let (method, headers) = (&M::METHOD, HeaderMap::new());
         let mut record = CallRecord::start(method.path, &headers, connection.address, &api.clock, &api.calls);
-        let admitted = caller.for_method(method).and_then(|caller| {
-            caller.identity().inspect(|identity| record.set_identity(identity));
-            record.enter(budgets, Some(method)).map(|()| caller)
-        });
+        let admitted = caller.for_method(method);
+        if let Some(identity) = admitted.as_ref().unwrap_or(caller).identity() {
+            record.set_identity(identity, &api.calls);
+        }
+        let admitted = admitted.and_then(|caller| record.enter(budgets, Some(method)).map(|()| caller));
         let answered = match admitted {
             Ok(caller) => {
                 let handled = record.span.in_scope(|| {
-                    handler::run(
-                        Call { api, caller: &caller, time, connection: &self.origin.connection },
-                        request,
-                    )
+                    handler::run(Call { api, caller: &caller, time, connection, budgets }, request)
                 });
                 let handled = AssertUnwindSafe(handled.instrument(record.span.clone())).catch_unwind();
                 handled.await.unwrap_or_else(|_| Err(status::panicked()))

@@ -40,9 +40,12 @@ pub(super) fn answer<M: UnaryRequest>(call: Request<Body>, bytes_max: usize, api
     async move {
         let answered = match request.await {
             Ok((extensions, request)) => match Origin::of(&extensions) {
-                Ok(Origin { caller, time, connection, .. }) => {
-                    handler::run(Call { api: &api, caller: &caller, time, connection: &connection }, request)
-                        .await
+                Ok(Origin { caller, time, connection, budgets, .. }) => {
+                    handler::run(
+                        Call { api: &api, caller: &caller, time, connection: &connection, budgets: &budgets },
+                        request,
+                    )
+                    .await
                 }
                 Err(refusal) => Err(refusal),
             },

@@ -25,9 +25,9 @@ use crate::node::earlier::EARLIER_NODE_KEY;
 use crate::node::handshake::{Inspection, Replicated, ServerRefusal};
 use crate::node::keyspace::{AOF_KEY, NODE_KEY};
 use crate::node::plain_read::{PlainRead, PlainReadReply};
-use crate::node::storage::{MemoryUse, Storage};
+use crate::node::storage::{DiskState, MemoryUse, Storage};
 use crate::node::wire::{self, Batch};
-use crate::node::{CallError, Persistence, SCRIPT_MISSING};
+use crate::node::{CallError, Persistence, SCRIPT_MISSING, TOO_SLOW};
 use crate::security::tls;
 use crate::types::token::Ballot;
 
@@ -236,11 +236,11 @@ fn unreachable(reason: &str) -> Failure {
 // ---------------------------------------------------------------------------------------------------------------------
 // Commands
 
-/// Returns version, role and settings of a server, and its memory use.
+/// Returns version, role and settings of a server, and the state of its memory and files.
 pub(super) async fn inspect(
     client: &Client,
     assume_noeviction: bool,
-) -> Result<(Inspection, Option<MemoryUse>), Failure> {
+) -> Result<(Inspection, Vitals), Failure> {
     let info: String = match client.info(None).await {
         Ok(info) => info,
         Err(error) => return Err(failure("INFO", &error)),
@@ -272,7 +272,25 @@ pub(super) async fn inspect(
         is_shard: is_clustered && !has_all_slots(client).await?,
         maxmemory_policy,
     };
-    Ok((inspection, memory_in(&info)))
+    // The status of a file that is switched off does not change any more.
+    let statuses: &[_] = match field("aof_enabled").as_deref() {
+        Some("1") => &["aof_last_write_status", "aof_last_bgrewrite_status", "rdb_last_bgsave_status"],
+        _ => &["rdb_last_bgsave_status"],
+    };
+    let statuses: Vec<_> = statuses.iter().filter_map(|name| field(name)).collect();
+    let disk = (!statuses.is_empty()).then(|| DiskState {
+        has_failed: statuses.iter().any(|status| status != "ok"),
+        aof_bytes: number("aof_current_size"),
+        delayed_fsyncs: number("aof_delayed_fsync"),
+    });
+    Ok((inspection, Vitals { memory: memory_in(&info), disk }))
+}
+
+/// What INFO says about a server's memory and files.
+#[derive(Clone, Copy, Default)]
+pub(super) struct Vitals {
+    pub(super) memory: Option<MemoryUse>,
+    pub(super) disk: Option<DiskState>,
 }
 
 /// The memory use in the output of INFO.
@@ -616,6 +634,9 @@ fn connect_failure(error: &Error) -> Failure {
     }
     if error.details().contains("max number of clients reached") {
         return unreachable("it has reached its maxclients: raise that, or close connections");
+    }
+    if *error.kind() == ErrorKind::Timeout {
+        return unreachable(&format!("{TOO_SLOW}: no answer within nodes.connect_timeout"));
     }
     let command = match reply_code(error) {
         Some("DENIED") => return Failure::Refused(ServerRefusal::ProtectedMode),

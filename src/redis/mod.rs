@@ -48,10 +48,10 @@ use self::client::{Connected, Failure};
 use crate::node::handshake::{self, Inspection, Replicated, ServerRefusal, Welcome};
 use crate::node::keyspace::{MEMBERS_KEY, NODE_KEY, changes_channel, daemon_channel};
 use crate::node::plain_read::{PlainRead, PlainReadReply};
-use crate::node::storage::MemoryUse;
+use crate::node::storage::{DiskState, MemoryUse};
 use crate::node::wire::Batch;
 use crate::node::{
-    CallError, DaemonIdentity, Hint, HintSink, Node, NodeState, Persistence, earlier, script, wire,
+    CallError, DaemonIdentity, Hint, HintSink, Node, NodeState, Persistence, TOO_SLOW, earlier, script, wire,
 };
 use crate::runtime::{Moment, Runtime};
 use crate::types::ids::NodeIndex;
@@ -147,8 +147,8 @@ struct Link {
     generation: u64,
     /// Whether to receive notifications about changes.
     watching: bool,
-    /// Memory use of the server at its last inspection.
-    memory: Option<MemoryUse>,
+    /// The state of the server at its last inspection.
+    vitals: client::Vitals,
     /// The latest [`Welcome::run`], and when the server was last seen with it.
     seen: Option<(Arc<str>, Moment, Option<Replicated>)>,
     /// Whether a connection has dropped hints because too many arrived at once.
@@ -215,7 +215,7 @@ impl RedisNode {
                 end: None,
                 generation: 0,
                 watching: false,
-                memory: None,
+                vitals: client::Vitals::default(),
                 seen: None,
                 has_many_hints: false,
                 logged: false,
@@ -304,7 +304,15 @@ impl Node for RedisNode {
     }
 
     fn memory_use(&self) -> Option<MemoryUse> {
-        self.shared.link().memory
+        self.shared.link().vitals.memory
+    }
+
+    fn disk_state(&self) -> Option<DiskState> {
+        self.shared.link().vitals.disk
+    }
+
+    fn connects(&self) -> u64 {
+        self.shared.link().generation
     }
 
     fn watch_changes(&self, on: bool) {
@@ -388,7 +396,7 @@ impl Shared {
             },
             reason = ended.clone() => (Err(CallError::Lost(reason)), false),
             () = self.runtime.clock.sleep_until(deadline).fuse() => {
-                (Err(CallError::Lost(format!("no reply within {timeout:?}").into())), true)
+                (Err(CallError::Lost(format!("{TOO_SLOW}: no reply within {timeout:?}").into())), true)
             }
         }
     }
@@ -438,7 +446,7 @@ impl Shared {
         select_biased! {
             result = work => result,
             () = self.runtime.clock.sleep_until(deadline).fuse() => {
-                Err(Failure::Unreachable("it does not answer".into()))
+                Err(Failure::Unreachable(format!("{TOO_SLOW}: it does not answer in time").into()))
             }
         }
     }
@@ -518,8 +526,8 @@ impl Shared {
 
     /// Inspects the server. Also returns its run_id.
     async fn inspect(&self, client: &Client) -> Result<(Inspection, Arc<str>), Failure> {
-        let (found, memory) = client::inspect(client, self.options.assume_noeviction).await?;
-        self.link().memory = memory;
+        let (found, vitals) = client::inspect(client, self.options.assume_noeviction).await?;
+        self.link().vitals = vitals;
         let judged = handshake::inspect(&found);
         if let Err(ServerRefusal::Evicts { .. }) = judged {
             // If this fails, the server is refused all the same.
@@ -727,6 +735,9 @@ impl Shared {
             }
             _ if before == state => return,
             (_, NodeState::Unreachable(reason)) if reason.as_ref() == DROPPED => {}
+            (_, NodeState::Unreachable(reason)) if reason.starts_with(TOO_SLOW) => {
+                warn!(node, address, reason = reason.as_ref(), "node does not answer in time");
+            }
             (_, NodeState::Unreachable(reason)) => {
                 warn!(node, address, reason = reason.as_ref(), "node is unreachable");
             }

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::Arc;
 
+use crate::client::text;
 use crate::config::Settings;
 use crate::consensus::maintenance::discovery;
 use crate::consensus::members::lineage::Fork;
@@ -16,7 +17,8 @@ use crate::node::{DaemonIdentity, KnownCluster, NodeState};
 use crate::redis::RedisOptions;
 use crate::redis::probe::{Probe, probe};
 use crate::runtime::system;
-use crate::security::tls;
+use crate::security::access::Rules;
+use crate::security::{revocations, tls};
 use crate::telemetry::access::Certificate;
 use crate::types::ids::{NodeIndex, ProposerId};
 use crate::types::quorum::ClusterSize;
@@ -49,6 +51,8 @@ pub struct NodeCheck {
     pub member_state: String,
     /// How many records a join in progress has merged.
     pub merged_records: Option<u64>,
+    /// How many records have changes that it is known to lack; `None` unless all nodes answer.
+    pub missed_records: Option<u64>,
 }
 
 /// Checks every node, and whether a daemon with these settings could run on this machine.
@@ -117,6 +121,7 @@ pub async fn check(settings: &Settings) -> CheckReport {
     report.findings.extend(findings::too_small(&memory.collect()));
     let open = size.indexes().zip(&probes).filter(|(_, (_, probe))| probe.survey.is_open);
     report.findings.extend(findings::open(&open.map(|(node, _)| node).collect::<Vec<_>>()));
+    let reports = if answered.len() == size.nodes() { witnesses().await } else { Witnesses::default() };
     for (node, (address, probe)) in size.indexes().zip(probes) {
         let answer = answered.iter().find(|answer| answer.node == node);
         let (counts, member_state, finding) = member_state(node, answer, &judgement);
@@ -134,6 +139,11 @@ pub async fn check(settings: &Settings) -> CheckReport {
             counts,
             member_state,
             merged_records: probe.survey.merged,
+            missed_records: reports
+                .0
+                .iter()
+                .filter_map(|it| Some(it.reported.nodes.get(usize::from(node.0))?.notes))
+                .max(),
         });
     }
     let versions: BTreeMap<u8, String> = report
@@ -145,6 +155,7 @@ pub async fn check(settings: &Settings) -> CheckReport {
     report.findings.extend(findings::open_files(super::open_files::raise_open_files(), settings));
     report.findings.extend(findings::bootstrap(is_founded(&judgement), settings));
     report.findings.extend(of_certificate_files(settings, runtime.clock.wall_unix_ms() / 1_000));
+    report.findings.extend(of_access_files(settings));
     // A stable sort: findings of the same severity stay ordered by node.
     report.findings.sort_by_key(|finding| finding.severity);
     report
@@ -187,6 +198,20 @@ fn of_certificate_files(settings: &Settings, now_s: u64) -> Vec<Finding> {
         findings::certificate_file(&certificate.to_string(), expiry?.saturating_sub(now_s))
     };
     expiries.into_iter().filter_map(finding).collect()
+}
+
+fn of_access_files(settings: &Settings) -> Vec<Finding> {
+    let read = |file: &Option<PathBuf>| std::fs::read(file.as_ref()?).ok();
+    let rules = read(&settings.access.file).and_then(|text| Rules::parse(&text::decode(&text).ok()?).ok());
+    let (tls, mut warnings) = (&settings.grpc.tls, rules.map(|rules| rules.warnings).unwrap_or_default());
+    if let Some(authorities) = read(&tls.client_ca_file) {
+        warnings.extend(revocations::warnings(&authorities, read(&tls.client_crl_file).as_deref()));
+    }
+    let finding = |warning: &String| {
+        let (found, advice) = warning.rsplit_once(": ").unwrap_or((warning, ""));
+        Finding::overall(Severity::Warning, FindingKind::Configuration, found, advice)
+    };
+    warnings.iter().map(finding).collect()
 }
 
 /// What daemons have reported to the servers.

@@ -182,9 +182,10 @@ fn facts(settings: &Settings, cluster: &Cluster) -> DaemonFacts {
     facts
 }
 
-/// Updates `sender` and the log whenever the set of calls that the cluster can serve changes.
+/// Updates `sender` and the log whenever the set of calls that the cluster can serve changes. Its timer also
+/// shows whether the daemon gets enough processor time.
 async fn watch_quorum(cluster: Arc<Cluster>, hints: Arc<HintRouter>, sender: watch::Sender<Serving>) {
-    let clock = cluster.runtime.clock.clone();
+    let (clock, mut is_starved) = (cluster.runtime.clock.clone(), false);
     while !sender.is_closed() {
         let changed = futures::future::select(hints.node_changed.listen(), cluster.views.refreshed());
         if cluster.views.current().is_none() {
@@ -196,7 +197,13 @@ async fn watch_quorum(cluster: Arc<Cluster>, hints: Arc<HintRouter>, sender: wat
         if sender.send_if_modified(|now| std::mem::replace(now, serving) != serving) {
             log_serving(&cluster, serving, available);
         }
-        futures::future::select(changed, clock.sleep_until(clock.now() + HEALTH_INTERVAL)).await;
+        let due = clock.now() + HEALTH_INTERVAL;
+        futures::future::select(changed, clock.sleep_until(due)).await;
+        cluster.lag.lock().note(due, clock.now());
+        let starvation = cluster.starvation();
+        if !std::mem::replace(&mut is_starved, starvation.is_some()) {
+            starvation.inspect(|starvation| tracing::warn!("{starvation}"));
+        }
     }
 }
 

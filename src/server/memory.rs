@@ -21,15 +21,19 @@ pub(super) fn budget(settings: &Settings) -> MemoryBudget {
 fn cgroup_limit(membership: &str, root: &Path) -> Option<usize> {
     let limit = |line: &str| {
         let (controllers, path) = line.split_once(':')?.1.split_once(":/")?;
-        let (mount, file) = match controllers {
-            "" => ("", "memory.max"),
-            "memory" => ("memory", "memory.limit_in_bytes"),
+        // Above `memory.high`, the kernel throttles the process. Version 1 shows the limits of hidden parents.
+        let (mount, files) = match controllers {
+            "" => ("", [("memory.max", ""), ("memory.high", "")]),
+            "memory" => {
+                ("memory", [("memory.limit_in_bytes", ""), ("memory.stat", "hierarchical_memory_limit ")])
+            }
             _ => return None,
         };
-        let read = |group: &Path| {
-            fs::read_to_string(root.join(mount).join(group).join(file)).ok()?.trim().parse().ok()
+        let read = |group: &Path, (file, label): (&str, &str)| {
+            let text = fs::read_to_string(root.join(mount).join(group).join(file)).ok()?;
+            text.lines().find_map(|line| line.strip_prefix(label))?.trim().parse().ok()
         };
-        Path::new(path).ancestors().filter_map(read).min()
+        Path::new(path).ancestors().flat_map(|group| files.map(|file| read(group, file))).flatten().min()
     };
     membership.lines().filter_map(limit).min()
 }
@@ -49,6 +53,8 @@ mod tests {
                 Some(7),
             ),
             ("5:cpu:/a\n4:memory:/docker/1f\n0::/\n", &[("memory/memory.limit_in_bytes", "9")], Some(9)),
+            ("0::/\n", &[("memory.max", "64\n"), ("memory.high", "48\n")], Some(48)),
+            ("4:memory:/\n", &[("memory/memory.stat", "cache 1\nhierarchical_memory_limit 5\n")], Some(5)),
             ("", &[("memory.max", "64")], None),
         ] {
             let root = tempfile::tempdir().unwrap();

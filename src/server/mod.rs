@@ -14,6 +14,7 @@ mod expiry;
 pub mod findings;
 mod hints;
 mod last_clients;
+pub mod log_filter;
 mod logins;
 mod memory;
 pub mod migration;
@@ -32,8 +33,8 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures::future;
 use futures::future::OptionFuture;
+use futures::{FutureExt, future};
 use tokio::net::{TcpListener, UnixListener};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::watch;
@@ -49,6 +50,7 @@ use crate::runtime::system;
 use crate::security::access::Rules;
 use crate::telemetry::calls::CallMeter;
 use crate::types::quorum::InvalidSize;
+use crate::workflow::Workflows;
 use note_file::NoteFile;
 use settings::{grpc_settings, open_files_needed};
 use socket_file::SocketFile;
@@ -142,6 +144,9 @@ pub async fn run(
         }
     };
 
+    if let Some(rules) = live_files.access.clone() {
+        runtime.spawner.spawn(follow_rules(rules, daemon.workflows.clone(), calls.clone()).boxed());
+    }
     let (stop, stopping) = watch::channel(false);
     let reports = supervisor::report(
         daemon.observer.clone(),
@@ -206,6 +211,18 @@ pub async fn run(
     }
     tracing::info!("stopped");
     Ok(())
+}
+
+/// Tells those parts about the access rules that don't ask them for each call.
+async fn follow_rules(mut rules: watch::Receiver<Arc<Rules>>, workflows: Workflows, calls: Arc<CallMeter>) {
+    loop {
+        let current = rules.borrow_and_update().clone();
+        workflows.share_among(current.prefixes());
+        calls.identities.retain(|name| current.has(name));
+        if rules.changed().await.is_err() {
+            return;
+        }
+    }
 }
 
 /// Completes at the first SIGTERM or SIGINT after this call.

@@ -23,7 +23,7 @@ use crate::config::{ClientAuth, GrpcTlsConfig, NodesConfig, NodesTlsConfig, Secr
 use crate::redis::{LiveCredentials, TlsFiles};
 use crate::runtime::{Clock, Runtime};
 use crate::security::access::Rules;
-use crate::security::tls;
+use crate::security::{revocations, tls};
 use crate::telemetry::access::{Certificate, FileMeter};
 use crate::telemetry::calls::CallMeter;
 use crate::telemetry::collector;
@@ -166,6 +166,8 @@ fn certificate(
                 "a certificate revocation list is past its update date (grpc.tls.client_crl_file); it is still in use"
             );
         }
+        let warnings = clients.map(|clients| revocations::warnings(clients.authorities, clients.revoked));
+        warnings.iter().flatten().for_each(|warning| tracing::warn!("{warning}"));
         calls.access.set_expiry(Certificate::Server, made.expires_unix_s);
         let authorities = of_clients.first().and_then(|pem| tls::authorities_expiry(pem, now_s));
         calls.access.set_expiry(Certificate::ClientCa, authorities);
@@ -182,6 +184,7 @@ fn access(path: &Path) -> Parse<Rules> {
         let text = text::decode(text).map_err(|rule| format!("{shown} {rule}"))?;
         let rules = Rules::parse(&text).map_err(|wrong| format!("{shown}: {wrong}"))?;
         tracing::info!(identities = rules.count(), file = shown, "loaded access rules");
+        rules.warnings.iter().for_each(|warning| tracing::warn!(file = shown, "{warning}"));
         Ok(Arc::new(rules))
     };
     Box::new(parse)

@@ -117,6 +117,7 @@ pub(super) fn grpc_settings(settings: &Settings) -> grpc::Settings {
         shutdown_grace: settings.grpc.shutdown_grace,
         connections_max: settings.grpc.max_connections as usize,
         calls_per_connection_max: settings.grpc.max_streams_per_connection as usize,
+        waiters_max: settings.locks.waiters_max,
         memory: memory::budget(settings),
         operators: settings.http.listen,
         ..defaults

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use super::access::AccessMeter;
 use super::counters::{Counter, DurationHistogram, Gauge};
+use super::identities::IdentityMeters;
 
 /// Names of the gRPC status codes, by number.
 pub const CODES: [&str; 17] = [
@@ -46,6 +47,8 @@ pub struct CallMeter {
     pub access: AccessMeter,
     /// Client connections.
     pub connections: ConnectionMeter,
+    /// Calls and connections by identity.
+    pub identities: IdentityMeters,
 }
 
 /// Counts failed calls and streams by the reason of their error. Errors of single items do not count.
@@ -134,6 +137,7 @@ impl CallMeter {
             reasons: Arc::new(ReasonMeter::of(reasons)),
             access: AccessMeter::default(),
             connections: ConnectionMeter::default(),
+            identities: IdentityMeters::default(),
         }
     }
 

@@ -9,6 +9,7 @@
 use std::borrow::Cow;
 use std::io::{self, IsTerminal, Write};
 use std::marker::PhantomData;
+use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
@@ -21,10 +22,10 @@ use opentelemetry_sdk::resource::{EnvResourceDetector, TelemetryResourceDetector
 use opentelemetry_sdk::trace::{Sampler, SdkTracerProvider};
 use tracing::Metadata;
 use tracing_opentelemetry::OpenTelemetrySpanExt;
-use tracing_subscriber::filter::{LevelFilter, filter_fn};
+use tracing_subscriber::filter::{LevelFilter, ParseError, filter_fn};
 use tracing_subscriber::layer::SubscriberExt;
 use tracing_subscriber::util::SubscriberInitExt;
-use tracing_subscriber::{EnvFilter, Layer};
+use tracing_subscriber::{EnvFilter, Layer, reload};
 
 use super::collector;
 use super::stderr::{self, BufferedStderr};
@@ -55,12 +56,15 @@ const TRACED_TARGET: &str = "otlp";
 /// Whether a collector is configured. Set once at startup.
 static TRACED: AtomicBool = AtomicBool::new(false);
 
+/// Set once at startup.
+static REPLACE_FILTER: OnceLock<Box<dyn Fn(EnvFilter) + Send + Sync>> = OnceLock::new();
+
 /// Why logs or traces could not be set up.
 #[derive(Debug, thiserror::Error)]
 pub enum TelemetryError {
     /// The log filter is invalid. Can't happen with validated settings.
     #[error("log.filter is invalid")]
-    Filter(#[source] tracing_subscriber::filter::ParseError),
+    Filter(#[source] ParseError),
     /// The collector's address is invalid. Can't happen with validated settings.
     #[error("tracing.otlp_endpoint can't be used")]
     Endpoint(#[source] opentelemetry_otlp::ExporterBuildError),
@@ -106,10 +110,7 @@ impl Drop for Telemetry {
 /// # Errors
 /// [`TelemetryError`], also when called twice.
 pub fn init(log: &LogConfig, traces: &TracingConfig, instance: &str) -> Result<Telemetry, TelemetryError> {
-    // h2 warns about each answer to a ping that `grpc::transport` has sent itself.
-    let pings = "h2::proto::ping_pong=error".parse().expect("it is a directive");
-    let filter = EnvFilter::builder().parse(current_targets(&log.filter)).map_err(TelemetryError::Filter)?;
-    let filter = filter.add_directive(pings);
+    let (filter, handle) = reload::Layer::new(filter_of(&log.filter).map_err(TelemetryError::Filter)?);
     let provider =
         traces.otlp_endpoint.as_deref().map(|endpoint| provider(endpoint, traces, instance)).transpose()?;
     let exported = provider.as_ref().map(|provider| {
@@ -134,9 +135,44 @@ pub fn init(log: &LogConfig, traces: &TracingConfig, instance: &str) -> Result<T
         }
     }
     .map_err(|error| TelemetryError::Twice(error.into()))?;
+    // A reload fails only if the subscriber is gone.
+    REPLACE_FILTER.get_or_init(|| Box::new(move |filter| _ = handle.reload(filter)));
     stderr::start().map_err(TelemetryError::Thread)?;
     TRACED.store(provider.is_some(), Ordering::Relaxed);
     Ok(Telemetry { traces: provider })
+}
+
+/// Replaces the filter of the log.
+///
+/// # Errors
+/// The filter is invalid.
+pub fn set_filter(filter: &str) -> Result<(), ParseError> {
+    let filter = filter_of(filter)?;
+    REPLACE_FILTER.get().into_iter().zip([filter]).for_each(|(replace, filter)| replace(filter));
+    Ok(())
+}
+
+fn filter_of(filter: &str) -> Result<EnvFilter, ParseError> {
+    // h2 warns about each answer to a ping that `grpc::transport` has sent itself.
+    let pings = "h2::proto::ping_pong=error".parse().expect("it is a directive");
+    Ok(EnvFilter::builder().parse(current_targets(&with_level(filter)))?.add_directive(pings))
+}
+
+/// The same filter with a level for all modules, which is at least `error` unless the user has named one. The parser
+/// takes any other word for the name of a module, and would then log nothing.
+fn with_level(filter: &str) -> String {
+    let directives = filter.split(',').map(str::trim).filter(|directive| !directive.is_empty());
+    let directives =
+        Vec::from_iter(directives.map(|directive| match directive.to_ascii_lowercase().as_str() {
+            "warning" => "warn",
+            "notice" | "information" => "info",
+            _ => directive,
+        }));
+    match directives.iter().any(|directive| directive.parse::<LevelFilter>().is_ok()) {
+        _ if directives.is_empty() => LogConfig::default().filter,
+        true => directives.join(","),
+        false => format!("error,{}", directives.join(",")),
+    }
 }
 
 fn provider(
@@ -310,6 +346,19 @@ mod tests {
         assert_eq!(current_targets("warn,majorityd::node=debug"), both);
         let both = "majorityd_engine::queue=debug,majorityd_engine::workflow=debug";
         assert_eq!(current_targets("majorityd::queue=debug"), both);
+    }
+
+    #[test]
+    fn only_off_silences_errors() {
+        for (filter, used) in [
+            ("WARNING", "warn"),
+            (" ", "info,fred=error"),
+            ("critical", "error,critical"),
+            ("majorityd::lock=debug", "error,majorityd::lock=debug"),
+            ("off,majorityd::audit=info", "off,majorityd::audit=info"),
+        ] {
+            assert_eq!(with_level(filter), used);
+        }
     }
 
     #[test]

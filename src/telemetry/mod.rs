@@ -7,5 +7,6 @@ pub mod access;
 pub mod calls;
 pub mod collector;
 pub use majorityd_engine::counters;
+pub mod identities;
 pub mod log;
 pub mod stderr;

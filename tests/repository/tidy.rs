@@ -50,7 +50,7 @@ const REGISTERS: &[&str] = &[
 const DAEMON: Modules = &[
     ("security", &[&["client"]]),
     ("config", &[&["client", "security", "types"]]),
-    ("telemetry", &[&["client", "config", "types"]]),
+    ("telemetry", &[&["client", "config", "runtime::Moment", "types"]]),
     ("redis", &[&["config", "node", "runtime", "security", "types"]]),
     (
         "grpc",
@@ -105,6 +105,7 @@ const CLUSTER_STATE: &[&str] = &[
     "consensus::NodeConnection",
     "consensus::NodeStatus",
     "consensus::Observer",
+    "consensus::Pace",
     "consensus::Readiness",
     "consensus::Serving",
     "consensus::Tolerance",

@@ -33,6 +33,7 @@ mod lifecycle;
 mod managed;
 mod mistakes;
 mod nodes_fail;
+mod on_call;
 mod order;
 mod queues;
 mod recover;

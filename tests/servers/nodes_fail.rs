@@ -154,7 +154,7 @@ enum Returns {
 
 /// Waits until the daemon has closed its connection to a frozen node.
 async fn without_connection(daemon: &DaemonProcess, node: usize) {
-    daemon.until_logged(&[&format!("\"node\":{node},"), "node is unreachable"]).await;
+    daemon.until_logged(&[&format!("\"node\":{node},"), "node does not answer in time"]).await;
 }
 
 /// The lease of A is on nodes `0..q`. The last of them restarts. Then only this node and those

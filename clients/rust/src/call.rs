@@ -66,15 +66,22 @@ pub(super) fn lacks_answer(status: &Status) -> bool {
     codes.contains(&status.code()) && status.get_details_error_info().is_none()
 }
 
-/// Whether a call had a connection, and ended without an answer of a daemon. It may have been applied.
+/// Whether a daemon has ended a call because the token with which it began was removed. The client may have a new one.
+pub(super) fn has_lost_token(status: &Status) -> bool {
+    status.code() == Code::Unauthenticated
+        && status.get_details_error_info().is_some_and(|info| info.metadata.contains_key("token_removed"))
+}
+
+/// Whether a call had a connection, and ended without an answer of a daemon, or with the removal of its token. It may
+/// have been applied.
 pub fn is_broken(status: &Status) -> bool {
     let mut causes = std::iter::successors(status.source(), |&cause| cause.source());
-    lacks_answer(status) && !causes.any(<dyn Error>::is::<ConnectError>)
+    lacks_answer(status) && !causes.any(<dyn Error>::is::<ConnectError>) || has_lost_token(status)
 }
 
 /// Whether another daemon may be able to serve the same call.
 pub(super) fn may_succeed_elsewhere(status: &Status) -> bool {
-    status.code() == Code::Unavailable || lacks_answer(status)
+    status.code() == Code::Unavailable || lacks_answer(status) || has_lost_token(status)
 }
 
 /// Whether another attempt may succeed.
@@ -87,7 +94,8 @@ pub(super) fn is_temporary(status: &Status) -> bool {
         }
         Code::Aborted => true,
         Code::InvalidArgument | Code::NotFound | Code::AlreadyExists | Code::FailedPrecondition => false,
-        Code::OutOfRange | Code::Unimplemented | Code::PermissionDenied | Code::Unauthenticated => false,
+        Code::OutOfRange | Code::Unimplemented | Code::PermissionDenied => false,
+        Code::Unauthenticated => has_lost_token(status),
         Code::DataLoss | Code::Ok => false,
     }
 }

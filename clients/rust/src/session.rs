@@ -11,7 +11,7 @@ use prost::Message;
 use tonic::{Code, Status, Streaming};
 
 use super::attempts::HEARTBEAT_INTERVAL;
-use super::call::{item_error, lacks_answer, to_proto};
+use super::call::{has_lost_token, item_error, lacks_answer, to_proto};
 use super::core::Client;
 use super::daemons::{ANSWER_BYTES_MAX, Connection};
 use crate::proto::v1::acquire_response::Outcome;
@@ -215,7 +215,9 @@ impl Session {
         let answer = (&mut pending.answer).await;
         pending.unwanted = None;
         match answer {
-            Ok(Answer::Error(error)) => Err(item_error(&error)),
+            Ok(Answer::Error(error)) => {
+                Err(Some(item_error(&error)).filter(|it| !has_lost_token(it)).unwrap_or_else(ended))
+            }
             Ok(answer) => Ok(answer),
             Err(_) => Err(self.waiting.lock().end.clone().unwrap_or_else(ended)),
         }
@@ -242,7 +244,7 @@ async fn receive(
     let end = loop {
         let answers = match responses.next().await {
             Some(Ok(response)) => response.answers,
-            Some(Err(status)) if lacks_answer(&status) => break ended(),
+            Some(Err(status)) if lacks_answer(&status) || has_lost_token(&status) => break ended(),
             Some(Err(status)) => break status,
             None => break ended(),
         };

@@ -5,7 +5,7 @@ use std::convert::Infallible;
 
 use tonic::Status;
 
-use crate::cli::output::{Output, json_of, print_line, printable, text_of};
+use crate::cli::output::{Output, escaped, json_of, print_line, printable, text_of};
 use crate::client::{AttemptEnd, Attempts, Daemons, HEARTBEAT_INTERVAL, to_proto};
 use crate::proto::v1;
 use crate::proto::v1::watch_request::Target;
@@ -52,7 +52,7 @@ async fn follow(
         for event in response.event.map(|event| known.news(event)).unwrap_or_default() {
             print_line(&match output {
                 Output::Json => {
-                    json_of(&v1::WatchResponse { event: Some(event), heartbeat: None }).to_string()
+                    escaped(&json_of(&v1::WatchResponse { event: Some(event), heartbeat: None }).to_string())
                 }
                 Output::Text => event_text(&event),
             });

@@ -11,7 +11,7 @@ use super::show::duplicate_text;
 use crate::cli::exit_code::EXIT_FAILURE;
 use crate::cli::failure::{Failed, exit_code, explain};
 use crate::cli::input::{LineReader, parse_pair, read_all};
-use crate::cli::output::{Output, json_of, print_line, print_message, printable};
+use crate::cli::output::{Output, escaped, json_of, print_line, print_message, printable};
 use crate::client::{Daemons, QueueStub, to_proto};
 use crate::proto::v1;
 use crate::proto::v1::new_item::Content;
@@ -147,9 +147,9 @@ impl Put {
             for put in results.iter().flatten() {
                 print_line(&match output {
                     // The ids are random, so a duplicate was put by an earlier attempt of this command.
-                    Output::Json => {
-                        json_of(&v1::put_response::Put { duplicate: false, ..put.clone() }).to_string()
-                    }
+                    Output::Json => escaped(
+                        &json_of(&v1::put_response::Put { duplicate: false, ..put.clone() }).to_string(),
+                    ),
                     Output::Text => printable(&put.id),
                 });
             }

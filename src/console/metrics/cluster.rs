@@ -2,8 +2,8 @@
 
 use std::fmt;
 
-use super::MetricSources;
 use super::page::{Labels, Page, label, with};
+use super::{MetricSources, process};
 use crate::consensus::connections::NodeLink;
 use crate::consensus::{ClusterStatus, EventKind, Figures, MemberState, NodeConnection, NodeStatus};
 use crate::telemetry::counters::NodeMeter;
@@ -14,6 +14,10 @@ pub(super) fn write(page: &mut Page<'_>, sources: &MetricSources) -> fmt::Result
     write_quorum(page, &status)?;
     write_nodes(page, &status.nodes)?;
     write_queues(page, &sources.cluster.batchers())?;
+    write_servers(page, &sources.cluster.batchers())?;
+    let help = "Delays of a timer of this daemon. They grow while it lacks processor time or is paused.";
+    let lag = sources.cluster.lag.lock().total();
+    page.seconds("majorityd_timer_lag_seconds", help, Some(lag.as_secs_f64()))?;
     let count = |kind| (label("kind", event_name(kind)), sources.cluster.history.count(kind));
     let help = "Events of the cluster that this daemon has seen, by kind.";
     page.counters("majorityd_cluster_events", help, EventKind::ALL.map(count))
@@ -23,7 +27,8 @@ fn write_daemon(page: &mut Page<'_>, status: &ClusterStatus) -> fmt::Result {
     let build = label("version", status.daemon.version);
     page.gauges("majorityd_build_info", "Version of this daemon. Always 1.", [(build, 1.0)])?;
     let started = status.daemon.started_unix_ms as f64 / 1_000.0;
-    page.gauge("majorityd_start_time_seconds", "Start time of this daemon in Unix seconds.", started)
+    page.gauge("majorityd_start_time_seconds", "Start time of this daemon in Unix seconds.", started)?;
+    process::write(page, started)
 }
 
 fn write_quorum(page: &mut Page<'_>, status: &ClusterStatus) -> fmt::Result {
@@ -94,7 +99,19 @@ fn write_nodes(page: &mut Page<'_>, nodes: &[NodeStatus]) -> fmt::Result {
 fn write_queues(page: &mut Page<'_>, batchers: &[NodeLink]) -> fmt::Result {
     let node = |batcher: &NodeLink| label("node", batcher.node().index());
     let batches = batchers.iter().map(|batcher| (node(batcher), batcher.meter().batches.snapshot()));
-    page.histograms("majorityd_node_batch_seconds", "Duration of batches that the node answered.", batches)?;
+    page.histograms(
+        "majorityd_node_batch_seconds",
+        "Duration of batches, also of those that timed out.",
+        batches,
+    )?;
+    let stalls = batchers.iter().map(|batcher| (node(batcher), batcher.meter().stalls.get()));
+    page.counters(
+        "majorityd_node_stalls",
+        "Times that the node needed over half a second for a batch.",
+        stalls,
+    )?;
+    let connects = batchers.iter().map(|batcher| (node(batcher), batcher.node().connects()));
+    page.counters("majorityd_node_connects", "Connections to the node that passed the handshake.", connects)?;
     let sizes = batchers.iter().map(|batcher| (node(batcher), batcher.meter().operations.snapshot()));
     page.histograms("majorityd_node_batch_operations", "Number of operations per batch.", sizes)?;
     let outcomes = batchers.iter().flat_map(|batcher| outcomes(&node(batcher), batcher.meter()));
@@ -104,6 +121,34 @@ fn write_queues(page: &mut Page<'_>, batchers: &[NodeLink]) -> fmt::Result {
     let max = crate::types::limits::OPERATIONS_QUEUED_MAX as f64;
     let help = "Maximum number of operations waiting for one node. Further ones are refused.";
     page.gauge("majorityd_node_operations_queued_max", help, max)
+}
+
+/// What each server said about itself at its last inspection.
+fn write_servers(page: &mut Page<'_>, batchers: &[NodeLink]) -> fmt::Result {
+    let each = |figure: fn(&NodeLink) -> Option<u64>| {
+        batchers.iter().filter_map(move |link| Some((label("node", link.index()), figure(link)?)))
+    };
+    let mut gauges =
+        |name, help, figure| page.gauges(name, help, each(figure).map(|(node, it)| (node, it as f64)));
+    gauges("majorityd_node_memory_used_bytes", "Memory that the server uses.", |link| {
+        Some(link.node().memory_use()?.used)
+    })?;
+    let help =
+        "The server's maxmemory. Absent without one, or if it makes room by evicting other programs' keys.";
+    gauges("majorityd_node_memory_max_bytes", help, |link| {
+        link.node().memory_use().filter(|it| !it.can_evict)?.max
+    })?;
+    let help = "1 if the server's latest write, rewrite or snapshot has failed.";
+    gauges("majorityd_node_disk_fails", help, |link| Some(link.node().disk_state()?.has_failed.into()))?;
+    gauges("majorityd_node_aof_bytes", "Size of the server's append-only files.", |link| {
+        link.node().disk_state()?.aof_bytes
+    })?;
+    let help = "Times that the server went on writing although an fsync had taken two seconds.";
+    page.counters(
+        "majorityd_node_delayed_fsyncs",
+        help,
+        each(|link| link.node().disk_state()?.delayed_fsyncs),
+    )
 }
 
 fn outcomes(node: &Labels, meter: &NodeMeter) -> [(Labels, u64); 4] {

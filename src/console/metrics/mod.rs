@@ -2,13 +2,14 @@
 //! in [`crate::telemetry`], and the state of the cluster at the moment of the scrape.
 //!
 //! Labels have few values: kinds, outcomes, API methods, node indexes, and the names of a limited
-//! number of queues. They never contain the name of a lock or key, an owner or a lease id.
+//! number of queues and identities. They never contain the name of a lock or key, an owner or a lease id.
 //!
 //! `cluster.rs` writes the state of the cluster, `work.rs` the counters, `queues.rs` the sizes of
-//! queues, and `page.rs` encodes them.
+//! queues, `process.rs` the use of this machine, and `page.rs` encodes them.
 
 mod cluster;
 mod page;
+mod process;
 mod queues;
 mod work;
 

@@ -38,6 +38,12 @@ impl<'a> Page<'a> {
         self.counters(name, help, [(Labels::new(), count)])
     }
 
+    /// Writes a counter of seconds, if there is one.
+    pub(super) fn seconds(&mut self, name: &str, help: &str, seconds: Option<f64>) -> fmt::Result {
+        let mut family = self.encoder.encode_descriptor(name, help, None, MetricType::Counter)?;
+        seconds.map_or(Ok(()), |seconds| family.encode_counter::<NoLabelSet, _, f64>(&seconds, None))
+    }
+
     /// Writes counters under exactly this name, for a name that would clash with a gauge's: in
     /// OpenMetrics, the counter `x_total` belongs to a family `x`. So these have no type.
     pub(super) fn untyped(

@@ -1,6 +1,7 @@
 //! Metrics of this daemon's work: calls, registers, locks, queues and maintenance.
 
 use std::fmt;
+use std::sync::Arc;
 
 use super::page::{Labels, Page, label, with};
 use super::{MetricSources, PublishedLimits};
@@ -9,11 +10,13 @@ use crate::telemetry::calls::{CallMeter, MethodMeter};
 use crate::telemetry::counters::{
     ChangeOutcomes, Kinds, LeaseMeter, LockMeter, MaintenanceMeter, Meter, QueueMeter, Waits,
 };
+use crate::telemetry::identities::IdentityMeter;
 use crate::telemetry::{collector, stderr};
 
 pub(super) fn write(page: &mut Page<'_>, sources: &MetricSources) -> fmt::Result {
     let meter = &sources.cluster.meter;
     write_calls(page, &sources.calls, sources.limits)?;
+    write_identities(page, &sources.calls.identities.all())?;
     write_access(page, &sources.calls.access)?;
     write_credentials(page, &sources.calls.access)?;
     write_registers(page, meter)?;
@@ -73,6 +76,30 @@ fn write_calls(page: &mut Page<'_>, calls: &CallMeter, limits: PublishedLimits) 
     let closed = closed.map(|(reason, count)| (label("reason", reason), count.get()));
     let help = "Client connections that the daemon refused or closed, by reason.";
     page.counters("majorityd_grpc_connections_refused", help, closed)
+}
+
+fn write_identities(page: &mut Page<'_>, all: &[(String, Arc<IdentityMeter>)]) -> fmt::Result {
+    let each = || all.iter().map(|(name, meter)| (label("identity", name), meter));
+    let help = "Calls and streams that have begun, by the identity of their caller.";
+    page.counters(
+        "majorityd_identity_calls",
+        help,
+        each().map(|(labels, meter)| (labels, meter.calls.get())),
+    )?;
+    let refusals = each().flat_map(|(labels, meter)| {
+        [("denied", &meter.denied), ("limited", &meter.limited)]
+            .map(|(reason, count)| (with(&labels, "reason", reason), count.get()))
+    });
+    let help = "Calls that lacked a permission (denied) or met a limit (limited), by identity.";
+    page.counters("majorityd_identity_refusals", help, refusals)?;
+    let open = each().map(|(labels, meter)| (labels, meter.in_flight.get() as f64));
+    page.gauges("majorityd_identity_calls_in_flight", "Calls and streams in progress, by identity.", open)?;
+    let open = each().map(|(labels, meter)| (labels, meter.connections.get() as f64));
+    page.gauges(
+        "majorityd_identity_connections",
+        "Open connections, by the identity of their first call.",
+        open,
+    )
 }
 
 fn write_access(page: &mut Page<'_>, access: &AccessMeter) -> fmt::Result {

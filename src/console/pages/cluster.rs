@@ -4,7 +4,7 @@ use maud::{Markup, html};
 
 use super::{Frame, ago, span};
 use crate::consensus::{
-    ClusterEvent, ClusterInventory, ClusterStatus, EventKind, MemberState, NodeConnection, NodeStatus,
+    ClusterEvent, ClusterInventory, ClusterStatus, EventKind, MemberState, NodeConnection, NodeStatus, Pace,
 };
 use crate::console::health::{Health, Level};
 
@@ -75,7 +75,7 @@ fn nodes(nodes: &[NodeStatus]) -> Markup {
             tbody { @for node in nodes { tr {
                 td { (node.index) ": " (node.address) }
                 td { @if node.counts { span.good { "yes" } } @else { span.bad { "no" } } }
-                td { (connection(node.connection)) ", " (member_state(node)) }
+                td { (connection(node)) ", " (member_state(node)) }
                 td.number { (node.figures.map_or("–".to_owned(), |figures| format!("{:.2} ms", figures.round_trip.as_secs_f64() * 1e3))) }
                 td.number { (node.figures.map_or("–".to_owned(), |figures| format!("{:+.1} ms", figures.clock_offset_us as f64 / 1e3))) }
                 td.number { (node.missed) }
@@ -86,10 +86,11 @@ fn nodes(nodes: &[NodeStatus]) -> Markup {
     }
 }
 
-fn connection(connection: NodeConnection) -> &'static str {
-    match connection {
-        NodeConnection::Ready => "connected",
+fn connection(node: &NodeStatus) -> &'static str {
+    match node.connection {
         NodeConnection::Refused => "refused",
+        NodeConnection::Unreachable | NodeConnection::Ready if node.pace == Pace::Slow => "slow",
+        NodeConnection::Ready => "connected",
         NodeConnection::Unreachable => "unreachable",
     }
 }

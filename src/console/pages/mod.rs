@@ -253,6 +253,7 @@ pub(super) mod testing {
             counts: true,
             is_full: false,
             is_unstable: false,
+            pace: Default::default(),
             joins: 0,
             problem: None,
             has_listed_incarnation: Some(true),

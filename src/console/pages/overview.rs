@@ -1,5 +1,7 @@
 //! The first page: is the cluster healthy, what happens, and what needs attention?
 
+use std::cmp::Reverse;
+use std::sync::Arc;
 use std::time::Duration;
 
 use maud::{Markup, html};
@@ -11,6 +13,7 @@ use crate::console::health::Health;
 use crate::console::history::CallFigures;
 use crate::console::viewer::Denial;
 use crate::queue::QueueView;
+use crate::telemetry::identities::IdentityMeter;
 
 /// The latest events on the page.
 const EVENTS_SHOWN: usize = 8;
@@ -32,6 +35,8 @@ pub(in crate::console) struct Overview<'a> {
     /// Errors of the last hour by reason.
     pub errors: &'a [(&'static str, u64)],
     pub queues: CheckedQueues<'a>,
+    /// The identities that have called this daemon.
+    pub identities: &'a [(String, Arc<IdentityMeter>)],
 }
 
 /// The queues among which the page looks for problems.
@@ -52,6 +57,7 @@ pub(in crate::console) fn overview(frame: &Frame, shown: &Overview<'_>) -> Marku
             (attention(&shown.queues))
             (errors(shown.errors))
         }
+        @if !shown.identities.is_empty() { (identities(shown.identities)) }
         section {
             h2 { "Latest events" }
             (cluster::events(&shown.status.events, EVENTS_SHOWN, frame.now_unix_ms))
@@ -149,6 +155,29 @@ fn complaints(queues: &[QueueView]) -> Markup {
     }
 }
 
+/// The busiest first.
+fn identities(all: &[(String, Arc<IdentityMeter>)]) -> Markup {
+    let figures = |it: &IdentityMeter| {
+        [it.connections.get(), it.in_flight.get(), it.calls.get(), it.limited.get(), it.denied.get()]
+    };
+    let mut rows: Vec<_> = all.iter().map(|(name, meter)| (name, figures(meter))).collect();
+    rows.sort_by_key(|(_, [connections, in_flight, calls, ..])| Reverse((connections + in_flight, *calls)));
+    html! {
+        section {
+            h2 { "Callers of this daemon" }
+            table {
+                thead { tr {
+                    th { "Identity" }
+                    @for title in ["Connections", "Calls in flight", "Calls so far", "At a limit", "Denied"] { th.number { (title) } }
+                } }
+                tbody { @for (name, figures) in rows {
+                    tr { td { code { (name) } } @for figure in figures { td.number { (figure) } } }
+                } }
+            }
+        }
+    }
+}
+
 fn errors(errors: &[(&'static str, u64)]) -> Markup {
     html! {
         section {
@@ -188,6 +217,7 @@ mod tests {
             status: &status(),
             is_stopping: false,
             inventory: None,
+            identities: &[("billing".to_owned(), Arc::default())],
             calls: &[],
             recent: None,
             errors: &[("NO_QUORUM", 12)],

@@ -24,6 +24,7 @@ use crate::node::storage::Storage;
 use crate::node::wire::Encoded;
 use crate::node::{KnownCluster, Node, NodeState};
 use crate::runtime::inbox::Inbox;
+use crate::runtime::lag::TimerLag;
 use crate::runtime::{Moment, Runtime, mutant};
 use crate::types::ids::{Incarnation, NodeIndex, ProposerId};
 use crate::types::quorum::ClusterSize;
@@ -48,6 +49,8 @@ pub struct Cluster {
     pub history: ClusterHistory,
     /// How far garbage collection was behind when this daemon last asked.
     pub backlog: Mutex<Backlog>,
+    /// How late this daemon's timers are.
+    pub lag: Mutex<TimerLag>,
     /// The latest estimate of the cluster's data. It is made only while a node joins, or may be too small.
     pub(super) data_size: Mutex<Option<DataSize>>,
     /// The idle registers that keep their warm promise.
@@ -88,6 +91,7 @@ impl Cluster {
             views: Views::default(),
             history: ClusterHistory::default(),
             backlog: Mutex::default(),
+            lag: Mutex::default(),
             data_size: Mutex::default(),
             warm: WarmCache::new(runtime.clone()),
             duty: Duty::default(),
@@ -304,8 +308,20 @@ impl Cluster {
         })
     }
 
+    /// A sentence for operators, if this daemon has lacked processor time lately.
+    pub fn starvation(&self) -> Option<String> {
+        self.lag.lock().starvation(self.runtime.clock.now())
+    }
+
     /// Describes why nodes are not available.
     pub(super) fn describe_nodes(&self) -> String {
+        match self.starvation() {
+            Some(starvation) => format!("{starvation} It sees: {}", self.problems_of_nodes()),
+            None => self.problems_of_nodes(),
+        }
+    }
+
+    fn problems_of_nodes(&self) -> String {
         let view = self.views.current();
         let (batchers, size) = (self.batchers(), self.size());
         let problems =

@@ -74,3 +74,5 @@ pub use status::{
     ClusterStatus, DaemonFacts, Figures, LevelStatus, NodeChange, NodeConnection, NodeStatus, Serving,
     Tolerance,
 };
+
+pub use crate::node::stalls::Pace;

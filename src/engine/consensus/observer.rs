@@ -12,6 +12,7 @@ use super::maintenance::recovery::command::{self, RecoveryError, RecoveryState};
 use super::maintenance::resize::{self, ResizeError, ResizeStart};
 use super::maintenance::upgrade::{self, UpgradeError};
 use super::status::{ClusterStatus, DaemonFacts, NodeFacts};
+use crate::node::stalls::Pace;
 use crate::runtime::Moment;
 use crate::types::level::Level;
 
@@ -45,6 +46,7 @@ impl Observer {
         let view = cluster.views.current();
         let (size, batchers) =
             (view.as_ref().map_or_else(|| cluster.size(), |view| view.list.size()), cluster.batchers());
+        let starvation = cluster.starvation();
         let is_listed = |node| view.as_ref().is_none_or(|view| view.list.entry(node).is_some());
         let nodes = batchers.iter().filter(|batcher| is_listed(batcher.index())).map(|batcher| {
             let node = batcher.node();
@@ -60,12 +62,20 @@ impl Observer {
                 memory: node.memory_use(),
                 is_too_small: cluster.is_too_small(index),
                 notes: cluster.history.notes(index),
+                // A starved daemon can't tell whose fault a stall is.
+                pace: match batcher.pace() {
+                    Pace::Slow if starvation.is_some() => Pace::Stalled,
+                    pace => pace,
+                },
             }
         });
         let nodes = nodes.collect();
         let wait = cluster.views.time_until_grants(cluster.runtime.clock.now());
         let daemon = self.daemon.clone();
-        let status = ClusterStatus::new(size, view.as_deref(), wait, nodes, &cluster.history, daemon);
+        let mut status = ClusterStatus::new(size, view.as_deref(), wait, nodes, &cluster.history, daemon);
+        if let Some(starvation) = starvation.filter(|_| status.counting < size.nodes()) {
+            status.summary = format!("{} {starvation}", status.summary);
+        }
         let outdated_addresses = view.and_then(|view| cluster.connections.outdated(&view.list.servers));
         ClusterStatus { outdated_addresses, ..status }
     }

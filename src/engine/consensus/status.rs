@@ -10,6 +10,7 @@ use crate::consensus::members::{ClusterEvent, ClusterHistory, JoinProgress, Memb
 use crate::node::NodeState;
 use crate::node::batch::{LastReply, incarnation_of};
 use crate::node::persistence::OLD_FILES;
+use crate::node::stalls::Pace;
 use crate::node::storage::{MemoryUse, Storage};
 use crate::types::ids::{NodeIndex, ProposerId};
 use crate::types::level::Level;
@@ -108,6 +109,8 @@ pub struct NodeStatus {
     pub is_full: bool,
     /// Whether it joins again and again.
     pub is_unstable: bool,
+    /// How it has answered lately.
+    pub pace: Pace,
     /// How often this daemon has seen it get a new incarnation id.
     pub joins: u64,
     /// Why it is not available, or another problem, in words.
@@ -196,6 +199,8 @@ pub struct NodeFacts {
     pub is_too_small: bool,
     /// Notes from the history.
     pub notes: NodeNotes,
+    /// How it has answered lately.
+    pub pace: Pace,
 }
 
 impl ClusterStatus {
@@ -328,6 +333,12 @@ impl ClusterStatus {
     fn degraded(&self, with_memory: usize) -> Option<String> {
         let (available, nodes, quorum) = (self.counting, self.size.nodes(), self.size.quorum());
         if available == nodes && with_memory == nodes {
+            if let Some(slow) = self.nodes.iter().find(|node| node.pace == Pace::Slow) {
+                return Some(format!(
+                    "DEGRADED: node {} is slow, and stalls again and again. Restart no other node: it could not join.",
+                    slow.index
+                ));
+            }
             let unstable = self.nodes.iter().find(|node| node.is_unstable)?.index;
             return Some(format!(
                 "DEGRADED: node {unstable} joins again and again, and does not count meanwhile."
@@ -396,7 +407,9 @@ impl NodeStatus {
             Some(resize) if resize.removing == Some(facts.index) => Some(NodeChange::Removing),
             Some(_) | None => None,
         };
+        let is_slow = facts.pace == Pace::Slow;
         let problem = failure
+            .map(|failure| if is_slow { format!("{SLOW}. Now: {failure}") } else { failure })
             .or_else(|| facts.storage.describe(facts.refusal_cause.as_deref()))
             .or_else(|| facts.is_too_small.then(|| TOO_SMALL.to_owned()))
             .or_else(|| facts.notes.is_unstable.then(|| UNSTABLE.to_owned()))
@@ -407,6 +420,7 @@ impl NodeStatus {
             .or_else(|| {
                 (!facts.counts).then(|| reason_not_available(listed, has_listed_incarnation).to_owned())
             })
+            .or_else(|| is_slow.then(|| SLOW.to_owned()))
             .or_else(|| facts.notes.has_old_files.then(|| OLD_FILES.to_owned()))
             .or_else(|| facts.memory.and_then(nearly_full));
         Self {
@@ -418,6 +432,7 @@ impl NodeStatus {
             counts: facts.counts,
             is_full,
             is_unstable: facts.notes.is_unstable,
+            pace: facts.pace,
             joins: facts.notes.joins,
             problem,
             has_listed_incarnation,
@@ -429,6 +444,8 @@ impl NodeStatus {
     }
 }
 
+const SLOW: &str =
+    "it runs, but often needs over half a second for an answer: check its disk, processor and network";
 const BEING_ADDED: &str = "it is being added, and counts when it has a copy of the data";
 const UNSTABLE: &str = "it joins again and again: its server keeps restarting or losing data, or daemons have different \
                         servers as this node (compare their nodes.addresses)";
@@ -544,6 +561,7 @@ mod tests {
             memory,
             is_too_small,
             notes,
+            pace: Pace::Steady,
         }
     }
 
@@ -650,6 +668,25 @@ mod tests {
         let two = with([Storage::Full, Storage::Full, Storage::Ready]);
         assert!(!two.serves && !two.grants && two.counting == 3, "{two:?}");
         assert!(two.summary.starts_with("OUT OF MEMORY: 1 of 3 nodes"), "{}", two.summary);
+    }
+
+    #[test]
+    fn slow_node_degrades_the_cluster() {
+        let view = view(&[MemberState::Member]);
+        let with = |pace| {
+            let (size, facts) =
+                (ClusterSize::new(1).unwrap(), NodeFacts { pace, ..facts_of(0, '+', Some(&view)) });
+            ClusterStatus::new(
+                size,
+                Some(&view),
+                Duration::ZERO,
+                vec![facts],
+                &ClusterHistory::default(),
+                daemon(),
+            )
+        };
+        assert!(with(Pace::Stalled).summary.starts_with("HEALTHY"));
+        assert!(with(Pace::Slow).summary.starts_with("DEGRADED: node 0 is slow"));
     }
 
     #[test]

@@ -76,6 +76,17 @@ pub enum KvError {
         /// The limit.
         max: usize,
     },
+    /// The daemon has no memory for more watched keys. The watch ends.
+    #[error(
+        "cannot watch the prefix {prefix:?}: this caller's watches may take {max} bytes of this daemon's memory now \
+         (memory.bytes_max); use fewer watches, or share one"
+    )]
+    TooMuchToWatch {
+        /// The prefix.
+        prefix: String,
+        /// The limit.
+        max: usize,
+    },
     /// The daemon is shutting down. Nothing happened.
     #[error("this daemon is shutting down")]
     ShuttingDown,

@@ -42,11 +42,25 @@ const PREFIX_SCAN_FACTOR: u32 = 6;
 const EXPIRY_JITTER: Duration = Duration::from_millis(200);
 /// Pause after a failed read.
 const FAILED_PAUSE: Duration = Duration::from_secs(1);
+/// The memory for a name in a tree, besides its text.
+const ENTRY_BYTES: usize = 128;
+
+/// Gets the bytes that a watch has now, and may refuse them with the limit.
+type Allowance = Box<dyn FnMut(usize) -> Result<(), usize> + Send + Sync>;
 
 impl Keys {
     /// Reports the current values, then every change, until the stream is dropped.
     pub fn watch(&self, request: WatchRequest) -> BoxStream<'static, Result<WatchEvent, KvError>> {
-        let watch = Watch::new(self.core.clone(), request);
+        self.watch_within(request, Box::new(|_| Ok(())))
+    }
+
+    /// The same. A watch of a prefix ends with [`KvError::TooMuchToWatch`] if `allowance` refuses its memory.
+    pub fn watch_within(
+        &self,
+        request: WatchRequest,
+        allowance: Allowance,
+    ) -> BoxStream<'static, Result<WatchEvent, KvError>> {
+        let watch = Watch::new(self.core.clone(), request, allowance);
         stream::unfold(watch, |mut watch| async move { watch.next().await.map(|event| (event, watch)) })
             .boxed()
     }
@@ -103,10 +117,13 @@ struct Watch {
     /// The client has received all first values.
     is_synced: bool,
     has_ended: bool,
+    /// The memory of the known keys and their expiries.
+    bytes: usize,
+    allowance: Allowance,
 }
 
 impl Watch {
-    fn new(core: Arc<KeyCore>, request: WatchRequest) -> Self {
+    fn new(core: Arc<KeyCore>, request: WatchRequest, allowance: Allowance) -> Self {
         let changed = Arc::new(ChangedKeys::default());
         core.watchers.add(&request.scope, &changed);
         core.registers.cluster().watch();
@@ -125,6 +142,8 @@ impl Watch {
             scan_again: false,
             is_synced: false,
             has_ended: false,
+            bytes: 0,
+            allowance,
         }
     }
 
@@ -145,7 +164,8 @@ impl Watch {
                 Ok(()) => {}
                 Err(
                     error @ (KvError::Register(RegisterError::Unreadable { .. })
-                    | KvError::TooManyKeys { .. }),
+                    | KvError::TooManyKeys { .. }
+                    | KvError::TooMuchToWatch { .. }),
                 ) => {
                     return self.end(error);
                 }
@@ -320,11 +340,12 @@ impl Watch {
             }
             self.report(key, reading);
         }
-        if let WatchScope::Prefix(prefix) = &self.request.scope
-            && self.known().keys.len() > limits::WATCH_KEYS_MAX
-        {
+        let WatchScope::Prefix(prefix) = &self.request.scope else { return Ok(found) };
+        if self.known().keys.len() > limits::WATCH_KEYS_MAX {
             return Err(KvError::TooManyKeys { prefix: prefix.clone(), max: limits::WATCH_KEYS_MAX });
         }
+        (self.allowance)(self.bytes)
+            .map_err(|max| KvError::TooMuchToWatch { prefix: prefix.clone(), max })?;
         Ok(found)
     }
 
@@ -353,7 +374,11 @@ impl Watch {
             && reading.entry.is_some()
             && self.request.after.is_some_and(|after| reading.version <= after);
         let (event, now) = compare(key, reading, reported);
+        let bytes_with =
+            |read_at: Option<Moment>| (1 + usize::from(read_at.is_some())) * (name.len() + ENTRY_BYTES);
+        self.bytes -= known.map_or(0, |known| bytes_with(known.read_at));
         if now.has_value || !is_prefix {
+            self.bytes += bytes_with(read_at);
             self.expiries.extend(read_at.map(|at| (at, name.clone())));
             self.known().keys.insert(name, WatchedKey { reported: now, read_at });
         } else {

@@ -12,8 +12,8 @@ use std::time::Duration;
 use bytes::Bytes;
 
 use super::value::{Holder, LockValue, MinHold, Offer, ReplacedLease, WaitRequest, WaitingDaemon};
-use super::{Contention, Terms, rules};
-use crate::consensus::register::{Attempt, Kind, Leases, Publish, Verdict};
+use super::{Contention, Terms, audit, rules};
+use crate::consensus::register::{Attempt, Kind, LeaseEvent, Leases, Publish, Verdict};
 use crate::node::operation::{Record, Stamp};
 use crate::runtime::mutant;
 use crate::types::duration::millis;
@@ -281,6 +281,10 @@ impl Kind for LockKind {
         }
     }
 
+    fn lease_events(change: &LockChange, old: &LockValue, new: &LockValue) -> Vec<LeaseEvent> {
+        audit::events(|holder| cause_of_end(change, holder), old, new)
+    }
+
     /// Wakes the daemons that have a new offer, and those that extended a lease which has ended.
     fn publish(old: &LockValue, new: &LockValue) -> Publish {
         let offer_of = |value: &LockValue, daemon| value.entry_of(daemon).and_then(|entry| entry.offer);
@@ -299,6 +303,21 @@ impl Kind for LockKind {
             }
         }
         Publish { announce, wake }
+    }
+}
+
+/// Why a change has ended this lease. It may also remove the expired leases of other holders.
+fn cause_of_end(change: &LockChange, holder: &Holder) -> &'static str {
+    match change {
+        LockChange::Force { token, .. } if *token == holder.token => "forced",
+        LockChange::Release { lease_id, .. }
+        | LockChange::Disconnect { lease_id, .. }
+        | LockChange::Abandon { lease_id, .. }
+            if holder.lease_id == Some(*lease_id) || holder.has_former_id(*lease_id) =>
+        {
+            "released"
+        }
+        _ => "expired",
     }
 }
 

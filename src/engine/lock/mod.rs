@@ -9,6 +9,7 @@
 //!
 //! * [`value`] is what a register stores for one lock, and `stored` its bytes. `rules` and
 //!   [`change`] say how it changes. They are pure functions.
+//! * `audit` says which leases a change has granted and ended.
 //! * `core` has the state that all calls share.
 //! * `wait_queue` has the clients of this daemon that wait for a lock. `dispatcher` is the task
 //!   that acquires the lock for them, `waiter` the waiting call.
@@ -19,6 +20,7 @@
 
 mod acquire;
 mod acquire_all;
+mod audit;
 pub mod change;
 mod core;
 mod dispatcher;

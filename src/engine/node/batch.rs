@@ -21,6 +21,7 @@ use super::clocks::NodeClocks;
 use super::handshake::{ServerRefusal, Welcome};
 use super::operation::{Answer, RegisterKey};
 use super::plain_read::PlainRead;
+use super::stalls::{Pace, STALL, Stalls};
 use super::stopwatch::{ClockReading, LocalTime, Stopwatch};
 use super::storage::{Storage, StorageCell, StorageReports};
 use super::wire::{Batch, BatchReply, Encoded, Malformed, decode, decode_accepted, encode};
@@ -328,6 +329,11 @@ impl Batcher {
         self.shared.last.lock().clone()
     }
 
+    /// How the node has answered lately.
+    pub fn pace(&self) -> Pace {
+        self.shared.stalls.lock().pace(self.sender.runtime.clock.now())
+    }
+
     /// Returns a step of the node's clock that operators should hear of now, in milliseconds.
     pub fn take_clock_step(&self) -> Option<i64> {
         self.shared.stopwatch.lock().take_step(self.sender.local_time())
@@ -472,6 +478,7 @@ struct Shared {
     /// The same for saved batches.
     saved_counts: Mutex<WriteCounts>,
     stopwatch: Mutex<Stopwatch>,
+    stalls: Mutex<Stalls>,
     refusal: Mutex<Option<ServerRefusal>>,
     misses: Mutex<Misses>,
     storage: StorageCell,
@@ -738,11 +745,24 @@ impl Sender {
             }
             Ok(Err(malformed)) => OperationOutcome::Lost(malformed.to_string().into()),
             Err(CallError::Unsent(reason)) => OperationOutcome::Unsent(reason),
-            Err(CallError::Lost(reason)) => OperationOutcome::Lost(reason),
+            Err(CallError::Lost(reason)) => {
+                let now = self.runtime.clock.now();
+                if now.since(sent.moment()) >= STALL {
+                    meter.batches.observe_duration(now.since(sent.moment()));
+                    self.note_pace(sent.moment(), now, None);
+                }
+                OperationOutcome::Lost(reason)
+            }
         };
         let counted = if matches!(failed, OperationOutcome::Lost(_)) { &meter.lost } else { &meter.unsent };
         counted.add(count as u64);
         vec![failed; count]
+    }
+
+    fn note_pace(&self, sent: Moment, ended: Moment, run: Option<&Arc<str>>) {
+        if self.shared.stalls.lock().note(sent, ended, run) {
+            self.shared.meter.stalls.inc();
+        }
     }
 
     fn local_time(&self) -> LocalTime {
@@ -867,6 +887,7 @@ impl Sender {
             }
         }
         let NodeState::Ready(welcome) = self.node.state() else { return };
+        self.note_pace(now - round_trip, now, Some(&welcome.run));
         let mut last = self.shared.last.lock();
         let known = last.as_ref().filter(|last| last.incarnation == incarnation);
         mutant!(ExpectsUnsavedWrites, let is_saved = true);

@@ -28,6 +28,7 @@ pub mod plain_read;
 #[cfg(feature = "sim")]
 pub mod proxy;
 pub mod script;
+pub mod stalls;
 pub mod stopwatch;
 pub mod storage;
 pub mod wire;
@@ -91,6 +92,16 @@ pub trait Node: Send + Sync + 'static {
         None
     }
 
+    /// The state of the server's files at the last inspection; `None` if unknown.
+    fn disk_state(&self) -> Option<storage::DiskState> {
+        None
+    }
+
+    /// How many connections have passed the handshake.
+    fn connects(&self) -> u64 {
+        0
+    }
+
     /// Starts or stops receiving notifications about changes ([`Hint::Changed`]). Reconnects keep
     /// the setting.
     fn watch_changes(&self, on: bool);
@@ -112,6 +123,9 @@ pub enum CallError {
 pub const SCRIPT_MISSING: &str =
     "it has lost this daemon's script (a restart, or SCRIPT FLUSH), which is being loaded again";
 
+/// Begins the reason for a connection that was given up because the server took too long.
+pub const TOO_SLOW: &str = "it is slow, frozen or cut off";
+
 /// The state of the connection to a node.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum NodeState {
@@ -126,6 +140,7 @@ pub enum NodeState {
 impl fmt::Display for NodeState {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
+            NodeState::Unreachable(reason) if reason.starts_with(TOO_SLOW) => f.write_str(reason),
             NodeState::Unreachable(reason) => write!(f, "unreachable: {reason}"),
             NodeState::Refused(refusal) => write!(f, "refused: {refusal}"),
             NodeState::Ready(_) => f.write_str("ready"),

@@ -80,6 +80,17 @@ pub struct MemoryUse {
     pub can_evict: bool,
 }
 
+/// The state of a server's files.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct DiskState {
+    /// Whether its latest write, rewrite or snapshot has failed.
+    pub has_failed: bool,
+    /// The size of its append-only files, if it has any.
+    pub aof_bytes: Option<u64>,
+    /// How often it has gone on writing although a sync had taken two seconds, under `appendfsync everysec`.
+    pub delayed_fsyncs: Option<u64>,
+}
+
 impl MemoryUse {
     /// Creates it from the fields of `INFO`, where a `maxmemory` of 0 means none.
     pub fn new(used: Option<u64>, max: Option<u64>) -> Option<Self> {

@@ -5,6 +5,7 @@
 //! nothing from other modules.
 
 pub mod inbox;
+pub mod lag;
 pub mod liveness;
 pub mod mutant;
 pub mod shutdown;
@@ -25,3 +26,6 @@ pub async fn yield_once() {
     })
     .await;
 }
+
+/// The target of the audit log.
+pub const AUDIT: &str = "majorityd::audit";

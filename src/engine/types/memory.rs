@@ -31,6 +31,11 @@ impl MemoryBudget {
         (self.0 / 16).min(32 << 20)
     }
 
+    /// The keys that watches of prefixes remember.
+    pub fn watches(self) -> usize {
+        self.0 / 4
+    }
+
     /// Partly received requests, and likewise unread answers. One connection gets a quarter of it, which must
     /// hold the largest message four times: a compressed one is there in several forms.
     pub fn transfers(self, message_bytes_max: usize) -> usize {

@@ -7,6 +7,8 @@
 //! whenever the access rules change or the certificate of the connection becomes invalid, and end
 //! if they are no longer allowed.
 
+pub(super) mod audit;
+pub mod load;
 pub mod names;
 mod trace_fields;
 
@@ -22,10 +24,12 @@ use tokio::sync::watch;
 use tonic::Status;
 use tonic::body::Body;
 
+use self::audit::AuditEntry;
 use self::names::{ApiRequest, NamedResource, USE_QUEUE};
 use super::method::{Entrance, Method};
 use super::status;
 use super::transport::{ConnectionInfo, PeerCertificate};
+use crate::proto::v1;
 use crate::security::access::{AccessScope, Credentials, Identity, Need, Refusal, Rules, Service, bearer};
 use crate::telemetry::calls::CallMeter;
 use crate::telemetry::log;
@@ -54,6 +58,8 @@ pub struct ApiCaller {
 struct Authenticated {
     credentials: Credentials,
     identity: Arc<Identity>,
+    /// Whether the rules have other identities.
+    has_neighbours: bool,
     /// `None` for a session, whose calls are checked one by one.
     need: Option<Need>,
 }
@@ -84,7 +90,23 @@ impl Gate {
         request: &mut http::Request<Body>,
         method: Option<&Method>,
     ) -> Result<ApiCaller, Status> {
-        let caller = self.authenticate(request, method).map_err(|reason| self.refuse(&reason));
+        let caller = self.authenticate(request, method).map_err(|reason| {
+            let refusal = self.refuse(&reason);
+            if let (NotAdmitted::Refused(Refusal::Denied { identity, .. }), Some(method)) = (&reason, method)
+            {
+                let meter = self.calls.identities.of(identity);
+                meter.calls.inc();
+                meter.denied.inc();
+                let peer = request
+                    .extensions()
+                    .get::<Arc<ConnectionInfo>>()
+                    .and_then(|connection| connection.address);
+                AuditEntry::of(method, Some(identity), peer, &[])
+                    .into_iter()
+                    .for_each(|audit| audit.end(Some(&refusal)));
+            }
+            refusal
+        });
         request.headers_mut().remove(header::AUTHORIZATION);
         caller
     }
@@ -116,12 +138,15 @@ impl Gate {
         }
         let credentials = credentials(request.headers(), certificate.as_ref())?;
         let identity = rules.identify(&credentials)?.clone();
+        let has_neighbours = rules.has_several();
         match entrance {
             Some(Entrance::Needs(need)) => {
                 identity.has(need)?;
-                caller(Some(Authenticated { credentials, identity, need: Some(need) }))
+                caller(Some(Authenticated { credentials, identity, has_neighbours, need: Some(need) }))
             }
-            Some(Entrance::Session) => caller(Some(Authenticated { credentials, identity, need: None })),
+            Some(Entrance::Session) => {
+                caller(Some(Authenticated { credentials, identity, has_neighbours, need: None }))
+            }
             Some(Entrance::Reflection) if identity.anonymous => Err(Refusal::NoCredentials.into()),
             Some(Entrance::Reflection | Entrance::Open) => caller(None),
             None => Err(NotAdmitted::NoSuchMethod),
@@ -133,6 +158,17 @@ impl Gate {
         let NotAdmitted::Refused(refusal) = reason else {
             return Status::unimplemented("majorityd has no such method");
         };
+        self.count(refusal);
+        status::refused(refusal)
+    }
+
+    /// The same for a caller that was admitted before.
+    fn revoke(&self, refusal: &Refusal) -> Status {
+        self.count(refusal);
+        status::revoked(refusal)
+    }
+
+    fn count(&self, refusal: &Refusal) {
         let refusals = &self.calls.access.refusals;
         match refusal {
             Refusal::NoCredentials => refusals.no_credentials.inc(),
@@ -143,7 +179,6 @@ impl Gate {
             Refusal::Denied { .. } => refusals.access_denied.inc(),
         }
         tracing::debug!(reason = %refusal, "a call was refused");
-        status::refused(refusal)
     }
 }
 
@@ -198,6 +233,16 @@ impl ApiCaller {
         named.map(|authenticated| authenticated.identity.name.as_str())
     }
 
+    /// The credentials of the caller, if they are those of an identity.
+    pub fn credentials(&self) -> Option<&Credentials> {
+        self.authenticated.as_ref().filter(|it| !it.identity.anonymous).map(|it| &it.credentials)
+    }
+
+    /// Whether the caller shares the daemon with other identities.
+    pub fn has_neighbours(&self) -> bool {
+        self.authenticated.as_ref().is_some_and(|it| it.has_neighbours)
+    }
+
     /// Checks the caller's rights on everything that the request names, and adds the names to the
     /// trace of the call.
     ///
@@ -219,9 +264,12 @@ impl ApiCaller {
     /// The answer to a call that is refused.
     pub fn permit_put(&self, queue: &QueueName) -> Result<(), Status> {
         let Some(Authenticated { identity, .. }) = &self.authenticated else { return Ok(()) };
-        identity
-            .may(USE_QUEUE, AccessScope::Name(queue.as_str()))
-            .map_err(|refusal| self.gate.refuse(&refusal.into()))
+        identity.may(USE_QUEUE, AccessScope::Name(queue.as_str())).map_err(|_| {
+            // The name of the queue may be another team's secret.
+            self.gate.refuse(
+                &Refusal::Denied { identity: identity.name.clone(), need: USE_QUEUE, asked: None }.into(),
+            )
+        })
     }
 
     /// The caller of a call in this session, by the access rules of this moment.
@@ -229,7 +277,7 @@ impl ApiCaller {
     /// # Errors
     /// The answer to a call that is refused.
     pub fn for_method(&self, method: &Method) -> Result<Self, Status> {
-        self.admit_again(method).map_err(|refusal| self.gate.refuse(&refusal.into()))
+        self.admit_again(method).map_err(|refusal| self.gate.revoke(&refusal))
     }
 
     fn admit_again(&self, method: &Method) -> Result<Self, Refusal> {
@@ -239,7 +287,9 @@ impl ApiCaller {
         let Entrance::Needs(need) = method.entrance else { return Err(Refusal::NoCredentials) };
         let mut caller = Self { service: Some(need.service), ..self.clone() };
         if let (Some(authenticated), Some(rules)) = (&mut caller.authenticated, &self.gate.rules) {
-            authenticated.identity = rules.borrow().identify(&authenticated.credentials)?.clone();
+            let rules = rules.borrow();
+            authenticated.identity = rules.identify(&authenticated.credentials)?.clone();
+            authenticated.has_neighbours = rules.has_several();
             authenticated.identity.has(need)?;
             authenticated.need = Some(need);
         }
@@ -271,8 +321,16 @@ impl ApiCaller {
                 }
             };
             let (refusal, _) = future::select(pin!(by_rules), pin!(by_certificate)).await.factor_first();
-            gate.refuse(&refusal.into())
+            gate.revoke(&refusal)
         })
+    }
+
+    /// Completes when the rules no longer know the caller of this session.
+    pub fn forgotten(&self) -> BoxFuture<'static, Status> {
+        let Some(revoked) = self.revoked(v1::SessionRequest::default()) else {
+            return future::pending().boxed();
+        };
+        revoked.boxed()
     }
 
     /// A copy of the request for [`ApiCaller::unless_revoked`]. `None` if the rights can't end, as
@@ -331,7 +389,10 @@ impl Authenticated {
         loop {
             let current = rules.borrow_and_update().clone();
             let identity = current.identify(&self.credentials);
-            let checked = identity.and_then(|identity| check(identity, self.need, &request.resources()));
+            let checked = identity.and_then(|identity| match self.need {
+                Some(_) => check(identity, self.need, &request.resources()),
+                None => Ok(()),
+            });
             if let Err(refusal) = checked {
                 return refusal;
             }

@@ -3,6 +3,7 @@
 
 use prost::Message;
 
+use super::load::{Load, records};
 use crate::grpc::method::Method;
 use crate::proto::v1;
 use crate::security::access::{AccessScope, Need, Right, Service};
@@ -22,6 +23,11 @@ pub trait ApiRequest: Message + Default + Clone + 'static {
 
     /// The locks, queues and keys that the request names.
     fn resources(&self) -> Vec<NamedResource<'_>>;
+
+    /// What a unary call takes while it runs. Most are about one record.
+    fn load(&self) -> Load {
+        records(usize::from(!Self::METHOD.unlimited && !Self::METHOD.waits))
+    }
 }
 
 const READ_LOCK: Need = Need { service: Service::Locks, right: Right::Read };

@@ -4,6 +4,7 @@ use futures::StreamExt;
 use tonic::Status;
 
 use super::key_value;
+use crate::grpc::budget::Resource;
 use crate::grpc::call::{StreamCall, failed};
 use crate::grpc::fields::{Fields, ValidationLimits};
 use crate::grpc::handler::Events;
@@ -15,7 +16,10 @@ use crate::proto::v1;
 /// The values of some keys, and each change.
 pub fn watch(call: &StreamCall, request: v1::WatchRequest) -> Result<Events<v1::WatchResponse>, Status> {
     let watched = call.api.parse(request, parse_watch)?;
-    let events = call.api.keys.watch(watched);
+    let mut memory = call.origin.budgets.take_anyway(Resource::WatchedBytes, 0);
+    let has_neighbours = call.origin.caller.has_neighbours();
+    let allowance = move |bytes| memory.resize(bytes, has_neighbours).map_err(|exceeded| exceeded.max);
+    let events = call.api.keys.watch_within(watched, Box::new(allowance));
     Ok(call.until_stopping(events.map(|event| event.map(watch_event).map_err(failed))))
 }
 

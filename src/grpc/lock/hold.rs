@@ -8,6 +8,7 @@ use tonic::Status;
 use super::lease::lease;
 use super::view::contention;
 use super::{retry_of, terms};
+use crate::grpc::budget::Resource;
 use crate::grpc::call::{StreamCall, failed_with};
 use crate::grpc::fields::{Fields, ValidationLimits, duration};
 use crate::grpc::handler::Events;
@@ -30,8 +31,11 @@ pub fn hold(call: &StreamCall, request: v1::HoldRequest) -> Result<Events<v1::Ho
     asked.acquire.wait = asked.acquire.wait.min(deadline.since(call.api.clock.now()));
     let failed = failed_with(retry_of(asked.acquire.owner.as_ref()));
     let (client, clock) = (call.origin.connection.heartbeat.clone(), call.api.clock.clone());
+    let waits = !asked.acquire.wait.is_zero();
+    let mut waiter = waits.then(|| call.call().take_share(Resource::Waiters, 1)).transpose()?;
     let events = call.api.locks.hold(asked, client, deadline);
     Ok(events
+        .inspect(move |event| drop(waiter.take_if(|_| !matches!(event, Ok(HoldEvent::Waiting { .. })))))
         .map(move |event| event.map(|event| hold_event(&event, rank, clock.now())).map_err(&failed))
         .boxed())
 }

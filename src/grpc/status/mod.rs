@@ -183,6 +183,10 @@ impl ServiceError for KvError {
             KvError::TooManyKeys { prefix, max } => {
                 with(Reason::TooManyKeys, &[("prefix", prefix), ("keys_max", &max.to_string())])
             }
+            KvError::TooMuchToWatch { prefix, max } => with(
+                Reason::RateLimited,
+                &[("limit", "watched_bytes_max"), ("prefix", prefix), ("bytes_max", &max.to_string())],
+            ),
             KvError::TooMuchToWrite { bytes, max } => {
                 with(Reason::Overloaded, &[("bytes", &bytes.to_string()), ("bytes_max", &max.to_string())])
             }
@@ -381,8 +385,29 @@ pub fn exceeded(exceeded: &Exceeded) -> Status {
         Resource::LeavingBytes => format!(
             "too many answers are unread: {holder} may currently have {max} bytes of them, and this answer needs {amount}"
         ),
+        Resource::Connections => {
+            format!("too many connections (grpc.max_connections): {holder} may currently have {max}")
+        }
+        Resource::Operations => {
+            format!("too many records are being read or changed: {holder} may currently have {max}")
+        }
+        Resource::Waiters => {
+            format!("too many calls wait for locks (locks.waiters_max): {holder} may currently have {max}")
+        }
+        Resource::WrittenBytes => {
+            format!("too much is being written: {holder} may currently write {max} bytes")
+        }
+        Resource::WatchedBytes => {
+            format!("too many keys are watched: {holder} may currently have {max} bytes of them")
+        }
     };
-    over_limit(exceeded, Reason::RateLimited, Retry::Safe, &format!("{text}; nothing happened"))
+    // As if the whole daemon had reached the limit.
+    let reason = match resource {
+        Resource::Waiters => Reason::TooManyWaiters,
+        Resource::Operations | Resource::WrittenBytes => Reason::Overloaded,
+        _ => Reason::RateLimited,
+    };
+    over_limit(exceeded, reason, Retry::Safe, &format!("{text}; nothing happened"))
 }
 
 /// The same for a write that was carried out, but whose answer does not fit.
@@ -402,6 +427,11 @@ fn over_limit(exceeded: &Exceeded, reason: Reason, retry: Retry, text: &str) -> 
         Resource::OpenCalls => ("open_calls", "calls"),
         Resource::ArrivingBytes => ("arriving_bytes", "bytes"),
         Resource::LeavingBytes => ("leaving_bytes", "bytes"),
+        Resource::Connections => ("connections", "connections"),
+        Resource::Operations => ("operations", "operations"),
+        Resource::Waiters => ("waiters", "waiting"),
+        Resource::WrittenBytes => ("written_bytes", "bytes"),
+        Resource::WatchedBytes => ("watched_bytes", "bytes"),
     };
     let per = match scope {
         BudgetScope::Connection => "_per_connection",
@@ -556,6 +586,17 @@ pub fn refused(refusal: &Refusal) -> Status {
             with(Reason::AccessDenied, &metadata)
         }
     }
+}
+
+/// The same for a stream or a call that was admitted before the rules changed. If its token was removed, its client
+/// may have a new one by now.
+pub fn revoked(refusal: &Refusal) -> Status {
+    if *refusal != Refusal::UnknownToken {
+        return refused(refusal);
+    }
+    let text =
+        "the token with which this call or stream began was removed: begin it again with the current token";
+    build(Reason::UnknownCredentials, Retry::Safe, text, &[("token_removed", "true")], None)
 }
 
 /// A message, or the headers of a call, with more bytes than allowed. `part` says which. gRPC libraries

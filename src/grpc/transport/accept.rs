@@ -13,7 +13,7 @@ use futures::future::{self, BoxFuture, Either};
 use futures::{FutureExt, SinkExt, Stream, StreamExt};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
-use tokio::sync::Semaphore;
+use tokio::sync::{Semaphore, watch};
 use tokio_rustls::server::TlsStream;
 
 use super::admission::{Admission, ConnectionPermits};
@@ -24,9 +24,10 @@ use super::peer_certificate::{self, PeerCertificate};
 use super::preface::{self, Protocol};
 use super::refusal;
 use super::slow_reader::{SlowReaderCheck, UnreadAnswers};
-use crate::grpc::budget::{Budgets, ClientName};
+use crate::grpc::budget::{Budgets, ClientName, Resource};
 use crate::grpc::status;
 use crate::runtime::Runtime;
+use crate::security::access::Rules;
 use crate::telemetry::calls::CallMeter;
 
 /// Most refused connections that get an answer at the same time. Further ones are closed without
@@ -65,6 +66,7 @@ pub struct Acceptor {
     /// begins.
     is_full: AtomicBool,
     budgets: Budgets,
+    rules: Option<watch::Receiver<Arc<Rules>>>,
     runtime: Runtime,
     calls: Arc<CallMeter>,
 }
@@ -74,6 +76,7 @@ impl Acceptor {
     pub fn new(
         settings: AcceptorSettings,
         budgets: Budgets,
+        rules: Option<watch::Receiver<Arc<Rules>>>,
         runtime: Runtime,
         calls: Arc<CallMeter>,
     ) -> Arc<Self> {
@@ -84,6 +87,7 @@ impl Acceptor {
             refusals: Semaphore::new(REFUSALS_MAX),
             is_full: AtomicBool::new(false),
             budgets,
+            rules,
             runtime,
             calls,
         })
@@ -253,15 +257,30 @@ impl Acceptor {
             permit: admission.permit().clone(),
         });
         let slow_reader = SlowReaderCheck::new(self.runtime.clock.clone(), self.settings.reading_timeout);
+        let credential_ended = match (certificate_ended, self.revoked(&info)) {
+            (Some(one), Some(other)) => Some(future::select(one, other).map(drop).boxed()),
+            (one, other) => one.or(other),
+        };
         ClientConnection::new(
             stream,
             protocol,
             info,
             admission,
             slow_reader,
-            certificate_ended,
+            credential_ended,
             self.calls.clone(),
         )
+    }
+
+    /// Completes when the connection has to be closed because the rules have changed.
+    fn revoked(&self, info: &ConnectionInfo) -> Option<BoxFuture<'static, ()>> {
+        let (rules, permit, budget) = (self.rules.clone()?, info.permit.clone(), info.budget.clone());
+        let (clock, calls) = (self.runtime.clock.clone(), self.calls.clone());
+        let revoked = async move {
+            permit.revoked(rules, || budget.used(Resource::Calls) == 0, &*clock).await;
+            calls.connections.no_credentials.inc();
+        };
+        Some(revoked.boxed())
     }
 
     fn timer(&self, timeout: Duration) -> BoxFuture<'static, ()> {

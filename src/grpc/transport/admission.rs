@@ -2,23 +2,34 @@
 //!
 //! If there are access rules, a connection gets a permit only after a call with a valid credential
 //! has come over it. Until then it is one of a bounded number of newcomers: if there are too many,
-//! the oldest is closed. So clients without a credential can't lock out the others.
+//! the oldest is closed. So clients without a credential can't lock out the others. Nor can an identity that leaks
+//! connections: it gets only its share of the permits, and loses them with its credential.
 
+use std::fmt;
 use std::pin::pin;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use futures::FutureExt;
 use futures::future::{self, BoxFuture, Either};
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use parking_lot::Mutex;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
 use tonic::Status;
 
+use crate::grpc::budget::{Exceeded, Taken};
 use crate::grpc::status;
 use crate::runtime::Clock;
+use crate::security::access::{Credentials, Rules};
 use crate::security::newcomers::{Newcomer, Newcomers};
 use crate::telemetry::calls::CallMeter;
+use crate::telemetry::identities::IdentityMeter;
 use crate::types::limits::NEWCOMERS_PART;
+
+/// A connection whose credential was removed stays this long, so that its client can read the errors of its streams,
+/// and call with a new one.
+const REVOKED_GRACE: Duration = Duration::from_secs(2);
 
 /// The permits for connections of one daemon, over all its listeners.
 pub(super) struct ConnectionPermits {
@@ -32,6 +43,11 @@ pub(super) struct ConnectionPermits {
     calls: Arc<CallMeter>,
 }
 
+/// How many of `max` connections may stay, if there are access rules.
+pub fn permits_beside_newcomers(max: usize) -> usize {
+    (max - max.div_ceil(NEWCOMERS_PART)).max(1)
+}
+
 impl ConnectionPermits {
     /// `probation` is `None` if calls need no credential.
     pub(super) fn new(
@@ -40,12 +56,12 @@ impl ConnectionPermits {
         clock: Arc<dyn Clock>,
         calls: Arc<CallMeter>,
     ) -> Self {
-        let newcomers_max = probation.map_or(0, |_| max.min(Semaphore::MAX_PERMITS).div_ceil(NEWCOMERS_PART));
-        let permits = (max.min(Semaphore::MAX_PERMITS) - newcomers_max).max(1);
+        let max = max.min(Semaphore::MAX_PERMITS);
+        let permits = if probation.is_some() { permits_beside_newcomers(max) } else { max.max(1) };
         Self {
             max,
             free: Arc::new(Semaphore::new(permits)),
-            newcomers: probation.map(|_| Newcomers::new(newcomers_max)),
+            newcomers: probation.map(|_| Newcomers::new(max.saturating_sub(permits))),
             probation: probation.unwrap_or_default(),
             clock,
             calls,
@@ -54,7 +70,7 @@ impl ConnectionPermits {
 
     /// Admits a connection, as a newcomer if there are access rules. `None` if no permit is free.
     pub(super) fn admit(&self) -> Option<Admission> {
-        let permit = ConnectionPermit { free: self.free.clone(), max: self.max, kept: OnceLock::new() };
+        let permit = ConnectionPermit::new(self.free.clone(), self.max);
         let probation = match &self.newcomers {
             Some(newcomers) => Some(Probation::new(newcomers.enter(), self.probation, self.clock.clone())),
             None => {
@@ -74,22 +90,90 @@ pub struct ConnectionPermit {
     max: usize,
     /// Set when the connection may stay.
     kept: OnceLock<OwnedSemaphorePermit>,
+    owner: Mutex<Option<Owner>>,
+    was_refused: AtomicBool,
+}
+
+/// The identity for which a connection counts: that of its first call.
+struct Owner {
+    /// Those of the latest call.
+    credentials: Credentials,
+    meter: Arc<IdentityMeter>,
+    _share: Taken,
+}
+
+impl fmt::Debug for Owner {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("Owner(..)")
+    }
+}
+
+impl Drop for Owner {
+    fn drop(&mut self) {
+        self.meter.connections.dec();
+    }
 }
 
 impl ConnectionPermit {
-    /// Keeps the connection until its client closes it, because a call with a valid credential has
-    /// come over it or none is needed.
+    fn new(free: Arc<Semaphore>, max: usize) -> Self {
+        Self { free, max, kept: OnceLock::new(), owner: Mutex::default(), was_refused: false.into() }
+    }
+
+    /// Keeps the connection for a caller with a valid credential. `share` takes it from the caller's share.
     ///
     /// # Errors
-    /// The answer to the call if no permit is free.
-    pub fn keep(&self) -> Result<(), Status> {
-        if self.is_kept() {
+    /// The answer to the call if no permit is free, or none for this caller.
+    pub fn keep_for(
+        &self,
+        credentials: &Credentials,
+        meter: &Arc<IdentityMeter>,
+        share: impl FnOnce() -> Result<Taken, Exceeded>,
+    ) -> Result<(), Status> {
+        let mut owner = self.owner.lock();
+        if let Some(owner) = &mut *owner {
+            owner.credentials.clone_from(credentials);
             return Ok(());
         }
+        let share = share().map_err(|exceeded| status::exceeded(&exceeded))?;
+        self.keep()?;
+        meter.connections.inc();
+        *owner = Some(Owner { credentials: credentials.clone(), meter: meter.clone(), _share: share });
+        Ok(())
+    }
+
+    /// Notes that the connection was refused. Returns whether that is new.
+    pub fn is_first_refusal(&self) -> bool {
+        !self.was_refused.swap(true, Ordering::Relaxed)
+    }
+
+    /// Completes when the rules no longer know the credential of the latest call, and `is_idle` says that the
+    /// connection has no calls.
+    pub(super) async fn revoked(
+        &self,
+        mut rules: watch::Receiver<Arc<Rules>>,
+        is_idle: impl Fn() -> bool,
+        clock: &dyn Clock,
+    ) {
+        let is_known = |rules: &watch::Receiver<Arc<Rules>>| {
+            let credentials = self.owner.lock().as_ref().map(|owner| owner.credentials.clone());
+            credentials
+                .is_none_or(|it| rules.borrow().identify(&it).is_ok_and(|identity| !identity.anonymous))
+        };
+        while rules.changed().await.is_ok() {
+            while !is_known(&rules) {
+                clock.sleep_until(clock.now() + REVOKED_GRACE).await;
+                if is_idle() && !is_known(&rules) {
+                    return;
+                }
+            }
+        }
+        future::pending().await
+    }
+
+    fn keep(&self) -> Result<(), Status> {
         let permit =
             self.free.clone().try_acquire_owned().map_err(|_| status::too_many_connections(self.max))?;
-        // If two calls come here at once, the second gives its permit back.
-        let _ = self.kept.set(permit);
+        self.kept.get_or_init(|| permit);
         Ok(())
     }
 
@@ -99,7 +183,7 @@ impl ConnectionPermit {
 
     #[cfg(test)]
     pub(super) fn testing() -> Arc<Self> {
-        Arc::new(Self { free: Arc::new(Semaphore::new(1)), max: 1, kept: OnceLock::new() })
+        Arc::new(Self::new(Arc::new(Semaphore::new(1)), 1))
     }
 }
 

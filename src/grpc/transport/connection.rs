@@ -23,7 +23,7 @@ use crate::types::limits::READ_IN_TURN_BYTES;
 /// A connection whose client speaks HTTP.
 ///
 /// While the server reads and writes, this closes the connection if its client reads no answers,
-/// has no credential, or has a certificate that is no longer valid. It also pings the client when a
+/// has no credential, or has one that is no longer valid. It also pings the client when a
 /// lease depends on it, and lets other connections have their turn.
 pub struct ClientConnection<S> {
     stream: S,
@@ -36,8 +36,8 @@ pub struct ClientConnection<S> {
     preface: Bytes,
     /// `None` for HTTP/1.
     authorities: Option<AuthorityEraser>,
-    /// Completes when the connection is to be closed because its certificate is no longer valid.
-    certificate_ended: Option<BoxFuture<'static, ()>>,
+    /// Completes when the connection is to be closed because its certificate or token is no longer valid.
+    credential_ended: Option<BoxFuture<'static, ()>>,
     /// Bytes that were read since other connections had a turn.
     read_in_turn: usize,
     calls: Arc<CallMeter>,
@@ -51,7 +51,7 @@ impl<S> ClientConnection<S> {
         info: Arc<ConnectionInfo>,
         admission: Admission,
         slow_reader: SlowReaderCheck,
-        certificate_ended: Option<BoxFuture<'static, ()>>,
+        credential_ended: Option<BoxFuture<'static, ()>>,
         calls: Arc<CallMeter>,
     ) -> Self {
         let pings = PingWriter::new(info.heartbeat.clone());
@@ -69,7 +69,7 @@ impl<S> ClientConnection<S> {
             pings,
             preface,
             authorities,
-            certificate_ended,
+            credential_ended,
             read_in_turn: 0,
             calls,
         }
@@ -82,9 +82,9 @@ impl<S> ClientConnection<S> {
         if let Poll::Ready(reason) = self.admission.poll_ended(calls, context) {
             return Err(io::Error::new(io::ErrorKind::PermissionDenied, reason));
         }
-        if self.certificate_ended.as_mut().is_some_and(|ended| ended.as_mut().poll(context).is_ready()) {
-            self.certificate_ended = None;
-            let reason = "the client certificate is no longer valid";
+        if self.credential_ended.as_mut().is_some_and(|ended| ended.as_mut().poll(context).is_ready()) {
+            self.credential_ended = None;
+            let reason = "the credential of the client is no longer valid";
             return Err(io::Error::new(io::ErrorKind::PermissionDenied, reason));
         }
         if self.slow_reader.poll_stopped(&self.info.unread, context).is_ready() {

@@ -38,7 +38,7 @@ pub struct ConnectionInfo {
 impl ConnectionInfo {
     pub(in crate::grpc) fn testing(certificate: Option<PeerCertificate>) -> Arc<Self> {
         use crate::grpc::budget::{Budgets, ClientName};
-        let budgets = Budgets::new(2, usize::MAX);
+        let budgets = Budgets::new(2, usize::MAX, Default::default());
         Arc::new(Self {
             address: None,
             certificate,

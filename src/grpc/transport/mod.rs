@@ -25,6 +25,7 @@ mod refusal;
 mod slow_reader;
 
 pub use accept::{Acceptor, AcceptorSettings};
+pub(super) use admission::permits_beside_newcomers;
 pub use connection::ClientConnection;
 pub use connection_info::ConnectionInfo;
 pub use handshake::Handshakes;

@@ -47,6 +47,13 @@ pub enum Right {
     Admin,
 }
 
+impl Right {
+    /// Whether the calls that need it go into the audit log.
+    pub fn is_audited(self) -> bool {
+        matches!(self, Right::Force | Right::Admin)
+    }
+}
+
 impl fmt::Display for Service {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {

@@ -1,5 +1,6 @@
 //! [`Rules`]: all identities, parsed from the rules file (TOML).
 
+use std::collections::BTreeSet;
 use std::fmt;
 use std::sync::Arc;
 
@@ -17,6 +18,9 @@ const NAME_BYTES_MAX: usize = 64;
 /// Name of clients without credentials.
 const ANONYMOUS: &str = "anonymous";
 
+/// Tokens that anyone would try. An earlier guide had the hash of `abc` as its example.
+const GUESSABLE: [&str; 8] = ["", "abc", "test", "token", "TOKEN", "secret", "password", "changeme"];
+
 /// All identities with their credentials and permissions.
 #[derive(Clone, Debug)]
 pub struct Rules {
@@ -27,6 +31,8 @@ pub struct Rules {
     anonymous: Option<Arc<Identity>>,
     /// Whether clients without credentials may use server reflection.
     pub open_reflection: bool,
+    /// Entries that probably don't do what their author meant, each as "problem: advice".
+    pub warnings: Vec<String>,
 }
 
 /// All problems of a rules file. Never quotes values of `token_sha256`, which may be tokens by
@@ -113,9 +119,9 @@ impl Rules {
         if !reading.wrong.is_empty() {
             return Err(BadRules(reading.wrong));
         }
-        let Reading { identities, tokens, certificates, .. } = reading;
+        let Reading { identities, tokens, certificates, warnings, .. } = reading;
         let open_reflection = file.open_reflection;
-        Ok(Self { identities, tokens, certificates, anonymous, open_reflection })
+        Ok(Self { identities, tokens, certificates, anonymous, open_reflection, warnings })
     }
 
     /// Finds the identity for these credentials. If there is a token, only the token counts. If
@@ -158,6 +164,22 @@ impl Rules {
     pub fn count(&self) -> usize {
         self.identities.len()
     }
+
+    /// Whether there is more than one identity, with the anonymous one.
+    pub fn has_several(&self) -> bool {
+        self.identities.len() + usize::from(self.anonymous.is_some()) > 1
+    }
+
+    /// Whether there is an identity with this name.
+    pub fn has(&self, name: &str) -> bool {
+        self.identities.iter().chain(&self.anonymous).any(|identity| identity.name == name)
+    }
+
+    /// The prefixes of all grants.
+    pub fn prefixes(&self) -> Vec<String> {
+        let grants = self.identities.iter().chain(&self.anonymous).flat_map(|identity| &identity.grants);
+        BTreeSet::from_iter(grants.flat_map(|grant| grant.prefixes.iter().cloned())).into_iter().collect()
+    }
 }
 
 /// Formats a parser error with its line number, but without the quoted line.
@@ -182,6 +204,7 @@ struct Reading {
     tokens: Vec<([u8; 32], usize)>,
     certificates: Vec<(CertificateName, usize)>,
     wrong: Vec<String>,
+    warnings: Vec<String>,
 }
 
 impl Reading {
@@ -226,6 +249,14 @@ impl Reading {
         if self.tokens.iter().any(|(other, _)| *other == hash) {
             self.wrong.push(format!("identity {name}: token_sha256[{position}] is used twice"));
         }
+        if GUESSABLE
+            .iter()
+            .any(|token| [bearer::hash(token), bearer::hash(&format!("{token}\n"))].contains(&hash))
+        {
+            self.warnings.push(format!(
+                "identity {name}: token_sha256[{position}] is the hash of an empty text or of an example: replace it by one from `majorityd token`"
+            ));
+        }
         self.tokens.push((hash, at));
     }
 
@@ -237,6 +268,14 @@ impl Reading {
             ));
         }
         let certificate = CertificateName::parse(text);
+        if matches!(&certificate, CertificateName::Dns(name) if name.contains(['=', ' ', ',']))
+            || text.starts_with("DNS:")
+            || text.starts_with("URI:")
+        {
+            self.warnings.push(format!(
+                "identity {name}: no certificate has the name {text:?}: write a DNS name or a URI of its subjectAltName, without a label"
+            ));
+        }
         if self.certificates.iter().any(|(other, _)| *other == certificate) {
             let shown = text.escape_debug();
             self.wrong.push(format!("identity {name}: the certificate name \"{shown}\" is used twice"));
@@ -263,6 +302,17 @@ impl Reading {
                         "{place} has the right {right}, which does not exist in any of its services"
                     ));
                 }
+            }
+            let is_narrow = !prefixes.is_empty() && !prefixes.iter().any(String::is_empty);
+            if is_narrow && services.contains(&Service::Cluster) && rights.contains(&Right::Admin) {
+                self.warnings.push(format!(
+                    "{place} administers the whole cluster, whatever its prefixes are: remove the service cluster, or give it a grant without prefixes"
+                ));
+            }
+            for prefix in prefixes.iter().filter(|prefix| prefix.ends_with('*')) {
+                self.warnings.push(format!(
+                    "{place} has the prefix {prefix:?}, in which * is no wildcard: remove the *"
+                ));
             }
             grants.push(AccessGrant { services, prefixes, rights });
         }
@@ -370,7 +420,33 @@ mod tests {
         let document = include_str!("../../../docs/guides/security.md");
         let blocks = document.split("```toml\n").skip(1).filter_map(|rest| rest.split("```").next());
         let file = blocks.into_iter().find(|block| block.contains("[[identity]]")).unwrap();
-        assert_eq!(Rules::parse(file).unwrap().count(), 1);
+        let rules = Rules::parse(file).unwrap();
+        assert_eq!((rules.count(), rules.warnings), (1, vec![]));
+    }
+
+    #[test]
+    fn slips_are_loaded_with_a_warning() {
+        let token = |text: &str| format!("token_sha256 = [\"{}\"]", bearer::hash_text(&bearer::hash(text)));
+        let grant = |service: &str, prefix: &str| {
+            let grant =
+                format!("services = [\"{service}\"], prefixes = [\"{prefix}\"], rights = [\"admin\"]");
+            format!("{}\ngrants = [{{ {grant} }}]", token("mjd_random"))
+        };
+        for (entry, warning) in [
+            (token(""), "an empty text"),
+            (token("\n"), "an empty text"),
+            (token("abc"), "an example"),
+            ("certificates = [\"CN=billing\"]".to_owned(), "no certificate has"),
+            (grant("cluster", "billing/"), "the whole cluster"),
+            (grant("queues", "billing/*"), "no wildcard"),
+            (grant("cluster", ""), ""),
+        ] {
+            let found = Rules::parse(&format!("[[identity]]\nname = \"billing\"\n{entry}"))
+                .unwrap()
+                .warnings
+                .concat();
+            assert!(found.contains(warning) && found.is_empty() == warning.is_empty(), "{entry}: {found}");
+        }
     }
 
     #[test]

@@ -332,6 +332,7 @@ fn outcome_of(error: &KvError) -> Outcome<KeyReply> {
         KvError::RequestIdReused { .. } => refused(WriteRefusal::RequestIdReused),
         KvError::Register(RegisterError::OutcomeUnknown) => Outcome::Unknown("outcome unknown".into()),
         KvError::TooManyKeys { .. }
+        | KvError::TooMuchToWatch { .. }
         | KvError::TooMuchToWrite { .. }
         | KvError::ShuttingDown
         | KvError::Register(_) => Outcome::NotApplied(error.to_string().chars().take(40).collect()),

@@ -304,7 +304,7 @@ async fn both_metric_formats_are_equal_and_complete() {
     };
     assert_eq!(names(&text.body), names(&scrape.text));
     for name in scrape.families().keys() {
-        assert!(name.starts_with("majorityd_"), "{name}");
+        assert!(is_metric(name), "{name}");
     }
 }
 
@@ -313,10 +313,11 @@ async fn both_metric_formats_are_equal_and_complete() {
 
 /// The documented metrics: name, type, labels.
 fn documented() -> BTreeMap<String, (String, BTreeSet<String>)> {
-    let rows = METRICS_DOCUMENT.lines().filter_map(|line| line.strip_prefix("| `majorityd_"));
+    let rows =
+        METRICS_DOCUMENT.lines().filter_map(|line| line.strip_prefix("| `")).filter(|row| is_metric(row));
     let rows = rows.map(|row| {
         let cells: Vec<&str> = row.split('|').map(str::trim).collect();
-        let name = format!("majorityd_{}", cells[0].trim_end_matches('`'));
+        let name = cells[0].trim_end_matches('`').to_owned();
         let labels = cells[2].split_whitespace().map(|label| label.trim_matches('`').to_owned()).collect();
         assert!(!cells[3].is_empty(), "{name} has no meaning");
         (name, (cells[1].to_owned(), labels))
@@ -358,7 +359,11 @@ async fn every_metric_is_documented() {
 /// Everything in a text that looks like the name of a metric.
 fn names_in(text: &str) -> BTreeSet<&str> {
     let words = text.split(|c: char| !(c.is_ascii_alphanumeric() || c == '_'));
-    words.filter(|word| word.starts_with("majorityd_")).collect()
+    words.filter(|word| is_metric(word)).collect()
+}
+
+fn is_metric(text: &str) -> bool {
+    text.starts_with("majorityd_") || text.starts_with("process_")
 }
 
 #[tokio::test]
@@ -382,7 +387,9 @@ async fn dashboard_and_alerts_use_existing_metrics() {
         .keys()
         .filter(|name| !families.contains(name.as_str()) && !name.ends_with("_queued_max"))
         .filter(|name| !scrape.text.contains(&format!("# HELP {name} Superseded")))
-        .filter(|name| *name != "majorityd_register_creations_total")
+        .filter(|name| {
+            !["majorityd_register_creations_total", "process_start_time_seconds"].contains(&name.as_str())
+        })
         .collect();
     assert!(unseen.is_empty(), "no panel shows {unseen:?}");
 }

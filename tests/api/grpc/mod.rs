@@ -28,6 +28,7 @@ mod kv_watch;
 mod lock_reads;
 mod many_holders;
 mod metrics;
+mod neighbours;
 mod operators;
 mod proxies;
 mod queue;

@@ -149,7 +149,8 @@ async fn call(sender: &SendRequest<Bytes>) -> Status {
 #[tokio::test]
 async fn anonymous_connections_do_not_block_others() {
     const CONNECTIONS_MAX: usize = 3 * NEWCOMERS_PART;
-    let mut guarded = Guarded::new(&rules());
+    // Beside other identities, it would get only a share.
+    let mut guarded = Guarded::new(&identity("modest", &[&grant("\"locks\"", "\"\"", "\"read\"")]));
     guarded.cluster.grpc.connections_max = CONNECTIONS_MAX;
     let served = guarded.cluster.daemon().await;
     let mut strangers = Vec::new();

@@ -21,6 +21,8 @@ use crate::runtime::system;
 
 /// The range of a fault's length, in milliseconds. The longest outlast a lease of the default length.
 const FAULT_MS: Range<u64> = 500..5_000;
+/// The range of a stall. Some are longer than `nodes.call_timeout`.
+const STALL_MS: Range<u64> = 200..1_400;
 /// The time between two faults.
 const CALM: Duration = Duration::from_millis(1_500);
 const PAUSE: Duration = Duration::from_millis(100);
@@ -43,6 +45,8 @@ pub enum Fault {
     Kill,
     /// Freeze a server or a daemon
     Pause,
+    /// Freeze a server again and again for a moment, as a slow disk does
+    Stutter,
     /// Partition the network: cut the links of a server or a daemon, or one link
     Cut,
     /// Kill a server, and delete its files
@@ -96,6 +100,7 @@ pub async fn inflict(
                 scene.end_daemon(if choice == 3 { Signal::TERM } else { Signal::KILL }).await?
             }
             (Fault::Pause, choice) => scene.pause(choice < 3).await,
+            (Fault::Stutter, _) => scene.stutter(random.fork()).await,
             (Fault::Cut, choice) => scene.cut(choice < 4, choice >= 2).await,
             (Fault::DataLoss, _) => scene.kill_server(true).await?,
             (Fault::Restarts, _) => scene.restart_in_turn().await?,
@@ -171,6 +176,20 @@ impl Scene<'_> {
         process.signal(Signal::STOP);
         self.run.sleep(self.length).await;
         process.signal(Signal::CONT);
+    }
+
+    async fn stutter(&mut self, mut random: fastrand::Rng) {
+        let process = &self.cluster.servers[self.server].process;
+        self.announce(&format!("{} stutters", process.name));
+        let mut rest = self.length;
+        while !rest.is_zero() {
+            let stall = Duration::from_millis(random.u64(STALL_MS));
+            process.signal(Signal::STOP);
+            self.run.sleep(stall).await;
+            process.signal(Signal::CONT);
+            self.run.sleep(PAUSE).await;
+            rest = rest.saturating_sub(stall);
+        }
     }
 
     async fn cut(&mut self, is_one_server: bool, is_one_daemon: bool) {

@@ -11,7 +11,7 @@ use bytes::Bytes;
 use super::Ages;
 use crate::consensus::comparison::Header;
 use crate::node::operation::{QueuePosition, Record, Stamp};
-use crate::types::ids::ProposerId;
+use crate::types::ids::{Owner, ProposerId};
 use crate::types::level::Level;
 use crate::types::token::{Ballot, Token};
 
@@ -109,6 +109,11 @@ pub trait Kind: Send + Sync + 'static {
         Duration::ZERO
     }
 
+    /// The leases that a change begins and ends, for the audit log.
+    fn lease_events(_: &Self::Change, _old: &Self::Value, _new: &Self::Value) -> Vec<LeaseEvent> {
+        Vec::new()
+    }
+
     /// The subject of a reminder, if this value leaves work for a daemon. The nodes keep it until that is done.
     fn reminder(_: &Self::Value) -> Option<&str> {
         None
@@ -124,6 +129,17 @@ pub trait Kind: Send + Sync + 'static {
 pub fn reminder_text(token: Token, name: &str, subject: &str) -> String {
     let separator = QueuePosition::SEPARATOR;
     format!("{token}{separator}{name}{separator}{subject}")
+}
+
+/// A line of the audit log about a lease.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct LeaseEvent {
+    /// What has happened to it, in one word.
+    pub what: &'static str,
+    /// Its holder.
+    pub owner: Owner,
+    /// Its fencing token.
+    pub token: Token,
 }
 
 /// The notifications that an accept carries.

@@ -44,7 +44,7 @@ pub(crate) mod kind_tests;
 pub use super::ages::{Ages, StampKind};
 pub use cancellation::Cancellation;
 pub use error::RegisterError;
-pub use kind::{Attempt, Kind, Publish, Verdict, reminder_text};
+pub use kind::{Attempt, Kind, LeaseEvent, Publish, Verdict, reminder_text};
 pub use leases::Leases;
 pub use listing::{Names, merge_names, wait_unless};
 pub use queue_claim::{ClaimResult, Promises};

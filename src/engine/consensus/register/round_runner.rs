@@ -14,7 +14,7 @@ use tracing::Instrument;
 
 use super::change_queue::{ChangeOptions, ChangeResult, Changeset, Committed};
 use super::error::RegisterError;
-use super::kind::Kind;
+use super::kind::{Kind, LeaseEvent};
 use super::proposer::{ChangeOutcome, Proposer, RoundResult};
 use super::shards::Shards;
 use super::spans::round_span;
@@ -24,7 +24,7 @@ use crate::consensus::machine::{Action, Machine};
 use crate::consensus::members::View;
 use crate::counters::KindMeter;
 use crate::node::operation::RegisterKey;
-use crate::runtime::Moment;
+use crate::runtime::{AUDIT, Moment};
 use crate::types::token::Ballot;
 
 /// Runs the rounds of all registers of one kind.
@@ -136,7 +136,7 @@ impl<K: Kind> RoundRunner<K> {
         let is_cold = callers.iter().all(|(_, options)| options.is_cold);
         for (outcome, (result, _options)) in outcomes.into_iter().zip(callers) {
             // If the caller has gone away, nothing waits for the result.
-            let _ = result.send(self.result_of(outcome));
+            let _ = result.send(self.result_of(&name, outcome));
         }
         let mut shard = self.shards.lock(&name);
         self.meter().rounds.observe_duration(now.since(started));
@@ -150,10 +150,14 @@ impl<K: Kind> RoundRunner<K> {
         None
     }
 
-    fn result_of(&self, outcome: ChangeOutcome<K::Answer>) -> ChangeResult<K::Answer> {
+    fn result_of(&self, name: &str, outcome: ChangeOutcome<K::Answer>) -> ChangeResult<K::Answer> {
         let counters = &self.meter().outcomes;
         let (counter, result) = match outcome {
-            ChangeOutcome::Done { answer, ballot, first_sent } => {
+            ChangeOutcome::Done { answer, ballot, first_sent, events } => {
+                for LeaseEvent { what, owner, token } in events {
+                    let (owner, fencing_token) = (owner.as_str(), token.get());
+                    tracing::debug!(target: AUDIT, parent: None, name, owner, fencing_token, outcome = what, "lease");
+                }
                 let slack = || self.cluster.batchers().iter().map(|link| link.clock_slack()).max();
                 let first_sent = first_sent.map(|sent| sent - slack().unwrap_or_default());
                 (&counters.done, Ok(Committed { answer, ballot, first_sent }))

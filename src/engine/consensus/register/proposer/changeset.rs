@@ -1,6 +1,8 @@
 //! Applies a changeset to a value, before the nodes have agreed.
 
-use super::super::kind::{Attempt, Kind, Verdict};
+use tracing::level_filters::LevelFilter;
+
+use super::super::kind::{Attempt, Kind, LeaseEvent, Verdict};
 use super::core::Proposer;
 use super::round::ChangeOutcome;
 use crate::consensus::machine::{Context, FreeMemory};
@@ -20,7 +22,7 @@ pub(super) struct AppliedChangeset<K: Kind> {
 /// The outcome of a change, provided that the nodes agree.
 #[derive(Debug)]
 enum PendingOutcome<A> {
-    Answer { answer: A, is_changed: bool },
+    Answer { answer: A, is_changed: bool, events: Vec<LeaseEvent> },
     Withdrawn,
     OutOfMemory,
 }
@@ -47,14 +49,16 @@ impl<K: Kind> Proposer<K> {
                 PendingOutcome::Withdrawn
             } else {
                 match K::apply(&queued.change, &changeset.value, attempt) {
-                    Verdict::Unchanged(answer) => PendingOutcome::Answer { answer, is_changed: false },
+                    Verdict::Unchanged(answer) => {
+                        PendingOutcome::Answer { answer, is_changed: false, events: Vec::new() }
+                    }
                     Verdict::Changed(value, answer)
                         if memory == FreeMemory::Everywhere || !K::is_granted(&queued.change) =>
                     {
-                        changeset.change(value, answer, memory)
+                        changeset.change(&queued.change, value, answer, memory)
                     }
                     Verdict::Changed(value, answer) => {
-                        changeset.change(value, answer, FreeMemory::Everywhere)
+                        changeset.change(&queued.change, value, answer, FreeMemory::Everywhere)
                     }
                 }
             };
@@ -82,6 +86,7 @@ impl<K: Kind> Proposer<K> {
 impl<K: Kind> AppliedChangeset<K> {
     fn change(
         &mut self,
+        change: &K::Change,
         value: K::Value,
         answer: K::Answer,
         memory: FreeMemory,
@@ -92,8 +97,10 @@ impl<K: Kind> AppliedChangeset<K> {
         }
         self.adds |= adds;
         self.is_changed = true;
+        let is_logged = LevelFilter::current() >= LevelFilter::DEBUG;
+        let events = if is_logged { K::lease_events(change, &self.value, &value) } else { Vec::new() };
         self.value = value;
-        PendingOutcome::Answer { answer, is_changed: true }
+        PendingOutcome::Answer { answer, is_changed: true, events }
     }
 
     /// Whether a change was left out because too few nodes have memory for it.
@@ -120,8 +127,8 @@ impl<K: Kind> AppliedChangeset<K> {
 impl<A> PendingOutcome<A> {
     fn resolve(self, ballot: Ballot, sent: Option<Moment>) -> ChangeOutcome<A> {
         match self {
-            PendingOutcome::Answer { answer, is_changed } => {
-                ChangeOutcome::Done { answer, ballot, first_sent: sent.filter(|_| is_changed) }
+            PendingOutcome::Answer { answer, is_changed, events } => {
+                ChangeOutcome::Done { answer, ballot, first_sent: sent.filter(|_| is_changed), events }
             }
             PendingOutcome::Withdrawn => ChangeOutcome::Withdrawn,
             PendingOutcome::OutOfMemory => ChangeOutcome::OutOfMemory,

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use super::super::Ages;
 use super::super::cancellation::Cancellation;
-use super::super::kind::Kind;
+use super::super::kind::{Kind, LeaseEvent};
 use crate::node::operation::Stamp;
 use crate::runtime::Moment;
 use crate::types::ids::NodeIndex;
@@ -100,6 +100,8 @@ pub enum ChangeOutcome<A> {
         ballot: Ballot,
         /// A moment before the accept was first sent; `None` if the change made no new value.
         first_sent: Option<Moment>,
+        /// For the audit log; empty unless the log has the level `debug`.
+        events: Vec<LeaseEvent>,
     },
     /// The change was withdrawn and not applied.
     Withdrawn,

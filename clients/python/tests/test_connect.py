@@ -13,7 +13,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from servers import LIMIT, Daemon, NameServer, Relay, until
+from servers import LIMIT, Daemon, NameServer, Relay, start, until
 
 import majorityd
 from majorityd import _connection, aio
@@ -213,3 +213,44 @@ def test_tls_and_token(stack: contextlib.ExitStack, tmp_path: Path) -> None:
         stranger.lock("mine/a").__enter__()
     assert unknown.value.reason == "UNKNOWN_CREDENTIALS"
     assert "wrong" not in str(unknown.value) + repr(stranger.__dict__)
+
+
+@pytest.mark.parametrize("session", [False, True])
+def test_change_of_token_costs_no_lease(stack: contextlib.ExitStack, tmp_path: Path, session: bool) -> None:
+    def allow(*tokens: str) -> None:
+        hashes = [hashlib.sha256(token.encode()).hexdigest() for token in tokens]
+        grants = '[{ services = ["locks", "queues"], prefixes = [""], rights = ["read", "use"] }]'
+        access.write_text(f'[[identity]]\nname = "me"\ntoken_sha256 = {hashes}\ngrants = {grants}\n')
+
+    def is_refused(token: str) -> bool:
+        try:
+            majorityd.connect(daemon.address, token=token).queue("other").put(b"")
+        except majorityd.AccessDenied:
+            return True
+        return False
+
+    access, token, seen = tmp_path / "access.toml", "old", []
+    allow("old", "new")
+    daemon = Daemon(stack, None, f"access.file={access}")
+    client = majorityd.connect(daemon.address, token=lambda: token, session=session)
+    start(stack, client.queue("mail").worker(lambda item: seen.append(item.payload)))
+    with client.lock("report") as lock:
+        client.queue("mail").put(b"before")
+        until(lambda: seen)
+        token = "new"
+        allow("new")
+        until(lambda: is_refused("old"))
+        client.queue("mail").put(b"after")
+        until(lambda: b"after" in seen)
+        lock.check()
+    with client.lock("report", wait=0):
+        allow("third")
+        until(lambda: is_refused("new"))
+        with pytest.raises(majorityd.AccessDenied):
+            client.queue("mail").put(b"refused")
+
+
+def test_key_in_place_of_its_path_is_not_printed() -> None:
+    with pytest.raises(ValueError, match="path of a file") as refused:
+        majorityd.connect("https://localhost:1", cert=b"", key="-----BEGIN PRIVATE KEY-----\nsecret").kv.get("a")
+    assert "secret" not in str(refused.value)

@@ -151,7 +151,7 @@ class Daemons:
                 self._has_warned = False
                 return answer
             except Exception as error:
-                if unknown is not None and isinstance(error, AccessDenied):
+                if unknown is not None and isinstance(error, AccessDenied) and not is_temporary(error):
                     raise denied_after_unknown(error) from unknown
                 if not (is_temporary(error) if isinstance(error, Error) else is_lasting):
                     raise

@@ -124,4 +124,7 @@ async def _current(token: Callable[[], object]) -> object:
 
 
 def _read(pem: Pem | None) -> bytes | None:
+    if isinstance(pem, str) and "-----BEGIN" in pem:
+        # The error about a missing file would print the key.
+        raise ValueError("ca, cert and key take the path of a file, or PEM as bytes")
     return pem if pem is None or isinstance(pem, bytes) else Path(pem).read_bytes()

@@ -126,7 +126,8 @@ _CODES = {code.value[0]: code for code in grpc.StatusCode}
 def is_temporary(error: Error) -> bool:
     """Whether the same call may succeed soon, or at another daemon."""
     if isinstance(error, AccessDenied):
-        return False
+        # The token with which a stream or a waiting call began is gone. The next attempt asks for the current one.
+        return "token_removed" in error.metadata
     return isinstance(error, Unavailable) or error.reason in ("OVERLOADED", "RATE_LIMITED")
 
 

@@ -233,6 +233,15 @@ groups:
           summary: "Queue {{ $labels.queue }} has been paused for an hour"
           runbook_url: docs/guides/operations.md#majoritydqueuepaused
 
+      - alert: MajoritydQueuesLeftOut
+        expr: max by (job) (majorityd_queues_left_out) == 1
+        for: 1h
+        labels:
+          severity: warning
+        annotations:
+          summary: "Some queues have no metrics, so no alert covers them"
+          runbook_url: docs/guides/operations.md#majoritydqueuesleftout
+
       - alert: MajoritydScheduleMissed
         # A daemon that starts after an outage counts before its first scrape, so `increase` alone would miss that.
         expr: >-
@@ -271,6 +280,65 @@ groups:
         annotations:
           summary: "Node {{ $labels.node }} is slow: the 99th percentile of batches is {{ $value | humanizeDuration }} (seen by {{ $labels.instance }})"
           runbook_url: docs/guides/operations.md#majoritydnodeslow
+
+      # To a starved daemon, all nodes seem to stall and to flap.
+      - alert: MajoritydNodeStalls
+        expr: |
+          increase(majorityd_node_stalls_total[5m]) > 3
+            unless ignoring (node) rate(majorityd_timer_lag_seconds_total[5m]) > 0.1
+        for: 1m
+        labels:
+          severity: warning
+        annotations:
+          summary: "Node {{ $labels.node }} stalls again and again (seen by {{ $labels.instance }})"
+          runbook_url: docs/guides/operations.md#majoritydnodestalls
+
+      - alert: MajoritydNodeFlaps
+        expr: |
+          increase(majorityd_node_connects_total[5m]) > 4
+            unless ignoring (node) rate(majorityd_timer_lag_seconds_total[5m]) > 0.1
+        for: 1m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.instance }} loses its connection to node {{ $labels.node }} again and again"
+          runbook_url: docs/guides/operations.md#majoritydnodeflaps
+
+      - alert: MajoritydStarved
+        expr: rate(majorityd_timer_lag_seconds_total[5m]) > 0.1
+        for: 2m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.instance }} lacks processor time"
+          runbook_url: docs/guides/operations.md#majoritydstarved
+
+      - alert: MajoritydNodeMemoryFillsUp
+        expr: max by (job, node) (majorityd_node_memory_used_bytes / majorityd_node_memory_max_bytes) > 0.8
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "Node {{ $labels.node }} uses {{ $value | humanizePercentage }} of its maxmemory"
+          runbook_url: docs/guides/operations.md#majoritydnodememoryfillsup
+
+      - alert: MajoritydNodeDiskFails
+        expr: max by (job, node) (majorityd_node_disk_fails) == 1
+        for: 1m
+        labels:
+          severity: warning
+        annotations:
+          summary: "Node {{ $labels.node }} can't write its files"
+          runbook_url: docs/guides/operations.md#majoritydnodediskfails
+
+      - alert: MajoritydIdentityLimited
+        expr: rate(majorityd_identity_refusals_total{reason="limited"}[5m]) > 0.1
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.identity }} keeps meeting a limit at {{ $labels.instance }}"
+          runbook_url: docs/guides/operations.md#majoritydidentitylimited
 
       - alert: MajoritydCallsSaturated
         expr: sum without (service, method) (majorityd_grpc_calls_in_flight) > 0.4 * majorityd_grpc_calls_in_flight_max

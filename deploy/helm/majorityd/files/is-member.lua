@@ -22,4 +22,6 @@ elseif phase ~= 0 then
 elseif redis.call('ZCARD', '{majorityd}:n:255') > 0 then
   return redis.error_reply('DAMAGED a record is not repaired yet, and this server may have its last good copy')
 end
+-- With appendfsync always, the answer then waits for the disk, so a probe with a timeout notices a slow one.
+redis.pcall('SET', '{majorityd}:probe', '')
 return redis.status_reply('MEMBER')

@@ -127,13 +127,15 @@ spec:
             timeoutSeconds: 5
             failureThreshold: 6
           # A server is ready when it is a member of the cluster. After a restart, the daemons first
-          # copy all data to it. Until then, the disruption budget below protects the others.
+          # copy all data to it. Until then, the disruption budget below protects the others. The probe
+          # writes, so a disk that stalls makes the server unready until it has been quick for 10 s.
           readinessProbe:
             exec:
               command: [redis-cli, -e, --eval, /etc/redis/is-member.lua]
             periodSeconds: 2
-            timeoutSeconds: 2
-            failureThreshold: 2
+            timeoutSeconds: 1
+            failureThreshold: 1
+            successThreshold: 5
           resources:
             {{- toYaml $servers.resources | nindent 12 }}
           securityContext:

@@ -1,0 +1,64 @@
+# Tests of the alerts about failures that clients don't feel yet: promtool test rules alerts-test.yml
+rule_files: [alerts.yml]
+evaluation_interval: 30s
+
+tests:
+  - name: a node stalls twice a minute
+    interval: 30s
+    input_series:
+      - {series: 'majorityd_node_stalls_total{instance="a", node="0"}', values: 0+1x20}
+      # One stall is no cause for an alert.
+      - {series: 'majorityd_node_stalls_total{instance="a", node="1"}', values: 0 0 1x18}
+      - {series: 'majorityd_timer_lag_seconds_total{instance="a"}', values: 0x20}
+    promql_expr_test:
+      - expr: count by (alertname, node) (ALERTS{alertstate="firing"})
+        eval_time: 4m
+        exp_samples: [{labels: '{alertname="MajoritydNodeStalls", node="0"}', value: 1}]
+
+  - name: a starved daemon does not blame the nodes
+    interval: 30s
+    input_series:
+      - {series: 'majorityd_node_stalls_total{instance="a", node="0"}', values: 0+5x20}
+      - {series: 'majorityd_node_connects_total{instance="a", node="0"}', values: 1+5x20}
+      - {series: 'majorityd_timer_lag_seconds_total{instance="a"}', values: 0+9x20}
+    promql_expr_test:
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 5m
+        exp_samples: [{labels: '{alertname="MajoritydStarved"}', value: 1}]
+
+  - name: a node is connected at every scrape, and lost in between
+    interval: 30s
+    input_series:
+      - {series: 'majorityd_node_connection{instance="a", node="0", state="unreachable"}', values: 0x20}
+      - {series: 'majorityd_node_connects_total{instance="a", node="0"}', values: 1+14x20}
+      # A restart.
+      - {series: 'majorityd_node_connects_total{instance="a", node="1"}', values: 1 1 2x18}
+      - {series: 'majorityd_timer_lag_seconds_total{instance="a"}', values: 0x20}
+    promql_expr_test:
+      - expr: count by (alertname, node) (ALERTS{alertstate="firing"})
+        eval_time: 3m
+        exp_samples: [{labels: '{alertname="MajoritydNodeFlaps", node="0"}', value: 1}]
+
+  - name: a server fills up, and another can't save
+    interval: 30s
+    input_series:
+      - {series: 'majorityd_node_memory_used_bytes{instance="a", node="0"}', values: 85x20}
+      - {series: 'majorityd_node_memory_max_bytes{instance="a", node="0"}', values: 100x20}
+      - {series: 'majorityd_node_memory_used_bytes{instance="a", node="1"}', values: 85x20}
+      - {series: 'majorityd_node_disk_fails{instance="a", node="1"}', values: 1x20}
+    promql_expr_test:
+      - expr: count by (alertname, node) (ALERTS{alertstate="firing"})
+        eval_time: 6m
+        exp_samples:
+          - {labels: '{alertname="MajoritydNodeMemoryFillsUp", node="0"}', value: 1}
+          - {labels: '{alertname="MajoritydNodeDiskFails", node="1"}', value: 1}
+
+  - name: an identity is at its limit
+    interval: 30s
+    input_series:
+      - {series: 'majorityd_identity_refusals_total{instance="a", identity="ads", reason="limited"}', values: 0+90x30}
+      - {series: 'majorityd_identity_refusals_total{instance="a", identity="shop", reason="limited"}', values: 0 3x29}
+    promql_expr_test:
+      - expr: count by (alertname, identity) (ALERTS{alertstate="firing"})
+        eval_time: 10m
+        exp_samples: [{labels: '{alertname="MajoritydIdentityLimited", identity="ads"}', value: 1}]

@@ -220,12 +220,13 @@ struct CatchingUp(HashMap<u32, u64>);
 impl CatchingUp {
     /// Takes note of a status. Returns whether a node lacks fewer writes than ever.
     fn advances(&mut self, status: &v1::ClusterStatus) -> bool {
-        self.0.retain(|index, _| status.nodes.iter().any(|node| node.index == *index && node.counts));
+        // After a fault it has to catch up anew.
+        let is_well = |node: &&v1::NodeStatus| node.counts && !node.stalled();
+        self.0.retain(|index, _| status.nodes.iter().filter(is_well).any(|node| node.index == *index));
         let mut has_advanced = false;
-        for node in status.nodes.iter().filter(|node| node.counts) {
+        for node in status.nodes.iter().filter(is_well) {
             let fewest = self.0.entry(node.index).or_insert(node.missed_records);
-            // A node that keeps stalling catches up again and again.
-            has_advanced |= node.missed_records < *fewest && !node.stalled() && !node.unstable();
+            has_advanced |= node.missed_records < *fewest && !node.unstable();
             *fewest = node.missed_records.min(*fewest);
         }
         has_advanced
@@ -235,7 +236,7 @@ impl CatchingUp {
     fn lag(&self, status: &v1::ClusterStatus) -> Option<String> {
         status.nodes.iter().find_map(|node| match self.0.get(&node.index) {
             _ if node.stalled() => {
-                Some(format!("node {} has stalled within the last ten seconds", node.index))
+                Some(format!("node {} has stalled or lacked memory within the last ten seconds", node.index))
             }
             Some(1..) => Some(format!("node {} lacks writes to {} records", node.index, node.missed_records)),
             Some(0) | None => None,
@@ -509,6 +510,8 @@ mod tests {
             (9, None, (false, true)),
             (4, None, (true, true)),
             (0, Some(true), (false, true)),
+            (2, None, (false, true)),
+            (0, None, (true, false)),
             (2, None, (false, false)),
         ] {
             let nodes = vec![v1::NodeStatus { missed_records, stalled, ..node(true) }];

@@ -123,6 +123,26 @@ async fn full_servers_permit_removals() {
 }
 
 #[tokio::test]
+async fn gate_waits_until_a_server_that_was_full_has_all_keys() {
+    let servers: Vec<_> = (0..3).map(|_| RedisServer::start_with(&[])).collect();
+    let daemon = DaemonProcess::serving(&servers).await;
+    let keys = keys_of(&daemon).await;
+    ok(&servers[0], &["CONFIG", "SET", "maxmemory", "1"]);
+    seen("a full node", || async { (status(&daemon).0 == 3).then_some(()) }).await;
+    for number in 0..50 {
+        set(&keys, &format!("key/{number}")).await.unwrap();
+    }
+    let stored = || match servers[0].command(&["EVAL", "return #redis.call('KEYS', '*key/*')", "0"]) {
+        Reply::Integer(count) => count,
+        other => panic!("{other:?}"),
+    };
+    assert!(stored() < 50);
+    ok(&servers[0], &["CONFIG", "SET", "maxmemory", "0"]);
+    assert_eq!(crate::bootstrap::ask(&daemon, &["status", "--wait", "10m"]).0, Some(0));
+    assert_eq!(stored(), 50);
+}
+
+#[tokio::test]
 async fn servers_that_cannot_save_do_not_vote() {
     let servers: Vec<_> =
         (0..3).map(|_| RedisServer::start_with(&["--enable-protected-configs", "yes"])).collect();

@@ -250,6 +250,8 @@ pub struct Misses {
     /// The node has refused the accept, because of a higher promise or another member list. It lacks nothing
     /// any more when it takes a later one.
     refused: BTreeSet<RegisterKey>,
+    /// The node was full. These stay with the daemon until it has memory again, because notes would fill the others.
+    unstored: BTreeSet<RegisterKey>,
     /// Whether there were more than fit.
     pub overflowed: bool,
 }
@@ -392,8 +394,14 @@ impl Batcher {
     /// Returns and clears the registers that the node has missed, and whether there were too many
     /// to remember.
     pub fn take_misses(&self) -> (Vec<RegisterKey>, bool) {
-        let Misses { mut keys, mut refused, overflowed } = std::mem::take(&mut *self.shared.misses.lock());
+        let mut misses = self.shared.misses.lock();
+        let Misses { mut keys, mut refused, mut unstored, mut overflowed } = std::mem::take(&mut *misses);
         keys.append(&mut refused);
+        if self.storage() == Storage::Ready {
+            overflowed |= unstored.len() == limits::MISSES_MAX;
+            keys.append(&mut unstored);
+        }
+        misses.unstored = unstored;
         (keys.into_iter().collect(), overflowed)
     }
 
@@ -652,9 +660,7 @@ impl Sender {
         }
     }
 
-    /// Refuses operations that need more memory if the node is full. They are not remembered as
-    /// missed, because the node could not store them later either; anti-entropy repairs them when
-    /// it has memory again.
+    /// Refuses operations that need more memory if the node is full.
     fn without_additions(&self, mut batch: Vec<Queued>) -> Vec<Queued> {
         if self.shared.storage.get() != Storage::Full {
             return batch;
@@ -663,6 +669,10 @@ impl Sender {
             |item: &mut Queued| matches!(&item.parcel, Parcel::Single { operation, .. } if operation.adds());
         for item in batch.extract_if(.., adds) {
             self.shared.meter.unsent.inc();
+            let mut misses = self.shared.misses.lock();
+            let room = limits::MISSES_MAX - misses.unstored.len();
+            misses.unstored.extend(item.operations().iter().filter_map(Encoded::accepts).take(room).cloned());
+            drop(misses);
             item.answer_all(self.node.index(), OperationOutcome::Unsent("the node is out of memory".into()));
         }
         batch
@@ -762,6 +772,9 @@ impl Sender {
     fn note_pace(&self, sent: Moment, ended: Moment, run: Option<&Arc<str>>) {
         if self.shared.stalls.lock().note(sent, ended, run) {
             self.shared.meter.stalls.inc();
+        }
+        if self.shared.storage.get() == Storage::Full {
+            self.shared.stalls.lock().full_at = Some(ended);
         }
     }
 

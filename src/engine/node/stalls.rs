@@ -23,7 +23,7 @@ pub enum Pace {
     /// In time.
     #[default]
     Steady,
-    /// It has stalled within the quiet period.
+    /// It has stalled within the quiet period, or was out of memory.
     Stalled,
     /// It stalls again and again.
     Slow,
@@ -38,6 +38,8 @@ pub struct Stalls {
     quiet_since: Option<Moment>,
     /// The run of the server at its last answer.
     run: Option<Arc<str>>,
+    /// When it was last out of memory. The daemons report what it has missed only afterwards.
+    pub full_at: Option<Moment>,
 }
 
 impl Stalls {
@@ -64,7 +66,8 @@ impl Stalls {
     /// The pace at this time.
     pub fn pace(&self, now: Moment) -> Pace {
         if self.ends.is_empty() || self.quiet_since.is_some_and(|since| now.since(since) >= QUIET_PERIOD) {
-            Pace::Steady
+            let was_full = self.full_at.is_some_and(|at| now.since(at) < QUIET_PERIOD);
+            if was_full { Pace::Stalled } else { Pace::Steady }
         } else if self.ends.iter().filter(|end| now.since(**end) < WINDOW).count() == SLOW_STALLS {
             Pace::Slow
         } else {

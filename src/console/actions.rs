@@ -1,11 +1,12 @@
 //! What the buttons on the pages do. Each action needs `http.actions`, an access token with the right
 //! for it, and a request from an own page. All of them are logged.
 
+use std::net::SocketAddr;
 use std::str::FromStr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use axum::extract::{Form, Path, State};
+use axum::extract::{Extension, Form, Path, State};
 use axum::response::Response;
 use http::{HeaderMap, StatusCode};
 use serde::Deserialize;
@@ -207,6 +208,7 @@ fn is_changed(results: Vec<Result<Edited, QueueError>>) -> Result<bool, QueueErr
 pub(super) async fn act(
     State(console): State<Arc<Console>>,
     Path(path): Path<String>,
+    Extension(peer): Extension<SocketAddr>,
     headers: HeaderMap,
     Form(form): Form<ActionForm>,
 ) -> Response {
@@ -228,20 +230,25 @@ pub(super) async fn act(
     let frame = console.frame(tab, &viewer, "");
     let explain =
         |code, title, text: &str| respond(code, HTML, pages::failure(&frame, title, text, &back(&[])));
+    let (name, item) = (form.name.escape_debug(), form.id.escape_debug());
     let identity = match console.access.may_act(&headers, action.need(), &form.name) {
         Ok(identity) => identity,
         Err(Denial::SignIn(text)) => return explain(StatusCode::UNAUTHORIZED, NOT_DONE, &text),
-        Err(Denial::Forbidden(text)) => return explain(StatusCode::FORBIDDEN, NOT_DONE, &text),
+        Err(Denial::Forbidden(text)) => {
+            if let Some(identity) = viewer.name() {
+                tracing::info!(target: AUDIT, action = path, %name, %item, identity, %peer, outcome = "ACCESS_DENIED", "an action on the console was denied");
+            }
+            return explain(StatusCode::FORBIDDEN, NOT_DONE, &text);
+        }
     };
     let result = action.run(&console, &viewer, &form).await;
-    let (name, item) = (form.name.escape_debug(), form.id.escape_debug());
     match result {
         Ok(is_changed) => {
-            tracing::info!(target: AUDIT, action = path, %name, %item, identity, is_changed, outcome = "OK", "an operator has used the console");
+            tracing::info!(target: AUDIT, action = path, %name, %item, identity, %peer, is_changed, outcome = "OK", "an operator has used the console");
             redirect(&back(&[("did", if is_changed { "changed" } else { "unchanged" })]))
         }
         Err(error) => {
-            tracing::warn!(target: AUDIT, action = path, %name, %item, identity, %error, "an action on the console has failed");
+            tracing::warn!(target: AUDIT, action = path, %name, %item, identity, %peer, %error, "an action on the console has failed");
             let (code, title, text) = error.explained();
             explain(code, title, &text)
         }

@@ -23,6 +23,7 @@ pub mod samples;
 mod viewer;
 
 use std::convert::Infallible;
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -121,10 +122,10 @@ async fn accept(console: &Arc<Console>, listener: TcpListener) -> Infallible {
     let router = routes::router(console.clone());
     loop {
         match listener.accept().await {
-            Ok((stream, _)) => {
+            Ok((stream, peer)) => {
                 let limit = clock.sleep_until(clock.now() + console.limits.time);
                 let end = future::select(connections.enter(), limit);
-                let connection = serve_connection(router.clone(), stream);
+                let connection = serve_connection(router.clone(), stream, peer);
                 spawner.spawn(Box::pin(async move {
                     future::select(Box::pin(connection), end).await;
                 }));
@@ -140,14 +141,15 @@ async fn accept(console: &Arc<Console>, listener: TcpListener) -> Infallible {
     }
 }
 
-async fn serve_connection(router: axum::Router, stream: TcpStream) {
+async fn serve_connection(router: axum::Router, stream: TcpStream, peer: SocketAddr) {
+    let service = tower::Layer::layer(&axum::Extension(peer), router);
     // `accept` limits the duration of the whole connection, so its parts need no timeouts.
     let served = http1::Builder::new()
         .keep_alive(false)
         .header_read_timeout(None::<Duration>)
         .max_header_size(HEAD_BYTES_MAX)
         .max_headers(HEADERS_MAX)
-        .serve_connection(TokioIo::new(stream), TowerToHyperService::new(router))
+        .serve_connection(TokioIo::new(stream), TowerToHyperService::new(service))
         .await;
     if let Err(error) = served {
         tracing::debug!(error = &error as &dyn std::error::Error, "a connection on the HTTP port failed");

@@ -30,6 +30,7 @@ use tracing_subscriber::{EnvFilter, Layer, reload};
 use super::collector;
 use super::stderr::{self, BufferedStderr};
 use crate::config::{LogConfig, LogFormat, TracingConfig};
+use crate::runtime::AUDIT;
 use crate::types::ids::is_bidi_control;
 
 /// Fields of a call's span that are set after it has begun.
@@ -155,7 +156,7 @@ pub fn set_filter(filter: &str) -> Result<(), ParseError> {
 fn filter_of(filter: &str) -> Result<EnvFilter, ParseError> {
     // h2 warns about each answer to a ping that `grpc::transport` has sent itself.
     let pings = "h2::proto::ping_pong=error".parse().expect("it is a directive");
-    Ok(EnvFilter::builder().parse(current_targets(&with_level(filter)))?.add_directive(pings))
+    Ok(EnvFilter::builder().parse(current_targets(&with_audit(with_level(filter))))?.add_directive(pings))
 }
 
 /// The same filter with a level for all modules, which is at least `error` unless the user has named one. The parser
@@ -172,6 +173,16 @@ fn with_level(filter: &str) -> String {
         _ if directives.is_empty() => LogConfig::default().filter,
         true => directives.join(","),
         false => format!("error,{}", directives.join(",")),
+    }
+}
+
+/// Keeps the audit log under a level of `warn` or `error`, unless the filter says something about it.
+fn with_audit(filter: String) -> String {
+    let level = filter.rsplit(',').find_map(|directive| directive.parse::<LevelFilter>().ok());
+    let is_named = |directive: &str| AUDIT.starts_with(directive.split('=').next().unwrap_or_default());
+    match matches!(level, Some(LevelFilter::WARN | LevelFilter::ERROR)) && !filter.split(',').any(is_named) {
+        true => format!("{filter},{AUDIT}=info"),
+        false => filter,
     }
 }
 
@@ -358,6 +369,16 @@ mod tests {
             ("off,majorityd::audit=info", "off,majorityd::audit=info"),
         ] {
             assert_eq!(with_level(filter), used);
+        }
+    }
+
+    #[test]
+    fn audit_log_is_not_silenced_by_accident() {
+        for filter in ["warn", "error,majorityd::lock=debug"] {
+            assert_eq!(with_audit(filter.into()), format!("{filter},majorityd::audit=info"));
+        }
+        for filter in ["off", "debug", "warn,majorityd=debug", "warn,majorityd::audit=off"] {
+            assert_eq!(with_audit(filter.into()), filter);
         }
     }
 

@@ -50,7 +50,7 @@ const REGISTERS: &[&str] = &[
 const DAEMON: Modules = &[
     ("security", &[&["client"]]),
     ("config", &[&["client", "security", "types"]]),
-    ("telemetry", &[&["client", "config", "runtime::Moment", "types"]]),
+    ("telemetry", &[&["client", "config", "runtime::AUDIT", "runtime::Moment", "types"]]),
     ("redis", &[&["config", "node", "runtime", "security", "types"]]),
     (
         "grpc",

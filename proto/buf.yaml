@@ -6,7 +6,7 @@ lint:
   use:
     - STANDARD
     - COMMENTS
-  # A copy of a file from Google, with its own style.
+  # Files from Google, with their own style.
   ignore:
     - google
 breaking:

@@ -11,13 +11,11 @@ use crate::proto::FILE_DESCRIPTOR_SET;
 
 /// The API, health checks and the details of errors. Built by the first request that is JSON, or large.
 pub(super) static POOL: LazyLock<DescriptorPool> = LazyLock::new(|| {
-    let sets =
-        [FILE_DESCRIPTOR_SET, tonic_health::pb::FILE_DESCRIPTOR_SET, tonic_types::pb::FILE_DESCRIPTOR_SET];
+    let sets = [FILE_DESCRIPTOR_SET, tonic_health::pb::FILE_DESCRIPTOR_SET];
     let files =
         sets.into_iter().flat_map(|set| FileDescriptorSet::decode(set).expect("prost has built it").file);
     let mut pool = DescriptorPool::new();
-    // The API has this file, too, under another name.
-    for file in files.filter(|file| file.name() != "status.proto") {
+    for file in files {
         pool.add_file_descriptor_proto(file).expect("a test builds this pool");
     }
     pool

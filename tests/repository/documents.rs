@@ -201,6 +201,7 @@ fn http_commands_run() {
     assert_shows(&output, &[r#""text":"hello""#, "ttl must be a duration in seconds", r#"{"synced":{}}"#]);
     assert_shows(&output, &[r#"{"contention":{"holder":{"owner":"alice-7f3a""#, r#"{"released":true}"#]);
     assert_shows(&output, &[r#""duplicate":false"#, "QUEUE_FULL", "\n429\n", r#""attempt":2"#]);
+    assert_shows(&output, &[r#""extended":{"#, r#""ended":"LEASE_OUTCOME_ALREADY_DONE""#, "stop the work"]);
     assert_eq!(output.matches(r#"{"results":[{"id":"a","outcome":"LEASE_OUTCOME_OK"}]}"#).count(), 2);
 }
 

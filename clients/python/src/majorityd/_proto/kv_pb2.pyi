@@ -259,3 +259,9 @@ class WatchResponse(_message.Message):
     synced: WatchResponse.Synced
     heartbeat: _common_pb2.Heartbeat
     def __init__(self, value: _Optional[_Union[WatchResponse.Value, _Mapping]] = ..., removed: _Optional[_Union[WatchResponse.Removed, _Mapping]] = ..., synced: _Optional[_Union[WatchResponse.Synced, _Mapping]] = ..., heartbeat: _Optional[_Union[_common_pb2.Heartbeat, _Mapping]] = ...) -> None: ...
+
+class KvErrorDetails(_message.Message):
+    __slots__ = ("retry_info",)
+    RETRY_INFO_FIELD_NUMBER: _ClassVar[int]
+    retry_info: _error_pb2.RetryInfo
+    def __init__(self, retry_info: _Optional[_Union[_error_pb2.RetryInfo, _Mapping]] = ...) -> None: ...

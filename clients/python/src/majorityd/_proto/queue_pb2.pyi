@@ -743,3 +743,9 @@ class DeleteQueueResponse(_message.Message):
     ITEMS_FIELD_NUMBER: _ClassVar[int]
     items: int
     def __init__(self, items: _Optional[int] = ...) -> None: ...
+
+class QueueErrorDetails(_message.Message):
+    __slots__ = ("retry_info",)
+    RETRY_INFO_FIELD_NUMBER: _ClassVar[int]
+    retry_info: _error_pb2.RetryInfo
+    def __init__(self, retry_info: _Optional[_Union[_error_pb2.RetryInfo, _Mapping]] = ...) -> None: ...

@@ -4,11 +4,14 @@ import (
 	"context"
 	"fmt"
 	"log"
+	"os"
+	"strings"
 	"sync/atomic"
 	"time"
 
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/credentials"
 	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/status"
 
@@ -23,11 +26,33 @@ type daemons struct {
 	current atomic.Int32
 }
 
+// tokenFile is read for each call, so that its token can be replaced. gRPC sends it only with TLS.
+type tokenFile string
+
+func (tokenFile) RequireTransportSecurity() bool { return true }
+
+func (file tokenFile) GetRequestMetadata(context.Context, ...string) (map[string]string, error) {
+	token, err := os.ReadFile(string(file))
+	return map[string]string{"authorization": "Bearer " + strings.TrimSpace(string(token))}, err
+}
+
+// connect uses TLS if MAJORITYD_TLS_CA names a file of certificates, and the token in MAJORITYD_TOKEN_FILE.
 func connect(addresses []string) (*daemons, error) {
+	// This compiles with old versions of gRPC, too. Since 1.63, use NewClient and insecure.NewCredentials.
+	options := []grpc.DialOption{grpc.WithInsecure()}
+	if file := os.Getenv("MAJORITYD_TLS_CA"); file != "" {
+		tls, err := credentials.NewClientTLSFromFile(file, "")
+		if err != nil {
+			return nil, err
+		}
+		options[0] = grpc.WithTransportCredentials(tls)
+	}
+	if file := os.Getenv("MAJORITYD_TOKEN_FILE"); file != "" {
+		options = append(options, grpc.WithPerRPCCredentials(tokenFile(file)))
+	}
 	d := &daemons{}
 	for _, address := range addresses {
-		// This compiles with old versions of gRPC, too. Since 1.63, use NewClient and WithTransportCredentials.
-		conn, err := grpc.Dial(address, grpc.WithInsecure())
+		conn, err := grpc.Dial(address, options...)
 		if err != nil {
 			return nil, err
 		}

@@ -1,15 +1,26 @@
 import static java.util.concurrent.TimeUnit.MILLISECONDS;
 
 import io.grpc.CallOptions;
+import io.grpc.Channel;
+import io.grpc.ChannelCredentials;
+import io.grpc.ClientInterceptors;
 import io.grpc.Deadline;
+import io.grpc.Grpc;
+import io.grpc.InsecureChannelCredentials;
 import io.grpc.ManagedChannel;
-import io.grpc.ManagedChannelBuilder;
 import io.grpc.Metadata;
 import io.grpc.MethodDescriptor;
+import io.grpc.Status;
 import io.grpc.Status.Code;
 import io.grpc.StatusRuntimeException;
+import io.grpc.TlsChannelCredentials;
 import io.grpc.protobuf.StatusProto;
 import io.grpc.stub.ClientCalls;
+import io.grpc.stub.MetadataUtils;
+import java.io.File;
+import java.io.IOException;
+import java.nio.file.Files;
+import java.nio.file.Path;
 import java.util.List;
 import java.util.Set;
 import majorityd.v1.AckResponse;
@@ -21,6 +32,10 @@ import majorityd.v1.QueueServiceExtendResponse;
 final class Daemons implements AutoCloseable {
   static final Metadata.Key<String> REASON = Metadata.Key.of("majorityd-reason", Metadata.ASCII_STRING_MARSHALLER);
   static final Deadline NEVER = Deadline.after(Long.MAX_VALUE, MILLISECONDS);
+  private static final Metadata.Key<String> AUTHORIZATION =
+      Metadata.Key.of("authorization", Metadata.ASCII_STRING_MARSHALLER);
+  private static final String CA = System.getenv("MAJORITYD_TLS_CA");
+  private static final String TOKEN_FILE = System.getenv("MAJORITYD_TOKEN_FILE");
   private static final long PAUSE = 200;
   private static final Set<Code> MAY_PASS = Set.of(
       Code.UNAVAILABLE, Code.DEADLINE_EXCEEDED, Code.RESOURCE_EXHAUSTED, Code.CANCELLED, Code.UNKNOWN, Code.INTERNAL);
@@ -31,9 +46,25 @@ final class Daemons implements AutoCloseable {
   private final List<ManagedChannel> channels;
   private volatile int current;
 
-  Daemons(List<String> addresses) {
-    channels = addresses.stream()
-        .map(address -> ManagedChannelBuilder.forTarget(address).usePlaintext().build()).toList();
+  /** Uses TLS if MAJORITYD_TLS_CA names a file of certificates, and then the token in MAJORITYD_TOKEN_FILE. */
+  Daemons(List<String> addresses) throws IOException {
+    ChannelCredentials security = CA == null
+        ? InsecureChannelCredentials.create() : TlsChannelCredentials.newBuilder().trustManager(new File(CA)).build();
+    channels = addresses.stream().map(address -> Grpc.newChannelBuilder(address, security).build()).toList();
+  }
+
+  /** Reads the file for each call, so that its token can be replaced. */
+  private static Channel withToken(Channel channel) {
+    if (CA == null || TOKEN_FILE == null) {
+      return channel;
+    }
+    var headers = new Metadata();
+    try {
+      headers.put(AUTHORIZATION, "Bearer " + Files.readString(Path.of(TOKEN_FILE)).strip());
+    } catch (IOException e) {
+      throw Status.UNAVAILABLE.withDescription(e.toString()).asRuntimeException();
+    }
+    return ClientInterceptors.intercept(channel, MetadataUtils.newAttachHeadersInterceptor(headers));
   }
 
   /** Repeats a request until a daemon answers or refuses it, or until the deadline. The timeout is for each try. */
@@ -44,7 +75,7 @@ final class Daemons implements AutoCloseable {
       var sent = Deadline.after(0, MILLISECONDS);
       var options = CallOptions.DEFAULT.withDeadline(sent.offset(timeout, MILLISECONDS).minimum(deadline));
       try {
-        A answer = ClientCalls.blockingUnaryCall(channels.get(index), method, options, request);
+        A answer = ClientCalls.blockingUnaryCall(withToken(channels.get(index)), method, options, request);
         return new Reply<>(checkItem(answer), sent);
       } catch (StatusRuntimeException e) {
         if (!MAY_PASS.contains(e.getStatus().getCode()) || deadline.timeRemaining(MILLISECONDS) <= PAUSE) {

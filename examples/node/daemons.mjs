@@ -1,3 +1,4 @@
+import { readFile } from 'node:fs/promises';
 import { setTimeout as sleep } from 'node:timers/promises';
 
 const PAUSE = 200;
@@ -32,9 +33,14 @@ export class Daemons {
 
 async function post(address, method, request, timeout) {
   const milliseconds = Math.max(1, Math.floor(timeout));
-  const response = await fetch(`http://${address}/majority.v1.${method}`, {
+  const headers = { 'content-type': 'application/json', 'connect-timeout-ms': milliseconds };
+  // For TLS, an address begins with https://, and NODE_EXTRA_CA_CERTS names a file of certificates.
+  const [hasTls, tokenFile] = [address.startsWith('https://'), process.env.MAJORITYD_TOKEN_FILE];
+  // The file is read for each call, so that its token can be replaced.
+  if (hasTls && tokenFile) headers.authorization = `Bearer ${(await readFile(tokenFile, 'utf8')).trim()}`;
+  const response = await fetch(`${hasTls ? '' : 'http://'}${address}/majority.v1.${method}`, {
     method: 'POST',
-    headers: { 'content-type': 'application/json', 'connect-timeout-ms': milliseconds },
+    headers,
     body: JSON.stringify(request),
     signal: AbortSignal.timeout(milliseconds),
   });

@@ -1,8 +1,10 @@
 """What happens to the clients. Unless a scene says otherwise, they know all daemons, and begin at the first."""
 
+import hashlib
 import json
 import re
 import signal
+import subprocess
 import time
 from collections.abc import Sequence
 from typing import Any
@@ -219,6 +221,34 @@ def refused(stage: Stage) -> None:
         track.expect(message in track.actors[0].log(), f"it did not print {message!r}")
 
 
+def secured(stage: Stage) -> None:
+    """The examples that show TLS and a token are served by a daemon that needs both."""
+    folder = temporary_folder(stage.stack)
+    new = ["openssl", "req", "-x509", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:prime256v1", "-nodes"]
+    own = ["-CA", "ca.crt", "-CAkey", "ca.key", "-addext", "basicConstraints=CA:FALSE"]
+    for name, flags in ("ca", []), ("daemon", [*own, "-addext", "subjectAltName=IP:127.0.0.1"]):
+        files = ["-subj", f"/CN={name}", "-keyout", f"{name}.key", "-out", f"{name}.crt"]
+        subprocess.run([*new, *files, *flags], cwd=folder, check=True, capture_output=True)
+    (folder / "token").write_text("secret\n")
+    (folder / "access.toml").write_text(
+        f'[[identity]]\nname = "me"\ntoken_sha256 = ["{hashlib.sha256(b"secret").hexdigest()}"]\n'
+        'grants = [{ services = ["keys"], prefixes = [""], rights = ["use"] }]\n'
+    )
+    settings = [f"grpc.tls.cert_file={folder}/daemon.crt", f"grpc.tls.key_file={folder}/daemon.key"]
+    nodes = [node.address for node in stage.nodes]
+    daemon = Daemon(stage.stack, stage.binary, nodes, *settings, f"access.file={folder}/access.toml")
+    variables = [f"{name}={folder}/ca.crt" for name in ("MAJORITYD_TLS_CA", "NODE_EXTRA_CA_CERTS")]
+    # Java is missing, because Debian builds Netty without ALPN, which gRPC needs for TLS.
+    tracks = [track for track in stage.add("counter") if track.client.name in ("go", "node")]
+    for track in tracks:
+        command = ["env", *variables, f"MAJORITYD_TOKEN_FILE={folder}/token"]
+        address = f"https://{daemon.address}" if track.client.name == "node" else daemon.address
+        track.start([address], command=[*command, *track.client.command("counter", track.name, TTL)])
+    stage.wait(tracks, lambda track: track.actors[0].exit_code() == 0, "the counter ends")
+    for track in tracks:
+        track.expect(track.output().strip() == "1", f"it has printed {track.output()!r}")
+
+
 def demo(stage: Stage) -> None:
     """The programs for users do what they say. They ack one item, and nack another with the reason."""
     script = [EXAMPLES / "shell" / "work-queue", "mail", "sh", "-c", 'to=$(cat) && [ "$to" ] && echo "sent to $to"']
@@ -246,5 +276,5 @@ def play_demo(stage: Stage, track: Track, command: Command) -> None:
 
 SCENES = {
     scene.__name__.replace("_", "-"): scene
-    for scene in (demo, refused, long_work, forced, daemons_fail, cut_off, frozen, no_quorum, answer_lost)
+    for scene in (demo, refused, secured, long_work, forced, daemons_fail, cut_off, frozen, no_quorum, answer_lost)
 }

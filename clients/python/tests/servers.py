@@ -66,6 +66,8 @@ class Relay:
         self.address = f"{host}:{self._listener.getsockname()[1]}"
         self._sockets = [self._listener]
         self.connections: list[threading.Event] = []
+        #: Whether one side has closed a connection.
+        self.ended = False
         threading.Thread(target=self._accept, daemon=True).start()
 
     def forget(self) -> None:
@@ -88,13 +90,13 @@ class Relay:
                 for ends in ((client, daemon), (daemon, client)):
                     threading.Thread(target=self._pass_on, args=(*ends, self.connections[-1]), daemon=True).start()
 
-    @staticmethod
-    def _pass_on(source: socket.socket, target: socket.socket, forgotten: threading.Event) -> None:
+    def _pass_on(self, source: socket.socket, target: socket.socket, forgotten: threading.Event) -> None:
         with contextlib.suppress(OSError):
             while data := source.recv(65536):
                 if not forgotten.is_set():
                     target.sendall(data)
             target.shutdown(socket.SHUT_WR)
+        self.ended = True
 
 
 class NameServer:

@@ -52,7 +52,7 @@ def test_error_names_the_argument(
     named = {
         other.name: NEEDED[other.name] for other in others if other.default is other.empty and other.name in NEEDED
     }
-    names = ["a"] if method.__name__ == "lock" else []
+    names = ["a"] if method.__name__ == "lock" or (method.__name__, argument.name) == ("watch", "timeout") else []
     if argument.kind is argument.VAR_POSITIONAL:
         names = [wrong]
     else:

@@ -233,8 +233,8 @@ def test_change_of_token_costs_no_lease(stack: contextlib.ExitStack, tmp_path: P
     allow("old", "new")
     daemon = Daemon(stack, None, f"access.file={access}")
     client = majorityd.connect(daemon.address, token=lambda: token, session=session)
-    start(stack, client.queue("mail").worker(lambda item: seen.append(item.payload)))
-    with client.lock("report") as lock:
+    with client.lock("report") as lock, contextlib.ExitStack() as working:
+        start(working, client.worker("mail")(lambda item: seen.append(item.data)))
         client.queue("mail").put(b"before")
         until(lambda: seen)
         token = "new"

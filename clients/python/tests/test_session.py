@@ -1,12 +1,14 @@
 from __future__ import annotations
 
 import asyncio
+from typing import Any
 
 import pytest
 from google.protobuf.duration_pb2 import Duration
 from servers import Daemon, until, waiters
 
 import majorityd
+from majorityd import _session
 from majorityd._proto import lock_pb2
 
 
@@ -57,3 +59,15 @@ def test_cancelled_wait_is_withdrawn(daemon: Daemon, client: majorityd.Client) -
 
     with client.lock("withdrawn"):
         asyncio.run(work())
+
+
+def test_refused_session_costs_no_lease(daemon: Daemon, monkeypatch: pytest.MonkeyPatch) -> None:
+    async def refuse(*_: Any) -> None:
+        raise majorityd.Error("too many connections", reason="RATE_LIMITED")
+
+    client = majorityd.connect(daemon.address, session=True)
+    client.queue("refused session").put("x")
+    [item] = client.queue("refused session").reserve()
+    monkeypatch.setattr(_session.Session, "call", refuse)
+    item.extend()
+    item.ack()

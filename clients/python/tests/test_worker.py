@@ -70,7 +70,7 @@ def test_worker_leaves_a_daemon_that_ends_each_stream(
     client, read = majorityd.connect(*(daemon.address for daemon in daemons), timeout=LIMIT), _work.Delivery.read
 
     async def fail_at_first_daemon(self: _work.Delivery) -> queue_pb2.ConsumeResponse:
-        if self.daemon is client._daemons._daemons[0]:
+        if self.daemon.place == daemons[0].address:
             raise majorityd.Unavailable("the daemon ended the stream")
         return await read(self)
 

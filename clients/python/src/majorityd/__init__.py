@@ -8,9 +8,11 @@
 """
 
 from majorityd import aio
-from majorityd._blocking import Client, Item, Kv, Lock, Queue, Schedules, Term, Worker
+from majorityd._arguments import Value
+from majorityd._blocking import Client, Item, Kv, Lock, Queue, ReservedItem, Schedules, Term, Worker
+from majorityd._holders import Holder
 from majorityd._items import ItemId, NewItem
-from majorityd._queue import Counts, ItemResult, StoredItem
+from majorityd._queue import Counts, Ending, ItemResult, State, StoredItem
 from majorityd._schedule import Schedule
 from majorityd._then import Then
 from majorityd._values import Entry
@@ -28,15 +30,19 @@ from majorityd.errors import (
     Unavailable,
 )
 
+__version__ = "0.12.0"
+
 connect = Client
 
 __all__ = [
     "AccessDenied",
     "Client",
     "Counts",
+    "Ending",
     "Entry",
     "Error",
     "Fenced",
+    "Holder",
     "InvalidArgument",
     "Item",
     "ItemId",
@@ -50,13 +56,16 @@ __all__ = [
     "OutcomeUnknown",
     "PreconditionFailed",
     "Queue",
+    "ReservedItem",
     "Retry",
     "Schedule",
     "Schedules",
+    "State",
     "StoredItem",
     "Term",
     "Then",
     "Unavailable",
+    "Value",
     "Worker",
     "aio",
     "connect",

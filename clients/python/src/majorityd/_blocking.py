@@ -8,25 +8,29 @@ import contextlib
 import itertools
 import math
 import threading
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Callable, Generator, Iterable, Mapping, Sequence
 from contextlib import ExitStack
 from signal import SIGINT, SIGTERM
 from types import TracebackType
 from typing import Any, Generic, TypeVar
 
-from majorityd import _functions
+from majorityd import _functions, aio
 from majorityd._arguments import Value, duration, encode, text
 from majorityd._client import BaseClient
 from majorityd._daemons import Daemons
-from majorityd._hold import Hold, LockOptions
+from majorityd._hold import AnyEvent, Hold, LockOptions
+from majorityd._holders import Holder, holders, watch_holder
 from majorityd._items import ItemId, NewItem
 from majorityd._kv import Kv as AsyncKv
 from majorityd._kv import unchanged
-from majorityd._loop import Blocking, blocking, finish, in_thread, iterating, loop, run
+from majorityd._leased import BaseItem
+from majorityd._loop import Blocking, blocking, finish, in_thread, iterate, iterating, loop, run
 from majorityd._queue import Queue as AsyncQueue
+from majorityd._reserved import BaseReservedItem, reserve
 from majorityd._schedule import Schedules as AsyncSchedules
 from majorityd._signals import exit_at_sigterm, handled
-from majorityd._work import BaseItem, Work, run_all
+from majorityd._watch import impatient
+from majorityd._work import Work, run_all
 from majorityd.errors import PreconditionFailed
 
 Result = TypeVar("Result")
@@ -56,9 +60,30 @@ class Lock(Hold[threading.Event]):
         return self
 
     def __exit__(self, kind: type[BaseException] | None, error: BaseException | None, _: TracebackType | None) -> None:
+        loss = self._loss()
         self._leave()
-        if kind is None and self._problem is not None:
-            raise self._problem
+        if kind is None and loss is not None:
+            raise loss
+
+    def acquire(self, *, cancel: AnyEvent | None = None) -> Lock:
+        with self._claim() as ending:
+            try:
+                run(self._acquire_unless(cancel))
+            except BaseException:
+                finish(self._release())
+                raise
+            self._acquired = ending.pop_all()
+        return self
+
+    acquire.__doc__ = aio.Lock.acquire.__doc__
+
+    def release(self) -> None:
+        """Ends what `acquire` has begun, in any thread. Raises LockLost if the lock was lost before."""
+        with self._take_ending():
+            loss = self._loss()
+            finish(self._release())
+        if loss is not None:
+            raise loss
 
     def _leave(self) -> None:
         try:
@@ -87,6 +112,23 @@ class Item(BaseItem[threading.Event]):
     _event = threading.Event
 
 
+class ReservedItem(BaseReservedItem[threading.Event]):
+    __doc__ = BaseReservedItem.__doc__
+    _event = threading.Event
+
+    def ack(self) -> None:
+        run(self._ack())
+
+    def nack(self, reason: str = "", *, delay: float | None = None, without_attempt: bool = False) -> None:
+        run(self._nack(reason, delay, without_attempt))
+
+    def extend(self) -> None:
+        run(self._renew())
+
+    ack.__doc__, nack.__doc__ = aio.ReservedItem.ack.__doc__, aio.ReservedItem.nack.__doc__
+    extend.__doc__ = aio.ReservedItem.extend.__doc__
+
+
 class Kv(Blocking[AsyncKv]):
     __doc__ = AsyncKv.__doc__
     get = blocking(AsyncKv.get)
@@ -97,6 +139,12 @@ class Kv(Blocking[AsyncKv]):
     touch = blocking(AsyncKv.touch)
     list = iterating(AsyncKv.list)
     watch = iterating(AsyncKv.watch)
+
+    def get_many(self, keys: Iterable[str]) -> dict[str, bytes | None]:
+        # A generator has to run in the caller's thread.
+        return run(self._inner.get_many(keys if isinstance(keys, (str, bytes)) else list(keys)))
+
+    get_many.__doc__ = AsyncKv.get_many.__doc__
 
     def update(
         self,
@@ -141,6 +189,11 @@ class Queue(Blocking[AsyncQueue]):
 
     put_many.__doc__ = AsyncQueue.put_many.__doc__
 
+    def reserve(self, count: int = 1, *, ttl: float | None = None, wait: float = 0) -> list[ReservedItem]:
+        return run(reserve(self._inner._daemons, self._inner.name, ReservedItem, count, ttl, wait))
+
+    reserve.__doc__ = AsyncQueue.reserve.__doc__
+
 
 class Schedules(Blocking[AsyncSchedules]):
     __doc__ = AsyncSchedules.__doc__
@@ -164,6 +217,8 @@ class Worker(Generic[Result]):
         self._function, self._concurrency = function, concurrency
         self._work = Work(daemons, queue, Item, self._call_in_thread, concurrency=concurrency, ttl=ttl)
         self._threads: concurrent.futures.Executor | None = None
+
+    __reduce_ex__ = _functions.reduced
 
     def __call__(self, item: Item) -> Result:
         return self._function(item)
@@ -213,24 +268,37 @@ class Client(BaseClient[Lock]):
 
     @property
     def kv(self) -> Kv:
+        """The keys of the cluster."""
         return Kv(AsyncKv(self._daemons))
 
     @property
     def schedules(self) -> Schedules:
+        """The schedules of the cluster."""
         return Schedules(AsyncSchedules(self._daemons))
 
     def queue(self, name: str) -> Queue:
+        """The queue with this name. It need not exist yet."""
         return Queue(AsyncQueue(self._daemons, name))
 
-    def lead(self, name: str, *, ttl: float | None = None) -> Iterator[Term]:
+    def holders(self, name: str) -> list[Holder]:
+        return run(holders(self._daemons, name))
+
+    def watch_holder(self, name: str, *, timeout: float | None = None) -> Generator[Holder | None, None, None]:
+        return iterate(impatient(watch_holder(self._daemons, name), timeout))
+
+    holders.__doc__, watch_holder.__doc__ = aio.Client.holders.__doc__, aio.Client.watch_holder.__doc__
+
+    def lead(
+        self, name: str, *, ttl: float | None = None, attributes: Mapping[str, str] | None = None
+    ) -> Generator[Term, None, None]:
         """Yields a Term each time this client becomes the leader.
 
         When the body of the loop ends, the client gives up the leadership and competes again. `break` ends both. The
-        body has to end when the leadership is lost: see Term.
+        body has to end when the leadership is lost: see Term. Followers see its `attributes` with `watch_holder`.
         """
         with handled(exit_at_sigterm, SIGTERM):
             for terms in itertools.count():
-                term = Term(self._daemons, LockOptions([name], ttl=ttl, wait=math.inf))
+                term = Term(self._daemons, LockOptions([name], ttl=ttl, wait=math.inf, attributes=attributes))
                 try:
                     run(term._acquire(is_lasting=terms > 0))
                     yield term
@@ -252,7 +320,7 @@ class Client(BaseClient[Lock]):
 
         def make(function: Callable[[Item], Result]) -> Worker[Result]:
             worker = Worker(self._daemons, queue, function, concurrency, ttl)
-            self._workers.append(worker)
+            self._add_worker(worker)
             return worker
 
         return make

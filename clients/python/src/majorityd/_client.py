@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
+import copy
 from collections.abc import Awaitable, Coroutine, Mapping
 from typing import Any, Generic, TypeVar
 
 from majorityd._arguments import number, text
 from majorityd._daemons import Daemons
-from majorityd._endpoints import Endpoint, Pem, Security, Token
+from majorityd._endpoints import Endpoint, Pem, Security, Token, default_endpoints
+from majorityd._functions import redefines
 from majorityd._hold import Hold, LockOptions
 
 AnyLock = TypeVar("AnyLock", bound=Hold[Any])
@@ -32,14 +34,14 @@ class BaseClient(Generic[AnyLock]):
     ) -> None:
         """Connects to one or several daemons: HOST:PORT, https://HOST:PORT or unix:///PATH.
 
+        By default, those in the variable MAJORITYD_ENDPOINT. `timeout` is for each call, with its retries.
         `ca`, `cert` and `key` are PEM files, or PEM text as bytes. By default, the CA certificates of grpcio are
         trusted. `server_name` is the name in the daemons' certificates, if it differs from the host. `token` may be a
         function that returns the current one. With `session`, calls for locks and queues share one stream, which needs
         less processor time. It is for clients that make thousands of calls per second.
         """
-        parsed = [Endpoint.parse(url) for urls in endpoints for url in text("endpoints", urls).split(",")]
-        if not parsed:
-            raise ValueError("no endpoint given")
+        given = endpoints or default_endpoints()
+        parsed = [Endpoint.parse(url) for urls in given for url in text("endpoints", urls).split(",")]
         security = Security(ca, cert, key, server_name, token, allow_plaintext_token, self._run_token)
         security.check(parsed)
         self._daemons = Daemons(parsed, security, number("timeout", timeout), session)
@@ -53,6 +55,27 @@ class BaseClient(Generic[AnyLock]):
     def __repr__(self) -> str:
         return f"<{type(self).__name__} {self._daemons}>"
 
+    def __getstate__(self) -> dict[str, Any]:
+        """A copy has connections of its own, and no workers."""
+        return vars(self) | {"_daemons": copy.copy(self._daemons), "_workers": []}
+
+    def close(self) -> None:
+        """Closes the connections, without waiting. Later calls, and running workers and watches, raise RuntimeError.
+
+        Calls that a daemon has already got may go on. Release your locks and items first: their work may still run,
+        so this does not release them. They are no longer extended, and expire.
+        """
+        self._daemons.close()
+
+    def _add_worker(self, worker: Any) -> None:
+        """A function that is defined again, as in an edited cell of a notebook, replaces its earlier worker."""
+        self._workers[:] = [
+            other
+            for other in self._workers
+            if other._work._queue != worker._work._queue or not redefines(worker._function, other._function)
+        ]
+        self._workers.append(worker)
+
     def lock(
         self,
         *names: str,
@@ -64,7 +87,7 @@ class BaseClient(Generic[AnyLock]):
         lost_delay: float = 0,
         attributes: Mapping[str, str] | None = None,
     ) -> AnyLock:
-        """A lock for a `with` block, or several locks: all of them or none. All times are in seconds.
+        """A lock for a `with` block or `acquire`, or several locks: all of them or none. All times are in seconds.
 
         ttl: how long others wait if this process dies, by default 30. It does not limit the block.
         wait: how long to wait for the lock, before NotAcquired is raised. `math.inf` waits forever.
@@ -72,7 +95,7 @@ class BaseClient(Generic[AnyLock]):
         shared: hold the lock together with all others that share it.
         min_hold: keep others out until this much time has passed, even if the block ends earlier.
         lost_delay: keep others out for this long if the lock is lost.
-        attributes: shown to operators by `majorityd lock get`.
+        attributes: shown by `holders`, and to operators by `majorityd lock get`.
         """
         options = LockOptions(names, ttl, wait, limit, shared, min_hold, lost_delay, attributes)
         return self._lock(self._daemons, options)

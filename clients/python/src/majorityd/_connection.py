@@ -7,7 +7,8 @@ import contextlib
 import functools
 import math
 import os
-from collections.abc import AsyncIterator, Callable, Coroutine
+import weakref
+from collections.abc import AsyncIterator, Callable, Coroutine, Iterator
 from typing import Any, Generic, TypeVar, cast
 
 import grpc
@@ -19,13 +20,10 @@ from majorityd._clock import now
 from majorityd._endpoints import Endpoint, Metadata, Security
 from majorityd.errors import Error, OutcomeUnknown, Unavailable, ended, from_call, is_late, no_answer, not_connected
 
-# By default, gRPC starts threads in a forked process, and these crash it. So a program could not use multiprocessing or
-# `preexec_fn` while it holds a lock. gRPC reads this when it is first used.
-os.environ.setdefault("GRPC_ENABLE_FORK_SUPPORT", "0")
-
 Answer = TypeVar("Answer")
 Reply = TypeVar("Reply", bound=Message)
 
+FORK_SUPPORT = "GRPC_ENABLE_FORK_SUPPORT"
 # How long it may take to connect.
 CONNECT_TIMEOUT = 2.0
 # Seconds between the heartbeats on a silent stream. Proxies cut such streams after 15 s or more.
@@ -84,6 +82,7 @@ class Stream(Generic[Reply]):
 
     def __init__(self, call: Any, connection: Connection) -> None:
         self._call, self._connection = call, connection
+        connection.streams.add(self)
         self.late = connection.attempt()
         # Whether a daemon has sent something, and has not missed its heartbeats since.
         self.was_served = False
@@ -130,7 +129,16 @@ class Stream(Generic[Reply]):
 @functools.cache
 def _keep_grpc_running() -> None:
     """Without this, gRPC stops its thread with the last connection. Some versions then hang at the end of a process."""
-    grpc.aio.init_grpc_aio()
+    # By default, gRPC starts threads in a forked process, and these crash it. So a program could not use
+    # multiprocessing or `preexec_fn` while it holds a lock. gRPC reads the variable once, when it starts: if another
+    # library has started it, nothing changes.
+    is_chosen = FORK_SUPPORT in os.environ
+    os.environ.setdefault(FORK_SUPPORT, "0")
+    try:
+        grpc.aio.init_grpc_aio()
+    finally:
+        if not is_chosen:
+            os.environ.pop(FORK_SUPPORT, None)
 
 
 class Connection:
@@ -146,7 +154,27 @@ class Connection:
         self._connections = 0
         # How often a call has found that the channel was not trying to connect.
         self._times_settled = 0
+        self._calls, self._is_closed = 0, False
+        self.streams: weakref.WeakSet[Stream[Any]] = weakref.WeakSet()
         self._open()
+
+    def close(self) -> None:
+        """Ends all streams at once, and the connection after its last call, whose outcome would be unknown."""
+        self._is_closed = True
+        for stream in list(self.streams):
+            stream.cancel()
+        if not self._calls:
+            self._closing = asyncio.create_task(self.channel.close())
+
+    @contextlib.contextmanager
+    def calling(self) -> Iterator[None]:
+        self._calls += 1
+        try:
+            yield
+        finally:
+            self._calls -= 1
+            if self._is_closed:
+                self.close()
 
     def _open(self) -> None:
         # Channels with the same options share a connection. So the number makes it a new one.
@@ -170,6 +198,8 @@ class Connection:
         If an answer is late, a firewall may have forgotten the old one. Streams stay there until gRPC finds that out.
         And after a name had no address, gRPC waits up to two minutes before it looks the name up again.
         """
+        if self._is_closed:
+            return
         has_failed = self.channel.get_state() is grpc.ChannelConnectivity.TRANSIENT_FAILURE
         may_help = is_late(error) or (has_failed and self._endpoint.has_name)
         is_connecting = self.heard < self._opened and now() - self._opened < CONNECT_TIMEOUT
@@ -193,7 +223,8 @@ class Connection:
         channel = self.channel
 
         def state() -> grpc.ChannelConnectivity:
-            found = channel.get_state()
+            # gRPC refuses to tell the state of a closed channel.
+            found = grpc.ChannelConnectivity.IDLE if self._is_closed else channel.get_state()
             self._times_settled += found in (grpc.ChannelConnectivity.READY, grpc.ChannelConnectivity.IDLE)
             return found
 

@@ -3,8 +3,11 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import math
 import random
+import threading
+import weakref
 from collections.abc import AsyncGenerator, Awaitable, Callable, Sequence
 from typing import Any
 
@@ -12,7 +15,7 @@ import grpc
 from google.protobuf.message import Message
 
 from majorityd import _process
-from majorityd._clock import now
+from majorityd._clock import grpc_timeout, now
 from majorityd._connection import Answer, Connection, Reply, Stream
 from majorityd._endpoints import Endpoint, Security
 from majorityd._lease import log
@@ -57,11 +60,14 @@ class Daemon(Connection):
     async def call(self, method: str, request: Message, reply: type[Reply], timeout: float) -> Reply:
         """Makes one attempt of a call, such as `LockService/Extend`."""
         try:
-            answer = await self._call(method, request, reply, timeout)
+            with self.calling():
+                answer = await self._call(method, request, reply, timeout)
         except Error as error:
             if error.reason:
                 self.heard = now()
-            if type(error) is OutcomeUnknown and method.partition("/")[2].startswith(("Get", "List", "Wait")):
+            if type(error) is OutcomeUnknown and method.partition("/")[2].startswith(
+                ("Get", "BatchGet", "List", "Wait")
+            ):
                 # It would have changed nothing.
                 raise Unavailable(str(error), code=error.code) from None
             raise
@@ -77,13 +83,18 @@ class Daemon(Connection):
                 # Another call may have opened one meanwhile.
                 if self._session is None or self._session.has_ended:
                     self._session = Session(self, metadata)
-            result: Reply = await self._session.call(FIELDS[method], request, timeout)
-            return result
+            try:
+                result: Reply = await self._session.call(FIELDS[method], request, timeout)
+                return result
+            except Error as error:
+                # Beyond its limits a daemon refuses new sessions, but it still extends and ends leases.
+                if error.reason != "RATE_LIMITED" or not method.endswith(("Extend", "Release", "Ack", "Nack")):
+                    raise
         metadata = await self.metadata(timeout)
         make = self.channel.unary_unary(f"/majority.v1.{method}", type(request).SerializeToString, reply.FromString)
         late = self.attempt()
         try:
-            answer: Reply | None = await make(request, timeout=timeout + began - now(), metadata=metadata)
+            answer: Reply | None = await make(request, timeout=grpc_timeout(timeout + began - now()), metadata=metadata)
         except grpc.aio.AioRpcError as error:
             problem = from_call(error, self.place)
             # A proxy has deadlines of its own.
@@ -92,6 +103,21 @@ class Daemon(Connection):
         if answer is None:
             raise ended(self.place)
         return answer
+
+
+class _OnLoop:
+    """The connections of one event loop. No other loop can use them."""
+
+    def __init__(self, daemons: list[Daemon]) -> None:
+        self.loop, self.daemons = asyncio.get_running_loop(), daemons
+
+    def close(self) -> None:
+        """May be called in any thread."""
+        for daemon in self.daemons:
+            # The loop may have ended, and the streams with it.
+            with contextlib.suppress(RuntimeError):
+                self.loop.call_soon_threadsafe(daemon.close)
+        self.daemons = []
 
 
 class Daemons:
@@ -103,8 +129,12 @@ class Daemons:
         self._endpoints, self._security, self._uses_session = endpoints, security, uses_session
         # How long a call may take in all, unless it says otherwise.
         self.timeout = timeout
-        self._loop: asyncio.AbstractEventLoop | None = None
-        self._daemons: list[Daemon] = []
+        # `on_loop` is for the thread's latest event loop, and ends with the thread.
+        self._thread = threading.local()
+        self._on_loops: weakref.WeakSet[_OnLoop] = weakref.WeakSet()
+        self._changing = threading.RLock()
+        self._is_closed = False
+        # The position of the current daemon, for all threads.
         self._turn = 0
         self._has_warned = False
         # The time and the ids of failed calls of `put_many`, by their fingerprint.
@@ -113,20 +143,39 @@ class Daemons:
     def __str__(self) -> str:
         return ", ".join(endpoint.url for endpoint in self._endpoints)
 
+    def __reduce__(self) -> tuple[Any, ...]:
+        """A copy has connections of its own."""
+        return Daemons, (self._endpoints, self._security, self.timeout, self._uses_session)
+
+    def close(self) -> None:
+        if _process.is_forked():
+            return
+        with self._changing:
+            self._is_closed = True
+            for on_loop in list(self._on_loops):
+                on_loop.close()
+
+    def _of_this_loop(self) -> list[Daemon]:
+        _process.prepare()
+        with self._changing:
+            if self._is_closed:
+                raise RuntimeError("the client is closed")
+            on_loop: _OnLoop | None = getattr(self._thread, "on_loop", None)
+            if on_loop is None or on_loop.loop is not asyncio.get_running_loop():
+                daemons = [Daemon(endpoint, self._security, self._uses_session) for endpoint in self._endpoints]
+                on_loop = self._thread.on_loop = _OnLoop(daemons)
+                self._on_loops.add(on_loop)
+            return on_loop.daemons
+
     @property
     def current(self) -> Daemon:
-        _process.prepare()
-        # A connection belongs to one event loop. A forked process and each asyncio.run have another one.
-        loop = asyncio.get_running_loop()
-        if self._loop is not loop:
-            self._daemons = [Daemon(endpoint, self._security, self._uses_session) for endpoint in self._endpoints]
-            self._loop = loop
-        return self._daemons[self._turn % len(self._daemons)]
+        return self._of_this_loop()[self._turn]
 
     def advance(self, failed: Daemon) -> None:
         """Makes the next daemon the current one, unless another call has done so."""
-        if failed is self.current:
-            self._turn += 1
+        daemons, turn = self._of_this_loop(), self._turn
+        if failed is daemons[turn]:
+            self._turn = (turn + 1) % len(daemons)
 
     async def repeat(
         self,
@@ -168,6 +217,8 @@ class Daemons:
                 unknown = problem
             # A waiter that was cut off has to be back before its turn comes.
             failures = 0 if was_cut else failures + 1
+            if self._is_closed and unknown is not None:
+                raise unknown
             if not stays:
                 self.advance(daemon)
             pause = 0.0
@@ -180,6 +231,8 @@ class Daemons:
                 # If the outcome of one attempt is unknown, so is that of the call.
                 raise unknown or problem
             await asyncio.sleep(pause)
+            if self._is_closed and unknown is not None:
+                raise unknown
 
     def _warn(self, problem: Exception, rest: float) -> None:
         """Says once why a call waits, if it may wait for long. Other calls soon raise the error."""

@@ -7,8 +7,9 @@ from __future__ import annotations
 
 import functools
 import inspect
+import sys
 from collections.abc import Callable
-from typing import Any
+from typing import Any, SupportsIndex
 
 
 class NotRunError(TypeError):
@@ -43,6 +44,22 @@ def wrap(worker: object, function: Callable[..., Any]) -> None:
     for name, value in getattr(function, "__dict__", {}).items():
         if not hasattr(worker, name):
             setattr(worker, name, value)
+
+
+def redefines(new: Callable[..., Any], old: Callable[..., Any]) -> bool:
+    """Whether a function replaces another one. Those of a factory don't, nor do two with one name in one file."""
+    one, other = (getattr(inspect.unwrap(function), "__code__", None) for function in (new, old))
+    if one is None or other is None or one is other or "<" in _name(new):
+        return False
+    is_same_file = one.co_filename == other.co_filename and one.co_firstlineno != other.co_firstlineno
+    return (new.__module__, _name(new)) == (old.__module__, _name(old)) and not is_same_file
+
+
+def reduced(worker: Any, protocol: SupportsIndex) -> Any:
+    """For `pickle`, which takes a worker by its name if that has replaced its function in a module."""
+    name = getattr(worker, "__qualname__", "")
+    is_global = getattr(sys.modules.get(worker.__module__), name, None) is worker
+    return name if is_global else object.__reduce_ex__(worker, protocol)
 
 
 def _name(function: Callable[..., Any]) -> str:

@@ -27,15 +27,20 @@ from majorityd._connection import Reply, Stream, heartbeat_interval
 from majorityd._daemons import ATTEMPT_TIMEOUT, Daemon, Daemons, follow
 from majorityd._lease import Event, Lease, end_in_spite_of_cancellation, log, seconds
 from majorityd._proto import common_pb2, lock_pb2
-from majorityd.errors import Error, LockLost, NotAcquired, Unavailable
+from majorityd.errors import AccessDenied, Error, LockLost, NotAcquired, Unavailable
 
 Events = Stream[lock_pb2.HoldResponse]
+AnyEvent = threading.Event | asyncio.Event
 AnyLease = lock_pb2.Lease | lock_pb2.JointLease
 
 # The longest time that a daemon lets a client wait in one call.
 WAIT_MAX = 86_400.0
 # How long a release may take. If it fails, the lease expires by itself.
 RELEASE_TIMEOUT = 8.0
+# How long a cancelled waiter asks whether it has got the lock.
+FIND_TIMEOUT = 2.0
+# How long a waiter may overlook its `cancel`.
+CANCEL_DELAY = 0.05
 
 
 class LockOptions:
@@ -116,13 +121,44 @@ class Hold(Lease[Event]):
             await self._release()
             raise
 
+    async def _acquire_unless(self, cancel: AnyEvent | None) -> None:
+        """Acquires the locks, or raises NotAcquired when `cancel` is set."""
+        if cancel is None:
+            return await self._acquire()
+        acquiring = asyncio.create_task(self._acquire())
+        try:
+            # Neither kind of event can wake an event loop from another thread.
+            while not cancel.is_set():
+                if (await asyncio.wait({acquiring}, timeout=CANCEL_DELAY))[0]:
+                    return acquiring.result()
+            raise NotAcquired(f"the wait for {self} was cancelled", metadata={"lock": self.name})
+        except BaseException:
+            acquiring.cancel()
+            await asyncio.wait({acquiring})
+            await self._release()
+            raise
+
+    def _loss(self) -> LockLost | None:
+        """Why the lease has ended by now. The task that extends it may not have had a chance to notice."""
+        if not self._is_released and not _process.is_forked():
+            with contextlib.suppress(LockLost):
+                self.check()
+        return self._problem
+
+    def _take_ending(self) -> contextlib.ExitStack:
+        """For `release`. Only one of several threads gets it."""
+        ending: contextlib.ExitStack | None = vars(self).pop("_acquired", None)
+        if ending is None:
+            raise RuntimeError(f"{self} is not held by a call of `acquire`")
+        return ending
+
     async def _release(self) -> None:
         if self._task is not None:
             if not self._is_released:
                 self._is_released = True
                 self._task.cancel()
-            await asyncio.wait([self._task])
-            self._until = -math.inf
+            if not self._task.done():
+                await asyncio.wait([self._task])
 
     async def _keep(self, acquired: asyncio.Future[None], is_lasting: bool) -> None:
         """Acquires the locks, keeps them until it is cancelled, and releases them.
@@ -144,7 +180,11 @@ class Hold(Lease[Event]):
             else:
                 acquired.set_exception(error)
         finally:
-            acquired.cancel()
+            # From here on, another client may get the lock.
+            self._until = -math.inf
+            if not acquired.cancel() and self._lease_id and not self._is_released:
+                # Without a subclass's cancellation of its block, which the end of the loop cancels, too.
+                Lease._lose(self, LockLost(f"{self} was released, because its event loop has ended"))
             if stream is not None:
                 stream.cancel()
             if self._lease_id:
@@ -206,9 +246,25 @@ class Hold(Lease[Event]):
                     raise Unavailable("the daemon is stopping")
                 # In the wait queue, the next event may take long.
                 patience = 0
-        except BaseException:
+        except BaseException as error:
             stream.cancel()
+            if isinstance(error, asyncio.CancelledError) and not patience and not self._lease_id:
+                await end_in_spite_of_cancellation(lambda: self._find_grant(daemon, request))
             raise
+
+    async def _find_grant(self, daemon: Daemon, request: dict[str, Any]) -> None:
+        """The lock may have been on its way to a waiter that has left. Only the id of its lease can release it."""
+        with contextlib.suppress(Exception):
+            with contextlib.suppress(AccessDenied):
+                question = lock_pb2.GetLockRequest(name=self.name)
+                found = await daemon.call("LockService/GetLock", question, lock_pb2.GetLockResponse, FIND_TIMEOUT)
+                if all(holder.owner != request["owner"] for holder in found.lock.holders):
+                    return
+            again = lock_pb2.AcquireRequest(
+                name=self.name, **{key: request[key] for key in ("owner", "ttl", "limit", "shared")}
+            )
+            answer = await daemon.call("LockService/Acquire", again, lock_pb2.AcquireResponse, FIND_TIMEOUT)
+            self._lease_id = answer.lease.lease_id
 
     async def _ask_for_all(self, daemon: Daemon, request: dict[str, Any], wait: float, timeout: float) -> None:
         until = now() + wait

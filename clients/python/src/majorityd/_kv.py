@@ -3,17 +3,22 @@
 from __future__ import annotations
 
 import contextlib
+import itertools
 import uuid
-from collections.abc import AsyncGenerator, Callable
+from collections.abc import AsyncGenerator, Callable, Iterable
 from typing import Any
 
 from majorityd._arguments import INT64, UINT64, Value, duration, encode, integer, text
-from majorityd._daemons import Daemons
+from majorityd._daemons import Daemon, Daemons
 from majorityd._hold import Hold
+from majorityd._leased import BaseItem
 from majorityd._proto import kv_pb2
 from majorityd._values import Entry, to_entry
-from majorityd._watch import watch
-from majorityd.errors import PreconditionFailed
+from majorityd._watch import impatient, watch
+from majorityd.errors import PreconditionFailed, from_status
+
+# The most keys in one call.
+BATCH_KEYS = 1_000
 
 
 def _fence(hold: Hold[Any] | None) -> kv_pb2.Fence | None:
@@ -22,6 +27,8 @@ def _fence(hold: Hold[Any] | None) -> kv_pb2.Fence | None:
     try:
         return kv_pb2.Fence(lock=hold.name, token=hold.token)
     except AttributeError:
+        if isinstance(hold, BaseItem):
+            raise TypeError("fence must be a lock: to write only if an item is done, use `item.then.set`") from None
         raise TypeError(f"fence must be a lock that was acquired, not {hold!r}") from None
 
 
@@ -48,6 +55,32 @@ class Kv:
         """Returns the value with its version and remaining time."""
         answer = await self._daemons.call("KvService/Get", kv_pb2.GetRequest(key=text("key", key)), kv_pb2.GetResponse)
         return to_entry(answer.key_value) if answer.HasField("key_value") else None
+
+    async def get_many(self, keys: Iterable[str]) -> dict[str, bytes | None]:
+        """Returns the value of each key, or None. Each is read by itself, so together they are no snapshot."""
+        if isinstance(keys, (str, bytes)):
+            raise TypeError(f"keys must be several keys, not {type(keys).__name__}")
+        values: dict[str, bytes | None] = dict.fromkeys(text("keys", key) for key in keys)
+        unread = dict.fromkeys(values)
+
+        async def attempt(daemon: Daemon, seconds: float) -> None:
+            request = kv_pb2.BatchGetRequest(keys=itertools.islice(unread, BATCH_KEYS))
+            answer = await daemon.call("KvService/BatchGet", request, kv_pb2.BatchGetResponse, seconds)
+            problems = []
+            for key, entry in zip(request.keys, answer.entries, strict=True):
+                if entry.HasField("error"):
+                    problems.append(from_status(entry.error))
+                else:
+                    values[key] = entry.key_value.value if entry.HasField("key_value") else None
+                    del unread[key]
+            for problem in problems:
+                # The first value always fits, so the next call gets further.
+                if problem.reason != "ANSWER_FULL":
+                    raise problem
+
+        while unread:
+            await self._daemons.repeat(attempt)
+        return values
 
     async def set(
         self,
@@ -89,7 +122,7 @@ class Kv:
     async def increment(
         self, key: str, delta: int = 1, *, ttl: float | None = None, fence: Hold[Any] | None = None
     ) -> int:
-        """Adds to a number, and returns the sum. A key without a value counts as 0."""
+        """Adds to a number, and returns the sum. A key without a value counts as 0. It keeps its TTL without `ttl`."""
         request = kv_pb2.IncrementRequest(
             key=text("key", key),
             delta=integer("delta", delta, INT64),
@@ -114,7 +147,8 @@ class Kv:
     ) -> bytes:
         """Replaces the value by `change(value)`, and returns the new one. A missing value is None.
 
-        If another client writes in between, `change` is called again with the value of that client.
+        If another client writes in between, `change` is called again with the value of that client. Like
+        `set`, this replaces the key's TTL: without `ttl`, the key no longer expires.
         """
         duration("ttl", ttl)
         while True:
@@ -124,17 +158,21 @@ class Kv:
                 await self.set(key, value, ttl=ttl, fence=fence, **unchanged(entry))
                 return value
 
-    def watch(self, key: str | None = None, *, prefix: str | None = None) -> AsyncGenerator[Entry, None]:
+    def watch(
+        self, key: str | None = None, *, prefix: str | None = None, timeout: float | None = None
+    ) -> AsyncGenerator[Entry, None]:
         """Yields the current state of a key, or of all keys with a prefix, and then every change.
 
         A deleted or expired key has the value None. The latest state always arrives; a slow reader may miss earlier
-        ones.
+        ones. With `timeout`, raises TimeoutError after waiting that many seconds for the next change.
         """
         if (key is None) == (prefix is None):
             raise TypeError("watch either a key or a prefix")
         if key is not None:
-            return watch(self._daemons, kv_pb2.WatchRequest(key=text("key", key)))
-        return watch(self._daemons, kv_pb2.WatchRequest(prefix=text("prefix", prefix)))
+            request = kv_pb2.WatchRequest(key=text("key", key))
+        else:
+            request = kv_pb2.WatchRequest(prefix=text("prefix", prefix))
+        return impatient(watch(self._daemons, request), timeout)
 
     async def list(self, prefix: str = "", *, values: bool = True) -> AsyncGenerator[Entry, None]:
         """The keys that start with `prefix`, in byte order. The list is not a snapshot."""

@@ -11,7 +11,7 @@ import logging
 import math
 import threading
 from collections.abc import Awaitable, Callable
-from typing import Generic, TypeVar
+from typing import Any, Generic, NoReturn, TypeVar
 
 from google.protobuf.duration_pb2 import Duration
 
@@ -63,6 +63,15 @@ class Lease(Generic[Event]):
             self._problem.__cause__ = self._trouble
         if self._problem is not None:
             raise self._problem
+
+    def __reduce__(self) -> NoReturn:
+        raise TypeError(
+            f"{self} can't be pickled, because a copy would not notice when the lease is lost: send the values that "
+            "you need, such as `token`"
+        )
+
+    def __copy__(self) -> Any:
+        return self
 
     @property
     def _attempt_timeout(self) -> float:

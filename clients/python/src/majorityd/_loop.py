@@ -11,10 +11,10 @@ import concurrent.futures
 import functools
 import os
 import threading
-from collections.abc import AsyncGenerator, Callable, Coroutine, Iterator
+from collections.abc import AsyncGenerator, Callable, Coroutine, Generator
 from typing import Any, Concatenate, Generic, ParamSpec, TypeVar
 
-from majorityd import _process
+from majorityd import _clock, _process
 
 Inner = TypeVar("Inner")
 Params = ParamSpec("Params")
@@ -27,11 +27,18 @@ EXIT_TIMEOUT = 10.0
 SIGNAL_DELAY = 0.5
 
 
+class _Loop(asyncio.SelectorEventLoop):
+    """Its timers run while a test has frozen the time."""
+
+    def time(self) -> float:
+        return _clock.monotonic()
+
+
 class Background:
     """An event loop in a thread of its own."""
 
     def __init__(self, name: str = THREAD) -> None:
-        self.loop = asyncio.new_event_loop()
+        self.loop = _Loop()
         self._thread = threading.Thread(target=self.loop.run_forever, name=name, daemon=True)
         self._thread.start()
 
@@ -152,7 +159,7 @@ def finish(coroutine: Coroutine[Any, Any, None]) -> None:
         _wait(ended)
 
 
-def iterate(items: AsyncGenerator[Result, None]) -> Iterator[Result]:
+def iterate(items: AsyncGenerator[Result, None]) -> Generator[Result, None, None]:
     # If the caller is interrupted, `next_item` may still be running when `close` is called.
     busy = asyncio.Lock()
 
@@ -195,9 +202,9 @@ def blocking(
 
 def iterating(
     method: Callable[Concatenate[Inner, Params], AsyncGenerator[Result, None]],
-) -> Callable[Concatenate[Blocking[Inner], Params], Iterator[Result]]:
+) -> Callable[Concatenate[Blocking[Inner], Params], Generator[Result, None, None]]:
     @functools.wraps(method)
-    def call(self: Blocking[Inner], /, *args: Params.args, **kwargs: Params.kwargs) -> Iterator[Result]:
+    def call(self: Blocking[Inner], /, *args: Params.args, **kwargs: Params.kwargs) -> Generator[Result, None, None]:
         return iterate(method(self._inner, *args, **kwargs))
 
     return call

@@ -133,7 +133,7 @@ def _ids_of_failed_call(
 ) -> list[str]:
     for call, (time, _) in list(daemons.failed_puts.items()):
         if now() - time > REPEATED_WITHIN:
-            del daemons.failed_puts[call]
+            daemons.failed_puts.pop(call, None)
     if not daemons.failed_puts:
         return []
     return daemons.failed_puts.pop(_fingerprint(queue, items, messages), (0.0, []))[1]

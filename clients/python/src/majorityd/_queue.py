@@ -17,6 +17,7 @@ from majorityd._items import ItemId, NewItem
 from majorityd._lease import seconds
 from majorityd._proto import queue_pb2
 from majorityd._puts import put, put_many
+from majorityd._reserved import ReservedItem, reserve
 from majorityd.errors import NotFound, from_status
 
 #: A state that only a newer daemon has is "unknown".
@@ -123,6 +124,13 @@ class Queue:
         the same items, or with `items_left`. Both put each item once.
         """
         return await put_many(self._daemons, self.name, items)
+
+    async def reserve(self, count: int = 1, *, ttl: float | None = None, wait: float = 0) -> list[ReservedItem]:
+        """Takes up to `count` items for `ttl` seconds, by default the queue's `lease_ttl`. Ack or nack each of them.
+
+        Returns none if none is ready within `wait` seconds. A worker is simpler, and extends its leases by itself.
+        """
+        return await reserve(self._daemons, self.name, ReservedItem, count, ttl, wait)
 
     async def counts(self) -> Counts:
         """Returns the number of items, by state. Raises NotFound if there is no such queue."""

@@ -2,13 +2,36 @@
 
 from __future__ import annotations
 
+import asyncio
 import contextlib
 from collections.abc import AsyncGenerator
+from typing import TypeVar
 
+from majorityd._arguments import number
 from majorityd._connection import heartbeat_interval
 from majorityd._daemons import Daemons, follow
 from majorityd._proto import kv_pb2
 from majorityd._values import Entry, to_entry
+
+Change = TypeVar("Change")
+
+
+def impatient(changes: AsyncGenerator[Change, None], timeout: float | None) -> AsyncGenerator[Change, None]:
+    """The same changes, until the wait for one of them lasts `timeout` seconds."""
+
+    async def limited(seconds: float) -> AsyncGenerator[Change, None]:
+        async with contextlib.aclosing(changes):
+            while True:
+                change = asyncio.ensure_future(anext(changes))
+                try:
+                    if not (await asyncio.wait({change}, timeout=seconds))[0]:
+                        raise TimeoutError(f"no change within {seconds:g} s")
+                finally:
+                    if change.cancel():
+                        await asyncio.wait({change})
+                yield change.result()
+
+    return changes if timeout is None else limited(number("timeout", timeout))
 
 
 async def watch(daemons: Daemons, target: kv_pb2.WatchRequest) -> AsyncGenerator[Entry, None]:

@@ -9,11 +9,9 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-import math
-from collections.abc import AsyncIterator, Awaitable, Callable, Mapping, Sequence
+from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from typing import Any, Generic, TypeVar
 
-from google.protobuf.duration_pb2 import Duration
 from google.protobuf.message import Message
 
 from majorityd._arguments import UINT32, duration, integer, number, text
@@ -22,16 +20,14 @@ from majorityd._connection import heartbeat_interval
 from majorityd._daemons import Daemon, Daemons, Streams, back_off
 from majorityd._endpoints import Metadata
 from majorityd._functions import NotRunError
-from majorityd._lease import Event, Lease, Pauses, describe, end_in_spite_of_cancellation, log, seconds
+from majorityd._lease import Pauses, describe, end_in_spite_of_cancellation, log
+from majorityd._leased import BaseItem, Command, Settled, nack_of, settle_by_call
 from majorityd._proto import queue_pb2
 from majorityd._queue import Queue
-from majorityd._then import Then
-from majorityd.errors import Error, LockLost, Retry, from_status, is_temporary
+from majorityd.errors import Error, LockLost, Retry, is_temporary
 
 # How long a daemon may take to end a stream that the worker has closed.
 CLOSE_GRACE = 2.0
-# The longest reason of a nack, in bytes.
-REASON_MAX = 1_024
 # The longest delay of a nack.
 DELAY_MAX = 7 * 86_400.0
 # How long a stream may take to answer an ack or nack. The daemon tries for 10 s.
@@ -40,70 +36,7 @@ SETTLE_TIMEOUT = 15.0
 EFFECTS_WAIT = 10.0
 
 
-class BaseItem(Lease[Event]):
-    """An item that a worker's function gets."""
-
-    id: str
-    data: bytes
-    #: 1 for the first delivery.
-    attempt: int
-    priority: int
-    attributes: Mapping[str, str]
-    group: str | None
-    #: What follows when the function returns.
-    then: Then
-
-    _event: type[Event]
-
-    def __init__(self, daemons: Daemons, queue: str, reserved: queue_pb2.ReservedItem) -> None:
-        self.lost = self._event()
-        self.id, self.data, self.token = reserved.id, reserved.payload, reserved.fencing_token
-        self.attempt, self.priority, self.attributes = reserved.attempt, reserved.priority, dict(reserved.attributes)
-        self.group = reserved.group or None
-        self.then = self._then = Then()
-        self._daemons, self._queue = daemons, queue
-        self._lease = queue_pb2.ItemLease(id=reserved.id, lease_id=reserved.lease_id)
-        # The event may have been on its way for a while. So trust only a part of the lease; it is extended soon.
-        self._granted(reserved.ttl, now() + seconds(reserved.remaining) - seconds(reserved.ttl) / 4)
-
-    @property
-    def text(self) -> str:
-        return self.data.decode()
-
-    def __str__(self) -> str:
-        return f"item {self.id!r} of queue {self._queue!r}"
-
-    def __repr__(self) -> str:
-        return f"<Item {self.id!r}, attempt {self.attempt}>"
-
-    async def _confirm(self) -> None:
-        """Relies on the lease only if it can be extended."""
-        self._until = -math.inf
-        try:
-            await self._extend_once(self._ttl)
-        except LockLost as problem:
-            self._lose(problem)
-        except Exception as error:
-            self._trouble = error
-
-    async def _extend(self, timeout: float) -> Duration:
-        request = queue_pb2.QueueServiceExtendRequest(queue=self._queue, leases=[self._lease])
-
-        async def attempt(daemon: Daemon, seconds: float) -> Duration:
-            reply = queue_pb2.QueueServiceExtendResponse
-            result = (await daemon.call("QueueService/Extend", request, reply, seconds)).results[0]
-            if result.HasField("error"):
-                raise from_status(result.error)
-            if result.HasField("ended"):
-                raise LockLost(f"{self} was removed, or another worker has it")
-            return result.extended.remaining
-
-        return await self._daemons.repeat(attempt, timeout=timeout, attempt_timeout=self._attempt_timeout)
-
-
 AnyItem = TypeVar("AnyItem", bound=BaseItem[Any])
-Command = queue_pb2.ItemLease | queue_pb2.ItemNack
-Settled = queue_pb2.ConsumeResponse.Settled | queue_pb2.SettleResult
 
 
 class Delivery:
@@ -328,7 +261,7 @@ class Work(Generic[AnyItem]):
         """
         problem = item._problem or extending.result()
         log.warning("%s", problem)
-        await self._settle(item, _nack(item, str(problem), delay=0), delivery)
+        await self._settle(item, nack_of(item, str(problem), delay=0), delivery)
 
     async def _ack_then(self, item: AnyItem) -> Command:
         """Acks with effects. Returns what frees the item's place on the stream: an ack only if the lease has ended."""
@@ -339,10 +272,10 @@ class Work(Generic[AnyItem]):
         except Exception as error:
             log.error("the ack of %s is not confirmed; the item is returned unless it is done: %s", item, error)
             may_pass = isinstance(error, Error) and (is_temporary(error) or _lacks_room(error, request))
-            return _nack(item, describe(error), without_attempt=may_pass)
+            return nack_of(item, describe(error), without_attempt=may_pass)
         if answer.outcome not in queue_pb2.LeaseOutcome.values():
             # A plain ack could finish the item without its effects.
-            return _nack(item, f"the ack has the outcome {answer.outcome}, which this client does not know")
+            return nack_of(item, f"the ack has the outcome {answer.outcome}, which this client does not know")
         for position in await self._left_out(request, answer):
             key = request.effects[position].increment.key
             log.warning("%s is done, but the increment of %r was left out: the key changed during the ack", item, key)
@@ -381,7 +314,7 @@ class Work(Generic[AnyItem]):
 
     async def _settle(self, item: AnyItem, command: Command, delivery: Delivery) -> None:
         def attempt(daemon: Daemon, seconds: float) -> Awaitable[Settled]:
-            return _settle_by_call(daemon, self._queue, command, seconds)
+            return settle_by_call(daemon, self._queue, command, seconds)
 
         if isinstance(command, queue_pb2.ItemLease) and item._then._request.ListFields():
             try:
@@ -423,28 +356,15 @@ async def run_all(works: Sequence[Work[Any]]) -> None:
         await asyncio.wait(tasks)
 
 
-async def _settle_by_call(daemon: Daemon, queue: str, command: Command, timeout: float) -> Settled:
-    result: queue_pb2.SettleResult
-    if isinstance(command, queue_pb2.ItemLease):
-        ack = queue_pb2.AckRequest(queue=queue, leases=[command])
-        result = (await daemon.call("QueueService/Ack", ack, queue_pb2.AckResponse, timeout)).results[0]
-    else:
-        nack = queue_pb2.NackRequest(queue=queue, items=[command])
-        result = (await daemon.call("QueueService/Nack", nack, queue_pb2.NackResponse, timeout)).results[0]
-    if result.HasField("error"):
-        raise from_status(result.error)
-    return result
-
-
 def _result(item: AnyItem, working: asyncio.Future[object]) -> Command:
     """The ack of an item whose function has ended, or the nack if it has raised an exception."""
     error = asyncio.CancelledError("cancelled") if working.cancelled() else working.exception()
     if error is None:
         return item._lease
     if isinstance(error, Retry):
-        return _nack(item, str(error), delay=_allowed_delay(item, error.delay), without_attempt=error.without_attempt)
+        return nack_of(item, str(error), delay=_allowed_delay(item, error.delay), without_attempt=error.without_attempt)
     log.error("%s failed in attempt %d", item, item.attempt, exc_info=error)
-    return _nack(item, describe(error))
+    return nack_of(item, describe(error))
 
 
 def _allowed_delay(item: AnyItem, delay: float | None) -> float | None:
@@ -467,16 +387,4 @@ def _lacks_room(error: Error, request: queue_pb2.AckThenRequest) -> bool:
 
 
 def _stopped(item: AnyItem) -> queue_pb2.ItemNack:
-    return _nack(item, "the worker was stopped", delay=0, without_attempt=True)
-
-
-def _nack(item: AnyItem, reason: str, delay: float | None = None, without_attempt: bool = False) -> queue_pb2.ItemNack:
-    # Text such as the name of a file may have characters that UTF-8 lacks.
-    reason = reason.encode(errors="replace")[:REASON_MAX].decode(errors="ignore")
-    return queue_pb2.ItemNack(
-        id=item.id,
-        lease_id=item._lease.lease_id,
-        reason=reason,
-        delay=duration("delay", delay),
-        without_attempt=without_attempt,
-    )
+    return nack_of(item, "the worker was stopped", delay=0, without_attempt=True)

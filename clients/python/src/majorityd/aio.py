@@ -6,7 +6,8 @@ For example:
     async with client.lock("report", wait=10) as lock:
         await write(report, fence=lock.token)
 
-`client.lock`, `semaphore`, `queue` and `worker` return objects. All other methods are coroutines or async iterators.
+`client.lock`, `semaphore`, `queue`, `worker` and `close` are plain calls. All other methods are coroutines or async
+iterators.
 """
 
 from __future__ import annotations
@@ -15,7 +16,7 @@ import asyncio
 import inspect
 import itertools
 import math
-from collections.abc import AsyncGenerator, Callable, Coroutine, Sequence
+from collections.abc import AsyncGenerator, Callable, Coroutine, Mapping, Sequence
 from signal import SIGINT, SIGTERM
 from types import TracebackType
 from typing import Any, Generic, TypeVar
@@ -24,15 +25,19 @@ from majorityd import _functions
 from majorityd._arguments import text
 from majorityd._client import BaseClient
 from majorityd._daemons import Daemons
-from majorityd._hold import Hold, LockOptions
+from majorityd._hold import AnyEvent, Hold, LockOptions
+from majorityd._holders import Holder, holders, watch_holder
 from majorityd._kv import Kv
+from majorityd._leased import BaseItem
 from majorityd._queue import Queue
+from majorityd._reserved import ReservedItem
 from majorityd._schedule import Schedules
 from majorityd._signals import exit_at_sigterm, handled_by_loop
-from majorityd._work import BaseItem, Work, run_all
+from majorityd._watch import impatient
+from majorityd._work import Work, run_all
 from majorityd.errors import LockLost
 
-__all__ = ["Client", "Item", "Kv", "Lock", "Queue", "Schedules", "Term", "Worker", "connect"]
+__all__ = ["Client", "Item", "Kv", "Lock", "Queue", "ReservedItem", "Schedules", "Term", "Worker", "connect"]
 
 Result = TypeVar("Result")
 
@@ -70,7 +75,8 @@ class _Block(Hold[asyncio.Event]):
 class Lock(_Block):
     """A lock for an `async with` block.
 
-    If the lock is lost, the block is cancelled at its next `await`, and ends with LockLost.
+    If the lock is lost, the block is cancelled at its next `await`, and ends with LockLost. So does a block that has
+    kept the event loop from extending the lease.
     """
 
     async def __aenter__(self) -> Lock:
@@ -87,13 +93,31 @@ class Lock(_Block):
     async def __aexit__(
         self, kind: type[BaseException] | None, error: BaseException | None, _: TracebackType | None
     ) -> None:
-        was_ended_by_loss = self._end(kind)
+        was_ended_by_loss, loss = self._end(kind), self._loss()
         try:
             await self._release()
         finally:
             self._ending.close()
-        if was_ended_by_loss and self._problem is not None:
-            raise self._problem
+        if loss is not None and (was_ended_by_loss or kind is None):
+            raise loss
+
+    async def acquire(self, *, cancel: AnyEvent | None = None) -> Lock:
+        """Acquires the lock without a block, and keeps it until `release`. Call `check`, or watch `lost`.
+
+        Raises NotAcquired at the end of the lock's `wait`, or when the event `cancel` is set. Signals are not handled.
+        """
+        with self._claim() as ending:
+            await self._acquire_unless(cancel)
+            self._acquired = ending.pop_all()
+        return self
+
+    async def release(self) -> None:
+        """Ends what `acquire` has begun, in any task of the same loop. Raises LockLost if the lock was lost before."""
+        with self._take_ending():
+            loss = self._loss()
+            await self._release()
+        if loss is not None:
+            raise loss
 
 
 class Term(_Block):
@@ -109,7 +133,7 @@ class Term(_Block):
     async def __aexit__(
         self, kind: type[BaseException] | None, error: BaseException | None, _: TracebackType | None
     ) -> bool:
-        return self._end(kind)
+        return self._end(kind) or (error is not None and error is self._problem)
 
 
 class Item(BaseItem[asyncio.Event]):
@@ -132,6 +156,8 @@ class Worker(Generic[Result]):
         _functions.wrap(self, function)
         self._function = function
         self._work = Work(daemons, queue, Item, self._call, concurrency=concurrency, ttl=ttl)
+
+    __reduce_ex__ = _functions.reduced
 
     def __call__(self, item: Item) -> Coroutine[Any, Any, Result]:
         return self._function(item)
@@ -169,23 +195,40 @@ class Client(BaseClient[Lock]):
 
     @property
     def kv(self) -> Kv:
+        """The keys of the cluster."""
         return Kv(self._daemons)
 
     @property
     def schedules(self) -> Schedules:
+        """The schedules of the cluster."""
         return Schedules(self._daemons)
 
     def queue(self, name: str) -> Queue:
+        """The queue with this name. It need not exist yet."""
         return Queue(self._daemons, name)
 
-    async def lead(self, name: str, *, ttl: float | None = None) -> AsyncGenerator[Term, None]:
+    async def holders(self, name: str) -> list[Holder]:
+        """The clients that hold a lock, or lead under this name. There are none if it is free."""
+        return await holders(self._daemons, name)
+
+    def watch_holder(self, name: str, *, timeout: float | None = None) -> AsyncGenerator[Holder | None, None]:
+        """Yields the holder of a lock or None, now and after each change. Of several holders, it is the latest.
+
+        With `timeout`, raises TimeoutError after waiting that many seconds for the next change.
+        """
+        return impatient(watch_holder(self._daemons, name), timeout)
+
+    async def lead(
+        self, name: str, *, ttl: float | None = None, attributes: Mapping[str, str] | None = None
+    ) -> AsyncGenerator[Term, None]:
         """Yields a Term each time this client becomes the leader.
 
         When the body of the loop ends, the client gives up the leadership and competes again. `break` ends both.
+        Followers see the leader's `attributes` with `watch_holder`.
         """
         with handled_by_loop(exit_at_sigterm, SIGTERM):
             for terms in itertools.count():
-                term = Term(self._daemons, LockOptions([name], ttl=ttl, wait=math.inf))
+                term = Term(self._daemons, LockOptions([name], ttl=ttl, wait=math.inf, attributes=attributes))
                 await term._acquire(is_lasting=terms > 0)
                 try:
                     yield term
@@ -206,7 +249,7 @@ class Client(BaseClient[Lock]):
 
         def make(function: Callable[[Item], Coroutine[Any, Any, Result]]) -> Worker[Result]:
             worker = Worker(self._daemons, queue, function, concurrency, ttl)
-            self._workers.append(worker)
+            self._add_worker(worker)
             return worker
 
         return make

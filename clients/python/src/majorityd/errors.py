@@ -9,6 +9,7 @@ docs/reference/errors.md in the repository lists all reasons, and what to do abo
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
+from typing import Any
 
 import grpc
 
@@ -97,6 +98,14 @@ class Retry(Exception):
         duration("delay", delay)
         super().__init__(reason)
         self.delay, self.without_attempt = delay, without_attempt
+
+    def __reduce__(self) -> tuple[Any, ...]:
+        # By default, `pickle` and `copy` would pass the reason as the delay. A subclass may have other arguments.
+        return _restored, (type(self), self.args), self.__dict__
+
+
+def _restored(kind: type[Retry], args: tuple[object, ...]) -> Retry:
+    return kind.__new__(kind, *args)
 
 
 _BY_REASON: dict[str, type[Error]] = {

@@ -1,0 +1,111 @@
+"""An item with its lease, and the calls that end the lease."""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Mapping
+from typing import Any
+
+from google.protobuf.duration_pb2 import Duration
+
+from majorityd._arguments import duration
+from majorityd._clock import now
+from majorityd._daemons import Daemon, Daemons
+from majorityd._lease import Event, Lease, seconds
+from majorityd._proto import queue_pb2
+from majorityd._then import Then
+from majorityd.errors import LockLost, from_status
+
+# The longest reason of a nack, in bytes.
+REASON_MAX = 1_024
+
+Command = queue_pb2.ItemLease | queue_pb2.ItemNack
+Settled = queue_pb2.ConsumeResponse.Settled | queue_pb2.SettleResult
+
+
+class BaseItem(Lease[Event]):
+    """An item that a worker's function gets."""
+
+    id: str
+    data: bytes
+    #: 1 for the first delivery.
+    attempt: int
+    priority: int
+    attributes: Mapping[str, str]
+    group: str | None
+    #: What follows when the function returns.
+    then: Then
+
+    _event: type[Event]
+
+    def __init__(self, daemons: Daemons, queue: str, reserved: queue_pb2.ReservedItem) -> None:
+        self.lost = self._event()
+        self.id, self.data, self.token = reserved.id, reserved.payload, reserved.fencing_token
+        self.attempt, self.priority, self.attributes = reserved.attempt, reserved.priority, dict(reserved.attributes)
+        self.group = reserved.group or None
+        self.then = self._then = Then()
+        self._daemons, self._queue = daemons, queue
+        self._lease = queue_pb2.ItemLease(id=reserved.id, lease_id=reserved.lease_id)
+        # The event may have been on its way for a while. So trust only a part of the lease; it is extended soon.
+        self._granted(reserved.ttl, now() + seconds(reserved.remaining) - seconds(reserved.ttl) / 4)
+
+    @property
+    def text(self) -> str:
+        return self.data.decode()
+
+    def __str__(self) -> str:
+        return f"item {self.id!r} of queue {self._queue!r}"
+
+    def __repr__(self) -> str:
+        return f"<Item {self.id!r}, attempt {self.attempt}>"
+
+    async def _confirm(self) -> None:
+        """Relies on the lease only if it can be extended."""
+        self._until = -math.inf
+        try:
+            await self._extend_once(self._ttl)
+        except LockLost as problem:
+            self._lose(problem)
+        except Exception as error:
+            self._trouble = error
+
+    async def _extend(self, timeout: float) -> Duration:
+        request = queue_pb2.QueueServiceExtendRequest(queue=self._queue, leases=[self._lease])
+
+        async def attempt(daemon: Daemon, seconds: float) -> Duration:
+            reply = queue_pb2.QueueServiceExtendResponse
+            result = (await daemon.call("QueueService/Extend", request, reply, seconds)).results[0]
+            if result.HasField("error"):
+                raise from_status(result.error)
+            if result.HasField("ended"):
+                raise LockLost(f"{self} was removed, or another worker has it")
+            return result.extended.remaining
+
+        return await self._daemons.repeat(attempt, timeout=timeout, attempt_timeout=self._attempt_timeout)
+
+
+async def settle_by_call(daemon: Daemon, queue: str, command: Command, timeout: float) -> queue_pb2.SettleResult:
+    result: queue_pb2.SettleResult
+    if isinstance(command, queue_pb2.ItemLease):
+        ack = queue_pb2.AckRequest(queue=queue, leases=[command])
+        result = (await daemon.call("QueueService/Ack", ack, queue_pb2.AckResponse, timeout)).results[0]
+    else:
+        nack = queue_pb2.NackRequest(queue=queue, items=[command])
+        result = (await daemon.call("QueueService/Nack", nack, queue_pb2.NackResponse, timeout)).results[0]
+    if result.HasField("error"):
+        raise from_status(result.error)
+    return result
+
+
+def nack_of(
+    item: BaseItem[Any], reason: str, delay: float | None = None, without_attempt: bool = False
+) -> queue_pb2.ItemNack:
+    # Text such as the name of a file may have characters that UTF-8 lacks.
+    reason = reason.encode(errors="replace")[:REASON_MAX].decode(errors="ignore")
+    return queue_pb2.ItemNack(
+        id=item.id,
+        lease_id=item._lease.lease_id,
+        reason=reason,
+        delay=duration("delay", delay),
+        without_attempt=without_attempt,
+    )

@@ -1,0 +1,137 @@
+"""Items that the caller reserves, extends and acks by itself."""
+
+from __future__ import annotations
+
+import asyncio
+import math
+from typing import Any, TypeVar
+
+from majorityd._arguments import INT32, duration, integer, number, text
+from majorityd._clock import now
+from majorityd._daemons import Daemon, Daemons
+from majorityd._lease import Event, seconds
+from majorityd._leased import BaseItem, Command, nack_of, settle_by_call
+from majorityd._proto import queue_pb2
+from majorityd.errors import Error, LockLost, OutcomeUnknown
+
+# The longest wait of one call. Proxies cut a silent one after 15 s or more.
+WAIT_STEP = 10.0
+
+
+class BaseReservedItem(BaseItem[Event]):
+    """An item from `Queue.reserve`. Nothing extends its lease but `extend`. Any thread or task may end it."""
+
+    # Whether an ack or nack may have ended the lease, or still may.
+    _is_given_up = False
+
+    async def _renew(self) -> None:
+        sent = now()
+        try:
+            remaining = seconds(await self._extend(self._daemons.timeout))
+        except LockLost as problem:
+            self._lose(problem)
+            raise
+        # An expired lease can be extended until another worker takes the item.
+        if not self.lost.is_set() and not self._is_given_up:
+            self._until, self._problem = sent + remaining, None
+
+    async def _ack(self) -> None:
+        result, was_repeated = await self._settle(self._lease)
+        if result.outcome == queue_pb2.LEASE_OUTCOME_OK or result.ending == queue_pb2.ITEM_ENDING_ACKED:
+            return
+        if was_repeated and result.outcome == queue_pb2.LEASE_OUTCOME_NO_SUCH_ITEM:
+            raise OutcomeUnknown(f"{self} is gone, perhaps by an attempt of this ack that had no answer")
+        raise self._lost_by(result)
+
+    async def _nack(self, reason: str, delay: float | None, without_attempt: bool) -> None:
+        result, was_repeated = await self._settle(nack_of(self, text("reason", reason), delay, without_attempt))
+        if result.outcome in (queue_pb2.LEASE_OUTCOME_OK, queue_pb2.LEASE_OUTCOME_BURIED):
+            return
+        if was_repeated:
+            raise OutcomeUnknown(f"the lease of {self} has ended, perhaps by an attempt of this nack without an answer")
+        raise self._lost_by(result)
+
+    async def _settle(self, command: Command) -> tuple[queue_pb2.SettleResult | queue_pb2.AckThenResponse, bool]:
+        """Also returns whether an earlier attempt may have been applied."""
+        was_repeated = False
+
+        async def attempt(daemon: Daemon, seconds: float) -> queue_pb2.SettleResult | queue_pb2.AckThenResponse:
+            nonlocal was_repeated
+            try:
+                if command is not self._lease or not self._then._request.ListFields():
+                    return await settle_by_call(daemon, self._queue, command, seconds)
+                request = queue_pb2.AckThenRequest(queue=self._queue, lease=self._lease, allow_pending=True)
+                request.MergeFrom(self._then._request)
+                return await daemon.call("QueueService/AckThen", request, queue_pb2.AckThenResponse, seconds)
+            except OutcomeUnknown:
+                was_repeated = True
+                raise
+
+        # From now on, another worker may have the item at any moment.
+        was_given_up, self._is_given_up, self._until = self._is_given_up, True, -math.inf
+        try:
+            return await self._daemons.repeat(attempt), was_repeated
+        except Error:
+            # After a refusal, such as QUEUE_FULL, `extend` makes the lease reliable again.
+            self._is_given_up = was_given_up or was_repeated
+            raise
+
+    def _lost_by(self, result: queue_pb2.SettleResult | queue_pb2.AckThenResponse) -> Exception:
+        if result.outcome not in queue_pb2.LeaseOutcome.values():
+            return OutcomeUnknown(f"{self} has the outcome {result.outcome}, which this client does not know")
+        problem = LockLost(f"{self} was removed or returned, or another worker has it")
+        self._lose(problem)
+        return problem
+
+
+class ReservedItem(BaseReservedItem[asyncio.Event]):
+    __doc__ = BaseReservedItem.__doc__
+    _event = asyncio.Event
+
+    async def ack(self) -> None:
+        """Marks the item as done, with what `then` has noted. Raises LockLost if it is no longer this caller's.
+
+        If the item was acked before, also by another worker, this changes nothing.
+        """
+        await self._ack()
+
+    async def nack(self, reason: str = "", *, delay: float | None = None, without_attempt: bool = False) -> None:
+        """Returns the item. If it has attempts left, it comes again after `delay` seconds or the queue's back-off.
+
+        With `without_attempt`, this delivery does not count. Raises LockLost like `ack`.
+        """
+        await self._nack(reason, delay, without_attempt)
+
+    async def extend(self) -> None:
+        """Starts the lease's `ttl` again. Raises LockLost if the item was removed, or another worker has it."""
+        await self._renew()
+
+
+AnyReserved = TypeVar("AnyReserved", bound=BaseReservedItem[Any])
+
+
+async def reserve(
+    daemons: Daemons, queue: str, kind: type[AnyReserved], count: int, ttl: float | None, wait: float
+) -> list[AnyReserved]:
+    request = queue_pb2.ReserveRequest(
+        queue=queue, max_items=integer("count", count, INT32), lease_ttl=duration("ttl", ttl)
+    )
+    until = now() + number("wait", wait)
+
+    async def attempt(daemon: Daemon, timeout: float) -> list[AnyReserved]:
+        sent = now()
+        step = min(max(until - sent, 0), WAIT_STEP)
+        request.wait_timeout.FromNanoseconds(math.ceil(step * 1e9))
+        answer = await daemon.call("QueueService/Reserve", request, queue_pb2.ReserveResponse, step + timeout)
+        items = [kind(daemons, queue, reserved) for reserved in answer.items]
+        for item, reserved in zip(items, answer.items, strict=True):
+            item._granted(reserved.ttl, sent + seconds(reserved.remaining))
+        return items
+
+    while True:
+        items = await daemons.repeat(attempt, timeout=max(until - now(), 0) + daemons.timeout)
+        # After a wait, little or nothing is left if the time counts from the request. So start it again.
+        await asyncio.gather(*(item._confirm() for item in items if item._until - now() < item._ttl * 0.9))
+        items = [item for item in items if not item.lost.is_set()]
+        if items or not now() < until:
+            return items

@@ -14,7 +14,6 @@ ARG RUNTIME_IMAGE=gcr.io/distroless/cc-debian12:nonroot
 
 FROM ${RUST_IMAGE} AS build
 WORKDIR /source
-ENV CARGO_PROFILE_DIST_DEBUG=none CARGO_PROFILE_DIST_STRIP=symbols
 # Some C code contains its build date. A fixed date makes builds reproducible.
 ENV SOURCE_DATE_EPOCH=0
 

@@ -320,6 +320,8 @@ fn install_lines_work_in_a_checkout() {
                     ["cargo", "install", ..] => {
                         assert_eq!(line, "cargo install --locked --profile dist --path .", "{name}")
                     }
+                    // tests/scripts/packages runs this page, which is for a folder outside of a checkout.
+                    ["pip", "install", ..] if name.ends_with("guides/testing.md") => {}
                     ["pip", "install", .., package] => {
                         let is_there = top().join(package).join("pyproject.toml").is_file();
                         assert!(is_there, "{name}: {line}: {package} is no folder with a package");

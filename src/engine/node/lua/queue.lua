@@ -2,7 +2,7 @@
 --
 -- Needs: byte, sub, now_us, floor, spent, additions, number_in, below, state_of, stamps_in, times_in, is_damaged
 -- Needs: load_clock, times_now, measured_left, removals, append, due_bytes, timed, score_of, move, write_index, prepare
--- Needs: checkpoints, load, range, column_of, visit_records
+-- Needs: after_jump, checkpoints, load, range, column_of, visit_records
 -- Changes: put_back, has_new_time, wrote, operations
 -- Offers: now_ms, text, between
 
@@ -258,7 +258,9 @@ operations[CLAIM] = function(queue, count, max_bytes, mark_ms, used_ms, ballot, 
       local state = raw and not is_damaged(raw) and state_of(raw)
       -- The index may be outdated, so the record has to confirm that the item may be ready.
       local is_here = state and state >= READY and state <= LEASED and sub(raw, REST, REST + 10) == sub(member, 1, 11)
-      local score = is_here and state > READY and score_measured(raw, state)
+      -- A time that no jump explains would start again at every look. Only a prepare makes it age.
+      local is_timed = is_here and state > READY and after_jump(sub(times_in(raw), 1, TIME_LENGTH))
+      local score = is_timed and score_measured(raw, state)
       if score and score % STATE_SIZE >= now_ms then
         -- It became ready while this node's clock was ahead, or while no daemon ran.
         put_back, has_new_time = math.max(put_back, state == LEASED and score % STATE_SIZE or 0), true

@@ -393,6 +393,26 @@ fn sidecar_lingers_in_place_of_one_that_was_killed() {
     assert_eq!(runs, [false, false, true]);
 }
 
+/// No report has seen the first step, so no jump explains the time of the lease.
+#[test]
+fn item_comes_back_after_a_step_ahead_and_a_longer_one_back() {
+    let (cluster, a) = maintained();
+    put(&cluster, &a, "one");
+    let b = cluster.daemon(2, EXACT);
+    cluster.contact(&b);
+    a.kill();
+    step(&cluster, 86_400);
+    reserve(&cluster, &b, TTL).expect("there is an item");
+    b.kill();
+    step(&cluster, -100 * 86_400);
+    let c = started(&cluster, 3);
+    let is_back_after = |_: &u64| {
+        cluster.advance(1_000);
+        reserve(&cluster, &c, TTL).is_some()
+    };
+    assert!((0..3 * TTL).find(is_back_after).is_some_and(|seconds| seconds >= TTL / 2));
+}
+
 /// The sidecar that knows less puts the item back for longer.
 #[test]
 fn claim_finds_an_item_that_was_put_back_for_too_long() {

@@ -15,6 +15,8 @@ use crate::runtime::mutant;
 use crate::types::duration::duration_as_text;
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+/// The next daemon inherits a little less than this one has measured, if the node's clock runs slow.
+const MARGIN: Duration = Duration::from_millis(150);
 /// A node that hangs must not delay the exit.
 const REPORT_TIMEOUT: Duration = Duration::from_millis(250);
 
@@ -23,7 +25,7 @@ const REPORT_TIMEOUT: Duration = Duration::from_millis(250);
 pub async fn linger(cluster: &Arc<Cluster>, max: Duration) {
     let runtime = &cluster.runtime;
     let until = runtime.clock.slow_now() + max;
-    let mut has_logged = false;
+    let (mut has_logged, mut margin) = (false, Duration::ZERO);
     loop {
         inherit(cluster).await;
         // The rest grows if another daemon starts meanwhile.
@@ -37,6 +39,10 @@ pub async fn linger(cluster: &Arc<Cluster>, max: Duration) {
         }
         cluster.duty.wake(runtime.clock.now());
         runtime.sleep(rest.clamp(CHECK_INTERVAL / 100, CHECK_INTERVAL)).await;
+        margin = MARGIN;
+    }
+    if !margin.is_zero() {
+        runtime.sleep(margin.min(until.since(runtime.clock.slow_now()))).await;
     }
     mutant!(NoLastReport, return);
     let Some(view) = cluster.views.current() else { return };

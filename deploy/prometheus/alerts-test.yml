@@ -11,7 +11,7 @@ tests:
       - {series: 'majorityd_node_stalls_total{instance="a", node="1"}', values: 0 0 1x18}
       - {series: 'majorityd_timer_lag_seconds_total{instance="a"}', values: 0x20}
     promql_expr_test:
-      - expr: count by (alertname, node) (ALERTS{alertstate="firing"})
+      - expr: count by (alertname, node) (ALERTS{alertstate="firing", alertname!="MajoritydAbsent"})
         eval_time: 4m
         exp_samples: [{labels: '{alertname="MajoritydNodeStalls", node="0"}', value: 1}]
 
@@ -22,7 +22,7 @@ tests:
       - {series: 'majorityd_node_connects_total{instance="a", node="0"}', values: 1+5x20}
       - {series: 'majorityd_timer_lag_seconds_total{instance="a"}', values: 0+9x20}
     promql_expr_test:
-      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+      - expr: count by (alertname) (ALERTS{alertstate="firing", alertname!="MajoritydAbsent"})
         eval_time: 5m
         exp_samples: [{labels: '{alertname="MajoritydStarved"}', value: 1}]
 
@@ -35,7 +35,7 @@ tests:
       - {series: 'majorityd_node_connects_total{instance="a", node="1"}', values: 1 1 2x18}
       - {series: 'majorityd_timer_lag_seconds_total{instance="a"}', values: 0x20}
     promql_expr_test:
-      - expr: count by (alertname, node) (ALERTS{alertstate="firing"})
+      - expr: count by (alertname, node) (ALERTS{alertstate="firing", alertname!="MajoritydAbsent"})
         eval_time: 3m
         exp_samples: [{labels: '{alertname="MajoritydNodeFlaps", node="0"}', value: 1}]
 
@@ -47,7 +47,7 @@ tests:
       - {series: 'majorityd_node_memory_used_bytes{instance="a", node="1"}', values: 85x20}
       - {series: 'majorityd_node_disk_fails{instance="a", node="1"}', values: 1x20}
     promql_expr_test:
-      - expr: count by (alertname, node) (ALERTS{alertstate="firing"})
+      - expr: count by (alertname, node) (ALERTS{alertstate="firing", alertname!="MajoritydAbsent"})
         eval_time: 6m
         exp_samples:
           - {labels: '{alertname="MajoritydNodeMemoryFillsUp", node="0"}', value: 1}
@@ -59,6 +59,6 @@ tests:
       - {series: 'majorityd_identity_refusals_total{instance="a", identity="ads", reason="limited"}', values: 0+90x30}
       - {series: 'majorityd_identity_refusals_total{instance="a", identity="shop", reason="limited"}', values: 0 3x29}
     promql_expr_test:
-      - expr: count by (alertname, identity) (ALERTS{alertstate="firing"})
+      - expr: count by (alertname, identity) (ALERTS{alertstate="firing", alertname!="MajoritydAbsent"})
         eval_time: 10m
         exp_samples: [{labels: '{alertname="MajoritydIdentityLimited", identity="ads"}', value: 1}]

@@ -213,9 +213,15 @@ impl StatusArgs {
     }
 }
 
-/// The fewest writes that each node has lacked while it was available. Under load, any node may lack a few.
+/// Under contention, every node may lack a few writes all the time. It has caught up if it lacks no more than `FEW` in
+/// `FEW_LOOKS` answers in a row.
+const FEW: u64 = 100;
+const FEW_LOOKS: u32 = 20;
+
+/// For each node, since it is available: the fewest writes that it has lacked, and in how many of the latest answers it
+/// lacked only a few.
 #[derive(Default)]
-struct CatchingUp(HashMap<u32, u64>);
+struct CatchingUp(HashMap<u32, (u64, u32)>);
 
 impl CatchingUp {
     /// Takes note of a status. Returns whether a node lacks fewer writes than ever.
@@ -225,7 +231,8 @@ impl CatchingUp {
         self.0.retain(|index, _| status.nodes.iter().filter(is_well).any(|node| node.index == *index));
         let mut has_advanced = false;
         for node in status.nodes.iter().filter(is_well) {
-            let fewest = self.0.entry(node.index).or_insert(node.missed_records);
+            let (fewest, looks) = self.0.entry(node.index).or_insert((node.missed_records, 0));
+            *looks = if node.missed_records <= FEW { looks.saturating_add(1) } else { 0 };
             has_advanced |= node.missed_records < *fewest && !node.unstable();
             *fewest = node.missed_records.min(*fewest);
         }
@@ -238,8 +245,10 @@ impl CatchingUp {
             _ if node.stalled() => {
                 Some(format!("node {} has stalled or lacked memory within the last ten seconds", node.index))
             }
-            Some(1..) => Some(format!("node {} lacks writes to {} records", node.index, node.missed_records)),
-            Some(0) | None => None,
+            Some((1.., ..FEW_LOOKS)) => {
+                Some(format!("node {} lacks writes to {} records", node.index, node.missed_records))
+            }
+            Some(_) | None => None,
         })
     }
 }
@@ -517,6 +526,19 @@ mod tests {
             let nodes = vec![v1::NodeStatus { missed_records, stalled, ..node(true) }];
             let status = v1::ClusterStatus { nodes, ..status(&[]) };
             assert_eq!((catching_up.advances(&status), catching_up.lag(&status).is_some()), expected);
+        }
+    }
+
+    #[test]
+    fn wait_ends_although_a_busy_node_always_lacks_a_few_writes() {
+        for (missed_records, lags) in [(FEW, false), (FEW + 1, true)] {
+            let nodes = vec![v1::NodeStatus { missed_records, ..node(true) }];
+            let (status, mut catching_up) =
+                (v1::ClusterStatus { nodes, ..status(&[]) }, CatchingUp::default());
+            for _ in 0..FEW_LOOKS {
+                catching_up.advances(&status);
+            }
+            assert_eq!(catching_up.lag(&status).is_some(), lags);
         }
     }
 

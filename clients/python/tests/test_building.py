@@ -1,4 +1,4 @@
-"""The calls for libraries that build on the package: leases without a block or a worker, and who holds a lock."""
+"""Tests the API for libraries: reserved items, `acquire` and `release`, lock holders, and `close`."""
 
 from __future__ import annotations
 

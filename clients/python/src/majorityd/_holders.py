@@ -1,4 +1,4 @@
-"""Who holds a lock."""
+"""Reads and watches the holders of a lock."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ class Holder:
     owner: str
     #: Its fencing token.
     token: int
-    #: What it has passed to `lock` or `lead`, such as its address.
+    #: The attributes that the client passed to `lock` or `lead`, such as its address.
     attributes: Mapping[str, str]
     shared: bool
     #: Seconds until others may take the lock, unless the lease is extended.

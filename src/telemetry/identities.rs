@@ -1,4 +1,4 @@
-//! [`IdentityMeters`]: calls, refusals and connections by identity, so that an operator sees who causes a load.
+//! [`IdentityMeters`]: calls, refusals and connections by identity, so that an operator can find the source of a load.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

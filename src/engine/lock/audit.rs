@@ -1,4 +1,4 @@
-//! Tells the audit log who has held a lock, by the values before and after a change. Pure.
+//! Finds the grants and ends of leases for the audit log, by comparing a lock before and after a change. Pure.
 
 use super::value::{Holder, LockValue};
 use crate::consensus::register::LeaseEvent;

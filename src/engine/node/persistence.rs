@@ -31,7 +31,7 @@ pub enum FileState {
     /// A rewrite is running or scheduled, or the last write has failed. `INFO` does not tell the first rewrite
     /// from later ones, and until the first one ends, the disk has nothing.
     Unsettled,
-    /// The server has had the file in this run, until `CONFIG SET appendonly no`. A restart may load it again, and
+    /// `CONFIG SET appendonly no` switched the file off while the server ran. A restart may load it again, and
     /// nothing in it says that it is old.
     Abandoned,
 }

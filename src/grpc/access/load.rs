@@ -1,8 +1,8 @@
-//! [`Load`]: what a call takes from the limits that all callers of a daemon share.
+//! [`Load`]: the resources that a call uses, of those that all callers of a daemon share.
 
 use crate::types::limits::{PAGE_SIZE_DEFAULT, PAGE_SIZE_MAX};
 
-/// What a call takes while it runs.
+/// The resources that a call uses while it runs.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Load {
     /// Places in the queues of the nodes.

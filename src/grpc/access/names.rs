@@ -24,7 +24,7 @@ pub trait ApiRequest: Message + Default + Clone + 'static {
     /// The locks, queues and keys that the request names.
     fn resources(&self) -> Vec<NamedResource<'_>>;
 
-    /// What a unary call takes while it runs. Most are about one record.
+    /// The resources that a unary call uses while it runs. Most calls use one record.
     fn load(&self) -> Load {
         records(usize::from(!Self::METHOD.unlimited && !Self::METHOD.waits))
     }

@@ -134,7 +134,7 @@ pub fn reminder_text(token: Token, name: &str, subject: &str) -> String {
 /// A line of the audit log about a lease.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LeaseEvent {
-    /// What has happened to it, in one word.
+    /// The outcome: `granted`, `released`, `forced` or `expired`.
     pub what: &'static str,
     /// Its holder.
     pub owner: Owner,

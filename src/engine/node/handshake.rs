@@ -187,7 +187,7 @@ pub enum ServerRefusal {
     },
     /// The server is at the location of another member.
     #[error(
-        "the cluster knows this address as that of node {known_as}: list the addresses in the same order in every daemon"
+        "the cluster knows this address as that of node {known_as}: list nodes.addresses in the same order in every daemon"
     )]
     WrongPlace {
         /// Index of that member.
@@ -419,7 +419,7 @@ fn identify(
     }
     let found = fields.number();
     if found != Some(index.0.into()) {
-        let advice = "list the addresses in the same order in every daemon. If the order is correct, this server was a replica of the other node and still has its data; then run FLUSHALL on it, and it gets its own data back from the other nodes";
+        let advice = "list nodes.addresses in the same order in every daemon. If the order is correct, this server was a replica of the other node and still has its data; then run FLUSHALL on it, and it gets its own data back from the other nodes";
         let found = found.map(|found| found.to_string());
         return Err(mismatch("index", found, index.to_string(), advice));
     }

@@ -13,10 +13,9 @@ use majorityd_engine::consensus::maintenance::adoption;
 use majorityd_engine::consensus::members::MemberList;
 use majorityd_engine::consensus::members::lineage::Lineage;
 use majorityd_engine::node::NodeState;
-use majorityd_engine::node::embedded::{After, StoredValue};
+use majorityd_engine::node::embedded::After;
 use majorityd_engine::node::handshake::ServerRefusal;
-use majorityd_engine::node::keyspace::MEMBERS_KEY;
-use majorityd_engine::node::wire::decode_record;
+use majorityd_engine::node::operation::Sighting;
 
 use crate::judge::Judge;
 use crate::random::Random;
@@ -198,17 +197,21 @@ impl Mistakes {
     /// then advises to empty it again.
     pub fn take_servers_back(&self) {
         let Some((copy, view)) = self.copy.as_ref().zip(self.daemons.latest_view()) else { return };
-        let lineage = |host: &usize| {
-            let keyspace = self.hosts[*host].server.keyspace();
-            let Some(StoredValue::Bytes(record)) = keyspace.get(MEMBERS_KEY.as_bytes()) else { return None };
-            Some(Lineage::of(&MemberList::decode(&decode_record(record, 0).ok()?.value).ok()?))
+        let of_copy = || copy.hosts.iter().map(|host| &self.hosts[*host]);
+        let lineages: Vec<_> = of_copy().filter_map(|host| Some(Lineage::of(&host.stored_list()?))).collect();
+        let mut sightings: Vec<_> = of_copy().flat_map(|host| host.sightings()).collect();
+        sightings.retain(|seen| seen.location.parse().is_ok_and(|host| copy.hosts.contains(&host)));
+        // The copy may have recovered again without that server. Then only the members of its list show whose it is.
+        let is_theirs = |list: MemberList| {
+            let is_listed =
+                |seen: &Sighting| list.entry(seen.node).is_some_and(|it| it.incarnation == seen.incarnation);
+            Lineage::of(&list) != Lineage::of(&view.list)
+                && (lineages.contains(&Lineage::of(&list)) || sightings.iter().any(is_listed))
         };
-        let theirs: Vec<_> =
-            copy.hosts.iter().filter_map(lineage).filter(|one| *one != Lineage::of(&view.list)).collect();
         for host in (0..self.first)
             .filter(|host| copy.daemon.is_some() && self.hosts[*host].was_empty.load(Ordering::Relaxed))
         {
-            if lineage(&host).is_some_and(|lineage| theirs.contains(&lineage)) {
+            if self.hosts[host].stored_list().is_some_and(is_theirs) {
                 self.judge.log(format_args!(
                     "server {host} has joined the copy while it was empty, and is emptied again"
                 ));

@@ -303,7 +303,10 @@ impl SimDaemons {
         let slots = self.slots.lock().len();
         for slot in 0..slots {
             let daemon = self.slots.lock()[slot].clone();
-            let right = self.current_servers(self.adding());
+            let right = match self.is_first_resize_undone() {
+                true => (0..self.size.nodes()).collect(),
+                false => self.current_servers(self.adding()),
+            };
             let configured = daemon.cluster.connections.configured_locations();
             // With the right addresses, a refusal would be the daemon's fault.
             let differs = configured != Vec::from_iter(right.iter().map(usize::to_string));
@@ -428,6 +431,12 @@ impl SimDaemons {
             return (0..self.size.nodes()).collect();
         }
         self.current_servers(None)
+    }
+
+    /// Whether none of the first servers has a list that names servers, although a daemon may have used one.
+    fn is_first_resize_undone(&self) -> bool {
+        let first = &self.hosts[..self.size.nodes()];
+        first.iter().all(|host| host.stored_list().is_some_and(|list| list.servers.are_configured()))
     }
 
     fn adding(&self) -> Option<NodeIndex> {

@@ -1,11 +1,15 @@
 //! [`Host`]: a simulated Redis server and its machine. Faults stop, freeze and restart it or change
 //! its clock.
 
+use majorityd_engine::consensus::members::MemberList;
 use majorityd_engine::node::embedded::{After, EmbeddedServer, Keyspace, StoredValue};
 use majorityd_engine::node::handshake;
-use majorityd_engine::node::keyspace::{MEMBERS_KEY, NODE_KEY, RECORD_PREFIX, SEEN_KEY, WRITES_KEY};
-use majorityd_engine::node::operation::PeerReport;
-use majorityd_engine::node::wire::identity::{decode_seen, decode_writes};
+use majorityd_engine::node::keyspace::{
+    MEMBERS_KEY, NODE_KEY, RECORD_PREFIX, SEEN_KEY, SIGHTINGS_KEY, WRITES_KEY,
+};
+use majorityd_engine::node::operation::{PeerReport, Sighting};
+use majorityd_engine::node::wire::decode_record;
+use majorityd_engine::node::wire::identity::{decode_seen, decode_sightings, decode_writes};
 use majorityd_engine::runtime::Moment;
 use majorityd_engine::types::ids::Incarnation;
 use parking_lot::Mutex;
@@ -179,6 +183,22 @@ impl Host {
         let keyspace = self.server.keyspace();
         let Some(StoredValue::Bytes(record)) = keyspace.get(NODE_KEY.as_bytes()) else { return None };
         handshake::incarnation_of(record, &self.server.run())
+    }
+
+    /// The member list in the server's data, also while it is stopped.
+    pub fn stored_list(&self) -> Option<MemberList> {
+        let keyspace = self.server.keyspace();
+        let Some(StoredValue::Bytes(record)) = keyspace.get(MEMBERS_KEY.as_bytes()) else { return None };
+        MemberList::decode(&decode_record(record, 0).ok()?.value).ok()
+    }
+
+    /// The sightings in its data.
+    pub fn sightings(&self) -> Vec<Sighting> {
+        let keyspace = self.server.keyspace();
+        let Some(StoredValue::Bytes(stored)) = keyspace.get(SIGHTINGS_KEY.as_bytes()) else {
+            return Vec::new();
+        };
+        decode_sightings(stored).unwrap_or_default()
     }
 
     /// What daemons have reported to this server about each node.

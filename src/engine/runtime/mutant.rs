@@ -425,6 +425,9 @@ mutants! {
     /// A starting daemon does not wait for the first report about a new member, and lets another server
     /// join in its place. Section: Split-brain prevention.
     NewPlaceTakenOver = "new-place-taken-over",
+    /// A node becomes a member before its location is stored. After a power cut, the recovery may take it for a stranger,
+    /// and wait for an operator. Liveness only. Section: Split-brain prevention.
+    PromotedUnsighted = "promoted-unsighted",
     /// A node counts as unused although daemons in standby have yet to notice that they are needed. A
     /// daemon with wrong servers then recovers a second cluster. Section: Duty and standby.
     StandbyOverlooked = "standby-overlooked",

@@ -14,7 +14,7 @@ use super::{damage, rounds};
 use crate::consensus::cluster::Cluster;
 use crate::consensus::members::change::MemberChange;
 use crate::consensus::members::{MemberState, View};
-use crate::node::operation::{Answer, Operation, RegisterKey};
+use crate::node::operation::{Answer, DaemonReport, Operation, RegisterKey};
 use crate::runtime::{Moment, mutant};
 use crate::types::ids::{Incarnation, NodeIndex};
 use crate::types::token::Ballot;
@@ -75,6 +75,7 @@ impl Join {
             tracing::warn!(node = %self.node, records, %error, "a join failed; it will be started over");
             return;
         }
+        self.store_sighting().await;
         if self.promote().await {
             meter.joins_done.inc();
             let took = self.cluster.runtime.clock.now().since(started);
@@ -162,6 +163,22 @@ impl Join {
         let interval = elapsed / LOG_INTERVAL.as_secs();
         if logged.fetch_max(interval, Ordering::Relaxed) < interval {
             tracing::info!(node = %self.node, records = merged, elapsed_s = elapsed, "joining");
+        }
+    }
+
+    /// Stores the node's location before any list has it as a member. If a power cut undid the join and the sighting, but
+    /// not the promotion, the recovery would take the server for a stranger.
+    async fn store_sighting(&self) {
+        mutant!(PromotedUnsighted, return);
+        let Some(view) = self.current_view() else { return };
+        let links = self.cluster.batchers();
+        let members = links.iter().filter(|link| view.counts(link.index(), link.incarnation()));
+        let nodes: Vec<_> = members.map(|link| link.index()).chain([self.node]).collect();
+        let witnesses = rounds::witnesses(&self.cluster, nodes.clone()).await;
+        if let Some(own) = witnesses.of(self.node).filter(|own| own.incarnation == Some(self.incarnation)) {
+            let sightings = witnesses.sighted(self.node, self.incarnation, &own.location);
+            rounds::reports(&self.cluster, nodes, DaemonReport { sightings, ..DaemonReport::default() })
+                .await;
         }
     }
 

@@ -11,6 +11,7 @@ use majorityd_engine::runtime::mutant::Mutant;
 
 use super::cluster::{Daemon, EXACT, Link, TestCluster};
 use super::nodes::{ScenarioResult, TestNodes, fails_only_without, guarantee};
+use super::recovery::{RECOVERED, power_cut};
 
 /// Number of locks that are held during the join.
 const HELD: usize = 7;
@@ -145,5 +146,31 @@ fn incomplete_copy_makes_no_member() {
         let joining = joining(5).expect("a join takes longer");
         joining.copier.resume();
         joining.comes_to_its_end(&joining.copier)
+    });
+}
+
+/// The power fails right after the promotion, and the new member loses its whole join.
+#[test]
+fn recovery_knows_a_member_that_has_just_joined() {
+    fails_only_without(Mutant::PromotedUnsighted, || {
+        let cluster = TestCluster::on(TestNodes::founded(3));
+        let copier = cluster.maintainer(1, false);
+        cluster.advance(1_000);
+        cluster.restart(2, After::Wiped, &[&copier]);
+        let has_list = |test: fn(&MemberList) -> bool| {
+            cluster.nodes.lists(&[0])[0].list().is_some_and(|list| test(&list))
+        };
+        for test in [|list: &MemberList| !is_whole(list), is_whole] {
+            while !has_list(test) {
+                copier.pause_after_calls(1);
+                cluster.advance(10);
+                copier.resume();
+            }
+        }
+        copier.kill();
+        power_cut(&cluster, [After::Kept, After::Wiped, After::Wiped], &[]);
+        let b = cluster.maintainer(2, false);
+        cluster.advance(RECOVERED);
+        guarantee(b.cluster.views.current().is_some(), "the recovery waits for an operator")
     });
 }

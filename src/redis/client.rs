@@ -23,11 +23,11 @@ use super::options::RedisOptions;
 use crate::config::NodeServer;
 use crate::node::earlier::EARLIER_NODE_KEY;
 use crate::node::handshake::{Inspection, Replicated, ServerRefusal};
-use crate::node::keyspace::{AOF_KEY, NODE_KEY};
+use crate::node::keyspace::NODE_KEY;
 use crate::node::plain_read::{PlainRead, PlainReadReply};
 use crate::node::storage::{DiskState, MemoryUse, Storage};
 use crate::node::wire::{self, Batch};
-use crate::node::{CallError, Persistence, SCRIPT_MISSING, TOO_SLOW};
+use crate::node::{CallError, SCRIPT_MISSING, TOO_SLOW};
 use crate::security::tls;
 use crate::types::token::Ballot;
 
@@ -334,32 +334,6 @@ pub(super) async fn setting(client: &Client, name: &'static str) -> Result<Optio
     }
 }
 
-/// Reads how the server writes its append-only file, and whether it is writing now.
-pub(super) async fn persistence(client: &Client) -> Result<Persistence, Error> {
-    // This comes first: a server that has stalled begins an overdue `fsync` before it runs the next command.
-    let get = CustomCommand::new_static("CONFIG GET", None::<u16>, false);
-    let settings: HashMap<String, String> = match client.custom(get, Persistence::SETTINGS.to_vec()).await {
-        Ok(found) => found,
-        Err(error) if reply_code(&error).is_some() => HashMap::new(),
-        Err(error) => return Err(error),
-    };
-    let info = CustomCommand::new_static("INFO", None::<u16>, false);
-    let info: String = client.custom(info, vec!["server", "persistence"]).await?;
-    let (run_id, has_file) = (info_field(&info, "run_id"), info_field(&info, "aof_enabled"));
-    // INFO does not show that a server had a file earlier in its run.
-    let command = |name| CustomCommand::new_static(name, None::<u16>, false);
-    let had_file = client.custom::<Option<String>, _>(command("GET"), vec![AOF_KEY]).await? == run_id;
-    match (has_file.as_deref(), run_id) {
-        (Some("0"), Some(_)) if had_file => return Ok(Persistence::ABANDONED),
-        (Some("1"), Some(run_id)) if !had_file => {
-            // A server that refuses writes gets the mark at a later look.
-            let _ = client.custom::<Value, _>(command("SET"), vec![AOF_KEY, &run_id]).await;
-        }
-        _ => {}
-    }
-    Ok(Persistence::of(|name| settings.get(name).cloned().or_else(|| info_field(&info, name))))
-}
-
 /// Reads a string key.
 pub(super) async fn get(client: &Client, key: &str) -> Result<Option<Bytes>, Failure> {
     let get = CustomCommand::new_static("GET", None::<u16>, false);
@@ -608,7 +582,7 @@ pub(super) fn is_down(reason: &str) -> bool {
 
 /// The code of an error reply, such as `NOSCRIPT`; `None` if the error did not come from the
 /// server.
-fn reply_code(error: &Error) -> Option<&str> {
+pub(super) fn reply_code(error: &Error) -> Option<&str> {
     match error.kind() {
         ErrorKind::IO | ErrorKind::Timeout | ErrorKind::Canceled | ErrorKind::Tls => return None,
         _ => {}

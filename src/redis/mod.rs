@@ -19,6 +19,7 @@
 //! Every call has a timeout that closes the connection, because a server that hangs would block all
 //! later calls. Calls in flight when a connection ends return [`CallError::Lost`].
 
+mod aof;
 mod certificate;
 mod client;
 mod credentials;
@@ -284,7 +285,12 @@ impl Node for RedisNode {
     }
 
     fn persistence(&self) -> BoxFuture<'static, Option<Persistence>> {
-        self.ask(|live| async move { client::persistence(&live.client).await }).map(Result::ok).boxed()
+        self.ask(|live| async move { aof::persistence(&live.client).await }).map(Result::ok).boxed()
+    }
+
+    fn rewrite_old_file(&self) -> BoxFuture<'static, ()> {
+        let node = self.index();
+        self.ask(move |live| async move { aof::rewrite_once(&live.client, node).await }).map(drop).boxed()
     }
 
     fn identity(&self) -> &DaemonIdentity {

@@ -113,6 +113,47 @@ async fn long_leases_wait_while_append_only_files_are_switched_off() {
     seen("a long lease", || async { (lock("50m").0 == Some(0)).then_some(()) }).await;
 }
 
+/// A daemon may see the switch, or find the servers so after a restart.
+#[tokio::test]
+async fn loss_from_files_that_were_switched_off_is_reported() {
+    if RedisServer::are_managed() {
+        return println!("SKIPPED: managed servers have no CONFIG SET");
+    }
+    for is_seen in [true, false] {
+        let mut servers = durable_servers();
+        let mut daemon = Some(serving(&servers, &[]).await);
+        let has = |server: &RedisServer, key| matches!(server.command(&["GET", key]), Reply::Bytes(_));
+        seen("a look at the settings", || async {
+            servers.iter().all(|server| has(server, "{majorityd}:aof")).then_some(())
+        })
+        .await;
+        if !is_seen {
+            daemon = None;
+            power_cut(&mut servers);
+        }
+        servers.iter().for_each(|server| _ = server.command(&["CONFIG", "SET", "appendonly", "no"]));
+        let daemon = match daemon {
+            Some(daemon) => daemon,
+            None => DaemonProcess::start(&addresses(&servers), &[]).await,
+        };
+        let is_rewritten = |server: &RedisServer| {
+            has(server, "{majorityd}:rewritten") && server.info_field("aof_last_rewrite_time_sec") != "-1"
+        };
+        seen("rewritten files", || async { servers.iter().all(is_rewritten).then_some(()) }).await;
+        seen("a write", || async {
+            (ask(&daemon, &["kv", "set", "balance", "7"]).0 == Some(0)).then_some(())
+        })
+        .await;
+        assert!(
+            servers.iter().all(|server| server.info_field("aof_rewrites") == "1"),
+            "one rewrite is enough"
+        );
+        drop(daemon);
+        power_cut(&mut servers);
+        until_status(&DaemonProcess::start(&addresses(&servers), &[]).await, "possible_loss").await;
+    }
+}
+
 #[tokio::test]
 async fn status_names_a_reset_of_the_statistics() {
     if RedisServer::are_managed() {

@@ -87,6 +87,12 @@ pub trait Node: Send + Sync + 'static {
         future::ready(Some(Persistence::idle(SyncPolicy::Never))).boxed()
     }
 
+    /// Replaces an [abandoned](persistence::FileState::Abandoned) file by the server's present data, unless a daemon has
+    /// done that.
+    fn rewrite_old_file(&self) -> BoxFuture<'static, ()> {
+        future::ready(()).boxed()
+    }
+
     /// Memory use of the server at the last inspection; `None` if unknown.
     fn memory_use(&self) -> Option<storage::MemoryUse> {
         None

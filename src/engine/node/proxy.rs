@@ -54,6 +54,9 @@ pub trait NodeProxy: Send + Sync + 'static {
         Persistence::UNKNOWN
     }
 
+    /// See [`Node::rewrite_old_file`].
+    fn rewrite_file(&self) {}
+
     /// The memory that the node reports.
     fn reported_memory(&self) -> Option<MemoryUse> {
         None
@@ -100,6 +103,11 @@ impl<P: NodeProxy> Node for ProxiedNode<P> {
 
     fn persistence(&self) -> BoxFuture<'static, Option<Persistence>> {
         future::ready(Some(self.0.reported_persistence())).boxed()
+    }
+
+    fn rewrite_old_file(&self) -> BoxFuture<'static, ()> {
+        self.0.rewrite_file();
+        future::ready(()).boxed()
     }
 
     fn memory_use(&self) -> Option<MemoryUse> {

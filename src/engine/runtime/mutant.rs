@@ -502,6 +502,9 @@ mutants! {
     RewriteCountsAsSaved = "rewrite-counts-as-saved",
     /// A node whose append-only file was switched off counts as one without files. Section: Settings of the servers.
     OldFilesTrusted = "old-files-trusted",
+    /// A file that was switched off is not rewritten. A recovery from it says that nothing was lost. Section: Settings of
+    /// the servers.
+    OldFilesStay = "old-files-stay",
     /// A node whose clock has gone back counts as having synced within a second. Section: How long leases are.
     SetbackSyncs = "setback-syncs",
     /// A node with `no-appendfsync-on-rewrite yes` counts as one that syncs. Section: Settings of the servers.

@@ -102,7 +102,8 @@ impl PersistenceCheck {
             && (self.has_old_files || !cluster.duty.gives_way());
         if is_due && list.has_evidence() {
             let members = answers.iter().filter(|answer| list.counts(answer.node, answer.incarnation));
-            self.look(cluster, members.map(|answer| answer.node).collect()).await;
+            let disks = self.look(cluster, members.map(|answer| answer.node).collect()).await;
+            rewrite_old_files(cluster, answers, &disks).await;
         }
         // Only a fresh look counts. Otherwise two daemons would undo each other's notes.
         let change = MemberChange::NotePolicies(std::mem::take(&mut self.policies));
@@ -137,6 +138,20 @@ impl PersistenceCheck {
     }
 }
 
+/// An abandoned file looks like that of a server that synced until the power failed, and a recovery from it would deny
+/// the loss. So it is rewritten as soon as the server's own list says that it never syncs.
+async fn rewrite_old_files(cluster: &Cluster, answers: &[ListAnswer], disks: &[(NodeIndex, Persistence)]) {
+    mutant!(OldFilesStay, return);
+    for (node, _) in disks.iter().filter(|(_, disk)| disk.file == FileState::Abandoned) {
+        let own = answers.iter().find(|answer| answer.node == *node).and_then(ListAnswer::list);
+        if own.is_some_and(|own| own.noted_policy(*node) == SyncPolicy::Never)
+            && let Some(link) = cluster.batcher(*node)
+        {
+            link.node().rewrite_old_file().await;
+        }
+    }
+}
+
 /// Whether a node has each write on disk before it answers, or no recovery will rely on its files.
 fn saves_at_once(list: &MemberList, node: NodeIndex, disk: Persistence) -> bool {
     mutant!(
@@ -147,7 +162,7 @@ fn saves_at_once(list: &MemberList, node: NodeIndex, disk: Persistence) -> bool 
     );
     mutant!(OldFilesTrusted, let disk = Persistence { file: FileState::Idle, ..disk });
     match disk.settled_policy() {
-        // The note of its policy does not reach that file.
+        // The note of its policy reaches that file only by a rewrite, which may fail.
         _ if disk.file == FileState::Abandoned => false,
         Some(SyncPolicy::Always) => true,
         // A restart may bring back other settings. Then only the list tells the recovery about these.

@@ -34,7 +34,7 @@ use majorityd_engine::consensus::members::{MemberList, View};
 use majorityd_engine::consensus::register::{RegisterError, Registers};
 use majorityd_engine::kv::{KeySettings, Keys};
 use majorityd_engine::lock::{AcquireRequest, Acquisition, Lease, LockError, LockSettings, Locks, Terms};
-use majorityd_engine::node::embedded::{After, EmbeddedNode};
+use majorityd_engine::node::embedded::{After, EmbeddedNode, Keyspace};
 use majorityd_engine::node::operation::{Answer, Operation, RegisterKey};
 use majorityd_engine::node::proxy::{NodeProxy, Pending, ProxiedRequest, as_node};
 use majorityd_engine::node::storage::MemoryUse;
@@ -106,6 +106,8 @@ struct TestConnection {
     plain_reads: Mutex<Vec<usize>>,
     /// The persistence that the server reports.
     persistence: Mutex<Persistence>,
+    /// The file that the server has written at the daemon's request.
+    rewritten: Mutex<Option<Keyspace>>,
     memory: Mutex<Option<MemoryUse>>,
 }
 
@@ -145,6 +147,10 @@ impl NodeProxy for TestConnection {
 
     fn reported_persistence(&self) -> Persistence {
         *lock(&self.persistence)
+    }
+
+    fn rewrite_file(&self) {
+        lock(&self.rewritten).get_or_insert_with(|| self.inner.server().keyspace());
     }
 
     fn reported_memory(&self) -> Option<MemoryUse> {
@@ -342,6 +348,7 @@ impl TestCluster {
                 held: Mutex::default(),
                 plain_reads: Mutex::default(),
                 persistence: Mutex::new(Persistence::UNKNOWN),
+                rewritten: Mutex::default(),
                 memory: Mutex::default(),
             })
         };
@@ -724,6 +731,16 @@ impl Daemon {
     /// Sets the persistence that the nodes report.
     pub fn persists(&self, persistence: Persistence) {
         self.connections.iter().for_each(|connection| *lock(&connection.persistence) = persistence);
+    }
+
+    /// The files of the servers, after those rewrites of `old` that this daemon has asked for.
+    pub fn rewritten(&self, mut old: [After; 3]) -> [After; 3] {
+        for (file, connection) in old.iter_mut().zip(&self.connections) {
+            if let Some(rewritten) = lock(&connection.rewritten).clone() {
+                *file = After::Replaced(rewritten);
+            }
+        }
+        old
     }
 
     /// Sets the bytes that a node reports as used, and its `maxmemory`.

@@ -113,19 +113,29 @@ fn abandoned_files_mean_not_saved() {
     });
 }
 
-#[test]
-#[ignore = "KNOWN FAULT: the files look like those of servers that synced until the power failed"]
-fn loss_after_append_only_files_switched_off_is_reported() {
+/// The servers switch their files off, take a write ten minutes later, and lose it in a power cut.
+fn loss_from_abandoned_files_is_reported(are_rewritten: bool) -> ScenarioResult {
     let (cluster, a) = founded(ALWAYS);
     let files = snapshots(&cluster);
     a.persists(Persistence::ABANDONED);
     cluster.advance(600_000);
     add(&cluster, &a, 100);
     a.kill();
-    power_cut(&cluster, files, &[]);
+    power_cut(&cluster, if are_rewritten { a.rewritten(files) } else { files }, &[]);
     let b = newcomer(&cluster, ALWAYS);
     cluster.advance(RECOVERED);
-    assert_eq!(b.cluster.history.count(EventKind::PossibleLoss), 1, "it says that nothing was lost");
+    guarantee(b.cluster.history.count(EventKind::PossibleLoss) == 1, "it says that nothing was lost")
+}
+
+#[test]
+fn abandoned_files_are_rewritten_with_their_note() {
+    fails_only_without(Mutant::OldFilesStay, || loss_from_abandoned_files_is_reported(true));
+}
+
+#[test]
+#[ignore = "KNOWN FAULT: the files look like those of servers that synced until the power failed"]
+fn loss_is_reported_if_files_switched_off_cannot_be_rewritten() {
+    assert_eq!(loss_from_abandoned_files_is_reported(false), Ok(()));
 }
 
 /// Redis syncs again when its wall clock is a second past the last sync.

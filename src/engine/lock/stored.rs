@@ -65,13 +65,13 @@ struct StoredHolder {
     /// abandoned then, and runs out.
     #[prost(message, optional, tag = "14")]
     replaced: Option<StoredReplaced>,
-    /// Versions before 0.7 drop this field and the next. These ids are invalid then, and the lease keeps its
+    /// Versions before 0.9 drop this field and the next. These ids are invalid then, and the lease keeps its
     /// longer TTL.
     #[prost(bytes = "vec", repeated, tag = "15")]
     former_ids: Vec<Vec<u8>>,
     #[prost(uint64, optional, tag = "16")]
     asked_ttl_ms: Option<u64>,
-    /// Versions before 0.7 drop this field, too.
+    /// Versions before 0.9 drop this field, too.
     #[prost(bool, tag = "17")]
     is_min_hold_relied_on: bool,
 }

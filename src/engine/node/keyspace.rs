@@ -21,7 +21,7 @@
 //! | `{majorityd}:i:d:QUEUE` | sorted set | the delayed items of a queue by priority (below) | the same | the same |
 //! | `{majorityd}:i:b:QUEUE` | sorted set | the blocked items of a queue, scored by their orders. Earlier versions don't keep it | the same | the same |
 //! | `{majorityd}:i:reminders` | sorted set | reminders, scored by the times when they are due. Earlier versions don't keep it | `accept`, `claim`, `census` | `reminders`, a join |
-//! | `{majorityd}:i:due` | sorted set | register keys for garbage collection, scored by the second when they are due (`lua/due.lua`). Versions before 0.7 don't keep it | `accept`, `merge`, `due` | `forget`, `due`, a join |
+//! | `{majorityd}:i:due` | sorted set | register keys for garbage collection, scored by the second when they are due (`lua/due.lua`). Versions before 0.9 don't keep it | `accept`, `merge`, `due` | `forget`, `due`, a join |
 //! | `{majorityd}:i:parked` | sorted set | those of them that wait until records can be removed again, scored by the second since when | `due` | `due`, a join |
 //! | `{majorityd}:i:rescored` | sorted set | for each queue, up to which score its index was corrected after the clock went back; under `QUEUE\x1f`, how many items with that score were right | `claim`, `census` | the same, `report`, a join |
 //! | `{majorityd}:floor` | string | highest promise of any deleted record, 16 bytes | `forget`, `merge` | `begin_join` |
@@ -62,7 +62,7 @@
 //!   time when it was stored, the highest such time, the latest doubt, and the latest millisecond to which a
 //!   claim has put back an item. Versions before 0.11 leave out the last two.
 //!   `{majorityd}:measured` has the line, the steady time of the report, and an array with age and steady time
-//!   of up to 16 checkpoints. Times are in microseconds. Versions before 0.7 ignore both keys.
+//!   of up to 16 checkpoints. Times are in microseconds. Versions before 0.9 ignore both keys.
 //! * `{majorityd}:duty` is a MessagePack array: until when daemons may be standing by; `[id, time of
 //!   the last report]` of each daemon on duty; the number of notes about each node; and, since 0.10, that of
 //!   damaged registers. Times are in microseconds. Earlier versions ignore the key.
@@ -103,7 +103,7 @@
 //! | 12 `recovery` | ballot of the recovery that the join belongs to; otherwise empty | joins; a handshake after a restart |
 //! | 13 `merged` | number of merged records | `begin_join`, `merge` |
 //! | 14 `moved` | time of the join's last progress, in microseconds of the node's clock | joins |
-//! | 15 `stats` | an array from `INFO`: `run_id`, time, `evicted_keys`, calls of `MIGRATE` and `RESTORE-ASKING` (false outside cluster mode), calls of `CONFIG SET`, all commands, the first word of the policy, and calls of `CONFIG RESETSTAT`. Versions before 0.7 ignore it | a batch, about every second |
+//! | 15 `stats` | an array from `INFO`: `run_id`, time, `evicted_keys`, calls of `MIGRATE` and `RESTORE-ASKING` (false outside cluster mode), calls of `CONFIG SET`, all commands, the first word of the policy, and calls of `CONFIG RESETSTAT`. Versions before 0.9 ignore it | a batch, about every second |
 //!
 //! There are two kinds of channels: `majorityd:CLUSTER:d:PROPOSER` notifies one daemon, and `majorityd:CLUSTER:changes` announces
 //! changes. Messages contain a register key. For an item, they name its queue and, instead of its id, the

@@ -328,7 +328,7 @@ impl MemberList {
         self.recovery.filter(|_| is_new && !self.founding)
     }
 
-    /// The ordinal in the stamp of a recovery that has lost nothing. Versions before 0.7 could not decode another
+    /// The ordinal in the stamp of a recovery that has lost nothing. Versions before 0.9 could not decode another
     /// [`RecoveryLoss`].
     pub const NOTHING_LOST: u8 = 1;
 

@@ -67,7 +67,7 @@ struct StoredItem {
     left_out: u32,
     #[prost(message, optional, boxed, tag = "20")]
     draft: Option<Box<StoredDraft>>,
-    /// Versions before 0.7 drop it. The lease then keeps its longer TTL.
+    /// Versions before 0.9 drop it. The lease then keeps its longer TTL.
     #[prost(uint64, optional, tag = "21")]
     asked_ttl_ms: Option<u64>,
 }

@@ -139,7 +139,7 @@ pub struct ClusterConfig {
     /// name. 1 to 64 characters of `a-z`, `0-9` and `-`.
     pub name: String,
     /// Skips the wait for old leases when a cluster is created on empty nodes: see
-    /// `src/engine/consensus/DESIGN.md`, "Bootstrap".
+    /// `docs/internals/design/identity.md#founding-on-empty-servers`.
     pub bootstrap: bool,
     /// Whether the daemon founds a cluster on empty servers by itself.
     pub founding: FoundingPolicy,

@@ -1,5 +1,5 @@
-//! [`Backups`]: exports and imports the data of all services, while the cluster serves. "Export and import"
-//! in `src/engine/consensus/DESIGN.md` has the reasons.
+//! [`Backups`]: exports and imports the data of all services, while the cluster serves.
+//! `docs/internals/design/backup.md` has the reasons.
 
 use std::sync::Arc;
 use std::time::Duration;

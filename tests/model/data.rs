@@ -1,4 +1,5 @@
-//! What daemons do with the data register (protocol, "Registers"): changes, retries, and reads.
+//! What daemons do with the data register (`docs/internals/protocol.md#registers`): changes, retries, and
+//! reads.
 
 use crate::bounds::Role;
 use crate::model::{Action, Register, subsets};

@@ -1,4 +1,4 @@
-//! How daemons remove a record without a value (protocol, "Garbage collection").
+//! How daemons remove a record without a value (`docs/internals/protocol.md#garbage-collection`).
 
 use crate::bounds::Role;
 use crate::model::{Action, Register};

@@ -1,4 +1,5 @@
-//! What daemons do with the member list and with joining nodes (protocol, "Membership"), and faults.
+//! What daemons do with the member list and with joining nodes (`docs/internals/protocol.md#membership`), and
+//! faults.
 
 use crate::model::{Action, Keeps, ListChange, Register, subsets};
 use crate::mutants::Mutant;

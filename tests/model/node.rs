@@ -1,5 +1,4 @@
-//! How a node handles one message (sections 1, 2 and 5 of the protocol). A node uses only its own
-//! state.
+//! How a node handles one message (`docs/internals/protocol.md`). A node uses only its own state.
 
 use crate::model::Register;
 use crate::mutants::Mutant;

@@ -3,8 +3,8 @@
 //! A stamp marks the start of something that ends by itself, such as a lease. It is older than d
 //! when q members answer the change's own prepare with "older than d". That is safe because one of
 //! any q nodes has a clock that did not jump, and that node received the stamp more than d ago. See
-//! "Expiry" in `docs/internals/protocol.md`. For some [kinds](StampKind), all clocks may jump: each age is
-//! first reduced to what daemons have [measured](crate::node::stopwatch).
+//! `docs/internals/protocol.md#expiry`. For some [kinds](StampKind), all clocks may jump: each age is first
+//! reduced to what daemons have [measured](crate::node::stopwatch).
 
 use std::cell::{Cell, RefCell};
 use std::time::Duration;

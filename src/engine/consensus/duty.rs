@@ -2,7 +2,7 @@
 //!
 //! The nodes keep a roster of a few daemons. A daemon that is not on it, and has written nothing for a moment,
 //! stands by: its background tasks pause, and it only checks now and then whether it is needed. Calls never depend
-//! on this. "Duty and standby" in `src/engine/consensus/DESIGN.md` has the rules.
+//! on this. `docs/internals/design/maintenance.md#duty-and-standby` has the rules.
 
 use std::time::Duration;
 

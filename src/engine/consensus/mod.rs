@@ -40,8 +40,9 @@
 //! * [`maintenance`]: background tasks that keep the nodes consistent. [`duty`]: which daemons run them.
 //! * [`status`], [`observer`], [`readiness`], `inventory`: the state of the cluster, for operators.
 //!
-//! This module imports [`node`](crate::node) and the modules below it. It does not know what a
-//! lock, an item or a key is. `docs/internals/protocol.md` explains the whole protocol.
+//! This module imports [`node`](crate::node) and the modules below it. It has none of the rules
+//! of locks, items or keys, and only maintenance tells their kinds apart. `docs/internals/protocol.md`
+//! explains the whole protocol.
 
 mod ages;
 mod backoff;

@@ -1,5 +1,5 @@
-//! How a key changes: pure functions from one [`KeyValue`] to the next, and an answer (section
-//! "Keys" of `src/engine/kv/DESIGN.md`).
+//! How a key changes: pure functions from one [`KeyValue`] to the next, and an answer
+//! (`docs/internals/design/keys.md`).
 //!
 //! Every change first removes what has expired, in the same step: a key is only reported as absent
 //! if the nodes have agreed on that. Then a write checks, in this order, whether its request id is

@@ -1,5 +1,5 @@
-//! How a lock changes: pure functions from one [`LockValue`] to the next, and an answer (section
-//! "Locks" of `src/engine/lock/DESIGN.md`).
+//! How a lock changes: pure functions from one [`LockValue`] to the next, and an answer
+//! (`docs/internals/design/locks.md`).
 //!
 //! The waiter that arrived first, over all daemons, gets the lock next: see `rules.rs`. When the
 //! lock has room, it is *offered* to that waiter's daemon for a short grace period. If the daemon

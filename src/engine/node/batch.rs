@@ -1,10 +1,10 @@
 //! Sends the operations for one node in batches.
 //!
 //! Everything that a daemon does on a node is a batch of operations, run by one call of the script
-//! (protocol, "Batches"). While a batch is in flight, new operations collect for the next one;
-//! with little load, nothing waits. If the network is slow, up to three batches overlap. Operations
-//! with large values take turns (`Outbox`), so that others do not wait for all of them. Each node
-//! has one [`Batcher`]. [`super::wire`] encodes the batches.
+//! (`docs/internals/design/batches.md#one-script-call-for-many-operations`). While a batch is in flight, new
+//! operations collect for the next one; with little load, nothing waits. If the network is slow, up to three
+//! batches overlap. Operations with large values take turns (`Outbox`), so that others do not wait for all of
+//! them. Each node has one [`Batcher`]. [`super::wire`] encodes the batches.
 
 use std::cell::LazyCell;
 use std::collections::{BTreeSet, VecDeque};

@@ -59,8 +59,8 @@ impl fmt::Debug for RegisterKey {
 }
 
 /// Marks a moment in a value, such as the start of a lease. Nodes measure how long they have held
-/// it (protocol, "Expiry"). It contains the ballot of the attempt that created it, so that late or
-/// repeated messages can't pass for newer ones.
+/// it (`docs/internals/protocol.md#expiry`). It contains the ballot of the attempt that created it, so that
+/// late or repeated messages can't pass for newer ones.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, serde::Serialize, serde::Deserialize)]
 pub struct Stamp {
     /// The attempt that created it.
@@ -106,7 +106,7 @@ pub enum Operation {
         /// The ballot to promise.
         ballot: Ballot,
         /// Only return the record, without a promise, if it is guarded and the guard has not
-        /// expired (protocol, "Batch reads, soft prepares and lists").
+        /// expired (`docs/internals/design/batches.md#soft-prepares`).
         soft: bool,
     },
     /// Stores a value. Answers: [`Answer::Accepted`] or [`Answer::Conflict`].

@@ -1,6 +1,6 @@
 //! [`Persistence`]: when a server's writes reach its disk, by its `INFO` and its settings. Pure.
 //!
-//! "Settings of the servers" in `src/engine/consensus/DESIGN.md` lists every setting that matters.
+//! `docs/internals/design/durability.md#settings-of-the-servers` lists every setting that matters.
 
 use serde::{Deserialize, Serialize};
 

@@ -15,7 +15,7 @@
 //!
 //! A daemon that has just started can't tell the node of a setback. So the node notes a *doubt* before it stores
 //! that daemon's stamps, and all others then assume that the steady time stood still since their last reply.
-//! "Leases and clocks" in `docs/internals/protocol.md` has the consequences. All numbers are microseconds.
+//! `docs/internals/design/clocks.md#doubts` has the consequences. All numbers are microseconds.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

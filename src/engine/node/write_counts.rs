@@ -1,5 +1,5 @@
 //! [`WriteCounts`]: how many writes a daemon knows a node to have counted. A node that shows fewer has
-//! gone back in time (protocol, "Rollback detection").
+//! gone back in time (`docs/internals/design/data-loss.md#rollback-detection`).
 
 use crate::types::ids::Incarnation;
 

@@ -25,8 +25,8 @@ pub(crate) use point;
 macro_rules! mutants {
     ($($(#[$doc:meta])* $variant:ident = $name:literal,)*) => {
         /// A missing rule. Each comment says what is different, what goes wrong then, and which
-        /// section of `docs/internals/protocol.md`, or of a `DESIGN.md`, explains the rule. "Liveness only"
-        /// means that calls may hang, but data stays correct.
+        /// section of the protocol or its design notes explains the rule. "Liveness only" means that calls
+        /// may hang, but data stays correct.
         #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
         pub enum Mutant {
             $($(#[$doc])* $variant,)*
@@ -50,829 +50,1024 @@ mutants! {
     // Rules in the nodes' Lua scripts.
 
     /// Nodes accept ballots below their promise. A late accept then overwrites a newer value.
-    /// Section: Registers.
+    /// See `docs/internals/protocol.md#registers`.
     AcceptIgnoresPromise = "accept-ignores-promise",
     /// An accept does not raise the node's promise. An older accept that arrives later then
-    /// overwrites the value. Section: Registers.
+    /// overwrites the value.
+    /// See `docs/internals/protocol.md#registers`.
     AcceptRaisesNoPromise = "accept-raises-no-promise",
     /// An accept does not promise the proposer its next ballot. The next change on the warm path
-    /// may then overwrite a value that the daemon has never seen. Section: The warm path.
+    /// may then overwrite a value that the daemon has never seen.
+    /// See `docs/internals/protocol.md#the-warm-path`.
     NextNotPromised = "next-not-promised",
     /// Nodes run batches of daemons that have another member list. Answers given under different
-    /// lists can then add up to a quorum that is none. Section: Membership.
+    /// lists can then add up to a quorum that is none.
+    /// See `docs/internals/protocol.md#membership`.
     GateOpen = "gate-open",
     /// Nodes without an incarnation id serve operations. A node that lost its data then votes as if it
-    /// remembered. Section: Membership.
+    /// remembered.
+    /// See `docs/internals/protocol.md#membership`.
     ServesWithoutIncarnation = "serves-without-incarnation",
     /// `prepare` compares whole ballots instead of tokens alone. Two daemons can then grant leases
-    /// with the same fencing token. Section: Registers.
+    /// with the same fencing token.
+    /// See `docs/internals/protocol.md#registers`.
     PrepareByBallot = "prepare-by-ballot",
     /// Nodes accept ballots at or below the floor for deleted registers. A late message then brings
-    /// a deleted value back. Section: Garbage collection.
+    /// a deleted value back.
+    /// See `docs/internals/protocol.md#garbage-collection`.
     FloorIgnored = "floor-ignored",
     /// Nodes take the `found` message without checks. A late copy of it then replaces the incarnation id
-    /// of a member that is serving. Section: Bootstrap.
+    /// of a member that is serving.
+    /// See `docs/internals/design/identity.md#founding`.
     FoundUnchecked = "found-unchecked",
     /// The handshake does not notice that a server was restarted. The server then counts, although
-    /// it may have lost its latest promises. Section: The handshake.
+    /// it may have lost its latest promises.
+    /// See `docs/internals/design/data-loss.md#the-handshake`.
     RestartUnnoticed = "restart-unnoticed",
     /// A server that was a replica for a while keeps its incarnation id. It then counts, although it
-    /// holds its master's data, which may be older. Section: The handshake.
+    /// holds its master's data, which may be older.
+    /// See `docs/internals/design/data-loss.md#the-handshake`.
     CopiesUnnoticed = "copies-unnoticed",
     /// The handshake accepts a server of another cluster with the same name. The two clusters then
-    /// overwrite each other's data. Section: Two clusters of one name.
+    /// overwrite each other's data.
+    /// See `docs/internals/design/identity.md#two-clusters-of-one-name`.
     OtherClustersJoin = "other-clusters-join",
     /// Nodes accept the member list of another cluster. A daemon with one wrong address then takes
-    /// a node away from its cluster. Section: Two clusters of one name.
+    /// a node away from its cluster.
+    /// See `docs/internals/design/identity.md#two-clusters-of-one-name`.
     OtherListsTaken = "other-lists-taken",
     /// The gate ignores the count of writes. A server that was restored with its RAM then counts
-    /// with older data. Section: Rollback detection.
+    /// with older data.
+    /// See `docs/internals/design/data-loss.md#rollback-detection`.
     GoesBackUnnoticed = "goes-back-unnoticed",
-    /// The same for reads without the script. Section: Rollback detection.
+    /// The same for reads without the script.
+    /// See `docs/internals/design/data-loss.md#rollback-detection`.
     ReadsOfThePast = "reads-of-the-past",
     /// A server that has evicted or migrated keys keeps its incarnation id. Locks are then granted again, and
-    /// keys are gone. Section: Eviction detection.
+    /// keys are gone.
+    /// See `docs/internals/design/data-loss.md#eviction-detection`.
     EvictionUnnoticed = "eviction-unnoticed",
-    /// A server loses its incarnation id when it evicts keys with a TTL, which are not the cluster's. Section:
-    /// Eviction detection.
+    /// A server loses its incarnation id when it evicts keys with a TTL, which are not the cluster's.
+    /// See `docs/internals/design/data-loss.md#eviction-detection`.
     AnyEvictionCounts = "any-eviction-counts",
     /// A server with a volatile policy keeps its incarnation id after two changes of its settings. It may have evicted
-    /// locks in between. Section: Eviction detection.
+    /// locks in between.
+    /// See `docs/internals/design/data-loss.md#eviction-detection`.
     BriefEvictionExcused = "brief-eviction-excused",
-    /// A server keeps its incarnation id when its statistics are reset, which may hide an eviction. Section: Eviction
-    /// detection.
+    /// A server keeps its incarnation id when its statistics are reset, which may hide an eviction.
+    /// See `docs/internals/design/data-loss.md#eviction-detection`.
     ResetExcused = "reset-excused",
-    /// A node relies on statistics that version 0.9 has renewed, and misses the evictions which that excuses. Section:
-    /// Eviction detection.
+    /// A node relies on statistics that version 0.9 has renewed, and misses the evictions which that excuses.
+    /// See `docs/internals/design/earlier-versions.md#statistics`.
     EarlierStatisticsTrusted = "earlier-statistics-trusted",
-    /// Operators don't learn why a node is suspected of having lost keys. Section: Eviction detection.
+    /// Operators don't learn why a node is suspected of having lost keys.
+    /// See `docs/internals/design/data-loss.md#eviction-detection`.
     KeyLossUnnamed = "key-loss-unnamed",
-    /// A read without the script takes an evicted record for an absent one. Section: Eviction detection.
+    /// A read without the script takes an evicted record for an absent one.
+    /// See `docs/internals/design/data-loss.md#eviction-detection`.
     ReadsOfEvicted = "reads-of-evicted",
     /// A node without an incarnation id counts its writes. The prepare of a recovery then makes up for a lost
-    /// batch. Section: When a majority loses its data.
+    /// batch.
+    /// See `docs/internals/design/recovery.md#evidence`.
     RecoveryCounts = "recovery-counts",
-    /// A recovery says that nothing was lost, although its daemon knows of a later write. Section: When a
-    /// majority loses its data.
+    /// A recovery says that nothing was lost, although its daemon knows of a later write.
+    /// See `docs/internals/design/recovery.md#evidence`.
     LossDenied = "loss-denied",
     /// A warm promise is used after a recovery. The next change then builds on a value that was lost.
-    /// Section: Caches after a recovery.
+    /// See `docs/internals/design/recovery.md#caches-after-a-recovery`.
     WarmOutlivesRecovery = "warm-outlives-recovery",
     /// A watch does not report a value with a lower version. After a recovery, its client keeps a value
-    /// that was lost. Section: Caches after a recovery.
+    /// that was lost.
+    /// See `docs/internals/design/recovery.md#caches-after-a-recovery`.
     WatchOutlivesRecovery = "watch-outlives-recovery",
-    /// A value counts although its checksum is wrong. A flipped bit then spreads to all nodes. Section:
-    /// Damaged records.
+    /// A value counts although its checksum is wrong. A flipped bit then spreads to all nodes.
+    /// See `docs/internals/design/data-loss.md#damaged-records`.
     ChecksumIgnored = "checksum-ignored",
-    /// A recovery takes a record that is stored under another name. Section: Damaged records.
+    /// A recovery takes a record that is stored under another name.
+    /// See `docs/internals/design/data-loss.md#damaged-records`.
     NameUnchecked = "name-unchecked",
     /// A damaged record is not repaired. The next failure of another node then makes the register
-    /// unreadable. Section: Damaged records.
+    /// unreadable.
+    /// See `docs/internals/design/data-loss.md#damaged-records`.
     DamageStays = "damage-stays",
-    /// A joining node keeps a damaged record, although another source has the same one intact. Section:
-    /// Damaged records.
+    /// A joining node keeps a damaged record, although another source has the same one intact.
+    /// See `docs/internals/design/data-loss.md#damage-during-a-join`.
     StubsStay = "stubs-stay",
     /// A record counts although the checksum of its header is wrong. Two sources of a join then contradict each
-    /// other, and nothing shows which one is right. Section: Damaged records.
+    /// other, and nothing shows which one is right.
+    /// See `docs/internals/design/data-loss.md#damaged-records`.
     HeaderUnchecked = "header-unchecked",
     /// A record counts although its promise is below its ballot. The node then accepts an older value over an
-    /// agreed one. Section: Damaged records.
+    /// agreed one.
+    /// See `docs/internals/design/data-loss.md#damaged-records`.
     PromiseUnchecked = "promise-unchecked",
     /// A join believes the ballot in a damaged record. An older value of another source then replaces the
-    /// latest one. Section: Damaged records.
+    /// latest one.
+    /// See `docs/internals/design/data-loss.md#damage-during-a-join`.
     DamagedBallotTrusted = "damaged-ballot-trusted",
     /// A join takes the record of its first source without comparing it. A flipped bit in a record of an earlier
-    /// version then spreads to all nodes. Section: Damaged records.
+    /// version then spreads to all nodes.
+    /// See `docs/internals/design/data-loss.md#damaged-records`.
     JoinsUncompared = "joins-uncompared",
-    /// Anti-entropy compares only ballots, so damage stays until a second fault. Section: Damaged records.
+    /// Anti-entropy compares only ballots, so damage stays until a second fault.
+    /// See `docs/internals/design/data-loss.md#damaged-records`.
     DigestsUncompared = "digests-uncompared",
-    /// A read or a change uses one of two different values with the same ballot. Section: Damaged records.
+    /// A read or a change uses one of two different values with the same ballot.
+    /// See `docs/internals/design/data-loss.md#damaged-records`.
     ValuesUncompared = "values-uncompared",
-    /// A repair copies the header of a record instead of deriving it from the value. Section: Damaged records.
+    /// A repair copies the header of a record instead of deriving it from the value.
+    /// See `docs/internals/design/earlier-versions.md#records-without-a-seal`.
     HeadersCopied = "headers-copied",
     /// If two records of an item have different orders, a repair does not ask the indexes which one is right. The
-    /// damage then stays. Liveness only. Section: Damaged records.
+    /// damage then stays. Liveness only.
+    /// See `docs/internals/design/earlier-versions.md#records-without-a-seal`.
     IndexUnasked = "index-unasked",
     /// The status is HEALTHY although damage is not repaired. The next restart then destroys the last good copy.
-    /// Section: Damaged records.
+    /// See `docs/internals/design/data-loss.md#damage-during-a-join`.
     DamageUnreported = "damage-unreported",
     /// A round finishes a value with a fast ballot that a node has refused. After an import, its token may be
-    /// below those of the backup. Section: Fast ballots.
+    /// below those of the backup.
+    /// See `docs/internals/design/earlier-versions.md#fast-ballots`.
     FinishesAnyCreation = "finishes-any-creation",
     /// A new stamp inherits the age of an earlier one. An extended lease then expires too early.
-    /// Section: Expiry.
+    /// See `docs/internals/protocol.md#expiry`.
     StampsInheritTime = "stamps-inherit-time",
     /// Every accept resets the age of all stamps. A lease in a record that changes often then never
-    /// expires. Liveness only. Section: Expiry.
+    /// expires. Liveness only.
+    /// See `docs/internals/protocol.md#expiry`.
     StampsRestart = "stamps-restart",
     /// A node keeps stamps that are ahead of its clock. After the clock was set back, a lease then
-    /// does not expire until the clock catches up. Liveness only. Section: Expiry.
+    /// does not expire until the clock catches up. Liveness only.
+    /// See `docs/internals/design/clocks.md#clock-jumps`.
     StampsFromTheFuture = "stamps-from-the-future",
     /// Leases end by the nodes' wall clocks. If these step forward, a second client gets the lock early.
-    /// Section: Leases and clocks.
+    /// See `docs/internals/design/clocks.md#measured-ages`.
     LeasesByWallClock = "leases-by-wall-clock",
-    /// The `lost_delay` after a forced release ends by the nodes' wall clocks. Section: Leases and clocks.
+    /// The `lost_delay` after a forced release ends by the nodes' wall clocks.
+    /// See `docs/internals/design/locks.md#reserved-slots`.
     ForcedDelayByWallClock = "forced-delay-by-wall-clock",
     /// A new daemon believes the node how much time has passed since the last report. A step while no
-    /// daemon ran then ends leases early. Section: Leases and clocks.
+    /// daemon ran then ends leases early.
+    /// See `docs/internals/design/clocks.md#shared-checkpoints`.
     AbsenceCounts = "absence-counts",
     /// A node does not add up the setbacks of its clock. A lease that was granted between a setback and a
-    /// step forward ends early. Section: Leases and clocks.
+    /// step forward ends early.
+    /// See `docs/internals/design/clocks.md#measured-ages`.
     SetbacksUncounted = "setbacks-uncounted",
     /// A daemon's first batch leaves no doubt. Other daemons miss a setback around its grant, and end the lease
-    /// early. Section: Leases and clocks.
+    /// early.
+    /// See `docs/internals/design/clocks.md#doubts`.
     NewcomersVouch = "newcomers-vouch",
-    /// The same for a daemon whose only reply was slow. Section: Leases and clocks.
+    /// The same for a daemon whose only reply was slow.
+    /// See `docs/internals/design/clocks.md#doubts`.
     VagueDaemonsVouch = "vague-daemons-vouch",
     /// A holder relies on its whole lease, although its daemon may have missed a setback as long as a round trip.
-    /// Section: Leases and clocks.
+    /// See `docs/internals/design/clocks.md#slack`.
     SlackIgnored = "slack-ignored",
-    /// Daemons keep their checkpoints after a doubt. Section: Leases and clocks.
+    /// Daemons keep their checkpoints after a doubt.
+    /// See `docs/internals/design/clocks.md#doubts`.
     DoubtsIgnored = "doubts-ignored",
     /// A daemon trusts its reading from before a doubt. After a delayed batch, it ends a newcomer's lease early.
-    /// Section: Leases and clocks.
+    /// See `docs/internals/design/clocks.md#doubts`.
     DoubtedReadingKept = "doubted-reading-kept",
-    /// A report stores checkpoints that a doubt has not lowered yet. Section: Leases and clocks.
+    /// A report stores checkpoints that a doubt has not lowered yet.
+    /// See `docs/internals/design/clocks.md#doubts`.
     DoubtedCheckpointsShared = "doubted-checkpoints-shared",
     /// Request ids, ids of done items, fences and `min_hold` follow the wall clocks. After a step, a repeat
-    /// counts twice. Section: Leases and clocks.
+    /// counts twice.
+    /// See `docs/internals/design/clocks.md#measured-ages`.
     RepeatsByWallClock = "repeats-by-wall-clock",
-    /// Garbage collection removes done items by the wall clocks. Section: Leases and clocks.
+    /// Garbage collection removes done items by the wall clocks.
+    /// See `docs/internals/design/clocks.md#indexes-and-measured-ages`.
     DoneCollectedByWallClock = "done-collected-by-wall-clock",
     /// No daemon lingers. If all are short-lived, a dead holder's lease hardly ends. Liveness only.
-    /// Section: Leases and clocks.
+    /// See `docs/internals/design/clocks.md#lingering`.
     OverdueUnnoted = "overdue-unnoted",
     /// A recovery takes a merge for complete that the node has done in part. It then lacks committed values.
-    /// Section: Batches.
+    /// See `docs/internals/design/batches.md#large-values`.
     PartlyCountsAsDone = "partly-counts-as-done",
-    /// A daemon that stops takes its latest measurements with it. Liveness only. Section: Leases and clocks.
+    /// A daemon that stops takes its latest measurements with it. Liveness only.
+    /// See `docs/internals/design/clocks.md#lingering`.
     NoLastReport = "no-last-report",
     /// Reports store no checkpoints. At a daemon that has just started, every lease then lasts a whole TTL.
-    /// Section: Leases and clocks.
+    /// See `docs/internals/design/clocks.md#shared-checkpoints`.
     CheckpointsUnshared = "checkpoints-unshared",
     /// A claim returns leased items that are due by the wall clock. After a step, they hide the ready ones.
-    /// Section: Leases and clocks.
+    /// See `docs/internals/design/clocks.md#indexes-and-measured-ages`.
     ClaimsByWallClock = "claims-by-wall-clock",
     /// A node that joins learns the ages of leases by the wall clocks of its sources. It then takes a step
-    /// for time that has passed. Section: Leases and clocks.
+    /// for time that has passed.
+    /// See `docs/internals/design/clocks.md#timers-keep-their-age`.
     BackdatesByWallClock = "backdates-by-wall-clock",
     /// No daemon notes that the wait after a recovery is over. After a setback, new daemons wait again.
-    /// Section: Leases and clocks.
+    /// See `docs/internals/design/clocks.md#indexes-and-measured-ages`.
     WaitRepeats = "wait-repeats",
     /// A soft prepare reports a promise although the node only showed its record. A daemon then
-    /// proposes without any promise. Section: Reading.
+    /// proposes without any promise.
+    /// See `docs/internals/design/batches.md#soft-prepares`.
     SoftPreparePromises = "soft-prepare-promises",
     /// A joining node keeps its old data. Registers that were deleted in the meantime then come
-    /// back. Section: When a node loses its data.
+    /// back.
+    /// See `docs/internals/protocol.md#when-a-node-loses-its-data`.
     KeepsOldData = "keeps-old-data",
     /// A node can begin a join twice with the same incarnation id. It then deletes what was already
-    /// copied to it, and still becomes a member. Section: When a node loses its data.
+    /// copied to it, and still becomes a member.
+    /// See `docs/internals/protocol.md#when-a-node-loses-its-data`.
     BegunTwice = "begun-twice",
     /// A node begins a join without checking its member list. A late message then deletes the data
-    /// of a member. Section: When a node loses its data.
+    /// of a member.
+    /// See `docs/internals/protocol.md#when-a-node-loses-its-data`.
     BegunUnderAnyList = "begun-under-any-list",
     /// A node accepts copied records after its join has ended. A late copy then overwrites the data
-    /// of a member. Section: When a node loses its data.
+    /// of a member.
+    /// See `docs/internals/protocol.md#when-a-node-loses-its-data`.
     MergeAfterEnd = "merge-after-end",
     /// A joining node does not copy the floor. Late messages then bring deleted registers back on
-    /// this node. Section: When a node loses its data.
+    /// this node.
+    /// See `docs/internals/protocol.md#when-a-node-loses-its-data`.
     MergeForgetsFloor = "merge-forgets-floor",
     /// A joining node does not copy promises. It then accepts ballots that the old node had
-    /// promised to refuse. Section: When a node loses its data.
+    /// promised to refuse.
+    /// See `docs/internals/protocol.md#when-a-node-loses-its-data`.
     MergeForgetsPromise = "merge-forgets-promise",
     /// Copied records are not marked as copied. Readers then count a node that took no part in the
-    /// round. Section: When a node loses its data.
+    /// round.
+    /// See `docs/internals/protocol.md#when-a-node-loses-its-data`.
     MergeUnmarked = "merge-unmarked",
     /// Copied stamps keep their age from the source node. A node then confirms ages that its own
-    /// clock has not measured. Section: When a node loses its data.
+    /// clock has not measured.
+    /// See `docs/internals/design/clocks.md#timers-keep-their-age`.
     MergeKeepsTimes = "merge-keeps-times",
     /// Stamps start again on a node that gets them by a join, a recovery or a repair. Restarts in turn
-    /// then delay every timer, and expired values come back. Section: Timers keep their age.
+    /// then delay every timer, and expired values come back.
+    /// See `docs/internals/design/clocks.md#timers-keep-their-age`.
     CopiesRestartTimers = "copies-restart-timers",
     /// A copy does not repeat ages that were slow to arrive. The delays of several joins then add up.
-    /// Section: Timers keep their age.
+    /// See `docs/internals/design/clocks.md#timers-keep-their-age`.
     SlowAgesKept = "slow-ages-kept",
     /// A node takes the age of a stamp from a single other node. One clock that jumps then counts twice,
-    /// and ends a lease early. Section: Timers keep their age.
+    /// and ends a lease early.
+    /// See `docs/internals/design/clocks.md#timers-keep-their-age`.
     AgeFromOne = "age-from-one",
-    /// A joining node serves operations. It then votes before its copy is complete. Section: When a
-    /// node loses its data.
+    /// A joining node serves operations. It then votes before its copy is complete.
+    /// See `docs/internals/protocol.md#when-a-node-loses-its-data`.
     ServesWhileJoining = "serves-while-joining",
     /// Deleting a register does not raise the floor. A late message then brings the register back.
-    /// Section: Garbage collection.
+    /// See `docs/internals/protocol.md#garbage-collection`.
     ForgetsWithoutFloor = "forgets-without-floor",
     /// A node deletes a register although it has changed since it was checked. The new value is
-    /// then lost. Section: Garbage collection.
+    /// then lost.
+    /// See `docs/internals/protocol.md#garbage-collection`.
     ForgetsChanged = "forgets-changed",
     /// A daemon draws tokens by its own clock, however far ahead that is. One wrong clock then pushes
-    /// the tokens of all daemons ahead for good. Section: Clock jumps.
+    /// the tokens of all daemons ahead for good.
+    /// See `docs/internals/design/clocks.md#tokens-under-wrong-clocks`.
     TokensFarAhead = "tokens-far-ahead",
 
     // Agreement on one register.
 
-    /// A quorum is N/2 nodes. Two quorums then need not share a node, and both can decide. Section:
-    /// Assumptions.
+    /// A quorum is N/2 nodes. Two quorums then need not share a node, and both can decide.
+    /// See `docs/internals/protocol.md#assumptions`.
     SmallQuorum = "small-quorum",
     /// A proposer takes the value of the first answer, instead of the one with the highest ballot.
-    /// A committed value is then lost. Section: Registers.
+    /// A committed value is then lost.
+    /// See `docs/internals/protocol.md#a-change`.
     NotTheHighest = "not-the-highest",
     /// A change is answered although fewer than q nodes hold the value. A later read may then
-    /// return an older value. Section: Registers.
+    /// return an older value.
+    /// See `docs/internals/protocol.md#a-change`.
     AnswersUnfinished = "answers-unfinished",
     /// Records marked as copied count in a read. A value then looks committed although too few
-    /// nodes accepted it. Section: Reading.
+    /// nodes accepted it.
+    /// See `docs/internals/protocol.md#when-a-node-loses-its-data`.
     CopiedCounts = "copied-counts",
     /// A change is proposed after a soft prepare that only showed records. It then overwrites
-    /// changes that came in between. Section: Reading.
+    /// changes that came in between.
+    /// See `docs/internals/design/batches.md#soft-prepares`.
     ProposesOnShown = "proposes-on-shown",
     /// A half-written value is written again although a node has only shown its record. It then overwrites a
-    /// value that was agreed on in between. Section: Reading.
+    /// value that was agreed on in between.
+    /// See `docs/internals/design/batches.md#soft-prepares`.
     FinishesOnShown = "finishes-on-shown",
     /// A retry always applies the change again. A change whose first attempt succeeded then happens
-    /// twice. Section: The retry rule.
+    /// twice.
+    /// See `docs/internals/protocol.md#the-retry-rule`.
     RetryAppliesAgain = "retry-applies-again",
     /// A retry that started from an absent register does not check whether nodes have deleted
-    /// something since. A change may then happen twice. Section: The retry rule.
+    /// something since. A change may then happen twice.
+    /// See `docs/internals/protocol.md#the-retry-rule`.
     RetryIgnoresFloor = "retry-ignores-floor",
-    /// A read takes a fast ballot on q nodes for a committed value, which may still be lost. Section: Fast
-    /// ballots.
+    /// A read takes a fast ballot on q nodes for a committed value, which may still be lost.
+    /// See `docs/internals/design/earlier-versions.md#fast-ballots`.
     FastReadByQuorum = "fast-read-by-quorum",
     /// An accept does not skip the tokens that the changes of its group received. A later write
-    /// can then get the same version. Section: Keys.
+    /// can then get the same version.
+    /// See `docs/internals/design/keys.md#versions`.
     TokensNotSkipped = "tokens-not-skipped",
     /// After an accept was sent, a retry answers without another accept. The old one, stored on a
-    /// single node, may then surface later. Section: The retry rule.
+    /// single node, may then surface later.
+    /// See `docs/internals/protocol.md#the-retry-rule`.
     AnswersWithoutAccept = "answers-without-accept",
     /// On the warm path, a change that changes nothing is answered from the daemon's cache. The
-    /// answer may then be outdated. Section: The warm path.
+    /// answer may then be outdated.
+    /// See `docs/internals/protocol.md#the-warm-path`.
     WarmAnswers = "warm-answers",
-    /// A warm promise can be used twice. Two different values then have the same ballot. Section:
-    /// The warm path.
+    /// A warm promise can be used twice. Two different values then have the same ballot.
+    /// See `docs/internals/protocol.md#the-warm-path`.
     WarmTwice = "warm-twice",
     /// A change can be withdrawn after its accept was sent. The client then hears "not applied"
-    /// although the change was applied. Section: The retry rule.
+    /// although the change was applied.
+    /// See `docs/internals/protocol.md#the-retry-rule`.
     ChangesetThaws = "changeset-thaws",
     /// A lost message counts as a refusal. The client then hears "not applied" although the change
-    /// was applied. Section: The retry rule.
+    /// was applied.
+    /// See `docs/internals/protocol.md#the-retry-rule`.
     LostIsRefused = "lost-is-refused",
     /// A late answer counts in the current round, even if it belongs to an earlier one. A value
-    /// then looks committed although too few nodes accepted it. Section: Registers.
+    /// then looks committed although too few nodes accepted it.
+    /// See `docs/internals/protocol.md#a-change`.
     LateAnswersCount = "late-answers-count",
     /// Answers given under different member lists count in one round. They can then add up to a
-    /// quorum that is none. Section: Membership.
+    /// quorum that is none.
+    /// See `docs/internals/protocol.md#membership`.
     MixedLists = "mixed-lists",
     /// A round continues under the member list of a recovery. It may then build on data that was
-    /// lost. Section: When a majority loses its data.
+    /// lost.
+    /// See `docs/internals/protocol.md#when-a-majority-loses-its-data`.
     RoundsCrossRecovery = "rounds-cross-recovery",
     /// Daemons ignore the tokens in answers. A daemon whose clock is behind then never gets a
-    /// promise. Liveness only. Section: Registers.
+    /// promise. Liveness only.
+    /// See `docs/internals/protocol.md#registers`.
     TokensUnobserved = "tokens-unobserved",
 
     // Ages and leases.
 
     /// A stamp counts as expired when a single node says so. One wrong clock then ends a lease
-    /// early. Section: Expiry.
+    /// early.
+    /// See `docs/internals/protocol.md#expiry`.
     ExpiredByOne = "expired-by-one",
     /// The age of any stamp counts for the one in question. An extended lease then expires with its
-    /// old stamp. Section: Expiry.
+    /// old stamp.
+    /// See `docs/internals/protocol.md#expiry`.
     ExpiredByAnyStamp = "expired-by-any-stamp",
     /// A stamp counts as expired after half its time. Another client then gets the lock while the
-    /// holder's lease is still valid. Section: Expiry.
+    /// holder's lease is still valid.
+    /// See `docs/internals/protocol.md#expiry`.
     ExpiredEarly = "expired-early",
     /// A lease counts from the answer, instead of from before its accept was sent. The holder then
-    /// believes in it for too long. Section: Leases.
+    /// believes in it for too long.
+    /// See `docs/internals/protocol.md#leases`.
     LeaseFromAnswer = "lease-from-answer",
     /// Leases have no margin for clock drift. Two holders can then overlap if their clocks run at
-    /// different speeds. Section: Leases.
+    /// different speeds.
+    /// See `docs/internals/protocol.md#leases`.
     NoDriftMargin = "no-drift-margin",
 
     // The member list.
 
     /// Answers count without checking the node's incarnation id. A node that lost its data then votes as
-    /// if it remembered. Section: Membership.
+    /// if it remembered.
+    /// See `docs/internals/protocol.md#membership`.
     IncarnationIgnored = "incarnation-ignored",
     /// A daemon uses a member list that is not committed. Two daemons can then use lists whose
-    /// quorums share no node. Section: Membership.
+    /// quorums share no node.
+    /// See `docs/internals/protocol.md#membership`.
     ListUncommitted = "list-uncommitted",
     /// With `cluster.bootstrap`, a founding grants locks at once although the nodes held data
-    /// before. A client may then get a lock that another still holds. Section: Bootstrap.
+    /// before. A client may then get a lock that another still holds.
+    /// See `docs/internals/design/identity.md#the-wait-after-a-founding`.
     FoundingTrusted = "founding-trusted",
     /// A daemon that has seen a member list treats emptied nodes as a new cluster. It then grants
-    /// locks that clients still hold. Section: Bootstrap.
+    /// locks that clients still hold.
+    /// See `docs/internals/design/identity.md#the-wait-after-a-founding`.
     FoundsAgain = "founds-again",
     /// A cluster is founded by q nodes instead of all. The nodes left out may belong to an existing
-    /// cluster. Section: Bootstrap.
+    /// cluster.
+    /// See `docs/internals/design/identity.md#founding`.
     FoundsWithQuorum = "founds-with-quorum",
     /// Daemons use a founding that is not confirmed. It may still be started over, and acknowledged
-    /// data is then lost. Section: Bootstrap.
+    /// data is then lost.
+    /// See `docs/internals/design/identity.md#founding`.
     FoundingServed = "founding-served",
     /// A joining node becomes a member before its copy is complete. It then votes without data that
-    /// a quorum had accepted. Section: When a node loses its data.
+    /// a quorum had accepted.
+    /// See `docs/internals/protocol.md#when-a-node-loses-its-data`.
     PromotedEarly = "promoted-early",
     /// A joining node copies from one node instead of q. It then misses values that this node does
-    /// not have. Section: When a node loses its data.
+    /// not have.
+    /// See `docs/internals/protocol.md#when-a-node-loses-its-data`.
     CopiedFromOne = "copied-from-one",
-    /// A joining node gets only the keys that the first source has. Section: When a node loses its data.
+    /// A joining node gets only the keys that the first source has.
+    /// See `docs/internals/protocol.md#when-a-node-loses-its-data`.
     JoinsByFirstKeys = "joins-by-first-keys",
     /// A joining node gets only the first source's record of a key, although another source has a later one.
-    /// Section: When a node loses its data.
+    /// See `docs/internals/protocol.md#when-a-node-loses-its-data`.
     JoinsByFirstValues = "joins-by-first-values",
     /// Unreachable nodes are never put out of the member list. No register can then be deleted on
-    /// the other nodes. Liveness only. Section: When a node loses its data.
+    /// the other nodes. Liveness only.
+    /// See `docs/internals/protocol.md#nodes-that-stay-away`.
     NeverOut = "never-out",
     /// A node is put out although fewer than q members remain. The cluster then stays down even if
-    /// the node comes back in time. Liveness only. Section: When a node loses its data.
+    /// the node comes back in time. Liveness only.
+    /// See `docs/internals/protocol.md#nodes-that-stay-away`.
     OutBelowQuorum = "out-below-quorum",
     /// A recovery trusts every node with the right incarnation id, even if the node lost its latest
-    /// writes. Acknowledged data is then lost. Section: When a majority loses its data.
+    /// writes. Acknowledged data is then lost.
+    /// See `docs/internals/protocol.md#when-a-majority-loses-its-data`.
     CountsIgnored = "counts-ignored",
     /// Accepts stay out of the append-only file, like promises. A power cut then loses acknowledged writes.
-    /// Section: Durability and fsync.
+    /// See `docs/internals/design/durability.md#unsaved-promises`.
     AcceptsUnsaved = "accepts-unsaved",
     /// A recovery expects unsaved batches on a node's disk. It then trusts no node, and reports a loss that
-    /// has not happened. Section: Durability and fsync.
+    /// has not happened.
+    /// See `docs/internals/design/durability.md#unsaved-promises`.
     ExpectsUnsavedWrites = "expects-unsaved-writes",
     /// The count of writes on a disk leaves out unsaved batches for ever, with the same result.
-    /// Section: Durability and fsync.
+    /// See `docs/internals/design/durability.md#unsaved-promises`.
     SavedCountLags = "saved-count-lags",
     /// Promises are unsaved although daemons of earlier levels may serve, with the same result.
-    /// Section: Durability and fsync.
+    /// See `docs/internals/design/earlier-versions.md#lower-levels`.
     UnsavedBelowLevel = "unsaved-below-level",
     /// Unsaved batches are not counted. A server that is restored with its RAM then forgets promises
-    /// unnoticed. Section: Durability and fsync.
+    /// unnoticed.
+    /// See `docs/internals/design/durability.md#unsaved-promises`.
     UnsavedUncounted = "unsaved-uncounted",
     /// A daemon knows only the counts of writes that it has seen itself, so an idle or new one misses
-    /// a loss. Section: Rollback detection.
+    /// a loss.
+    /// See `docs/internals/design/data-loss.md#rollback-detection`.
     OwnCountsOnly = "own-counts-only",
     /// A daemon uses an older member list again. If all servers were restored with their RAM, it
-    /// then serves old data. Section: Rollback detection.
+    /// then serves old data.
+    /// See `docs/internals/design/data-loss.md#rollback-detection`.
     ListGoesBack = "list-goes-back",
     /// A daemon recovers, or takes a server of, a cluster that other daemons are using. There are two
-    /// clusters then. Section: Split-brain prevention.
+    /// clusters then.
+    /// See `docs/internals/design/identity.md#a-recovery-needs-the-right-servers`.
     LivingClusterTaken = "living-cluster-taken",
     /// Reports of a node that joins or is out pass for a quorum in use, so no recovery ever begins.
-    /// Section: Split-brain prevention.
+    /// See `docs/internals/design/identity.md#a-recovery-needs-the-right-servers`.
     OwnReportsBlockRecovery = "own-reports-block-recovery",
-    /// A recovery takes any servers for members. The real ones go on as a second cluster. Section:
-    /// Split-brain prevention.
+    /// A recovery takes any servers for members. The real ones go on as a second cluster.
+    /// See `docs/internals/design/identity.md#a-recovery-needs-the-right-servers`.
     RecoversAnywhere = "recovers-anywhere",
-    /// A copy that has run by itself passes for its original, and their data is merged. Section:
-    /// Split-brain prevention.
+    /// A copy that has run by itself passes for its original, and their data is merged.
+    /// See `docs/internals/design/identity.md#a-copy-is-another-cluster`.
     CopiesMerge = "copies-merge",
     /// A server joins in the place of a member that is in use. Two servers then push each other out
-    /// for ever. Liveness only. Section: Split-brain prevention.
+    /// for ever. Liveness only.
+    /// See `docs/internals/design/identity.md#locations-and-nodes-in-use`.
     PlaceTakenOver = "place-taken-over",
     /// A starting daemon does not wait for the first report about a new member, and lets another server
-    /// join in its place. Section: Split-brain prevention.
+    /// join in its place.
+    /// See `docs/internals/design/identity.md#locations-and-nodes-in-use`.
     NewPlaceTakenOver = "new-place-taken-over",
     /// A node becomes a member before its location is stored. After a power cut, the recovery may take it for a stranger,
-    /// and wait for an operator. Liveness only. Section: Split-brain prevention.
+    /// and wait for an operator. Liveness only.
+    /// See `docs/internals/design/identity.md#locations-and-nodes-in-use`.
     PromotedUnsighted = "promoted-unsighted",
     /// A node counts as unused although daemons in standby have yet to notice that they are needed. A
-    /// daemon with wrong servers then recovers a second cluster. Section: Duty and standby.
+    /// daemon with wrong servers then recovers a second cluster.
+    /// See `docs/internals/design/maintenance.md#duty-and-standby`.
     StandbyOverlooked = "standby-overlooked",
-    /// A daemon in standby never takes over from daemons on duty that have died. Liveness only. Section:
-    /// Duty and standby.
+    /// A daemon in standby never takes over from daemons on duty that have died. Liveness only.
+    /// See `docs/internals/design/maintenance.md#duty-and-standby`.
     StandsByForever = "stands-by-forever",
     /// A daemon stays in standby after it has written, so the nodes don't learn what one of them has missed.
-    /// Liveness only. Section: Duty and standby.
+    /// Liveness only.
+    /// See `docs/internals/design/maintenance.md#duty-and-standby`.
     WritesInStandby = "writes-in-standby",
     /// Daemons repeat lost changes of the member list at once. Hundreds of them then keep each other from
-    /// finishing. Liveness only. Section: Membership.
+    /// finishing. Liveness only.
+    /// See `docs/internals/design/maintenance.md#many-daemons-change-the-list`.
     NoListBackoff = "no-list-backoff",
-    /// An adoption takes a member from a cluster that goes on without it. Section: Split-brain prevention.
+    /// An adoption takes a member from a cluster that goes on without it.
+    /// See `docs/internals/design/identity.md#adoption`.
     AdoptsMembers = "adopts-members",
-    /// A daemon follows the locations in a copy's list, and writes to the original. Section: Reconfiguration.
+    /// A daemon follows the locations in a copy's list, and writes to the original.
+    /// See `docs/internals/design/membership.md#finding-the-servers`.
     FollowsCopies = "follows-copies",
     /// A daemon of another cluster follows the list of its one mistyped server, while its own are
-    /// stopped or empty. Section: Reconfiguration.
+    /// stopped or empty.
+    /// See `docs/internals/design/membership.md#finding-the-servers`.
     FollowsMinority = "follows-minority",
     /// A daemon stays with the servers of a list that a power cut has lost, so no recovery begins. Liveness
-    /// only. Section: Reconfiguration.
+    /// only.
+    /// See `docs/internals/design/membership.md#finding-the-servers`.
     UndoneResizeIgnored = "undone-resize-ignored",
     /// The first resize stores a mistyped address, and all daemons lose a server. Liveness only.
-    /// Section: Reconfiguration.
+    /// See `docs/internals/design/membership.md#finding-the-servers`.
     StoresUnchecked = "stores-unchecked",
     /// A cancellation that comes after the end of its resize begins the opposite one, without any check. Liveness only.
-    /// Section: Reconfiguration.
+    /// See `docs/internals/design/membership.md#one-resize-at-a-time`.
     LateCancelResizes = "late-cancel-resizes",
-    /// A daemon forgets its cluster at a restart, and founds or revives a second one. Section: Bootstrap.
+    /// A daemon forgets its cluster at a restart, and founds or revives a second one.
+    /// See `docs/internals/design/identity.md#founding-on-empty-servers`.
     NoteIgnored = "note-ignored",
-    /// A daemon ignores `cluster.founding`, and founds a second cluster. Section: Bootstrap.
+    /// A daemon ignores `cluster.founding`, and founds a second cluster.
+    /// See `docs/internals/design/identity.md#founding-on-empty-servers`.
     FoundsUnasked = "founds-unasked",
     /// A recovery is confirmed before the data of its nodes is merged. Values that only one of them
-    /// had saved are then lost. Section: When a majority loses its data.
+    /// had saved are then lost.
+    /// See `docs/internals/protocol.md#when-a-majority-loses-its-data`.
     RecoversUnmerged = "recovers-unmerged",
     /// A recovery continues with q nodes without the operator's permission. Data that only the
-    /// other nodes have is then lost. Section: When a majority loses its data.
+    /// other nodes have is then lost.
+    /// See `docs/internals/protocol.md#when-a-majority-loses-its-data`.
     RecoversWithQuorum = "recovers-with-quorum",
     /// A register is deleted when q members agree, instead of all. The other nodes can then bring
-    /// the old value back. Section: Garbage collection.
+    /// the old value back.
+    /// See `docs/internals/protocol.md#garbage-collection`.
     ForgottenByQuorum = "forgotten-by-quorum",
     /// Registers are deleted while a node is joining. The copy can then bring deleted registers
-    /// back. Section: Garbage collection.
+    /// back.
+    /// See `docs/internals/protocol.md#garbage-collection`.
     ForgottenWhileJoining = "forgotten-while-joining",
     /// Garbage collection trusts clocks that have just stepped forward. A short mistake of a time service then
-    /// ends all TTLs. Section: Clock jumps.
+    /// ends all TTLs.
+    /// See `docs/internals/design/clocks.md#clock-jumps`.
     SweptAfterClockStep = "swept-after-clock-step",
     /// Maintenance does not remove expired entries. Locks of crashed clients that nobody asks for
-    /// then stay in the lists. Liveness only. Section: Repair and anti-entropy.
+    /// then stay in the lists. Liveness only.
+    /// See `docs/internals/protocol.md#repair-and-anti-entropy`.
     NeverSwept = "never-swept",
     /// Locks are granted before the wait after a recovery is over. A client may then get a lock
-    /// that another still holds. Section: When a majority loses its data.
+    /// that another still holds.
+    /// See `docs/internals/protocol.md#when-a-majority-loses-its-data`.
     GrantsWhileRecovering = "grants-while-recovering",
 
     /// `BootstrapCluster` also ends the wait after a recovery. A client may then get a lock that another
-    /// still holds. Section: Bootstrap.
+    /// still holds.
+    /// See `docs/internals/design/identity.md#the-wait-after-a-founding`.
     RecoveredIsNew = "recovered-is-new",
 
     /// During the wait after a recovery, leases are extended even if they may have expired. Another
-    /// client may then hold the lock by a grant that was lost. Section: When a majority loses its
-    /// data.
+    /// client may then hold the lock by a grant that was lost.
+    /// See `docs/internals/protocol.md#when-a-majority-loses-its-data`.
     ExtendsWhileRecovering = "extends-while-recovering",
 
     /// A lease is granted before the member list allows its length. A recovery then does not wait
-    /// until it has expired. Section: How long leases are.
+    /// until it has expired.
+    /// See `docs/internals/design/recovery.md#the-longest-lease`.
     LeaseBeforeRaise = "lease-before-raise",
     /// Longer leases are granted before a quorum has saved the new limit to disk. After a power
-    /// cut, the recovery then does not wait until they have expired. Section: How long leases are.
+    /// cut, the recovery then does not wait until they have expired.
+    /// See `docs/internals/design/durability.md#when-the-member-list-is-on-disk`.
     RaiseNotSaved = "raise-not-saved",
     /// A node that is rewriting its append-only file counts as having saved a longer limit. After a power cut, the
-    /// recovery relies on its older one. Section: How long leases are.
+    /// recovery relies on its older one.
+    /// See `docs/internals/design/durability.md#when-the-member-list-is-on-disk`.
     RewriteCountsAsSaved = "rewrite-counts-as-saved",
-    /// A node whose append-only file was switched off counts as one without files. Section: Settings of the servers.
+    /// A node whose append-only file was switched off counts as one without files.
+    /// See `docs/internals/design/recovery.md#abandoned-files`.
     OldFilesTrusted = "old-files-trusted",
-    /// A file that was switched off is not rewritten. A recovery from it says that nothing was lost. Section: Settings of
-    /// the servers.
+    /// A file that was switched off is not rewritten. A recovery from it says that nothing was lost.
+    /// See `docs/internals/design/recovery.md#abandoned-files`.
     OldFilesStay = "old-files-stay",
-    /// A node whose clock has gone back counts as having synced within a second. Section: How long leases are.
+    /// A node whose clock has gone back counts as having synced within a second.
+    /// See `docs/internals/design/durability.md#when-the-member-list-is-on-disk`.
     SetbackSyncs = "setback-syncs",
-    /// A node with `no-appendfsync-on-rewrite yes` counts as one that syncs. Section: Settings of the servers.
+    /// A node with `no-appendfsync-on-rewrite yes` counts as one that syncs.
+    /// See `docs/internals/design/durability.md#settings-of-the-servers`.
     SkippedSyncsIgnored = "skipped-syncs-ignored",
-    /// Redis 8 with I/O threads counts as syncing before it answers. A recovery then denies a loss. Section: Settings
-    /// of the servers.
+    /// Redis 8 with I/O threads counts as syncing before it answers. A recovery then denies a loss.
+    /// See `docs/internals/design/durability.md#settings-of-the-servers`.
     ThreadsIgnored = "threads-ignored",
-    /// A recovery trusts the settings after the restart, although they were weaker before. Section: Settings of the
-    /// servers.
+    /// A recovery trusts the settings after the restart, although they were weaker before.
+    /// See `docs/internals/design/recovery.md#settings-from-before-the-restart`.
     WeakDisksForgotten = "weak-disks-forgotten",
-    /// A recovery takes the length of its wait from files that are known to lack writes. Section: When a majority
-    /// loses its data.
+    /// A recovery takes the length of its wait from files that are known to lack writes.
+    /// See `docs/internals/design/recovery.md#evidence`.
     ShortFilesTrusted = "short-files-trusted",
-    /// The same for a copy of the files, which may be of any age. Section: When a majority loses its data.
+    /// The same for a copy of the files, which may be of any age.
+    /// See `docs/internals/design/recovery.md#evidence`.
     CopiesVouch = "copies-vouch",
-    /// A daemon accepts a wait that is too short for the leases of its last list. Section: When a majority loses its
-    /// data.
+    /// A daemon accepts a wait that is too short for the leases of its last list.
+    /// See `docs/internals/design/recovery.md#a-daemon-that-knows-a-later-list`.
     WaitNotProlonged = "wait-not-prolonged",
-    /// A late copy of `RecoverCluster` begins the recovery of a later outage, without its missing nodes. Section: Late
-    /// calls.
+    /// A late copy of `RecoverCluster` begins the recovery of a later outage, without its missing nodes.
+    /// See `docs/internals/design/calls.md#late-calls`.
     PlanOutlastsOutage = "plan-outlasts-outage",
-    /// A late copy of `EndRecoveryWait` ends the wait of a later recovery. Section: Late calls.
+    /// A late copy of `EndRecoveryWait` ends the wait of a later recovery.
+    /// See `docs/internals/design/calls.md#late-calls`.
     AnyWaitEnded = "any-wait-ended",
     /// An operator's end of the wait removes the recovery's stamp. A paused daemon then uses promises that were lost.
-    /// Section: Caches after a recovery.
+    /// See `docs/internals/design/recovery.md#an-operators-recovery`.
     CutWaitDropsStamp = "cut-wait-drops-stamp",
-    /// Garbage is removed while a node is out and not drained. A recovery then brings it back. Section: When a node
-    /// loses its data.
+    /// Garbage is removed while a node is out and not drained. A recovery then brings it back.
+    /// See `docs/internals/design/membership.md#nodes-that-are-out`.
     ForgottenBeforeDrain = "forgotten-before-drain",
     /// A node that was put out is emptied for a join before its drain has ended. One more failure then loses writes.
-    /// Section: When a node loses its data.
+    /// See `docs/internals/design/membership.md#nodes-that-are-out`.
     EmptiedBeforeDrain = "emptied-before-drain",
     /// The list that makes a drained node a member also ends its absence. A recovery from a member that has missed this
-    /// list then leaves out what only that node and one other have. Section: Nodes that are out.
+    /// list then leaves out what only that node and one other have.
+    /// See `docs/internals/design/membership.md#nodes-that-are-out`.
     PromotedWhileAbsent = "promoted-while-absent",
-    /// A recovery merges the old records of a drained node, so removed data is back. Section: When a majority loses
-    /// its data.
+    /// A recovery merges the old records of a drained node, so removed data is back.
+    /// See `docs/internals/design/membership.md#nodes-that-are-out`.
     DrainedNodeMerged = "drained-node-merged",
-    /// A recovery that starts over trusts a node that the first attempt has begun to empty. Section: When a majority
-    /// loses its data.
+    /// A recovery that starts over trusts a node that the first attempt has begun to empty.
+    /// See `docs/internals/design/recovery.md#evidence`.
     HalfFilledTrusted = "half-filled-trusted",
-    /// A put trusts the lower of two counts, which may be that of a stale node, and exceeds `max_items`. Section:
-    /// Queues.
+    /// A put trusts the lower of two counts, which may be that of a stale node, and exceeds `max_items`.
+    /// See `docs/internals/design/queues.md#claims`.
     LowerCountTaken = "lower-count-taken",
     /// The limit for running leases is lowered before the last long lease has expired. A recovery
-    /// then does not wait for it. Section: How long leases are.
+    /// then does not wait for it.
+    /// See `docs/internals/design/recovery.md#the-longest-lease`.
     LowersTooSoon = "lowers-too-soon",
 
     // Locks.
 
     /// Stamps are numbered, instead of named after the ballot of their attempt. A late message can
-    /// then pass for a newer extension. Section: Expiry.
+    /// then pass for a newer extension.
+    /// See `docs/internals/protocol.md#expiry`.
     StampsWithoutBallot = "stamps-without-ballot",
     /// If the same owner acquires a lock again, the lease id stays the same. A late release of the
-    /// first call then ends the new lease. Section: Locks.
+    /// first call then ends the new lease.
+    /// See `docs/internals/design/locks.md#repeated-and-abandoned-acquires`.
     KeepsLeaseId = "keeps-lease-id",
     /// Abandoning an acquire also frees a lease that was granted to another call. That call then
-    /// loses its lock. Section: Locks.
+    /// loses its lock.
+    /// See `docs/internals/design/locks.md#repeated-and-abandoned-acquires`.
     AbandonIgnoresFirst = "abandon-ignores-first",
     /// A lease can be abandoned by its first call even after a later call of the same owner has
-    /// taken it over. The later call then loses its lock. Section: Locks.
+    /// taken it over. The later call then loses its lock.
+    /// See `docs/internals/design/locks.md#repeated-and-abandoned-acquires`.
     FirstStays = "first-stays",
     /// A lease that the same owner has acquired again does not remember what it was before. If the
     /// second call is given up, the lock stays in the client's name, and a client that polls shuts
-    /// others out. Liveness only. Section: Locks.
+    /// others out. Liveness only.
+    /// See `docs/internals/design/locks.md#repeated-and-abandoned-acquires`.
     GivenUpLeasesStay = "given-up-leases-stay",
     /// If the same owner acquires a lock again with a shorter TTL, the lease gets shorter. An
-    /// answer for the longer lease may still be trusted. Section: Locks.
+    /// answer for the longer lease may still be trusted.
+    /// See `docs/internals/design/locks.md#repeated-and-abandoned-acquires`.
     TakenShorter = "taken-shorter",
     /// An extension with a shorter TTL shortens the lease of a lock or item. If it arrives after a longer
-    /// one, a second client gets the lock early. Section: Late calls.
+    /// one, a second client gets the lock early.
+    /// See `docs/internals/design/calls.md#late-calls`.
     ExtendShortens = "extend-shortens",
     /// Only the latest lease id of an owner extends its lease. An acquire that arrives late then takes the
-    /// lock from its own client. Section: Late calls.
+    /// lock from its own client.
+    /// See `docs/internals/design/calls.md#late-calls`.
     FormerIdsInvalid = "former-ids-invalid",
     /// A late extension makes its lease id the one that a lease returns to. A late release with that id
-    /// then frees the lock under its holder. Section: Late calls.
+    /// then frees the lock under its holder.
+    /// See `docs/internals/design/calls.md#late-calls`.
     ExtendRevivesId = "extend-revives-id",
     /// A stream that releases on disconnect ends a lease that another call of its owner relies on. Two
-    /// clients then hold the lock. Section: Late calls.
+    /// clients then hold the lock.
+    /// See `docs/internals/design/calls.md#late-calls`.
     DisconnectEndsAll = "disconnect-ends-all",
     /// A release does not check the lease id. A late release then frees the lock of another holder.
-    /// Section: Locks.
+    /// See `docs/internals/design/locks.md#lease-ids`.
     ReleaseByAnyone = "release-by-anyone",
     /// An extension does not check the lease id. A former holder then believes that it still holds
-    /// the lock. Section: Locks.
+    /// the lock.
+    /// See `docs/internals/design/locks.md#lease-ids`.
     ExtendByAnyone = "extend-by-anyone",
     /// All leases that one round grants have the same fencing token. Storage can then not tell
-    /// their holders apart. Section: Registers.
+    /// their holders apart.
+    /// See `docs/internals/protocol.md#a-change`.
     SecondTokenInRound = "second-token-in-round",
-    /// A free lock goes to any client that asks. Waiters may then never get it. Section: Locks.
+    /// A free lock goes to any client that asks. Waiters may then never get it.
+    /// See `docs/internals/design/locks.md#the-wait-queue`.
     WaitQueueIgnored = "wait-queue-ignored",
-    /// A lock can have any number of holders. Section: Locks.
+    /// A lock can have any number of holders.
+    /// See `docs/internals/design/locks.md#holders-and-the-limit`.
     LimitIgnored = "limit-ignored",
     /// A client with another limit can acquire a lock that is in use. It then gets in beside
-    /// holders that rely on a lower limit. Section: Locks.
+    /// holders that rely on a lower limit.
+    /// See `docs/internals/design/locks.md#holders-and-the-limit`.
     OtherLimitAccepted = "other-limit-accepted",
-    /// A client shares a lock that another client has for itself alone. Section: Locks.
+    /// A client shares a lock that another client has for itself alone.
+    /// See `docs/internals/design/locks.md#holders-and-the-limit`.
     ReaderBesideWriter = "reader-beside-writer",
     /// Clients that share a lock pass waiters that want it for themselves alone. These may then
-    /// never get it. Section: Locks.
+    /// never get it.
+    /// See `docs/internals/design/locks.md#the-wait-queue`.
     ReadersPassWriters = "readers-pass-writers",
     /// Leases that share a stamp use the earliest one instead of the latest. They then expire too
-    /// early. Section: Locks.
+    /// early.
+    /// See `docs/internals/design/locks.md#many-holders`.
     EarliestStampShared = "earliest-stamp-shared",
-    /// Others can have a lock before `min_hold` has passed. Section: Locks.
+    /// Others can have a lock before `min_hold` has passed.
+    /// See `docs/internals/design/locks.md#reserved-slots`.
     MinHoldIgnored = "min-hold-ignored",
     /// `min_hold` counts from an attempt whose outcome was unknown, so it may be over when the client gets
-    /// the lock. Section: Locks.
+    /// the lock.
+    /// See `docs/internals/design/locks.md#reserved-slots`.
     MinHoldFromLostGrant = "min-hold-from-lost-grant",
-    /// After one call of an owner has released the lock, abandoning another one ends its `min_hold`. Section: Locks.
+    /// After one call of an owner has released the lock, abandoning another one ends its `min_hold`.
+    /// See `docs/internals/design/locks.md#reserved-slots`.
     AbandonEndsMinHold = "abandon-ends-min-hold",
-    /// If an owner acquires a lock after its lease has expired, `min_hold` counts from the old grant. Section: Locks.
+    /// If an owner acquires a lock after its lease has expired, `min_hold` counts from the old grant.
+    /// See `docs/internals/design/locks.md#reserved-slots`.
     MinHoldFromExpiredLease = "min-hold-from-expired-lease",
-    /// `min_hold` passes while a call for several locks waits for the last one. Section: Locks.
+    /// `min_hold` passes while a call for several locks waits for the last one.
+    /// See `docs/internals/design/locks.md#reserved-slots`.
     MinHoldPassesInWait = "min-hold-passes-in-wait",
-    /// A repeated forced release ends the `lost_delay` that the first one has begun. Section: Locks.
+    /// A repeated forced release ends the `lost_delay` that the first one has begun.
+    /// See `docs/internals/design/locks.md#reserved-slots`.
     ForceEndsLostDelay = "force-ends-lost-delay",
-    /// Others can have a lost lock before `lost_delay` has passed. Section: Locks.
+    /// Others can have a lost lock before `lost_delay` has passed.
+    /// See `docs/internals/design/locks.md#reserved-slots`.
     LostDelayIgnored = "lost-delay-ignored",
     /// A call for several locks acquires them in the order of the request. Two such calls may then
-    /// wait for each other for ever. Section: Locks.
+    /// wait for each other for ever.
+    /// See `docs/internals/design/locks.md#several-locks`.
     LocksInAnyOrder = "locks-in-any-order",
     /// A release starts an attempt for a waiter that has one under way. If the first attempt succeeds and
-    /// that lease ends, the second grants the same lease id again. Section: Late calls.
+    /// that lease ends, the second grants the same lease id again.
+    /// See `docs/internals/design/calls.md#late-calls`.
     SecondAttemptForWaiter = "second-attempt-for-waiter",
-    /// A call that gets only some of its locks keeps them. Section: Locks.
+    /// A call that gets only some of its locks keeps them.
+    /// See `docs/internals/design/locks.md#several-locks`.
     AcquiresSome = "acquires-some",
     /// A session remembers only the latest lease of each lock. Its heartbeats then let the other
-    /// leases of a semaphore expire without a word, and their holders work on. Section: Locks.
+    /// leases of a semaphore expire without a word, and their holders work on.
+    /// See `docs/internals/design/locks.md#lease-ids`.
     OneLeaseOfEachLock = "one-lease-of-each-lock",
     /// Entries in the wait queue never expire. The waiters of a crashed daemon then block all
-    /// others. Liveness only. Section: Locks.
+    /// others. Liveness only.
+    /// See `docs/internals/design/locks.md#the-wait-queue`.
     EntriesNeverExpire = "entries-never-expire",
     /// Offers never expire. An offer to a crashed daemon then blocks the lock. Liveness only.
-    /// Section: Locks.
+    /// See `docs/internals/design/locks.md#offers`.
     OffersNeverExpire = "offers-never-expire",
     /// Waiting calls do not check the lock themselves. After a lost notification they then wait
-    /// until their deadline. Liveness only. Section: Locks.
+    /// until their deadline. Liveness only.
+    /// See `docs/internals/design/locks.md#offers`.
     NeverPolls = "never-polls",
     /// A lock that was acquired for a disconnected client is not released. It then stays blocked
-    /// until its lease expires. Liveness only. Section: Locks.
+    /// until its lease expires. Liveness only.
+    /// See `docs/internals/design/locks.md#repeated-and-abandoned-acquires`.
     NoAbandon = "no-abandon",
     /// The daemon extends leases of clients that do not answer. A client that hangs then blocks its
-    /// lock for ever. Liveness only. Section: Leases.
+    /// lock for ever. Liveness only.
+    /// See `docs/internals/design/calls.md#streams-and-pings`.
     ExtendsForTheSilent = "extends-for-the-silent",
 
     // Queues.
 
     /// An item from a node's index is leased without checking its agreed value. It may be leased or
-    /// done already. Section: Queues.
+    /// done already.
+    /// See `docs/internals/design/queues.md#claims`.
     IndexTrusted = "index-trusted",
     /// An item is leased with promises from fewer than q nodes. Two consumers can then get the same
-    /// item. Section: Queues.
+    /// item.
+    /// See `docs/internals/design/queues.md#claims`.
     LeasesOnFewer = "leases-on-fewer",
     /// An ack does not check the lease id. A consumer that lost its lease can then finish an item
-    /// that another is working on. Section: Queues.
+    /// that another is working on.
+    /// See `docs/internals/design/queues.md#leases-and-attempts`.
     AckByAnyone = "ack-by-anyone",
     /// Finished items are deleted at once. A repeated put then adds the item a second time.
-    /// Section: Garbage collection.
+    /// See `docs/internals/design/queues.md#puts`.
     DoneForgottenEarly = "done-forgotten-early",
     /// A lease that reached no consumer counts as an attempt. Items can then be dead without anyone
-    /// having seen them. Liveness only. Section: Queues.
+    /// having seen them. Liveness only.
+    /// See `docs/internals/design/queues.md#leases-and-attempts`.
     LostClaimsCount = "lost-claims-count",
-    /// A put with a known id replaces the item. A finished item is then delivered again. Section:
-    /// Queues.
+    /// A put with a known id replaces the item. A finished item is then delivered again.
+    /// See `docs/internals/design/queues.md#puts`.
     PutsAgain = "puts-again",
     /// A new lease of an item keeps the fencing token of the previous one. Storage can then not
-    /// tell the two consumers apart. Section: Queues.
+    /// tell the two consumers apart.
+    /// See `docs/internals/design/queues.md#leases-and-attempts`.
     ItemTokenStays = "item-token-stays",
-    /// An item that may expire is removed although its time is not over. It is then lost. Section:
-    /// Queues.
+    /// An item that may expire is removed although its time is not over. It is then lost.
+    /// See `docs/internals/design/queues.md#leases-and-attempts`.
     ExpiresAtOnce = "expires-at-once",
     /// An item is handed to a waiting consumer although earlier items may be ready. Items then
-    /// arrive in the wrong order. Order only. Section: Queues.
+    /// arrive in the wrong order. Order only.
+    /// See `docs/internals/design/queues.md#handoff`.
     HandsOffPastReady = "hands-off-past-ready",
     /// Nodes keep a daemon's marks on items that it does not need any more. Later items then
-    /// overtake the marked ones. Order only. Section: Queues.
+    /// overtake the marked ones. Order only.
+    /// See `docs/internals/design/queues.md#marks`.
     MarksOutlastUse = "marks-outlast-use",
     /// A claim skips items for which nodes have promised a higher ballot. A daemon whose clock is
-    /// behind then gets no items for a while. Liveness only. Section: Queues.
+    /// behind then gets no items for a while. Liveness only.
+    /// See `docs/internals/design/queues.md#claims`.
     OutbidLeftOut = "outbid-left-out",
     /// A node that misses an accept is not remembered if it answers after the quorum. It then lacks the value
-    /// until anti-entropy. Liveness only. Section: Repair and anti-entropy.
+    /// until anti-entropy. Liveness only.
+    /// See `docs/internals/protocol.md#repair-and-anti-entropy`.
     LateMissesIgnored = "late-misses-ignored",
     /// A daemon leases items that it has put although others may come first. They then overtake an item
-    /// that was given back. Order only. Section: Queues.
+    /// that was given back. Order only.
+    /// See `docs/internals/design/queues.md#own-items`.
     OwnItemsFirst = "own-items-first",
     /// A daemon goes on leasing the items that it has put when another item has come between them. Order
-    /// only. Section: Queues.
+    /// only.
+    /// See `docs/internals/design/queues.md#own-items`.
     OwnItemsKept = "own-items-kept",
-    /// The items of one put are sent in the wrong order. Order only. Section: Queues.
+    /// The items of one put are sent in the wrong order. Order only.
+    /// See `docs/internals/design/queues.md#puts`.
     PutsScattered = "puts-scattered",
 
     // Growing and shrinking.
-    /// A node leaves without a drain. Breaks: an acknowledged write is never lost. Section: Reconfiguration.
+    /// A node leaves without a drain. Breaks: an acknowledged write is never lost.
+    /// See `docs/internals/design/membership.md#the-drain`.
     RemovedUndrained = "removed-undrained",
     /// A drain compares accepted ballots, but no promises. Breaks: an acknowledged write is never lost.
-    /// Section: Reconfiguration.
+    /// See `docs/internals/design/membership.md#the-drain`.
     DrainIgnoresPromises = "drain-ignores-promises",
-    /// A drain leaves the floors as they are. Breaks: tokens only grow. Section: Reconfiguration.
+    /// A drain leaves the floors as they are. Breaks: tokens only grow.
+    /// See `docs/internals/design/membership.md#the-drain`.
     DrainIgnoresFloors = "drain-ignores-floors",
     /// A round counts by the size that the cluster had when it began. Breaks: an acknowledged write is
-    /// never lost. Section: Reconfiguration.
+    /// never lost.
+    /// See `docs/internals/protocol.md#reconfiguration`.
     RoundKeepsSize = "round-keeps-size",
     /// A new node is one of the N before it has its copy. One failure then stops a cluster of three.
-    /// Liveness only. Section: Reconfiguration.
+    /// Liveness only.
+    /// See `docs/internals/protocol.md#reconfiguration`.
     NewNodeCountedEarly = "new-node-counted-early",
     /// A resize replaces one that is under way, so that a node without a copy is one of the N. Liveness
-    /// only. Section: Reconfiguration.
+    /// only.
+    /// See `docs/internals/design/membership.md#one-resize-at-a-time`.
     ResizesOverlap = "resizes-overlap",
 
     // Export and import.
-    /// An export reads the keys of one member. Breaks: it has every acknowledged write. Section: Export
-    /// and import.
+    /// An export reads the keys of one member. Breaks: it has every acknowledged write.
+    /// See `docs/internals/design/backup.md#export`.
     ExportsFromOne = "exports-from-one",
-    /// An import relies on the clock for new tokens. Breaks: tokens only grow. Section: Export and import.
+    /// An import relies on the clock for new tokens. Breaks: tokens only grow.
+    /// See `docs/internals/design/backup.md#import`.
     ImportIgnoresTokens = "import-ignores-tokens",
 
     // Effects, schedules, groups and limits.
 
     /// An effect needs no ticket. Breaks: each effect happens once.
-    /// Section: Effects.
+    /// See `docs/internals/design/workflows.md#effects`.
     EffectsWithoutTicket = "effects-without-ticket",
     /// The effects of a failed ack are carried out. Breaks: a failed ack has no effects.
-    /// Section: Effects.
+    /// See `docs/internals/design/workflows.md#effects`.
     EffectsWithoutCommit = "effects-without-commit",
     /// A plan is dropped while its ack may still succeed. Breaks: each effect happens once.
-    /// Section: Effects.
+    /// See `docs/internals/design/workflows.md#effects`.
     OpenPlansDropped = "open-plans-dropped",
     /// Garbage collection removes tickets of plans that exist. Breaks: each effect happens once.
-    /// Section: Effects.
+    /// See `docs/internals/design/workflows.md#effects`.
     LiveTicketsSwept = "live-tickets-swept",
     /// No daemon finishes what another one began. Breaks: each effect happens once.
-    /// Section: Background jobs.
+    /// See `docs/internals/design/workflows.md#chores`.
     NoChores = "no-chores",
-    /// Chores are done in the order of the nodes, so one team's schedules delay another's. Section: Background jobs.
+    /// Chores are done in the order of the nodes, so one team's schedules delay another's.
+    /// See `docs/internals/design/workflows.md#chores`.
     ChoresInOneOrder = "chores-in-one-order",
     /// A schedule commits an occurrence that another daemon has put. Breaks: one item for each occurrence.
-    /// Section: Schedules.
+    /// See `docs/internals/design/workflows.md#schedules`.
     OccurrenceUnchecked = "occurrence-unchecked",
     /// A daemon's clock decides whether an occurrence is due. Breaks: no occurrence is early.
-    /// Section: Schedules.
+    /// See `docs/internals/design/workflows.md#schedules`.
     ScheduleByOwnClock = "schedule-by-own-clock",
     /// A schedule does not check its last item. Breaks: no overlap if it skips overlapping occurrences.
-    /// Section: Schedules.
+    /// See `docs/internals/design/workflows.md#overlapping-occurrences`.
     OverlapIgnored = "overlap-ignored",
     /// An item that is committed, but not in its queue yet, counts as finished. Breaks: the same.
-    /// Section: Schedules.
+    /// See `docs/internals/design/workflows.md#overlapping-occurrences`.
     PendingPutIgnored = "pending-put-ignored",
     /// The turn is passed on although another daemon has done so. Breaks: one item of a group at a time.
-    /// Section: FIFO groups.
+    /// See `docs/internals/design/groups.md#turns`.
     TurnUnchecked = "turn-unchecked",
     /// An item that was given back loses its turn. Breaks: order within a group.
-    /// Section: FIFO groups.
+    /// See `docs/internals/design/groups.md#turns`.
     TurnEndsAtNack = "turn-ends-at-nack",
     /// The next item does not wait for the effects of an ack. Breaks: order within a group.
-    /// Section: FIFO groups.
+    /// See `docs/internals/design/groups.md#turns`.
     TurnEndsBeforeEffects = "turn-ends-before-effects",
     /// The daemons' clocks order the items of a group. Breaks: order within a group.
-    /// Section: FIFO groups.
+    /// See `docs/internals/design/groups.md#turns`.
     OrderByClock = "order-by-clock",
     /// The next item of a group is taken from one scan of the indexes. Breaks: order within a group.
-    /// Section: FIFO groups.
+    /// See `docs/internals/design/groups.md#turns`.
     FirstScanTrusted = "first-scan-trusted",
     /// Accepts leave no reminders. A group then stands still after an interrupted call. Liveness only.
-    /// Section: Interrupted calls.
+    /// See `docs/internals/design/groups.md#reminders`.
     NoReminders = "no-reminders",
     /// A put takes the turn that was given in advance, however late. Breaks: one item of a group at a time.
-    /// Section: FIFO groups.
+    /// See `docs/internals/design/groups.md#the-turn-in-advance`.
     LateTurnTaken = "late-turn-taken",
     /// A turn whose item is missing is passed on without a write to that item. Breaks: one item of a group
-    /// at a time. Section: FIFO groups.
+    /// at a time.
+    /// See `docs/internals/design/groups.md#the-turn-in-advance`.
     TurnUnfenced = "turn-unfenced",
     /// A put takes the turn of an idle group although items are blocked. Breaks: the order of a group.
-    /// Section: FIFO groups.
+    /// See `docs/internals/design/groups.md#the-turn-in-advance`.
     TurnPastBlocked = "turn-past-blocked",
     /// An item gets the turn although the one before it in its call is still a draft. Breaks: the order of a
-    /// call. Section: FIFO groups.
+    /// call.
+    /// See `docs/internals/design/groups.md#puts-of-several-items`.
     LinksIgnored = "links-ignored",
     /// Drafts are confirmed although an earlier item of their call was not stored. Breaks: the order of a
-    /// call. Section: FIFO groups.
+    /// call.
+    /// See `docs/internals/design/groups.md#puts-of-several-items`.
     GapsConfirmed = "gaps-confirmed",
     /// A put whose draft was removed takes a done item from an earlier use of the id for its own. Breaks: no
-    /// acknowledged item is lost. Section: FIFO groups.
+    /// acknowledged item is lost.
+    /// See `docs/internals/design/groups.md#puts-of-several-items`.
     EarlierItemConfirms = "earlier-item-confirms",
-    /// A put draws one order, whatever its number of items. Breaks: the order of a group. Section: FIFO groups.
+    /// A put draws one order, whatever its number of items. Breaks: the order of a group.
+    /// See `docs/internals/design/groups.md#puts-of-several-items`.
     OrdersNotRaised = "orders-not-raised",
     /// A turn ends when an effect puts the id of its item again. Breaks: the next item sees all effects.
-    /// Section: FIFO groups.
+    /// See `docs/internals/design/groups.md#turns`.
     NewItemEndsTurn = "new-item-ends-turn",
-    /// An item whose last lease has expired is ready until a consumer asks for it. Section: Queues.
+    /// An item whose last lease has expired is ready until a consumer asks for it.
+    /// See `docs/internals/design/queues.md#leases-and-attempts`.
     LastLeaseStaysReady = "last-lease-stays-ready",
-    /// A purge or redrive of all items also changes those that came after it began. Section: Queues.
+    /// A purge or redrive of all items also changes those that came after it began.
+    /// See `docs/internals/design/queues.md#purge-and-redrive`.
     LaterItemsEdited = "later-items-edited",
     /// An item that gets the turn keeps the place of its put. Breaks: groups take turns.
-    /// Section: FIFO groups.
+    /// See `docs/internals/design/groups.md#turns`.
     TurnKeepsPlace = "turn-keeps-place",
     /// A redriven item does not wait for the turn. Breaks: one item of a group at a time.
-    /// Section: FIFO groups.
+    /// See `docs/internals/design/groups.md#turns`.
     RedriveKeepsTurn = "redrive-keeps-turn",
     /// Only the read before a claim checks the limits of a queue. Breaks: limits hold over all daemons.
-    /// Section: Rate and concurrency limits.
+    /// See `docs/internals/design/limits.md#permits`.
     LimitsUnchecked = "limits-unchecked",
     /// The slot of an expired lease is freed while the lease can be extended. Breaks: limits hold over all
     /// daemons.
-    /// Section: Rate and concurrency limits.
+    /// See `docs/internals/design/limits.md#permits`.
     ExpiredLeaseStays = "expired-lease-stays",
     /// The limiter of a queue does not count its shares. Breaks: limits hold over all daemons.
-    /// Section: Rate and concurrency limits.
+    /// See `docs/internals/design/limits.md#shares`.
     SharesUncounted = "shares-uncounted",
     /// A daemon delivers items under a share that has expired. Breaks: limits hold over all daemons.
-    /// Section: Rate and concurrency limits.
+    /// See `docs/internals/design/limits.md#when-a-share-shrinks-or-ends`.
     ExpiredShareUsed = "expired-share-used",
     /// A daemon uses its share after the limits have changed. Breaks: limits hold over all daemons.
-    /// Section: Rate and concurrency limits.
+    /// See `docs/internals/design/limits.md#when-a-share-shrinks-or-ends`.
     ShareOutlastsSettings = "share-outlasts-settings",
     /// A daemon ignores that the holder of a share knows of a lower limit. Breaks: limits hold over all daemons.
-    /// Section: Rate and concurrency limits.
+    /// See `docs/internals/design/limits.md#when-a-share-shrinks-or-ends`.
     HigherLimitUsed = "higher-limit-used",
     /// A share shrinks below what its holder uses. Breaks: limits hold over all daemons.
-    /// Section: Rate and concurrency limits.
+    /// See `docs/internals/design/limits.md#when-a-share-shrinks-or-ends`.
     ShareShrinksAtOnce = "share-shrinks-at-once",
     /// A closed share is removed while its items still count. Breaks: limits hold over all daemons.
-    /// Section: Rate and concurrency limits.
+    /// See `docs/internals/design/limits.md#when-a-share-shrinks-or-ends`.
     ClosedShareForgotten = "closed-share-forgotten",
     /// A share is trimmed although it was opened again. Breaks: limits hold over all daemons.
-    /// Section: Rate and concurrency limits.
+    /// See `docs/internals/design/limits.md#when-a-share-shrinks-or-ends`.
     TrimUnchecked = "trim-unchecked",
 
     // Keys.
 
-    /// A read trusts the first answer. It may then miss an acknowledged write. Section: Reading.
+    /// A read trusts the first answer. It may then miss an acknowledged write.
+    /// See `docs/internals/protocol.md#reading`.
     ReadsFromOne = "reads-from-one",
     /// An expired value is reported as absent before its removal is committed. The next read may
-    /// then return it again. Section: Keys.
+    /// then return it again.
+    /// See `docs/internals/design/keys.md#expiry-of-a-key`.
     AbsentUnagreed = "absent-unagreed",
-    /// Request ids are ignored. A repeated request is then applied twice. Section: Keys.
+    /// Request ids are ignored. A repeated request is then applied twice.
+    /// See `docs/internals/design/keys.md#request-ids`.
     RequestIdIgnored = "request-id-ignored",
     /// A write with a lower fencing token than the key has seen is applied. A former lock holder
-    /// can then overwrite the new holder's data. Section: Keys.
+    /// can then overwrite the new holder's data.
+    /// See `docs/internals/design/keys.md#fences`.
     FenceIgnored = "fence-ignored",
     /// A write with the same fencing token as the previous one is refused. A lock holder can then
-    /// write only once. Liveness only. Section: Keys.
+    /// write only once. Liveness only.
+    /// See `docs/internals/design/keys.md#fences`.
     FenceRefusesEqual = "fence-refuses-equal",
     /// Fencing tokens are deleted together with the value. A former lock holder can then write the
-    /// key again. Section: Keys.
+    /// key again.
+    /// See `docs/internals/design/keys.md#fences`.
     FencesGoWithValue = "fences-go-with-value",
     /// A request that changed nothing is not remembered. Its repetition may then change something.
-    /// Section: Keys.
+    /// See `docs/internals/design/keys.md#request-ids`.
     NoOpUnremembered = "no-op-unremembered",
     /// Request ids are remembered for ever. Deleted keys then take up memory for ever. Liveness
-    /// only. Section: Garbage collection.
+    /// only.
+    /// See `docs/internals/design/keys.md#request-ids`.
     RequestsNeverExpire = "requests-never-expire",
     /// A watch only reads keys after a notification. If one gets lost, the watcher then misses the
-    /// change. Liveness only. Section: Keys.
+    /// change. Liveness only.
+    /// See `docs/internals/design/keys.md#watches`.
     WatchNeverScans = "watch-never-scans",
     /// A watch reports version zero for the removal of a key whose register was deleted. Versions
-    /// then go backwards. Section: Keys.
+    /// then go backwards.
+    /// See `docs/internals/design/keys.md#watches`.
     WatchForgetsVersions = "watch-forgets-versions",
     /// If the outcome of a request is unknown and its last repetition was not applied, the request
-    /// is reported as not applied. An earlier attempt may have succeeded. Section: The retry rule.
+    /// is reported as not applied. An earlier attempt may have succeeded.
+    /// See `docs/internals/protocol.md#the-retry-rule`.
     RepeatForgetsDoubt = "repeat-forgets-doubt",
     /// Versions are counted instead of taken from ballots. After a key was deleted, its versions
-    /// then start again. Section: Keys.
+    /// then start again.
+    /// See `docs/internals/design/keys.md#versions`.
     VersionsCounted = "versions-counted",
     /// The warm path never checks whether something has expired. In a key that is written often,
-    /// values and requests then never expire. Section: The warm path.
+    /// values and requests then never expire.
+    /// See `docs/internals/protocol.md#the-warm-path`.
     WarmNeverExpires = "warm-never-expires",
 }
 

@@ -6,7 +6,7 @@
 //! one. A daemon that does not support the level serves nothing.
 //!
 //! [`Kind::level`](crate::consensus::register::Kind::level) says which level a change needs, and the registers
-//! refuse it below that. To store something new, see "Add a level" in `docs/contributing.md`.
+//! refuse it below that. To store something new, see `docs/contributing.md#add-a-level`.
 
 use std::fmt;
 

@@ -196,8 +196,9 @@ pub const BATCH_READ_BYTES_MAX: usize = BATCH_BYTES_MAX;
 pub const CHANGESET_MAX: usize = 128;
 /// Number of changes that may wait for one register in one daemon.
 pub const CHANGES_QUEUED_MAX: usize = 16_384;
-/// Number of earlier vids that a value remembers; the retry rule (protocol, "The retry rule") needs
-/// them. With eight, 2 of 120 test runs with 64 concurrent writers ended with an unknown outcome.
+/// Number of earlier vids that a value remembers; the retry rule
+/// (`docs/internals/protocol.md#the-retry-rule`) needs them. With eight, 2 of 120 test runs with 64
+/// concurrent writers ended with an unknown outcome.
 pub const RECENT_MAX: usize = 16;
 /// Maximum number of entries on a list page.
 pub const PAGE_SIZE_MAX: usize = 1_000;

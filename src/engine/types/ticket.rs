@@ -1,4 +1,4 @@
-//! [`Ticket`]: makes an effect happen exactly once ("Effects" in `src/engine/workflow/DESIGN.md`).
+//! [`Ticket`]: makes an effect happen exactly once (`docs/internals/design/workflows.md#effects`).
 
 use bytes::Bytes;
 

@@ -98,7 +98,8 @@ impl Ballot {
     pub const BYTES: usize = 16;
 
     /// Whether version 0.6 has stored a value under this ballot without a prepare. It is below all other
-    /// ballots, and its value needs all N nodes instead of a quorum (protocol, "Fast ballots").
+    /// ballots, and its value needs all N nodes instead of a quorum
+    /// (`docs/internals/design/earlier-versions.md#fast-ballots`).
     pub fn is_fast(self) -> bool {
         self.token == Token::ZERO && self != Self::ZERO
     }

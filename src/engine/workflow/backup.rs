@@ -1,5 +1,5 @@
 //! Exports items and keys. A backup has no plans, so it must have the results of effects that have not
-//! happened yet. See "Export and import" in `src/engine/consensus/DESIGN.md`.
+//! happened yet. See `docs/internals/design/backup.md#effects-in-an-export`.
 
 use std::collections::HashMap;
 

@@ -1,7 +1,7 @@
 //! `majorityd cluster adopt`: makes the configured servers a cluster of their own, with the data that
 //! they have. The daemons then recover it as after a power cut.
 //!
-//! "Split-brain prevention" in `src/engine/consensus/DESIGN.md` has the reasons.
+//! `docs/internals/design/identity.md#adoption` has the reasons.
 
 use std::collections::BTreeSet;
 

@@ -1,7 +1,7 @@
 //! Tells nodes that got a stamp late how old it is, so that its timer does not start again.
 //!
-//! A node only learns an age that q nodes confirm. "Timers keep their age" in
-//! `src/engine/consensus/DESIGN.md` has the reasons.
+//! A node only learns an age that q nodes confirm. `docs/internals/design/clocks.md#timers-keep-their-age`
+//! has the reasons.
 
 use std::time::Duration;
 

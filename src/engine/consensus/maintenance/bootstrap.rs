@@ -1,5 +1,5 @@
 //! Founds a new cluster and ends its wait, after an operator has declared that no client can have a lease
-//! from before. "Bootstrap" in `src/engine/consensus/DESIGN.md` has the reasons for the wait.
+//! from before. `docs/internals/design/identity.md#the-wait-after-a-founding` has the reasons for the wait.
 
 use std::time::Duration;
 

@@ -2,8 +2,8 @@
 //!
 //! A value that two of three nodes accepted is on two of four after a node was added. If one of these two
 //! left, a quorum of the other three could miss it. In the same way, a value may be on only one member after a node
-//! was put out, and that member's failure would lose it. "Reconfiguration" and "When a node loses its data" in
-//! `docs/internals/protocol.md` have the reasons.
+//! was put out, and that member's failure would lose it. `docs/internals/design/membership.md#the-drain` and
+//! `docs/internals/design/membership.md#nodes-that-are-out` have the reasons.
 
 use std::sync::{Arc, Weak};
 use std::time::Duration;

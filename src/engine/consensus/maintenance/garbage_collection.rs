@@ -7,7 +7,7 @@
 //! Removing a register takes two steps, with a pause in between. First all members must have the same ballot, q
 //! of them from a round and not from a copy. Then, under the same member list, each member removes the
 //! record if it has not changed since, and remembers its promise in the floor. Nothing is removed
-//! while a node joins. "Garbage collection" in `docs/internals/protocol.md` has the reasons.
+//! while a node joins. `docs/internals/protocol.md#garbage-collection` has the reasons.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};

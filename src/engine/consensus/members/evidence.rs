@@ -1,8 +1,8 @@
 //! [`Evidence`]: the state of the servers before a recovery. [`Evidence::verdict`] concludes which data to keep, how long
 //! to wait, and what may be lost. Pure.
 //!
-//! A short wait and "nothing was lost" need a yes from q nodes. Unknown counts as no. "When a majority loses
-//! its data" in `docs/internals/protocol.md` has the reasons.
+//! A short wait and "nothing was lost" need a yes from q nodes. Unknown counts as no.
+//! `docs/internals/design/recovery.md#evidence` has the reasons.
 
 use std::fmt;
 

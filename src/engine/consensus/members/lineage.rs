@@ -1,6 +1,6 @@
 //! [`Lineage`]: tells a cluster from its copies, which have the same id. Pure.
 //!
-//! "Split-brain prevention" in `src/engine/consensus/DESIGN.md` has the reasons.
+//! `docs/internals/design/identity.md#a-copy-is-another-cluster` has the reasons.
 
 use super::list_state::ListAnswer;
 use super::witnesses::Witnesses;

@@ -16,8 +16,8 @@
 //!   literature on group membership.
 //! * [`history`]: events and problems, for operators.
 //!
-//! "Membership" in `docs/internals/protocol.md` has the reasons. Reading and changing the list
-//! is up to [`maintenance::membership`](super::maintenance::membership).
+//! `docs/internals/protocol.md#membership` has the reasons. Reading and changing the list is up to
+//! [`maintenance::membership`](super::maintenance::membership).
 
 pub mod change;
 pub mod evidence;

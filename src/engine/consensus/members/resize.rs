@@ -1,7 +1,7 @@
 //! [`ResizeRequest`]: turns an operator's request into the resize in the member list. Pure.
 //!
 //! A resize leaves the N nodes as they are. They change when a join or a drain ends, and those begin only
-//! under a committed resize. "Reconfiguration" in `docs/internals/protocol.md` has the reasons.
+//! under a committed resize. `docs/internals/protocol.md#reconfiguration` has the reasons.
 
 use super::{Member, MemberList, MemberState, Resize};
 use crate::runtime::mutant;

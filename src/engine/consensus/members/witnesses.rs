@@ -1,7 +1,7 @@
 //! [`Witnesses`]: the reports and sightings on the servers. They show whether a server
 //! without an incarnation id is a member or only has its place. Pure.
 //!
-//! "Split-brain prevention" in `src/engine/consensus/DESIGN.md` has the reasons.
+//! `docs/internals/design/identity.md#locations-and-nodes-in-use` has the reasons.
 
 use std::time::Duration;
 

@@ -153,7 +153,7 @@ pub struct Publish {
 
 /// The facts about an attempt that a change may use.
 pub struct Attempt<'a> {
-    /// The attempt's ballot. Its token is the only new fencing token that the round may hand out.
+    /// The attempt's ballot. Each change of the round derives its own token from it ([`Attempt::token`]).
     pub ballot: Ballot,
     /// The ages of the value's stamps.
     pub ages: &'a Ages,

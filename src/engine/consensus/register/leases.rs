@@ -5,8 +5,7 @@
 //! expired, and the grant that came after it may be lost. But while a lease is valid by the clock
 //! of the daemon that granted it, no other client can have got the lock or the item. So each daemon
 //! remembers the ends of the leases that it has granted or extended, and during the wait after a
-//! recovery only those can be extended. See "When a majority loses its data" in
-//! `docs/internals/protocol.md`.
+//! recovery only those can be extended. See `docs/internals/protocol.md#when-a-majority-loses-its-data`.
 
 use parking_lot::Mutex;
 use std::collections::HashMap;

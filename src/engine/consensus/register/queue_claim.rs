@@ -3,7 +3,7 @@
 //!
 //! Each node chooses items by its own index, so nodes may choose differently: they may have seen
 //! other changes, or several daemons may be claiming at once. An item that q nodes have promised
-//! can be leased without another prepare. See "Queues" in `src/engine/queue/DESIGN.md`.
+//! can be leased without another prepare. See `docs/internals/design/queues.md#claims`.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

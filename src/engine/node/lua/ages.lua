@@ -1,5 +1,5 @@
--- ages and backdate: how a node that got a stamp late learns how old it is (protocol, "Timers keep
--- their age").
+-- ages and backdate: how a node that got a stamp late learns how old it is
+-- (`docs/internals/design/clocks.md#timers-keep-their-age`).
 --
 -- Needs: sub, head_of, now_us, stamps_in, time_of, is_damaged, time_bytes, time_now, times_now, visit_records, rewrite
 -- Changes: operations

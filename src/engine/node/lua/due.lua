@@ -1,5 +1,6 @@
--- due: hands out the registers that garbage collection has to see to (protocol, "Garbage collection").
--- quick.lua and index.lua add the entries. An entry may be too early, so its record decides.
+-- due: hands out the registers that garbage collection has to see to
+-- (`docs/internals/design/maintenance.md#the-due-index`). quick.lua and index.lua add the entries. An entry
+-- may be too early, so its record decides.
 --
 -- Needs: sub, now_us, wait_of, additions, guard_of, stamps_in, times_in, is_damaged, after_jump, times_now
 -- Needs: removals, append, age_of, second_in, add_due, write_index, column_of, visit_records, text, between

@@ -1,5 +1,5 @@
--- The roster: the few daemons that look after the cluster while the others stand by (protocol, "Duty and
--- standby"). report.lua uses it.
+-- The roster: the few daemons that look after the cluster while the others stand by
+-- (`docs/internals/design/maintenance.md#duty-and-standby`). report.lua uses it.
 --
 -- Needs: unpack_all, now_us
 -- Offers: duty_in, enlist, ids_in

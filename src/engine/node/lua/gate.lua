@@ -1,5 +1,5 @@
 -- The gate: a batch may only touch records if the node record belongs to this cluster, and if the
--- daemon has the same member list as the node (protocol, "Membership").
+-- daemon has the same member list as the node (`docs/internals/protocol.md#membership`).
 --
 -- Needs: byte, sub, find, pack, unpack_all, raws, list_vid, known_id, known_writes, older_id, older_writes
 -- Offers: raw_node, cluster_id, run, incarnation, aside, phase, writes, info, own_list, shut

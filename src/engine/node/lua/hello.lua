@@ -1,5 +1,5 @@
 -- hello: the script of the handshake. A daemon runs it with EVAL once per connection, before it
--- loads the batch script (protocol, "The handshake").
+-- loads the batch script (`docs/internals/design/data-loss.md#the-handshake`).
 --
 -- ARGV[1]: the server's run_id, as INFO returned it on this connection, followed by the replication
 -- id that the daemon saw a moment ago, if it did.

@@ -1,7 +1,8 @@
 -- found, begin_join, merge, lacking and end_join: how a node gets an incarnation id, and the data of other
--- nodes (protocol, "Bootstrap" and "When a node loses its data"). They ignore the gate, because
--- a node without an incarnation serves no other operations. All of them answer ACCEPTED, or {CONFLICT,
--- promise on the member list}.
+-- nodes (`docs/internals/design/identity.md#founding` and
+-- `docs/internals/protocol.md#when-a-node-loses-its-data`). They ignore the gate, because a node without an
+-- incarnation serves no other operations. All of them answer ACCEPTED, or {CONFLICT, promise on the member
+-- list}.
 --
 -- Needs: byte, sub, head_of, now_us, incarnation, phase, own_list, below, stamps_in, is_damaged, time_bytes, times_of
 -- Needs: load, rewrite, store_node, raise_floor, is_current, refused

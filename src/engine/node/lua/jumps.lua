@@ -1,6 +1,6 @@
--- What the latest jump of this node's clock means for the times of stamps (protocol, "Clock jumps"), and how
--- old a stamp is by a daemon's checkpoints. Times in records stay as they are until a prepare: if the clock
--- jumps again, they may be right.
+-- What the latest jump of this node's clock means for the times of stamps
+-- (`docs/internals/design/clocks.md#clock-jumps`), and how old a stamp is by a daemon's checkpoints. Times in
+-- records stay as they are until a prepare: if the clock jumps again, they may be right.
 --
 -- Needs: sub, pack, unpack_all, head_of, now_us, now, checkpoints, setback, times_in
 -- Offers: load_clock, has_jumped, time_bytes, after_jump, time_now, times_now, record_now, measured_left

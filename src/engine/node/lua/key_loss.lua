@@ -1,5 +1,5 @@
 -- Decides whether a server may have deleted keys by itself: by eviction, or for a slot that was partly migrated
--- (protocol, "Eviction detection"). Pure.
+-- (`docs/internals/design/data-loss.md#eviction-detection`). Pure.
 --
 -- Offers: loss_between
 

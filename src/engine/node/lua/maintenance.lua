@@ -103,10 +103,10 @@ operations[DIGESTS] = function(keys)
   return { DIGESTS_OF, rows }
 end
 
--- forget: deletes records without content (protocol, "Garbage collection"), given as key, ballot and
--- promised token in turn. A record is deleted only if it still has this ballot and no promise above
--- the token; otherwise a daemon is about to write it. The floor rises to the highest deleted
--- promise. If records are large, the last ones stay, and come again.
+-- forget: deletes records without content (`docs/internals/protocol.md#garbage-collection`), given as key,
+-- ballot and promised token in turn. A record is deleted only if it still has this ballot and no promise
+-- above the token; otherwise a daemon is about to write it. The floor rises to the highest deleted promise.
+-- If records are large, the last ones stay, and come again.
 --
 -- Answers: {FORGOTTEN, number of deleted records}.
 operations[FORGET] = function(rows)
@@ -129,8 +129,8 @@ operations[FORGET] = function(rows)
   return { FORGOTTEN, #gone }
 end
 
--- discard: deletes a damaged record, if the node has the incarnation id `id` (protocol, "Damaged records"). With
--- the member list, the incarnation id goes, too.
+-- discard: deletes a damaged record, if the node has the incarnation id `id`
+-- (`docs/internals/design/data-loss.md#damaged-records`). With the member list, the incarnation id goes, too.
 --
 -- Answers: ACCEPTED, also if there was nothing to delete.
 operations[DISCARD] = function(key, id)

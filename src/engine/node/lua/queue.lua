@@ -1,4 +1,5 @@
--- claim, census, first_blocked and occupied: operations on a whole queue (protocol, "Queues").
+-- claim, census, first_blocked and occupied: operations on a whole queue
+-- (`docs/internals/design/queues.md#claims`).
 --
 -- Needs: byte, sub, now_us, floor, spent, additions, number_in, below, state_of, stamps_in, times_in, is_damaged
 -- Needs: load_clock, times_now, measured_left, removals, append, due_bytes, timed, score_of, move, write_index, prepare

@@ -8,7 +8,7 @@
 -- Offers: floor, spent, answers, changes, left, additions, dues, news
 
 -- The highest promise of any deleted record. It keeps late messages from bringing deleted records
--- back (protocol, "Garbage collection").
+-- back (`docs/internals/protocol.md#garbage-collection`).
 floor = raws[RAW_FLOOR] ~= '' and raws[RAW_FLOOR] or ZERO
 local floor_token = head_of(floor, 1)
 

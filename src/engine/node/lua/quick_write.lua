@@ -4,8 +4,8 @@
 -- Needs: is_saved, has_others, wakes, saves_stats, changes, left, additions, dues, news, announce
 -- Offers: is_done, wrote, is_full, refusal, is_watched
 
--- From here on, a batch of promises stays out of the append-only file, so it waits for no sync (protocol,
--- "Durability and fsync"). A server that forbids this call saves the batch.
+-- From here on, a batch of promises stays out of the append-only file, so it waits for no sync
+-- (`docs/internals/design/durability.md#unsaved-promises`). A server that forbids this call saves the batch.
 if not is_saved and not saves_stats then
   pcall(redis.set_repl, redis.REPL_NONE)
 end

@@ -1,5 +1,5 @@
--- accept, prepare and read: the operations on one register (protocol, "Registers"). Each gets the
--- key and its record, or false if there is none, and returns the answer, and the record to store if
+-- accept, prepare and read: the operations on one register (`docs/internals/protocol.md#registers`). Each
+-- gets the key and its record, or false if there is none, and returns the answer, and the record to store if
 -- it changes.
 --
 -- Needs: byte, sub, head_of, now_us, now, floor, below, guard_of, stamps_in, time_of, is_damaged
@@ -13,7 +13,7 @@ local function is_forgotten(ballot)
 end
 
 -- Returns the times since when this node has held the stamps of a new record: as in the old record
--- if that has the stamp, otherwise now (protocol, "Expiry").
+-- if that has the stamp, otherwise now (`docs/internals/protocol.md#expiry`).
 function times_of(record, was)
   local count, at = stamps_in(record)
   if not was or count == 0 then

@@ -1,5 +1,5 @@
 -- reminders: deletes those that are `done`. Then returns up to `limit` that are due, and postpones them, so
--- that they come again if the daemon dies (protocol, "Interrupted calls").
+-- that they come again if the daemon dies (`docs/internals/design/groups.md#reminders`).
 --
 -- Needs: additions, append, write_index, range, now_ms, text
 -- Changes: operations

@@ -1,6 +1,7 @@
 -- report and missed: store on this node what daemons know about the other nodes, so that it survives
--- the daemons (protocol, "Repair and anti-entropy" and "Split-brain prevention"). read_reports: returns it without a
--- write. inventory: counts what this node has, and lists the daemons that have reported.
+-- the daemons (`docs/internals/protocol.md#reports` and
+-- `docs/internals/design/identity.md#locations-and-nodes-in-use`). read_reports: returns it without a write. inventory:
+-- counts what this node has, and lists the daemons that have reported.
 --
 -- Needs: pack, unpack_all, now_us, list_vid, checkpoints, incarnation, phase, own_list, shut, highest_in_run, key_loss
 -- Needs: line, setback, highest, load_clock, range, node, try_nothing, store_moved_node, listed_of

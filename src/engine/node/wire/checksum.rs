@@ -1,4 +1,4 @@
-//! The two checksums after the value in a record (protocol, "Damaged records").
+//! The two checksums after the value in a record (`docs/internals/design/data-loss.md#damaged-records`).
 //!
 //! The *seal* covers the header. It has the ballot's token in 7 bytes, and then the CRC-32 of everything
 //! from the ballot to the end of the history, except for the flag "copied", which nodes change.
@@ -7,7 +7,7 @@
 //! of the value's vid, the value, the seal and those two bytes. The vid is stored as its distance from the
 //! ballot, so the ballot's token is covered, too.
 //!
-//! Versions before 0.10 take the seal for a part of the value, and those before 0.7 also the checksum. They
+//! Versions before 0.10 take the seal for a part of the value, and those before 0.9 also the checksum. They
 //! ignore these bytes, and keep them when they write the same value again. The header is then another one, so
 //! a seal only applies under its own token. A digest of the token would not do: with a collision, the
 //! record would count as damaged on all nodes.

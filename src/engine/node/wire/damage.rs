@@ -1,5 +1,5 @@
 //! Finds damage in stored records, and makes the records that stand in for damaged ones on a joining node
-//! (protocol, "Damaged records").
+//! (`docs/internals/design/data-loss.md#damaged-records`).
 
 use bytes::Bytes;
 use ring::digest;

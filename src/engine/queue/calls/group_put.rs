@@ -1,5 +1,5 @@
 //! [`GroupPut`]: stores the items that one call has for one group, in a number of round trips that does not
-//! depend on their number. See "FIFO groups" in `src/engine/queue/DESIGN.md`.
+//! depend on their number. See `docs/internals/design/groups.md#puts-of-several-items`.
 
 use futures::{FutureExt, future};
 

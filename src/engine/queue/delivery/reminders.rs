@@ -1,5 +1,5 @@
-//! [`Reminders`]: the nodes note each item that a daemon has to see to, until one has. See "Interrupted calls" in
-//! `src/engine/queue/DESIGN.md`.
+//! [`Reminders`]: the nodes note each item that a daemon has to see to, until one has. See
+//! `docs/internals/design/groups.md#reminders`.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

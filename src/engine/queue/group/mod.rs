@@ -1,5 +1,5 @@
 //! Groups: only one item of a group has the turn, and the others are blocked. A [`Group`] changes no item: it
-//! says which one is next, and its caller begins the turn. See "FIFO groups" in `src/engine/queue/DESIGN.md`.
+//! says which one is next, and its caller begins the turn. See `docs/internals/design/groups.md#turns`.
 
 mod next;
 pub mod value;

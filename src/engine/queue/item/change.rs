@@ -1,5 +1,5 @@
 //! How an item changes: pure functions from one value to the next, and
-//! an answer (section "Queues" of `src/engine/queue/DESIGN.md`).
+//! an answer (`docs/internals/design/queues.md`).
 //!
 //! Whether a lease or a delay has expired is decided from the ages in the answers to the change's
 //! own prepare. The change that leases an item also counts the attempt, so each attempt is counted

@@ -1,4 +1,4 @@
-//! How an item is put, also into a group. Pure. See "FIFO groups" in `src/engine/queue/DESIGN.md`.
+//! How an item is put, also into a group. Pure. See `docs/internals/design/groups.md#puts-of-several-items`.
 
 use std::time::Duration;
 

@@ -1,6 +1,6 @@
 //! The table of a queue's settings. Their types, their stored form, their levels, the checks of requests and
-//! the flags of `queue configure` are made from it. "Add a queue setting" in `docs/contributing.md` has the
-//! other steps.
+//! the flags of `queue configure` are made from it. `docs/contributing.md#add-a-queue-setting` has the other
+//! steps.
 
 use std::time::Duration;
 

@@ -1,5 +1,5 @@
 //! Chores: stored timers that any daemon may serve. A chore may be done early, twice, or by two daemons at once.
-//! See "Background jobs" in `src/engine/workflow/DESIGN.md`.
+//! See `docs/internals/design/workflows.md#chores`.
 
 pub mod backlog;
 pub mod value;

@@ -1,5 +1,5 @@
 //! Effects that happen exactly once: store the plan, give each target a ticket, commit, redeem the tickets.
-//! See "Effects" in `src/engine/workflow/DESIGN.md`.
+//! See `docs/internals/design/workflows.md#effects`.
 
 pub mod kind;
 pub mod plan;

@@ -1,5 +1,5 @@
 //! Corrects schedules whose next occurrence was computed with wrong clocks, or with other rules of their time
-//! zone. See "Schedules" in `src/engine/workflow/DESIGN.md`.
+//! zone. See `docs/internals/design/workflows.md#schedules-after-wrong-clocks`.
 
 use std::time::Duration;
 

@@ -1,5 +1,5 @@
-//! Schedules: each occurrence is an effect that the schedule's register commits. See "Schedules" in
-//! `src/engine/workflow/DESIGN.md`.
+//! Schedules: each occurrence is an effect that the schedule's register commits. See
+//! `docs/internals/design/workflows.md#schedules`.
 
 mod advice;
 mod correction;

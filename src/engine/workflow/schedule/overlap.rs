@@ -1,5 +1,5 @@
-//! Finds out whether an occurrence would overlap the last run of its schedule. See "Schedules" in
-//! `src/engine/workflow/DESIGN.md`.
+//! Finds out whether an occurrence would overlap the last run of its schedule. See
+//! `docs/internals/design/workflows.md#overlapping-occurrences`.
 
 use super::timing::timestamp;
 use crate::queue::QueueError;

@@ -1,5 +1,5 @@
-//! A node that the daemons put out has lost nothing, so the cluster still bears one failure (protocol, "When a node
-//! loses its data").
+//! A node that the daemons put out has lost nothing, so the cluster still bears one failure
+//! (`docs/internals/design/membership.md#nodes-that-are-out`).
 
 use majorityd_engine::consensus::members::{EventKind, MemberState};
 use majorityd_engine::node::embedded::After;

@@ -1,4 +1,5 @@
-//! Batch reads: reads of several keys share a request to each node (protocol, "Reading").
+//! Batch reads: reads of several keys share a request to each node
+//! (`docs/internals/design/batches.md#batch-reads`).
 
 use std::sync::atomic::Ordering;
 use std::time::Duration;

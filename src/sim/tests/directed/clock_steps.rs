@@ -1,4 +1,4 @@
-//! The clocks of all nodes step while clients hold leases (protocol, "Leases and clocks").
+//! The clocks of all nodes step while clients hold leases (`docs/internals/design/clocks.md`).
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! Bits flip in the records of a node (protocol, "Damaged records").
+//! Bits flip in the records of a node (`docs/internals/design/data-loss.md#damaged-records`).
 
 use std::collections::BTreeSet;
 use std::ops::Range;

@@ -1,4 +1,4 @@
-//! Promises stay out of the append-only file (protocol, "Durability and fsync").
+//! Promises stay out of the append-only file (`docs/internals/design/durability.md#unsaved-promises`).
 
 use majorityd_engine::consensus::members::{ClusterLevel, RecoveryLoss};
 use majorityd_engine::node::embedded::After;

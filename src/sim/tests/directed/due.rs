@@ -1,4 +1,5 @@
-//! The due index: garbage goes away without anti-entropy (protocol, "Garbage collection").
+//! The due index: garbage goes away without anti-entropy
+//! (`docs/internals/design/maintenance.md#the-due-index`).
 
 use std::time::Duration;
 

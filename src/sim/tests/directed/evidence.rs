@@ -1,4 +1,4 @@
-//! A recovery shortens its wait, or denies a loss, only on evidence (protocol, "When a majority loses its data").
+//! A recovery shortens its wait, or denies a loss, only on evidence (`docs/internals/design/recovery.md#evidence`).
 
 use majorityd_engine::consensus::members::EventKind;
 use majorityd_engine::lock::Lease;

@@ -1,4 +1,5 @@
-//! Values that version 0.6 has stored without a prepare (protocol, "Fast ballots").
+//! Values that version 0.6 has stored without a prepare
+//! (`docs/internals/design/earlier-versions.md#fast-ballots`).
 
 use std::sync::Arc;
 

@@ -1,5 +1,5 @@
-//! Garbage collection: records without a value are removed, and do not come back (protocol, section
-//! 5).
+//! Garbage collection: records without a value are removed, and do not come back
+//! (`docs/internals/protocol.md#garbage-collection`).
 
 use majorityd_engine::lock::change::LockChange;
 use majorityd_engine::node::embedded::After;

@@ -1,5 +1,5 @@
-//! Servers with foreign data: copies of other servers, and members of another cluster (protocol,
-//! "Membership").
+//! Servers with foreign data: copies of other servers, and members of another cluster
+//! (`docs/internals/design/identity.md#two-clusters-of-one-name`).
 
 use majorityd_engine::consensus::maintenance::membership::MembershipSettings;
 use majorityd_engine::lock::change::LockChange;

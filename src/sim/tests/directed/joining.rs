@@ -1,4 +1,4 @@
-//! Nodes that join again (protocol, "When a node loses its data").
+//! Nodes that join again (`docs/internals/protocol.md#when-a-node-loses-its-data`).
 
 use majorityd_engine::consensus::members::MemberState;
 use majorityd_engine::lock::change::LockChange;

@@ -1,4 +1,4 @@
-//! Keys (protocol, "Keys"), and what registers do for them.
+//! Keys (`docs/internals/design/keys.md`), and what registers do for them.
 
 use std::time::Duration;
 

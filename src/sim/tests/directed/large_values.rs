@@ -1,4 +1,4 @@
-//! Nodes read few large records in one call, and do the rest later (`src/engine/consensus/DESIGN.md`, "Batches").
+//! Nodes read few large records in one call, and do the rest later (`docs/internals/design/batches.md#large-values`).
 
 use majorityd_engine::kv::{Precondition, Write};
 use majorityd_engine::node::embedded::After;

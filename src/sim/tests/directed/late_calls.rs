@@ -1,4 +1,5 @@
-//! Calls that are applied after a later call of the same client (protocol, "Late calls").
+//! Calls that are applied after a later call of the same client
+//! (`docs/internals/design/calls.md#late-calls`).
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,5 +1,5 @@
 //! The member list limits the length of leases, so that a recovery waits no longer than the longest
-//! lease (protocol, "How long leases are").
+//! lease (`docs/internals/design/recovery.md#the-longest-lease`).
 
 use std::time::Duration;
 

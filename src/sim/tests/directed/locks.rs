@@ -1,4 +1,4 @@
-//! Locks (protocol, "Locks").
+//! Locks (`docs/internals/design/locks.md`).
 
 use std::time::Duration;
 

@@ -1,4 +1,5 @@
-//! Servers lose a part of their data (protocol, "Eviction detection" and "Caches after a recovery").
+//! Servers lose a part of their data (`docs/internals/design/data-loss.md#eviction-detection` and
+//! `docs/internals/design/recovery.md#caches-after-a-recovery`).
 
 use futures::StreamExt as _;
 use majorityd_engine::consensus::members::{EventKind, RecoveryLoss};

@@ -1,4 +1,4 @@
-//! Locks with several holders, and several locks at once (protocol, section "Locks").
+//! Locks with several holders, and several locks at once (`docs/internals/design/locks.md`).
 
 use std::time::Duration;
 

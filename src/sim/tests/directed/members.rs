@@ -1,4 +1,4 @@
-//! Which nodes may vote (protocol, "Membership").
+//! Which nodes may vote (`docs/internals/protocol.md#membership`).
 
 use majorityd_engine::consensus::members::change::MemberChange;
 use majorityd_engine::consensus::members::list_state::ListState;

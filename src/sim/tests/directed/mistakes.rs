@@ -1,4 +1,4 @@
-//! Wrong addresses, copies, reboots and snapshots (protocol, "Split-brain prevention").
+//! Wrong addresses, copies, reboots and snapshots (`docs/internals/design/identity.md`).
 
 use majorityd_engine::consensus::maintenance::adoption::{self, AdoptedData, Adoption, AdoptionError};
 use majorityd_engine::consensus::maintenance::membership::MembershipSettings;

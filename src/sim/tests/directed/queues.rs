@@ -1,4 +1,4 @@
-//! Queues (protocol, "Queues").
+//! Queues (`docs/internals/design/queues.md`).
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -1,4 +1,5 @@
-//! Recovery: too many nodes lose their data at once (protocol, "When a majority loses its data").
+//! Recovery: too many nodes lose their data at once
+//! (`docs/internals/protocol.md#when-a-majority-loses-its-data`).
 
 use majorityd_engine::consensus::maintenance::recovery::RecoveryMode;
 use majorityd_engine::consensus::maintenance::rounds;

@@ -1,4 +1,4 @@
-//! Agreement on one register (protocol, "Registers").
+//! Agreement on one register (`docs/internals/protocol.md#registers`).
 
 use majorityd_engine::consensus::register::proposer::ChangeOutcome;
 use majorityd_engine::lock::change::{LockAnswer, LockChange};

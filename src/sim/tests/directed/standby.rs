@@ -1,4 +1,4 @@
-//! Idle daemons (protocol, "Duty and standby"), and their readiness.
+//! Idle daemons (`docs/internals/design/maintenance.md#duty-and-standby`), and their readiness.
 
 use majorityd_engine::consensus::duty::Role;
 use majorityd_engine::consensus::maintenance::membership::MembershipSettings;

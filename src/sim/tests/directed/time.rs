@@ -1,4 +1,4 @@
-//! Ages of stamps, and leases (protocol, "Expiry" and "Leases").
+//! Ages of stamps, and leases (`docs/internals/protocol.md#expiry` and `docs/internals/protocol.md#leases`).
 
 use majorityd_engine::lock::change::LockChange;
 use majorityd_engine::node::embedded::After;

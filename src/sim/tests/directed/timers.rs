@@ -1,4 +1,4 @@
-//! Timers keep their age through maintenance (protocol, "Timers keep their age").
+//! Timers keep their age through maintenance (`docs/internals/design/clocks.md#timers-keep-their-age`).
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! All clocks are wrong for a while, and are then corrected (protocol, "Clock jumps").
+//! All clocks are wrong for a while, and are then corrected (`docs/internals/design/clocks.md#clock-jumps`).
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! [`Founder`]: founds a new cluster. "Bootstrap" in `src/engine/consensus/DESIGN.md` has the steps and the
+//! [`Founder`]: founds a new cluster. `docs/internals/design/identity.md#founding` has the steps and the
 //! reasons.
 
 use std::sync::Arc;

@@ -11,8 +11,8 @@
 //! * `patience`: leaves changes to other daemons for a while.
 //!
 //! It always begins with a read, and prepares only to change or finish the list. So many daemons
-//! can do this at the same time without disturbing each other. "Membership" in
-//! `docs/internals/protocol.md` has the reasons.
+//! can do this at the same time without disturbing each other. `docs/internals/protocol.md#membership` has
+//! the reasons.
 
 mod decision;
 mod founding;

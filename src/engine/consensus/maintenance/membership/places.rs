@@ -1,7 +1,7 @@
 //! [`Places`]: keeps one server in each place of the member list. It records where this daemon finds the
 //! members, and keeps a server from joining while other daemons use another one as that node.
 //!
-//! "Split-brain prevention" in `src/engine/consensus/DESIGN.md` has the reasons.
+//! `docs/internals/design/identity.md#locations-and-nodes-in-use` has the reasons.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -3,7 +3,7 @@
 //!
 //! This file decides when a recovery begins. `inquiry` collects the [evidence](crate::consensus::members::evidence),
 //! `attempt` acts on its verdict, and [`command`] is the operator's part. A recovery is always reported, as an event
-//! and in the log. "When a majority loses its data" in `docs/internals/protocol.md` has the reasons.
+//! and in the log. `docs/internals/protocol.md#when-a-majority-loses-its-data` has the reasons.
 
 mod attempt;
 pub mod command;

@@ -122,8 +122,7 @@ impl<K: Kind> Proposer<K> {
     }
 }
 
-/// The retry rule: a change is never applied twice ("The retry rule" in
-/// `docs/internals/protocol.md`).
+/// The retry rule: a change is never applied twice (`docs/internals/protocol.md#the-retry-rule`).
 impl<K: Kind> Proposer<K> {
     /// The latest of our attempts that made the value, or one of the values before it.
     fn find_own_attempt(&self, base: &BaseValue<K::Value>) -> Option<usize> {

@@ -1,5 +1,5 @@
 //! The limits of a queue over all daemons. An item is leased first, and delivered only if the limiter has
-//! counted it. See "Rate and concurrency limits" in `src/engine/queue/DESIGN.md`.
+//! counted it. See `docs/internals/design/limits.md`.
 
 pub mod keeper;
 mod own_share;

@@ -93,7 +93,7 @@ fn blocks(document: &str) -> Vec<Block> {
     blocks
 }
 
-fn top() -> &'static Path {
+pub fn top() -> &'static Path {
     Path::new(env!("CARGO_MANIFEST_DIR"))
 }
 
@@ -228,7 +228,7 @@ fn backup_commands_run() {
 }
 
 /// All documents, by their path from the top folder.
-fn documents() -> BTreeMap<String, String> {
+pub fn documents() -> BTreeMap<String, String> {
     fn collect(folder: &Path, found: &mut BTreeMap<String, String>) {
         for entry in fs::read_dir(folder).unwrap() {
             let path = entry.unwrap().path();
@@ -383,7 +383,7 @@ fn anchor(heading: &str) -> String {
     kept.chars().filter(|c| c.is_alphanumeric() || matches!(c, '-' | '_')).collect()
 }
 
-fn has_heading(document: &str, wanted: &str) -> bool {
+pub fn has_heading(document: &str, wanted: &str) -> bool {
     let headings = document.lines().filter(|line| line.starts_with('#'));
     headings.into_iter().any(|line| anchor(line.trim_start_matches('#').trim()) == wanted)
 }

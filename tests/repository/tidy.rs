@@ -431,7 +431,7 @@ fn top() -> &'static Path {
     Path::new(env!("CARGO_MANIFEST_DIR"))
 }
 
-fn files_under(folder: &Path) -> Vec<PathBuf> {
+pub fn files_under(folder: &Path) -> Vec<PathBuf> {
     let entries = fs::read_dir(folder).unwrap_or_else(|error| panic!("{}: {error}", folder.display()));
     let mut files = Vec::new();
     for entry in entries.map(|entry| entry.expect("an entry of a folder can be read").path()) {
@@ -460,7 +460,7 @@ fn sources() -> (Vec<Source>, Vec<Source>) {
     (sources_of(Some("engine/")), sources_of(None))
 }
 
-fn assert_none(complaints: &[String]) {
+pub fn assert_none(complaints: &[String]) {
     assert!(complaints.is_empty(), "\n{}", complaints.join("\n"));
 }
 

@@ -60,6 +60,10 @@ mutants! {
     /// may then overwrite a value that the daemon has never seen.
     /// See `docs/internals/protocol.md#the-warm-path`.
     NextNotPromised = "next-not-promised",
+    /// A node finds setbacks by its reports alone. An item that was leased while the clock was ahead between two reports
+    /// then stays away until the clock has caught up. Liveness only.
+    /// See `docs/internals/design/clocks.md#clock-jumps`.
+    JumpsByReports = "jumps-by-reports",
     /// Nodes run batches of daemons that have another member list. Answers given under different
     /// lists can then add up to a quorum that is none.
     /// See `docs/internals/protocol.md#membership`.
@@ -1192,6 +1196,7 @@ mod switched {
                 Mutant::DoneCollectedByWallClock => (Batch, " or is_remembered(record)", ""),
                 Mutant::CheckpointsUnshared => (Batch, "if checkpoints then", "if false then"),
                 Mutant::ClaimsByWallClock => (Batch, "and score_measured(raw, state)", "and score_now(raw)"),
+                Mutant::JumpsByReports => (Batch, "clock[CLOCK_LAST] = fell_from", ""),
                 Mutant::GateOpen => (Batch, " or daemons_list ~= nodes_list", ""),
                 Mutant::ServesWithoutIncarnation => (Batch, "if id == '' then", "if false then"),
                 Mutant::PrepareByBallot => {

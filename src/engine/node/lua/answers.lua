@@ -5,7 +5,7 @@
 -- describes `refusal`, and clock.lua the rest.
 --
 -- Needs: pack, unpack_all, now_us, is_saved, incarnation, writes, own_list, new_stats, saves_stats, answers
--- Needs: era, setback, last, highest, old_doubt, doubt, put_back, has_new_time, measured, inherited
+-- Needs: era, setback, last, highest, old_doubt, doubt, put_back, has_new_time, fell_from, measured, inherited
 -- Needs: wrote, is_full, refusal
 -- Changes: line
 
@@ -41,6 +41,18 @@ if time and not has_saved or measured or new_stats then
     redis.pcall('SET', NODE_KEY, pack(node))
     redis.pcall('SET', STATS_KEY, pack(new_stats))
   end
+end
+-- jumps.lua finds a setback by the time of the last report. If only other batches have seen the clock ahead, their
+-- items would keep scores in the future.
+if fell_from then
+  redis.pcall('UNLINK', NO_KEY)
+  pcall(function()
+    local clock = unpack_all(redis.call('GET', CLOCK_KEY) or pack({ 0, 0, 0, 0, 0 }))
+    if fell_from > clock[clock[CLOCK_TO] == now_us and CLOCK_FROM or CLOCK_LAST] + STEP_MAX then
+      clock[CLOCK_LAST] = fell_from
+      redis.call('SET', CLOCK_KEY, pack(clock))
+    end
+  end)
 end
 local room = is_full and 2 or is_full == false and 1 or 0
 return pack({

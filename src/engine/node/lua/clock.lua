@@ -4,7 +4,7 @@
 -- Needs: pack, unpack_all, now_us, raws, incarnation
 -- Needs: seen_line, seen_era, lowest_time, inherits, is_vague, seen_doubt, seen_stored
 -- Changes: checkpoints
--- Offers: line, era, setback, last, highest, old_doubt, doubt, put_back, has_new_time, measured, inherited
+-- Offers: line, era, setback, last, highest, old_doubt, doubt, put_back, has_new_time, fell_from, measured, inherited
 
 -- A time without batches that shows that no daemon was running, in microseconds.
 local SILENCE_MAX = 3000000
@@ -30,7 +30,8 @@ if has_new_time then
   measured = not raws[RAW_TIME] and pack(line, now_us, { STAMP_AGE_MAX, now_us })
 end
 -- jumps.lua will guess times for stamps that now lie in the future. No checkpoint holds for those.
-if now_us < last and highest > now_us + STEP_MAX then
+fell_from = now_us < last and highest > now_us + STEP_MAX and last
+if fell_from then
   line, era, setback, last, highest = math.max(now_us, line + 1), 0, 0, now_us, now_us
   put_back, has_new_time = 0, true
 end

@@ -393,7 +393,28 @@ fn sidecar_lingers_in_place_of_one_that_was_killed() {
     assert_eq!(runs, [false, false, true]);
 }
 
-/// No report has seen the first step, so no jump explains the time of the lease.
+#[test]
+fn item_comes_back_after_a_step_ahead_and_back_between_two_reports() {
+    fails_only_without(Mutant::JumpsByReports, || {
+        let (cluster, a) = maintained();
+        put(&cluster, &a, "one");
+        let b = cluster.daemon(2, EXACT);
+        cluster.contact(&b);
+        a.kill();
+        step(&cluster, 86_400);
+        reserve(&cluster, &b, TTL).expect("there is an item");
+        b.kill();
+        step(&cluster, -86_400);
+        let c = started(&cluster, 3);
+        let is_back_after = |_: &u64| {
+            cluster.advance(1_000);
+            reserve(&cluster, &c, TTL).is_some()
+        };
+        guarantee((0..3 * TTL).find(is_back_after).is_some_and(|seconds| seconds >= TTL / 2), "it stays away")
+    });
+}
+
+/// No report has seen the first step.
 #[test]
 fn item_comes_back_after_a_step_ahead_and_a_longer_one_back() {
     let (cluster, a) = maintained();

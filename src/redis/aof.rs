@@ -1,16 +1,57 @@
 //! A server's append-only file: when the server syncs it, and whether it was switched off.
 //!
-//! `INFO` does not show that a server had a file earlier, so daemons leave a mark on servers that have one.
+//! `INFO` does not show that a server had a file earlier, so daemons leave a mark on servers that have one. A marked
+//! server without a file keeps the mark until it has rewritten that file
+//! (`docs/internals/design/recovery.md#abandoned-files`).
 
 use std::collections::HashMap;
 
 use fred::prelude::{Client, ClientLike, Error};
 use fred::types::{CustomCommand, FromValue, Value};
+use futures::TryFutureExt;
 
 use super::client::{info_field, reply_code};
 use crate::node::Persistence;
 use crate::node::keyspace::{AOF_KEY, REWRITTEN_KEY};
 use crate::types::ids::NodeIndex;
+
+/// Each rewrite forks the server, so one that has failed is repeated only after this many seconds.
+const RETRY_AFTER: u64 = 60;
+/// A full server refuses `SET`, unless the same script has deleted something first.
+const SET_IF_FULL: &str = "redis.call('UNLINK', KEYS[1]) return redis.call('SET', KEYS[1], ARGV[1])";
+
+/// The rewrites of a server at one moment. The one from just before a daemon's request is stored.
+#[derive(Debug, PartialEq, Eq)]
+struct Rewrites {
+    run_id: String,
+    /// How many have begun in this run.
+    begun: u64,
+    /// Seconds since the start of the run.
+    uptime: u64,
+}
+
+impl Rewrites {
+    /// `None` while a child process runs or is scheduled.
+    fn in_info(info: &str) -> Option<Self> {
+        let number = |name| info_field(info, name)?.parse::<u64>().ok();
+        let children = ["aof_rewrite_in_progress", "aof_rewrite_scheduled", "rdb_bgsave_in_progress"];
+        children.into_iter().all(|name| number(name) == Some(0)).then_some(())?;
+        let (begun, uptime) = (number("aof_rewrites")?, number("uptime_in_seconds")?);
+        Some(Self { run_id: info_field(info, "run_id")?, begun, uptime })
+    }
+
+    fn parse(stored: &str) -> Option<Self> {
+        let [run_id, begun, uptime] = stored.split(' ').collect::<Vec<_>>()[..] else { return None };
+        Some(Self { run_id: run_id.to_owned(), begun: begun.parse().ok()?, uptime: uptime.parse().ok()? })
+    }
+
+    /// Whether the next rewrite after these has succeeded. `CONFIG SET appendonly` kills a rewrite without an error, but
+    /// only after it has begun another.
+    fn next_has_succeeded(&self, info: &str) -> bool {
+        Self::in_info(info).is_some_and(|now| now.run_id == self.run_id && now.begun == self.begun + 1)
+            && info_field(info, "aof_last_bgrewrite_status").is_some_and(|status| status == "ok")
+    }
+}
 
 async fn run<T: FromValue>(client: &Client, command: &'static str, arguments: &[&str]) -> Result<T, Error> {
     client.custom(CustomCommand::new_static(command, None::<u16>, false), arguments.to_vec()).await
@@ -24,64 +65,99 @@ pub(super) async fn persistence(client: &Client) -> Result<Persistence, Error> {
         Err(error) if reply_code(&error).is_some() => HashMap::new(),
         Err(error) => return Err(error),
     };
+    // These come before INFO, so that it shows each rewrite that they name.
+    let (marked, requested): (Option<String>, Option<String>) =
+        run(client, "MGET", &[AOF_KEY, REWRITTEN_KEY]).await?;
     let info: String = run(client, "INFO", &["server", "persistence"]).await?;
-    if is_abandoned(client, &info).await? {
-        return Ok(Persistence::ABANDONED);
+    let has_file = info_field(&info, "aof_enabled").map(|enabled| enabled != "0");
+    let run_id = info_field(&info, "run_id");
+    // A server that refuses writes gets them at a later look.
+    match (has_file, run_id) {
+        (Some(true), Some(run_id)) => {
+            if requested.is_some() {
+                let _ = run::<Value>(client, "UNLINK", &[REWRITTEN_KEY]).await;
+            }
+            if marked.as_ref() != Some(&run_id) {
+                let _ = run::<Value>(client, "SET", &[AOF_KEY, &run_id]).await;
+            }
+        }
+        (Some(false), run_id) if marked.is_some() => {
+            let is_rewritten =
+                requested.as_deref().and_then(Rewrites::parse).is_some_and(|it| it.next_has_succeeded(&info));
+            // No recovery trusts a server that hides its settings, and its operator may be unable to rewrite the file.
+            let is_managed = settings.is_empty() && marked != run_id;
+            if !is_rewritten && !is_managed {
+                return Ok(Persistence::ABANDONED);
+            }
+            let _ = run::<Value>(client, "UNLINK", &[AOF_KEY, REWRITTEN_KEY]).await;
+        }
+        _ => {}
     }
     Ok(Persistence::of(|name| settings.get(name).cloned().or_else(|| info_field(&info, name))))
 }
 
-/// Whether the server may have switched its file off in this run. Updates the marks.
-async fn is_abandoned(client: &Client, info: &str) -> Result<bool, Error> {
-    let Some((run_id, has_file)) = info_field(info, "run_id").zip(info_field(info, "aof_enabled")) else {
-        return Ok(false);
+/// Asks the server to rewrite its abandoned file, unless a daemon has just done that.
+pub(super) async fn rewrite(client: &Client, node: NodeIndex) -> Result<(), Error> {
+    let requested: Option<String> = run(client, "GET", &[REWRITTEN_KEY]).await?;
+    let info: String = run(client, "INFO", &["server", "persistence"]).await?;
+    let Some(now) = Rewrites::in_info(&info) else { return Ok(()) };
+    let is_recent =
+        |last: &Rewrites| last.run_id == now.run_id && now.uptime.abs_diff(last.uptime) < RETRY_AFTER;
+    if requested
+        .as_deref()
+        .and_then(Rewrites::parse)
+        .is_some_and(|last| is_recent(&last) || last.next_has_succeeded(&info))
+    {
+        return Ok(());
+    }
+    let store = async |begun: u64| {
+        let request = format!("{} {begun} {}", now.run_id, now.uptime);
+        match run::<Value>(client, "SET", &[REWRITTEN_KEY, &request]).await {
+            Err(error) if reply_code(&error) == Some("OOM") => {
+                run::<Value>(client, "EVAL", &[SET_IF_FULL, "1", REWRITTEN_KEY, &request]).await
+            }
+            stored => stored,
+        }
     };
-    let (marked, rewritten): (Option<String>, Option<String>) =
-        run(client, "MGET", &[AOF_KEY, REWRITTEN_KEY]).await?;
-    let (has_file, is_marked) = (has_file != "0", marked.as_ref() == Some(&run_id));
-    // With the mark of an earlier run, the server may have loaded its file and switched it off before any daemon
-    // looked.
-    let is_abandoned = !has_file && (is_marked || marked.is_some() && has_changed_settings(client).await?);
-    // A server that refuses writes gets them at a later look.
-    if rewritten.is_some() && !(is_abandoned && is_marked) {
-        let _ = run::<Value>(client, "UNLINK", &[REWRITTEN_KEY]).await;
-    }
-    if (has_file || is_abandoned) && !is_marked {
-        let _ = run::<Value>(client, "SET", &[AOF_KEY, &run_id]).await;
-    } else if !has_file && !is_abandoned && marked.is_some() {
-        let _ = run::<Value>(client, "UNLINK", &[AOF_KEY]).await;
-    }
-    Ok(is_abandoned)
-}
-
-/// Whether the server has run `CONFIG SET` since its start, or has forgotten whether it did.
-async fn has_changed_settings(client: &Client) -> Result<bool, Error> {
-    let calls: String = run(client, "INFO", &["commandstats"]).await?;
-    Ok(calls.contains("cmdstat_config|set:") || calls.contains("cmdstat_config|resetstat:"))
-}
-
-/// Asks the server to rewrite its abandoned file, unless a daemon has done that. Each attempt forks the server, so one
-/// that fails is not repeated.
-pub(super) async fn rewrite_once(client: &Client, node: NodeIndex) -> Result<(), Error> {
-    match run::<Option<String>>(client, "SET", &[REWRITTEN_KEY, "1", "NX"]).await {
-        Ok(Some(_)) => {}
-        Err(error) if reply_code(&error).is_none() => return Err(error),
-        Ok(None) | Err(_) => return Ok(()),
-    }
-    match run::<Value>(client, "BGREWRITEAOF", &[]).await {
+    let requested = store(now.begun).and_then(|_| run::<String>(client, "BGREWRITEAOF", &[])).await;
+    match requested {
+        // One that is only scheduled could be cancelled without a trace, so no count may confirm it.
+        Ok(reply) if reply.contains("scheduled") => _ = store(u64::from(u32::MAX)).await?,
         Ok(_) => {
             tracing::info!(%node, "the server rewrites its old append-only file, so that a recovery won't trust it")
         }
-        // That rewrite may have older data, so the next look tries again.
-        Err(error) if error.details().contains("already in progress") => {
-            run::<Value>(client, "UNLINK", &[REWRITTEN_KEY]).await?;
+        Err(error) if error.details().contains("already in progress") => {}
+        Err(error) if reply_code(&error).is_some() => {
+            tracing::error!(%node, error = error.details(), "the server refuses to rewrite its old append-only file");
         }
-        Err(error) if reply_code(&error).is_some() => tracing::error!(
-            %node,
-            error = error.details(),
-            "the server refuses BGREWRITEAOF, so a recovery would trust its old append-only file: run that command on it"
-        ),
         Err(error) => return Err(error),
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_whole_rewrite_after_the_request_counts() {
+        let usual = "run_id:a uptime_in_seconds:9 aof_rewrites:4 aof_rewrite_in_progress:0 aof_rewrite_scheduled:0 \
+                     rdb_bgsave_in_progress:0 aof_last_bgrewrite_status:ok";
+        for (change, has_succeeded) in [
+            ("", true),
+            ("aof_rewrites:3", false),
+            ("aof_rewrites:5", false),
+            ("aof_rewrites:", false),
+            ("aof_rewrite_in_progress:1", false),
+            ("aof_last_bgrewrite_status:err", false),
+            ("run_id:b", false),
+        ] {
+            let info = format!("{change} {usual}").replace(' ', "\r\n");
+            assert_eq!(
+                Rewrites::parse("a 3 7").unwrap().next_has_succeeded(&info),
+                has_succeeded,
+                "{change}"
+            );
+        }
+    }
 }

@@ -290,7 +290,7 @@ impl Node for RedisNode {
 
     fn rewrite_old_file(&self) -> BoxFuture<'static, ()> {
         let node = self.index();
-        self.ask(move |live| async move { aof::rewrite_once(&live.client, node).await }).map(drop).boxed()
+        self.ask(move |live| async move { aof::rewrite(&live.client, node).await }).map(drop).boxed()
     }
 
     fn identity(&self) -> &DaemonIdentity {

@@ -103,6 +103,8 @@ async fn long_leases_wait_while_append_only_files_are_switched_off() {
     seen("a look at the settings", || async { servers.iter().all(is_marked).then_some(()) }).await;
     let switch =
         |value| servers.iter().for_each(|server| _ = server.command(&["CONFIG", "SET", "appendonly", value]));
+    // After a rewrite, they would be like servers that never had a file.
+    servers.iter().for_each(|server| _ = server.command(&["ACL", "SETUSER", "default", "-bgrewriteaof"]));
     switch("no");
     until_status(&daemon, "CONFIG SET appendonly yes").await;
     let lock = |ttl| ask(&daemon, &["lock", "a", "--ttl", ttl, "--", "true"]);
@@ -113,7 +115,7 @@ async fn long_leases_wait_while_append_only_files_are_switched_off() {
     seen("a long lease", || async { (lock("50m").0 == Some(0)).then_some(()) }).await;
 }
 
-/// A daemon may see the switch, or find the servers so after a restart.
+/// A daemon may see the switch, or find the servers so after a restart. Full servers rewrite their files, too.
 #[tokio::test]
 async fn loss_from_files_that_were_switched_off_is_reported() {
     if RedisServer::are_managed() {
@@ -131,15 +133,18 @@ async fn loss_from_files_that_were_switched_off_is_reported() {
             daemon = None;
             power_cut(&mut servers);
         }
-        servers.iter().for_each(|server| _ = server.command(&["CONFIG", "SET", "appendonly", "no"]));
+        let set = |name, value| {
+            servers.iter().for_each(|server| _ = server.command(&["CONFIG", "SET", name, value]))
+        };
+        set("maxmemory", if is_seen { "1" } else { "0" });
+        set("appendonly", "no");
         let daemon = match daemon {
             Some(daemon) => daemon,
             None => DaemonProcess::start(&addresses(&servers), &[]).await,
         };
-        let is_rewritten = |server: &RedisServer| {
-            has(server, "{majorityd}:rewritten") && server.info_field("aof_last_rewrite_time_sec") != "-1"
-        };
+        let is_rewritten = |server: &RedisServer| !has(server, "{majorityd}:aof");
         seen("rewritten files", || async { servers.iter().all(is_rewritten).then_some(()) }).await;
+        set("maxmemory", "0");
         seen("a write", || async {
             (ask(&daemon, &["kv", "set", "balance", "7"]).0 == Some(0)).then_some(())
         })

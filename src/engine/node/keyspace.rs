@@ -31,8 +31,8 @@
 //! | `{majorityd}:time` | string | the setbacks of the node's clock, and doubts about it (below) | any batch | – |
 //! | `{majorityd}:measured` | string | the checkpoints of the latest report (below) | `report`, the first batch | – |
 //! | `{majorityd}:stats` | string | field 15 of the node record, then the highest time in this run and the number of a [`KeyLoss`](super::key_loss::KeyLoss), or 0. Versions before 0.10 ignore it | a batch, about every second | – |
-//! | `{majorityd}:aof` | string | the latest `run_id` with which a daemon saw `appendonly yes`. Versions before 0.12 ignore it | a look at the settings | one in a later run without a file |
-//! | `{majorityd}:rewritten` | string | `1` if a daemon has asked the server to rewrite the file that it has switched off. Versions before 0.13 ignore it | a look at the settings | one that finds the file in use, or a later run |
+//! | `{majorityd}:aof` | string | the latest `run_id` with which a daemon saw `appendonly yes`. Versions before 0.12 ignore it | a look at the settings | one that finds the old file rewritten |
+//! | `{majorityd}:rewritten` | string | `run_id`, `aof_rewrites` and `uptime_in_seconds`, from when a daemon last asked the server to rewrite the file that it has switched off. Versions before 0.13 ignore it | a look at the settings | one that finds the file in use, or rewritten |
 //! | `{majorityd}:probe` | string | nothing | `is-member.lua` | – |
 //! | `{majorityd}:sightings` | string | the latest 256 locations at which daemons found incarnation ids | `report` | – |
 //! | `{majorityd}:daemons` | sorted set | daemons that reported within the last hour | `report` | `report` |
@@ -127,7 +127,7 @@ pub const DUTY_KEY: &str = "{majorityd}:duty";
 pub const SIGHTINGS_KEY: &str = "{majorityd}:sightings";
 /// Key of the latest run of the server in which it had an append-only file.
 pub const AOF_KEY: &str = "{majorityd}:aof";
-/// Key that exists if a daemon has asked the server to rewrite an abandoned file.
+/// Key of the latest request to rewrite an abandoned file.
 pub const REWRITTEN_KEY: &str = "{majorityd}:rewritten";
 /// Prefix of the keys of records.
 pub const RECORD_PREFIX: &str = "{majorityd}:r:";

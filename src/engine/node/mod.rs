@@ -88,7 +88,7 @@ pub trait Node: Send + Sync + 'static {
     }
 
     /// Replaces an [abandoned](persistence::FileState::Abandoned) file by the server's present data, unless a daemon has
-    /// done that.
+    /// just asked for that.
     fn rewrite_old_file(&self) -> BoxFuture<'static, ()> {
         future::ready(()).boxed()
     }

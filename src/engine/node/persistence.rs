@@ -7,8 +7,8 @@ use serde::{Deserialize, Serialize};
 use crate::runtime::mutant;
 
 /// The problem of a server whose file is [abandoned](FileState::Abandoned), for operators.
-pub const OLD_FILES: &str = "its append-only file was switched off while it ran, and a restart could load the old one: run \
-                             CONFIG SET appendonly yes, or delete the files and restart it with appendonly no";
+pub const OLD_FILES: &str = "its append-only file was switched off, and a restart could load the old one: run \
+                             CONFIG SET appendonly yes, or BGREWRITEAOF if daemons may not";
 
 /// When a server syncs a write. The weakest comes first. The names are part of the stored format.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -31,8 +31,8 @@ pub enum FileState {
     /// A rewrite is running or scheduled, or the last write has failed. `INFO` does not tell the first rewrite
     /// from later ones, and until the first one ends, the disk has nothing.
     Unsettled,
-    /// `CONFIG SET appendonly no` switched the file off while the server ran. A restart may load it again, and
-    /// nothing in it says that it is old.
+    /// The server had a file, and now runs without it. A restart may load it again, and nothing in it says that it
+    /// is old.
     Abandoned,
 }
 

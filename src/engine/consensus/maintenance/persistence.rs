@@ -7,6 +7,8 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use futures::future;
+
 use super::rounds;
 use crate::consensus::cluster::Cluster;
 use crate::consensus::members::MemberList;
@@ -41,6 +43,8 @@ pub struct PersistenceCheck {
     policies: Vec<(NodeIndex, SyncPolicy)>,
     /// Whether that look found an abandoned file.
     has_old_files: bool,
+    /// The nodes that had one, and have not been asked to rewrite it since.
+    unrewritten: Vec<NodeIndex>,
 }
 
 /// Whether writes are on disk.
@@ -102,19 +106,34 @@ impl PersistenceCheck {
             && (self.has_old_files || !cluster.duty.gives_way());
         if is_due && list.has_evidence() {
             let members = answers.iter().filter(|answer| list.counts(answer.node, answer.incarnation));
-            let disks = self.look(cluster, members.map(|answer| answer.node).collect()).await;
-            rewrite_old_files(cluster, answers, &disks).await;
+            self.look(cluster, members.map(|answer| answer.node).collect()).await;
         }
+        self.rewrite_old_files(cluster, answers).await;
         // Only a fresh look counts. Otherwise two daemons would undo each other's notes.
         let change = MemberChange::NotePolicies(std::mem::take(&mut self.policies));
         change.apply(list).map(|_| change)
+    }
+
+    /// An abandoned file looks like that of a server that synced until the power failed, and a recovery from it would
+    /// deny the loss. So it is rewritten as soon as the server's own list says that it never syncs.
+    async fn rewrite_old_files(&mut self, cluster: &Cluster, answers: &[ListAnswer]) {
+        mutant!(OldFilesStay, return);
+        let is_noted = |node: &mut NodeIndex| {
+            let own = answers.iter().find(|answer| answer.node == *node).and_then(ListAnswer::list);
+            own.is_some_and(|own| own.noted_policy(*node) == SyncPolicy::Never)
+        };
+        let links: Vec<_> =
+            self.unrewritten.extract_if(.., is_noted).filter_map(|node| cluster.batcher(node)).collect();
+        future::join_all(links.iter().map(|link| link.node().rewrite_old_file())).await;
     }
 
     async fn look(&mut self, cluster: &Cluster, nodes: Vec<NodeIndex>) -> Vec<(NodeIndex, Persistence)> {
         let disks = rounds::persistence(cluster, nodes).await;
         self.policies =
             disks.iter().filter_map(|(node, disk)| Some((*node, disk.settled_policy()?))).collect();
-        self.has_old_files = disks.iter().any(|(_, disk)| disk.file == FileState::Abandoned);
+        let abandoned = disks.iter().filter(|(_, disk)| disk.file == FileState::Abandoned);
+        self.unrewritten = abandoned.map(|(node, _)| *node).collect();
+        self.has_old_files = !self.unrewritten.is_empty();
         for (node, disk) in &disks {
             let has_old_files = disk.file == FileState::Abandoned;
             if has_old_files && !cluster.history.notes(*node).has_old_files {
@@ -135,20 +154,6 @@ impl PersistenceCheck {
             *setback = (*setback).max(now.since(*first) + behind);
         }
         *first + (BEGINS_WITHIN + *setback).min(WRITTEN_BACK_WITHIN)
-    }
-}
-
-/// An abandoned file looks like that of a server that synced until the power failed, and a recovery from it would deny
-/// the loss. So it is rewritten as soon as the server's own list says that it never syncs.
-async fn rewrite_old_files(cluster: &Cluster, answers: &[ListAnswer], disks: &[(NodeIndex, Persistence)]) {
-    mutant!(OldFilesStay, return);
-    for (node, _) in disks.iter().filter(|(_, disk)| disk.file == FileState::Abandoned) {
-        let own = answers.iter().find(|answer| answer.node == *node).and_then(ListAnswer::list);
-        if own.is_some_and(|own| own.noted_policy(*node) == SyncPolicy::Never)
-            && let Some(link) = cluster.batcher(*node)
-        {
-            link.node().rewrite_old_file().await;
-        }
     }
 }
 

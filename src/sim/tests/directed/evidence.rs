@@ -133,6 +133,21 @@ fn abandoned_files_are_rewritten_with_their_note() {
 }
 
 #[test]
+fn abandoned_files_are_rewritten_at_once_and_while_a_client_waits() {
+    for is_waiting in [true, false] {
+        let (cluster, a) = founded(ALWAYS);
+        a.kill();
+        let b = newcomer(&cluster, Persistence::ABANDONED);
+        if is_waiting {
+            cluster.acquire(&b, "x", 50, 60);
+        }
+        cluster.advance(1_000);
+        let files = b.rewritten([After::Wiped, After::Wiped, After::Wiped]);
+        assert!(files.iter().all(|file| matches!(file, After::Replaced(_))), "{is_waiting}");
+    }
+}
+
+#[test]
 #[ignore = "KNOWN FAULT: the files look like those of servers that synced until the power failed"]
 fn loss_is_reported_if_files_switched_off_cannot_be_rewritten() {
     assert_eq!(loss_from_abandoned_files_is_reported(false), Ok(()));

@@ -183,6 +183,8 @@ pub struct Meter {
     pub kinds: Kinds,
     /// Refusals by nodes that had promised a higher ballot to another daemon.
     pub conflicts: Counter,
+    /// Changes that were refused because they would break an invariant.
+    pub violations: Counter,
     /// Locks and their leases.
     pub locks: LockMeter,
     /// Queue items and their leases.

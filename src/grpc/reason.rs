@@ -329,6 +329,10 @@ reasons! {
     /// The clock of the daemon's machine is wrong. Only daemons of earlier versions return it.
     ClockTooFarAhead = "CLOCK_TOO_FAR_AHEAD", Internal, NotApplied, NEVER,
         "Operators: upgrade the daemon. Only earlier versions refuse calls because of a clock.";
+    /// The change would break an invariant of its lock, key or item.
+    InvariantViolated = "INVARIANT_VIOLATED", Internal, NotApplied, NEVER,
+        "Operators: the daemon has a bug, or the record is wrong. Report it with the daemon's log. You can \
+         still force the lock, delete the key or cancel the item.";
     /// The daemon has a bug.
     InternalError = "INTERNAL_ERROR", Internal, Unknown, NEVER,
         "Read the current state first, then decide. Operators: this is a bug in the daemon; \

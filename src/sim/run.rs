@@ -285,6 +285,9 @@ fn run_with(world: &World, options: RunOptions, mut random: Random) -> RunReport
         judge.violated("the queue with groups does not become empty".to_owned());
     }
     let end = || {
+        if daemons.has_violation() {
+            judge.violated("a daemon has refused a change because of an invariant; see SIM_LOG=1".to_owned());
+        }
         let report = judge.report();
         world.end();
         daemons.end();

@@ -179,6 +179,8 @@ fn write_registers(page: &mut Page<'_>, meter: &Meter) -> fmt::Result {
     let outcomes =
         of(&meter.kinds).flat_map(|(kind, of)| change_outcomes(&label("kind", kind), &of.outcomes));
     page.counters("majorityd_register_changes", "Changes of registers, by outcome.", outcomes)?;
+    let help = "Changes that were refused because they would break an invariant: a bug, or a wrong record.";
+    page.counter("majorityd_invariant_violations", help, meter.violations.get())?;
     let help = "Refusals by nodes that had promised a higher ballot to another daemon. Many of them mean that daemons compete for the same names.";
     page.counter("majorityd_register_conflicts", help, meter.conflicts.get())
 }

@@ -155,6 +155,10 @@ impl Kind for KeyKind {
         Verdict::of(old, new, answer)
     }
 
+    fn check(old: &KeyValue, new: &KeyValue) -> Result<(), &'static str> {
+        super::invariants::check(old, new)
+    }
+
     /// The memory for an effect was granted with its plan.
     fn is_granted(change: &KeyChange) -> bool {
         matches!(change, KeyChange::Stage(..) | KeyChange::Redeem(..))

@@ -15,6 +15,7 @@ mod backup;
 pub mod change;
 mod core;
 pub mod error;
+mod invariants;
 pub mod keys;
 mod rules;
 mod stored;

@@ -212,6 +212,10 @@ impl Kind for LockKind {
         verdict
     }
 
+    fn check(old: &LockValue, new: &LockValue) -> Result<(), &'static str> {
+        super::invariants::check(old, new)
+    }
+
     /// The value has the owner's name.
     fn level(change: &LockChange) -> Level {
         match change {

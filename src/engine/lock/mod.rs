@@ -26,6 +26,7 @@ mod core;
 mod dispatcher;
 pub mod error;
 mod hold;
+mod invariants;
 pub mod locks;
 mod rules;
 mod stored;

@@ -36,6 +36,7 @@ use crate::types::token::Token;
 
 pub use calls::queues::Queues;
 pub use error::QueueError;
+pub use group::value::GroupKind;
 pub use item::value::ItemBackup;
 pub use settings::value::{QueueOptions, QueueOptionsPatch};
 

@@ -361,6 +361,18 @@ mutants! {
     /// something since. A change may then happen twice.
     /// See `docs/internals/protocol.md#the-retry-rule`.
     RetryIgnoresFloor = "retry-ignores-floor",
+    /// A retry looks for its attempt in the latest value alone. Another daemon's later change then hides it.
+    /// See `docs/internals/protocol.md#the-retry-rule`.
+    RetryIgnoresHistory = "retry-ignores-history",
+    /// A retry takes any history for complete. A change happens twice if its record was removed meanwhile.
+    /// See `docs/internals/protocol.md#the-retry-rule`.
+    RetryAssumesHistory = "retry-assumes-history",
+    /// A retry takes any value for proof that the register was not absent, also one from after a removal.
+    /// See `docs/internals/protocol.md#the-retry-rule`.
+    RetryTrustsNewRecord = "retry-trusts-new-record",
+    /// A daemon sends whatever the rules of a kind have made. A fault in them then reaches the nodes.
+    /// See `docs/internals/protocol.md#invariants`.
+    InvariantsUnchecked = "invariants-unchecked",
     /// A read takes a fast ballot on q nodes for a committed value, which may still be lost.
     /// See `docs/internals/design/earlier-versions.md#fast-ballots`.
     FastReadByQuorum = "fast-read-by-quorum",

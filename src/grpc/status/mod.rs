@@ -279,6 +279,9 @@ impl ServiceError for RegisterError {
                 &[("level", &level.to_string()), ("level_needed", &needed.to_string())],
             ),
             RegisterError::Unreadable { detail } => with(Reason::UnreadableRecord, &[("detail", detail)]),
+            RegisterError::Violation { violation } => {
+                with(Reason::InvariantViolated, &[("detail", violation)])
+            }
         }
     }
 }

@@ -60,6 +60,12 @@ fn cases() -> Vec<(LockError, Code, Reason, Option<u64>)> {
             Some(5_000),
         ),
         (RegisterError::Unreadable { detail }.into(), Internal, Reason::UnreadableRecord, None),
+        (
+            RegisterError::Violation { violation: "lower the key's version" }.into(),
+            Internal,
+            Reason::InvariantViolated,
+            None,
+        ),
     ]
 }
 

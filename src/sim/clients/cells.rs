@@ -184,5 +184,6 @@ fn outcome_of(error: &RegisterError) -> Outcome<CellReply> {
         RegisterError::OutOfMemory { .. } => Outcome::NotApplied("out of memory".into()),
         RegisterError::LevelTooLow { .. } => Outcome::NotApplied("level too low".into()),
         RegisterError::Unreadable { detail } => Outcome::NotApplied(format!("unreadable: {detail}")),
+        RegisterError::Violation { violation } => Outcome::NotApplied(format!("it would {violation}")),
     }
 }

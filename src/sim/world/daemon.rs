@@ -204,6 +204,8 @@ pub struct SimDaemons {
     /// The ids of all daemons that were started.
     started: Mutex<BTreeSet<ProposerId>>,
     latest: Mutex<Option<Arc<View>>>,
+    /// Whether a daemon that was killed had refused a change because of an invariant.
+    had_violation: AtomicBool,
 }
 
 impl SimDaemons {
@@ -230,6 +232,7 @@ impl SimDaemons {
             strangers: Mutex::default(),
             started: Mutex::default(),
             latest: Mutex::default(),
+            had_violation: AtomicBool::new(false),
         };
         for _ in 0..options.daemons {
             let (configured, bootstrap) = ((0..options.nodes).collect(), options.bootstrap);
@@ -398,9 +401,16 @@ impl SimDaemons {
     pub fn kill(&self, daemon: &SimDaemon) {
         // Remembers a list that only this daemon has read.
         self.latest_view();
+        self.had_violation.fetch_or(daemon.cluster.meter.violations.get() > 0, Ordering::Relaxed);
         daemon.alive.store(false, Ordering::Relaxed);
         self.world.kill(daemon.actor);
         drop(daemon.room.lock().take());
+    }
+
+    /// Whether any daemon has refused a change because it would break an invariant.
+    pub fn has_violation(&self) -> bool {
+        self.had_violation.load(Ordering::Relaxed)
+            || self.living().iter().any(|daemon| daemon.cluster.meter.violations.get() > 0)
     }
 
     /// Releases all daemons at the end of a run. Otherwise the reference cycles keep the run in

@@ -155,6 +155,14 @@ groups:
           summary: Acknowledged changes may have been lost
           runbook_url: docs/guides/operations.md#majoritydpossibleloss
 
+      - alert: MajoritydInvariantViolated
+        expr: majorityd_invariant_violations_total > 0
+        labels:
+          severity: critical
+        annotations:
+          summary: "{{ $labels.instance }} has refused a change that would break a guarantee"
+          runbook_url: docs/guides/operations.md#majoritydinvariantviolated
+
       - alert: MajoritydErrorRate
         expr: |
           sum without (service, method, code) (rate(majorityd_grpc_calls_total{code=~"UNAVAILABLE|UNKNOWN|INTERNAL|DATA_LOSS|DEADLINE_EXCEEDED"}[5m]))

@@ -69,6 +69,12 @@ pub enum RegisterError {
         /// Describes the problem.
         detail: String,
     },
+    /// The change would break an invariant of its kind. Nothing happened.
+    #[error("the change would {violation}, so majorityd has a bug or the record is wrong; nothing happened")]
+    Violation {
+        /// What the change would do.
+        violation: &'static str,
+    },
 }
 
 impl RegisterError {

@@ -42,6 +42,15 @@ pub trait Kind: Send + Sync + 'static {
         attempt: &Attempt<'_>,
     ) -> Verdict<Self::Value, Self::Answer>;
 
+    /// Checks what must hold after any change, without relying on the rules that made it. It blames only what the
+    /// step makes wrong, so that a value which is wrong already can still be ended or deleted.
+    ///
+    /// # Errors
+    /// What the step would do, such as "lower the key's version".
+    fn check(_old: &Self::Value, _new: &Self::Value) -> Result<(), &'static str> {
+        Ok(())
+    }
+
     /// The level of the cluster that the change needs, apart from the register's name: see
     /// [`Level`](crate::types::level).
     fn level(_: &Self::Change) -> Level {

@@ -172,6 +172,12 @@ impl<K: Kind> RoundRunner<K> {
             ChangeOutcome::OutOfMemory => {
                 (&counters.refused, Err(RegisterError::OutOfMemory { nodes: self.cluster.full_nodes() }))
             }
+            ChangeOutcome::Violation(violation) => {
+                let error = RegisterError::Violation { violation };
+                tracing::error!(kind = %K::LETTER, name, "{error}");
+                self.cluster.meter.violations.inc();
+                (&counters.refused, Err(error))
+            }
         };
         counter.inc();
         result

@@ -39,7 +39,7 @@ pub struct Leasing<'a> {
 
 /// Why an item was not leased.
 enum NotLeased {
-    /// Another daemon has it.
+    /// Another daemon has it, or its record is wrong. Another attempt at once would fail, too.
     Taken,
     /// It is dead or has expired, or there was an error.
     Other,
@@ -151,6 +151,9 @@ impl Leasing<'_> {
             Err(RegisterError::OutcomeUnknown) => {
                 returns.give_back(self.queue, &id, lease_id);
                 return Err(NotLeased::Other);
+            }
+            Err(RegisterError::Violation { .. } | RegisterError::Unreadable { .. }) => {
+                return Err(NotLeased::Taken);
             }
             Err(_) => return Err(NotLeased::Other),
         };

@@ -14,6 +14,7 @@ use crate::types::kind::KIND_GROUP;
 use crate::types::limits;
 use crate::types::token::{Ballot, Token};
 
+/// The kind of register that stores a group.
 pub struct GroupKind;
 
 /// The only item of a group that may be delivered.

@@ -196,6 +196,10 @@ impl Kind for ItemKind {
         Verdict::Changed(new, answer)
     }
 
+    fn check(old: &ItemValue, new: &ItemValue) -> Result<(), &'static str> {
+        super::invariants::check(old, new)
+    }
+
     fn level(change: &ItemChange) -> Level {
         match change {
             ItemChange::Put(put) => put.content.level(),

@@ -2,6 +2,7 @@
 //! changes. These are pure. `store` sends the changes to the nodes.
 
 pub(crate) mod change;
+mod invariants;
 mod put;
 pub(crate) mod rules;
 mod store;

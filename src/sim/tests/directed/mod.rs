@@ -44,6 +44,7 @@ mod groups;
 mod handoff;
 mod identity;
 mod interrupted_joins;
+mod invariants;
 mod joining;
 mod keys;
 mod large_values;

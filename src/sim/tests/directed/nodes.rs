@@ -54,6 +54,8 @@ pub fn fails_only_without(mutant: Mutant, scenario: impl Fn() -> ScenarioResult)
 /// Checks mechanisms that one scenario needs all of.
 pub fn fails_without_any(mutants: &[Mutant], scenario: impl Fn() -> ScenarioResult) {
     assert_eq!(scenario(), Ok(()), "the scenario breaks a guarantee of the real code");
+    // The invariants back up several rules.
+    let _unchecked = mutant::switch_on(Mutant::InvariantsUnchecked);
     for mutant in mutants {
         let _out = mutant::switch_on(*mutant);
         assert!(scenario().is_err(), "the scenario must break a guarantee with {mutant}");
@@ -64,6 +66,8 @@ pub fn fails_without_any(mutants: &[Mutant], scenario: impl Fn() -> ScenarioResu
 /// breaks a guarantee without all.
 pub fn each_is_enough(mutants: &[Mutant], scenario: impl Fn() -> ScenarioResult) {
     assert_eq!(scenario(), Ok(()), "the scenario breaks a guarantee of the real code");
+    // The invariants back up several rules.
+    let _unchecked = mutant::switch_on(Mutant::InvariantsUnchecked);
     for left in mutants {
         let others = mutants.iter().filter(|mutant| *mutant != left);
         let _out: Vec<_> = others.map(|mutant| mutant::switch_on(*mutant)).collect();

@@ -1,6 +1,6 @@
 //! [`Cluster`]: the states of three nodes and their daemons, and the events that lead from one to the next.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, VecDeque};
 use std::marker::PhantomData;
 use std::rc::Rc;
 
@@ -19,6 +19,8 @@ use crate::tests::directed::fast_ballots;
 const TICK: Time = 6;
 /// The client that reads in every state, without changing it.
 const PROBE: u8 = 3;
+/// See [`Scene::has_bystander`].
+pub const BYSTANDER: usize = 1;
 /// The place of the garbage collector among those that wait for replies.
 pub const COLLECTOR: usize = 3;
 
@@ -39,6 +41,8 @@ pub struct Scene {
     pub collections: u8,
     /// Whether a node restarts and joins. It has its data or none; with one client, also any older data.
     pub joins: bool,
+    /// Whether removals, and the calls of the second client, run on all nodes at once. That leaves far fewer states.
+    pub has_bystander: bool,
 }
 
 /// A node, and the reply that it has made to the current request of each daemon and of the collector.
@@ -97,6 +101,8 @@ pub enum Event {
         daemon: usize,
         reaction: usize,
     },
+    /// A whole call of the bystander.
+    Passes,
     Refreshes {
         daemon: usize,
         list: List,
@@ -142,6 +148,7 @@ impl<K: Subject> Cluster<K> {
     pub fn first_states(&mut self) -> Vec<State> {
         let clocks: &[[u64; 3]] = match self.scene.clients.len() {
             1 => &[[1, 0, 0]],
+            2 if self.scene.has_bystander => &[[2, 1, 0]],
             2 => &[[1, 1, 0], [1, 2, 0], [2, 1, 0]],
             _ => &[[1, 1, 1], [1, 2, 3], [1, 3, 2], [2, 1, 3], [2, 3, 1], [3, 1, 2], [3, 2, 1]],
         };
@@ -194,7 +201,10 @@ impl<K: Subject> Cluster<K> {
 
     pub fn steps(&mut self, state: &State, steps: &mut Steps) {
         for daemon in 0..self.scene.clients.len() {
-            self.steps_of_daemon(state, daemon, steps);
+            match self.scene.has_bystander && daemon == BYSTANDER {
+                true => self.steps_of_bystander(state, steps),
+                false => self.steps_of_daemon(state, daemon, steps),
+            }
         }
         self.steps_of_collector(state, steps);
         self.steps_of_join(state, steps);
@@ -254,6 +264,32 @@ impl<K: Subject> Cluster<K> {
                 ));
             }
         }
+    }
+
+    fn steps_of_bystander(&mut self, state: &State, steps: &mut Steps) {
+        let Some(call) = self.daemon(state, BYSTANDER).call else { return };
+        let (now, mut next, mut inputs) = (state.now, *state, VecDeque::from([Input::Begin]));
+        let told = loop {
+            let (before, input) = (next.daemons[BYSTANDER], inputs.pop_front().unwrap_or(Input::Wake));
+            let (after, output) = self.proposers.step::<K>(&mut self.nodes, before, input, now);
+            next.daemons[BYSTANDER] = after;
+            match output {
+                Output::Answers(told) => break told,
+                Output::Waits => continue,
+                Output::Sends | Output::Retries => inputs.clear(),
+            }
+            let request = self.proposers.daemons[after].request.expect("it has sent one");
+            for (index, column) in (0..).zip(&mut next.columns) {
+                let reply;
+                (column.node, reply) = self.nodes.run(column.node, request, now);
+                inputs.push_back(Input::Reply(NodeIndex(index), reply.expect("no node joins")));
+            }
+        };
+        next.history = next.history.and_then(|history| {
+            let history = self.begin(history, OpenCall { began: now, ..call });
+            self.end(history, call.id, told, now)
+        });
+        steps.push((Event::Passes, next));
     }
 
     /// The daemon has no connection to the nodes that have not replied. That differs from lost messages only if it

@@ -78,7 +78,12 @@ impl<K: Subject> Cluster<K> {
         let forget = self.nodes.request(self.nodes.requests[check].list, Operation::Forget { records });
         let mut next = State { check: None, ..*state };
         for column in &mut next.columns {
-            (column.node, column.replies[COLLECTOR]) = (self.nodes.leave_behind(column.node, forget), None);
+            column.replies[COLLECTOR] = None;
+            // The bystander meets no late requests.
+            column.node = match self.scene.has_bystander {
+                true => self.nodes.run(column.node, forget, state.now).0,
+                false => self.nodes.leave_behind(column.node, forget),
+            };
         }
         steps.push((Event::Removes, next));
     }

@@ -26,7 +26,16 @@ use self::cluster::Scene;
 use self::search::explore;
 
 fn scene(clients: &'static [&'static [Call]]) -> Scene {
-    Scene { clients, created: None, retries: 0, ticks: 0, clock_step: 0, collections: 0, joins: false }
+    Scene {
+        clients,
+        created: None,
+        retries: 0,
+        ticks: 0,
+        clock_step: 0,
+        collections: 0,
+        joins: false,
+        has_bystander: false,
+    }
 }
 
 /// Checks the real code. Then checks that the scene breaks a promise without each of these mechanisms.
@@ -38,7 +47,8 @@ fn finds<K: Subject>(scene: Scene, mutants: &[Mutant]) {
 
 fn breaks<K: Subject>(scene: Scene, mutants: &[Mutant]) {
     // No scene has damaged records, and these checks would take what some mutants store for damage.
-    let checks = [Mutant::ValuesUncompared, Mutant::PromiseUnchecked];
+    // The invariants would refuse it.
+    let checks = [Mutant::ValuesUncompared, Mutant::PromiseUnchecked, Mutant::InvariantsUnchecked];
     let _out = Vec::from_iter(mutants.iter().chain(&checks).map(|mutant| switch_on(*mutant)));
     let Err(trace) = explore::<K>(scene) else { panic!("{scene:?} does not find {mutants:?}") };
     println!("{mutants:?}:\n{trace}");
@@ -133,6 +143,22 @@ fn retry() {
         Scene { retries: 1, ..scene(&[&[Increment], &[Increment]]) },
         &[Mutant::RetryAppliesAgain, Mutant::LostIsRefused],
     );
+}
+
+#[test]
+fn retry_after_later_changes_of_another_daemon() {
+    let scene = Scene { retries: 1, has_bystander: true, ..scene(&[&[Increment], &[Increment, Increment]]) };
+    finds::<KeyKind>(scene, &[Mutant::RetryIgnoresHistory]);
+}
+
+#[test]
+fn retry_after_the_removal_of_its_record() {
+    let removal = |clients| Scene { retries: 1, collections: 1, has_bystander: true, ..scene(clients) };
+    finds::<KeyKind>(
+        removal(&[&[Increment], &[Delete, Set(100)]]),
+        &[Mutant::RetryIgnoresFloor, Mutant::RetryTrustsNewRecord],
+    );
+    finds::<KeyKind>(removal(&[&[Increment], &[Set(100), Read, Delete]]), &[Mutant::RetryAssumesHistory]);
 }
 
 #[test]

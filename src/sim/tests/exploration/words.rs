@@ -5,7 +5,7 @@ use majorityd_engine::node::operation::{Answer, Operation};
 use majorityd_engine::types::token::Ballot;
 
 use super::calls::Subject;
-use super::cluster::{Cluster, Event, State};
+use super::cluster::{BYSTANDER, Cluster, Event, State};
 use super::proposers::{Input, Output};
 use super::table::Id;
 
@@ -40,6 +40,10 @@ impl<K: Subject> Cluster<K> {
                     }
                 };
                 format!("daemon {daemon} gets {}{output}", inputs.join(", "))
+            }
+            Event::Passes => {
+                let call = self.daemon(before, BYSTANDER).call.expect("it has a call").call;
+                format!("daemon {BYSTANDER} runs {call:?} to its end")
             }
             Event::Refreshes { daemon, list } => format!("daemon {daemon} learns of the list {list:?}"),
             Event::Ticks => format!("the time is {} s", after.now),

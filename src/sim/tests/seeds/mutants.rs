@@ -18,7 +18,7 @@ fn first_caught(mutant: Mutant, seeds: u64) -> Option<(u64, String)> {
         Mutant::AcceptRaisesNoPromise => Some(Mutant::PromiseUnchecked),
         _ => None,
     };
-    let _out = (switch_on(mutant), backup.map(switch_on));
+    let _out = (switch_on(mutant), backup.map(switch_on), switch_on(Mutant::InvariantsUnchecked));
     (1..=seeds).find_map(|seed| Some((seed, std::panic::catch_unwind(|| run(seed)).ok()?.violation?)))
 }
 

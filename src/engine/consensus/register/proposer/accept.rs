@@ -27,7 +27,7 @@ impl<K: Kind> Proposer<K> {
             return None;
         }
         let ages = Ages::estimated(self.size, warm.estimated_ages(context.now));
-        let changeset = self.apply(&warm.value, &Attempt::new(warm.next, &ages), context);
+        let changeset = self.apply(&warm.value, &Attempt::new(warm.next, &ages), true, context);
         if ages.are_needed() {
             return None;
         }
@@ -53,7 +53,7 @@ impl<K: Kind> Proposer<K> {
         let WarmPromise { value, vid, recent, next, aged_from, .. } = *warm;
         let base = BaseValue { raw: Default::default(), value, vid, recent, aged_from };
         self.first_ballot.get_or_insert(next);
-        // This daemon knows that its last value was agreed on, and no other daemon ever looks for it.
+        // This daemon knows that its last value was agreed on, so it will never look for it.
         let is_remembered = vid.proposer != self.proposer;
         Some(self.propose(next, base, is_remembered, changeset, context))
     }

@@ -6,7 +6,7 @@ use super::super::kind::{Attempt, Kind, LeaseEvent, Verdict};
 use super::core::Proposer;
 use super::round::ChangeOutcome;
 use crate::consensus::machine::{Context, FreeMemory};
-use crate::runtime::Moment;
+use crate::runtime::{Moment, mutant};
 use crate::types::token::Ballot;
 
 /// A changeset, applied to a value.
@@ -25,14 +25,17 @@ enum PendingOutcome<A> {
     Answer { answer: A, is_changed: bool, events: Vec<LeaseEvent> },
     Withdrawn,
     OutOfMemory,
+    Violation(&'static str),
 }
 
 impl<K: Kind> Proposer<K> {
-    /// Applies the changes in order.
+    /// Applies the changes in order. `is_promised`: q nodes have promised the attempt's ballot. Otherwise the result is
+    /// never sent, and its tokens may be too low to pass [`Kind::check`].
     pub(super) fn apply(
         &self,
         old: &K::Value,
         attempt: &Attempt<'_>,
+        is_promised: bool,
         context: &Context<'_>,
     ) -> AppliedChangeset<K> {
         // After an accept was sent the changeset must be finished, whatever memory it needs.
@@ -52,13 +55,14 @@ impl<K: Kind> Proposer<K> {
                     Verdict::Unchanged(answer) => {
                         PendingOutcome::Answer { answer, is_changed: false, events: Vec::new() }
                     }
-                    Verdict::Changed(value, answer)
-                        if memory == FreeMemory::Everywhere || !K::is_granted(&queued.change) =>
-                    {
-                        changeset.change(&queued.change, value, answer, memory)
-                    }
                     Verdict::Changed(value, answer) => {
-                        changeset.change(&queued.change, value, answer, FreeMemory::Everywhere)
+                        let is_granted = memory == FreeMemory::Everywhere || K::is_granted(&queued.change);
+                        let memory = if is_granted { FreeMemory::Everywhere } else { memory };
+                        mutant!(InvariantsUnchecked, let is_promised = false);
+                        match K::check(&changeset.value, &value) {
+                            Err(violation) if is_promised => PendingOutcome::Violation(violation),
+                            Ok(()) | Err(_) => changeset.change(&queued.change, value, answer, memory),
+                        }
                     }
                 }
             };
@@ -132,6 +136,7 @@ impl<A> PendingOutcome<A> {
             }
             PendingOutcome::Withdrawn => ChangeOutcome::Withdrawn,
             PendingOutcome::OutOfMemory => ChangeOutcome::OutOfMemory,
+            PendingOutcome::Violation(violation) => ChangeOutcome::Violation(violation),
         }
     }
 }

@@ -99,7 +99,7 @@ impl<K: Kind> Proposer<K> {
         if !self.may_apply(&base, floor) {
             return self.end(ChangeOutcome::Unknown);
         }
-        let changeset = self.apply(&base.value, &Attempt::new(ballot, &ages), context);
+        let changeset = self.apply(&base.value, &Attempt::new(ballot, &ages), only_shown == 0, context);
         if ages.is_undecided() && !has_waited {
             return Action::Wait(Some(MORE_ANSWERS_WAIT));
         }
@@ -128,6 +128,7 @@ impl<K: Kind> Proposer<K> {
     fn find_own_attempt(&self, base: &BaseValue<K::Value>) -> Option<usize> {
         let is_in_history = |ballot: &Ballot| *ballot == base.vid || base.recent.contains(ballot);
         mutant!(RetryAppliesAgain, return None);
+        mutant!(RetryIgnoresHistory, return self.sent.iter().rposition(|sent| sent.ballot == base.vid));
         self.sent.iter().rposition(|sent| is_in_history(&sent.ballot))
     }
 
@@ -141,6 +142,7 @@ impl<K: Kind> Proposer<K> {
             return base.vid != Ballot::ZERO || !self.unknown_since.is_some_and(may_be_forgotten);
         };
         let is_known = last.base == base.vid || base.recent.contains(&last.base);
+        mutant!(RetryAssumesHistory, let is_known = true);
         // An attempt on an absent register may have been agreed on, removed, and forgotten by
         // garbage collection. Then the floor is at least as high as our first ballot.
         let first = self.first_ballot.expect("set before the first accept");
@@ -149,6 +151,7 @@ impl<K: Kind> Proposer<K> {
         // be long, but it does not begin with our attempt.
         let is_older = |vid: &Ballot| *vid != Ballot::ZERO && *vid < first;
         let has_existed = last.base == Ballot::ZERO && base.recent.iter().chain([&base.vid]).any(is_older);
+        mutant!(RetryTrustsNewRecord, let has_existed = last.base == Ballot::ZERO && base.vid != Ballot::ZERO);
         mutant!(RetryAppliesAgain, return true);
         is_complete || has_existed
     }

@@ -62,7 +62,7 @@ impl<K: Kind> Proposer<K> {
                 Ballot { token: (context.tokens)(Token::ZERO), proposer: self.proposer }
             }
         };
-        let changeset = self.apply(&base.value, &Attempt::new(ballot, &ages), context);
+        let changeset = self.apply(&base.value, &Attempt::new(ballot, &ages), false, context);
         if ages.is_undecided() && !changeset.is_changed {
             // The other nodes may confirm that something has expired. If they are silent, a prepare decides.
             return Action::Wait(Some(MORE_ANSWERS_WAIT));

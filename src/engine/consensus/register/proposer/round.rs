@@ -113,6 +113,8 @@ pub enum ChangeOutcome<A> {
     Unreadable(String),
     /// The change was not applied, because it needs memory and too few nodes have any left.
     OutOfMemory,
+    /// The change was not applied, because it has failed [`Kind::check`].
+    Violation(&'static str),
 }
 
 impl<A> ChangeOutcome<A> {

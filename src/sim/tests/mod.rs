@@ -4,6 +4,7 @@
 mod directed;
 mod exploration;
 mod seeds;
+mod transcripts;
 
 /// Most allocations of a run are Lua garbage, which mimalloc handles faster.
 #[global_allocator]

@@ -10,6 +10,7 @@
 //! cluster.advance(1_000);                          // a second passes
 //! ```
 
+use std::any::Any;
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
@@ -17,6 +18,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use crate::world::connector::SimConnector;
+use bytes::Bytes;
 use futures::channel::oneshot;
 use futures::executor::LocalPool;
 use futures::future::{AbortHandle, BoxFuture, abortable};
@@ -89,6 +91,16 @@ enum HeldMessage {
     Reply(Box<dyn FnOnce() + Send>),
 }
 
+/// A batch, and what became of it.
+pub struct Exchange {
+    pub daemon: ProposerId,
+    pub node: u8,
+    pub batch: Batch,
+    pub link: Link,
+    /// `None` unless the batch has arrived at once.
+    pub reply: Option<Bytes>,
+}
+
 /// Tasks of a daemon, and the number of calls that it makes before it pauses.
 struct DaemonTasks {
     calls_left: AtomicI64,
@@ -98,6 +110,7 @@ struct DaemonTasks {
 /// A daemon's connection to one server.
 struct TestConnection {
     inner: Arc<EmbeddedNode>,
+    shared: Arc<Shared>,
     tasks: Arc<DaemonTasks>,
     /// Links for kinds of operations, and for all others.
     links: Mutex<(BTreeMap<u8, Link>, Link)>,
@@ -127,6 +140,17 @@ fn kind_of(batch: &Batch) -> u8 {
 }
 
 impl TestConnection {
+    /// Keeps a batch for [`TestCluster::take_exchanges`], and passes its result on.
+    fn log<T: Any>(&self, request: ProxiedRequest<'_>, link: Link, result: T) -> T {
+        if let (ProxiedRequest::Batch(batch), Some(log)) = (request, &mut *lock(&self.shared.exchanges)) {
+            let reply = (&result as &dyn Any).downcast_ref::<Result<Bytes, CallError>>();
+            let reply = reply.and_then(|reply| reply.clone().ok());
+            let (daemon, node) = (self.inner.identity().daemon, self.inner.index().0);
+            log.push(Exchange { daemon, node, batch: batch.clone(), link, reply });
+        }
+        result
+    }
+
     /// Delivers the held messages that match.
     fn deliver_held(&self, wanted: impl Fn(&HeldMessage) -> bool) {
         let held = std::mem::take(&mut *lock(&self.held));
@@ -183,12 +207,18 @@ impl NodeProxy for TestConnection {
         self.tasks.calls_left.fetch_sub(1, Ordering::Relaxed);
         let (sender, reply) = oneshot::channel();
         let held = match link {
-            Link::Open => return futures::future::ready(arrive()).boxed(),
-            Link::Cut => return futures::future::ready(Err(CallError::Unsent("cut".into()))).boxed(),
-            // The receiver may have given up.
-            Link::HoldRequest => HeldMessage::Request(Box::new(move || drop(sender.send(arrive())))),
+            Link::Open => return futures::future::ready(self.log(request, link, arrive())).boxed(),
+            Link::Cut => {
+                return futures::future::ready(self.log(request, link, Err(CallError::Unsent("cut".into()))))
+                    .boxed();
+            }
+            Link::HoldRequest => {
+                self.log(request, link, ());
+                // The receiver may have given up.
+                HeldMessage::Request(Box::new(move || drop(sender.send(arrive()))))
+            }
             Link::HoldReply => {
-                let reply = arrive();
+                let reply = self.log(request, link, arrive());
                 HeldMessage::Reply(Box::new(move || drop(sender.send(reply))))
             }
         };
@@ -208,6 +238,8 @@ struct Shared {
     timers: Mutex<BTreeMap<(u64, u64), oneshot::Sender<()>>>,
     timers_made: AtomicU64,
     spawned: Mutex<Vec<BoxFuture<'static, ()>>>,
+    /// The batches since [`TestCluster::take_exchanges`]; `None` before its first call.
+    exchanges: Mutex<Option<Vec<Exchange>>>,
 }
 
 impl Spawn for TestRuntime {
@@ -336,13 +368,14 @@ impl TestCluster {
             daemon: proposer,
             known: Default::default(),
         };
-        let (all, of_daemon) = (self.nodes.servers.clone(), tasks.clone());
+        let (all, of_daemon, shared) = (self.nodes.servers.clone(), tasks.clone(), self.shared.clone());
         let connection = move |server: usize, index, identity| {
             let hints = Arc::new(|_, _| {});
             let inner = EmbeddedNode::new(all[server].clone(), identity, index, hints);
             let links = Mutex::new((BTreeMap::new(), Link::Open));
             Arc::new(TestConnection {
                 inner,
+                shared: shared.clone(),
                 tasks: of_daemon.clone(),
                 links,
                 held: Mutex::default(),
@@ -496,6 +529,11 @@ impl TestCluster {
         self.advance(3_000);
         let numbers = lock(&read.result).clone();
         numbers.expect("it is read by now").expect("q members answer")
+    }
+
+    /// The batches that daemons have sent since the last call.
+    pub fn take_exchanges(&self) -> Vec<Exchange> {
+        lock(&self.shared.exchanges).replace(Vec::new()).unwrap_or_default()
     }
 
     /// Stops a server. [`TestCluster::restart`] starts it again.
@@ -763,6 +801,11 @@ impl Daemon {
         self.connections[usize::from(node)].deliver_held(|_| true);
     }
 
+    /// Loses the held messages. The daemon notices that, as when a connection breaks.
+    pub fn lose_held(&self) {
+        self.connections.iter().for_each(|connection| lock(&connection.held).clear());
+    }
+
     /// Delivers held replies from a node.
     pub fn deliver_held_replies(&self, node: u8) {
         self.connections[usize::from(node)].deliver_held(|kept| matches!(kept, HeldMessage::Reply(..)));
@@ -788,7 +831,7 @@ impl Daemon {
     /// Kills the daemon. Its held messages are lost.
     pub fn kill(&self) {
         lock(&self.tasks.aborts).drain(..).for_each(|task| task.abort());
-        self.connections.iter().for_each(|connection| lock(&connection.held).clear());
+        self.lose_held();
     }
 
     /// Whether a client relies on the lease now.

@@ -13,6 +13,7 @@ use futures::TryFutureExt;
 use super::client::{info_field, reply_code};
 use crate::node::Persistence;
 use crate::node::keyspace::{AOF_KEY, REWRITTEN_KEY};
+use crate::node::persistence::FileState;
 use crate::types::ids::NodeIndex;
 
 /// Each rewrite forks the server, so one that has failed is repeated only after this many seconds.
@@ -57,6 +58,16 @@ async fn run<T: FromValue>(client: &Client, command: &'static str, arguments: &[
     client.custom(CustomCommand::new_static(command, None::<u16>, false), arguments.to_vec()).await
 }
 
+/// Sets a key, also on a full server.
+async fn set(client: &Client, key: &str, value: &str) -> Result<Value, Error> {
+    match run(client, "SET", &[key, value]).await {
+        Err(error) if reply_code(&error) == Some("OOM") => {
+            run(client, "EVAL", &[SET_IF_FULL, "1", key, value]).await
+        }
+        stored => stored,
+    }
+}
+
 /// Reads how the server writes its append-only file, and whether it is writing now.
 pub(super) async fn persistence(client: &Client) -> Result<Persistence, Error> {
     // This comes first: a server that has stalled begins an overdue `fsync` before it runs the next command.
@@ -77,8 +88,10 @@ pub(super) async fn persistence(client: &Client) -> Result<Persistence, Error> {
             if requested.is_some() {
                 let _ = run::<Value>(client, "UNLINK", &[REWRITTEN_KEY]).await;
             }
-            if marked.as_ref() != Some(&run_id) {
-                let _ = run::<Value>(client, "SET", &[AOF_KEY, &run_id]).await;
+            let has_failed = marked.as_ref() != Some(&run_id) && set(client, AOF_KEY, &run_id).await.is_err();
+            if has_failed && marked.is_none() {
+                // No daemon would notice if it switched the file off, so none may rely on that file yet.
+                return Ok(Persistence { policy: None, file: FileState::Unsettled });
             }
         }
         (Some(false), run_id) if marked.is_some() => {
@@ -111,13 +124,7 @@ pub(super) async fn rewrite(client: &Client, node: NodeIndex) -> Result<(), Erro
         return Ok(());
     }
     let store = async |begun: u64| {
-        let request = format!("{} {begun} {}", now.run_id, now.uptime);
-        match run::<Value>(client, "SET", &[REWRITTEN_KEY, &request]).await {
-            Err(error) if reply_code(&error) == Some("OOM") => {
-                run::<Value>(client, "EVAL", &[SET_IF_FULL, "1", REWRITTEN_KEY, &request]).await
-            }
-            stored => stored,
-        }
+        set(client, REWRITTEN_KEY, &format!("{} {begun} {}", now.run_id, now.uptime)).await
     };
     let requested = store(now.begun).and_then(|_| run::<String>(client, "BGREWRITEAOF", &[])).await;
     match requested {

@@ -160,6 +160,18 @@ async fn loss_from_files_that_were_switched_off_is_reported() {
 }
 
 #[tokio::test]
+async fn file_of_a_full_server_is_marked() {
+    if RedisServer::are_managed() {
+        return println!("SKIPPED: managed servers have no CONFIG SET");
+    }
+    let servers = [(); 3].map(|()| RedisServer::start());
+    let _daemon = serving(&servers, &[]).await;
+    servers[0].command(&["CONFIG", "SET", "maxmemory", "1", "appendonly", "yes"]);
+    let is_marked = || matches!(servers[0].command(&["GET", "{majorityd}:aof"]), Reply::Bytes(_));
+    seen("a mark", || async { is_marked().then_some(()) }).await;
+}
+
+#[tokio::test]
 async fn status_names_a_reset_of_the_statistics() {
     if RedisServer::are_managed() {
         return println!("SKIPPED: managed servers have no CONFIG RESETSTAT");

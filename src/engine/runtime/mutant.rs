@@ -1208,7 +1208,7 @@ mod switched {
                 Mutant::DoneCollectedByWallClock => (Batch, " or is_remembered(record)", ""),
                 Mutant::CheckpointsUnshared => (Batch, "if checkpoints then", "if false then"),
                 Mutant::ClaimsByWallClock => (Batch, "and score_measured(raw, state)", "and score_now(raw)"),
-                Mutant::JumpsByReports => (Batch, "clock[CLOCK_LAST] = fell_from", ""),
+                Mutant::JumpsByReports => (Batch, "if fell_from > reported + STEP_MAX then", "if false then"),
                 Mutant::GateOpen => (Batch, " or daemons_list ~= nodes_list", ""),
                 Mutant::ServesWithoutIncarnation => (Batch, "if id == '' then", "if false then"),
                 Mutant::PrepareByBallot => {

@@ -45,11 +45,17 @@ end
 -- jumps.lua finds a setback by the time of the last report. If only other batches have seen the clock ahead, their
 -- items would keep scores in the future.
 if fell_from then
-  redis.pcall('UNLINK', NO_KEY)
   pcall(function()
     local clock = unpack_all(redis.call('GET', CLOCK_KEY) or pack({ 0, 0, 0, 0, 0 }))
-    if fell_from > clock[clock[CLOCK_TO] == now_us and CLOCK_FROM or CLOCK_LAST] + STEP_MAX then
-      clock[CLOCK_LAST] = fell_from
+    local is_stored = clock[CLOCK_TO] == now_us and clock[CLOCK_FROM] > now_us
+    local reported = clock[is_stored and CLOCK_FROM or CLOCK_LAST]
+    if fell_from > reported + STEP_MAX then
+      -- The length of the setback stays that of the reports. Otherwise older stamps would age by the step ahead.
+      if not is_stored and reported < now_us + 5 * STEP_MAX then
+        clock[CLOCK_LAST], clock[CLOCK_FROM], clock[CLOCK_TO] = now_us, math.max(reported, now_us + 1), now_us
+      end
+      clock[CLOCK_EDGE] = math.max(clock[CLOCK_EDGE], fell_from)
+      redis.call('UNLINK', RESCORED_KEY)
       redis.call('SET', CLOCK_KEY, pack(clock))
     end
   end)

@@ -18,7 +18,8 @@ function load_clock()
   local from = clock[CLOCK_LAST]
   local step, back = now_us - from, clock[CLOCK_FROM] - clock[CLOCK_TO]
   -- A step forward looks like a pause of all daemons. Only one that undoes the last setback is a jump.
-  local is_undone = back > 0 and step > math.max(back - STEP_MAX, STEP_MAX) and step < back * 1.1 + 5 * STEP_MAX
+  local is_undone = back > STEP_MAX and step > math.max(back - STEP_MAX, STEP_MAX)
+    and step < back * 1.1 + 5 * STEP_MAX
   if step < -STEP_MAX or is_undone then
     -- After a step forward, the times that move begin where the setback has ended.
     local edge = is_undone and clock[CLOCK_TO] or math.max(clock[CLOCK_EDGE], from)

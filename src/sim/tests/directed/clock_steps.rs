@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use majorityd_engine::consensus::maintenance::{self, rounds};
 use majorityd_engine::consensus::members::EventKind;
-use majorityd_engine::kv::Mutation;
+use majorityd_engine::kv::{Mutation, Precondition, Write};
 use majorityd_engine::lock::{AcquireRequest, Acquisition, Lease, Terms};
 use majorityd_engine::node::embedded::After;
 use majorityd_engine::node::operation::DaemonReport;
@@ -412,6 +412,30 @@ fn item_comes_back_after_a_step_ahead_and_back_between_two_reports() {
         };
         guarantee((0..3 * TTL).find(is_back_after).is_some_and(|seconds| seconds >= TTL / 2), "it stays away")
     });
+}
+
+#[test]
+fn step_ahead_and_further_back_between_two_reports_ends_no_ttl() {
+    for seconds in [5, 20] {
+        let (cluster, a) = maintained();
+        let key = Key::parse("session").expect("a good name");
+        let (keys, name, deadline) = (a.keys.clone(), key.clone(), a.deadline());
+        let ttl = Some(Duration::from_secs(600));
+        let set = Write::Set { data: "1".into(), ttl, precondition: Precondition::None };
+        finish(&cluster, async move { keys.write(&name, set.into(), deadline).await })
+            .expect("q nodes answer");
+        cluster.advance(2_000);
+        let b = cluster.daemon(2, EXACT);
+        a.kill();
+        step(&cluster, 3_600);
+        cluster.contact(&b);
+        b.kill();
+        step(&cluster, -3_600 - seconds);
+        let c = started(&cluster, 3);
+        let (keys, deadline) = (c.keys.clone(), c.deadline());
+        let entry = finish(&cluster, async move { keys.get(&key, deadline).await }).expect("q nodes answer");
+        assert!(entry.is_some(), "{seconds}");
+    }
 }
 
 /// No report has seen the first step.

@@ -43,7 +43,7 @@ jobs:
           name: wheel-for-arm64
           path: target/package
       - run: deploy/package
-      - run: deploy/check-package
+      - run: tests/deploy/check-package
       - name: Draft the release
         env:
           GH_TOKEN: ${{ github.token }}

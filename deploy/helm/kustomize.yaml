@@ -1,4 +1,4 @@
-# The values from which `deploy/check-manifests --write` generates files in deploy/kubernetes.
+# The values from which `tests/deploy/check-manifests --write` generates files in deploy/kubernetes.
 # Their kustomization.yaml completes the names of the images.
 image: majorityd
 servers:

@@ -1,4 +1,4 @@
-# deploy/check-manifests checks that this gives the same daemons as the chart's value tls.secret.
+# tests/deploy/check-manifests checks that this gives the same daemons as the chart's value tls.secret.
 apiVersion: apps/v1
 kind: Deployment
 metadata:

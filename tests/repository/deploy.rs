@@ -131,10 +131,29 @@ fn stand_in_images_reports_missing_debootstrap() {
     for (name, program) in [("docker", "false"), ("bash", "bash"), ("mktemp", "mktemp"), ("rm", "rm")] {
         symlink(PathBuf::from("/bin").join(program), tools.path().join(name)).unwrap();
     }
-    let output = Command::new(path_of("deploy/stand-in-images")).env("PATH", tools.path()).output().unwrap();
+    let script = path_of("tests/deploy/stand-in-images");
+    let output = Command::new(script).env("PATH", tools.path()).output().unwrap();
     let reported = String::from_utf8(output.stderr).unwrap();
     assert!(!output.status.success() && reported.contains("apt-get install debootstrap"), "{reported}");
     assert_eq!(reported.lines().count(), 1, "{reported}");
+}
+
+/// The manuals of released versions name these scripts by their paths in `deploy/`.
+#[test]
+fn documented_paths_of_scripts_still_work() {
+    for name in [
+        "check-manifests",
+        "check-package",
+        "check-settings-schema",
+        "check-unit",
+        "stand-in-images",
+        "try-compose",
+        "try-kubernetes",
+    ] {
+        let script = fs::canonicalize(path_of("tests/deploy").join(name)).unwrap();
+        let target = fs::canonicalize(path_of("deploy").join(name)).ok();
+        assert_eq!(target, Some(script), "deploy/{name} must be a link to the script");
+    }
 }
 
 #[test]

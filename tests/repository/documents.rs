@@ -241,7 +241,7 @@ pub fn documents() -> BTreeMap<String, String> {
         }
     }
     let mut found = BTreeMap::from([("README.md".to_owned(), README.to_owned())]);
-    for folder in ["clients", "docs", "examples", "src", "tests"] {
+    for folder in ["benches", "clients", "deploy", "docs", "examples", "src", "tests"] {
         collect(&top().join(folder), &mut found);
     }
     found

@@ -523,6 +523,7 @@ fn no_todo_is_left_in_the_source() {
 #[test]
 fn paths_in_documents_exist() {
     let mut documents = vec![top().join("README.md")];
+    documents.extend(["benches/README.md", "deploy/README.md"].map(|name| top().join(name)));
     documents.extend(
         files_under(&top().join("docs")).into_iter().filter(|path| path.extension() == Some("md".as_ref())),
     );

@@ -1,4 +1,4 @@
-"""Kubernetes, for deploy/try-kubernetes.
+"""Kubernetes, for tests/deploy/try-kubernetes.
 
 client    kubectl and Helm, for one namespace of one cluster
 images    stand-in images, made of this machine's programs

@@ -1,4 +1,4 @@
-"""What the parts of deploy/try-kubernetes share: namespaces, pods, steps and their gaps."""
+"""What the parts of tests/deploy/try-kubernetes share: namespaces, pods, steps and their gaps."""
 
 import base64
 import contextlib

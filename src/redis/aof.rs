@@ -10,7 +10,7 @@ use fred::prelude::{Client, ClientLike, Error};
 use fred::types::{CustomCommand, FromValue, Value};
 use futures::TryFutureExt;
 
-use super::client::{info_field, reply_code};
+use super::client::{info_field, is_unknown, reply_code};
 use crate::node::Persistence;
 use crate::node::keyspace::{AOF_KEY, REWRITTEN_KEY};
 use crate::node::persistence::FileState;
@@ -71,7 +71,10 @@ async fn set(client: &Client, key: &str, value: &str) -> Result<Value, Error> {
 /// Reads how the server writes its append-only file, and whether it is writing now.
 pub(super) async fn persistence(client: &Client) -> Result<Persistence, Error> {
     // This comes first: a server that has stalled begins an overdue `fsync` before it runs the next command.
-    let settings: HashMap<String, String> = match run(client, "CONFIG GET", &Persistence::SETTINGS).await {
+    let settings = run(client, "CONFIG GET", &Persistence::SETTINGS).await;
+    // Other refusals say nothing about the server: it may be busy, or another daemon's user may be allowed to ask.
+    let lacks_config = settings.as_ref().is_err_and(is_unknown);
+    let settings: HashMap<String, String> = match settings {
         Ok(found) => found,
         Err(error) if reply_code(&error).is_some() => HashMap::new(),
         Err(error) => return Err(error),
@@ -97,12 +100,14 @@ pub(super) async fn persistence(client: &Client) -> Result<Persistence, Error> {
         (Some(false), run_id) if marked.is_some() => {
             let is_rewritten =
                 requested.as_deref().and_then(Rewrites::parse).is_some_and(|it| it.next_has_succeeded(&info));
-            // No recovery trusts a server that hides its settings, and its operator may be unable to rewrite the file.
-            let is_managed = settings.is_empty() && marked != run_id;
-            if !is_rewritten && !is_managed {
+            // No recovery trusts a server without CONFIG, and its operator may be unable to rewrite the file. The mark
+            // stays, because it may have that command again after a restart.
+            let is_managed = lacks_config && marked != run_id;
+            if is_rewritten {
+                let _ = run::<Value>(client, "UNLINK", &[AOF_KEY, REWRITTEN_KEY]).await;
+            } else if !is_managed {
                 return Ok(Persistence::ABANDONED);
             }
-            let _ = run::<Value>(client, "UNLINK", &[AOF_KEY, REWRITTEN_KEY]).await;
         }
         _ => {}
     }

@@ -598,7 +598,7 @@ pub(super) fn is_denied(error: &Error) -> bool {
 }
 
 /// Whether the server does not know the command. Its message repeats the arguments, which may have a password.
-fn is_unknown(error: &Error) -> bool {
+pub(super) fn is_unknown(error: &Error) -> bool {
     reply_code(error) == Some("ERR") && error.details().contains("unknown command")
 }
 

@@ -159,6 +159,28 @@ async fn loss_from_files_that_were_switched_off_is_reported() {
     }
 }
 
+/// A daemon with another user could still recover from these files.
+#[tokio::test]
+async fn files_stay_abandoned_for_a_user_without_config() {
+    if RedisServer::are_managed() {
+        return println!("SKIPPED: managed servers have no CONFIG SET");
+    }
+    let mut servers = durable_servers();
+    let daemon = serving(&servers, &[]).await;
+    let is_marked =
+        |server: &RedisServer| matches!(server.command(&["GET", "{majorityd}:aof"]), Reply::Bytes(_));
+    seen("a look at the settings", || async { servers.iter().all(is_marked).then_some(()) }).await;
+    drop(daemon);
+    power_cut(&mut servers);
+    for server in &servers {
+        server.command(&["CONFIG", "SET", "appendonly", "no"]);
+        server.command(&["ACL", "SETUSER", "default", "-config", "-bgrewriteaof"]);
+    }
+    let daemon = DaemonProcess::start(&addresses(&servers), &[("nodes.assume_noeviction", "true")]).await;
+    until_status(&daemon, "was switched off").await;
+    assert!(servers.iter().all(is_marked));
+}
+
 #[tokio::test]
 async fn file_of_a_full_server_is_marked() {
     if RedisServer::are_managed() {

@@ -153,6 +153,20 @@ fn loss_is_reported_if_files_switched_off_cannot_be_rewritten() {
     assert_eq!(loss_from_abandoned_files_is_reported(false), Ok(()));
 }
 
+/// No daemon knows of the files, as after a start without them. So nothing keeps x's lease waiting.
+#[test]
+#[ignore = "KNOWN FAULT: the files look like those of servers that synced until the power failed"]
+fn lock_has_one_holder_if_files_switched_off_are_forgotten() {
+    let (cluster, a) = founded(ALWAYS);
+    let files = snapshots(&cluster);
+    a.persists(DiskSettings::NO_SYNC.persistence(false));
+    cluster.advance(10_000);
+    let (x, _) = first_long_lease(&cluster, &a);
+    a.kill();
+    power_cut(&cluster, files, &[]);
+    assert_eq!(has_one_holder(&cluster, &newcomer(&cluster, ALWAYS), x.as_ref()), Ok(()));
+}
+
 /// Redis syncs again when its wall clock is a second past the last sync.
 #[test]
 fn servers_whose_clocks_went_back_have_not_synced() {

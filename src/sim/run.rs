@@ -273,6 +273,15 @@ fn run_with(world: &World, options: RunOptions, mut random: Random) -> RunReport
         if let Some(adopted) = at_end.daemons.adopt_if_advised(&rage.displaced).await {
             end_judge.log(format_args!("the servers are adopted, as the daemons advise: {adopted}"));
         }
+        let own = rage.options.nodes + rage.options.spares;
+        // In other runs, only a fault of the daemons could empty all servers.
+        for _ in (0..NOTICING.as_secs()).filter(|_| rage.options.has_losses()) {
+            if let Some(founded) = at_end.daemons.found_if_advised(own, &mut rage.random).await {
+                return end_judge
+                    .log(format_args!("the cluster is founded again, as a daemon advises: {founded}"));
+            }
+            end_world.sleep(Duration::from_secs(1)).await;
+        }
     };
     world.spawn(ENVIRONMENT, scenario.boxed());
     let is_calm = || clients.faults_over.load(Ordering::Relaxed);

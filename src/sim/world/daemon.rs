@@ -5,7 +5,7 @@ use majorityd_engine::consensus::Cluster;
 use majorityd_engine::consensus::connections::Connections;
 use majorityd_engine::consensus::maintenance::anti_entropy::AntiEntropySettings;
 use majorityd_engine::consensus::maintenance::membership::MembershipSettings;
-use majorityd_engine::consensus::maintenance::{self, MaintenanceSettings, Sweeps, adoption};
+use majorityd_engine::consensus::maintenance::{self, MaintenanceSettings, Sweeps, adoption, bootstrap};
 use majorityd_engine::consensus::members::{ClusterNote, View};
 use majorityd_engine::consensus::register::Registers;
 use majorityd_engine::kv::{KeySettings, Keys};
@@ -347,6 +347,24 @@ impl SimDaemons {
             }
         }
         Some(format!("{:?}", adoption::adopt(connector, "sim", &cluster.runtime, false).await))
+    }
+
+    /// Founds the cluster again, as `docs/guides/resizing.md` says, if a daemon advises that and no server has a member
+    /// list. A power cut can empty the new servers of a resize after the operator has emptied the former ones.
+    pub async fn found_if_advised(&self, hosts: usize, random: &mut Random) -> Option<String> {
+        let living = self.living();
+        let is_advised = living.iter().any(|daemon| daemon.cluster.describe_problems().contains("bootstrap"));
+        if !is_advised || self.hosts[..hosts].iter().any(|host| host.stored_list().is_some()) {
+            return None;
+        }
+        let configured = self.current_servers(None);
+        living.iter().for_each(|daemon| self.kill(daemon));
+        for slot in self.slots.lock().iter_mut() {
+            *slot = self.launch(Setup::after(slot, configured.clone(), random), random);
+        }
+        let daemon = self.pick(random)?;
+        let cluster = daemon.cluster.clone();
+        Some(format!("{:?}", daemon.call(async move { bootstrap::end_wait(&cluster).await }).await))
     }
 
     /// Picks a running daemon, if there is one.

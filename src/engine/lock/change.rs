@@ -11,7 +11,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-use super::value::{Holder, LockValue, MinHold, Offer, ReplacedLease, WaitRequest, WaitingDaemon};
+use super::calls::Calls;
+use super::value::{Holder, LockValue, MinHold, Offer, WaitRequest, WaitingDaemon};
 use super::{Contention, Terms, audit, rules};
 use crate::consensus::register::{Attempt, Kind, LeaseEvent, Leases, Publish, Verdict};
 use crate::node::operation::{Record, Stamp};
@@ -317,7 +318,7 @@ fn cause_of_end(change: &LockChange, holder: &Holder) -> &'static str {
         LockChange::Release { lease_id, .. }
         | LockChange::Disconnect { lease_id, .. }
         | LockChange::Abandon { lease_id, .. }
-            if holder.lease_id == Some(*lease_id) || holder.has_former_id(*lease_id) =>
+            if holder.lease_id == Some(*lease_id) || holder.calls.has_former_id(*lease_id) =>
         {
             "released"
         }
@@ -383,20 +384,22 @@ fn acquire(acquire: &Acquire, old: &LockValue, attempt: &Attempt<'_>) -> LockVer
 ///
 /// Calls of one owner can be applied out of order: an old call may come here after a newer one
 /// whose answer the owner relies on. That is why the TTL and the delays never get shorter, and why
-/// the lease remembers what it was ([`rules::replaced_lease`]).
+/// the lease remembers its [`Calls`].
 fn acquire_again(own: usize, acquire: &Acquire, old: &LockValue, attempt: &Attempt<'_>) -> LockVerdict {
     if !rules::is_same_limit(old.limit, acquire.terms.limit) {
         return Verdict::Unchanged(LockAnswer::OtherLimit { limit: old.limit });
     }
     let mut new = old.clone();
     let holder = &mut new.holders[own];
-    let replaced = rules::replaced_lease(holder, acquire.lease_id);
-    holder.is_original = rules::stays_original(holder, acquire.lease_id);
+    let before = holder.lease_id.expect("the owner holds the lock");
+    holder.calls.add(acquire.lease_id, (before, holder.ttl_ms, holder.stamp));
+    if old.holders.len() > rules::OWN_STAMPS_MAX {
+        holder.calls.drop_stamp();
+    }
     // A late release under the old id has no effect.
     let lease_id = Some(acquire.lease_id);
     mutant!(KeepsLeaseId, let lease_id = holder.lease_id);
     holder.lease_id = lease_id;
-    note_replaced(holder, replaced, old);
     let longer = |ttl| rules::longer_ttl(millis(ttl), millis(acquire.terms.ttl));
     holder.set_ttl(longer(holder.ttl()), longer(holder.asked_ttl()));
     holder.lost_delay_ms = holder.lost_delay_ms.max(lost_delay_ms(&acquire.terms));
@@ -405,7 +408,7 @@ fn acquire_again(own: usize, acquire: &Acquire, old: &LockValue, attempt: &Attem
     mutant!(MinHoldFromExpiredLease, let is_over = false);
     if is_over {
         // No other call relies on anything, so this grant is the first.
-        (holder.is_original, holder.replaced, holder.former_ids) = (true, None, Vec::new());
+        holder.calls = Calls { asked_ttl_ms: holder.calls.asked_ttl_ms, ..Calls::ONE };
         holder.min_hold = None;
     } else if rules::restarts_min_hold(&old.holders[own], acquire.lease_id, &acquire.terms, attempt.ages) {
         // The length stays, because it may be that of an earlier call.
@@ -427,14 +430,6 @@ fn acquire_again(own: usize, acquire: &Acquire, old: &LockValue, attempt: &Attem
     Verdict::Changed(new, answer)
 }
 
-/// Remembers the lease of another call of the owner. If the lock has too many stamps, only its id stays.
-fn note_replaced(holder: &mut Holder, replaced: Option<ReplacedLease>, lock: &LockValue) {
-    holder.set_replaced(replaced);
-    if lock.holders.len() > rules::OWN_STAMPS_MAX {
-        holder.set_replaced(None);
-    }
-}
-
 /// The time of a lease starts again, with a stamp of its own. If there are too many of these, all
 /// such leases share the latest ([`rules::OWN_STAMPS_MAX`]).
 fn restart(new: &mut LockValue, position: usize, attempt: &Attempt<'_>) {
@@ -450,7 +445,7 @@ fn restart(new: &mut LockValue, position: usize, attempt: &Attempt<'_>) {
         mutant!(EarliestStampShared, let latest = own().min().unwrap_or(latest));
         for holder in new.holders.iter_mut().filter(|holder| !holder.shares_stamp) {
             (holder.stamp, holder.shares_stamp) = (latest, true);
-            holder.set_replaced(None);
+            holder.calls.drop_stamp();
         }
     }
 }
@@ -480,14 +475,11 @@ fn grant(acquire: &Acquire, mut new: LockValue, attempt: &Attempt<'_>) -> LockVe
     let stamp = rules::new_stamp(HOLDER_STAMP, None, attempt);
     new.holders.push(Holder {
         lease_id: Some(acquire.lease_id),
-        is_original: true,
-        replaced: None,
-        former_ids: Vec::new(),
+        calls: Calls::ONE,
         owner: acquire.owner.clone(),
         token,
         is_shared: terms.is_shared,
         ttl_ms: millis(terms.ttl),
-        asked_ttl_ms: None,
         lost_delay_ms: lost_delay_ms(terms),
         stamp,
         shares_stamp: false,
@@ -562,10 +554,8 @@ fn remove_expired(new: &mut LockValue, attempt: &Attempt<'_>) {
 /// Forgets replaced leases that have expired, and the ids that were used even earlier.
 fn forget_replaced(new: &mut LockValue, attempt: &Attempt<'_>) {
     for holder in &mut new.holders {
-        let expired = holder.replaced.filter(|_| rules::has_replaced_expired(holder, attempt.ages));
-        if let Some(replaced) = expired {
-            (holder.replaced, holder.is_original) = (None, replaced.is_original);
-            holder.former_ids.clear();
+        if holder.calls.replaced.is_some() && rules::has_replaced_expired(holder, attempt.ages) {
+            holder.calls.expire_replaced();
         }
     }
 }
@@ -666,17 +656,12 @@ fn extend(lease_id: LeaseId, ttl: Option<Duration>, old: &LockValue, attempt: &A
     let length = Leases::extended_length((holder.stamp, holder.ttl()), ttl, attempt.ages);
     holder.set_ttl(millis(length), millis(ttl));
     let (token, owner) = (holder.token, holder.owner.clone());
-    if holder.has_former_id(lease_id) {
-        // If the latest acquire is given up, the lease must still last as long as this answer says.
-        let (stamp, ttl_ms) = (rules::new_stamp(HOLDER_STAMP, Some(holder.stamp), attempt), holder.ttl_ms);
-        // It keeps the lease id to return to: a late release with an older one would end it.
-        holder.replaced = holder.replaced.map(|replaced| ReplacedLease { stamp, ttl_ms, ..replaced });
-        mutant!(
-            ExtendRevivesId,
-            holder.replaced = holder.replaced.map(|it| ReplacedLease { lease_id, ..it })
+    if holder.calls.has_former_id(lease_id) {
+        holder.calls.extend(
+            lease_id,
+            holder.ttl_ms,
+            rules::new_stamp(HOLDER_STAMP, Some(holder.stamp), attempt),
         );
-        // The id that was used last is dropped last.
-        holder.former_ids.sort_by_key(|id| *id == lease_id);
     }
     forget_replaced(&mut new, attempt);
     restart(&mut new, position, attempt);
@@ -699,9 +684,8 @@ fn end(
     let mut new = old.clone();
     let holder = new.holders.remove(position);
     if let Some(kept) = left(&holder) {
-        let (lease_id, replaced, former_ids, asked_ttl_ms, extended_by) = Default::default();
-        let kept = Holder { lease_id, replaced, former_ids, asked_ttl_ms, extended_by, ..kept };
-        new.holders.insert(position, kept);
+        let calls = Calls { is_original: kept.calls.is_original, ..Calls::ONE };
+        new.holders.insert(position, Holder { lease_id: None, calls, extended_by: None, ..kept });
     }
     remove_expired(&mut new, attempt);
     update_offers(&mut new, grace, attempt);
@@ -755,11 +739,10 @@ fn without_call(lease_id: LeaseId, was_answered: bool, old: &LockValue) -> Optio
     mutant!(AbandonEndsMinHold, let was_answered = false);
     let mut new = old.clone();
     new.holders.iter_mut().find_map(|holder| {
-        if holder.former_ids.contains(&lease_id) {
-            holder.former_ids.retain(|id| *id != lease_id);
+        if holder.calls.remove_former(lease_id) {
             return Some(());
         }
-        let replaced = holder.replaced?;
+        let replaced = holder.calls.replaced?;
         if holder.lease_id == Some(lease_id) {
             (holder.lease_id, holder.extended_by) = (Some(replaced.lease_id), None);
             (holder.stamp, holder.shares_stamp) = (replaced.stamp, false);
@@ -771,7 +754,7 @@ fn without_call(lease_id: LeaseId, was_answered: bool, old: &LockValue) -> Optio
         } else if replaced.lease_id != lease_id {
             return None;
         }
-        (holder.replaced, holder.is_original) = (None, replaced.is_original);
+        holder.calls.remove_one_of_two();
         holder.min_hold.iter_mut().for_each(|min| min.is_relied_on |= was_answered);
         Some(())
     })?;

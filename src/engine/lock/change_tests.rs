@@ -25,8 +25,9 @@ use std::time::Duration;
 use bytes::Bytes;
 use proptest::prelude::*;
 
+use super::calls::{Calls, ReplacedLease};
 use super::change::{Acquire, LockAnswer, LockChange, LockKind};
-use super::value::{Holder, LockValue, MinHold, Offer, ReplacedLease, WaitRequest, WaitingDaemon};
+use super::value::{Holder, LockValue, MinHold, Offer, WaitRequest, WaitingDaemon};
 use super::{Terms, rules};
 use crate::consensus::register::stored::record_of;
 use crate::consensus::register::{Ages, Attempt, Kind, Verdict};
@@ -122,11 +123,8 @@ fn holder(text: &str) -> Holder {
     let ttl = number(parts.next().expect("a ttl"));
     let stamp = Stamp { ballot: ballot(1, number(granted)), ordinal: 0 };
     let mut holder = Holder {
-        former_ids: Vec::new(),
-        asked_ttl_ms: None,
         lease_id: (id != "_").then(|| lease(number(id.trim_end_matches('-')) as u8)),
-        is_original: !id.ends_with('-'),
-        replaced: None,
+        calls: Calls { is_original: !id.ends_with('-'), ..Calls::ONE },
         owner: self::owner(owner),
         token: token(number(granted)),
         is_shared: false,
@@ -143,7 +141,7 @@ fn holder(text: &str) -> Holder {
             ("s", _) => holder.is_shared = true,
             ("d", seconds) => holder.lost_delay_ms = number(seconds) * 1_000,
             ("r", id) => {
-                holder.replaced = Some(ReplacedLease {
+                holder.calls.replaced = Some(ReplacedLease {
                     lease_id: lease(number(id.trim_end_matches('-')) as u8),
                     is_original: !id.ends_with('-'),
                     ttl_ms: 30_000,
@@ -190,7 +188,7 @@ fn text_of(value: &LockValue, attempt: Ballot) -> String {
     }
     for h in &value.holders {
         let id = h.lease_id.map_or("_".to_owned(), |id| number_of(id).to_string());
-        let taken_over = if h.is_original { "" } else { "-" };
+        let taken_over = if h.calls.is_original { "" } else { "-" };
         let mut word =
             format!("H{}={}/{id}{taken_over}@{}~{}", mark(h.stamp, 0), h.owner, h.token, h.ttl_ms / 1_000);
         if h.is_shared {
@@ -202,7 +200,7 @@ fn text_of(value: &LockValue, attempt: Ballot) -> String {
         if let Some(min) = h.min_hold {
             word += &format!(",m{}", min.length_ms / 1_000);
         }
-        if let Some(replaced) = h.replaced {
+        if let Some(replaced) = h.calls.replaced {
             let taken_over = if replaced.is_original { "" } else { "-" };
             word += &format!(",r{}{taken_over}", number_of(replaced.lease_id));
         }
@@ -748,7 +746,7 @@ fn lease_stays_until_both_calls_have_given_it_up() {
 #[test]
 fn lease_of_unknown_calls_can_not_be_abandoned() {
     let (mut value, _) = value("H=ann/2-@10~60,r1 T=10");
-    value.holders[0].replaced = None;
+    value.holders[0].calls.replaced = None;
     let ages = ages(&value, &[]);
     let abandon = LockChange::Abandon { lease_id: lease(2), grace: GRACE };
     let verdict = LockKind::apply(&abandon, &value, &Attempt::new(ballot(NOW, 1), &ages));
@@ -1085,8 +1083,8 @@ fn check_step(old: &LockValue, new: &LockValue, change: &LockChange, answer: &Lo
         let has_expired = are_expired(&holder.timers().collect::<Vec<_>>());
         let has_replaced_expired = are_expired(&holder.replaced_timers().collect::<Vec<_>>());
         // If the latest call is abandoned, no client relies on a `min_hold` that began with it.
-        let is_only_call = holder.is_original
-            || holder.replaced.is_some_and(|replaced| {
+        let is_only_call = holder.calls.is_original
+            || holder.calls.replaced.is_some_and(|replaced| {
                 let is_own =
                     holder.min_hold.is_some_and(|min| !min.is_relied_on && min.granted > replaced.stamp);
                 has_replaced_expired || is_own && expired.contains(&replaced.stamp)
@@ -1099,7 +1097,7 @@ fn check_step(old: &LockValue, new: &LockValue, change: &LockChange, answer: &Lo
         };
         let may_end = match change {
             LockChange::Release { .. } => holder.lease_id == given_up,
-            LockChange::Disconnect { .. } => holder.lease_id == given_up && holder.is_original,
+            LockChange::Disconnect { .. } => holder.lease_id == given_up && holder.calls.is_original,
             LockChange::Abandon { .. } => holder.lease_id == given_up && is_only_call,
             LockChange::Force { token, .. } => holder.token == *token,
             LockChange::Extend { .. } | LockChange::Leave { .. } | LockChange::Read => false,
@@ -1120,9 +1118,9 @@ fn check_step(old: &LockValue, new: &LockValue, change: &LockChange, answer: &Lo
         let taken_over = holder.lease_id != after.lease_id;
         assert!(!taken_over || after.lease_id.is_some() || may_end, "a valid lease was ended");
         let is_given_up = taken_over && holder.lease_id == given_up;
-        if after.is_original && after.lease_id.is_some() {
+        if after.calls.is_original && after.lease_id.is_some() {
             let is_over = !taken_over || has_expired || is_given_up;
-            let replaced = holder.replaced.filter(|replaced| Some(replaced.lease_id) != after.lease_id);
+            let replaced = holder.calls.replaced.filter(|replaced| Some(replaced.lease_id) != after.lease_id);
             let is_replaced_over =
                 replaced.is_none_or(|replaced| has_replaced_expired || Some(replaced.lease_id) == given_up);
             assert!(is_over && is_replaced_over, "another call may rely on the lease, but is forgotten");
@@ -1136,7 +1134,7 @@ fn check_step(old: &LockValue, new: &LockValue, change: &LockChange, answer: &Lo
     let granted: Vec<&Holder> = new.holders.iter().filter(is_new).collect();
     assert!(
         granted.len() <= 1
-            && granted.iter().all(|holder| holder.token > old.highest_token && holder.is_original)
+            && granted.iter().all(|holder| holder.token > old.highest_token && holder.calls.is_original)
     );
     let granted = !granted.is_empty();
     match (answer, change) {

@@ -33,6 +33,7 @@ pub(super) fn check(old: &LockValue, new: &LockValue) -> Result<(), &'static str
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::lock::calls::Calls;
     use crate::lock::value::Holder;
     use crate::node::operation::Stamp;
     use crate::types::ids::{LeaseId, Owner};
@@ -43,14 +44,11 @@ mod tests {
         let token = |word: &str| Token::ZERO.plus(word[..1].parse().unwrap());
         let holder = |word: &str| Holder {
             lease_id: (!word.contains('-')).then(|| LeaseId::from_bytes([1; 16])),
-            is_original: true,
-            replaced: None,
-            former_ids: Vec::new(),
+            calls: Calls::ONE,
             owner: Owner::parse("alice").unwrap(),
             token: token(word),
             is_shared: word.contains('s'),
             ttl_ms: 1_000,
-            asked_ttl_ms: None,
             lost_delay_ms: 0,
             stamp: Stamp { ballot: Ballot::ZERO, ordinal: 0 },
             shares_stamp: false,

@@ -8,7 +8,7 @@
 //! From the rules up to the calls:
 //!
 //! * [`value`] is what a register stores for one lock, and `stored` its bytes. `rules` and
-//!   [`change`] say how it changes. They are pure functions.
+//!   [`change`] say how it changes, and [`calls`] which acquires rely on a lease. They are pure functions.
 //! * `audit` says which leases a change has granted and ended.
 //! * `core` has the state that all calls share.
 //! * `wait_queue` has the clients of this daemon that wait for a lock. `dispatcher` is the task
@@ -21,6 +21,7 @@
 mod acquire;
 mod acquire_all;
 mod audit;
+pub mod calls;
 pub mod change;
 mod core;
 mod dispatcher;

@@ -6,7 +6,7 @@
 use std::time::Duration;
 
 use super::Terms;
-use super::value::{Holder, LockValue, Offer, ReplacedLease, WaitRequest, WaitingDaemon};
+use super::value::{Holder, LockValue, Offer, WaitRequest, WaitingDaemon};
 use crate::consensus::register::{Ages, Attempt, StampKind};
 use crate::node::operation::Stamp;
 use crate::runtime::mutant;
@@ -111,42 +111,20 @@ pub fn may_release(holder: &Holder, lease_id: LeaseId) -> bool {
 pub fn may_extend(holder: &Holder, lease_id: LeaseId) -> bool {
     mutant!(ExtendByAnyone, return true);
     mutant!(FormerIdsInvalid, return holder.lease_id == Some(lease_id));
-    holder.lease_id == Some(lease_id) || holder.has_former_id(lease_id)
+    holder.lease_id == Some(lease_id) || holder.calls.has_former_id(lease_id)
 }
 
 /// The end of a stream releases its lease only if no other call of the same owner may rely on it. The
 /// client may have given up this stream before it began.
 pub fn may_disconnect(holder: &Holder, lease_id: LeaseId) -> bool {
     mutant!(DisconnectEndsAll, return holder.lease_id == Some(lease_id));
-    holder.lease_id == Some(lease_id) && holder.is_original
+    holder.lease_id == Some(lease_id) && holder.calls.is_original
 }
 
 /// Abandoning an acquire ends its lease only if no other call of the same owner may rely on it.
 pub fn may_abandon(holder: &Holder, lease_id: LeaseId) -> bool {
     mutant!(AbandonIgnoresFirst, return holder.lease_id == Some(lease_id));
-    holder.lease_id == Some(lease_id) && holder.is_original
-}
-
-/// Whether the lease may still be abandoned after its owner has acquired the lock again under this
-/// lease id: not if it is another one.
-pub fn stays_original(holder: &Holder, lease_id: LeaseId) -> bool {
-    mutant!(FirstStays, return holder.is_original);
-    holder.is_original && holder.lease_id == Some(lease_id)
-}
-
-/// When an owner acquires its lock again, the lease remembers what it was before. If the new call is
-/// given up, that is undone, so that a client that polls does not keep the lock. If the call before
-/// is given up, only the new one relies on the lease.
-pub fn replaced_lease(holder: &Holder, new: LeaseId) -> Option<ReplacedLease> {
-    mutant!(GivenUpLeasesStay, return None);
-    let old = holder.lease_id?;
-    if old == new {
-        return holder.replaced;
-    }
-    // A late attempt of the call before may come back. These two are then still the only calls.
-    let is_back = holder.replaced.filter(|replaced| replaced.lease_id == new);
-    let is_original = is_back.map_or(holder.is_original, |replaced| replaced.is_original);
-    Some(ReplacedLease { lease_id: old, is_original, ttl_ms: holder.ttl_ms, stamp: holder.stamp })
+    holder.lease_id == Some(lease_id) && holder.calls.is_original
 }
 
 /// Whether `min_hold` counts from this acquire of the holder's owner: if a daemon repeats a call, whose client has

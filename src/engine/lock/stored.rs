@@ -3,8 +3,9 @@
 use bytes::Bytes;
 use prost::Message;
 
+use super::calls::{Calls, ReplacedLease};
 use super::change::LockKind;
-use super::value::{Holder, LockValue, MinHold, Offer, ReplacedLease, WaitingDaemon};
+use super::value::{Holder, LockValue, MinHold, Offer, WaitingDaemon};
 use crate::consensus::register::Kind;
 use crate::consensus::register::stored::{self, StoredForm};
 use crate::node::operation::Record;
@@ -166,7 +167,7 @@ fn store_holder(
         below_highest: lock.highest_token.get() - holder.token.get(),
         ttl_ms: holder.ttl_ms,
         stamp: form.position(holder.stamp),
-        is_taken_over: !holder.is_original,
+        is_taken_over: !holder.calls.is_original,
         is_shared: holder.is_shared,
         lost_delay_ms: holder.lost_delay_ms,
         min_hold_ms: holder.min_hold.map_or(0, |min| min.length_ms),
@@ -174,10 +175,10 @@ fn store_holder(
         extended_by: holder.extended_by.map(|daemon| position(daemons, daemon)),
         attributes: holder.attributes.iter().flat_map(|(key, value)| [key.clone(), value.clone()]).collect(),
         shares_stamp: holder.shares_stamp,
-        former_ids: holder.former_ids.iter().map(|id| id.to_bytes().to_vec()).collect(),
-        asked_ttl_ms: holder.asked_ttl_ms,
+        former_ids: holder.calls.former_ids.iter().map(|id| id.to_bytes().to_vec()).collect(),
+        asked_ttl_ms: holder.calls.asked_ttl_ms,
         is_min_hold_relied_on: holder.min_hold.is_some_and(|min| min.is_relied_on),
-        replaced: holder.replaced.map(|replaced| StoredReplaced {
+        replaced: holder.calls.replaced.map(|replaced| StoredReplaced {
             lease_id: replaced.lease_id.to_bytes().to_vec(),
             ttl_ms: replaced.ttl_ms,
             stamp: form.position(replaced.stamp),
@@ -247,16 +248,15 @@ impl StoredLock {
             Some(position) => Some(self.load_daemon(position)?),
         };
         let pair = |pair: &[String]| Some((pair.first()?.clone(), pair.get(1)?.clone()));
+        let former_ids = stored.former_ids.iter().map(|bytes| id(bytes)).collect::<Option<_>>()?;
+        let (is_original, asked_ttl_ms) = (!stored.is_taken_over, stored.asked_ttl_ms);
         Some(Holder {
             lease_id,
-            is_original: !stored.is_taken_over,
-            replaced,
-            former_ids: stored.former_ids.iter().map(|bytes| id(bytes)).collect::<Option<_>>()?,
+            calls: Calls { is_original, replaced, former_ids, asked_ttl_ms },
             owner: Owner::parse(&stored.owner).ok()?,
             token: Token::new(highest.get().checked_sub(stored.below_highest)?)?,
             is_shared: stored.is_shared,
             ttl_ms: stored.ttl_ms,
-            asked_ttl_ms: stored.asked_ttl_ms,
             lost_delay_ms: stored.lost_delay_ms,
             stamp: form.stamp(stored.stamp)?,
             shares_stamp: stored.shares_stamp,

@@ -5,16 +5,13 @@
 
 use std::time::Duration;
 
+use super::calls::Calls;
 use super::{HolderView, Terms};
 use crate::consensus::register::{Ages, StampKind};
 use crate::node::operation::Stamp;
 use crate::runtime::mutant;
 use crate::types::ids::{Attributes, LeaseId, Owner, ProposerId};
 use crate::types::token::Token;
-
-/// A lease keeps this many former ids. A client loses its lease only if as many of its old acquires arrive
-/// between two of its extensions.
-const FORMER_IDS_MAX: usize = 4;
 
 /// The state of a lock. The default is a lock without a record: free, and never held as far as the
 /// nodes remember.
@@ -41,13 +38,8 @@ pub struct Holder {
     /// again, and only the latest one releases the lock. `None` if the lease has ended and only the
     /// slot stays reserved: for the rest of `min_hold`, or for `lost_delay`.
     pub lease_id: Option<LeaseId>,
-    /// No other call of the owner can rely on the lease. Abandoning an acquire ends only such a lease.
-    pub is_original: bool,
-    /// The lease as it was before its owner acquired the lock again. If that call is given up, this is
-    /// the lease again. `None` if it has expired, or is not known.
-    pub replaced: Option<ReplacedLease>,
-    /// The lease ids before that one, the one that was used last at the end. They still extend the lease.
-    pub former_ids: Vec<LeaseId>,
+    /// The other calls that may rely on the lease.
+    pub calls: Calls,
     /// The name that the client gave itself, or that its daemon gave it.
     pub owner: Owner,
     /// The fencing token. It also says when the client acquired the lock.
@@ -56,8 +48,6 @@ pub struct Holder {
     pub is_shared: bool,
     /// The length of the lease in milliseconds.
     pub ttl_ms: u64,
-    /// The TTL of the latest extension, if the lease is longer because of an earlier promise.
-    pub asked_ttl_ms: Option<u64>,
     /// How much longer the slot stays reserved if the lease ends without a release, in
     /// milliseconds.
     pub lost_delay_ms: u64,
@@ -72,19 +62,6 @@ pub struct Holder {
     /// The daemon that extends the lease for a client with a `Hold` stream. The nodes notify it
     /// when the lease ends. `None` if the client extends the lease itself.
     pub extended_by: Option<ProposerId>,
-}
-
-/// A lease under its former lease id.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct ReplacedLease {
-    /// The former lease id.
-    pub lease_id: LeaseId,
-    /// As in [`Holder`].
-    pub is_original: bool,
-    /// The length of the lease in milliseconds.
-    pub ttl_ms: u64,
-    /// Marks the start of the lease, or its last extension.
-    pub stamp: Stamp,
 }
 
 /// How long a slot is reserved from the grant on, whatever happens to the lease.
@@ -158,27 +135,12 @@ impl Holder {
 
     /// The TTL that the client has asked for. An extension without a TTL uses it again.
     pub fn asked_ttl(&self) -> Duration {
-        Duration::from_millis(self.asked_ttl_ms.unwrap_or(self.ttl_ms))
+        Duration::from_millis(self.calls.asked_ttl_ms.unwrap_or(self.ttl_ms))
     }
 
     /// Sets the length of the lease, and the TTL that the client has asked for.
     pub fn set_ttl(&mut self, ttl_ms: u64, asked_ms: u64) {
-        (self.ttl_ms, self.asked_ttl_ms) = (ttl_ms, Some(asked_ms).filter(|asked| *asked < ttl_ms));
-    }
-
-    /// Whether an earlier acquire of the owner was answered with this lease id.
-    pub fn has_former_id(&self, lease_id: LeaseId) -> bool {
-        self.replaced.is_some_and(|replaced| replaced.lease_id == lease_id)
-            || self.former_ids.contains(&lease_id)
-    }
-
-    /// Remembers another lease as the replaced one. Of the one before, only the id stays.
-    pub fn set_replaced(&mut self, replaced: Option<ReplacedLease>) {
-        let before = std::mem::replace(&mut self.replaced, replaced);
-        self.former_ids.extend(before.map(|before| before.lease_id));
-        let elsewhere = [self.lease_id, replaced.map(|replaced| replaced.lease_id)];
-        self.former_ids.retain(|id| !elsewhere.contains(&Some(*id)));
-        self.former_ids.drain(..self.former_ids.len().saturating_sub(FORMER_IDS_MAX));
+        (self.ttl_ms, self.calls.asked_ttl_ms) = (ttl_ms, Some(asked_ms).filter(|asked| *asked < ttl_ms));
     }
 
     /// The stamps that must have expired before others can have the slot, each with its length.
@@ -188,7 +150,7 @@ impl Holder {
 
     /// The same for the lease under its former lease id.
     pub fn replaced_timers(&self) -> impl Iterator<Item = (Stamp, Duration)> + use<> {
-        let replaced = self.replaced.map(|replaced| self.timers_of(replaced.stamp, replaced.ttl_ms));
+        let replaced = self.calls.replaced.map(|replaced| self.timers_of(replaced.stamp, replaced.ttl_ms));
         replaced.into_iter().flatten()
     }
 

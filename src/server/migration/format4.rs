@@ -15,6 +15,7 @@ use crate::consensus::members::{ClusterLevel, LeaseLimits, Member, MemberList, R
 use crate::consensus::register::Kind;
 use crate::kv::change::KeyKind;
 use crate::kv::value::{CompletedRequest, Expiry, KeyValue, Stored, StoredResult};
+use crate::lock::calls::Calls;
 use crate::lock::change::LockKind;
 use crate::lock::value::{Holder, LockValue};
 use crate::node::operation::{Accept, RegisterKey, Stamp};
@@ -154,11 +155,8 @@ struct Holder4 {
 impl LockValue4 {
     fn load(self) -> LockValue {
         let holder = self.holder.map(|holder| Holder {
-            former_ids: Vec::new(),
-            asked_ttl_ms: None,
             lease_id: Some(holder.lease_id),
-            is_original: holder.first == Some(holder.lease_id),
-            replaced: None,
+            calls: Calls { is_original: holder.first == Some(holder.lease_id), ..Calls::ONE },
             owner: holder.owner,
             token: holder.token,
             is_shared: false,

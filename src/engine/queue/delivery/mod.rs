@@ -2,11 +2,12 @@
 //!
 //! * `own_items`, `wait_queue`, `wait_queues`: the waiters, and what this daemon knows of their queues.
 //! * `reminders` has the items that a daemon must see to.
-//! * `turns` unblocks the items of groups, `limiter` counts deliveries, and `returns` undoes leases.
+//! * `advance` and `turns` unblock the items of groups, `limiter` counts deliveries, and `returns` undoes leases.
 //! * `leasing` leases items, and `claim` finds them.
 //! * `dispatcher`: the task that does both for the waiters of a queue.
 //! * `handoff`: a shortcut for items that are just being put.
 
+mod advance;
 mod claim;
 mod dispatcher;
 mod handoff;
@@ -20,6 +21,7 @@ mod turns;
 mod wait_queue;
 mod wait_queues;
 
+pub use advance::GroupNews;
 pub use dispatcher::Dispatchers;
 pub use handoff::{Handoff, HandoffGuard};
 pub use idle_queues::IdleQueues;
@@ -28,6 +30,6 @@ pub use limiter::Limiter;
 pub use own_items::OwnItem;
 pub use reminders::{REMINDERS_MAX, Reminder, Reminders};
 pub use returns::Returns;
-pub use turns::{GroupNews, Turns};
+pub use turns::Turns;
 pub use wait_queue::Wanted;
 pub use wait_queues::ItemWaitQueues;

@@ -4,6 +4,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use super::advance::{Advance, AdvanceStep, GroupNews, GroupProgress};
 use super::{ItemWaitQueues, Reminder, Reminders};
 use crate::consensus::register::RegisterError;
 use crate::queue::group::{Blocked, Group, GroupTurn, Groups};
@@ -22,29 +23,9 @@ pub struct Turns {
     pub wait_queues: Arc<ItemWaitQueues>,
 }
 
-/// Facts that the caller of [`Turns::advance`] has about the group.
-#[derive(Debug, PartialEq)]
-pub enum GroupNews {
-    None,
-    /// The group had this turn a moment ago.
-    Seen(GroupTurn),
-    /// This turn has ended. Perhaps the caller has found the next item already.
-    Ended(GroupTurn, Option<Blocked>),
-    /// An item with this order was imported. Imports come in any order.
-    Imported(Token),
-    /// Seconds have passed, so an item that is on its way is not waited for.
-    Overdue,
-}
-
-/// The state of a group after [`Turns::advance`].
-#[derive(Debug, PartialEq)]
-pub enum GroupProgress {
-    /// An item has the turn, or none is blocked.
-    Complete,
-    /// The turn ends when the effects of this item's ack have happened.
-    AwaitsEffects(ItemId),
-    /// The turn was given in advance, and its item may still come.
-    AwaitsItem,
+enum TurnState {
+    GoesOn(GroupProgress),
+    Ended,
 }
 
 impl Turns {
@@ -116,52 +97,39 @@ impl Turns {
         group: &Group<'_>,
         news: &GroupNews,
     ) -> Result<GroupProgress, RegisterError> {
-        // The turn that is known to have ended, and the item that may be next.
-        let (mut ended, mut next) = (None, None);
-        let mut turn = match news {
-            GroupNews::Ended(turn, found) => {
-                (ended, next) = (Some(turn.clone()), found.clone());
-                ended.clone()
-            }
-            GroupNews::Seen(turn) => match self.check(group, turn, news).await? {
-                Some(progress) => return Ok(progress),
-                None => {
-                    ended = Some(turn.clone());
-                    group.turn().await?
-                }
-            },
-            GroupNews::None | GroupNews::Imported(_) | GroupNews::Overdue => group.turn().await?,
-        };
+        let mut advance = Advance::default();
+        let mut step = advance.start(news);
         loop {
-            if let Some(turn) = turn.as_ref().filter(|_| turn != ended)
-                && let Some(progress) = self.check(group, turn, news).await?
-            {
-                return Ok(progress);
-            }
-            let first = if next.is_some() { next.take() } else { group.next().await? };
-            let to = match first {
-                Some(first) => Some(self.first_of_call(group, first, turn.as_ref()).await?),
-                None => None,
-            };
-            turn = group.pass(turn, to.clone()).await?;
-            match to {
-                None if turn.is_none() => return Ok(GroupProgress::Complete),
-                Some(to) if turn.as_ref() == Some(&to) && self.begin(group, &to).await? => {
-                    return Ok(GroupProgress::Complete);
+            step = match step {
+                AdvanceStep::Read => advance.on_turn(group.turn().await?),
+                AdvanceStep::Check(turn) => match self.check(group, &turn, news).await? {
+                    TurnState::GoesOn(progress) => AdvanceStep::Done(progress),
+                    TurnState::Ended => advance.on_end(turn),
+                },
+                AdvanceStep::Pass(from, next) => {
+                    let first = if next.is_some() { next } else { group.next().await? };
+                    let to = match first {
+                        Some(first) => Some(self.first_of_call(group, first, from.as_ref()).await?),
+                        None => None,
+                    };
+                    advance.on_pass(to.clone(), group.pass(from, to).await?)
                 }
-                // Another daemon has passed the turn, or the item was removed meanwhile.
-                Some(_) | None => {}
-            }
+                AdvanceStep::Begin(turn) => match self.begin(group, &turn).await? {
+                    true => AdvanceStep::Done(GroupProgress::Complete),
+                    false => advance.on_turn(Some(turn)),
+                },
+                AdvanceStep::Done(progress) => return Ok(progress),
+            };
         }
     }
 
-    /// `None` if the turn has ended. Begins it if no daemon has yet.
+    /// Begins the turn if no daemon has yet.
     async fn check(
         &self,
         group: &Group<'_>,
         turn: &GroupTurn,
         news: &GroupNews,
-    ) -> Result<Option<GroupProgress>, RegisterError> {
+    ) -> Result<TurnState, RegisterError> {
         let is_of_turn = |value: &ItemValue| matches!(value.standing(), Standing::Blocked { entry } | Standing::First { entry, .. } if entry == turn.entry);
         let mut value = self.items.inspect(group.queue, &turn.id, group.deadline).await?;
         // Before a turn whose item is missing is passed on, a write rules out that the item still takes it.
@@ -169,28 +137,28 @@ impl Turns {
         mutant!(TurnUnfenced, let is_missing = false);
         if is_missing {
             if turn.entry > self.items.cluster().next_ballot().token && !matches!(news, GroupNews::Overdue) {
-                return Ok(Some(GroupProgress::AwaitsItem));
+                return Ok(TurnState::GoesOn(GroupProgress::AwaitsItem));
             }
             value = self.touch(group.queue, &turn.id, turn.entry, group.deadline).await?.0;
         }
-        let awaits_effects = GroupProgress::AwaitsEffects(turn.id.clone());
+        let awaits_effects = TurnState::GoesOn(GroupProgress::AwaitsEffects(turn.id.clone()));
         let item = match &value.item {
             Some(item) if is_of_turn(&value) => item,
             // The next item waits for the effects of an ack, even if one of them puts the acked id again.
             Some(_) | None => {
-                mutant!(NewItemEndsTurn, return Ok(None));
-                return Ok(value.has_commit().then_some(awaits_effects));
+                mutant!(NewItemEndsTurn, return Ok(TurnState::Ended));
+                return Ok(if value.has_commit() { awaits_effects } else { TurnState::Ended });
             }
         };
         let goes_on =
             if item.is_blocked() { self.begin(group, turn).await? } else { !has_turn_ended(&value) };
-        Ok(match news {
-            _ if !goes_on => None,
-            _ if item.is_finished() => Some(awaits_effects),
-            GroupNews::Imported(order) if *order < item.order => {
-                self.step(group, turn, TurnStep::Yield).await?.then_some(GroupProgress::Complete)
-            }
-            _ => Some(GroupProgress::Complete),
+        let yields = matches!(news, GroupNews::Imported(order) if *order < item.order);
+        Ok(if goes_on && item.is_finished() {
+            awaits_effects
+        } else if goes_on && (!yields || self.step(group, turn, TurnStep::Yield).await?) {
+            TurnState::GoesOn(GroupProgress::Complete)
+        } else {
+            TurnState::Ended
         })
     }
 

@@ -12,38 +12,8 @@ use std::time::Duration;
 use crate::node::operation::{Record, Stamp, StampAges};
 use crate::node::stopwatch::Measure;
 use crate::runtime::mutant;
+use crate::types::kind::StampKind;
 use crate::types::quorum::ClusterSize;
-
-/// The purpose of a stamp, which decides which clock it follows.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum StampKind {
-    /// The lease of a lock, an item or a share of a limit, with `lost_delay`; or the wait after a recovery.
-    Lease,
-    /// The `min_hold` of a lock.
-    MinHold,
-    /// The id of an item that is done.
-    DoneId,
-    /// The request ids of a key, or the fences of a deleted one.
-    KeyHistory,
-    /// The TTL of a key, or the expiry of an item or an idle queue.
-    Ttl,
-    /// The delay of an item or a chore, or a period of a rate.
-    Delay,
-    /// The time after which a daemon counts as gone: an offer, an entry in a wait queue, or a draft.
-    Timeout,
-}
-
-impl StampKind {
-    /// Whether it follows measured time, and not the nodes' wall clocks: it prevents a second holder, a repeat or
-    /// a stale write.
-    pub fn is_measured(self) -> bool {
-        mutant!(RepeatsByWallClock, return self == Self::Lease);
-        match self {
-            Self::Lease | Self::MinHold | Self::DoneId | Self::KeyHistory => true,
-            Self::Ttl | Self::Delay | Self::Timeout => false,
-        }
-    }
-}
 
 /// The ages of stamps in the answers of one round.
 #[derive(Debug)]

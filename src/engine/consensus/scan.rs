@@ -11,7 +11,6 @@ use crate::node::data_size::DataSize;
 use crate::node::operation::{Answer, ForgetRequest, Operation, PageRequest, RecordPage, RegisterKey};
 use crate::runtime::{Moment, Runtime};
 use crate::types::ids::NodeIndex;
-use crate::types::kind::KIND_LOCK;
 use crate::types::token::{Ballot, Token};
 
 /// How many keys a page covers. A node needs about a millisecond for it.
@@ -105,8 +104,8 @@ impl Cluster {
     /// Makes a quorum refuse this token, and lower ones, for all registers without a record. Returns whether
     /// it does.
     pub(super) async fn raise_floor(&self, view: &View, token: Token) -> bool {
-        // A node raises its floor when it forgets a promise. No lock has a control character in its name.
-        let key = RegisterKey::new(KIND_LOCK, &format!("\u{1f}{}", self.next_ballot()));
+        // A node raises its floor when it forgets a promise.
+        let key = RegisterKey::unused(self.next_ballot());
         let ballot = Ballot { token: token.plus(1), proposer: self.proposer };
         let prepared =
             self.ask_members(view, &Operation::Prepare { key: key.clone(), ballot, soft: false }).await;

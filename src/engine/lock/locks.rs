@@ -206,6 +206,10 @@ impl Sweep for Locks {
         &[KIND_LOCK]
     }
 
+    fn has_holders(&self) -> bool {
+        true
+    }
+
     fn sweep<'a>(&'a self, _: char, name: &'a str) -> BoxFuture<'a, bool> {
         let core = &self.core;
         let change = LockChange::Tidy { grace: core.settings.offer_grace };

@@ -10,6 +10,7 @@ use super::key_loss::KeyLoss;
 use super::stopwatch::Measure;
 use crate::runtime::mutant;
 use crate::types::ids::{Incarnation, NodeIndex, ProposerId};
+use crate::types::kind::KIND_LOCK;
 use crate::types::token::{Ballot, Token};
 
 /// The key of a register: its kind and name, such as `l:report`. The scripts put `{majorityd}:r:`
@@ -27,6 +28,11 @@ impl RegisterKey {
     pub fn new(kind: char, name: &str) -> Self {
         debug_assert!(kind.is_ascii_lowercase());
         Self(Bytes::from(format!("{kind}:{name}")))
+    }
+
+    /// A register that no client can name: no lock has a control character in its name.
+    pub fn unused(unique: Ballot) -> Self {
+        Self::new(KIND_LOCK, &format!("\u{1f}{unique}"))
     }
 
     /// Wraps a key that a node returned.

@@ -19,7 +19,6 @@ use crate::consensus::scan::{PAGE_COUNT, Walk};
 use crate::node::operation::{Answer, Operation, RecordDigest, RecordPage, RegisterKey};
 use crate::runtime::mutant;
 use crate::types::ids::NodeIndex;
-use crate::types::kind::KIND_LOCK;
 use crate::types::limits;
 
 /// How long after the first check to check differences again.
@@ -144,14 +143,14 @@ impl AntiEntropy {
         differing
     }
 
-    /// Whether to remove what has expired in this register now. A lock goes into the due index instead, which leaves
-    /// its holder some time to extend the lease.
+    /// Whether to remove what has expired in this register now. One with holders goes into the due index instead,
+    /// which leaves them some time to extend their leases.
     fn sweeps_itself(&self, key: &RegisterKey) -> bool {
-        let is_lock = key.parts().is_some_and(|(kind, _)| kind == KIND_LOCK);
-        if is_lock {
+        let has_holders = self.collector.has_holders(key);
+        if has_holders {
             self.collector.cluster.note_bare(key.clone());
         }
-        !is_lock
+        !has_holders
     }
 
     async fn page(&self, source: NodeIndex, cursor: Bytes) -> Option<RecordPage> {

@@ -7,10 +7,9 @@ use std::time::Duration;
 
 use crate::consensus::cluster::Cluster;
 use crate::consensus::register::{Ages, StampKind};
-use crate::node::operation::{Operation, Record, RegisterKey, Stamp, StampAges};
+use crate::node::operation::{Operation, Record, RegisterKey, StampAges};
 use crate::runtime::mutant;
 use crate::types::ids::NodeIndex;
-use crate::types::kind::{KEY_HISTORY_STAMPS, KIND_KEY, KIND_LIMITER, KIND_LOCK};
 use crate::types::quorum::ClusterSize;
 
 /// Ages differ by this much because accepts reach the nodes at different times. Such a difference is
@@ -22,16 +21,9 @@ pub(super) const USUAL_LAG: Duration = Duration::from_millis(250);
 pub(super) fn ages_in(key: &RegisterKey, record: Option<&Record>) -> StampAges {
     let Some(record) = record else { return Vec::new() };
     let state = record.place.as_ref().map(|place| place.set);
-    // The record may come without its value. Locks and limiters have other stamps, too, which are short.
-    let kind_of = |at, stamp: &Stamp| match (key.parts().map(|(letter, _)| letter), at, state) {
-        (Some(KIND_LOCK | KIND_LIMITER), ..) | (_, 0, Some('l')) => StampKind::Lease,
-        _ if key.is_members() => StampKind::Lease,
-        (Some(KIND_KEY), ..) if KEY_HISTORY_STAMPS.contains(&stamp.ordinal) => StampKind::KeyHistory,
-        (_, 0, Some('x' | 'h')) => StampKind::DoneId,
-        _ => StampKind::Ttl,
-    };
+    let letter = key.parts().map(|(letter, _)| letter);
     let confirmed = record.ages.iter().enumerate().map(|(at, (stamp, age))| {
-        let is_measured = kind_of(at, stamp).is_measured();
+        let is_measured = StampKind::of(letter, state, at, stamp.ordinal).is_measured();
         mutant!(BackdatesByWallClock, let is_measured = false);
         (*stamp, if is_measured { record.measure.at_least(*age) } else { *age })
     });

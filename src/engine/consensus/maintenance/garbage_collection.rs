@@ -26,7 +26,6 @@ use crate::node::operation::{
 };
 use crate::runtime::{Moment, mutant};
 use crate::types::ids::NodeIndex;
-use crate::types::kind::KIND_LOCK;
 use crate::types::limits::FORGET_LAG;
 use crate::types::token::{Ballot, Token};
 
@@ -84,7 +83,7 @@ impl GarbageCollector {
     /// Runs until the daemon stops. A node hands each entry to one daemon, so all that are in use take part.
     pub async fn run(self) {
         let Cluster { runtime, views, duty, backlog, .. } = &*self.cluster;
-        let mut locks_from = Moment::ZERO;
+        let mut leases_from = Moment::ZERO;
         for look in (0..LOOKS_PER_TOUR).cycle() {
             runtime.sleep(INTERVAL / 2 + runtime.entropy.jitter(INTERVAL)).await;
             let Some(view) = views.current().filter(|_| !duty.stands_by()) else {
@@ -94,18 +93,18 @@ impl GarbageCollector {
             let mut nodes = view.list.size().indexes().filter(|node| self.cluster.is_reachable(&view, *node));
             let Some(first) = nodes.next().filter(|_| self.cluster.reachable() >= view.list.size().quorum())
             else {
-                locks_from = runtime.clock.now() + HOLDERS_FIRST_FOR;
+                leases_from = runtime.clock.now() + HOLDERS_FIRST_FOR;
                 continue;
             };
-            self.drain(first, Duration::ZERO, locks_from).await;
+            self.drain(first, Duration::ZERO, leases_from).await;
             for node in nodes.filter(|_| look == 0) {
-                self.drain(node, LEFT_FOR, locks_from).await;
+                self.drain(node, LEFT_FOR, leases_from).await;
             }
         }
     }
 
-    /// Serves all entries of a node that have been due for `late`. Expired leases stay until `locks_from`.
-    async fn drain(&self, node: NodeIndex, late: Duration, locks_from: Moment) {
+    /// Serves all entries of a node that have been due for `late`. Expired leases stay until `leases_from`.
+    async fn drain(&self, node: NodeIndex, late: Duration, leases_from: Moment) {
         let next = |has_more: bool| async move {
             let page = if has_more { self.take(node, late).await? } else { return None };
             if late.is_zero() {
@@ -114,7 +113,7 @@ impl GarbageCollector {
             Some((page.keys, page.has_more))
         };
         stream::unfold(true, next)
-            .for_each_concurrent(PAGES_AT_ONCE, |keys| self.serve_due(keys, locks_from))
+            .for_each_concurrent(PAGES_AT_ONCE, |keys| self.serve_due(keys, leases_from))
             .await;
     }
 
@@ -131,11 +130,10 @@ impl GarbageCollector {
     }
 
     /// Serves a page of the index. What fails here, the node hands out again.
-    async fn serve_due(&self, keys: Vec<RegisterKey>, locks_from: Moment) {
+    async fn serve_due(&self, keys: Vec<RegisterKey>, leases_from: Moment) {
         let cluster = &self.cluster;
-        let has_waited = cluster.runtime.clock.now() >= locks_from;
-        let may_sweep =
-            |key: &RegisterKey| has_waited || key.parts().is_some_and(|(kind, _)| kind != KIND_LOCK);
+        let has_waited = cluster.runtime.clock.now() >= leases_from;
+        let may_sweep = |key: &RegisterKey| has_waited || !self.has_holders(key);
         let Served { differing, .. } = self.serve(keys, may_sweep).await;
         // A recent ballot is probably a write under way.
         let rested = Token::at_unix_ms(cluster.token_time_ms());
@@ -192,6 +190,12 @@ impl GarbageCollector {
         }
         self.cluster.meter.maintenance.swept.add(served.swept);
         served
+    }
+
+    /// See [`Sweep::has_holders`].
+    pub(super) fn has_holders(&self, key: &RegisterKey) -> bool {
+        let Some((kind, _)) = key.parts() else { return false };
+        self.sweeps.iter().any(|sweep| sweep.has_holders() && sweep.letters().contains(&kind))
     }
 
     /// Whether q clocks have just jumped forward. If that was a mistake, it must not end all TTLs at once.

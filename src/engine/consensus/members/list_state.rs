@@ -8,9 +8,10 @@
 
 use std::time::Duration;
 
-use crate::consensus::ages::{Ages, StampKind};
+use crate::consensus::ages::Ages;
 use crate::node::operation::Record;
 use crate::types::ids::{ClusterId, Incarnation, NodeIndex};
+use crate::types::kind::StampKind;
 use crate::types::level::Level;
 use crate::types::quorum::ClusterSize;
 use crate::types::token::Ballot;

@@ -41,7 +41,8 @@ mod batch_read_tests;
 #[cfg(test)]
 pub(crate) mod kind_tests;
 
-pub use super::ages::{Ages, StampKind};
+pub use super::ages::Ages;
+pub use crate::types::kind::StampKind;
 pub use cancellation::Cancellation;
 pub use error::RegisterError;
 pub use kind::{Attempt, Kind, LeaseEvent, Publish, Verdict, reminder_text};

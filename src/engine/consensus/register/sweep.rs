@@ -12,6 +12,11 @@ pub trait Sweep: Send + Sync {
     /// The letters that begin the keys of its kinds ([`crate::types::kind`]).
     fn letters(&self) -> &'static [char];
 
+    /// Whether a holder can still extend what has expired. Maintenance then leaves holders time after an outage.
+    fn has_holders(&self) -> bool {
+        false
+    }
+
     /// Removes from a register what the next change would remove, and nothing else. Returns whether
     /// that changed anything. On failure it returns `false`, and maintenance finds the
     /// register again.

@@ -22,7 +22,7 @@ pub(super) struct CronTimes {
     is_fixed: bool,
 }
 
-fn parser(needs_both_days: bool) -> CronParser {
+pub(super) fn parser(needs_both_days: bool) -> CronParser {
     CronParser::builder()
         .seconds(Seconds::Disallowed)
         .year(Year::Disallowed)
@@ -39,15 +39,6 @@ fn is_starred(field: &str) -> bool {
 /// Whether a date has to match both the day and the weekday. Otherwise either is enough.
 pub(super) fn needs_both_days(day: &str, weekday: &str) -> bool {
     is_starred(day) || is_starred(weekday) || weekday.starts_with('+')
-}
-
-/// Whether version 0.4 had an occurrence at this time. It followed croner in everything.
-pub(super) fn was_occurrence_in_0_4(expression: &str, zone: TimeZone, time: Timestamp) -> bool {
-    let (Ok(cron), from) = (parser(false).parse(expression), time.to_zoned_datetime(zone)) else {
-        return false;
-    };
-    cron.is_time_matching(&from).unwrap_or(false)
-        && cron.find_next_occurrence(&from, true).is_ok_and(|next| next.timestamp() == time)
 }
 
 impl CronTimes {

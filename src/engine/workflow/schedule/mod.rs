@@ -4,6 +4,7 @@
 mod advice;
 mod correction;
 mod cron;
+mod earlier;
 pub mod occurrence;
 mod overlap;
 pub mod timing;

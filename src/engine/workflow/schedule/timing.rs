@@ -6,7 +6,8 @@ use jiff::Timestamp;
 use jiff::tz::TimeZone;
 
 use super::advice;
-use super::cron::{CronTimes, was_occurrence_in_0_4};
+use super::cron::CronTimes;
+use super::earlier::was_occurrence_in_0_4;
 use crate::types::duration::millis;
 
 /// Length of a cron expression in bytes: more than a list of all minutes, hours, days and months has.

@@ -168,6 +168,7 @@ constants! {
     CLOCK_TO: usize = 3;
     CLOCK_EDGE: usize = 4;
     CLOCK_TOKEN: usize = 5;
+    CLOCK_AHEAD: usize = 6;
     /// More than the time between two reports, in microseconds.
     STEP_MAX: u64 = 2_000_000;
 

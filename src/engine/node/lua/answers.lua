@@ -51,8 +51,10 @@ if fell_from then
     local reported = clock[is_stored and CLOCK_FROM or CLOCK_LAST]
     if fell_from > reported + STEP_MAX then
       -- The length of the setback stays that of the reports. Otherwise older stamps would age by the step ahead.
-      if not is_stored and reported < now_us + 5 * STEP_MAX then
-        clock[CLOCK_LAST], clock[CLOCK_FROM], clock[CLOCK_TO] = now_us, math.max(reported, now_us + 1), now_us
+      clock[CLOCK_FROM], clock[CLOCK_TO] = math.max(reported, now_us + 1), now_us
+      -- A long setback is also left for the next report to find, which corrects the times of the daemons.
+      if reported < now_us + 5 * STEP_MAX then
+        clock[CLOCK_LAST] = now_us
       end
       clock[CLOCK_EDGE] = math.max(clock[CLOCK_EDGE], fell_from)
       redis.call('UNLINK', RESCORED_KEY)

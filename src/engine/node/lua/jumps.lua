@@ -21,9 +21,10 @@ function load_clock()
   local is_undone = back > STEP_MAX and step > math.max(back - STEP_MAX, STEP_MAX)
     and step < back * 1.1 + 5 * STEP_MAX
   if step < -STEP_MAX or is_undone then
-    -- After a step forward, the times that move begin where the setback has ended.
-    local edge = is_undone and clock[CLOCK_TO] or math.max(clock[CLOCK_EDGE], from)
-    clock, has_jumped = { now_us, from, now_us, edge, clock[CLOCK_TOKEN] }, true
+    local highest = math.max(clock[CLOCK_EDGE], clock[CLOCK_AHEAD] or 0, from)
+    -- After a step forward, the times that move begin where the setback has ended. Others may still be in the future.
+    local edge, ahead = is_undone and clock[CLOCK_TO] or highest, is_undone and highest > now_us + STEP_MAX and highest
+    clock, has_jumped = { now_us, from, now_us, edge, clock[CLOCK_TOKEN], ahead or nil }, true
   end
   return clock
 end

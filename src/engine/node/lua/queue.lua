@@ -138,8 +138,8 @@ end
 -- these, and notes the score up to which it has come, and how many items with that score were right.
 -- Returns whether some are left.
 local function rescore_some(queue, set)
-  local _, from, to, highest = unpack(load_clock())
-  if from <= to or now_us > highest then
+  local _, from, to, edge, _, ahead = unpack(load_clock())
+  if now_us > math.max(from > to and edge or 0, ahead or 0) then
     return false
   end
   local last = select(2, scores_of(LEASED))

@@ -458,6 +458,30 @@ fn item_comes_back_after_a_step_ahead_and_a_longer_one_back() {
     assert!((0..3 * TTL).find(is_back_after).is_some_and(|seconds| seconds >= TTL / 2));
 }
 
+/// The clock may have passed the time of the last report again when the next one comes.
+#[test]
+fn item_comes_back_although_no_report_follows_the_step_back() {
+    for silent_ms in [0, 19_000, 40_000, 100_000] {
+        let (cluster, a) = maintained();
+        put(&cluster, &a, "one");
+        let b = cluster.daemon(2, EXACT);
+        cluster.contact(&b);
+        a.kill();
+        step(&cluster, 86_400);
+        reserve(&cluster, &b, TTL).expect("there is an item");
+        step(&cluster, -86_400 - 20);
+        cluster.contact(&b);
+        b.kill();
+        cluster.advance(silent_ms);
+        let c = started(&cluster, 3);
+        let is_back_after = |_: &u64| {
+            cluster.advance(1_000);
+            reserve(&cluster, &c, TTL).is_some()
+        };
+        assert!((0..3 * TTL).find(is_back_after).is_some(), "{silent_ms}");
+    }
+}
+
 /// The sidecar that knows less puts the item back for longer.
 #[test]
 fn claim_finds_an_item_that_was_put_back_for_too_long() {

@@ -18,6 +18,8 @@ use crate::types::ids::NodeIndex;
 
 /// Each rewrite forks the server, so one that has failed is repeated only after this many seconds.
 const RETRY_AFTER: u64 = 60;
+/// Of `INFO`. Only [`Rewrites`] needs the last one.
+const SECTIONS: [&str; 3] = ["server", "persistence", "commandstats"];
 /// A full server refuses `SET`, unless the same script has deleted something first.
 const SET_IF_FULL: &str = "redis.call('UNLINK', KEYS[1]) return redis.call('SET', KEYS[1], ARGV[1])";
 
@@ -29,6 +31,8 @@ struct Rewrites {
     begun: u64,
     /// Seconds since the start of the run.
     uptime: u64,
+    /// Calls of `CONFIG SET` in this run.
+    changes: u64,
 }
 
 impl Rewrites {
@@ -38,18 +42,25 @@ impl Rewrites {
         let children = ["aof_rewrite_in_progress", "aof_rewrite_scheduled", "rdb_bgsave_in_progress"];
         children.into_iter().all(|name| number(name) == Some(0)).then_some(())?;
         let (begun, uptime) = (number("aof_rewrites")?, number("uptime_in_seconds")?);
-        Some(Self { run_id: info_field(info, "run_id")?, begun, uptime })
+        // The line is missing before the first call.
+        let calls = info_field(info, "cmdstat_config|set").unwrap_or_else(|| "calls=0".to_owned());
+        let changes = calls.strip_prefix("calls=")?.split(',').next()?.parse().ok()?;
+        Some(Self { run_id: info_field(info, "run_id")?, begun, uptime, changes })
     }
 
     fn parse(stored: &str) -> Option<Self> {
-        let [run_id, begun, uptime] = stored.split(' ').collect::<Vec<_>>()[..] else { return None };
-        Some(Self { run_id: run_id.to_owned(), begun: begun.parse().ok()?, uptime: uptime.parse().ok()? })
+        let [run_id, begun, uptime, changes] = stored.split(' ').collect::<Vec<_>>()[..] else { return None };
+        let [begun, uptime, changes] = [begun, uptime, changes].map(|number| number.parse().ok());
+        Some(Self { run_id: run_id.to_owned(), begun: begun?, uptime: uptime?, changes: changes? })
     }
 
-    /// Whether the next rewrite after these has succeeded. `CONFIG SET appendonly` kills a rewrite without an error, but
-    /// only after it has begun another.
+    /// Whether the next rewrite after these has succeeded. `CONFIG SET appendonly` can begin one, and kill it without an
+    /// error.
     fn next_has_succeeded(&self, info: &str) -> bool {
-        Self::in_info(info).is_some_and(|now| now.run_id == self.run_id && now.begun == self.begun + 1)
+        let is_next = |now: Self| {
+            now.run_id == self.run_id && (now.begun, now.changes) == (self.begun + 1, self.changes)
+        };
+        Self::in_info(info).is_some_and(is_next)
             && info_field(info, "aof_last_bgrewrite_status").is_some_and(|status| status == "ok")
     }
 }
@@ -82,7 +93,8 @@ pub(super) async fn persistence(client: &Client) -> Result<Persistence, Error> {
     // These come before INFO, so that it shows each rewrite that they name.
     let (marked, requested): (Option<String>, Option<String>) =
         run(client, "MGET", &[AOF_KEY, REWRITTEN_KEY]).await?;
-    let info: String = run(client, "INFO", &["server", "persistence"]).await?;
+    let sections = if requested.is_some() { &SECTIONS[..] } else { &SECTIONS[..2] };
+    let info: String = run(client, "INFO", sections).await?;
     let has_file = info_field(&info, "aof_enabled").map(|enabled| enabled != "0");
     let run_id = info_field(&info, "run_id");
     // A server that refuses writes gets them at a later look.
@@ -117,7 +129,7 @@ pub(super) async fn persistence(client: &Client) -> Result<Persistence, Error> {
 /// Asks the server to rewrite its abandoned file, unless a daemon has just done that.
 pub(super) async fn rewrite(client: &Client, node: NodeIndex) -> Result<(), Error> {
     let requested: Option<String> = run(client, "GET", &[REWRITTEN_KEY]).await?;
-    let info: String = run(client, "INFO", &["server", "persistence"]).await?;
+    let info: String = run(client, "INFO", &SECTIONS).await?;
     let Some(now) = Rewrites::in_info(&info) else { return Ok(()) };
     let is_recent =
         |last: &Rewrites| last.run_id == now.run_id && now.uptime.abs_diff(last.uptime) < RETRY_AFTER;
@@ -129,7 +141,7 @@ pub(super) async fn rewrite(client: &Client, node: NodeIndex) -> Result<(), Erro
         return Ok(());
     }
     let store = async |begun: u64| {
-        set(client, REWRITTEN_KEY, &format!("{} {begun} {}", now.run_id, now.uptime)).await
+        set(client, REWRITTEN_KEY, &format!("{} {begun} {} {}", now.run_id, now.uptime, now.changes)).await
     };
     let requested = store(now.begun).and_then(|_| run::<String>(client, "BGREWRITEAOF", &[])).await;
     match requested {
@@ -154,7 +166,7 @@ mod tests {
     #[test]
     fn only_a_whole_rewrite_after_the_request_counts() {
         let usual = "run_id:a uptime_in_seconds:9 aof_rewrites:4 aof_rewrite_in_progress:0 aof_rewrite_scheduled:0 \
-                     rdb_bgsave_in_progress:0 aof_last_bgrewrite_status:ok";
+                     rdb_bgsave_in_progress:0 aof_last_bgrewrite_status:ok cmdstat_config|set:calls=2,usec=9";
         for (change, has_succeeded) in [
             ("", true),
             ("aof_rewrites:3", false),
@@ -163,10 +175,11 @@ mod tests {
             ("aof_rewrite_in_progress:1", false),
             ("aof_last_bgrewrite_status:err", false),
             ("run_id:b", false),
+            ("cmdstat_config|set:calls=4,usec=9", false),
         ] {
             let info = format!("{change} {usual}").replace(' ', "\r\n");
             assert_eq!(
-                Rewrites::parse("a 3 7").unwrap().next_has_succeeded(&info),
+                Rewrites::parse("a 3 7 2").unwrap().next_has_succeeded(&info),
                 has_succeeded,
                 "{change}"
             );

@@ -32,7 +32,7 @@
 //! | `{majorityd}:measured` | string | the checkpoints of the latest report (below) | `report`, the first batch | – |
 //! | `{majorityd}:stats` | string | field 15 of the node record, then the highest time in this run and the number of a [`KeyLoss`](super::key_loss::KeyLoss), or 0. Versions before 0.10 ignore it | a batch, about every second | – |
 //! | `{majorityd}:aof` | string | the latest `run_id` with which a daemon saw `appendonly yes`. Versions before 0.12 ignore it | a look at the settings | one that finds the old file rewritten |
-//! | `{majorityd}:rewritten` | string | `run_id`, `aof_rewrites` and `uptime_in_seconds`, from when a daemon last asked the server to rewrite the file that it has switched off. Versions before 0.13 ignore it | a look at the settings | one that finds the file in use, or rewritten |
+//! | `{majorityd}:rewritten` | string | `run_id`, `aof_rewrites`, `uptime_in_seconds` and the calls of `CONFIG SET`, from when a daemon last asked the server to rewrite the file that it has switched off. Versions before 0.13 ignore it | a look at the settings | one that finds the file in use, or rewritten |
 //! | `{majorityd}:probe` | string | nothing | `is-member.lua` | – |
 //! | `{majorityd}:sightings` | string | the latest 256 locations at which daemons found incarnation ids | `report` | – |
 //! | `{majorityd}:daemons` | sorted set | daemons that reported within the last hour | `report` | `report` |
@@ -56,8 +56,9 @@
 //!   location of the cluster. Earlier versions ignore the key.
 //! * `{majorityd}:clock` is a MessagePack array: the time of the last report; the times before and
 //!   after the latest jump; the highest time before any setback, or after a step forward the time
-//!   at which the setback had ended; and the highest token that a daemon has reported. Times are in
-//!   microseconds. Earlier versions ignore the key.
+//!   at which the setback had ended; and the highest token that a daemon has reported. After a step
+//!   forward, the highest time follows if it is still in the future. Times are in microseconds.
+//!   Earlier versions ignore the key.
 //! * `{majorityd}:time` has seven MessagePack numbers (`lua/clock.lua`): line, era, the sum of all setbacks, the
 //!   time when it was stored, the highest such time, the latest doubt, and the latest millisecond to which a
 //!   claim has put back an item. Versions before 0.11 leave out the last two.

@@ -104,7 +104,7 @@ impl PersistenceCheck {
     ) -> Option<MemberChange> {
         let is_due = cluster.runtime.clock.now() >= self.settings_due
             && (self.has_old_files || !cluster.duty.gives_way());
-        if is_due && list.has_evidence() {
+        if is_due && (list.has_evidence() || self.has_old_files) {
             let members = answers.iter().filter(|answer| list.counts(answer.node, answer.incarnation));
             self.look(cluster, members.map(|answer| answer.node).collect()).await;
         }

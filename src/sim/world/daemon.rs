@@ -354,7 +354,8 @@ impl SimDaemons {
     pub async fn found_if_advised(&self, hosts: usize, random: &mut Random) -> Option<String> {
         let living = self.living();
         let is_advised = living.iter().any(|daemon| daemon.cluster.describe_problems().contains("bootstrap"));
-        if !is_advised || self.hosts[..hosts].iter().any(|host| host.stored_list().is_some()) {
+        let is_resized = self.latest_view().is_some_and(|view| !view.list.servers.are_configured());
+        if !is_advised || !is_resized || self.hosts[..hosts].iter().any(|host| host.stored_list().is_some()) {
             return None;
         }
         let configured = self.current_servers(None);

@@ -22,14 +22,16 @@ ENV SOURCE_DATE_EPOCH=0
 COPY Cargo.toml Cargo.lock ./
 COPY clients/rust/Cargo.toml clients/rust/
 COPY tests/model/Cargo.toml tests/model/
+COPY src/command/Cargo.toml src/command/
 COPY src/engine/Cargo.toml src/engine/
 COPY src/runtime/Cargo.toml src/runtime/
 COPY src/sim/Cargo.toml src/sim/
+COPY src/tools/Cargo.toml src/tools/
 COPY tests/harness/rust/Cargo.toml tests/harness/rust/
 RUN mkdir clients/rust/src \
  && echo 'fn main() {}' | tee build.rs clients/rust/build.rs src/main.rs src/sim/main.rs > /dev/null \
  && touch clients/rust/src/lib.rs tests/model/lib.rs src/lib.rs src/engine/lib.rs src/runtime/lib.rs \
-    tests/harness/rust/lib.rs \
+    src/command/lib.rs src/tools/lib.rs tests/harness/rust/lib.rs \
  && cargo build --locked --profile dist --bin majorityd
 
 # The licences of the dependencies.
@@ -40,7 +42,6 @@ RUN deploy/notices > NOTICES
 COPY build.rs ./
 COPY proto proto
 COPY clients/rust clients/rust
-COPY docs/reference/errors.md docs/reference/
 COPY src src
 ARG MAJORITYD_COMMIT=
 # Cargo compares modification times, and the sources may be older than the empty files above.

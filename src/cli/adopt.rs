@@ -1,10 +1,10 @@
 //! `majorityd cluster adopt`: makes restored or moved servers a cluster of their own.
 
 use clap::Args;
+use majorityd_command::exit_code::{EXIT_CONFIG, EXIT_FAILURE, EXIT_OK, EXIT_UNAVAILABLE};
+use majorityd_command::output::{Output, print_json, print_line, printable, table};
 
 use super::config_flags::{ConfigFlags, print_problems};
-use super::exit_code::{EXIT_CONFIG, EXIT_FAILURE, EXIT_OK, EXIT_UNAVAILABLE};
-use super::output::{Output, print_json, print_line, printable, table};
 use crate::config::validate::NodesFrom;
 use crate::server::adoption::{self, AdoptedData, Adoption, AdoptionError};
 

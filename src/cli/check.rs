@@ -3,11 +3,11 @@
 
 use clap::Args;
 use clap::builder::PossibleValuesParser;
+use majorityd_command::exit_code::EXIT_OK;
+use majorityd_command::output::{Output, print_json, print_line, table};
 use serde::Serialize;
 
 use super::config_flags::{ConfigFlags, ignored_variables};
-use super::exit_code::EXIT_OK;
-use super::output::{Output, print_json, print_line, table};
 use crate::config::validate::NodesFrom;
 use crate::config::{Problem, Problems};
 use crate::server::check::{self, NodeCheck};

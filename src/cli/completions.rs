@@ -2,9 +2,8 @@
 
 use clap::{Args, Command};
 use clap_complete::Shell;
-
-use super::exit_code::EXIT_OK;
-use super::output::print_bytes;
+use majorityd_command::exit_code::EXIT_OK;
+use majorityd_command::output::print_bytes;
 
 /// The command line of `majorityd completions`.
 #[derive(Debug, Args)]

@@ -3,9 +3,9 @@
 use std::net::SocketAddr;
 
 use clap::Args;
+use majorityd_command::exit_code::EXIT_CONFIG;
 
 use super::config_flags::{ConfigFlags, print_problems};
-use super::exit_code::EXIT_CONFIG;
 use super::serve::{EXIT_CODES, serve};
 use crate::config::Settings;
 use crate::config::validate::NodesFrom;

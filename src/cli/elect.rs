@@ -4,11 +4,11 @@ use std::ffi::OsString;
 use std::time::Duration;
 
 use clap::Args;
+use majorityd_command::connect::ClientFlags;
+use majorityd_command::message::say;
 
-use super::connect::ClientFlags;
 use super::leased_command::{End, status_code};
 use super::lock::{Guard, HoldFlags, NotHeld, finish, run_command};
-use super::message::say;
 
 /// The longest wait of one call. Then the client asks again.
 const WAIT: Duration = Duration::from_secs(86_400);

@@ -4,9 +4,8 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use clap::{Args, Command};
-
-use super::exit_code::{EXIT_FAILURE, EXIT_OK};
-use super::output::print_bytes;
+use majorityd_command::exit_code::{EXIT_FAILURE, EXIT_OK};
+use majorityd_command::output::print_bytes;
 
 /// The command line of `majorityd man`.
 #[derive(Debug, Args)]

@@ -5,8 +5,8 @@ use std::io::{self, Write as _};
 use std::time::Duration;
 
 use clap::{ArgMatches, Command};
+use majorityd_command::output::printable;
 
-use super::output::printable;
 use crate::config::duration::misreading;
 
 /// Prints a warning to stderr. A closed pipe is not an error.

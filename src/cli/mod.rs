@@ -3,44 +3,36 @@
 //!
 //! Results go to stdout. Messages and errors go to stderr.
 //!
-//! Commands that call a daemon use [`crate::client`]. `connect.rs` has their flags, `failure.rs`
-//! their error messages. `leased_command` runs the commands of `majorityd lock` and `majorityd
-//! queue work`.
+//! Commands that call a daemon use [`crate::client`]. [`majorityd_command`] has their flags, output and error
+//! messages, and [`majorityd_tools`] has `bench` and `verify`. `leased_command` runs the commands of
+//! `majorityd lock` and `majorityd queue work`.
 
 pub mod adopt;
 mod backup;
-pub mod bench;
 pub mod check;
 pub mod cluster;
 pub mod completions;
 pub mod config_flags;
-pub mod connect;
 pub mod dev;
-pub mod earlier_json;
+mod earlier;
 pub mod elect;
-pub mod exit_code;
-pub mod failure;
 pub mod hangup;
 mod input;
 pub mod kv;
 pub mod leased_command;
 pub mod lock;
 pub mod man;
-pub mod message;
 mod misread;
 pub mod nodes;
 pub mod once;
 mod openapi;
-pub mod output;
 mod pages;
 mod probe;
 pub mod queue;
 mod recover;
 pub mod serve;
-pub mod signals;
 pub mod status;
 pub mod token;
-mod verify;
 
 use std::ffi::OsString;
 use std::future::Future;
@@ -49,11 +41,12 @@ use std::process::ExitCode;
 
 use clap::error::ContextValue;
 use clap::{Arg, CommandFactory as _, FromArgMatches as _, Parser, Subcommand};
+use majorityd_command::exit_code::{EXIT_FAILURE, EXIT_OK, EXIT_USAGE};
+use majorityd_command::{reaper, watchdog};
+use majorityd_tools::{bench, verify};
 
 use crate::config::REDACTED;
 use crate::runtime::system;
-use exit_code::{EXIT_FAILURE, EXIT_OK, EXIT_USAGE};
-use leased_command::{reaper, watchdog};
 
 /// Distributed locks, work queues and consistent keys over gRPC, on a majority of independent Redis
 /// servers

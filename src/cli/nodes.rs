@@ -4,11 +4,11 @@ use std::time::Duration;
 
 use clap::builder::NonEmptyStringValueParser;
 use clap::{Args, Subcommand};
+use majorityd_command::connect::ClientFlags;
+use majorityd_command::exit_code::{EXIT_FAILURE, EXIT_OK};
+use majorityd_command::failure::Failed;
+use majorityd_command::output::{Output, print_line, print_message, printable};
 
-use super::connect::ClientFlags;
-use super::exit_code::{EXIT_FAILURE, EXIT_OK};
-use super::failure::Failed;
-use super::output::{Output, print_line, print_message, printable};
 use super::status;
 use crate::client::{CALL_TIMEOUT, ClusterStub, Daemons};
 use crate::proto::v1;

@@ -8,14 +8,14 @@ use std::ffi::OsString;
 use std::time::{Duration, SystemTime};
 
 use clap::Args;
+use majorityd_command::connect::ClientFlags;
+use majorityd_command::exit_code::{EXIT_LOST, EXIT_OK};
+use majorityd_command::failure::Failed;
+use majorityd_command::message::say;
 use tonic::Status;
 
-use super::connect::ClientFlags;
-use super::exit_code::{EXIT_LOST, EXIT_OK};
-use super::failure::Failed;
 use super::leased_command::{End, status_code};
 use super::lock::{Guard, HoldFlags, NotHeld, finish, run_command};
-use super::message::say;
 use crate::client::{CALL_TIMEOUT, Daemons, KeyStub, Lock, request_id, to_proto};
 use crate::config::duration::misreading;
 use crate::proto::v1;

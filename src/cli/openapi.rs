@@ -3,13 +3,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use clap::Args;
+use majorityd_command::exit_code::EXIT_OK;
+use majorityd_command::output::print_json;
 use prost_reflect::{
     DescriptorPool, FieldDescriptor, FileDescriptor, Kind, MessageDescriptor, MethodDescriptor,
 };
 use serde_json::{Map, Value, json};
 
-use super::exit_code::EXIT_OK;
-use super::output::print_json;
 use crate::proto::FILE_DESCRIPTOR_SET;
 
 /// The command line of `majorityd openapi`.

@@ -4,14 +4,14 @@ use std::time::Duration;
 
 use clap::Args;
 use futures::future::{self, Either};
+use majorityd_command::connect::ClientFlags;
+use majorityd_command::exit_code::{EXIT_FAILURE, EXIT_OK, EXIT_USAGE};
+use majorityd_command::failure::explain;
 use tonic::Status;
 use tonic_health::pb::HealthCheckRequest;
 use tonic_health::pb::health_check_response::ServingStatus;
 use tonic_health::pb::health_client::HealthClient;
 
-use super::connect::ClientFlags;
-use super::exit_code::{EXIT_FAILURE, EXIT_OK, EXIT_USAGE};
-use super::failure::explain;
 use crate::client::Daemons;
 use crate::grpc::{LIVENESS, READINESS};
 use crate::runtime::system;

@@ -3,12 +3,12 @@
 use std::time::Duration;
 
 use clap::Args;
+use majorityd_command::connect::ClientFlags;
+use majorityd_command::exit_code::{EXIT_FAILURE, EXIT_OK};
+use majorityd_command::failure::Failed;
+use majorityd_command::output::{Output, json_of, print_json, print_line, printable, table};
 use tonic::Status;
 
-use super::connect::ClientFlags;
-use super::exit_code::{EXIT_FAILURE, EXIT_OK};
-use super::failure::Failed;
-use super::output::{Output, json_of, print_json, print_line, printable, table};
 use crate::client::{CALL_TIMEOUT, ClusterStub, Daemons};
 use crate::proto::v1;
 use crate::runtime::system;

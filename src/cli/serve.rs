@@ -4,12 +4,12 @@ use std::path::PathBuf;
 
 use clap::Args;
 use futures::FutureExt;
+use majorityd_command::exit_code::{EXIT_CONFIG, EXIT_FAILURE, EXIT_OK};
+use majorityd_command::output::chain;
 use tokio::signal::unix::{SignalKind, signal};
 
 use super::config_flags::{ConfigFlags, ignored_variables, print_problems};
-use super::exit_code::{EXIT_CONFIG, EXIT_FAILURE, EXIT_OK};
 use super::hangup;
-use super::output::chain;
 use crate::config::Settings;
 use crate::config::validate::NodesFrom;
 use crate::runtime::system;

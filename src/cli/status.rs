@@ -5,12 +5,12 @@ use std::io::{self, IsTerminal as _, Write as _};
 use std::time::Duration;
 
 use clap::Args;
+use majorityd_command::connect::ClientFlags;
+use majorityd_command::exit_code::{EXIT_FAILURE, EXIT_OK, EXIT_TRY_LATER, EXIT_UNAVAILABLE};
+use majorityd_command::failure::{self, explain};
+use majorityd_command::output::{Output, escaped, json_of, printable, table};
 use tonic::Request;
 
-use super::connect::ClientFlags;
-use super::exit_code::{EXIT_FAILURE, EXIT_OK, EXIT_TRY_LATER, EXIT_UNAVAILABLE};
-use super::failure::{self, explain};
-use super::output::{Output, escaped, json_of, printable, table};
 use crate::client::{
     AttemptEnd, Attempts, CALL_TIMEOUT, ClusterStub, Daemons, HEARTBEAT_INTERVAL, is_broken, to_proto,
 };

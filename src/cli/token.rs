@@ -7,10 +7,10 @@ use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 
 use clap::Args;
+use majorityd_command::connect::read_token;
+use majorityd_command::exit_code::{EXIT_FAILURE, EXIT_OK};
+use majorityd_command::output::print_line;
 
-use super::connect::read_token;
-use super::exit_code::{EXIT_FAILURE, EXIT_OK};
-use super::output::print_line;
 use crate::runtime::system;
 use crate::security::access::bearer;
 

@@ -9,9 +9,9 @@ use tonic::Status;
 use super::call::{Call, StreamCall};
 use super::fields::{Fields, ValidationLimits, WIRE_SECONDS_MAX, duration, timestamp};
 use super::handler::Events;
-use super::reason::{Reason, Retry};
 use super::status::{ServiceError, bounded};
 use super::violation::Invalid;
+use crate::client::reason::{Reason, Retry};
 use crate::consensus::{
     ClusterEvent, ClusterStatus, DaemonFacts, EventKind, JoinProgress, LevelStatus, MemberState, NodeChange,
     NodeConnection, NodeStatus, Pace, ResizeError,

@@ -10,8 +10,8 @@ use std::time::Duration;
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 
-use super::reason::Reason;
 use super::violation::{Invalid, Violation};
+use crate::client::reason::Reason;
 use crate::types::duration::duration_as_text;
 use crate::types::ids::{Attributes, InvalidName, LeaseId, LockName, is_control};
 use crate::types::limits;

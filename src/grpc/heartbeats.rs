@@ -12,7 +12,7 @@ use tonic::Status;
 use super::call::Api;
 use super::fields::Fields;
 use super::handler::Events;
-use super::reason::Reason;
+use crate::client::reason::Reason;
 
 /// Heartbeats are cheap, but a daemon can have 100,000 streams.
 const INTERVAL_MIN: Duration = Duration::from_millis(100);

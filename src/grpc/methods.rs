@@ -16,10 +16,10 @@ use super::access::names::{
 };
 use super::handler::{ExchangeHandler, ExchangeRequest, Handler, StreamHandler, StreamRequest, UnaryRequest};
 use super::method::{Entrance, Method};
-use super::reason::Reason;
 use super::routes::Routes;
 use super::unary::Answer;
 use super::{backup, cluster, kv, lock, queue, recovery, session};
+use crate::client::reason::Reason;
 use crate::proto::v1;
 use crate::security::access::{Need, Right, Service};
 use crate::telemetry::calls::CallMeter;

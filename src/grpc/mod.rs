@@ -33,7 +33,6 @@ pub mod methods;
 pub mod middleware;
 mod prefix;
 mod queue;
-pub mod reason;
 mod recovery;
 pub mod request_limits;
 mod response_limits;
@@ -45,6 +44,8 @@ mod unary;
 mod unpack;
 pub mod violation;
 pub mod web_pages;
+
+pub use crate::client::reason;
 
 use std::convert::Infallible;
 use std::future::Future;

@@ -4,9 +4,9 @@ use tonic::Status;
 
 use super::call::Call;
 use super::fields::duration;
-use super::reason::{Reason, Retry};
 use super::status::{ServiceError, bounded, invalid};
 use super::violation::{Invalid, Violation};
+use crate::client::reason::{Reason, Retry};
 use crate::consensus::{RecoveryLoss, RecoveryPlan, RecoveryState};
 use crate::proto::v1;
 

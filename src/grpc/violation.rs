@@ -2,7 +2,7 @@
 
 use std::borrow::Cow;
 
-use super::reason::Reason;
+use crate::client::reason::Reason;
 
 /// A field of a request that breaks a rule.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -7,4 +7,5 @@ mod citations;
 mod deploy;
 mod documents;
 mod model;
+mod reasons;
 mod tidy;

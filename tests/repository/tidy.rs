@@ -57,7 +57,14 @@ const DAEMON: Modules = &[
         &[
             SERVICES,
             CLUSTER_STATE,
-            &["backup", "consensus::register::RegisterError", "proto", "security", "session"],
+            &[
+                "backup",
+                "client::reason",
+                "consensus::register::RegisterError",
+                "proto",
+                "security",
+                "session",
+            ],
         ],
     ),
     (
@@ -75,7 +82,6 @@ const DAEMON: Modules = &[
             "config",
             "grpc::LIVENESS",
             "grpc::READINESS",
-            "grpc::reason",
             "proto",
             "queue::settings::table",
             "runtime",
@@ -139,6 +145,7 @@ const PURE: &[&str] = &[
     "engine/consensus/register/agreement.rs",
     "engine/consensus/register/proposer/",
     "engine/consensus/status.rs",
+    "engine/lock/calls.rs",
     "engine/lock/change.rs",
     "engine/lock/rules.rs",
     "engine/lock/value.rs",
@@ -153,6 +160,7 @@ const PURE: &[&str] = &[
     "engine/workflow/effects/kind.rs",
     "engine/workflow/effects/plan.rs",
     "engine/queue/calls/group_follow_up.rs",
+    "engine/queue/delivery/advance.rs",
     "engine/queue/group/value.rs",
     "engine/queue/delivery/limiter/own_share.rs",
     "engine/queue/delivery/limiter/shares.rs",
@@ -182,7 +190,7 @@ const IMPURE: &[&str] = &["HashMap", "HashSet", "futures", "Clock", "Entropy", "
 const SHARED_NAMES: &[&str] = &["Error", "Settings"];
 
 /// The folders in `src` that are crates of their own. All other files are the daemon's.
-const CRATES: [&str; 3] = ["engine/", "runtime/", "sim/"];
+const CRATES: [&str; 5] = ["command/", "engine/", "runtime/", "sim/", "tools/"];
 
 /// Where paths in documents start.
 const PATH_STARTS: &[&str] = &["clients/", "src/", "docs/", "tests/", "proto/", "deploy/", ".ci/"];
@@ -508,6 +516,15 @@ fn pure_files_have_no_input() {
             let impure = IMPURE.iter().find(|name| source.names.contains(**name));
             assert_eq!((impure, source.has_async), (None, false), "src/{} is pure", source.file);
         }
+    }
+}
+
+#[test]
+fn consensus_names_no_kind_of_register() {
+    let in_consensus = sources().0.into_iter().filter(|source| source.file.starts_with("engine/consensus/"));
+    for source in in_consensus {
+        let kind = source.names.iter().find(|name| name.starts_with("KIND_") && *name != "KIND_MEMBERS");
+        assert_eq!(kind, None, "src/{}: ask the kind's Sweep, or types/kind.rs", source.file);
     }
 }
 

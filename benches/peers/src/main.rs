@@ -3,7 +3,7 @@
 
 mod etcd;
 // By path, so that this package need not compile the daemon once more.
-#[path = "../../../src/cli/bench/generator/mod.rs"]
+#[path = "../../../src/tools/bench/generator/mod.rs"]
 #[allow(dead_code)]
 mod generator;
 mod nats;
@@ -17,7 +17,7 @@ use std::time::Duration;
 
 use clap::{Args, Parser, Subcommand};
 use generator::{LoadReport, Plan, Work};
-use majorityd_runtime::{self as runtime, system};
+use majorityd_runtime::system;
 use serde_json::json;
 use tokio::net::TcpListener;
 use tokio_stream::wrappers::TcpListenerStream;

@@ -45,6 +45,8 @@ pub mod limits;
 mod lock;
 pub mod proto;
 mod put;
+#[cfg(feature = "server")]
+pub mod reason;
 mod security;
 mod session;
 pub mod text;

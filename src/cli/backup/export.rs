@@ -6,15 +6,15 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, UNIX_EPOCH};
 
 use clap::{Args, ValueEnum};
+use majorityd_command::connect::ClientFlags;
+use majorityd_command::exit_code::{EXIT_FAILURE, EXIT_OK};
+use majorityd_command::failure::Failed;
+use majorityd_command::output::{Output, print_json, print_line};
 use serde_json::json;
 use tonic::{Request, Status};
 
 use super::format::BackupWriter;
 use super::progress::RecordCounter;
-use crate::cli::connect::ClientFlags;
-use crate::cli::exit_code::{EXIT_FAILURE, EXIT_OK};
-use crate::cli::failure::Failed;
-use crate::cli::output::{Output, print_json, print_line};
 use crate::client::{CALL_TIMEOUT, Connection, Daemons, HEARTBEAT_INTERVAL, is_broken, to_proto};
 use crate::proto::v1;
 use crate::proto::v1::backup_service_client::BackupServiceClient;

@@ -3,11 +3,11 @@
 
 use std::io::{self, BufRead, Read as _, Write};
 
+use majorityd_command::output::dynamic;
 use ring::digest::{Context, SHA256};
 use serde::{Deserialize, Serialize};
 
 use super::line;
-use crate::cli::output::dynamic;
 use crate::client::text::BYTE_ORDER_MARK;
 use crate::proto::v1;
 use crate::types::limits;

@@ -6,6 +6,10 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::Args;
+use majorityd_command::connect::ClientFlags;
+use majorityd_command::exit_code::{EXIT_FAILURE, EXIT_OK, EXIT_TRY_LATER, EXIT_UNAVAILABLE, EXIT_USAGE};
+use majorityd_command::failure::{describe, exit_code, explain, reason, reason_name};
+use majorityd_command::output::{Output, json_of, print_json, print_line};
 use prost::Message as _;
 use tonic::{Code, Status};
 
@@ -13,12 +17,8 @@ use super::format::{BackupReader, FileError};
 use super::line::{self, quoted};
 use super::progress::RecordCounter;
 use super::source;
-use crate::cli::connect::ClientFlags;
-use crate::cli::exit_code::{EXIT_FAILURE, EXIT_OK, EXIT_TRY_LATER, EXIT_UNAVAILABLE, EXIT_USAGE};
-use crate::cli::failure::{describe, exit_code, explain, reason, reason_name};
-use crate::cli::output::{Output, json_of, print_json, print_line};
+use crate::client::reason::Reason;
 use crate::client::{Connection, Daemons, is_broken};
-use crate::grpc::reason::Reason;
 use crate::proto::v1;
 use crate::proto::v1::backup_record::Record;
 use crate::proto::v1::backup_service_client::BackupServiceClient;

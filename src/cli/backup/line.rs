@@ -3,10 +3,10 @@
 
 use std::sync::LazyLock;
 
+use majorityd_command::output::dynamic;
 use prost_reflect::{DynamicMessage, FieldDescriptor, Kind, MessageDescriptor, ReflectMessage as _};
 use serde_json::{Map, Value, json};
 
-use crate::cli::output::dynamic;
 use crate::proto::v1;
 
 static RECORD: LazyLock<MessageDescriptor> =

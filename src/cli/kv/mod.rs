@@ -9,14 +9,14 @@ use std::io::{self, Write as _};
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
+use majorityd_command::connect::ClientFlags;
+use majorityd_command::exit_code::{EXIT_FAILURE, EXIT_OK};
+use majorityd_command::failure::Failed;
+use majorityd_command::output::{Output, print_answer, print_line, print_message, printable, table, text_of};
 use serde_json::json;
 use tonic::{Response, Status};
 
-use super::connect::ClientFlags;
-use super::exit_code::{EXIT_FAILURE, EXIT_OK};
-use super::failure::Failed;
 use super::input::read_all;
-use super::output::{Output, print_answer, print_line, print_message, printable, table, text_of};
 use super::pages::{PAGE_SIZE, all_pages};
 use crate::client::{self, CALL_TIMEOUT, Daemons, KeyStub, from_proto, to_proto};
 use crate::proto::v1;

@@ -3,9 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
 
+use majorityd_command::output::{Output, escaped, json_of, print_line, printable, text_of};
 use tonic::Status;
 
-use crate::cli::output::{Output, escaped, json_of, print_line, printable, text_of};
 use crate::client::{AttemptEnd, Attempts, Daemons, HEARTBEAT_INTERVAL, to_proto};
 use crate::proto::v1;
 use crate::proto::v1::watch_request::Target;

@@ -13,15 +13,12 @@
 //! start     starts programs
 //! deadline  when a command has to end
 //! terminal  lends the terminal to a command
-//! watchdog  kills commands if this process can't
-//! reaper    ends zombies if this is the first process of a container
 //! ```
+//! The [watchdog](majorityd_command::watchdog) kills commands if this process can't.
 
 mod deadline;
-pub mod reaper;
 pub mod start;
 mod terminal;
-pub mod watchdog;
 
 use std::ffi::OsString;
 use std::io;
@@ -29,19 +26,20 @@ use std::os::unix::process::ExitStatusExt as _;
 use std::process::ExitStatus;
 use std::sync::Arc;
 
+use majorityd_command::exit_code::EXIT_FAILURE;
+use majorityd_command::message::{flush, say};
+use majorityd_command::reaper;
+use majorityd_command::signals::{Signals, is_request_to_end, send_signal};
+use majorityd_command::watchdog::WatchedCommand;
 use rustix::process::{Pid, Signal, WaitId, WaitIdOptions};
 use tokio::process::{Child, ChildStdin, Command};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::watch;
 
-use super::exit_code::EXIT_FAILURE;
-use super::message::{flush, say};
-use super::signals::{Signals, is_request_to_end, send_signal};
 use crate::client::LeaseState;
 use crate::runtime::Clock;
 use deadline::Deadline;
 use terminal::LentTerminal;
-use watchdog::WatchedCommand;
 
 /// A running command in its own process group. Dropping it kills the group: nothing would watch the
 /// lease any more.

@@ -5,10 +5,9 @@ use std::io::{self, Read as _};
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 
+use majorityd_command::reaper;
 use rustix::io::Errno;
 use tokio::process::{Child, Command};
-
-use super::reaper;
 
 /// The beginning of a file that shows what it is. Linux looks at as many bytes.
 const HEAD_BYTES: u64 = 256;

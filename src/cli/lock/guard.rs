@@ -10,17 +10,17 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use clap::Args;
-use tokio::process::Command;
-
-use crate::cli::exit_code::{
+use majorityd_command::exit_code::{
     EXIT_FAILURE, EXIT_NO_COMMAND, EXIT_NOT_EXECUTABLE, EXIT_TRY_LATER, EXIT_UNAVAILABLE,
 };
-use crate::cli::failure::{describe, exit_code, explain};
+use majorityd_command::failure::{describe, exit_code, explain};
+use majorityd_command::message::{flush, say, silence};
+use majorityd_command::signals::{Signals, signal_code};
+use tokio::process::Command;
+
 use crate::cli::input::parse_pair;
 use crate::cli::kv::SHARED_LOCK;
 use crate::cli::leased_command::{End, LeasedCommand, start};
-use crate::cli::message::{flush, say, silence};
-use crate::cli::signals::{Signals, signal_code};
 use crate::client::{Client, ClientError, Daemons, Lock, LockEvent, LockOptions, Loss};
 use crate::runtime::{Runtime, system};
 use crate::types::ids::is_control;

@@ -1,13 +1,13 @@
 //! `majorityd lock ls`, `get` and `release`.
 
 use clap::Subcommand;
+use majorityd_command::connect::ClientFlags;
+use majorityd_command::exit_code::EXIT_OK;
+use majorityd_command::failure::{exit_code, explain};
+use majorityd_command::output::{Output, print_earlier, print_line, print_message, printable, table};
 use serde_json::{Value, json};
 use tonic::Status;
 
-use crate::cli::connect::ClientFlags;
-use crate::cli::exit_code::EXIT_OK;
-use crate::cli::failure::{exit_code, explain};
-use crate::cli::output::{Output, print_earlier, print_line, print_message, printable, table};
 use crate::cli::pages::{PAGE_SIZE, all_pages};
 use crate::client::{CALL_TIMEOUT, LockStub, from_proto, request};
 use crate::proto::v1;

@@ -1,24 +1,24 @@
 //! `majorityd lock`: runs a command while holding a lock, and shows and releases locks.
 //!
 //! `guard` acquires a lock for a command and runs it. `majorityd once` and `majorityd elect` use it,
-//! too. `locks` is the earlier form of `lock ls`, `get` and `release`.
+//! too. `earlier` has `majorityd locks`, the earlier form of `lock ls`, `get` and `release`.
 
+mod earlier;
 mod guard;
-mod locks;
 mod manage;
 mod run;
 
+pub use earlier::LocksArgs;
 pub use guard::{Guard, HoldFlags, NotHeld, finish, run_command};
-pub use locks::LocksArgs;
 
 use std::ffi::OsString;
 use std::path::PathBuf;
 
 use clap::{Args, Parser, Subcommand};
+use majorityd_command::connect::ClientFlags;
+use majorityd_command::exit_code::EXIT_USAGE;
+use majorityd_command::output::Output;
 
-use super::connect::ClientFlags;
-use super::exit_code::EXIT_USAGE;
-use super::output::Output;
 use manage::{Form, ManageCommand};
 use run::RunArgs;
 

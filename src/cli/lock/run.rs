@@ -5,13 +5,13 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use clap::Args;
+use majorityd_command::connect::ClientFlags;
+use majorityd_command::exit_code::{EXIT_LOST, EXIT_OK, EXIT_TRY_LATER};
+use majorityd_command::message::say;
 
 use super::guard::{Guard, HoldFlags, NotHeld, finish, run_command};
-use crate::cli::connect::ClientFlags;
-use crate::cli::exit_code::{EXIT_LOST, EXIT_OK, EXIT_TRY_LATER};
 use crate::cli::leased_command::start::is_executable;
 use crate::cli::leased_command::{End, status_code};
-use crate::cli::message::say;
 use crate::client::{Lock, LockOptions, Released};
 
 /// The arguments of `majorityd lock NAME`.

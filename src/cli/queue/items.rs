@@ -4,13 +4,13 @@
 use std::time::Duration;
 
 use clap::{Args, ValueEnum};
+use majorityd_command::exit_code::EXIT_FAILURE;
+use majorityd_command::failure::Failed;
+use majorityd_command::output::{Output, print_bytes, print_line, print_message, printable};
 use tonic::Status;
 
 use super::core::{End, ask, sweep};
 use super::show::{item_result_text, item_text, items_table, removal_text, state_name};
-use crate::cli::exit_code::EXIT_FAILURE;
-use crate::cli::failure::Failed;
-use crate::cli::output::{Output, print_bytes, print_line, print_message, printable};
 use crate::client::{Daemons, QueueStub, to_proto};
 use crate::proto::v1;
 use crate::types::limits;

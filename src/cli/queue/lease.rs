@@ -3,13 +3,13 @@
 use std::time::Duration;
 
 use clap::Args;
+use majorityd_command::failure::Failed;
+use majorityd_command::output::{Output, json_of, print_json, print_line, print_message, printable};
 use tonic::Status;
 
 use super::core::{End, ask, why_no_item};
 use super::show::{effect_notes, outcome_text, removal_text, reserved_text};
-use crate::cli::failure::Failed;
 use crate::cli::input::parse_pair;
-use crate::cli::output::{Output, json_of, print_json, print_line, print_message, printable};
 use crate::client::{
     Attempts, CALL_TIMEOUT, Client, Daemons, QueueStub, Then, from_proto, item_error, request, to_proto,
 };

@@ -2,14 +2,14 @@
 //! `resume`, `purge` and `delete`.
 
 use clap::Args;
+use majorityd_command::failure::Failed;
+use majorityd_command::output::{Output, print_answer, print_line, printable};
 use serde_json::json;
 
 use super::core::{End, ask, sweep};
 use super::items::State;
 use super::settings::Settings;
 use super::show::{block, queue_table, queue_text, settings_rows};
-use crate::cli::failure::Failed;
-use crate::cli::output::{Output, print_answer, print_line, printable};
 use crate::cli::pages::{PAGE_SIZE, all_pages};
 use crate::client::{Daemons, QueueStub};
 use crate::proto::v1;

@@ -25,12 +25,12 @@ mod then;
 mod work;
 
 use clap::{Args, Subcommand};
+use majorityd_command::connect::ClientFlags;
+use majorityd_command::exit_code::{EXIT_FAILURE, EXIT_OK, EXIT_TRY_LATER};
+use majorityd_command::failure::Failed;
+use majorityd_command::output::{Output, printable};
 
 use self::core::End;
-use super::connect::ClientFlags;
-use super::exit_code::{EXIT_FAILURE, EXIT_OK, EXIT_TRY_LATER};
-use super::failure::Failed;
-use super::output::{Output, printable};
 use crate::client::{Client, Daemons};
 
 /// The command line of `majorityd queue`.

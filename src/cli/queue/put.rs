@@ -5,13 +5,13 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::Args;
+use majorityd_command::exit_code::EXIT_FAILURE;
+use majorityd_command::failure::{Failed, exit_code, explain};
+use majorityd_command::output::{Output, escaped, json_of, print_line, print_message, printable};
 
 use super::core::{End, ask};
 use super::show::duplicate_text;
-use crate::cli::exit_code::EXIT_FAILURE;
-use crate::cli::failure::{Failed, exit_code, explain};
 use crate::cli::input::{LineReader, parse_pair, read_all};
-use crate::cli::output::{Output, escaped, json_of, print_line, print_message, printable};
 use crate::client::{Daemons, QueueStub, to_proto};
 use crate::proto::v1;
 use crate::proto::v1::new_item::Content;

@@ -4,16 +4,16 @@ use std::io;
 use std::time::Duration;
 
 use clap::{ArgGroup, Args, Subcommand};
+use majorityd_command::connect::ClientFlags;
+use majorityd_command::exit_code::EXIT_OK;
+use majorityd_command::failure::Failed;
+use majorityd_command::output::{Output, printable, table, text_of};
 use tonic::Status;
 
 use super::put::ItemFlags;
 use super::show::{attributes, block, setting, time};
-use crate::cli::connect::ClientFlags;
-use crate::cli::exit_code::EXIT_OK;
-use crate::cli::failure::Failed;
 use crate::cli::input::read_all;
 use crate::cli::misread::print_warning;
-use crate::cli::output::{Output, printable, table, text_of};
 use crate::cli::pages::all_pages;
 use crate::client::{CALL_TIMEOUT, Daemons, ScheduleStub, request, to_proto};
 use crate::proto::v1;

@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use majorityd_command::output::{dynamic, table, text_of};
 use prost_reflect::{FieldDescriptor, ReflectMessage as _, Value};
 
-use crate::cli::output::{dynamic, table, text_of};
 use crate::client::from_proto;
 use crate::proto::v1;
 
@@ -328,7 +328,7 @@ mod tests {
         let item = v1::Item { state: 99, ending: Some(99), ..v1::Item::default() };
         assert_eq!(item_text(&item).matches(" unknown\n").count(), 2);
         assert_eq!(removal_text(item.ending), Some("was removed without an ack"));
-        assert_eq!(crate::cli::output::json_of(&item)["ending"], 99);
+        assert_eq!(majorityd_command::output::json_of(&item)["ending"], 99);
     }
 
     #[test]

@@ -10,12 +10,12 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
+use majorityd_command::failure::Failed;
 use prost::Message as _;
 use prost::bytes::Bytes;
 
 use super::core::End;
 use super::put::ItemFlags;
-use crate::cli::failure::Failed;
 use crate::cli::input::read_all;
 use crate::client::{Then, to_proto};
 use crate::proto::v1;

@@ -9,16 +9,16 @@ use std::time::Duration;
 
 use clap::Args;
 use futures::future::pending;
+use majorityd_command::exit_code::{EXIT_FAILURE, EXIT_OK};
+use majorityd_command::failure::{Failed, exit_code, explain};
+use majorityd_command::message::{flush, say};
+use majorityd_command::signals::{Signals, is_request_to_end, signal_code};
 use rustix::process::Signal;
 use tonic::Code;
 
 use super::core::{End, ask};
 use super::item_command::Commands;
 use super::show::outcome_text;
-use crate::cli::exit_code::{EXIT_FAILURE, EXIT_OK};
-use crate::cli::failure::{Failed, exit_code, explain};
-use crate::cli::message::{flush, say};
-use crate::cli::signals::{Signals, is_request_to_end, signal_code};
 use crate::client::{Client, ClientError, Daemons, QueueStub, WorkEvent, WorkOptions};
 use crate::proto::v1;
 use crate::runtime::{Clock, Moment};

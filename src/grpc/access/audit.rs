@@ -7,8 +7,8 @@ use std::net::SocketAddr;
 use tonic::Status;
 
 use super::names::NamedResource;
+use crate::client::reason::Reason;
 use crate::grpc::method::Method;
-use crate::grpc::reason::Reason;
 use crate::grpc::status;
 use crate::runtime::AUDIT;
 use crate::security::access::AccessScope;

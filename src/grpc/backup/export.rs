@@ -8,12 +8,12 @@ use futures::{FutureExt, StreamExt, stream};
 use tonic::Status;
 
 use crate::backup::{BackupRecord, Selection};
+use crate::client::reason::Reason;
 use crate::grpc::call::{StreamCall, failed, stopped};
 use crate::grpc::fields::{Fields, ValidationLimits, duration, timestamp};
 use crate::grpc::handler::Events;
 use crate::grpc::queue::items::{ending, state};
 use crate::grpc::queue::{schedule, settings};
-use crate::grpc::reason::Reason;
 use crate::grpc::violation::Invalid;
 use crate::kv::KeyBackup;
 use crate::lock::LockError;

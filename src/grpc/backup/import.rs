@@ -6,10 +6,10 @@ use prost_types::Timestamp;
 use tonic::Status;
 
 use crate::backup::{BackupRecord, Restored};
+use crate::client::reason::{CallOutcome, Reason};
 use crate::grpc::call::{Call, failed};
 use crate::grpc::fields::{Fields, ValidationLimits};
 use crate::grpc::queue::settings;
-use crate::grpc::reason::{CallOutcome, Reason};
 use crate::grpc::status;
 use crate::kv::{Entry, KeyBackup};
 use crate::proto::v1;

@@ -5,7 +5,7 @@ use prost_reflect::{DynamicMessage, ReflectMessage};
 use serde_json::{Value, json};
 use tonic::{Code, Status};
 
-use crate::grpc::reason::CallOutcome;
+use crate::client::reason::CallOutcome;
 use crate::grpc::status;
 
 /// The errors of the entries of a batch.
@@ -58,8 +58,8 @@ impl BatchErrors {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::client::reason::Retry;
     use crate::consensus::register::RegisterError;
-    use crate::grpc::reason::Retry;
     use crate::grpc::status::ServiceError;
 
     #[test]

@@ -6,7 +6,7 @@ pub mod watch;
 pub mod write;
 
 use super::fields::{Fields, duration};
-use super::reason::Reason;
+use crate::client::reason::Reason;
 use crate::kv::Entry;
 use crate::proto::v1;
 use crate::types::ids::Key;

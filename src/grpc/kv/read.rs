@@ -138,9 +138,9 @@ fn key_page(page: KeyPage, with_values: bool) -> v1::ListKeysResponse {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::client::reason::Reason;
     use crate::grpc::fields::page_token_to_name;
     use crate::grpc::fields::testing::{named, paths};
-    use crate::grpc::reason::Reason;
     use crate::types::token::Token;
 
     fn listed(name: &str, bytes: usize) -> ListedKey {

@@ -4,11 +4,11 @@ use futures::StreamExt;
 use tonic::Status;
 
 use super::key_value;
+use crate::client::reason::Reason;
 use crate::grpc::budget::Resource;
 use crate::grpc::call::{StreamCall, failed};
 use crate::grpc::fields::{Fields, ValidationLimits};
 use crate::grpc::handler::Events;
-use crate::grpc::reason::Reason;
 use crate::grpc::violation::Invalid;
 use crate::kv::{WatchEvent, WatchRequest, WatchScope};
 use crate::proto::v1;

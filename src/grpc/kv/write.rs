@@ -8,9 +8,9 @@ use futures::{StreamExt, stream};
 use tonic::Status;
 
 use super::{CONCURRENT_KEYS_MAX, key_value};
+use crate::client::reason::{Reason, Retry};
 use crate::grpc::call::{Call, failed_with};
 use crate::grpc::fields::{Fields, ValidationLimits};
-use crate::grpc::reason::{Reason, Retry};
 use crate::grpc::status;
 use crate::grpc::violation::Invalid;
 use crate::kv::{Entry, Fence, Mutation, Precondition, Write, WriteResult, Written};

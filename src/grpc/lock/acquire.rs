@@ -115,9 +115,9 @@ mod tests {
     use std::time::Duration;
 
     use super::*;
+    use crate::client::reason::Reason;
     use crate::grpc::fields::WIRE_SECONDS_MAX;
     use crate::grpc::fields::testing::{paths, refused, wire};
-    use crate::grpc::reason::Reason;
     use crate::lock::Terms;
 
     fn valid() -> v1::AcquireRequest {

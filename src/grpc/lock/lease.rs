@@ -123,8 +123,8 @@ pub(super) fn joint_lease(lease: &lock::JointLease, now: Moment) -> v1::JointLea
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::client::reason::Reason;
     use crate::grpc::fields::testing::wire;
-    use crate::grpc::reason::Reason;
     use crate::types::ids::Owner;
 
     #[test]

@@ -10,8 +10,8 @@ use std::collections::HashSet;
 use std::time::Duration;
 
 use super::fields::{Fields, ValidationLimits, within};
-use super::reason::{Reason, Retry};
 use super::violation::Invalid;
+use crate::client::reason::{Reason, Retry};
 use crate::lock::Terms;
 use crate::types::ids::{Attributes, LockName, Owner};
 use crate::types::limits;

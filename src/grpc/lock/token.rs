@@ -46,8 +46,8 @@ fn name_and_token(
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::client::reason::Reason;
     use crate::grpc::fields::testing::refused;
-    use crate::grpc::reason::Reason;
 
     #[test]
     fn fencing_tokens_outside_their_range_are_refused() {

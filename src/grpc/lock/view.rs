@@ -110,9 +110,9 @@ mod tests {
     use std::time::Duration;
 
     use super::*;
+    use crate::client::reason::Reason;
     use crate::grpc::fields::page_token_to_name;
     use crate::grpc::fields::testing::{refused, wire};
-    use crate::grpc::reason::Reason;
     use crate::types::ids::{LockName, NodeIndex, Owner};
     use crate::types::token::Token;
 

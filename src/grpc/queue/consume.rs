@@ -7,10 +7,10 @@ use futures::{SinkExt, Stream, StreamExt};
 use tonic::{Status, Streaming};
 
 use super::lease::{NACK_OF_STREAM, outcome, reserved};
+use crate::client::reason::Reason;
 use crate::grpc::call::{Api, StreamCall, failed, stopped};
 use crate::grpc::fields::{Fields, ValidationLimits, duration};
 use crate::grpc::handler::Events;
-use crate::grpc::reason::Reason;
 use crate::grpc::violation::Invalid;
 use crate::grpc::{heartbeats, status};
 use crate::proto::v1;

@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
+use crate::client::reason::Reason;
 use crate::grpc::fields::Fields;
-use crate::grpc::reason::Reason;
 use crate::proto::v1;
 use crate::queue::{ItemContent, NewItem};
 use crate::types::ids::GroupName;

@@ -7,10 +7,10 @@ use prost::Message;
 use tonic::Status;
 
 use super::lease::{ending_of, outcome};
+use crate::client::reason::Reason;
 use crate::grpc::access::names::{NamedResource, USE_KEY, USE_QUEUE, also, name};
 use crate::grpc::call::{Call, failed};
 use crate::grpc::fields::{Fields, ValidationLimits};
-use crate::grpc::reason::Reason;
 use crate::grpc::violation::Invalid;
 use crate::proto::v1;
 use crate::queue::Leased;

@@ -6,11 +6,11 @@ use std::time::Duration;
 use tonic::Status;
 
 use super::content::listed_item;
+use crate::client::reason::Reason;
 use crate::grpc::call::{Call, failed};
 use crate::grpc::fields::{
     Fields, ValidationLimits, duration, page_token_from, page_token_to_position, timestamp,
 };
-use crate::grpc::reason::Reason;
 use crate::grpc::status;
 use crate::grpc::violation::Invalid;
 use crate::proto::v1;

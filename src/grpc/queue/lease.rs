@@ -226,8 +226,8 @@ fn settle_result(id: &ItemId, settled: Result<Settled, Status>) -> v1::SettleRes
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::client::reason::Reason;
     use crate::grpc::fields::testing::{named, paths, refused, wire};
-    use crate::grpc::reason::Reason;
     use crate::types::ids::LeaseId;
 
     const LEASE_ID: &str = "0123456789abcdef0123456789abcdef";

@@ -116,8 +116,8 @@ mod tests {
     use std::time::Duration;
 
     use super::*;
+    use crate::client::reason::Reason;
     use crate::grpc::fields::testing::{refused, wire};
-    use crate::grpc::reason::Reason;
     use crate::queue::{QueueCounts, QueueOptions};
 
     const DAY: i64 = 86_400;

@@ -14,8 +14,8 @@ pub mod settings;
 use std::time::Duration;
 
 use super::fields::{Fields, ValidationLimits, within};
-use super::reason::Reason;
 use super::violation::Invalid;
+use crate::client::reason::Reason;
 use crate::types::ids::{ItemId, QueueName};
 use crate::types::limits;
 

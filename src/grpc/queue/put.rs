@@ -5,9 +5,9 @@ use std::collections::BTreeSet;
 use tonic::Status;
 
 use super::content::size_of;
+use crate::client::reason::{Reason, Retry};
 use crate::grpc::call::{Call, failed_with};
 use crate::grpc::fields::{Fields, ValidationLimits};
-use crate::grpc::reason::{Reason, Retry};
 use crate::grpc::status;
 use crate::grpc::violation::Invalid;
 use crate::proto::v1;

@@ -3,9 +3,9 @@
 use tonic::Status;
 
 use super::content::size_of;
+use crate::client::reason::{Reason, Retry};
 use crate::grpc::call::{Call, failed, failed_with};
 use crate::grpc::fields::{Fields, ListRequest, ValidationLimits, duration, page_token_from, timestamp};
-use crate::grpc::reason::{Reason, Retry};
 use crate::grpc::violation::Invalid;
 use crate::proto::v1;
 use crate::proto::v1::new_item::Content;

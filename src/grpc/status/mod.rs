@@ -18,8 +18,8 @@ use tonic::{Code, Status};
 use tonic_types::{ErrorDetails, FieldViolation, StatusExt};
 
 use super::budget::{BudgetScope, Exceeded, Resource};
-use super::reason::{CallOutcome, Reason, Retry};
 use super::violation::{Invalid, Violation};
+use crate::client::reason::{CallOutcome, Reason, Retry};
 use crate::consensus::register::RegisterError;
 use crate::consensus::{BootstrapError, RecoveryError, ResizeError, UpgradeError};
 use crate::kv::KvError;

@@ -8,8 +8,8 @@ use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use harness::verify::Verify;
+use majorityd::client::reason::Retry;
 use majorityd::consensus::register::RegisterError;
-use majorityd::grpc::reason::Retry;
 use majorityd::grpc::status::ServiceError;
 use majorityd::proto::v1;
 use majorityd::security::access::bearer;

@@ -1,0 +1,244 @@
+//! [`ClientFlags`]: which daemons to call, and how to authenticate.
+
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use clap::Args;
+use clap::builder::{OsStringValueParser, TypedValueParser};
+use futures::FutureExt;
+use majorityd_client::text;
+use majorityd_client::tls::{Part, Unfit};
+use majorityd_client::{Client, ClientCertificate, Security, parse_address};
+use majorityd_runtime::system;
+
+use crate::exit_code::EXIT_USAGE;
+
+/// The heading of these flags in `--help`, below the flags of the command itself.
+const CONNECTION: &str = "Connection";
+
+/// The flags of every command that calls a daemon.
+#[derive(Clone, Debug, Args)]
+pub struct ClientFlags {
+    /// Daemon to call: HOST:PORT, https://HOST:PORT or unix:///PATH; several, separated by commas, for
+    /// failover
+    #[arg(
+        long,
+        global = true,
+        help_heading = CONNECTION,
+        value_name = "URL",
+        env = "MAJORITYD_ENDPOINT",
+        default_value = "http://127.0.0.1:7480",
+        value_delimiter = ',',
+        value_parser = parse_endpoint
+    )]
+    pub endpoint: Vec<String>,
+
+    /// CA certificates (PEM) that sign the daemon's certificate [default: the CA certificates of
+    /// this machine]
+    #[arg(
+        long,
+        global = true,
+        help_heading = CONNECTION,
+        value_name = "FILE",
+        env = "MAJORITYD_TLS_CA",
+        hide_env_values = true,
+        value_parser = file_name()
+    )]
+    pub tls_ca: Option<PathBuf>,
+
+    /// Client certificate (PEM) with its chain, for mTLS
+    #[arg(
+        long,
+        global = true,
+        help_heading = CONNECTION,
+        value_name = "FILE",
+        env = "MAJORITYD_TLS_CERT",
+        hide_env_values = true,
+        value_parser = file_name()
+    )]
+    pub tls_cert: Option<PathBuf>,
+
+    /// Private key (PEM) of the client certificate
+    #[arg(
+        long,
+        global = true,
+        help_heading = CONNECTION,
+        value_name = "FILE",
+        env = "MAJORITYD_TLS_KEY",
+        hide_env_values = true,
+        value_parser = file_name()
+    )]
+    pub tls_key: Option<PathBuf>,
+
+    /// File with the bearer token; or set MAJORITYD_TOKEN to the token itself
+    #[arg(
+        long,
+        global = true,
+        help_heading = CONNECTION,
+        value_name = "FILE",
+        env = "MAJORITYD_TOKEN_FILE",
+        hide_env_values = true,
+        value_parser = file_name()
+    )]
+    pub token_file: Option<PathBuf>,
+}
+
+/// The token itself. There is no flag for it, because other users of this machine can read command
+/// lines.
+const TOKEN_VARIABLE: &str = "MAJORITYD_TOKEN";
+
+/// How often a command that runs for long reads its token file.
+const TOKEN_READ_INTERVAL: Duration = Duration::from_secs(1);
+
+/// The port of a host that is given alone.
+const DEFAULT_PORT: u16 = 7480;
+
+/// Checks an endpoint. The error does not repeat the text, because it may contain a password.
+fn parse_endpoint(text: &str) -> Result<String, String> {
+    let usage = "use HOST:PORT, https://HOST:PORT or unix:///PATH";
+    let text = text.trim();
+    let address = match text.contains("://") {
+        true => text.to_owned(),
+        false if text.contains(':') => format!("http://{text}"),
+        false => format!("http://{text}:{DEFAULT_PORT}"),
+    };
+    parse_address(&address).map(|_| address).map_err(|_| usage.to_owned())
+}
+
+/// Parses the name of a file. For an empty variable, clap would ask for the value of a flag that the user never typed.
+fn file_name() -> impl TypedValueParser<Value = PathBuf> {
+    OsStringValueParser::new().try_map(|name| match name.is_empty() {
+        true => Err("it is empty: name a file, or unset the environment variable of this flag"),
+        false => Ok(PathBuf::from(name)),
+    })
+}
+
+impl ClientFlags {
+    /// Creates the client. It connects when it makes its first call. Prints what is wrong with the
+    /// flags.
+    ///
+    /// # Errors
+    /// The exit code.
+    pub fn connect(&self) -> Result<Client, u8> {
+        self.client().map_err(|message| {
+            eprintln!("majorityd: {message}");
+            EXIT_USAGE
+        })
+    }
+
+    fn client(&self) -> Result<Client, String> {
+        let mut security = Security { allow_plaintext_token: true, ..Security::default() };
+        security.token = self.token()?;
+        // A Unix socket needs no TLS. Ignore the files, because the environment may name them for
+        // other endpoints.
+        if !self.endpoint.iter().all(|endpoint| endpoint.starts_with("unix://")) {
+            self.read_certificates(&mut security)?;
+        }
+        let client = Client::secured(self.endpoint.clone(), &security).map_err(|error| error.to_string())?;
+        if let (Some(_), Some(address)) = (&security.token, client.daemons().unencrypted_address()) {
+            eprintln!("majorityd: warning: the token is sent to {address} without encryption");
+        }
+        // A pipe can be read only once.
+        if let Some(file) = self.token_file.clone().filter(|file| file.is_file()) {
+            system::runtime().spawner.spawn(follow_token(file, client.clone()).boxed());
+        }
+        Ok(client)
+    }
+
+    fn token(&self) -> Result<Option<String>, String> {
+        let from_environment = std::env::var(TOKEN_VARIABLE).ok();
+        // A value that was read from a file may have its line end.
+        let from_environment =
+            from_environment.map(|token| token.trim().to_owned()).filter(|token| !token.is_empty());
+        match (&self.token_file, from_environment) {
+            (Some(_), Some(_)) => Err(format!("both a token file and {TOKEN_VARIABLE} are set: remove one")),
+            (Some(file), None) => read_token(file).map(Some),
+            (None, token) => Ok(token),
+        }
+    }
+
+    /// Reads and checks the TLS files here, so that an error can name the file.
+    fn read_certificates(&self, security: &mut Security) -> Result<(), String> {
+        let read = |file: &PathBuf| {
+            std::fs::read(file).map_err(|error| format!("can't read {}: {error}", text::shown_path(file)))
+        };
+        security.authorities = self.tls_ca.as_ref().map(read).transpose()?;
+        security.certificate = match (&self.tls_cert, &self.tls_key) {
+            (Some(certificate), Some(key)) => {
+                Some(ClientCertificate { chain: read(certificate)?, key: read(key)? })
+            }
+            (None, None) => None,
+            (Some(_), None) => return Err("--tls-cert needs --tls-key".to_owned()),
+            (None, Some(_)) => return Err("--tls-key needs --tls-cert".to_owned()),
+        };
+        let describe = |Unfit { part, rule }: &Unfit| {
+            let file = match part {
+                Part::Certificate => &self.tls_cert,
+                Part::Key => &self.tls_key,
+                Part::Authorities | Part::Revoked => &self.tls_ca,
+            };
+            format!("{} {rule}", file.as_deref().unwrap_or(Path::new("")).display())
+        };
+        let checked = security.tls_config();
+        checked.map(drop).map_err(|problems| problems.iter().map(describe).collect::<Vec<_>>().join("; "))
+    }
+}
+
+/// Gives the client each new token in the file. While the file is missing or empty, the last one stays.
+async fn follow_token(file: PathBuf, client: Client) {
+    loop {
+        system::runtime().sleep(TOKEN_READ_INTERVAL).await;
+        if let Some(token) = tokio::fs::read(&file).await.ok().and_then(|bytes| text::decode(&bytes).ok()) {
+            let _ = client.set_token(&token);
+        }
+    }
+}
+
+/// Reads the token in a file, without spaces and line ends around it.
+///
+/// # Errors
+/// A message for the user.
+pub fn read_token(file: &Path) -> Result<String, String> {
+    let text = text::read(file);
+    let text =
+        text.map_err(|error| format!("can't read the token file {}: {error}", text::shown_path(file)))?;
+    let token = text.trim();
+    if token.is_empty() || token.contains(char::is_whitespace) {
+        return Err(format!(
+            "the token file {} must contain one line with the token",
+            text::shown_path(file)
+        ));
+    }
+    Ok(token.to_owned())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn host_alone_has_the_default_port() {
+        for (text, address) in [
+            ("localhost", "http://localhost:7480"),
+            ("a.example:1\r", "http://a.example:1"),
+            ("https://a.example", "https://a.example"),
+            ("[::1]:7480", "http://[::1]:7480"),
+        ] {
+            assert_eq!(parse_endpoint(text).as_deref(), Ok(address));
+        }
+    }
+
+    #[test]
+    fn token_files_may_be_saved_on_any_system() {
+        let folder = tempfile::tempdir().unwrap();
+        let file = folder.path().join("token");
+        for saved in ["mjd_a", "mjd_a\n", "mjd_a\r\n", "\u{feff}mjd_a\r\n", "mjd_a\r", "mjd_a \n  \n"] {
+            std::fs::write(&file, saved).unwrap();
+            assert_eq!(read_token(&file).as_deref(), Ok("mjd_a"), "{saved:?}");
+        }
+        for bad in ["", "\r\n", "mjd_a mjd_b\n", "mjd_a\r\nmjd_b\r\n"] {
+            std::fs::write(&file, bad).unwrap();
+            assert!(read_token(&file).is_err(), "{bad:?}");
+        }
+    }
+}

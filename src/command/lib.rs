@@ -1,0 +1,12 @@
+//! What the commands of majorityd share, those in `src/cli` and those in `src/tools`: flags, output, error messages,
+//! exit codes, and the care for child processes.
+
+pub mod connect;
+pub mod earlier;
+pub mod exit_code;
+pub mod failure;
+pub mod message;
+pub mod output;
+pub mod reaper;
+pub mod signals;
+pub mod watchdog;

@@ -63,21 +63,11 @@ struct Leaf {
 
 /// The names of all settings, `section.key`.
 pub static SETTINGS: LazyLock<Vec<String>> = LazyLock::new(|| {
-    let mut names = Vec::new();
-    let defaults = serde_json::to_value(Settings::default()).expect("settings serialize to JSON");
-    collect_names("", &defaults, &mut names);
+    let mut names: Vec<_> =
+        Settings::default().declarations().into_iter().map(|setting| setting.name).collect();
+    names.sort();
     names
 });
-
-fn collect_names(prefix: &str, value: &serde_json::Value, names: &mut Vec<String>) {
-    let serde_json::Value::Object(section) = value else {
-        names.push(prefix.to_owned());
-        return;
-    };
-    for (key, value) in section {
-        collect_names(&join(prefix, key), value, names);
-    }
-}
 
 /// Reads, merges and validates all settings, including the password file.
 ///

@@ -1,5 +1,5 @@
-//! Validation rules that types can't express, most of them between settings. Pure. Reports every
-//! broken rule at once.
+//! Checks the declared ranges, and the rules that no range can express, most of them between settings. Pure.
+//! Reports every broken rule at once.
 
 use std::fmt::Display;
 use std::path::Path;
@@ -7,29 +7,14 @@ use std::time::Duration;
 
 use tracing_subscriber::EnvFilter;
 
+use super::settings::CLUSTER_NAME_BYTES_MAX;
 use super::{
-    ClientAuth, GrpcConfig, GrpcTlsConfig, HealingConfig, KeysConfig, LocksConfig, NodesConfig, Problem,
-    QueuesConfig, Settings, TracingConfig,
+    ClientAuth, GrpcConfig, GrpcTlsConfig, LocksConfig, NodesConfig, Problem, Settings, TracingConfig,
 };
 use crate::client::text::shown_path;
 use crate::types::duration::duration_as_text;
 use crate::types::limits;
 use crate::types::memory::MemoryBudget;
-
-/// The cluster name is part of scripts and of Pub/Sub channel names, so it is kept short.
-const CLUSTER_NAME_BYTES_MAX: usize = 64;
-/// Shortest time limit for a server. A healthy server on another continent needs more than this.
-const WAIT_MIN: Duration = Duration::from_millis(10);
-/// Longest time limit for a server, and longest pause between checks: a failed server must be
-/// noticed within a minute.
-const WAIT_MAX: Duration = Duration::from_secs(60);
-/// Longest default deadline.
-const TIMEOUT_MAX: Duration = Duration::from_secs(3_600);
-/// Highest limit for waiters, streams and connections: each needs some kilobytes.
-const COUNT_MAX: usize = 1_000_000;
-/// With a shorter `out_after`, a restarting node would be put out. Comparing more often gains
-/// nothing.
-const HEALING_MIN: Duration = Duration::from_secs(1);
 
 /// Which kind of nodes the daemon uses.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -47,14 +32,14 @@ pub fn validate(settings: &Settings, nodes: NodesFrom) -> Vec<Problem> {
     if nodes == NodesFrom::Addresses {
         check_addresses(&mut found, &settings.nodes);
     }
+    for setting in settings.declarations().into_iter().filter(|setting| setting.out_of_range.is_some()) {
+        found.push(&setting.name, setting.out_of_range, format!("must be from {}", setting.allowed));
+    }
     check_nodes(&mut found, &settings.nodes);
     check_grpc(&mut found, &settings.grpc);
     check_http(&mut found, settings);
     check_locks(&mut found, &settings.locks);
-    check_queues(&mut found, &settings.queues);
-    check_keys(&mut found, &settings.keys);
     check_memory(&mut found, settings.memory.bytes_max);
-    check_healing(&mut found, &settings.healing);
     check_tracing(&mut found, &settings.tracing);
     check_between(&mut found, settings);
     if let Err(error) = EnvFilter::builder().parse(&settings.log.filter) {
@@ -71,19 +56,6 @@ impl Found {
     fn push(&mut self, setting: &str, value: impl Into<Option<String>>, rule: impl Into<String>) {
         let (setting, value, rule) = (setting.to_owned(), value.into(), rule.into());
         self.0.push(Problem { setting, value, rule, origin: None });
-    }
-
-    fn duration(&mut self, setting: &str, value: Duration, min: Duration, max: Duration) {
-        if value < min || value > max {
-            let rule = format!("must be from {} to {}", duration(min), duration(max));
-            self.push(setting, quoted(duration(value)), rule);
-        }
-    }
-
-    fn count(&mut self, setting: &str, value: usize, max: usize) {
-        if value < 1 || value > max {
-            self.push(setting, value.to_string(), format!("must be from 1 to {max}"));
-        }
     }
 
     /// Requires `value` to be no longer than `other`, a setting with its value.
@@ -173,10 +145,6 @@ fn check_nodes(found: &mut Found, nodes: &NodesConfig) {
         found.push("nodes.username", None, "needs nodes.password or nodes.password_file");
     }
     check_pair(found, "nodes.tls", nodes.tls.cert_file.as_deref(), nodes.tls.key_file.as_deref());
-    found.duration("nodes.connect_timeout", nodes.connect_timeout, WAIT_MIN, WAIT_MAX);
-    found.duration("nodes.call_timeout", nodes.call_timeout, WAIT_MIN, WAIT_MAX);
-    found.duration("nodes.reconnect_delay_max", nodes.reconnect_delay_max, WAIT_MIN, WAIT_MAX);
-    found.duration("nodes.inspect_interval", nodes.inspect_interval, Duration::from_millis(100), WAIT_MAX);
 }
 
 fn check_grpc(found: &mut Found, grpc: &GrpcConfig) {
@@ -199,12 +167,6 @@ fn check_grpc(found: &mut Found, grpc: &GrpcConfig) {
     {
         found.push("grpc.unix_socket", quoted(path.display()), "must be an absolute path");
     }
-    let streams = usize::try_from(grpc.max_streams_per_connection).unwrap_or(usize::MAX);
-    found.count("grpc.max_streams_per_connection", streams, COUNT_MAX);
-    let connections = usize::try_from(grpc.max_connections).unwrap_or(usize::MAX);
-    found.count("grpc.max_connections", connections, COUNT_MAX);
-    found.duration("grpc.default_timeout", grpc.default_timeout, Duration::from_millis(100), TIMEOUT_MAX);
-    found.duration("grpc.shutdown_grace", grpc.shutdown_grace, Duration::ZERO, TIMEOUT_MAX);
 }
 
 fn check_grpc_tls(found: &mut Found, tls: &GrpcTlsConfig) {
@@ -257,32 +219,13 @@ fn check_http(found: &mut Found, settings: &Settings) {
 }
 
 fn check_locks(found: &mut Found, locks: &LocksConfig) {
-    found.duration("locks.ttl_min", locks.ttl_min, limits::TTL_FLOOR, limits::TTL_CEILING);
-    found.duration("locks.ttl_max", locks.ttl_max, limits::TTL_FLOOR, limits::TTL_CEILING);
-    found.duration("locks.ttl_default", locks.ttl_default, limits::TTL_FLOOR, limits::TTL_CEILING);
     found.at_most("locks.ttl_min", locks.ttl_min, ("locks.ttl_default", locks.ttl_default), "");
     found.at_most("locks.ttl_default", locks.ttl_default, ("locks.ttl_max", locks.ttl_max), "");
     found.at_most("locks.ttl_min", locks.ttl_min, ("locks.ttl_max", locks.ttl_max), "");
-    found.count("locks.waiters_max", locks.waiters_max, COUNT_MAX);
-    found.count("locks.waiters_per_name_max", locks.waiters_per_name_max, COUNT_MAX);
     if locks.waiters_per_name_max > locks.waiters_max {
         let rule = format!("must not be more than locks.waiters_max ({})", locks.waiters_max);
         found.push("locks.waiters_per_name_max", locks.waiters_per_name_max.to_string(), rule);
     }
-    found.duration("locks.offer_grace", locks.offer_grace, limits::TTL_FLOOR, WAIT_MAX);
-    found.duration("locks.look_interval", locks.poll_interval, limits::TTL_FLOOR, WAIT_MAX);
-}
-
-fn check_queues(found: &mut Found, queues: &QueuesConfig) {
-    found.count("queues.payload_bytes_max", queues.payload_bytes_max, limits::VALUE_BYTES_CEILING);
-    found.duration("queues.look_interval", queues.poll_interval, limits::TTL_FLOOR, WAIT_MAX);
-    found.count("queues.waiters_per_name_max", queues.waiters_per_name_max, COUNT_MAX);
-}
-
-fn check_keys(found: &mut Found, keys: &KeysConfig) {
-    found.duration("keys.ttl_max", keys.ttl_max, limits::TTL_MIN, limits::KEY_TTL_MAX);
-    found.count("keys.value_bytes_max", keys.value_bytes_max, limits::VALUE_BYTES_CEILING);
-    found.duration("keys.look_interval", keys.poll_interval, limits::TTL_FLOOR, WAIT_MAX);
 }
 
 fn check_memory(found: &mut Found, bytes: usize) {
@@ -290,14 +233,6 @@ fn check_memory(found: &mut Found, bytes: usize) {
         let rule = format!("must be at least {} bytes, or 0 for the limit of the cgroup", MemoryBudget::MIN);
         found.push("memory.bytes_max", bytes.to_string(), rule);
     }
-}
-
-fn check_healing(found: &mut Found, healing: &HealingConfig) {
-    found.count("healing.join_rate", healing.join_rate, COUNT_MAX);
-    found.count("healing.compare_rate", healing.compare_rate, COUNT_MAX);
-    found.duration("healing.out_after", healing.out_after, HEALING_MIN, limits::TTL_CEILING);
-    found.duration("healing.compare_interval", healing.compare_interval, HEALING_MIN, limits::TTL_CEILING);
-    found.duration("healing.linger_max", healing.linger_max, Duration::ZERO, limits::TTL_CEILING);
 }
 
 fn check_tracing(found: &mut Found, tracing: &TracingConfig) {
@@ -320,10 +255,6 @@ fn check_tracing(found: &mut Found, tracing: &TracingConfig) {
         && !is_encrypted
     {
         found.push("tracing.ca_file", quoted(shown_path(path)), "needs tracing.otlp_endpoint with https://");
-    }
-    let ratio = tracing.sample_ratio.0;
-    if !(0.0..=1.0).contains(&ratio) {
-        found.push("tracing.sample_ratio", ratio.to_string(), "must be from 0 to 1");
     }
     if tracing.service_name.is_empty() {
         found.push("tracing.service_name", quoted(""), "must not be empty");
@@ -462,20 +393,20 @@ mod tests {
             (|s| s.locks.waiters_max = 0, "locks.waiters_max = 0", "from 1"),
             (|s| s.locks.waiters_per_name_max = 70_000, "locks.waiters_per_name_max = 70000", "65536"),
             (|s| s.locks.offer_grace = seconds(61), "locks.offer_grace = \"1m 1s\"", "1m"),
-            (|s| s.locks.poll_interval = Duration::ZERO, "locks.look_interval = \"0s\"", "100ms"),
+            (|s| s.locks.look_interval = Duration::ZERO, "locks.look_interval = \"0s\"", "100ms"),
             (|s| s.queues.payload_bytes_max = 0, "queues.payload_bytes_max = 0", "from 1 to 16777216"),
             (
                 |s| s.queues.payload_bytes_max = (16 << 20) + 1,
                 "queues.payload_bytes_max = 16777217",
                 "16777216",
             ),
-            (|s| s.queues.poll_interval = seconds(61), "queues.look_interval = \"1m 1s\"", "100ms to 1m"),
+            (|s| s.queues.look_interval = seconds(61), "queues.look_interval = \"1m 1s\"", "100ms to 1m"),
             (|s| s.queues.waiters_per_name_max = 0, "queues.waiters_per_name_max = 0", "from 1 to 1000000"),
             (|s| s.keys.ttl_max = Duration::ZERO, "keys.ttl_max = \"0s\"", "from 1s to 3650days"),
             (|s| s.keys.ttl_max = seconds(3_650 * 86_400 + 1), "keys.ttl_max = \"3650days 1s\"", "3650days"),
             (|s| s.keys.value_bytes_max = 0, "keys.value_bytes_max = 0", "from 1 to 16777216"),
             (|s| s.keys.value_bytes_max = (16 << 20) + 1, "keys.value_bytes_max = 16777217", "16777216"),
-            (|s| s.keys.poll_interval = Duration::ZERO, "keys.look_interval = \"0s\"", "100ms"),
+            (|s| s.keys.look_interval = Duration::ZERO, "keys.look_interval = \"0s\"", "100ms"),
             (|s| s.healing.linger_max = seconds(86_401), "healing.linger_max = \"1day 1s\"", "0s to 1day"),
             (|s| s.tracing.otlp_endpoint = Some("ftp://a:1".into()), "tracing.otlp_endpoint: ", "https://"),
             (

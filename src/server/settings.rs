@@ -21,7 +21,7 @@ pub(super) fn lock_settings(settings: &Settings) -> LockSettings {
         waiters_per_name_max: settings.locks.waiters_per_name_max,
         waiters_max: settings.locks.waiters_max,
         offer_grace: settings.locks.offer_grace,
-        poll_interval: settings.locks.poll_interval,
+        poll_interval: settings.locks.look_interval,
         patience: settings.quorum.patience,
     }
 }
@@ -29,7 +29,7 @@ pub(super) fn lock_settings(settings: &Settings) -> LockSettings {
 pub(super) fn queue_settings(settings: &Settings) -> QueueServiceSettings {
     QueueServiceSettings {
         patience: settings.quorum.patience,
-        poll_interval: settings.queues.poll_interval,
+        poll_interval: settings.queues.look_interval,
         waiters_per_name_max: settings.queues.waiters_per_name_max,
         writes_bytes_max: writes_bytes_max(settings),
     }
@@ -38,7 +38,7 @@ pub(super) fn queue_settings(settings: &Settings) -> QueueServiceSettings {
 pub(super) fn key_settings(settings: &Settings) -> KeySettings {
     KeySettings {
         patience: settings.quorum.patience,
-        poll_interval: settings.keys.poll_interval,
+        poll_interval: settings.keys.look_interval,
         writes_bytes_max: writes_bytes_max(settings),
     }
 }

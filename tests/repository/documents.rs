@@ -20,8 +20,6 @@ use majorityd::cli::Cli;
 
 const README: &str = include_str!("../../README.md");
 const TUTORIAL: &str = include_str!("../../docs/tutorial.md");
-const CONFIGURATION: &str = include_str!("../../docs/reference/configuration.md");
-const SETTINGS: &str = include_str!("../../deploy/majorityd.toml");
 
 /// The ports that the documents name. The test replaces each by a free one.
 const PORTS: &[&str] = &["7480", "7481", "7490", "6391", "6392", "6393", "6394", "6395", "6396"];
@@ -333,48 +331,6 @@ fn install_lines_work_in_a_checkout() {
     }
     let manifest = fs::read_to_string(project.join("Cargo.toml")).unwrap();
     assert!(manifest.contains("majorityd-client = "), "{manifest}");
-}
-
-/// The settings in `deploy/majorityd.toml` with their defaults; `None` for those that have none.
-fn settings() -> Vec<(String, Option<String>)> {
-    let mut section = String::new();
-    let mut settings = Vec::new();
-    for line in SETTINGS.lines() {
-        if let Some(name) = line.strip_prefix('[').and_then(|line| line.strip_suffix(']')) {
-            name.clone_into(&mut section);
-            continue;
-        }
-        let is_comment = line.starts_with("# ");
-        let Some((key, value)) = line.trim_start_matches("# ").split_once(" = ") else { continue };
-        if key.bytes().all(|byte| byte.is_ascii_lowercase() || byte == b'_') {
-            let has_default = !is_comment || value == "[]";
-            settings
-                .push((format!("{section}.{key}"), has_default.then(|| value.trim_matches('"').to_owned())));
-        }
-    }
-    settings
-}
-
-#[test]
-fn configuration_lists_every_setting_and_default() {
-    let rows = CONFIGURATION.lines().filter(|line| line.starts_with("| `")).map(|line| {
-        let cells: Vec<&str> = line.split('|').map(|cell| cell.trim().trim_matches('`')).collect();
-        (cells[1].to_owned(), cells[2].to_owned())
-    });
-    let documented: BTreeMap<String, String> = rows.collect();
-    let defaults = settings().into_iter().map(|(name, default)| {
-        let default = match default {
-            _ if name == "nodes.addresses" => "required".to_owned(),
-            // The file is the package's, and says that this is not the default.
-            _ if name == "cluster.founding" => "automatic".to_owned(),
-            // The file has it as a comment, so that it does not override the systemd unit or prevent a rollback.
-            _ if name == "healing.linger_max" => "10m".to_owned(),
-            Some(default) => default,
-            None => "–".to_owned(),
-        };
-        (name, default)
-    });
-    assert_eq!(documented, defaults.collect());
 }
 
 /// The anchor that GitHub makes of a heading.

@@ -8,4 +8,5 @@ mod deploy;
 mod documents;
 mod model;
 mod reasons;
+mod settings;
 mod tidy;

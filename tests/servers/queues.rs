@@ -408,7 +408,7 @@ async fn put_wakes_consumer_at_another_daemon() {
     let servers = servers(3);
     let seldom = {
         let mut settings = settings(&servers);
-        settings.queues.poll_interval = Duration::from_secs(3_600);
+        settings.queues.look_interval = Duration::from_secs(3_600);
         settings
     };
     let (putting, waiting) = futures::join!(LocalDaemon::start(&seldom, 1), LocalDaemon::start(&seldom, 1));

@@ -22,7 +22,7 @@ impl Stage {
         let mut settings = Settings::default();
         // Watches must work without this regular check: writes are announced, and expiry times are
         // known.
-        settings.keys.poll_interval = Duration::from_secs(3_600);
+        settings.keys.look_interval = Duration::from_secs(3_600);
         Self { daemon: InProcess::embedded(&settings) }
     }
 

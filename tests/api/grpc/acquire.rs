@@ -144,7 +144,7 @@ async fn release_can_be_repeated_at_any_daemon() {
 #[tokio::test]
 async fn release_wakes_waiter_at_another_daemon() {
     let mut cluster = Cluster::new();
-    cluster.settings.locks.poll_interval = Duration::from_secs(3600);
+    cluster.settings.locks.look_interval = Duration::from_secs(3600);
     let served = [cluster.daemon().await, cluster.daemon().await];
     let (mut one, mut two) = (served[0].client().await, served[1].client().await);
     for round in 0..10 {
@@ -163,7 +163,7 @@ async fn release_wakes_waiter_at_another_daemon() {
 async fn waiters_are_served_in_arrival_order() {
     let mut cluster = Cluster::new();
     // New waiters learn their position at the next poll.
-    cluster.settings.locks.poll_interval = Duration::from_millis(100);
+    cluster.settings.locks.look_interval = Duration::from_millis(100);
     // A waiter that is late for its offer loses its turn, and this machine may be busy.
     cluster.settings.locks.offer_grace = Duration::from_secs(60);
     let served = [cluster.daemon().await, cluster.daemon().await];
@@ -368,7 +368,7 @@ async fn unknown_acquire_of_a_cancelled_waiter_is_undone() {
         cluster.settings.quorum.patience = Duration::from_millis(300);
         // A first lease with an unusually long TTL may take longer.
         cluster.settings.locks.ttl_default = Duration::from_secs(300);
-        cluster.settings.locks.poll_interval = Duration::from_millis(100);
+        cluster.settings.locks.look_interval = Duration::from_millis(100);
         let served = cluster.daemon_behind_network().await;
         let other = cluster.daemon().await;
         let (mut client, elsewhere) = (served.client().await, other.client().await);

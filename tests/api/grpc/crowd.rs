@@ -90,7 +90,7 @@ async fn lock_passes_through_300_waiters() {
 async fn waiters_per_daemon_are_limited_over_all_locks() {
     let mut cluster = Cluster::new();
     cluster.settings.locks.waiters_max = 3;
-    cluster.settings.locks.poll_interval = Duration::from_millis(200);
+    cluster.settings.locks.look_interval = Duration::from_millis(200);
     let served = cluster.daemon().await;
     let mut client = served.client().await;
     let mut leases = Vec::new();

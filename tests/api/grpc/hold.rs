@@ -78,7 +78,7 @@ async fn hold_reports_the_position_while_waiting() {
 #[tokio::test]
 async fn positions_count_down_within_a_daemon() {
     let mut cluster = Cluster::new();
-    cluster.settings.locks.poll_interval = Duration::from_secs(3600);
+    cluster.settings.locks.look_interval = Duration::from_secs(3600);
     let served = cluster.daemon().await;
     let mut client = served.client().await;
     let mut current = lease(&mut client, asking("orders", "ann")).await;

@@ -23,7 +23,7 @@ pub const PAST_EVERY_LEASE: Duration = Duration::from_secs(400);
 /// Consumers poll often, so that no test has to wait for a lost announcement.
 pub fn cluster() -> Cluster {
     let mut cluster = Cluster::new();
-    cluster.settings.queues.poll_interval = Duration::from_millis(100);
+    cluster.settings.queues.look_interval = Duration::from_millis(100);
     cluster
 }
 

@@ -1,0 +1,74 @@
+//! The written forms of values, for serde.
+
+/// Reads and writes a socket address, or `off` for `None`.
+pub(super) mod listen_or_off {
+    use std::net::SocketAddr;
+
+    use serde::{Deserialize, Deserializer, Serializer, de};
+
+    const OFF: &str = "off";
+
+    pub fn serialize<S: Serializer>(listen: &Option<SocketAddr>, serializer: S) -> Result<S::Ok, S::Error> {
+        match listen {
+            Some(listen) => serializer.collect_str(listen),
+            None => serializer.serialize_str(OFF),
+        }
+    }
+
+    pub fn deserialize<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<SocketAddr>, D::Error> {
+        let text = String::deserialize(deserializer)?;
+        if text.is_empty() || text.eq_ignore_ascii_case(OFF) {
+            return Ok(None);
+        }
+        let rule = "must be an IP address and a port, such as 127.0.0.1:7480 or [::1]:7481, or off";
+        text.parse().map(Some).map_err(|_| de::Error::custom(rule))
+    }
+}
+
+/// Reads a list, or one string separated by commas, as in an environment variable. Writes the
+/// latter.
+pub(super) mod text_list {
+    use serde::{Deserialize, Deserializer, Serializer};
+
+    #[derive(Deserialize)]
+    #[serde(untagged, expecting = "must be a list of strings")]
+    enum Either {
+        Text(String),
+        List(Vec<String>),
+    }
+
+    pub fn serialize<S: Serializer>(list: &[String], serializer: S) -> Result<S::Ok, S::Error> {
+        match list {
+            [] => serializer.serialize_none(),
+            list => serializer.serialize_str(&list.join(",")),
+        }
+    }
+
+    pub fn deserialize<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Vec<String>, D::Error> {
+        let list = match Either::deserialize(deserializer)? {
+            Either::Text(text) => text.split(',').map(str::to_owned).collect(),
+            Either::List(list) => list,
+        };
+        let trimmed = list.iter().map(|text| text.trim().to_owned());
+        Ok(trimmed.filter(|text| !text.is_empty()).collect())
+    }
+}
+
+/// Reads and writes durations such as `30s`, `1m 30s` or `500ms`.
+pub(super) mod duration_text {
+    use std::time::Duration;
+
+    use serde::{Deserialize, Deserializer, Serializer, de};
+
+    use crate::types::duration::duration_as_text;
+
+    pub fn serialize<S: Serializer>(duration: &Duration, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.collect_str(&duration_as_text(*duration))
+    }
+
+    pub fn deserialize<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Duration, D::Error> {
+        let text = String::deserialize(deserializer)?;
+        let rule = "must be a duration such as 500ms, 30s or 1m 30s";
+        humantime::parse_duration(&text).map_err(|_| de::Error::custom(rule))
+    }
+}

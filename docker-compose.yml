@@ -1,6 +1,6 @@
 # A majorityd cluster on one machine: three Redis servers and two daemons.
 #
-#   docker-compose up --detach
+#   docker compose up --detach        # or docker-compose
 #   grpcurl -plaintext -d '{"name": "demo"}' 127.0.0.1:7480 majority.v1.LockService/Hold
 #
 # It survives the failure of any one server and any one daemon, but not of the machine. For
@@ -58,13 +58,6 @@ x-redis: &redis
 
 x-majorityd: &majorityd
   image: ${MAJORITYD_IMAGE:-majorityd}
-  build:
-    context: .
-    dockerfile: deploy/Dockerfile
-    args:
-      RUST_IMAGE: ${RUST_IMAGE:-rust:1-slim-bookworm}
-      RUNTIME_IMAGE: ${RUNTIME_IMAGE:-gcr.io/distroless/cc-debian12:nonroot}
-      MAJORITYD_COMMIT: ${MAJORITYD_COMMIT:-}
   read_only: true
   cap_drop: [ALL]
   security_opt: ["no-new-privileges:true"]
@@ -84,7 +77,7 @@ x-majorityd: &majorityd
     # The other daemon, or the next start, measures the rest of an overdue lease.
     MAJORITYD_DEFAULT_LINGER_MAX: 0s
     # Grants locks immediately when the cluster is created, instead of after the longest lease (5
-    # minutes). This is safe here: the servers' data is in volumes, and only `docker-compose down
+    # minutes). This is safe here: the servers' data is in volumes, and only `docker compose down
     # --volumes` deletes them, which also stops the daemons. It has no effect while any server has
     # its data. If you delete the volumes while clients still hold locks, set
     # MAJORITYD_BOOTSTRAP=false for the next start.
@@ -103,6 +96,15 @@ services:
 
   majorityd-1:
     <<: *majorityd
+    # Only this service builds the image: two builds of one tag at the same time can fail. It must
+    # come first, because docker-compose 1 looks for the images in this order.
+    build:
+      context: .
+      dockerfile: deploy/Dockerfile
+      args:
+        RUST_IMAGE: ${RUST_IMAGE:-rust:1-slim-trixie}
+        RUNTIME_IMAGE: ${RUNTIME_IMAGE:-gcr.io/distroless/cc-debian13:nonroot}
+        MAJORITYD_COMMIT: ${MAJORITYD_COMMIT:-}
     ports: ["${MAJORITYD_BIND:-127.0.0.1}:${MAJORITYD_PORT_1:-7480}:7480"]
   majorityd-2:
     <<: *majorityd

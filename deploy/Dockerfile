@@ -8,9 +8,9 @@
 
 # Image for building: Rust, a C compiler and C headers. Must have the same Debian version as the
 # next one.
-ARG RUST_IMAGE=rust:1-slim-bookworm
+ARG RUST_IMAGE=rust:1-slim-trixie
 # Image for running: the C library, libgcc and the public CA certificates.
-ARG RUNTIME_IMAGE=gcr.io/distroless/cc-debian12:nonroot
+ARG RUNTIME_IMAGE=gcr.io/distroless/cc-debian13:nonroot
 
 FROM ${RUST_IMAGE} AS build
 WORKDIR /source

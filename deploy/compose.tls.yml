@@ -1,6 +1,6 @@
 # Adds TLS to the daemons of docker-compose.yml:
 #
-#   docker-compose --file docker-compose.yml --file deploy/compose.tls.yml up --detach
+#   docker compose --file docker-compose.yml --file deploy/compose.tls.yml up --detach
 #
 # MAJORITYD_TLS_DIR is a folder with server.crt, server.key and ca.crt, readable by user 65532. The
 # certificate needs the names localhost, majorityd-1 and majorityd-2. docs/guides/security.md shows

@@ -4,5 +4,5 @@ description: A Deployment and a Job, each with majorityd as a sidecar
 version: 0.1.0
 dependencies:
   - name: majorityd-sidecar
-    version: "*"
+    version: ">=0.0.0-0"
     repository: file://../majorityd/charts/majorityd-sidecar

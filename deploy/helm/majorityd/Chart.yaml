@@ -7,4 +7,4 @@ appVersion: 0.14.0
 kubeVersion: ">=1.33.0-0"
 dependencies:
   - name: majorityd-sidecar
-    version: "*"
+    version: ">=0.0.0-0"

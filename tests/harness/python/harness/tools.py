@@ -38,9 +38,10 @@ def install_debian(*packages: str) -> None:
     expect(shutil.which("dpkg-query"), f"needs these packages of Debian: {' '.join(packages)}")
     if not (missing := [package for package in packages if not is_installed(package)]):
         return
-    print("installing", *missing, file=sys.stderr, flush=True)
     apt = [*(["sudo", "-n"] if os.getuid() else []), "env", "DEBIAN_FRONTEND=noninteractive", "apt-get", "-qq"]
     advice = f"sudo apt-get update && sudo apt-get install --no-install-recommends {' '.join(missing)}"
+    expect(shutil.which(apt[0]), f"only root can install packages, and sudo is missing; type: {advice}")
+    print("installing", *missing, file=sys.stderr, flush=True)
     with exclusive("apt"):
         for words in ["update"], ["install", "--yes", "--no-install-recommends", *missing]:
             done = subprocess.run([*apt, *words], stdin=subprocess.DEVNULL, stdout=sys.stderr)

@@ -1,4 +1,3 @@
-# The workflows are checked with actionlint, but have never run on GitHub.
 name: CI
 on:
   push:
@@ -20,11 +19,8 @@ jobs:
           fetch-depth: 0
       - uses: ./.github/actions/set-up
       - run: .ci/run
-        env:
-          # The test of the Debian package uses the runner's debug build, which needs a newer glibc than bookworm's.
-          DEBIAN_IMAGE: debian:trixie-slim
       - if: failure()
-        uses: actions/upload-artifact@v4
+        uses: actions/upload-artifact@v7
         with:
           name: logs
           path: target/ci/*.log

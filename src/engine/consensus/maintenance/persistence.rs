@@ -41,9 +41,7 @@ pub struct PersistenceCheck {
     settings_due: Moment,
     /// The policies at the latest look.
     policies: Vec<(NodeIndex, SyncPolicy)>,
-    /// Whether that look found an abandoned file.
-    has_old_files: bool,
-    /// The nodes that had one, and have not been asked to rewrite it since.
+    /// The nodes that had an abandoned file then, and have not been asked to rewrite it since.
     unrewritten: Vec<NodeIndex>,
 }
 
@@ -102,9 +100,10 @@ impl PersistenceCheck {
         list: &MemberList,
         answers: &[ListAnswer],
     ) -> Option<MemberChange> {
-        let is_due = cluster.runtime.clock.now() >= self.settings_due
-            && (self.has_old_files || !cluster.duty.gives_way());
-        if is_due && (list.has_evidence() || self.has_old_files) {
+        let has_old_files = answers.iter().any(|answer| cluster.history.notes(answer.node).has_old_files);
+        let is_due =
+            cluster.runtime.clock.now() >= self.settings_due && (has_old_files || !cluster.duty.gives_way());
+        if is_due && (list.has_evidence() || has_old_files) {
             let members = answers.iter().filter(|answer| list.counts(answer.node, answer.incarnation));
             self.look(cluster, members.map(|answer| answer.node).collect()).await;
         }
@@ -133,7 +132,6 @@ impl PersistenceCheck {
             disks.iter().filter_map(|(node, disk)| Some((*node, disk.settled_policy()?))).collect();
         let abandoned = disks.iter().filter(|(_, disk)| disk.file == FileState::Abandoned);
         self.unrewritten = abandoned.map(|(node, _)| *node).collect();
-        self.has_old_files = !self.unrewritten.is_empty();
         for (node, disk) in &disks {
             let has_old_files = disk.file == FileState::Abandoned;
             if has_old_files && !cluster.history.notes(*node).has_old_files {

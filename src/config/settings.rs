@@ -71,13 +71,12 @@ sections! {
         /// The same for all daemons of a cluster.
         /// The Redis servers store it and reject daemons with another name, so two clusters that share
         /// servers need a database each (see nodes.addresses).
-        name: String = "majorityd".into(), &*format!("1 to {CLUSTER_NAME_BYTES_MAX} of `a-z`, `0-9`, `-`");
-        /// The cluster is new: grant locks at once.
+        name: String = "majorityd".into(), &*format!("1 to {CLUSTER_NAME_BYTES_MAX} characters of `a-z`, `0-9`, `-`");
+        /// For tests: empty servers always grant locks at once.
         /// On empty servers a daemon cannot tell a new cluster from one that lost all its data, so it waits
         /// until the longest possible lease has expired before it grants locks. To end this wait for a new
-        /// cluster, run `majorityd cluster bootstrap` and leave this setting alone. true means that there is
-        /// never a wait. That is meant for tests: if all servers were ever emptied, locks would be granted
-        /// that clients still hold.
+        /// cluster, run `majorityd cluster bootstrap` and leave this setting alone. With true, if all servers
+        /// were ever emptied, locks would be granted that clients still hold.
         bootstrap: bool = false;
         /// Whether the daemon founds a cluster by itself.
         /// Empty servers may also be servers that the cluster has left, and a second cluster on them would
@@ -100,7 +99,7 @@ sections! {
         ///   redis+unix:///path[?db=database], or /path       a Unix socket
         /// In a user or password, write , / ? # @ % as %2C %2F %3F %23 %40 %25.
         #[serde(deserialize_with = "address::deserialize_list")]
-        addresses: Vec<NodeAddress> = Vec::new(), "1, 3, 5 or 7";
+        addresses: Vec<NodeAddress> = Vec::new(), "1, 3, 5 or 7 servers";
         /// Redis ACL user for addresses that name no user and no password.
         /// Unset: the default user.
         username: Option<String> = None => r#""majorityd""#;
@@ -121,7 +120,7 @@ sections! {
         /// Longest pause between attempts to connect.
         #[serde(with = "duration_text")]
         reconnect_delay_max: Duration = secs(2), SERVER_WAIT;
-        /// Do not ask the servers whether they evict.
+        /// Accept servers that hide whether they evict keys.
         /// Set to true if your managed Redis hides the CONFIG command and you know that every server uses
         /// maxmemory-policy noeviction. A server that evicts keys loses locks that clients hold.
         assume_noeviction: bool = false;
@@ -172,7 +171,7 @@ sections! {
         /// Time for calls to finish after SIGTERM.
         #[serde(with = "duration_text")]
         shutdown_grace: Duration = secs(10), secs(0)..=secs(3_600);
-        /// After SIGTERM, first serve clients until they have finished, for that time at most.
+        /// After SIGTERM, first serve clients until they have finished, for `shutdown_grace` at most.
         /// For a sidecar. They have finished when no client is connected or has a lease from this daemon.
         wait_for_clients: bool = false;
         /// Allow an address that other machines can reach, without TLS.
@@ -196,8 +195,9 @@ sections! {
         /// CAs of client certificates.
         /// If set, the daemon asks clients for a certificate.
         client_ca_file: Option<PathBuf> = None, "PEM" => r#""/etc/majorityd/client-ca.crt""#;
-        /// Whether a client needs a certificate.
-        /// "optional" is for clients that use a token. An invalid certificate is always rejected.
+        /// With `client_ca_file`: whether a client needs a certificate.
+        /// Without that file, no client is asked for one. "optional" is for clients that use a token. An
+        /// invalid certificate is always rejected.
         client_auth: ClientAuth = ClientAuth::Required, ClientAuth::WORDS;
         /// Revocation lists: one from every CA that signed a client certificate.
         client_crl_file: Option<PathBuf> = None, "PEM" => r#""/etc/majorityd/client.crl""#;
@@ -232,7 +232,8 @@ sections! {
         #[serde(with = "text_list")]
         allowed_hosts: Vec<String> = Vec::new(), "host names" => "[]";
         /// Operators can release locks and change queues in the console; needs `access.file`.
-        /// They need an access token with the permission for it. The log has every action.
+        /// They can also pause queues, and redrive or delete items. They need an access token with the
+        /// permission for it. The log has every action.
         actions: bool = false;
         /// Most queues with metrics of their own.
         /// They are the first ones by name. Each scrape reads their sizes from the nodes. 0 turns these
@@ -245,11 +246,11 @@ sections! {
         /// Shortest lease of a lock or an item.
         #[serde(with = "duration_text")]
         ttl_min: Duration = limits::TTL_MIN, TTL;
-        /// Longest lease.
+        /// Longest lease of a lock or an item.
         /// If a client crashes while it holds a lock, the lock stays blocked until the lease expires.
         #[serde(with = "duration_text")]
         ttl_max: Duration = limits::TTL_MAX, TTL;
-        /// Lease of a call that names none; between the two.
+        /// Lease of a call that names none; from `ttl_min` to `ttl_max`.
         #[serde(with = "duration_text")]
         ttl_default: Duration = limits::TTL_DEFAULT, TTL;
         /// Most waiters for one lock, at this daemon.
@@ -325,7 +326,8 @@ sections! {
         /// A copy slows down by itself when the servers are busy; lower this if clients still wait too long.
         join_rate: usize = limits::JOIN_RATE, COUNT;
         /// When an unreachable server is put out of the cluster; [sooner](../guides/sizing.md#garbage) if the others fill up.
-        /// The others can then delete old records. It joins again when it is back.
+        /// No daemon may have reached it for this long. The others can then delete old records. It joins
+        /// again when it is back.
         #[serde(with = "duration_text")]
         out_after: Duration = limits::OUT_AFTER, HEALING;
         /// Time between anti-entropy scans, at each daemon [on duty](../internals/design/maintenance.md#duty-and-standby).

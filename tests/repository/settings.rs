@@ -43,6 +43,7 @@ fn in_sample(setting: &Declaration) -> String {
 fn in_table(setting: &Declaration) -> String {
     let default = match (setting.name.as_str(), default_of(setting)) {
         ("nodes.addresses", _) => "required".to_owned(),
+        _ if setting.example == Some("[]") => "`[]`".to_owned(),
         (_, Value::Null) => "–".to_owned(),
         (_, value) => format!("`{}`", value.to_string().trim_matches('"')),
     };

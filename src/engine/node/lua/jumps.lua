@@ -41,9 +41,14 @@ function after_jump(since)
   if us <= now_us and now_us - us <= STEP_MAX then
     return since
   end
-  local last, from, to, edge = unpack(load_clock())
-  if from > to and us > math.max(now_us, last) + STEP_MAX and us <= edge + STEP_MAX then
+  local last, from, to, edge, _, ahead = unpack(load_clock())
+  local is_future = us > math.max(now_us, last) + STEP_MAX
+  if from > to and is_future and us <= edge + STEP_MAX then
     return time_bytes(math.min(math.min(us, from) - from + to, now_us))
+  end
+  -- The clock was that far ahead before an earlier jump.
+  if ahead and is_future and us <= ahead + STEP_MAX then
+    return time_bytes(math.min(to, now_us))
   end
   -- A time that has been moved is above this range, so it is never moved twice.
   if from < to and us >= edge and us <= from + STEP_MAX and us + to - from > from + STEP_MAX then

@@ -7,7 +7,7 @@ use majorityd_engine::types::token::Token;
 
 use super::cluster::{Daemon, EXACT, TestCluster};
 use super::nodes::{fails_only_without, guarantee};
-use super::queues::{put, queue, reserve};
+use super::queues::{done, put, queue, remember, reserve};
 use super::timers::{Timers, finish, maintained, restart};
 
 const WEEK: i64 = 7 * 86_400;
@@ -60,6 +60,19 @@ fn earlier_timers_outlast_clocks_that_were_wrong() {
         jump(&cluster, -off, -off);
         assert_eq!(timers.outlast_a_setback(&cluster, &daemon), Ok(()), "{off}");
     }
+}
+
+/// No client meets the item, so no prepare starts its time again.
+#[test]
+fn done_id_from_the_future_ends_after_further_jumps() {
+    let (cluster, daemon) = maintained();
+    remember(&cluster, &daemon, 20);
+    jump(&cluster, WEEK, 0);
+    put(&cluster, &daemon, "one");
+    done(&cluster, &daemon);
+    [-WEEK, -100, 100].into_iter().for_each(|seconds| jump(&cluster, seconds, 0));
+    cluster.advance(60_000);
+    assert!(!put(&cluster, &daemon, "one").duplicate);
 }
 
 #[test]

@@ -178,20 +178,24 @@ fn status_watch_prints_each_change_once() {
     };
     let mut last = status();
     assert_eq!(last["counting"], 3);
+    let mut repeats = 0;
     // Other parts of the status may change first.
     let mut expect = |counting: u64| {
         while last["counting"] != counting {
             let before = std::mem::replace(&mut last, status());
-            assert_ne!(before, last, "the same status was printed twice");
+            repeats += usize::from(before == last);
         }
     };
-    // Each cut follows a message. An earlier one is an error, after which the status is printed again.
     stage.relay.cut(|| stage.daemon.servers[0].stop());
     expect(2);
     stage.relay.cut(|| {});
     stage.relay.let_connect();
     stage.daemon.servers[1].stop();
     expect(1);
+    // On a busy machine, a cut can come before the first message, or an attempt to connect can time out.
+    signal(&watch.0, Signal::KILL);
+    let errors = watch.end().1.lines().filter(|line| line.starts_with("majorityd: ")).count();
+    assert!(repeats <= errors, "the same status was printed twice, without an error in between");
 }
 
 #[test]

@@ -2,7 +2,7 @@
 -- (`docs/internals/design/clocks.md#clock-jumps`), and how old a stamp is by a daemon's checkpoints. Times in
 -- records stay as they are until a prepare: if the clock jumps again, they may be right.
 --
--- Needs: sub, pack, unpack_all, head_of, now_us, now, checkpoints, setback, times_in
+-- Needs: sub, pack, unpack_all, head_of, now_us, now, checkpoints, setback, fell_from, times_in
 -- Offers: load_clock, has_jumped, time_bytes, after_jump, time_now, times_now, record_now, measured_left
 
 local clock
@@ -43,6 +43,10 @@ function after_jump(since)
   end
   local last, from, to, edge, _, ahead = unpack(load_clock())
   local is_future = us > math.max(now_us, last) + STEP_MAX
+  -- This batch has found a setback that no report shows. answers.lua will store it, and earlier jumps don't apply.
+  if is_future and fell_from and to ~= now_us then
+    return now
+  end
   if from > to and is_future and us <= edge + STEP_MAX then
     return time_bytes(math.min(math.min(us, from) - from + to, now_us))
   end

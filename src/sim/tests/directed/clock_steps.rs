@@ -7,9 +7,10 @@ use majorityd_engine::consensus::members::EventKind;
 use majorityd_engine::kv::{Mutation, Precondition, Write};
 use majorityd_engine::lock::{AcquireRequest, Acquisition, Lease, Terms};
 use majorityd_engine::node::embedded::After;
-use majorityd_engine::node::operation::DaemonReport;
+use majorityd_engine::node::operation::{Answer, DaemonReport, Operation, RegisterKey};
 use majorityd_engine::runtime::mutant::Mutant;
 use majorityd_engine::types::ids::{Key, LockName};
+use majorityd_engine::types::kind::KIND_KEY;
 
 use super::cluster::{Daemon, EXACT, Link, TestCluster};
 use super::daemons::not_both;
@@ -435,6 +436,32 @@ fn step_ahead_and_further_back_between_two_reports_ends_no_ttl() {
         let (keys, deadline) = (c.keys.clone(), c.deadline());
         let entry = finish(&cluster, async move { keys.get(&key, deadline).await }).expect("q nodes answer");
         assert!(entry.is_some(), "{seconds}");
+    }
+}
+
+/// The first batch after the second step reads the key. It must not go by the jump that was stored earlier.
+#[test]
+fn earlier_jump_does_not_age_a_ttl_from_a_step_ahead() {
+    let (cluster, a) = maintained();
+    for seconds in [7 * 86_400, -7 * 86_400] {
+        step(&cluster, seconds);
+        cluster.advance(2_000);
+    }
+    let [b, c] = [2, 3].map(|id| cluster.daemon(id, EXACT));
+    cluster.contact_in_turn([&b, &c]);
+    a.kill();
+    step(&cluster, 3_600);
+    let (keys, key, deadline) = (b.keys.clone(), Key::parse("k").expect("a good name"), b.deadline());
+    let ttl = Some(Duration::from_secs(600));
+    let set = Write::Set { data: "1".into(), ttl, precondition: Precondition::None };
+    finish(&cluster, async move { keys.write(&key, set.into(), deadline).await }).expect("q nodes answer");
+    step(&cluster, -3_600);
+    let (nodes, read) = (c.cluster.clone(), Operation::Read { key: RegisterKey::new(KIND_KEY, "k") });
+    let answers = finish(&cluster, async move { nodes.ask_all(&read).await });
+    assert_eq!(answers.len(), 3);
+    for (.., answer) in answers {
+        let Answer::Record(Some(record)) = answer else { panic!("{answer:?}") };
+        assert!(record.ages[0].1 < Duration::from_secs(5), "{:?}", record.ages);
     }
 }
 

@@ -31,8 +31,8 @@ struct Rewrites {
     begun: u64,
     /// Seconds since the start of the run.
     uptime: u64,
-    /// Calls of `CONFIG SET` in this run. Stored only until the server has accepted the request.
-    changes: Option<u64>,
+    /// Calls of `CONFIG SET` in this run.
+    changes: u64,
 }
 
 impl Rewrites {
@@ -45,23 +45,20 @@ impl Rewrites {
         // The line is missing before the first call.
         let calls = info_field(info, "cmdstat_config|set").unwrap_or_else(|| "calls=0".to_owned());
         let changes = calls.strip_prefix("calls=")?.split(',').next()?.parse().ok()?;
-        Some(Self { run_id: info_field(info, "run_id")?, begun, uptime, changes: Some(changes) })
+        Some(Self { run_id: info_field(info, "run_id")?, begun, uptime, changes })
     }
 
     fn parse(stored: &str) -> Option<Self> {
-        let mut words = stored.split(' ');
-        let run_id = words.next()?.to_owned();
-        let mut number = || words.next()?.parse().ok();
-        Some(Self { run_id, begun: number()?, uptime: number()?, changes: number() })
+        let [run_id, begun, uptime, changes] = stored.split(' ').collect::<Vec<_>>()[..] else { return None };
+        let [begun, uptime, changes] = [begun, uptime, changes].map(|number| number.parse().ok());
+        Some(Self { run_id: run_id.to_owned(), begun: begun?, uptime: uptime?, changes: changes? })
     }
 
-    /// Whether the next rewrite after these has succeeded. `CONFIG SET appendonly` kills a rewrite without an error: the
-    /// daemon's only after it has begun another, but after a refused request the next one may be its own.
+    /// Whether the next rewrite after these has succeeded. `CONFIG SET appendonly` can begin one, or kill one without
+    /// an error. Inside `MULTI`, it leaves no trace but its count.
     fn next_has_succeeded(&self, info: &str) -> bool {
         let is_next = |now: Self| {
-            now.run_id == self.run_id
-                && now.begun == self.begun + 1
-                && self.changes.is_none_or(|_| self.changes == now.changes)
+            now.run_id == self.run_id && (now.begun, now.changes) == (self.begun + 1, self.changes)
         };
         Self::in_info(info).is_some_and(is_next)
             && info_field(info, "aof_last_bgrewrite_status").is_some_and(|status| status == "ok")
@@ -143,18 +140,15 @@ pub(super) async fn rewrite(client: &Client, node: NodeIndex) -> Result<(), Erro
     {
         return Ok(());
     }
-    let store = async |begun: u64, changes: Option<u64>| {
-        let changes = changes.map(|count| format!(" {count}")).unwrap_or_default();
-        set(client, REWRITTEN_KEY, &format!("{} {begun} {}{changes}", now.run_id, now.uptime)).await
+    let store = async |begun: u64| {
+        set(client, REWRITTEN_KEY, &format!("{} {begun} {} {}", now.run_id, now.uptime, now.changes)).await
     };
-    let requested =
-        store(now.begun, now.changes).and_then(|_| run::<String>(client, "BGREWRITEAOF", &[])).await;
+    let requested = store(now.begun).and_then(|_| run::<String>(client, "BGREWRITEAOF", &[])).await;
     match requested {
         // One that is only scheduled could be cancelled without a trace, so no count may confirm it.
-        Ok(reply) if reply.contains("scheduled") => _ = store(u64::from(u32::MAX), None).await?,
+        Ok(reply) if reply.contains("scheduled") => _ = store(u64::from(u32::MAX)).await?,
         Ok(_) => {
-            tracing::info!(%node, "the server rewrites its old append-only file, so that a recovery won't trust it");
-            store(now.begun, None).await?;
+            tracing::info!(%node, "the server rewrites its old append-only file, so that a recovery won't trust it")
         }
         Err(error) if error.details().contains("already in progress") => {}
         Err(error) if reply_code(&error).is_some() => {
@@ -189,8 +183,6 @@ mod tests {
                 has_succeeded,
                 "{change}"
             );
-            let is_accepted = Rewrites::parse("a 3 7").unwrap().next_has_succeeded(&info);
-            assert_eq!(is_accepted, has_succeeded || change.starts_with("cmdstat"), "{change}");
         }
     }
 }

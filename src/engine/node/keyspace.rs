@@ -32,7 +32,7 @@
 //! | `{majorityd}:measured` | string | the checkpoints of the latest report (below) | `report`, the first batch | – |
 //! | `{majorityd}:stats` | string | field 15 of the node record, then the highest time in this run and the number of a [`KeyLoss`](super::key_loss::KeyLoss), or 0. Versions before 0.10 ignore it | a batch, about every second | – |
 //! | `{majorityd}:aof` | string | the latest `run_id` with which a daemon saw `appendonly yes`. Versions before 0.12 ignore it | a look at the settings | one that finds the old file rewritten |
-//! | `{majorityd}:rewritten` | string | `run_id`, `aof_rewrites` and `uptime_in_seconds`, from when a daemon last asked the server to rewrite the file that it has switched off; until it agrees, also its calls of `CONFIG SET`. Versions before 0.13 ignore it | a look at the settings | one that finds the file in use, or rewritten |
+//! | `{majorityd}:rewritten` | string | `run_id`, `aof_rewrites`, `uptime_in_seconds` and the calls of `CONFIG SET`, from when a daemon last asked the server to rewrite the file that it has switched off. Versions before 0.13 ignore it | a look at the settings | one that finds the file in use, or rewritten |
 //! | `{majorityd}:probe` | string | nothing | `is-member.lua` | – |
 //! | `{majorityd}:sightings` | string | the latest 256 locations at which daemons found incarnation ids | `report` | – |
 //! | `{majorityd}:daemons` | sorted set | daemons that reported within the last hour | `report` | `report` |

@@ -45,7 +45,7 @@ function after_jump(since)
   local is_future = us > math.max(now_us, last) + STEP_MAX
   -- This batch has found a setback that no report shows. answers.lua will store it, and earlier jumps don't apply.
   if is_future and fell_from and to ~= now_us then
-    return now
+    return nil
   end
   if from > to and is_future and us <= edge + STEP_MAX then
     return time_bytes(math.min(math.min(us, from) - from + to, now_us))

@@ -31,8 +31,8 @@ struct Rewrites {
     begun: u64,
     /// Seconds since the start of the run.
     uptime: u64,
-    /// Calls of `CONFIG SET` in this run.
-    changes: u64,
+    /// Calls of `CONFIG SET` in this run; `None` if the server hides them, or version 0.13 has stored this.
+    changes: Option<u64>,
 }
 
 impl Rewrites {
@@ -42,25 +42,30 @@ impl Rewrites {
         let children = ["aof_rewrite_in_progress", "aof_rewrite_scheduled", "rdb_bgsave_in_progress"];
         children.into_iter().all(|name| number(name) == Some(0)).then_some(())?;
         let (begun, uptime) = (number("aof_rewrites")?, number("uptime_in_seconds")?);
+        let calls = |line: String| line.strip_prefix("calls=")?.split(',').next()?.parse().ok();
         // The line is missing before the first call.
-        let calls = info_field(info, "cmdstat_config|set").unwrap_or_else(|| "calls=0".to_owned());
-        let changes = calls.strip_prefix("calls=")?.split(',').next()?.parse().ok()?;
+        let changes =
+            info_field(info, "cmdstat_config|set").map_or(info.contains("cmdstat_").then_some(0), calls);
         Some(Self { run_id: info_field(info, "run_id")?, begun, uptime, changes })
     }
 
     fn parse(stored: &str) -> Option<Self> {
-        let [run_id, begun, uptime, changes] = stored.split(' ').collect::<Vec<_>>()[..] else { return None };
-        let [begun, uptime, changes] = [begun, uptime, changes].map(|number| number.parse().ok());
-        Some(Self { run_id: run_id.to_owned(), begun: begun?, uptime: uptime?, changes: changes? })
+        let mut words = stored.split(' ');
+        let run_id = words.next()?.to_owned();
+        let mut number = || words.next()?.parse().ok();
+        Some(Self { run_id, begun: number()?, uptime: number()?, changes: number() })
     }
 
     /// Whether the next rewrite after these has succeeded. `CONFIG SET appendonly` can begin one, or kill one without
-    /// an error. Inside `MULTI`, it leaves no trace but its count.
+    /// an error. Inside `MULTI`, it leaves no trace but its count. `CONFIG RESETSTAT` resets the counts, but also removes
+    /// the line about `BGREWRITEAOF`.
     fn next_has_succeeded(&self, info: &str) -> bool {
         let is_next = |now: Self| {
             now.run_id == self.run_id && (now.begun, now.changes) == (self.begun + 1, self.changes)
         };
-        Self::in_info(info).is_some_and(is_next)
+        self.changes.is_some()
+            && Self::in_info(info).is_some_and(is_next)
+            && info_field(info, "cmdstat_bgrewriteaof").is_some()
             && info_field(info, "aof_last_bgrewrite_status").is_some_and(|status| status == "ok")
     }
 }
@@ -140,8 +145,9 @@ pub(super) async fn rewrite(client: &Client, node: NodeIndex) -> Result<(), Erro
     {
         return Ok(());
     }
+    let changes = now.changes.map_or("unknown".to_owned(), |calls| calls.to_string());
     let store = async |begun: u64| {
-        set(client, REWRITTEN_KEY, &format!("{} {begun} {} {}", now.run_id, now.uptime, now.changes)).await
+        set(client, REWRITTEN_KEY, &format!("{} {begun} {} {changes}", now.run_id, now.uptime)).await
     };
     let requested = store(now.begun).and_then(|_| run::<String>(client, "BGREWRITEAOF", &[])).await;
     match requested {
@@ -166,7 +172,8 @@ mod tests {
     #[test]
     fn only_a_whole_rewrite_after_the_request_counts() {
         let usual = "run_id:a uptime_in_seconds:9 aof_rewrites:4 aof_rewrite_in_progress:0 aof_rewrite_scheduled:0 \
-                     rdb_bgsave_in_progress:0 aof_last_bgrewrite_status:ok cmdstat_config|set:calls=2,usec=9";
+                     rdb_bgsave_in_progress:0 aof_last_bgrewrite_status:ok cmdstat_config|set:calls=2,usec=9 \
+                     cmdstat_bgrewriteaof:calls=1";
         for (change, has_succeeded) in [
             ("", true),
             ("aof_rewrites:3", false),
@@ -183,6 +190,23 @@ mod tests {
                 has_succeeded,
                 "{change}"
             );
+        }
+    }
+
+    #[test]
+    fn unknown_count_of_changes_confirms_nothing() {
+        let hidden = "run_id:a uptime_in_seconds:9 aof_rewrites:4 aof_rewrite_in_progress:0 aof_rewrite_scheduled:0 \
+                      rdb_bgsave_in_progress:0 aof_last_bgrewrite_status:ok ";
+        for (stored, statistics, has_succeeded) in [
+            ("a 3 7 0", "cmdstat_bgrewriteaof:calls=1", true),
+            ("a 3 7 0", "cmdstat_config|resetstat:calls=1", false),
+            ("a 3 7 0", "", false),
+            ("a 3 7 unknown", "", false),
+            // Version 0.13 has stored this.
+            ("a 3 7", "cmdstat_bgrewriteaof:calls=1", false),
+        ] {
+            let info = format!("{hidden}{statistics}").replace(' ', "\r\n");
+            assert_eq!(Rewrites::parse(stored).unwrap().next_has_succeeded(&info), has_succeeded, "{stored}");
         }
     }
 }

@@ -8,8 +8,8 @@ use crate::runtime::mutant;
 
 /// The problem of a server whose file is [abandoned](FileState::Abandoned), for operators.
 pub const OLD_FILES: &str = "its append-only file was switched off, and a restart could load the old one: run \
-                             CONFIG SET appendonly yes. To keep it off, run majorityd cluster upgrade, and \
-                             BGREWRITEAOF if daemons may not";
+                             CONFIG SET appendonly yes. To keep it off, run majorityd cluster upgrade (which \
+                             ends rollbacks), and BGREWRITEAOF if daemons may not";
 
 /// When a server syncs a write. The weakest comes first. The names are part of the stored format.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]

@@ -122,6 +122,14 @@ fn power_cut_during_a_rewrite_keeps_the_guarantees_on_managed_servers() {
     survives_a_lossy_power_cut(&["--managed"]);
 }
 
+#[test]
+fn local_run_may_have_five_servers() {
+    let mut verify = Verify::start(&["--local", "--servers=5", "--faults=resize", "--rate=100", "--ttl=1s"]);
+    verify.until_shown("is replaced by server 5");
+    verify.until_shown("Each guarantee has enough checks");
+    verify.expect_held();
+}
+
 #[tokio::test]
 async fn processes_of_a_local_run_end_when_it_is_killed() {
     let verify = Verify::start(&["--local", "--faults=pause", "--rate=10"]);

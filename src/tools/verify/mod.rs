@@ -107,6 +107,10 @@ pub struct VerifyArgs {
     #[arg(long, requires = "local", help_heading = LOCAL)]
     managed: bool,
 
+    /// Number of servers: 3, 5 or 7
+    #[arg(long, default_value = "3", value_name = "N", value_parser = parse_servers, requires = "local", help_heading = LOCAL)]
+    servers: usize,
+
     /// Program of the servers, such as valkey-server
     #[arg(long, default_value = "redis-server", value_name = "PROGRAM", requires = "local", help_heading = LOCAL)]
     redis_server: PathBuf,
@@ -123,6 +127,10 @@ fn parse_duration(text: &str) -> Result<Duration, String> {
     let duration = humantime::parse_duration(text).map_err(|error| error.to_string())?;
     let is_valid = (Duration::from_millis(100)..=Duration::from_secs(365 * 86_400)).contains(&duration);
     if is_valid { Ok(duration) } else { Err("must be from 100ms to 365 days".to_owned()) }
+}
+
+fn parse_servers(text: &str) -> Result<usize, &'static str> {
+    text.parse().ok().filter(|count| [3, 5, 7].contains(count)).ok_or("must be 3, 5 or 7")
 }
 
 impl VerifyArgs {
@@ -221,9 +229,10 @@ impl VerifyArgs {
             }
             show("libfaketime is not installed, so the clocks of the servers are not stepped.");
         }
-        show("Starting three Redis servers and two daemons in a temporary folder.");
+        show(&format!("Starting {} Redis servers and two daemons in a temporary folder.", self.servers));
         let ttl_max = faults::longest_lease(&self.chosen_faults(), self.ttl);
-        LocalCluster::start(&redis, &majorityd, faketime, (self.ttl, ttl_max), self.managed).await
+        LocalCluster::start((&redis, self.servers), &majorityd, faketime, (self.ttl, ttl_max), self.managed)
+            .await
     }
 
     fn chosen_faults(&self) -> Vec<Fault> {

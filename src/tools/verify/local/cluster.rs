@@ -1,4 +1,4 @@
-//! [`LocalCluster`]: three Redis servers that sync each write, and two daemons.
+//! [`LocalCluster`]: Redis servers that sync each write, and two daemons.
 
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
@@ -17,7 +17,6 @@ use super::server::LocalServer;
 use crate::verify::caller::starting_at;
 use crate::verify::events::status_of;
 
-const SERVERS: usize = 3;
 const DAEMONS: usize = 2;
 const SETTINGS: &str = "majorityd.toml";
 /// How often the daemons are asked until the cluster has to be whole again. Counted in polls, so that a pause of
@@ -44,12 +43,12 @@ pub struct LocalCluster {
 }
 
 impl LocalCluster {
-    /// Starts all processes with these programs, and waits until the cluster grants leases of the length `ttl`.
+    /// Starts `size` servers and the daemons, and waits until the cluster grants leases of the length `ttl`.
     ///
     /// # Errors
     /// A message for the user.
     pub async fn start(
-        redis: &Path,
+        (redis, size): (&Path, usize),
         majorityd: &Path,
         faketime: Option<PathBuf>,
         (ttl, ttl_max): (Duration, Duration),
@@ -75,7 +74,7 @@ impl LocalCluster {
             servers_made: 0,
             folder,
         };
-        for _ in 0..SERVERS {
+        for _ in 0..size {
             let server = cluster.new_server().map_err(|error| {
                 format!("{error}\n`--local` needs redis-server 7 or later, or Valkey: see --redis-server")
             })?;
@@ -161,9 +160,10 @@ impl LocalCluster {
     /// # Errors
     /// A message for the user: that takes too long, or a process has ended by itself.
     pub async fn wait_until_whole(&mut self) -> Result<(), String> {
+        let size = self.servers.len();
         let is_whole = |status: &v1::ClusterStatus| {
             let is_complete = |node: &v1::NodeStatus| node.counts && node.change.is_none();
-            status.grants_locks && status.nodes.len() == SERVERS && status.nodes.iter().all(is_complete)
+            status.grants_locks && status.nodes.len() == size && status.nodes.iter().all(is_complete)
         };
         self.wait_until("become whole", is_whole).await
     }

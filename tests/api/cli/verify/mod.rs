@@ -280,6 +280,7 @@ fn mistakes_are_refused_before_the_run() {
     for (flags, code, words) in [
         (&["--report=/no/such/folder/page.html"][..], 64, "can't write /no/such/folder"),
         (&["--faults=kill"], 64, "--local"),
+        (&["--local", "--servers=4"], 64, "must be 3, 5 or 7"),
         (&["--ttl=1h"], 69, "Choose another --ttl"),
         (&["--prefix=a\tb"], 69, "Choose another --prefix"),
         (&["--local", "--redis-server=no-such-server"], 69, "needs redis-server"),

@@ -80,7 +80,7 @@ fn use_a_queue(cluster: &TestCluster, daemon: &Daemon, day: u64) {
 }
 
 /// The number of records, of entries of sorted sets, and of other keys, by the beginnings of their keys.
-fn sizes(cluster: &TestCluster, daemons: &[Daemon]) -> BTreeMap<String, usize> {
+fn sizes(cluster: &TestCluster) -> BTreeMap<String, usize> {
     let mut sizes = BTreeMap::new();
     for node in 0..3 {
         for (key, value) in cluster.nodes.snapshot(node).iter() {
@@ -89,7 +89,6 @@ fn sizes(cluster: &TestCluster, daemons: &[Daemon]) -> BTreeMap<String, usize> {
                 if let StoredValue::Sorted(set) = value { set.len() } else { 1 };
         }
     }
-    sizes.insert("warm cache".into(), daemons.iter().map(|daemon| daemon.cluster.warm.bytes()).sum());
     sizes
 }
 
@@ -112,7 +111,7 @@ fn nothing_piles_up_in_a_year() {
         use_locks_and_keys(&cluster, &daemons[date as usize % 2], day);
         use_a_queue(&cluster, &daemons[date as usize % 2], day);
         cluster.advance(65_000);
-        for (kind, size) in sizes(&cluster, &daemons) {
+        for (kind, size) in sizes(&cluster) {
             let peak = peaks[month as usize].entry(kind).or_default();
             *peak = size.max(*peak);
         }
@@ -122,4 +121,7 @@ fn nothing_piles_up_in_a_year() {
     let grown: Vec<_> =
         late.iter().filter(|(kind, size)| early.get(*kind).is_none_or(|early| early < size)).collect();
     assert!(grown.is_empty(), "{grown:?} have grown from {early:?}");
+    // Under load, the caches have whatever garbage collection has just touched. A leak shows once that is done.
+    cluster.advance(600_000);
+    assert_eq!(daemons.map(|daemon| daemon.cluster.warm.bytes()), [0, 0], "bytes in the warm caches");
 }

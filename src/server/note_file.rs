@@ -125,9 +125,14 @@ mod tests {
             servers: vec!["a:1".into()],
             since: Ballot::ZERO,
             configured: Vec::new(),
+            running_ms: 0,
         };
         write(&file.0, &note).unwrap();
-        assert_eq!(file.load(), Some(note));
+        assert_eq!(file.load(), Some(note.clone()));
+        let earlier = std::fs::read_to_string(&file.0).unwrap().replace(",\"running_ms\":0", "");
+        assert!(!earlier.contains("running_ms"), "{earlier}");
+        std::fs::write(&file.0, earlier).unwrap();
+        assert_eq!(file.load(), Some(note), "versions before 0.14 wrote this");
         std::fs::write(&file.0, "{").unwrap();
         assert_eq!(file.load(), None);
     }

@@ -31,6 +31,7 @@ pub(super) fn queue_settings(settings: &Settings) -> QueueServiceSettings {
         patience: settings.quorum.patience,
         poll_interval: settings.queues.look_interval,
         waiters_per_name_max: settings.queues.waiters_per_name_max,
+        ttl_max: settings.locks.ttl_max,
         writes_bytes_max: writes_bytes_max(settings),
     }
 }

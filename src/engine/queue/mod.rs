@@ -53,6 +53,8 @@ pub struct QueueServiceSettings {
     pub writes_bytes_max: usize,
     /// The most calls of this daemon that may wait for items of one queue.
     pub waiters_per_name_max: usize,
+    /// The longest lease that this daemon grants.
+    pub ttl_max: Duration,
 }
 
 impl Default for QueueServiceSettings {
@@ -62,6 +64,7 @@ impl Default for QueueServiceSettings {
             poll_interval: Duration::from_secs(2),
             writes_bytes_max: MemoryBudget::MAX.writes(),
             waiters_per_name_max: limits::WAITERS_PER_NAME_MAX,
+            ttl_max: limits::TTL_MAX,
         }
     }
 }

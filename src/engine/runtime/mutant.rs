@@ -660,6 +660,12 @@ mutants! {
     /// A daemon accepts a wait that is too short for the leases of its last list.
     /// See `docs/internals/design/recovery.md#a-daemon-that-knows-a-later-list`.
     WaitNotProlonged = "wait-not-prolonged",
+    /// A daemon trusts servers that have lost the list in its note, and grants a held lock.
+    /// See `docs/internals/design/recovery.md#a-daemon-that-knows-a-later-list`.
+    NotedListForgotten = "noted-list-forgotten",
+    /// An item gets a longer lease than `locks.ttl_max`, which outlasts the wait after a recovery.
+    /// See `docs/internals/design/recovery.md#the-longest-lease`.
+    ItemLeaseUnlimited = "item-lease-unlimited",
     /// A late copy of `RecoverCluster` begins the recovery of a later outage, without its missing nodes.
     /// See `docs/internals/design/calls.md#late-calls`.
     PlanOutlastsOutage = "plan-outlasts-outage",

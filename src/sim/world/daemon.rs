@@ -533,7 +533,8 @@ impl SimDaemons {
         *cluster.note.lock() = note;
         let locks = Locks::new(cluster.clone(), LockSettings::default());
         let keys = Keys::new(cluster.clone(), KeySettings::default());
-        let queues = Queues::new(cluster.clone(), QueueServiceSettings::default());
+        let queues =
+            Queues::new(cluster.clone(), QueueServiceSettings { ttl_max: TTL_MAX, ..Default::default() });
         let workflows = Workflows::new(queues.clone(), keys.clone());
         workflows.start_chores();
         queues.start_reminders();

@@ -15,6 +15,12 @@ pub(super) fn note_of(cluster: &Cluster) -> Option<ClusterNote> {
     cluster.note.lock().clone()
 }
 
+/// The note, if servers with this list have certainly lost the list that it is about.
+pub(super) fn lost_in(cluster: &Cluster, list: &MemberList) -> Option<ClusterNote> {
+    mutant!(NotedListForgotten, return None);
+    note_of(cluster).filter(|note| note.is_lost_in(list, &cluster.connections.configured_locations()))
+}
+
 /// The noted servers that are not configured and still have the noted cluster.
 pub(super) async fn found_elsewhere(cluster: &Cluster) -> Vec<String> {
     let Some((note, connector)) = note_of(cluster).zip(cluster.connections.connector.as_ref()) else {

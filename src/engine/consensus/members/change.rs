@@ -297,7 +297,7 @@ impl MemberChange {
             MemberChange::LimitLeases { was, new } => {
                 if list.leases.mark == *was {
                     list.leases = *new;
-                    // Leases of queue items may be longer than this daemon's limit for locks.
+                    // Before 0.14, leases of queue items could be longer than any daemon's limit.
                     list.ttl_max_ms = list.ttl_max_ms.max(new.running_ms);
                 }
             }

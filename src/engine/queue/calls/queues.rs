@@ -70,6 +70,7 @@ impl Queues {
             turns: turns.clone(),
             limiter: limiter.clone(),
             returns: returns.clone(),
+            ttl_max: settings.ttl_max,
         };
         let dispatchers = Arc::new(Dispatchers {
             items: items.clone(),

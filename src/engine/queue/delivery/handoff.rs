@@ -77,7 +77,7 @@ impl Dispatchers {
         let max = if may_lease && options.allows_shortcuts() { ready.len() } else { 0 };
         let waiters = self.wait_queues.with(queue, |waiting| waiting.take_for_handoff(max, self.items.now()));
         for (at, waiter) in ready.into_iter().zip(waiters.unwrap_or_default()) {
-            let ttl = waiter.lease_ttl.unwrap_or(options.lease_ttl);
+            let ttl = self.leaser.length(waiter.lease_ttl, options);
             handoffs[at] = Some(Handoff { waiter, lease_id: self.leaser.new_lease_id(), ttl });
         }
         handoffs

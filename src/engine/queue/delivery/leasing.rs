@@ -13,7 +13,7 @@ use crate::consensus::register::registers::ChangeOptions;
 use crate::consensus::register::{Leases, RegisterError};
 use crate::queue::item::{GroupWork, Item, ItemAnswer, ItemChange, Items, name_of, parse_member};
 use crate::queue::{ItemState, Leased, QueueOptions, Reserved};
-use crate::runtime::Moment;
+use crate::runtime::{Moment, mutant};
 use crate::types::ids::{ItemId, LeaseId, QueueName};
 
 /// The longest pause before a contended item is read: other daemons may lease it in a moment.
@@ -26,6 +26,7 @@ pub struct Leaser {
     pub turns: Arc<Turns>,
     pub limiter: Arc<Limiter>,
     pub returns: Arc<Returns>,
+    pub ttl_max: Duration,
 }
 
 /// Leases items for one call.
@@ -48,6 +49,12 @@ enum NotLeased {
 impl Leaser {
     pub fn new_lease_id(&self) -> LeaseId {
         LeaseId::from_bytes(self.items.runtime().entropy.next_u128().to_be_bytes())
+    }
+
+    /// The length of a new lease. A queue's default may exceed `ttl_max`, and a recovery might not wait that long.
+    pub fn length(&self, asked: Option<Duration>, options: &QueueOptions) -> Duration {
+        mutant!(ItemLeaseUnlimited, return asked.unwrap_or(options.lease_ttl));
+        asked.unwrap_or(options.lease_ttl.min(self.ttl_max))
     }
 
     /// Notes leases that a consumer is about to get. Those that it can't have are given back: their time is
@@ -140,7 +147,7 @@ impl Leasing<'_> {
     ) -> Result<Reserved, NotLeased> {
         let Leaser { items, turns, returns, .. } = self.leaser;
         let name = name_of(self.queue, &id);
-        let ttl = self.lease_ttl.unwrap_or(self.options.lease_ttl);
+        let ttl = self.leaser.length(self.lease_ttl, self.options);
         let QueueOptions { max_attempts, done_retention: retention, .. } = *self.options;
         let change = ItemChange::Lease { lease_id, ttl, max_attempts, retention };
         let deadline = items.deadline();

@@ -440,7 +440,7 @@ impl TestCluster {
         )
     }
 
-    /// A daemon that maintains the member list with these settings. `ttl_max` is always
+    /// A daemon that maintains the member list with these settings. `ttl_max` is at most
     /// [`TTL_MAX`].
     pub fn maintainer_with(&self, id: u64, settings: MembershipSettings) -> Daemon {
         self.maintainer_of(id, settings, &self.nodes.all())
@@ -671,8 +671,11 @@ impl TestCluster {
 
 /// Starts the task that keeps the member list.
 fn maintain(daemon: Daemon, settings: MembershipSettings) -> Daemon {
-    let task =
-        Membership::new(daemon.cluster.clone(), MembershipSettings { ttl_max: TTL_MAX, ..settings }).run();
+    let task = Membership::new(
+        daemon.cluster.clone(),
+        MembershipSettings { ttl_max: settings.ttl_max.min(TTL_MAX), ..settings },
+    )
+    .run();
     daemon.cluster.runtime.spawner.spawn(task.boxed());
     daemon
 }

@@ -52,6 +52,7 @@ mod late_calls;
 mod lease_limits;
 mod locks;
 mod losses;
+mod lost_lists;
 mod manual_join;
 mod many_holders;
 mod members;

@@ -52,17 +52,13 @@ impl ViewKeeper {
         list: &MemberList,
     ) -> Option<MemberChange> {
         mutant!(WaitNotProlonged, return None);
-        let recovery = list.recovery?;
-        if let Some(last) = cluster.views.current()
-            && last.list.id == list.id
-            && last.list.recovery != list.recovery
-            && !record.recent.contains(&last.vid)
-        {
-            self.owed_wait = Some((recovery, last.list.leases.running_ms));
-            // The history of the list is short, so it shows a gap only if it reaches back far enough.
-            if list.has_lost_nothing() && record.recent.iter().any(|vid| *vid < last.vid) {
-                let text = "the servers lacked a member list that this daemon has used. So acknowledged writes may be \
-                            lost, although the daemon that recovered the cluster saw no loss";
+        if let Some(MissingList { running_ms, is_certain }) = missing_list(cluster, record, list) {
+            let owed_wait = list.recovery.map(|recovery| (recovery, running_ms));
+            let is_reported = owed_wait.is_some() && owed_wait == self.owed_wait;
+            self.owed_wait = owed_wait;
+            if is_certain && !is_reported && (list.loss == RecoveryLoss::None || list.has_lost_nothing()) {
+                let text = "the servers lack a member list that this daemon has used. So acknowledged writes may be \
+                            lost, although the daemon that founded or recovered the cluster saw no loss";
                 tracing::error!("{text}");
                 cluster.record_event(EventKind::PossibleLoss, None, text.to_owned());
             }
@@ -88,8 +84,8 @@ impl ViewKeeper {
         if wait.is_zero() {
             self.recovered = list.recovery.map(|stamp| (stamp, list.wait()));
         }
-        // A daemon that knows better may prolong a wait that has ended.
-        self.recovered.take_if(|(_, length)| list.wait_ms.is_some() && list.wait() > *length);
+        // A daemon that knows better, or allows longer leases, may prolong a wait that has ended.
+        self.recovered.take_if(|(_, length)| list.wait() > *length);
         let grants =
             self.recovered.map(|(stamp, _)| stamp) == list.recovery && self.prolongation(&list).is_none();
         let waited = self.recovered.filter(|(_, length)| grants && !wait.is_zero() && list.wait() <= *length);
@@ -112,12 +108,36 @@ impl ViewKeeper {
         record_events(cluster, view);
         record_resize(cluster, view);
         let mut note = cluster.note.lock();
-        *note =
-            ClusterNote::of(view, cluster.connections.configured_locations(), note.as_ref()).or(note.take());
+        let mut new = ClusterNote::of(view, cluster.connections.configured_locations(), note.as_ref());
+        // The daemon may restart before the list has its longer wait.
+        if let Some(MemberChange::ProlongWait { running_ms, .. }) = self.prolongation(&view.list) {
+            new.running_ms = running_ms;
+        }
+        *note = Some(new);
         drop(note);
         cluster.views.install(view.clone());
         true
     }
+}
+
+/// The daemon's last list, which the servers' list may not follow from.
+struct MissingList {
+    /// The longest lease by that list.
+    running_ms: u64,
+    is_certain: bool,
+}
+
+fn missing_list(cluster: &Cluster, record: &Record, list: &MemberList) -> Option<MissingList> {
+    if let Some(note) = noted_cluster::lost_in(cluster, list) {
+        return Some(MissingList { running_ms: note.running_ms, is_certain: true });
+    }
+    let last = cluster.views.current()?;
+    let has_recovered =
+        last.list.id == list.id && list.recovery.is_some() && last.list.recovery != list.recovery;
+    // The history of the list is short, so it shows a gap only if it reaches back far enough.
+    let is_certain = record.recent.iter().any(|vid| *vid < last.vid);
+    (has_recovered && !record.recent.contains(&last.vid))
+        .then_some(MissingList { running_ms: last.list.leases.running_ms, is_certain })
 }
 
 fn log(cluster: &Cluster, view: &View, wait: Duration) {

@@ -56,7 +56,7 @@ impl Inquiry {
         let evidence = Evidence {
             size: list.size(),
             nodes: list.size().indexes().map(evidence_of).collect(),
-            lacks_known_list: later.is_some(),
+            lacks_known_list: later.is_some() || noted_cluster::lost_in(cluster, &list).is_some(),
             earlier: list.is_recovering().then(|| RecoveryOutcome::of(&list)),
         };
         Some(Self { list, ballot, witnesses, evidence })

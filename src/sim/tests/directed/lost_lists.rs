@@ -1,0 +1,212 @@
+//! The servers have lost the member list that allowed a lease, and show an old one, another cluster's, or none
+//! (`docs/internals/design/recovery.md#a-daemon-that-knows-a-later-list`).
+
+use std::time::Duration;
+
+use majorityd_engine::consensus::maintenance::membership::MembershipSettings;
+use majorityd_engine::consensus::{BootstrapError, EventKind};
+use majorityd_engine::lock::Lease;
+use majorityd_engine::node::Persistence;
+use majorityd_engine::node::embedded::After;
+use majorityd_engine::queue::{QueueServiceSettings, Queues, ReserveRequest, Reserved};
+use majorityd_engine::runtime::mutant::Mutant;
+
+use super::cluster::{ALWAYS, Daemon, Link, NEVER, PREPARE, TestCluster};
+use super::daemons::{bootstrap, not_both};
+use super::losses::snapshots;
+use super::nodes::{ScenarioResult, TestNodes, fails_only_without, guarantee};
+use super::queues::{self, put, putting, queue, reserve};
+use super::recovery::power_cut;
+
+const EMPTY: [After; 3] = [After::Wiped, After::Wiped, After::Wiped];
+
+/// Usual leases last 5 s.
+fn settings(ttl_max: u64) -> MembershipSettings {
+    let [ttl_default, ttl_max] = [5, ttl_max].map(Duration::from_secs);
+    MembershipSettings { ttl_default, ttl_max, ..MembershipSettings::default() }
+}
+
+fn started(cluster: &TestCluster, id: u64, settings: MembershipSettings, disks: Persistence) -> Daemon {
+    let mut daemon = cluster.maintainer_with(id, settings);
+    let of_queues = QueueServiceSettings { ttl_max: settings.ttl_max, ..Default::default() };
+    daemon.queues = Queues::new(daemon.cluster.clone(), of_queues);
+    daemon.persists(disks);
+    cluster.start_reports(&daemon);
+    daemon
+}
+
+fn founded(ttl_max: u64, disks: Persistence) -> (TestCluster, Daemon) {
+    let cluster = TestCluster::on(TestNodes::unused(3));
+    let daemon = started(&cluster, 1, MembershipSettings { bootstrap: true, ..settings(ttl_max) }, disks);
+    cluster.advance(5_000);
+    (cluster, daemon)
+}
+
+/// Kills the daemon, and starts another one with its note.
+fn restarted(
+    cluster: &TestCluster,
+    old: &Daemon,
+    settings: MembershipSettings,
+    disks: Persistence,
+) -> Daemon {
+    old.kill();
+    let new = started(cluster, 9, settings, disks);
+    new.cluster.note.lock().clone_from(&old.cluster.note.lock());
+    new
+}
+
+/// x gets a lease of a minute.
+fn held(cluster: &TestCluster, daemon: &Daemon) -> Lease {
+    let x = cluster.acquire(daemon, "x", 60, 0);
+    cluster.advance(4_000);
+    x.lease().expect("it was free")
+}
+
+/// y tries after half a minute.
+fn has_one_holder(cluster: &TestCluster, daemon: &Daemon, x: &Lease) -> ScenarioResult {
+    cluster.advance(30_000);
+    let y = cluster.acquire(daemon, "y", 5, 0);
+    cluster.advance(1_000);
+    assert!(daemon.cluster.reachable() >= 2, "the cluster serves: {}", daemon.cluster.describe_problems());
+    not_both(daemon.relies(Some(x)), daemon.relies(y.lease().as_ref()))
+}
+
+fn reports_loss(daemon: &Daemon) -> ScenarioResult {
+    guarantee(daemon.cluster.history.count(EventKind::PossibleLoss) > 0, "the loss is not reported")
+}
+
+/// The status advises the command, so the daemon must not take it for a claim that the cluster is new.
+#[test]
+fn bootstrap_of_a_daemon_with_a_note_keeps_the_wait() {
+    fails_only_without(Mutant::NotedListForgotten, || {
+        let (cluster, a) = founded(60, NEVER);
+        let x = held(&cluster, &a);
+        power_cut(&cluster, EMPTY, &[]);
+        let b =
+            restarted(&cluster, &a, MembershipSettings { founds_on_request: true, ..settings(60) }, NEVER);
+        cluster.advance(3_000);
+        let asked = bootstrap(&cluster, &b);
+        has_one_holder(&cluster, &b, &x)?;
+        assert!(matches!(asked.ended(), Some(Err(BootstrapError::NotNew { .. }))));
+        reports_loss(&b)
+    });
+}
+
+/// A new daemon with a lower `locks.ttl_max` finds the servers empty, and founds a cluster.
+#[test]
+fn daemon_of_the_lost_cluster_prolongs_the_wait_of_a_new_one() {
+    fails_only_without(Mutant::NotedListForgotten, || {
+        let (cluster, a) = founded(60, NEVER);
+        let x = held(&cluster, &a);
+        a.kill();
+        power_cut(&cluster, EMPTY, &[]);
+        let b = started(&cluster, 2, settings(5), NEVER);
+        cluster.advance(12_000);
+        assert!(b.view().grants, "its own wait has ended");
+        let c = restarted(&cluster, &a, settings(5), NEVER);
+        has_one_holder(&cluster, &b, &x)?;
+        reports_loss(&c)
+    });
+}
+
+/// The daemon with the note dies before the list has its longer wait, and starts again.
+#[test]
+fn note_keeps_the_longer_wait_until_the_list_has_it() {
+    let (cluster, a) = founded(60, NEVER);
+    let x = held(&cluster, &a);
+    a.kill();
+    power_cut(&cluster, EMPTY, &[]);
+    let b = started(&cluster, 2, settings(5), NEVER);
+    cluster.advance(12_000);
+    let c = restarted(&cluster, &a, settings(5), NEVER);
+    (0..3).for_each(|node| c.link_for(node, PREPARE, Link::Cut));
+    cluster.advance(2_000);
+    assert!(b.view().grants && c.view().list.id == b.view().list.id, "only c knows of the lease");
+    c.kill();
+    let d = started(&cluster, 10, settings(5), NEVER);
+    d.cluster.note.lock().clone_from(&c.cluster.note.lock());
+    assert_eq!(has_one_holder(&cluster, &b, &x), Ok(()));
+}
+
+/// The servers boot without their volumes, and later with them.
+#[test]
+fn files_of_an_earlier_cluster_do_not_shorten_the_wait() {
+    for has_restarted in [false, true] {
+        fails_only_without(Mutant::NotedListForgotten, || {
+            let (cluster, a) = founded(60, ALWAYS);
+            let volumes = snapshots(&cluster);
+            power_cut(&cluster, EMPTY, &[&a]);
+            cluster.advance(75_000);
+            let x = held(&cluster, &a);
+            power_cut(&cluster, volumes, &[&a]);
+            let daemon = if has_restarted { restarted(&cluster, &a, settings(60), ALWAYS) } else { a };
+            for _ in 0..3 {
+                cluster.advance(2_000);
+                daemon.reconnect();
+            }
+            has_one_holder(&cluster, &daemon, &x)?;
+            guarantee(!daemon.view().list.has_lost_nothing(), "it says that nothing was lost")
+        });
+    }
+}
+
+/// `locks.ttl_max` is raised after the last snapshot, and lowered again while a long lease runs.
+fn limit_is_lowered(keeps_note: bool) -> ScenarioResult {
+    let (cluster, first) = founded(5, NEVER);
+    let files = snapshots(&cluster);
+    first.kill();
+    let a = started(&cluster, 2, settings(60), NEVER);
+    cluster.advance(3_000);
+    let x = held(&cluster, &a);
+    power_cut(&cluster, files, &[]);
+    let b = restarted(&cluster, &a, settings(5), NEVER);
+    b.cluster.note.lock().take_if(|_| !keeps_note);
+    has_one_holder(&cluster, &b, &x)
+}
+
+#[test]
+fn note_remembers_leases_above_a_lowered_limit() {
+    fails_only_without(Mutant::NotedListForgotten, || limit_is_lowered(true));
+}
+
+#[test]
+#[ignore = "KNOWN FAULT: no server, setting or note shows that longer leases were allowed"]
+fn lock_has_one_holder_if_a_higher_limit_is_forgotten() {
+    assert_eq!(limit_is_lowered(false), Ok(()));
+}
+
+/// Reserves with the queue's default of 30 s. The item is there already, or is handed off.
+fn default_lease(cluster: &TestCluster, daemon: &Daemon, is_handoff: bool) -> Reserved {
+    let request =
+        ReserveRequest { queue: queue(), max_items: 1, lease_ttl: None, wait: Duration::from_secs(9) };
+    let (queues, deadline) = (daemon.queues.clone(), daemon.deadline());
+    let reserving = cluster.call(async move { queues.reserve(request, deadline).await });
+    cluster.advance(10);
+    if is_handoff {
+        putting(cluster, daemon, "1");
+    }
+    cluster.advance(3_000);
+    reserving.ended().expect("it is answered by now").expect("q nodes answer").remove(0)
+}
+
+#[test]
+fn default_lease_of_a_queue_ends_within_the_wait() {
+    for is_handoff in [false, true] {
+        fails_only_without(Mutant::ItemLeaseUnlimited, || {
+            let (cluster, a) = founded(5, NEVER);
+            put(&cluster, &a, if is_handoff { "0" } else { "1" });
+            if is_handoff {
+                reserve(&cluster, &a, 5).map(|item| queues::ack(&cluster, &a, &item));
+            }
+            let files = snapshots(&cluster);
+            let first = default_lease(&cluster, &a, is_handoff);
+            a.kill();
+            power_cut(&cluster, files, &[]);
+            let b = started(&cluster, 2, settings(5), NEVER);
+            cluster.advance(18_000);
+            put(&cluster, &b, "1");
+            reserve(&cluster, &b, 5).expect("the wait has ended");
+            guarantee(!queues::relies(&b, &first), "two workers have the item")
+        });
+    }
+}

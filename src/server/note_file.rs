@@ -52,8 +52,8 @@ impl NoteFile {
         }
     }
 
-    /// Stores the note whenever it changes. `is_needed` says whether a failure is worth a warning.
-    pub async fn keep(self, cluster: Arc<Cluster>, mut stored: Option<ClusterNote>, is_needed: bool) {
+    /// Stores the note whenever it changes. `is_needed` says whether the first failure is worth a warning.
+    pub async fn keep(self, cluster: Arc<Cluster>, mut stored: Option<ClusterNote>, mut is_needed: bool) {
         loop {
             let refreshed = cluster.views.refreshed();
             let note = cluster.note.lock().clone();
@@ -64,7 +64,7 @@ impl NoteFile {
                 let file = self.0.display();
                 match written.unwrap_or_else(|stopped| Err(io::Error::other(stopped))) {
                     Ok(()) => tracing::debug!(%file, "noted this daemon's cluster"),
-                    Err(error) if is_needed => tracing::warn!(
+                    Err(error) if std::mem::take(&mut is_needed) => tracing::warn!(
                         %file,
                         %error,
                         "can't note this daemon's cluster, so after a restart it could create a second one (split brain): set \
@@ -125,13 +125,13 @@ mod tests {
             servers: vec!["a:1".into()],
             since: Ballot::ZERO,
             configured: Vec::new(),
-            running_ms: 0,
+            last: Default::default(),
         };
         write(&file.0, &note).unwrap();
         assert_eq!(file.load(), Some(note.clone()));
-        let earlier = std::fs::read_to_string(&file.0).unwrap().replace(",\"running_ms\":0", "");
-        assert!(!earlier.contains("running_ms"), "{earlier}");
-        std::fs::write(&file.0, earlier).unwrap();
+        let mut earlier = serde_json::to_value(&note).unwrap();
+        earlier.as_object_mut().unwrap().remove("last").unwrap();
+        std::fs::write(&file.0, earlier.to_string()).unwrap();
         assert_eq!(file.load(), Some(note), "versions before 0.14 wrote this");
         std::fs::write(&file.0, "{").unwrap();
         assert_eq!(file.load(), None);

@@ -15,10 +15,10 @@ pub(super) fn note_of(cluster: &Cluster) -> Option<ClusterNote> {
     cluster.note.lock().clone()
 }
 
-/// The note, if servers with this list have certainly lost the list that it is about.
-pub(super) fn lost_in(cluster: &Cluster, list: &MemberList) -> Option<ClusterNote> {
+/// The note, if it is about the configured servers.
+pub(super) fn of_these_servers(cluster: &Cluster) -> Option<ClusterNote> {
     mutant!(NotedListForgotten, return None);
-    note_of(cluster).filter(|note| note.is_lost_in(list, &cluster.connections.configured_locations()))
+    note_of(cluster).filter(|note| note.is_about(&cluster.connections.configured_locations()))
 }
 
 /// The noted servers that are not configured and still have the noted cluster.

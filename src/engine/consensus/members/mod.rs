@@ -37,5 +37,5 @@ pub use lease_limits::LeaseLimits;
 pub use list::{
     Absence, ClusterLevel, DrainOrder, Member, MemberList, MemberState, RecoveryLoss, Resize, Servers,
 };
-pub use note::ClusterNote;
+pub use note::{ClusterNote, ListLoss};
 pub use view::{View, Views};

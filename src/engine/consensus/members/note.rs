@@ -6,6 +6,7 @@
 use serde::{Deserialize, Serialize};
 
 use super::{MemberList, View};
+use crate::node::operation::Stamp;
 use crate::types::ids::ClusterId;
 use crate::types::token::Ballot;
 
@@ -20,9 +21,37 @@ pub struct ClusterNote {
     pub since: Ballot,
     /// The locations in the daemon's configuration at that time.
     pub configured: Vec<String>,
-    /// The longest lease that could run by the daemon's last list, in milliseconds. Versions before 0.14 leave it out.
+    /// Versions before 0.14 leave it out.
     #[serde(default)]
+    pub last: LastList,
+}
+
+/// The member list that a daemon has used last.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LastList {
+    /// The ballot that made it.
+    pub vid: Ballot,
+    /// The stamp of its founding or recovery.
+    pub recovery: Option<Stamp>,
+    /// The longest lease that could run, in milliseconds.
     pub running_ms: u64,
+}
+
+impl Default for LastList {
+    fn default() -> Self {
+        Self { vid: Ballot::ZERO, recovery: None, running_ms: 0 }
+    }
+}
+
+/// Whether servers have lost the last list of a note.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ListLoss {
+    /// Their list follows from it, or they are other servers.
+    No,
+    /// They have recovered since, and the history of their list is too short to tell.
+    Possible,
+    /// They have.
+    Certain,
 }
 
 impl ClusterNote {
@@ -33,7 +62,8 @@ impl ClusterNote {
             .filter(|before| before.id == id && before.servers == servers && before.configured == configured)
             .map_or(view.vid, |before| before.since);
         let running_ms = view.list.leases.running_ms.min(view.list.ttl_max_ms);
-        Self { id, servers, since, configured, running_ms }
+        let last = LastList { vid: view.vid, recovery: view.list.recovery, running_ms };
+        Self { id, servers, since, configured, last }
     }
 
     /// Whether all noted servers are among these.
@@ -41,12 +71,22 @@ impl ClusterNote {
         self.servers_besides(these).next().is_none()
     }
 
-    /// Whether servers with this list have certainly lost the noted one. Either another cluster is at the same
-    /// addresses, or the list has never allowed the noted leases.
-    pub fn is_lost_in(&self, list: &MemberList, configured: &[String]) -> bool {
-        match list.id == self.id {
-            true => self.running_ms > list.ttl_max_ms,
-            false => self.configured == configured || self.has_only(configured),
+    /// Whether the configured servers are those that the note is about.
+    pub fn is_about(&self, configured: &[String]) -> bool {
+        self.configured == configured || self.has_only(configured)
+    }
+
+    /// Compares the last list with a committed one, which follows from the lists in `history`.
+    pub fn loss_in(&self, list: &MemberList, history: &[Ballot]) -> ListLoss {
+        let LastList { vid, recovery, running_ms } = self.last;
+        if list.id != self.id || running_ms > list.ttl_max_ms {
+            ListLoss::Certain
+        } else if list.recovery.is_none() || list.recovery == recovery || history.contains(&vid) {
+            ListLoss::No
+        } else if history.iter().any(|earlier| *earlier < vid) {
+            ListLoss::Certain
+        } else {
+            ListLoss::Possible
         }
     }
 
@@ -78,40 +118,52 @@ mod tests {
         letters.chars().map(String::from).collect()
     }
 
+    fn note(noted: &str) -> ClusterNote {
+        ClusterNote {
+            id: cluster(1),
+            servers: servers(noted),
+            since: ballot(5),
+            configured: Vec::new(),
+            last: LastList::default(),
+        }
+    }
+
     #[test]
     fn cluster_has_left_only_older_lists_with_other_servers() {
         for (id, noted, token, has_left) in
             [(1, "cde", 4, true), (1, "abcd", 4, false), (1, "cde", 6, false), (2, "cde", 4, false)]
         {
-            let note = ClusterNote {
-                id: cluster(id),
-                servers: servers(noted),
-                since: ballot(5),
-                configured: Vec::new(),
-                running_ms: 0,
-            };
+            let note = ClusterNote { id: cluster(id), ..note(noted) };
             assert_eq!(note.has_left(ballot(token), &list(), servers("abc")), has_left, "{note:?} {token}");
         }
     }
 
     #[test]
-    fn list_is_lost_only_on_the_noted_servers() {
-        for (id, noted, configured, running_ms, is_lost) in [
-            (1, "abc", "abc", 1_000, false),
-            (1, "abc", "abc", 1_001, true),
-            (2, "cba", "cba", 0, true),
-            (2, "abd", "abc", 0, true),
-            (2, "xyz", "xyz", 1_001, false),
+    fn history_and_limits_show_a_lost_list() {
+        use ListLoss::{Certain, No, Possible};
+        let stamp = |token| Some(Stamp { ballot: ballot(token), ordinal: 0 });
+        for (id, running_ms, recovery, history, loss) in [
+            (1, 1_000, None, [7, 8], No),
+            (1, 1_000, stamp(2), [7, 8], No),
+            (1, 1_000, stamp(8), [5, 8], No),
+            (1, 1_000, stamp(8), [7, 8], Possible),
+            (1, 1_000, stamp(8), [4, 8], Certain),
+            (1, 1_001, stamp(8), [7, 8], Certain),
+            (2, 1_000, None, [7, 8], Certain),
         ] {
-            let (servers_noted, configured) = (servers(noted), servers(configured));
-            let note = ClusterNote {
-                id: cluster(id),
-                servers: servers_noted,
-                since: ballot(5),
-                configured,
-                running_ms,
-            };
-            assert_eq!(note.is_lost_in(&list(), &servers("abc")), is_lost, "{note:?}");
+            let last = LastList { vid: ballot(5), recovery: stamp(2), running_ms };
+            let note = ClusterNote { id: cluster(id), last, ..note("abc") };
+            assert_eq!(
+                note.loss_in(&MemberList { recovery, ..list() }, &history.map(ballot)),
+                loss,
+                "{note:?} {history:?}"
+            );
         }
+    }
+
+    #[test]
+    fn note_is_about_its_servers_or_its_configuration() {
+        let resized = ClusterNote { configured: servers("abc"), ..note("abd") };
+        assert_eq!(["abc", "dba", "xyz"].map(|these| resized.is_about(&servers(these))), [true, true, false]);
     }
 }

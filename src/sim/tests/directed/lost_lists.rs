@@ -150,6 +150,30 @@ fn files_of_an_earlier_cluster_do_not_shorten_the_wait() {
     }
 }
 
+/// Two servers boot without their volumes, and the cluster recovers from the third, which has no files. After a power
+/// cut they have their volumes again. Another daemon may recover before the one with the note is back.
+#[test]
+fn files_from_before_a_recovery_do_not_shorten_the_wait() {
+    for is_late in [false, true] {
+        fails_only_without(Mutant::NotedListForgotten, || {
+            let (cluster, a) = founded(60, ALWAYS);
+            let [first, second, _] = snapshots(&cluster);
+            (0..2).for_each(|node| cluster.restart(node, After::Wiped, &[&a]));
+            cluster.advance(90_000);
+            let x = held(&cluster, &a);
+            a.kill();
+            power_cut(&cluster, [first, second, After::Wiped], &[]);
+            if is_late {
+                started(&cluster, 2, settings(60), ALWAYS);
+                cluster.advance(15_000);
+            }
+            let b = restarted(&cluster, &a, settings(60), ALWAYS);
+            has_one_holder(&cluster, &b, &x)?;
+            reports_loss(&b)
+        });
+    }
+}
+
 /// `locks.ttl_max` is raised after the last snapshot, and lowered again while a long lease runs.
 fn limit_is_lowered(keeps_note: bool) -> ScenarioResult {
     let (cluster, first) = founded(5, NEVER);

@@ -5,7 +5,9 @@ use std::time::Duration;
 use crate::consensus::cluster::Cluster;
 use crate::consensus::maintenance::{noted_cluster, recovery};
 use crate::consensus::members::change::MemberChange;
-use crate::consensus::members::{ClusterNote, EventKind, MemberList, MemberState, RecoveryLoss, View};
+use crate::consensus::members::{
+    ClusterNote, EventKind, ListLoss, MemberList, MemberState, RecoveryLoss, View,
+};
 use crate::node::operation::{Record, Stamp};
 use crate::runtime::mutant;
 use crate::types::ids::ClusterId;
@@ -52,11 +54,16 @@ impl ViewKeeper {
         list: &MemberList,
     ) -> Option<MemberChange> {
         mutant!(WaitNotProlonged, return None);
-        if let Some(MissingList { running_ms, is_certain }) = missing_list(cluster, record, list) {
-            let owed_wait = list.recovery.map(|recovery| (recovery, running_ms));
+        if let Some(note) = noted_cluster::of_these_servers(cluster)
+            && let loss @ (ListLoss::Possible | ListLoss::Certain) = note.loss_in(list, &record.recent)
+        {
+            let owed_wait = list.recovery.map(|recovery| (recovery, note.last.running_ms));
             let is_reported = owed_wait.is_some() && owed_wait == self.owed_wait;
             self.owed_wait = owed_wait;
-            if is_certain && !is_reported && (list.loss == RecoveryLoss::None || list.has_lost_nothing()) {
+            if loss == ListLoss::Certain
+                && !is_reported
+                && (list.loss == RecoveryLoss::None || list.has_lost_nothing())
+            {
                 let text = "the servers lack a member list that this daemon has used. So acknowledged writes may be \
                             lost, although the daemon that founded or recovered the cluster saw no loss";
                 tracing::error!("{text}");
@@ -107,37 +114,14 @@ impl ViewKeeper {
         self.used = Some((view.list.id, view.vid));
         record_events(cluster, view);
         record_resize(cluster, view);
-        let mut note = cluster.note.lock();
-        let mut new = ClusterNote::of(view, cluster.connections.configured_locations(), note.as_ref());
         // The daemon may restart before the list has its longer wait.
-        if let Some(MemberChange::ProlongWait { running_ms, .. }) = self.prolongation(&view.list) {
-            new.running_ms = running_ms;
+        if self.prolongation(&view.list).is_none() {
+            let mut note = cluster.note.lock();
+            *note = Some(ClusterNote::of(view, cluster.connections.configured_locations(), note.as_ref()));
         }
-        *note = Some(new);
-        drop(note);
         cluster.views.install(view.clone());
         true
     }
-}
-
-/// The daemon's last list, which the servers' list may not follow from.
-struct MissingList {
-    /// The longest lease by that list.
-    running_ms: u64,
-    is_certain: bool,
-}
-
-fn missing_list(cluster: &Cluster, record: &Record, list: &MemberList) -> Option<MissingList> {
-    if let Some(note) = noted_cluster::lost_in(cluster, list) {
-        return Some(MissingList { running_ms: note.running_ms, is_certain: true });
-    }
-    let last = cluster.views.current()?;
-    let has_recovered =
-        last.list.id == list.id && list.recovery.is_some() && last.list.recovery != list.recovery;
-    // The history of the list is short, so it shows a gap only if it reaches back far enough.
-    let is_certain = record.recent.iter().any(|vid| *vid < last.vid);
-    (has_recovered && !record.recent.contains(&last.vid))
-        .then_some(MissingList { running_ms: last.list.leases.running_ms, is_certain })
 }
 
 fn log(cluster: &Cluster, view: &View, wait: Duration) {

@@ -53,10 +53,12 @@ impl Inquiry {
             is_drained: list.is_drained(node),
             policy: policy(&list, &disks, node),
         };
+        let noted = noted_cluster::of_these_servers(cluster);
         let evidence = Evidence {
             size: list.size(),
             nodes: list.size().indexes().map(evidence_of).collect(),
-            lacks_known_list: later.is_some() || noted_cluster::lost_in(cluster, &list).is_some(),
+            lacks_known_list: later.is_some()
+                || noted.is_some_and(|note| note.id != list.id || note.last.vid > ballot),
             earlier: list.is_recovering().then(|| RecoveryOutcome::of(&list)),
         };
         Some(Self { list, ballot, witnesses, evidence })

@@ -48,8 +48,7 @@ enum ClusterCommand {
     /// belonged to one before, founds it now.
     ///
     /// It works at any daemon, and at any time. In a cluster that grants locks already it does nothing.
-    /// After a recovery, or if the founding daemon knew that data was lost, the wait is necessary, and the
-    /// command refuses to end it.
+    /// After a recovery the wait is necessary, and the command refuses to end it.
     Bootstrap(BootstrapArgs),
     /// Recover after too many servers have restarted or lost data
     ///

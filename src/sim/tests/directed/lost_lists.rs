@@ -3,8 +3,8 @@
 
 use std::time::Duration;
 
+use majorityd_engine::consensus::EventKind;
 use majorityd_engine::consensus::maintenance::membership::MembershipSettings;
-use majorityd_engine::consensus::{BootstrapError, EventKind};
 use majorityd_engine::lock::Lease;
 use majorityd_engine::node::Persistence;
 use majorityd_engine::node::embedded::After;
@@ -75,19 +75,19 @@ fn reports_loss(daemon: &Daemon) -> ScenarioResult {
     guarantee(daemon.cluster.history.count(EventKind::PossibleLoss) > 0, "the loss is not reported")
 }
 
-/// The status advises the command, so the daemon must not take it for a claim that the cluster is new.
+/// The command grants locks at once, so the status must say what to do before.
 #[test]
-fn bootstrap_of_a_daemon_with_a_note_keeps_the_wait() {
+fn bootstrap_after_a_loss_is_warned_of_and_reports_it() {
     fails_only_without(Mutant::NotedListForgotten, || {
         let (cluster, a) = founded(60, NEVER);
-        let x = held(&cluster, &a);
         power_cut(&cluster, EMPTY, &[]);
-        let b =
-            restarted(&cluster, &a, MembershipSettings { founds_on_request: true, ..settings(60) }, NEVER);
+        let b = restarted(&cluster, &a, settings(60), NEVER);
         cluster.advance(3_000);
+        let advice = b.cluster.describe_problems();
+        assert!(advice.contains("stop all holders"), "{advice}");
         let asked = bootstrap(&cluster, &b);
-        has_one_holder(&cluster, &b, &x)?;
-        assert!(matches!(asked.ended(), Some(Err(BootstrapError::NotNew { .. }))));
+        cluster.advance(7_000);
+        assert_eq!(asked.ended(), Some(Ok(true)));
         reports_loss(&b)
     });
 }

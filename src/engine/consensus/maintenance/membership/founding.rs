@@ -40,11 +40,7 @@ impl Founder {
     /// Whether a cluster without a list is not new, but has lost everything.
     fn has_lost_everything(&self) -> bool {
         mutant!(FoundsAgain, return false);
-        mutant!(NotedListForgotten, return self.has_seen_list);
-        let configured = self.cluster.connections.configured_locations();
-        let had_these_servers =
-            noted_cluster::note_of(&self.cluster).is_some_and(|note| note.has_only(&configured));
-        self.has_seen_list || had_these_servers && !self.settings.bootstrap
+        self.has_seen_list
     }
 
     /// Why this daemon founds no cluster on empty servers by itself; `None` if it does.
@@ -55,7 +51,7 @@ impl Founder {
         let (note, configured) =
             (noted_cluster::note_of(&self.cluster), self.cluster.connections.configured_locations());
         let command = "run majorityd cluster bootstrap";
-        if let Some(note) = note.filter(|note| !note.has_only(&configured)) {
+        if let Some(note) = note.as_ref().filter(|note| !note.has_only(&configured)) {
             return Some(format!(
                 "all servers are empty, but this daemon has belonged to a cluster on {}: correct nodes.addresses, or, \
                  if that cluster is gone for good and no client has a lease from it, {command}",
@@ -67,12 +63,13 @@ impl Founder {
         let has_served = self.cluster.views.current().is_some();
         let lost = format!(
             "all servers are empty, but they have had a cluster. If it has moved to other servers, correct \
-             nodes.addresses; if its data is lost, {command}"
+             nodes.addresses; if its data is lost, stop all holders or wait for locks.ttl_max, and then {command}"
         );
         match self.has_lost_everything() {
             true if has_served && !is_manual && self.settings.recovery != RecoveryMode::Manual => None,
             true => Some(lost),
             false if self.settings.bootstrap => None,
+            false if note.is_some() && !has_served => Some(lost),
             false => is_manual.then(|| {
                 format!("all servers are empty, and cluster.founding is \"manual\": if the cluster is new, {command}. If it \
                      has lost its data, first stop all holders, or wait for locks.ttl_max")

@@ -188,9 +188,11 @@ impl Stopwatch {
         if self.timeline != reading.timeline {
             (self.timeline, self.setback, self.steady) = (reading.timeline, 0, None);
             self.checkpoints.clear();
-            let steady = wall.time + signed(reading.setback);
-            self.overdue.lock().values_mut().for_each(|stamp| *stamp = steady.min(*stamp));
+            self.overdue.lock().values_mut().for_each(|stamp| *stamp = wall.time.min(*stamp));
         }
+        // No stamp ages during a setback, and a clock that runs slow adds one with each batch.
+        let added = (signed(reading.setback) - signed(self.setback)).max(0);
+        self.overdue.lock().values_mut().for_each(|stamp| *stamp += added);
         self.setback = self.setback.max(reading.setback);
         let new = Reading { time: wall.time + signed(reading.setback), ..wall };
         let is_in_doubt = reading.old_doubt != self.doubt[0];

@@ -50,6 +50,17 @@ fn slow_reply_costs_only_the_allowance_for_drift() {
 }
 
 #[test]
+fn setback_prolongs_the_wait_for_an_overdue_stamp() {
+    let (mut watch, reading) = (Stopwatch::default(), ClockReading::default());
+    observe(&mut watch, 10, 0, &reading);
+    observe(&mut watch, 26, 5, &reading).note_overdue(Duration::from_secs(11), Duration::from_secs(10));
+    // The node's clock stands still for a second.
+    let measure = observe(&mut watch, 27, 5, &ClockReading { setback: SECOND, ..reading });
+    assert_eq!(measure.at_least(Duration::from_millis(11_500)).as_secs(), 6);
+    assert_eq!(watch.overdue_for(at(27)).as_secs(), 4);
+}
+
+#[test]
 fn doubt_prolongs_the_wait_for_an_overdue_stamp() {
     let (mut watch, reading) = (Stopwatch::default(), ClockReading::default());
     let doubt = |number, second| ClockReading { doubt: [number, NOON + second * SECOND], ..reading.clone() };

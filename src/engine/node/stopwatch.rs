@@ -186,9 +186,10 @@ impl Stopwatch {
         self.note_step(wall);
         self.overdue.lock().retain(|length, stamp| self.age_of(*stamp, now) < *length + OVERDUE_KEPT);
         if self.timeline != reading.timeline {
-            (self.timeline, self.setback, self.steady) = (reading.timeline, 0, None);
+            (self.timeline, self.setback, self.steady) = (reading.timeline, reading.setback, None);
             self.checkpoints.clear();
-            self.overdue.lock().values_mut().for_each(|stamp| *stamp = wall.time.min(*stamp));
+            let steady = wall.time + signed(reading.setback);
+            self.overdue.lock().values_mut().for_each(|stamp| *stamp = steady.min(*stamp));
         }
         // No stamp ages during a setback, and a clock that runs slow adds one with each batch.
         let added = (signed(reading.setback) - signed(self.setback)).max(0);

@@ -128,6 +128,31 @@ fn note_keeps_the_longer_wait_until_the_list_has_it() {
     assert_eq!(has_one_holder(&cluster, &b, &x), Ok(()));
 }
 
+/// A daemon learns of longer leases while it can't commit its own wait, and the servers lose that list, too.
+#[test]
+fn note_follows_longer_leases_while_its_wait_is_not_stored() {
+    let (cluster, a) = founded(60, ALWAYS);
+    let files = snapshots(&cluster);
+    cluster.acquire_one(&a, "other", "z", 20, 0);
+    cluster.advance(4_000);
+    a.kill();
+    power_cut(&cluster, files, &[]);
+    let b = started(&cluster, 2, settings(60), ALWAYS);
+    cluster.advance(15_000);
+    let c = restarted(&cluster, &a, settings(60), ALWAYS);
+    (0..3).for_each(|node| c.link_for(node, PREPARE, Link::Cut));
+    let files = snapshots(&cluster);
+    let x = held(&cluster, &b);
+    assert!(!c.view().grants, "its wait is not stored");
+    [&b, &c].into_iter().for_each(Daemon::kill);
+    power_cut(&cluster, files, &[]);
+    started(&cluster, 3, settings(60), ALWAYS);
+    cluster.advance(15_000);
+    let d = started(&cluster, 10, settings(60), ALWAYS);
+    d.cluster.note.lock().clone_from(&c.cluster.note.lock());
+    assert_eq!(has_one_holder(&cluster, &d, &x), Ok(()));
+}
+
 /// The servers boot without their volumes, and later with them.
 #[test]
 fn files_of_an_earlier_cluster_do_not_shorten_the_wait() {

@@ -54,16 +54,12 @@ impl ViewKeeper {
         list: &MemberList,
     ) -> Option<MemberChange> {
         mutant!(WaitNotProlonged, return None);
-        if let Some(note) = noted_cluster::of_these_servers(cluster)
+        let is_handled = self.owed_wait.is_some_and(|(recovery, _)| list.recovery == Some(recovery));
+        if let Some(note) = noted_cluster::of_these_servers(cluster).filter(|_| !is_handled)
             && let loss @ (ListLoss::Possible | ListLoss::Certain) = note.loss_in(list, &record.recent)
         {
-            let owed_wait = list.recovery.map(|recovery| (recovery, note.last.running_ms));
-            let is_reported = owed_wait.is_some() && owed_wait == self.owed_wait;
-            self.owed_wait = owed_wait;
-            if loss == ListLoss::Certain
-                && !is_reported
-                && (list.loss == RecoveryLoss::None || list.has_lost_nothing())
-            {
+            self.owed_wait = list.recovery.map(|recovery| (recovery, note.last.running_ms));
+            if loss == ListLoss::Certain && (list.loss == RecoveryLoss::None || list.has_lost_nothing()) {
                 let text = "the servers lack a member list that this daemon has used. So acknowledged writes may be \
                             lost, although the daemon that founded or recovered the cluster saw no loss";
                 tracing::error!("{text}");
@@ -114,11 +110,15 @@ impl ViewKeeper {
         self.used = Some((view.list.id, view.vid));
         record_events(cluster, view);
         record_resize(cluster, view);
-        // The daemon may restart before the list has its longer wait.
-        if self.prolongation(&view.list).is_none() {
-            let mut note = cluster.note.lock();
-            *note = Some(ClusterNote::of(view, cluster.connections.configured_locations(), note.as_ref()));
+        let mut note = cluster.note.lock();
+        match note.as_mut().filter(|_| self.prolongation(&view.list).is_some()) {
+            // The daemon or the servers may restart before the list has its longer wait.
+            Some(old) => old.last.running_ms = old.last.running_ms.max(view.list.leases.running_ms),
+            None => {
+                *note = Some(ClusterNote::of(view, cluster.connections.configured_locations(), note.as_ref()))
+            }
         }
+        drop(note);
         cluster.views.install(view.clone());
         true
     }

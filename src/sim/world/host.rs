@@ -1,6 +1,7 @@
 //! [`Host`]: a simulated Redis server and its machine. Faults stop, freeze and restart it or change
 //! its clock.
 
+use bytes::Bytes;
 use majorityd_engine::consensus::members::MemberList;
 use majorityd_engine::node::embedded::{After, EmbeddedServer, Keyspace, StoredValue};
 use majorityd_engine::node::handshake;
@@ -172,40 +173,40 @@ impl Host {
 
     /// Names of the registers of one kind that the server stores.
     pub fn records(&self, kind: char) -> Vec<String> {
-        let keyspace = self.server.keyspace();
         let prefix = format!("{RECORD_PREFIX}{kind}:");
-        let names = keyspace.iter().filter_map(|(key, _)| std::str::from_utf8(key).ok());
-        names.filter_map(|key| key.strip_prefix(&prefix)).map(str::to_owned).collect()
+        self.server.read(|keyspace| {
+            let names = keyspace.iter().filter_map(|(key, _)| key.strip_prefix(prefix.as_bytes()));
+            names.filter_map(|name| String::from_utf8(name.to_vec()).ok()).collect()
+        })
     }
 
     /// Incarnation id in the server's node record, whether or not a daemon still accepts it.
     pub fn incarnation(&self) -> Option<Incarnation> {
-        let keyspace = self.server.keyspace();
-        let Some(StoredValue::Bytes(record)) = keyspace.get(NODE_KEY.as_bytes()) else { return None };
-        handshake::incarnation_of(record, &self.server.run())
+        handshake::incarnation_of(&self.get(NODE_KEY)?, &self.server.run())
     }
 
     /// The member list in the server's data, also while it is stopped.
     pub fn stored_list(&self) -> Option<MemberList> {
-        let keyspace = self.server.keyspace();
-        let Some(StoredValue::Bytes(record)) = keyspace.get(MEMBERS_KEY.as_bytes()) else { return None };
-        MemberList::decode(&decode_record(record, 0).ok()?.value).ok()
+        MemberList::decode(&decode_record(&self.get(MEMBERS_KEY)?, 0).ok()?.value).ok()
     }
 
     /// The sightings in its data.
     pub fn sightings(&self) -> Vec<Sighting> {
-        let keyspace = self.server.keyspace();
-        let Some(StoredValue::Bytes(stored)) = keyspace.get(SIGHTINGS_KEY.as_bytes()) else {
-            return Vec::new();
-        };
-        decode_sightings(stored).unwrap_or_default()
+        self.get(SIGHTINGS_KEY).and_then(|stored| decode_sightings(&stored).ok()).unwrap_or_default()
     }
 
     /// What daemons have reported to this server about each node.
     pub fn reported(&self) -> Vec<PeerReport> {
-        let keyspace = self.server.keyspace();
-        let Some(StoredValue::Bytes(seen)) = keyspace.get(SEEN_KEY.as_bytes()) else { return Vec::new() };
-        decode_seen(seen, self.server.clock_us()).unwrap_or_default()
+        self.get(SEEN_KEY)
+            .and_then(|seen| decode_seen(&seen, self.server.clock_us()).ok())
+            .unwrap_or_default()
+    }
+
+    fn get(&self, key: &str) -> Option<Bytes> {
+        self.server.read(|keyspace| match keyspace.get(key.as_bytes())? {
+            StoredValue::Bytes(bytes) => Some(bytes.clone()),
+            StoredValue::Sorted(_) => None,
+        })
     }
 
     /// Restores the machine from the latest snapshot with fewer writes than `below`, if there is one.

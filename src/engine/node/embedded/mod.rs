@@ -122,7 +122,12 @@ impl EmbeddedServer {
 
     /// A copy of the data.
     pub fn keyspace(&self) -> Keyspace {
-        self.inner().interpreter.store().keyspace.clone()
+        self.read(Keyspace::clone)
+    }
+
+    /// Looks at the data without copying it. `look` must not use the server.
+    pub fn read<T>(&self, look: impl FnOnce(&Keyspace) -> T) -> T {
+        look(&self.inner().interpreter.store().keyspace)
     }
 
     /// The data of majorityd on the server; `None` if it is stopped.

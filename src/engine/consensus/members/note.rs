@@ -46,7 +46,7 @@ impl Default for LastList {
 /// Whether servers have lost the last list of a note.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ListLoss {
-    /// Their list follows from it, or they are other servers.
+    /// Nothing shows that they have.
     No,
     /// They have recovered since, and the history of their list is too short to tell.
     Possible,

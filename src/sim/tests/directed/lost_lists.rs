@@ -92,18 +92,23 @@ fn bootstrap_after_a_loss_is_warned_of_and_reports_it() {
     });
 }
 
-/// A new daemon with a lower `locks.ttl_max` finds the servers empty, and founds a cluster.
+/// A new daemon with a lower `locks.ttl_max` finds the servers empty, and founds a cluster. Then the old one returns.
+fn founded_again_with_a_lower_limit() -> (TestCluster, Lease, [Daemon; 2]) {
+    let (cluster, a) = founded(60, NEVER);
+    let x = held(&cluster, &a);
+    a.kill();
+    power_cut(&cluster, EMPTY, &[]);
+    let b = started(&cluster, 2, settings(5), NEVER);
+    cluster.advance(12_000);
+    assert!(b.view().grants, "its own wait has ended");
+    let c = restarted(&cluster, &a, settings(5), NEVER);
+    (cluster, x, [b, c])
+}
+
 #[test]
 fn daemon_of_the_lost_cluster_prolongs_the_wait_of_a_new_one() {
     fails_only_without(Mutant::NotedListForgotten, || {
-        let (cluster, a) = founded(60, NEVER);
-        let x = held(&cluster, &a);
-        a.kill();
-        power_cut(&cluster, EMPTY, &[]);
-        let b = started(&cluster, 2, settings(5), NEVER);
-        cluster.advance(12_000);
-        assert!(b.view().grants, "its own wait has ended");
-        let c = restarted(&cluster, &a, settings(5), NEVER);
+        let (cluster, x, [b, c]) = founded_again_with_a_lower_limit();
         has_one_holder(&cluster, &b, &x)?;
         reports_loss(&c)
     });
@@ -112,13 +117,7 @@ fn daemon_of_the_lost_cluster_prolongs_the_wait_of_a_new_one() {
 /// The daemon with the note dies before the list has its longer wait, and starts again.
 #[test]
 fn note_keeps_the_longer_wait_until_the_list_has_it() {
-    let (cluster, a) = founded(60, NEVER);
-    let x = held(&cluster, &a);
-    a.kill();
-    power_cut(&cluster, EMPTY, &[]);
-    let b = started(&cluster, 2, settings(5), NEVER);
-    cluster.advance(12_000);
-    let c = restarted(&cluster, &a, settings(5), NEVER);
+    let (cluster, x, [b, c]) = founded_again_with_a_lower_limit();
     (0..3).for_each(|node| c.link_for(node, PREPARE, Link::Cut));
     cluster.advance(2_000);
     assert!(b.view().grants && c.view().list.id == b.view().list.id, "only c knows of the lease");

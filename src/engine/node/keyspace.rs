@@ -63,7 +63,7 @@
 //!   time when it was stored, the highest such time, the latest doubt, and the latest millisecond to which a
 //!   claim has put back an item. Versions before 0.11 leave out the last two.
 //!   `{majorityd}:measured` has the line, the steady time of the report, and an array with age and steady time
-//!   of up to 16 checkpoints. Times are in microseconds. Versions before 0.9 ignore both keys.
+//!   of up to 32 checkpoints. Times are in microseconds. Versions before 0.9 ignore both keys.
 //! * `{majorityd}:duty` is a MessagePack array: until when daemons may be standing by; `[id, time of
 //!   the last report]` of each daemon on duty; the number of notes about each node; and, since 0.10, that of
 //!   damaged registers. Times are in microseconds. Earlier versions ignore the key.

@@ -256,6 +256,9 @@ mutants! {
     /// Reports store no checkpoints. At a daemon that has just started, every lease then lasts a whole TTL.
     /// See `docs/internals/design/clocks.md#shared-checkpoints`.
     CheckpointsUnshared = "checkpoints-unshared",
+    /// A report replaces stored checkpoints that prove more. The lingering of another daemon is then lost.
+    /// See `docs/internals/design/clocks.md#shared-checkpoints`.
+    CheckpointsReplaced = "checkpoints-replaced",
     /// A claim returns leased items that are due by the wall clock. After a step, they hide the ready ones.
     /// See `docs/internals/design/clocks.md#indexes-and-measured-ages`.
     ClaimsByWallClock = "claims-by-wall-clock",
@@ -1213,6 +1216,7 @@ mod switched {
                 Mutant::DoubtedCheckpointsShared => (Batch, "seen_doubt ~= old_doubt", "false"),
                 Mutant::DoneCollectedByWallClock => (Batch, " or is_remembered(record)", ""),
                 Mutant::CheckpointsUnshared => (Batch, "if checkpoints then", "if false then"),
+                Mutant::CheckpointsReplaced => (Batch, "with_stored(stored[4])", "checkpoints"),
                 Mutant::ClaimsByWallClock => (Batch, "and score_measured(raw, state)", "and score_now(raw)"),
                 Mutant::JumpsByReports => (Batch, "if fell_from > reported + STEP_MAX then", "if false then"),
                 Mutant::GateOpen => (Batch, " or daemons_list ~= nodes_list", ""),

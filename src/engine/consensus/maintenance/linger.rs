@@ -51,7 +51,7 @@ pub async fn linger(cluster: &Arc<Cluster>, max: Duration) {
     future::select(report.boxed(), runtime.sleep(REPORT_TIMEOUT)).await;
 }
 
-/// Reads the stored checkpoints. Otherwise this daemon's last report could replace a better one.
+/// Reads the stored checkpoints: another daemon may have measured the rest.
 async fn inherit(cluster: &Cluster) {
     cluster.batchers().iter().for_each(|link| link.inherit_checkpoints_soon());
     let Some(view) = cluster.views.current() else { return };

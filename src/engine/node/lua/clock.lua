@@ -5,6 +5,7 @@
 -- Needs: seen_line, seen_era, lowest_time, inherits, is_vague, seen_doubt, seen_stored
 -- Changes: checkpoints
 -- Offers: line, era, setback, last, highest, old_doubt, doubt, put_back, has_new_time, fell_from, measured, inherited
+-- Offers: is_count
 
 -- A time without batches that shows that no daemon was running, in microseconds.
 local SILENCE_MAX = 3000000
@@ -12,7 +13,7 @@ local SILENCE_MAX = 3000000
 local STAMP_AGE_MAX = 1125899906842624
 
 -- Damage can turn a stored number into anything.
-local function is_count(value)
+function is_count(value)
   return type(value) == 'number' and value >= 0 and value < 2 ^ 58 and value % 1 == 0
 end
 

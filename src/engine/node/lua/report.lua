@@ -5,7 +5,7 @@
 --
 -- Needs: pack, unpack_all, now_us, list_vid, checkpoints, incarnation, phase, own_list, shut, highest_in_run, key_loss
 -- Needs: line, setback, highest, load_clock, range, node, try_nothing, store_moved_node, listed_of
--- Needs: duty_in, enlist, ids_in
+-- Needs: duty_in, enlist, ids_in, is_count
 -- Changes: measured, refusal, has_jumped, operations
 
 local DAEMONS_KEY, NOTES = '{majorityd}:daemons', '{majorityd}:n:'
@@ -16,6 +16,8 @@ local NOTES_MAX = 100000
 -- In the place of a node's index, for the notes about damaged registers (maintenance/damage.rs).
 local DAMAGE_NOTES = 255
 local SIGHTINGS_MAX = 256
+-- Those of two daemons.
+local CHECKPOINTS_MAX = 32
 
 -- Returns for each node: when a daemon last reached it (by this node's clock), its incarnation id, and
 -- its count of writes. A second list says how many of these writes came after the latest saved batch.
@@ -121,6 +123,23 @@ local function reported(seen, unsaved, duty, writes, sightings, token)
   }
 end
 
+-- The daemon's checkpoints, and the stored ones that prove more: it may not have read the last report yet.
+local function with_stored(raw)
+  local all = { unpack(checkpoints) }
+  local _, stored_line, time, stored = pcall(unpack_all, raw or '')
+  for i = 1, stored_line == line and is_count(time) and type(stored) == 'table' and #stored or 0, 2 do
+    local age, reached, j = stored[i], stored[i + 1], 1
+    if is_count(age) and is_count(reached) and #all < 2 * CHECKPOINTS_MAX then
+      reached = math.min(reached, time)
+      while all[j] and (all[j] < age or all[j + 1] < reached) do
+        j = j + 2
+      end
+      all[j], all[j + 1] = all[j] or age, all[j + 1] or reached
+    end
+  end
+  return all
+end
+
 -- report: stores a daemon's report, and returns what is known. `news` has reached (0 or 1), incarnation id,
 -- writes and saved writes of each node, or is empty. `missed` has nodes and the keys of registers that they have
 -- missed, in turn. `daemon` describes the daemon for other daemons; '' changes nothing. `token`
@@ -130,7 +149,7 @@ end
 -- The reports of every second, which have news and no sightings, get no sightings.
 operations[REPORT] = function(news, missed, daemon, sightings, token, offer)
   refusal = try_calls()
-  local stored = redis.call('MGET', SEEN_KEY, DUTY_KEY, WRITES_KEY)
+  local stored = redis.call('MGET', SEEN_KEY, DUTY_KEY, WRITES_KEY, MEASURED_KEY)
   local duty, seen, unsaved = duty_in(stored[2]), seen_in(stored[1], #news / 4)
   for i = 1, #seen do
     local reached, id, writes, saved = unpack(news, 4 * i - 3, 4 * i)
@@ -148,7 +167,7 @@ operations[REPORT] = function(news, missed, daemon, sightings, token, offer)
   redis.call('SET', SEEN_KEY, pack(seen, unsaved))
   token = store_clock(token)
   if checkpoints then
-    measured = pack(line, now_us + setback, checkpoints)
+    measured = pack(line, now_us + setback, with_stored(stored[4]))
   end
   for i = 1, #missed, 2 do
     local notes = NOTES .. missed[i]

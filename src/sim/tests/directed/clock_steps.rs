@@ -42,6 +42,11 @@ fn started(cluster: &TestCluster, id: u64) -> Daemon {
     daemon
 }
 
+fn report(cluster: &TestCluster, daemon: &Daemon) {
+    let (own, nodes) = (daemon.cluster.clone(), daemon.cluster.size().indexes().collect());
+    finish(cluster, async move { rounds::reports(&own, nodes, DaemonReport::default()).await });
+}
+
 /// A rival tries for the lock until it has it. That must be after the holder's lease, and at most `late` seconds
 /// later.
 fn waits_for(
@@ -254,9 +259,7 @@ fn report_after_a_dip_shortens_no_lease() {
         step(&cluster, -10);
         let x = try_lock(&cluster, &a, "x").expect("it was free");
         step(&cluster, 10);
-        let own = b.cluster.clone();
-        let nodes = own.size().indexes().collect();
-        finish(&cluster, async move { rounds::reports(&own, nodes, DaemonReport::default()).await });
+        report(&cluster, &b);
         waits_for(&cluster, (&a, &x), &started(&cluster, 3), 2)
     });
 }
@@ -370,6 +373,25 @@ fn dead_holder_of_an_item_costs_a_job_one_run() {
             put(cluster, daemon, "one");
         }
         reserve(cluster, daemon, TTL).is_some()
+    });
+}
+
+/// The second sidecar starts just before the first has measured the lease. It reports after that one, and is killed.
+#[test]
+fn newcomer_does_not_undo_the_lingering() {
+    fails_only_without(Mutant::CheckpointsReplaced, || {
+        let (cluster, a) = maintained();
+        cluster.acquire(&a, "x", 5, 0).lease().expect("it was free");
+        a.kill();
+        cluster.advance(3_600_000);
+        let [first, second] = [2, 3].map(|id| cluster.daemon(id, EXACT));
+        assert!((0..47).all(|_| try_lock(&cluster, &first, "y").is_none()));
+        cluster.contact(&second);
+        stop(&cluster, &first);
+        report(&cluster, &second);
+        second.kill();
+        cluster.advance(3_600_000);
+        guarantee(try_lock(&cluster, &started(&cluster, 4), "y").is_some(), "a job loses more than one run")
     });
 }
 

@@ -205,7 +205,12 @@ mod tests {
     use crate::types::ids::{Incarnation, NodeIndex};
 
     fn node(index: u8, usable: bool) -> NodeCheck {
-        let welcome = Welcome { version: "7.2.4".into(), run: "r".into(), incarnation: Some(Incarnation(1)) };
+        let welcome = Welcome {
+            version: "7.2.4".into(),
+            run: "r".into(),
+            incarnation: Some(Incarnation(1)),
+            cluster: None,
+        };
         NodeCheck {
             merged_records: None,
             missed_records: None,

@@ -491,7 +491,8 @@ impl Shared {
                 CallError::Lost(reason) => Failure::Unreachable(reason),
             });
         }
-        Ok((digest.into(), Welcome { version: found.version().into(), run, incarnation: record.incarnation }))
+        let (incarnation, cluster) = (record.incarnation, record.cluster);
+        Ok((digest.into(), Welcome { version: found.version().into(), run, incarnation, cluster }))
     }
 
     /// Refuses a server with data of an earlier format, before anything is written to it.

@@ -185,19 +185,19 @@ async fn find(
     }
     survey.leftover =
         earlier.and_then(|record| earlier::format_of(&record)).filter(|format| *format < FORMAT);
-    let incarnation = match client::get(client, keyspace::NODE_KEY).await? {
-        None => None,
+    let (incarnation, cluster) = match client::get(client, keyspace::NODE_KEY).await? {
+        None => (None, None),
         // The record is from a daemon that never founded a cluster, and the next handshake replaces
         // it.
-        Some(record) if members.is_none() && handshake::is_blank(&record) => None,
+        Some(record) if members.is_none() && handshake::is_blank(&record) => (None, None),
         Some(record) => {
             let known = handshake::recorded(identity, index, &record).map_err(Failure::Refused)?;
             survey.merged = (!known.serving).then_some(known.merged);
             // After a restart, a handshake would remove the incarnation id.
-            (known.run == run).then_some(known.incarnation).flatten()
+            (known.incarnation.filter(|_| known.run == run), known.cluster)
         }
     };
     let now_us = client::time_us(client).await?;
     let members = members.and_then(|raw| wire::decode_record(&raw, now_us).ok());
-    Ok((Welcome { version: version.into(), run: run.into(), incarnation }, members))
+    Ok((Welcome { version: version.into(), run: run.into(), incarnation, cluster }, members))
 }

@@ -538,7 +538,7 @@ mod tests {
         let index = NodeIndex(index);
         let welcome = |incarnation| {
             let run = "r".into();
-            NodeState::Ready(Welcome { version: "7.2".into(), run, incarnation })
+            NodeState::Ready(Welcome { version: "7.2".into(), run, incarnation, cluster: None })
         };
         let state = match letter {
             '+' => welcome(Some(incarnation(index.0))),

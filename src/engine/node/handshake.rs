@@ -77,6 +77,8 @@ pub struct Welcome {
     pub run: Arc<str>,
     /// The node's incarnation id, if it has one.
     pub incarnation: Option<Incarnation>,
+    /// The cluster that the node has joined, if any.
+    pub cluster: Option<ClusterId>,
 }
 
 impl Welcome {
@@ -294,6 +296,8 @@ pub fn inspect(found: &Inspection) -> Result<(), ServerRefusal> {
 /// A stored node record that belongs to this daemon's node.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct NodeRecord {
+    /// The cluster that the node has joined, if any.
+    pub cluster: Option<ClusterId>,
     /// The `run_id` and `master_replid` for which the incarnation id is valid, one after the other.
     pub run: String,
     /// The incarnation id, if there is one.
@@ -351,6 +355,7 @@ pub fn recorded(
     let (_run_id, _at, evicted) = (fields.text(), fields.number(), fields.number());
     let checked = evicted.map(|evicted| KeysChecked { evicted, is_clustered: fields.number().is_some() });
     Ok(NodeRecord {
+        cluster: id,
         run: run.unwrap_or_default(),
         incarnation,
         serving: phase == Some(SERVING),

@@ -221,15 +221,23 @@ impl Mistakes {
     }
 
     /// A recovery by a daemon with wrong addresses makes the members that it has `displaced` look like copies.
-    /// The status then advises to empty them.
+    /// And a late message of the copy can give its list to a server that was emptied. The status advises to empty these.
     pub fn empty_refused(&self, displaced: &[usize]) {
         let living = self.daemons.living();
-        for host in displaced.iter().copied() {
+        for host in 0..self.first {
+            let has_reason = |state| match state {
+                NodeState::Refused(ServerRefusal::OtherLineage) => displaced.contains(&host),
+                NodeState::Refused(ServerRefusal::OtherCluster { .. }) => {
+                    self.lent.contains(&host) && self.hosts[host].was_empty.load(Ordering::Relaxed)
+                }
+                _ => false,
+            };
             let advises_it = |daemon: &Arc<SimDaemon>| {
-                let is_refused = daemon.cluster.batchers().iter().any(|link| {
-                    *link.location == *host.to_string()
-                        && link.state() == NodeState::Refused(ServerRefusal::OtherLineage)
-                });
+                let is_refused = daemon
+                    .cluster
+                    .batchers()
+                    .iter()
+                    .any(|link| *link.location == *host.to_string() && has_reason(link.state()));
                 is_refused && daemon.cluster.describe_problems().contains("FLUSHDB")
             };
             if living.iter().all(advises_it) {

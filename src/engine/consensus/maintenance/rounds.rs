@@ -1,5 +1,6 @@
 //! Rounds on the member list. Membership, joins and recovery use them to read and change it.
 
+use std::collections::BTreeMap;
 use std::num::NonZeroU64;
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,18 +14,21 @@ use crate::consensus::members::change::MemberChange;
 use crate::consensus::members::lineage::Fork;
 use crate::consensus::members::list_state::{ListAnswer, ListState, cluster_of_quorum, clusters};
 use crate::consensus::members::witnesses::{Witness, Witnesses};
-use crate::node::Persistence;
+use crate::node::handshake::ServerRefusal;
 use crate::node::operation::{Accept, Answer, DaemonReport, Operation, Record, RegisterKey, ReportAnswer};
+use crate::node::{NodeState, Persistence};
 use crate::runtime::mutant;
 use crate::types::ids::{ClusterId, Incarnation, NodeIndex};
 use crate::types::limits;
 use crate::types::token::{Ballot, Token};
 
+/// The nodes that were left out because they belong to another cluster, or to a copy of this one.
+pub type Strangers = BTreeMap<NodeIndex, ServerRefusal>;
+
 /// Sends a read or prepare of the list to all nodes. Leaves out nodes that fail or refuse. If a
 /// quorum belongs to one cluster, also leaves out the nodes of others. Returns no answers if the
-/// latest list names other servers than were asked; the next round asks those. Also returns the nodes
-/// that were left out for their lineage.
-async fn ask(cluster: &Cluster, operation: &Operation) -> (Vec<ListAnswer>, Vec<NodeIndex>) {
+/// latest list names other servers than were asked; the next round asks those.
+async fn ask(cluster: &Cluster, operation: &Operation) -> (Vec<ListAnswer>, Strangers) {
     let (links, encoded) = (cluster.batchers(), operation.encode());
     let list = cluster.views.current().map_or(Ballot::ZERO, |view| view.vid);
     let operations: Vec<_> = links.iter().map(|link| (link.index(), encoded.clone())).collect();
@@ -38,13 +42,13 @@ async fn ask(cluster: &Cluster, operation: &Operation) -> (Vec<ListAnswer>, Vec<
             _ => None,
         })
         .collect();
-    drop_other_clusters(cluster, &mut answers);
-    let mut strangers = Vec::new();
+    let (mut strangers, mut copies) = (drop_other_clusters(cluster, &mut answers), Vec::new());
     if let Some(fork) = Fork::of(&answers) {
         let witnesses = witnesses(cluster, nodes_of(&answers)).await;
-        strangers = fork.resolve(&mut answers, &witnesses);
+        copies = fork.resolve(&mut answers, &witnesses);
     }
-    match discovery::follow(cluster, &links, &answers, !strangers.is_empty()).await {
+    strangers.extend(copies.iter().map(|node| (*node, ServerRefusal::OtherLineage)));
+    match discovery::follow(cluster, &links, &answers, !copies.is_empty()).await {
         true => (answers, strangers),
         false => (Vec::new(), strangers),
     }
@@ -66,17 +70,26 @@ async fn discard_damaged_lists(cluster: &Cluster, answers: &[(NodeIndex, Option<
     }
 }
 
-fn drop_other_clusters(cluster: &Cluster, answers: &mut Vec<ListAnswer>) {
-    let clusters = clusters(answers);
-    let Some(ours) = cluster_of_quorum(&clusters, cluster.size()) else { return };
+/// Returns those of the dropped nodes that no handshake will refuse.
+fn drop_other_clusters(cluster: &Cluster, answers: &mut Vec<ListAnswer>) -> Strangers {
+    let (clusters, mut strangers) = (clusters(answers), Strangers::new());
+    let Some(ours) = cluster_of_quorum(&clusters, cluster.size()) else { return strangers };
     cluster.known().set(Some(ours));
-    for (node, _) in clusters.iter().filter(|(_, id)| *id != ours) {
-        answers.retain(|answer| answer.node != *node);
-        // The next handshake refuses the node, and reports why.
-        if let Some(batcher) = cluster.batcher(*node) {
+    for (node, found) in clusters.into_iter().filter(|(_, id)| *id != ours) {
+        let has_joined = answers.iter().any(|answer| answer.node == node && answer.incarnation.is_some());
+        answers.retain(|answer| answer.node != node);
+        let Some(batcher) = cluster.batcher(node) else { continue };
+        // The handshake reads the cluster from the node's record, which names none before a join.
+        let is_unnamed =
+            matches!(batcher.node().state(), NodeState::Ready(welcome) if welcome.cluster.is_none());
+        mutant!(ForeignListUnnamed, let is_unnamed = false);
+        if is_unnamed && !has_joined {
+            strangers.insert(node, ServerRefusal::OtherCluster { found, ours });
+        } else {
             batcher.node().reset("it belongs to another cluster");
         }
     }
+    strangers
 }
 
 /// The nodes that have answered.
@@ -84,8 +97,8 @@ pub fn nodes_of(answers: &[ListAnswer]) -> Vec<NodeIndex> {
     answers.iter().map(|answer| answer.node).collect()
 }
 
-/// Reads the list on all nodes. Also returns the nodes whose servers are of another lineage.
-pub async fn read(cluster: &Cluster) -> (Vec<ListAnswer>, Vec<NodeIndex>) {
+/// Reads the list on all nodes.
+pub async fn read(cluster: &Cluster) -> (Vec<ListAnswer>, Strangers) {
     ask(cluster, &Operation::Read { key: RegisterKey::members() }).await
 }
 

@@ -458,6 +458,7 @@ impl EmbeddedNode {
                 version: VERSION.into(),
                 run: record.run.into(),
                 incarnation: record.incarnation,
+                cluster: record.cluster,
             }),
             Err(refusal) => NodeState::Refused(refusal),
         }

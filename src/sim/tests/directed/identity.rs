@@ -4,7 +4,9 @@
 use majorityd_engine::consensus::maintenance::membership::MembershipSettings;
 use majorityd_engine::lock::change::LockChange;
 use majorityd_engine::node::NodeState;
+use majorityd_engine::node::embedded::After;
 use majorityd_engine::node::handshake::ServerRefusal;
+use majorityd_engine::node::keyspace::MEMBERS_KEY;
 use majorityd_engine::runtime::mutant::Mutant;
 
 use super::cluster::{Daemon, TestCluster};
@@ -54,6 +56,28 @@ fn wrong_address_takes_no_foreign_server() {
             guarantee(lease.lease().is_some(), "a cluster has lost a server to another cluster")?;
         }
         Ok(())
+    });
+}
+
+/// Their daemon had its address by mistake, and stopped before the join began.
+#[test]
+fn server_with_only_the_list_of_another_cluster_is_reported() {
+    fails_only_without(Mutant::ForeignListUnnamed, || {
+        let cluster = TestCluster::on(TestNodes::unused(7));
+        let (ours, _theirs) = (founder(&cluster, 1, OURS), founder(&cluster, 2, THEIRS));
+        let list = cluster.nodes.snapshot(5).get(MEMBERS_KEY.as_bytes()).expect("it is a member").clone();
+        cluster.restart(2, After::Wiped, &[&ours]);
+        cluster.nodes.servers[2].edit(|data| data.insert(MEMBERS_KEY, list));
+        cluster.advance(5_000);
+        let is_advised = |_| {
+            ours.reconnect();
+            cluster.advance(300);
+            ours.cluster.describe_problems().contains("FLUSHDB")
+        };
+        guarantee((0..20).all(is_advised), "the status names no remedy")?;
+        cluster.restart(2, After::Wiped, &[&ours]);
+        cluster.advance(10_000);
+        guarantee(ours.cluster.reachable() == 3, "the remedy does not help")
     });
 }
 

@@ -219,9 +219,9 @@ impl Membership {
         if needs_event { NextRead::Later } else { NextRead::Soon }
     }
 
-    /// Reads the list. Also returns the nodes whose servers are of another lineage. A daemon that has
-    /// no list yet first learns which counts of writes to expect, and returns `None` if it can't.
-    async fn read(&self) -> Option<(ListState, Vec<ListAnswer>, Vec<NodeIndex>)> {
+    /// Reads the list. A daemon that has no list yet first learns which counts of writes to expect, and returns
+    /// `None` if it can't.
+    async fn read(&self) -> Option<(ListState, Vec<ListAnswer>, rounds::Strangers)> {
         let read = || async {
             let (answers, strangers) = rounds::read(&self.cluster).await;
             (ListState::of(&answers, self.cluster.connections.configured), answers, strangers)
@@ -239,12 +239,10 @@ impl Membership {
     }
 
     /// Refuses the servers that are not this cluster's, and uses all others.
-    fn refuse(&self, strangers: &[NodeIndex], rivals: &Rivals) {
+    fn refuse(&self, strangers: &rounds::Strangers, rivals: &Rivals) {
         for link in self.cluster.batchers().iter() {
-            let refusal = match strangers.contains(&link.index()) {
-                true => Some(ServerRefusal::OtherLineage),
-                false => rivals.get(&link.index()).cloned().flatten(),
-            };
+            let refusal =
+                strangers.get(&link.index()).or_else(|| rivals.get(&link.index())?.as_ref()).cloned();
             if let (true, Some(reason)) = (link.refuse(refusal.clone()), refusal) {
                 tracing::warn!(node = link.index().0, address = link.node().address(), %reason, "node is refused");
             }

@@ -30,7 +30,7 @@ from majorityd.errors import (
     Unavailable,
 )
 
-__version__ = "0.14.0"
+__version__ = "0.14.1"
 
 connect = Client
 

@@ -25,6 +25,8 @@ const PATIENCE: Duration = Duration::from_secs(1);
 const PAUSE_MS: u64 = 700;
 /// One call begins this long before the end of a lease, to find leases that are only a little short.
 const JUST_BEFORE: Duration = Duration::from_millis(15);
+/// A daemon that dies in a claim leaves marks, which hide the item for a second of a clock that may be slow.
+const HIDDEN_FOR: Duration = Duration::from_millis(1_100);
 
 /// The holders of one lock or item, one after the other.
 pub struct DeadHolders {
@@ -37,6 +39,8 @@ pub struct DeadHolders {
     last: Option<(Token, DeadLease)>,
     /// Until when its holder would have relied on it.
     until: Moment,
+    /// Until when the marks of a daemon that died in a call may hide the item.
+    hidden_until: Moment,
     /// The size of the cluster and its servers at the last call.
     servers: Option<(usize, Vec<Option<String>>)>,
 }
@@ -82,7 +86,8 @@ impl DeadHolders {
     pub fn new(all: &Arc<LockClients>, number: u32, name: Leasable) -> Self {
         let mut random = all.world.fork();
         let ttl = Duration::from_millis(1_000 + random.below(7_000));
-        Self { all: all.clone(), number, random, name, ttl, last: None, until: Moment::ZERO, servers: None }
+        let (all, until, hidden_until) = (all.clone(), Moment::ZERO, Moment::ZERO);
+        Self { all, number, random, name, ttl, last: None, until, hidden_until, servers: None }
     }
 
     /// Runs until a lease is granted after the faults.
@@ -113,6 +118,13 @@ impl DeadHolders {
                 return true;
             }
             Some(Answer::Taken(token)) => self.is_taken(daemon, token, asked).await,
+            None if !daemon.is_alive() && matches!(self.name, Leasable::Item(..)) => {
+                let (client, number) = (self.number, daemon.actor.0);
+                self.all
+                    .judge
+                    .log(format_args!("client {client}  loses daemon {number} in a call since {asked:?}"));
+                self.hidden_until = self.all.world.now() + HIDDEN_FOR;
+            }
             None => {}
         }
         false
@@ -195,7 +207,9 @@ impl DeadHolders {
             token => token,
         };
         token.into_iter().for_each(|token| self.learns_of(token));
-        self.all.judge.expect(self.judge(daemon, asked));
+        if asked >= self.hidden_until {
+            self.all.judge.expect(self.judge(daemon, asked));
+        }
         // A real daemon would have waited for this call before it began to linger.
         let Some((_, lease)) = self.last.as_mut().filter(|_| !daemon.is_stopping()) else { return };
         lease.met.push((daemon.actor.0, asked));

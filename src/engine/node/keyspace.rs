@@ -29,7 +29,7 @@
 //! | `{majorityd}:seen` | string | what daemons report about each node | `report` | – |
 //! | `{majorityd}:clock` | string | the latest jump of the node's clock (below) | `report` | – |
 //! | `{majorityd}:time` | string | the setbacks of the node's clock, and doubts about it (below) | any batch | – |
-//! | `{majorityd}:measured` | string | the checkpoints of the latest report (below) | `report`, the first batch | – |
+//! | `{majorityd}:measured` | string | the checkpoints of the latest report, and earlier ones that prove more (below) | `report`, the first batch | – |
 //! | `{majorityd}:stats` | string | field 15 of the node record, then the highest time in this run and the number of a [`KeyLoss`](super::key_loss::KeyLoss), or 0. Versions before 0.10 ignore it | a batch, about every second | – |
 //! | `{majorityd}:aof` | string | the latest `run_id` with which a daemon saw `appendonly yes`. Versions before 0.12 ignore it | a look at the settings | one that finds the old file rewritten |
 //! | `{majorityd}:rewritten` | string | `run_id`, `aof_rewrites`, `uptime_in_seconds` and the calls of `CONFIG SET`, from when a daemon last asked the server to rewrite the file that it has switched off. Versions before 0.13 ignore it | a look at the settings | one that finds the file in use, or rewritten |

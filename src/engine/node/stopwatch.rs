@@ -77,7 +77,7 @@ pub struct ClockReading {
     pub old_doubt: u64,
     /// The latest doubt after it, and the steady time that the node has stored, below which it can't fall.
     pub doubt: [u64; 2],
-    /// The steady time of the latest report, and its checkpoints as in a [`ClockExpectation`].
+    /// The steady time of the latest report, and the stored checkpoints as in a [`ClockExpectation`].
     pub inherited: Option<(u64, Vec<[u64; 2]>)>,
 }
 

@@ -14,6 +14,7 @@ use majorityd_engine::types::kind::KIND_KEY;
 
 use super::cluster::{Daemon, EXACT, Link, TestCluster};
 use super::daemons::not_both;
+use super::damage::{record, store};
 use super::keys::{DELETE, add, fenced, requested};
 use super::nodes::{ScenarioResult, each_is_enough, fails_only_without, fails_without_any, guarantee};
 use super::queues::{cluster, done, put, remember, reserve};
@@ -393,6 +394,34 @@ fn newcomer_does_not_undo_the_lingering() {
         cluster.advance(3_600_000);
         guarantee(try_lock(&cluster, &started(&cluster, 4), "y").is_some(), "a job loses more than one run")
     });
+}
+
+/// Node 0 has these ages stored, and none of the checkpoints proves another. Returns the ages after a report.
+fn ages_after_report(ages: impl IntoIterator<Item = i64>) -> Vec<i64> {
+    const KEY: &str = "{majorityd}:measured";
+    let (cluster, a) = maintained();
+    // With the header of an array, the key's three values decode as a tuple.
+    let stored = || -> (i64, i64, Vec<i64>) {
+        rmp_serde::from_slice(&[vec![0x93], record(&cluster, 0, KEY)].concat()).expect("it has only numbers")
+    };
+    cluster.advance(3_000);
+    let (line, time, _) = stored();
+    let checkpoints: Vec<_> = ages.into_iter().zip(1..).flat_map(|(age, back)| [age, time - back]).collect();
+    store(&cluster, 0, KEY, rmp_serde::to_vec(&(line, time, checkpoints)).expect("numbers")[1..].to_vec());
+    report(&cluster, &a);
+    stored().2.into_iter().step_by(2).collect()
+}
+
+#[test]
+fn node_keeps_at_most_32_checkpoints() {
+    assert_eq!(ages_after_report(3_600_000_000..3_600_000_100).len(), 32);
+}
+
+#[test]
+fn report_drops_damaged_checkpoints() {
+    let [sound, damaged] = [3_600_000_000, 1 << 60];
+    let ages = ages_after_report([sound, damaged]);
+    assert!(ages.contains(&sound) && !ages.contains(&damaged), "{ages:?}");
 }
 
 /// The first sidecar's claim puts the item back, so it no longer seems due.

@@ -35,7 +35,7 @@ const LIST_VID_AT: usize = 41;
 /// No header in these tests is longer.
 const HEADERS: usize = 96;
 
-fn record(cluster: &TestCluster, node: u8, key: &str) -> Vec<u8> {
+pub fn record(cluster: &TestCluster, node: u8, key: &str) -> Vec<u8> {
     let mut found = None;
     cluster.nodes.servers[usize::from(node)].edit(|keyspace| found = keyspace.get(key.as_bytes()).cloned());
     match found {
@@ -44,7 +44,7 @@ fn record(cluster: &TestCluster, node: u8, key: &str) -> Vec<u8> {
     }
 }
 
-fn store(cluster: &TestCluster, node: u8, key: &str, record: Vec<u8>) {
+pub fn store(cluster: &TestCluster, node: u8, key: &str, record: Vec<u8>) {
     let server = &cluster.nodes.servers[usize::from(node)];
     server.edit(|keyspace| keyspace.insert(key.to_owned(), StoredValue::Bytes(record.into())));
 }

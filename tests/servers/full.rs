@@ -185,15 +185,21 @@ async fn missing_server_is_put_out_before_garbage_fills_the_others() {
     let item = |number: u32| v1::SetRequest {
         key: number.to_string(),
         content: Some(Content::Text("x".into())),
-        ttl: Some(Duration::from_secs(1).try_into().unwrap()),
         ..v1::SetRequest::default()
     };
-    for first in (0..1_500).step_by(100) {
-        let message = v1::BatchSetRequest { items: (first..first + 100).map(item).collect() };
+    // Not by TTLs: on a busy machine sweeps time out, and their keys are due again only after 15 s or more.
+    for first in (0..800).step_by(20) {
+        let message = v1::BatchSetRequest { items: (first..first + 20).map(item).collect() };
         keys.batch_set(request(message, CALL)).await.unwrap();
+        let delete = |number: u32| {
+            let (mut keys, message) =
+                (keys.clone(), v1::DeleteRequest { key: number.to_string(), ..Default::default() });
+            async move { keys.delete(request(message, CALL)).await.unwrap() }
+        };
+        futures::future::join_all((first..first + 20).map(delete)).await;
     }
     // Less than twice the garbage is free.
-    ok(&servers[0], &["CONFIG", "SET", "maxmemory", &(used(&servers[0]) + (1 << 20)).to_string()]);
+    ok(&servers[0], &["CONFIG", "SET", "maxmemory", &(used(&servers[0]) + (512 << 10)).to_string()]);
     daemon.until_logged(&["while garbage fills the others"]).await;
     let has_no_keys = || servers[0].command(&["ZCARD", "{majorityd}:i:k"]) == Reply::Integer(0);
     seen("no records", || async { has_no_keys().then_some(()) }).await;

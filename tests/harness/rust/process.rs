@@ -254,7 +254,9 @@ impl Drop for DaemonProcess {
         self.kill();
         if std::thread::panicking() {
             let log = self.log();
-            let lines: Vec<&str> = log.lines().collect();
+            // Several of these each second would push out all other lines.
+            let lines: Vec<&str> =
+                log.lines().filter(|line| !line.contains("is still unreachable")).collect();
             let last = &lines[lines.len().saturating_sub(40)..];
             eprintln!("--- log of the daemon at {}, its end:\n{}", self.address, last.join("\n"));
         }

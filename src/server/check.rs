@@ -114,6 +114,12 @@ pub async fn check(settings: &Settings) -> CheckReport {
     if report.findings.iter().all(|finding| finding.kind != FindingKind::Foreign) {
         report.findings.extend(doubt.map(|doubt| of_doubt(&doubt)).or_else(|| of_cluster(&judgement)));
     }
+    if judgement == (ListState::Absent { new_cluster: false }) && answered.len() >= size.quorum() {
+        let found = "the usable servers have no member list, so no daemon can serve";
+        let advice =
+            "start or repair the others; a new cluster needs all of its servers, and they must be empty";
+        report.findings.push(Finding::overall(Severity::Error, FindingKind::Quorum, found, advice));
+    }
     let memory = size
         .indexes()
         .zip(&probes)
@@ -363,7 +369,8 @@ fn member_state(
         | ListState::Unfinished { list, .. }
         | ListState::TooFew { list, .. } => of_list(list),
         ListState::Absent { new_cluster: true } => (answer.is_some(), "new cluster, not founded yet", None),
-        ListState::Absent { .. } => (answer.is_some(), "no member list", None),
+        // A founding needs all servers, and the missing ones may have a cluster's data.
+        ListState::Absent { new_cluster: false } => (false, "no member list", None),
         ListState::Unreadable(error) => return (false, format!("list unreadable: {error}"), None),
         ListState::TooNew(_) => return (false, "of a cluster of a later version".to_owned(), None),
         ListState::Mixed(_) => (false, "of one of several clusters", None),

@@ -153,6 +153,14 @@ async fn check_finds_missing_and_duplicate_servers() {
 }
 
 #[tokio::test]
+async fn check_finds_no_quorum_in_empty_servers_beside_a_missing_one() {
+    let mut servers = good_servers();
+    servers[2].kill();
+    let checked = Checked::of(&servers, &[]);
+    assert_eq!((checked.code, checked.kinds()), (2, ["quorum", "unreachable"].into()), "{}", checked.text);
+}
+
+#[tokio::test]
 async fn check_finds_server_of_another_cluster() {
     let servers = good_servers();
     let daemon = DaemonProcess::serving(&servers).await;
@@ -210,7 +218,7 @@ async fn check_names_forbidden_commands() {
         "{of_two:?}"
     );
     assert!(!format!("{} {}", checked.json, checked.text).contains("hunter2"));
-    assert_eq!(checked.code, 1);
+    assert_eq!(checked.code, 2, "a new cluster needs all servers");
 
     let wrong = ["--set", "nodes.username=doctor", "--set", "nodes.password=wrong"];
     let checked = Checked::of(&servers, &wrong);

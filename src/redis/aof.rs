@@ -2,7 +2,7 @@
 //!
 //! `INFO` does not show that a server had a file earlier, so daemons leave a mark on servers that have one. A marked
 //! server without a file keeps the mark until it has rewritten that file
-//! (`docs/internals/design/recovery.md#abandoned-files`).
+//! (`docs/internals/design/recovery.md#abandoned-files`). Another mark says that it has just stopped syncing.
 
 use std::collections::HashMap;
 
@@ -11,9 +11,9 @@ use fred::types::{CustomCommand, FromValue, Value};
 use futures::TryFutureExt;
 
 use super::client::{info_field, is_unknown, reply_code};
-use crate::node::Persistence;
-use crate::node::keyspace::{AOF_KEY, REWRITTEN_KEY};
+use crate::node::keyspace::{AOF_KEY, REWRITTEN_KEY, WEAKENED_KEY};
 use crate::node::persistence::FileState;
+use crate::node::{Persistence, SyncPolicy};
 use crate::types::ids::NodeIndex;
 
 /// Each rewrite forks the server, so one that has failed is repeated only after this many seconds.
@@ -96,8 +96,8 @@ pub(super) async fn persistence(client: &Client) -> Result<Persistence, Error> {
         Err(error) => return Err(error),
     };
     // These come before INFO, so that it shows each rewrite that they name.
-    let (marked, requested): (Option<String>, Option<String>) =
-        run(client, "MGET", &[AOF_KEY, REWRITTEN_KEY]).await?;
+    let (marked, requested, weakened): (Option<String>, Option<String>, Option<String>) =
+        run(client, "MGET", &[AOF_KEY, REWRITTEN_KEY, WEAKENED_KEY]).await?;
     let sections = if requested.is_some() { &SECTIONS[..] } else { &SECTIONS[..2] };
     let info: String = run(client, "INFO", sections).await?;
     let has_file = info_field(&info, "aof_enabled").map(|enabled| enabled != "0");
@@ -121,14 +121,25 @@ pub(super) async fn persistence(client: &Client) -> Result<Persistence, Error> {
             // stays, because it may have that command again after a restart.
             let is_managed = lacks_config && marked != run_id;
             if is_rewritten {
-                let _ = run::<Value>(client, "UNLINK", &[AOF_KEY, REWRITTEN_KEY]).await;
+                let _ = run::<Value>(client, "UNLINK", &[AOF_KEY, REWRITTEN_KEY, WEAKENED_KEY]).await;
             } else if !is_managed {
                 return Ok(Persistence::ABANDONED);
             }
         }
         _ => {}
     }
-    Ok(Persistence::of(|name| settings.get(name).cloned().or_else(|| info_field(&info, name))))
+    let found = Persistence::of(|name| settings.get(name).cloned().or_else(|| info_field(&info, name)));
+    let is_weakened =
+        weakened.is_some() && has_file != Some(false) && found.policy == Some(SyncPolicy::Never);
+    Ok(if is_weakened { Persistence::WEAKENED } else { found })
+}
+
+/// See [`Node::mark_weakened`](crate::node::Node::mark_weakened).
+pub(super) async fn mark_weakened(client: &Client, is_marked: bool) -> Result<Value, Error> {
+    match is_marked {
+        true => set(client, WEAKENED_KEY, "1").await,
+        false => run(client, "UNLINK", &[WEAKENED_KEY]).await,
+    }
 }
 
 /// Asks the server to rewrite its abandoned file, unless a daemon has just done that.

@@ -293,6 +293,11 @@ impl Node for RedisNode {
         self.ask(move |live| async move { aof::rewrite(&live.client, node).await }).map(drop).boxed()
     }
 
+    fn mark_weakened(&self, is_marked: bool) -> BoxFuture<'static, bool> {
+        let marked = self.ask(move |live| async move { aof::mark_weakened(&live.client, is_marked).await });
+        marked.map(|result| result.is_ok()).boxed()
+    }
+
     fn identity(&self) -> &DaemonIdentity {
         &self.shared.identity
     }

@@ -1,7 +1,7 @@
 //! `majorityd cluster recover`, and the evidence that a recovery gets from real servers.
 
 use harness::process::DaemonProcess;
-use harness::redis_server::{RedisServer, Reply, addresses};
+use harness::redis_server::{Data, RedisServer, Reply, addresses};
 use harness::waiting::seen;
 
 use super::bootstrap::ask;
@@ -83,12 +83,97 @@ async fn settings_that_a_restart_undoes_still_count() {
     seen("a note of the settings", || async { servers.iter().all(is_noted).then_some(()) }).await;
     drop(daemon);
     power_cut(&mut servers);
-    let daemon = DaemonProcess::start(&addresses(&servers), &[("locks.ttl_max", "1h")]).await;
+    expect_long_wait_and_possible_loss(&servers).await;
+}
+
+/// Starts a daemon on servers that sync each write now, but may lack some.
+async fn expect_long_wait_and_possible_loss(servers: &[RedisServer]) {
+    let daemon = DaemonProcess::start(&addresses(servers), &[("locks.ttl_max", "1h")]).await;
     let status = until_status(&daemon, "possible_loss").await;
-    assert!(
-        status.contains("another 59m") || status.contains("another 58m") || status.contains("another 1h"),
-        "{status}"
-    );
+    assert!(["59m", "58m", "1h"].iter().any(|left| status.contains(&format!("another {left}"))), "{status}");
+}
+
+#[tokio::test]
+async fn failover_of_a_majority_may_have_lost_writes() {
+    if RedisServer::are_managed() {
+        return println!("SKIPPED: managed servers have no REPLICAOF");
+    }
+    let (mut servers, copies) = (durable_servers(), durable_servers());
+    drop(serving(&servers, &[("locks.ttl_max", "1h")]).await);
+    let copy = async |from: &RedisServer, to: &RedisServer| {
+        from.command(&["CONFIG", "SET", "repl-diskless-sync-delay", "0"]);
+        to.command(&["REPLICAOF", "127.0.0.1", &from.port().to_string()]);
+        seen("a replica", || async { (to.info_field("master_link_status") == "up").then_some(()) }).await;
+        to.command(&["REPLICAOF", "NO", "ONE"]);
+        until_rewritten(to).await;
+    };
+    for (server, other) in servers.iter_mut().zip(&copies) {
+        copy(server, other).await;
+        server.restart(Data::Wiped);
+        copy(other, server).await;
+    }
+    expect_long_wait_and_possible_loss(&servers).await;
+}
+
+/// They restart as replicas of masters that are gone, so they receive nothing before their promotion.
+#[tokio::test]
+async fn replicas_that_have_restarted_may_have_lost_writes() {
+    if RedisServer::are_managed() {
+        return println!("SKIPPED: managed servers have no REPLICAOF");
+    }
+    let mut servers = durable_servers();
+    drop(serving(&servers, &[("locks.ttl_max", "1h")]).await);
+    power_cut(&mut servers);
+    servers.iter().for_each(RedisServer::replicate);
+    expect_long_wait_and_possible_loss(&servers).await;
+}
+
+async fn until_rewritten(server: &RedisServer) {
+    let is_idle =
+        || ["aof_rewrite_in_progress", "aof_rewrite_scheduled"].map(|it| server.info_field(it)) == ["0"; 2];
+    seen("the end of a rewrite", || async { is_idle().then_some(()) }).await;
+}
+
+/// Their configuration lacks `appendonly yes`, and an operator sets it again before the recovery.
+#[tokio::test]
+async fn servers_that_have_loaded_snapshots_may_have_lost_writes() {
+    if RedisServer::are_managed() {
+        return println!("SKIPPED: managed servers have no CONFIG SET");
+    }
+    let switch_on = async |server: &RedisServer| {
+        server.command(&["CONFIG", "SET", "appendonly", "yes", "appendfsync", "always"]);
+        until_rewritten(server).await;
+    };
+    let mut servers = [(); 3].map(|()| RedisServer::start());
+    for server in &servers {
+        switch_on(server).await;
+    }
+    drop(serving(&servers, &[("locks.ttl_max", "1h")]).await);
+    for server in &mut servers {
+        server.restart(Data::Kept);
+        switch_on(server).await;
+    }
+    expect_long_wait_and_possible_loss(&servers).await;
+}
+
+#[tokio::test]
+async fn long_leases_wait_after_servers_have_stopped_syncing() {
+    if RedisServer::are_managed() {
+        return println!("SKIPPED: managed servers have no CONFIG SET");
+    }
+    let servers = durable_servers();
+    let daemon = serving(&servers, &[("locks.ttl_max", "1h")]).await;
+    let is_marked =
+        |server: &RedisServer| matches!(server.command(&["GET", "{majorityd}:weakened"]), Reply::Bytes(_));
+    servers.iter().for_each(|server| _ = server.command(&["CONFIG", "SET", "appendfsync", "no"]));
+    seen("a look at the settings", || async { servers.iter().all(is_marked).then_some(()) }).await;
+    let is_granted =
+        || (ask(&daemon, &["lock", "a", "--ttl", "50m", "--", "true"]).0 == Some(0)).then_some(());
+    // The daemon waits for 40 s, which is most of one wait of a test.
+    if (0..3).all(|_| is_granted().is_none()) {
+        seen("a long lease", || async { is_granted() }).await;
+    }
+    assert!(servers.iter().filter(|server| is_marked(server)).count() < 2, "it has not waited for the disks");
 }
 
 #[tokio::test]

@@ -350,7 +350,8 @@ impl Cluster {
                         format!("node {node} can't record that longer leases are allowed: {OLD_FILES}")
                     }
                     None => {
-                        "the nodes are still recording that longer leases are allowed: try again".to_owned()
+                        "the nodes are still recording that longer leases are allowed, which takes up to 40 s \
+                         after a change of their appendfsync: try again".to_owned()
                     }
                 }
             }

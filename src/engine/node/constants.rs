@@ -190,6 +190,7 @@ constants! {
     SIGHTINGS_KEY: &str = keyspace::SIGHTINGS_KEY;
     TIME_KEY: &str = "{majorityd}:time";
     MEASURED_KEY: &str = "{majorityd}:measured";
+    COPY_KEY: &str = "{majorityd}:copy";
     CLOCK_KEY: &str = "{majorityd}:clock";
     STATS_KEY: &str = "{majorityd}:stats";
     DUE_KEY: &str = "{majorityd}:i:due";

@@ -93,6 +93,12 @@ pub trait Node: Send + Sync + 'static {
         future::ready(()).boxed()
     }
 
+    /// Stores or removes the mark of a [weakened](persistence::FileState::Weakened) server. Returns whether that has
+    /// succeeded.
+    fn mark_weakened(&self, _is_marked: bool) -> BoxFuture<'static, bool> {
+        future::ready(true).boxed()
+    }
+
     /// Memory use of the server at the last inspection; `None` if unknown.
     fn memory_use(&self) -> Option<storage::MemoryUse> {
         None

@@ -741,6 +741,8 @@ pub struct ReportAnswer {
     pub clock_behind: Duration,
     /// Number of registers with damage that is not repaired yet.
     pub damaged: u64,
+    /// Whether the data of [`ReportAnswer::aside`] may have come from a master or a snapshot.
+    pub is_copy: bool,
 }
 
 /// Progress of a node's join, as the node reports it.

@@ -35,6 +35,8 @@ pub enum FileState {
     /// The server had a file, and now runs without it. A restart may load it again, and nothing in it says that it
     /// is old.
     Abandoned,
+    /// The server has stopped syncing its file. The part that is on disk may not say so yet.
+    Weakened,
 }
 
 /// How well a server's latest writes are protected against a power cut.
@@ -51,6 +53,8 @@ impl Persistence {
     pub const SETTINGS: [&str; 3] = ["appendfsync", "no-appendfsync-on-rewrite", "io-threads"];
     /// A server whose file is [abandoned](FileState::Abandoned).
     pub const ABANDONED: Self = Self { policy: Some(SyncPolicy::Never), file: FileState::Abandoned };
+    /// A server whose settings were [weakened](FileState::Weakened).
+    pub const WEAKENED: Self = Self { policy: Some(SyncPolicy::Never), file: FileState::Weakened };
     /// A server that shows nothing.
     pub const UNKNOWN: Self = Self { policy: None, file: FileState::Idle };
 

@@ -57,6 +57,9 @@ pub trait NodeProxy: Send + Sync + 'static {
     /// See [`Node::rewrite_old_file`].
     fn rewrite_file(&self) {}
 
+    /// See [`Node::mark_weakened`].
+    fn set_weakened(&self, _is_marked: bool) {}
+
     /// The memory that the node reports.
     fn reported_memory(&self) -> Option<MemoryUse> {
         None
@@ -108,6 +111,11 @@ impl<P: NodeProxy> Node for ProxiedNode<P> {
     fn rewrite_old_file(&self) -> BoxFuture<'static, ()> {
         self.0.rewrite_file();
         future::ready(()).boxed()
+    }
+
+    fn mark_weakened(&self, is_marked: bool) -> BoxFuture<'static, bool> {
+        self.0.set_weakened(is_marked);
+        future::ready(true).boxed()
     }
 
     fn memory_use(&self) -> Option<MemoryUse> {

@@ -663,6 +663,15 @@ mutants! {
     /// The same for a copy of the files, which may be of any age.
     /// See `docs/internals/design/recovery.md#evidence`.
     CopiesVouch = "copies-vouch",
+    /// The same for a replica that has taken its master's place, or a server that has loaded a snapshot.
+    /// See `docs/internals/design/recovery.md#replicas-and-snapshots`.
+    ReplicasVouch = "replicas-vouch",
+    /// A server that has stopped syncing counts as having saved a longer lease before its file records that.
+    /// See `docs/internals/design/recovery.md#settings-from-before-the-restart`.
+    NoteNotSaved = "note-not-saved",
+    /// A recovery that loses nothing erases the report of an earlier loss.
+    /// See `docs/internals/design/recovery.md#earlier-losses`.
+    EarlierLossForgotten = "earlier-loss-forgotten",
     /// A daemon accepts a wait that is too short for the leases of its last list.
     /// See `docs/internals/design/recovery.md#a-daemon-that-knows-a-later-list`.
     WaitNotProlonged = "wait-not-prolonged",

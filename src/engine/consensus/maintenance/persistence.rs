@@ -19,6 +19,7 @@ use crate::node::persistence::{FileState, OLD_FILES};
 use crate::node::{Persistence, SyncPolicy};
 use crate::runtime::{Moment, mutant};
 use crate::types::ids::NodeIndex;
+use crate::types::token::Ballot;
 
 /// Longer than it takes Redis to begin an `fsync` after a write.
 const BEGINS_WITHIN: Duration = Duration::from_millis(1_250);
@@ -43,6 +44,9 @@ pub struct PersistenceCheck {
     policies: Vec<(NodeIndex, SyncPolicy)>,
     /// The nodes that had an abandoned file then, and have not been asked to rewrite it since.
     unrewritten: Vec<NodeIndex>,
+    /// The nodes that were [weakened](FileState::Weakened) then. For each that has the note of it: its list, and since
+    /// when it has had that.
+    weakened: BTreeMap<NodeIndex, Option<(Ballot, Moment)>>,
 }
 
 /// Whether writes are on disk.
@@ -108,8 +112,19 @@ impl PersistenceCheck {
             self.look(cluster, members.map(|answer| answer.node).collect()).await;
         }
         self.rewrite_old_files(cluster, answers).await;
+        self.confirm_weak_policies(cluster, list, answers).await;
         // Only a fresh look counts. Otherwise two daemons would undo each other's notes.
-        let change = MemberChange::NotePolicies(std::mem::take(&mut self.policies));
+        let mut policies = Vec::new();
+        for (node, policy) in std::mem::take(&mut self.policies) {
+            // The mark comes first, so that no daemon sees the note without it.
+            let is_weakened =
+                policy == SyncPolicy::Never && list.has_evidence() && list.noted_policy(node) != policy;
+            match cluster.batcher(node).filter(|_| is_weakened) {
+                Some(link) if !link.node().mark_weakened(true).await => {}
+                Some(_) | None => policies.push((node, policy)),
+            }
+        }
+        let change = MemberChange::NotePolicies(policies);
         change.apply(list).map(|_| change)
     }
 
@@ -126,6 +141,24 @@ impl PersistenceCheck {
         future::join_all(links.iter().map(|link| link.node().rewrite_old_file())).await;
     }
 
+    /// A server that has stopped syncing does not sync the note of that either. Linux has written the note once the
+    /// server has had it for long enough.
+    async fn confirm_weak_policies(&mut self, cluster: &Cluster, list: &MemberList, answers: &[ListAnswer]) {
+        let now = cluster.runtime.clock.now();
+        for answer in answers.iter().filter(|answer| list.counts(answer.node, answer.incarnation)) {
+            let Some(noted) = self.weakened.get_mut(&answer.node) else { continue };
+            let has_note =
+                answer.list().is_some_and(|own| own.noted_policy(answer.node) == SyncPolicy::Never);
+            let vid = answer.record.as_ref().map(|record| record.vid).filter(|_| has_note);
+            // A list in between may have lacked the note.
+            *noted = noted.filter(|(earlier, _)| Some(*earlier) == vid).or(vid.map(|vid| (vid, now)));
+            let is_on_disk = noted.is_some_and(|(_, since)| now.since(since) > WRITTEN_BACK_WITHIN);
+            if is_on_disk && let Some(link) = cluster.batcher(answer.node) {
+                link.node().mark_weakened(false).await;
+            }
+        }
+    }
+
     async fn look(&mut self, cluster: &Cluster, nodes: Vec<NodeIndex>) -> Vec<(NodeIndex, Persistence)> {
         let disks = rounds::persistence(cluster, nodes).await;
         self.policies =
@@ -133,6 +166,10 @@ impl PersistenceCheck {
         let abandoned = disks.iter().filter(|(_, disk)| disk.file == FileState::Abandoned);
         self.unrewritten = abandoned.map(|(node, _)| *node).collect();
         for (node, disk) in &disks {
+            match disk.file == FileState::Weakened {
+                true => _ = self.weakened.entry(*node).or_default(),
+                false => _ = self.weakened.remove(node),
+            }
             let has_old_files = disk.file == FileState::Abandoned;
             if has_old_files && !cluster.history.notes(*node).has_old_files {
                 tracing::warn!(node = node.0, "{OLD_FILES}");
@@ -164,9 +201,12 @@ fn saves_at_once(list: &MemberList, node: NodeIndex, disk: Persistence) -> bool 
         }
     );
     mutant!(OldFilesTrusted, let disk = Persistence { file: FileState::Idle, ..disk });
+    let awaits_note = disk.file == FileState::Weakened && list.has_evidence();
+    mutant!(NoteNotSaved, let awaits_note = false);
     match disk.settled_policy() {
         // The note of its policy reaches that file only by a rewrite, which may fail.
         _ if disk.file == FileState::Abandoned => false,
+        _ if awaits_note => false,
         Some(SyncPolicy::Always) => true,
         // A restart may bring back other settings. Then only the list tells the recovery about these.
         Some(SyncPolicy::Never) => !list.has_evidence() || list.noted_policy(node) == SyncPolicy::Never,

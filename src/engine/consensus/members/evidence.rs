@@ -35,7 +35,8 @@ pub enum Freshness {
     Current,
     /// It lacks some.
     Behind,
-    /// It is a copy or was adopted, or no daemon has reported it. Its files may be of any age.
+    /// It is a copy, a former replica or was adopted, has loaded a snapshot, or no daemon has reported it. Its data
+    /// may be of any age.
     Unknown,
 }
 
@@ -169,7 +170,7 @@ impl fmt::Display for RecoveryOutcome {
             }
             RecoveryLoss::LatestWrites => {
                 "enough nodes still had their data. Acknowledged writes may be lost if they were not yet on disk (see \
-                 appendfsync), or are newer than repaired or restored files"
+                 appendfsync) or on a replica that took over, or are newer than repaired or restored files"
             }
             RecoveryLoss::Anything => {
                 "too few nodes are known to have all data: writes may be lost, and removed data may be back"

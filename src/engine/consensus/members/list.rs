@@ -332,10 +332,21 @@ impl MemberList {
     /// [`RecoveryLoss`].
     pub const NOTHING_LOST: u8 = 1;
 
+    /// The same if an earlier recovery may have lost data. Versions before 0.14.1 take it for a loss of the latest one.
+    pub const LOST_EARLIER: u8 = 128;
+
     /// Whether the latest recovery is known to have lost nothing.
     pub fn has_lost_nothing(&self) -> bool {
         self.loss == RecoveryLoss::LatestWrites
-            && self.recovery.is_some_and(|stamp| stamp.ordinal == Self::NOTHING_LOST)
+            && self
+                .recovery
+                .is_some_and(|stamp| matches!(stamp.ordinal, Self::NOTHING_LOST | Self::LOST_EARLIER))
+    }
+
+    /// Whether the latest recovery, or one before it, may have lost data.
+    pub fn may_have_lost(&self) -> bool {
+        self.loss != RecoveryLoss::None
+            && self.recovery.is_none_or(|stamp| stamp.ordinal != Self::NOTHING_LOST)
     }
 
     /// The ordinal in the stamp of a recovery that was needed because nodes may have lost keys.

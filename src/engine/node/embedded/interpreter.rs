@@ -46,6 +46,10 @@ pub struct Stats {
     pub changes: u64,
     /// `total_commands_processed`.
     pub commands: u64,
+    /// `total_net_repl_input_bytes`. It also stands for `master_replid2`.
+    pub replicated: u64,
+    /// `aof_rewrites`.
+    pub rewrites: u64,
     /// The bytes that MGET has returned to scripts. INFO does not show them.
     pub bytes_read: usize,
 }
@@ -82,11 +86,13 @@ impl Store {
 
     /// The fields of INFO that the scripts read, from all sections.
     fn info(&self) -> String {
-        let (id, before) = (self.replication_id(), self.histories.saturating_sub(1));
-        let Stats { policy, evicted, changes, commands, .. } = self.stats;
+        let id = self.replication_id();
+        let Stats { policy, evicted, changes, commands, replicated, rewrites, .. } = self.stats;
         format!(
-            "role:master\r\nmaster_replid:{id}\r\nmaster_replid2:{before:040x}\r\nevicted_keys:{evicted}\r\n\
-             maxmemory_policy:{}\r\ncmdstat_config|set:calls={changes}\r\ntotal_commands_processed:{commands}\r\n",
+            "role:master\r\nmaster_replid:{id}\r\nmaster_replid2:{replicated:040x}\r\nevicted_keys:{evicted}\r\n\
+             maxmemory_policy:{}\r\ncmdstat_config|set:calls={changes}\r\ntotal_commands_processed:{commands}\r\n\
+             total_net_repl_input_bytes:{replicated}\r\naof_enabled:1\r\naof_rewrites:{rewrites}\r\n\
+             aof_rewrite_scheduled:0\r\n",
             policy.unwrap_or("noeviction")
         )
     }

@@ -206,6 +206,7 @@ impl EmbeddedServer {
         let inner = self.inner();
         let mut store = inner.interpreter.store();
         store.histories += 1;
+        store.stats.replicated += 1;
         (store.keyspace, store.disk) = (data, Disk::default());
     }
 

@@ -17,6 +17,9 @@
 -- the server a moment ago passes the id that it had then. If the server has not been a replica
 -- since, it keeps its incarnation id.
 --
+-- Data that is kept aside is marked as a copy of unknown age, unless the server has loaded it from its
+-- append-only file (`docs/internals/design/recovery.md#replicas-and-snapshots`).
+--
 -- A record without an incarnation id, now or kept aside, on a server without a member list is replaced: a
 -- daemon wrote it but never founded a cluster, perhaps because of a wrong configuration.
 local replication = redis.call('INFO', 'replication')
@@ -24,6 +27,18 @@ local run = string.sub(ARGV[1], 1, RUN_ID_LENGTH) .. string.match(replication, '
 -- A former replica has its master's id as the second one, for the duration of repl-backlog-ttl.
 local was_no_replica = string.find(replication, 'master_replid2:' .. string.rep('0', 40), 1, true)
 redis.pcall('UNLINK', NO_KEY)
+
+-- A server that switches its file on at run time has to rewrite it. A replica that has restarted without its master
+-- has received nothing, but was promoted. CONFIG RESETSTAT clears the counts.
+local function has_loaded_its_file()
+  local info = redis.call('INFO', 'persistence', 'stats', 'commandstats')
+  local function has(text)
+    return string.find(info, text, 1, true)
+  end
+  return has('aof_enabled:1') and has('aof_rewrites:0') and has('aof_rewrite_scheduled:0')
+    and was_no_replica and has('total_net_repl_input_bytes:0')
+    and not (has('cmdstat_replicaof:') or has('cmdstat_slaveof:') or has('cmdstat_config|resetstat:'))
+end
 
 local raw = redis.call('GET', NODE_KEY)
 local node = raw and cmsgpack.unpack(raw)
@@ -40,6 +55,9 @@ if node then
         node[NODE_ASIDE] = node[NODE_INCARNATION]
       end
       node[NODE_INCARNATION], node[NODE_PHASE], node[NODE_RECOVERY] = '', SERVING, ''
+      if node[NODE_ASIDE] ~= '' and not has_loaded_its_file() then
+        redis.call('SET', COPY_KEY, node[NODE_ASIDE])
+      end
     end
     node[NODE_RUN] = run
     redis.call('SET', NODE_KEY, cmsgpack.pack(node))

@@ -108,7 +108,7 @@ end
 -- saved writes, number of notes, …], incarnation id kept aside, own writes, phase of the own join, merged records,
 -- microseconds since its last progress, sightings, highest reported token, [id of a daemon on duty, …], 1 if
 -- daemons may be standing by, why the node may have lost keys or 0, microseconds by which its clock is behind its
--- highest time, number of damaged registers}.
+-- highest time, number of damaged registers, 1 if the data kept aside is marked as a copy}.
 local function reported(seen, unsaved, duty, writes, sightings, token)
   local nodes = {}
   for i = 1, #seen do
@@ -119,7 +119,7 @@ local function reported(seen, unsaved, duty, writes, sightings, token)
     REPORTED, nodes, node[NODE_ASIDE], tonumber(writes or 0), phase, node[NODE_MERGED],
     math.max(now_us - node[NODE_MOVED], 0), sightings, token, ids_in(duty), duty[DUTY_STANDBY] > now_us and 1 or 0,
     incarnation == '' and key_loss or 0, math.max(highest, highest_in_run, now_us) - now_us,
-    duty[DUTY_DAMAGED] or 0,
+    duty[DUTY_DAMAGED] or 0, node[NODE_ASIDE] ~= '' and redis.call('GET', COPY_KEY) == node[NODE_ASIDE] and 1 or 0,
   }
 end
 

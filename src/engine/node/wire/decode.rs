@@ -369,6 +369,7 @@ fn decode_reported(input: &mut Reader<'_>) -> Result<ReportAnswer, Malformed> {
         key_loss: KeyLoss::of(input.number()?),
         clock_behind: Duration::from_micros(input.number()?),
         damaged: input.number()?,
+        is_copy: input.number()? != 0,
     })
 }
 

@@ -121,6 +121,8 @@ struct TestConnection {
     persistence: Mutex<Persistence>,
     /// The file that the server has written at the daemon's request.
     rewritten: Mutex<Option<Keyspace>>,
+    /// Whether the daemon has marked the server. Only then does it show [`Persistence::WEAKENED`].
+    is_weakened: Mutex<bool>,
     memory: Mutex<Option<MemoryUse>>,
 }
 
@@ -170,11 +172,18 @@ impl NodeProxy for TestConnection {
     }
 
     fn reported_persistence(&self) -> Persistence {
-        *lock(&self.persistence)
+        match *lock(&self.persistence) {
+            Persistence::WEAKENED if !*lock(&self.is_weakened) => Persistence::idle(SyncPolicy::Never),
+            persistence => persistence,
+        }
     }
 
     fn rewrite_file(&self) {
         lock(&self.rewritten).get_or_insert_with(|| self.inner.server().keyspace());
+    }
+
+    fn set_weakened(&self, is_marked: bool) {
+        *lock(&self.is_weakened) = is_marked;
     }
 
     fn reported_memory(&self) -> Option<MemoryUse> {
@@ -382,6 +391,7 @@ impl TestCluster {
                 plain_reads: Mutex::default(),
                 persistence: Mutex::new(Persistence::UNKNOWN),
                 rewritten: Mutex::default(),
+                is_weakened: Mutex::default(),
                 memory: Mutex::default(),
             })
         };

@@ -3,7 +3,7 @@
 use majorityd_engine::consensus::members::EventKind;
 use majorityd_engine::lock::Lease;
 use majorityd_engine::node::Persistence;
-use majorityd_engine::node::embedded::After;
+use majorityd_engine::node::embedded::{After, Stats};
 use majorityd_engine::runtime::mutant::Mutant;
 
 use super::cluster::{ALWAYS, Daemon, EVERY_SECOND, TestCluster};
@@ -85,6 +85,137 @@ fn settings_from_before_the_restart_count() {
         cluster.advance(5_000);
         unsynced_lease(&cluster, &a, ALWAYS)
     });
+}
+
+/// The servers stop syncing while no daemon runs. The next daemon notes that, but the note stays in their page caches.
+fn weakened() -> (TestCluster, Daemon, [After; 3]) {
+    let (cluster, a) = founded(ALWAYS);
+    a.kill();
+    cluster.advance(600_000);
+    let (files, b) = (snapshots(&cluster), cluster.maintainer_with(3, settings()));
+    b.persists(Persistence::WEAKENED);
+    cluster.advance(5_000);
+    (cluster, b, files)
+}
+
+#[test]
+fn long_lease_waits_until_weaker_settings_are_on_disk() {
+    fails_only_without(Mutant::NoteNotSaved, || {
+        let (cluster, b, files) = weakened();
+        let (x, _) = first_long_lease(&cluster, &b);
+        b.kill();
+        power_cut(&cluster, files, &[]);
+        has_one_holder(&cluster, &newcomer(&cluster, ALWAYS), x.as_ref())
+    });
+}
+
+#[test]
+fn long_lease_is_granted_when_linux_has_written_the_weaker_settings() {
+    let (cluster, b, _) = weakened();
+    let tries = (0..20).position(|_| first_long_lease(&cluster, &b).0.is_some());
+    assert!(matches!(tries, Some(9..=12)), "{tries:?} tries of 4 s have failed");
+}
+
+#[test]
+#[ignore = "KNOWN FAULT: the files look like those of servers that synced until the power failed"]
+fn loss_is_reported_if_weaker_settings_are_not_on_disk_yet() {
+    let (cluster, b, files) = weakened();
+    add(&cluster, &b, 100);
+    b.kill();
+    power_cut(&cluster, files, &[]);
+    let c = newcomer(&cluster, ALWAYS);
+    cluster.advance(RECOVERED);
+    assert_eq!(c.cluster.history.count(EventKind::PossibleLoss), 1);
+}
+
+/// The servers come back with this data. Their statistics show its origin to the first handshake.
+fn come_back(cluster: &TestCluster, data: [After; 3], origin: fn(&mut Stats)) {
+    for ((node, server), data) in (0..).zip(&cluster.nodes.servers).zip(data) {
+        server.restart(data);
+        server.edit_stats(origin);
+        cluster.nodes.connect(node);
+    }
+}
+
+/// Replicas that lag take their masters' places. Or the servers load snapshots, and an operator switches their
+/// append-only files on. In both cases they sync each write when the recovery asks.
+#[test]
+fn replicas_and_snapshots_vouch_for_nothing() {
+    let origins: [fn(&mut Stats); 2] = [|stats| stats.replicated = 1, |stats| stats.rewrites = 1];
+    for (origin, restarts_again) in origins.into_iter().flat_map(|it| [(it, false), (it, true)]) {
+        fails_only_without(Mutant::ReplicasVouch, || {
+            let (cluster, a) = founded(ALWAYS);
+            let (x, before) = first_long_lease(&cluster, &a);
+            a.kill();
+            come_back(&cluster, before, origin);
+            if restarts_again {
+                power_cut(&cluster, SYNCED, &[]);
+            }
+            let b = newcomer(&cluster, ALWAYS);
+            has_one_holder(&cluster, &b, x.as_ref())?;
+            guarantee(b.cluster.history.count(EventKind::PossibleLoss) == 1, "it says that nothing was lost")
+        });
+    }
+}
+
+/// The mark of a copy ends with its incarnation.
+#[test]
+fn former_replicas_vouch_for_their_own_files() {
+    let (cluster, a) = founded(ALWAYS);
+    come_back(&cluster, SYNCED, |stats| stats.replicated = 1);
+    a.reconnect();
+    cluster.advance(RECOVERED);
+    assert!(!a.view().list.has_lost_nothing(), "{:?}", a.view());
+    power_cut(&cluster, SYNCED, &[&a]);
+    cluster.advance(RECOVERED);
+    assert!(a.view().list.has_lost_nothing(), "{:?}", a.view());
+    assert_eq!(a.cluster.history.count(EventKind::PossibleLoss), 1, "it reports the first loss again");
+}
+
+/// Daemon a is cut off during both recoveries. The one that has reported the loss dies in the second power cut.
+#[test]
+fn recovery_without_a_loss_does_not_hide_an_earlier_one() {
+    fails_only_without(Mutant::EarlierLossForgotten, || {
+        let (cluster, a) = founded(ALWAYS);
+        power_cut(&cluster, [After::Wiped, After::Wiped, After::Kept], &[]);
+        for id in [3, 4] {
+            let b = cluster.maintainer_with(id, settings());
+            b.persists(ALWAYS);
+            cluster.start_reports(&b);
+            cluster.advance(RECOVERED);
+            b.kill();
+            power_cut(&cluster, SYNCED, &[]);
+        }
+        let c = newcomer(&cluster, ALWAYS);
+        cluster.advance(RECOVERED);
+        assert!(c.view().list.has_lost_nothing(), "{:?}", c.view());
+        a.reconnect();
+        cluster.advance(5_000);
+        let has_reported = |daemon: &Daemon| daemon.cluster.history.count(EventKind::PossibleLoss) > 0;
+        guarantee(has_reported(&a) && has_reported(&c), "a status says only that nothing was lost")
+    });
+}
+
+/// Seven hours pass between the loss and the next recovery, with a daemon or without.
+#[test]
+fn loss_is_passed_on_until_daemons_have_reported_it_for_hours() {
+    for is_in_use in [true, false] {
+        let (cluster, a) = founded(ALWAYS);
+        power_cut(&cluster, [After::Wiped, After::Wiped, After::Kept], &[&a]);
+        cluster.advance(RECOVERED);
+        if !is_in_use {
+            a.kill();
+        }
+        cluster.jump_daemons(7 * 3_600);
+        (0..3).for_each(|node| cluster.nodes.jump(node, 7 * 3_600));
+        cluster.advance(3_000);
+        a.kill();
+        power_cut(&cluster, SYNCED, &[]);
+        let b = newcomer(&cluster, ALWAYS);
+        cluster.advance(RECOVERED);
+        assert!(b.view().list.has_lost_nothing(), "{:?}", b.view());
+        assert_eq!(b.cluster.history.count(EventKind::PossibleLoss), u64::from(!is_in_use));
+    }
 }
 
 #[test]

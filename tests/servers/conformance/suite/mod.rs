@@ -98,7 +98,10 @@ impl Default for EmbeddedSubject {
         let seconds = Arc::new(std::sync::atomic::AtomicU64::new(START));
         let clock = Arc::clone(&seconds);
         let now = move || clock.load(std::sync::atomic::Ordering::Relaxed) * 1_000_000;
-        Self { server: EmbeddedServer::new(1, Arc::new(now)), seconds }
+        let server = EmbeddedServer::new(1, Arc::new(now));
+        // The real server that it is compared with has not loaded an append-only file either.
+        server.edit_stats(|stats| stats.rewrites = 1);
+        Self { server, seconds }
     }
 }
 

@@ -100,15 +100,22 @@ impl ViewKeeper {
         (View { vid, grants, list }, change)
     }
 
-    /// Makes this the list that the daemon uses. Returns whether it is new.
-    pub(super) fn install(&mut self, cluster: &Cluster, view: &View, wait: Duration) -> bool {
+    /// Makes this the list that the daemon uses. It follows from the lists in `history`, the latest first. Returns
+    /// whether it is new.
+    pub(super) fn install(
+        &mut self,
+        cluster: &Cluster,
+        view: &View,
+        history: &[Ballot],
+        wait: Duration,
+    ) -> bool {
         if cluster.views.current().as_deref() == Some(view) {
             return false;
         }
         log(cluster, view, wait);
         cluster.list_backoff.reset();
         self.used = Some((view.list.id, view.vid));
-        record_events(cluster, view);
+        record_events(cluster, view, history);
         record_resize(cluster, view);
         let mut note = cluster.note.lock();
         match note.as_mut().filter(|_| self.prolongation(&view.list).is_some()) {
@@ -145,7 +152,7 @@ fn log(cluster: &Cluster, view: &View, wait: Duration) {
 }
 
 /// Records what a new list changes for the nodes, for operators.
-fn record_events(cluster: &Cluster, view: &View) {
+fn record_events(cluster: &Cluster, view: &View, history: &[Ballot]) {
     let before = cluster.views.current();
     for (node, entry) in view.list.nodes() {
         if !view.list.size().contains(node)
@@ -178,9 +185,11 @@ fn record_events(cluster: &Cluster, view: &View) {
     for node in view.members().filter(|node| cluster.is_reachable(view, *node)) {
         cluster.history.note(node, |notes| notes.key_loss = None);
     }
-    let is_new_recovery = before.is_none_or(|before| before.list.recovery != view.list.recovery);
+    let is_new_recovery = before.as_ref().is_none_or(|before| before.list.recovery != view.list.recovery);
     if view.list.loss != RecoveryLoss::None && is_new_recovery {
-        recovery::report_loss(cluster, &view.list);
+        let step = view.list.recovery.zip(before).map(|(stamp, before)| [stamp.ballot, before.vid]);
+        let knows_earlier = step.is_some_and(|step| history.windows(2).any(|pair| pair == step));
+        recovery::report_loss(cluster, &view.list, knows_earlier);
     }
 }
 

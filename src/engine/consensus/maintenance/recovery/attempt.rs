@@ -21,6 +21,10 @@ use crate::types::ids::NodeIndex;
 use crate::types::quorum::ClusterSize;
 use crate::types::token::Ballot;
 
+/// A recovery passes on the loss of an earlier one, unless daemons have reported that for this long. Their alert lasts
+/// as long.
+const LOSS_REPORTED_FOR: Duration = Duration::from_secs(6 * 3_600);
+
 /// Under which condition an attempt may go on.
 pub(super) enum Permission {
     /// The settings allow it, if these nodes take part.
@@ -124,7 +128,11 @@ impl Attempt<'_> {
             };
             Member { state, incarnation: rounds::fresh_incarnation(self.cluster) }
         });
+        let has_lost_earlier =
+            old.may_have_lost() && inquiry.in_use_since_recovery(ballot) < LOSS_REPORTED_FOR;
+        mutant!(EarlierLossForgotten, let has_lost_earlier = false);
         let ordinal = match outcome.loss {
+            RecoveryLoss::None if has_lost_earlier => MemberList::LOST_EARLIER,
             RecoveryLoss::None => MemberList::NOTHING_LOST,
             _ => outcome.cause.map_or(0, MemberList::ordinal_of),
         };

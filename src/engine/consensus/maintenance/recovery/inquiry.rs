@@ -81,6 +81,15 @@ impl Inquiry {
         self.list.is_recovering() && joins.any(|join| join.idle < STALLED_AFTER)
     }
 
+    /// The time from the list's recovery to the last report of a daemon, by wall clocks. `now` is a new ballot.
+    pub(super) fn in_use_since_recovery(&self, now: Ballot) -> Duration {
+        let peers = self.witnesses.0.iter().flat_map(|witness| &witness.reported.nodes);
+        let unused = peers.filter(|peer| peer.incarnation.is_some()).map(|peer| peer.unreached).min();
+        let stamp = self.list.recovery.filter(|_| !self.list.is_recovering());
+        let age = stamp.map_or(Duration::ZERO, |stamp| now.token.since(stamp.ballot.token));
+        age.saturating_sub(unused.unwrap_or(age))
+    }
+
     /// Names this outage, and what a recovery would keep and lose. Each outage ends with new incarnation ids.
     pub(super) fn plan_id(&self) -> String {
         let (list, verdict) = (&self.list, self.evidence.verdict());
@@ -110,9 +119,12 @@ fn holding(cluster: &Cluster, list: &MemberList, witnesses: &Witnesses, witness:
     mutant!(LossDenied, let sent = 0);
     // An adoption removes the reports, and gives the cluster another id.
     let has_served = sent > 0 && cluster.views.current().is_some_and(|view| view.list.id == list.id);
+    let is_copy = witness.reported.is_copy;
+    mutant!(ReplicasVouch, let is_copy = false);
     // The first attempt has checked where the server is, and its outcome stays.
     let is_known = list.is_recovering()
-        || witnesses.is_original(list, witness)
+        || !is_copy
+            && witnesses.is_original(list, witness)
             && (has_served || witnesses.have_heard_of(witness.node, incarnation));
     mutant!(CopiesVouch, let is_known = true);
     Holding::Kept(match (witness.incarnation == Some(incarnation), witness.reported.writes < sent) {

@@ -161,8 +161,9 @@ impl Recovery {
     }
 }
 
-/// Records and logs what the latest recovery may have lost.
-pub fn report_loss(cluster: &Cluster, list: &MemberList) {
+/// Records and logs what the latest recovery may have lost. A daemon that has used the list just before it has
+/// reported the earlier ones.
+pub fn report_loss(cluster: &Cluster, list: &MemberList, knows_earlier: bool) {
     let outcome = RecoveryOutcome::of(list);
     let text = match outcome.loss {
         RecoveryLoss::Everything => format!("the cluster was founded again: {outcome}"),
@@ -172,5 +173,10 @@ pub fn report_loss(cluster: &Cluster, list: &MemberList) {
     cluster.record_event(EventKind::Recovered, None, text.clone());
     if outcome.loss != RecoveryLoss::None {
         cluster.record_event(EventKind::PossibleLoss, None, text);
+    } else if list.may_have_lost() && !knows_earlier {
+        let text = "an earlier recovery or founding of this cluster may have lost acknowledged writes: the logs of the \
+                    daemons that ran then say when, and why";
+        tracing::error!("{text}");
+        cluster.record_event(EventKind::PossibleLoss, None, text.to_owned());
     }
 }

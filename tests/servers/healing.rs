@@ -53,7 +53,11 @@ impl GrantLog {
     fn extended(&self, held: &Held) {
         let (at, token) = (now(), held.lease.fencing_token);
         let mut claims = self.claims.lock().unwrap();
-        let claim = claims.get_mut(&held.lease.name).unwrap();
+        let Some(claim) = claims.get_mut(&held.lease.name).filter(|claim| claim.0 >= token) else {
+            // The grant came too late to count, so its holder relies on the lease only from now on.
+            drop(claims);
+            return self.granted(held);
+        };
         if claim.0 == token {
             claim.1 = held.valid_until;
         }
@@ -63,8 +67,9 @@ impl GrantLog {
     /// The holder no longer relies on its lease, and is about to release it.
     fn given_up(&self, held: &Held) {
         let mut claims = self.claims.lock().unwrap();
-        let claim = claims.get_mut(&held.lease.name).unwrap();
-        if claim.0 == held.lease.fencing_token {
+        if let Some(claim) =
+            claims.get_mut(&held.lease.name).filter(|claim| claim.0 == held.lease.fencing_token)
+        {
             claim.1 = now();
         }
     }

@@ -106,15 +106,18 @@ def no_quorum(stage: Stage) -> None:
         for node in stage.nodes[1:]:
             node.resume()
 
-    stage.begin()
-    outage(TTL / 4)
-    time.sleep(2 * TTL / 3)
+    # If the short outage hits an extension, `majorityd lock` has a sixth of the TTL for the next try. All clients
+    # try at that moment, and the daemons reconnect.
+    ttl = 2 * TTL
+    stage.begin(ttl=ttl)
+    outage(ttl / 4)
+    time.sleep(2 * ttl / 3)
     sizes = {track: len(track.output()) for track in stage.sound("lock", "worker")}
     stage.wait(sizes, lambda track: len(track.output()) > sizes[track], "the work goes on")
     for track in sizes:
         track.expect(len(track.journal.read()) == 1, track.journal.given_up())
-    stage.excuse(TTL + 1, may_overlap=False)
-    outage(TTL + 3)
+    stage.excuse(ttl + 1, may_overlap=False)
+    outage(ttl + 3)
     stage.wait_for_successors()
     stage.finish()
 

@@ -167,18 +167,18 @@ class Stage:
                     waiting.remove(track)
             time.sleep(0.2 if waiting else 0)
 
-    def begin(self, first: Sequence[str] | None = None, rival: Sequence[str] | None = None) -> None:
+    def begin(self, first: Sequence[str] | None = None, rival: Sequence[str] | None = None, ttl: int = TTL) -> None:
         """Each client gets a process at work and a rival that waits, for a lock and for an item."""
         self.add("lock", "worker")
-        self.start_work(lambda _: first or self.addresses)
+        self.start_work(lambda _: first or self.addresses, ttl)
         self.wait_for_work()
         self.start_rivals(lambda _: rival or self.addresses)
 
-    def start_work(self, addresses: Addresses) -> None:
+    def start_work(self, addresses: Addresses, ttl: int = TTL) -> None:
         for track in self.sound("worker"):
             self.put(track)
         for track in self.sound("lock", "worker"):
-            track.start(addresses(track))
+            track.start(addresses(track), ttl)
 
     def wait_for_work(self) -> None:
         self.wait(self.sound("lock", "worker"), lambda track: track.journal.read(), "the work begins")

@@ -11,9 +11,9 @@ use fred::types::{CustomCommand, FromValue, Value};
 use futures::TryFutureExt;
 
 use super::client::{info_field, is_unknown, reply_code};
+use crate::node::Persistence;
 use crate::node::keyspace::{AOF_KEY, REWRITTEN_KEY, WEAKENED_KEY};
-use crate::node::persistence::FileState;
-use crate::node::{Persistence, SyncPolicy};
+use crate::node::persistence::{FileState, MarkChange};
 use crate::types::ids::NodeIndex;
 
 /// Each rewrite forks the server, so one that has failed is repeated only after this many seconds.
@@ -22,6 +22,8 @@ const RETRY_AFTER: u64 = 60;
 const SECTIONS: [&str; 3] = ["server", "persistence", "commandstats"];
 /// A full server refuses `SET`, unless the same script has deleted something first.
 const SET_IF_FULL: &str = "redis.call('UNLINK', KEYS[1]) return redis.call('SET', KEYS[1], ARGV[1])";
+/// Removes all keys if the first one has this value. A late `UNLINK` could remove marks that were stored since.
+const UNLINK_IF: &str = "return redis.call('GET', KEYS[1]) == ARGV[1] and redis.call('UNLINK', unpack(KEYS))";
 
 /// The rewrites of a server at one moment. The one from just before a daemon's request is stored.
 #[derive(Debug, PartialEq, Eq)]
@@ -111,17 +113,18 @@ pub(super) async fn persistence(client: &Client) -> Result<Persistence, Error> {
             let has_failed = marked.as_ref() != Some(&run_id) && set(client, AOF_KEY, &run_id).await.is_err();
             if has_failed && marked.is_none() {
                 // No daemon would notice if it switched the file off, so none may rely on that file yet.
-                return Ok(Persistence { policy: None, file: FileState::Unsettled });
+                return Ok(Persistence { file: FileState::Unsettled, ..Persistence::UNKNOWN });
             }
         }
         (Some(false), run_id) if marked.is_some() => {
-            let is_rewritten =
-                requested.as_deref().and_then(Rewrites::parse).is_some_and(|it| it.next_has_succeeded(&info));
+            let succeeded =
+                requested.filter(|it| Rewrites::parse(it).is_some_and(|it| it.next_has_succeeded(&info)));
             // No recovery trusts a server without CONFIG, and its operator may be unable to rewrite the file. The mark
             // stays, because it may have that command again after a restart.
             let is_managed = lacks_config && marked != run_id;
-            if is_rewritten {
-                let _ = run::<Value>(client, "UNLINK", &[AOF_KEY, REWRITTEN_KEY, WEAKENED_KEY]).await;
+            if let Some(request) = succeeded {
+                let arguments = [UNLINK_IF, "3", REWRITTEN_KEY, AOF_KEY, WEAKENED_KEY, &request];
+                let _ = run::<Value>(client, "EVAL", &arguments).await;
             } else if !is_managed {
                 return Ok(Persistence::ABANDONED);
             }
@@ -129,16 +132,17 @@ pub(super) async fn persistence(client: &Client) -> Result<Persistence, Error> {
         _ => {}
     }
     let found = Persistence::of(|name| settings.get(name).cloned().or_else(|| info_field(&info, name)));
-    let is_weakened =
-        weakened.is_some() && has_file != Some(false) && found.policy == Some(SyncPolicy::Never);
-    Ok(if is_weakened { Persistence::WEAKENED } else { found })
+    let weakened = weakened.filter(|_| has_file != Some(false)).map(|mark| mark.parse().unwrap_or_default());
+    Ok(Persistence { weakened, ..found })
 }
 
 /// See [`Node::mark_weakened`](crate::node::Node::mark_weakened).
-pub(super) async fn mark_weakened(client: &Client, is_marked: bool) -> Result<Value, Error> {
-    match is_marked {
-        true => set(client, WEAKENED_KEY, "1").await,
-        false => run(client, "UNLINK", &[WEAKENED_KEY]).await,
+pub(super) async fn mark_weakened(client: &Client, change: MarkChange) -> Result<Value, Error> {
+    match change {
+        MarkChange::Store(mark) => set(client, WEAKENED_KEY, &mark.to_string()).await,
+        MarkChange::Remove(mark) => {
+            run(client, "EVAL", &[UNLINK_IF, "1", WEAKENED_KEY, &mark.to_string()]).await
+        }
     }
 }
 

@@ -48,6 +48,7 @@ pub use self::options::RedisOptions;
 use self::client::{Connected, Failure};
 use crate::node::handshake::{self, Inspection, Replicated, ServerRefusal, Welcome};
 use crate::node::keyspace::{MEMBERS_KEY, NODE_KEY, changes_channel, daemon_channel};
+use crate::node::persistence::MarkChange;
 use crate::node::plain_read::{PlainRead, PlainReadReply};
 use crate::node::storage::{DiskState, MemoryUse};
 use crate::node::wire::Batch;
@@ -293,8 +294,8 @@ impl Node for RedisNode {
         self.ask(move |live| async move { aof::rewrite(&live.client, node).await }).map(drop).boxed()
     }
 
-    fn mark_weakened(&self, is_marked: bool) -> BoxFuture<'static, bool> {
-        let marked = self.ask(move |live| async move { aof::mark_weakened(&live.client, is_marked).await });
+    fn mark_weakened(&self, change: MarkChange) -> BoxFuture<'static, bool> {
+        let marked = self.ask(move |live| async move { aof::mark_weakened(&live.client, change).await });
         marked.map(|result| result.is_ok()).boxed()
     }
 

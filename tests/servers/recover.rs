@@ -134,6 +134,24 @@ async fn until_rewritten(server: &RedisServer) {
     seen("the end of a rewrite", || async { is_idle().then_some(()) }).await;
 }
 
+/// A rewrite that the power cut has interrupted begins again at once.
+#[tokio::test]
+async fn rewrite_after_a_power_cut_is_no_loss() {
+    if RedisServer::are_managed() {
+        return println!("SKIPPED: managed servers have no BGREWRITEAOF");
+    }
+    let mut servers = durable_servers();
+    drop(serving(&servers, &[]).await);
+    power_cut(&mut servers);
+    for server in &servers {
+        server.command(&["BGREWRITEAOF"]);
+        until_rewritten(server).await;
+    }
+    let daemon = DaemonProcess::start(&addresses(&servers), &[]).await;
+    let status = until_status(&daemon, "the cluster was recovered").await;
+    assert!(status.contains("nothing was lost"), "{status}");
+}
+
 /// Their configuration lacks `appendonly yes`, and an operator sets it again before the recovery.
 #[tokio::test]
 async fn servers_that_have_loaded_snapshots_may_have_lost_writes() {

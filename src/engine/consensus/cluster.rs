@@ -350,7 +350,7 @@ impl Cluster {
                         format!("node {node} can't record that longer leases are allowed: {OLD_FILES}")
                     }
                     None => {
-                        "the nodes are still recording that longer leases are allowed, which takes up to 40 s \
+                        "the nodes are still recording that longer leases are allowed, which takes about 45 s \
                          after a change of their appendfsync: try again".to_owned()
                     }
                 }

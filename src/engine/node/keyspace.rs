@@ -33,7 +33,7 @@
 //! | `{majorityd}:stats` | string | field 15 of the node record, then the highest time in this run and the number of a [`KeyLoss`](super::key_loss::KeyLoss), or 0. Versions before 0.10 ignore it | a batch, about every second | – |
 //! | `{majorityd}:aof` | string | the latest `run_id` with which a daemon saw `appendonly yes`. Versions before 0.12 ignore it | a look at the settings | one that finds the old file rewritten |
 //! | `{majorityd}:rewritten` | string | `run_id`, `aof_rewrites`, `uptime_in_seconds` and the calls of `CONFIG SET`, from when a daemon last asked the server to rewrite the file that it has switched off. Versions before 0.13 ignore it | a look at the settings | one that finds the file in use, or rewritten |
-//! | `{majorityd}:weakened` | string | `1` while the disk may lack the member list that says that the server never syncs. Versions before 0.14.1 ignore it | a daemon, before it notes that | one that has seen the note for 40 s |
+//! | `{majorityd}:weakened` | string | a random number while the disk may lack the member list that says that the server never syncs. Versions before 0.14.1 ignore it | a daemon, before it notes that | one that has seen the note for 40 s |
 //! | `{majorityd}:copy` | string | the latest incarnation id that was kept aside for data which may have come from a master or a snapshot. Versions before 0.14.1 ignore it | the handshake | – |
 //! | `{majorityd}:probe` | string | nothing | `is-member.lua` | – |
 //! | `{majorityd}:sightings` | string | the latest 256 locations at which daemons found incarnation ids | `report` | – |

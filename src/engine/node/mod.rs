@@ -93,9 +93,9 @@ pub trait Node: Send + Sync + 'static {
         future::ready(()).boxed()
     }
 
-    /// Stores or removes the mark of a [weakened](persistence::FileState::Weakened) server. Returns whether that has
+    /// Stores or removes the mark of a [weakened](Persistence::weakened) server. Returns whether that has
     /// succeeded.
-    fn mark_weakened(&self, _is_marked: bool) -> BoxFuture<'static, bool> {
+    fn mark_weakened(&self, _change: persistence::MarkChange) -> BoxFuture<'static, bool> {
         future::ready(true).boxed()
     }
 

@@ -35,8 +35,15 @@ pub enum FileState {
     /// The server had a file, and now runs without it. A restart may load it again, and nothing in it says that it
     /// is old.
     Abandoned,
-    /// The server has stopped syncing its file. The part that is on disk may not say so yet.
-    Weakened,
+}
+
+/// A change to the mark of a [weakened](Persistence::weakened) server. Marks are random numbers.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum MarkChange {
+    /// Replaces any other mark.
+    Store(u64),
+    /// Leaves any other mark: this call may arrive after the server has been weakened again.
+    Remove(u64),
 }
 
 /// How well a server's latest writes are protected against a power cut.
@@ -46,21 +53,22 @@ pub struct Persistence {
     pub policy: Option<SyncPolicy>,
     /// The state of the file at this moment.
     pub file: FileState,
+    /// Its mark, if it has stopped syncing its file, and the part that is on disk may not say so yet. The mark stays if
+    /// it syncs again.
+    pub weakened: Option<u64>,
 }
 
 impl Persistence {
     /// The settings that [`Persistence::of`] asks for.
     pub const SETTINGS: [&str; 3] = ["appendfsync", "no-appendfsync-on-rewrite", "io-threads"];
     /// A server whose file is [abandoned](FileState::Abandoned).
-    pub const ABANDONED: Self = Self { policy: Some(SyncPolicy::Never), file: FileState::Abandoned };
-    /// A server whose settings were [weakened](FileState::Weakened).
-    pub const WEAKENED: Self = Self { policy: Some(SyncPolicy::Never), file: FileState::Weakened };
+    pub const ABANDONED: Self = Self { file: FileState::Abandoned, ..Self::idle(SyncPolicy::Never) };
     /// A server that shows nothing.
-    pub const UNKNOWN: Self = Self { policy: None, file: FileState::Idle };
+    pub const UNKNOWN: Self = Self { policy: None, file: FileState::Idle, weakened: None };
 
     /// An idle server with this policy.
     pub const fn idle(policy: SyncPolicy) -> Self {
-        Self { policy: Some(policy), file: FileState::Idle }
+        Self { policy: Some(policy), ..Self::UNKNOWN }
     }
 
     /// `value_of` returns a field of `INFO` or one of [`Persistence::SETTINGS`]; `None` if the server hides it.
@@ -91,7 +99,7 @@ impl Persistence {
             (Some("always" | "everysec"), Some(false)) => Some(SyncPolicy::EverySecond),
             _ => None,
         };
-        Self { policy, file }
+        Self { policy, file, weakened: None }
     }
 
     /// The policy, if the file follows it at this moment.
@@ -154,7 +162,7 @@ mod tests {
             ("aof_rewrite_in_progress=", None, Idle),
             ("aof_pending_bio_fsync=", None, Idle),
         ] {
-            assert_eq!(with(changes), Persistence { policy, file }, "{changes}");
+            assert_eq!(with(changes), Persistence { policy, file, weakened: None }, "{changes}");
         }
     }
 }

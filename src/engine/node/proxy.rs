@@ -6,6 +6,7 @@
 use std::sync::Arc;
 
 use crate::node::embedded::EmbeddedNode;
+use crate::node::persistence::MarkChange;
 use crate::node::plain_read::{PlainRead, PlainReadReply};
 use crate::node::storage::MemoryUse;
 use crate::node::wire::Batch;
@@ -58,7 +59,7 @@ pub trait NodeProxy: Send + Sync + 'static {
     fn rewrite_file(&self) {}
 
     /// See [`Node::mark_weakened`].
-    fn set_weakened(&self, _is_marked: bool) {}
+    fn set_weakened(&self, _change: MarkChange) {}
 
     /// The memory that the node reports.
     fn reported_memory(&self) -> Option<MemoryUse> {
@@ -113,8 +114,8 @@ impl<P: NodeProxy> Node for ProxiedNode<P> {
         future::ready(()).boxed()
     }
 
-    fn mark_weakened(&self, is_marked: bool) -> BoxFuture<'static, bool> {
-        self.0.set_weakened(is_marked);
+    fn mark_weakened(&self, change: MarkChange) -> BoxFuture<'static, bool> {
+        self.0.set_weakened(change);
         future::ready(true).boxed()
     }
 

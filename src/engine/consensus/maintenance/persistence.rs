@@ -15,11 +15,10 @@ use crate::consensus::members::MemberList;
 use crate::consensus::members::change::MemberChange;
 use crate::consensus::members::list_state::ListAnswer;
 use crate::node::operation::Record;
-use crate::node::persistence::{FileState, OLD_FILES};
+use crate::node::persistence::{FileState, MarkChange, OLD_FILES};
 use crate::node::{Persistence, SyncPolicy};
 use crate::runtime::{Moment, mutant};
-use crate::types::ids::NodeIndex;
-use crate::types::token::Ballot;
+use crate::types::ids::{Incarnation, NodeIndex};
 
 /// Longer than it takes Redis to begin an `fsync` after a write.
 const BEGINS_WITHIN: Duration = Duration::from_millis(1_250);
@@ -44,9 +43,16 @@ pub struct PersistenceCheck {
     policies: Vec<(NodeIndex, SyncPolicy)>,
     /// The nodes that had an abandoned file then, and have not been asked to rewrite it since.
     unrewritten: Vec<NodeIndex>,
-    /// The nodes that were [weakened](FileState::Weakened) then. For each that has the note of it: its list, and since
-    /// when it has had that.
-    weakened: BTreeMap<NodeIndex, Option<(Ballot, Moment)>>,
+    /// The nodes that were [weakened](Persistence::weakened) then.
+    weakened: BTreeMap<NodeIndex, WeakenedNode>,
+}
+
+struct WeakenedNode {
+    mark: u64,
+    /// The incarnation in which it has the note of its policy.
+    noted_in: Option<Incarnation>,
+    /// The first look after that which has found its file in use. During a first rewrite, a restart would load the old one.
+    written_by: Option<Moment>,
 }
 
 /// Whether writes are on disk.
@@ -87,7 +93,8 @@ impl PersistenceCheck {
                     && list.counts(node, answer.incarnation)
             });
             let is_at_once = saves_at_once(list, node, disk);
-            let is_idle = has_list && disk.file == FileState::Idle && disk.policy != Some(SyncPolicy::Never);
+            let may_sync = disk.policy != Some(SyncPolicy::Never) && !awaits_note(list, node, disk);
+            let is_idle = has_list && disk.file == FileState::Idle && may_sync;
             let behind = witness.reported.clock_behind;
             mutant!(SetbackSyncs, let behind = Duration::ZERO);
             let is_synced = is_idle && asked >= self.saved_from(node, clock.now(), behind);
@@ -119,12 +126,13 @@ impl PersistenceCheck {
             // The mark comes first, so that no daemon sees the note without it.
             let is_weakened =
                 policy == SyncPolicy::Never && list.has_evidence() && list.noted_policy(node) != policy;
+            let mark = || MarkChange::Store(cluster.runtime.entropy.next_u64());
             match cluster.batcher(node).filter(|_| is_weakened) {
-                Some(link) if !link.node().mark_weakened(true).await => {}
+                Some(link) if !link.node().mark_weakened(mark()).await => {}
                 Some(_) | None => policies.push((node, policy)),
             }
         }
-        let change = MemberChange::NotePolicies(policies);
+        let change = MemberChange::NotePolicies { was: list.leases.mark, policies };
         change.apply(list).map(|_| change)
     }
 
@@ -146,15 +154,17 @@ impl PersistenceCheck {
     async fn confirm_weak_policies(&mut self, cluster: &Cluster, list: &MemberList, answers: &[ListAnswer]) {
         let now = cluster.runtime.clock.now();
         for answer in answers.iter().filter(|answer| list.counts(answer.node, answer.incarnation)) {
-            let Some(noted) = self.weakened.get_mut(&answer.node) else { continue };
+            let Some(node) = self.weakened.get_mut(&answer.node) else { continue };
             let has_note =
                 answer.list().is_some_and(|own| own.noted_policy(answer.node) == SyncPolicy::Never);
-            let vid = answer.record.as_ref().map(|record| record.vid).filter(|_| has_note);
-            // A list in between may have lacked the note.
-            *noted = noted.filter(|(earlier, _)| Some(*earlier) == vid).or(vid.map(|vid| (vid, now)));
-            let is_on_disk = noted.is_some_and(|(_, since)| now.since(since) > WRITTEN_BACK_WITHIN);
+            // If a list in between has lacked the note, the server has another mark.
+            let noted_in = answer.incarnation.filter(|_| has_note);
+            if node.noted_in != noted_in {
+                (node.noted_in, node.written_by) = (noted_in, None);
+            }
+            let is_on_disk = node.written_by.is_some_and(|since| now.since(since) > WRITTEN_BACK_WITHIN);
             if is_on_disk && let Some(link) = cluster.batcher(answer.node) {
-                link.node().mark_weakened(false).await;
+                link.node().mark_weakened(MarkChange::Remove(node.mark)).await;
             }
         }
     }
@@ -166,10 +176,7 @@ impl PersistenceCheck {
         let abandoned = disks.iter().filter(|(_, disk)| disk.file == FileState::Abandoned);
         self.unrewritten = abandoned.map(|(node, _)| *node).collect();
         for (node, disk) in &disks {
-            match disk.file == FileState::Weakened {
-                true => _ = self.weakened.entry(*node).or_default(),
-                false => _ = self.weakened.remove(node),
-            }
+            self.follow_mark(*node, *disk, cluster.runtime.clock.now());
             let has_old_files = disk.file == FileState::Abandoned;
             if has_old_files && !cluster.history.notes(*node).has_old_files {
                 tracing::warn!(node = node.0, "{OLD_FILES}");
@@ -180,6 +187,17 @@ impl PersistenceCheck {
         let pause = if are_hidden { HIDDEN_SETTINGS_EVERY } else { SETTINGS_EVERY };
         self.settings_due = cluster.runtime.clock.now() + pause;
         disks
+    }
+
+    fn follow_mark(&mut self, node: NodeIndex, disk: Persistence, now: Moment) {
+        let earlier = self.weakened.remove(&node);
+        let Some(mark) = disk.weakened else { return };
+        let new = WeakenedNode { mark, noted_in: None, written_by: None };
+        let mut weakened = earlier.filter(|earlier| earlier.mark == mark).unwrap_or(new);
+        if weakened.noted_in.is_some() && disk.file != FileState::Unsettled {
+            weakened.written_by.get_or_insert(now);
+        }
+        self.weakened.insert(node, weakened);
     }
 
     /// Notes that a node's file is idle `now`. Returns from when on an idle file shows that the list is on disk.
@@ -201,15 +219,21 @@ fn saves_at_once(list: &MemberList, node: NodeIndex, disk: Persistence) -> bool 
         }
     );
     mutant!(OldFilesTrusted, let disk = Persistence { file: FileState::Idle, ..disk });
-    let awaits_note = disk.file == FileState::Weakened && list.has_evidence();
-    mutant!(NoteNotSaved, let awaits_note = false);
     match disk.settled_policy() {
         // The note of its policy reaches that file only by a rewrite, which may fail.
         _ if disk.file == FileState::Abandoned => false,
-        _ if awaits_note => false,
+        _ if awaits_note(list, node, disk) => false,
         Some(SyncPolicy::Always) => true,
         // A restart may bring back other settings. Then only the list tells the recovery about these.
         Some(SyncPolicy::Never) => !list.has_evidence() || list.noted_policy(node) == SyncPolicy::Never,
         Some(SyncPolicy::EverySecond) | None => false,
     }
+}
+
+/// Whether a node has stopped syncing, and its disk may not say so yet. A daemon that may not read the settings takes the
+/// policy from the list.
+fn awaits_note(list: &MemberList, node: NodeIndex, disk: Persistence) -> bool {
+    mutant!(NoteNotSaved, return false);
+    let policy = disk.policy.unwrap_or(list.noted_policy(node));
+    disk.weakened.is_some() && policy == SyncPolicy::Never && list.has_evidence()
 }

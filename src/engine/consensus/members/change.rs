@@ -112,7 +112,13 @@ pub enum MemberChange {
         running_ms: u64,
     },
     /// Notes when nodes sync their writes.
-    NotePolicies(Vec<(NodeIndex, SyncPolicy)>),
+    NotePolicies {
+        /// The mark of the limits in the list that the change was meant for. Each note changes it. A late note could
+        /// call a node weak that was not marked for it, because that list called it weak already.
+        was: u64,
+        /// The policies of the nodes.
+        policies: Vec<(NodeIndex, SyncPolicy)>,
+    },
     /// Gives the same list a new vid, so that rounds under way count their answers again.
     Renew,
     /// Allows daemons to store more.
@@ -157,7 +163,7 @@ impl std::fmt::Display for MemberChange {
                 "the wait after the recovery lasts {}, because the files lacked the latest member list",
                 duration_as_text(Duration::from_millis(*running_ms))
             ),
-            MemberChange::NotePolicies(_) => f.write_str("the persistence of the nodes was noted"),
+            MemberChange::NotePolicies { .. } => f.write_str("the persistence of the nodes was noted"),
             MemberChange::Renew => f.write_str("the list was renewed"),
             MemberChange::RaiseLevel(level) => write!(f, "the cluster has level {}", level.number),
             MemberChange::RaiseTtl { ttl_max_ms } => {
@@ -279,8 +285,12 @@ impl MemberChange {
                     list.leases = list.leases.uncertain(running, list.leases.mark.wrapping_add(1));
                 }
             }
-            MemberChange::NotePolicies(policies) => {
+            MemberChange::NotePolicies { was, policies } => {
                 policies.iter().for_each(|(node, policy)| list.note_policy(*node, *policy));
+                if old.leases.mark != *was || list == *old {
+                    return None;
+                }
+                list.leases.mark = was.wrapping_add(1);
             }
             MemberChange::Renew => return (!list.founding).then_some(list),
             MemberChange::RaiseLevel(level) if level.number > list.level.number => list.level = level.clone(),
@@ -384,6 +394,20 @@ mod tests {
         assert!(joining.is_drained(node));
         let end = |id| MemberChange::EndAbsence { node, incarnation: Incarnation(id) }.apply(&joining);
         assert_eq!((end(9).unwrap().absences, end(8)), (vec![], None));
+    }
+
+    #[test]
+    fn late_note_of_policies_is_dropped() {
+        let note = |list: &MemberList, policy| MemberChange::NotePolicies {
+            was: list.leases.mark,
+            policies: vec![(NodeIndex(0), policy)],
+        };
+        let strong = MemberList { level: ClusterLevel::latest(), ..list() };
+        let late = note(&strong, SyncPolicy::Never);
+        let weak = late.apply(&strong).unwrap();
+        assert_eq!(note(&weak, SyncPolicy::Never).apply(&weak), None, "nothing has changed");
+        let strong_again = note(&weak, SyncPolicy::Always).apply(&weak).unwrap();
+        assert_eq!(late.apply(&strong_again), None);
     }
 
     #[test]

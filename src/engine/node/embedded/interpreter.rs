@@ -48,8 +48,8 @@ pub struct Stats {
     pub commands: u64,
     /// `total_net_repl_input_bytes`. It also stands for `master_replid2`.
     pub replicated: u64,
-    /// `aof_rewrites`.
-    pub rewrites: u64,
+    /// A text in INFO, and what the server shows instead.
+    pub reworded: Option<(&'static str, &'static str)>,
     /// The bytes that MGET has returned to scripts. INFO does not show them.
     pub bytes_read: usize,
 }
@@ -87,14 +87,18 @@ impl Store {
     /// The fields of INFO that the scripts read, from all sections.
     fn info(&self) -> String {
         let id = self.replication_id();
-        let Stats { policy, evicted, changes, commands, replicated, rewrites, .. } = self.stats;
-        format!(
+        let Stats { policy, evicted, changes, commands, replicated, reworded, .. } = self.stats;
+        let info = format!(
             "role:master\r\nmaster_replid:{id}\r\nmaster_replid2:{replicated:040x}\r\nevicted_keys:{evicted}\r\n\
              maxmemory_policy:{}\r\ncmdstat_config|set:calls={changes}\r\ntotal_commands_processed:{commands}\r\n\
-             total_net_repl_input_bytes:{replicated}\r\naof_enabled:1\r\naof_rewrites:{rewrites}\r\n\
+             total_net_repl_input_bytes:{replicated}\r\naof_enabled:1\r\naof_rewrites:0\r\n\
              aof_rewrite_scheduled:0\r\n",
             policy.unwrap_or("noeviction")
-        )
+        );
+        match reworded {
+            Some((usual, shown)) => info.replace(usual, shown),
+            None => info,
+        }
     }
 
     fn run(&mut self, name: &[u8], args: &[Bytes]) -> Resp {

@@ -38,6 +38,7 @@ use majorityd_engine::kv::{KeySettings, Keys};
 use majorityd_engine::lock::{AcquireRequest, Acquisition, Lease, LockError, LockSettings, Locks, Terms};
 use majorityd_engine::node::embedded::{After, EmbeddedNode, Keyspace};
 use majorityd_engine::node::operation::{Answer, Operation, RegisterKey};
+use majorityd_engine::node::persistence::MarkChange;
 use majorityd_engine::node::proxy::{NodeProxy, Pending, ProxiedRequest, as_node};
 use majorityd_engine::node::storage::MemoryUse;
 use majorityd_engine::node::wire::Batch;
@@ -121,8 +122,8 @@ struct TestConnection {
     persistence: Mutex<Persistence>,
     /// The file that the server has written at the daemon's request.
     rewritten: Mutex<Option<Keyspace>>,
-    /// Whether the daemon has marked the server. Only then does it show [`Persistence::WEAKENED`].
-    is_weakened: Mutex<bool>,
+    /// The daemon's mark on the server. It shows this one if the test has set the mark 0.
+    weakened: Mutex<Option<u64>>,
     memory: Mutex<Option<MemoryUse>>,
 }
 
@@ -173,7 +174,7 @@ impl NodeProxy for TestConnection {
 
     fn reported_persistence(&self) -> Persistence {
         match *lock(&self.persistence) {
-            Persistence::WEAKENED if !*lock(&self.is_weakened) => Persistence::idle(SyncPolicy::Never),
+            disk if disk.weakened == Some(0) => Persistence { weakened: *lock(&self.weakened), ..disk },
             persistence => persistence,
         }
     }
@@ -182,8 +183,11 @@ impl NodeProxy for TestConnection {
         lock(&self.rewritten).get_or_insert_with(|| self.inner.server().keyspace());
     }
 
-    fn set_weakened(&self, is_marked: bool) {
-        *lock(&self.is_weakened) = is_marked;
+    fn set_weakened(&self, change: MarkChange) {
+        match change {
+            MarkChange::Store(mark) => *lock(&self.weakened) = Some(mark),
+            MarkChange::Remove(mark) => _ = lock(&self.weakened).take_if(|stored| *stored == mark),
+        }
     }
 
     fn reported_memory(&self) -> Option<MemoryUse> {
@@ -391,7 +395,7 @@ impl TestCluster {
                 plain_reads: Mutex::default(),
                 persistence: Mutex::new(Persistence::UNKNOWN),
                 rewritten: Mutex::default(),
-                is_weakened: Mutex::default(),
+                weakened: Mutex::default(),
                 memory: Mutex::default(),
             })
         };

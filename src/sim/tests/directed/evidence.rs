@@ -4,9 +4,10 @@ use majorityd_engine::consensus::members::EventKind;
 use majorityd_engine::lock::Lease;
 use majorityd_engine::node::Persistence;
 use majorityd_engine::node::embedded::{After, Stats};
+use majorityd_engine::node::persistence::FileState;
 use majorityd_engine::runtime::mutant::Mutant;
 
-use super::cluster::{ALWAYS, Daemon, EVERY_SECOND, TestCluster};
+use super::cluster::{ALWAYS, Daemon, EVERY_SECOND, NEVER, TestCluster};
 use super::daemons::not_both;
 use super::lease_limits::{founded, settings};
 use super::losses::{add, snapshots};
@@ -87,39 +88,67 @@ fn settings_from_before_the_restart_count() {
     });
 }
 
+const WEAKENED: Persistence = Persistence { weakened: Some(0), ..NEVER };
+
 /// The servers stop syncing while no daemon runs. The next daemon notes that, but the note stays in their page caches.
-fn weakened() -> (TestCluster, Daemon, [After; 3]) {
+fn weakened(persistence: Persistence) -> (TestCluster, Daemon, [After; 3]) {
     let (cluster, a) = founded(ALWAYS);
     a.kill();
     cluster.advance(600_000);
     let (files, b) = (snapshots(&cluster), cluster.maintainer_with(3, settings()));
-    b.persists(Persistence::WEAKENED);
+    b.persists(persistence);
     cluster.advance(5_000);
     (cluster, b, files)
 }
 
 #[test]
 fn long_lease_waits_until_weaker_settings_are_on_disk() {
-    fails_only_without(Mutant::NoteNotSaved, || {
-        let (cluster, b, files) = weakened();
-        let (x, _) = first_long_lease(&cluster, &b);
-        b.kill();
-        power_cut(&cluster, files, &[]);
-        has_one_holder(&cluster, &newcomer(&cluster, ALWAYS), x.as_ref())
-    });
+    let first_rewrite = Persistence { file: FileState::Unsettled, ..WEAKENED };
+    let without_config = Persistence { policy: None, ..WEAKENED };
+    for (noted, later, after_ms) in
+        [(WEAKENED, WEAKENED, 0), (WEAKENED, without_config, 0), (first_rewrite, first_rewrite, 100_000)]
+    {
+        fails_only_without(Mutant::NoteNotSaved, || {
+            let (cluster, b, files) = weakened(noted);
+            b.persists(later);
+            cluster.advance(after_ms);
+            let (x, _) = first_long_lease(&cluster, &b);
+            b.kill();
+            power_cut(&cluster, files, &[]);
+            has_one_holder(&cluster, &newcomer(&cluster, ALWAYS), x.as_ref())
+        });
+    }
 }
 
 #[test]
 fn long_lease_is_granted_when_linux_has_written_the_weaker_settings() {
-    let (cluster, b, _) = weakened();
-    let tries = (0..20).position(|_| first_long_lease(&cluster, &b).0.is_some());
-    assert!(matches!(tries, Some(9..=12)), "{tries:?} tries of 4 s have failed");
+    for has_restarts in [false, true] {
+        let (cluster, b, _) = weakened(WEAKENED);
+        let tries = (0..20).position(|number| {
+            if has_restarts && number % 5 == 0 {
+                cluster.restart(2, After::Kept, &[&b]);
+            }
+            first_long_lease(&cluster, &b).0.is_some()
+        });
+        assert!(
+            matches!(tries, Some(9..=12)),
+            "{tries:?} tries of 4 s have failed; restarts: {has_restarts}"
+        );
+    }
+}
+
+/// The servers don't sync, and no daemon may read that. The restart changes both.
+#[test]
+#[ignore = "KNOWN FAULT: the files look like those of servers that synced until the power failed"]
+fn lock_has_one_holder_if_weaker_settings_were_hidden() {
+    let (cluster, a) = founded(DiskSettings::HIDDEN.persistence(false));
+    assert_eq!(unsynced_lease(&cluster, &a, ALWAYS), Ok(()));
 }
 
 #[test]
 #[ignore = "KNOWN FAULT: the files look like those of servers that synced until the power failed"]
 fn loss_is_reported_if_weaker_settings_are_not_on_disk_yet() {
-    let (cluster, b, files) = weakened();
+    let (cluster, b, files) = weakened(WEAKENED);
     add(&cluster, &b, 100);
     b.kill();
     power_cut(&cluster, files, &[]);
@@ -129,10 +158,10 @@ fn loss_is_reported_if_weaker_settings_are_not_on_disk_yet() {
 }
 
 /// The servers come back with this data. Their statistics show its origin to the first handshake.
-fn come_back(cluster: &TestCluster, data: [After; 3], origin: fn(&mut Stats)) {
+fn come_back(cluster: &TestCluster, data: [After; 3], origin: impl Fn(&mut Stats)) {
     for ((node, server), data) in (0..).zip(&cluster.nodes.servers).zip(data) {
         server.restart(data);
-        server.edit_stats(origin);
+        server.edit_stats(&origin);
         cluster.nodes.connect(node);
     }
 }
@@ -141,13 +170,24 @@ fn come_back(cluster: &TestCluster, data: [After; 3], origin: fn(&mut Stats)) {
 /// append-only files on. In both cases they sync each write when the recovery asks.
 #[test]
 fn replicas_and_snapshots_vouch_for_nothing() {
-    let origins: [fn(&mut Stats); 2] = [|stats| stats.replicated = 1, |stats| stats.rewrites = 1];
+    let origins = [
+        ("aof_enabled:1", "aof_enabled:0"),
+        ("aof_rewrites:0", "aof_rewrites:1"),
+        ("aof_rewrite_scheduled:0", "aof_rewrite_scheduled:1"),
+        ("master_replid2:0", "master_replid2:7"),
+        ("repl_input_bytes:0", "repl_input_bytes:7"),
+        ("cmdstat_", "cmdstat_replicaof:calls=1\r\ncmdstat_"),
+        ("cmdstat_", "cmdstat_slaveof:calls=1\r\ncmdstat_"),
+        ("cmdstat_", "cmdstat_config|resetstat:calls=1\r\ncmdstat_"),
+        // Hidden statistics rule nothing out.
+        ("cmdstat_", ""),
+    ];
     for (origin, restarts_again) in origins.into_iter().flat_map(|it| [(it, false), (it, true)]) {
         fails_only_without(Mutant::ReplicasVouch, || {
             let (cluster, a) = founded(ALWAYS);
             let (x, before) = first_long_lease(&cluster, &a);
             a.kill();
-            come_back(&cluster, before, origin);
+            come_back(&cluster, before, |stats| stats.reworded = Some(origin));
             if restarts_again {
                 power_cut(&cluster, SYNCED, &[]);
             }
@@ -156,6 +196,32 @@ fn replicas_and_snapshots_vouch_for_nothing() {
             guarantee(b.cluster.history.count(EventKind::PossibleLoss) == 1, "it says that nothing was lost")
         });
     }
+}
+
+/// The replicas lose their masters in the middle of a recovery, and take over much later.
+#[test]
+fn copy_from_the_middle_of_a_recovery_vouches_for_nothing() {
+    fails_only_without(Mutant::ReplicasVouch, || {
+        let (cluster, a) = founded(ALWAYS);
+        power_cut(&cluster, SYNCED, &[&a]);
+        let is_recovering = (0..RECOVERED / 5).any(|_| {
+            a.resume();
+            a.pause_after_calls(1);
+            cluster.advance(5);
+            let lists = cluster.nodes.lists(&[0, 1, 2]);
+            lists.iter().all(|answer| answer.list().is_some_and(|list| list.is_recovering()))
+        });
+        assert!(is_recovering, "the recovery has begun");
+        let copies = snapshots(&cluster);
+        a.resume();
+        cluster.advance(30_000);
+        let (x, _) = first_long_lease(&cluster, &a);
+        a.kill();
+        come_back(&cluster, copies, |stats| stats.replicated = 1);
+        let b = newcomer(&cluster, ALWAYS);
+        has_one_holder(&cluster, &b, x.as_ref())?;
+        guarantee(b.cluster.history.count(EventKind::PossibleLoss) == 1, "it says that nothing was lost")
+    });
 }
 
 /// The mark of a copy ends with its incarnation.

@@ -100,7 +100,7 @@ impl Default for EmbeddedSubject {
         let now = move || clock.load(std::sync::atomic::Ordering::Relaxed) * 1_000_000;
         let server = EmbeddedServer::new(1, Arc::new(now));
         // The real server that it is compared with has not loaded an append-only file either.
-        server.edit_stats(|stats| stats.rewrites = 1);
+        server.edit_stats(|stats| stats.reworded = Some(("aof_enabled:1", "aof_enabled:0")));
         Self { server, seconds }
     }
 }

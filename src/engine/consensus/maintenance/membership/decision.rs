@@ -140,7 +140,7 @@ pub(super) fn is_routine(change: &MemberChange) -> bool {
         MemberChange::RaiseTtl { .. }
             | MemberChange::LimitLeases { .. }
             | MemberChange::NoteWaited { .. }
-            | MemberChange::NotePolicies(_)
+            | MemberChange::NotePolicies { .. }
     )
 }
 

@@ -121,11 +121,11 @@ fn holding(cluster: &Cluster, list: &MemberList, witnesses: &Witnesses, witness:
     let has_served = sent > 0 && cluster.views.current().is_some_and(|view| view.list.id == list.id);
     let is_copy = witness.reported.is_copy;
     mutant!(ReplicasVouch, let is_copy = false);
-    // The first attempt has checked where the server is, and its outcome stays.
-    let is_known = list.is_recovering()
-        || !is_copy
-            && witnesses.is_original(list, witness)
-            && (has_served || witnesses.have_heard_of(witness.node, incarnation));
+    let is_in_place = witnesses.is_original(list, witness)
+        && (has_served || witnesses.have_heard_of(witness.node, incarnation));
+    // The first attempt has checked where the server is, and its outcome stays. But a copy may be from the middle of a
+    // recovery that has ended long ago.
+    let is_known = !is_copy && (list.is_recovering() || is_in_place);
     mutant!(CopiesVouch, let is_known = true);
     Holding::Kept(match (witness.incarnation == Some(incarnation), witness.reported.writes < sent) {
         // The gate checks the count of a server that has not restarted, and calls may have raised it since.

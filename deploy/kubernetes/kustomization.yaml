@@ -33,7 +33,7 @@ configMapGenerator:
 images:
   - name: majorityd
     newName: majorityd
-    newTag: 0.14.1
+    newTag: 0.14.2
   - name: redis
     newName: redis
     newTag: 7-bookworm

@@ -86,6 +86,17 @@ async fn settings_that_a_restart_undoes_still_count() {
     expect_long_wait_and_possible_loss(&servers).await;
 }
 
+/// Ends the daemon after it has reported the servers. Without that, no recovery would trust their files.
+async fn serve_for_a_while(servers: &[RedisServer]) {
+    let _daemon = serving(servers, &[("locks.ttl_max", "1h")]).await;
+    // The first report may have begun before the founding.
+    for server in [servers, servers].into_iter().flatten() {
+        let report = || server.command(&["GET", "{majorityd}:seen"]);
+        let earlier = report();
+        seen("a report", || async { (report() != earlier).then_some(()) }).await;
+    }
+}
+
 /// Starts a daemon on servers that sync each write now, but may lack some.
 async fn expect_long_wait_and_possible_loss(servers: &[RedisServer]) {
     let daemon = DaemonProcess::start(&addresses(servers), &[("locks.ttl_max", "1h")]).await;
@@ -99,7 +110,7 @@ async fn failover_of_a_majority_may_have_lost_writes() {
         return println!("SKIPPED: managed servers have no REPLICAOF");
     }
     let (mut servers, copies) = (durable_servers(), durable_servers());
-    drop(serving(&servers, &[("locks.ttl_max", "1h")]).await);
+    serve_for_a_while(&servers).await;
     let copy = async |from: &RedisServer, to: &RedisServer| {
         from.command(&["CONFIG", "SET", "repl-diskless-sync-delay", "0"]);
         to.command(&["REPLICAOF", "127.0.0.1", &from.port().to_string()]);
@@ -122,7 +133,7 @@ async fn replicas_that_have_restarted_may_have_lost_writes() {
         return println!("SKIPPED: managed servers have no REPLICAOF");
     }
     let mut servers = durable_servers();
-    drop(serving(&servers, &[("locks.ttl_max", "1h")]).await);
+    serve_for_a_while(&servers).await;
     power_cut(&mut servers);
     servers.iter().for_each(RedisServer::replicate);
     expect_long_wait_and_possible_loss(&servers).await;
@@ -141,7 +152,7 @@ async fn rewrite_after_a_power_cut_is_no_loss() {
         return println!("SKIPPED: managed servers have no BGREWRITEAOF");
     }
     let mut servers = durable_servers();
-    drop(serving(&servers, &[]).await);
+    serve_for_a_while(&servers).await;
     power_cut(&mut servers);
     for server in &servers {
         server.command(&["BGREWRITEAOF"]);
@@ -166,7 +177,7 @@ async fn servers_that_have_loaded_snapshots_may_have_lost_writes() {
     for server in &servers {
         switch_on(server).await;
     }
-    drop(serving(&servers, &[("locks.ttl_max", "1h")]).await);
+    serve_for_a_while(&servers).await;
     for server in &mut servers {
         server.restart(Data::Kept);
         switch_on(server).await;

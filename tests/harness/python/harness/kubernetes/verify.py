@@ -48,10 +48,10 @@ class Verify:
         # The deadline stops the pod with SIGTERM. Deleting it would also remove its log, and with it the report.
         self._client.kubectl("patch", "pod", self._pod, '--patch={"spec": {"activeDeadlineSeconds": 1}}')
         wait(self._has_ended, f"{self._pod} has ended")
-        log = self._log()
+        # The end of the log can come after the container has ended.
+        printed = wait(lambda: re.search(r"(?ms)^\{$.*^\}$", self._log()), f"{self._pod} has printed its report")
         self._client.kubectl("delete", "pod", self._pod)
-        expect("\n{\n" in log, f"{self._pod} has printed no report:\n{log}")
-        report = json.loads(log[log.index("\n{\n") :])
+        report = json.loads(printed[0])
         wrong = [it for it in report["guarantees"] if it["verdict"] != "held"] + report["problems"]
         expect(report["verdict"] == "held", f"{self._pod}: {json.dumps(wrong, indent=2)}")
         print(f"{self._pod}: all guarantees held; {report['answered']} answers, failures: {report['failures']}")

@@ -1,6 +1,6 @@
 //! Commands with their flags, exit codes and output.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::{BufRead as _, BufReader};
 
 use clap::{Arg, ArgAction, Command, CommandFactory as _};
@@ -11,46 +11,32 @@ use majorityd::config::Settings;
 use majorityd::proto::v1;
 use serde_json::{Value, json};
 
-/// The files `KIND-COMMIT.txt` of all releases: their names and texts.
-pub fn files(kind: &str) -> Vec<(String, String)> {
-    let folder = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/released");
-    let releases = std::fs::read_to_string(format!("{folder}/releases")).unwrap();
-    let commits =
-        releases.lines().filter(|line| !line.starts_with('#')).filter_map(|line| line.split(' ').next());
-    let read = |commit: &str| {
-        let name = format!("{kind}-{commit}.txt");
-        let text = std::fs::read_to_string(format!("{folder}/{name}"));
-        let text = text
-            .unwrap_or_else(|error| panic!("tests/released/{name}: {error}; README.md says how to make it"));
-        (name, text)
-    };
-    commits.map(read).collect()
-}
+use super::lists::{self, Section};
 
 /// The arguments of each command, by its path. Of an argument, the first word is its name.
 type Offer = BTreeMap<String, Vec<Vec<String>>>;
 
-/// All commands of the current version, in the form of `commands-*.txt`.
-fn offered() -> String {
-    fn list(command: &Command, path: &str, text: &mut String) {
+/// All commands of the current version, in the form of `lists/commands.txt`.
+fn offered() -> BTreeSet<String> {
+    fn list(command: &Command, path: &str, lines: &mut BTreeSet<String>) {
         for subcommand in command.get_subcommands().filter(|subcommand| subcommand.get_name() != "help") {
             let names = [subcommand.get_name()].into_iter().chain(subcommand.get_all_aliases());
             let path = format!("{path}{}", names.collect::<Vec<_>>().join("|"));
-            *text += &format!("{path}\n");
+            lines.insert(path.clone());
             let is_inherited = |arg: &Arg| {
                 command.get_arguments().any(|other| other.is_global_set() && other.get_id() == arg.get_id())
             };
             for arg in subcommand.get_arguments().filter(|arg| arg.get_id() != "help" && !is_inherited(arg)) {
-                *text += &format!("    {}\n", describe(arg));
+                lines.insert(format!("{path}: {}", describe(arg)));
             }
-            list(subcommand, &format!("{path} "), text);
+            list(subcommand, &format!("{path} "), lines);
         }
     }
     let mut command = Cli::command();
     command.build();
-    let mut text = String::new();
-    list(&command, "", &mut text);
-    text
+    let mut lines = BTreeSet::new();
+    list(&command, "", &mut lines);
+    lines
 }
 
 fn describe(arg: &Arg) -> String {
@@ -77,23 +63,27 @@ fn describe(arg: &Arg) -> String {
     words.join(" ")
 }
 
-/// Reads a file, with a copy of each command for each of its names.
-fn parse(text: &str) -> Offer {
+/// Makes a copy of each command for each of its names. Of two lines for one argument, the later counts.
+fn parse<'a>(lines: impl IntoIterator<Item = &'a str>) -> Offer {
     let mut offer = Offer::new();
-    let mut paths: Vec<String> = Vec::new();
-    for line in text.lines().filter(|line| !line.starts_with('#')) {
-        if let Some(arg) = line.strip_prefix("    ") {
-            let words: Vec<String> = arg.split(' ').map(str::to_owned).collect();
-            paths.iter().for_each(|path| offer.get_mut(path).expect("it was added").push(words.clone()));
-            continue;
+    for line in lines {
+        let (command, arg) = line.split_once(": ").unwrap_or((line, ""));
+        let (group, names) = command.rsplit_once(' ').unwrap_or(("", command));
+        let words: Vec<String> = arg.split_whitespace().map(str::to_owned).collect();
+        for name in names.split('|') {
+            let args = offer.entry(format!("{group} {name}").trim_start().to_owned()).or_default();
+            if let Some(name) = words.first() {
+                args.retain(|earlier| earlier[0] != *name);
+                args.push(words.clone());
+            }
         }
-        let (group, names) = line.rsplit_once(' ').unwrap_or(("", line));
-        paths = names.split('|').map(|name| format!("{group} {name}").trim_start().to_owned()).collect();
-        // Global flags of a group also work after its commands.
-        let inherited = offer.get(group).into_iter().flatten();
-        let inherited: Vec<_> =
-            inherited.filter(|arg| arg.iter().any(|word| word == "global")).cloned().collect();
-        offer.extend(paths.iter().map(|path| (path.clone(), inherited.clone())));
+    }
+    // Global flags of a group also work after its commands. The map has each group before its commands.
+    for path in offer.keys().cloned().collect::<Vec<_>>() {
+        let of_group = path.rsplit_once(' ').and_then(|(group, _)| offer.get(group)).into_iter().flatten();
+        let global: Vec<_> =
+            of_group.filter(|arg| arg.iter().any(|word| word == "global")).cloned().collect();
+        offer.entry(path).or_default().splice(..0, global);
     }
     offer
 }
@@ -123,24 +113,41 @@ fn missing(released: &Offer, today: &Offer) -> Vec<String> {
     missing
 }
 
+/// The first release that offered more than `today`, and what that is.
+fn first_broken<'a>(list: &'a [Section], today: &Offer) -> Option<(&'a str, Vec<String>)> {
+    list.iter().enumerate().find_map(|(index, section)| {
+        let released = parse(list[..=index].iter().flat_map(|section| &section.lines).map(String::as_str));
+        let missing = missing(&released, today);
+        (!missing.is_empty()).then_some((section.release.as_str(), missing))
+    })
+}
+
 #[test]
 fn every_released_command_and_flag_is_accepted() {
-    let today = parse(&offered());
-    for (file, text) in files("commands") {
-        let missing = missing(&parse(&text), &today);
-        assert!(
-            missing.is_empty(),
-            "{file} has what majorityd does not accept any more:\n  {}",
-            missing.join("\n  ")
-        );
-    }
+    let today = offered();
+    let list = lists::read("commands", &today);
+    let broken = first_broken(&list, &parse(today.iter().map(String::as_str)));
+    assert_eq!(broken, None, "a release accepted what majorityd does not accept any more");
+}
+
+#[test]
+fn each_release_counts_with_its_own_arguments() {
+    let list = lists::parse("[a]\nls\nls: --all -a required\n[b]\nls: --all\n");
+    let broken = |today| first_broken(&list, &parse([today]));
+    assert_eq!(broken("ls: --all -a"), None);
+    assert_eq!(broken("ls: --all"), Some(("a", vec!["ls --all: -a".to_owned()])));
+    assert_eq!(broken("ls: --all -a required"), Some(("b", vec!["ls without --all".to_owned()])));
 }
 
 #[test]
 fn missing_commands_and_flags_are_found() {
-    let released =
-        parse("kv\n    --json global\nkv ls|list\n    argument-1 default:a\n    --prefix value\nlocks\n");
-    let today = parse("kv\n    --json\nkv ls\n    argument-1 required default:x\n    --prefix\n");
+    let released = parse([
+        "kv: --json global",
+        "kv ls|list: argument-1 default:a",
+        "kv ls|list: --prefix value",
+        "locks",
+    ]);
+    let today = parse(["kv: --json", "kv ls: argument-1 required default:x", "kv ls: --prefix"]);
     let expected = [
         "kv --json: global",
         "kv list",
@@ -152,13 +159,6 @@ fn missing_commands_and_flags_are_found() {
     ];
     assert_eq!(missing(&released, &today), expected);
     assert_eq!(missing(&released, &released), [""; 0]);
-}
-
-/// Run it when you release: README.md.
-#[test]
-#[ignore = "prints the commands of the current version"]
-fn print_commands() {
-    print!("{}", offered());
 }
 
 /// A daemon, and commands that call it.

@@ -8,10 +8,9 @@ use majorityd::config::load::{Flag, SETTINGS};
 use majorityd::config::validate::NodesFrom;
 use majorityd::config::{Settings, Sources, load};
 
-use super::commands::files;
+use super::lists::{self, Section};
 
-/// All settings of the current version, in the form of `settings-*.txt`: the name, and the default if
-/// there is one.
+/// All settings of the current version: the name, and the default if there is one.
 fn offered() -> BTreeMap<String, Option<String>> {
     let defaults: BTreeMap<String, String> = Settings::default().shown().into_iter().collect();
     SETTINGS.iter().map(|name| (name.clone(), defaults.get(name).cloned())).collect()
@@ -20,30 +19,25 @@ fn offered() -> BTreeMap<String, Option<String>> {
 #[test]
 fn every_released_setting_is_accepted_with_its_default() {
     let today = offered();
-    for (file, text) in files("settings") {
-        for line in text.lines().filter(|line| !line.starts_with('#')) {
+    let lines = today.iter().map(|(name, default)| match default {
+        Some(value) => format!("{name} = {value}"),
+        None => name.clone(),
+    });
+    for Section { release, lines } in lists::read("settings", &lines.collect()) {
+        for line in lines.iter().map(String::as_str) {
             let (name, default) =
                 line.split_once(" = ").map_or((line, None), |(name, value)| (name, Some(value)));
             let found =
-                today.get(name).unwrap_or_else(|| panic!("{file}: there is no setting {name} any more"));
+                today.get(name).unwrap_or_else(|| panic!("{release}: there is no setting {name} any more"));
             // The earlier default was a guess at what servers can spare. A join now finds that out itself.
             if name != "healing.join_rate" {
-                assert_eq!(found.as_deref(), default, "{file}: the default of {name} has changed");
+                assert_eq!(found.as_deref(), default, "{release}: the default of {name} has changed");
             }
             let Some(value) = default else { continue };
             let flag = Flag { flag: "--set".to_owned(), setting: name.to_owned(), value: value.to_owned() };
             let accepted = load(&Sources { flags: vec![flag], ..Sources::default() }, NodesFrom::Embedded);
-            assert!(accepted.is_ok(), "{file}: {line}: {accepted:?}");
+            assert!(accepted.is_ok(), "{release}: {line}: {accepted:?}");
         }
-    }
-}
-
-/// Run it when you release: README.md.
-#[test]
-#[ignore = "prints the settings of the current version"]
-fn print_settings() {
-    for (name, default) in offered() {
-        println!("{name}{}", default.map(|value| format!(" = {value}")).unwrap_or_default());
     }
 }
 

@@ -18,6 +18,7 @@ const FORMAT_6: &str = include_str!("../released/data/format-6.txt");
 const LEVEL_3: &str = include_str!("../released/data/level-3.txt");
 const LEVEL_5: &str = include_str!("../released/data/level-5.txt");
 const LEVEL_5_CHECKSUMS: &str = include_str!("../released/data/level-5-checksums.txt");
+const LEVEL_7: &str = include_str!("../released/data/level-7.txt");
 /// The scores of two states of items differ by this.
 const STATE_SIZE: u64 = 1 << 50;
 /// The data belongs to a cluster with the default name.
@@ -231,6 +232,11 @@ async fn data_of_level_5_opens() {
 #[tokio::test]
 async fn data_of_level_5_with_checksums_opens() {
     finds_workflows(LEVEL_5_CHECKSUMS).await;
+}
+
+#[tokio::test]
+async fn data_of_level_7_opens() {
+    finds_workflows(LEVEL_7).await;
 }
 
 /// Checks the data of a release that has workflows.

@@ -220,7 +220,7 @@ impl Keeper {
                 if std::mem::take(&mut self.is_failing) {
                     (self.on_event)(LockEvent::ExtensionResumed);
                 }
-                Ok(extension_interval(self.ttl))
+                Ok((sent + extension_interval(self.ttl)).since(self.runtime.clock.now()))
             }
             Err(status) if is_lease_lost(&status) => {
                 (self.on_event)(LockEvent::LeaseLost { address: self.daemons.address().to_owned(), status });
@@ -326,5 +326,32 @@ async fn next_event(stream: &mut Option<Streaming<v1::HoldResponse>>) -> Option<
         if response.event.is_some() {
             return response.event;
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::runtime::system;
+    use crate::security::Security;
+
+    #[tokio::test]
+    async fn slow_answer_does_not_put_off_the_next_extension() {
+        let (runtime, ttl) = (system::runtime(), Duration::from_millis(3));
+        let sent = runtime.clock.now();
+        runtime.sleep(ttl / 2).await;
+        let mut keeper = Keeper {
+            runtime,
+            daemons: Daemons::new(vec!["http://127.0.0.1:1".to_owned()], &Security::default()).unwrap(),
+            names: Vec::new(),
+            exclusive_token: None,
+            lease_id: String::new(),
+            is_owner_unique: true,
+            ttl,
+            state: watch::Sender::new(LeaseState::reported(ttl, ttl, sent)),
+            on_event: Arc::new(drop),
+            is_failing: false,
+        };
+        assert_eq!(keeper.on_extended(Ok((sent, ttl))), Ok(Duration::ZERO));
     }
 }

@@ -61,7 +61,8 @@ pub(super) fn first_extension(ttl: Duration) -> Duration {
     ttl / 10
 }
 
-/// The time between two extensions.
+/// The time between two extensions. It counts from the request, as the lease does. Otherwise a slow
+/// answer would use up the time that the next extension has for a second try.
 pub(super) fn extension_interval(ttl: Duration) -> Duration {
     ttl / 3
 }

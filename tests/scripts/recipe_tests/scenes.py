@@ -110,6 +110,9 @@ def no_quorum(stage: Stage) -> None:
     # try at that moment, and the daemons reconnect.
     ttl = 2 * TTL
     stage.begin(ttl=ttl)
+    # Linux shares the processors among sessions, and each rival has its own. So while they start, the daemons can
+    # stall for seconds, which would add to the outage.
+    time.sleep(ttl / 3)
     outage(ttl / 4)
     time.sleep(2 * ttl / 3)
     sizes = {track: len(track.output()) for track in stage.sound("lock", "worker")}

@@ -502,7 +502,7 @@ where
         match extension {
             Extension::Extended { sent, remaining } => {
                 job.lease.send_modify(|lease| lease.extend(sent, remaining));
-                job.extend_at = now + extension_interval(job.ttl());
+                job.extend_at = sent + extension_interval(job.ttl());
                 if std::mem::take(&mut self.is_failing) {
                     (self.on_event)(WorkEvent::ExtensionResumed);
                 }

@@ -11,11 +11,11 @@ concurrency:
 jobs:
   checks:
     runs-on: ubuntu-24.04
-    timeout-minutes: 120
+    timeout-minutes: 60
     steps:
       - uses: actions/checkout@v5
         with:
-          # The tests build released versions from the history.
+          # The API is compared with that of each release.
           fetch-depth: 0
       - uses: ./.github/actions/set-up
       - run: .ci/run
@@ -23,7 +23,7 @@ jobs:
         uses: actions/upload-artifact@v7
         with:
           name: logs
-          path: target/ci/*.log
+          path: target/gate/*.log
   oldest-rust:
     runs-on: ubuntu-24.04
     timeout-minutes: 30

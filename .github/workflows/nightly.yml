@@ -7,6 +7,11 @@ permissions:
   contents: read
 jobs:
   long:
+    # Groups and steps of tests/steps.toml. Each run draws new seeds.
+    strategy:
+      fail-fast: false
+      matrix:
+        steps: [night, long-simulation, seeds]
     runs-on: ubuntu-24.04
     timeout-minutes: 360
     steps:
@@ -14,4 +19,9 @@ jobs:
         with:
           fetch-depth: 0
       - uses: ./.github/actions/set-up
-      - run: tests/run --long
+      - run: tests/gate ${{ matrix.steps }}
+      - if: failure()
+        uses: actions/upload-artifact@v7
+        with:
+          name: ${{ matrix.steps }}
+          path: target/gate

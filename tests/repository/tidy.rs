@@ -558,13 +558,13 @@ fn paths_in_documents_exist() {
 /// `tests/run` checks the same for the Rust tests.
 #[test]
 fn every_script_belongs_to_a_tier() {
-    let tiers = concat!(include_str!("../../.ci/run"), include_str!("../run"));
+    let tiers = fs::read_to_string(top().join("tests/steps.toml")).unwrap();
     for entry in fs::read_dir(Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/scripts")).unwrap() {
         let entry = entry.unwrap();
         let script = format!("tests/scripts/{}", entry.file_name().to_string_lossy());
         assert!(
             entry.path().is_dir() || tiers.contains(&script),
-            "neither .ci/run nor tests/run runs {script}"
+            "no step of tests/steps.toml runs {script}"
         );
     }
 }

@@ -18,6 +18,6 @@ runs:
     - uses: taiki-e/install-action@v2
       with:
         tool: cargo-deb@3.7.0
-    # .ci/run downloads a package without root, so it can't update the lists.
+    # The step `alerts` downloads a package without root, so it can't update the lists.
     - shell: bash
       run: sudo apt-get update

@@ -1,7 +1,7 @@
 //! Mutants: switches with which tests remove one rule of the protocol at a time.
 //!
 //! A test that finds no error proves little unless it would find one if a rule were missing. So a
-//! `mutant!` statement stands beside each rule, and some test must fail when it is [switched on](switch_on).
+//! `mutant!` statement stands beside each rule, and some test must fail when it is switched on.
 //! These statements do nothing in builds without the feature `sim`. To read the protocol, skip them.
 //!
 //! Switches apply to one thread: a simulation runs on one thread, so tests can run in parallel.

@@ -142,6 +142,12 @@ fn seeds_keep_all_invariants() {
     assert!(grants > 5 * seeds, "clients rarely got a lock: {grants} grants in {seeds} runs");
 }
 
+/// For merges, which have no optimised build.
+#[test]
+fn first_seeds_find_no_violation() {
+    assert_eq!(run_many(2, 4).violations, []);
+}
+
 #[test]
 fn new_names_keep_all_invariants() {
     for seed in 1..=12 {

@@ -22,7 +22,7 @@ fn first_caught(mutant: Mutant, seeds: u64) -> Option<(u64, String)> {
     (1..=seeds).find_map(|seed| Some((seed, std::panic::catch_unwind(|| run(seed)).ok()?.violation?)))
 }
 
-/// As many seeds as CI runs. Any change of timing shifts which of them finds a mutant, so all mutants
+/// Any change of timing shifts which of them finds a mutant, so all mutants
 /// have this limit.
 const SEEDS: u64 = 200;
 

@@ -1,0 +1,114 @@
+"""Runs steps in two lanes: the main one, and one for those that mostly wait."""
+
+import contextlib
+import os
+import re
+import secrets
+import signal
+import subprocess
+import time
+from collections.abc import Sequence
+
+from harness.gate.results import Result, Results, State
+from harness.gate.steps import Step
+
+# Seconds in which a step may remove its containers and servers.
+GRACE = 60
+# Variables that change what the tests do. A result under them would pass for that of the whole step.
+OVERRIDES = re.compile(r"(SIM|CRON|PROPTEST|PYTEST)_.*|SERVERS|DAEMON|SETTINGS|TRANSCRIPTS|RELEASED|MAJORITYD.*")
+
+
+class Run:
+    """A step that is running, in a process group of its own."""
+
+    def __init__(self, step: Step, results: Results) -> None:
+        self.step, self.results, self.log = step, results, results.file(step, "log")
+        self.start, self.digest = time.monotonic(), step.digest(results.root)
+        self.seed = results.of(step).seed or 1 + secrets.randbits(40)
+        self.store("not run", "it has not finished")
+        env = {name: value for name, value in os.environ.items() if not OVERRIDES.fullmatch(name)}
+        env |= {"SEED": str(self.seed), "CARGO_TARGET_DIR": str(results.root / "target")}
+        print(f"{time.strftime('%X')}  {step.name} ...", flush=True)
+        with self.log.open("w") as log:
+            self.shell = subprocess.Popen(
+                ["bash", "-euo", "pipefail", "-c", f"source tests/harness/steps.sh\n{step.run}"],
+                cwd=results.root,
+                env=env,
+                stdin=subprocess.DEVNULL,
+                stdout=log,
+                stderr=log,
+                start_new_session=True,
+            )
+
+    def store(self, state: State, why: str) -> None:
+        seed = None if state == "passed" else self.seed
+        self.results.store(self.step, Result(state, why, time.monotonic() - self.start, self.digest, seed))
+
+    def poll(self) -> State | None:
+        """Stores and returns the result, once there is one."""
+        code = self.shell.poll()
+        if code is None and time.monotonic() - self.start < 60 * self.step.minutes_max:
+            return None
+        self.stop()
+        output = self.log.read_text(errors="replace")
+        skipped = dict.fromkeys(re.findall(r"^ *SKIPPED: (.*)", output, re.MULTILINE))
+        state: State = "FAILED" if code != 0 else "skipped" if skipped else "passed"
+        why = "; ".join(skipped)
+        if code != 0:
+            cause = f"no end after {self.step.minutes_max} min" if code is None else f"exit code {code}"
+            why = f"{cause}: see {self.log.relative_to(self.results.root)}"
+            print(output)
+        elif self.digest != self.step.digest(self.results.root):
+            state, why = "not run", "its inputs changed while it ran"
+        self.store(state, why)
+        print(f"{time.strftime('%X')}  {self.step.name}: {state}", flush=True)
+        return state
+
+    def stop(self) -> None:
+        """Also ends what the step has left running."""
+        give_up = time.monotonic() + GRACE
+        with contextlib.suppress(ProcessLookupError):
+            os.killpg(self.shell.pid, signal.SIGTERM)
+            while time.monotonic() < give_up:
+                self.shell.poll()
+                os.killpg(self.shell.pid, 0)
+                time.sleep(0.1)
+            os.killpg(self.shell.pid, signal.SIGKILL)
+        self.shell.wait()
+
+
+def next_step(waiting: Sequence[Step], running: Sequence[Step]) -> Step | None:
+    """A quiet step begins after all earlier ones, and ends before all later ones."""
+    if any(step.quiet for step in running):
+        return None
+    for step in waiting:
+        if step.quiet:
+            return None if running else step
+        if all(step.background != other.background for other in running):
+            return step
+        # A background step does not overtake the main lane.
+        if not step.background:
+            return None
+    return None
+
+
+def run(steps: Sequence[Step], results: Results) -> None:
+    waiting = list(steps)
+    runs: list[Run] = []
+    try:
+        while waiting or runs:
+            while step := next_step(waiting, [run.step for run in runs]):
+                waiting.remove(step)
+                runs.append(Run(step, results))
+            time.sleep(0.05)
+            for run in list(runs):
+                if state := run.poll():
+                    runs.remove(run)
+                    if state == "FAILED" and run.step.required:
+                        waiting.clear()
+    finally:
+        for number in signal.SIGINT, signal.SIGTERM, signal.SIGHUP:
+            signal.signal(number, signal.SIG_IGN)
+        for run in runs:
+            run.stop()
+            run.store("not run", "it was interrupted")

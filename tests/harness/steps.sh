@@ -1,0 +1,58 @@
+# shellcheck shell=bash
+# Functions for the steps in tests/steps.toml.
+
+# skip WHY: ends a step that can't run on this machine.
+skip() {
+  echo "SKIPPED: $1"
+  exit 0
+}
+
+has() { command -v "$1" >/dev/null; }
+
+# harness MODULE FUNCTION ARGUMENT...: the harness lets only one script install packages at a time.
+harness() {
+  PYTHONPATH=tests/harness/python python3 -c \
+    "import sys, harness.script, harness.$1 as m; harness.script.run(lambda: print(m.$2(*sys.argv[1:]) or ''))" "${@:3}"
+}
+
+# from_apt PROGRAM PACKAGE...
+from_apt() { has "$1" || harness tools install_debian "${@:2}" || skip "$1 is missing (apt-get install ${*:2})"; }
+
+# from_pip PROGRAM PACKAGE
+from_pip() { has "$1" || { harness tools install "$2" && PATH=$PWD/target/tools/bin:$PATH; }; }
+
+needs_micromamba() { has micromamba || skip "micromamba is missing"; }
+
+# from_conda PROGRAM
+from_conda() { has "$1" || { needs_micromamba && PATH=$(harness conda install "$1" "$1")/bin:$PATH; }; }
+
+needs_browser() { from_apt chromedriver chromium chromium-driver; }
+
+# Sets `compose` to the command.
+needs_compose() {
+  compose=(docker compose)
+  docker compose version || { from_apt docker-compose docker-compose && compose=(docker-compose); }
+}
+
+needs_root() { [[ $(id -u) == 0 ]] || skip "it needs root"; }
+
+# Sets `stand_ins` to the flag for machines that reach no registry of images.
+needs_docker() {
+  docker info >/dev/null 2>&1 || skip "Docker is not running"
+  stand_ins=()
+  if ! docker pull --quiet "${DEBIAN_IMAGE:-debian:trixie-slim}"; then
+    needs_root
+    from_apt debootstrap debootstrap
+    stand_ins=(--stand-ins)
+  fi
+}
+
+# needs_daemon [PROFILE]: sets DAEMON to a daemon with the features that we ship. It is a copy, because the build of
+# the tests writes one with the feature `sim` to the same path.
+needs_daemon() {
+  local profile=${1-dev}
+  tests/run --install
+  cargo build --locked --profile "$profile"
+  export DAEMON=$PWD/target/shipped/$profile/majorityd
+  install -D "target/${profile/dev/debug}/majorityd" "$DAEMON"
+}

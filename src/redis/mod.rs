@@ -48,7 +48,6 @@ pub use self::options::RedisOptions;
 use self::client::{Connected, Failure};
 use crate::node::handshake::{self, Inspection, Replicated, ServerRefusal, Welcome};
 use crate::node::keyspace::{MEMBERS_KEY, NODE_KEY, changes_channel, daemon_channel};
-use crate::node::persistence::MarkChange;
 use crate::node::plain_read::{PlainRead, PlainReadReply};
 use crate::node::storage::{DiskState, MemoryUse};
 use crate::node::wire::Batch;
@@ -287,16 +286,6 @@ impl Node for RedisNode {
 
     fn persistence(&self) -> BoxFuture<'static, Option<Persistence>> {
         self.ask(|live| async move { aof::persistence(&live.client).await }).map(Result::ok).boxed()
-    }
-
-    fn rewrite_old_file(&self) -> BoxFuture<'static, ()> {
-        let node = self.index();
-        self.ask(move |live| async move { aof::rewrite(&live.client, node).await }).map(drop).boxed()
-    }
-
-    fn mark_weakened(&self, change: MarkChange) -> BoxFuture<'static, bool> {
-        let marked = self.ask(move |live| async move { aof::mark_weakened(&live.client, change).await });
-        marked.map(|result| result.is_ok()).boxed()
     }
 
     fn identity(&self) -> &DaemonIdentity {

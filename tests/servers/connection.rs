@@ -13,7 +13,6 @@ use majorityd::config::{NodeAddress, Secret};
 use majorityd::node::embedded::StoredValue;
 use majorityd::node::handshake::{ServerRefusal, Welcome};
 use majorityd::node::operation::{Answer, Operation};
-use majorityd::node::persistence::MarkChange;
 use majorityd::node::plain_read::PlainRead;
 use majorityd::node::wire::BatchReply;
 use majorityd::node::{CallError, DaemonIdentity, Hint, NodeState, SCRIPT_MISSING};
@@ -125,25 +124,6 @@ async fn script_flush_causes_a_new_handshake() {
     assert!(matches!(&refused, Err(CallError::Unsent(reason)) if &**reason == SCRIPT_MISSING), "{refused:?}");
     assert_eq!(ready(&connection).await.incarnation, Some(INCARNATION), "the same run keeps its incarnation");
     assert!(matches!(connection.send(founding(), &[write(1)]).await, Ok(BatchReply::Done { .. })));
-}
-
-#[tokio::test]
-async fn late_removal_leaves_a_newer_mark() {
-    if RedisServer::are_managed() {
-        return println!("SKIPPED: managed servers hide their settings");
-    }
-    let server = RedisServer::start_with(&["--appendonly", "yes", "--appendfsync", "no"]);
-    let connection = connect(options(&server.address()));
-    ready(&connection).await;
-    for (change, mark) in [
-        (MarkChange::Store(1), Some(1)),
-        (MarkChange::Store(u64::MAX), Some(u64::MAX)),
-        (MarkChange::Remove(1), Some(u64::MAX)),
-        (MarkChange::Remove(u64::MAX), None),
-    ] {
-        assert!(connection.node.mark_weakened(change).await, "{change:?}");
-        assert_eq!(connection.node.persistence().await.map(|disk| disk.weakened), Some(mark), "{change:?}");
-    }
 }
 
 #[tokio::test]

@@ -186,125 +186,28 @@ async fn servers_that_have_loaded_snapshots_may_have_lost_writes() {
 }
 
 #[tokio::test]
-async fn long_leases_wait_after_servers_have_stopped_syncing() {
+async fn servers_that_switch_their_files_off_get_a_warning_and_no_fork() {
     if RedisServer::are_managed() {
         return println!("SKIPPED: managed servers have no CONFIG SET");
     }
     let servers = durable_servers();
     let daemon = serving(&servers, &[("locks.ttl_max", "1h")]).await;
-    let is_marked =
-        |server: &RedisServer| matches!(server.command(&["GET", "{majorityd}:weakened"]), Reply::Bytes(_));
-    servers.iter().for_each(|server| _ = server.command(&["CONFIG", "SET", "appendfsync", "no"]));
-    seen("a look at the settings", || async { servers.iter().all(is_marked).then_some(()) }).await;
-    let is_granted =
-        || (ask(&daemon, &["lock", "a", "--ttl", "50m", "--", "true"]).0 == Some(0)).then_some(());
-    // The daemon waits for 40 s, which is most of one wait of a test.
-    if (0..3).all(|_| is_granted().is_none()) {
-        seen("a long lease", || async { is_granted() }).await;
-    }
-    assert!(servers.iter().filter(|server| is_marked(server)).count() < 2, "it has not waited for the disks");
-}
-
-#[tokio::test]
-async fn long_leases_wait_while_append_only_files_are_switched_off() {
-    if RedisServer::are_managed() {
-        return println!("SKIPPED: managed servers have no CONFIG SET");
-    }
-    let servers = durable_servers();
-    let daemon = serving(&servers, &[("locks.ttl_max", "1h")]).await;
-    let is_marked =
-        |server: &RedisServer| matches!(server.command(&["GET", "{majorityd}:aof"]), Reply::Bytes(_));
-    seen("a look at the settings", || async { servers.iter().all(is_marked).then_some(()) }).await;
+    let lock = async |ttl| {
+        let is_granted = || ask(&daemon, &["lock", "a", "--ttl", ttl, "--", "true"]).0 == Some(0);
+        seen("a long lease", || async { is_granted().then_some(()) }).await;
+    };
+    // The daemon looks at the settings before it grants this.
+    lock("1m").await;
     let switch =
         |value| servers.iter().for_each(|server| _ = server.command(&["CONFIG", "SET", "appendonly", value]));
-    // After a rewrite, they would be like servers that never had a file.
-    servers.iter().for_each(|server| _ = server.command(&["ACL", "SETUSER", "default", "-bgrewriteaof"]));
     switch("no");
-    until_status(&daemon, "CONFIG SET appendonly yes").await;
-    let lock = |ttl| ask(&daemon, &["lock", "a", "--ttl", ttl, "--", "true"]);
-    assert_eq!(lock("5s").0, Some(0));
-    let (code, printed) = lock("50m");
-    assert!(code == Some(69) && printed.contains("was switched off"), "{printed}");
+    until_status(&daemon, "has stopped syncing").await;
+    daemon.until_logged(&["has stopped syncing"]).await;
+    lock("50m").await;
+    assert!(servers.iter().all(|server| server.info_field("total_forks") == "0"));
     switch("yes");
-    seen("a long lease", || async { (lock("50m").0 == Some(0)).then_some(()) }).await;
-}
-
-/// A daemon may see the switch, or find the servers so after a restart. Full servers rewrite their files, too.
-#[tokio::test]
-async fn loss_from_files_that_were_switched_off_is_reported() {
-    if RedisServer::are_managed() {
-        return println!("SKIPPED: managed servers have no CONFIG SET");
-    }
-    for is_seen in [true, false] {
-        let mut servers = durable_servers();
-        let mut daemon = Some(serving(&servers, &[]).await);
-        let has = |server: &RedisServer, key| matches!(server.command(&["GET", key]), Reply::Bytes(_));
-        seen("a look at the settings", || async {
-            servers.iter().all(|server| has(server, "{majorityd}:aof")).then_some(())
-        })
-        .await;
-        if !is_seen {
-            daemon = None;
-            power_cut(&mut servers);
-        }
-        let set = |name, value| {
-            servers.iter().for_each(|server| _ = server.command(&["CONFIG", "SET", name, value]))
-        };
-        set("maxmemory", if is_seen { "1" } else { "0" });
-        set("appendonly", "no");
-        let daemon = match daemon {
-            Some(daemon) => daemon,
-            None => DaemonProcess::start(&addresses(&servers), &[]).await,
-        };
-        let is_rewritten = |server: &RedisServer| !has(server, "{majorityd}:aof");
-        seen("rewritten files", || async { servers.iter().all(is_rewritten).then_some(()) }).await;
-        set("maxmemory", "0");
-        seen("a write", || async {
-            (ask(&daemon, &["kv", "set", "balance", "7"]).0 == Some(0)).then_some(())
-        })
-        .await;
-        assert!(
-            servers.iter().all(|server| server.info_field("aof_rewrites") == "1"),
-            "one rewrite is enough"
-        );
-        drop(daemon);
-        power_cut(&mut servers);
-        until_status(&DaemonProcess::start(&addresses(&servers), &[]).await, "possible_loss").await;
-    }
-}
-
-/// A daemon with another user could still recover from these files.
-#[tokio::test]
-async fn files_stay_abandoned_for_a_user_without_config() {
-    if RedisServer::are_managed() {
-        return println!("SKIPPED: managed servers have no CONFIG SET");
-    }
-    let mut servers = durable_servers();
-    let daemon = serving(&servers, &[]).await;
-    let is_marked =
-        |server: &RedisServer| matches!(server.command(&["GET", "{majorityd}:aof"]), Reply::Bytes(_));
-    seen("a look at the settings", || async { servers.iter().all(is_marked).then_some(()) }).await;
-    drop(daemon);
-    power_cut(&mut servers);
-    for server in &servers {
-        server.command(&["CONFIG", "SET", "appendonly", "no"]);
-        server.command(&["ACL", "SETUSER", "default", "-config", "-bgrewriteaof"]);
-    }
-    let daemon = DaemonProcess::start(&addresses(&servers), &[("nodes.assume_noeviction", "true")]).await;
-    until_status(&daemon, "was switched off").await;
-    assert!(servers.iter().all(is_marked));
-}
-
-#[tokio::test]
-async fn file_of_a_full_server_is_marked() {
-    if RedisServer::are_managed() {
-        return println!("SKIPPED: managed servers have no CONFIG SET");
-    }
-    let servers = [(); 3].map(|()| RedisServer::start());
-    let _daemon = serving(&servers, &[]).await;
-    servers[0].command(&["CONFIG", "SET", "maxmemory", "1", "appendonly", "yes"]);
-    let is_marked = || matches!(servers[0].command(&["GET", "{majorityd}:aof"]), Reply::Bytes(_));
-    seen("a mark", || async { is_marked().then_some(()) }).await;
+    let has_ended = || !ask(&daemon, &["status"]).1.contains("has stopped syncing");
+    seen("the end of the warning", || async { has_ended().then_some(()) }).await;
 }
 
 #[tokio::test]

@@ -19,7 +19,6 @@ use crate::counters::Meter;
 use crate::node::batch::{OperationOutcome, incarnation_of};
 use crate::node::data_size::DataSize;
 use crate::node::operation::{Answer, Backlog, DueRequest, Operation, RegisterKey};
-use crate::node::persistence::OLD_FILES;
 use crate::node::storage::Storage;
 use crate::node::wire::Encoded;
 use crate::node::{KnownCluster, Node, NodeState};
@@ -345,15 +344,8 @@ impl Cluster {
             _ if !problems.is_empty() => problems.join("; "),
             None => "this daemon has not read the member list yet".to_owned(),
             Some(view) if !view.list.leases.allow(refused) => {
-                match view.members().find(|node| self.history.notes(*node).has_old_files) {
-                    Some(node) => {
-                        format!("node {node} can't record that longer leases are allowed: {OLD_FILES}")
-                    }
-                    None => {
-                        "the nodes are still recording that longer leases are allowed, which takes about 45 s \
-                         after a change of their appendfsync: try again".to_owned()
-                    }
-                }
+                "the nodes are still recording that longer leases are allowed, which waits for their disks and for \
+                 rewrites of their append-only files: try again".to_owned()
             }
             Some(_) => "the nodes answer too slowly".to_owned(),
         }

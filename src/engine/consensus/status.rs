@@ -9,7 +9,7 @@ use std::time::Duration;
 use crate::consensus::members::{ClusterEvent, ClusterHistory, JoinProgress, MemberState, NodeNotes, View};
 use crate::node::NodeState;
 use crate::node::batch::{LastReply, incarnation_of};
-use crate::node::persistence::OLD_FILES;
+use crate::node::persistence::STOPPED_SYNCING;
 use crate::node::stalls::Pace;
 use crate::node::storage::{MemoryUse, Storage};
 use crate::types::ids::{NodeIndex, ProposerId};
@@ -421,7 +421,7 @@ impl NodeStatus {
                 (!facts.counts).then(|| reason_not_available(listed, has_listed_incarnation).to_owned())
             })
             .or_else(|| is_slow.then(|| SLOW.to_owned()))
-            .or_else(|| facts.notes.has_old_files.then(|| OLD_FILES.to_owned()))
+            .or_else(|| facts.notes.has_stopped_syncing.then(|| STOPPED_SYNCING.to_owned()))
             .or_else(|| facts.memory.and_then(nearly_full));
         Self {
             index: facts.index,

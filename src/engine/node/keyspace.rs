@@ -31,9 +31,7 @@
 //! | `{majorityd}:time` | string | the setbacks of the node's clock, and doubts about it (below) | any batch | – |
 //! | `{majorityd}:measured` | string | the checkpoints of the latest report, and earlier ones that prove more (below) | `report`, the first batch | – |
 //! | `{majorityd}:stats` | string | field 15 of the node record, then the highest time in this run and the number of a [`KeyLoss`](super::key_loss::KeyLoss), or 0. Versions before 0.10 ignore it | a batch, about every second | – |
-//! | `{majorityd}:aof` | string | the latest `run_id` with which a daemon saw `appendonly yes`. Versions before 0.12 ignore it | a look at the settings | one that finds the old file rewritten |
-//! | `{majorityd}:rewritten` | string | `run_id`, `aof_rewrites`, `uptime_in_seconds` and the calls of `CONFIG SET`, from when a daemon last asked the server to rewrite the file that it has switched off. Versions before 0.13 ignore it | a look at the settings | one that finds the file in use, or rewritten |
-//! | `{majorityd}:weakened` | string | a random number while the disk may lack the member list that says that the server never syncs. Versions before 0.14.1 ignore it | a daemon, before it notes that | one that has seen the note for 40 s |
+//! | `{majorityd}:aof`, `:rewritten`, `:weakened` | string | under 100 bytes that only versions 0.12 to 0.14 use | those versions | – |
 //! | `{majorityd}:copy` | string | the latest incarnation id that was kept aside for data which may have come from a master or a snapshot. Versions before 0.14.1 ignore it | the handshake | – |
 //! | `{majorityd}:probe` | string | nothing | `is-member.lua` | – |
 //! | `{majorityd}:sightings` | string | the latest 256 locations at which daemons found incarnation ids | `report` | – |
@@ -128,12 +126,6 @@ pub const SEEN_KEY: &str = "{majorityd}:seen";
 pub const DUTY_KEY: &str = "{majorityd}:duty";
 /// Key of the locations at which daemons have found incarnation ids.
 pub const SIGHTINGS_KEY: &str = "{majorityd}:sightings";
-/// Key of the latest run of the server in which it had an append-only file.
-pub const AOF_KEY: &str = "{majorityd}:aof";
-/// Marks a server whose disk may lack the note that it never syncs.
-pub const WEAKENED_KEY: &str = "{majorityd}:weakened";
-/// Key of the latest request to rewrite an abandoned file.
-pub const REWRITTEN_KEY: &str = "{majorityd}:rewritten";
 /// Prefix of the keys of records.
 pub const RECORD_PREFIX: &str = "{majorityd}:r:";
 /// Prefix of the keys of indexes.

@@ -87,18 +87,6 @@ pub trait Node: Send + Sync + 'static {
         future::ready(Some(Persistence::idle(SyncPolicy::Never))).boxed()
     }
 
-    /// Replaces an [abandoned](persistence::FileState::Abandoned) file by the server's present data, unless a daemon has
-    /// just asked for that.
-    fn rewrite_old_file(&self) -> BoxFuture<'static, ()> {
-        future::ready(()).boxed()
-    }
-
-    /// Stores or removes the mark of a [weakened](Persistence::weakened) server. Returns whether that has
-    /// succeeded.
-    fn mark_weakened(&self, _change: persistence::MarkChange) -> BoxFuture<'static, bool> {
-        future::ready(true).boxed()
-    }
-
     /// Memory use of the server at the last inspection; `None` if unknown.
     fn memory_use(&self) -> Option<storage::MemoryUse> {
         None

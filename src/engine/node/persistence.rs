@@ -6,10 +6,11 @@ use serde::{Deserialize, Serialize};
 
 use crate::runtime::mutant;
 
-/// The problem of a server whose file is [abandoned](FileState::Abandoned), for operators.
-pub const OLD_FILES: &str = "its append-only file was switched off, and a restart could load the old one: run \
-                             CONFIG SET appendonly yes. To keep it off, run majorityd cluster upgrade (which \
-                             ends rollbacks), and BGREWRITEAOF if daemons may not";
+/// The problem of a server that used to sync, for operators.
+pub const STOPPED_SYNCING: &str = "it has stopped syncing its append-only file (appendonly, appendfsync or \
+                                   no-appendfsync-on-rewrite), so a restart may load an old file that looks complete. \
+                                   Undo that change. To keep it, make it in the configuration file too, and restart \
+                                   the daemons to end this warning";
 
 /// When a server syncs a write. The weakest comes first. The names are part of the stored format.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -32,18 +33,6 @@ pub enum FileState {
     /// A rewrite is running or scheduled, or the last write has failed. `INFO` does not tell the first rewrite
     /// from later ones, and until the first one ends, the disk has nothing.
     Unsettled,
-    /// The server had a file, and now runs without it. A restart may load it again, and nothing in it says that it
-    /// is old.
-    Abandoned,
-}
-
-/// A change to the mark of a [weakened](Persistence::weakened) server. Marks are random numbers.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum MarkChange {
-    /// Replaces any other mark.
-    Store(u64),
-    /// Leaves any other mark: this call may arrive after the server has been weakened again.
-    Remove(u64),
 }
 
 /// How well a server's latest writes are protected against a power cut.
@@ -53,18 +42,13 @@ pub struct Persistence {
     pub policy: Option<SyncPolicy>,
     /// The state of the file at this moment.
     pub file: FileState,
-    /// Its mark, if it has stopped syncing its file, and the part that is on disk may not say so yet. The mark stays if
-    /// it syncs again.
-    pub weakened: Option<u64>,
 }
 
 impl Persistence {
     /// The settings that [`Persistence::of`] asks for.
     pub const SETTINGS: [&str; 3] = ["appendfsync", "no-appendfsync-on-rewrite", "io-threads"];
-    /// A server whose file is [abandoned](FileState::Abandoned).
-    pub const ABANDONED: Self = Self { file: FileState::Abandoned, ..Self::idle(SyncPolicy::Never) };
     /// A server that shows nothing.
-    pub const UNKNOWN: Self = Self { policy: None, file: FileState::Idle, weakened: None };
+    pub const UNKNOWN: Self = Self { policy: None, file: FileState::Idle };
 
     /// An idle server with this policy.
     pub const fn idle(policy: SyncPolicy) -> Self {
@@ -99,7 +83,7 @@ impl Persistence {
             (Some("always" | "everysec"), Some(false)) => Some(SyncPolicy::EverySecond),
             _ => None,
         };
-        Self { policy, file, weakened: None }
+        Self { policy, file }
     }
 
     /// The policy, if the file follows it at this moment.
@@ -162,7 +146,7 @@ mod tests {
             ("aof_rewrite_in_progress=", None, Idle),
             ("aof_pending_bio_fsync=", None, Idle),
         ] {
-            assert_eq!(with(changes), Persistence { policy, file, weakened: None }, "{changes}");
+            assert_eq!(with(changes), Persistence { policy, file }, "{changes}");
         }
     }
 }

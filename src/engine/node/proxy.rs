@@ -6,7 +6,6 @@
 use std::sync::Arc;
 
 use crate::node::embedded::EmbeddedNode;
-use crate::node::persistence::MarkChange;
 use crate::node::plain_read::{PlainRead, PlainReadReply};
 use crate::node::storage::MemoryUse;
 use crate::node::wire::Batch;
@@ -55,12 +54,6 @@ pub trait NodeProxy: Send + Sync + 'static {
         Persistence::UNKNOWN
     }
 
-    /// See [`Node::rewrite_old_file`].
-    fn rewrite_file(&self) {}
-
-    /// See [`Node::mark_weakened`].
-    fn set_weakened(&self, _change: MarkChange) {}
-
     /// The memory that the node reports.
     fn reported_memory(&self) -> Option<MemoryUse> {
         None
@@ -107,16 +100,6 @@ impl<P: NodeProxy> Node for ProxiedNode<P> {
 
     fn persistence(&self) -> BoxFuture<'static, Option<Persistence>> {
         future::ready(Some(self.0.reported_persistence())).boxed()
-    }
-
-    fn rewrite_old_file(&self) -> BoxFuture<'static, ()> {
-        self.0.rewrite_file();
-        future::ready(()).boxed()
-    }
-
-    fn mark_weakened(&self, change: MarkChange) -> BoxFuture<'static, bool> {
-        self.0.set_weakened(change);
-        future::ready(true).boxed()
     }
 
     fn memory_use(&self) -> Option<MemoryUse> {

@@ -639,12 +639,6 @@ mutants! {
     /// recovery relies on its older one.
     /// See `docs/internals/design/durability.md#when-the-member-list-is-on-disk`.
     RewriteCountsAsSaved = "rewrite-counts-as-saved",
-    /// A node whose append-only file was switched off counts as one without files.
-    /// See `docs/internals/design/recovery.md#abandoned-files`.
-    OldFilesTrusted = "old-files-trusted",
-    /// A file that was switched off is not rewritten. A recovery from it says that nothing was lost.
-    /// See `docs/internals/design/recovery.md#abandoned-files`.
-    OldFilesStay = "old-files-stay",
     /// A node whose clock has gone back counts as having synced within a second.
     /// See `docs/internals/design/durability.md#when-the-member-list-is-on-disk`.
     SetbackSyncs = "setback-syncs",
@@ -666,9 +660,6 @@ mutants! {
     /// The same for a replica that has taken its master's place, or a server that has loaded a snapshot.
     /// See `docs/internals/design/recovery.md#replicas-and-snapshots`.
     ReplicasVouch = "replicas-vouch",
-    /// A server that has stopped syncing counts as having saved a longer lease before its file records that.
-    /// See `docs/internals/design/recovery.md#settings-from-before-the-restart`.
-    NoteNotSaved = "note-not-saved",
     /// A recovery that loses nothing erases the report of an earlier loss.
     /// See `docs/internals/design/recovery.md#earlier-losses`.
     EarlierLossForgotten = "earlier-loss-forgotten",

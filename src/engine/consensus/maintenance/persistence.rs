@@ -4,10 +4,8 @@
 //! the last `fsync` has ended. So a write is on disk if the file was idle at some moment after it,
 //! is idle again now, and more than that second has passed in between.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
-
-use futures::future;
 
 use super::rounds;
 use crate::consensus::cluster::Cluster;
@@ -15,10 +13,10 @@ use crate::consensus::members::MemberList;
 use crate::consensus::members::change::MemberChange;
 use crate::consensus::members::list_state::ListAnswer;
 use crate::node::operation::Record;
-use crate::node::persistence::{FileState, MarkChange, OLD_FILES};
+use crate::node::persistence::{FileState, STOPPED_SYNCING};
 use crate::node::{Persistence, SyncPolicy};
 use crate::runtime::{Moment, mutant};
-use crate::types::ids::{Incarnation, NodeIndex};
+use crate::types::ids::NodeIndex;
 
 /// Longer than it takes Redis to begin an `fsync` after a write.
 const BEGINS_WITHIN: Duration = Duration::from_millis(1_250);
@@ -41,18 +39,10 @@ pub struct PersistenceCheck {
     settings_due: Moment,
     /// The policies at the latest look.
     policies: Vec<(NodeIndex, SyncPolicy)>,
-    /// The nodes that had an abandoned file then, and have not been asked to rewrite it since.
-    unrewritten: Vec<NodeIndex>,
-    /// The nodes that were [weakened](Persistence::weakened) then.
-    weakened: BTreeMap<NodeIndex, WeakenedNode>,
-}
-
-struct WeakenedNode {
-    mark: u64,
-    /// The incarnation in which it has the note of its policy.
-    noted_in: Option<Incarnation>,
-    /// The first look after that which has found its file in use. During a first rewrite, a restart would load the old one.
-    written_by: Option<Moment>,
+    /// The weak policies in the list at the latest regular look.
+    noted: Option<Vec<(NodeIndex, SyncPolicy)>>,
+    /// The nodes that this daemon has seen sync.
+    have_synced: BTreeSet<NodeIndex>,
 }
 
 /// Whether writes are on disk.
@@ -93,7 +83,7 @@ impl PersistenceCheck {
                     && list.counts(node, answer.incarnation)
             });
             let is_at_once = saves_at_once(list, node, disk);
-            let may_sync = disk.policy != Some(SyncPolicy::Never) && !awaits_note(list, node, disk);
+            let may_sync = disk.policy != Some(SyncPolicy::Never);
             let is_idle = has_list && disk.file == FileState::Idle && may_sync;
             let behind = witness.reported.clock_behind;
             mutant!(SetbackSyncs, let behind = Duration::ZERO);
@@ -111,93 +101,40 @@ impl PersistenceCheck {
         list: &MemberList,
         answers: &[ListAnswer],
     ) -> Option<MemberChange> {
-        let has_old_files = answers.iter().any(|answer| cluster.history.notes(answer.node).has_old_files);
-        let is_due =
-            cluster.runtime.clock.now() >= self.settings_due && (has_old_files || !cluster.duty.gives_way());
-        if is_due && (list.has_evidence() || has_old_files) {
+        self.have_synced.retain(|node| list.entry(*node).is_some());
+        // Daemons that are off duty look only to keep their own warnings true.
+        let has_warned = answers.iter().any(|answer| cluster.history.notes(answer.node).has_stopped_syncing);
+        let has_reason =
+            !cluster.duty.gives_way() || has_warned || self.noted.as_ref() != Some(&list.weak_disks);
+        if has_reason && cluster.runtime.clock.now() >= self.settings_due {
+            self.noted = Some(list.weak_disks.clone());
             let members = answers.iter().filter(|answer| list.counts(answer.node, answer.incarnation));
             self.look(cluster, members.map(|answer| answer.node).collect()).await;
         }
-        self.rewrite_old_files(cluster, answers).await;
-        self.confirm_weak_policies(cluster, list, answers).await;
         // Only a fresh look counts. Otherwise two daemons would undo each other's notes.
-        let mut policies = Vec::new();
-        for (node, policy) in std::mem::take(&mut self.policies) {
-            // The mark comes first, so that no daemon sees the note without it.
-            let is_weakened =
-                policy == SyncPolicy::Never && list.has_evidence() && list.noted_policy(node) != policy;
-            let mark = || MarkChange::Store(cluster.runtime.entropy.next_u64());
-            match cluster.batcher(node).filter(|_| is_weakened) {
-                Some(link) if !link.node().mark_weakened(mark()).await => {}
-                Some(_) | None => policies.push((node, policy)),
-            }
-        }
+        let policies = std::mem::take(&mut self.policies);
         let change = MemberChange::NotePolicies { was: list.leases.mark, policies };
         change.apply(list).map(|_| change)
-    }
-
-    /// An abandoned file looks like that of a server that synced until the power failed, and a recovery from it would
-    /// deny the loss. So it is rewritten as soon as the server's own list says that it never syncs.
-    async fn rewrite_old_files(&mut self, cluster: &Cluster, answers: &[ListAnswer]) {
-        mutant!(OldFilesStay, return);
-        let is_noted = |node: &mut NodeIndex| {
-            let own = answers.iter().find(|answer| answer.node == *node).and_then(ListAnswer::list);
-            own.is_some_and(|own| own.noted_policy(*node) == SyncPolicy::Never)
-        };
-        let links: Vec<_> =
-            self.unrewritten.extract_if(.., is_noted).filter_map(|node| cluster.batcher(node)).collect();
-        future::join_all(links.iter().map(|link| link.node().rewrite_old_file())).await;
-    }
-
-    /// A server that has stopped syncing does not sync the note of that either. Linux has written the note once the
-    /// server has had it for long enough.
-    async fn confirm_weak_policies(&mut self, cluster: &Cluster, list: &MemberList, answers: &[ListAnswer]) {
-        let now = cluster.runtime.clock.now();
-        for answer in answers.iter().filter(|answer| list.counts(answer.node, answer.incarnation)) {
-            let Some(node) = self.weakened.get_mut(&answer.node) else { continue };
-            let has_note =
-                answer.list().is_some_and(|own| own.noted_policy(answer.node) == SyncPolicy::Never);
-            // If a list in between has lacked the note, the server has another mark.
-            let noted_in = answer.incarnation.filter(|_| has_note);
-            if node.noted_in != noted_in {
-                (node.noted_in, node.written_by) = (noted_in, None);
-            }
-            let is_on_disk = node.written_by.is_some_and(|since| now.since(since) > WRITTEN_BACK_WITHIN);
-            if is_on_disk && let Some(link) = cluster.batcher(answer.node) {
-                link.node().mark_weakened(MarkChange::Remove(node.mark)).await;
-            }
-        }
     }
 
     async fn look(&mut self, cluster: &Cluster, nodes: Vec<NodeIndex>) -> Vec<(NodeIndex, Persistence)> {
         let disks = rounds::persistence(cluster, nodes).await;
         self.policies =
             disks.iter().filter_map(|(node, disk)| Some((*node, disk.settled_policy()?))).collect();
-        let abandoned = disks.iter().filter(|(_, disk)| disk.file == FileState::Abandoned);
-        self.unrewritten = abandoned.map(|(node, _)| *node).collect();
-        for (node, disk) in &disks {
-            self.follow_mark(*node, *disk, cluster.runtime.clock.now());
-            let has_old_files = disk.file == FileState::Abandoned;
-            if has_old_files && !cluster.history.notes(*node).has_old_files {
-                tracing::warn!(node = node.0, "{OLD_FILES}");
+        for &(node, policy) in &self.policies {
+            self.have_synced.extend((policy > SyncPolicy::Never).then_some(node));
+            let has_stopped = policy == SyncPolicy::Never && self.have_synced.contains(&node);
+            match (cluster.history.notes(node).has_stopped_syncing, has_stopped) {
+                (false, true) => tracing::warn!(node = node.0, "{STOPPED_SYNCING}"),
+                (true, false) => tracing::info!(node = node.0, "the server syncs its append-only file again"),
+                (false, false) | (true, true) => continue,
             }
-            cluster.history.note(*node, |notes| notes.has_old_files = has_old_files);
+            cluster.history.note(node, |notes| notes.has_stopped_syncing = has_stopped);
         }
         let are_hidden = !disks.is_empty() && disks.iter().all(|(_, disk)| disk.policy.is_none());
         let pause = if are_hidden { HIDDEN_SETTINGS_EVERY } else { SETTINGS_EVERY };
         self.settings_due = cluster.runtime.clock.now() + pause;
         disks
-    }
-
-    fn follow_mark(&mut self, node: NodeIndex, disk: Persistence, now: Moment) {
-        let earlier = self.weakened.remove(&node);
-        let Some(mark) = disk.weakened else { return };
-        let new = WeakenedNode { mark, noted_in: None, written_by: None };
-        let mut weakened = earlier.filter(|earlier| earlier.mark == mark).unwrap_or(new);
-        if weakened.noted_in.is_some() && disk.file != FileState::Unsettled {
-            weakened.written_by.get_or_insert(now);
-        }
-        self.weakened.insert(node, weakened);
     }
 
     /// Notes that a node's file is idle `now`. Returns from when on an idle file shows that the list is on disk.
@@ -218,22 +155,10 @@ fn saves_at_once(list: &MemberList, node: NodeIndex, disk: Persistence) -> bool 
             return true;
         }
     );
-    mutant!(OldFilesTrusted, let disk = Persistence { file: FileState::Idle, ..disk });
     match disk.settled_policy() {
-        // The note of its policy reaches that file only by a rewrite, which may fail.
-        _ if disk.file == FileState::Abandoned => false,
-        _ if awaits_note(list, node, disk) => false,
         Some(SyncPolicy::Always) => true,
         // A restart may bring back other settings. Then only the list tells the recovery about these.
         Some(SyncPolicy::Never) => !list.has_evidence() || list.noted_policy(node) == SyncPolicy::Never,
         Some(SyncPolicy::EverySecond) | None => false,
     }
-}
-
-/// Whether a node has stopped syncing, and its disk may not say so yet. A daemon that may not read the settings takes the
-/// policy from the list.
-fn awaits_note(list: &MemberList, node: NodeIndex, disk: Persistence) -> bool {
-    mutant!(NoteNotSaved, return false);
-    let policy = disk.policy.unwrap_or(list.noted_policy(node));
-    disk.weakened.is_some() && policy == SyncPolicy::Never && list.has_evidence()
 }

@@ -113,8 +113,8 @@ pub enum MemberChange {
     },
     /// Notes when nodes sync their writes.
     NotePolicies {
-        /// The mark of the limits in the list that the change was meant for. Each note changes it. A late note could
-        /// call a node weak that was not marked for it, because that list called it weak already.
+        /// The mark of the limits in the list that the change was meant for. Each note changes it, so that a late note
+        /// does not undo a newer one.
         was: u64,
         /// The policies of the nodes.
         policies: Vec<(NodeIndex, SyncPolicy)>,

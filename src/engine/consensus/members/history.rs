@@ -103,8 +103,8 @@ pub struct NodeNotes {
     pub is_unstable: bool,
     /// Why it has lost its incarnation id, if it may have lost keys.
     pub key_loss: Option<KeyLoss>,
-    /// Whether its append-only file is [abandoned](crate::node::persistence::FileState::Abandoned).
-    pub has_old_files: bool,
+    /// Whether this daemon has seen it sync its append-only file, and it no longer does.
+    pub has_stopped_syncing: bool,
 }
 
 /// The events, notes and problems that one daemon shows to operators.

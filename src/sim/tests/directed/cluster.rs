@@ -36,9 +36,8 @@ use majorityd_engine::consensus::members::{MemberList, View};
 use majorityd_engine::consensus::register::{RegisterError, Registers};
 use majorityd_engine::kv::{KeySettings, Keys};
 use majorityd_engine::lock::{AcquireRequest, Acquisition, Lease, LockError, LockSettings, Locks, Terms};
-use majorityd_engine::node::embedded::{After, EmbeddedNode, Keyspace};
+use majorityd_engine::node::embedded::{After, EmbeddedNode};
 use majorityd_engine::node::operation::{Answer, Operation, RegisterKey};
-use majorityd_engine::node::persistence::MarkChange;
 use majorityd_engine::node::proxy::{NodeProxy, Pending, ProxiedRequest, as_node};
 use majorityd_engine::node::storage::MemoryUse;
 use majorityd_engine::node::wire::Batch;
@@ -120,10 +119,6 @@ struct TestConnection {
     plain_reads: Mutex<Vec<usize>>,
     /// The persistence that the server reports.
     persistence: Mutex<Persistence>,
-    /// The file that the server has written at the daemon's request.
-    rewritten: Mutex<Option<Keyspace>>,
-    /// The daemon's mark on the server. It shows this one if the test has set the mark 0.
-    weakened: Mutex<Option<u64>>,
     memory: Mutex<Option<MemoryUse>>,
 }
 
@@ -173,21 +168,7 @@ impl NodeProxy for TestConnection {
     }
 
     fn reported_persistence(&self) -> Persistence {
-        match *lock(&self.persistence) {
-            disk if disk.weakened == Some(0) => Persistence { weakened: *lock(&self.weakened), ..disk },
-            persistence => persistence,
-        }
-    }
-
-    fn rewrite_file(&self) {
-        lock(&self.rewritten).get_or_insert_with(|| self.inner.server().keyspace());
-    }
-
-    fn set_weakened(&self, change: MarkChange) {
-        match change {
-            MarkChange::Store(mark) => *lock(&self.weakened) = Some(mark),
-            MarkChange::Remove(mark) => _ = lock(&self.weakened).take_if(|stored| *stored == mark),
-        }
+        *lock(&self.persistence)
     }
 
     fn reported_memory(&self) -> Option<MemoryUse> {
@@ -394,8 +375,6 @@ impl TestCluster {
                 held: Mutex::default(),
                 plain_reads: Mutex::default(),
                 persistence: Mutex::new(Persistence::UNKNOWN),
-                rewritten: Mutex::default(),
-                weakened: Mutex::default(),
                 memory: Mutex::default(),
             })
         };
@@ -786,16 +765,6 @@ impl Daemon {
     /// Sets the persistence that the nodes report.
     pub fn persists(&self, persistence: Persistence) {
         self.connections.iter().for_each(|connection| *lock(&connection.persistence) = persistence);
-    }
-
-    /// The files of the servers, after those rewrites of `old` that this daemon has asked for.
-    pub fn rewritten(&self, mut old: [After; 3]) -> [After; 3] {
-        for (file, connection) in old.iter_mut().zip(&self.connections) {
-            if let Some(rewritten) = lock(&connection.rewritten).clone() {
-                *file = After::Replaced(rewritten);
-            }
-        }
-        old
     }
 
     /// Sets the bytes that a node reports as used, and its `maxmemory`.

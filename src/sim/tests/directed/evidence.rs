@@ -4,8 +4,8 @@ use majorityd_engine::consensus::members::EventKind;
 use majorityd_engine::lock::Lease;
 use majorityd_engine::node::Persistence;
 use majorityd_engine::node::embedded::{After, Stats};
-use majorityd_engine::node::persistence::FileState;
 use majorityd_engine::runtime::mutant::Mutant;
+use majorityd_engine::types::ids::NodeIndex;
 
 use super::cluster::{ALWAYS, Daemon, EVERY_SECOND, NEVER, TestCluster};
 use super::daemons::not_both;
@@ -88,73 +88,49 @@ fn settings_from_before_the_restart_count() {
     });
 }
 
-const WEAKENED: Persistence = Persistence { weakened: Some(0), ..NEVER };
-
-/// The servers stop syncing while no daemon runs. The next daemon notes that, but the note stays in their page caches.
-fn weakened(persistence: Persistence) -> (TestCluster, Daemon, [After; 3]) {
-    let (cluster, a) = founded(ALWAYS);
-    a.kill();
-    cluster.advance(600_000);
-    let (files, b) = (snapshots(&cluster), cluster.maintainer_with(3, settings()));
-    b.persists(persistence);
-    cluster.advance(5_000);
-    (cluster, b, files)
-}
-
+/// Outside assumption 2: the servers stop syncing, and say after a restart that they sync. Their files lack the note of
+/// the weak setting, or no daemon could read that setting.
 #[test]
-fn long_lease_waits_until_weaker_settings_are_on_disk() {
-    let first_rewrite = Persistence { file: FileState::Unsettled, ..WEAKENED };
-    let without_config = Persistence { policy: None, ..WEAKENED };
-    for (noted, later, after_ms) in
-        [(WEAKENED, WEAKENED, 0), (WEAKENED, without_config, 0), (first_rewrite, first_rewrite, 100_000)]
-    {
-        fails_only_without(Mutant::NoteNotSaved, || {
-            let (cluster, b, files) = weakened(noted);
-            b.persists(later);
-            cluster.advance(after_ms);
-            let (x, _) = first_long_lease(&cluster, &b);
-            b.kill();
+fn outside_the_assumptions_old_files_protect_only_usual_leases() {
+    for weak in [NEVER, DiskSettings::HIDDEN.persistence(false)] {
+        for (ttl, overlaps) in [(10, false), (50, true)] {
+            let (cluster, a) = founded(ALWAYS);
+            let files = snapshots(&cluster);
+            a.persists(weak);
+            cluster.advance(10_000);
+            let x = cluster.acquire(&a, "x", ttl, 0);
+            cluster.advance(if overlaps { 4_000 } else { 10 });
+            let x = x.lease().expect("it was free");
+            a.kill();
             power_cut(&cluster, files, &[]);
-            has_one_holder(&cluster, &newcomer(&cluster, ALWAYS), x.as_ref())
-        });
+            let b = newcomer(&cluster, ALWAYS);
+            until_granted(&cluster, &b);
+            assert_eq!(b.relies(Some(&x)), overlaps, "{ttl} s with {weak:?}");
+            assert_eq!(b.cluster.history.count(EventKind::PossibleLoss), 0, "nothing shows the loss");
+        }
     }
 }
 
+/// y asks ten times a second, until it gets the lock.
+pub fn until_granted(cluster: &TestCluster, daemon: &Daemon) -> Lease {
+    let attempt = |_| {
+        let y = cluster.acquire(daemon, "y", 1, 0);
+        cluster.advance(100);
+        y.lease()
+    };
+    (0..1_000).find_map(attempt).expect("the wait ends")
+}
+
 #[test]
-fn long_lease_is_granted_when_linux_has_written_the_weaker_settings() {
-    for has_restarts in [false, true] {
-        let (cluster, b, _) = weakened(WEAKENED);
-        let tries = (0..20).position(|number| {
-            if has_restarts && number % 5 == 0 {
-                cluster.restart(2, After::Kept, &[&b]);
-            }
-            first_long_lease(&cluster, &b).0.is_some()
-        });
-        assert!(
-            matches!(tries, Some(9..=12)),
-            "{tries:?} tries of 4 s have failed; restarts: {has_restarts}"
-        );
+fn daemon_warns_while_a_server_has_stopped_syncing() {
+    let (cluster, a) = founded(NEVER);
+    for (disk, warns) in
+        [(NEVER, false), (ALWAYS, false), (EVERY_SECOND, false), (NEVER, true), (ALWAYS, false)]
+    {
+        a.persists(disk);
+        cluster.advance(5_000);
+        assert_eq!(a.cluster.history.notes(NodeIndex(0)).has_stopped_syncing, warns, "{disk:?}");
     }
-}
-
-/// The servers don't sync, and no daemon may read that. The restart changes both.
-#[test]
-#[ignore = "KNOWN FAULT: the files look like those of servers that synced until the power failed"]
-fn lock_has_one_holder_if_weaker_settings_were_hidden() {
-    let (cluster, a) = founded(DiskSettings::HIDDEN.persistence(false));
-    assert_eq!(unsynced_lease(&cluster, &a, ALWAYS), Ok(()));
-}
-
-#[test]
-#[ignore = "KNOWN FAULT: the files look like those of servers that synced until the power failed"]
-fn loss_is_reported_if_weaker_settings_are_not_on_disk_yet() {
-    let (cluster, b, files) = weakened(WEAKENED);
-    add(&cluster, &b, 100);
-    b.kill();
-    power_cut(&cluster, files, &[]);
-    let c = newcomer(&cluster, ALWAYS);
-    cluster.advance(RECOVERED);
-    assert_eq!(c.cluster.history.count(EventKind::PossibleLoss), 1);
 }
 
 /// The servers come back with this data. Their statistics show its origin to the first handshake.
@@ -292,76 +268,6 @@ fn stronger_settings_count_once_a_daemon_has_seen_them() {
     power_cut(&cluster, SYNCED, &[&a]);
     cluster.advance(RECOVERED);
     assert!(a.view().list.has_lost_nothing(), "{:?}", a.view());
-}
-
-/// After `CONFIG SET appendonly no`, nothing reaches the files any more, not even the note about it. The configuration
-/// file still says yes.
-#[test]
-fn abandoned_files_mean_not_saved() {
-    fails_only_without(Mutant::OldFilesTrusted, || {
-        let (cluster, a) = founded(ALWAYS);
-        let files = snapshots(&cluster);
-        a.persists(Persistence::ABANDONED);
-        cluster.advance(10_000);
-        let (x, _) = first_long_lease(&cluster, &a);
-        a.kill();
-        power_cut(&cluster, files, &[]);
-        has_one_holder(&cluster, &newcomer(&cluster, ALWAYS), x.as_ref())
-    });
-}
-
-/// The servers switch their files off, take a write ten minutes later, and lose it in a power cut.
-fn loss_from_abandoned_files_is_reported(are_rewritten: bool) -> ScenarioResult {
-    let (cluster, a) = founded(ALWAYS);
-    let files = snapshots(&cluster);
-    a.persists(Persistence::ABANDONED);
-    cluster.advance(600_000);
-    add(&cluster, &a, 100);
-    a.kill();
-    power_cut(&cluster, if are_rewritten { a.rewritten(files) } else { files }, &[]);
-    let b = newcomer(&cluster, ALWAYS);
-    cluster.advance(RECOVERED);
-    guarantee(b.cluster.history.count(EventKind::PossibleLoss) == 1, "it says that nothing was lost")
-}
-
-#[test]
-fn abandoned_files_are_rewritten_with_their_note() {
-    fails_only_without(Mutant::OldFilesStay, || loss_from_abandoned_files_is_reported(true));
-}
-
-#[test]
-fn abandoned_files_are_rewritten_at_once_and_while_a_client_waits() {
-    for is_waiting in [true, false] {
-        let (cluster, a) = founded(ALWAYS);
-        a.kill();
-        let b = newcomer(&cluster, Persistence::ABANDONED);
-        if is_waiting {
-            cluster.acquire(&b, "x", 50, 60);
-        }
-        cluster.advance(1_000);
-        let files = b.rewritten([After::Wiped, After::Wiped, After::Wiped]);
-        assert!(files.iter().all(|file| matches!(file, After::Replaced(_))), "{is_waiting}");
-    }
-}
-
-#[test]
-#[ignore = "KNOWN FAULT: the files look like those of servers that synced until the power failed"]
-fn loss_is_reported_if_files_switched_off_cannot_be_rewritten() {
-    assert_eq!(loss_from_abandoned_files_is_reported(false), Ok(()));
-}
-
-/// No daemon knows of the files, as after a start without them. So nothing keeps x's lease waiting.
-#[test]
-#[ignore = "KNOWN FAULT: the files look like those of servers that synced until the power failed"]
-fn lock_has_one_holder_if_files_switched_off_are_forgotten() {
-    let (cluster, a) = founded(ALWAYS);
-    let files = snapshots(&cluster);
-    a.persists(DiskSettings::NO_SYNC.persistence(false));
-    cluster.advance(10_000);
-    let (x, _) = first_long_lease(&cluster, &a);
-    a.kill();
-    power_cut(&cluster, files, &[]);
-    assert_eq!(has_one_holder(&cluster, &newcomer(&cluster, ALWAYS), x.as_ref()), Ok(()));
 }
 
 /// Redis syncs again when its wall clock is a second past the last sync.

@@ -168,10 +168,9 @@ fn status_names_the_cause_of_a_suspected_eviction() {
     });
 }
 
-/// The restart resets the statistics, and no daemon has noted the policy that evicted.
+/// Outside assumption 6: the restart resets the statistics, and no daemon has noted the policy that evicted.
 #[test]
-#[ignore = "outside assumption 6 of docs/guarantees.md: the recovery trusts the files"]
-fn eviction_and_restart_without_daemons_is_a_loss() {
+fn outside_the_assumptions_a_restart_hides_an_eviction() {
     let (cluster, a) = maintained();
     let x = cluster.acquire(&a, "x", 60, 0).lease();
     cluster.advance(2_000);
@@ -183,7 +182,7 @@ fn eviction_and_restart_without_daemons_is_a_loss() {
     let y = cluster.acquire(&b, "y", 60, 0);
     cluster.advance(1_000);
     not_both(a.relies(x.as_ref()), b.relies(y.lease().as_ref())).unwrap();
-    assert_eq!(losses(&b), 1, "no loss is reported");
+    assert_eq!(losses(&b), 0, "nothing shows the loss");
 }
 
 #[test]

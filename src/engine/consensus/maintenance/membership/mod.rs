@@ -153,7 +153,7 @@ impl Membership {
         // Only a read ends these states.
         let is_noted = |link: &NodeLink| {
             let notes = cluster.history.notes(link.index());
-            notes.is_unstable || notes.has_old_files
+            notes.is_unstable || notes.has_stopped_syncing
         };
         view.grants
             && view.list.servers.resize.is_none()

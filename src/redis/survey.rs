@@ -32,6 +32,10 @@ pub struct Survey {
     pub skips_syncs: bool,
     /// Whether its I/O threads may answer a write before the sync.
     pub answers_before_sync: bool,
+    /// Whether it would load its append-only file as a default user that may not write majorityd's keys.
+    pub cannot_load_file: bool,
+    /// `unexpected_error_replies`: commands from its append-only file or from a master that have failed.
+    pub skipped_commands: u64,
     /// `save` from CONFIG GET: when snapshots are made; empty for never.
     pub save: Option<String>,
     /// Data that the server failed to save, so that it refuses writes.
@@ -90,6 +94,12 @@ pub(super) async fn fill(survey: &mut Survey, client: &Client, runtime: &Runtime
     let threads = setting("io-threads").await;
     survey.answers_before_sync =
         may_answer_before_sync(|name| if name == "io-threads" { threads.clone() } else { field(name) });
+    survey.skipped_commands = number("unexpected_error_replies").unwrap_or_default();
+    let version = field("redis_version").unwrap_or_default();
+    // Redis 8.8 loads its file without permissions. Valkey calls itself 7.2.
+    let loads_as_default = version.split('.').map_while(|part| part.parse::<u32>().ok()).lt([8, 8]);
+    survey.cannot_load_file =
+        survey.has_file == Some(true) && loads_as_default && is_default_user_refused(client).await;
     survey.save = setting("save").await;
     survey.shows_replication =
         Some(field("total_net_repl_input_bytes").is_some() || setting("repl-backlog-ttl").await.is_some());
@@ -110,6 +120,13 @@ pub(super) async fn fill(survey: &mut Survey, client: &Client, runtime: &Runtime
         survey.round_trips.push(clock.now().since(sent));
         clock.sleep_until(clock.now() + PING_INTERVAL).await;
     }
+}
+
+/// `false` if the server does not tell.
+async fn is_default_user_refused(client: &Client) -> bool {
+    let command = CustomCommand::new_static("ACL", None::<u16>, false);
+    let answer = client.custom(command, vec!["DRYRUN", "default", "SET", RECORD_PREFIX, "x"]).await;
+    answer.is_ok_and(|answer: String| answer != "OK")
 }
 
 async fn clock_offset(client: &Client, runtime: &Runtime) -> Option<i64> {

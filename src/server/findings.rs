@@ -257,6 +257,7 @@ pub(super) fn surveyed(node: NodeIndex, survey: &Survey, settings: &Settings) ->
         hints(node, survey),
         shared(node, survey),
         persistence(node, survey),
+        loading(node, survey),
         memory(node, survey),
         replicas(node, survey),
         certificate(node, survey),
@@ -386,6 +387,21 @@ fn persistence(node: NodeIndex, survey: &Survey) -> Option<Finding> {
             append,
         ),
     }
+}
+
+fn loading(node: NodeIndex, survey: &Survey) -> Option<Finding> {
+    let found = match (survey.cannot_load_file, survey.skipped_commands) {
+        (true, _) => "its default user may not write majorityd's keys, as with `user default off`. Redis 7 and Valkey then \
+                      skip those writes when they load the append-only file: if a quorum restarts, data is lost"
+            .to_owned(),
+        (false, 0) => return None,
+        (false, count) => format!(
+            "it has skipped {count} command(s) from its append-only file or a master (unexpected_error_replies); its log \
+             says why. The usual cause is `user default off`"
+        ),
+    };
+    let advice = "give the default user all permissions, also if it is off: user default off ~* &* +@all";
+    Some(Finding::of(node, Severity::Warning, FindingKind::Persistence, found, advice))
 }
 
 fn memory(node: NodeIndex, survey: &Survey) -> Option<Finding> {

@@ -89,6 +89,10 @@ async fn settings_that_a_restart_undoes_still_count() {
 /// Ends the daemon after it has reported the servers. Without that, no recovery would trust their files.
 async fn serve_for_a_while(servers: &[RedisServer]) {
     let _daemon = serving(servers, &[("locks.ttl_max", "1h")]).await;
+    until_reported(servers).await;
+}
+
+async fn until_reported(servers: &[RedisServer]) {
     // The first report may have begun before the founding.
     for server in [servers, servers].into_iter().flatten() {
         let report = || server.command(&["GET", "{majorityd}:seen"]);
@@ -222,4 +226,41 @@ async fn status_names_a_reset_of_the_statistics() {
     let status = until_status(&daemon, "STARTING").await;
     assert!(status.lines().next().unwrap().contains("CONFIG RESETSTAT"), "{status}");
     daemon.until_logged(&["no longer counts", "CONFIG RESETSTAT"]).await;
+}
+
+/// As with `user default off`, but the test can still ask the servers.
+#[tokio::test]
+async fn files_whose_writes_were_skipped_are_not_trusted() {
+    let options = "--appendonly yes --appendfsync always --user default on nopass ~* &* +@all -@write \
+                   --user app on >secret ~* &* +@all";
+    let mut servers = [(); 3].map(|()| RedisServer::start_with(&Vec::from_iter(options.split(' '))));
+    let login = [("nodes.username", "app"), ("nodes.password", "secret")];
+    let daemon = serving(&servers, &login).await;
+    until_reported(&servers).await;
+    let warns = check(&servers, &login).contains("its default user may not write");
+    for server in &servers {
+        server.command(&["BGREWRITEAOF"]);
+        until_rewritten(server).await;
+    }
+    assert_eq!(ask(&daemon, &["kv", "set", "balance", "7"]).0, Some(0));
+    drop(daemon);
+    power_cut(&mut servers);
+    let daemon = DaemonProcess::start(&addresses(&servers), &login).await;
+    let status = until_status(&daemon, "the cluster was recovered").await;
+    // Redis 8.8 loads everything.
+    let has_skipped = servers[0].info_field("unexpected_error_replies") != "0";
+    assert_eq!(status.contains("nothing was lost"), !has_skipped, "{status}");
+    assert!(warns || !has_skipped, "check has not warned");
+    assert!(has_skipped || ask(&daemon, &["kv", "get", "balance"]).1.trim() == "7");
+}
+
+/// The output of `majorityd check`.
+fn check(servers: &[RedisServer], settings: &[(&str, &str)]) -> String {
+    let file = tempfile::Builder::new().suffix(".toml").tempfile().unwrap();
+    std::fs::write(&file, harness::process::config(&addresses(servers))).unwrap();
+    let variable = |name: &str| format!("MAJORITYD__{}", name.replace('.', "__").to_uppercase());
+    let mut command = harness::majorityd();
+    command.envs(settings.iter().map(|(name, value)| (variable(name), value)));
+    let output = command.args(["check", "--output", "json", "--config"]).arg(file.path()).output();
+    String::from_utf8(output.unwrap().stdout).unwrap()
 }

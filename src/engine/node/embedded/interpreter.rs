@@ -92,7 +92,7 @@ impl Store {
             "role:master\r\nmaster_replid:{id}\r\nmaster_replid2:{replicated:040x}\r\nevicted_keys:{evicted}\r\n\
              maxmemory_policy:{}\r\ncmdstat_config|set:calls={changes}\r\ntotal_commands_processed:{commands}\r\n\
              total_net_repl_input_bytes:{replicated}\r\naof_enabled:1\r\naof_rewrites:0\r\n\
-             aof_rewrite_scheduled:0\r\n",
+             aof_rewrite_scheduled:0\r\nunexpected_error_replies:0\r\n",
             policy.unwrap_or("noeviction")
         );
         match reworded {

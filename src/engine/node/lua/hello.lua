@@ -30,14 +30,14 @@ redis.pcall('UNLINK', NO_KEY)
 
 -- A server that switches its file on at run time gets CONFIG SET, and has to rewrite the file. A replica that has
 -- restarted without its master has received nothing, but was promoted. CONFIG RESETSTAT clears the counts, and a
--- server may hide them.
+-- server may hide them. A command that fails while the file is loaded is skipped, and counts as an unexpected error.
 local function has_loaded_its_file()
   local info = redis.call('INFO', 'persistence', 'stats', 'commandstats')
   local function has(text)
     return string.find(info, text, 1, true)
   end
   local may_be_switched = has('cmdstat_config|set:') and not (has('aof_rewrites:0') and has('aof_rewrite_scheduled:0'))
-  return has('aof_enabled:1') and not may_be_switched
+  return has('aof_enabled:1') and not may_be_switched and has('unexpected_error_replies:0')
     and was_no_replica and has('total_net_repl_input_bytes:0') and has('cmdstat_')
     and not (has('cmdstat_replicaof:') or has('cmdstat_slaveof:') or has('cmdstat_config|resetstat:'))
 end

@@ -155,6 +155,7 @@ fn replicas_and_snapshots_vouch_for_nothing() {
         ("cmdstat_", "cmdstat_replicaof:calls=1\r\ncmdstat_"),
         ("cmdstat_", "cmdstat_slaveof:calls=1\r\ncmdstat_"),
         ("cmdstat_", "cmdstat_config|resetstat:calls=1\r\ncmdstat_"),
+        ("unexpected_error_replies:0", "unexpected_error_replies:2"),
         // Hidden statistics rule nothing out.
         ("cmdstat_", ""),
     ];

@@ -13,6 +13,7 @@ use super::comparison::HeaderRules;
 use super::connections::{Connections, NodeLink};
 use super::duty::Duty;
 use super::machine::{Context, FreeMemory};
+use super::members::lease_limits::OwnTtls;
 use super::members::{ClusterHistory, ClusterNote, EventKind, MemberState, View, Views};
 use super::warm_cache::WarmCache;
 use crate::counters::Meter;
@@ -73,6 +74,8 @@ pub struct Cluster {
     pub(super) founding_requested: Mutex<Moment>,
     /// The id of the plan for a recovery that an operator has agreed to, and until when that holds.
     pub(super) recovery_requested: Mutex<Option<(String, Moment)>>,
+    /// This daemon's `locks.ttl_default` and `locks.ttl_max`, once it keeps the member list.
+    pub(super) own_ttls: OnceLock<OwnTtls>,
     pub(super) list_backoff: ListBackoff,
     pub(super) header_rules: HeaderRules,
 }
@@ -102,6 +105,7 @@ impl Cluster {
             note: Mutex::default(),
             founding_requested: Mutex::default(),
             recovery_requested: Mutex::default(),
+            own_ttls: OnceLock::new(),
             list_backoff: ListBackoff::default(),
             header_rules: HeaderRules::default(),
         }

@@ -660,6 +660,13 @@ mutants! {
     /// The same for a replica that has taken its master's place, or a server that has loaded a snapshot.
     /// See `docs/internals/design/recovery.md#replicas-and-snapshots`.
     ReplicasVouch = "replicas-vouch",
+    /// A recovery takes its wait from the files alone, although the daemon's settings allow longer leases.
+    /// See `docs/internals/design/recovery.md#why-a-recovery-is-safe`.
+    OwnLimitsIgnored = "own-limits-ignored",
+    /// A daemon that has paused goes on with its recovery or founding on servers that have restarted since. The wait
+    /// then counts from before the leases that the servers have lost.
+    /// See `docs/internals/design/recovery.md#an-attempt-that-has-paused`.
+    AttemptOutlastsRestart = "attempt-outlasts-restart",
     /// A recovery that loses nothing erases the report of an earlier loss.
     /// See `docs/internals/design/recovery.md#earlier-losses`.
     EarlierLossForgotten = "earlier-loss-forgotten",

@@ -110,6 +110,19 @@ pub async fn promises(cluster: &Cluster, ballot: Ballot) -> Vec<ListAnswer> {
     ask(cluster, &Operation::Prepare { key: RegisterKey::members(), ballot, soft: false }).await.0
 }
 
+/// Notes the runs of these servers. The result tells whether the daemon is still connected to the same runs.
+pub fn watch_runs(cluster: &Cluster, nodes: Vec<NodeIndex>) -> impl Fn() -> bool {
+    let run = move |node: &NodeIndex| match cluster.batcher(*node)?.node().state() {
+        NodeState::Ready(welcome) => Some(welcome.run),
+        NodeState::Unreachable(_) | NodeState::Refused(_) => None,
+    };
+    let before: Vec<_> = nodes.iter().map(run).collect();
+    move || {
+        mutant!(AttemptOutlastsRestart, return true);
+        nodes.iter().zip(&before).all(|(node, before)| before.is_some() && run(node) == *before)
+    }
+}
+
 /// Sends one operation to one node. Returns its incarnation and its answer, or `None` if it has failed.
 pub async fn ask_one(
     cluster: &Cluster,

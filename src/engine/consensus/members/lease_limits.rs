@@ -46,6 +46,15 @@ pub struct LeaseLimits {
     pub mark: u64,
 }
 
+/// The lengths of leases in one daemon's settings.
+#[derive(Clone, Copy, Debug)]
+pub struct OwnTtls {
+    /// `locks.ttl_default`.
+    pub default: Duration,
+    /// `locks.ttl_max`.
+    pub max: Duration,
+}
+
 /// The facts by which a daemon chooses the next change of the limits.
 #[derive(Clone, Copy, Debug)]
 pub struct LeaseDemand {

@@ -15,6 +15,7 @@ use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
+use std::task::{Poll, Waker};
 use std::time::Duration;
 
 use crate::world::connector::SimConnector;
@@ -105,6 +106,8 @@ pub struct Exchange {
 struct DaemonTasks {
     calls_left: AtomicI64,
     aborts: Mutex<Vec<AbortHandle>>,
+    /// While the daemon is frozen, the tasks that have become ready.
+    frozen: Mutex<Option<Vec<Waker>>>,
 }
 
 /// A daemon's connection to one server.
@@ -237,7 +240,15 @@ struct Shared {
 }
 
 impl Spawn for TestRuntime {
-    fn spawn(&self, task: BoxFuture<'static, ()>) {
+    fn spawn(&self, mut task: BoxFuture<'static, ()>) {
+        let tasks = self.tasks.clone();
+        let task = std::future::poll_fn(move |context| {
+            if let Some(ready) = &mut *lock(&tasks.frozen) {
+                ready.push(context.waker().clone());
+                return Poll::Pending;
+            }
+            task.poll_unpin(context)
+        });
         let (task, abort) = abortable(task);
         lock(&self.tasks.aborts).push(abort);
         lock(&self.shared.spawned).push(task.map(|_| ()).boxed());
@@ -345,7 +356,11 @@ impl TestCluster {
 
     fn stranger_at(&self, id: u64, clocks: ClockError, configured: &[u8], servers: &[u8]) -> Daemon {
         let size = ClusterSize::new(servers.len()).expect("an odd number");
-        let tasks = Arc::new(DaemonTasks { calls_left: AtomicI64::new(i64::MAX), aborts: Mutex::default() });
+        let tasks = Arc::new(DaemonTasks {
+            calls_left: AtomicI64::new(i64::MAX),
+            aborts: Mutex::default(),
+            frozen: Mutex::default(),
+        });
         let place = Arc::new(TestRuntime {
             shared: self.shared.clone(),
             tasks: tasks.clone(),
@@ -803,6 +818,11 @@ impl Daemon {
         self.tasks.calls_left.store(calls.into(), Ordering::Relaxed);
     }
 
+    /// Runs none of the daemon's tasks until [`Daemon::resume`], so no time limit ends a call.
+    pub fn freeze(&self) {
+        *lock(&self.tasks.frozen) = Some(Vec::new());
+    }
+
     /// Whether the daemon has paused.
     pub fn is_paused(&self) -> bool {
         self.tasks.calls_left.load(Ordering::Relaxed) < 1
@@ -812,6 +832,7 @@ impl Daemon {
     pub fn resume(&self) {
         self.tasks.calls_left.store(i64::MAX, Ordering::Relaxed);
         self.connections.iter().for_each(|connection| connection.deliver_held(|_| true));
+        lock(&self.tasks.frozen).take().into_iter().flatten().for_each(Waker::wake);
     }
 
     /// Kills the daemon. Its held messages are lost.

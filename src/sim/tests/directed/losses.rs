@@ -178,6 +178,7 @@ fn outside_the_assumptions_a_restart_hides_an_eviction() {
     evict(&cluster, "l:lock", |stats| (stats.evicted, stats.changes) = (9, 2));
     power_cut(&cluster, SYNCED, &[]);
     let b = cluster.maintainer(2, false);
+    b.persists(super::cluster::ALWAYS);
     cluster.advance(RECOVERED);
     let y = cluster.acquire(&b, "y", 60, 0);
     cluster.advance(1_000);

@@ -5,18 +5,20 @@ use std::time::Duration;
 
 use majorityd_engine::consensus::EventKind;
 use majorityd_engine::consensus::maintenance::membership::MembershipSettings;
+use majorityd_engine::consensus::members::MemberList;
 use majorityd_engine::lock::Lease;
 use majorityd_engine::node::Persistence;
 use majorityd_engine::node::embedded::After;
 use majorityd_engine::queue::{QueueServiceSettings, Queues, ReserveRequest, Reserved};
 use majorityd_engine::runtime::mutant::Mutant;
 
-use super::cluster::{ALWAYS, Daemon, Link, NEVER, PREPARE, TestCluster};
+use super::cluster::{ACCEPT, ALWAYS, Daemon, Link, NEVER, PREPARE, TestCluster};
 use super::daemons::{bootstrap, not_both};
+use super::evidence::until_granted;
 use super::losses::snapshots;
 use super::nodes::{ScenarioResult, TestNodes, fails_only_without, guarantee};
 use super::queues::{self, put, putting, queue, reserve};
-use super::recovery::power_cut;
+use super::recovery::{SYNCED, power_cut};
 
 const EMPTY: [After; 3] = [After::Wiped, After::Wiped, After::Wiped];
 
@@ -221,6 +223,62 @@ fn note_remembers_leases_above_a_lowered_limit() {
 #[test]
 fn outside_the_assumptions_a_lowered_limit_gives_two_holders() {
     assert!(limit_is_lowered(false).is_err());
+}
+
+/// The settings are raised after the files were written. The first list that the new daemon uses must have the longer
+/// wait, because a slow merge may have used up the shorter one.
+#[test]
+fn recovery_waits_for_the_limits_of_its_own_daemon() {
+    let raised = MembershipSettings { ttl_default: Duration::from_secs(20), ..settings(60) };
+    for (disks, seconds) in [(NEVER, 60), (ALWAYS, 20)] {
+        fails_only_without(Mutant::OwnLimitsIgnored, || {
+            let (cluster, first) = founded(5, disks);
+            first.kill();
+            power_cut(&cluster, SYNCED, &[]);
+            let b = started(&cluster, 2, raised, disks);
+            let wait = pause_at_unconfirmed_list(&cluster, &b).wait();
+            guarantee(wait == Duration::from_secs(seconds), "the wait is that of the files")
+        });
+    }
+}
+
+/// Pauses the daemon when all nodes have accepted the list of its recovery or founding.
+fn pause_at_unconfirmed_list(cluster: &TestCluster, daemon: &Daemon) -> MemberList {
+    (0..3).for_each(|node| daemon.link_for(node, ACCEPT, Link::HoldReply));
+    let step = |_| {
+        cluster.advance(20);
+        let answers = cluster.nodes.lists(&[0, 1, 2]);
+        let lists: Option<Vec<_>> = answers.iter().map(|it| it.list().filter(|list| list.founding)).collect();
+        lists?.pop()
+    };
+    (0..2_000).find_map(step).expect("the daemon writes a list")
+}
+
+/// Daemon a pauses in its recovery or founding, and b takes over. Later the servers start on files from that moment.
+#[test]
+fn paused_attempt_does_not_go_on_after_a_restart() {
+    for is_founding in [false, true] {
+        fails_only_without(Mutant::AttemptOutlastsRestart, || {
+            let cluster = TestCluster::on(TestNodes::unused(3));
+            let a = started(&cluster, 1, settings(5), NEVER);
+            if !is_founding {
+                cluster.advance(10_000);
+                power_cut(&cluster, SYNCED, &[&a]);
+            }
+            let stamp = pause_at_unconfirmed_list(&cluster, &a).recovery;
+            a.freeze();
+            let (files, b) = (snapshots(&cluster), started(&cluster, 2, settings(5), NEVER));
+            cluster.advance(40_000);
+            let x = cluster.acquire(&b, "x", 5, 0).lease().expect("the wait has ended");
+            b.kill();
+            power_cut(&cluster, files, &[&a]);
+            (0..3).for_each(|node| a.link(node, Link::Open));
+            a.resume();
+            until_granted(&cluster, &a);
+            not_both(a.relies(Some(&x)), true)?;
+            guarantee(a.view().list.recovery != stamp, "the wait counts from before the lease")
+        });
+    }
 }
 
 /// Reserves with the queue's default of 30 s. The item is there already, or is handed off.

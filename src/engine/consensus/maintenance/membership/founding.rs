@@ -138,8 +138,11 @@ impl Founder {
             disk.settled_policy().into_iter().for_each(|policy| list.note_policy(node, policy));
         }
         let accept = rounds::accept_of(ballot, ballot, base.as_ref(), &list);
+        let have_kept_running = rounds::watch_runs(&self.cluster, rounds::nodes_of(&promised));
         let accepted = self.cluster.ask_all(&Operation::Accept(Arc::new(accept))).await;
-        if accepted.iter().filter(|(_, _, answer)| *answer == Answer::Accepted).count() < all {
+        if accepted.iter().filter(|(_, _, answer)| *answer == Answer::Accepted).count() < all
+            || !have_kept_running()
+        {
             return;
         }
         // Each node is sent its incarnation once and never again.

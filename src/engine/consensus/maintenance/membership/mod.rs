@@ -35,6 +35,7 @@ use super::{reports, rounds, upgrade};
 use crate::consensus::cluster::Cluster;
 use crate::consensus::connections::NodeLink;
 use crate::consensus::members::change::MemberChange;
+use crate::consensus::members::lease_limits::OwnTtls;
 use crate::consensus::members::list_state::{ListAnswer, ListState, cluster_of_quorum, clusters};
 use crate::consensus::members::{MemberList, View};
 use crate::node::NodeState;
@@ -96,6 +97,7 @@ impl Membership {
     /// Creates the task; [`Membership::run`] runs it.
     pub fn new(cluster: Arc<Cluster>, settings: MembershipSettings) -> Self {
         let now = cluster.runtime.clock.now();
+        cluster.own_ttls.get_or_init(|| OwnTtls { default: settings.ttl_default, max: settings.ttl_max });
         Self {
             warnings: Warnings { last: String::new(), quiet_until: now + INTERVAL, problem: None },
             patience: Patience::default(),

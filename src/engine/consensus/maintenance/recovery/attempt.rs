@@ -81,12 +81,17 @@ impl Attempt<'_> {
             loss = %verdict.outcome.loss,
             "too many nodes have restarted or lost data: recovering the cluster with the data that the nodes still have"
         );
+        let have_kept_running =
+            rounds::watch_runs(cluster, [&verdict.sources[..], &verdict.refilled].concat());
         let accept = Operation::Accept(Arc::new(rounds::accept_of(ballot, ballot, Some(&record), &new)));
         let accepted = cluster.ask_each(nodes.clone(), &accept).await;
         if accepted.iter().filter(|(_, _, answer)| *answer == Answer::Accepted).count() < nodes.len() {
             return Err("not all nodes accepted the member list");
         }
         self.merge(&new, &verdict, ballot).await?;
+        if !have_kept_running() {
+            return Err("a node has restarted, or its connection has ended");
+        }
         let confirm = MemberChange::ConfirmRecovery { entries: new.entries.clone() };
         match rounds::change(cluster, Some(confirm)).await {
             true => Ok(()),

@@ -13,6 +13,7 @@ use crate::consensus::members::list_state::ListAnswer;
 use crate::consensus::members::witnesses::{RecoveryDoubt, Witness, Witnesses};
 use crate::node::{Persistence, SyncPolicy};
 use crate::runtime::mutant;
+use crate::types::duration::millis;
 use crate::types::ids::NodeIndex;
 use crate::types::token::Ballot;
 
@@ -21,7 +22,8 @@ const STALLED_AFTER: Duration = Duration::from_secs(10);
 
 /// The servers' answers at one time.
 pub(super) struct Inquiry {
-    /// The highest list, with the limits and weak disks of any later one that this daemon has used.
+    /// The highest list, with the limits and weak disks of any later one that this daemon has used. The limits are at
+    /// least those of its settings, which may have been raised since the files were written.
     pub(super) list: MemberList,
     ballot: Ballot,
     pub(super) witnesses: Witnesses,
@@ -45,6 +47,14 @@ impl Inquiry {
             list.ttl_max_ms = list.ttl_max_ms.max(view.list.ttl_max_ms);
             for (node, policy) in &view.list.weak_disks {
                 list.note_policy(*node, list.noted_policy(*node).min(*policy));
+            }
+        }
+        let own = cluster.own_ttls.get();
+        mutant!(OwnLimitsIgnored, let own = None);
+        if let Some(own) = own {
+            list.ttl_max_ms = list.ttl_max_ms.max(millis(own.max));
+            if own.default > Duration::from_millis(list.leases.running_ms) {
+                list.leases = list.leases.uncertain(own.default, list.leases.mark);
             }
         }
         let evidence_of = |node| NodeEvidence {

@@ -243,20 +243,8 @@ fn run_with(world: &World, options: RunOptions, mut random: Random) -> RunReport
     let mistakes =
         options.mistakes.then(|| Mistakes::start((world, &judge), &options, &hosts, &daemons, &mut random));
     mistakes.iter().for_each(Mistakes::keep_checking);
-    let mut rage = FaultInjector {
-        world: world.clone(),
-        options,
-        hosts: hosts.clone(),
-        network,
-        daemons: daemons.clone(),
-        judge: judge.clone(),
-        random,
-        unreached: Arc::default(),
-        secretly_lost: Default::default(),
-        mistakes,
-        displaced: Vec::new(),
-        corrected: Moment::ZERO,
-    };
+    let mut rage = FaultInjector::new((world, &judge), options, &hosts, network, &daemons, random);
+    rage.mistakes = mistakes;
     let (at_end, end_judge, end_world) = (clients.clone(), judge.clone(), world.clone());
     let scenario = async move {
         rage.run().await;

@@ -76,6 +76,31 @@ pub struct FaultInjector {
 }
 
 impl FaultInjector {
+    /// An injector without the mistakes of operators.
+    pub fn new(
+        (world, judge): (&World, &Arc<Judge>),
+        options: RunOptions,
+        hosts: &[Arc<Host>],
+        network: Arc<NetworkFaults>,
+        daemons: &Arc<SimDaemons>,
+        random: Random,
+    ) -> Self {
+        Self {
+            world: world.clone(),
+            options,
+            hosts: hosts.to_vec(),
+            network,
+            daemons: daemons.clone(),
+            judge: judge.clone(),
+            random,
+            unreached: Arc::default(),
+            secretly_lost: BTreeMap::new(),
+            mistakes: None,
+            displaced: Vec::new(),
+            corrected: Moment::ZERO,
+        }
+    }
+
     /// Injects faults for the time that the options give, and then repairs everything.
     pub async fn run(&mut self) {
         let fewer = self.options.nodes_min() / 2;

@@ -5,6 +5,7 @@ use majorityd_engine::consensus::Cluster;
 use majorityd_engine::consensus::connections::Connections;
 use majorityd_engine::consensus::maintenance::anti_entropy::AntiEntropySettings;
 use majorityd_engine::consensus::maintenance::membership::MembershipSettings;
+use majorityd_engine::consensus::maintenance::recovery::RecoveryMode;
 use majorityd_engine::consensus::maintenance::{self, MaintenanceSettings, Sweeps, adoption, bootstrap};
 use majorityd_engine::consensus::members::{ClusterNote, View};
 use majorityd_engine::consensus::register::Registers;
@@ -196,6 +197,8 @@ pub struct SimDaemons {
     roster_size: usize,
     join_rate: usize,
     out_after: Duration,
+    ttl_default: Duration,
+    recovery: RecoveryMode,
     slots: Mutex<Vec<Arc<SimDaemon>>>,
     /// The daemon with wrong addresses. It is not restarted.
     mistaken: Mutex<Option<Arc<SimDaemon>>>,
@@ -227,6 +230,8 @@ impl SimDaemons {
             roster_size: options.roster_size,
             join_rate: options.join_rate,
             out_after: if options.is_crowded { Duration::from_secs(3_600) } else { OUT_AFTER },
+            ttl_default: options.ttl_default,
+            recovery: options.recovery,
             slots: Mutex::default(),
             mistaken: Mutex::default(),
             strangers: Mutex::default(),
@@ -453,6 +458,15 @@ impl SimDaemons {
         }
     }
 
+    /// Replaces all daemons by new ones that have no note, and found a cluster on empty servers.
+    pub fn replace_all(&self, random: &mut Random) {
+        self.living().iter().for_each(|daemon| self.kill(daemon));
+        let configured = self.current_servers(None);
+        for slot in self.slots.lock().iter_mut() {
+            *slot = self.launch(Setup { is_manual: false, ..Setup::manual(configured.clone()) }, random);
+        }
+    }
+
     /// The servers in the configuration of a new daemon. After a resize they are often out of date.
     pub fn configuration(&self, random: &mut Random) -> Vec<usize> {
         let is_resized = self.latest_view().is_some_and(|view| !view.list.servers.are_configured());
@@ -544,12 +558,12 @@ impl SimDaemons {
             bootstrap,
             founds_on_request: is_manual,
             ttl_max: TTL_MAX,
-            ttl_default: Duration::from_secs(2),
+            ttl_default: self.ttl_default,
+            recovery: self.recovery,
             ttl_keep: Duration::from_secs(3),
             out_after: self.out_after,
             roster_size: self.roster_size,
             join_rate: self.join_rate,
-            ..MembershipSettings::default()
         };
         let comparing =
             AntiEntropySettings { interval: COMPARING_INTERVAL, ..AntiEntropySettings::default() };

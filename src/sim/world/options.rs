@@ -6,6 +6,7 @@
 use std::fmt;
 use std::time::Duration;
 
+use majorityd_engine::consensus::maintenance::recovery::RecoveryMode;
 use majorityd_engine::queue::QueueOptions;
 use majorityd_engine::types::limits::{JOIN_RATE, ROSTER_SIZE};
 
@@ -56,6 +57,10 @@ pub struct RunOptions {
     pub is_short: bool,
     /// Whether the operator has declared the cluster new (`cluster.bootstrap`).
     pub bootstrap: bool,
+    /// `locks.ttl_default`.
+    pub ttl_default: Duration,
+    /// `healing.recovery`.
+    pub recovery: RecoveryMode,
     /// How long faults are injected.
     pub faults_for: Duration,
     /// Longest time between two faults.
@@ -503,6 +508,8 @@ impl RunOptions {
             new_names: false,
             is_short: false,
             bootstrap: random.chance(80),
+            ttl_default: Duration::from_secs(2),
+            recovery: RecoveryMode::Automatic,
             faults_for: Duration::from_secs(10 + random.below(30)),
             fault_every: Duration::from_millis(500 + random.below(4_000)),
             faults,

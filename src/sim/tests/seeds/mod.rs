@@ -12,7 +12,7 @@
 //! `SIM_MISTAKES=1`, operators make mistakes in every run. With `SIM_GROUPS=1`, runs have only the
 //! clients of groups, and are short. With `SIM_NEW_NAMES=1`, clients race for new
 //! locks and cells. `SIM_STEPS=1`, `SIM_PAUSED_MACHINES=1`, `SIM_SLEWS=1` and `SIM_SHORT_LIVES=1` each give
-//! every run one of the faults of time.
+//! every run one of the faults of time. With `SIM_OLD_FILES=1`, servers restart on [any earlier files](crate::old_files).
 
 mod fleet;
 mod histories;
@@ -39,6 +39,7 @@ fn run(seed: u64) -> RunReport {
         Some("SIM_PAUSED_MACHINES") => crate::run::run_time_fault(seed, TimeFault::PausedMachines),
         Some("SIM_SLEWS") => crate::run::run_time_fault(seed, TimeFault::Slews),
         Some("SIM_SHORT_LIVES") => crate::run::run_time_fault(seed, TimeFault::ShortLives),
+        Some("SIM_OLD_FILES") => crate::old_files::run(seed),
         Some(_) => crate::run::run_mistakes(seed),
         None => crate::run::run(seed),
     }
@@ -57,7 +58,7 @@ fn shared_run(seed: u64) -> Arc<RunReport> {
 }
 
 fn mode() -> Option<&'static str> {
-    ["SIM_WORKFLOWS", "SIM_GROUPS", "SIM_NEW_NAMES", "SIM_MISTAKES"]
+    ["SIM_WORKFLOWS", "SIM_GROUPS", "SIM_NEW_NAMES", "SIM_MISTAKES", "SIM_OLD_FILES"]
         .into_iter()
         .chain(["SIM_STEPS", "SIM_PAUSED_MACHINES", "SIM_SLEWS", "SIM_SHORT_LIVES"])
         .find(|name| number(name, 0) != 0)
@@ -159,4 +160,15 @@ fn new_names_keep_all_invariants() {
 #[test]
 fn random_runs_reach_shares_of_limits() {
     assert!((1..=100).any(|seed| crate::run::run_workflows(seed).trace.contains("in a share")));
+}
+
+#[test]
+fn usual_leases_have_one_holder_on_any_files() {
+    let mut grants = 0;
+    for seed in 1..=3 {
+        let report = crate::old_files::run(seed);
+        assert_eq!(report.violation, None, "replay with SIM_OLD_FILES=1 SIM_SEED={seed}");
+        grants += report.grants;
+    }
+    assert!(grants > 30, "clients rarely got a lock: {grants} grants");
 }

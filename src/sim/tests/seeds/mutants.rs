@@ -114,6 +114,16 @@ fn faults_of_time_find_mutants() {
     }
 }
 
+#[test]
+#[ignore = "tests/run --long"]
+fn old_files_find_mutants() {
+    for mutant in [Mutant::GrantsWhileRecovering, Mutant::ExtendsWhileRecovering] {
+        let _out = switch_on(mutant);
+        let seed = (1..=SEEDS).find(|seed| crate::old_files::run(*seed).violation.is_some());
+        println!("{mutant}: seed {}", seed.unwrap_or_else(|| panic!("no seed found {mutant}")));
+    }
+}
+
 /// Prints for every mutant the first seed that finds it: `SIM_SEEDS=300 tests/run survey`.
 #[test]
 #[ignore = "a survey, not a test"]

@@ -19,6 +19,9 @@ const POLL_EVERY: Duration = Duration::from_millis(300);
 const END_WAIT_WARNING: &str = "With --end-wait, locks and items are granted at once, although leases from before may \
                                 still be valid. Stop all holders and workers first. ";
 
+const OTHER_RECOVERY: &str = "the wait goes on, because the cluster had recovered already, and may not have followed \
+                              that plan. Read what may be lost. To end the wait all the same, leave out --plan";
+
 /// The command line of `majorityd cluster recover`.
 #[derive(Debug, Args)]
 #[command(after_help = "\
@@ -87,6 +90,7 @@ impl RecoverArgs {
         state: &mut v1::GetRecoveryResponse,
     ) -> Result<Option<String>, Status> {
         self.show(state);
+        let mut has_begun = false;
         if let Some(plan) = state.plan.clone() {
             if let Some(obstacle) = plan.obstacle {
                 return Ok(Some(format!("the cluster can't be recovered: {obstacle}")));
@@ -96,7 +100,7 @@ impl RecoverArgs {
                 let advice = format!("To recover the cluster like this, add --yes --plan {}", plan.id);
                 return Ok(Some(format!("nothing was changed. {warning}{advice}")));
             }
-            *state = carry_out(daemons, self.plan.clone().unwrap_or(plan.id)).await?;
+            (has_begun, *state) = carry_out(daemons, self.plan.clone().unwrap_or(plan.id)).await?;
             self.show(state);
             if state.plan.is_some() {
                 let problem =
@@ -109,6 +113,7 @@ impl RecoverArgs {
             Some(_) if !self.yes => {
                 Ok(Some(format!("nothing was changed. {END_WAIT_WARNING}Then add --yes")))
             }
+            Some(_) if self.plan.is_some() && !has_begun => Ok(Some(OTHER_RECOVERY.to_owned())),
             Some(wait) => {
                 let call =
                     |mut client: ClusterStub, request| async move { client.end_recovery_wait(request).await };
@@ -146,15 +151,19 @@ async fn get_recovery(daemons: &mut Daemons) -> Result<v1::GetRecoveryResponse, 
     daemons.ask(Daemons::cluster, v1::GetRecoveryRequest {}, CALL_TIMEOUT, call).await
 }
 
-/// Begins the recovery, and waits while it is under way.
-async fn carry_out(daemons: &mut Daemons, plan_id: String) -> Result<v1::GetRecoveryResponse, Status> {
+/// Begins the recovery, and waits while it is under way. Also returns whether the cluster still needed it.
+async fn carry_out(
+    daemons: &mut Daemons,
+    plan_id: String,
+) -> Result<(bool, v1::GetRecoveryResponse), Status> {
     let call = |mut client: ClusterStub, request| async move { client.recover_cluster(request).await };
-    daemons.ask(Daemons::cluster, v1::RecoverClusterRequest { plan_id }, CALL_TIMEOUT, call).await?;
+    let answer =
+        daemons.ask(Daemons::cluster, v1::RecoverClusterRequest { plan_id }, CALL_TIMEOUT, call).await?;
     loop {
         system::runtime().sleep(POLL_EVERY).await;
         let state = get_recovery(daemons).await?;
         if !state.plan.as_ref().is_some_and(|plan| plan.under_way) {
-            return Ok(state);
+            return Ok((answer.begun, state));
         }
     }
 }

@@ -57,6 +57,8 @@ async fn operator_recovers_beside_a_server_in_maintenance() {
     until_status(&daemon, "--end-wait").await;
     assert_eq!(ask(&daemon, &["kv", "get", "balance"]).1.trim(), "7");
 
+    let (code, printed) = recover(&["--end-wait", "--yes", "--plan", "0123456789abcdef"]);
+    assert!(code == Some(1) && printed.contains("leave out --plan"), "{printed}");
     assert_eq!(recover(&["--end-wait"]).0, Some(1));
     assert_eq!(ask(&daemon, &["lock", "a", "--", "true"]).0, Some(69), "the wait goes on without --yes");
     let (code, printed) = recover(&["--end-wait", "--yes"]);

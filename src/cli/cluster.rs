@@ -2,7 +2,7 @@
 
 use clap::{Args, Subcommand};
 use majorityd_command::connect::ClientFlags;
-use majorityd_command::exit_code::EXIT_OK;
+use majorityd_command::exit_code::{EXIT_FAILURE, EXIT_OK};
 use majorityd_command::failure::Failed;
 use majorityd_command::output::{Output, json_of, print_json, print_line};
 use tonic::{Request, Response, Status};
@@ -13,6 +13,7 @@ use super::nodes::NodesCommand;
 use super::recover::RecoverArgs;
 use crate::client::{CALL_TIMEOUT, ClusterStub, Daemons};
 use crate::proto::v1;
+use crate::types::duration::duration_as_text;
 
 /// The command line of `majorityd cluster`.
 #[derive(Debug, Args)]
@@ -26,9 +27,9 @@ Examples:
   majorityd cluster migrate --check --config /etc/majorityd.toml
   majorityd cluster upgrade
 
-docs/guides/deploying.md describes `bootstrap`, docs/guides/operations.md `recover`,
-docs/guides/backup.md `adopt`, docs/guides/upgrading.md `migrate` and `upgrade`, and
-docs/guides/resizing.md the other commands.")]
+docs/guides/deploying.md describes `bootstrap`, docs/guides/operations.md `recover` and
+`lower-ttl-max`, docs/guides/backup.md `adopt`, docs/guides/upgrading.md `migrate` and `upgrade`,
+and docs/guides/resizing.md the other commands.")]
 pub struct ClusterArgs {
     /// The command to run.
     #[command(subcommand)]
@@ -59,6 +60,12 @@ enum ClusterCommand {
     /// After a recovery, no locks are granted until all leases from before have expired. --end-wait ends
     /// that wait. Use it only after you have stopped every client that holds a lock or an item.
     Recover(RecoverArgs),
+    /// Shorten recoveries after you have lowered locks.ttl_max
+    ///
+    /// The cluster records the highest locks.ttl_max that any daemon has had, and a recovery may stop locks
+    /// for that long. This command sets it to the value of the daemon that it calls. First lower the setting
+    /// of all daemons, also of those that run only now and then.
+    LowerTtlMax(LowerArgs),
     /// Make restored or moved servers a cluster of their own
     ///
     /// The servers in nodes.addresses keep their data, and get a new identity with these addresses. Use
@@ -125,6 +132,30 @@ struct UpgradeArgs {
     output: Output,
 }
 
+#[derive(Debug, Args)]
+#[command(after_help = "\
+Examples:
+  majorityd cluster lower-ttl-max --yes
+
+Exit codes:
+  0   the cluster's value is not above the daemon's
+  1   --yes is missing, longer leases may still run, or another daemon has raised it again at once
+  64  invalid command line
+  69  no daemon answers, or it has no quorum")]
+struct LowerArgs {
+    /// Confirm that no daemon has a higher locks.ttl_max
+    #[arg(long)]
+    yes: bool,
+
+    /// The daemons to call.
+    #[command(flatten)]
+    client: ClientFlags,
+
+    /// Output format
+    #[arg(long, short, value_enum, default_value_t)]
+    output: Output,
+}
+
 impl ClusterArgs {
     /// Runs the command. Returns the exit code.
     pub async fn run(self) -> u8 {
@@ -132,6 +163,7 @@ impl ClusterArgs {
             ClusterCommand::Nodes(command) => command.run().await,
             ClusterCommand::Bootstrap(command) => command.run().await,
             ClusterCommand::Recover(command) => command.run().await,
+            ClusterCommand::LowerTtlMax(command) => command.run().await,
             ClusterCommand::Adopt(command) => command.run().await,
             ClusterCommand::Migrate(command) => command.run().await,
             ClusterCommand::Upgrade(command) => command.run().await,
@@ -170,6 +202,33 @@ impl UpgradeArgs {
             }
             Output::Text => {
                 print_line(&format!("The cluster now has level {level}. Before, it had {before}."));
+            }
+        }
+        EXIT_OK
+    }
+}
+
+impl LowerArgs {
+    async fn run(self) -> u8 {
+        if !self.yes {
+            eprintln!(
+                "majorityd: nothing was changed. If a daemon returns with a higher locks.ttl_max and most servers then \
+                 lose data, a lock can get two holders. Lower the setting of all daemons, and then add --yes"
+            );
+            return EXIT_FAILURE;
+        }
+        let call = |mut client: ClusterStub, request| async move { client.lower_ttl_max(request).await };
+        let answer = match ask(&self.client, v1::LowerTtlMaxRequest {}, call).await {
+            Ok(answer) => answer,
+            Err(code) => return code,
+        };
+        let [now, before] = [answer.ttl_max, answer.previous_ttl_max]
+            .map(|length| duration_as_text(length.unwrap_or_default().try_into().unwrap_or_default()));
+        match self.output {
+            Output::Json => print_json(&json_of(&answer)),
+            Output::Text if now == before => print_line(&format!("The cluster's ttl_max is {now} already.")),
+            Output::Text => {
+                print_line(&format!("The cluster's ttl_max is now {now}. Before, it was {before}."))
             }
         }
         EXIT_OK

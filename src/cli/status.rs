@@ -380,6 +380,7 @@ pub(super) fn nodes_table(status: &v1::ClusterStatus) -> String {
         lines.push(format!("node {}: {}", node.index, node.problem));
     }
     lines.extend(status.outdated_addresses.clone());
+    lines.extend(status.ttl_max_advice.clone());
     printable(&lines.join("\n"))
 }
 

@@ -127,6 +127,7 @@ fn cluster_status(status: &ClusterStatus, events_max: usize) -> v1::ClusterStatu
         daemon: Some(daemon_status(&status.daemon)),
         level: status.level.as_ref().map(cluster_level),
         outdated_addresses: status.outdated_addresses.clone(),
+        ttl_max_advice: status.ttl_max_advice.clone(),
     }
 }
 
@@ -303,6 +304,7 @@ mod tests {
         };
         let status = ClusterStatus {
             outdated_addresses: None,
+            ttl_max_advice: None,
             awaits_bootstrap: false,
             size: ClusterSize::new(1).unwrap(),
             counting: 0,

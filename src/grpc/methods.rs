@@ -267,6 +267,8 @@ methods! {
     unary("ClusterService/EndRecoveryWait", EndRecoveryWaitRequest => EndRecoveryWaitResponse,
         recovery::end_recovery_wait)
         needs(MANAGE_CLUSTER, |_| vec![]) repeatable;
+    unary("ClusterService/LowerTtlMax", LowerTtlMaxRequest => LowerTtlMaxResponse, recovery::lower_ttl_max)
+        needs(MANAGE_CLUSTER, |_| vec![]) repeatable;
 
     stream("BackupService/Export", ExportRequest => ExportResponse, backup::export::export)
         needs(READ_CLUSTER, exported);

@@ -51,6 +51,18 @@ pub async fn end_recovery_wait(
     Ok(v1::EndRecoveryWaitResponse { ended_wait: ended.map_err(|error| error.status(Retry::Safe))? })
 }
 
+/// Lowers the longest wait after a recovery.
+pub async fn lower_ttl_max(
+    call: Call<'_>,
+    _: v1::LowerTtlMaxRequest,
+) -> Result<v1::LowerTtlMaxResponse, Status> {
+    let lowered = call.api.observer.lower_ttl_max().await.map_err(|error| error.status(Retry::Safe))?;
+    Ok(v1::LowerTtlMaxResponse {
+        ttl_max: Some(duration(lowered.to)),
+        previous_ttl_max: Some(duration(lowered.from)),
+    })
+}
+
 fn checked_id<'a>(field: &'static str, id: &'a str) -> Result<&'a str, Status> {
     if (1..=ID_BYTES_MAX).contains(&id.len()) {
         return Ok(id);

@@ -160,6 +160,7 @@ pub async fn check(settings: &Settings) -> CheckReport {
     report.findings.extend(findings::versions(&versions));
     report.findings.extend(findings::open_files(super::open_files::raise_open_files(), settings));
     report.findings.extend(findings::bootstrap(is_founded(&judgement), settings));
+    report.findings.extend(of_ttl_max(&judgement, settings));
     report.findings.extend(of_certificate_files(settings, runtime.clock.wall_unix_ms() / 1_000));
     report.findings.extend(of_access_files(settings));
     // A stable sort: findings of the same severity stay ordered by node.
@@ -243,6 +244,18 @@ fn of_outdated(problem: String) -> Finding {
 
 fn is_founded(judgement: &ListState) -> bool {
     matches!(judgement, ListState::Committed { .. } | ListState::Unfinished { .. } | ListState::TooFew { .. })
+}
+
+/// A note, because a warning would change the exit code where daemons differ on purpose.
+fn of_ttl_max(judgement: &ListState, settings: &Settings) -> Option<Finding> {
+    let (ListState::Committed { list, .. }
+    | ListState::Unfinished { list, .. }
+    | ListState::TooFew { list, .. }) = judgement
+    else {
+        return None;
+    };
+    let (found, advice) = list.ttl_max_advice(settings.locks.ttl_max)?;
+    Some(Finding::overall(Severity::Note, FindingKind::Configuration, found, advice))
 }
 
 /// The finding about the cluster as a whole.

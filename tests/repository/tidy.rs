@@ -119,6 +119,7 @@ const CLUSTER_STATE: &[&str] = &[
     "consensus::UpgradeError",
     "consensus::ResizeError",
     "consensus::NodeChange",
+    "consensus::LowerError",
     "consensus::RecoveryError",
     "consensus::RecoveryLoss",
     "consensus::RecoveryPlan",

@@ -266,3 +266,20 @@ fn check(servers: &[RedisServer], settings: &[(&str, &str)]) -> String {
     let output = command.args(["check", "--output", "json", "--config"]).arg(file.path()).output();
     String::from_utf8(output.unwrap().stdout).unwrap()
 }
+
+#[tokio::test]
+async fn operator_lowers_the_ttl_max_of_a_former_daemon() {
+    let servers = durable_servers();
+    drop(serving(&servers, &[("locks.ttl_max", "2h")]).await);
+    let settings = [("locks.ttl_max", "1h")];
+    let daemon = serving(&servers, &settings).await;
+    let advice = "is 1h here, but a daemon has had 2h";
+    assert_eq!(ask(&daemon, &["cluster", "lower-ttl-max"]).0, Some(1));
+    until_status(&daemon, advice).await;
+    assert!(check(&servers, &settings).contains(advice));
+    for expected in ["is now 1h. Before, it was 2h", "is 1h already"] {
+        let (code, printed) = ask(&daemon, &["cluster", "lower-ttl-max", "--yes"]);
+        assert!(code == Some(0) && printed.contains(expected), "{printed}");
+    }
+    seen("no advice", || async { (!ask(&daemon, &["status"]).1.contains(advice)).then_some(()) }).await;
+}

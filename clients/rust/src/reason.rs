@@ -317,9 +317,9 @@ reasons! {
     /// The id of a recovery's plan or wait is missing or too long.
     InvalidRecoveryId = "INVALID_RECOVERY_ID", InvalidArgument, NotApplied, NEVER,
         "Send the `id` that `GetRecovery` has returned.";
-    /// The servers don't allow this recovery, or the cluster has changed since it was planned.
+    /// The servers don't allow this recovery or a lower `ttl_max`, or the cluster has changed since it was planned.
     RecoveryRefused = "RECOVERY_REFUSED", FailedPrecondition, NotApplied, NEVER,
-        "Operators: correct what the message names. `majorityd cluster recover` shows what each server has.";
+        "Operators: correct what the message names. Before a recovery, `majorityd cluster recover` shows what each server has.";
     /// A record is damaged or was written by a newer version.
     UnreadableRecord = "UNREADABLE_RECORD", Internal, NotApplied, NEVER,
         "Operators: if a newer version wrote the record, upgrade this daemon. If the record is \

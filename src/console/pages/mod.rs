@@ -272,6 +272,7 @@ pub(super) mod testing {
     pub fn status() -> ClusterStatus {
         ClusterStatus {
             outdated_addresses: None,
+            ttl_max_advice: None,
             awaits_bootstrap: false,
             size: ClusterSize::new(3).unwrap(),
             counting: 3,

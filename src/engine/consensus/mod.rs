@@ -67,6 +67,7 @@ pub use inventory::{ClusterInventory, KnownDaemon};
 pub use maintenance::bootstrap::BootstrapError;
 pub use maintenance::recovery::command::{RecoveryError, RecoveryPlan, RecoveryState};
 pub use maintenance::resize::{ResizeError, ResizeStart};
+pub use maintenance::ttl_max::LowerError;
 pub use maintenance::upgrade::UpgradeError;
 pub use members::{ClusterEvent, ClusterNote, EventKind, JoinProgress, MemberState, RecoveryLoss};
 pub use observer::Observer;

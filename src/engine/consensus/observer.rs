@@ -10,6 +10,7 @@ use super::cluster::Cluster;
 use super::maintenance::bootstrap::{self, BootstrapError};
 use super::maintenance::recovery::command::{self, RecoveryError, RecoveryState};
 use super::maintenance::resize::{self, ResizeError, ResizeStart};
+use super::maintenance::ttl_max::{self, LowerError, Lowered};
 use super::maintenance::upgrade::{self, UpgradeError};
 use super::status::{ClusterStatus, DaemonFacts, NodeFacts};
 use crate::node::stalls::Pace;
@@ -76,6 +77,8 @@ impl Observer {
         if let Some(starvation) = starvation.filter(|_| status.counting < size.nodes()) {
             status.summary = format!("{} {starvation}", status.summary);
         }
+        let advice = view.as_ref().and_then(|view| view.list.ttl_max_advice(cluster.own_ttls.get()?.max));
+        status.ttl_max_advice = advice.map(|(found, advice)| format!("{found}: {advice}"));
         let outdated_addresses = view.and_then(|view| cluster.connections.outdated(&view.list.servers));
         ClusterStatus { outdated_addresses, ..status }
     }
@@ -123,6 +126,14 @@ impl Observer {
     /// A [`RecoveryError`].
     pub async fn end_recovery_wait(&self, wait_id: &str) -> Result<bool, RecoveryError> {
         command::end_wait(&self.cluster, wait_id).await
+    }
+
+    /// Lowers the cluster's `ttl_max` to this daemon's.
+    ///
+    /// # Errors
+    /// A [`LowerError`].
+    pub async fn lower_ttl_max(&self) -> Result<Lowered, LowerError> {
+        ttl_max::lower(&self.cluster).await
     }
 
     /// Raises the cluster's level to the latest one. Returns the level before.

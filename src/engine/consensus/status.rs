@@ -64,6 +64,8 @@ pub struct ClusterStatus {
     pub level: Option<LevelStatus>,
     /// Why the addresses in this daemon's configuration should be updated, if they should.
     pub outdated_addresses: Option<String>,
+    /// Set if the cluster's `ttl_max` is above this daemon's.
+    pub ttl_max_advice: Option<String>,
     /// Whether all servers are empty, and the daemon waits for `majorityd cluster bootstrap`.
     pub awaits_bootstrap: bool,
     /// The daemon that reports this status.
@@ -239,6 +241,7 @@ impl ClusterStatus {
             events,
             level,
             outdated_addresses: None,
+            ttl_max_advice: None,
             awaits_bootstrap: history.awaits_bootstrap(),
             daemon,
         };

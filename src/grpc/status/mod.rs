@@ -21,7 +21,7 @@ use super::budget::{BudgetScope, Exceeded, Resource};
 use super::violation::{Invalid, Violation};
 use crate::client::reason::{CallOutcome, Reason, Retry};
 use crate::consensus::register::RegisterError;
-use crate::consensus::{BootstrapError, RecoveryError, ResizeError, UpgradeError};
+use crate::consensus::{BootstrapError, LowerError, RecoveryError, ResizeError, UpgradeError};
 use crate::kv::KvError;
 use crate::lock::LockError;
 use crate::queue::QueueError;
@@ -122,6 +122,17 @@ impl ServiceError for RecoveryError {
             RecoveryError::Obstacle(_) | RecoveryError::Outdated => Reason::RecoveryRefused,
             RecoveryError::OutcomeUnknown => Reason::OutcomeUnknown,
             RecoveryError::Unconfirmed { .. } => Reason::NoQuorum,
+        };
+        build(reason, retry, &self.to_string(), &[], None)
+    }
+}
+
+impl ServiceError for LowerError {
+    fn status(&self, retry: Retry) -> Status {
+        let reason = match self {
+            Self::Waiting(_) | Self::Running { .. } | Self::RaisedAgain(_) => Reason::RecoveryRefused,
+            Self::OutcomeUnknown => Reason::OutcomeUnknown,
+            Self::Unconfirmed(_) => Reason::NoQuorum,
         };
         build(reason, retry, &self.to_string(), &[], None)
     }

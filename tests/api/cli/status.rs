@@ -195,6 +195,7 @@ fn healthy() -> v1::ClusterStatus {
     v1::ClusterStatus {
         cluster: "blue".into(),
         outdated_addresses: None,
+        ttl_max_advice: None,
         node_count: 3,
         quorum: 2,
         counting: 3,

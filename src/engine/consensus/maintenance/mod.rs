@@ -38,6 +38,7 @@ pub mod resize;
 pub mod rounds;
 mod settings;
 mod standby;
+pub mod ttl_max;
 pub mod upgrade;
 
 use std::sync::Arc;

@@ -128,6 +128,13 @@ pub enum MemberChange {
         /// The longest TTL, in milliseconds.
         ttl_max_ms: u64,
     },
+    /// Takes an operator's word that no daemon allows longer leases any more. The caller has seen that no wait is running.
+    LowerTtl {
+        /// The mark of the limits at that time. Each change that begins or prolongs a wait changes it.
+        was: u64,
+        /// The longest TTL, in milliseconds.
+        ttl_max_ms: u64,
+    },
     /// Changes how long leases may be.
     LimitLeases {
         /// The mark of the limits that the change was meant for.
@@ -166,7 +173,7 @@ impl std::fmt::Display for MemberChange {
             MemberChange::NotePolicies { .. } => f.write_str("the persistence of the nodes was noted"),
             MemberChange::Renew => f.write_str("the list was renewed"),
             MemberChange::RaiseLevel(level) => write!(f, "the cluster has level {}", level.number),
-            MemberChange::RaiseTtl { ttl_max_ms } => {
+            MemberChange::RaiseTtl { ttl_max_ms } | MemberChange::LowerTtl { ttl_max_ms, .. } => {
                 write!(f, "the longest TTL is {}", duration_as_text(Duration::from_millis(*ttl_max_ms)))
             }
             MemberChange::LimitLeases { new, .. } => {
@@ -304,6 +311,13 @@ impl MemberChange {
                 }
             }
             MemberChange::RaiseTtl { .. } => {}
+            MemberChange::LowerTtl { was, ttl_max_ms } => {
+                let fits = (list.leases.running_ms..list.ttl_max_ms).contains(ttl_max_ms);
+                if list.leases.mark == *was && fits && !list.founding {
+                    // Without a recorded end, a daemon with the higher setting would begin the last wait again.
+                    (list.ttl_max_ms, list.wait_ms) = (*ttl_max_ms, Some(0));
+                }
+            }
             MemberChange::LimitLeases { was, new } => {
                 if list.leases.mark == *was {
                     list.leases = *new;
@@ -394,6 +408,14 @@ mod tests {
         assert!(joining.is_drained(node));
         let end = |id| MemberChange::EndAbsence { node, incarnation: Incarnation(id) }.apply(&joining);
         assert_eq!((end(9).unwrap().absences, end(8)), (vec![], None));
+    }
+
+    #[test]
+    fn ttl_max_is_lowered_only_for_the_limits_that_the_caller_saw() {
+        let high = MemberList { ttl_max_ms: 9_000, ..list() };
+        let lower = |was, ttl_max_ms| MemberChange::LowerTtl { was, ttl_max_ms }.apply(&high);
+        assert_eq!(lower(0, 1_000), Some(MemberList { wait_ms: Some(0), ..list() }));
+        assert_eq!([lower(1, 1_000), lower(0, 999), lower(0, 9_000)], [None, None, None]);
     }
 
     #[test]

@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 use crate::node::SyncPolicy;
 use crate::node::key_loss::KeyLoss;
 use crate::node::operation::Stamp;
+use crate::types::duration::duration_as_text;
 use crate::types::ids::{ClusterId, Incarnation, NodeIndex, ProposerId};
 use crate::types::level::Level;
 use crate::types::limits::NODE_INDEXES;
@@ -57,7 +58,7 @@ pub struct MemberList {
     pub entries: Vec<Member>,
     /// The founding or recovery that made this list is not confirmed. Until then no daemon uses it.
     pub founding: bool,
-    /// The longest TTL that the settings of any daemon allow, in milliseconds. It never shrinks.
+    /// The longest TTL that the settings of any daemon allow, in milliseconds. Only an operator lowers it.
     pub ttl_max_ms: u64,
     /// How long leases are: those that are granted now, and those that may still run.
     pub leases: LeaseLimits,
@@ -318,6 +319,18 @@ impl MemberList {
     /// has expired.
     pub fn wait(&self) -> Duration {
         Duration::from_millis(self.wait_ms.unwrap_or(self.ttl_max_ms))
+    }
+
+    /// For operators, if the cluster's `ttl_max` is above this setting: what that costs, and what to do.
+    pub fn ttl_max_advice(&self, setting: Duration) -> Option<(String, &'static str)> {
+        let recorded = Some(Duration::from_millis(self.ttl_max_ms)).filter(|recorded| *recorded > setting)?;
+        let [recorded, setting] = [recorded, setting].map(duration_as_text);
+        Some((
+            format!(
+                "locks.ttl_max is {setting} here, but a daemon has had {recorded}, so a recovery may stop locks for that long"
+            ),
+            "when no daemon has the higher value any more, run majorityd cluster lower-ttl-max --yes",
+        ))
     }
 
     /// The stamp that a new cluster waits for. `None` without a wait, and after a recovery, when leases

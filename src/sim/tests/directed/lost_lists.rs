@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use majorityd_engine::consensus::EventKind;
 use majorityd_engine::consensus::maintenance::membership::MembershipSettings;
+use majorityd_engine::consensus::maintenance::ttl_max::{self, LowerError};
 use majorityd_engine::consensus::members::MemberList;
 use majorityd_engine::lock::Lease;
 use majorityd_engine::node::Persistence;
@@ -279,6 +280,32 @@ fn paused_attempt_does_not_go_on_after_a_restart() {
             guarantee(a.view().list.recovery != stamp, "the wait counts from before the lease")
         });
     }
+}
+
+fn lower(cluster: &TestCluster, daemon: &Daemon) -> Result<u64, LowerError> {
+    let of_daemon = daemon.cluster.clone();
+    cluster.ask(daemon, |_, _| async move { Ok(ttl_max::lower(&of_daemon).await?.to.as_secs()) })
+}
+
+#[test]
+fn ttl_max_is_lowered_only_when_no_longer_lease_can_run() {
+    let (cluster, high) = founded(60, NEVER);
+    let a =
+        started(&cluster, 2, MembershipSettings { ttl_keep: Duration::from_secs(20), ..settings(5) }, NEVER);
+    cluster.advance(2_000);
+    assert_eq!(lower(&cluster, &a), Err(LowerError::RaisedAgain(Duration::from_secs(60))));
+    held(&cluster, &high);
+    high.kill();
+    assert!(matches!(lower(&cluster, &a), Err(LowerError::Running { .. })));
+    power_cut(&cluster, SYNCED, &[&a]);
+    assert!(matches!(lower(&cluster, &a), Err(LowerError::Unconfirmed(_) | LowerError::Waiting(_))));
+    cluster.advance(20_000);
+    assert!(matches!(lower(&cluster, &a), Err(LowerError::Waiting(_))));
+    cluster.advance(90_000);
+    assert_eq!([lower(&cluster, &a), lower(&cluster, &a)], [Ok(5), Ok(5)]);
+    power_cut(&cluster, SYNCED, &[&a]);
+    cluster.advance(20_000);
+    assert_eq!((a.view().list.wait(), a.view().grants), (Duration::from_secs(5), true));
 }
 
 /// Reserves with the queue's default of 30 s. The item is there already, or is handed off.

@@ -158,6 +158,7 @@ impl Membership {
             notes.is_unstable || notes.has_stopped_syncing
         };
         view.grants
+            && view.list.ttl_max_ms >= millis(self.settings.ttl_max)
             && view.list.servers.resize.is_none()
             && !view.list.awaits_drain()
             && cluster.history.problem().is_none()

@@ -135,6 +135,7 @@ const PURE: &[&str] = &[
     "engine/consensus/ages.rs",
     "engine/consensus/members/change.rs",
     "engine/consensus/members/evidence.rs",
+    "engine/consensus/members/invariants.rs",
     "engine/consensus/members/lease_limits.rs",
     "engine/consensus/members/lineage.rs",
     "engine/consensus/members/list.rs",

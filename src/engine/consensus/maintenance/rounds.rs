@@ -11,6 +11,7 @@ use super::discovery;
 use crate::consensus::cluster::Cluster;
 use crate::consensus::members::MemberList;
 use crate::consensus::members::change::MemberChange;
+use crate::consensus::members::invariants;
 use crate::consensus::members::lineage::Fork;
 use crate::consensus::members::list_state::{ListAnswer, ListState, cluster_of_quorum, clusters};
 use crate::consensus::members::witnesses::{Witness, Witnesses};
@@ -189,7 +190,7 @@ pub async fn change(cluster: &Cluster, change: Option<MemberChange>) -> bool {
     else {
         return false;
     };
-    let changed = change.and_then(|change| change.apply(&list));
+    let changed = change.and_then(|change| apply_checked(cluster, &change, &list));
     let is_changed = changed.is_some();
     let accept = match &changed {
         Some(new) => accept_of(ballot, ballot, Some(&record), new),
@@ -202,6 +203,16 @@ pub async fn change(cluster: &Cluster, change: Option<MemberChange>) -> bool {
         *answer == Answer::Accepted && list.counts(*node, *incarnation)
     });
     is_changed && accepted.count() >= list.size().quorum()
+}
+
+/// The new list, unless it is the same or breaks an invariant.
+fn apply_checked(cluster: &Cluster, change: &MemberChange, old: &MemberList) -> Option<MemberList> {
+    let new = change.apply(old)?;
+    mutant!(InvariantsUnchecked, return Some(new));
+    let Err(violation) = invariants::check(old, &new) else { return Some(new) };
+    tracing::error!(%change, "a change of the member list would {violation}, so majorityd has a bug; nothing happened");
+    cluster.meter.violations.inc();
+    None
 }
 
 /// An accept of a list. `vid` is the ballot that made the list, and `base` the record that it

@@ -6,6 +6,7 @@
 //! * [`list`]: the value, [`MemberList`]. Pure.
 //! * [`list_state`]: the state of the list, by the answers of a round. Pure.
 //! * [`change`]: how the list changes. Pure.
+//! * [`invariants`]: what no change may do. Pure.
 //! * [`resize`]: which requests to add or remove a node are allowed. Pure.
 //! * [`lease_limits`]: how long leases may be. Pure.
 //! * [`witnesses`], [`lineage`], [`past_locations`]: whether a server is a member, or only has its
@@ -22,6 +23,7 @@
 pub mod change;
 pub mod evidence;
 pub mod history;
+pub mod invariants;
 pub mod lease_limits;
 pub mod lineage;
 pub mod list;

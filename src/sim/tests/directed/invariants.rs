@@ -1,5 +1,8 @@
 //! A fault in the rules of a kind does not reach the nodes (`docs/internals/protocol.md#invariants`).
 
+use majorityd_engine::consensus::maintenance::rounds;
+use majorityd_engine::consensus::members::LeaseLimits;
+use majorityd_engine::consensus::members::change::MemberChange;
 use majorityd_engine::consensus::register::RegisterError;
 use majorityd_engine::lock::LockError;
 use majorityd_engine::runtime::mutant::{Mutant, switch_on};
@@ -51,4 +54,15 @@ fn lock_with_too_many_holders_can_be_released() {
     cluster.advance(100);
     assert!(cluster.acquire(&b, "w", 60, 0).lease().is_some());
     assert_eq!(b.cluster.meter.violations.get(), 0);
+}
+
+#[test]
+fn faulty_change_of_the_member_list_is_refused_and_counted() {
+    let (cluster, a) = super::lease_limits::founded(super::cluster::ALWAYS);
+    let (before, of_daemon) = (a.view().list.leases, a.cluster.clone());
+    let new = LeaseLimits { granted_ms: before.running_ms + 1, ..before };
+    let change = MemberChange::LimitLeases { was: before.mark, new };
+    assert!(!cluster.ask(&a, |_, _| async move { rounds::change(&of_daemon, Some(change)).await }));
+    cluster.advance(2_000);
+    assert_eq!((a.view().list.leases, a.cluster.meter.violations.get()), (before, 1));
 }

@@ -42,14 +42,18 @@ impl Level {
     /// Stores nothing new, but shuts out versions up to 0.10. They can end a lease early after a clock step around
     /// a new daemon's grant, and they forget request ids and item ids after a step forward.
     pub const MEASURED: Self = Self(7);
+    /// Stores nothing new, but shuts out versions up to 0.14. Their recoveries trust files that lack writes, or wait too
+    /// briefly, and a lock can get two holders.
+    pub const RECOVERIES: Self = Self(8);
     /// The highest level that this version supports. New clusters have it.
-    pub const LATEST: Self = Self::MEASURED;
+    pub const LATEST: Self = Self::RECOVERIES;
     /// The first version that supports [`Level::LATEST`].
-    pub const LATEST_SINCE: &'static str = "0.11.0";
+    pub const LATEST_SINCE: &'static str = "0.15.0";
 
     /// What this level allows, for error messages.
     pub fn purpose(self) -> &'static str {
         match self {
+            Self::RECOVERIES => "the safety fixes of versions 0.12 to 0.15",
             Self::MEASURED => "the safety fixes of version 0.11",
             Self::EVIDENCE => "the safety fixes of version 0.10",
             Self::CREATIONS => "fewer syncs for new locks and keys",

@@ -30,7 +30,7 @@ from majorityd.errors import (
     Unavailable,
 )
 
-__version__ = "0.14.2"
+__version__ = "0.15.0"
 
 connect = Client
 

@@ -156,7 +156,14 @@ fn ask(daemon: &DaemonProcess, words: &[&str]) -> (Option<i32>, String) {
 
 /// Checks that a daemon on these servers finds everything that `save-data` stored.
 async fn finds_everything(servers: &[RedisServer], token: u64, version: &str) {
+    // A released lock is garbage. No daemon collects it while a member is missing.
+    servers[0].freeze();
     let daemon = DaemonProcess::start(&addresses(servers), NAME).await;
+    seen("a quorum", || async { (ask(&daemon, &["kv", "get", "text"]).0 == Some(0)).then_some(()) }).await;
+    let lock = daemon.client().await.check_token("released", token).await;
+    assert_eq!((lock.highest_fencing_token, lock.highest), (token, true));
+    servers[0].thaw();
+
     seen("a healthy cluster", || async { (ask(&daemon, &["status"]).0 == Some(0)).then_some(()) }).await;
     let ask = |words: &[&str]| ask(&daemon, words);
     for (key, value) in
@@ -172,8 +179,6 @@ async fn finds_everything(servers: &[RedisServer], token: u64, version: &str) {
     assert!(expires.contains("\"25919"), "a bit less than 3,000 days: {expires}");
     assert_eq!(ask(&["kv", "set", "text", "new", "--version", version]).0, Some(0), "versions stay");
 
-    let lock = daemon.client().await.check_token("released", token).await;
-    assert_eq!((lock.highest_fencing_token, lock.highest), (token, true));
     for name in ["released", "expired"] {
         let (code, next) = ask(&["lock", name, "--", "sh", "-c", "echo $MAJORITYD_FENCING_TOKEN"]);
         assert_eq!(code, Some(0), "{name}");

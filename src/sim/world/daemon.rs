@@ -355,11 +355,23 @@ impl SimDaemons {
     }
 
     /// Founds the cluster again, as `docs/guides/resizing.md` says, if a daemon advises that and no server has a member
-    /// list. A power cut can empty the new servers of a resize after the operator has emptied the former ones.
+    /// list. A power cut can empty the new servers of a resize after the operator has emptied the former ones. If
+    /// those still have old data and all daemons wait for an operator, the operator empties them first.
     pub async fn found_if_advised(&self, hosts: usize, random: &mut Random) -> Option<String> {
         let living = self.living();
         let is_advised = living.iter().any(|daemon| daemon.cluster.describe_problems().contains("bootstrap"));
         let is_resized = self.latest_view().is_some_and(|view| !view.list.servers.are_configured());
+        let awaits_operator = |daemon: &Arc<SimDaemon>| {
+            let problem = daemon.cluster.describe_problems();
+            problem.contains("all nodes are empty") || problem.contains("a cluster that has moved")
+        };
+        let are_empty = self.listed_hosts().iter().all(|(_, host)| self.hosts[*host].stored_list().is_none());
+        if is_advised && is_resized && are_empty && living.iter().all(awaits_operator) {
+            self.hosts[..hosts]
+                .iter()
+                .filter(|host| host.stored_list().is_some())
+                .for_each(|host| host.flush());
+        }
         if !is_advised || !is_resized || self.hosts[..hosts].iter().any(|host| host.stored_list().is_some()) {
             return None;
         }

@@ -161,6 +161,8 @@ pub enum Operation {
         founding: Ballot,
         /// The incarnation id that the member list has for this node.
         incarnation: u64,
+        /// The run of the server that has accepted the list. Another run refuses. Empty for any.
+        run: String,
     },
     /// Gives the node a new incarnation id. Answers: [`Answer::Accepted`]; [`Answer::Conflict`] if the
     /// node has another member list, or has begun a join with this id before. Only the daemon that

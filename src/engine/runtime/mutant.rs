@@ -1237,8 +1237,8 @@ mod switched {
                 Mutant::FloorIgnored => (Batch, "return not below(floor, ballot, 8)", "return false"),
                 Mutant::FoundUnchecked => (
                     Batch,
-                    "if own_list ~= founding or sub(list, 1, 16) ~= founding or incarnation ~= '' then",
-                    "if false then",
+                    "if own_list ~= founding or sub(list, 1, 16) ~= founding or incarnation ~= '' or",
+                    "if",
                 ),
                 Mutant::RestartUnnoticed => (Hello, "and node[NODE_RUN] ~= run then", "and false then"),
                 Mutant::CopiesUnnoticed => (Batch, " or not has_kept then", " then"),

@@ -304,7 +304,7 @@ fn change() -> impl Strategy<Value = Operation> {
         6 => accept,
         1 => (Just("l".to_owned()), prop_oneof!["", "a", "b"], prop_oneof!["", "a"], 0usize..3)
             .prop_map(|(index, prefix, after, limit)| Operation::List { index, prefix, after, limit }),
-        1 => at.prop_map(|founding| Operation::Found { founding, incarnation: 7 }),
+        1 => at.prop_map(|founding| Operation::Found { founding, incarnation: 7, run: String::new() }),
     ]
 }
 

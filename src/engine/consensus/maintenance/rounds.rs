@@ -113,14 +113,19 @@ pub async fn promises(cluster: &Cluster, ballot: Ballot) -> Vec<ListAnswer> {
 
 /// Notes the runs of these servers. The result tells whether the daemon is still connected to the same runs.
 pub fn watch_runs(cluster: &Cluster, nodes: Vec<NodeIndex>) -> impl Fn() -> bool {
-    let run = move |node: &NodeIndex| match cluster.batcher(*node)?.node().state() {
-        NodeState::Ready(welcome) => Some(welcome.run),
-        NodeState::Unreachable(_) | NodeState::Refused(_) => None,
-    };
+    let run = move |node: &NodeIndex| run_of(cluster, *node);
     let before: Vec<_> = nodes.iter().map(run).collect();
     move || {
         mutant!(AttemptOutlastsRestart, return true);
         nodes.iter().zip(&before).all(|(node, before)| before.is_some() && run(node) == *before)
+    }
+}
+
+/// The run of the server that a node is connected to.
+pub fn run_of(cluster: &Cluster, node: NodeIndex) -> Option<Arc<str>> {
+    match cluster.batcher(node)?.node().state() {
+        NodeState::Ready(welcome) => Some(welcome.run),
+        NodeState::Unreachable(_) | NodeState::Refused(_) => None,
     }
 }
 

@@ -13,9 +13,11 @@
 -- once to each node. Refused unless the node's member list is that of the founding, given by its
 -- ballot, and nothing has been promised on it since: a daemon that starts over sends a prepare
 -- first, and from then on no late message of the first founder may create a member.
-operations[FOUND] = function(founding, id)
+-- Also refused after a restart: these files may be from before a cluster that has granted leases.
+operations[FOUND] = function(founding, id, run)
   local list = load(MEMBERS)
-  if own_list ~= founding or sub(list, 1, 16) ~= founding or incarnation ~= '' then
+  local has_restarted = run ~= '' and run ~= node[NODE_RUN]
+  if own_list ~= founding or sub(list, 1, 16) ~= founding or incarnation ~= '' or has_restarted then
     return refused()
   end
   node[NODE_INCARNATION], node[NODE_ID] = id, sub(list, REST + 16, REST + 31)

@@ -200,8 +200,8 @@ impl Operation {
                 }
                 REMINDERS
             }
-            Operation::Found { founding, incarnation } => {
-                out.code(FOUND).ballot(*founding).bytes(&incarnation.to_be_bytes());
+            Operation::Found { founding, incarnation, run } => {
+                out.code(FOUND).ballot(*founding).bytes(&incarnation.to_be_bytes()).bytes(run.as_bytes());
                 FOUND
             }
             Operation::BeginJoin { list, incarnation, recovery } => {

@@ -320,7 +320,14 @@ fn unconfirmed_founding_is_not_used() {
         let begun = majorityd_engine::consensus::members::MemberList { founding: true, ..first_list(3) };
         for (node, member) in (0..3).zip(&begun.entries) {
             cluster.put_list(node, founding(), &begun);
-            cluster.run(node, &Operation::Found { founding: founding(), incarnation: member.incarnation.0 });
+            cluster.run(
+                node,
+                &Operation::Found {
+                    founding: founding(),
+                    incarnation: member.incarnation.0,
+                    run: String::new(),
+                },
+            );
         }
         let cluster = TestCluster::on(cluster);
         let a = cluster.maintainer(1, true);

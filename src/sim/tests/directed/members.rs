@@ -97,14 +97,14 @@ fn quorum_does_not_wait_for_a_node_with_another_list() {
 fn late_found_removes_no_incarnation() {
     fails_only_without(Mutant::FoundUnchecked, || {
         let cluster = TestNodes::unused(3);
-        let late = Operation::Found { founding: founding(), incarnation: 33 };
+        let late = Operation::Found { founding: founding(), incarnation: 33, run: String::new() };
         (0..3).for_each(|node| cluster.put_list(node, founding(), &first_list(3)));
         // Another daemon starts the founding again, and gives node 2 its incarnation id.
         let over = ballot(50, 2);
         let mut list = first_list(3);
         list.entries[2].incarnation = Incarnation(44);
         cluster.put_list(2, over, &list);
-        cluster.run(2, &Operation::Found { founding: over, incarnation: 44 });
+        cluster.run(2, &Operation::Found { founding: over, incarnation: 44, run: String::new() });
         cluster.run(2, &late);
         let answers = cluster.lists(&[2]);
         guarantee(

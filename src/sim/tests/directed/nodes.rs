@@ -197,7 +197,14 @@ impl TestNodes {
         let list = first_list(nodes);
         for (node, member) in (0..).zip(&list.entries) {
             cluster.put_list(node, founding(), &list);
-            cluster.run(node, &Operation::Found { founding: founding(), incarnation: member.incarnation.0 });
+            cluster.run(
+                node,
+                &Operation::Found {
+                    founding: founding(),
+                    incarnation: member.incarnation.0,
+                    run: String::new(),
+                },
+            );
         }
         cluster
     }

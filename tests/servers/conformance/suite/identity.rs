@@ -51,7 +51,7 @@ pub(super) async fn list_of_another_cluster_is_refused(subject: &dyn Subject) {
         Answer::Accepted,
         "the node belongs to no cluster yet"
     );
-    let found = Operation::Found { founding: ballot(2, 1), incarnation: INCARNATION.0 };
+    let found = Operation::Found { founding: ballot(2, 1), incarnation: INCARNATION.0, run: String::new() };
     assert_eq!(connection.ungated(found).await, Answer::Accepted);
     let before = subject.dump();
     for other in [list_of(1, ballot(3, 1)), list(ballot(3, 1))] {

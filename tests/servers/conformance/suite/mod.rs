@@ -257,7 +257,10 @@ pub const INCARNATION: Incarnation = Incarnation(0xfeed);
 /// The batch that makes a new node a member. To be sent without a list (`Ballot::ZERO`).
 pub fn found() -> [Operation; 2] {
     let list = accept(RegisterKey::members(), founding(), "list");
-    [Operation::Accept(Arc::new(list)), Operation::Found { founding: founding(), incarnation: INCARNATION.0 }]
+    [
+        Operation::Accept(Arc::new(list)),
+        Operation::Found { founding: founding(), incarnation: INCARNATION.0, run: String::new() },
+    ]
 }
 
 impl NodeConnection {
@@ -552,7 +555,7 @@ async fn superseded_founding_gives_no_incarnation(subject: &dyn Subject) {
     let (incarnation, _, answers) = connection.done(Ballot::ZERO, &[list, over, found]).await;
     assert_eq!(incarnation, None);
     assert_eq!(answers[2], Some(conflict(ballot(5, 2))));
-    let other = Operation::Found { founding: ballot(5, 2), incarnation: 7 };
+    let other = Operation::Found { founding: ballot(5, 2), incarnation: 7, run: String::new() };
     let (_, _, answers) = connection.done(Ballot::ZERO, &[other]).await;
     assert_eq!(answers, [Some(conflict(ballot(5, 2)))], "the list is that of another founding");
 }

@@ -138,19 +138,18 @@ impl Founder {
             disk.settled_policy().into_iter().for_each(|policy| list.note_policy(node, policy));
         }
         let accept = rounds::accept_of(ballot, ballot, base.as_ref(), &list);
-        let have_kept_running = rounds::watch_runs(&self.cluster, rounds::nodes_of(&promised));
+        let runs: Vec<_> = promised.iter().map(|answer| rounds::run_of(&self.cluster, answer.node)).collect();
         let accepted = self.cluster.ask_all(&Operation::Accept(Arc::new(accept))).await;
-        if accepted.iter().filter(|(_, _, answer)| *answer == Answer::Accepted).count() < all
-            || !have_kept_running()
-        {
+        if accepted.iter().filter(|(_, _, answer)| *answer == Answer::Accepted).count() < all {
             return;
         }
         // Each node is sent its incarnation once and never again.
         let without_incarnation =
-            promised.iter().filter(|answer| !list.counts(answer.node, answer.incarnation));
-        let found = without_incarnation.filter_map(|answer| {
-            let entry = list.entry(answer.node)?;
-            let found = Operation::Found { founding: ballot, incarnation: entry.incarnation.0 };
+            promised.iter().zip(runs).filter(|(answer, _)| !list.counts(answer.node, answer.incarnation));
+        let found = without_incarnation.filter_map(|(answer, run)| {
+            let (entry, run) = (list.entry(answer.node)?, run?.to_string());
+            mutant!(AttemptOutlastsRestart, let run = String::new());
+            let found = Operation::Found { founding: ballot, incarnation: entry.incarnation.0, run };
             Some((answer.node, found.encode()))
         });
         let given = self.cluster.ask(found).await;

@@ -19,6 +19,7 @@ import (
 )
 
 const pause = 200 * time.Millisecond
+const recovery = "majorityd-recovery"
 
 // daemons calls one daemon, and moves on to the next when it fails.
 type daemons struct {
@@ -79,6 +80,10 @@ func (d *daemons) call(ctx context.Context, timeout time.Duration, method string
 		}
 		if !mayPass(err) || ctx.Err() != nil {
 			return sent, err
+		}
+		// After a restart of all servers, this reclaims a lease. It is valid, as the deadline has not passed.
+		if deadline, _ := ctx.Deadline(); len(trailer[recovery]) > 0 && time.Now().Before(deadline) {
+			ctx = metadata.NewOutgoingContext(ctx, metadata.MD{recovery: trailer[recovery]})
 		}
 		log.Printf("%s: %s; trying again", method, status.Convert(err).Message())
 		d.current.Store(int32((index + 1) % len(d.conns)))

@@ -23,6 +23,7 @@ import java.nio.file.Files;
 import java.nio.file.Path;
 import java.util.List;
 import java.util.Set;
+import java.util.concurrent.atomic.AtomicReference;
 import majorityd.v1.AckResponse;
 import majorityd.v1.NackResponse;
 import majorityd.v1.PutResponse;
@@ -34,6 +35,8 @@ final class Daemons implements AutoCloseable {
   static final Deadline NEVER = Deadline.after(Long.MAX_VALUE, MILLISECONDS);
   private static final Metadata.Key<String> AUTHORIZATION =
       Metadata.Key.of("authorization", Metadata.ASCII_STRING_MARSHALLER);
+  private static final Metadata.Key<String> RECOVERY =
+      Metadata.Key.of("majorityd-recovery", Metadata.ASCII_STRING_MARSHALLER);
   private static final String CA = System.getenv("MAJORITYD_TLS_CA");
   private static final String TOKEN_FILE = System.getenv("MAJORITYD_TOKEN_FILE");
   private static final long PAUSE = 200;
@@ -70,17 +73,27 @@ final class Daemons implements AutoCloseable {
   /** Repeats a request until a daemon answers or refuses it, or until the deadline. The timeout is for each try. */
   <R, A> Reply<A> call(MethodDescriptor<R, A> method, R request, long timeout, Deadline deadline)
       throws InterruptedException {
+    var headers = new Metadata();
+    var trailers = new AtomicReference<Metadata>();
+    var capture = MetadataUtils.newCaptureMetadataInterceptor(new AtomicReference<>(), trailers);
     while (true) {
       int index = current;
       var sent = Deadline.after(0, MILLISECONDS);
       var options = CallOptions.DEFAULT.withDeadline(sent.offset(timeout, MILLISECONDS).minimum(deadline));
       try {
-        A answer = ClientCalls.blockingUnaryCall(withToken(channels.get(index)), method, options, request);
+        var channel = ClientInterceptors.intercept(
+            withToken(channels.get(index)), capture, MetadataUtils.newAttachHeadersInterceptor(headers));
+        A answer = ClientCalls.blockingUnaryCall(channel, method, options, request);
         return new Reply<>(checkItem(answer), sent);
       } catch (StatusRuntimeException e) {
         if (!MAY_PASS.contains(e.getStatus().getCode()) || deadline.timeRemaining(MILLISECONDS) <= PAUSE) {
           String reason = e.getTrailers() == null ? null : e.getTrailers().get(REASON);
           throw e.getStatus().augmentDescription(reason).asRuntimeException(e.getTrailers());
+        }
+        // After a restart of all servers, this reclaims a lease. It is valid, as the deadline has not passed.
+        if (trailers.get() != null && trailers.get().containsKey(RECOVERY)) {
+          headers.discardAll(RECOVERY);
+          headers.put(RECOVERY, trailers.get().get(RECOVERY));
         }
         System.err.println(method.getFullMethodName() + ": " + e.getMessage() + "; trying again");
       }

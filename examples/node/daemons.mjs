@@ -17,12 +17,16 @@ export class Daemons {
    * The timeout is for each try. Returns the answer, with `sent`: when the last try was sent.
    */
   async call(method, request, timeout, deadline = Infinity) {
+    const headers = {};
     for (;;) {
       const [sent, index] = [performance.now(), this.#current];
       try {
-        return { ...(await post(this.addresses[index], method, request, Math.min(timeout, deadline - sent))), sent };
+        const limit = Math.min(timeout, deadline - sent);
+        return { ...(await post(this.addresses[index], method, request, limit, headers)), sent };
       } catch (error) {
         if (REFUSED.includes(error.status) || performance.now() + PAUSE >= deadline) throw error;
+        // After a restart of all servers, this reclaims a lease. It is valid, as the deadline has not passed.
+        if (error.recovery) headers['majorityd-recovery'] = error.recovery;
         console.error(`${method}: ${error.cause ?? error.message}; trying again`);
       }
       this.#current = (index + 1) % this.addresses.length;
@@ -31,9 +35,9 @@ export class Daemons {
   }
 }
 
-async function post(address, method, request, timeout) {
+async function post(address, method, request, timeout, more) {
   const milliseconds = Math.max(1, Math.floor(timeout));
-  const headers = { 'content-type': 'application/json', 'connect-timeout-ms': milliseconds };
+  const headers = { 'content-type': 'application/json', 'connect-timeout-ms': milliseconds, ...more };
   // For TLS, an address begins with https://, and NODE_EXTRA_CA_CERTS names a file of certificates.
   const [hasTls, tokenFile] = [address.startsWith('https://'), process.env.MAJORITYD_TOKEN_FILE];
   // The file is read for each call, so that its token can be replaced.
@@ -48,7 +52,8 @@ async function post(address, method, request, timeout) {
     // An error without a reason is from a proxy, and need not be JSON.
     const reason = response.headers.get('majorityd-reason');
     const message = reason ? `${reason}: ${(await response.json()).message}` : `HTTP status ${response.status}`;
-    throw Object.assign(new Error(message), { reason, status: response.status });
+    const recovery = response.headers.get('majorityd-recovery');
+    throw Object.assign(new Error(message), { reason, recovery, status: response.status });
   }
   const answer = await response.json();
   // A call for one item can have its error inside the answer.

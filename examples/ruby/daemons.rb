@@ -19,15 +19,20 @@ class Daemons
   def call(service, method, request, timeout, deadline = Float::INFINITY)
     sent = Daemons.now
     stub = service::Stub.new('', nil, channel_override: @channels.first)
-    answer = stub.public_send(method, request, deadline: Time.now + [timeout, deadline - sent].min)
+    metadata ||= {}
+    limit = Time.now + [timeout, deadline - sent].min
+    operation = stub.public_send(method, request, deadline: limit, metadata:, return_op: true)
+    answer = operation.execute
     # A call for one item can have its error inside the answer.
     error = answer.results.first.error if answer.respond_to?(:results)
-    raise GRPC::BadStatus.new_status_exception(error.code, error.message) if error
+    raise GRPC::BadStatus.new_status_exception(error.code, error.message, operation.trailing_metadata) if error
 
     [answer, sent]
   rescue *MAY_PASS => e
     raise if Daemons.now + PAUSE >= deadline
 
+    # After a restart of all servers, this reclaims a lease. It is valid, as the deadline has not passed.
+    metadata.update(e.metadata.slice('majorityd-recovery'))
     warn "#{method}: #{e.details}; trying again"
     @channels = @channels.rotate
     sleep PAUSE

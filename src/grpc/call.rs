@@ -79,6 +79,8 @@ pub struct Call<'a> {
     pub connection: &'a ConnectionInfo,
     /// The limits for what the client has in flight.
     pub budgets: &'a CallBudgets,
+    /// The id with which an extension reclaims its leases. Streams and sessions have none.
+    pub recovery: Option<&'a str>,
 }
 
 impl Call<'_> {
@@ -144,6 +146,8 @@ pub struct Origin {
     pub connection: Arc<ConnectionInfo>,
     /// Otherwise the call came by Connect, and its client may not have HTTP/2 with its pings.
     pub is_grpc: bool,
+    /// The header `majorityd-recovery`.
+    pub recovery: Option<Box<str>>,
 }
 
 impl Origin {
@@ -163,6 +167,7 @@ impl StreamCall {
             time: self.origin.time,
             connection: &self.origin.connection,
             budgets: &self.origin.budgets,
+            recovery: None,
         }
     }
 

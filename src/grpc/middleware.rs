@@ -39,6 +39,7 @@ use super::response_limits::ResponseLimits;
 use super::transport::ConnectionInfo;
 use super::unpack::unpack;
 use super::{methods, request_limits, status, web_pages};
+use crate::client::RECOVERY_HEADER;
 use crate::runtime::Clock;
 use crate::telemetry::calls::CallMeter;
 use crate::telemetry::identities::IdentityMeter;
@@ -141,7 +142,15 @@ impl Middleware {
         }
         call.enter(&budgets, method)?;
         let time = CallTime::of(request.headers(), call.started);
-        Ok(Origin { caller, time, budgets, connection, is_grpc: matches!(protocol, Protocol::Grpc) })
+        let recovery = request.headers().get(RECOVERY_HEADER).and_then(|id| Some(id.to_str().ok()?.into()));
+        Ok(Origin {
+            caller,
+            time,
+            budgets,
+            connection,
+            recovery,
+            is_grpc: matches!(protocol, Protocol::Grpc),
+        })
     }
 }
 

@@ -251,7 +251,10 @@ impl Session {
         let answered = match admitted {
             Ok(caller) => {
                 let handled = record.span.in_scope(|| {
-                    handler::run(Call { api, caller: &caller, time, connection, budgets }, request)
+                    handler::run(
+                        Call { api, caller: &caller, time, connection, budgets, recovery: None },
+                        request,
+                    )
                 });
                 let handled = AssertUnwindSafe(handled.instrument(record.span.clone())).catch_unwind();
                 handled.await.unwrap_or_else(|_| Err(status::panicked()))

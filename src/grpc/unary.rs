@@ -9,6 +9,7 @@
 //! The format is defined in "gRPC over HTTP/2" (`doc/PROTOCOL-HTTP2.md` of grpc). Compressed
 //! requests were unpacked before.
 
+use std::any::Any;
 use std::convert::Infallible;
 use std::sync::Arc;
 
@@ -26,7 +27,8 @@ use tonic::body::Body;
 use super::call::{Api, Call, Origin};
 use super::handler::{self, UnaryRequest};
 use super::prefix::PREFIX_BYTES;
-use super::{lists, status};
+use super::{lists, queue, status};
+use crate::client::RECOVERY_HEADER;
 
 const GRPC_STATUS: HeaderName = HeaderName::from_static("grpc-status");
 
@@ -40,9 +42,16 @@ pub(super) fn answer<M: UnaryRequest>(call: Request<Body>, bytes_max: usize, api
     async move {
         let answered = match request.await {
             Ok((extensions, request)) => match Origin::of(&extensions) {
-                Ok(Origin { caller, time, connection, budgets, .. }) => {
+                Ok(Origin { caller, time, connection, budgets, recovery, .. }) => {
                     handler::run(
-                        Call { api: &api, caller: &caller, time, connection: &connection, budgets: &budgets },
+                        Call {
+                            api: &api,
+                            caller: &caller,
+                            time,
+                            connection: &connection,
+                            budgets: &budgets,
+                            recovery: recovery.as_deref(),
+                        },
                         request,
                     )
                     .await
@@ -106,7 +115,7 @@ fn decode<T: Name + Default>(mut bytes: Bytes) -> Result<T, Status> {
     lists::decode(bytes)
 }
 
-fn encode(message: &impl Message) -> Result<Response<Body>, Status> {
+fn encode(message: &(impl Message + Any)) -> Result<Response<Body>, Status> {
     let length = message.encoded_len();
     // No answer is that large. The call has been carried out, so this must not look like an invalid
     // request.
@@ -115,7 +124,15 @@ fn encode(message: &impl Message) -> Result<Response<Body>, Status> {
     bytes.put_u8(0);
     bytes.put_u32(announced);
     message.encode_raw(&mut bytes);
-    let success = async { Some(Ok(HeaderMap::from_iter([(GRPC_STATUS, HeaderValue::from_static("0"))]))) };
+    // Many clients can't decode the details of an error inside an answer.
+    let recovery = (message as &dyn Any).downcast_ref().and_then(queue::lease::recovery_in);
+    let success = async {
+        let recovery =
+            recovery.and_then(|id| Some((HeaderName::from_static(RECOVERY_HEADER), id.parse().ok()?)));
+        Some(Ok(HeaderMap::from_iter(
+            [(GRPC_STATUS, HeaderValue::from_static("0"))].into_iter().chain(recovery),
+        )))
+    };
     let mut response = Response::new(Body::new(Full::new(bytes.freeze()).with_trailers(success)));
     response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static("application/grpc"));
     Ok(response)

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use futures::FutureExt;
 use majorityd_engine::consensus::maintenance::recovery::RecoveryMode;
-use majorityd_engine::lock::{AcquireRequest, Acquisition, Lease, Terms};
+use majorityd_engine::lock::{AcquireRequest, Acquisition, Lease, LockError, Terms};
 use majorityd_engine::node::embedded::{After, Keyspace};
 use majorityd_engine::node::keyspace::{MEMBERS_KEY, NODE_KEY};
 use majorityd_engine::runtime::Moment;
@@ -129,6 +129,8 @@ impl Files {
     }
 }
 
+const COPY_DELAY_MS_MAX: u64 = 90_000;
+
 #[derive(Default)]
 struct Held {
     /// Until when each client relies on its lease.
@@ -147,7 +149,7 @@ struct Clients {
 impl Clients {
     /// A client also tries to extend leases that have expired, and relies on each answer.
     async fn live(self, client: usize) {
-        let (mut random, mut lease) = (self.world.fork(), None::<Lease>);
+        let (mut random, mut lease, mut recovery) = (self.world.fork(), None::<Lease>, None);
         loop {
             let pause_ms =
                 if lease.is_some() { [3_000, 3_000, 3_000, 20_000][random.index(4)] } else { 1_000 };
@@ -156,12 +158,21 @@ impl Clients {
             let (locks, deadline) = (daemon.locks.clone(), daemon.now() + Duration::from_secs(3));
             let answer = match lease.clone() {
                 None => Self::acquire(&daemon, client, deadline, &mut random).await,
-                Some(Lease { name, lease_id, .. }) if random.chance(70) => {
-                    let call = async move { locks.extend(&name, lease_id, None, deadline).await };
-                    daemon.call(call).await.and_then(Result::ok)
+                Some(lease) if random.chance(70) => {
+                    match extend(daemon.clone(), lease.clone(), recovery.clone()).await {
+                        Some(Err(LockError::Recovering(wait)))
+                            if self.world.now() < self.held.lock().until[client] =>
+                        {
+                            recovery = wait.id();
+                            self.judge.log(format_args!("client {client} reclaims {}", lease.name));
+                            self.send_late_copy(&lease, &recovery, random.below(COPY_DELAY_MS_MAX));
+                            extend(daemon.clone(), lease, recovery.clone()).await.and_then(Result::ok)
+                        }
+                        answer => answer.and_then(Result::ok),
+                    }
                 }
                 Some(Lease { name, lease_id, .. }) => {
-                    (lease, self.held.lock().until[client]) = (None, Moment::ZERO);
+                    (lease, recovery, self.held.lock().until[client]) = (None, None, Moment::ZERO);
                     self.judge.log(format_args!("client {client} releases {name}"));
                     daemon.call(async move { locks.release(&name, lease_id, deadline).await }).await;
                     None
@@ -172,6 +183,16 @@ impl Clients {
                 lease = Some(new);
             }
         }
+    }
+
+    /// The copy reaches a daemon that runs then, perhaps during a later recovery.
+    fn send_late_copy(&self, lease: &Lease, recovery: &Option<String>, delay_ms: u64) {
+        let (daemons, lease, recovery) = (self.daemons.clone(), lease.clone(), recovery.clone());
+        let (delay, mut random) = (self.world.sleep(Duration::from_millis(delay_ms)), self.world.fork());
+        self.daemons.leave_behind(&mut self.world.fork(), async move {
+            delay.await;
+            extend(daemons.pick(&mut random)?, lease, recovery).await
+        });
     }
 
     async fn acquire(
@@ -206,4 +227,16 @@ impl Clients {
         held.until[client] = held.until[client].max(until);
         held.grants += 1;
     }
+}
+
+async fn extend(
+    at: Arc<SimDaemon>,
+    lease: Lease,
+    recovery: Option<String>,
+) -> Option<Result<Lease, LockError>> {
+    let (locks, deadline) = (at.locks.clone(), at.now() + Duration::from_secs(3));
+    at.call(
+        async move { locks.extend(&lease.name, lease.lease_id, None, recovery.as_deref(), deadline).await },
+    )
+    .await
 }

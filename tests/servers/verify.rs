@@ -113,6 +113,14 @@ fn survives_a_lossy_power_cut(flags: &[&str]) {
 }
 
 #[test]
+fn holder_keeps_its_lock_through_a_restart_of_everything() {
+    let mut verify = Verify::start(&["--local", "--faults=restart-all", "--rate=100"]);
+    verify.until_shown("a holder has kept its lock");
+    let (code, report) = verify.stop();
+    assert!(matches!(code, 0 | 3) && report["problems"] == serde_json::json!([]), "{report:#}");
+}
+
+#[test]
 fn power_cut_during_a_rewrite_keeps_the_guarantees() {
     survives_a_lossy_power_cut(&[]);
 }

@@ -6,9 +6,11 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use parking_lot::Mutex;
 use tokio::sync::watch;
+use tonic::Status;
 
 use crate::lease::LeaseState;
 use crate::proto::v1;
+use crate::reclaim::Reclaim;
 
 /// The items that the workers of a client have, by their lease ids.
 #[derive(Clone, Default)]
@@ -19,6 +21,9 @@ pub(super) struct HandledItem {
     pub lease: watch::Receiver<LeaseState>,
     is_stopping: AtomicBool,
     ack: Mutex<AckProgress>,
+    /// An ack or nack may have ended the lease.
+    is_given_up: AtomicBool,
+    reclaim: Mutex<Reclaim>,
 }
 
 /// The progress of the handler's own ack.
@@ -49,7 +54,13 @@ pub(super) struct RunningAck<'a> {
 impl HandledItems {
     pub fn add(&self, lease_id: String, lease: watch::Receiver<LeaseState>) -> Registration {
         let ack = Mutex::new(AckProgress::None);
-        let item = Arc::new(HandledItem { lease, is_stopping: AtomicBool::new(false), ack });
+        let item = Arc::new(HandledItem {
+            lease,
+            is_stopping: AtomicBool::new(false),
+            ack,
+            is_given_up: AtomicBool::new(false),
+            reclaim: Mutex::default(),
+        });
         self.0.lock().insert(lease_id.clone(), item.clone());
         Registration { items: self.clone(), lease_id, item }
     }
@@ -73,7 +84,22 @@ impl HandledItem {
         *self.ack.lock()
     }
 
+    /// Call this before an ack or nack is sent.
+    pub fn give_up(&self) {
+        self.is_given_up.store(true, Ordering::SeqCst);
+    }
+
+    /// See [`Reclaim::learn`].
+    pub fn learn_recovery(&self, status: &Status) -> bool {
+        !self.is_given_up.load(Ordering::SeqCst) && self.reclaim.lock().learn(status)
+    }
+
+    pub fn reclaim(&self) -> Reclaim {
+        self.reclaim.lock().clone()
+    }
+
     pub fn begin_ack(&self) -> RunningAck<'_> {
+        self.give_up();
         *self.ack.lock() = AckProgress::Running;
         RunningAck { item: self, end: AckProgress::None }
     }

@@ -24,6 +24,7 @@ use super::lease::{
 };
 use crate::proto::v1;
 use crate::proto::v1::hold_response::Event;
+use crate::reclaim::Reclaim;
 use crate::runtime::{Moment, Runtime};
 
 /// The pause between two attempts to acquire or release a lock, unless the daemon asks for a longer
@@ -113,6 +114,7 @@ pub(super) struct Keeper {
     pub on_event: EventHandler,
     /// The last extension failed.
     pub is_failing: bool,
+    pub reclaim: Reclaim,
 }
 
 /// The answer to an extension: when it was sent, and how long the lease is valid from then on.
@@ -201,11 +203,11 @@ impl Keeper {
     fn extend_after(&self, pause: Duration) -> BoxFuture<'static, Extended> {
         let (runtime, daemons, timeout) =
             (self.runtime.clone(), self.daemons.clone(), extension_timeout(self.ttl));
-        let (names, lease_id) = (self.names.clone(), self.lease_id.clone());
+        let (names, lease_id, reclaim) = (self.names.clone(), self.lease_id.clone(), self.reclaim.clone());
         async move {
             runtime.clock.sleep_until(runtime.clock.now() + pause).await;
             let sent = runtime.clock.now();
-            let call = || extend(daemons.locks(), names.clone(), lease_id.clone(), timeout);
+            let call = || extend(daemons.locks(), names.clone(), lease_id.clone(), &reclaim, timeout);
             let extended = before(&runtime, sent + timeout, repeat_if_broken(call));
             Ok((sent, extended.await?))
         }
@@ -227,6 +229,9 @@ impl Keeper {
                 Err(Loss::Taken)
             }
             Err(status) => {
+                if self.state.borrow().is_certain(self.runtime.clock.now()) && self.reclaim.learn(&status) {
+                    return Ok(Duration::ZERO);
+                }
                 let address = self.daemons.address().to_owned();
                 self.daemons.advance(&status);
                 // Report the first failure only.
@@ -284,15 +289,21 @@ async fn extend(
     mut locks: LockStub,
     names: Vec<String>,
     lease_id: String,
+    reclaim: &Reclaim,
     timeout: Duration,
 ) -> Result<Duration, Status> {
     let remaining = if let [name] = names.as_slice() {
         let message = v1::ExtendRequest { name: name.clone(), lease_id, ttl: None };
-        locks.extend(request(message, timeout)).await?.into_inner().lease.and_then(|lease| lease.remaining)
+        locks
+            .extend(reclaim.request(message, timeout))
+            .await?
+            .into_inner()
+            .lease
+            .and_then(|lease| lease.remaining)
     } else {
         let message = v1::ExtendAllRequest { names, lease_id, ttl: None };
         locks
-            .extend_all(request(message, timeout))
+            .extend_all(reclaim.request(message, timeout))
             .await?
             .into_inner()
             .lease
@@ -342,7 +353,13 @@ mod tests {
         runtime.sleep(ttl / 2).await;
         let mut keeper = Keeper {
             runtime,
-            daemons: Daemons::new(vec!["http://127.0.0.1:1".to_owned()], &Security::default()).unwrap(),
+            daemons: Daemons::new(
+                vec!["http://127.0.0.1:1".to_owned()],
+                &Security::default(),
+                Default::default(),
+            )
+            .unwrap(),
+            reclaim: Reclaim::default(),
             names: Vec::new(),
             exclusive_token: None,
             lease_id: String::new(),

@@ -54,6 +54,11 @@ impl LeaseState {
     pub fn is_valid(&self, now: Moment) -> bool {
         self.loss.is_none() && now < self.until
     }
+
+    /// The same, and its end is no estimate.
+    pub(super) fn is_certain(&self, now: Moment) -> bool {
+        self.is_confirmed && self.is_valid(now)
+    }
 }
 
 /// When to extend a lease that an event has reported.

@@ -16,6 +16,7 @@
 //! attempts  goes on with a stream or a long call that a proxy has cut
 //! security  TLS settings and the bearer token
 //! lease     when a lease expires and when to extend it, for locks and items
+//! reclaim   keeps a lease through a restart of all servers
 //! lock      acquires a lock; one task extends it
 //! lead, put, update   one method of the client each
 //! then      effects and results      ack      sends them      wait     waits for a result
@@ -47,6 +48,7 @@ pub mod proto;
 mod put;
 #[cfg(feature = "server")]
 pub mod reason;
+mod reclaim;
 mod security;
 mod session;
 pub mod text;
@@ -69,6 +71,7 @@ pub use lock::{Lock, LockOptions};
 /// Time, randomness and tasks, which tests can replace.
 pub use majorityd_runtime as runtime;
 pub use put::PutResults;
+pub use reclaim::{RECOVERY_HEADER, recovery_id};
 pub use security::{Bearer, ClientCertificate, Security};
 pub use session::Session;
 pub use then::Then;

@@ -259,6 +259,7 @@ impl Client {
             state,
             on_event,
             is_failing: false,
+            reclaim: Default::default(),
         };
         let confirming = confirm.clone();
         self.runtime.spawner.spawn(

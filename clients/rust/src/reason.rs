@@ -243,9 +243,9 @@ reasons! {
          and the problem of each other node.";
     /// The daemon grants no leases yet, because leases from before a recovery may still be valid.
     Recovering = "RECOVERING", Unavailable, NotApplied, after_ms(1000),
-        "Retry later: the message says when all earlier leases have expired. If the cluster is new and no \
-         client can have a lease, operators end the wait with `majorityd cluster bootstrap`. Until \
-         then, a lease can be extended only at the daemon that granted or extended it last.";
+        "Retry later: the message says when all earlier leases have expired, and how operators can end \
+         the wait. A holder whose lease is still valid repeats its `Extend` with the header \
+         `majorityd-recovery` of this error.";
     /// The daemon is shutting down.
     ShuttingDown = "SHUTTING_DOWN", Unavailable, NotApplied, after_ms(100),
         "Retry at another daemon. Leases stay valid and can be extended there.";

@@ -116,9 +116,11 @@ impl Locks {
         names: &[LockName],
         lease_id: LeaseId,
         ttl: Option<Duration>,
+        recovery: Option<&str>,
         deadline: Moment,
     ) -> Result<JointLease, LockError> {
-        let extended = names.iter().map(|name| self.extend(name, lease_id.for_lock(name), ttl, deadline));
+        let extended =
+            names.iter().map(|name| self.extend(name, lease_id.for_lock(name), ttl, recovery, deadline));
         let is_lost = |extended: &_| matches!(extended, Err(LockError::LeaseLost { .. }));
         let (lost, extended): (Vec<_>, Vec<_>) =
             future::join_all(extended).await.into_iter().partition(is_lost);
@@ -281,7 +283,7 @@ impl HeldLocks {
         let core = &self.core;
         let deadline = deadline.min(core.now() + core.settings.patience);
         let extended =
-            self.leases.iter().map(|lease| core.extend(&lease.name, lease.lease_id, None, deadline));
+            self.leases.iter().map(|lease| core.extend(&lease.name, lease.lease_id, None, None, deadline));
         let extended = future::join_all(extended).await;
         let now = core.now();
         self.extend_at = Moment::FAR;

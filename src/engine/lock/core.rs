@@ -114,16 +114,17 @@ impl LockCore {
         name: &LockName,
         lease_id: LeaseId,
         ttl: Option<Duration>,
+        recovery: Option<&str>,
         deadline: Moment,
     ) -> Result<Result<Lease, LockAnswer>, LockError> {
         let until = self.leases.until(lease_id);
-        self.leases.check_extends(until)?;
+        self.leases.check_extends(until, recovery)?;
         let change = LockChange::Extend { lease_id, ttl };
         let committed = self.registers.change(name.as_str(), change, deadline).await?;
         match &committed.answer {
             // A recovery started in between. The lease was extended, but its holder must not rely
             // on that.
-            LockAnswer::Held { .. } if self.leases.check_extends(until).is_err() => {
+            LockAnswer::Held { .. } if self.leases.check_extends(until, recovery).is_err() => {
                 Err(RegisterError::OutcomeUnknown.into())
             }
             LockAnswer::Held { .. } => {

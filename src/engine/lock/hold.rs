@@ -245,7 +245,7 @@ impl Hold {
         }
         // The client has to learn of a failure while it still has time.
         let deadline = lease.valid_until.min(self.core.now() + extension::interval(lease.ttl));
-        match self.core.extend(&lease.name, lease.lease_id, None, deadline).await {
+        match self.core.extend(&lease.name, lease.lease_id, None, None, deadline).await {
             Ok(Ok(extended)) => {
                 self.send(Ok(HoldEvent::Extended(extended.clone())));
                 Some(Ok(extended))

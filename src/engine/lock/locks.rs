@@ -37,7 +37,7 @@ impl Locks {
         Self { core: Arc::new(LockCore::new(cluster, settings)) }
     }
 
-    /// Restarts the lease, with another length if `ttl` is given.
+    /// Restarts the lease, with another length if `ttl` is given. The id of a `recovery` reclaims it.
     ///
     /// # Errors
     /// [`LockError::LeaseLost`] if the lease was released, or another client has held the lock
@@ -47,9 +47,10 @@ impl Locks {
         name: &LockName,
         lease_id: LeaseId,
         ttl: Option<Duration>,
+        recovery: Option<&str>,
         deadline: Moment,
     ) -> Result<Lease, LockError> {
-        match self.core.extend(name, lease_id, ttl, deadline).await? {
+        match self.core.extend(name, lease_id, ttl, recovery, deadline).await? {
             Ok(lease) => Ok(lease),
             Err(_) => Err(LockError::LeaseLost { name: name.clone() }),
         }

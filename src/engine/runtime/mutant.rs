@@ -627,6 +627,11 @@ mutants! {
     /// See `docs/internals/protocol.md#when-a-majority-loses-its-data`.
     ExtendsWhileRecovering = "extends-while-recovering",
 
+    /// The id of any recovery reclaims a lease, as a plain flag would. A late copy of such a call then revives a lease
+    /// that has expired.
+    /// See `docs/internals/design/recovery.md#reclaiming-a-lease`.
+    AnyRecoveryReclaims = "any-recovery-reclaims",
+
     /// A lease is granted before the member list allows its length. A recovery then does not wait
     /// until it has expired.
     /// See `docs/internals/design/recovery.md#the-longest-lease`.

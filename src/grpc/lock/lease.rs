@@ -16,7 +16,8 @@ use crate::types::token::Token;
 /// Restarts a lease.
 pub async fn extend(call: Call<'_>, request: v1::ExtendRequest) -> Result<v1::ExtendResponse, Status> {
     let (name, lease_id, ttl) = call.parse(request, parse_extend)?;
-    let extended = call.api.locks.extend(&name, lease_id, ttl, call.deadline()).await.map_err(failed)?;
+    let extended =
+        call.api.locks.extend(&name, lease_id, ttl, call.recovery, call.deadline()).await.map_err(failed)?;
     Ok(v1::ExtendResponse { lease: Some(lease(&extended, call.now())) })
 }
 
@@ -33,7 +34,12 @@ pub async fn extend_all(
     request: v1::ExtendAllRequest,
 ) -> Result<v1::ExtendAllResponse, Status> {
     let (names, lease_id, ttl) = call.parse(request, parse_extend_all)?;
-    let extended = call.api.locks.extend_all(&names, lease_id, ttl, call.deadline()).await.map_err(failed)?;
+    let extended = call
+        .api
+        .locks
+        .extend_all(&names, lease_id, ttl, call.recovery, call.deadline())
+        .await
+        .map_err(failed)?;
     Ok(v1::ExtendAllResponse { lease: Some(joint_lease(&extended, call.now())) })
 }
 

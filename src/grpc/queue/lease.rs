@@ -7,6 +7,7 @@ use tonic::Status;
 
 use super::content::reserved_item;
 use super::items::ending;
+use crate::client::{item_error, recovery_id};
 use crate::grpc::call::{Call, failed};
 use crate::grpc::fields::{Fields, ValidationLimits, duration, timestamp};
 use crate::grpc::status;
@@ -46,11 +47,20 @@ pub async fn extend(
     request: v1::QueueServiceExtendRequest,
 ) -> Result<v1::QueueServiceExtendResponse, Status> {
     let (queue, leases, ttl) = call.parse(request, parse_extend)?;
-    let results = call.api.queues.extend(&queue, leases.clone(), ttl, call.deadline()).await;
+    let results = call.api.queues.extend(&queue, leases.clone(), ttl, call.recovery, call.deadline()).await;
     let now = call.now();
     let results = leases.iter().zip(results);
     let results = results.map(|(lease, result)| extend_result(&lease.id, result.map_err(failed), now));
     Ok(v1::QueueServiceExtendResponse { results: results.collect() })
+}
+
+/// The id of the recovery during whose wait an extension was refused.
+pub fn recovery_in(answer: &v1::QueueServiceExtendResponse) -> Option<String> {
+    use v1::queue_service_extend_response::result::Outcome;
+    answer.results.iter().find_map(|result| match result.outcome.as_ref()? {
+        Outcome::Error(error) => recovery_id(&item_error(error)),
+        Outcome::Extended(_) | Outcome::Ended(_) => None,
+    })
 }
 
 /// Marks items as done.

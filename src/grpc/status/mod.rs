@@ -20,7 +20,9 @@ use tonic_types::{ErrorDetails, FieldViolation, StatusExt};
 use super::budget::{BudgetScope, Exceeded, Resource};
 use super::violation::{Invalid, Violation};
 use crate::client::reason::{CallOutcome, Reason, Retry};
+use crate::client::{RECOVERY_HEADER, recovery_id};
 use crate::consensus::register::RegisterError;
+use crate::consensus::register::leases::Recovering;
 use crate::consensus::{BootstrapError, LowerError, RecoveryError, ResizeError, UpgradeError};
 use crate::kv::KvError;
 use crate::lock::LockError;
@@ -80,7 +82,7 @@ impl ServiceError for LockError {
                     ("highest_fencing_token", &highest.to_string()),
                 ],
             ),
-            LockError::Recovering(error) => recovering(error.wait_ms(), retry, &self.to_string()),
+            LockError::Recovering(error) => recovering(*error, retry, &self.to_string()),
             LockError::Register(error) => error.status(retry),
         }
     }
@@ -256,7 +258,7 @@ impl ServiceError for QueueError {
             QueueError::Unfinished { queue, items } => {
                 with(Reason::OutcomeUnknown, &[("queue", queue.as_str()), ("items", &items.to_string())])
             }
-            QueueError::Recovering(error) => recovering(error.wait_ms(), retry, &self.to_string()),
+            QueueError::Recovering(error) => recovering(*error, retry, &self.to_string()),
             QueueError::ShuttingDown => with(Reason::ShuttingDown, &[]),
             QueueError::Register(error) => error.status(retry),
         }
@@ -298,9 +300,20 @@ impl ServiceError for RegisterError {
 }
 
 /// Only the nodes know when the recovery has ended, so clients should ask again every few seconds.
-fn recovering(wait_ms: u64, retry: Retry, text: &str) -> Status {
-    let retry_after = Duration::from_secs(5).min(Duration::from_millis(wait_ms));
-    build(Reason::Recovering, retry, text, &[("wait_ms", &wait_ms.to_string())], Some(retry_after))
+fn recovering(wait: Recovering, retry: Retry, text: &str) -> Status {
+    let retry_after = Duration::from_secs(5).min(Duration::from_millis(wait.wait_ms()));
+    let (wait_ms, id) = (wait.wait_ms().to_string(), wait.id());
+    let mut metadata = vec![("wait_ms", wait_ms.as_str())];
+    metadata.extend(id.as_deref().map(|id| ("recovery", id)));
+    with_recovery(build(Reason::Recovering, retry, text, &metadata, Some(retry_after)))
+}
+
+/// Repeats the id of a recovery in the plain metadata.
+fn with_recovery(mut status: Status) -> Status {
+    if let Some(id) = recovery_id(&status).and_then(|id| id.parse().ok()) {
+        status.metadata_mut().insert(RECOVERY_HEADER, id);
+    }
+    status
 }
 
 /// A request that breaks rules. The status names every violation, or the first ones if there are
@@ -365,7 +378,7 @@ pub fn of_message(message: &tonic_types::Status) -> Status {
     let mut status = Status::with_details(code, message.message.clone(), message.encode_to_vec().into());
     let Some(reason) = reason_of(&status) else { return status };
     status.metadata_mut().insert(REASON, MetadataValue::from_static(reason.as_str()));
-    with_outcome(status, reason.outcome())
+    with_recovery(with_outcome(status, reason.outcome()))
 }
 
 /// The reason in the details of a status.

@@ -311,8 +311,15 @@ impl LockClient {
                 // A lease can be extended at any daemon.
                 let Some(at) = self.another_daemon() else { break };
                 let ttl = self.random.chance(30).then(|| self.ttl());
-                self.leave_extension_behind(&lease);
-                match self.extend(&at, &lease, ttl).await {
+                self.leave_extension_behind(&lease, None);
+                let mut answer = self.extend(&at, &lease, ttl, None).await;
+                if let Some(Err(LockError::Recovering(wait))) = answer
+                    && self.all.world.now() < until
+                {
+                    self.leave_extension_behind(&lease, wait.id());
+                    answer = self.extend(&at, &lease, ttl, wait.id()).await;
+                }
+                match answer {
                     Some(Ok(extended)) => {
                         lease = extended;
                         until = until.max(self.holds(&at, &lease));
@@ -340,13 +347,16 @@ impl LockClient {
         }
     }
 
-    fn leave_extension_behind(&mut self, lease: &Lease) {
+    fn leave_extension_behind(&mut self, lease: &Lease, recovery: Option<String>) {
         let Some(at) = self.all.daemons.pick_hanging(&mut self.random) else { return };
         let (ttl, Lease { name, lease_id, .. }) = (self.ttl(), lease.clone());
         self.log(format_args!("leaves an extension of {name} to {ttl:?} at daemon {}", at.actor.0));
         self.all.daemons.leave_behind(&mut self.random, async move {
             let (locks, deadline) = (at.locks.clone(), at.now() + Duration::from_secs(2));
-            at.call(async move { locks.extend(&name, lease_id, Some(ttl), deadline).await }).await
+            at.call(
+                async move { locks.extend(&name, lease_id, Some(ttl), recovery.as_deref(), deadline).await },
+            )
+            .await
         });
     }
 
@@ -366,11 +376,12 @@ impl LockClient {
         at: &Arc<SimDaemon>,
         lease: &Lease,
         ttl: Option<Duration>,
+        recovery: Option<String>,
     ) -> Option<Result<Lease, LockError>> {
         let (locks, name, lease_id) = (at.locks.clone(), lease.name.clone(), lease.lease_id);
         let deadline = at.now() + Duration::from_secs(2);
         self.log(format_args!("extends {name} at daemon {} to {ttl:?}", at.actor.0));
-        at.call(async move { locks.extend(&name, lease_id, ttl, deadline).await }).await
+        at.call(async move { locks.extend(&name, lease_id, ttl, recovery.as_deref(), deadline).await }).await
     }
 
     pub(super) async fn release(&mut self, lease: &Lease) {

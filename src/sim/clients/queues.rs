@@ -322,7 +322,7 @@ impl SimQueueClient {
         let calls: Vec<CallId> = all.iter().map(|held| self.begin(&held.item, asked(held))).collect();
         let (leases, deadline) = (all.iter().map(HeldItem::lease).collect(), self.deadline(&daemon));
         let answer = self
-            .call(&daemon, |queues| async move { queues.extend(&queue, leases, ttl, deadline).await })
+            .call(&daemon, |queues| async move { queues.extend(&queue, leases, ttl, None, deadline).await })
             .await;
         let results = self.one_each(answer, all.len());
         let mut kept = Vec::new();
@@ -358,7 +358,7 @@ impl SimQueueClient {
         self.end(call, Outcome::Unknown("left behind".into()));
         self.daemons.leave_behind(&mut self.random, async move {
             let (queues, deadline) = (at.queues.clone(), at.now() + Duration::from_secs(2));
-            at.call(async move { queues.extend(&queue, leases, ttl, deadline).await }).await
+            at.call(async move { queues.extend(&queue, leases, ttl, None, deadline).await }).await
         });
     }
 

@@ -59,7 +59,7 @@ impl LockSession {
             let LeasedResource::Lock(name) = &of else { unreachable!("the session acquires only locks") };
             let name = LockName::parse(name).expect("a good name");
             let lease_id = LeaseId::parse(&lease.id).expect("a lease id");
-            let extended = self.locks.extend(&name, lease_id, None, deadline).await;
+            let extended = self.locks.extend(&name, lease_id, None, None, deadline).await;
             (of, lease, lease_id, extended)
         });
         let mut beat = Heartbeat { valid_until: None, failures: Vec::new() };

@@ -144,7 +144,7 @@ impl LockClient {
                 (at.locks.clone(), names.clone(), at.now() + Duration::from_secs(2));
             let lease_id = lease.lease_id;
             let extended =
-                at.call(async move { locks.extend_all(&names, lease_id, None, deadline).await }).await;
+                at.call(async move { locks.extend_all(&names, lease_id, None, None, deadline).await }).await;
             match extended {
                 Some(Ok(extended)) => {
                     lease = extended;

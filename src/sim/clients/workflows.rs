@@ -271,7 +271,7 @@ impl Workflows {
         let deadline = client.deadline(&daemon);
         let answer = client
             .call(&daemon, |queues| async move {
-                queues.extend(&flow(), vec![lease], None, deadline).await.remove(0)
+                queues.extend(&flow(), vec![lease], None, None, deadline).await.remove(0)
             })
             .await;
         if let Some(Ok(Extended::Until { valid_until, .. })) = answer {

@@ -96,6 +96,28 @@ def frozen(stage: Stage) -> None:
     stage.finish()
 
 
+def restart(stage: Stage) -> None:
+    """All servers and daemons restart. The work goes on for longer than its lease, although none is granted."""
+    ttl = 6 * TTL
+    stage.add("lock", "worker")
+    stage.start_work(lambda _: stage.addresses, ttl)
+    stage.wait_for_work()
+    # The ready-made clients first have to learn when exactly their leases end.
+    time.sleep(ttl / 6)
+    for daemon in stage.daemons:
+        daemon.kill()
+    for node in stage.nodes:
+        node.call("SAVE")
+        node.restart()
+    for daemon in stage.daemons:
+        daemon.restart()
+    time.sleep(ttl)
+    sizes = {track: len(track.output()) for track in stage.sound("lock", "worker")}
+    stage.wait(sizes, lambda track: len(track.output()) > sizes[track], "the work goes on")
+    for track in sizes:
+        track.expect(len(track.journal.read()) == 1, track.journal.given_up())
+
+
 def no_quorum(stage: Stage) -> None:
     """Two of three Redis servers hang. The work outlasts a short outage, and stops in a long one. The rival waits."""
 
@@ -282,5 +304,17 @@ def play_demo(stage: Stage, track: Track, command: Command) -> None:
 
 SCENES = {
     scene.__name__.replace("_", "-"): scene
-    for scene in (demo, refused, secured, long_work, forced, daemons_fail, cut_off, frozen, no_quorum, answer_lost)
+    for scene in (
+        demo,
+        refused,
+        secured,
+        long_work,
+        forced,
+        daemons_fail,
+        cut_off,
+        frozen,
+        restart,
+        no_quorum,
+        answer_lost,
+    )
 }

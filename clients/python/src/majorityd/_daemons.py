@@ -17,7 +17,7 @@ from google.protobuf.message import Message
 from majorityd import _process
 from majorityd._clock import grpc_timeout, now
 from majorityd._connection import Answer, Connection, Reply, Stream
-from majorityd._endpoints import Endpoint, Security
+from majorityd._endpoints import Endpoint, Metadata, Security
 from majorityd._lease import log
 from majorityd._session import FIELDS, GROUP_BYTES, Session
 from majorityd.errors import (
@@ -57,11 +57,11 @@ class Daemon(Connection):
         if self._session is not None:
             self._session.end()
 
-    async def call(self, method: str, request: Message, reply: type[Reply], timeout: float) -> Reply:
+    async def call(self, method: str, request: Message, reply: type[Reply], timeout: float, headers: Metadata = ()) -> Reply:
         """Makes one attempt of a call, such as `LockService/Extend`."""
         try:
             with self.calling():
-                answer = await self._call(method, request, reply, timeout)
+                answer = await self._call(method, request, reply, timeout, headers)
         except Error as error:
             if error.reason:
                 self.heard = now()
@@ -74,10 +74,10 @@ class Daemon(Connection):
         self.heard = now()
         return answer
 
-    async def _call(self, method: str, request: Message, reply: type[Reply], timeout: float) -> Reply:
+    async def _call(self, method: str, request: Message, reply: type[Reply], timeout: float, headers: Metadata) -> Reply:
         began = now()
         # The daemon ends a session at a message that is too long. So a long call travels alone.
-        if self._uses_session and method in FIELDS and request.ByteSize() <= GROUP_BYTES:
+        if self._uses_session and not headers and method in FIELDS and request.ByteSize() <= GROUP_BYTES:
             if self._session is None or self._session.has_ended:
                 metadata = await self.metadata(timeout)
                 # Another call may have opened one meanwhile.
@@ -90,7 +90,7 @@ class Daemon(Connection):
                 # Beyond its limits a daemon refuses new sessions, but it still extends and ends leases.
                 if error.reason != "RATE_LIMITED" or not method.endswith(("Extend", "Release", "Ack", "Nack")):
                     raise
-        metadata = await self.metadata(timeout)
+        metadata = await self.metadata(timeout) + headers
         make = self.channel.unary_unary(f"/majority.v1.{method}", type(request).SerializeToString, reply.FromString)
         late = self.attempt()
         try:

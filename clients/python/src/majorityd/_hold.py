@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import functools
 import math
 import os
 import socket
@@ -25,6 +26,7 @@ from majorityd._arguments import UINT32, duration, integer, mapping, number, tex
 from majorityd._clock import now
 from majorityd._connection import Reply, Stream, heartbeat_interval
 from majorityd._daemons import ATTEMPT_TIMEOUT, Daemon, Daemons, follow
+from majorityd._endpoints import Metadata
 from majorityd._lease import Event, Lease, end_in_spite_of_cancellation, log, seconds
 from majorityd._proto import common_pb2, lock_pb2
 from majorityd.errors import AccessDenied, Error, LockLost, NotAcquired, Unavailable
@@ -362,12 +364,19 @@ class Hold(Lease[Event]):
                         await self._extend(ATTEMPT_TIMEOUT)
 
     async def _extend(self, timeout: float) -> Duration:
-        limits = {"timeout": timeout, "attempt_timeout": self._attempt_timeout}
-        if len(self._names) == 1:
-            answer = await self._call("Extend", lock_pb2.ExtendRequest, lock_pb2.ExtendResponse, **limits)
-            return answer.lease.remaining
-        answers = await self._call("ExtendAll", lock_pb2.ExtendAllRequest, lock_pb2.ExtendAllResponse, **limits)
-        return answers.lease.remaining
+        async def extend(daemon: Daemon, headers: Metadata, seconds: float) -> Duration:
+            if len(self._names) == 1:
+                one = lock_pb2.ExtendRequest(name=self.name, lease_id=self._lease_id)
+                answer = await daemon.call("LockService/Extend", one, lock_pb2.ExtendResponse, seconds, headers)
+                return answer.lease.remaining
+            each = lock_pb2.ExtendAllRequest(names=self._names, lease_id=self._lease_id)
+            answers = await daemon.call("LockService/ExtendAll", each, lock_pb2.ExtendAllResponse, seconds, headers)
+            return answers.lease.remaining
+
+        async def attempt(daemon: Daemon, seconds: float) -> Duration:
+            return await self._reclaiming(functools.partial(extend, daemon), seconds)
+
+        return await self._daemons.repeat(attempt, timeout=timeout, attempt_timeout=self._attempt_timeout)
 
     async def _end_lease(self) -> None:
         if _process.is_forked():

@@ -16,7 +16,8 @@ from typing import Any, Generic, NoReturn, TypeVar
 from google.protobuf.duration_pb2 import Duration
 
 from majorityd._clock import TIMER_SPEED_MIN, now
-from majorityd.errors import LockLost
+from majorityd._endpoints import Metadata
+from majorityd.errors import LockLost, Unavailable
 
 log = logging.getLogger("majorityd")
 
@@ -54,6 +55,12 @@ class Lease(Generic[Event]):
     _problem: LockLost | None = None
     # Why the lease could not be extended since it was last extended.
     _trouble: Exception | None = None
+    # Whether `_until` does not count from a request of this process.
+    _is_estimated = False
+    # Whether an ack or nack may have ended the lease, or still may.
+    _is_given_up = False
+    # The header with the latest recovery that the lease has outlasted.
+    _reclaim: Metadata = ()
 
     def check(self) -> None:
         """Raises LockLost if the lease is lost. Call it before each access to what the lease protects."""
@@ -80,6 +87,7 @@ class Lease(Generic[Event]):
 
     def _granted(self, ttl: Duration, until: float) -> None:
         self._ttl, self._until, self._problem, self._trouble = seconds(ttl), until, None, None
+        self._is_estimated, self._reclaim = False, ()
 
     def _lose(self, problem: LockLost) -> None:
         self._problem = self._problem or problem
@@ -91,7 +99,22 @@ class Lease(Generic[Event]):
 
     async def _extend_once(self, timeout: float) -> None:
         sent = now()
-        self._until = sent + seconds(await self._extend(timeout))
+        self._until, self._is_estimated = sent + seconds(await self._extend(timeout)), False
+
+    async def _reclaiming(self, extend: Callable[[Metadata, float], Awaitable[Duration]], timeout: float) -> Duration:
+        """Makes one attempt to extend. After a restart of all servers, no daemon may know that the lease is valid.
+
+        The error then has the id of the recovery. Repeating it means: "my lease was still valid after I got this id".
+        """
+        give_up = now() + timeout
+        try:
+            return await extend(self._reclaim, timeout)
+        except Unavailable as error:
+            is_certain = now() < self._until and not (self._is_estimated or self._is_given_up or self._problem)
+            if error.reason != "RECOVERING" or "recovery" not in error.metadata or not is_certain:
+                raise
+            self._reclaim = (("majorityd-recovery", error.metadata["recovery"]),)
+        return await extend(self._reclaim, max(give_up - now(), 0.001))
 
     async def _extend_until_lost(self) -> LockLost:
         """Extends the lease whenever a third of it has passed. Returns why it ended."""

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import functools
 import math
 from collections.abc import Mapping
 from typing import Any
@@ -11,6 +12,7 @@ from google.protobuf.duration_pb2 import Duration
 from majorityd._arguments import duration
 from majorityd._clock import now
 from majorityd._daemons import Daemon, Daemons
+from majorityd._endpoints import Metadata
 from majorityd._lease import Event, Lease, seconds
 from majorityd._proto import queue_pb2
 from majorityd._then import Then
@@ -48,6 +50,7 @@ class BaseItem(Lease[Event]):
         self._lease = queue_pb2.ItemLease(id=reserved.id, lease_id=reserved.lease_id)
         # The event may have been on its way for a while. So trust only a part of the lease; it is extended soon.
         self._granted(reserved.ttl, now() + seconds(reserved.remaining) - seconds(reserved.ttl) / 4)
+        self._is_estimated = True
 
     @property
     def text(self) -> str:
@@ -72,14 +75,17 @@ class BaseItem(Lease[Event]):
     async def _extend(self, timeout: float) -> Duration:
         request = queue_pb2.QueueServiceExtendRequest(queue=self._queue, leases=[self._lease])
 
-        async def attempt(daemon: Daemon, seconds: float) -> Duration:
+        async def extend(daemon: Daemon, headers: Metadata, seconds: float) -> Duration:
             reply = queue_pb2.QueueServiceExtendResponse
-            result = (await daemon.call("QueueService/Extend", request, reply, seconds)).results[0]
+            result = (await daemon.call("QueueService/Extend", request, reply, seconds, headers)).results[0]
             if result.HasField("error"):
                 raise from_status(result.error)
             if result.HasField("ended"):
                 raise LockLost(f"{self} was removed, or another worker has it")
             return result.extended.remaining
+
+        async def attempt(daemon: Daemon, seconds: float) -> Duration:
+            return await self._reclaiming(functools.partial(extend, daemon), seconds)
 
         return await self._daemons.repeat(attempt, timeout=timeout, attempt_timeout=self._attempt_timeout)
 

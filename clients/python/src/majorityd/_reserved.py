@@ -21,9 +21,6 @@ WAIT_STEP = 10.0
 class BaseReservedItem(BaseItem[Event]):
     """An item from `Queue.reserve`. Nothing extends its lease but `extend`. Any thread or task may end it."""
 
-    # Whether an ack or nack may have ended the lease, or still may.
-    _is_given_up = False
-
     async def _renew(self) -> None:
         sent = now()
         try:

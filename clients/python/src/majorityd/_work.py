@@ -316,6 +316,7 @@ class Work(Generic[AnyItem]):
         def attempt(daemon: Daemon, seconds: float) -> Awaitable[Settled]:
             return settle_by_call(daemon, self._queue, command, seconds)
 
+        item._is_given_up = True
         if isinstance(command, queue_pb2.ItemLease) and item._then._request.ListFields():
             try:
                 command = await self._ack_then(item)

@@ -9,13 +9,13 @@ use std::time::Duration;
 
 use futures::FutureExt as _;
 use parking_lot::Mutex;
-use tokio::sync::watch;
 
 use super::calls::{Extension, extensions};
 use super::job::Job;
-use crate::call::{before, request};
+use crate::call::before;
 use crate::daemons::Daemons;
-use crate::lease::{LeaseState, extension_interval, extension_timeout};
+use crate::handled::HandledItem;
+use crate::lease::{extension_interval, extension_timeout};
 use crate::limits;
 use crate::proto::v1;
 use crate::runtime::{Moment, Runtime};
@@ -28,8 +28,8 @@ pub(super) struct Backstop(Arc<Mutex<Vec<WatchedLease>>>);
 
 struct WatchedLease {
     lease: v1::ItemLease,
-    /// Closed when the job is gone.
-    state: watch::Receiver<LeaseState>,
+    /// Its channel for the lease is closed when the job is gone.
+    item: Arc<HandledItem>,
     /// The end of the last extension by this task.
     until: Moment,
 }
@@ -42,15 +42,15 @@ impl Backstop {
     }
 
     pub(super) fn add(&self, job: &Job) {
-        let (lease, state) = (job.item_lease(), job.lease.subscribe());
-        self.0.lock().push(WatchedLease { lease, state, until: Moment::ZERO });
+        let (lease, item) = (job.item_lease(), job.handled.item.clone());
+        self.0.lock().push(WatchedLease { lease, item, until: Moment::ZERO });
     }
 }
 
 impl WatchedLease {
     /// Whether the lease is valid, and in its last third. A worker that runs extends it long before.
     fn is_missed(&self, now: Moment) -> bool {
-        let state = *self.state.borrow();
+        let state = *self.item.lease.borrow();
         let left = self.until.max(state.until).since(now);
         state.loss.is_none() && !left.is_zero() && left < extension_interval(state.ttl)
     }
@@ -62,23 +62,32 @@ async fn run(queue: String, runtime: Runtime, mut daemons: Daemons, added: Weak<
         runtime.sleep(CHECK_INTERVAL).await;
         let Some(added) = added.upgrade() else { return };
         watched.append(&mut added.lock());
-        watched.retain(|one| one.state.has_changed().is_ok());
+        watched.retain(|one| one.item.lease.has_changed().is_ok());
         let now = runtime.clock.now();
         let mut missed: Vec<_> = watched.iter_mut().filter(|one| one.is_missed(now)).collect();
+        // The header speaks for all leases of a call. Those without one get it from the answer.
+        let reclaim = missed.iter().map(|one| one.item.reclaim()).max().unwrap_or_default();
+        missed.retain(|one| one.item.reclaim() == reclaim);
         missed.truncate(limits::BATCH_ITEMS_MAX);
-        let Some(ttl) = missed.iter().map(|one| one.state.borrow().ttl).min() else { continue };
+        let Some(ttl) = missed.iter().map(|one| one.item.lease.borrow().ttl).min() else { continue };
         let leases: Vec<_> = missed.iter().map(|one| one.lease.clone()).collect();
         let keys = leases.iter().map(|lease| (lease.id.clone(), lease.lease_id.clone())).collect();
         let message = v1::QueueServiceExtendRequest { queue: queue.clone(), leases, ttl: None };
         let (timeout, mut queues) = (extension_timeout(ttl), daemons.queues());
-        let answer = before(&runtime, now + timeout, queues.extend(request(message, timeout))).await;
+        let answer = before(&runtime, now + timeout, queues.extend(reclaim.request(message, timeout))).await;
         let results = extensions(keys, answer.map(tonic::Response::into_inner), now);
         let mut failure = None;
         for (one, (_, extension)) in missed.into_iter().zip(results) {
             match extension {
                 Extension::Extended { sent, remaining } => one.until = sent + remaining,
                 Extension::Ended(_) => one.until = Moment::FAR,
-                Extension::Failed(status) => failure = Some(status),
+                Extension::Failed(status) => {
+                    let now = runtime.clock.now();
+                    if now < one.until || one.item.lease.borrow().is_certain(now) {
+                        one.item.learn_recovery(&status);
+                    }
+                    failure = Some(status);
+                }
             }
         }
         if let Some(status) = failure {

@@ -21,6 +21,7 @@ use crate::lease::extension_timeout;
 use crate::proto::v1;
 use crate::proto::v1::queue_service_extend_response::result::Outcome;
 use crate::proto::v1::settle_result;
+use crate::reclaim::Reclaim;
 use crate::runtime::{Moment, Runtime};
 
 pub(super) struct Calls {
@@ -126,7 +127,7 @@ impl Calls {
     }
 
     /// Extends the leases of these jobs, at least one.
-    pub(super) fn extend(&mut self, jobs: &[&Job]) {
+    pub(super) fn extend(&mut self, jobs: &[&Job], reclaim: Reclaim) {
         let keys: Vec<Key> = jobs.iter().map(|job| job.key()).collect();
         let shortest = jobs.iter().map(|job| job.ttl()).min().unwrap_or_default();
         let timeout = extension_timeout(shortest);
@@ -138,7 +139,7 @@ impl Calls {
         self.in_flight.push(
             async move {
                 let call = || {
-                    let (mut queues, message) = (queues.clone(), request(message.clone(), timeout));
+                    let (mut queues, message) = (queues.clone(), reclaim.request(message.clone(), timeout));
                     async move { queues.extend(message).await }
                 };
                 let answer = before(&runtime, sent + timeout, repeat_if_broken(call)).await;

@@ -388,6 +388,7 @@ where
     fn settle(&mut self, key: &Key, settlement: Settlement) {
         let now = self.runtime.clock.now();
         let Some(job) = self.jobs.get_mut(key) else { return };
+        job.handled.item.give_up();
         let is_on_stream = job.stream == self.streams && self.stream.send(job, &settlement);
         job.stage = Stage::Settling(Settling {
             settlement,
@@ -487,13 +488,19 @@ where
 
     /// Extends the leases that are due, together with those that are due soon.
     fn extend_due(&mut self, now: Moment) {
-        let is_due = self.jobs.values().any(|job| job.needs_lease() && job.extend_at <= now);
-        if !is_due || !self.calls.can_extend() {
+        let due = self.jobs.values().filter(|job| job.needs_lease() && job.extend_at <= now);
+        let Some(first) = due.min_by_key(|job| job.extend_at).filter(|_| self.calls.can_extend()) else {
             return;
-        }
-        let is_due_soon = |job: &&Job| job.needs_lease() && job.extend_at <= now + job.ttl() / 10;
+        };
+        // The header speaks for all leases of a call.
+        let reclaim = first.handled.item.reclaim();
+        let is_due_soon = |job: &&Job| {
+            job.needs_lease()
+                && job.extend_at <= now + job.ttl() / 10
+                && job.handled.item.reclaim() == reclaim
+        };
         let jobs: Vec<&Job> = self.jobs.values().filter(is_due_soon).take(limits::BATCH_ITEMS_MAX).collect();
-        self.calls.extend(&jobs);
+        self.calls.extend(&jobs, reclaim);
     }
 
     fn on_extended(&mut self, key: &Key, extension: Extension, address: &str) {
@@ -515,6 +522,10 @@ where
                 self.lose(key);
             }
             Extension::Failed(status) => {
+                if job.lease.borrow().is_certain(now) && job.handled.item.learn_recovery(&status) {
+                    job.extend_at = now;
+                    return;
+                }
                 job.extend_at = now + extension_retry_pause(job.ttl());
                 // Report the first failure only.
                 if !std::mem::replace(&mut self.is_failing, true) {

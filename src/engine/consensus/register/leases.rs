@@ -5,7 +5,8 @@
 //! expired, and the grant that came after it may be lost. But while a lease is valid by the clock
 //! of the daemon that granted it, no other client can have got the lock or the item. So each daemon
 //! remembers the ends of the leases that it has granted or extended, and during the wait after a
-//! recovery only those can be extended. See `docs/internals/protocol.md#when-a-majority-loses-its-data`.
+//! recovery only those can be extended, and those that their holders reclaim. See
+//! `docs/internals/design/recovery.md#reclaiming-a-lease`.
 
 use parking_lot::Mutex;
 use std::collections::HashMap;
@@ -18,6 +19,7 @@ use crate::node::operation::Stamp;
 use crate::runtime::{Moment, mutant};
 use crate::types::ids::LeaseId;
 use crate::types::limits;
+use crate::types::token::Ballot;
 
 /// Leases end this much earlier for their holders, because one clock may be 0.1 % fast and another
 /// 0.1 % slow.
@@ -40,9 +42,12 @@ pub enum Recovering {
     /// The cluster has lost data. Until the wait is over, only leases that are known to be valid are
     /// extended.
     #[error(
-        "the cluster has recovered and grants no leases for another {} s, until earlier ones have expired", .wait_ms.div_ceil(1_000)
+        "the cluster has recovered and grants no leases for another {} s, until earlier ones have expired; if all \
+         holders are stopped, run `majorityd cluster recover --end-wait`", .wait_ms.div_ceil(1_000)
     )]
     Recovered {
+        /// The ballot of the recovery's stamp.
+        ballot: Ballot,
         /// About how much longer that will take, in milliseconds.
         wait_ms: u64,
     },
@@ -52,7 +57,15 @@ impl Recovering {
     /// About how much longer no leases are granted, in milliseconds.
     pub fn wait_ms(self) -> u64 {
         match self {
-            Self::New { wait_ms } | Self::Recovered { wait_ms } => wait_ms,
+            Self::New { wait_ms } | Self::Recovered { wait_ms, .. } => wait_ms,
+        }
+    }
+
+    /// The id with which holders reclaim their leases. A new cluster has no records of any.
+    pub fn id(self) -> Option<String> {
+        match self {
+            Self::New { .. } => None,
+            Self::Recovered { ballot, .. } => Some(ballot.to_string()),
         }
     }
 }
@@ -141,9 +154,9 @@ impl Leases {
                 let left = self.cluster.views.time_until_grants(self.cluster.runtime.clock.now());
                 // The nodes' clocks decide, so it may take a little longer than estimated.
                 let wait_ms = left.as_millis().max(500) as u64;
-                Err(match view.list.founding_wait() {
-                    Some(_) => Recovering::New { wait_ms },
-                    None => Recovering::Recovered { wait_ms },
+                Err(match view.list.recovery.filter(|_| view.list.founding_wait().is_none()) {
+                    Some(Stamp { ballot, .. }) => Recovering::Recovered { ballot, wait_ms },
+                    None => Recovering::New { wait_ms },
                 })
             }
             Some(_) | None => Ok(()),
@@ -152,19 +165,20 @@ impl Leases {
 
     /// Checks whether a lease may be extended under the current member list. After a recovery,
     /// while earlier leases may still run, this one must certainly be running. `until` is its end,
-    /// as this daemon knew it before it tried to extend the lease.
+    /// as this daemon knew it before it tried to extend the lease. With `recovery`, the holder says that its
+    /// lease was still valid after it got this [id](Recovering::id).
     ///
     /// Callers check this before they try to extend a lease, and again before they report success.
     ///
     /// # Errors
     /// [`Recovering`] if the lease may have expired.
-    pub fn check_extends(&self, until: Option<Moment>) -> Result<(), Recovering> {
+    pub fn check_extends(&self, until: Option<Moment>, recovery: Option<&str>) -> Result<(), Recovering> {
         let is_running = until.is_some_and(|until| self.cluster.runtime.clock.now() < until);
         mutant!(ExtendsWhileRecovering, let is_running = true);
-        match self.check_grants() {
-            Err(_) if is_running => Ok(()),
-            checked => checked,
-        }
+        let Err(wait) = self.check_grants() else { return Ok(()) };
+        let is_reclaimed = recovery.is_some() && recovery == wait.id().as_deref();
+        mutant!(AnyRecoveryReclaims, let is_reclaimed = recovery.is_some());
+        if is_running || is_reclaimed { Ok(()) } else { Err(wait) }
     }
 }
 

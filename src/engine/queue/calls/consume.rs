@@ -457,7 +457,7 @@ impl Consumer {
             let extend = async move {
                 let result = match extension::is_wanted(queues.items.runtime(), now, &*client, deadline).await
                 {
-                    true => queues.extend_one(&queue, &lease, ttl, deadline).await,
+                    true => queues.extend_one(&queue, &lease, ttl, None, deadline).await,
                     false => Err(RegisterError::DeadlineExceeded { waited: deadline.since(now) }.into()),
                 };
                 Done::Extended(lease, result)

@@ -19,9 +19,10 @@ impl Queues {
         queue: &QueueName,
         leases: Vec<Leased>,
         ttl: Option<Duration>,
+        recovery: Option<&str>,
         deadline: Moment,
     ) -> Vec<Result<Extended, QueueError>> {
-        let extensions = leases.iter().map(|lease| self.extend_one(queue, lease, ttl, deadline));
+        let extensions = leases.iter().map(|lease| self.extend_one(queue, lease, ttl, recovery, deadline));
         future::join_all(extensions).await
     }
 
@@ -51,17 +52,18 @@ impl Queues {
         queue: &QueueName,
         lease: &Leased,
         ttl: Option<Duration>,
+        recovery: Option<&str>,
         deadline: Moment,
     ) -> Result<Extended, QueueError> {
         self.check_open()?;
         let until = self.leases.until(lease.lease_id);
-        self.leases.check_extends(until)?;
+        self.leases.check_extends(until, recovery)?;
         let change = ItemChange::Extend { lease_id: lease.lease_id, ttl };
         let committed = self.items.registers.change(&name_of(queue, &lease.id), change, deadline).await?;
         match committed.answer {
             // A recovery started in between. The lease was extended, but its holder must not rely
             // on that.
-            ItemAnswer::Extended(_) if self.leases.check_extends(until).is_err() => {
+            ItemAnswer::Extended(_) if self.leases.check_extends(until, recovery).is_err() => {
                 Err(RegisterError::OutcomeUnknown.into())
             }
             ItemAnswer::Extended(ttl) => {

@@ -110,7 +110,7 @@ fn hanging_client_that_has_extended_its_lease_loses_it_in_time() {
     cluster.advance(100);
     let lease = client.acquired.lock().clone().expect("it was free");
     let (locks, deadline) = (a.locks.clone(), a.deadline());
-    let extend = async move { locks.extend(&lease.name, lease.lease_id, None, deadline).await };
+    let extend = async move { locks.extend(&lease.name, lease.lease_id, None, None, deadline).await };
     assert!(matches!(cluster.call(extend).ended(), Some(Ok(_))));
     client.stop();
     let next = cluster.acquire(&b, "next", 60, 90);

@@ -667,7 +667,7 @@ impl TestCluster {
     /// A client extends its lease.
     pub fn extend(&self, daemon: &Daemon, lease: &Lease) -> Call<Result<Lease, LockError>> {
         let (locks, deadline, lease) = (daemon.locks.clone(), daemon.deadline(), lease.clone());
-        self.call(async move { locks.extend(&lease.name, lease.lease_id, None, deadline).await })
+        self.call(async move { locks.extend(&lease.name, lease.lease_id, None, None, deadline).await })
     }
 
     /// A client releases its lease.

@@ -19,7 +19,8 @@ use super::queues::{cluster, put, queue, reserve};
 fn extend(cluster: &TestCluster, daemon: &Daemon, lease: &Lease, ttl: Option<u64>) -> Lease {
     let (locks, deadline, lease) = (daemon.locks.clone(), daemon.deadline(), lease.clone());
     let ttl = ttl.map(Duration::from_secs);
-    let call = cluster.call(async move { locks.extend(&lease.name, lease.lease_id, ttl, deadline).await });
+    let call =
+        cluster.call(async move { locks.extend(&lease.name, lease.lease_id, ttl, None, deadline).await });
     cluster.advance(100);
     call.lease().expect("no other client has the lock")
 }
@@ -27,8 +28,9 @@ fn extend(cluster: &TestCluster, daemon: &Daemon, lease: &Lease, ttl: Option<u64
 fn extend_item(cluster: &TestCluster, daemon: &Daemon, item: &Reserved, ttl: u64) {
     let leases = vec![Leased { id: item.id.clone(), lease_id: item.lease_id }];
     let ttl = Some(Duration::from_secs(ttl));
-    cluster
-        .ask(daemon, |queues, deadline| async move { queues.extend(&queue(), leases, ttl, deadline).await });
+    cluster.ask(daemon, |queues, deadline| async move {
+        queues.extend(&queue(), leases, ttl, None, deadline).await
+    });
 }
 
 /// The late call arrives at another daemon, or at the one that has a warm promise.

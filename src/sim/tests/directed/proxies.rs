@@ -176,8 +176,9 @@ fn item_stays_in_flight_while_its_client_extends_it_elsewhere() {
     for _ in 0..15 {
         cluster.advance(2_000);
         let leases = vec![Leased { id: item.id.clone(), lease_id: item.lease_id }];
-        let extended = cluster
-            .ask(&b, |queues, deadline| async move { queues.extend(&queue(), leases, None, deadline).await });
+        let extended = cluster.ask(&b, |queues, deadline| async move {
+            queues.extend(&queue(), leases, None, None, deadline).await
+        });
         assert!(matches!(extended[..], [Ok(Extended::Until { .. })]));
     }
     assert_eq!(items.lock().len(), 1, "the stream has more items in flight than its client allows");

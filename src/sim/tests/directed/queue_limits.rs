@@ -57,7 +57,7 @@ fn lease_without_a_slot_is_not_extended() {
         cluster.advance(2_000);
         reserve(&cluster, &b, 30).expect("the first lease has expired");
         let extended = cluster.ask(&a, |queues, deadline| async move {
-            queues.extend(&queue(), vec![expired], None, deadline).await
+            queues.extend(&queue(), vec![expired], None, None, deadline).await
         });
         guarantee(matches!(extended[0], Ok(Extended::Lost(_))), "two items are in flight")
     });

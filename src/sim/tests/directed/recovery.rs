@@ -5,7 +5,7 @@ use majorityd_engine::consensus::maintenance::recovery::RecoveryMode;
 use majorityd_engine::consensus::maintenance::rounds;
 use majorityd_engine::consensus::members::change::MemberChange;
 use majorityd_engine::consensus::members::{EventKind, MemberState, RecoveryLoss};
-use majorityd_engine::lock::Lease;
+use majorityd_engine::lock::{Lease, LockError};
 use majorityd_engine::node::embedded::After;
 use majorityd_engine::runtime::mutant::Mutant;
 use majorityd_engine::types::ids::NodeIndex;
@@ -116,6 +116,60 @@ fn valid_lease_is_extended_during_recovery_wait() {
     let (a, [x, y], _) = lost_grant(&cluster, 1_000);
     assert!(y.is_none(), "x still holds the lock");
     assert!(a.relies(x.as_ref()), "x's lease never expired, so no other client can have got the lock");
+}
+
+fn reclaim(
+    cluster: &TestCluster,
+    daemon: &Daemon,
+    lease: &Lease,
+    id: Option<&str>,
+) -> Result<Lease, LockError> {
+    let (locks, lease, id) = (daemon.locks.clone(), lease.clone(), id.map(str::to_owned));
+    cluster.ask(daemon, |_, deadline| async move {
+        locks.extend(&lease.name, lease.lease_id, None, id.as_deref(), deadline).await
+    })
+}
+
+/// x holds the lock for 30 s, and everything restarts. Returns the new daemon, and the id in its refusal.
+fn restart_under_lease(cluster: &TestCluster) -> (Daemon, Lease, String) {
+    let old = cluster.maintainer(1, false);
+    cluster.advance(1_000);
+    let x = cluster.acquire(&old, "x", 30, 0).lease().expect("it was free");
+    old.kill();
+    power_cut(cluster, SYNCED, &[]);
+    let new = cluster.maintainer(2, false);
+    cluster.advance(RECOVERED);
+    let Err(LockError::Recovering(wait)) = reclaim(cluster, &new, &x, None) else {
+        panic!("it is not refused")
+    };
+    (new, x, wait.id().expect("a recovery has an id"))
+}
+
+#[test]
+fn holder_reclaims_its_lease_at_a_new_daemon() {
+    let cluster = TestCluster::on(TestNodes::founded(3));
+    let (daemon, mut x, id) = restart_under_lease(&cluster);
+    while !daemon.view().grants {
+        x = reclaim(&cluster, &daemon, &x, Some(&id)).expect("it is extended");
+        cluster.advance(10_000);
+    }
+    assert!(daemon.relies(Some(&x)) && cluster.acquire(&daemon, "y", 30, 0).lease().is_none());
+}
+
+/// x's call is delayed. Its lease ends, y gets the lock, and a second power cut loses that.
+#[test]
+fn late_reclaim_revives_no_lease() {
+    fails_only_without(Mutant::AnyRecoveryReclaims, || {
+        let cluster = TestCluster::on(TestNodes::founded(3));
+        let (daemon, x, id) = restart_under_lease(&cluster);
+        cluster.advance(65_000);
+        let files = super::losses::snapshots(&cluster);
+        let y = cluster.acquire(&daemon, "y", 30, 0).lease().expect("the wait has ended");
+        power_cut(&cluster, files, &[&daemon]);
+        cluster.advance(RECOVERED);
+        let _ = reclaim(&cluster, &daemon, &x, Some(&id));
+        not_both(daemon.relies(reclaim(&cluster, &daemon, &x, None).ok().as_ref()), daemon.relies(Some(&y)))
+    });
 }
 
 /// a's append is about to be accepted when its daemon pauses. After a power cut no node remembers

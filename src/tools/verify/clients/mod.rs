@@ -5,6 +5,7 @@ mod items;
 mod keys;
 mod locks;
 mod resting;
+pub mod survivor;
 mod timers;
 pub mod unsynced;
 

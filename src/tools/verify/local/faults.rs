@@ -16,6 +16,7 @@ use super::cluster::LocalCluster;
 use super::link::Cut;
 use super::process::Process;
 use crate::verify::caller::{TIMEOUT, inner, starting_at};
+use crate::verify::clients::survivor::Survivor;
 use crate::verify::clients::unsynced::UnsyncedClient;
 use crate::verify::run::Run;
 
@@ -57,6 +58,8 @@ pub enum Fault {
     PowerCut,
     /// Cut the power while all servers rewrite their files and don't sync
     RewriteCut,
+    /// Restart all servers and daemons at once, while a holder keeps its lock
+    RestartAll,
     /// Replace a server by a new one
     Resize,
     /// Step the clocks of all servers, and back; needs libfaketime
@@ -69,7 +72,11 @@ pub enum Fault {
 
 /// The `locks.ttl_max` that these faults need, if the clients' leases have this length.
 pub fn longest_lease(faults: &[Fault], ttl: Duration) -> Duration {
-    if faults.contains(&Fault::RewriteCut) { (ttl + LONGER_BY).min(TTL_MAX) } else { ttl }
+    if faults.iter().any(|fault| matches!(fault, Fault::RewriteCut | Fault::RestartAll)) {
+        (ttl + LONGER_BY).min(TTL_MAX)
+    } else {
+        ttl
+    }
 }
 
 /// Inflicts the faults until the run ends, each once in each round. The seed decides their order and details.
@@ -105,6 +112,7 @@ pub async fn inflict(
             (Fault::DataLoss, _) => scene.kill_server(true).await?,
             (Fault::Restarts, _) => scene.restart_in_turn().await?,
             (Fault::PowerCut, _) => scene.cut_power(random.fork()).await?,
+            (Fault::RestartAll, _) => scene.restart_all().await?,
             (Fault::RewriteCut, _) => scene.cut_power_during_rewrite().await?,
             (Fault::Resize, _) => scene.replace_server().await?,
             (Fault::ClockStep, choice) => {
@@ -214,6 +222,18 @@ impl Scene<'_> {
             self.server().start()?;
             self.cluster.wait_until_whole().await?;
             self.server = (self.server + 1) % self.cluster.servers.len();
+        }
+        Ok(())
+    }
+
+    async fn restart_all(&mut self) -> Result<(), String> {
+        let daemons = starting_at(&self.cluster.endpoints, self.daemon);
+        let survivor = Survivor::acquire(self.run, daemons, self.cluster.ttl_max).await;
+        self.announce("all servers and daemons restart while a lock is held");
+        self.cluster.processes().for_each(Process::kill);
+        self.cluster.processes().try_for_each(Process::start)?;
+        if let Some(survivor) = survivor {
+            self.run.event(survivor.reclaim().await, false);
         }
         Ok(())
     }

@@ -1,0 +1,44 @@
+"""Running jobs outlast a restart of all servers and daemons."""
+
+import threading
+
+from harness import Process
+from servers import BINARY, Daemon, Redis, start, until
+
+import majorityd
+
+
+def test_holders_reclaim_their_leases(stack):
+    nodes = [Redis(stack, "--appendonly", "yes") for _ in range(3)]
+    daemon = Daemon(stack, [node.address for node in nodes])
+    daemon.wait_until_healthy()
+    client, items, finish = majorityd.connect(daemon.address, session=True), [], threading.Event()
+    for queue in "shell", "python":
+        client.queue(queue).put(b"", id="job")
+    job = ["--", "sh", "-c", "echo begun >&2; exec sleep 1000"]
+    commands = [
+        Process(stack, BINARY, *words, f"--endpoint={daemon.endpoint}", *job)
+        for words in (["lock", "a"], ["elect", "b"], ["queue", "work", "shell"])
+    ]
+    for command in commands:
+        stack.callback(command.kill)
+        command.wait_for_log("begun")
+    start(stack, client.worker("python")(lambda item: (items.append(item), finish.wait())))
+    stack.callback(finish.set)
+    with client.lock("c") as one, client.lock("d", "e") as both:
+        # Only an extension makes the end of an item's lease certain.
+        until(lambda: items and not items[0]._is_estimated)
+        until(lambda: items[0]._until - majorityd._clock.now() < 28)
+        daemon.stop()
+        for node in nodes:
+            node.restart()
+        daemon.restart()
+        # The wait is as long as the leases.
+        daemon.command("status", "--wait", "100s")
+        for lease in one, both, *items:
+            lease.check()
+    assert "recovered" in daemon.command("status")
+    for command in commands:
+        assert command.exit_code() is None
+        assert "SIGTERM" not in command.log()
+    assert [client.queue(queue).get_item("job").attempts for queue in ("shell", "python")] == [1, 1]

@@ -62,3 +62,34 @@ tests:
       - expr: count by (alertname, identity) (ALERTS{alertstate="firing", alertname!="MajoritydAbsent"})
         eval_time: 10m
         exp_samples: [{labels: '{alertname="MajoritydIdentityLimited", identity="ads"}', value: 1}]
+
+  - name: a loss of the last second is only a warning
+    interval: 30s
+    input_series:
+      - {series: 'majorityd_cluster_events_total{instance="a", kind="possible_loss"}', values: 0 0 1x18}
+      - {series: 'majorityd_cluster_possible_losses_total{instance="a", extent="last_second"}', values: 0 0 1x18}
+      - {series: 'majorityd_cluster_possible_losses_total{instance="a", extent="unknown"}', values: 0x20}
+    promql_expr_test:
+      - expr: count by (alertname) (ALERTS{alertstate="firing", alertname!="MajoritydAbsent"})
+        eval_time: 5m
+        exp_samples: [{labels: '{alertname="MajoritydLastSecondMayBeLost"}', value: 1}]
+
+  - name: any other loss is critical
+    interval: 30s
+    input_series:
+      - {series: 'majorityd_cluster_events_total{instance="a", kind="possible_loss"}', values: 0 0 1x18}
+      - {series: 'majorityd_cluster_possible_losses_total{instance="a", extent="last_second"}', values: 0x20}
+      - {series: 'majorityd_cluster_possible_losses_total{instance="a", extent="unknown"}', values: 0 0 1x18}
+    promql_expr_test:
+      - expr: count by (alertname) (ALERTS{alertstate="firing", alertname!="MajoritydAbsent"})
+        eval_time: 5m
+        exp_samples: [{labels: '{alertname="MajoritydPossibleLoss"}', value: 1}]
+
+  - name: so is each loss that an earlier daemon reports
+    interval: 30s
+    input_series:
+      - {series: 'majorityd_cluster_events_total{instance="a", kind="possible_loss"}', values: 0 0 1x18}
+    promql_expr_test:
+      - expr: count by (alertname) (ALERTS{alertstate="firing", alertname!="MajoritydAbsent"})
+        eval_time: 5m
+        exp_samples: [{labels: '{alertname="MajoritydPossibleLoss"}', value: 1}]

@@ -20,7 +20,14 @@ pub(super) fn write(page: &mut Page<'_>, sources: &MetricSources) -> fmt::Result
     page.seconds("majorityd_timer_lag_seconds", help, Some(lag.as_secs_f64()))?;
     let count = |kind| (label("kind", event_name(kind)), sources.cluster.history.count(kind));
     let help = "Events of the cluster that this daemon has seen, by kind.";
-    page.counters("majorityd_cluster_events", help, EventKind::ALL.map(count))
+    page.counters("majorityd_cluster_events", help, EventKind::ALL.map(count))?;
+    let (last_second, unknown) = sources.cluster.history.possible_losses();
+    let losses = [(label("extent", "last_second"), last_second), (label("extent", "unknown"), unknown)];
+    page.counters(
+        "majorityd_cluster_possible_losses",
+        "The events possible_loss, by how much may be lost.",
+        losses,
+    )
 }
 
 fn write_daemon(page: &mut Page<'_>, status: &ClusterStatus) -> fmt::Result {

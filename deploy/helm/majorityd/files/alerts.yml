@@ -24,11 +24,12 @@ groups:
 
       - alert: MajoritydNotGranting
         expr: majorityd_cluster_serves == 1 and majorityd_cluster_grants == 0
-        for: 10m
+        # Longer than the usual wait after a recovery, and shorter than the long one.
+        for: 2m
         labels:
           severity: critical
         annotations:
-          summary: "The cluster has granted no leases for 10 minutes after its creation or a recovery (seen by {{ $labels.instance }})"
+          summary: "The cluster has granted no leases for 2 minutes after its creation or a recovery (seen by {{ $labels.instance }})"
           runbook_url: docs/guides/operations.md#majoritydnotgranting
 
       - alert: MajoritydQuorumMarginZero
@@ -143,12 +144,27 @@ groups:
           summary: The cluster was recovered after too many nodes had lost their data
           runbook_url: docs/guides/operations.md#majoritydrecovered
 
+      - alert: MajoritydLastSecondMayBeLost
+        expr: |
+          max(increase(majorityd_cluster_possible_losses_total{extent="last_second"}[6h])) > 0
+            or max(majorityd_cluster_possible_losses_total{extent="last_second"} and on (instance, job) time() - majorityd_start_time_seconds < 21600) > 0
+        labels:
+          severity: warning
+        annotations:
+          summary: Servers with appendfsync everysec have restarted together, so their last second may be lost
+          runbook_url: docs/guides/operations.md#majoritydlastsecondmaybelost
+
       - alert: MajoritydPossibleLoss
         # `increase` misses events before the first scrape of a new daemon, hence the second
-        # condition.
+        # condition. The third is for earlier daemons, which don't know the extent.
         expr: |
-          max(increase(majorityd_cluster_events_total{kind="possible_loss"}[6h])) > 0
-            or max(majorityd_cluster_events_total{kind="possible_loss"} and on (instance, job) time() - majorityd_start_time_seconds < 21600) > 0
+          max(increase(majorityd_cluster_possible_losses_total{extent="unknown"}[6h])) > 0
+            or max(majorityd_cluster_possible_losses_total{extent="unknown"} and on (instance, job) time() - majorityd_start_time_seconds < 21600) > 0
+            or max(
+              (increase(majorityd_cluster_events_total{kind="possible_loss"}[6h]) > 0
+                or majorityd_cluster_events_total{kind="possible_loss"} and on (instance, job) time() - majorityd_start_time_seconds < 21600)
+              unless on (instance, job) count_over_time(majorityd_cluster_possible_losses_total[6h])
+            ) > 0
         labels:
           severity: critical
         annotations:

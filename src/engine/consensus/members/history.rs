@@ -50,6 +50,17 @@ impl EventKind {
     ];
 }
 
+/// Whether an event raises the counter of its kind.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Counted {
+    /// Other daemons have counted it long ago.
+    No,
+    /// It does.
+    Yes,
+    /// It does, and is a possible loss of no more than the last second.
+    AsLastSecond,
+}
+
 /// An event in the life of the cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ClusterEvent {
@@ -121,6 +132,7 @@ struct Inner {
     total: u64,
     /// The same for each kind.
     kinds: BTreeMap<EventKind, u64>,
+    last_second_losses: u64,
     nodes: BTreeMap<NodeIndex, NodeNotes>,
     problem: Option<String>,
     recovery_advice: Option<String>,
@@ -132,9 +144,22 @@ struct Inner {
 impl ClusterHistory {
     /// Adds an event.
     pub fn record(&self, unix_ms: u64, kind: EventKind, node: Option<NodeIndex>, text: String) {
+        self.record_as(Counted::Yes, unix_ms, kind, node, text);
+    }
+
+    /// Adds an event that may be counted in another way.
+    pub fn record_as(
+        &self,
+        counted: Counted,
+        unix_ms: u64,
+        kind: EventKind,
+        node: Option<NodeIndex>,
+        text: String,
+    ) {
         let mut inner = self.inner.lock();
         inner.total += 1;
-        *inner.kinds.entry(kind).or_default() += 1;
+        *inner.kinds.entry(kind).or_default() += u64::from(counted != Counted::No);
+        inner.last_second_losses += u64::from(counted == Counted::AsLastSecond);
         let number = inner.total;
         inner.events.push_back(ClusterEvent { number, unix_ms, kind, node, text });
         if inner.events.len() > EVENTS_MAX {
@@ -228,6 +253,13 @@ impl ClusterHistory {
     /// How many events of this kind this daemon has seen.
     pub fn count(&self, kind: EventKind) -> u64 {
         self.inner.lock().kinds.get(&kind).copied().unwrap_or(0)
+    }
+
+    /// The counted possible losses: those of no more than the last second, and the others.
+    pub fn possible_losses(&self) -> (u64, u64) {
+        let inner = self.inner.lock();
+        let all = inner.kinds.get(&EventKind::PossibleLoss).copied().unwrap_or(0);
+        (inner.last_second_losses, all - inner.last_second_losses)
     }
 
     /// Completes at the next change after this call.

@@ -348,6 +348,15 @@ impl MemberList {
     /// The same if an earlier recovery may have lost data. Versions before 0.14.1 take it for a loss of the latest one.
     pub const LOST_EARLIER: u8 = 128;
 
+    /// The ordinal if neither this recovery nor a recent one has lost more than `appendfsync everysec` allows. Earlier
+    /// versions take it for any loss of the latest writes.
+    pub const LOST_LAST_SECOND: u8 = 129;
+
+    /// Whether at most the last second before a restart may be lost.
+    pub fn has_lost_last_second(&self) -> bool {
+        self.recovery.is_some_and(|stamp| stamp.ordinal == Self::LOST_LAST_SECOND)
+    }
+
     /// Whether the latest recovery is known to have lost nothing.
     pub fn has_lost_nothing(&self) -> bool {
         self.loss == RecoveryLoss::LatestWrites

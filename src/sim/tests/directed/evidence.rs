@@ -261,6 +261,55 @@ fn loss_is_passed_on_until_daemons_have_reported_it_for_hours() {
     }
 }
 
+/// Seven hours pass after a loss, with a daemon or without. Then another one starts.
+#[test]
+fn old_loss_is_shown_but_not_counted() {
+    for (is_in_use, have_joined) in [(false, false), (true, false), (true, true)] {
+        let (cluster, a) = founded(NEVER);
+        power_cut(&cluster, SYNCED, &[&a]);
+        cluster.advance(RECOVERED + 70_000);
+        a.freeze();
+        cluster.advance(7 * 3_600_000);
+        if is_in_use {
+            a.resume();
+            cluster.advance(10_000);
+        }
+        for node in (0..3).filter(|_| have_joined) {
+            cluster.restart(node, After::Kept, &[&a]);
+            cluster.advance(10_000);
+        }
+        a.kill();
+        let b = newcomer(&cluster, NEVER);
+        cluster.advance(5_000);
+        let [first, second] = [&a, &b].map(|daemon| {
+            let events = daemon.cluster.history.events();
+            events.iter().find(|event| event.kind == EventKind::PossibleLoss).expect("it is shown").unix_ms
+        });
+        assert_eq!(first, second);
+        let counts =
+            [EventKind::Recovered, EventKind::PossibleLoss].map(|kind| b.cluster.history.count(kind));
+        assert_eq!(counts, [u64::from(!is_in_use); 2], "in use: {is_in_use}, joined: {have_joined}");
+    }
+}
+
+#[test]
+fn only_synced_files_limit_a_loss_to_a_second() {
+    for (disks, has_lost_more, losses) in
+        [(EVERY_SECOND, false, (1, 0)), (EVERY_SECOND, true, (0, 1)), (NEVER, false, (0, 1))]
+    {
+        let (cluster, a) = founded(disks);
+        if has_lost_more {
+            power_cut(&cluster, [After::Wiped, After::Wiped, After::Kept], &[&a]);
+            cluster.advance(RECOVERED);
+        }
+        a.kill();
+        power_cut(&cluster, SYNCED, &[]);
+        let b = newcomer(&cluster, disks);
+        cluster.advance(RECOVERED);
+        assert_eq!(b.cluster.history.possible_losses(), losses, "{disks:?}, lost more: {has_lost_more}");
+    }
+}
+
 #[test]
 fn stronger_settings_count_once_a_daemon_has_seen_them() {
     let (cluster, a) = founded(DiskSettings::NO_SYNC.persistence(false));

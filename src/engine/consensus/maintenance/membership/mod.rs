@@ -284,7 +284,7 @@ impl Membership {
             upgrade::note_outdated(&cluster, &view).await;
         }
         self.joins.unstable.update(&cluster, &view.list);
-        if self.views.install(&cluster, &view, &record.recent, wait) {
+        if self.views.install(&cluster, &view, &record.recent, answers, wait) {
             self.warnings.last.clear();
             self.patience = Patience::default();
         }

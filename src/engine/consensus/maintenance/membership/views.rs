@@ -3,8 +3,10 @@
 use std::time::Duration;
 
 use crate::consensus::cluster::Cluster;
-use crate::consensus::maintenance::{noted_cluster, recovery};
+use crate::consensus::maintenance::noted_cluster;
+use crate::consensus::maintenance::recovery::report::{self, Knowledge};
 use crate::consensus::members::change::MemberChange;
+use crate::consensus::members::list_state::ListAnswer;
 use crate::consensus::members::{
     ClusterNote, EventKind, ListLoss, MemberList, MemberState, RecoveryLoss, View,
 };
@@ -23,6 +25,8 @@ pub(super) struct ViewKeeper {
     recovered: Option<(Stamp, Duration)>,
     /// A recovery that lacked the list which this daemon used before, and the longest lease by that list.
     owed_wait: Option<(Stamp, u64)>,
+    /// A recovery that has certainly lost that list.
+    proven_loss: Option<Stamp>,
 }
 
 impl ViewKeeper {
@@ -59,6 +63,7 @@ impl ViewKeeper {
             && let loss @ (ListLoss::Possible | ListLoss::Certain) = note.loss_in(list, &record.recent)
         {
             self.owed_wait = list.recovery.map(|recovery| (recovery, note.last.running_ms));
+            self.proven_loss = list.recovery.filter(|_| loss == ListLoss::Certain);
             if loss == ListLoss::Certain && (list.loss == RecoveryLoss::None || list.has_lost_nothing()) {
                 let text = "the servers lack a member list that this daemon has used. So acknowledged writes may be \
                             lost, although the daemon that founded or recovered the cluster saw no loss";
@@ -107,6 +112,7 @@ impl ViewKeeper {
         cluster: &Cluster,
         view: &View,
         history: &[Ballot],
+        answers: &[ListAnswer],
         wait: Duration,
     ) -> bool {
         if cluster.views.current().as_deref() == Some(view) {
@@ -115,7 +121,8 @@ impl ViewKeeper {
         log(cluster, view, wait);
         cluster.list_backoff.reset();
         self.used = Some((view.list.id, view.vid));
-        record_events(cluster, view, history);
+        record_events(cluster, view);
+        self.record_recovery(cluster, view, history, answers);
         record_resize(cluster, view);
         let mut note = cluster.note.lock();
         match note.as_mut().filter(|_| self.prolongation(&view.list).is_some()) {
@@ -128,6 +135,22 @@ impl ViewKeeper {
         drop(note);
         cluster.views.install(view.clone());
         true
+    }
+
+    fn record_recovery(&self, cluster: &Cluster, view: &View, history: &[Ballot], answers: &[ListAnswer]) {
+        let (before, recovery) = (cluster.views.current(), view.list.recovery);
+        if view.list.loss == RecoveryLoss::None
+            || before.as_ref().is_some_and(|it| it.list.recovery == recovery)
+        {
+            return;
+        }
+        let step = recovery.zip(before.as_ref()).map(|(stamp, before)| [stamp.ballot, before.vid]);
+        let known = Knowledge {
+            is_old: before.is_none() && report::is_old(view, answers),
+            knows_earlier: step.is_some_and(|step| history.windows(2).any(|pair| pair == step)),
+            is_loss_proven: recovery.is_some() && self.proven_loss == recovery,
+        };
+        report::report_loss(cluster, &view.list, known);
     }
 }
 
@@ -152,7 +175,7 @@ fn log(cluster: &Cluster, view: &View, wait: Duration) {
 }
 
 /// Records what a new list changes for the nodes, for operators.
-fn record_events(cluster: &Cluster, view: &View, history: &[Ballot]) {
+fn record_events(cluster: &Cluster, view: &View) {
     let before = cluster.views.current();
     for (node, entry) in view.list.nodes() {
         if !view.list.size().contains(node)
@@ -184,12 +207,6 @@ fn record_events(cluster: &Cluster, view: &View, history: &[Ballot]) {
     }
     for node in view.members().filter(|node| cluster.is_reachable(view, *node)) {
         cluster.history.note(node, |notes| notes.key_loss = None);
-    }
-    let is_new_recovery = before.as_ref().is_none_or(|before| before.list.recovery != view.list.recovery);
-    if view.list.loss != RecoveryLoss::None && is_new_recovery {
-        let step = view.list.recovery.zip(before).map(|(stamp, before)| [stamp.ballot, before.vid]);
-        let knows_earlier = step.is_some_and(|step| history.windows(2).any(|pair| pair == step));
-        recovery::report_loss(cluster, &view.list, knows_earlier);
     }
 }
 

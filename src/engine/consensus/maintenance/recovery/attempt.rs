@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::inquiry::Inquiry;
+use super::report::LOSS_REPORTED_FOR;
 use crate::consensus::cluster::Cluster;
 use crate::consensus::maintenance::copy::Copy;
 use crate::consensus::maintenance::rounds;
@@ -20,10 +21,6 @@ use crate::runtime::mutant;
 use crate::types::ids::NodeIndex;
 use crate::types::quorum::ClusterSize;
 use crate::types::token::Ballot;
-
-/// A recovery passes on the loss of an earlier one, unless daemons have reported that for this long. Their alert lasts
-/// as long.
-const LOSS_REPORTED_FOR: Duration = Duration::from_secs(6 * 3_600);
 
 /// Under which condition an attempt may go on.
 pub(super) enum Permission {
@@ -136,9 +133,11 @@ impl Attempt<'_> {
         let has_lost_earlier =
             old.may_have_lost() && inquiry.in_use_since_recovery(ballot) < LOSS_REPORTED_FOR;
         mutant!(EarlierLossForgotten, let has_lost_earlier = false);
+        let is_mild = outcome.wait == Wait::Recorded && (!has_lost_earlier || old.has_lost_last_second());
         let ordinal = match outcome.loss {
             RecoveryLoss::None if has_lost_earlier => MemberList::LOST_EARLIER,
             RecoveryLoss::None => MemberList::NOTHING_LOST,
+            RecoveryLoss::LatestWrites if is_mild => MemberList::LOST_LAST_SECOND,
             _ => outcome.cause.map_or(0, MemberList::ordinal_of),
         };
         MemberList {

@@ -2,22 +2,22 @@
 //! cut.
 //!
 //! This file decides when a recovery begins. `inquiry` collects the [evidence](crate::consensus::members::evidence),
-//! `attempt` acts on its verdict, and [`command`] is the operator's part. A recovery is always reported, as an event
-//! and in the log. `docs/internals/protocol.md#when-a-majority-loses-its-data` has the reasons.
+//! `attempt` acts on its verdict, and [`command`] is the operator's part. [`report`] tells operators about
+//! it. `docs/internals/protocol.md#when-a-majority-loses-its-data` has the reasons.
 
 mod attempt;
 pub mod command;
 mod inquiry;
+pub mod report;
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use super::rounds;
 use crate::consensus::cluster::Cluster;
-use crate::consensus::members::evidence::RecoveryOutcome;
+use crate::consensus::members::MemberList;
 use crate::consensus::members::list_state::ListAnswer;
 use crate::consensus::members::witnesses::RecoveryDoubt;
-use crate::consensus::members::{EventKind, MemberList, RecoveryLoss};
 use crate::runtime::{Moment, mutant};
 use crate::types::ids::NodeIndex;
 use attempt::{Attempt, Permission};
@@ -158,25 +158,5 @@ impl Recovery {
 
     fn now(&self) -> Moment {
         self.cluster.runtime.clock.now()
-    }
-}
-
-/// Records and logs what the latest recovery may have lost. A daemon that has used the list just before it has
-/// reported the earlier ones.
-pub fn report_loss(cluster: &Cluster, list: &MemberList, knows_earlier: bool) {
-    let outcome = RecoveryOutcome::of(list);
-    let text = match outcome.loss {
-        RecoveryLoss::Everything => format!("the cluster was founded again: {outcome}"),
-        _ => format!("the cluster was recovered: {outcome}"),
-    };
-    tracing::error!(loss = %outcome.loss, "{text}");
-    cluster.record_event(EventKind::Recovered, None, text.clone());
-    if outcome.loss != RecoveryLoss::None {
-        cluster.record_event(EventKind::PossibleLoss, None, text);
-    } else if list.may_have_lost() && !knows_earlier {
-        let text = "an earlier recovery or founding of this cluster may have lost acknowledged writes: the logs of the \
-                    daemons that ran then say when, and why";
-        tracing::error!("{text}");
-        cluster.record_event(EventKind::PossibleLoss, None, text.to_owned());
     }
 }

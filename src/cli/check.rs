@@ -58,6 +58,8 @@ struct Report {
     usable: usize,
     quorum: usize,
     verdict: &'static str,
+    /// How long a joint restart would stop locks, and how to shorten that. It does not affect the exit code.
+    restart: Option<String>,
 }
 
 /// A finding, and whether the command line accepts it.
@@ -116,7 +118,10 @@ fn refuse(problems: &Problems) -> (Report, u8) {
     let findings =
         problems.iter().map(finding).map(|finding| JudgedFinding { finding, accepted: false }).collect();
     let verdict = "invalid configuration";
-    (Report { problems, nodes: Vec::new(), findings, usable: 0, quorum: 0, verdict }, EXIT_NO_QUORUM)
+    (
+        Report { problems, nodes: Vec::new(), findings, usable: 0, quorum: 0, verdict, restart: None },
+        EXIT_NO_QUORUM,
+    )
 }
 
 fn judge(report: check::CheckReport, accept: &[String]) -> (Report, u8) {
@@ -139,7 +144,8 @@ fn judge(report: check::CheckReport, accept: &[String]) -> (Report, u8) {
         (false, true) => ("PROBLEMS FOUND, but a quorum of nodes is available", EXIT_FINDINGS),
         (false, false) => ("DOWN, no quorum of nodes is available", EXIT_NO_QUORUM),
     };
-    (Report { problems: Vec::new(), nodes, findings, usable, quorum, verdict }, code)
+    let restart = report.restart.map(|(forecast, advice)| format!("{forecast}\n    {advice}"));
+    (Report { problems: Vec::new(), nodes, findings, usable, quorum, verdict, restart }, code)
 }
 
 fn line(report: NodeCheck) -> NodeLine {
@@ -169,6 +175,7 @@ fn render(report: &Report) -> String {
         lines.push(table(&["NODE", "ADDRESS", "USABLE", "VERSION", "INTACT", "MEMBER"], &rows));
     }
     lines.extend(report.findings.iter().map(finding_text));
+    lines.extend(report.restart.clone());
     let Report { usable, quorum, verdict, nodes, .. } = report;
     if nodes.is_empty() {
         lines.insert(0, format!("{verdict}:"));
@@ -228,7 +235,7 @@ mod tests {
 
     fn report(usable: [bool; 3], findings: &[Finding]) -> check::CheckReport {
         let nodes = (0..).zip(usable).map(|(index, usable)| node(index, usable)).collect();
-        check::CheckReport { nodes, findings: findings.to_vec() }
+        check::CheckReport { nodes, findings: findings.to_vec(), restart: None }
     }
 
     #[test]

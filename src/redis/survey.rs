@@ -10,6 +10,7 @@ use futures::future;
 
 use super::client;
 pub use super::trial::Trial;
+use crate::node::Persistence;
 use crate::node::data_size::DataSize;
 use crate::node::keyspace::RECORD_PREFIX;
 use crate::node::persistence::may_answer_before_sync;
@@ -26,6 +27,8 @@ const PING_INTERVAL: Duration = Duration::from_millis(20);
 pub struct Survey {
     /// Whether it writes an append-only file.
     pub has_file: Option<bool>,
+    /// When it syncs, as a daemon sees it.
+    pub persistence: Option<Persistence>,
     /// `appendfsync` from CONFIG GET.
     pub appendfsync: Option<String>,
     /// Whether it has `no-appendfsync-on-rewrite yes`.
@@ -89,6 +92,7 @@ pub(super) async fn fill(survey: &mut Survey, client: &Client, runtime: &Runtime
     survey.memory_of_machine = number("total_system_memory");
     survey.replicas = number("connected_slaves");
     survey.has_file = field("aof_enabled").map(|enabled| enabled == "1");
+    survey.persistence = super::aof::persistence(client).await.ok();
     survey.appendfsync = setting("appendfsync").await;
     survey.skips_syncs = setting("no-appendfsync-on-rewrite").await.is_some_and(|skips| skips == "yes");
     let threads = setting("io-threads").await;

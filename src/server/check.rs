@@ -10,7 +10,7 @@ use crate::consensus::maintenance::discovery;
 use crate::consensus::members::lineage::Fork;
 use crate::consensus::members::list_state::{ListAnswer, ListState, cluster_of_quorum, clusters};
 use crate::consensus::members::witnesses::{RecoveryDoubt, Witness, Witnesses};
-use crate::consensus::members::{MemberList, MemberState};
+use crate::consensus::members::{MemberList, MemberState, wait_advice};
 use crate::node::connector::Connector;
 use crate::node::handshake::{ServerRefusal, Welcome};
 use crate::node::{DaemonIdentity, KnownCluster, NodeState};
@@ -34,6 +34,8 @@ pub struct CheckReport {
     pub nodes: Vec<NodeCheck>,
     /// Findings for the operator, the most severe first.
     pub findings: Vec<Finding>,
+    /// How long a joint restart would stop locks, and how to shorten that.
+    pub restart: Option<(String, &'static str)>,
 }
 
 /// The state of one node.
@@ -127,6 +129,7 @@ pub async fn check(settings: &Settings) -> CheckReport {
     report.findings.extend(findings::too_small(&memory.collect()));
     let open = size.indexes().zip(&probes).filter(|(_, (_, probe))| probe.survey.is_open);
     report.findings.extend(findings::open(&open.map(|(node, _)| node).collect::<Vec<_>>()));
+    let restart = of_restart(size, &probes, &judgement, settings);
     let reports = if answered.len() == size.nodes() { witnesses().await } else { Witnesses::default() };
     for (node, (address, probe)) in size.indexes().zip(probes) {
         let answer = answered.iter().find(|answer| answer.node == node);
@@ -159,7 +162,8 @@ pub async fn check(settings: &Settings) -> CheckReport {
         .collect();
     report.findings.extend(findings::versions(&versions));
     report.findings.extend(findings::open_files(super::open_files::raise_open_files(), settings));
-    report.findings.extend(findings::bootstrap(is_founded(&judgement), settings));
+    report.findings.extend(findings::bootstrap(list_of(&judgement).is_some(), settings));
+    report.restart = restart;
     report.findings.extend(of_ttl_max(&judgement, settings));
     report.findings.extend(of_certificate_files(settings, runtime.clock.wall_unix_ms() / 1_000));
     report.findings.extend(of_access_files(settings));
@@ -242,19 +246,31 @@ fn of_outdated(problem: String) -> Finding {
     Finding::overall(Severity::Warning, FindingKind::Member, format!("nodes.addresses {problem}"), advice)
 }
 
-fn is_founded(judgement: &ListState) -> bool {
-    matches!(judgement, ListState::Committed { .. } | ListState::Unfinished { .. } | ListState::TooFew { .. })
+fn list_of(judgement: &ListState) -> Option<&MemberList> {
+    match judgement {
+        ListState::Committed { list, .. }
+        | ListState::Unfinished { list, .. }
+        | ListState::TooFew { list, .. } => Some(list),
+        ListState::Absent { .. } | ListState::Unreadable(_) | ListState::TooNew(_) | ListState::Mixed(_) => {
+            None
+        }
+    }
+}
+
+fn of_restart(
+    size: ClusterSize,
+    probes: &[(String, Probe)],
+    judgement: &ListState,
+    settings: &Settings,
+) -> Option<(String, &'static str)> {
+    let policies: Vec<_> =
+        probes.iter().filter_map(|(_, probe)| Some(probe.survey.persistence?.policy)).collect();
+    wait_advice::forecast(size, &policies, list_of(judgement), super::forecast::own_ttls(settings))
 }
 
 /// A note, because a warning would change the exit code where daemons differ on purpose.
 fn of_ttl_max(judgement: &ListState, settings: &Settings) -> Option<Finding> {
-    let (ListState::Committed { list, .. }
-    | ListState::Unfinished { list, .. }
-    | ListState::TooFew { list, .. }) = judgement
-    else {
-        return None;
-    };
-    let (found, advice) = list.ttl_max_advice(settings.locks.ttl_max)?;
+    let (found, advice) = list_of(judgement)?.ttl_max_advice(settings.locks.ttl_max)?;
     Some(Finding::overall(Severity::Note, FindingKind::Configuration, found, advice))
 }
 

@@ -13,6 +13,7 @@ mod daemon;
 pub mod earlier;
 mod expiry;
 pub mod findings;
+mod forecast;
 mod hints;
 mod last_clients;
 pub mod log_filter;
@@ -176,6 +177,9 @@ pub async fn run(
     tracing::info!(%listen, tls, rules, cluster = settings.cluster.name, nodes, "serving gRPC");
     if let Some(listen) = settings.http.listen {
         tracing::info!(%listen, "serving operators over HTTP");
+    }
+    if is_on_redis {
+        runtime.spawner.spawn(forecast::log(daemon.cluster.clone(), forecast::own_ttls(&settings)).boxed());
     }
     let observer = daemon.observer.clone();
     let logins = logins::try_regularly(&settings, live_files.nodes, &observer, &meter.access, &runtime);

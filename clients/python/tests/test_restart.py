@@ -40,5 +40,5 @@ def test_holders_reclaim_their_leases(stack):
     assert "recovered" in daemon.command("status")
     for command in commands:
         assert command.exit_code() is None
-        assert "SIGTERM" not in command.log()
+        assert "is lost" not in command.log()
     assert [client.queue(queue).get_item("job").attempts for queue in ("shell", "python")] == [1, 1]

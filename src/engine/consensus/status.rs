@@ -6,7 +6,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::consensus::members::{ClusterEvent, ClusterHistory, JoinProgress, MemberState, NodeNotes, View};
+use crate::consensus::members::{
+    ClusterEvent, ClusterHistory, JoinProgress, MemberState, NodeNotes, View, wait_advice,
+};
 use crate::node::NodeState;
 use crate::node::batch::{LastReply, incarnation_of};
 use crate::node::persistence::STOPPED_SYNCING;
@@ -305,9 +307,10 @@ impl ClusterStatus {
         let reason = match list.and_then(|list| list.founding_wait()) {
             Some(_) => "If the cluster is new, run `majorityd cluster bootstrap`.".to_owned(),
             None => format!(
-                "Leases from before the recovery may still be valid.{} If you have stopped all holders, run \
+                "Leases from before the recovery may still be valid.{} {} If you have stopped all holders, run \
                  `majorityd cluster recover --end-wait`.",
-                cause.unwrap_or_default()
+                cause.unwrap_or_default(),
+                list.map(wait_advice::reason).unwrap_or_default()
             ),
         };
         let starting = format!("STARTING: no locks are granted for another {}. {reason}", in_seconds(wait));

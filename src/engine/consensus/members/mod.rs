@@ -32,6 +32,7 @@ pub mod note;
 pub mod past_locations;
 pub mod resize;
 pub mod view;
+pub mod wait_advice;
 pub mod witnesses;
 
 pub use history::{ClusterEvent, ClusterHistory, EventKind, JoinProgress, NodeNotes};

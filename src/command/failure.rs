@@ -65,6 +65,14 @@ pub fn describe(status: &Status, address: &str) -> String {
     format!("{} ({code} from {address})", printable(&with_causes(status)))
 }
 
+/// For an error after which the command tries again. The advice of a daemon's temporary errors is to do just that.
+pub fn explain_retry(status: &Status, address: &str) -> String {
+    match reason_name(status).is_some() && matches!(exit_code(status), EXIT_UNAVAILABLE | EXIT_TRY_LATER) {
+        true => describe(status, address),
+        false => explain(status, address),
+    }
+}
+
 /// The message with the causes that the transport adds.
 fn with_causes(status: &Status) -> String {
     let mut text = status.message().to_owned();

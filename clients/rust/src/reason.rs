@@ -239,8 +239,7 @@ reasons! {
          mean that the first attempt succeeded.";
     /// Too few nodes are available.
     NoQuorum = "NO_QUORUM", Unavailable, NotApplied, after_ms(1000),
-        "Retry later. Operators: too few nodes are available; the message names their number \
-         and the problem of each other node.";
+        "Retry later. Operators: the message names the cause, and the problem of each node that is not available.";
     /// The daemon grants no leases yet, because leases from before a recovery may still be valid.
     Recovering = "RECOVERING", Unavailable, NotApplied, after_ms(1000),
         "Retry later: the message says when all earlier leases have expired, and how operators can end \

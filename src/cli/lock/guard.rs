@@ -13,7 +13,7 @@ use clap::Args;
 use majorityd_command::exit_code::{
     EXIT_FAILURE, EXIT_NO_COMMAND, EXIT_NOT_EXECUTABLE, EXIT_TRY_LATER, EXIT_UNAVAILABLE,
 };
-use majorityd_command::failure::{describe, exit_code, explain};
+use majorityd_command::failure::{describe, exit_code, explain, explain_retry};
 use majorityd_command::message::{flush, say, silence};
 use majorityd_command::signals::{Signals, signal_code};
 use tokio::process::Command;
@@ -203,18 +203,18 @@ fn report(name: &str, event: LockEvent) {
             format!("waiting for the lock {name:?}, clients ahead: {position}")
         }
         LockEvent::DaemonFailed { address, status } => {
-            format!("can't ask for the lock, and tries again: {}", explain(&status, &address))
+            format!("can't ask for the lock, and tries again: {}", explain_retry(&status, &address))
         }
         LockEvent::ExtensionFailed { address, status, remaining } => {
             let seconds = remaining.as_secs_f64();
-            format!("can't extend the lock, {seconds:.1} s left: {}", explain(&status, &address))
+            format!("can't extend the lock, {seconds:.1} s left: {}", explain_retry(&status, &address))
         }
         LockEvent::ExtensionResumed => "the lock is extended again".to_owned(),
         LockEvent::TakenOver => "another client with the same owner has taken the lock over".to_owned(),
         LockEvent::ForceReleased => "an operator has released the lock by force".to_owned(),
         LockEvent::LeaseLost { address, status } => explain(&status, &address),
         LockEvent::ReleaseFailed { address, status } => {
-            format!("can't release the lock, it expires by itself: {}", explain(&status, &address))
+            format!("can't release the lock, it expires by itself: {}", explain_retry(&status, &address))
         }
     });
 }

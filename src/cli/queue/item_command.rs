@@ -38,6 +38,9 @@ const START_PAUSE: Duration = Duration::from_millis(500);
 /// How long a command that was there before may be missing, for example during a deployment.
 const MISSING_FOR: Duration = Duration::from_secs(60);
 
+/// An item whose lease has ended looks ready until a daemon finds that this was its last attempt.
+pub(super) const COMES_AGAIN: &str = "comes again if it has attempts left, and is dead otherwise";
+
 /// The names of all environment variables for attributes start with this.
 const ATTRIBUTE_PREFIX: &str = "MAJORITYD_ATTRIBUTE_";
 
@@ -185,7 +188,7 @@ impl Commands {
         let item = match ask(&mut self.client.daemons(), message, call).await {
             Ok(answer) => answer.item.unwrap_or_default(),
             Err(status) if status.code() == Code::NotFound => return "the item was deleted".to_owned(),
-            Err(_) => return "if the item was not cancelled, another worker gets it".to_owned(),
+            Err(_) => return format!("unless it was cancelled, the item {COMES_AGAIN}"),
         };
         let now = match item.state() {
             v1::ItemState::Done if item.ending.is_none() => "was cancelled, or another worker has done it",
@@ -194,7 +197,7 @@ impl Commands {
             v1::ItemState::Ready
             | v1::ItemState::Delayed
             | v1::ItemState::Blocked
-            | v1::ItemState::Leased => "is delivered again",
+            | v1::ItemState::Leased => COMES_AGAIN,
             v1::ItemState::Unspecified => "is in a state that only a newer daemon has",
         };
         format!("the item {now}")

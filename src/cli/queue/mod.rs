@@ -121,9 +121,11 @@ Example:
     ///
     /// On SIGINT, SIGTERM, SIGHUP or SIGQUIT, the worker takes no more items, waits for running
     /// commands and exits with 0. A second signal kills the commands. A third one ends the worker
-    /// at once. If no daemon answers, running commands continue while their leases are valid, and
-    /// the worker keeps trying to connect. Commands run in the terminal's background: they can
-    /// write to the terminal but not read from it.
+    /// at once. Commands run in the terminal's background: they can write to the terminal but not
+    /// read from it.
+    ///
+    /// If no daemon answers at the start, the worker exits with 69; run `majorityd status --wait 1m`
+    /// first. Later, it keeps trying to connect, and commands continue while their leases are valid.
     #[command(after_help = "\
 Examples:
   majorityd queue work mail --concurrency 4 -- ./send-mail.sh

@@ -10,14 +10,14 @@ use std::time::Duration;
 use clap::Args;
 use futures::future::pending;
 use majorityd_command::exit_code::{EXIT_FAILURE, EXIT_OK};
-use majorityd_command::failure::{Failed, exit_code, explain};
+use majorityd_command::failure::{Failed, exit_code, explain, explain_retry};
 use majorityd_command::message::{flush, say};
 use majorityd_command::signals::{Signals, is_request_to_end, signal_code};
 use rustix::process::Signal;
 use tonic::Code;
 
 use super::core::{End, ask};
-use super::item_command::Commands;
+use super::item_command::{COMES_AGAIN, Commands};
 use super::show::outcome_text;
 use crate::client::{Client, ClientError, Daemons, QueueStub, WorkEvent, WorkOptions};
 use crate::proto::v1;
@@ -194,20 +194,20 @@ fn report(event: WorkEvent) {
         WorkEvent::Disconnected { address, status, in_flight } => {
             format!(
                 "disconnected with {in_flight} items in flight, trying again: {}",
-                explain(&status, &address)
+                explain_retry(&status, &address)
             )
         }
         WorkEvent::Reconnected { address } => format!("connected again, to {address}"),
         WorkEvent::Failed { address, status } => explain(&status, &address),
         WorkEvent::ExtensionFailed { address, status } => {
-            format!("can't extend leases: {}", explain(&status, &address))
+            format!("can't extend leases: {}", explain_retry(&status, &address))
         }
         WorkEvent::ExtensionResumed => "leases are extended again".to_owned(),
         WorkEvent::NotStarted { id } => {
-            format!("the lease of {id:?} expired before its command was started: the item is delivered again")
+            format!("the lease of {id:?} expired before its command was started: the item {COMES_AGAIN}")
         }
         WorkEvent::LeaseEnded { id, outcome: v1::LeaseOutcome::LeaseLost, was_done: true } => {
-            format!("{id:?} is done, but its lease was lost before the ack: the item is delivered again")
+            format!("{id:?} is done, but its lease was lost before the ack: the item {COMES_AGAIN}")
         }
         WorkEvent::LeaseEnded { id, outcome: v1::LeaseOutcome::AlreadyDone, was_done: true } => {
             format!("{id:?} was cancelled or purged before its ack, so it has no result and no effects")
@@ -215,7 +215,7 @@ fn report(event: WorkEvent) {
         WorkEvent::LeaseEnded { id, outcome, .. } => format!("{id:?}: {}", outcome_text(outcome)),
         WorkEvent::NotSettled { id, address, status, was_done } => {
             let what = if was_done { "is done but could not be acked" } else { "could not be returned" };
-            format!("{id:?} {what}: the item is delivered again. {}", explain(&status, &address))
+            format!("{id:?} {what}: the item {COMES_AGAIN}. {}", explain_retry(&status, &address))
         }
     });
 }

@@ -26,6 +26,7 @@ use crate::node::{KnownCluster, Node, NodeState};
 use crate::runtime::inbox::Inbox;
 use crate::runtime::lag::TimerLag;
 use crate::runtime::{Moment, Runtime, mutant};
+use crate::types::duration::duration_as_text;
 use crate::types::ids::{Incarnation, NodeIndex, ProposerId};
 use crate::types::quorum::ClusterSize;
 use crate::types::token::{Ballot, Token, TokenClock};
@@ -342,17 +343,34 @@ impl Cluster {
                 };
                 Some(format!("node {} at {}: {problem}", node.index(), node.address()))
             });
-        let problems: Vec<_> = problems.collect();
-        let refused = self.views.lease_refused();
+        let mut problems: Vec<_> = problems.collect();
         match view {
-            _ if !problems.is_empty() => problems.join("; "),
-            None => "this daemon has not read the member list yet".to_owned(),
-            Some(view) if !view.list.leases.allow(refused) => {
-                "the nodes are still recording that longer leases are allowed, which waits for their disks and for \
-                 rewrites of their append-only files: try again".to_owned()
+            None if problems.is_empty() => {
+                problems.push("this daemon has not read the member list yet".to_owned())
             }
-            Some(_) => "the nodes answer too slowly".to_owned(),
+            Some(view) if problems.is_empty() || self.reachable() >= size.quorum() => {
+                problems.insert(0, self.delay(&view))
+            }
+            Some(_) | None => {}
         }
+        problems.join("; ")
+    }
+
+    /// Why calls fail although a quorum is available.
+    fn delay(&self, view: &View) -> String {
+        if view.list.leases.allow(self.views.lease_refused()) {
+            return "too few nodes have answered in time: they are slow, or have only just become available"
+                .to_owned();
+        }
+        let cause = match view.members().any(|node| self.history.notes(node).is_rewriting) {
+            true => "they are rewriting their append-only files",
+            false => "their disks have not confirmed it yet",
+        };
+        let allowed = duration_as_text(Duration::from_millis(view.list.leases.granted_ms));
+        format!(
+            "the servers must first save that leases may be longer than {allowed}, but {cause}: try again, or ask for a \
+             shorter lease"
+        )
     }
 }
 

@@ -370,7 +370,7 @@ fn failed_ack_is_reported() {
     signal(&child, Signal::TERM);
     let (code, text) = printed(child.wait_with_output().unwrap());
     assert_eq!(code, 0, "{text}");
-    assert!(text.contains("is done but could not be acked: the item is delivered again"), "{text}");
+    assert!(text.contains("is done but could not be acked"), "{text}");
 }
 
 #[test]

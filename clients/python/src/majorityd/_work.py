@@ -210,7 +210,7 @@ class Work(Generic[AnyItem]):
                 else:
                     await self._handle(item, extending, delivery)
         except Exception:
-            log.exception("%s is delivered again, because the worker failed", item)
+            log.exception("the worker has failed on %s, which comes again if it has attempts left", item)
             delivery.close()
         finally:
             extending.cancel()
@@ -330,7 +330,7 @@ class Work(Generic[AnyItem]):
                 timeout = max(item._until - now(), self._daemons.timeout)
                 settled = await self._daemons.repeat(attempt, timeout=timeout, is_lasting=True)
         except Exception as error:
-            log.warning("%s is delivered again, because its result was not stored: %s", item, error)
+            log.warning("the result of %s was not stored, so it comes again if it has attempts left: %s", item, error)
             # The stream may have refused it, too. Then the item may stay in flight until the stream ends.
             delivery.close()
             return

@@ -121,6 +121,9 @@ impl PersistenceCheck {
         let disks = rounds::persistence(cluster, nodes).await;
         self.policies =
             disks.iter().filter_map(|(node, disk)| Some((*node, disk.settled_policy()?))).collect();
+        for (node, disk) in &disks {
+            cluster.history.note(*node, |notes| notes.is_rewriting = disk.file == FileState::Unsettled);
+        }
         for &(node, policy) in &self.policies {
             self.have_synced.extend((policy > SyncPolicy::Never).then_some(node));
             let has_stopped = policy == SyncPolicy::Never && self.have_synced.contains(&node);

@@ -116,6 +116,8 @@ pub struct NodeNotes {
     pub key_loss: Option<KeyLoss>,
     /// Whether this daemon has seen it sync its append-only file, and it no longer does.
     pub has_stopped_syncing: bool,
+    /// Whether it was rewriting that file when this daemon last asked.
+    pub is_rewriting: bool,
 }
 
 /// The events, notes and problems that one daemon shows to operators.

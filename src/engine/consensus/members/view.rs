@@ -79,7 +79,7 @@ impl Views {
     /// Replaces the current view. Rounds that a node refused because of its list are sent again.
     pub fn install(&self, view: View) {
         if view.list.leases.allow(self.lease_refused()) {
-            self.lease_refused_ms.store(0, Ordering::Relaxed);
+            self.forget_refused_lease();
         }
         self.current.store(Some(Arc::new(view)));
         self.refreshed.notify(usize::MAX);
@@ -123,6 +123,11 @@ impl Views {
     /// The longest lease that was refused because no list has allowed it yet; zero for none.
     pub fn lease_refused(&self) -> Duration {
         Duration::from_millis(self.lease_refused_ms.load(Ordering::Relaxed))
+    }
+
+    /// No client waits for that lease any more, so it is not the cause of later errors.
+    pub fn forget_refused_lease(&self) {
+        self.lease_refused_ms.store(0, Ordering::Relaxed);
     }
 
     /// Takes the longest lease of the calls to [`Views::request_lease`] since the last call; zero

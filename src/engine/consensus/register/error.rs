@@ -11,9 +11,7 @@ use crate::types::level::Level;
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum RegisterError {
     /// Too few members answered in time. Nothing happened.
-    #[error(
-        "no quorum: {reachable} of {nodes} nodes are available and {quorum} are needed ({detail}); nothing happened"
-    )]
+    #[error("{}; nothing happened", shortage(*reachable, *nodes, *quorum, detail))]
     NoQuorum {
         /// How many members were available when the daemon last looked.
         reachable: usize,
@@ -87,5 +85,14 @@ impl RegisterError {
             quorum: size.quorum(),
             detail: cluster.describe_problems(),
         }
+    }
+}
+
+fn shortage(reachable: usize, nodes: usize, quorum: usize, detail: &str) -> String {
+    match reachable < quorum {
+        true => format!(
+            "no quorum: {reachable} of {nodes} nodes are available and {quorum} are needed ({detail})"
+        ),
+        false => detail.to_owned(),
     }
 }

@@ -63,6 +63,10 @@ fn count_problem(words: &[&str]) -> String {
         let five = words.get(start..start + 5)?.join(" ");
         CronTimes::parse(&five).is_ok().then_some(five)
     };
+    let joined = words.join(" ").replace(", ", ",").replace(" ,", ",");
+    if joined.split(' ').count() == 5 && CronTimes::parse(&joined).is_ok() {
+        return format!("has a space in a list: write {joined:?}");
+    }
     let is_field = |word: &str| word.starts_with(['*', '?']) || FIELDS[4].accepts(word);
     let has_seconds = words.get(5).is_some_and(|word| is_field(word));
     let advice = match (valid(1).filter(|_| has_seconds), valid(0)) {

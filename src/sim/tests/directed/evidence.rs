@@ -58,6 +58,17 @@ fn rewrite_means_not_saved_yet() {
 }
 
 #[test]
+fn refusal_of_a_long_lease_names_the_rewrite() {
+    let (cluster, a) = founded(EVERY_SECOND);
+    a.persists(DiskSettings::EVERY_SECOND.persistence(true));
+    let x = cluster.acquire(&a, "x", 50, 0);
+    cluster.advance(20_000);
+    let text = x.ended().expect("it is answered").expect_err("it is refused").to_string();
+    assert!(text.contains("rewriting") && !text.contains("3 of 3"), "{text}");
+    assert!(!a.cluster.describe_problems().contains("rewriting"), "later errors have other causes");
+}
+
+#[test]
 fn long_lease_is_granted_after_the_rewrite() {
     for disk in [DiskSettings::EVERY_SECOND, DiskSettings::ALWAYS, DiskSettings::HIDDEN] {
         let (cluster, a) = founded(disk.persistence(true));

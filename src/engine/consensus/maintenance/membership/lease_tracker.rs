@@ -54,6 +54,8 @@ impl LeaseTracker {
         let wanted = requested.max(still_demanded);
         if !requested.is_zero() {
             self.demanded = (wanted, now);
+        } else if wanted.is_zero() {
+            cluster.views.forget_refused_lease();
         }
         if self.limits.0 != was {
             self.limits = (was, now);

@@ -63,6 +63,8 @@ const RECONNECT_DELAY_MIN: Duration = Duration::from_millis(50);
 /// How long an observed replication id is usable. A server can't become a replica, then a master
 /// again, and forget that within this time.
 const SEEN_FOR: Duration = Duration::from_secs(60);
+/// The most round trips in one step of the handshake. On a new connection, TCP needs several to send a script.
+const STEP_ROUND_TRIPS: u32 = 4;
 /// Pause before a refused server is inspected again.
 const REFUSED_DELAY: Duration = Duration::from_secs(2);
 
@@ -405,8 +407,7 @@ impl Shared {
     /// Connects and does the handshake.
     async fn establish(&self) -> Result<Established, Failure> {
         let batches = client::connect(&self.options).await?;
-        let shaken = self.shake_hands(&batches.client);
-        let (digest, welcome) = self.in_time(shaken).await?;
+        let (digest, welcome) = self.shake_hands(&batches.client).await?;
         let (subscriptions, messages) = self.connect_for_hints().await?;
         let subscribed = Subscribed::default();
         let mut established = Established { batches, subscriptions, messages, subscribed, digest, welcome };
@@ -439,15 +440,24 @@ impl Shared {
         Ok(())
     }
 
-    /// Runs several commands with a common time limit.
+    /// Runs one command on a connection that is in use.
     async fn in_time<T>(&self, work: impl Future<Output = Result<T, Failure>>) -> Result<T, Failure> {
-        let deadline = self.runtime.clock.now() + self.options.call_timeout;
+        self.within(1, work).await?
+    }
+
+    /// Runs one step of the handshake.
+    async fn step<T>(&self, work: impl Future<Output = T>) -> Result<T, Failure> {
+        self.within(STEP_ROUND_TRIPS, work).await
+    }
+
+    async fn within<T>(&self, round_trips: u32, work: impl Future<Output = T>) -> Result<T, Failure> {
+        let deadline = self.runtime.clock.now() + self.options.call_timeout * round_trips;
         let work = work.fuse();
         futures::pin_mut!(work);
         select_biased! {
-            result = work => result,
+            result = work => Ok(result),
             () = self.runtime.clock.sleep_until(deadline).fuse() => {
-                Err(Failure::Unreachable(format!("{TOO_SLOW}: it does not answer in time").into()))
+                Err(Failure::Unreachable(format!("{TOO_SLOW}: it does not answer in time (nodes.call_timeout)").into()))
             }
         }
     }
@@ -455,18 +465,19 @@ impl Shared {
     /// The handshake on a new connection: inspects the server and returns the script's digest and
     /// the node's incarnation id.
     async fn shake_hands(&self, client: &Client) -> Result<(Arc<str>, Welcome), Failure> {
-        let (found, run_id) = self.inspect(client).await?;
-        self.refuse_earlier(client).await?;
-        let seen = self.seen_lately(client, &run_id, found.replicated).await?;
-        let reply = client::eval(client, &self.hello, seen.as_deref().unwrap_or(&run_id)).await?;
+        let (found, run_id) = self.step(self.inspect(client)).await??;
+        self.step(self.refuse_earlier(client)).await??;
+        let seen = self.step(self.seen_lately(client, &run_id, found.replicated)).await??;
+        let reply =
+            self.step(client::eval(client, &self.hello, seen.as_deref().unwrap_or(&run_id))).await??;
         let record = handshake::recorded(&self.identity, self.index, &reply).map_err(Failure::Refused)?;
         let run: Arc<str> = record.run.into();
         self.saw(&run, &found);
-        let digest = client::load(client, &self.batch).await?;
+        let digest = self.step(client::load(client, &self.batch)).await??;
         // Run an empty batch, so that a missing permission for EVALSHA is found now, not by every
         // call.
         let empty = wire::encode(Ballot::ZERO, [].into_iter());
-        if let Err(error) = client::evalsha(client, &digest, empty).await {
+        if let Err(error) = self.step(client::evalsha(client, &digest, empty)).await? {
             let message = client::words(&error);
             return Err(match client::call_error(&error).0 {
                 CallError::Unsent(_) => {
@@ -476,7 +487,7 @@ impl Shared {
             });
         }
         // The same for the commands of plain reads.
-        if let Err(error) = client::read_plain(client, &digest, &PlainRead::about(&[])).await {
+        if let Err(error) = self.step(client::read_plain(client, &digest, &PlainRead::about(&[]))).await? {
             let message = client::words(&error);
             return Err(match client::call_error(&error).0 {
                 CallError::Unsent(_) => Failure::Refused(ServerRefusal::Denied {

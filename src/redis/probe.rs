@@ -1,6 +1,8 @@
 //! Inspects a server for `majorityd check` without changing it: no node record is written, and the
 //! daemon's script is not loaded.
 
+use std::time::Duration;
+
 use futures::future::{self, Either};
 use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, BufReader};
 use tokio::net::TcpStream;
@@ -48,7 +50,7 @@ pub async fn probe(
         Failure::Refused(refusal) => NodeState::Refused(refusal),
         Failure::Unreachable(reason) => NodeState::Unreachable(reason),
     };
-    let connected = match in_time(options, runtime, client::connect(options)).await {
+    let connected = match within(2 * options.connect_timeout, runtime, client::connect(options)).await {
         Some(Ok(connected)) => connected,
         Some(Err(Failure::Unreachable(_))) if hangs_up_at_hello(options, runtime).await => {
             return Probe { state: NodeState::Refused(ServerRefusal::Proxy), ..probe };
@@ -56,10 +58,10 @@ pub async fn probe(
         Some(Err(failure)) => return Probe { state: failed(failure), ..probe },
         None => return probe,
     };
-    match in_time(options, runtime, find(options, &connected, identity, index, &mut probe.survey)).await {
+    match patiently(options, runtime, find(options, &connected, identity, index, &mut probe.survey)).await {
         Some(Ok((welcome, members))) => {
             probe.members = members;
-            probe.state = match in_time(options, runtime, trial::run(&connected.client, identity)).await {
+            probe.state = match patiently(options, runtime, trial::run(&connected.client, identity)).await {
                 Some(Ok(trial)) => {
                     probe.survey.trial = trial;
                     NodeState::Ready(welcome)
@@ -70,7 +72,7 @@ pub async fn probe(
         }
         Some(Err(failure)) => {
             probe.state = failed(failure);
-            let trial = in_time(options, runtime, trial::run(&connected.client, identity)).await;
+            let trial = patiently(options, runtime, trial::run(&connected.client, identity)).await;
             probe.survey.trial.denied = trial.and_then(Result::ok).unwrap_or_default().denied;
         }
         None => return probe,
@@ -80,7 +82,7 @@ pub async fn probe(
         let now = runtime.clock.wall_unix_ms() / 1_000;
         i64::try_from(expiry).unwrap_or(i64::MAX).saturating_sub(i64::try_from(now).unwrap_or(i64::MAX))
     });
-    in_time(options, runtime, survey::fill(&mut probe.survey, &connected.client, runtime)).await;
+    patiently(options, runtime, survey::fill(&mut probe.survey, &connected.client, runtime)).await;
     probe.survey.is_open = options.password.is_some() && answers_without_password(options, runtime).await;
     probe
 }
@@ -134,8 +136,9 @@ pub async fn login(options: &RedisOptions, runtime: &Runtime) -> Login {
 /// # Errors
 /// Why a daemon can't reach or use the server.
 pub async fn content(options: &RedisOptions, runtime: &Runtime) -> Result<ServerContent, String> {
+    let connected = client::connect(options).await;
     let read = async {
-        let connected = client::connect(options).await?;
+        let connected = connected?;
         let client = &connected.client;
         let (found, _) = client::inspect(client, options.assume_noeviction).await?;
         handshake::inspect(&found).map_err(Failure::Refused)?;
@@ -149,16 +152,25 @@ pub async fn content(options: &RedisOptions, runtime: &Runtime) -> Result<Server
         }
         Ok(content)
     };
-    in_time(options, runtime, read).await.ok_or("it does not answer in time")?.map_err(
-        |failure| match failure {
+    patiently(options, runtime, read).await.ok_or("it does not answer in time")?.map_err(|failure| {
+        match failure {
             Failure::Refused(refusal) => refusal.to_string(),
             Failure::Unreachable(reason) => reason.to_string(),
-        },
-    )
+        }
+    })
 }
 
 async fn in_time<T>(options: &RedisOptions, runtime: &Runtime, work: impl Future<Output = T>) -> Option<T> {
-    let timer = runtime.clock.sleep_until(runtime.clock.now() + options.connect_timeout);
+    within(options.connect_timeout, runtime, work).await
+}
+
+/// For a series of up to 30 questions to a server that has just answered. It may be far away.
+async fn patiently<T>(options: &RedisOptions, runtime: &Runtime, work: impl Future<Output = T>) -> Option<T> {
+    within(options.connect_timeout + 12 * options.call_timeout, runtime, work).await
+}
+
+async fn within<T>(limit: Duration, runtime: &Runtime, work: impl Future<Output = T>) -> Option<T> {
+    let timer = runtime.sleep(limit);
     futures::pin_mut!(work);
     match future::select(work, timer).await {
         Either::Left((done, _)) => Some(done),

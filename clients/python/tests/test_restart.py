@@ -3,6 +3,7 @@
 import threading
 
 from harness import Process
+from harness.servers import Relay
 from servers import BINARY, Daemon, Redis, start, until
 
 import majorityd
@@ -41,4 +42,9 @@ def test_holders_reclaim_their_leases(stack):
     for command in commands:
         assert command.exit_code() is None
         assert "is lost" not in command.log()
-    assert [client.queue(queue).get_item("job").attempts for queue in ("shell", "python")] == [1, 1]
+    assert [client.queue(queue).item("job").attempts for queue in ("shell", "python")] == [1, 1]
+
+
+def test_new_daemon_connects_to_a_distant_server(stack):
+    nodes = [Redis(stack).address, Redis(stack).address, Relay(stack, Redis(stack, tcp=True).address, 0.4).address]
+    Daemon(stack, nodes).wait_until_healthy()

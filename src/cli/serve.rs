@@ -13,7 +13,7 @@ use super::hangup;
 use crate::config::Settings;
 use crate::config::validate::NodesFrom;
 use crate::runtime::system;
-use crate::server::{self, NodesKind, ServeError};
+use crate::server::{self, NodesKind, ServeError, Stop};
 use crate::telemetry::{log, stderr};
 
 /// The exit codes in `--help`, shared with `majorityd dev`.
@@ -118,15 +118,16 @@ fn advice(error: &ServeError) -> Option<&'static str> {
 
 /// Completes at the first SIGTERM or SIGINT. Signals are caught from the moment this function
 /// returns.
-fn shutdown_signal() -> std::io::Result<impl Future<Output = ()> + Send + 'static> {
+fn shutdown_signal() -> std::io::Result<impl Future<Output = Stop> + Send + 'static> {
     hangup::catch()?;
     let mut terminate = signal(SignalKind::terminate())?;
     let mut interrupt = signal(SignalKind::interrupt())?;
     Ok(async move {
-        let name = tokio::select! {
-            _ = terminate.recv() => "SIGTERM",
-            _ = interrupt.recv() => "SIGINT",
+        let (name, stop) = tokio::select! {
+            _ = terminate.recv() => ("SIGTERM", Stop::Lingering),
+            _ = interrupt.recv() => ("SIGINT", Stop::Promptly),
         };
         tracing::info!(signal = name, "stopping");
+        stop
     })
 }

@@ -69,6 +69,15 @@ pub enum NodesKind {
     Embedded(usize),
 }
 
+/// How a daemon stops. Either way, its calls end gracefully.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Stop {
+    /// It may [stay](maintenance::linger) to measure overdue leases.
+    Lingering,
+    /// A person waits for it.
+    Promptly,
+}
+
 /// Why a daemon could not start, or stopped.
 #[derive(Debug, thiserror::Error)]
 pub enum ServeError {
@@ -119,7 +128,7 @@ pub async fn run(
     mut settings: Settings,
     nodes: NodesKind,
     listening: impl FnOnce(&Settings),
-    shutdown: impl Future<Output = ()> + Send + 'static,
+    shutdown: impl Future<Output = Stop> + Send + 'static,
 ) -> Result<(), ServeError> {
     let runtime = system::runtime();
     raise_open_files(&settings);
@@ -158,9 +167,11 @@ pub async fn run(
     let console = Arc::new(console(&daemon, &settings, calls.clone(), live_files.access.clone(), stopping));
     let grace = settings.grpc.wait_for_clients.then_some(settings.grpc.shutdown_grace);
     let (locks, queues, meter) = (daemon.locks.clone(), daemon.queues.clone(), calls.clone());
-    let mut second_signal = None;
+    let (mut second_signal, mut linger_max) = (None, Duration::ZERO);
     let shutdown = async {
-        shutdown.await;
+        if shutdown.await == Stop::Lingering {
+            linger_max = settings.healing.linger_max;
+        }
         // It may come while the last calls end.
         second_signal = next_signal().ok();
         supervisor::report_stopping();
@@ -209,7 +220,7 @@ pub async fn run(
     futures::join!(daemon.locks.wait_until_idle(until), daemon.queues.wait_until_idle(until));
     if is_on_redis {
         tokio::select! {
-            () = maintenance::linger(&daemon.cluster, settings.healing.linger_max) => {}
+            () = maintenance::linger(&daemon.cluster, linger_max) => {}
             Some(()) = OptionFuture::from(second_signal) => {}
         }
     }

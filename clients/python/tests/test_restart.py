@@ -1,6 +1,9 @@
-"""Running jobs outlast a restart of all servers and daemons."""
+"""Restarts of servers and daemons."""
 
+import os
+import signal
 import threading
+import time
 
 from harness import Process
 from harness.servers import Relay
@@ -48,3 +51,17 @@ def test_holders_reclaim_their_leases(stack):
 def test_new_daemon_connects_to_a_distant_server(stack):
     nodes = [Redis(stack).address, Redis(stack).address, Relay(stack, Redis(stack, tcp=True).address, 0.4).address]
     Daemon(stack, nodes).wait_until_healthy()
+
+
+def test_daemon_does_not_linger_after_ctrl_c(stack):
+    daemon = Daemon(stack, [Redis(stack).address])
+    daemon.wait_until_healthy()
+    with majorityd.connect(daemon.address) as client:
+        client.lock("overdue", ttl=8).acquire()
+    daemon.stop()
+    time.sleep(10)
+    daemon.restart()
+    daemon.wait_until_healthy()
+    Process(stack, BINARY, "lock", "overdue", f"--endpoint={daemon.endpoint}", "--", "true").wait()
+    os.kill(daemon.pid, signal.SIGINT)
+    assert daemon.wait() == 0 and "staying for" not in daemon.log()

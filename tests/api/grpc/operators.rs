@@ -253,6 +253,7 @@ async fn operator_port_is_open_until_the_last_call_ends() {
     let (stop, stopped) = oneshot::channel::<()>();
     let shutdown = async move {
         let _ = stopped.await;
+        server::Stop::Lingering
     };
     let listening =
         |settings: &Settings| assert_ne!(settings.grpc.listen.unwrap().port(), 0, "the real port");
@@ -276,7 +277,14 @@ async fn operator_port_is_optional() {
     settings.cluster.bootstrap = true;
     settings.grpc.listen = "127.0.0.1:0".parse().ok();
     settings.http.listen = None;
-    within(server::run(settings, NodesKind::Embedded(1), |_| (), std::future::ready(()))).await.unwrap();
+    within(server::run(
+        settings,
+        NodesKind::Embedded(1),
+        |_| (),
+        std::future::ready(server::Stop::Lingering),
+    ))
+    .await
+    .unwrap();
 }
 
 #[tokio::test]

@@ -35,7 +35,9 @@ pub async fn linger(cluster: &Arc<Cluster>, max: Duration) {
         }
         if rest >= CHECK_INTERVAL && !std::mem::replace(&mut has_logged, true) {
             let seconds = duration_as_text(Duration::from_secs(rest.as_secs()));
-            tracing::info!("staying for {seconds} to measure an overdue lease or id (healing.linger_max)");
+            tracing::info!(
+                "staying for {seconds} to measure an overdue lease or id (healing.linger_max); a second SIGTERM or Ctrl-C ends this"
+            );
         }
         cluster.duty.wake(runtime.clock.now());
         runtime.sleep(rest.clamp(CHECK_INTERVAL / 100, CHECK_INTERVAL)).await;

@@ -7,8 +7,7 @@ use clap::Args;
 use clap::builder::{OsStringValueParser, TypedValueParser};
 use futures::FutureExt;
 use majorityd_client::text;
-use majorityd_client::tls::{Part, Unfit};
-use majorityd_client::{Client, ClientCertificate, Security, parse_address};
+use majorityd_client::{Client, Security, TlsFiles, parse_address};
 use majorityd_runtime::system;
 
 use crate::exit_code::EXIT_USAGE;
@@ -88,7 +87,7 @@ pub struct ClientFlags {
 const TOKEN_VARIABLE: &str = "MAJORITYD_TOKEN";
 
 /// How often a command that runs for long reads its token file.
-const TOKEN_READ_INTERVAL: Duration = Duration::from_secs(1);
+const TOKEN_READ_INTERVAL: Duration = Duration::from_millis(500);
 
 /// The port of a host that is given alone.
 const DEFAULT_PORT: u16 = 7480;
@@ -131,10 +130,10 @@ impl ClientFlags {
         security.token = self.token()?;
         // A Unix socket needs no TLS. Ignore the files, because the environment may name them for
         // other endpoints.
-        if !self.endpoint.iter().all(|endpoint| endpoint.starts_with("unix://")) {
-            self.read_certificates(&mut security)?;
-        }
-        let client = Client::secured(self.endpoint.clone(), &security).map_err(|error| error.to_string())?;
+        let is_local = self.endpoint.iter().all(|endpoint| endpoint.starts_with("unix://"));
+        let files = if is_local { TlsFiles::default() } else { self.tls_files()? };
+        let client = Client::with_tls_files(self.endpoint.clone(), &security, files, crate::message::say);
+        let client = client.map_err(|error| error.to_string())?;
         if let (Some(_), Some(address)) = (&security.token, client.daemons().unencrypted_address()) {
             eprintln!("majorityd: warning: the token is sent to {address} without encryption");
         }
@@ -157,40 +156,28 @@ impl ClientFlags {
         }
     }
 
-    /// Reads and checks the TLS files here, so that an error can name the file.
-    fn read_certificates(&self, security: &mut Security) -> Result<(), String> {
-        let read = |file: &PathBuf| {
-            std::fs::read(file).map_err(|error| format!("can't read {}: {error}", text::shown_path(file)))
-        };
-        security.authorities = self.tls_ca.as_ref().map(read).transpose()?;
-        security.certificate = match (&self.tls_cert, &self.tls_key) {
-            (Some(certificate), Some(key)) => {
-                Some(ClientCertificate { chain: read(certificate)?, key: read(key)? })
-            }
-            (None, None) => None,
-            (Some(_), None) => return Err("--tls-cert needs --tls-key".to_owned()),
-            (None, Some(_)) => return Err("--tls-key needs --tls-cert".to_owned()),
-        };
-        let describe = |Unfit { part, rule }: &Unfit| {
-            let file = match part {
-                Part::Certificate => &self.tls_cert,
-                Part::Key => &self.tls_key,
-                Part::Authorities | Part::Revoked => &self.tls_ca,
-            };
-            format!("{} {rule}", file.as_deref().unwrap_or(Path::new("")).display())
-        };
-        let checked = security.tls_config();
-        checked.map(drop).map_err(|problems| problems.iter().map(describe).collect::<Vec<_>>().join("; "))
+    fn tls_files(&self) -> Result<TlsFiles, String> {
+        let files = self.tls_ca.iter().fold(TlsFiles::default(), TlsFiles::authorities);
+        match (&self.tls_cert, &self.tls_key) {
+            (Some(certificate), Some(key)) => Ok(files.certificate(certificate, key)),
+            (None, None) => Ok(files),
+            (Some(_), None) => Err("--tls-cert needs --tls-key".to_owned()),
+            (None, Some(_)) => Err("--tls-key needs --tls-cert".to_owned()),
+        }
     }
 }
 
-/// Gives the client each new token in the file. While the file is missing or empty, the last one stays.
+/// Gives the client each token that two reads in a row have found, because the file may be half written. While it is
+/// missing or has no token, the last one stays.
 async fn follow_token(file: PathBuf, client: Client) {
+    let mut last = None;
     loop {
         system::runtime().sleep(TOKEN_READ_INTERVAL).await;
-        if let Some(token) = tokio::fs::read(&file).await.ok().and_then(|bytes| text::decode(&bytes).ok()) {
-            let _ = client.set_token(&token);
+        let found = text::reread(&file).await.ok().and_then(|bytes| text::decode(&bytes).ok());
+        if let Some(token) = found.as_ref().filter(|_| found == last) {
+            let _ = client.set_token(token);
         }
+        last = found;
     }
 }
 

@@ -103,7 +103,10 @@ const TRANSPORT_ADVICE: [(&str, &str); 6] = [
         "Use a host name that the daemon's certificate contains. If the certificate has expired, renew it.",
     ),
     ("CertificateRequired", "Set --tls-cert and --tls-key to a client certificate."),
-    ("received fatal alert", "The daemon rejected the client certificate. Check --tls-cert."),
+    (
+        "received fatal alert",
+        "The TLS handshake has failed: the daemon rejected the client certificate. Check --tls-cert.",
+    ),
 ];
 
 const SLOW_ADVICE: &str = "The daemon or the network is slow. Retry later.";

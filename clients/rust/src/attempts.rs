@@ -118,6 +118,7 @@ impl Attempts {
     /// Ends an attempt. Unless that was the last one, moves on to the next daemon, after a pause if
     /// all have failed.
     pub async fn on_error(&mut self, daemons: &mut Daemons, status: &Status) -> AttemptEnd {
+        let status = &daemons.unless_renewed(status.clone());
         let end = self.judge(status, daemons.count(), self.runtime.clock.now());
         if end == AttemptEnd::Final {
             return end;

@@ -72,6 +72,14 @@ pub(super) fn has_lost_token(status: &Status) -> bool {
         && status.get_details_error_info().is_some_and(|info| info.metadata.contains_key("token_removed"))
 }
 
+/// Whether a daemon no longer accepts the certificate of the call's connection, or the name in it.
+pub(super) fn has_lapsed(status: &Status) -> bool {
+    let info = status.get_details_error_info();
+    info.is_some_and(|info| {
+        info.reason == "CERTIFICATE_LAPSED" || info.metadata.contains_key("certificate_names")
+    })
+}
+
 /// Whether a call had a connection, and ended without an answer of a daemon, or with the removal of its token. It may
 /// have been applied.
 pub fn is_broken(status: &Status) -> bool {

@@ -36,7 +36,8 @@ impl Client {
         endpoints: impl IntoIterator<Item = E>,
         security: &Security,
     ) -> Result<Self, ClientError> {
-        let daemons = Daemons::new(endpoints.into_iter().map(Into::into).collect(), security)?;
+        let daemons =
+            Daemons::new(endpoints.into_iter().map(Into::into).collect(), security, Default::default())?;
         let allow_plaintext_token = security.allow_plaintext_token;
         let client = Self {
             daemons,
@@ -65,7 +66,7 @@ impl Client {
 
     /// The daemons of this client, beginning with the first one.
     pub fn daemons(&self) -> Daemons {
-        self.daemons.clone()
+        self.daemons.fresh()
     }
 
     /// The lock service of the first daemon.

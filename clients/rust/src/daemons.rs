@@ -2,13 +2,14 @@
 
 use parking_lot::RwLock;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use tonic::service::interceptor::InterceptedService;
 use tonic::transport::{Channel, Endpoint};
 use tonic::{Code, Request, Response, Status};
 
-use super::call::{is_broken, is_temporary, lacks_answer, may_succeed_elsewhere, request};
+use super::call::{has_lapsed, is_broken, is_temporary, lacks_answer, may_succeed_elsewhere, request};
 use super::error::ClientError;
 use super::security::{Bearer, Security};
 use crate::limits;
@@ -54,23 +55,31 @@ pub struct Daemons {
     /// Grows with each change of the current daemon. Its remainder is the daemon's position in the
     /// pool.
     turn: usize,
+    /// [`Pool::renewals`] when this clone last began to call a daemon.
+    renewals: u64,
 }
 
 struct Pool {
     daemons: Vec<Daemon>,
     bearer: Bearer,
+    /// Rises when the TLS files change, and again when that is settled. So it is odd in between.
+    renewals: AtomicU64,
 }
 
 struct Daemon {
     address: String,
-    endpoint: Endpoint,
+    endpoint: RwLock<Endpoint>,
     /// Connects when it is first used, and again when the connection has ended.
     channel: RwLock<Channel>,
 }
 
 impl Daemons {
     /// Prepares connections to these addresses. They are opened when they are first used.
-    pub(super) fn new(addresses: Vec<String>, security: &Security) -> Result<Self, ClientError> {
+    pub(super) fn new(
+        addresses: Vec<String>,
+        security: &Security,
+        bearer: Bearer,
+    ) -> Result<Self, ClientError> {
         if addresses.is_empty() {
             return Err(ClientError::NoEndpoint);
         }
@@ -82,10 +91,10 @@ impl Daemons {
                 .keep_alive_timeout(KEEPALIVE_TIMEOUT)
                 .keep_alive_while_idle(true);
             let channel = RwLock::new(endpoint.connect_lazy());
-            Ok(Daemon { address, endpoint, channel })
+            Ok(Daemon { address, endpoint: endpoint.into(), channel })
         };
         let daemons = addresses.into_iter().map(prepare).collect::<Result<_, ClientError>>()?;
-        Ok(Self { pool: Arc::new(Pool { daemons, bearer: Bearer::default() }), turn: 0 })
+        Ok(Self { pool: Arc::new(Pool { daemons, bearer, renewals: 0.into() }), turn: 0, renewals: 0 })
     }
 
     pub(super) fn bearer(&self) -> &Bearer {
@@ -94,7 +103,8 @@ impl Daemons {
 
     /// The first address to which a token would travel over a network without encryption.
     pub fn unencrypted_address(&self) -> Option<&str> {
-        let daemon = self.pool.daemons.iter().find(|daemon| !is_private(&daemon.address, &daemon.endpoint));
+        let daemon =
+            self.pool.daemons.iter().find(|daemon| !is_private(&daemon.address, &daemon.endpoint.read()));
         daemon.map(|daemon| daemon.address.as_str())
     }
 
@@ -120,8 +130,9 @@ impl Daemons {
         // The transport reports its own timeout as CANCELLED.
         if matches!(failure.code(), Code::DeadlineExceeded | Code::Cancelled) {
             let daemon = self.current();
-            *daemon.channel.write() = daemon.endpoint.connect_lazy();
+            *daemon.channel.write() = daemon.endpoint.read().connect_lazy();
         }
+        self.renewals = self.pool.renewals.load(Ordering::SeqCst);
         self.turn = self.turn.wrapping_add(1);
     }
 
@@ -130,12 +141,15 @@ impl Daemons {
     pub fn with_new_connections(&self) -> Self {
         let anew = |Daemon { address, endpoint, .. }: &Daemon| Daemon {
             address: address.clone(),
-            endpoint: endpoint.clone(),
-            channel: RwLock::new(endpoint.connect_lazy()),
+            endpoint: endpoint.read().clone().into(),
+            channel: RwLock::new(endpoint.read().connect_lazy()),
         };
-        let pool =
-            Pool { daemons: self.pool.daemons.iter().map(anew).collect(), bearer: self.pool.bearer.clone() };
-        Self { pool: Arc::new(pool), turn: self.turn }
+        let pool = Pool {
+            daemons: self.pool.daemons.iter().map(anew).collect(),
+            bearer: self.pool.bearer.clone(),
+            renewals: 0.into(),
+        };
+        Self { pool: Arc::new(pool), turn: self.turn, renewals: 0 }
     }
 
     /// The connection to the current daemon.
@@ -227,7 +241,7 @@ impl Daemons {
         loop {
             let status = match call(service(self), request(message.clone(), timeout)).await {
                 Ok(answer) => return Ok(answer.into_inner()),
-                Err(status) => status,
+                Err(status) => self.unless_renewed(status),
             };
             calls += 1;
             let tries_next = calls < self.count() && may_succeed_elsewhere(&status);
@@ -247,10 +261,60 @@ impl Daemons {
     pub async fn connect(&self, count: usize) -> Result<Vec<Connection>, tonic::transport::Error> {
         let daemons = self.pool.daemons.iter().cycle().take(count);
         let connect = daemons.map(|daemon| async move {
-            let channel = daemon.endpoint.connect().await?;
+            let endpoint = daemon.endpoint.read().clone();
+            let channel = endpoint.connect().await?;
             Ok(InterceptedService::new(channel, self.pool.bearer.clone()))
         });
         futures::future::try_join_all(connect).await
+    }
+}
+
+/// For the [renewal](crate::renewal) of certificates.
+impl Daemons {
+    /// Returns the daemons as long as a client, lock or worker uses them.
+    pub(super) fn downgrade(&self) -> impl Fn() -> Option<Self> + use<> {
+        let pool = Arc::downgrade(&self.pool);
+        move || Some(Self { pool: pool.upgrade()?, turn: 0, renewals: 0 })
+    }
+
+    /// A clone for calls that begin now.
+    pub(super) fn fresh(&self) -> Self {
+        Self { renewals: self.pool.renewals.load(Ordering::SeqCst), ..self.clone() }
+    }
+
+    /// The same daemons and token, with other TLS settings.
+    pub(super) fn secured(&self, security: &Security) -> Result<Self, ClientError> {
+        let addresses = self.pool.daemons.iter().map(|daemon| daemon.address.clone());
+        Self::new(addresses.collect(), security, self.pool.bearer.clone())
+    }
+
+    pub(super) fn each_connection(&self) -> impl Iterator<Item = Connection> {
+        (0..self.count()).map(|turn| Self { turn, ..self.clone() }.connection())
+    }
+
+    /// New calls use these connections. Streams stay on theirs.
+    pub(super) fn take_connections(&self, renewed: &Self) {
+        for (own, new) in self.pool.daemons.iter().zip(&renewed.pool.daemons) {
+            *own.endpoint.write() = new.endpoint.read().clone();
+            *own.channel.write() = new.channel.read().clone();
+        }
+    }
+
+    pub(super) fn note_renewal(&self) {
+        self.pool.renewals.fetch_or(1, Ordering::SeqCst);
+    }
+
+    pub(super) fn end_renewal(&self) {
+        self.pool.renewals.fetch_add(self.pool.renewals.load(Ordering::SeqCst) % 2, Ordering::SeqCst);
+    }
+
+    /// The error of a stream or a long call. If its certificate has lapsed and there is a newer one, it was only cut.
+    pub(super) fn unless_renewed(&self, status: Status) -> Status {
+        let renewals = self.pool.renewals.load(Ordering::SeqCst);
+        match (renewals != self.renewals || renewals % 2 == 1) && has_lapsed(&status) {
+            true => Status::unavailable("the connection had the earlier client certificate"),
+            false => status,
+        }
     }
 }
 
@@ -321,7 +385,8 @@ mod tests {
     async fn call_moves_on_from_a_lost_daemon() {
         let addresses = ["http://a:1", "http://b:1"].map(str::to_owned).to_vec();
         for code in [Code::Unavailable, Code::Unknown, Code::Cancelled, Code::Internal] {
-            let mut daemons = Daemons::new(addresses.clone(), &Security::default()).unwrap();
+            let mut daemons =
+                Daemons::new(addresses.clone(), &Security::default(), Bearer::default()).unwrap();
             let call = |address: String, _| async move {
                 if address == "http://a:1" {
                     Err(Status::new(code, "broken"))
@@ -337,7 +402,7 @@ mod tests {
     #[tokio::test]
     async fn clones_advance_on_their_own() {
         let addresses = vec!["http://a:1".to_owned(), "http://b:1".to_owned()];
-        let mut daemons = Daemons::new(addresses, &Security::default()).unwrap();
+        let mut daemons = Daemons::new(addresses, &Security::default(), Bearer::default()).unwrap();
         let clone = daemons.clone();
         daemons.advance(&Status::unavailable(""));
         assert_eq!((daemons.address(), clone.address()), ("http://b:1", "http://a:1"));

@@ -15,6 +15,7 @@
 //! daemons   Daemons: addresses, connections, and which daemon to call next
 //! attempts  goes on with a stream or a long call that a proxy has cut
 //! security  TLS settings and the bearer token
+//! renewal   follows the files of certificates
 //! lease     when a lease expires and when to extend it, for locks and items
 //! reclaim   keeps a lease through a restart of all servers
 //! lock      acquires a lock; one task extends it
@@ -49,6 +50,7 @@ mod put;
 #[cfg(feature = "server")]
 pub mod reason;
 mod reclaim;
+mod renewal;
 mod security;
 mod session;
 pub mod text;
@@ -72,6 +74,7 @@ pub use lock::{Lock, LockOptions};
 pub use majorityd_runtime as runtime;
 pub use put::PutResults;
 pub use reclaim::{RECOVERY_HEADER, recovery_id};
+pub use renewal::TlsFiles;
 pub use security::{Bearer, ClientCertificate, Security};
 pub use session::Session;
 pub use then::Then;

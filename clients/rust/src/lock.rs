@@ -201,7 +201,7 @@ impl Client {
             let began = clock.now();
             let status = match waiter.acquire(daemons, message.clone(), &on_event).await {
                 Ok(held) => break held,
-                Err(ClientError::Call(status)) => status,
+                Err(ClientError::Call(status)) => Box::new(daemons.unless_renewed(*status)),
                 Err(error) => return Err(error),
             };
             let now = clock.now();

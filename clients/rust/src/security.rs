@@ -32,7 +32,7 @@ pub struct Security {
 }
 
 /// A client certificate and its key, as PEM text.
-#[derive(Clone)]
+#[derive(Clone, PartialEq, Eq)]
 pub struct ClientCertificate {
     /// The certificate, followed by the certificates of intermediate CAs.
     pub chain: Vec<u8>,

@@ -1,7 +1,7 @@
 //! Text files as people save them: with or without a byte order mark, with the line ends of any
 //! system, and with or without one at the end.
 
-use std::io;
+use std::io::{self, Read as _};
 use std::path::Path;
 
 /// What Windows editors put before UTF-8 text.
@@ -28,7 +28,29 @@ pub fn normalize(text: &[u8]) -> Vec<u8> {
 /// # Errors
 /// The file can't be read, or is not UTF-8.
 pub fn read(path: &Path) -> io::Result<String> {
-    decode(&std::fs::read(path)?).map_err(|rule| io::Error::new(io::ErrorKind::InvalidData, rule))
+    decode(&read_bytes(path)?).map_err(|rule| io::Error::new(io::ErrorKind::InvalidData, rule))
+}
+
+/// Reads a file of settings, rules, tokens or certificates.
+///
+/// # Errors
+/// The file can't be read, or has more than 16 MiB: a wrong path must not fill the memory.
+pub fn read_bytes(path: &Path) -> io::Result<Vec<u8>> {
+    const BYTES_MAX: usize = 16 << 20;
+    let mut bytes = Vec::new();
+    match std::fs::File::open(path)?.take(BYTES_MAX as u64 + 1).read_to_end(&mut bytes)? {
+        ..=BYTES_MAX => Ok(bytes),
+        _ => Err(io::Error::new(io::ErrorKind::FileTooLarge, "it has more than 16 MiB")),
+    }
+}
+
+/// The same in another thread, for a file that is read again and again. Its disk may hang.
+///
+/// # Errors
+/// See [`read_bytes`].
+pub async fn reread(path: &Path) -> io::Result<Vec<u8>> {
+    let path = path.to_owned();
+    tokio::task::spawn_blocking(move || read_bytes(&path)).await?
 }
 
 /// [Normalizes](normalize) the content of a text file.

@@ -35,7 +35,8 @@ class BaseClient(Generic[AnyLock]):
         """Connects to one or several daemons: HOST:PORT, https://HOST:PORT or unix:///PATH.
 
         By default, those in the variable MAJORITYD_ENDPOINT. `timeout` is for each call, with its retries.
-        `ca`, `cert` and `key` are PEM files, or PEM text as bytes. By default, the CA certificates of grpcio are
+        `ca`, `cert` and `key` are PEM files, which may be renewed while the client runs, or PEM text as bytes.
+        By default, the CA certificates of grpcio are
         trusted. `server_name` is the name in the daemons' certificates, if it differs from the host. `token` may be a
         function that returns the current one. With `session`, calls for locks and queues share one stream, which needs
         less processor time. It is for clients that make thousands of calls per second.

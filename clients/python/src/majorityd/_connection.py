@@ -16,9 +16,21 @@ from google.protobuf.duration_pb2 import Duration
 from google.protobuf.message import Message
 
 from majorityd._arguments import duration
-from majorityd._clock import now
+from majorityd._clock import grpc_timeout, now
 from majorityd._endpoints import Endpoint, Metadata, Security
-from majorityd.errors import Error, OutcomeUnknown, Unavailable, ended, from_call, is_late, no_answer, not_connected
+from majorityd._lease import log
+from majorityd._tls import Pems
+from majorityd.errors import (
+    AccessDenied,
+    Error,
+    OutcomeUnknown,
+    Unavailable,
+    ended,
+    from_call,
+    is_late,
+    no_answer,
+    not_connected,
+)
 
 Answer = TypeVar("Answer")
 Reply = TypeVar("Reply", bound=Message)
@@ -30,6 +42,10 @@ CONNECT_TIMEOUT = 2.0
 HEARTBEAT_INTERVAL = 5.0
 # After this many missing heartbeats, a stream counts as broken.
 HEARTBEATS_MISSED = 3
+# Seconds between two reads of the TLS files.
+FILES_INTERVAL = 1.0
+# A key may follow its certificate a moment later, so only this refusal in a row is reported.
+REPORTED_REFUSAL = 2
 
 CHANNEL_OPTIONS: list[tuple[str, Any]] = [
     # Notice a daemon that hangs and a connection that a firewall has forgotten within a third of a lease of 30 s, also
@@ -81,7 +97,7 @@ class Stream(Generic[Reply]):
     """The events of one stream. Errors are those of this package."""
 
     def __init__(self, call: Any, connection: Connection) -> None:
-        self._call, self._connection = call, connection
+        self._call, self._connection, self._pems = call, connection, connection.pems
         connection.streams.add(self)
         self.late = connection.attempt()
         # Whether a daemon has sent something, and has not missed its heartbeats since.
@@ -115,7 +131,7 @@ class Stream(Generic[Reply]):
         try:
             return await _within(timeout, coroutine, late, steps=HEARTBEATS_MISSED)
         except grpc.aio.AioRpcError as error:
-            raise from_call(error, self._connection.place) from None
+            raise self._connection.unless_renewed(from_call(error, self._connection.place), self._pems) from None
 
     async def write(self, message: Message) -> None:
         """Sends a message on a stream without an iterator of requests. Does nothing if the stream has ended."""
@@ -148,7 +164,9 @@ class Connection:
         _keep_grpc_running()
         self.place = str(endpoint)
         self._endpoint, self._security = endpoint, security
-        self._credentials = security.credentials() if endpoint.has_tls else None
+        self.pems = security.files.accepted if endpoint.has_tls else None
+        # When to read their files again, and how often in a row this daemon has not accepted new ones.
+        self._files_due, self._refusals = -math.inf, 0
         # When the daemon has sent something.
         self.heard = -math.inf
         self._connections = 0
@@ -177,6 +195,9 @@ class Connection:
                 self.close()
 
     def _open(self) -> None:
+        self.channel, self._opened = self._channel(self.pems), now()
+
+    def _channel(self, pems: Pems | None) -> grpc.aio.Channel:
         # Channels with the same options share a connection. So the number makes it a new one.
         options = [*CHANNEL_OPTIONS, ("majorityd.connection", self._connections)]
         if self._endpoint.is_local:
@@ -186,11 +207,40 @@ class Connection:
             options.append(("grpc.default_authority", "localhost"))
         if self._security.server_name is not None:
             options.append(("grpc.ssl_target_name_override", self._security.server_name))
-        if self._credentials is not None:
-            self.channel = grpc.aio.secure_channel(self._endpoint.target, self._credentials, options)
-        else:
-            self.channel = grpc.aio.insecure_channel(self._endpoint.target, options)
-        self._opened = now()
+        if pems is None:
+            return grpc.aio.insecure_channel(self._endpoint.target, options)
+        return grpc.aio.secure_channel(self._endpoint.target, grpc.ssl_channel_credentials(*pems), options)
+
+    async def _follow_files(self, metadata: Metadata, timeout: float) -> None:
+        """Changed TLS files may be not valid yet, or meant for something else. So the daemon must accept them first."""
+        self._files_due = now() + FILES_INTERVAL
+        if (found := self._security.files.current()) == self.pems:
+            return
+        channel = self._channel(found)
+        # Every known identity may open an empty session.
+        trial: Any = channel.stream_stream("/majority.v1.SessionService/Session")
+        try:
+            await trial(iter(()), timeout=grpc_timeout(timeout), metadata=metadata).read()
+        except grpc.aio.AioRpcError as error:
+            problem = from_call(error, self.place)
+            if isinstance(problem, AccessDenied) or not (
+                problem.reason or problem.code is grpc.StatusCode.UNIMPLEMENTED
+            ):
+                self._refusals += 1
+                if self._refusals == REPORTED_REFUSAL:
+                    log.warning("the changed TLS files can't be used, so the earlier ones stay: %s", problem)
+                return await channel.close()
+        if not self._is_closed:
+            # Streams stay on the old connection.
+            self.channel, self.pems, self._security.files.accepted, self._refusals = channel, found, found, 0
+
+    def unless_renewed(self, error: Error, used: Pems | None) -> Error:
+        """If the certificate of a call has lapsed and there is a newer one, the call was only cut."""
+        has_lapsed = error.reason == "CERTIFICATE_LAPSED" or "certificate_names" in error.metadata
+        if not has_lapsed or used is None or used == self._security.files.current():
+            return error
+        self._files_due = -math.inf
+        return OutcomeUnknown(f"{self.place}: {error}", code=grpc.StatusCode.UNAVAILABLE)
 
     def on_failure(self, error: Error, since: float) -> None:
         """Opens a new connection if that may help, unless the daemon has sent something since the call began.
@@ -208,7 +258,14 @@ class Connection:
             self._open()
 
     async def metadata(self, timeout: float) -> Metadata:
-        """The headers of a call. The function that returns the token may hang."""
+        """The headers of a call. Ask for them before each call: this also moves on to renewed certificates."""
+        metadata = await self._token(timeout)
+        if self.pems is not None and now() >= self._files_due:
+            await self._follow_files(metadata, min(timeout / 2, CONNECT_TIMEOUT))
+        return metadata
+
+    async def _token(self, timeout: float) -> Metadata:
+        """The function that returns the token may hang."""
         if not callable(self._security.token):
             return await self._security.metadata()
 

@@ -57,8 +57,11 @@ class Daemon(Connection):
         if self._session is not None:
             self._session.end()
 
-    async def call(self, method: str, request: Message, reply: type[Reply], timeout: float, headers: Metadata = ()) -> Reply:
+    async def call(
+        self, method: str, request: Message, reply: type[Reply], timeout: float, headers: Metadata = ()
+    ) -> Reply:
         """Makes one attempt of a call, such as `LockService/Extend`."""
+        used = self.pems
         try:
             with self.calling():
                 answer = await self._call(method, request, reply, timeout, headers)
@@ -70,11 +73,15 @@ class Daemon(Connection):
             ):
                 # It would have changed nothing.
                 raise Unavailable(str(error), code=error.code) from None
+            if error.code is grpc.StatusCode.UNAUTHENTICATED and self.unless_renewed(error, used) is not error:
+                raise Unavailable(str(error), code=grpc.StatusCode.UNAVAILABLE) from None
             raise
         self.heard = now()
         return answer
 
-    async def _call(self, method: str, request: Message, reply: type[Reply], timeout: float, headers: Metadata) -> Reply:
+    async def _call(
+        self, method: str, request: Message, reply: type[Reply], timeout: float, headers: Metadata
+    ) -> Reply:
         began = now()
         # The daemon ends a session at a message that is too long. So a long call travels alone.
         if self._uses_session and not headers and method in FIELDS and request.ByteSize() <= GROUP_BYTES:

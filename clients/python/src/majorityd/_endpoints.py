@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import functools
 import inspect
 import ipaddress
 import os
@@ -9,20 +10,18 @@ import re
 import socket
 from collections.abc import Awaitable, Callable, Coroutine, Iterable
 from dataclasses import dataclass
-from pathlib import Path
 from typing import Any
 from urllib.parse import urlsplit
 
-import grpc
-
 from majorityd._arguments import text
+from majorityd._tls import Pem as Pem
+from majorityd._tls import TlsFiles
 
 # Where gRPC looks for a proxy, in this order.
 PROXY_VARIABLES = ("grpc_proxy", "https_proxy", "http_proxy")
 
-#: PEM text, or the path of a file that has it.
-Pem = bytes | str | os.PathLike[str]
-
+# What Windows editors put before the text of a file.
+MARK = "\ufeff"
 
 #: A token, or a function that returns the current one.
 Token = str | Callable[[], str | Awaitable[str]]
@@ -112,15 +111,16 @@ class Security:
             if (self.ca or self.cert or self.key or self.server_name) and not (endpoint.has_tls or not endpoint.host):
                 raise ValueError(f"{endpoint.url}: the connection is not encrypted; TLS settings need https://")
 
-    def credentials(self) -> grpc.ChannelCredentials:
-        return grpc.ssl_channel_credentials(_read(self.ca), _read(self.key), _read(self.cert))
+    @functools.cached_property
+    def files(self) -> TlsFiles:
+        return TlsFiles(self.ca, self.key, self.cert)
 
     async def metadata(self) -> Metadata:
         """The headers of each call."""
         token: object = self.token
         if callable(token):
             token = await self.run(_current(token))
-        return () if token is None else (("authorization", f"Bearer {text('token', token).strip()}"),)
+        return () if token is None else (("authorization", f"Bearer {text('token', token).lstrip(MARK).strip()}"),)
 
 
 async def _current(token: Callable[[], object]) -> object:
@@ -130,10 +130,3 @@ async def _current(token: Callable[[], object]) -> object:
     except (SystemExit, KeyboardInterrupt) as error:
         # On an event loop, these would end the loop.
         raise RuntimeError(f"the token function has raised {error!r}") from error
-
-
-def _read(pem: Pem | None) -> bytes | None:
-    if isinstance(pem, str) and "-----BEGIN" in pem:
-        # The error about a missing file would print the key.
-        raise ValueError("ca, cert and key take the path of a file, or PEM as bytes")
-    return pem if pem is None or isinstance(pem, bytes) else Path(pem).read_bytes()

@@ -8,6 +8,7 @@ docs/reference/errors.md in the repository lists all reasons, and what to do abo
 
 from __future__ import annotations
 
+import re
 from collections.abc import Mapping, Sequence
 from typing import Any
 
@@ -156,6 +157,11 @@ def no_answer(place: str) -> OutcomeUnknown:
 def not_connected(place: str, cause: str) -> Unavailable:
     """Nothing was sent."""
     message = f"no daemon answers at {place}: is a daemon running? ({cause})"
+    # With TLS 1.3, a daemon refuses a client's certificate after the handshake, and gRPC only sees the end.
+    if place.startswith("https://") and re.search(
+        r"(?i)ssl|tls|certificate|verif|socket closed|reset|broken pipe", cause
+    ):
+        message = f"the TLS handshake with {place} has failed: check `ca`, `cert` and `key`, and their expiry ({cause})"
     return Unavailable(message, code=grpc.StatusCode.UNAVAILABLE)
 
 

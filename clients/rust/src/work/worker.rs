@@ -613,7 +613,7 @@ where
                 self.last_activity = self.runtime.clock.now();
                 self.on_event_received(event);
             }
-            StreamEvent::Broken(status) => self.on_stream_broken(status),
+            StreamEvent::Broken(status) => self.on_stream_broken(self.daemons.unless_renewed(status)),
         }
     }
 

@@ -1,7 +1,8 @@
 //! [`Revocations`]: the certificate revocation lists of a file, of which each counts. Pure.
 //!
-//! rustls uses only the first list that has the name of a certificate's issuer. But operators append a new list to
-//! the file, and two CAs may have one name while they replace each other. So `EveryList` asks once for each order.
+//! rustls uses only the first list that has a certificate's issuer and distribution point. But operators append a new
+//! list to the file, CAs split theirs into parts, and two CAs may have one name while they replace each other. So
+//! `EveryList` lets each key's lists come first once, and also asks each list that has one of the serial numbers.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -23,15 +24,18 @@ const ORDERS_MAX: usize = 16;
 /// The extension with which a list says that it covers only some certificates (RFC 5280, section 5.2.5).
 const DISTRIBUTION_POINT: &str = "2.5.29.28";
 
+type Der = CertificateRevocationListDer<'static>;
+type Serials = BTreeSet<Vec<u8>>;
+
 /// The lists of a file by the name of their issuer, without those that a later one replaces.
 pub struct Revocations(BTreeMap<String, Vec<List>>);
 
 struct List {
-    der: CertificateRevocationListDer<'static>,
+    der: Der,
     /// The extension that names the issuer's key.
     key: Option<Vec<u8>>,
     scope: Option<Vec<u8>>,
-    serials: BTreeSet<Vec<u8>>,
+    serials: Serials,
     until_unix_s: u64,
 }
 
@@ -52,15 +56,9 @@ impl Revocations {
                 lists.push(list);
             }
         }
-        match by_issuer.values().map(Vec::len).fold(1, usize::saturating_mul) {
-            _ if by_issuer.is_empty() => {
-                Err(of("must have a list in PEM (-----BEGIN X509 CRL-----)".to_owned()))
-            }
-            ..=ORDERS_MAX => Ok(Self(by_issuer)),
-            _ => {
-                Err(of("has too many different lists of one issuer: keep only the latest list of each CA"
-                    .to_owned()))
-            }
+        match by_issuer.is_empty() {
+            true => Err(of("must have a list in PEM (-----BEGIN X509 CRL-----)".to_owned())),
+            false => Ok(Self(by_issuer)),
         }
     }
 
@@ -69,18 +67,28 @@ impl Revocations {
         self.0.values().flatten().map(|list| list.until_unix_s).min().unwrap_or(u64::MAX)
     }
 
-    /// All lists, once for each choice of the first list of each issuer.
-    pub(super) fn orders(&self) -> Vec<Vec<CertificateRevocationListDer<'static>>> {
-        self.0.values().fold(vec![Vec::new()], |orders, lists| {
-            let from =
-                |first| lists.iter().cycle().skip(first).take(lists.len()).map(|list| list.der.clone());
-            let longer = |order: &Vec<_>| {
-                Vec::from_iter(
-                    (0..lists.len()).map(|first| order.iter().cloned().chain(from(first)).collect()),
-                )
-            };
-            orders.iter().flat_map(longer).collect()
-        })
+    /// All lists, once for each choice of the key whose lists come first for each issuer. With too many choices, each
+    /// key still comes first once, which is enough unless two CAs of one chain have namesakes.
+    pub(super) fn orders(&self) -> Vec<Vec<Der>> {
+        let issuers: Vec<_> = self.0.values().map(|lists| by_key(lists)).collect();
+        let choices = issuers.iter().map(Vec::len).fold(1, usize::saturating_mul);
+        let most = issuers.iter().map(Vec::len).max().unwrap_or(1);
+        let order = |mut choice: usize| {
+            let mut order = Vec::new();
+            for keys in &issuers {
+                order.extend(
+                    keys.iter().cycle().skip(choice % keys.len()).take(keys.len()).flatten().cloned(),
+                );
+                choice /= if choices <= ORDERS_MAX { keys.len() } else { 1 };
+            }
+            order
+        };
+        (0..if choices <= ORDERS_MAX { choices } else { most.min(ORDERS_MAX) }).map(order).collect()
+    }
+
+    /// The lists that another one of their issuer may hide, with the serial numbers that they revoke.
+    pub(super) fn into_hidden(self) -> impl Iterator<Item = (Serials, Der)> {
+        self.0.into_values().filter(|lists| lists.len() > 1).flatten().map(|list| (list.serials, list.der))
     }
 
     fn has_list_of(&self, authority: &Certificate) -> bool {
@@ -96,6 +104,17 @@ impl Revocations {
             .get(&authority.tbs_certificate.subject.to_string())
             .is_some_and(|lists| lists.iter().any(is_own))
     }
+}
+
+/// Groups the lists of one issuer by its keys. Lists that name no key and have the same scope may have different ones.
+fn by_key(lists: &[List]) -> Vec<Vec<Der>> {
+    let mut groups = BTreeMap::<_, Vec<_>>::new();
+    for (at, list) in lists.iter().enumerate() {
+        let rivals =
+            lists[..at].iter().filter(|other| list.key.is_none() && other.scope == list.scope).count();
+        groups.entry((&list.key, rivals)).or_default().push(list.der.clone());
+    }
+    groups.into_values().collect()
 }
 
 /// Slips in the files of the clients' CAs and lists, for operators.
@@ -122,7 +141,7 @@ pub fn warnings(authorities: &[u8], revoked: Option<&[u8]>) -> Vec<String> {
 
 impl List {
     /// Also returns the name of its issuer.
-    fn parse(der: CertificateRevocationListDer<'static>) -> Result<(String, Self), String> {
+    fn parse(der: Der) -> Result<(String, Self), String> {
         let parsed = CertificateList::from_der(&der).map_err(|error| match error.kind() {
             ErrorKind::TagUnexpected { expected: Some(Tag::Integer), actual: Tag::Sequence } => {
                 "has a list of version 1: set crlnumber and crl_extensions in the CA's configuration, and make it again"
@@ -153,10 +172,15 @@ impl List {
     }
 }
 
-/// One verifier for each [order](Revocations::orders). A certificate is valid if one accepts it, and none finds it
-/// revoked. A list of another CA with the same name fails its verifier by its signature.
+/// A certificate is valid if one order accepts it, and no verifier finds it revoked. A list of another CA with the same
+/// name fails its verifier by its signature.
 #[derive(Debug)]
-pub(super) struct EveryList(pub(super) Vec<Arc<dyn ClientCertVerifier>>);
+pub(super) struct EveryList {
+    /// One verifier for each [order](Revocations::orders).
+    pub(super) orders: Vec<Arc<dyn ClientCertVerifier>>,
+    /// One for each list that [may be hidden](Revocations::into_hidden).
+    pub(super) single: Vec<(Serials, Arc<dyn ClientCertVerifier>)>,
+}
 
 impl ClientCertVerifier for EveryList {
     fn verify_client_cert(
@@ -165,7 +189,16 @@ impl ClientCertVerifier for EveryList {
         others: &[CertificateDer<'_>],
         now: UnixTime,
     ) -> Result<ClientCertVerified, Error> {
-        let results = self.0.iter().map(|verifier| verifier.verify_client_cert(shown, others, now));
+        let verify = |verifier: &Arc<dyn ClientCertVerifier>| verifier.verify_client_cert(shown, others, now);
+        let serial =
+            |der: &CertificateDer<'_>| Some(Certificate::from_der(der).ok()?.tbs_certificate.serial_number);
+        let serials: Vec<_> = others.iter().map(serial).chain([serial(shown)]).collect();
+        let may_revoke = |listed: &Serials| {
+            serials.iter().any(|own| own.as_ref().is_none_or(|own| listed.contains(own.as_bytes())))
+        };
+        let single =
+            self.single.iter().filter(|(listed, _)| may_revoke(listed)).map(|(_, verifier)| verify(verifier));
+        let results = self.orders.iter().map(verify).chain(single.filter(Result::is_err));
         let rank = |result: &Result<_, _>| match result {
             Err(Error::InvalidCertificate(CertificateError::Revoked)) => 0,
             Ok(_) => 1,
@@ -175,11 +208,11 @@ impl ClientCertVerifier for EveryList {
     }
 
     fn client_auth_mandatory(&self) -> bool {
-        self.0[0].client_auth_mandatory()
+        self.orders[0].client_auth_mandatory()
     }
 
     fn root_hint_subjects(&self) -> &[DistinguishedName] {
-        self.0[0].root_hint_subjects()
+        self.orders[0].root_hint_subjects()
     }
 
     fn verify_tls12_signature(
@@ -188,7 +221,7 @@ impl ClientCertVerifier for EveryList {
         certificate: &CertificateDer<'_>,
         signature: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        self.0[0].verify_tls12_signature(message, certificate, signature)
+        self.orders[0].verify_tls12_signature(message, certificate, signature)
     }
 
     fn verify_tls13_signature(
@@ -197,10 +230,10 @@ impl ClientCertVerifier for EveryList {
         certificate: &CertificateDer<'_>,
         signature: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        self.0[0].verify_tls13_signature(message, certificate, signature)
+        self.orders[0].verify_tls13_signature(message, certificate, signature)
     }
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        self.0[0].supported_verify_schemes()
+        self.orders[0].supported_verify_schemes()
     }
 }

@@ -141,14 +141,19 @@ fn verifier(clients: ClientVerification<'_>) -> Result<Verifier, Vec<Unfit>> {
         (roots, revoked) => return Err(roots.err().into_iter().chain(revoked.err()).collect()),
     };
     let (roots, until) = (Arc::new(roots), revoked.as_ref().map(Revocations::until_unix_s));
-    let build = |lists| {
+    let builder = |lists| {
         let verifier =
             WebPkiClientVerifier::builder_with_provider(roots.clone(), provider()).with_crls(lists);
-        if clients.required { verifier } else { verifier.allow_unauthenticated() }.build()
+        if clients.required { verifier } else { verifier.allow_unauthenticated() }
     };
-    let orders = revoked.map_or_else(|| vec![Vec::new()], |revoked| revoked.orders());
-    match orders.into_iter().map(build).collect() {
-        Ok(verifiers) => Ok((Arc::new(EveryList(verifiers)), until)),
+    let orders = revoked.as_ref().map_or_else(|| vec![Vec::new()], Revocations::orders);
+    let orders: Result<_, _> = orders.into_iter().map(|lists| builder(lists).build()).collect();
+    let single = |(serials, list)| {
+        builder(vec![list]).allow_unknown_revocation_status().build().map(|it| (serials, it))
+    };
+    let single: Result<_, _> = revoked.into_iter().flat_map(Revocations::into_hidden).map(single).collect();
+    match orders.and_then(|orders| Ok(EveryList { orders, single: single? })) {
+        Ok(verifier) => Ok((Arc::new(verifier), until)),
         Err(VerifierBuilderError::InvalidCrl(_)) => {
             let rule = "has a list that is damaged or of an unsupported kind";
             Err(vec![unfit(Part::Revoked, rule.to_owned())])
@@ -345,6 +350,18 @@ mod tests {
             };
             list.signed_by(&self.issuer).unwrap().pem().unwrap()
         }
+    }
+
+    #[test]
+    fn any_number_of_parts_counts() {
+        let ((certificate, key), authorities) = (made(&["a.example"]), [(); 5].map(|()| Authority::new()));
+        let trusted: String = authorities.iter().map(|ca| ca.issuer.pem()).collect();
+        let parts = authorities.iter().flat_map(|ca| (2..20).map(|serial| ca.list(&[serial])));
+        let lists: String = parts.chain([authorities[3].list(&[1])]).collect();
+        let server =
+            server(certificate.as_bytes(), key.as_bytes(), Some(clients(&trusted, Some(&lists)))).unwrap();
+        let served = authorities.map(|ca| server.vouches(&[ca.client], Duration::from_secs(1 << 31)).is_ok());
+        assert_eq!(served, [true, true, true, false, true]);
     }
 
     #[test]

@@ -442,7 +442,7 @@ impl Tried {
 
     fn read(&mut self, setting: &str, path: Option<&Path>) -> Option<Vec<u8>> {
         let path = path?;
-        match std::fs::read(path) {
+        match text::read_bytes(path) {
             Ok(text) => Some(text),
             Err(error) => {
                 self.push(setting, path, format!("can't read this file: {error}"));

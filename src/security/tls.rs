@@ -17,8 +17,9 @@ use rustls::server::{NoServerSessionStorage, VerifierBuilderError, WebPkiClientV
 use rustls::{Error, ServerConfig};
 use x509_cert::Certificate;
 use x509_cert::der::Decode;
-use x509_cert::ext::pkix::SubjectAltName;
+use x509_cert::der::oid::db::rfc5280;
 use x509_cert::ext::pkix::name::GeneralName;
+use x509_cert::ext::pkix::{ExtendedKeyUsage, SubjectAltName};
 
 use super::revocations::{EveryList, Revocations};
 
@@ -187,6 +188,33 @@ fn expiry(chain: &[CertificateDer<'_>]) -> Result<u64, String> {
         first = first.min(parsed.tbs_certificate.validity.not_after.to_unix_duration().as_secs());
     }
     Ok(first)
+}
+
+/// The side of a connection that shows a certificate.
+#[derive(Clone, Copy, Debug)]
+pub enum Purpose {
+    /// The gRPC port.
+    Server,
+    /// A connection to a node.
+    Client,
+}
+
+/// Why peers would refuse this chain (PEM) now, apart from its expiry. Completes the sentence "the file …".
+pub fn misfit(pem: &[u8], purpose: Purpose, now_unix_s: u64) -> Option<&'static str> {
+    let own = parse(majorityd_client::tls::certificates(pem).ok()?.first()?).ok()?.tbs_certificate;
+    if own.validity.not_before.to_unix_duration().as_secs() > now_unix_s {
+        return Some("has a certificate that is not valid yet");
+    }
+    let (usage, rule) = match purpose {
+        Purpose::Server => {
+            (rfc5280::ID_KP_SERVER_AUTH, "has a certificate without the extendedKeyUsage serverAuth")
+        }
+        Purpose::Client => {
+            (rfc5280::ID_KP_CLIENT_AUTH, "has a certificate without the extendedKeyUsage clientAuth")
+        }
+    };
+    let (_, ExtendedKeyUsage(usages)) = own.get().ok()??;
+    (!usages.contains(&usage) && !usages.contains(&rfc5280::ANY_EXTENDED_KEY_USAGE)).then_some(rule)
 }
 
 /// When the first certificate of a chain (PEM) expires, in Unix seconds.

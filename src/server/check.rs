@@ -195,7 +195,7 @@ fn of_probe(node: NodeIndex, address: &str, probe: &Probe, settings: &Settings) 
 }
 
 fn of_certificate_files(settings: &Settings, now_s: u64) -> Vec<Finding> {
-    let read = |file: &Option<PathBuf>| std::fs::read(file.as_ref()?).ok();
+    let read = |file: &Option<PathBuf>| text::read_bytes(file.as_ref()?).ok();
     let chain = |file| tls::chain_expiry(&read(file)?);
     let authorities = |file| tls::authorities_expiry(&read(file)?, now_s);
     let expiries = [
@@ -208,11 +208,20 @@ fn of_certificate_files(settings: &Settings, now_s: u64) -> Vec<Finding> {
     let finding = |(certificate, expiry): (Certificate, Option<u64>)| {
         findings::certificate_file(&certificate.to_string(), expiry?.saturating_sub(now_s))
     };
-    expiries.into_iter().filter_map(finding).collect()
+    let own = [
+        (&settings.grpc.tls.cert_file, tls::Purpose::Server),
+        (&settings.nodes.tls.cert_file, tls::Purpose::Client),
+    ];
+    let misfits = own.into_iter().filter_map(|(file, purpose)| {
+        let found = format!("{} {}", file.as_ref()?.display(), tls::misfit(&read(file)?, purpose, now_s)?);
+        let advice = "check the file and this machine's clock: peers refuse such a certificate";
+        Some(Finding::overall(Severity::Warning, FindingKind::Certificate, found, advice))
+    });
+    expiries.into_iter().filter_map(finding).chain(misfits).collect()
 }
 
 fn of_access_files(settings: &Settings) -> Vec<Finding> {
-    let read = |file: &Option<PathBuf>| std::fs::read(file.as_ref()?).ok();
+    let read = |file: &Option<PathBuf>| text::read_bytes(file.as_ref()?).ok();
     let rules = read(&settings.access.file).and_then(|text| Rules::parse(&text::decode(&text).ok()?).ok());
     let (tls, mut warnings) = (&settings.grpc.tls, rules.map(|rules| rules.warnings).unwrap_or_default());
     if let Some(authorities) = read(&tls.client_ca_file) {

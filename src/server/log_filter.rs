@@ -32,8 +32,9 @@ pub async fn follow(file: PathBuf, first: String, runtime: Runtime) {
     }
 }
 
-/// The setting, if the file has it. `None` while the file is missing or no TOML.
+/// The setting, if the file has it. `None` while the file is missing, empty or no TOML.
 async fn read(file: &Path) -> Option<Option<String>> {
-    let settings: toml::Table = text::decode(&tokio::fs::read(file).await.ok()?).ok()?.parse().ok()?;
+    let text = text::decode(&text::reread(file).await.ok()?).ok().filter(|text| !text.trim().is_empty())?;
+    let settings: toml::Table = text.parse().ok()?;
     Some(settings.get("log").and_then(|log| log.get("filter")?.as_str()).map(str::to_owned))
 }

@@ -12,8 +12,8 @@ use std::time::Duration;
 
 use futures::FutureExt;
 use futures::future::{self, BoxFuture};
+use parking_lot::Mutex;
 use ring::digest::{Context, SHA256};
-use tokio::io::AsyncReadExt;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::sync::watch;
 
@@ -21,7 +21,7 @@ use super::expiry::ExpiryWarnings;
 use crate::client::text;
 use crate::config::{ClientAuth, GrpcTlsConfig, NodesConfig, NodesTlsConfig, Secret, Settings};
 use crate::redis::{LiveCredentials, TlsFiles};
-use crate::runtime::{Clock, Runtime};
+use crate::runtime::{AUDIT, Clock, Runtime};
 use crate::security::access::Rules;
 use crate::security::{revocations, tls};
 use crate::telemetry::access::{Certificate, FileMeter};
@@ -30,9 +30,8 @@ use crate::telemetry::collector;
 
 /// How often the files are read. They have a few KiB.
 const READ_INTERVAL: Duration = Duration::from_secs(1);
-/// Only so much of a file is read. No valid file is longer, and a wrong path must not fill the
-/// memory.
-const FILE_BYTES_MAX: u64 = 4 << 20;
+/// How long the earlier rules stay while the access file is empty, as during `generate > access.toml`.
+const EMPTY_RULES_WAIT: Duration = Duration::from_secs(60);
 
 /// The current content of the files. Receivers see each reload.
 pub struct LiveFiles {
@@ -71,7 +70,7 @@ pub async fn start(
         watched.push(Box::new(files));
     }
     if let Some(path) = settings.access.file.clone() {
-        let parse = access(&path);
+        let parse = access(&path, runtime.clock.clone());
         let (files, receiver) = Files::open(Kind::Access, vec![path], calls.clone(), parse).await?;
         live.access = Some(receiver);
         watched.push(Box::new(files));
@@ -140,8 +139,12 @@ fn certificate(
     paths.extend(tls.client_crl_file.clone());
     let required = tls.client_auth == ClientAuth::Required;
     let of_part = paths.clone();
-    let parse = move |texts: &[Vec<u8>], first: bool| {
-        let [certificate, key, of_clients @ ..] = texts else { return Err("files are missing".to_owned()) };
+    let build = move |texts: &[Vec<u8>], may_misfit: bool| -> Result<_, Unusable<tls::Server>> {
+        let [certificate, key, of_clients @ ..] = texts else {
+            return Err("files are missing".to_owned().into());
+        };
+        let now_s = clock.wall_unix_ms() / 1_000;
+        check_fit(&of_part[0], certificate, tls::Purpose::Server, now_s, may_misfit)?;
         let revoked = of_clients.get(1).map(Vec::as_slice);
         let clients =
             of_clients.first().map(|authorities| tls::ClientVerification { authorities, revoked, required });
@@ -156,11 +159,6 @@ fn certificate(
             let problems = unfit.iter().map(|unfit| format!("{} {}", path(unfit.part).display(), unfit.rule));
             problems.collect::<Vec<_>>().join("; ")
         })?;
-        let now_s = clock.wall_unix_ms() / 1_000;
-        let left = made.expires_unix_s.saturating_sub(now_s);
-        if left == 0 && !first {
-            return Err(format!("{} has a certificate that has expired", of_part[0].display()));
-        }
         if made.revoked_until_unix_s.is_some_and(|until| until < now_s) {
             tracing::warn!(
                 "a certificate revocation list is past its update date (grpc.tls.client_crl_file); it is still in use"
@@ -174,20 +172,65 @@ fn certificate(
         calls.access.set_revoked_until(made.revoked_until_unix_s);
         Ok(Arc::new(made))
     };
+    let used = Mutex::new(Vec::<Vec<u8>>::new());
+    let parse = move |texts: &[Vec<u8>], occasion| {
+        let mut used = used.lock();
+        let built =
+            build(texts, used.first().is_none_or(|own| *own == texts[0])).inspect(|_| *used = texts.to_vec());
+        built.map_err(|mut unusable| {
+            // A problem of the daemon's own certificate must not hold up a revocation.
+            if occasion == Occasion::Change && used[2..] != texts[2..] {
+                let mixed = [&used[..2], &texts[2..]].concat();
+                unusable.part = build(&mixed, true).ok().inspect(|_| *used = mixed);
+            }
+            unusable
+        })
+    };
     Some((paths, Box::new(parse)))
 }
 
-fn access(path: &Path) -> Parse<Rules> {
+/// Refuses a certificate that peers would refuse. With `may_misfit` there is no better one, so this only warns.
+fn check_fit<T>(
+    path: &Path,
+    pem: &[u8],
+    purpose: tls::Purpose,
+    now_s: u64,
+    may_misfit: bool,
+) -> Result<(), Unusable<T>> {
+    let has_expired = !may_misfit && tls::chain_expiry(pem).is_some_and(|expiry| expiry <= now_s);
+    let rule =
+        has_expired.then_some("has a certificate that has expired").or(tls::misfit(pem, purpose, now_s));
+    match rule.map(|rule| format!("{} {rule}", path.display())) {
+        Some(reason) if may_misfit => tracing::warn!("{reason}"),
+        Some(reason) => return Err(Unusable::for_now(reason)),
+        None => {}
+    }
+    Ok(())
+}
+
+fn access(path: &Path, clock: Arc<dyn Clock>) -> Parse<Rules> {
     let shown = path.display().to_string();
-    let parse = move |texts: &[Vec<u8>], _first: bool| {
-        let text = texts.first().map(Vec::as_slice).unwrap_or_default();
-        let text = text::decode(text).map_err(|rule| format!("{shown} {rule}"))?;
-        let rules = Rules::parse(&text).map_err(|wrong| format!("{shown}: {wrong}"))?;
+    let (changed_at, used) = (Mutex::new(clock.now()), Mutex::new(None::<Arc<Rules>>));
+    Box::new(move |texts, occasion| {
+        let text = text::decode(&texts[0]).map_err(|rule| format!("{shown} {rule}"))?;
+        if occasion == Occasion::Change {
+            *changed_at.lock() = clock.now();
+        }
+        let may_wait = occasion != Occasion::Start && clock.now() < *changed_at.lock() + EMPTY_RULES_WAIT;
+        if text.trim().is_empty() && may_wait {
+            return Err(Unusable::for_now(format!(
+                "{shown} is empty; if it stays so for a minute, it denies every call"
+            )));
+        }
+        let rules = Arc::new(Rules::parse(&text).map_err(|wrong| format!("{shown}: {wrong}"))?);
         tracing::info!(identities = rules.count(), file = shown, "loaded access rules");
         rules.warnings.iter().for_each(|warning| tracing::warn!(file = shown, "{warning}"));
-        Ok(Arc::new(rules))
-    };
-    Box::new(parse)
+        if let Some(changes) = used.lock().replace(rules.clone()).map(|earlier| rules.changes(&earlier)) {
+            let (what, changed) = (changes.join(", "), changes.len());
+            tracing::info!(target: AUDIT, name = shown, what, changed, outcome = "OK", "access rules");
+        }
+        Ok(rules)
+    })
 }
 
 /// Starts from the password that was loaded with the settings. A pipe can be read only once, so it is
@@ -198,13 +241,14 @@ async fn nodes_password(nodes: &NodesConfig, calls: Arc<CallMeter>) -> Option<Fi
         return None;
     }
     let shown = path.display().to_string();
-    let parse = move |texts: &[Vec<u8>], _first: bool| {
+    let parse = move |texts: &[Vec<u8>], _: Occasion| -> Result<_, Unusable<Secret>> {
         let text = text::decode(&texts[0]).map_err(|rule| format!("{shown} {rule}"))?;
         let password = text::only_line(&text).map(|line| Arc::new(Secret::new(line)));
-        password.ok_or_else(|| format!("{shown} must contain the password on a single line"))
+        password.ok_or_else(|| format!("{shown} must contain the password on a single line").into())
     };
     let paths = vec![path];
-    let texts = read(&paths).await.ok().filter(|texts| parse(texts, true).is_ok_and(|now| *now == loaded));
+    let texts =
+        read(&paths).await.ok().filter(|texts| parse(texts, Occasion::Start).is_ok_and(|now| *now == loaded));
     let used = fingerprint(&texts.unwrap_or_default());
     Some(Files::new(Kind::NodesPassword, paths, calls, Box::new(parse), Arc::new(loaded), used))
 }
@@ -217,7 +261,8 @@ fn nodes_tls(
     let (ca_file, pair_files) = (tls.ca_file.clone(), tls.cert_file.clone().zip(tls.key_file.clone()));
     let mut paths = Vec::from_iter(pair_files.clone().into_iter().flat_map(<[PathBuf; 2]>::from));
     paths.extend(ca_file.clone());
-    let parse = move |texts: &[Vec<u8>], first: bool| {
+    let used = Mutex::new(None::<Vec<u8>>);
+    let parse = move |texts: &[Vec<u8>], _: Occasion| {
         let now_s = clock.wall_unix_ms() / 1_000;
         let authorities = ca_file.as_deref().zip(texts.last());
         let roots = authorities.map(|(path, pem)| tls::roots(pem).map_err(|unfit| problem(path, &unfit)));
@@ -228,11 +273,18 @@ fn nodes_tls(
                 let path = |part| if part == tls::Part::Key { key } else { certificate };
                 unfit.iter().map(|unfit| problem(path(unfit.part), unfit)).collect::<Vec<_>>().join("; ")
             })?);
-            let expiry = tls::chain_expiry(&texts[0]);
-            if !first && expiry.is_some_and(|expiry| expiry <= now_s) {
-                return Err(format!("{} has a certificate that has expired", certificate.display()));
-            }
-            calls.access.set_expiry(Certificate::NodesClient, expiry);
+            // Servers that ask for no certificate take any, so one that did not fit may be followed by another.
+            let is_no_worse =
+                |old: &Vec<u8>| *old == texts[0] || tls::misfit(old, tls::Purpose::Client, now_s).is_some();
+            check_fit(
+                certificate,
+                &texts[0],
+                tls::Purpose::Client,
+                now_s,
+                used.lock().as_ref().is_none_or(is_no_worse),
+            )?;
+            *used.lock() = Some(texts[0].clone());
+            calls.access.set_expiry(Certificate::NodesClient, tls::chain_expiry(&texts[0]));
         }
         let expiry = authorities.and_then(|(_, pem)| tls::authorities_expiry(pem, now_s));
         calls.access.set_expiry(Certificate::NodesCa, expiry);
@@ -242,7 +294,7 @@ fn nodes_tls(
 }
 
 fn tracing_ca(path: PathBuf, clock: Arc<dyn Clock>, calls: Arc<CallMeter>) -> Parse<()> {
-    Box::new(move |texts, _first| {
+    Box::new(move |texts, _| {
         tls::roots(&texts[0]).map_err(|unfit| problem(&path, &unfit))?;
         collector::trust(&texts[0]).map_err(|error| format!("{}: {error}", path.display()))?;
         let expiry = tls::authorities_expiry(&texts[0], clock.wall_unix_ms() / 1_000);
@@ -286,11 +338,40 @@ impl Kind {
     }
 }
 
-/// A hash of the files' content, to detect changes without keeping the private key in memory; or
-/// why they can't be read.
+/// A hash of the files' content, or why they can't be read.
 type Fingerprint = Result<Vec<u8>, String>;
-/// Parses the content of the files. The flag is true for the first time, at startup.
-type Parse<T> = Box<dyn Fn(&[Vec<u8>], bool) -> Result<Arc<T>, String> + Send + Sync>;
+/// Parses the content of the files.
+type Parse<T> = Box<dyn Fn(&[Vec<u8>], Occasion) -> Result<Arc<T>, Unusable<T>> + Send + Sync>;
+
+/// Why content is parsed.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Occasion {
+    Start,
+    Change,
+    /// The same content was refused before.
+    Retry,
+}
+
+/// Why content is refused.
+struct Unusable<T> {
+    reason: String,
+    /// Time may change that, so the content is tried at each read.
+    may_pass: bool,
+    /// The earlier content, with those of the changes that can be used.
+    part: Option<Arc<T>>,
+}
+
+impl<T> Unusable<T> {
+    fn for_now(reason: String) -> Self {
+        Self { reason, may_pass: true, part: None }
+    }
+}
+
+impl<T> From<String> for Unusable<T> {
+    fn from(reason: String) -> Self {
+        Self { reason, may_pass: false, part: None }
+    }
+}
 
 /// Files that are parsed together, and the latest usable result.
 struct Files<T> {
@@ -305,6 +386,8 @@ struct Files<T> {
     seen: Fingerprint,
     /// Unusable content that has been reported, so that it is reported once.
     refused: Option<Fingerprint>,
+    /// See [`Unusable::may_pass`].
+    may_pass: bool,
 }
 
 impl<T: Send + Sync + 'static> Files<T> {
@@ -317,7 +400,7 @@ impl<T: Send + Sync + 'static> Files<T> {
     ) -> Result<(Self, watch::Receiver<Arc<T>>), BadFiles> {
         let bad = |reason| BadFiles { what: kind.name(), reason };
         let texts = read(&paths).await.map_err(bad)?;
-        let content = parse(&texts, true).map_err(bad)?;
+        let content = parse(&texts, Occasion::Start).map_err(|unusable| bad(unusable.reason))?;
         let files = Self::new(kind, paths, calls, parse, content, fingerprint(&texts));
         let receiver = files.sender.subscribe();
         Ok((files, receiver))
@@ -332,7 +415,7 @@ impl<T: Send + Sync + 'static> Files<T> {
         fingerprint: Vec<u8>,
     ) -> Self {
         let (sender, used) = (watch::Sender::new(content), Ok(fingerprint));
-        Self { kind, paths, calls, parse, sender, seen: used.clone(), used, refused: None }
+        Self { kind, paths, calls, parse, sender, seen: used.clone(), used, refused: None, may_pass: false }
     }
 
     async fn reload_if_changed(&mut self, forced: bool) {
@@ -345,10 +428,12 @@ impl<T: Send + Sync + 'static> Files<T> {
             file.set_stale(false);
             return;
         }
-        if !forced && (now != before || self.refused.as_ref() == Some(&now)) {
+        let is_retry = self.refused.as_ref() == Some(&now);
+        if !forced && (now != before || is_retry && !self.may_pass) {
             return;
         }
-        match texts.and_then(|texts| (self.parse)(&texts, false)) {
+        let occasion = if is_retry { Occasion::Retry } else { Occasion::Change };
+        match texts.map_err(Unusable::from).and_then(|texts| (self.parse)(&texts, occasion)) {
             Ok(made) => {
                 self.sender.send_replace(made);
                 (self.used, self.refused) = (now, None);
@@ -356,8 +441,13 @@ impl<T: Send + Sync + 'static> Files<T> {
                 file.set_stale(false);
                 tracing::info!(what = self.kind.name(), "reloaded");
             }
-            Err(reason) => {
-                self.refused = Some(now);
+            Err(Unusable { may_pass: true, .. }) if is_retry && !forced => {}
+            Err(Unusable { reason, may_pass, part }) => {
+                if let Some(part) = part {
+                    self.sender.send_replace(part);
+                    self.used = Ok(Vec::new());
+                }
+                (self.refused, self.may_pass) = (Some(now), may_pass);
                 file.failed.inc();
                 file.set_stale(true);
                 tracing::error!(
@@ -386,16 +476,10 @@ impl<T: Send + Sync + 'static> Watched for Files<T> {
 async fn read(paths: &[PathBuf]) -> Result<Vec<Vec<u8>>, String> {
     let mut texts = Vec::with_capacity(paths.len());
     for path in paths {
-        let text = read_one(path).await;
+        let text = text::reread(path).await;
         texts.push(text.map_err(|error| format!("can't read {}: {error}", path.display()))?);
     }
     Ok(texts)
-}
-
-async fn read_one(path: &Path) -> std::io::Result<Vec<u8>> {
-    let mut text = Vec::new();
-    tokio::fs::File::open(path).await?.take(FILE_BYTES_MAX).read_to_end(&mut text).await?;
-    Ok(text)
 }
 
 fn fingerprint(texts: &[Vec<u8>]) -> Vec<u8> {
@@ -412,9 +496,9 @@ mod tests {
     use super::*;
 
     async fn files(path: &Path) -> (Files<String>, watch::Receiver<Arc<String>>) {
-        let parse = |texts: &[Vec<u8>], _first: bool| {
+        let parse = |texts: &[Vec<u8>], _: Occasion| {
             let text = String::from_utf8(texts[0].clone()).unwrap();
-            if text.starts_with("bad") { Err(text) } else { Ok(Arc::new(text)) }
+            if text.starts_with("bad") { Err(text.into()) } else { Ok(Arc::new(text)) }
         };
         let calls = Arc::new(CallMeter::of([], []));
         Files::open(Kind::Access, vec![path.to_owned()], calls, Box::new(parse)).await.unwrap()
@@ -493,5 +577,72 @@ mod tests {
     fn moving_text_between_files_is_a_change() {
         let texts = |first: &str, second: &str| fingerprint(&[first.into(), second.into()]);
         assert_ne!(texts("ab", "c"), texts("a", "bc"));
+    }
+
+    struct ManualClock(Mutex<crate::runtime::Moment>);
+
+    impl Clock for ManualClock {
+        fn now(&self) -> crate::runtime::Moment {
+            *self.0.lock()
+        }
+
+        fn wall_unix_ms(&self) -> u64 {
+            0
+        }
+
+        fn sleep_until(&self, _: crate::runtime::Moment) -> BoxFuture<'static, ()> {
+            future::pending().boxed()
+        }
+    }
+
+    #[tokio::test]
+    async fn empty_rules_count_only_after_a_minute() {
+        let (folder, clock) = (
+            tempfile::tempdir().unwrap(),
+            Arc::new(ManualClock(Mutex::new(crate::runtime::system::clock().now()))),
+        );
+        let path = folder.path().join("access.toml");
+        let rules =
+            format!("[[identity]]\nname = \"a\"\ntoken_sha256 = [\"{}\"]\ngrants = []", "1".repeat(64));
+        std::fs::write(&path, "").unwrap();
+        let (calls, parse) = (Arc::new(CallMeter::of([], [])), access(&path, clock.clone()));
+        let (mut files, now) = Files::open(Kind::Access, vec![path.clone()], calls, parse).await.unwrap();
+        for (text, seconds, identities) in [
+            (&*rules, 1, 1),
+            ("", 59, 1),
+            (&rules, 1, 1),
+            ("", 59, 1),
+            ("", 2, 0),
+            (&rules, 1, 1),
+            ("# none", 0, 0),
+        ] {
+            std::fs::write(&path, text).unwrap();
+            files.check(true).await;
+            let later = clock.now() + Duration::from_secs(seconds);
+            *clock.0.lock() = later;
+            files.check(false).await;
+            assert_eq!(now.borrow().count(), identities, "{text:?} for {seconds} s");
+        }
+    }
+
+    #[test]
+    fn unfit_certificate_stays_out_and_holds_up_no_revocation() {
+        let (ca, file) = (harness::certificates::Authority::new("ca"), Some(PathBuf::from("file")));
+        let [cert_file, key_file, client_ca_file, client_crl_file] = [(); 4].map(|()| file.clone());
+        let settings =
+            GrpcTlsConfig { cert_file, key_file, client_ca_file, client_crl_file, ..Default::default() };
+        let (_, parse) =
+            certificate(&settings, crate::runtime::system::clock(), Arc::new(CallMeter::of([], []))).unwrap();
+        let texts = |own: harness::certificates::Signed, revoked: &[u64]| {
+            [own.certificate, own.key, ca.pem.clone(), ca.revoking(revoked)].map(String::into_bytes)
+        };
+        let client =
+            crate::client::tls::certificates(ca.numbered_client(&["a"], 7).certificate.as_bytes()).unwrap();
+        assert!(parse(&texts(ca.server(), &[]), Occasion::Start).is_ok());
+        for (own, rule) in [(ca.future_server(), "not valid yet"), (ca.client(&["a"]), "serverAuth")] {
+            let Unusable { reason, part, .. } = parse(&texts(own, &[7]), Occasion::Change).err().unwrap();
+            assert!(reason.contains(rule), "{reason}");
+            assert_eq!(part.unwrap().vouches(&client, Duration::from_secs(1 << 31)), Err("has been revoked"));
+        }
     }
 }

@@ -119,9 +119,29 @@ impl Rules {
         if !reading.wrong.is_empty() {
             return Err(BadRules(reading.wrong));
         }
-        let Reading { identities, tokens, certificates, warnings, .. } = reading;
+        let Reading { identities, tokens, certificates, mut warnings, .. } = reading;
+        if identities.is_empty() && anonymous.is_none() {
+            warnings.push("the access file has no identity, so it denies every call: add one".to_owned());
+        }
         let open_reflection = file.open_reflection;
         Ok(Self { identities, tokens, certificates, anonymous, open_reflection, warnings })
+    }
+
+    /// The identities that differ from those of the `earlier` rules, each as "added NAME", "changed NAME" or "removed NAME".
+    pub fn changes(&self, earlier: &Self) -> Vec<String> {
+        let [old, new] = [earlier, self].map(|rules| {
+            let all = rules.identities.iter().chain(&rules.anonymous);
+            let mut entries: Vec<_> = all.map(|it| (&it.name, (it, Vec::new(), Vec::new()))).collect();
+            rules.tokens.iter().for_each(|(hash, at)| entries[*at].1.1.push(hash));
+            rules.certificates.iter().for_each(|(name, at)| entries[*at].1.2.push(name));
+            std::collections::BTreeMap::from_iter(entries)
+        });
+        let changed = new.iter().filter(|(name, entry)| old.get(*name) != Some(entry));
+        let changed = changed
+            .map(|(name, _)| format!("{} {name}", if old.contains_key(name) { "changed" } else { "added" }));
+        changed
+            .chain(old.keys().filter(|name| !new.contains_key(*name)).map(|name| format!("removed {name}")))
+            .collect()
     }
 
     /// Finds the identity for these credentials. If there is a token, only the token counts. If

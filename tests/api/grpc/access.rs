@@ -700,9 +700,13 @@ async fn invalid_new_rules_are_reported_and_not_used() {
         assert_eq!(now.sum("majorityd_reload_stale", &[("what", "access")]), 1.0);
         within(client.get_lock(v1::GetLockRequest { name: "x".to_owned() })).await.unwrap();
     }
-    guarded.change(&served, "").await;
+    guarded.change(&served, "# none").await;
     let status = within(client.get_lock(v1::GetLockRequest { name: "x".to_owned() })).await.unwrap_err();
-    assert_eq!(status.code(), Code::Unauthenticated, "an empty file is valid and permits nothing");
+    assert_eq!(
+        status.code(),
+        Code::Unauthenticated,
+        "a file with only a comment is valid and permits nothing"
+    );
     assert_eq!(Scrape::of(&served).await.sum("majorityd_reload_stale", &[]), 0.0);
 }
 

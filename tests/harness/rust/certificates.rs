@@ -77,6 +77,13 @@ impl Authority {
         self.sign(asked)
     }
 
+    /// A certificate for a server on this machine that is not valid yet.
+    pub fn future_server(&self) -> Signed {
+        let mut asked = self.asked(&["localhost", "127.0.0.1"], ExtendedKeyUsagePurpose::ServerAuth);
+        asked.not_before = date_time_ymd(2200, 1, 1);
+        self.sign(asked)
+    }
+
     /// A certificate for a client with these names.
     pub fn client(&self, names: &[&str]) -> Signed {
         self.sign(self.asked(names, ExtendedKeyUsagePurpose::ClientAuth))

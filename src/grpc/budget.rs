@@ -63,6 +63,9 @@ pub struct SharedLimits {
 /// An identity may have this many times as much as stays free. So it leaves an eighth.
 const SHARE_FACTOR: usize = 7;
 
+/// Without competitors, an identity may always write this much: a full batch, and small requests beside it.
+const UNCONTESTED_BYTES: usize = 5 << 20;
+
 /// The number of kinds of resources.
 const RESOURCES: usize = 9;
 
@@ -82,6 +85,8 @@ pub enum BudgetScope {
 pub struct Budget {
     max: [usize; RESOURCES],
     used: [AtomicUsize; RESOURCES],
+    /// The address of the budget of the only client that has written since nothing was being written; 0 for several.
+    only_writer: AtomicUsize,
     /// Notified when memory for answers is given back.
     freed: Event,
 }
@@ -101,7 +106,7 @@ pub struct Exceeded {
 
 impl Budget {
     fn new(max: [usize; RESOURCES]) -> Arc<Self> {
-        Arc::new(Self { max, used: Default::default(), freed: Event::new() })
+        Arc::new(Self { max, used: Default::default(), only_writer: Default::default(), freed: Event::new() })
     }
 
     /// The amount in use.
@@ -243,13 +248,27 @@ impl CallBudgets {
         let (taken, [_, own, all]) = self.add(resource, amount);
         let max = self.0[BudgetScope::Daemon as usize].max[resource as usize];
         let free = max.saturating_sub(all + amount);
-        if has_neighbours && own > 0 && own + amount > free.saturating_mul(SHARE_FACTOR) {
+        let is_uncontested = resource == Resource::WrittenBytes
+            && self.note_writer(all == 0)
+            && own + amount <= UNCONTESTED_BYTES;
+        if has_neighbours && own > 0 && !is_uncontested && own + amount > free.saturating_mul(SHARE_FACTOR) {
             return Err(Exceeded { scope: BudgetScope::Client, resource, amount, max: own });
         }
         if resource == Resource::WatchedBytes && all + amount > max {
             return Err(Exceeded { scope: BudgetScope::Daemon, resource, amount, max });
         }
         Ok(taken)
+    }
+
+    /// Returns whether no other client competes for writing. One that was refused still does, or it could starve.
+    fn note_writer(&self, is_first: bool) -> bool {
+        let [_, client, daemon] = &*self.0;
+        let own = Arc::as_ptr(client).addr();
+        let is_alone = is_first || daemon.only_writer.load(Ordering::Relaxed) == own;
+        if is_first || !is_alone {
+            daemon.only_writer.store(if is_alone { own } else { 0 }, Ordering::Relaxed);
+        }
+        is_alone
     }
 
     /// Takes an amount even if the budgets do not allow it.
@@ -419,5 +438,21 @@ mod tests {
         assert_ne!(of("10.0.0.1"), of("10.0.0.2"));
         assert_eq!(of("10.0.0.1"), of("::ffff:10.0.0.1"));
         assert_eq!(ClientName::of_address(None), ClientName::Local);
+    }
+
+    #[test]
+    fn share_refuses_a_full_batch_only_beside_a_competitor() {
+        let budgets =
+            Budgets::new(CALLS_MAX, 0, SharedLimits { written_bytes: 4 << 20, ..SharedLimits::default() });
+        let [a, b] = ["a", "b"].map(|name| {
+            budgets.of_call(budgets.of_connection(1), budgets.of_client(ClientName::Identity(name.into())))
+        });
+        let write = |client: &CallBudgets, bytes| client.take_share(Resource::WrittenBytes, bytes, true);
+        for _ in 0..2 {
+            let _small = write(&a, 14).unwrap();
+            drop((write(&a, 3_800_000).unwrap(), write(&a, 14).unwrap()));
+            drop(write(&b, 14).unwrap());
+            assert!(write(&a, 3_800_000).is_err());
+        }
     }
 }

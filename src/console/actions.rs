@@ -17,8 +17,8 @@ use super::responses::{HTML, TEXT, redirect, respond};
 use super::viewer::{Denial, Viewer};
 use crate::lock::LockError;
 use crate::queue::{Edited, ItemState, QueueError};
-use crate::runtime::AUDIT;
 use crate::security::access::{AccessScope, Need, Right, Service};
+use crate::telemetry::audit::{self, AuditLine};
 use crate::types::ids::{ItemId, LockName, QueueName, ScheduleName};
 use crate::types::token::Token;
 use crate::workflow::WorkflowError;
@@ -149,12 +149,38 @@ impl Action {
         Need { service, right }
     }
 
-    /// Returns whether anything was changed.
-    async fn run(self, console: &Console, viewer: &Viewer, form: &ActionForm) -> Result<bool, Failure> {
+    /// The start of its line in the audit log, in the words of the call that does the same.
+    fn audit_line(self, form: &ActionForm) -> AuditLine {
+        let (item, dead) =
+            (Some(audit::items(std::slice::from_ref(&form.id))), Some("all dead items".to_owned()));
+        let (method, what) = match self {
+            Action::Release => ("ForceRelease", Some(audit::holder(form.token))),
+            Action::Pause => ("PauseQueue", None),
+            Action::Resume => ("ResumeQueue", None),
+            Action::RedriveAll => ("Redrive", dead),
+            Action::PurgeDead => ("Purge", dead),
+            Action::Redrive => ("Redrive", item),
+            Action::DeliverNow => ("Reschedule", item),
+            Action::Delete => ("Cancel", item),
+            Action::PauseSchedule => ("PauseSchedule", None),
+            Action::ResumeSchedule => ("ResumeSchedule", None),
+            Action::RunSchedule => ("RunSchedule", None),
+        };
+        AuditLine {
+            method,
+            what,
+            name: Some(form.name.clone()),
+            item: Some(form.id.clone()),
+            ..AuditLine::default()
+        }
+    }
+
+    /// Returns how many things were changed.
+    async fn run(self, console: &Console, viewer: &Viewer, form: &ActionForm) -> Result<u64, Failure> {
         let is_bulk = matches!(self, Action::RedriveAll | Action::PurgeDead);
         let deadline = if is_bulk { console.runtime.clock.now() + BULK_TIMEOUT } else { console.deadline() };
         if self == Action::Release {
-            return release(console, form).await;
+            return release(console, form).await.map(u64::from);
         }
         let queue = QueueName::parse(&form.name).map_err(|error| Failure::Name(error.to_string()))?;
         let item = || ItemId::parse(&form.id).map_err(|error| Failure::Name(error.to_string()));
@@ -166,21 +192,21 @@ impl Action {
         let (queues, schedules) = (&console.queues, &console.workflows.schedules);
         Ok(match self {
             Action::Release => unreachable!("handled above"),
-            Action::Pause => queues.set_paused(&queue, true, deadline).await.map(|()| true)?,
-            Action::Resume => queues.set_paused(&queue, false, deadline).await.map(|()| true)?,
-            Action::PauseSchedule => schedules.pause(&schedule()?, deadline).await.map(|_| true)?,
-            Action::ResumeSchedule => {
-                schedules.resume(&schedule()?, may_put, deadline).await?.map(|_| true)?
-            }
-            Action::RunSchedule => schedules.run(&schedule()?, may_put, deadline).await?.map(|_| true)?,
-            Action::RedriveAll => queues.redrive(&queue, &[], deadline).await? > 0,
-            Action::PurgeDead => queues.purge(&queue, &[ItemState::Dead], deadline).await? > 0,
-            Action::Redrive => queues.redrive(&queue, &[item()?], deadline).await? > 0,
+            Action::Pause => queues.set_paused(&queue, true, deadline).await.map(|()| 1)?,
+            Action::Resume => queues.set_paused(&queue, false, deadline).await.map(|()| 1)?,
+            Action::PauseSchedule => schedules.pause(&schedule()?, deadline).await.map(|_| 1)?,
+            Action::ResumeSchedule => schedules.resume(&schedule()?, may_put, deadline).await?.map(|_| 1)?,
+            Action::RunSchedule => schedules.run(&schedule()?, may_put, deadline).await?.map(|_| 1)?,
+            Action::RedriveAll => queues.redrive(&queue, &[], deadline).await?,
+            Action::PurgeDead => queues.purge(&queue, &[ItemState::Dead], deadline).await?,
+            Action::Redrive => queues.redrive(&queue, &[item()?], deadline).await?,
             Action::DeliverNow => {
                 let delivered = queues.reschedule(&queue, vec![item()?], Duration::ZERO, deadline).await;
-                is_changed(delivered)?
+                is_changed(delivered)?.into()
             }
-            Action::Delete => is_changed(queues.cancel(&queue, vec![item()?], false, deadline).await?)?,
+            Action::Delete => {
+                is_changed(queues.cancel(&queue, vec![item()?], false, deadline).await?)?.into()
+            }
         })
     }
 }
@@ -230,26 +256,31 @@ pub(super) async fn act(
     let frame = console.frame(tab, &viewer, "");
     let explain =
         |code, title, text: &str| respond(code, HTML, pages::failure(&frame, title, text, &back(&[])));
-    let (name, item) = (form.name.escape_debug(), form.id.escape_debug());
+    let line = AuditLine { action: Some(path), peer: peer.to_string(), ..action.audit_line(&form) };
     let identity = match console.access.may_act(&headers, action.need(), &form.name) {
         Ok(identity) => identity,
         Err(Denial::SignIn(text)) => return explain(StatusCode::UNAUTHORIZED, NOT_DONE, &text),
         Err(Denial::Forbidden(text)) => {
             if let Some(identity) = viewer.name() {
-                tracing::info!(target: AUDIT, action = path, %name, %item, identity, %peer, outcome = "ACCESS_DENIED", "an action on the console was denied");
+                AuditLine { identity: Some(identity.to_owned()), outcome: "ACCESS_DENIED", ..line }.write();
             }
             return explain(StatusCode::FORBIDDEN, NOT_DONE, &text);
         }
     };
-    let result = action.run(&console, &viewer, &form).await;
-    match result {
-        Ok(is_changed) => {
-            tracing::info!(target: AUDIT, action = path, %name, %item, identity, %peer, is_changed, outcome = "OK", "an operator has used the console");
-            redirect(&back(&[("did", if is_changed { "changed" } else { "unchanged" })]))
+    let line = AuditLine { identity: Some(identity), ..line };
+    match action.run(&console, &viewer, &form).await {
+        Ok(changed) => {
+            AuditLine { changed: Some(changed), outcome: "OK", ..line }.write();
+            redirect(&back(&[("did", if changed > 0 { "changed" } else { "unchanged" })]))
         }
         Err(error) => {
-            tracing::warn!(target: AUDIT, action = path, %name, %item, identity, %peer, %error, "an action on the console has failed");
             let (code, title, text) = error.explained();
+            let outcome = match error {
+                Failure::Denied(_) => "ACCESS_DENIED",
+                _ if title == NOT_DONE => "NOT_APPLIED",
+                _ => "OUTCOME_UNKNOWN",
+            };
+            AuditLine { outcome, error: Some(error.to_string()), ..line }.write();
             explain(code, title, &text)
         }
     }

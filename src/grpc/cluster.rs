@@ -222,7 +222,10 @@ fn cluster_event(event: &ClusterEvent) -> v1::ClusterEvent {
 }
 
 fn daemon_status(daemon: &DaemonFacts) -> v1::DaemonStatus {
-    let setting = |(key, value): &(String, String)| v1::Setting { key: key.clone(), value: bounded(value) };
+    let setting = |(key, value): &(String, String)| v1::Setting {
+        key: key.clone(),
+        value: bounded(&crate::telemetry::log::in_force(key, value)),
+    };
     v1::DaemonStatus {
         version: daemon.version.to_owned(),
         proposer_id: daemon.proposer.to_string(),

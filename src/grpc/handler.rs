@@ -28,6 +28,10 @@ pub trait UnaryRequest: ApiRequest + Name {
 
     /// Parses the request, carries it out and builds the answer.
     const HANDLER: Handler<Self, Self::Response>;
+    /// For the audit log: what the request is about, besides its names.
+    const SUBJECT: Option<fn(&Self) -> String> = None;
+    /// For the audit log: how many things the call has changed.
+    const CHANGED: fn(&Self::Response) -> Option<u64> = |_| None;
 }
 
 /// The request of a method that answers with a stream.
@@ -63,9 +67,15 @@ pub(super) fn run<'a, M: UnaryRequest>(
     request: M,
 ) -> BoxFuture<'a, Result<M::Response, Status>> {
     let (caller, method) = (call.caller, &M::METHOD);
-    let audit = method
-        .is_audited()
-        .then(|| AuditEntry::of(method, caller.identity(), call.connection.address, &request.resources()));
+    let audit = method.is_audited().then(|| {
+        AuditEntry::of(
+            method,
+            caller.identity(),
+            call.connection.address,
+            &request.resources(),
+            M::SUBJECT.map(|subject| subject(&request)),
+        )
+    });
     let (answer, shares) = match caller.permit(&request).and_then(|()| take_shares(call, &request)) {
         Err(refusal) => (future::ready(Err(refusal)).boxed(), Vec::new()),
         Ok(shares) if !method.waits => (M::HANDLER(call, request), shares),
@@ -80,7 +90,7 @@ pub(super) fn run<'a, M: UnaryRequest>(
     let audit = audit.flatten();
     let ended = answer.map(move |answer| {
         drop(shares);
-        audit.into_iter().for_each(|audit| audit.end(answer.as_ref().err()));
+        audit.into_iter().for_each(|audit| audit.end(answer.as_ref().map(M::CHANGED)));
         answer
     });
     ended.boxed()

@@ -14,6 +14,7 @@ use super::access::names::{
     ApiRequest, NamedResource, canceled, consumed, each, exported, imported, name, prefix, scheduled,
     watched, written,
 };
+use super::access::subjects;
 use super::handler::{ExchangeHandler, ExchangeRequest, Handler, StreamHandler, StreamRequest, UnaryRequest};
 use super::method::{Entrance, Method};
 use super::routes::Routes;
@@ -22,7 +23,9 @@ use super::{backup, cluster, kv, lock, queue, recovery, session};
 use crate::client::reason::Reason;
 use crate::proto::v1;
 use crate::security::access::{Need, Right, Service};
+use crate::telemetry::audit::holder;
 use crate::telemetry::calls::CallMeter;
+use crate::types::level::Level;
 
 const fn needs(service: Service, right: Right) -> Entrance {
     Entrance::Needs(Need { service, right })
@@ -67,6 +70,7 @@ pub fn calls() -> CallMeter {
 macro_rules! methods {
     ($(
         $kind:ident($path:literal, $request:ident => $response:ident, $handler:path)
+            $(logs($subject:expr $(, $changed:expr)?))?
             needs($entrance:expr, $names:expr $(, $load:expr)?) $($mark:ident)*;
     )*) => {
         /// The methods of the API.
@@ -87,7 +91,7 @@ macro_rules! methods {
                 })?
             }
 
-            methods!(@$kind $request $response $handler);
+            methods!(@$kind $request $response $handler $(, $subject $(, $changed)?)?);
         )*
 
         /// The names in an encoded request of a method.
@@ -107,11 +111,15 @@ macro_rules! methods {
             }
         }
     };
-    (@unary $request:ident $response:ident $handler:path) => {
+    (@unary $request:ident $response:ident $handler:path $(, $subject:expr $(, $changed:expr)?)?) => {
         impl UnaryRequest for v1::$request {
             type Response = v1::$response;
             const HANDLER: Handler<Self, Self::Response> =
                 |call, request| Box::pin($handler(call, request));
+            $(
+                const SUBJECT: Option<fn(&Self) -> String> = Some($subject);
+                $(const CHANGED: fn(&Self::Response) -> Option<u64> = $changed;)?
+            )?
         }
     };
     (@stream $request:ident $response:ident $handler:path) => {
@@ -139,7 +147,8 @@ macro_rules! methods {
     (@received $request:ident) => { v1::$request };
 }
 
-// For each method: its kind, path, request, answer and handler; then the right that a call needs, and the
+// For each method: its kind, path, request, answer and handler; what the audit log says of request and answer;
+// then the right that a call needs, and the
 // locks, queues and keys that the request names, and its load if that is unusual. `Method` explains the marks at the end.
 methods! {
     unary("LockService/Acquire", AcquireRequest => AcquireResponse, lock::acquire::acquire)
@@ -165,6 +174,7 @@ methods! {
     unary("LockService/CheckToken", CheckTokenRequest => CheckTokenResponse, lock::token::check_token)
         needs(READ_LOCK, |r| name(&r.name));
     unary("LockService/ForceRelease", ForceReleaseRequest => ForceReleaseResponse, lock::token::force_release)
+        logs(|r| holder(r.fencing_token), |_| Some(1))
         needs(FORCE_LOCK, |r| name(&r.name)) repeatable;
 
     unary("QueueService/Put", PutRequest => PutResponse, queue::put::put)
@@ -193,10 +203,13 @@ methods! {
     unary("QueueService/Reschedule", RescheduleRequest => RescheduleResponse, queue::items::reschedule)
         needs(USE_QUEUE, |r| name(&r.queue)) repeatable;
     unary("QueueService/Cancel", CancelRequest => CancelResponse, queue::items::cancel)
+        logs(subjects::cancel, subjects::cancelled)
         needs(USE_QUEUE, |r| canceled(&r.queue, r.even_if_leased)) repeatable may_force;
     unary("QueueService/Redrive", RedriveRequest => RedriveResponse, queue::items::redrive)
+        logs(subjects::redrive, |a| Some(a.redriven))
         needs(FORCE_QUEUE, |r| name(&r.queue));
     unary("QueueService/Purge", PurgeRequest => PurgeResponse, queue::items::purge)
+        logs(subjects::purge, |a| Some(a.purged))
         needs(FORCE_QUEUE, |r| name(&r.queue));
     unary("QueueService/GetQueue", GetQueueRequest => GetQueueResponse, queue::manage::get_queue)
         needs(READ_QUEUE, |r| name(&r.queue));
@@ -204,15 +217,18 @@ methods! {
         needs(READ_QUEUE, |r| prefix(&r.prefix), |r| page(r.page_size));
     unary("QueueService/ConfigureQueue", ConfigureQueueRequest => ConfigureQueueResponse,
         queue::manage::configure_queue)
+        logs(subjects::configure)
         needs(MANAGE_QUEUE, |r| name(&r.queue));
     unary("QueueService/PauseQueue", PauseQueueRequest => PauseQueueResponse, queue::manage::pause_queue)
         needs(MANAGE_QUEUE, |r| name(&r.queue)) repeatable;
     unary("QueueService/ResumeQueue", ResumeQueueRequest => ResumeQueueResponse, queue::manage::resume_queue)
         needs(MANAGE_QUEUE, |r| name(&r.queue)) repeatable;
     unary("QueueService/DeleteQueue", DeleteQueueRequest => DeleteQueueResponse, queue::manage::delete_queue)
+        logs(|_| "its settings and all items".to_owned(), |a| Some(a.items))
         needs(FORCE_QUEUE, |r| name(&r.queue));
 
     unary("ScheduleService/PutSchedule", PutScheduleRequest => PutScheduleResponse, queue::schedule::put)
+        logs(subjects::schedule)
         needs(MANAGE_QUEUE, |r| scheduled(&r.name, &r.queue)) repeatable;
     unary("ScheduleService/GetSchedule", GetScheduleRequest => GetScheduleResponse, queue::schedule::get)
         needs(READ_QUEUE, |r| name(&r.name));
@@ -252,27 +268,34 @@ methods! {
         needs(READ_CLUSTER, |_| vec![]);
     unary("ClusterService/BootstrapCluster", BootstrapClusterRequest => BootstrapClusterResponse,
         cluster::bootstrap_cluster)
+        logs(|_| "the wait of a new cluster".to_owned(), |a| Some(a.ended_wait.into()))
         needs(MANAGE_CLUSTER, |_| vec![]) repeatable;
     unary("ClusterService/UpgradeCluster", UpgradeClusterRequest => UpgradeClusterResponse,
         cluster::upgrade_cluster)
+        logs(|_| format!("level {}", Level::LATEST), |a| Some((a.level != a.previous_level).into()))
         needs(MANAGE_CLUSTER, |_| vec![]) repeatable;
     unary("ClusterService/ResizeCluster", ResizeClusterRequest => ResizeClusterResponse,
         cluster::resize_cluster)
+        logs(subjects::resize)
         needs(MANAGE_CLUSTER, |_| vec![]) repeatable;
     unary("ClusterService/GetRecovery", GetRecoveryRequest => GetRecoveryResponse, recovery::get_recovery)
         needs(MANAGE_CLUSTER, |_| vec![]) repeatable;
     unary("ClusterService/RecoverCluster", RecoverClusterRequest => RecoverClusterResponse,
         recovery::recover_cluster)
+        logs(|r| format!("plan {:?}", r.plan_id), |a| Some(a.begun.into()))
         needs(MANAGE_CLUSTER, |_| vec![]) repeatable;
     unary("ClusterService/EndRecoveryWait", EndRecoveryWaitRequest => EndRecoveryWaitResponse,
         recovery::end_recovery_wait)
+        logs(|r| format!("wait {:?}", r.wait_id), |a| Some(a.ended_wait.into()))
         needs(MANAGE_CLUSTER, |_| vec![]) repeatable;
     unary("ClusterService/LowerTtlMax", LowerTtlMaxRequest => LowerTtlMaxResponse, recovery::lower_ttl_max)
+        logs(|_| "the highest locks.ttl_max".to_owned(), |a| Some((a.ttl_max != a.previous_ttl_max).into()))
         needs(MANAGE_CLUSTER, |_| vec![]) repeatable;
 
     stream("BackupService/Export", ExportRequest => ExportResponse, backup::export::export)
         needs(READ_CLUSTER, exported);
     unary("BackupService/Import", ImportRequest => ImportResponse, backup::import::import)
+        logs(subjects::import, |a| Some(a.stored))
         needs(MANAGE_CLUSTER, |r| r.records.iter().flat_map(imported).collect(), |r| values(r.records.len()))
         large repeatable;
 

@@ -60,6 +60,9 @@ static TRACED: AtomicBool = AtomicBool::new(false);
 /// Set once at startup.
 static REPLACE_FILTER: OnceLock<Box<dyn Fn(EnvFilter) + Send + Sync>> = OnceLock::new();
 
+/// The filter, if it is not the first one.
+static CHANGED_FILTER: parking_lot::Mutex<Option<String>> = parking_lot::Mutex::new(None);
+
 /// Why logs or traces could not be set up.
 #[derive(Debug, thiserror::Error)]
 pub enum TelemetryError {
@@ -148,9 +151,18 @@ pub fn init(log: &LogConfig, traces: &TracingConfig, instance: &str) -> Result<T
 /// # Errors
 /// The filter is invalid.
 pub fn set_filter(filter: &str) -> Result<(), ParseError> {
-    let filter = filter_of(filter)?;
+    let (text, filter) = (filter, filter_of(filter)?);
+    let is_audited = audit_level(&with_audit(with_level(text))).1 >= LevelFilter::INFO;
+    let end = if is_audited { "" } else { "; this turns the audit log off" };
+    tracing::info!(target: AUDIT, what = text, outcome = "OK", "log.filter{end}");
+    *CHANGED_FILTER.lock() = Some(text.to_owned());
     REPLACE_FILTER.get().into_iter().zip([filter]).for_each(|(replace, filter)| replace(filter));
     Ok(())
+}
+
+/// The present value of a setting that had the value `first` at the start.
+pub fn in_force(setting: &str, first: &str) -> String {
+    CHANGED_FILTER.lock().clone().filter(|_| setting == "log.filter").unwrap_or_else(|| first.to_owned())
 }
 
 fn filter_of(filter: &str) -> Result<EnvFilter, ParseError> {
@@ -176,14 +188,24 @@ fn with_level(filter: &str) -> String {
     }
 }
 
-/// Keeps the audit log under a level of `warn` or `error`, unless the filter says something about it.
+/// Keeps the audit log under a level of `warn` or `error`, unless the filter names it.
 fn with_audit(filter: String) -> String {
-    let level = filter.rsplit(',').find_map(|directive| directive.parse::<LevelFilter>().ok());
-    let is_named = |directive: &str| AUDIT.starts_with(directive.split('=').next().unwrap_or_default());
-    match matches!(level, Some(LevelFilter::WARN | LevelFilter::ERROR)) && !filter.split(',').any(is_named) {
-        true => format!("{filter},{AUDIT}=info"),
-        false => filter,
+    match audit_level(&filter) {
+        (target, LevelFilter::WARN | LevelFilter::ERROR) if target != AUDIT => {
+            format!("{filter},{AUDIT}=info")
+        }
+        _ => filter,
     }
+}
+
+/// The directive that applies to the audit log: the last one with the longest target.
+fn audit_level(filter: &str) -> (&str, LevelFilter) {
+    let directives = filter.split(',').filter_map(|directive| match directive.split_once('=') {
+        Some((target, level)) => Some((target, level.parse().ok()?)),
+        None => Some(directive.parse().map_or((directive, LevelFilter::TRACE), |level| ("", level))),
+    });
+    let matching = directives.filter(|(target, _)| AUDIT.starts_with(target));
+    matching.max_by_key(|(target, _)| target.len()).unwrap_or(("", LevelFilter::OFF))
 }
 
 fn provider(
@@ -374,7 +396,7 @@ mod tests {
 
     #[test]
     fn audit_log_is_not_silenced_by_accident() {
-        for filter in ["warn", "error,majorityd::lock=debug"] {
+        for filter in ["warn", "error,majorityd::lock=debug", "info,majorityd=warn"] {
             assert_eq!(with_audit(filter.into()), format!("{filter},majorityd::audit=info"));
         }
         for filter in ["off", "debug", "warn,majorityd=debug", "warn,majorityd::audit=off"] {

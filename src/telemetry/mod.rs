@@ -4,6 +4,7 @@
 //! does. `console::metrics` publishes them.
 
 pub mod access;
+pub mod audit;
 pub mod calls;
 pub mod collector;
 pub use majorityd_engine::counters;

@@ -77,7 +77,10 @@ async fn audit_log_has_forced_calls_and_on_request_all_leases() {
     force(&first);
     logged(&["ForceRelease", "TOKEN_NOT_HELD"]).await;
     ask(&daemon, &["queue", "purge", "mail", "--state", "ready", "--yes"]);
-    logged(&["Purge", "\"name\":\"mail\""]).await;
+    logged(&["Purge", "\"name\":\"mail\"", "all ready items"]).await;
+    ask(&daemon, &["queue", "put", "mail", "x", "--id", "to-ann"]);
+    ask(&daemon, &["queue", "cancel", "mail", "to-ann"]);
+    logged(&["Cancel", "to-ann", "\"changed\":1"]).await;
     assert!(!daemon.log().contains("\"owner\""), "leases are not logged by default");
 
     let text = config(&addresses(&servers));

@@ -50,7 +50,11 @@ pub fn to_proto(length: Duration) -> prost_types::Duration {
 
 /// Converts a duration from the API. A missing, negative or malformed one is zero.
 pub fn from_proto(length: Option<prost_types::Duration>) -> Duration {
-    length.and_then(|length| Duration::try_from(length).ok()).unwrap_or_default()
+    // prost negates a negative one for its error, which can overflow.
+    length
+        .filter(|length| length.seconds >= 0)
+        .and_then(|length| Duration::try_from(length).ok())
+        .unwrap_or_default()
 }
 
 /// Converts the error of one item in a batch answer to the error of a call. Keeps its reason and

@@ -38,7 +38,7 @@ pub(in crate::console) fn cluster(
             details #settings {
                 summary { "Settings" }
                 div.scroll { table { tbody { @for (name, value) in &daemon.settings {
-                    tr { td { (name) } td { code { (value) } } }
+                    tr { td { (name) } td { code { (crate::telemetry::log::in_force(name, value)) } } }
                 } } } }
             }
             p.note { a href="metrics" { "/metrics" } " " a href="readyz" { "/readyz" } " " a href="livez" { "/livez" } }

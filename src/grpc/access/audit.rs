@@ -1,6 +1,5 @@
-//! [`AuditEntry`]: the line in the log for a call that needs the permission `force` or `admin`.
-//!
-//! Of the request it has only the names. The rest may be secret.
+//! [`AuditEntry`]: the line in the log for a call that needs the permission `force` or `admin`, cancels items, or has
+//! an unknown credential.
 
 use std::net::SocketAddr;
 
@@ -10,67 +9,73 @@ use super::names::NamedResource;
 use crate::client::reason::Reason;
 use crate::grpc::method::Method;
 use crate::grpc::status;
-use crate::runtime::AUDIT;
+use crate::runtime::system;
 use crate::security::access::AccessScope;
+use crate::telemetry::audit::{AuditLine, LineLimit};
+
+/// For cancels that need no `force`. Some programs cancel most of their items.
+static CANCELS: LineLimit = LineLimit::new(600);
+static STRANGERS: LineLimit = LineLimit::new(10);
 
 /// A call in flight. Dropping this writes the line.
-pub(in crate::grpc) struct AuditEntry {
-    method: &'static str,
-    identity: Option<String>,
-    peer: Option<SocketAddr>,
-    /// The first name, and the last one if there are several.
-    names: [Option<String>; 2],
-    count: usize,
-    outcome: &'static str,
-}
+pub(in crate::grpc) struct AuditEntry(Box<AuditLine>);
 
 impl AuditEntry {
-    /// `None` if the call needs neither permission.
+    /// `None` if the call gets no line.
     pub(in crate::grpc) fn of(
         method: &Method,
         identity: Option<&str>,
         peer: Option<SocketAddr>,
         resources: &[NamedResource<'_>],
+        what: Option<String>,
     ) -> Option<Self> {
         let mut needs = method.need().into_iter().chain(resources.iter().filter_map(|named| named.need));
-        let name = |named: &NamedResource<'_>| {
-            let (AccessScope::Name(name) | AccessScope::Prefix(name)) = named.scope;
-            status::bounded(name)
+        let skipped = match needs.any(|need| need.right.is_audited()) {
+            true => 0,
+            false => method.may_force.then(|| CANCELS.admit(system::clock().now()))??,
         };
-        let (first, last) = (resources.first().map(name), resources.last().map(name));
-        let last = last.filter(|last| first.as_ref() != Some(last));
-        needs.any(|need| need.right.is_audited()).then(|| Self {
-            method: method.path.rsplit('/').next().unwrap_or_default(),
+        let mut names = resources.iter().map(|named| {
+            let (AccessScope::Name(name) | AccessScope::Prefix(name)) = named.scope;
+            name
+        });
+        let (first, last) = (names.next(), names.clone().next_back());
+        let last = last.filter(|_| names.any(|name| Some(name) != first));
+        Some(Self(Box::new(AuditLine {
             identity: identity.map(str::to_owned),
-            peer,
-            names: [first, last],
-            count: resources.len(),
-            // A change goes on if its caller goes away.
-            outcome: Reason::OutcomeUnknown.as_str(),
-        })
+            name: first.map(status::bounded),
+            last: last.map(|last| (status::bounded(last), resources.len())),
+            what,
+            ..line(method, peer, skipped)
+        })))
     }
 
-    /// The call has ended, with this error if there is one.
-    pub(in crate::grpc) fn end(mut self, error: Option<&Status>) {
-        self.outcome =
-            error.map_or("OK", |error| status::reason_of(error).unwrap_or(Reason::InternalError).as_str());
+    /// For any call with a credential that the rules don't know.
+    pub(super) fn of_stranger(method: &Method, peer: Option<SocketAddr>) -> Option<Self> {
+        Some(Self(Box::new(line(method, peer, STRANGERS.admit(system::clock().now())?))))
+    }
+
+    /// The call has ended, and may say how many things it has changed.
+    pub(in crate::grpc) fn end(mut self, result: Result<Option<u64>, &Status>) {
+        (self.0.outcome, self.0.changed) = match result {
+            Ok(changed) => ("OK", changed),
+            Err(error) => (status::reason_of(error).unwrap_or(Reason::InternalError).as_str(), None),
+        };
+    }
+}
+
+fn line(method: &Method, peer: Option<SocketAddr>, skipped: u64) -> AuditLine {
+    AuditLine {
+        method: method.path.rsplit('/').next().unwrap_or_default(),
+        peer: peer.map_or("local".to_owned(), |peer| peer.to_string()),
+        skipped,
+        // A change goes on if its caller goes away.
+        outcome: Reason::OutcomeUnknown.as_str(),
+        ..AuditLine::default()
     }
 }
 
 impl Drop for AuditEntry {
     fn drop(&mut self) {
-        let [name, last_name] = self.names.each_ref().map(Option::as_deref);
-        tracing::info!(
-            target: AUDIT,
-            parent: None,
-            method = self.method,
-            identity = self.identity.as_deref(),
-            peer = self.peer.map_or("local".to_owned(), |peer| peer.to_string()),
-            name,
-            last_name,
-            names = last_name.map(|_| self.count),
-            outcome = self.outcome,
-            "call"
-        );
+        self.0.write();
     }
 }

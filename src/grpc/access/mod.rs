@@ -10,6 +10,7 @@
 pub(super) mod audit;
 pub mod load;
 pub mod names;
+pub(super) mod subjects;
 mod trace_fields;
 
 use std::fmt;
@@ -92,19 +93,19 @@ impl Gate {
     ) -> Result<ApiCaller, Status> {
         let caller = self.authenticate(request, method).map_err(|reason| {
             let refusal = self.refuse(&reason);
-            if let (NotAdmitted::Refused(Refusal::Denied { identity, .. }), Some(method)) = (&reason, method)
-            {
-                let meter = self.calls.identities.of(identity);
-                meter.calls.inc();
-                meter.denied.inc();
-                let peer = request
-                    .extensions()
-                    .get::<Arc<ConnectionInfo>>()
-                    .and_then(|connection| connection.address);
-                AuditEntry::of(method, Some(identity), peer, &[])
-                    .into_iter()
-                    .for_each(|audit| audit.end(Some(&refusal)));
-            }
+            let connection = request.extensions().get::<Arc<ConnectionInfo>>();
+            let peer = connection.and_then(|connection| connection.address);
+            let audit = method.and_then(|method| match &reason {
+                NotAdmitted::Refused(Refusal::Denied { identity, .. }) => {
+                    let meter = self.calls.identities.of(identity);
+                    meter.calls.inc();
+                    meter.denied.inc();
+                    AuditEntry::of(method, Some(identity), peer, &[], None)
+                }
+                NotAdmitted::Refused(Refusal::NoCredentials) | NotAdmitted::NoSuchMethod => None,
+                NotAdmitted::Refused(_) => AuditEntry::of_stranger(method, peer),
+            });
+            audit.into_iter().for_each(|audit| audit.end(Err(&refusal)));
             refusal
         });
         request.headers_mut().remove(header::AUTHORIZATION);

@@ -86,12 +86,13 @@ impl<R: io::Read> LineReader<R> {
             if line.starts_with(GZIP_START) {
                 return Err("stdin is compressed. Unpack it first: gzip -dc".to_owned());
             }
-            if is_utf16(&line) {
+            if is_utf16(&line) || has_utf16_line_end(&line, self.input.buffer()) {
                 return Err("stdin is UTF-16 text. Convert it first: iconv -f UTF-16 -t UTF-8".to_owned());
             }
-            if line.starts_with(text::BYTE_ORDER_MARK) {
-                line.drain(..text::BYTE_ORDER_MARK.len());
-            }
+        }
+        // Each of several joined files may begin with one.
+        if line.starts_with(text::BYTE_ORDER_MARK) {
+            line.drain(..text::BYTE_ORDER_MARK.len());
         }
         Ok(line)
     }
@@ -107,6 +108,15 @@ fn is_utf16(line: &[u8]) -> bool {
     let has_zeros_at = |parity| line.iter().enumerate().all(|(at, byte)| (*byte == 0) == (at % 2 == parity));
     UTF_16_MARKS.iter().any(|mark| line.starts_with(mark))
         || line.len() > 1 && (has_zeros_at(0) || has_zeros_at(1))
+}
+
+/// In other scripts, only the line ends have zeros. An earlier end of the `first` line may be half of a letter.
+fn has_utf16_line_end(first: &[u8], rest: &[u8]) -> bool {
+    let start = [first, b"\n", &rest[..rest.len().min(4_096)]].concat();
+    let count = |end: &[u8]| start.chunks_exact(2).filter(|unit| *unit == end).count();
+    let ends = count(b"\n\0").max(count(b"\0\n"));
+    // In binary lines, few ends are beside a zero.
+    ends > 0 && 3 * ends >= start.iter().filter(|byte| **byte == b'\n').count()
 }
 
 fn is_line_end(byte: &u8) -> bool {
@@ -147,5 +157,18 @@ mod tests {
         let mut reader = LineReader::new(&b"a\r\nb\r"[..], 3);
         assert_eq!(reader.next_line(), Ok(Some(b"a".to_vec())));
         assert!(!reader.has_buffered_line(), "an LF after a CR is no empty line");
+    }
+
+    #[test]
+    fn utf16_is_refused_in_any_script() {
+        for text in ["привет\nмир\n", "上海\r\n北京"] {
+            for order in [u16::to_le_bytes, u16::to_be_bytes] {
+                let bytes: Vec<u8> = text.encode_utf16().flat_map(order).collect();
+                assert!(
+                    LineReader::new(&bytes[..], 100).next_line().unwrap_err().contains("UTF-16"),
+                    "{text}"
+                );
+            }
+        }
     }
 }

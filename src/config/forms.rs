@@ -72,3 +72,39 @@ pub(super) mod duration_text {
         humantime::parse_duration(&text).map_err(|_| de::Error::custom(rule))
     }
 }
+
+/// Reads a number of bytes, which may have a unit as in Kubernetes: `256Mi`, `256MiB`, `256M` or `256MB`.
+pub(super) fn byte_size<'de, D: serde::Deserializer<'de>>(deserializer: D) -> Result<usize, D::Error> {
+    let text = <String as serde::Deserialize>::deserialize(deserializer)?;
+    let rule = "must be a whole number of bytes, or a size such as 256MiB or 256MB";
+    bytes_in(&text).ok_or_else(|| serde::de::Error::custom(rule))
+}
+
+fn bytes_in(text: &str) -> Option<usize> {
+    let text = text.trim().to_ascii_lowercase();
+    let (number, unit) = text.split_at(text.find(char::is_alphabetic).unwrap_or(text.len()));
+    let factor: usize = match unit.strip_suffix('b').unwrap_or(unit) {
+        "" => 1,
+        "k" => 1_000,
+        "m" => 1_000_000,
+        "g" => 1_000_000_000,
+        "ki" => 1 << 10,
+        "mi" => 1 << 20,
+        "gi" => 1 << 30,
+        _ => return None,
+    };
+    factor.checked_mul(number.trim().parse().ok()?)
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn sizes_may_have_a_unit() {
+        let sizes =
+            ["7", "256Mi", "256 MB", "1GiB", "Mi", "-1", "1x", "99999999999999G"].map(super::bytes_in);
+        assert_eq!(
+            sizes,
+            [Some(7), Some(256 << 20), Some(256_000_000), Some(1 << 30), None, None, None, None]
+        );
+    }
+}

@@ -271,6 +271,7 @@ sections! {
         /// Largest payload, in bytes.
         /// Every put sends the payload to every server, and a server is busy while it processes it. gRPC
         /// clients reject responses above 4 MiB by default.
+        #[serde(deserialize_with = "super::forms::byte_size")]
         payload_bytes_max: usize = limits::PAYLOAD_BYTES_MAX, BYTES;
         /// How often a waiting consumer polls, in case a notification was lost.
         #[serde(with = "duration_text")]
@@ -289,6 +290,7 @@ sections! {
         /// Largest value, in bytes.
         /// Every write sends the value to every server, and a server is busy while it processes it. gRPC
         /// clients reject responses above 4 MiB by default.
+        #[serde(deserialize_with = "super::forms::byte_size")]
         value_bytes_max: usize = limits::VALUE_BYTES_MAX, BYTES;
         /// How often a watch of a key polls; of a prefix, six times as long.
         #[serde(with = "duration_text")]
@@ -300,6 +302,7 @@ sections! {
         /// [Sizes caches and buffers](../guides/operations.md#memory-of-a-daemon). 0 takes the limit of the daemon's cgroup.
         /// That is, for example, the limit of its container. Without one, and above 2 GiB, all limits are at
         /// their highest.
+        #[serde(deserialize_with = "super::forms::byte_size")]
         bytes_max: usize = 0, &*format!("0, or from {}", MemoryBudget::MIN);
     }
 

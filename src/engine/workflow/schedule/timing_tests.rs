@@ -159,6 +159,7 @@ fn refusal_has_the_reason_and_a_spelling() {
         ("0, 3 * * *", r#""0," in its minute, but a list can't have an empty entry"#),
         ("", "five fields (minute, hour, day, month and weekday), not 0"),
         ("* * * *", "not 4: for 3:00 each day"),
+        ("0, 30 3 * * *", r#"write "0,30 3 * * *""#),
         ("0 0 3 * * *", r#"not 6: without seconds or year, write "0 3 * * *""#),
         ("0 0 3 ? * MON 2027", r#"not 7: without seconds or year, write "0 3 ? * MON""#),
         ("0 3 * * * 2027", r#"without the rest, write "0 3 * * *""#),

@@ -50,7 +50,8 @@ async fn put(caller: &Caller, queue: &QueueName, count: usize) {
 
 async fn reserve(caller: &Caller, queue: &QueueName, max_items: usize) -> Vec<Reserved> {
     let wait = Duration::from_millis(50);
-    let request = ReserveRequest { queue: queue.clone(), max_items, lease_ttl: Some(LEASE), wait };
+    let request =
+        ReserveRequest { queue: queue.clone(), max_items, lease_ttl: Some(LEASE), wait, consumer: None };
     let deadline = caller.now() + CALL;
     caller.call(|queues| async move { queues.reserve(request, deadline).await }).await.unwrap().unwrap()
 }

@@ -446,7 +446,9 @@ mod tests {
     }
 
     /// Text fields of requests that are not the name of a lock, queue or key, nor a prefix of names.
-    const NOT_NAMES: [&str; 19] = [
+    const NOT_NAMES: [&str; 21] = [
+        "consumer",
+        "details",
         "plan_id",
         "wait_id",
         "cron",

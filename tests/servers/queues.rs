@@ -324,6 +324,8 @@ async fn items_can_die_be_redriven_purged_and_deleted() {
                 delay: Some(NO_WAIT),
                 reason: "it can't be".into(),
                 without_attempt: false,
+                is_dead: false,
+                details: None,
             };
             assert_eq!(other.nack(&queue, nack).await.unwrap().unwrap(), Settled::Buried);
             buried.push(leased.id);
@@ -446,6 +448,8 @@ async fn put_wakes_consumer_at_another_daemon() {
                 delay: Some(NO_WAIT),
                 reason: String::new(),
                 without_attempt: false,
+                is_dead: false,
+                details: None,
             };
             assert_eq!(producer.nack(&queue, nack).await.unwrap().unwrap(), Settled::Done);
         }

@@ -79,4 +79,6 @@ pub use security::{Bearer, ClientCertificate, Security};
 pub use session::Session;
 pub use then::Then;
 pub use update::request_id;
-pub use work::{Refused, Settlement, WorkEvent, WorkOptions};
+pub use work::{
+    Refused, Settlement, Verdict, WorkContext, WorkEvent, WorkOptions, WorkerBuilder, consumer_name,
+};

@@ -112,6 +112,14 @@ impl fmt::Debug for Bearer {
 }
 
 impl Bearer {
+    /// The text without this token.
+    pub(super) fn blank_in(&self, text: String) -> String {
+        match self.0.read().as_ref().and_then(|header| header.to_str().ok()?.strip_prefix("Bearer ")) {
+            Some(token) => text.replace(token, "[token]"),
+            None => text,
+        }
+    }
+
     /// Replaces the token, for all calls from now on.
     pub(super) fn set(&self, token: &str) -> Result<(), ClientError> {
         let value = header(token)?;

@@ -85,6 +85,7 @@ impl Unwanted {
                     delay: Some(to_proto(Duration::ZERO)),
                     reason: "the client did not wait for the item".to_owned(),
                     without_attempt: true,
+                    ..Default::default()
                 };
                 Some(Call::Nack(v1::NackRequest { queue, items: items.into_iter().map(nack).collect() }))
             }

@@ -32,7 +32,7 @@ use majorityd_command::reaper;
 use majorityd_command::signals::{Signals, is_request_to_end, send_signal};
 use majorityd_command::watchdog::WatchedCommand;
 use rustix::process::{Pid, Signal, WaitId, WaitIdOptions};
-use tokio::process::{Child, ChildStdin, Command};
+use tokio::process::{Child, ChildStderr, ChildStdin, Command};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::watch;
 
@@ -126,6 +126,11 @@ impl LeasedCommand {
     /// The command's standard input, if it is a pipe.
     pub fn take_stdin(&mut self) -> Option<ChildStdin> {
         self.child.stdin.take()
+    }
+
+    /// The same for its standard error.
+    pub fn take_stderr(&mut self) -> Option<ChildStderr> {
+        self.child.stderr.take()
     }
 
     /// Lends the terminal to the command, unless other programs may need it. A command without the

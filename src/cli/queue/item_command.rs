@@ -7,13 +7,14 @@ use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::collections::BTreeSet;
 use std::ffi::{OsStr, OsString};
-use std::io;
+use std::io::{self, IsTerminal as _};
 use std::os::unix::process::ExitStatusExt as _;
+use std::pin::pin;
 use std::process::{ExitStatus, Stdio};
 use std::time::Duration;
 
 use futures::FutureExt as _;
-use futures::future::abortable;
+use futures::future::{Either, OptionFuture, abortable, select};
 use majorityd_command::exit_code::{EXIT_FAILURE, EXIT_LOST, EXIT_NO_COMMAND, EXIT_NOT_EXECUTABLE, EXIT_OK};
 use majorityd_command::failure::{self, exit_code};
 use majorityd_command::message::say;
@@ -26,10 +27,11 @@ use tonic::{Code, Status};
 
 use super::core::ask;
 use super::show::{effect_notes, removal_text};
+use super::stderr_tail::StderrTail;
 use super::then::{FILE_VARIABLE, ThenFile};
 use crate::cli::leased_command::start::{self, StartProblem};
 use crate::cli::leased_command::{End, LeasedCommand, status_code};
-use crate::client::{Client, LeaseState, QueueStub, Refused, Settlement};
+use crate::client::{Client, LeaseState, QueueStub, Refused, Settlement, Verdict};
 use crate::proto::v1;
 use crate::runtime::{Runtime, system};
 
@@ -44,11 +46,43 @@ pub(super) const COMES_AGAIN: &str = "comes again if it has attempts left, and i
 /// The names of all environment variables for attributes start with this.
 const ATTRIBUTE_PREFIX: &str = "MAJORITYD_ATTRIBUTE_";
 
+/// A command that is over its time limit gets this long between SIGTERM and SIGKILL.
+const KILL_AFTER: Duration = Duration::from_secs(5);
+/// As that of `timeout`.
+const EXIT_TIMED_OUT: u8 = 124;
+
+/// The flags for commands that fail, hang or are stopped.
+#[derive(Debug, clap::Args)]
+pub(super) struct CommandRules {
+    /// End COMMAND after this time: SIGTERM, and SIGKILL 5 s later. That counts as an attempt
+    #[arg(long, value_name = "DURATION", value_parser = parse_timeout)]
+    timeout: Option<Duration>,
+    /// Exit code of COMMAND that makes its item dead at once (repeatable)
+    #[arg(long, value_name = "CODE", value_parser = clap::value_parser!(i32).range(1..=255))]
+    dead_exit_code: Vec<i32>,
+    /// Send SIGTERM to running commands when the worker is stopped. Those that then fail use no attempt
+    #[arg(long)]
+    signal_at_stop: bool,
+    /// Don't store the end of stderr with an item that has failed; all readers of the queue could see it
+    #[arg(long)]
+    no_details: bool,
+}
+
+fn parse_timeout(text: &str) -> Result<Duration, String> {
+    let timeout = humantime::parse_duration(text).map_err(|error| error.to_string())?;
+    if timeout.is_zero() {
+        Err("must be more than zero; leave it out for no limit".to_owned())
+    } else {
+        Ok(timeout)
+    }
+}
+
 /// State that the handlers of all items share. They run in one task.
 pub(super) struct Commands {
     queue: String,
     /// The command and its arguments.
     words: Vec<OsString>,
+    rules: CommandRules,
     pub(super) runtime: Runtime,
     /// The client of the worker.
     client: Client,
@@ -57,6 +91,8 @@ pub(super) struct Commands {
     /// Tells the worker to take no more items.
     pub(super) stop: Notify,
     is_stopping: Cell<bool>,
+    /// The worker has signalled its commands because it stops, so their failures are not their fault.
+    has_interrupted: Cell<bool>,
     /// Some command was started.
     has_run: Cell<bool>,
     /// The exit code if the command can't be run.
@@ -66,10 +102,12 @@ pub(super) struct Commands {
 }
 
 impl Commands {
-    pub(super) fn new(queue: String, words: Vec<OsString>, client: Client) -> Self {
+    pub(super) fn new(queue: String, words: Vec<OsString>, rules: CommandRules, client: Client) -> Self {
         Self {
             queue,
             words,
+            rules,
+            has_interrupted: Cell::new(false),
             runtime: system::runtime(),
             client,
             groups: RefCell::default(),
@@ -99,6 +137,15 @@ impl Commands {
     pub(super) fn stop(&self) {
         self.is_stopping.set(true);
         self.stop.notify_one();
+        if self.rules.signal_at_stop {
+            self.interrupt(Signal::TERM);
+        }
+    }
+
+    /// Ends all running commands.
+    pub(super) fn interrupt(&self, signal: Signal) {
+        self.has_interrupted.set(true);
+        self.signal(signal);
     }
 
     /// Sends a signal to all running commands.
@@ -113,37 +160,69 @@ impl Commands {
         &self,
         mut item: v1::ReservedItem,
         lease: watch::Receiver<LeaseState>,
-    ) -> Settlement {
+    ) -> Verdict {
         let then = ThenFile::new(&*self.runtime.entropy);
         let mut command = match self.start(&item, &then, lease).await {
             Ok(command) => command,
-            Err(settlement) => return settlement,
+            Err(settlement) => return settlement.into(),
         };
         let payload = std::mem::take(&mut item.payload);
         let (feeding, feeder) = abortable(feed(command.take_stdin(), payload));
         self.runtime.spawner.spawn(Box::pin(feeding.map(|_| ())));
         let group = command.group().as_raw_pid();
         self.groups.borrow_mut().insert(group);
-        let subject = format!("the lease of the item {:?}", item.id);
-        let ended = command.wait(None, &subject).await;
+        let tail = command.take_stderr().and_then(|stderr| StderrTail::start(stderr).ok());
+        let (ended, timed_out) = self.wait(command, &item.id).await;
         self.groups.borrow_mut().remove(&group);
         feeder.abort();
-        match ended {
-            Ok(End::LeaseLost) => {
+        let was_interrupted = self.has_interrupted.get();
+        let details = OptionFuture::from(tail.map(|tail| tail.end(&self.runtime))).await.unwrap_or_default();
+        let mut is_dead = false;
+        let settlement = match (ended, timed_out) {
+            (Ok(End::LeaseLost), _) => {
                 let id = &item.id;
                 let now = self.whereabouts(id).await;
                 say(format!("the command for {id:?} was ended with its lease: {now}"));
                 self.last.set(EXIT_LOST);
                 Settlement::Expire
             }
-            Ok(End::Exited(status)) => {
+            (_, Some(timeout)) => {
+                self.last.set(EXIT_TIMED_OUT);
+                failed(&item.id, format!("timed out after {} s", timeout.as_secs_f64()))
+            }
+            (Ok(End::Exited(status)), None) => {
                 self.last.set(status_code(status));
+                is_dead = status.code().is_some_and(|code| self.rules.dead_exit_code.contains(&code));
                 match status.success() {
                     true => self.finish(&item, &then).await,
+                    false if was_interrupted && !is_dead => {
+                        Settlement::Return(Refused { reason: describe(status), delay: Some(Duration::ZERO) })
+                    }
                     false => failed(&item.id, describe(status)),
                 }
             }
-            Err(error) => failed(&item.id, format!("unknown exit status: {error}")),
+            (Err(error), None) => failed(&item.id, format!("unknown exit status: {error}")),
+        };
+        let mut verdict = Verdict::from(settlement).with_details(details);
+        verdict.is_dead = is_dead;
+        verdict
+    }
+
+    /// Waits for the end of a command. Also returns the time limit if that has ended it.
+    async fn wait(&self, command: LeasedCommand, id: &str) -> (io::Result<End>, Option<Duration>) {
+        let (group, subject) = (command.group(), format!("the lease of the item {id:?}"));
+        let mut ended = pin!(command.wait(None, &subject));
+        let Some(timeout) = self.rules.timeout else { return (ended.await, None) };
+        if let Either::Left((ended, _)) = select(&mut ended, self.runtime.sleep(timeout)).await {
+            return (ended, None);
+        }
+        [Signal::TERM, Signal::CONT].into_iter().for_each(|signal| send_signal(group, signal));
+        let first = select(ended, self.runtime.sleep(KILL_AFTER)).await;
+        // Also if the command has ended: its children must not run beside the next attempt.
+        send_signal(group, Signal::KILL);
+        match first {
+            Either::Left((ended, _)) => (ended, Some(timeout)),
+            Either::Right(((), ended)) => (ended.await, Some(timeout)),
         }
     }
 
@@ -255,6 +334,10 @@ impl Commands {
 
     fn configure(&self, command: &mut Command, item: &v1::ReservedItem, then: &ThenFile) {
         command.stdin(Stdio::piped());
+        // Programs behave differently without a terminal.
+        if !self.rules.no_details && !io::stderr().is_terminal() {
+            command.stderr(Stdio::piped());
+        }
         // Remove variables of a lock or a worker that runs this process. They say nothing about
         // this item.
         for (name, _) in std::env::vars_os().filter(|(name, _)| is_attribute(name)) {

@@ -84,6 +84,12 @@ pub(super) struct Nack {
     /// Do not count this delivery as an attempt: the item is not at fault
     #[arg(long)]
     without_attempt: bool,
+    /// Make the item dead at once: it can never succeed
+    #[arg(long)]
+    dead: bool,
+    /// Where and how the work failed; the item keeps the last 2,048 bytes
+    #[arg(long, default_value = "", value_name = "TEXT", allow_hyphen_values = true)]
+    details: String,
 }
 
 #[derive(Debug, Args)]
@@ -103,6 +109,7 @@ impl Reserve {
             max_items: Some(self.max),
             lease_ttl: self.ttl.map(to_proto),
             wait_timeout: None,
+            consumer: crate::client::consumer_name(),
         };
         let call = |daemons: &Daemons, wait: Duration| {
             let message = v1::ReserveRequest { wait_timeout: Some(to_proto(wait)), ..message.clone() };
@@ -209,6 +216,8 @@ impl Nack {
             delay: self.delay.map(to_proto),
             reason: self.reason,
             without_attempt: self.without_attempt,
+            dead: self.dead,
+            details: self.details,
         };
         let message = v1::NackRequest { queue: self.lease.queue.clone(), items: vec![item] };
         let call = |mut client: QueueStub, message| async move { client.nack(message).await };

@@ -21,6 +21,7 @@ mod put;
 pub mod schedule;
 mod settings;
 mod show;
+mod stderr_tail;
 mod then;
 mod work;
 
@@ -109,7 +110,8 @@ Example:
     /// MAJORITYD_GROUP if the item has a group, and
     /// MAJORITYD_ATTRIBUTE_NAME for each attribute (in upper case, with _ for other characters than
     /// letters and digits). Exit code 0 marks the item as done. With any other exit code, the item
-    /// is delivered again after the queue's back-off.
+    /// is delivered again after the queue's back-off. It keeps the end of COMMAND's stderr, unless that
+    /// is a terminal, and the name of this worker: MAJORITYD_CONSUMER, or host and process id.
     ///
     /// With `majorityd queue then`, COMMAND can give a result and follow-ups: items to put, and keys
     /// to write. While another queue or the servers are too full for them, the worker keeps the item
@@ -120,7 +122,8 @@ Example:
     /// SIGKILL before the lease expires. Processes that left the group (setsid) are not stopped.
     ///
     /// On SIGINT, SIGTERM, SIGHUP or SIGQUIT, the worker takes no more items, waits for running
-    /// commands and exits with 0. A second signal kills the commands. A third one ends the worker
+    /// commands and exits with 0. A second signal kills the commands, which uses no attempt.
+    /// A third one ends the worker
     /// at once. Commands run in the terminal's background: they can write to the terminal but not
     /// read from it.
     ///

@@ -130,12 +130,24 @@ pub(super) fn item_text(item: &v1::Item) -> String {
     rows.push(("priority", item.priority.to_string()));
     rows.push(("put", time(item.put_time.as_ref())));
     rows.push(("fencing token", token(item.fencing_token)));
+    rows.extend(item.consumer.clone().map(|name| ("consumer", name)));
+    rows.extend(item.lease_time.map(|time| ("leased", format!("{time} ({} ago)", since(time)))));
+    rows.extend(item.expired_leases.map(|count| ("expired", format!("{count} lease(s)"))));
+    rows.extend(item.failure_time.map(|time| ("failed", time.to_string())));
     rows.extend(Some(("reason", item.reason.clone())).filter(|(_, reason)| !reason.is_empty()));
     rows.extend(item.group.clone().map(|group| ("group", group)));
     rows.extend(attributes(&item.attributes));
     rows.push(("payload", text_of(&item.payload)));
     rows.extend(item.result.as_ref().map(|result| ("result", text_of(result))));
-    block(&rows)
+    rows.extend(item.details.as_ref().map(|_| ("details", String::new())));
+    // The bar keeps a line of the details from looking like a field.
+    item.details().lines().fold(block(&rows), |text, line| format!("{text}\n  | {}", one_line(line)))
+}
+
+fn since(time: prost_types::Timestamp) -> String {
+    let now_s = crate::runtime::system::clock().wall_unix_ms() / 1_000;
+    let age = Duration::from_secs(now_s.saturating_sub(time.seconds.unsigned_abs()));
+    humantime::format_duration(age).to_string().replace(' ', "")
 }
 
 fn token(token: u64) -> String {
@@ -147,6 +159,9 @@ pub(super) fn items_table(items: &[v1::Item], with_payloads: bool) -> String {
     let has_groups = items.iter().any(|item| item.group.is_some());
     titles.extend(has_groups.then_some("GROUP"));
     titles.extend(with_payloads.then_some("PAYLOAD"));
+    // A payload is the rest of its line.
+    let has_holders = !with_payloads && items.iter().any(|item| item.state() == v1::ItemState::Leased);
+    titles.extend(["AGE", "CONSUMER"].into_iter().filter(|_| has_holders));
     let row = |item: &v1::Item| {
         let mut row = vec![
             item.id.clone(),
@@ -158,6 +173,8 @@ pub(super) fn items_table(items: &[v1::Item], with_payloads: bool) -> String {
         ];
         row.extend(has_groups.then(|| item.group.clone().unwrap_or("-".to_owned())));
         row.extend(with_payloads.then(|| text_of(&item.payload)));
+        let holder = [item.lease_time.map(since), item.consumer.as_deref().map(one_line)];
+        row.extend(holder.into_iter().filter(|_| has_holders).map(|cell| cell.unwrap_or("-".to_owned())));
         row
     };
     let rows: Vec<_> = items.iter().map(row).collect();
@@ -288,9 +305,7 @@ pub(super) fn duplicate_text(queue: &str, id: &str, item: Option<&v1::Item>) -> 
 pub(super) fn outcome_text(outcome: v1::LeaseOutcome) -> &'static str {
     match outcome {
         v1::LeaseOutcome::Ok => "success",
-        v1::LeaseOutcome::Buried => {
-            "the item is dead now: it has used up its attempts, and is in the dead-letter queue"
-        }
+        v1::LeaseOutcome::Buried => "the item is dead now, and is in the dead-letter queue",
         v1::LeaseOutcome::LeaseLost => "the lease has expired or was ended, or the lease id is wrong",
         v1::LeaseOutcome::AlreadyDone => "the item is already done",
         v1::LeaseOutcome::NoSuchItem => "no such item",

@@ -1,6 +1,6 @@
 //! `majorityd queue work`: runs a command for each item of a queue.
 //!
-//! The worker loop is [`Client::work_with_events`]. This file has the flags, the messages and the
+//! The worker loop is [`Client::worker`]. This file has the flags, the messages and the
 //! reaction to signals; `item_command` runs the commands.
 
 use std::ffi::OsString;
@@ -17,9 +17,9 @@ use rustix::process::Signal;
 use tonic::Code;
 
 use super::core::{End, ask};
-use super::item_command::{COMES_AGAIN, Commands};
+use super::item_command::{COMES_AGAIN, CommandRules, Commands};
 use super::show::outcome_text;
-use crate::client::{Client, ClientError, Daemons, QueueStub, WorkEvent, WorkOptions};
+use crate::client::{Client, ClientError, Daemons, QueueStub, WorkContext, WorkEvent, WorkOptions};
 use crate::proto::v1;
 use crate::runtime::{Clock, Moment};
 use crate::types::limits;
@@ -59,6 +59,8 @@ pub(super) struct Work {
     /// With --once: end with the exit code of COMMAND
     #[arg(long, requires = "once")]
     exit_code: bool,
+    #[command(flatten)]
+    rules: CommandRules,
     /// The command and its arguments
     #[arg(last = true, required = true, value_name = "COMMAND")]
     command: Vec<OsString>,
@@ -89,9 +91,9 @@ impl Work {
         };
         let queue = self.queue.clone();
         let passes_exit_code = self.exit_code;
-        let commands = Commands::new(self.queue, self.command, client.clone());
-        let handler = |item, lease| commands.handle(item, lease);
-        let working = client.work_with_events(&queue, options, handler, report, commands.stop.notified());
+        let commands = Commands::new(self.queue, self.command, self.rules, client.clone());
+        let handler = |item, context: WorkContext| commands.handle(item, context.lease);
+        let working = client.worker(&queue, options).run(handler, report, commands.stop.notified());
         let (mut working, mut reporting_pauses) =
             (pin!(working), pin!(report_pauses(&queue, client.daemons(), &*commands.runtime.clock)));
         let mut requests = Requests::default();
@@ -113,7 +115,7 @@ impl Work {
                 }
                 Some(2) => {
                     say(format!("killing running commands: {running}"));
-                    commands.signal(Signal::KILL);
+                    commands.interrupt(Signal::KILL);
                 }
                 Some(_) => return signal_code(signal),
                 None if is_request_to_end(signal) => {}

@@ -135,6 +135,10 @@ fn items(frame: &Frame, shown: &OneQueue<'_>) -> Markup {
 fn item_details(frame: &Frame, queue: &str, item: &ItemView, rights: QueueRights) -> Markup {
     let id = item.id.as_str();
     let is_removed = !matches!(item.ending, Ending::Acked | Ending::Unknown);
+    let trail = &item.trail;
+    let leased = trail.lease_unix_ms.map(|time| {
+        html! { (ago(time, frame.now_unix_ms)) @if let Some(name) = &trail.consumer { " by " code { (name) } } }
+    });
     let action = |path, title, confirm: String| {
         let fields = vec![
             ("name", queue.to_owned()),
@@ -149,10 +153,15 @@ fn item_details(frame: &Frame, queue: &str, item: &ItemView, rights: QueueRights
                 code { (id) } " "
                 span { "put " (ago(item.put_unix_ms, frame.now_unix_ms)) ", " (count(item.attempts.into(), "attempt", "attempts")) } " "
                 @if item.state == ItemState::Done { span.tag.warning[is_removed] { (ending_name(item.ending)) } " " }
+                @if let (ItemState::Leased, Some(leased)) = (item.state, &leased) { span { "leased " (leased) } " " }
                 @if !item.reason.is_empty() { span.reason { (item.reason) } }
                 code.beginning { (beginning(&item.content.payload)) }
             }
             dl {
+                @if let Some(leased) = &leased { dt { "Leased" } dd { (leased) } }
+                @if trail.expired_leases > 0 { dt { "Expired leases" } dd { (trail.expired_leases) } }
+                @if let Some(time) = trail.failure_unix_ms { dt { "Failed" } dd { (ago(time, frame.now_unix_ms)) } }
+                @if let Some(details) = &trail.details { dt { "Details" } dd { pre { (details) } } }
                 @if let Some(remaining) = item.remaining { dt { "Time left" } dd { (span(remaining)) } }
                 @if let Some(left) = item.expires_in { dt { "Expires in" } dd { (span(left)) } }
                 @if let Some(group) = &item.content.group { dt { "Group" } dd { (group) } }
@@ -251,6 +260,7 @@ mod tests {
             reason: format!("no such user {ODD}"),
             expires_in: None,
             result: None,
+            trail: Default::default(),
         };
         let next = Some(MemberPosition { member: "0 1".into(), due_unix_ms: 7 });
         let queue_view = QueueView {

@@ -38,6 +38,7 @@ pub use calls::queues::Queues;
 pub use error::QueueError;
 pub use group::value::GroupKind;
 pub use item::value::ItemBackup;
+pub use item::{ConsumerName, Trail};
 pub use settings::value::{QueueOptions, QueueOptionsPatch};
 
 pub use crate::node::operation::MemberPosition;
@@ -123,6 +124,8 @@ pub struct ReserveRequest {
     pub lease_ttl: Option<Duration>,
     /// How long to wait for the first item.
     pub wait: Duration,
+    /// The name of the consumer, for people.
+    pub consumer: ConsumerName,
 }
 
 /// An item that is leased to the caller.
@@ -144,6 +147,8 @@ pub struct Reserved {
     pub ttl: Duration,
     /// The lease is valid until this moment of the daemon's clock.
     pub valid_until: Moment,
+    /// As in [`Trail`].
+    pub expired_leases: u32,
 }
 
 /// Identifies a lease of an item.
@@ -166,6 +171,10 @@ pub struct Nack {
     pub reason: String,
     /// The consumer could not work on the item, so this delivery does not count as an attempt.
     pub without_attempt: bool,
+    /// The item can never succeed. This overrides `delay` and `without_attempt`.
+    pub is_dead: bool,
+    /// From [`Trail::details_of`].
+    pub details: Option<std::sync::Arc<str>>,
 }
 
 /// The result of an ack or a nack.
@@ -248,6 +257,8 @@ pub struct ConsumeRequest {
     pub lease_ttl: Option<Duration>,
     /// The client extends the leases by calls. Otherwise the daemon does, while the stream is open.
     pub client_extends: bool,
+    /// The name of the consumer, for people.
+    pub consumer: ConsumerName,
 }
 
 /// A message from the consumer on its stream.
@@ -332,6 +343,16 @@ pub struct ItemView {
     pub has_pending_effects: bool,
     /// The effects of its ack that had become impossible.
     pub left_out: EffectSet,
+    /// Its latest lease and failure.
+    pub trail: Trail,
+}
+
+impl Reserved {
+    /// Whether the item may be what crashes its consumers. One expired lease says little, because all items of a
+    /// consumer expire with it.
+    pub fn is_suspect(&self) -> bool {
+        self.expired_leases >= 2
+    }
 }
 
 impl ItemView {

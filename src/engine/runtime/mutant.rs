@@ -632,6 +632,10 @@ mutants! {
     /// See `docs/internals/design/recovery.md#reclaiming-a-lease`.
     AnyRecoveryReclaims = "any-recovery-reclaims",
 
+    /// A stream gets several items whose leases keep expiring. One that crashes its consumer then makes the others dead.
+    /// See `docs/internals/design/queues.md#items-that-crash-their-consumer`.
+    SuspectsMeet = "suspects-meet",
+
     /// A lease is granted before the member list allows its length. A recovery then does not wait
     /// until it has expired.
     /// See `docs/internals/design/recovery.md#the-longest-lease`.

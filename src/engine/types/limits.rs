@@ -54,6 +54,12 @@ pub const LIST_BYTES_MAX: usize = 3 << 20;
 pub const PAYLOAD_BYTES_MAX: usize = VALUE_BYTES_MAX;
 /// Longest delay of an item. Queues are not calendars.
 pub const DELAY_MAX: Duration = Duration::from_secs(7 * 86_400);
+/// Longest delay of a new or rescheduled item: a reminder for the same day next year.
+pub const ITEM_DELAY_MAX: Duration = Duration::from_secs(366 * 86_400);
+/// Longest name of a consumer, in bytes: enough for the name of a pod and a process id.
+pub const CONSUMER_BYTES_MAX: usize = 128;
+/// So many bytes of a failure's details stay with an item: about ten frames of a traceback.
+pub const DETAILS_BYTES_MAX: usize = 2_048;
 /// Shortest time after which an item can expire. Nodes measure it with the precision of leases.
 pub const EXPIRY_MIN: Duration = Duration::from_secs(1);
 /// Length of the reason for a nack, in bytes: the last lines of an error. Every accept of the item

@@ -169,6 +169,7 @@ impl Parser<'_, '_> {
             has_pending_effects: false,
             left_out: self.left_out(&item.left_out_effects)?,
             expires_in: self.until(item.expire_time),
+            trail: Default::default(),
         };
         Some(BackupRecord::Item(queue, ItemBackup { view, order: self.token("order", item.order)? }))
     }

@@ -119,12 +119,14 @@ fn parse_open(request: v1::ConsumeRequest, limits: &ValidationLimits) -> Result<
     let queue = fields.queue("open.queue", &open.queue);
     let max_in_flight = fields.items_max("open.max_in_flight", open.max_in_flight);
     let lease_ttl = fields.lease_ttl("open.lease_ttl", open.lease_ttl.as_ref());
+    let consumer = fields.consumer("open.consumer", &open.consumer);
     let parsed = || {
         Some(ConsumeRequest {
             queue: queue?,
             max_in_flight: max_in_flight?,
             lease_ttl: lease_ttl?,
             client_extends: open.client_extends,
+            consumer: consumer?,
         })
     };
     fields.finish(parsed())
@@ -264,7 +266,13 @@ mod tests {
         let queue = QueueName::parse("mail").unwrap();
         assert_eq!(
             parsed,
-            ConsumeRequest { queue, max_in_flight: 1, lease_ttl: None, client_extends: false }
+            ConsumeRequest {
+                queue,
+                max_in_flight: 1,
+                lease_ttl: None,
+                client_extends: false,
+                consumer: None
+            }
         );
         let wrong = v1::consume_request::Open {
             queue: String::new(),
@@ -272,6 +280,7 @@ mod tests {
             lease_ttl: wire(0, 1),
             client_extends: false,
             heartbeat_interval: None,
+            ..Default::default()
         };
         let expected = [
             ("open.queue", Reason::InvalidName),
@@ -301,8 +310,14 @@ mod tests {
         };
         let nacked = parse_command(message(Command::Nack(given)), &limits).unwrap();
         let delay = Some(Duration::from_secs(5));
-        let expected =
-            Nack { lease: leased_as("i"), delay, reason: "broke\n".to_owned(), without_attempt: true };
+        let expected = Nack {
+            lease: leased_as("i"),
+            delay,
+            reason: "broke\n".to_owned(),
+            without_attempt: true,
+            is_dead: false,
+            details: None,
+        };
         assert_eq!(nacked, ConsumeCommand::Nack(expected));
 
         let wrong = v1::ItemNack {
@@ -401,6 +416,7 @@ mod tests {
             token: Token::new(7).unwrap(),
             ttl: Duration::from_secs(30),
             valid_until: second(100),
+            expired_leases: 0,
         };
         let at = |now| reserved(item.clone(), now);
         assert_eq!((at(second(75)).remaining, at(second(101)).remaining), (wire(25, 0), wire(0, 0)));

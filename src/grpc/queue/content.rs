@@ -18,7 +18,7 @@ impl Fields<'_> {
             Some(id) => self.item_id("id", id).map(Some),
         };
         let payload = self.payload(item.content);
-        let delay = self.delay_within("delay", item.delay.as_ref(), limits::DELAY_MAX);
+        let delay = self.delay_within("delay", item.delay.as_ref(), limits::ITEM_DELAY_MAX);
         let expiry = (limits::EXPIRY_MIN, limits::DELAY_MAX);
         let expires_after = self.time_within("expires_after", item.expires_after.as_ref(), expiry);
         let attributes = self.attributes(item.attributes);
@@ -131,7 +131,7 @@ mod tests {
         let full = v1::NewItem {
             content: Some(Content::Payload(Bytes::new())),
             priority: i32::MIN,
-            delay: wire(7 * DAY, 0),
+            delay: wire(366 * DAY, 0),
             expires_after: wire(1, 0),
             attributes: [("kind".to_owned(), "bulk".to_owned())].into(),
             ..item("i-7")
@@ -145,7 +145,7 @@ mod tests {
                 expires_after: Some(Duration::from_secs(1)),
                 group: None,
             },
-            delay: Duration::from_secs(7 * 86_400),
+            delay: Duration::from_secs(366 * 86_400),
         };
         assert_eq!(parse(full), Ok(expected));
     }
@@ -163,7 +163,7 @@ mod tests {
             (v1::NewItem { content: None, ..good() }, "payload", Reason::InvalidValue),
             (v1::NewItem { content: large, ..good() }, "payload", Reason::TooLarge),
             (v1::NewItem { content: long, ..good() }, "text", Reason::TooLarge),
-            (v1::NewItem { delay: wire(7 * DAY, 1), ..good() }, "delay", Reason::InvalidDelay),
+            (v1::NewItem { delay: wire(366 * DAY, 1), ..good() }, "delay", Reason::InvalidDelay),
             (v1::NewItem { delay: wire(-1, 0), ..good() }, "delay", Reason::InvalidDelay),
             (v1::NewItem { delay: wire(1, -1), ..good() }, "delay", Reason::InvalidDelay),
             (

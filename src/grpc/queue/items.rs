@@ -140,7 +140,7 @@ fn parse_reschedule(
     let mut fields = Fields::new(limits);
     let queue = fields.queue("queue", &request.queue);
     let ids = fields.item_ids(request.ids);
-    let delay = fields.delay_within("delay", request.delay.as_ref(), limits::DELAY_MAX);
+    let delay = fields.delay_within("delay", request.delay.as_ref(), limits::ITEM_DELAY_MAX);
     let parsed = || Some((queue?, ids?, delay?.unwrap_or_default()));
     fields.finish(parsed())
 }
@@ -249,6 +249,11 @@ fn item_view(view: ItemView) -> v1::Item {
         remaining: view.remaining.map(duration),
         fencing_token: view.token.get(),
         reason: view.reason,
+        consumer: view.trail.consumer.as_deref().map(str::to_owned),
+        lease_time: view.trail.lease_unix_ms.map(timestamp),
+        details: view.trail.details.as_deref().map(str::to_owned),
+        failure_time: view.trail.failure_unix_ms.map(timestamp),
+        expired_leases: Some(view.trail.expired_leases).filter(|count| *count > 0),
         result: view.result,
         expires_in: view.expires_in.map(duration),
         ending: ending(view.ending),
@@ -344,6 +349,7 @@ mod tests {
             reason: "broke".to_owned(),
             expires_in: None,
             result: None,
+            trail: Default::default(),
         }
     }
 

@@ -13,7 +13,9 @@ use crate::grpc::fields::{Fields, ValidationLimits, duration, timestamp};
 use crate::grpc::status;
 use crate::grpc::violation::Invalid;
 use crate::proto::v1;
-use crate::queue::{Extended, Leased, Nack, QueueError, ReserveRequest, Reserved, Settled};
+use crate::queue::{
+    ConsumerName, Extended, Leased, Nack, QueueError, ReserveRequest, Reserved, Settled, Trail,
+};
 use crate::runtime::Moment;
 use crate::types::ids::{ItemId, QueueName};
 use crate::types::limits;
@@ -84,8 +86,16 @@ fn parse_reserve(request: v1::ReserveRequest, limits: &ValidationLimits) -> Resu
     let max_items = fields.items_max("max_items", request.max_items);
     let lease_ttl = fields.lease_ttl("lease_ttl", request.lease_ttl.as_ref());
     let wait = fields.wait(request.wait_timeout.as_ref());
-    let parsed =
-        || Some(ReserveRequest { queue: queue?, max_items: max_items?, lease_ttl: lease_ttl?, wait: wait? });
+    let consumer = fields.consumer("consumer", &request.consumer);
+    let parsed = || {
+        Some(ReserveRequest {
+            queue: queue?,
+            max_items: max_items?,
+            lease_ttl: lease_ttl?,
+            wait: wait?,
+            consumer: consumer?,
+        })
+    };
     fields.finish(parsed())
 }
 
@@ -140,6 +150,16 @@ pub(super) const NACK_OF_STREAM: NackFields =
     NackFields { id: "nack.id", lease_id: "nack.lease_id", delay: "nack.delay", reason: "nack.reason" };
 
 impl Fields<'_> {
+    pub(super) fn consumer(&mut self, field: &'static str, name: &str) -> Option<ConsumerName> {
+        self.bytes_within(
+            field,
+            name.len(),
+            limits::CONSUMER_BYTES_MAX,
+            ["consumer_bytes", "consumer_bytes_max"],
+        )?;
+        Some((!name.is_empty()).then(|| name.into()))
+    }
+
     pub(super) fn leased(
         &mut self,
         lease: &v1::ItemLease,
@@ -163,7 +183,14 @@ impl Fields<'_> {
         let reason = self.bytes_within(names.reason, nack.reason.len(), limits::NACK_REASON_BYTES_MAX, bytes);
         let lease = Leased { id: id?, lease_id: lease_id? };
         let without_attempt = nack.without_attempt;
-        reason.and(Some(Nack { lease, delay: delay?, reason: nack.reason, without_attempt }))
+        reason.and(Some(Nack {
+            lease,
+            delay: delay?,
+            reason: nack.reason,
+            without_attempt,
+            is_dead: nack.dead,
+            details: Trail::details_of(&nack.details),
+        }))
     }
 }
 
@@ -179,6 +206,7 @@ pub(super) fn reserved(item: Reserved, now: Moment) -> v1::ReservedItem {
     v1::ReservedItem {
         id: item.id.as_str().to_owned(),
         attempt: item.attempt,
+        expired_leases: Some(item.expired_leases).filter(|count| *count > 0),
         put_time: Some(timestamp(item.put_unix_ms)),
         lease_id: item.lease_id.expose(),
         fencing_token: item.token.get(),
@@ -259,7 +287,8 @@ mod tests {
         let bare = v1::ReserveRequest { queue: "mail".to_owned(), ..Default::default() };
         let parsed = parse_reserve(bare.clone(), &ValidationLimits::default()).unwrap();
         let queue = QueueName::parse("mail").unwrap();
-        let expected = ReserveRequest { queue, max_items: 1, lease_ttl: None, wait: Duration::ZERO };
+        let expected =
+            ReserveRequest { queue, max_items: 1, lease_ttl: None, wait: Duration::ZERO, consumer: None };
         assert_eq!(parsed, expected);
         let asked = v1::ReserveRequest {
             max_items: Some(1_000),
@@ -282,6 +311,7 @@ mod tests {
             max_items: Some(0),
             lease_ttl: wire(300, 1),
             wait_timeout: wire(-1, 0),
+            ..Default::default()
         };
         let expected = [
             ("queue", Reason::InvalidName),
@@ -319,7 +349,14 @@ mod tests {
         let (_, nacks) = nacking(vec![nack_of("a")]).unwrap();
         assert_eq!(
             nacks,
-            [Nack { lease: leased_as("a"), delay: None, reason: String::new(), without_attempt: false }]
+            [Nack {
+                lease: leased_as("a"),
+                delay: None,
+                reason: String::new(),
+                without_attempt: false,
+                is_dead: false,
+                details: None
+            }]
         );
     }
 

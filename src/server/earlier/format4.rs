@@ -313,6 +313,7 @@ impl ItemValue4 {
                 asked_ttl_ms: None,
                 after: None,
                 standing: Default::default(),
+                trail: Default::default(),
             }),
             ..Default::default()
         }

@@ -158,7 +158,13 @@ impl Consumer {
         let most = 1 + self.base.random.below(BATCH) as usize;
         let lease_ttl = Some(self.base.ttl());
         let client_extends = self.base.random.chance(20);
-        let request = ConsumeRequest { queue: queue.clone(), max_in_flight: most, lease_ttl, client_extends };
+        let request = ConsumeRequest {
+            queue: queue.clone(),
+            max_in_flight: most,
+            lease_ttl,
+            client_extends,
+            consumer: Some(self.base.client.to_string().into()),
+        };
         let (commands, receiver) = mpsc::unbounded();
         let (queues, start) = (daemon.queues.clone(), self.base.world.now());
         let (events, _hangup) =
@@ -209,6 +215,18 @@ impl Consumer {
                 let work = Duration::from_millis(self.base.random.below(2 * WORK_MS));
                 let due = if plan == Plan::Keep { Moment::FAR } else { self.base.world.now() + work };
                 stream.items.push_back((due, plan, held));
+                let now = self.base.world.now();
+                if stream
+                    .items
+                    .iter()
+                    .filter(|(.., held)| held.reserved.is_suspect() && now < held.until)
+                    .count()
+                    > 1
+                {
+                    self.base
+                        .judge
+                        .violated(format!("client {} got two suspects on one stream", self.base.client));
+                }
                 if stream.items.len() > stream.most {
                     let message =
                         format!("client {} got more items in flight than it allowed", self.base.client);
@@ -253,7 +271,14 @@ impl Consumer {
             let (asked, command) = match plan {
                 Plan::Ack => (ItemRequest::Ack(held.reserved.token), ConsumeCommand::Ack(lease)),
                 Plan::Nack | Plan::Keep => {
-                    let nack = Nack { lease, delay, reason: "not now".to_owned(), without_attempt: false };
+                    let nack = Nack {
+                        lease,
+                        delay,
+                        reason: "not now".to_owned(),
+                        without_attempt: false,
+                        is_dead: self.base.random.chance(10),
+                        details: Some("a traceback".into()),
+                    };
                     (ItemRequest::Nack(held.reserved.token, delay), ConsumeCommand::Nack(nack))
                 }
             };
@@ -280,7 +305,13 @@ impl SimQueueClient {
         wait: Duration,
     ) -> Option<Vec<HeldItem>> {
         let daemon = self.daemon().await?;
-        let request = ReserveRequest { queue: queue.clone(), max_items: most, lease_ttl, wait };
+        let request = ReserveRequest {
+            queue: queue.clone(),
+            max_items: most,
+            lease_ttl,
+            wait,
+            consumer: Some(self.client.to_string().into()),
+        };
         let (start, deadline) = (self.world.now(), self.deadline(&daemon) + wait);
         let answer =
             self.call(&daemon, |queues| async move { queues.reserve(request, deadline).await }).await;

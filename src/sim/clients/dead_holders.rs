@@ -158,7 +158,8 @@ impl DeadHolders {
             }
             Leasable::Item(queue, _) => {
                 let queues = daemon.queues.clone();
-                let request = ReserveRequest { queue, max_items: 1, lease_ttl: Some(self.ttl), wait };
+                let request =
+                    ReserveRequest { queue, max_items: 1, lease_ttl: Some(self.ttl), wait, consumer: None };
                 let item =
                     daemon.call(async move { queues.reserve(request, deadline).await }).await?.ok()?.pop();
                 let granted = item.map(|item| Answer::Granted(item.lease_id, item.token, item.valid_until));

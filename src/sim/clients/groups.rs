@@ -204,6 +204,8 @@ impl Groups {
                         delay: Some(Duration::ZERO),
                         reason: String::new(),
                         without_attempt: false,
+                        is_dead: client.random.chance(15),
+                        details: None,
                     };
                     client
                         .call(

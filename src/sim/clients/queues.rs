@@ -193,7 +193,8 @@ impl SimQueueClient {
     /// Waits for an item, without a record in the history. Returns it with the end of its lease by the world's clock.
     pub async fn reserve_one(&mut self, queue: QueueName) -> Option<(Reserved, Moment)> {
         let daemon = self.daemon().await?;
-        let request = ReserveRequest { queue, max_items: 1, lease_ttl: Some(self.ttl()), wait: WAIT };
+        let request =
+            ReserveRequest { queue, max_items: 1, lease_ttl: Some(self.ttl()), wait: WAIT, consumer: None };
         let deadline = daemon.now() + 2 * WAIT;
         let answer =
             self.call(&daemon, |queues| async move { queues.reserve(request, deadline).await }).await;
@@ -302,7 +303,14 @@ impl SimQueueClient {
             .call(&daemon, |queues| async move {
                 let Some(delay) = nack else { return queues.ack(&queue, leases, deadline).await };
                 let reason = "not now".to_owned();
-                let nack = |lease| Nack { lease, delay, reason: reason.clone(), without_attempt: false };
+                let nack = |lease| Nack {
+                    lease,
+                    delay,
+                    reason: reason.clone(),
+                    without_attempt: false,
+                    is_dead: false,
+                    details: None,
+                };
                 queues.nack(&queue, leases.into_iter().map(nack).collect(), deadline).await
             })
             .await;

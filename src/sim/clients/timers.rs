@@ -108,6 +108,7 @@ impl Timers {
                 max_items: 1,
                 lease_ttl: Some(LATE_MAX),
                 wait: Duration::ZERO,
+                consumer: None,
             };
             let is_reserved = queues.reserve(request, deadline).await.ok().map(|items| !items.is_empty());
             [is_absent, is_reserved]

@@ -357,6 +357,13 @@ async fn nack(client: &mut SimQueueClient, lease: Leased) {
     let Some(daemon) = client.daemon().await else { return };
     let (delay, deadline) =
         (Some(Duration::from_millis(300 * client.random.below(3))), client.deadline(&daemon));
-    let nack = Nack { lease, delay, reason: String::new(), without_attempt: client.random.chance(50) };
+    let nack = Nack {
+        lease,
+        delay,
+        reason: String::new(),
+        without_attempt: client.random.chance(50),
+        is_dead: false,
+        details: None,
+    };
     client.call(&daemon, |queues| async move { queues.nack(&flow(), vec![nack], deadline).await }).await;
 }

@@ -329,6 +329,7 @@ impl Consumer {
             max_in_flight,
             client_extends: false,
             heartbeat_interval: None,
+            ..Default::default()
         };
         let opened = Self::send(&commands, Command::Open(open));
         let events = queues.consume(sent).await.map_err(why)?.into_inner();

@@ -228,6 +228,7 @@ async fn unsent_items_are_returned_when_a_stream_ends() {
             max_in_flight: 2,
             lease_ttl: Some(Duration::from_secs(300)),
             client_extends: false,
+            consumer: None,
         };
         let mut events = first.inside().consume(
             request,
@@ -424,7 +425,8 @@ async fn unread_stream_ends_at_shutdown() {
 
     let (_cluster, served, _client) = queue_alone().await;
     let queue = QueueName::parse("mail").unwrap();
-    let request = ConsumeRequest { queue, max_in_flight: 1, lease_ttl: None, client_extends: false };
+    let request =
+        ConsumeRequest { queue, max_in_flight: 1, lease_ttl: None, client_extends: false, consumer: None };
     let lease_id = LeaseId::parse("0123456789abcdef0123456789abcdef").unwrap();
     let lease = Leased { id: ItemId::parse("nothing").unwrap(), lease_id };
     // The daemon answers each command, and these are more answers than the buffer holds. The end of

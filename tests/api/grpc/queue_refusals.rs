@@ -102,7 +102,7 @@ async fn invalid_item_is_named_by_its_index() {
         let bad = v1::NewItem { id: Some(id), ..item("", "x") };
         refused_put(&mut client, bad, "id", "INVALID_ITEM_ID").await;
     }
-    for delay in bad_delays(7 * DAY) {
+    for delay in bad_delays(366 * DAY) {
         refused_put(&mut client, v1::NewItem { delay, ..item("a", "x") }, "delay", "INVALID_DELAY").await;
     }
     let without = v1::NewItem { content: None, ..item("a", "") };
@@ -205,6 +205,7 @@ async fn invalid_lease_is_named_by_its_index() {
         delay: wire(-1, 0),
         reason: "x".repeat(1_025),
         without_attempt: false,
+        ..Default::default()
     };
     let request = v1::NackRequest { queue: queue(), items: vec![everything] };
     let expected = [

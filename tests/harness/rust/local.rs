@@ -133,7 +133,13 @@ impl Caller {
         lease_ttl: Duration,
         wait: Duration,
     ) -> CallResult<Vec<Reserved>> {
-        let request = ReserveRequest { queue: queue.clone(), max_items, lease_ttl: Some(lease_ttl), wait };
+        let request = ReserveRequest {
+            queue: queue.clone(),
+            max_items,
+            lease_ttl: Some(lease_ttl),
+            wait,
+            consumer: None,
+        };
         let deadline = self.deadline() + wait;
         self.call(|queues| async move { queues.reserve(request, deadline).await }).await
     }

@@ -14,6 +14,8 @@ use crate::runtime::Moment;
 
 /// The longest reason that a daemon accepts, in bytes.
 const REASON_BYTES_MAX: usize = 1_024;
+/// A little more than a daemon keeps, so that it marks the cut.
+const DETAILS_BYTES_MAX: usize = 2_056;
 /// The longest delay that a daemon accepts.
 const DELAY_MAX: Duration = Duration::from_secs(7 * 86_400);
 
@@ -33,6 +35,9 @@ pub(super) struct Job {
     pub(super) extend_at: Moment,
     pub(super) stage: Stage,
     pub(super) handled: Registration,
+    /// From the verdict of its handler.
+    pub(super) is_dead: bool,
+    pub(super) details: String,
 }
 
 /// The progress of a job.
@@ -82,6 +87,8 @@ impl Job {
             lease,
             extend_at: now + first_extension(ttl),
             stage: Stage::Waiting(item),
+            is_dead: false,
+            details: String::new(),
         }
     }
 
@@ -117,28 +124,31 @@ impl Job {
             id: self.id.clone(),
             lease_id: self.lease_id.clone(),
             delay: refused.delay.map(|delay| to_proto(delay.min(DELAY_MAX))),
-            reason: shorten(&refused.reason).to_owned(),
+            reason: shorten(&refused.reason, REASON_BYTES_MAX),
+            dead: self.is_dead,
+            details: end_of(&self.details, DETAILS_BYTES_MAX).to_owned(),
         }
     }
 }
 
-/// Cuts a reason that is too long, between two characters.
-fn shorten(reason: &str) -> &str {
-    let mut end = reason.len().min(REASON_BYTES_MAX);
-    while !reason.is_char_boundary(end) {
-        end -= 1;
+/// Cuts the middle out of a text that is too long. A traceback has its cause at the end.
+pub(super) fn shorten(text: &str, bytes_max: usize) -> String {
+    const MARK: &str = "…";
+    if text.len() <= bytes_max {
+        return text.to_owned();
     }
-    &reason[..end]
+    let start = (0..=bytes_max / 2).rev().find_map(|end| text.get(..end)).unwrap_or_default();
+    format!("{start}{MARK}{}", end_of(text, bytes_max - start.len() - MARK.len()))
+}
+
+fn end_of(text: &str, bytes_max: usize) -> &str {
+    (text.len().saturating_sub(bytes_max)..).find_map(|start| text.get(start..)).unwrap_or_default()
 }
 
 #[cfg(test)]
 mod tests {
-    use super::*;
-
     #[test]
-    fn long_reason_is_cut_between_characters() {
-        assert_eq!(shorten(&"ü".repeat(1_000)), "ü".repeat(512));
-        assert_eq!(shorten(&format!("x{}", "ü".repeat(1_000))).len(), 1_023);
-        assert_eq!(shorten("short"), "short");
+    fn long_text_keeps_both_ends() {
+        assert_eq!(["short", "üüüüüüüü!"].map(|text| super::shorten(text, 11)), ["short", "üü…ü!"]);
     }
 }

@@ -3,6 +3,7 @@
 //! ```text
 //! options  what callers configure and observe
 //! worker   the loop, and the methods of Client that start it
+//! builder  a worker with a time limit      verdict  what its handlers return
 //! job      one item in flight
 //! stream   the Consume stream, which delivers items
 //! calls    extends leases and settles items beside the stream
@@ -11,11 +12,15 @@
 //! ```
 
 mod backstop;
+mod builder;
 mod calls;
 mod drain;
 mod job;
 mod options;
 mod stream;
+mod verdict;
 mod worker;
 
+pub use builder::{WorkContext, WorkerBuilder, consumer_name};
 pub use options::{Refused, Settlement, WorkEvent, WorkOptions};
+pub use verdict::Verdict;

@@ -41,6 +41,7 @@ use super::calls::{Answer, Calls, Extension, LeaseEnd};
 use super::job::{Job, Key, Settling, Stage};
 use super::options::{Refused, Settlement, WorkEvent, WorkOptions};
 use super::stream::{ItemStream, StreamEvent};
+use super::verdict::Verdict;
 use crate::attempts::{HEARTBEAT_INTERVAL, is_cut};
 use crate::call::{is_temporary, item_error, pause_after, retry_delay, to_proto};
 use crate::core::Client;
@@ -116,6 +117,18 @@ impl Client {
         F: Fn(v1::ReservedItem, watch::Receiver<LeaseState>) -> W,
         W: Future<Output = Settlement>,
     {
+        let handler = move |item, lease| handler(item, lease).map(Verdict::from);
+        self.run_worker(queue, options, handler, on_event, stop).await
+    }
+
+    pub(super) async fn run_worker<W: Future<Output = Verdict>>(
+        &self,
+        queue: &str,
+        options: WorkOptions,
+        handler: impl Fn(v1::ReservedItem, watch::Receiver<LeaseState>) -> W,
+        on_event: impl Fn(WorkEvent),
+        stop: impl Future<Output = ()>,
+    ) -> Result<(), ClientError> {
         let (runtime, daemons) = (self.runtime.clone(), self.daemons());
         let now = runtime.clock.now();
         let worker = Worker {
@@ -223,7 +236,7 @@ impl<W: Future> Future for Handler<W> {
 impl<F, W, E> Worker<F, W, E>
 where
     F: Fn(v1::ReservedItem, watch::Receiver<LeaseState>) -> W,
-    W: Future<Output = Settlement>,
+    W: Future<Output = Verdict>,
     E: Fn(WorkEvent),
 {
     async fn run(mut self, stop: impl Future<Output = ()>) -> Result<(), ClientError> {
@@ -352,11 +365,12 @@ where
         }
     }
 
-    fn on_handler_ended(&mut self, key: &Key, ended: Result<Settlement, Aborted>) {
+    fn on_handler_ended(&mut self, key: &Key, ended: Result<Verdict, Aborted>) {
         self.last_activity = self.runtime.clock.now();
         // The item was given up if its lease was lost and the handler was dropped.
-        let Ok(settlement) = ended else { return };
-        let Some(job) = self.jobs.get(key) else { return };
+        let Ok(Verdict { settlement, is_dead, details }) = ended else { return };
+        let Some(job) = self.jobs.get_mut(key) else { return };
+        (job.is_dead, job.details) = (is_dead, self.daemons.bearer().blank_in(details));
         match (job.own_ack(), settlement) {
             // A plain ack could finish the item without its effects.
             (AckProgress::Answered(v1::LeaseOutcome::Unspecified), _) => {
@@ -625,6 +639,7 @@ where
             max_in_flight: i32::try_from(self.max_in_flight().min(left)).ok(),
             lease_ttl: self.options.lease_ttl.map(to_proto),
             client_extends: true,
+            consumer: super::consumer_name(),
             heartbeat_interval: Some(to_proto(HEARTBEAT_INTERVAL)),
         };
         (self.opened_at, self.is_cut) = (None, false);

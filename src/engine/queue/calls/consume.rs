@@ -26,13 +26,15 @@ use crate::queue::{
     ConsumeCommand, ConsumeEvent, ConsumeRequest, Extended, ItemState, Leased, Nack, QueueError, Queues,
     Reserved, Settled,
 };
-use crate::runtime::Moment;
 use crate::runtime::liveness::{self, Liveness};
+use crate::runtime::{Moment, mutant};
 use crate::types::ids::{ItemId, LeaseId, QueueName};
 use crate::types::token::Token;
 
 /// How long an ack or a nack is tried. After that the client gets the error.
 const SETTLE_FOR: Duration = Duration::from_secs(10);
+/// The shortest delay of a suspect that must not meet another one.
+const SUSPECT_DELAY_MIN: Duration = Duration::from_secs(1);
 
 type Event = Result<ConsumeEvent, QueueError>;
 
@@ -134,6 +136,7 @@ struct ItemInFlight {
     valid_until: Moment,
     /// When to extend or read the lease; [`Moment::FAR`] while that is running.
     next_extension: Moment,
+    is_suspect: bool,
 }
 
 /// The result of an ack, a nack, an extension or a read.
@@ -183,7 +186,12 @@ impl Consumer {
             }
             let free = request.max_in_flight.saturating_sub(self.in_flight.len());
             if takes_commands && free > 0 && reserving.is_none() && self.has_room() {
-                let wanted = Wanted { items: free, lease_ttl: request.lease_ttl, until: Moment::FAR };
+                let wanted = Wanted {
+                    items: free,
+                    lease_ttl: request.lease_ttl,
+                    until: Moment::FAR,
+                    consumer: request.consumer.clone(),
+                };
                 let items = queues.wait_for_items(&request.queue, wanted, Moment::FAR);
                 let answer = std::mem::take(&mut self.has_expired).then(|| liveness::answer(&*self.liveness));
                 reserving = Some(async { OptionFuture::from(answer).then(|_| items).await }.boxed());
@@ -283,7 +291,12 @@ impl Consumer {
         };
         let mut items = items.into_iter();
         while let Some(item) = items.next() {
+            if self.would_meet_suspect(&item) {
+                self.postpone(item);
+                continue;
+            }
             let in_flight = ItemInFlight {
+                is_suspect: item.is_suspect(),
                 lease_id: item.lease_id,
                 token: item.token,
                 ttl: item.ttl,
@@ -314,6 +327,27 @@ impl Consumer {
             }
         }
         Next::Continue
+    }
+
+    /// A stream has at most one suspect in flight. Otherwise an item that crashes its consumer would use up the attempts
+    /// of those beside it (`docs/internals/design/queues.md#items-that-crash-their-consumer`).
+    fn would_meet_suspect(&self, item: &Reserved) -> bool {
+        mutant!(SuspectsMeet, return false);
+        item.is_suspect() && self.in_flight.iter().any(|(id, other)| other.is_suspect && *id != item.id)
+    }
+
+    fn postpone(&self, Reserved { id, lease_id, ttl, .. }: Reserved) {
+        let (queues, queue) = (self.queues.clone(), self.request.queue.clone());
+        let delay =
+            SUSPECT_DELAY_MIN + queues.items.runtime().entropy.jitter(ttl.saturating_sub(SUSPECT_DELAY_MIN));
+        let lease = Leased { id: id.clone(), lease_id };
+        let free_permit = async move {
+            let deadline = queues.items.deadline();
+            if let Ok(options) = queues.options.or_default(&queue, deadline).await {
+                queues.limiter.free(&queue, &lease, &options, deadline).await;
+            }
+        };
+        self.queues.returns.postpone(&self.request.queue, &id, lease_id, delay, free_permit);
     }
 
     fn on_command(&mut self, command: ConsumeCommand) -> Next {

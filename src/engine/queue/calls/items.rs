@@ -213,5 +213,9 @@ impl Queues {
 
 fn bytes_of(view: &ItemView) -> usize {
     let attributes = view.content.attributes.iter().map(|(key, value)| key.len() + value.len());
-    view.id.as_str().len() + view.content.payload.len() + view.reason.len() + attributes.sum::<usize>()
+    view.id.as_str().len()
+        + view.content.payload.len()
+        + view.reason.len()
+        + view.trail.bytes()
+        + attributes.sum::<usize>()
 }

@@ -33,6 +33,7 @@ impl Queues {
         let wanted = Wanted {
             items: request.max_items.clamp(1, limits::BATCH_ITEMS_MAX),
             lease_ttl: request.lease_ttl,
+            consumer: request.consumer,
             until: self.items.now() + request.wait,
         };
         self.wait_for_items(&request.queue, wanted, deadline).await
@@ -48,9 +49,9 @@ impl Queues {
     ) -> Result<Vec<Reserved>, QueueError> {
         let started = self.items.now();
         let meter = self.items.meter();
-        let result = match self.lease_at_once(queue, wanted).await {
+        let result = match self.lease_at_once(queue, &wanted).await {
             items if items.is_empty() => {
-                let waiter = self.join(queue, wanted)?;
+                let waiter = self.join(queue, wanted.clone())?;
                 let _waiting = meter.waiters.enter();
                 self.wait_as(waiter, started, wanted.until, deadline).await
             }
@@ -70,7 +71,7 @@ impl Queues {
 
     /// Leases items that this daemon has put for a call that need not wait. Returns none if there are none,
     /// or if others may come first.
-    async fn lease_at_once(&self, queue: &QueueName, wanted: Wanted) -> Vec<Reserved> {
+    async fn lease_at_once(&self, queue: &QueueName, wanted: &Wanted) -> Vec<Reserved> {
         let has_own = || self.wait_queues.with(queue, |waiting| !waiting.own.is_empty()) == Some(true);
         if self.leases.check_grants().is_err() || !has_own() {
             return Vec::new();
@@ -84,7 +85,13 @@ impl Queues {
         let leases =
             items.unwrap_or_default().into_iter().map(|item| (item.id, leaser.new_lease_id())).collect();
         let mut undelivered = Undelivered { returns: &self.returns, queue, leases };
-        let leasing = Leasing { leaser, queue, lease_ttl: wanted.lease_ttl, options: &options };
+        let leasing = Leasing {
+            leaser,
+            queue,
+            lease_ttl: wanted.lease_ttl,
+            consumer: wanted.consumer.clone(),
+            options: &options,
+        };
         let leased = leasing.lease_own(undelivered.leases.iter().cloned()).await;
         undelivered.leases.clear();
         leaser.grant(queue, leased)

@@ -104,10 +104,19 @@ impl Queues {
     ) -> Result<Settled, QueueError> {
         self.check_open()?;
         let options = self.options.or_default(queue, deadline).await?;
-        let Nack { lease, delay, reason, without_attempt } = nack;
-        let delay = delay.map_or(Delay::Backoff(options.backoff_min, options.backoff_max), Delay::Length);
+        let Nack { lease, delay, reason, without_attempt, is_dead, details } = nack;
+        let runtime = self.items.runtime();
+        let delay = match delay {
+            _ if is_dead => Delay::Forever,
+            Some(length) => Delay::Length(length),
+            None => {
+                Delay::Backoff(options.backoff_min, options.backoff_max, runtime.entropy.next_u64() as u16)
+            }
+        };
+        let now_unix_ms = runtime.clock.wall_unix_ms();
         let (lease_id, max_attempts) = (lease.lease_id, options.max_attempts);
-        let change = ItemChange::Nack { lease_id, delay, max_attempts, reason, without_attempt };
+        let change =
+            ItemChange::Nack { lease_id, delay, max_attempts, reason, without_attempt, details, now_unix_ms };
         let settled = self.end_lease(queue, &lease, change, &self.items.meter().nacked, deadline).await;
         self.wait_queues.note_change(queue);
         let settled = settled?;

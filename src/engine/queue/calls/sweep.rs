@@ -19,7 +19,15 @@ impl Queues {
         let tidied = self
             .items
             .registers
-            .query(&name_of(queue, id), ItemChange::Tidy { retention, max_attempts }, deadline)
+            .query(
+                &name_of(queue, id),
+                ItemChange::Tidy {
+                    retention,
+                    max_attempts,
+                    now_unix_ms: self.items.runtime().clock.wall_unix_ms(),
+                },
+                deadline,
+            )
             .await?;
         let (answer, work) = GroupWork::split(id, tidied.answer);
         self.turns.pass_on(queue, work.filter(|_| tidied.first_sent.is_some()), deadline).await;

@@ -117,8 +117,8 @@ impl Dispatchers {
                 // The dispatcher knows what to do.
                 Ok(_) | Err(_) => return all.put_back(&queue, waiter),
             };
-            let (leaser, lease_ttl) = (&all.leaser, waiter.lease_ttl);
-            let leasing = Leasing { leaser, queue: &queue, lease_ttl, options: &options };
+            let (leaser, lease_ttl, consumer) = (&all.leaser, waiter.lease_ttl, waiter.consumer.clone());
+            let leasing = Leasing { leaser, queue: &queue, lease_ttl, consumer, options: &options };
             let leased =
                 leasing.lease_own(items.into_iter().map(|item| (item.id, leaser.new_lease_id()))).await;
             if leased.is_empty() && !waiter.answer.is_canceled() {
@@ -289,8 +289,8 @@ impl Dispatcher {
             count += number;
             limits.begin_own(number);
             self.all.items.runtime().spawner.spawn(Box::pin(async move {
-                let (leaser, lease_ttl) = (&all.leaser, waiter.lease_ttl);
-                let leasing = Leasing { leaser, queue: &queue, lease_ttl, options: &options };
+                let (leaser, lease_ttl, consumer) = (&all.leaser, waiter.lease_ttl, waiter.consumer.clone());
+                let leasing = Leasing { leaser, queue: &queue, lease_ttl, consumer, options: &options };
                 let leased = leasing.lease_own_under(leases.into_iter(), Some(&limits)).await;
                 limits.end_own(number);
                 if leased.is_empty() && !waiter.answer.is_canceled() {
@@ -441,8 +441,8 @@ impl Dispatcher {
             let (items, claim) = (items.drain(..count).collect(), claim.clone());
             let limits = options.is_limited().then(|| self.limits.clone());
             self.all.items.runtime().spawner.spawn(Box::pin(async move {
-                let (leaser, lease_ttl) = (&all.leaser, waiter.lease_ttl);
-                let leasing = Leasing { leaser, queue: &queue, lease_ttl, options: &options };
+                let (leaser, lease_ttl, consumer) = (&all.leaser, waiter.lease_ttl, waiter.consumer.clone());
+                let leasing = Leasing { leaser, queue: &queue, lease_ttl, consumer, options: &options };
                 all.deliver(&queue, waiter, leasing.lease_claimed(items, claim, limits.as_ref()).await);
             }));
         }

@@ -19,7 +19,7 @@ use super::wait_queue::ItemWaiter;
 use crate::consensus::register::registers::{ChangeResult, PendingChange};
 use crate::consensus::register::{Committed, Leases, RegisterError};
 use crate::queue::item::{Item, ItemAnswer};
-use crate::queue::{NewItem, QueueOptions};
+use crate::queue::{ConsumerName, NewItem, QueueOptions};
 use crate::runtime::Moment;
 use crate::types::ids::{ItemId, LeaseId, QueueName};
 
@@ -42,9 +42,9 @@ impl<'a> HandoffGuard<'a> {
         Self { dispatchers, queue, handoff }
     }
 
-    /// The id and the length of the lease that the item is put with.
-    pub fn lease(&self) -> Option<(LeaseId, Duration)> {
-        self.handoff.as_ref().map(|handoff| (handoff.lease_id, handoff.ttl))
+    /// The id, length and consumer of the lease that the item is put with.
+    pub fn lease(&self) -> Option<(LeaseId, Duration, ConsumerName)> {
+        self.handoff.as_ref().map(|handoff| (handoff.lease_id, handoff.ttl, handoff.waiter.consumer.clone()))
     }
 
     /// The put has started.

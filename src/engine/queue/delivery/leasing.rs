@@ -12,7 +12,7 @@ use crate::consensus::register::queue_claim::ClaimedItem;
 use crate::consensus::register::registers::ChangeOptions;
 use crate::consensus::register::{Leases, RegisterError};
 use crate::queue::item::{GroupWork, Item, ItemAnswer, ItemChange, Items, name_of, parse_member};
-use crate::queue::{ItemState, Leased, QueueOptions, Reserved};
+use crate::queue::{ConsumerName, ItemState, Leased, QueueOptions, Reserved};
 use crate::runtime::{Moment, mutant};
 use crate::types::ids::{ItemId, LeaseId, QueueName};
 
@@ -36,6 +36,7 @@ pub struct Leasing<'a> {
     /// `None` for the default of the queue.
     pub lease_ttl: Option<Duration>,
     pub options: &'a QueueOptions,
+    pub consumer: ConsumerName,
 }
 
 /// Why an item was not leased.
@@ -149,7 +150,8 @@ impl Leasing<'_> {
         let name = name_of(self.queue, &id);
         let ttl = self.leaser.length(self.lease_ttl, self.options);
         let QueueOptions { max_attempts, done_retention: retention, .. } = *self.options;
-        let change = ItemChange::Lease { lease_id, ttl, max_attempts, retention };
+        let (consumer, now_unix_ms) = (self.consumer.clone(), items.runtime().clock.wall_unix_ms());
+        let change = ItemChange::Lease { lease_id, ttl, max_attempts, retention, consumer, now_unix_ms };
         let deadline = items.deadline();
         let pending =
             items.registers.enqueue_with(&name, change, options, deadline).map_err(|_| NotLeased::Other)?;
@@ -209,6 +211,7 @@ pub fn reserved(id: ItemId, item: Item, lease_id: LeaseId, ttl: Duration, valid_
         id,
         content: item.content,
         attempt: item.attempts,
+        expired_leases: item.trail.expired_leases,
         put_unix_ms: item.put_unix_ms,
         lease_id,
         token: item.token,

@@ -32,10 +32,23 @@ impl Returns {
 
     /// Gives an item back in the background. If that fails for too long, the lease runs out.
     pub fn give_back(self: &Arc<Self>, queue: &QueueName, id: &ItemId, lease_id: LeaseId) {
+        self.postpone(queue, id, lease_id, Duration::ZERO, async {});
+    }
+
+    /// The same with a delay. `then` follows.
+    pub fn postpone(
+        self: &Arc<Self>,
+        queue: &QueueName,
+        id: &ItemId,
+        lease_id: LeaseId,
+        delay: Duration,
+        then: impl Future<Output = ()> + Send + 'static,
+    ) {
         let (returns, queue, name) = (self.clone(), queue.clone(), name_of(queue, id));
         self.returning.fetch_add(1, Ordering::AcqRel);
         let task = async move {
-            returns.return_lease(&queue, &name, lease_id).await;
+            returns.return_lease(&queue, &name, lease_id, delay).await;
+            then.await;
             returns.returning.fetch_sub(1, Ordering::AcqRel);
         };
         self.items.runtime().spawner.spawn(task.boxed());
@@ -46,10 +59,11 @@ impl Returns {
         self.returning.load(Ordering::Acquire) > 0
     }
 
-    async fn return_lease(&self, queue: &QueueName, name: &str, lease_id: LeaseId) {
+    async fn return_lease(&self, queue: &QueueName, name: &str, lease_id: LeaseId, delay: Duration) {
         let deadline = self.items.now() + RETURN_FOR;
         loop {
-            let changed = self.items.registers.change(name, ItemChange::Return { lease_id }, deadline).await;
+            let changed =
+                self.items.registers.change(name, ItemChange::Return { lease_id, delay }, deadline).await;
             self.wait_queues.note_change(queue);
             match changed {
                 Ok(_) => {

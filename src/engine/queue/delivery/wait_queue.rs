@@ -13,7 +13,7 @@ use super::own_items::{OwnItems, token_of};
 use crate::consensus::register::RegisterError;
 use crate::consensus::register::hint_count::HintCount;
 use crate::node::operation::ItemOrder;
-use crate::queue::Reserved;
+use crate::queue::{ConsumerName, Reserved};
 use crate::runtime::{Moment, mutant};
 use crate::types::duration::millis;
 use crate::types::token::Token;
@@ -108,10 +108,12 @@ pub struct ItemWaiter {
     until: Moment,
     /// Where the waiting call receives its items. Dropping this tells it that there are none.
     pub answer: oneshot::Sender<Vec<Reserved>>,
+    /// The name of the consumer, for people.
+    pub consumer: ConsumerName,
 }
 
 /// The items that a call waits for.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Debug)]
 pub struct Wanted {
     /// The most items that it takes.
     pub items: usize,
@@ -119,6 +121,8 @@ pub struct Wanted {
     pub lease_ttl: Option<Duration>,
     /// When its wait ends.
     pub until: Moment,
+    /// The name of the consumer, for people.
+    pub consumer: ConsumerName,
 }
 
 /// Items from this token on were put within [`OTHERS_WAIT`].
@@ -130,7 +134,7 @@ impl ItemWaitQueue {
     /// Adds a waiter; returns where it receives its items.
     pub fn add(&mut self, id: u64, wanted: Wanted, now: Moment) -> oneshot::Receiver<Vec<Reserved>> {
         let (sender, answer) = oneshot::channel();
-        let Wanted { items, lease_ttl, until } = wanted;
+        let Wanted { items, lease_ttl, until, consumer } = wanted;
         // A wait that ends before the last claim is out of date gets a claim of its own.
         let has_tried = self.recently_empty_until(now).is_some_and(|recent_until| recent_until < until);
         let is_last_try = until <= now;
@@ -138,6 +142,7 @@ impl ItemWaitQueue {
             id,
             wanted: items,
             lease_ttl,
+            consumer,
             has_tried,
             is_last_try,
             until,
@@ -407,7 +412,7 @@ mod tests {
     }
 
     fn wanted(items: usize, until_ms: u64) -> Wanted {
-        Wanted { items, lease_ttl: None, until: at(until_ms) }
+        Wanted { items, lease_ttl: None, until: at(until_ms), consumer: None }
     }
 
     #[test]

@@ -5,12 +5,13 @@
 //! own prepare. The change that leases an item also counts the attempt, so each attempt is counted
 //! exactly once.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 
 use super::put::{self, GroupStep, entering, expiry_of, ready_after, timer_of};
-use super::{Item, ItemValue, PutItem, Standing, StoredState, Timer, rules};
+use super::{ConsumerName, Item, ItemValue, PutItem, Standing, StoredState, Timer, Trail, rules};
 use crate::consensus::register::{Attempt, Kind, Leases, Publish, StampKind, Verdict};
 use crate::node::operation::{QueuePosition, Record, Stamp};
 use crate::queue::{Edited, EffectSet, Ending, ItemBackup, ItemContent, ItemState, Settled};
@@ -28,7 +29,7 @@ use crate::types::token::{Ballot, Token};
 pub struct ItemKind;
 
 /// A change of an item, as data. One that ends or extends a lease applies only with the item's current
-/// `lease_id`. `retention` is how long the id of a done item is remembered.
+/// `lease_id`. `retention` is how long the id of a done item is remembered. `now_unix_ms` is only for its [`Trail`].
 #[derive(Clone, Debug, PartialEq)]
 pub enum ItemChange {
     /// Put the item into the queue, unless its id is known.
@@ -49,6 +50,8 @@ pub enum ItemChange {
         max_attempts: u32,
         /// How long the id of an expired item is remembered.
         retention: Duration,
+        consumer: ConsumerName,
+        now_unix_ms: u64,
     },
     /// Restart the lease.
     Extend {
@@ -79,9 +82,11 @@ pub enum ItemChange {
         reason: String,
         /// The attempt does not count.
         without_attempt: bool,
+        details: Option<Arc<str>>,
+        now_unix_ms: u64,
     },
     /// Undo a lease that no consumer received. The attempt does not count.
-    Return { lease_id: LeaseId },
+    Return { lease_id: LeaseId, delay: Duration },
     /// Read the value.
     Inspect,
     /// End the lease if it has expired, so that it can't be extended any more.
@@ -102,7 +107,7 @@ pub enum ItemChange {
     /// Deliver the item after this delay. Not while a consumer has it.
     Reschedule { delay: Duration },
     /// Bury the item if its last lease has expired. Remove it, or its draft, if that has expired.
-    Tidy { retention: Duration, max_attempts: u32 },
+    Tidy { retention: Duration, max_attempts: u32, now_unix_ms: u64 },
     /// Remove the item if it is in one of these states.
     Purge { states: Vec<ItemState>, retention: Duration, ending: Ending },
 }
@@ -121,8 +126,10 @@ pub enum TurnStep {
 pub enum Delay {
     Length(Duration),
     /// The first duration after the first attempt, doubled after each further attempt, up to the
-    /// second duration.
-    Backoff(Duration, Duration),
+    /// second duration. The random number adds up to a quarter, so that items which fail together don't return together.
+    Backoff(Duration, Duration, u16),
+    /// The item is dead.
+    Forever,
 }
 
 /// The answer to an [`ItemChange`].
@@ -304,9 +311,13 @@ fn apply_to_item(change: &ItemChange, old: &ItemValue, attempt: &Attempt<'_>) ->
         },
         ItemChange::Touch => Verdict::Changed(old.clone(), ItemAnswer::Value(Box::new(old.clone()))),
         ItemChange::Restore(backup) => apply_restore(backup, old, attempt),
-        ItemChange::Lease { lease_id, ttl, max_attempts, retention } => {
-            apply_lease((*lease_id, *ttl), *max_attempts, *retention, old, attempt)
-        }
+        ItemChange::Lease { lease_id, ttl, max_attempts, retention, consumer, now_unix_ms } => apply_lease(
+            ((*lease_id, *ttl, consumer.clone()), *now_unix_ms),
+            *max_attempts,
+            *retention,
+            old,
+            attempt,
+        ),
         ItemChange::Extend { lease_id, ttl } => with_lease(*lease_id, old, |item, timer| {
             let ttl = ttl.or(item.asked_ttl_ms.map(Duration::from_millis)).unwrap_or(timer.length());
             let length = Leases::extended_length((timer.stamp, timer.length()), ttl, attempt.ages);
@@ -328,22 +339,31 @@ fn apply_to_item(change: &ItemChange, old: &ItemValue, attempt: &Attempt<'_>) ->
                 )
             })
         }
-        ItemChange::Nack { lease_id, delay, max_attempts, reason, without_attempt } => {
+        ItemChange::Nack { lease_id, delay, max_attempts, reason, without_attempt, details, now_unix_ms } => {
             with_lease(*lease_id, old, |item, _| {
-                let (item, settled) = nacked(item, *delay, *max_attempts, *without_attempt, attempt);
+                let (mut item, settled) = nacked(item, *delay, *max_attempts, *without_attempt, attempt);
+                if !without_attempt || settled == Settled::Buried {
+                    item.trail = Trail {
+                        details: details.clone(),
+                        failure_unix_ms: Some(*now_unix_ms),
+                        expired_leases: 0,
+                        ..item.trail
+                    };
+                }
                 changed(old, Item { reason: reason.clone(), ..item }, ItemAnswer::Settled(settled))
             })
         }
-        ItemChange::Return { lease_id } => with_lease(*lease_id, old, |item, _| {
+        ItemChange::Return { lease_id, delay } => with_lease(*lease_id, old, |item, _| {
             let attempts = rules::attempts_without_last(item.attempts);
-            let item = Item { state: StoredState::Ready, attempts, ..item.clone() };
+            let trail = Trail { consumer: None, lease_unix_ms: None, ..item.trail.clone() };
+            let item = Item { state: ready_after(*delay, attempt), attempts, trail, ..item.clone() };
             changed(old, item, ItemAnswer::Settled(Settled::Done))
         }),
         ItemChange::Inspect => Verdict::Unchanged(ItemAnswer::Value(Box::new(old.clone()))),
         ItemChange::Revoke { lease_id } => {
             let verdict = updated_item(old, |item| {
                 if old.has_lease(*lease_id) && item.state(attempt.ages) == ItemState::Ready {
-                    item.state = StoredState::Ready;
+                    (item.trail, item.state) = (item.trail_if_ready(), StoredState::Ready);
                 }
             });
             mutant!(
@@ -378,9 +398,9 @@ fn apply_to_item(change: &ItemChange, old: &ItemValue, attempt: &Attempt<'_>) ->
             (states.contains(&state) && state != ItemState::Done)
                 .then(|| done(item, *ending, *retention, attempt))
         }),
-        ItemChange::Tidy { retention, max_attempts } => edit(old, attempt, |item, state| {
+        ItemChange::Tidy { retention, max_attempts, now_unix_ms } => edit(old, attempt, |item, state| {
             if rules::has_lost_last_lease(item, *max_attempts, attempt.ages) {
-                return Some(buried(item));
+                return Some(buried(item, *now_unix_ms));
             }
             let is_waiting = matches!(state, ItemState::Ready | ItemState::Delayed | ItemState::Blocked);
             let is_over = is_waiting && rules::has_expired(item, attempt.ages);
@@ -501,10 +521,11 @@ fn nacked(
     without_attempt: bool,
     attempt: &Attempt<'_>,
 ) -> (Item, Settled) {
-    if !without_attempt && max_attempts > 0 && item.attempts >= max_attempts {
+    let is_last = !without_attempt && max_attempts > 0 && item.attempts >= max_attempts;
+    let Some(delay) = delay.length(item.attempts).filter(|_| !is_last) else {
         return (dead(item), Settled::Buried);
-    }
-    let state = ready_after(delay.length(item.attempts), attempt);
+    };
+    let state = ready_after(delay, attempt);
     let attempts = if without_attempt { rules::attempts_without_last(item.attempts) } else { item.attempts };
     // It keeps its standing, and so holds up its group.
     let item = Item { state, attempts, ..item.clone() };
@@ -522,6 +543,7 @@ fn rescheduled(item: &Item, delay: Duration, attempt: &Attempt<'_>) -> Item {
         state: ready_after(delay, attempt),
         attempts: if is_dead { 0 } else { item.attempts },
         reason: if is_dead { String::new() } else { item.reason.clone() },
+        trail: if is_dead { Trail::default() } else { item.trail_if_ready() },
         expiry: expiry_of(delay, &item.content, attempt),
         standing: if enters_again { entering(&item.content, attempt) } else { item.standing },
         ..item.clone()
@@ -539,6 +561,7 @@ fn done(item: &Item, ending: Ending, retention: Duration, attempt: &Attempt<'_>)
             ..ItemContent::default()
         },
         expiry: None,
+        trail: Trail::default(),
         ending,
         standing: if item.is_blocked() { Standing::Outside } else { item.standing },
         ..item.clone()
@@ -555,13 +578,14 @@ fn dead(item: &Item) -> Item {
 }
 
 /// The item after its last lease has expired.
-fn buried(item: &Item) -> Item {
+fn buried(item: &Item, now_unix_ms: u64) -> Item {
     let reason = match item.reason.as_str() {
         "" if item.attempts == 1 => "its lease expired".to_owned(),
         "" => format!("its lease expired {} times", item.attempts),
         last => format!("{} attempts; the last nack said: {last}", item.attempts),
     };
-    Item { reason, ..dead(item) }
+    let trail = Trail { details: None, failure_unix_ms: Some(now_unix_ms), ..item.trail_if_ready() };
+    Item { reason, trail, ..dead(item) }
 }
 
 /// Changes the item if this lease id holds it. The lease may have expired: as long as the value still has
@@ -587,9 +611,9 @@ fn apply_put(put: &PutItem, old: &ItemValue, attempt: &Attempt<'_>) -> ItemVerdi
         return Verdict::Unchanged(if is_own { ItemAnswer::Put } else { ItemAnswer::Known });
     }
     let item = put::new_item(put, old, attempt);
-    match put.lease {
+    match put.lease.clone() {
         None => changed(old, item, ItemAnswer::Put),
-        Some(lease) => leased(old, &item, lease, attempt),
+        Some(lease) => leased(old, &item, lease, put.now_unix_ms, attempt),
     }
 }
 
@@ -619,6 +643,7 @@ fn apply_restore(backup: &ItemBackup, old: &ItemValue, attempt: &Attempt<'_>) ->
         token: view.token,
         asked_ttl_ms: None,
         reason: view.reason.clone(),
+        trail: Trail::default(),
         expiry: view
             .content
             .expires_after
@@ -635,7 +660,7 @@ fn apply_restore(backup: &ItemBackup, old: &ItemValue, attempt: &Attempt<'_>) ->
 }
 
 fn apply_lease(
-    lease: (LeaseId, Duration),
+    (lease, now_unix_ms): ((LeaseId, Duration, ConsumerName), u64),
     max_attempts: u32,
     retention: Duration,
     old: &ItemValue,
@@ -647,25 +672,27 @@ fn apply_lease(
         return Verdict::Unchanged(ItemAnswer::NotReady);
     }
     if max_attempts > 0 && item.attempts >= max_attempts {
-        return changed(old, buried(item), ItemAnswer::Buried);
+        return changed(old, buried(item, now_unix_ms), ItemAnswer::Buried);
     }
     if rules::has_expired(item, attempt.ages) {
         return changed(old, done(item, Ending::Expired, retention, attempt), ItemAnswer::Expired);
     }
-    leased(old, item, lease, attempt)
+    leased(old, item, lease, now_unix_ms, attempt)
 }
 
 /// The item with a new lease.
 fn leased(
     old: &ItemValue,
     item: &Item,
-    (lease_id, ttl): (LeaseId, Duration),
+    (lease_id, ttl, consumer): (LeaseId, Duration, ConsumerName),
+    now_unix_ms: u64,
     attempt: &Attempt<'_>,
 ) -> ItemVerdict {
     let leased = Item {
         state: StoredState::Leased(lease_id, timer_of(ttl, attempt)),
         attempts: item.attempts.saturating_add(1),
         token: rules::next_token(item, attempt),
+        trail: Trail { consumer, lease_unix_ms: Some(now_unix_ms), ..item.trail_if_ready() },
         asked_ttl_ms: None,
         ..item.clone()
     };
@@ -675,12 +702,14 @@ fn leased(
 
 impl Delay {
     /// The delay after this many attempts.
-    fn length(self, attempts: u32) -> Duration {
+    fn length(self, attempts: u32) -> Option<Duration> {
         match self {
-            Delay::Length(length) => length,
-            Delay::Backoff(first, longest) => {
+            Delay::Length(length) => Some(length),
+            Delay::Forever => None,
+            Delay::Backoff(first, longest, random) => {
                 let doubled = 2u32.saturating_pow(attempts.saturating_sub(1).min(31));
-                first.saturating_mul(doubled).min(longest)
+                let least = first.saturating_mul(doubled).min(longest);
+                Some(least + (least / 4).min(longest - least) * random.into() / u16::MAX.into())
             }
         }
     }

@@ -57,6 +57,7 @@ fn item(state: StoredState) -> Item {
         asked_ttl_ms: None,
         after: None,
         standing: Default::default(),
+        trail: Default::default(),
     }
 }
 
@@ -125,12 +126,19 @@ fn put(order: u64, delay_s: u64) -> ItemChange {
 
 fn put_leased(order: u64) -> ItemChange {
     let ItemChange::Put(put) = put(order, 0) else { unreachable!() };
-    ItemChange::Put(PutItem { lease: Some((lease(7), Duration::from_secs(30))), ..put })
+    ItemChange::Put(PutItem { lease: Some((lease(7), Duration::from_secs(30), None)), ..put })
 }
 
 fn lease_as(number: u8, max_attempts: u32) -> ItemChange {
     let (ttl, retention) = (Duration::from_secs(30), Duration::from_secs(60));
-    ItemChange::Lease { lease_id: lease(number), ttl, max_attempts, retention }
+    ItemChange::Lease {
+        lease_id: lease(number),
+        ttl,
+        max_attempts,
+        retention,
+        consumer: None,
+        now_unix_ms: 2,
+    }
 }
 
 #[test]
@@ -245,6 +253,8 @@ fn only_the_lease_id_acks_nacks_and_extends() {
         max_attempts: 3,
         reason: "no".into(),
         without_attempt: false,
+        details: None,
+        now_unix_ms: 0,
     };
     let ack = |number: u8| ItemChange::Ack { lease_id: lease(number), retention: Duration::from_secs(60) };
     let extend = |number: u8| ItemChange::Extend { lease_id: lease(number), ttl: None };
@@ -281,10 +291,12 @@ fn only_the_lease_id_acks_nacks_and_extends() {
 fn nack_backs_off_and_buries_after_last_attempt() {
     let nack = |max_attempts| ItemChange::Nack {
         lease_id: lease(1),
-        delay: Delay::Backoff(Duration::from_secs(2), Duration::from_secs(30)),
+        delay: Delay::Backoff(Duration::from_secs(2), Duration::from_secs(30), 0),
         max_attempts,
         reason: "no".into(),
         without_attempt: false,
+        details: None,
+        now_unix_ms: 0,
     };
     let after = |attempts| {
         let old = some(Item { attempts, ..item(StoredState::Leased(lease(1), timer())) });
@@ -302,6 +314,8 @@ fn nack_backs_off_and_buries_after_last_attempt() {
         max_attempts: 0,
         reason: String::new(),
         without_attempt: false,
+        details: None,
+        now_unix_ms: 0,
     };
     assert_eq!(state_of(&apply(&at_once, &leased(), 0).0), "ready");
 }
@@ -314,6 +328,8 @@ fn item_can_be_returned_without_an_attempt() {
         max_attempts: 1,
         reason: "stopping".into(),
         without_attempt: true,
+        details: None,
+        now_unix_ms: 0,
     };
     let old = some(Item { attempts: 1, ..item(StoredState::Leased(lease(1), timer())) });
     let (new, answer, _) = apply(&change, &old, 0);
@@ -323,11 +339,13 @@ fn item_can_be_returned_without_an_attempt() {
 
 #[test]
 fn returned_lease_is_not_an_attempt() {
-    let (back, answer, _) = apply(&ItemChange::Return { lease_id: lease(1) }, &leased(), 0);
+    let (back, answer, _) =
+        apply(&ItemChange::Return { lease_id: lease(1), delay: Duration::ZERO }, &leased(), 0);
     assert_eq!((answer, state_of(&back)), (ItemAnswer::Settled(Settled::Done), "ready"));
     assert_eq!(back.item.map(|item| item.attempts), Some(1));
     for (old, number) in [(ready(), 1), (done(), 1), (ItemValue::default(), 1), (leased(), 2)] {
-        let (_, answer, changed) = apply(&ItemChange::Return { lease_id: lease(number) }, &old, 0);
+        let (_, answer, changed) =
+            apply(&ItemChange::Return { lease_id: lease(number), delay: Duration::ZERO }, &old, 0);
         assert!(matches!(answer, ItemAnswer::Settled(_)) && !changed, "{old:?}");
     }
 }
@@ -434,7 +452,7 @@ fn expiring(value: ItemValue, after_s: u64) -> ItemValue {
 
 #[test]
 fn expired_items_are_removed_instead_of_delivered() {
-    let tidy = ItemChange::Tidy { retention: Duration::from_secs(60), max_attempts: 0 };
+    let tidy = ItemChange::Tidy { retention: Duration::from_secs(60), max_attempts: 0, now_unix_ms: 0 };
     for (old, held_s, lease, tidied) in [
         (expiring(ready(), 20), 20, "leased", "ready"),
         (expiring(ready(), 20), 21, "done", "done"),
@@ -476,6 +494,8 @@ fn expiry_counts_from_readiness_and_starts_anew() {
         max_attempts: 0,
         reason: String::new(),
         without_attempt: false,
+        details: None,
+        now_unix_ms: 0,
     };
     assert_eq!(expiry_s(&apply(&nack, &expiring(leased(), 20), 0).0), (5, 20), "a nack keeps the time");
 }

@@ -7,6 +7,7 @@ mod put;
 pub(crate) mod rules;
 mod store;
 mod stored;
+mod trail;
 pub(crate) mod value;
 
 #[cfg(test)]
@@ -18,6 +19,7 @@ pub use change::ItemKind;
 pub(crate) use change::{Delay, ItemAnswer, ItemChange, TurnStep};
 pub(crate) use put::GroupStep;
 pub(crate) use store::{GroupWork, Items, persist};
+pub use trail::{ConsumerName, Trail};
 pub use value::{Draft, Item, ItemValue, Link, PutItem, StoredState, Timer};
 pub(crate) use value::{ITEM_BYTES, Standing};
 pub(crate) use value::{blocked_position, name_of, parse_member, parse_order, split};

@@ -106,6 +106,7 @@ pub fn new_item(put: &PutItem, old: &ItemValue, attempt: &Attempt<'_>) -> Item {
         token: old.item.as_ref().map_or(Token::ZERO, |item| item.token),
         reason: String::new(),
         expiry: expiry_of(put.delay, &put.content, attempt),
+        trail: Default::default(),
     }
 }
 

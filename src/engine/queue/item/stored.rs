@@ -9,7 +9,7 @@ use prost::Message;
 use super::{Draft, Item, ItemValue, Link, PutItem, Standing, StoredState, Timer, parse_order};
 use crate::consensus::register::stored::{self, StoredForm};
 use crate::node::operation::Record;
-use crate::queue::{EffectSet, Ending, ItemContent};
+use crate::queue::{EffectSet, Ending, ItemContent, Trail};
 use crate::types::duration::millis;
 use crate::types::ids::{Attributes, GroupName, ItemId, LeaseId, ProposerId};
 use crate::types::ticket::Ticket;
@@ -70,6 +70,17 @@ struct StoredItem {
     /// Versions before 0.9 drop it. The lease then keeps its longer TTL.
     #[prost(uint64, optional, tag = "21")]
     asked_ttl_ms: Option<u64>,
+    /// From here on, the [`Trail`]. Its times count from the put, in milliseconds.
+    #[prost(string, optional, tag = "22")]
+    consumer: Option<String>,
+    #[prost(sint64, optional, tag = "23")]
+    leased_after_ms: Option<i64>,
+    #[prost(string, optional, tag = "24")]
+    details: Option<String>,
+    #[prost(sint64, optional, tag = "25")]
+    failed_after_ms: Option<i64>,
+    #[prost(uint32, tag = "26")]
+    expired_leases: u32,
 }
 
 #[derive(Clone, PartialEq, Message)]
@@ -237,6 +248,7 @@ impl ItemValue {
             StoredState::Dead => (3, Bytes::new()),
             StoredState::Done(_) => (4, Bytes::new()),
         };
+        let since_put = |unix_ms: u64| unix_ms.wrapping_sub(item.put_unix_ms).cast_signed();
         stored::write(&StoredItem {
             state,
             timer: item.state.timer().map(timer),
@@ -249,6 +261,11 @@ impl ItemValue {
             token: form.distance(item.token),
             asked_ttl_ms: item.asked_ttl_ms,
             reason: item.reason.clone(),
+            consumer: item.trail.consumer.as_deref().map(str::to_owned),
+            leased_after_ms: item.trail.lease_unix_ms.map(since_put),
+            details: item.trail.details.as_deref().map(str::to_owned),
+            failed_after_ms: item.trail.failure_unix_ms.map(since_put),
+            expired_leases: item.trail.expired_leases,
             expiry: item.expiry.as_ref().map(timer),
             expires_after_ms: item.content.expires_after.map_or(0, millis),
             group: StoredMember::of(item),
@@ -331,12 +348,21 @@ impl StoredItem {
             priority,
             expires_after: expiry.map(|_| Duration::from_millis(self.expires_after_ms)),
         };
+        let put_unix_ms = order.unix_ms().wrapping_add_signed(self.put_after_ms);
+        let trail = Trail {
+            consumer: self.consumer.map(Into::into),
+            lease_unix_ms: self.leased_after_ms.map(|after| put_unix_ms.wrapping_add_signed(after)),
+            details: self.details.map(Into::into),
+            failure_unix_ms: self.failed_after_ms.map(|after| put_unix_ms.wrapping_add_signed(after)),
+            expired_leases: self.expired_leases,
+        };
         Some(Item {
             state,
             content,
             order,
             put_by: ProposerId(self.put_by),
-            put_unix_ms: order.unix_ms().wrapping_add_signed(self.put_after_ms),
+            put_unix_ms,
+            trail,
             attempts: self.attempts,
             token: form.token(self.token)?,
             asked_ttl_ms: self.asked_ttl_ms,

@@ -7,7 +7,7 @@ use ring::digest;
 
 use crate::consensus::register::{Ages, StampKind};
 use crate::node::operation::{ItemOrder, QueuePosition, Stamp};
-use crate::queue::{EffectSet, Ending, ItemContent, ItemState, ItemView};
+use crate::queue::{ConsumerName, EffectSet, Ending, ItemContent, ItemState, ItemView, Trail};
 use crate::types::ids::{GroupName, ItemId, LeaseId, ProposerId, QueueName};
 use crate::types::limits;
 use crate::types::ticket::Ticket;
@@ -43,9 +43,9 @@ pub struct PutItem {
     pub now_unix_ms: u64,
     /// The time until the item is ready.
     pub delay: Duration,
-    /// Lease the item in the same step, with this id and length: a consumer at this daemon waits
+    /// Lease the item in the same step, with this id, length and name: a consumer at this daemon waits
     /// for it and no other item comes first.
-    pub lease: Option<(LeaseId, Duration)>,
+    pub lease: Option<(LeaseId, Duration, ConsumerName)>,
 }
 
 /// An item that is stored, but not put yet. No client can see it.
@@ -103,6 +103,8 @@ pub struct Item {
     pub ending: Ending,
     /// The effects of its ack that had become impossible.
     pub left_out: EffectSet,
+    /// Its latest lease and failure.
+    pub trail: Trail,
 }
 
 /// Where an item stands in its group. `entry` is new each time that the item enters the group, so a turn
@@ -203,6 +205,15 @@ impl Item {
         }
     }
 
+    /// Its trail after a change that has found it ready. If it still has a lease then, that has expired.
+    pub(super) fn trail_if_ready(&self) -> Trail {
+        let has_expired = matches!(self.state, StoredState::Leased(..));
+        Trail {
+            expired_leases: self.trail.expired_leases.saturating_add(has_expired.into()),
+            ..self.trail.clone()
+        }
+    }
+
     /// Whether it waits for the turn of its group.
     pub fn is_blocked(&self) -> bool {
         matches!(self.standing, Standing::Blocked { .. })
@@ -245,6 +256,7 @@ impl Item {
             remaining,
             token: self.token,
             reason: self.reason.clone(),
+            trail: self.trail.clone(),
             result: self.result.clone(),
             ending: self.ending,
             has_pending_effects: false,
@@ -460,6 +472,7 @@ mod tests {
                 asked_ttl_ms: None,
                 standing: Default::default(),
                 after: None,
+                trail: Default::default(),
             };
             let value = ItemValue { item: Some(item), ..Default::default() };
             let record = record_of::<ItemKind>(ballot, &value);

@@ -50,6 +50,7 @@ fn item() -> Item {
         ending: Ending::Unknown,
         left_out: EffectSet::default(),
         asked_ttl_ms: None,
+        trail: Default::default(),
     }
 }
 
@@ -150,6 +151,7 @@ fn backup(state: &str, options: &[&str]) -> ItemBackup {
         ending: Ending::Unknown,
         has_pending_effects: false,
         left_out: EffectSet::default(),
+        trail: Default::default(),
     };
     ItemBackup { view, order: token(2) }
 }
@@ -174,6 +176,8 @@ fn change(words: &[&str]) -> ItemChange {
         max_attempts,
         reason: String::new(),
         without_attempt: false,
+        details: None,
+        now_unix_ms: 0,
     };
     let all =
         vec![ItemState::Ready, ItemState::Blocked, ItemState::Delayed, ItemState::Leased, ItemState::Dead];
@@ -205,16 +209,30 @@ fn change(words: &[&str]) -> ItemChange {
         ["touch"] => ItemChange::Touch,
         ["revoke", id] => ItemChange::Revoke { lease_id: lease(id) },
         ["restore", state, ref options @ ..] => ItemChange::Restore(Box::new(backup(state, options))),
-        ["lease"] => ItemChange::Lease { lease_id: lease("2"), ttl, max_attempts: 0, retention },
-        ["lease", "last"] => ItemChange::Lease { lease_id: lease("2"), ttl, max_attempts: 2, retention },
+        ["lease"] => ItemChange::Lease {
+            lease_id: lease("2"),
+            ttl,
+            max_attempts: 0,
+            retention,
+            consumer: None,
+            now_unix_ms: 0,
+        },
+        ["lease", "last"] => ItemChange::Lease {
+            lease_id: lease("2"),
+            ttl,
+            max_attempts: 2,
+            retention,
+            consumer: None,
+            now_unix_ms: 0,
+        },
         ["extend"] => ItemChange::Extend { lease_id: lease("1"), ttl: None },
         ["ack"] => ItemChange::Ack { lease_id: lease("1"), retention },
         ["nack"] => nack(0),
         ["nack", "last"] => nack(2),
         ["redrive"] => ItemChange::Redrive,
         ["purge"] => ItemChange::Purge { states: all, retention, ending: Ending::Purged },
-        ["tidy"] => ItemChange::Tidy { retention, max_attempts: 0 },
-        ["tidy", "last"] => ItemChange::Tidy { retention, max_attempts: 2 },
+        ["tidy"] => ItemChange::Tidy { retention, max_attempts: 0, now_unix_ms: 0 },
+        ["tidy", "last"] => ItemChange::Tidy { retention, max_attempts: 2, now_unix_ms: 0 },
         _ => panic!("{words:?} is no change"),
     }
 }

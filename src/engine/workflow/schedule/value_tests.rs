@@ -239,7 +239,7 @@ fn item_value(state: &str) -> ItemValue {
         put_by: ProposerId(1),
         now_unix_ms: 0,
         delay: seconds(if state == "delayed" { "5" } else { "0" }),
-        lease: (state == "leased").then(|| (LeaseId::from_bytes([1; 16]), seconds("5"))),
+        lease: (state == "leased").then(|| (LeaseId::from_bytes([1; 16]), seconds("5"), Default::default())),
     };
     let mut value = Register::<ItemKind>::after(&ItemChange::Put(put)).value;
     match (state, &mut value.item) {

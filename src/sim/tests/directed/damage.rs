@@ -221,7 +221,8 @@ impl Swept {
             Self::Items => {
                 let reserve = || {
                     let (lease_ttl, wait) = (Some(Duration::from_secs(60)), Duration::ZERO);
-                    let request = ReserveRequest { queue: queue(), max_items: 100, lease_ttl, wait };
+                    let request =
+                        ReserveRequest { queue: queue(), max_items: 100, lease_ttl, wait, consumer: None };
                     let (queues, deadline) = (daemon.queues.clone(), daemon.deadline());
                     finish(cluster, async move { queues.reserve(request, deadline).await })
                         .unwrap_or_default()

@@ -237,8 +237,13 @@ fn short_mistake_of_all_clocks_forgets_no_done_item() {
         put(&cluster, &writer, "once");
         let workflows = writer.workflows.clone();
         cluster.ask(&writer, |queues, deadline| async move {
-            let request =
-                ReserveRequest { queue: queue(), max_items: 1, lease_ttl: None, wait: Duration::ZERO };
+            let request = ReserveRequest {
+                queue: queue(),
+                max_items: 1,
+                lease_ttl: None,
+                wait: Duration::ZERO,
+                consumer: None,
+            };
             let reserved = queues.reserve(request, deadline).await.expect("q nodes answer");
             let acked = workflows.ack_then(&queue(), lease(&reserved[0]), Vec::new(), None, deadline).await;
             acked.expect("q nodes answer");

@@ -154,8 +154,13 @@ fn consumer_gets_an_item_when_its_lease_expires() {
         let first = reserving(&cluster, &a, TTL / 1_000);
         cluster.advance(arrival);
         assert_eq!(first.ended().expect("it was ready").expect("the nodes answer").len(), 1, "{case}");
-        let request =
-            ReserveRequest { queue: queue(), max_items: 1, lease_ttl: None, wait: Duration::from_secs(60) };
+        let request = ReserveRequest {
+            queue: queue(),
+            max_items: 1,
+            lease_ttl: None,
+            wait: Duration::from_secs(60),
+            consumer: None,
+        };
         let other = if is_same_daemon { &a } else { &b };
         let (queues, deadline) = (other.queues.clone(), other.deadline());
         let second = cluster.call(async move { queues.reserve(request, deadline).await });

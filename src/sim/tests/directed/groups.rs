@@ -48,6 +48,8 @@ pub fn nacking(cluster: &TestCluster, daemon: &Daemon, item: &Reserved) {
         delay: Some(Duration::from_secs(5)),
         reason: String::new(),
         without_attempt: false,
+        is_dead: false,
+        details: None,
     };
     cluster
         .begin(daemon, |queues, deadline| async move { queues.nack(&queue(), vec![nack], deadline).await });

@@ -26,7 +26,7 @@ fn waiting(cluster: &TestCluster, daemon: &Daemon) -> Reserving {
 
 fn waiting_for(cluster: &TestCluster, daemon: &Daemon, wait: Duration) -> Reserving {
     let lease_ttl = Some(Duration::from_secs(30));
-    let request = ReserveRequest { queue: queue(), max_items: 1, lease_ttl, wait };
+    let request = ReserveRequest { queue: queue(), max_items: 1, lease_ttl, wait, consumer: None };
     let (queues, deadline) = (daemon.queues.clone(), daemon.deadline());
     let waiting = cluster.call(async move { queues.reserve(request, deadline).await });
     cluster.advance(10);
@@ -45,7 +45,14 @@ fn answered(daemon: &Daemon) -> u64 {
 
 fn nack(cluster: &TestCluster, daemon: &Daemon, item: &Reserved) {
     let lease = Leased { id: item.id.clone(), lease_id: item.lease_id };
-    let nack = Nack { lease, delay: Some(Duration::ZERO), reason: String::new(), without_attempt: false };
+    let nack = Nack {
+        lease,
+        delay: Some(Duration::ZERO),
+        reason: String::new(),
+        without_attempt: false,
+        is_dead: false,
+        details: None,
+    };
     let (queues, deadline) = (daemon.queues.clone(), daemon.deadline());
     cluster.call(async move { queues.nack(&queue(), vec![nack], deadline).await });
 }

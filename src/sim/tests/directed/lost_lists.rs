@@ -310,8 +310,13 @@ fn ttl_max_is_lowered_only_when_no_longer_lease_can_run() {
 
 /// Reserves with the queue's default of 30 s. The item is there already, or is handed off.
 fn default_lease(cluster: &TestCluster, daemon: &Daemon, is_handoff: bool) -> Reserved {
-    let request =
-        ReserveRequest { queue: queue(), max_items: 1, lease_ttl: None, wait: Duration::from_secs(9) };
+    let request = ReserveRequest {
+        queue: queue(),
+        max_items: 1,
+        lease_ttl: None,
+        wait: Duration::from_secs(9),
+        consumer: None,
+    };
     let (queues, deadline) = (daemon.queues.clone(), daemon.deadline());
     let reserving = cluster.call(async move { queues.reserve(request, deadline).await });
     cluster.advance(10);

@@ -36,6 +36,7 @@ mod effects;
 mod endings;
 mod evidence;
 mod expiry;
+mod failures;
 pub mod fast_ballots;
 mod first_try;
 mod garbage_collection;

@@ -114,7 +114,14 @@ fn items_of_a_cancelled_claim_keep_their_order() {
         NODES.iter().for_each(|node| daemon.deliver_held(*node));
         cluster.run_ready();
         let lease = Leased { id: first.id, lease_id: first.lease_id };
-        let nack = Nack { lease, delay: Some(Duration::ZERO), reason: String::new(), without_attempt: false };
+        let nack = Nack {
+            lease,
+            delay: Some(Duration::ZERO),
+            reason: String::new(),
+            without_attempt: false,
+            is_dead: false,
+            details: None,
+        };
         let (queues, deadline) = (daemon.queues.clone(), daemon.deadline());
         let nacked = cluster.call(async move { queues.nack(&queue(), vec![nack], deadline).await });
         assert!(nacked.ended().is_some());

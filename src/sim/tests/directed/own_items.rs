@@ -40,7 +40,14 @@ fn id(item: Option<Reserved>) -> String {
 
 fn nack(cluster: &TestCluster, daemon: &Daemon, item: Reserved) {
     let lease = Leased { id: item.id, lease_id: item.lease_id };
-    let nack = Nack { lease, delay: Some(Duration::ZERO), reason: String::new(), without_attempt: false };
+    let nack = Nack {
+        lease,
+        delay: Some(Duration::ZERO),
+        reason: String::new(),
+        without_attempt: false,
+        is_dead: false,
+        details: None,
+    };
     let (queues, deadline) = (daemon.queues.clone(), daemon.deadline());
     let nacked = cluster.call(async move { queues.nack(&queue(), vec![nack], deadline).await });
     assert!(nacked.ended().is_some());
@@ -247,8 +254,13 @@ fn waiter_gets_own_item_at_once_after_conflicts() {
     let other = cluster.daemon(2, EXACT);
     ["x", "y"].iter().for_each(|item| share(&cluster, &daemon, &other, item));
     put_now(&cluster, &daemon, "a");
-    let request =
-        ReserveRequest { queue: queue(), max_items: 8, lease_ttl: None, wait: Duration::from_secs(60) };
+    let request = ReserveRequest {
+        queue: queue(),
+        max_items: 8,
+        lease_ttl: None,
+        wait: Duration::from_secs(60),
+        consumer: None,
+    };
     let (queues, deadline) = (daemon.queues.clone(), daemon.deadline());
     let waiting = cluster.call(async move { queues.reserve(request, deadline).await });
     assert_eq!(id(waiting.ended().expect("without time passing").expect("q nodes answer").pop()), "a");
@@ -286,8 +298,13 @@ fn item_of_a_daemon_with_another_clock_is_found() {
     assert_eq!(id(reserve_now(&cluster, &daemon)), "own");
     put_now(&cluster, &other, "theirs");
     announce(&daemon, 2);
-    let request =
-        ReserveRequest { queue: queue(), max_items: 1, lease_ttl: None, wait: Duration::from_secs(60) };
+    let request = ReserveRequest {
+        queue: queue(),
+        max_items: 1,
+        lease_ttl: None,
+        wait: Duration::from_secs(60),
+        consumer: None,
+    };
     let (queues, deadline) = (daemon.queues.clone(), daemon.deadline());
     let waiting = cluster.call(async move { queues.reserve(request, deadline).await });
     cluster.advance(200);

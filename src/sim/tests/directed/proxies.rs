@@ -150,8 +150,13 @@ fn rank_from_the_future_counts_as_now() {
 
 /// Takes one item at a time for a client that extends its leases itself. The call ends with the stream.
 fn consume(cluster: &TestCluster, daemon: &Daemon) -> (Arc<Mutex<Vec<Reserved>>>, Call<()>) {
-    let request =
-        ConsumeRequest { queue: queue(), max_in_flight: 1, lease_ttl: Some(TTL), client_extends: true };
+    let request = ConsumeRequest {
+        queue: queue(),
+        max_in_flight: 1,
+        lease_ttl: Some(TTL),
+        client_extends: true,
+        consumer: None,
+    };
     let events = daemon.queues.consume(request, Arc::new(AlwaysAlive), stream::pending().boxed());
     let items = Arc::new(Mutex::new(Vec::new()));
     let received = items.clone();
@@ -194,7 +199,8 @@ fn old_lease_is_reported_as_lost_before_its_item_comes_again() {
     let (cluster, a, _) = two();
     put(&cluster, &a, "1");
     let lease_ttl = Some(10 * TTL);
-    let request = ConsumeRequest { queue: queue(), max_in_flight: 2, lease_ttl, client_extends: true };
+    let request =
+        ConsumeRequest { queue: queue(), max_in_flight: 2, lease_ttl, client_extends: true, consumer: None };
     let mut events = a.queues.consume(request, Arc::new(AlwaysAlive), stream::pending().boxed());
     let mut next = |milliseconds| {
         cluster.advance(milliseconds);

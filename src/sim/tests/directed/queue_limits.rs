@@ -89,7 +89,13 @@ fn per_period(limit: u32, seconds: u64) -> QueueOptionsPatch {
 }
 
 fn request(max_items: usize, wait: u64) -> ReserveRequest {
-    ReserveRequest { queue: queue(), max_items, lease_ttl: None, wait: Duration::from_secs(wait) }
+    ReserveRequest {
+        queue: queue(),
+        max_items,
+        lease_ttl: None,
+        wait: Duration::from_secs(wait),
+        consumer: None,
+    }
 }
 
 fn waiting(cluster: &TestCluster, daemon: &Daemon, count: usize, wait: u64) -> Reserving {

@@ -65,6 +65,7 @@ pub fn reserving(cluster: &TestCluster, daemon: &Daemon, ttl: u64) -> Reserving 
         max_items: 1,
         lease_ttl: Some(Duration::from_secs(ttl)),
         wait: Duration::ZERO,
+        consumer: None,
     };
     let (queues, deadline) = (daemon.queues.clone(), daemon.deadline());
     cluster.call(async move { queues.reserve(request, deadline).await })
@@ -424,6 +425,7 @@ fn stream_goes_on_when_its_client_reads_again() {
         max_in_flight: 2,
         lease_ttl: Some(Duration::from_secs(1)),
         client_extends: false,
+        consumer: None,
     };
     let mut events = a.queues.consume(request, Arc::new(AlwaysAlive), stream::pending().boxed());
     cluster.advance(20_000);
@@ -448,8 +450,13 @@ fn lease_that_its_client_has_given_up_is_not_extended() {
     let a = cluster.daemon(1, EXACT);
     ["1", "2"].iter().for_each(|id| drop(put(&cluster, &a, id)));
     let ttl = Duration::from_secs(3);
-    let request =
-        ConsumeRequest { queue: queue(), max_in_flight: 2, lease_ttl: Some(ttl), client_extends: false };
+    let request = ConsumeRequest {
+        queue: queue(),
+        max_in_flight: 2,
+        lease_ttl: Some(ttl),
+        client_extends: false,
+        consumer: None,
+    };
     let mut events = a.queues.consume(request, Arc::new(AlwaysAlive), stream::pending().boxed());
     let both = cluster.call(async move { (events.next().await, events.next().await, events) });
     cluster.advance(10);

@@ -33,7 +33,7 @@ fn counts_and_lists_do_not_wait_for_a_silent_node() {
 fn waiting(cluster: &TestCluster, daemon: &Daemon, queue: QueueName) -> Reserving {
     let wait = Duration::from_secs(600);
     let (queues, deadline) = (daemon.queues.clone(), daemon.deadline() + wait);
-    let request = ReserveRequest { queue, max_items: 1, lease_ttl: None, wait };
+    let request = ReserveRequest { queue, max_items: 1, lease_ttl: None, wait, consumer: None };
     cluster.call(async move { queues.reserve(request, deadline).await })
 }
 

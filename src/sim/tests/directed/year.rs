@@ -62,8 +62,13 @@ fn use_a_queue(cluster: &TestCluster, daemon: &Daemon, day: u64) {
         let items = vec![grouped.clone(), grouped, plain, item(None, Some(SECOND), 30 * SECOND)];
         assert!(queues.put(&queue, items, deadline).await.expect("q nodes answer").iter().all(Result::is_ok));
         for _ in 0..3 {
-            let request =
-                ReserveRequest { queue: queue.clone(), max_items: 1, lease_ttl: None, wait: 5 * SECOND };
+            let request = ReserveRequest {
+                queue: queue.clone(),
+                max_items: 1,
+                lease_ttl: None,
+                wait: 5 * SECOND,
+                consumer: None,
+            };
             let reserved = queues.reserve(request, deadline).await.expect("q nodes answer");
             workflows
                 .ack_then(&queue, lease(&reserved[0]), vec![count_up()], None, deadline)

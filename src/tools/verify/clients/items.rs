@@ -103,6 +103,7 @@ impl Flow<'_> {
                 max_items: Some(caller.random.i32(1..=4)),
                 lease_ttl: Some(to_proto(run.plan.ttl)),
                 wait_timeout: caller.random.bool().then(|| to_proto(run.plan.ttl / 3)),
+                ..Default::default()
             };
             let (Outcome::Done(items), call) = caller.paced(request).await else { continue };
             let note = |item: v1::ReservedItem| {

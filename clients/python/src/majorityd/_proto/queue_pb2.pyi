@@ -71,7 +71,7 @@ EFFECT_OUTCOME_LEFT_OUT: EffectOutcome
 EFFECT_OUTCOME_DUPLICATE: EffectOutcome
 
 class ReservedItem(_message.Message):
-    __slots__ = ("id", "payload", "attributes", "priority", "attempt", "put_time", "lease_id", "fencing_token", "ttl", "remaining", "group", "text")
+    __slots__ = ("id", "payload", "attributes", "priority", "attempt", "put_time", "lease_id", "fencing_token", "ttl", "remaining", "group", "text", "expired_leases")
     class AttributesEntry(_message.Message):
         __slots__ = ("key", "value")
         KEY_FIELD_NUMBER: _ClassVar[int]
@@ -91,6 +91,7 @@ class ReservedItem(_message.Message):
     REMAINING_FIELD_NUMBER: _ClassVar[int]
     GROUP_FIELD_NUMBER: _ClassVar[int]
     TEXT_FIELD_NUMBER: _ClassVar[int]
+    EXPIRED_LEASES_FIELD_NUMBER: _ClassVar[int]
     id: str
     payload: bytes
     attributes: _containers.ScalarMap[str, str]
@@ -103,7 +104,8 @@ class ReservedItem(_message.Message):
     remaining: _duration_pb2.Duration
     group: str
     text: str
-    def __init__(self, id: _Optional[str] = ..., payload: _Optional[bytes] = ..., attributes: _Optional[_Mapping[str, str]] = ..., priority: _Optional[int] = ..., attempt: _Optional[int] = ..., put_time: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., lease_id: _Optional[str] = ..., fencing_token: _Optional[int] = ..., ttl: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., remaining: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., group: _Optional[str] = ..., text: _Optional[str] = ...) -> None: ...
+    expired_leases: int
+    def __init__(self, id: _Optional[str] = ..., payload: _Optional[bytes] = ..., attributes: _Optional[_Mapping[str, str]] = ..., priority: _Optional[int] = ..., attempt: _Optional[int] = ..., put_time: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., lease_id: _Optional[str] = ..., fencing_token: _Optional[int] = ..., ttl: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., remaining: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., group: _Optional[str] = ..., text: _Optional[str] = ..., expired_leases: _Optional[int] = ...) -> None: ...
 
 class ItemLease(_message.Message):
     __slots__ = ("id", "lease_id")
@@ -114,21 +116,25 @@ class ItemLease(_message.Message):
     def __init__(self, id: _Optional[str] = ..., lease_id: _Optional[str] = ...) -> None: ...
 
 class ItemNack(_message.Message):
-    __slots__ = ("id", "lease_id", "delay", "reason", "without_attempt")
+    __slots__ = ("id", "lease_id", "delay", "reason", "without_attempt", "dead", "details")
     ID_FIELD_NUMBER: _ClassVar[int]
     LEASE_ID_FIELD_NUMBER: _ClassVar[int]
     DELAY_FIELD_NUMBER: _ClassVar[int]
     REASON_FIELD_NUMBER: _ClassVar[int]
     WITHOUT_ATTEMPT_FIELD_NUMBER: _ClassVar[int]
+    DEAD_FIELD_NUMBER: _ClassVar[int]
+    DETAILS_FIELD_NUMBER: _ClassVar[int]
     id: str
     lease_id: str
     delay: _duration_pb2.Duration
     reason: str
     without_attempt: bool
-    def __init__(self, id: _Optional[str] = ..., lease_id: _Optional[str] = ..., delay: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., reason: _Optional[str] = ..., without_attempt: bool = ...) -> None: ...
+    dead: bool
+    details: str
+    def __init__(self, id: _Optional[str] = ..., lease_id: _Optional[str] = ..., delay: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., reason: _Optional[str] = ..., without_attempt: bool = ..., dead: bool = ..., details: _Optional[str] = ...) -> None: ...
 
 class Item(_message.Message):
-    __slots__ = ("id", "state", "payload", "attributes", "priority", "attempts", "put_time", "remaining", "fencing_token", "reason", "expires_in", "group", "result", "ending", "effects_pending", "left_out_effects", "text", "result_text")
+    __slots__ = ("id", "state", "payload", "attributes", "priority", "attempts", "put_time", "remaining", "fencing_token", "reason", "expires_in", "group", "result", "ending", "effects_pending", "left_out_effects", "text", "result_text", "consumer", "lease_time", "details", "failure_time", "expired_leases")
     class AttributesEntry(_message.Message):
         __slots__ = ("key", "value")
         KEY_FIELD_NUMBER: _ClassVar[int]
@@ -154,6 +160,11 @@ class Item(_message.Message):
     LEFT_OUT_EFFECTS_FIELD_NUMBER: _ClassVar[int]
     TEXT_FIELD_NUMBER: _ClassVar[int]
     RESULT_TEXT_FIELD_NUMBER: _ClassVar[int]
+    CONSUMER_FIELD_NUMBER: _ClassVar[int]
+    LEASE_TIME_FIELD_NUMBER: _ClassVar[int]
+    DETAILS_FIELD_NUMBER: _ClassVar[int]
+    FAILURE_TIME_FIELD_NUMBER: _ClassVar[int]
+    EXPIRED_LEASES_FIELD_NUMBER: _ClassVar[int]
     id: str
     state: ItemState
     payload: bytes
@@ -172,7 +183,12 @@ class Item(_message.Message):
     left_out_effects: _containers.RepeatedScalarFieldContainer[int]
     text: str
     result_text: str
-    def __init__(self, id: _Optional[str] = ..., state: _Optional[_Union[ItemState, str]] = ..., payload: _Optional[bytes] = ..., attributes: _Optional[_Mapping[str, str]] = ..., priority: _Optional[int] = ..., attempts: _Optional[int] = ..., put_time: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., remaining: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., fencing_token: _Optional[int] = ..., reason: _Optional[str] = ..., expires_in: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., group: _Optional[str] = ..., result: _Optional[bytes] = ..., ending: _Optional[_Union[ItemEnding, str]] = ..., effects_pending: bool = ..., left_out_effects: _Optional[_Iterable[int]] = ..., text: _Optional[str] = ..., result_text: _Optional[str] = ...) -> None: ...
+    consumer: str
+    lease_time: _timestamp_pb2.Timestamp
+    details: str
+    failure_time: _timestamp_pb2.Timestamp
+    expired_leases: int
+    def __init__(self, id: _Optional[str] = ..., state: _Optional[_Union[ItemState, str]] = ..., payload: _Optional[bytes] = ..., attributes: _Optional[_Mapping[str, str]] = ..., priority: _Optional[int] = ..., attempts: _Optional[int] = ..., put_time: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., remaining: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., fencing_token: _Optional[int] = ..., reason: _Optional[str] = ..., expires_in: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., group: _Optional[str] = ..., result: _Optional[bytes] = ..., ending: _Optional[_Union[ItemEnding, str]] = ..., effects_pending: bool = ..., left_out_effects: _Optional[_Iterable[int]] = ..., text: _Optional[str] = ..., result_text: _Optional[str] = ..., consumer: _Optional[str] = ..., lease_time: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., details: _Optional[str] = ..., failure_time: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., expired_leases: _Optional[int] = ...) -> None: ...
 
 class QueueSettings(_message.Message):
     __slots__ = ("lease_ttl", "max_attempts", "backoff_min", "backoff_max", "max_items", "done_retention", "paused", "max_in_flight", "rate_limit", "rate_period", "idle_expiry")
@@ -282,16 +298,18 @@ class PutResponse(_message.Message):
     def __init__(self, results: _Optional[_Iterable[_Union[PutResponse.Result, _Mapping]]] = ...) -> None: ...
 
 class ReserveRequest(_message.Message):
-    __slots__ = ("queue", "max_items", "lease_ttl", "wait_timeout")
+    __slots__ = ("queue", "max_items", "lease_ttl", "wait_timeout", "consumer")
     QUEUE_FIELD_NUMBER: _ClassVar[int]
     MAX_ITEMS_FIELD_NUMBER: _ClassVar[int]
     LEASE_TTL_FIELD_NUMBER: _ClassVar[int]
     WAIT_TIMEOUT_FIELD_NUMBER: _ClassVar[int]
+    CONSUMER_FIELD_NUMBER: _ClassVar[int]
     queue: str
     max_items: int
     lease_ttl: _duration_pb2.Duration
     wait_timeout: _duration_pb2.Duration
-    def __init__(self, queue: _Optional[str] = ..., max_items: _Optional[int] = ..., lease_ttl: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., wait_timeout: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ...) -> None: ...
+    consumer: str
+    def __init__(self, queue: _Optional[str] = ..., max_items: _Optional[int] = ..., lease_ttl: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., wait_timeout: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., consumer: _Optional[str] = ...) -> None: ...
 
 class ReserveResponse(_message.Message):
     __slots__ = ("items",)
@@ -302,18 +320,20 @@ class ReserveResponse(_message.Message):
 class ConsumeRequest(_message.Message):
     __slots__ = ("open", "ack", "nack")
     class Open(_message.Message):
-        __slots__ = ("queue", "max_in_flight", "lease_ttl", "client_extends", "heartbeat_interval")
+        __slots__ = ("queue", "max_in_flight", "lease_ttl", "client_extends", "heartbeat_interval", "consumer")
         QUEUE_FIELD_NUMBER: _ClassVar[int]
         MAX_IN_FLIGHT_FIELD_NUMBER: _ClassVar[int]
         LEASE_TTL_FIELD_NUMBER: _ClassVar[int]
         CLIENT_EXTENDS_FIELD_NUMBER: _ClassVar[int]
         HEARTBEAT_INTERVAL_FIELD_NUMBER: _ClassVar[int]
+        CONSUMER_FIELD_NUMBER: _ClassVar[int]
         queue: str
         max_in_flight: int
         lease_ttl: _duration_pb2.Duration
         client_extends: bool
         heartbeat_interval: _duration_pb2.Duration
-        def __init__(self, queue: _Optional[str] = ..., max_in_flight: _Optional[int] = ..., lease_ttl: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., client_extends: bool = ..., heartbeat_interval: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ...) -> None: ...
+        consumer: str
+        def __init__(self, queue: _Optional[str] = ..., max_in_flight: _Optional[int] = ..., lease_ttl: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., client_extends: bool = ..., heartbeat_interval: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., consumer: _Optional[str] = ...) -> None: ...
     OPEN_FIELD_NUMBER: _ClassVar[int]
     ACK_FIELD_NUMBER: _ClassVar[int]
     NACK_FIELD_NUMBER: _ClassVar[int]

@@ -103,7 +103,11 @@ pub fn load_and_warn(
 
     // If a setting could not be parsed, do not also report that its default breaks a rule.
     let unread: Vec<String> = problems.iter().map(|problem| problem.setting.clone()).collect();
+    // Every client of such a daemon may do everything anyway, and its data is for trying things out.
+    let has_open_console = nodes != NodesFrom::Addresses && settings.has_local_console_for_all();
+    settings.http.actions |= has_open_console && !origins.contains_key("http.actions");
     let mut broken = validate(&settings, nodes);
+    broken.retain(|problem| !has_open_console || problem.setting != "http.actions");
     broken.extend(read_password_file(&mut settings));
     broken.extend(try_files(&settings));
     broken.retain(|problem| !unread.contains(&problem.setting));
@@ -799,5 +803,27 @@ mod tests {
             let expected = format!("{setting} = \"/nonexistent/x\": can't read this file");
             assert!(missing.iter().any(|line| line.starts_with(&expected)), "{missing:?}");
         }
+    }
+
+    #[test]
+    fn only_dev_on_loopback_has_buttons_by_default() {
+        let has_buttons = |nodes, settings: &[(&str, &str)]| {
+            let flag = |&(setting, value): &(&str, &str)| Flag {
+                flag: "--set".into(),
+                setting: setting.into(),
+                value: value.into(),
+            };
+            super::load(&Sources { flags: settings.iter().map(flag).collect(), ..Sources::default() }, nodes)
+                .unwrap()
+                .http
+                .actions
+        };
+        assert!(has_buttons(NodesFrom::Embedded, &[]));
+        assert!(!has_buttons(NodesFrom::Embedded, &[("http.actions", "false")]));
+        assert!(!has_buttons(
+            NodesFrom::Embedded,
+            &[("http.listen", "0.0.0.0:7481"), ("http.allow_remote", "true")]
+        ));
+        assert!(!has_buttons(NodesFrom::Addresses, &[("nodes.addresses", "redis://a")]));
     }
 }

@@ -233,7 +233,7 @@ sections! {
         allowed_hosts: Vec<String> = Vec::new(), "host names" => "[]";
         /// Operators can release locks and change queues in the console; needs `access.file`.
         /// They can also pause queues, and redrive or delete items. They need an access token with the
-        /// permission for it. The log has every action.
+        /// permission for it. The log has every action. `majorityd dev` on loopback needs neither, unless this is false.
         actions: bool = false;
         /// Most queues with metrics of their own.
         /// They are the first ones by name. Each scrape reads their sizes from the nodes. 0 turns these

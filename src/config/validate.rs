@@ -187,6 +187,14 @@ fn check_grpc_tls(found: &mut Found, tls: &GrpcTlsConfig) {
     }
 }
 
+impl Settings {
+    /// Whether the console is only on loopback, and no client needs a credential.
+    pub fn has_local_console_for_all(&self) -> bool {
+        let is_local = self.http.listen.is_some_and(|listen| listen.ip().is_loopback());
+        is_local && self.access.file.is_none() && self.grpc.tls.client_ca_file.is_none()
+    }
+}
+
 fn check_http(found: &mut Found, settings: &Settings) {
     let Settings { http, grpc, access, .. } = settings;
     let Some(listen) = http.listen else { return };

@@ -1,5 +1,5 @@
 //! What the buttons on the pages do. Each action needs `http.actions`, an access token with the right
-//! for it, and a request from an own page. All of them are logged.
+//! for it (except under `dev`), and a request from an own page. All of them are logged.
 
 use std::net::SocketAddr;
 use std::str::FromStr;
@@ -267,7 +267,7 @@ pub(super) async fn act(
             return explain(StatusCode::FORBIDDEN, NOT_DONE, &text);
         }
     };
-    let line = AuditLine { identity: Some(identity), ..line };
+    let line = AuditLine { identity, ..line };
     match action.run(&console, &viewer, &form).await {
         Ok(changed) => {
             AuditLine { changed: Some(changed), outcome: "OK", ..line }.write();

@@ -190,6 +190,10 @@ impl Console {
                 (None, None) => Visitor::Anyone,
             },
             notice: actions::notice(did),
+            way_to_buttons: self
+                .access
+                .way_to_buttons(viewer)
+                .filter(|_| matches!(tab, Tab::Locks | Tab::Queues | Tab::Schedules)),
             now: self.runtime.clock.now(),
             now_unix_ms: self.runtime.clock.wall_unix_ms(),
         }

@@ -32,6 +32,8 @@ pub struct ConsoleAccess {
     pub needs_certificate: bool,
     /// Whether the pages may change anything (`http.actions`).
     pub has_actions: bool,
+    /// Whether actions need one. Only `majorityd dev` accepts settings in which they don't.
+    pub needs_token: bool,
 }
 
 /// The client that requests a page.
@@ -73,11 +75,29 @@ impl ConsoleAccess {
 
     /// Whether a page should offer an action. The action itself is checked again.
     pub(super) fn offers(&self, viewer: &Viewer, need: Need, name: &str) -> bool {
-        self.has_actions && viewer.name().is_some() && viewer.may(need, AccessScope::Name(name)).is_ok()
+        let is_admitted = viewer.name().is_some() || !self.needs_token && matches!(viewer, Viewer::Anyone);
+        self.has_actions && is_admitted && viewer.may(need, AccessScope::Name(name)).is_ok()
+    }
+
+    /// How this viewer gets the buttons, if it has none.
+    pub(super) fn way_to_buttons(&self, viewer: &Viewer) -> Option<&'static str> {
+        match (self.has_actions, &self.rules, viewer.name()) {
+            (false, None, _) => {
+                Some("For buttons that change things, set access.file and http.actions = true, and sign in.")
+            }
+            (false, Some(_), _) => Some("For buttons that change things, set http.actions = true."),
+            (true, Some(_), None) => Some("For buttons that change things, sign in."),
+            (true, ..) => None,
+        }
     }
 
     /// Checks whether the viewer may change something. Returns the name of its identity.
-    pub(super) fn may_act(&self, headers: &HeaderMap, need: Need, name: &str) -> Result<String, Denial> {
+    pub(super) fn may_act(
+        &self,
+        headers: &HeaderMap,
+        need: Need,
+        name: &str,
+    ) -> Result<Option<String>, Denial> {
         if !self.has_actions {
             let text = "Actions are off. Set http.actions = true to allow them.";
             return Err(Denial::Forbidden(text.to_owned()));
@@ -90,8 +110,9 @@ impl ConsoleAccess {
         match &viewer {
             Viewer::Known(identity) if !identity.anonymous => {
                 viewer.may(need, AccessScope::Name(name))?;
-                Ok(identity.name.clone())
+                Ok(Some(identity.name.clone()))
             }
+            Viewer::Anyone if !self.needs_token => Ok(None),
             Viewer::Known(_) | Viewer::Unknown(_) => {
                 Err(Denial::SignIn("Sign in with an access token to change something.".to_owned()))
             }
@@ -204,7 +225,7 @@ mod tests {
              [[identity.grants]]\nservices = [\"locks\"]\nprefixes = [\"a/\"]\nrights = [\"read\", \"force\"]\n"
         );
         let (_, rules) = watch::channel(Arc::new(Rules::parse(&text).unwrap()));
-        ConsoleAccess { rules: Some(rules), needs_certificate: false, has_actions: true }
+        ConsoleAccess { rules: Some(rules), needs_certificate: false, has_actions: true, needs_token: true }
     }
 
     #[test]
@@ -233,9 +254,13 @@ mod tests {
 
     #[test]
     fn without_rules_certificates_decide() {
-        let open = ConsoleAccess { rules: None, needs_certificate: false, has_actions: true };
+        let open =
+            ConsoleAccess { rules: None, needs_certificate: false, has_actions: true, needs_token: true };
         assert!(open.viewer(&HeaderMap::new()).may_read(Service::Locks));
         assert!(open.may_act(&HeaderMap::new(), RELEASE, "a").is_err(), "actions need a token");
+        let dev = ConsoleAccess { needs_token: false, rules: None, ..open };
+        assert_eq!(dev.may_act(&HeaderMap::new(), RELEASE, "a"), Ok(None));
+        assert!(dev.may_act(&headers(&[("sec-fetch-site", "same-site")]), RELEASE, "a").is_err());
         let closed = ConsoleAccess { needs_certificate: true, ..open };
         assert!(!closed.viewer(&HeaderMap::new()).may_read(Service::Locks));
     }
@@ -249,7 +274,7 @@ mod tests {
         let may = |more: &[(&'static str, &str)], name| {
             let mut all = headers(&[("authorization", &token), ("host", "localhost:7481")]);
             all.extend(headers(more));
-            access.may_act(&all, RELEASE, name)
+            access.may_act(&all, RELEASE, name).map(Option::unwrap)
         };
         assert_eq!(may(&[], "a/1"), Ok("ops".to_owned()));
         let own = [("origin", "http://localhost:7481"), ("sec-fetch-site", "same-origin")];

@@ -334,6 +334,7 @@ pub fn console(
             rules,
             needs_certificate: settings.grpc.tls.client_ca_file.is_some(),
             has_actions: http.actions,
+            needs_token: !settings.has_local_console_for_all(),
         },
         runtime,
     }

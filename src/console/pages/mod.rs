@@ -51,6 +51,7 @@ pub(super) struct Frame {
     pub visitor: Visitor,
     /// The result of the last action.
     pub notice: Option<&'static str>,
+    pub way_to_buttons: Option<&'static str>,
     /// The current time of the daemon's clock.
     pub now: Moment,
     /// The same by the wall clock.
@@ -107,6 +108,7 @@ pub(super) fn page(frame: &Frame, title: &str, top: &Markup, live: Option<&Marku
                     @if let Some(notice) = frame.notice { p.notice #notice role="status" { (notice) } }
                     (top)
                     @if let Some(live) = live { div #live { (live) } }
+                    @if let Some(way) = frame.way_to_buttons { p.note { (way) } }
                 }
             }
         }
@@ -302,6 +304,7 @@ pub(super) mod testing {
             root: "",
             visitor: Visitor::Stranger,
             notice: None,
+            way_to_buttons: None,
             now: Moment::from_start(Duration::from_secs(7_200)),
             now_unix_ms: 61_000,
         }

@@ -11,7 +11,7 @@ import pytest
 from servers import LIMIT, Daemon, start, until
 
 import majorityd
-from majorityd import _daemons, _work
+from majorityd import _daemons, _delivery, _verdicts
 from majorityd._proto import queue_pb2
 
 
@@ -49,7 +49,7 @@ def test_retry_gets_the_nearest_delay_that_is_allowed(
 def test_item_whose_nack_fails_comes_again(
     client: majorityd.Client, stack: contextlib.ExitStack, monkeypatch: pytest.MonkeyPatch, delay: Any
 ) -> None:
-    monkeypatch.setattr(_work, "DELAY_MAX", 9 * 86_400)
+    monkeypatch.setattr(_verdicts, "DELAY_MAX", 9 * 86_400)
     name = f"no nack {delay}"
 
     @client.worker(name, ttl=1)
@@ -67,14 +67,14 @@ def test_item_whose_nack_fails_comes_again(
 def test_worker_leaves_a_daemon_that_ends_each_stream(
     daemons: list[Daemon], stack: contextlib.ExitStack, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    client, read = majorityd.connect(*(daemon.address for daemon in daemons), timeout=LIMIT), _work.Delivery.read
+    client, read = majorityd.connect(*(daemon.address for daemon in daemons), timeout=LIMIT), _delivery.Delivery.read
 
-    async def fail_at_first_daemon(self: _work.Delivery) -> queue_pb2.ConsumeResponse:
+    async def fail_at_first_daemon(self: _delivery.Delivery) -> queue_pb2.ConsumeResponse:
         if self.daemon.place == daemons[0].address:
             raise majorityd.Unavailable("the daemon ended the stream")
         return await read(self)
 
-    monkeypatch.setattr(_work.Delivery, "read", fail_at_first_daemon)
+    monkeypatch.setattr(_delivery.Delivery, "read", fail_at_first_daemon)
     start(stack, client.worker("ended", ttl=1)(lambda item: None))
     queue = client.queue("ended")
     assert queue.wait_for_item(queue.put(""), LIMIT).state == "done"

@@ -8,7 +8,7 @@
 """
 
 from majorityd import aio
-from majorityd._arguments import Value
+from majorityd._arguments import Payload, Value
 from majorityd._blocking import Client, Item, Kv, Lock, Queue, ReservedItem, Schedules, Term, Worker
 from majorityd._holders import Holder
 from majorityd._items import ItemId, NewItem
@@ -19,6 +19,7 @@ from majorityd._values import Entry
 from majorityd.errors import (
     AccessDenied,
     Error,
+    Fail,
     Fenced,
     InvalidArgument,
     LockLost,
@@ -41,6 +42,7 @@ __all__ = [
     "Ending",
     "Entry",
     "Error",
+    "Fail",
     "Fenced",
     "Holder",
     "InvalidArgument",
@@ -54,6 +56,7 @@ __all__ = [
     "NotAcquired",
     "NotFound",
     "OutcomeUnknown",
+    "Payload",
     "PreconditionFailed",
     "Queue",
     "ReservedItem",

@@ -5,6 +5,7 @@ None stands for an argument that was not given, except for text.
 
 from __future__ import annotations
 
+import json
 import operator
 from collections.abc import Mapping
 from numbers import Number
@@ -15,6 +16,8 @@ from google.protobuf.duration_pb2 import Duration
 #: A value to write. Text is stored as UTF-8, and a number as decimal text. Objects with the buffer protocol, such as
 #: bytearray and memoryview, are stored as their bytes.
 Value = bytes | bytearray | memoryview | str | int
+#: The payload or result of an item: a value, or a dict or list, which is stored as JSON.
+Payload = Value | dict[Any, Any] | list[Any]
 
 INT32, INT64 = range(-(2**31), 2**31), range(-(2**63), 2**63)
 UINT32, UINT64 = range(2**32), range(2**64)
@@ -82,3 +85,14 @@ def encode(name: str, value: Value) -> bytes:
         return memoryview(value).tobytes()
     except TypeError:
         raise _wrong(name, "bytes, text or a number", value) from None
+
+
+def payload(name: str, value: Payload) -> bytes:
+    if not isinstance(value, dict | list):
+        return encode(name, value)
+    try:
+        # Other languages can't read NaN.
+        return json.dumps(value, allow_nan=False, ensure_ascii=False, separators=(",", ":")).encode()
+    except (TypeError, ValueError) as error:
+        kind = TypeError if isinstance(error, TypeError) else ValueError
+        raise kind(f"{name} can't be stored as JSON: {error}") from None

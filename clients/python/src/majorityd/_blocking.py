@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import concurrent.futures
 import contextlib
 import itertools
 import math
@@ -15,7 +14,7 @@ from types import TracebackType
 from typing import Any, Generic, TypeVar
 
 from majorityd import _functions, aio
-from majorityd._arguments import Value, duration, encode, text
+from majorityd._arguments import Payload, Value, duration, encode, text
 from majorityd._client import BaseClient
 from majorityd._daemons import Daemons
 from majorityd._hold import AnyEvent, Hold, LockOptions
@@ -27,10 +26,12 @@ from majorityd._leased import BaseItem
 from majorityd._loop import Blocking, blocking, finish, in_thread, iterate, iterating, loop, run
 from majorityd._queue import Queue as AsyncQueue
 from majorityd._reserved import BaseReservedItem, reserve
+from majorityd._runs import run_all
 from majorityd._schedule import Schedules as AsyncSchedules
 from majorityd._signals import exit_at_sigterm, handled
+from majorityd._threads import Threads
 from majorityd._watch import impatient
-from majorityd._work import Work, run_all
+from majorityd._work import Work
 from majorityd.errors import PreconditionFailed
 
 Result = TypeVar("Result")
@@ -119,8 +120,16 @@ class ReservedItem(BaseReservedItem[threading.Event]):
     def ack(self) -> None:
         run(self._ack())
 
-    def nack(self, reason: str = "", *, delay: float | None = None, without_attempt: bool = False) -> None:
-        run(self._nack(reason, delay, without_attempt))
+    def nack(
+        self,
+        reason: str = "",
+        *,
+        delay: float | None = None,
+        without_attempt: bool = False,
+        dead: bool = False,
+        details: str = "",
+    ) -> None:
+        run(self._nack(reason, delay, without_attempt, dead, details))
 
     def extend(self) -> None:
         run(self._renew())
@@ -183,7 +192,7 @@ class Queue(Blocking[AsyncQueue]):
     resume = blocking(AsyncQueue.resume)
     configure = blocking(AsyncQueue.configure)
 
-    def put_many(self, items: Iterable[NewItem | Value]) -> list[ItemId]:
+    def put_many(self, items: Iterable[NewItem | Payload]) -> list[ItemId]:
         # A generator has to run in the caller's thread. It may block, or use this client.
         return self._put_many(list(items))
 
@@ -210,29 +219,49 @@ class Worker(Generic[Result]):
     """Calls a function for each item of a queue, in threads. It can still be called like the function."""
 
     def __init__(
-        self, daemons: Daemons, queue: str, function: Callable[[Item], Result], concurrency: int, ttl: float | None
+        self,
+        daemons: Daemons,
+        queue: str,
+        function: Callable[[Item], Result],
+        concurrency: int,
+        ttl: float | None,
+        timeout: float | None = None,
+        details: bool = True,
     ):
         _functions.check(function, is_async=False)
         _functions.wrap(self, function)
         self._function, self._concurrency = function, concurrency
-        self._work = Work(daemons, queue, Item, self._call_in_thread, concurrency=concurrency, ttl=ttl)
-        self._threads: concurrent.futures.Executor | None = None
+        self._work = Work(
+            daemons,
+            queue,
+            Item,
+            self._call_in_thread,
+            concurrency=concurrency,
+            ttl=ttl,
+            timeout=timeout,
+            details=details,
+        )
+        self._threads: Threads
 
     __reduce_ex__ = _functions.reduced
 
     def __call__(self, item: Item) -> Result:
         return self._function(item)
 
-    def run(self) -> None:
-        """Works until `stop`, SIGTERM or Ctrl-C, and then finishes the items that it has begun."""
-        _run([self])
+    def run(self, *, drain: bool = False) -> None:
+        """Works until `stop`, SIGTERM or Ctrl-C, and then finishes the items that it has begun.
+
+        With `drain`, it also ends when no item is ready or at work here. It does not wait for delayed items.
+        """
+        _run([self], drain)
 
     def stop(self) -> None:
         """Takes no more items. May be called in any thread, also by the function."""
         loop().call_soon_threadsafe(self._work.stop)
 
-    async def _call_in_thread(self, item: Item) -> None:
+    def _call_in_thread(self, item: Item) -> asyncio.Future[None]:
         def call() -> None:
+            item._thread = threading.get_ident()
             try:
                 result = self._function(item)
             except (SystemExit, KeyboardInterrupt, StopIteration) as error:
@@ -240,25 +269,20 @@ class Worker(Generic[Result]):
                 raise RuntimeError(f"the function has raised {error!r}") from error
             _functions.check_result(self._function, result, is_async=False)
 
-        result = asyncio.get_running_loop().run_in_executor(self._threads, call)
-        # A thread can't be cancelled. Its slot is not free before it has ended.
-        while not result.done():
-            with contextlib.suppress(asyncio.CancelledError):
-                await asyncio.wait({result})
-        result.result()
+        return self._threads.call(call)
 
 
-def _run(workers: Sequence[Worker[Any]]) -> None:
+def _run(workers: Sequence[Worker[Any]], drain: bool) -> None:
     def stop() -> None:
         for worker in workers:
             worker.stop()
 
     with ExitStack() as stack:
         for worker in workers:
-            threads = concurrent.futures.ThreadPoolExecutor(worker._concurrency, thread_name_prefix="majorityd-worker")
-            worker._threads = stack.enter_context(threads)
+            worker._threads = Threads(worker._concurrency, may_hang=worker._work.timeout is not None)
+            stack.callback(worker._threads.close)
         stack.enter_context(handled(stop, SIGTERM, SIGINT))
-        run(run_all([worker._work for worker in workers]))
+        run(run_all([worker._work for worker in workers], drain))
 
 
 class Client(BaseClient[Lock]):
@@ -306,25 +330,34 @@ class Client(BaseClient[Lock]):
                     finish(term._release())
 
     def worker(
-        self, queue: str, *, concurrency: int = 1, ttl: float | None = None
+        self,
+        queue: str,
+        *,
+        concurrency: int = 1,
+        ttl: float | None = None,
+        timeout: float | None = None,
+        details: bool = True,
     ) -> Callable[[Callable[[Item], Result]], Worker[Result]]:
         """Makes a worker of a function. `Worker.run` or `Client.run` starts it.
 
         An item is done when the function returns. If it raises an exception, the item is delivered again, as the
         settings of the queue say, or after the delay of a `majorityd.Retry`. Async functions need the worker of
-        `majorityd.aio`.
+        `majorityd.aio`. After `majorityd.Fail`, the item is dead at once.
+
+        timeout: after this many seconds, `item.lost` is set, `item.check()` raises, and the attempt has failed.
+        details: keep the end of the traceback on the item, where all readers of the queue see it.
         """
 
         # Without arguments, `@client.worker` would pass the function.
         text("queue", queue)
 
         def make(function: Callable[[Item], Result]) -> Worker[Result]:
-            worker = Worker(self._daemons, queue, function, concurrency, ttl)
+            worker = Worker(self._daemons, queue, function, concurrency, ttl, timeout, details)
             self._add_worker(worker)
             return worker
 
         return make
 
-    def run(self) -> None:
+    def run(self, *, drain: bool = False) -> None:
         """Runs all workers of this client, as `Worker.run` does."""
-        _run(self._workers)
+        _run(self._workers, drain)

@@ -68,6 +68,11 @@ class BaseClient(Generic[AnyLock]):
         """
         self._daemons.close()
 
+    def stop(self) -> None:
+        """Stops all workers of this client, as `Worker.stop` does."""
+        for worker in self._workers:
+            worker.stop()
+
     def _add_worker(self, worker: Any) -> None:
         """A function that is defined again, as in an edited cell of a notebook, replaces its earlier worker."""
         self._workers[:] = [

@@ -133,7 +133,7 @@ class Daemons:
     def __init__(
         self, endpoints: Sequence[Endpoint], security: Security, timeout: float, uses_session: bool = False
     ) -> None:
-        self._endpoints, self._security, self._uses_session = endpoints, security, uses_session
+        self._endpoints, self.security, self._uses_session = endpoints, security, uses_session
         # How long a call may take in all, unless it says otherwise.
         self.timeout = timeout
         # `on_loop` is for the thread's latest event loop, and ends with the thread.
@@ -152,7 +152,7 @@ class Daemons:
 
     def __reduce__(self) -> tuple[Any, ...]:
         """A copy has connections of its own."""
-        return Daemons, (self._endpoints, self._security, self.timeout, self._uses_session)
+        return Daemons, (self._endpoints, self.security, self.timeout, self._uses_session)
 
     def close(self) -> None:
         if _process.is_forked():
@@ -169,7 +169,7 @@ class Daemons:
                 raise RuntimeError("the client is closed")
             on_loop: _OnLoop | None = getattr(self._thread, "on_loop", None)
             if on_loop is None or on_loop.loop is not asyncio.get_running_loop():
-                daemons = [Daemon(endpoint, self._security, self._uses_session) for endpoint in self._endpoints]
+                daemons = [Daemon(endpoint, self.security, self._uses_session) for endpoint in self._endpoints]
                 on_loop = self._thread.on_loop = _OnLoop(daemons)
                 self._on_loops.add(on_loop)
             return on_loop.daemons

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import collections
 import functools
 import inspect
 import ipaddress
@@ -115,12 +116,27 @@ class Security:
     def files(self) -> TlsFiles:
         return TlsFiles(self.ca, self.key, self.cert)
 
+    @functools.cached_property
+    def _tokens(self) -> collections.deque[str]:
+        """The latest ones that were sent."""
+        return collections.deque(maxlen=4)
+
+    def without_tokens(self, words: str) -> str:
+        for token in list(self._tokens):
+            words = words.replace(token, "***")
+        return words
+
     async def metadata(self) -> Metadata:
         """The headers of each call."""
         token: object = self.token
         if callable(token):
             token = await self.run(_current(token))
-        return () if token is None else (("authorization", f"Bearer {text('token', token).lstrip(MARK).strip()}"),)
+        if token is None:
+            return ()
+        bearer = text("token", token).lstrip(MARK).strip()
+        if bearer and bearer not in list(self._tokens):
+            self._tokens.append(bearer)
+        return (("authorization", f"Bearer {bearer}"),)
 
 
 async def _current(token: Callable[[], object]) -> object:

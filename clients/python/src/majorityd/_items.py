@@ -6,7 +6,7 @@ import uuid
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 
-from majorityd._arguments import Value
+from majorityd._arguments import Payload
 
 
 class ItemId(str):
@@ -31,7 +31,7 @@ def _random_id() -> str:
 class NewItem:
     """An item to put."""
 
-    data: Value
+    data: Payload
     #: The same id is the same item, so a second put changes nothing. By default, a new one.
     id: str = field(default_factory=_random_id)
     #: Seconds until the item is delivered.

@@ -33,7 +33,7 @@ PAUSE_UNNOTICED = 0.25
 CATCH_UP = 1.0
 
 
-def _timer_length(left: float) -> float:
+def timer_length(left: float) -> float:
     """How long to sleep before reading the clock again. Even a slow timer then ends within 3 ms of `left`."""
     return left if left <= TIMER_SHORT else min(left * TIMER_SPEED_MIN, TIMER_MAX)
 
@@ -120,9 +120,9 @@ class Lease(Generic[Event]):
         """Extends the lease whenever a third of it has passed. Returns why it ended."""
         while True:
             while (pause := self._until - self._ttl * 2 / 3 - now()) > 0:
-                await asyncio.sleep(_timer_length(pause))
+                await asyncio.sleep(timer_length(pause))
             try:
-                self.check()
+                Lease.check(self)
                 # The last attempt has to end in time even if its timer is slow.
                 left = self._until - now()
                 last_attempt = min(left, self._attempt_timeout / TIMER_SPEED_MIN)
@@ -138,7 +138,7 @@ class Lease(Generic[Event]):
                     self._trouble = error
                 retry_at = min(now() + min(self._ttl / 20, TIMER_MAX), self._until)
                 while (pause := retry_at - now()) > 0:
-                    await asyncio.sleep(_timer_length(pause))
+                    await asyncio.sleep(timer_length(pause))
 
 
 class Pauses:

@@ -3,13 +3,17 @@
 from __future__ import annotations
 
 import functools
+import json
 import math
+import os
+import socket
 from collections.abc import Mapping
+from datetime import datetime, timezone
 from typing import Any
 
 from google.protobuf.duration_pb2 import Duration
 
-from majorityd._arguments import duration
+from majorityd._arguments import duration, text
 from majorityd._clock import now
 from majorityd._daemons import Daemon, Daemons
 from majorityd._endpoints import Metadata
@@ -18,33 +22,52 @@ from majorityd._proto import queue_pb2
 from majorityd._then import Then
 from majorityd.errors import LockLost, from_status
 
-# The longest reason of a nack, in bytes.
-REASON_MAX = 1_024
+# The longest reason of a nack, and the longest name of a consumer, in bytes.
+REASON_MAX, CONSUMER_MAX = 1_024, 128
+# A little more than an item keeps of details, so that the daemon marks them as cut.
+DETAILS_SENT = 2_056
 
 Command = queue_pb2.ItemLease | queue_pb2.ItemNack
 Settled = queue_pb2.ConsumeResponse.Settled | queue_pb2.SettleResult
 
 
 class BaseItem(Lease[Event]):
-    """An item that a worker's function gets."""
+    """An item that a worker's function gets.
+
+    id, priority, attributes, group, put_time: as it was put.
+    data: the payload as bytes. `text` and `json()` decode it.
+    attempt: 1 for the first delivery.
+    expired_leases: how often in a row its worker has died or lost it. From 2 on, the item may be the cause.
+    token: the fencing token, which is higher than that of every earlier delivery.
+    then: what follows when the function returns.
+    lost: an event, set when the lease is lost or the worker's `timeout` is over. `check()` then raises LockLost.
+    stopping: an event, set when the worker is told to stop. A long job can then save its progress, and raise
+        `Retry(0, without_attempt=True)`.
+    """
 
     id: str
     data: bytes
-    #: 1 for the first delivery.
     attempt: int
+    expired_leases: int
     priority: int
     attributes: Mapping[str, str]
     group: str | None
-    #: What follows when the function returns.
+    put_time: datetime
     then: Then
+    stopping: Event
 
+    # Apart from `_problem`, because the lease is extended until the nack.
+    _timed_out: LockLost | None = None
+    # The thread of its function, if that has one of its own.
+    _thread: int | None = None
     _event: type[Event]
 
     def __init__(self, daemons: Daemons, queue: str, reserved: queue_pb2.ReservedItem) -> None:
-        self.lost = self._event()
+        self.lost, self.stopping = self._event(), self._event()
         self.id, self.data, self.token = reserved.id, reserved.payload, reserved.fencing_token
         self.attempt, self.priority, self.attributes = reserved.attempt, reserved.priority, dict(reserved.attributes)
         self.group = reserved.group or None
+        self.put_time, self.expired_leases = reserved.put_time.ToDatetime(timezone.utc), reserved.expired_leases
         self.then = self._then = Then()
         self._daemons, self._queue = daemons, queue
         self._lease = queue_pb2.ItemLease(id=reserved.id, lease_id=reserved.lease_id)
@@ -55,6 +78,15 @@ class BaseItem(Lease[Event]):
     @property
     def text(self) -> str:
         return self.data.decode()
+
+    def json(self) -> Any:
+        """Parses the payload. Raises a ValueError if it is no JSON."""
+        return json.loads(self.data)
+
+    def check(self) -> None:
+        if self._timed_out is not None:
+            raise self._timed_out
+        super().check()
 
     def __str__(self) -> str:
         return f"item {self.id!r} of queue {self._queue!r}"
@@ -104,14 +136,32 @@ async def settle_by_call(daemon: Daemon, queue: str, command: Command, timeout: 
 
 
 def nack_of(
-    item: BaseItem[Any], reason: str, delay: float | None = None, without_attempt: bool = False
+    item: BaseItem[Any],
+    reason: str,
+    delay: float | None = None,
+    without_attempt: bool = False,
+    dead: bool = False,
+    details: str = "",
 ) -> queue_pb2.ItemNack:
-    # Text such as the name of a file may have characters that UTF-8 lacks.
-    reason = reason.encode(errors="replace")[:REASON_MAX].decode(errors="ignore")
+    details = item._daemons.security.without_tokens(text("details", details))
     return queue_pb2.ItemNack(
         id=item.id,
         lease_id=item._lease.lease_id,
-        reason=reason,
+        reason=_shortened(text("reason", reason), REASON_MAX),
         delay=duration("delay", delay),
         without_attempt=without_attempt,
+        dead=dead,
+        details=details.encode(errors="replace")[-DETAILS_SENT:].decode(errors="ignore"),
     )
+
+
+def consumer_name() -> str:
+    return _shortened(os.environ.get("MAJORITYD_CONSUMER") or f"{socket.gethostname()}:{os.getpid()}", CONSUMER_MAX)
+
+
+def _shortened(words: str, limit: int) -> str:
+    """Keeps both ends, because the cause of an error often stands last."""
+    # Text such as the name of a file may have characters that UTF-8 lacks.
+    data, half = words.encode(errors="replace"), (limit - len("…".encode())) // 2
+    parts = [data] if len(data) <= limit else [data[:half], data[-half:]]
+    return "…".join(part.decode(errors="ignore") for part in parts)

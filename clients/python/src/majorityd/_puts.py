@@ -7,7 +7,7 @@ import hashlib
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import replace
 
-from majorityd._arguments import INT32, Value, duration, encode, integer, mapping, text
+from majorityd._arguments import INT32, Payload, duration, integer, mapping, payload, text
 from majorityd._clock import now
 from majorityd._daemons import Daemon, Daemons
 from majorityd._items import ItemId, NewItem, _RandomId
@@ -24,7 +24,7 @@ def to_proto(item: NewItem, place: str) -> queue_pb2.NewItem:
     """`place` begins the names of arguments in errors, for example `items[3].`."""
     return queue_pb2.NewItem(
         id=text(f"{place}id", item.id),
-        payload=encode(f"{place}data", item.data),
+        payload=payload(f"{place}data", item.data),
         priority=integer(f"{place}priority", item.priority, INT32),
         delay=duration(f"{place}delay", item.delay),
         attributes=mapping(f"{place}attributes", item.attributes),
@@ -50,7 +50,7 @@ async def put(daemons: Daemons, queue: str, item: NewItem) -> ItemId:
     return _result(item, put)
 
 
-async def put_many(daemons: Daemons, queue: str, given: Iterable[NewItem | Value]) -> list[ItemId]:
+async def put_many(daemons: Daemons, queue: str, given: Iterable[NewItem | Payload]) -> list[ItemId]:
     items = [item if isinstance(item, NewItem) else NewItem(item) for item in given]
     # An invalid item is noticed before the first one is put.
     messages = [to_proto(item, f"items[{index}].") for index, item in enumerate(items)]

@@ -5,12 +5,14 @@ from __future__ import annotations
 import math
 from collections.abc import AsyncGenerator, Iterable, Mapping
 from dataclasses import dataclass, field
+from datetime import datetime, timezone
 from typing import Literal, get_args
 
 from google.protobuf.internal.enum_type_wrapper import EnumTypeWrapper
 from google.protobuf.message import Message
+from google.protobuf.timestamp_pb2 import Timestamp
 
-from majorityd._arguments import UINT32, UINT64, Value, duration, integer, number, text
+from majorityd._arguments import UINT32, UINT64, Payload, duration, integer, number, text
 from majorityd._clock import now
 from majorityd._daemons import Daemon, Daemons
 from majorityd._items import ItemId, NewItem
@@ -58,6 +60,15 @@ class StoredItem:
     effects_pending: bool = False
     #: The effects of its ack that had become impossible, by their positions from 0.
     left_out_effects: tuple[int, ...] = ()
+    put_time: datetime | None = field(default=None, compare=False)
+    #: Who has the item or had it last, and since when. This and the rest are for people, and may be missing.
+    consumer: str | None = field(default=None, compare=False)
+    lease_time: datetime | None = field(default=None, compare=False)
+    #: Where the latest attempt failed, such as the end of a traceback, and when.
+    details: str | None = field(default=None, compare=False)
+    failure_time: datetime | None = field(default=None, compare=False)
+    #: How often in a row its worker has died or lost it.
+    expired_leases: int = field(default=0, compare=False)
 
 
 @dataclass(frozen=True)
@@ -100,7 +111,7 @@ class Queue:
 
     async def put(
         self,
-        data: Value,
+        data: Payload,
         *,
         id: str | None = None,
         delay: float = 0,
@@ -117,7 +128,7 @@ class Queue:
         item = NewItem(data, id, delay, priority, attributes or {}, expires_after, group)  # type: ignore[arg-type]
         return await put(self._daemons, self.name, item)
 
-    async def put_many(self, items: Iterable[NewItem | Value]) -> list[ItemId]:
+    async def put_many(self, items: Iterable[NewItem | Payload]) -> list[ItemId]:
         """Puts many items, in their order, and returns their ids like `put`.
 
         After an Error, some may have been put: `items_put` and `items_left` of the error say which. Call it again with
@@ -217,7 +228,7 @@ class Queue:
             request.page_token = page.next_page_token
 
     def dead(self) -> AsyncGenerator[StoredItem, None]:
-        """The items that have used up their attempts."""
+        """The items that have used up their attempts, or can never succeed."""
         return self.items("dead")
 
     async def cancel(self, id: str, *, even_if_leased: bool = False) -> ItemResult:
@@ -327,6 +338,10 @@ def _word(enum: EnumTypeWrapper, number: int) -> str:
     return enum.Name(number).rpartition("_")[2].lower() if number and number in enum.values() else "unknown"
 
 
+def _time(time: Timestamp) -> datetime | None:
+    return time.ToDatetime(timezone.utc) if time.seconds else None
+
+
 def _stored_item(item: queue_pb2.Item, data: bytes | None) -> StoredItem:
     return StoredItem(
         id=item.id,
@@ -343,4 +358,10 @@ def _stored_item(item: queue_pb2.Item, data: bytes | None) -> StoredItem:
         ending=_word(queue_pb2.ItemEnding, item.ending) if item.HasField("ending") else None,  # type: ignore[arg-type]
         effects_pending=item.effects_pending,
         left_out_effects=tuple(item.left_out_effects),
+        consumer=item.consumer or None,
+        details=item.details or None,
+        expired_leases=item.expired_leases,
+        put_time=_time(item.put_time),
+        lease_time=_time(item.lease_time),
+        failure_time=_time(item.failure_time),
     )

@@ -6,11 +6,11 @@ import asyncio
 import math
 from typing import Any, TypeVar
 
-from majorityd._arguments import INT32, duration, integer, number, text
+from majorityd._arguments import INT32, duration, integer, number
 from majorityd._clock import now
 from majorityd._daemons import Daemon, Daemons
 from majorityd._lease import Event, seconds
-from majorityd._leased import BaseItem, Command, nack_of, settle_by_call
+from majorityd._leased import BaseItem, Command, consumer_name, nack_of, settle_by_call
 from majorityd._proto import queue_pb2
 from majorityd.errors import Error, LockLost, OutcomeUnknown
 
@@ -40,8 +40,8 @@ class BaseReservedItem(BaseItem[Event]):
             raise OutcomeUnknown(f"{self} is gone, perhaps by an attempt of this ack that had no answer")
         raise self._lost_by(result)
 
-    async def _nack(self, reason: str, delay: float | None, without_attempt: bool) -> None:
-        result, was_repeated = await self._settle(nack_of(self, text("reason", reason), delay, without_attempt))
+    async def _nack(self, reason: str, delay: float | None, without_attempt: bool, dead: bool, details: str) -> None:
+        result, was_repeated = await self._settle(nack_of(self, reason, delay, without_attempt, dead, details))
         if result.outcome in (queue_pb2.LEASE_OUTCOME_OK, queue_pb2.LEASE_OUTCOME_BURIED):
             return
         if was_repeated:
@@ -92,12 +92,21 @@ class ReservedItem(BaseReservedItem[asyncio.Event]):
         """
         await self._ack()
 
-    async def nack(self, reason: str = "", *, delay: float | None = None, without_attempt: bool = False) -> None:
+    async def nack(
+        self,
+        reason: str = "",
+        *,
+        delay: float | None = None,
+        without_attempt: bool = False,
+        dead: bool = False,
+        details: str = "",
+    ) -> None:
         """Returns the item. If it has attempts left, it comes again after `delay` seconds or the queue's back-off.
 
-        With `without_attempt`, this delivery does not count. Raises LockLost like `ack`.
+        With `without_attempt`, this delivery does not count. With `dead`, the item is dead at once. It keeps the end
+        of `details`, such as a traceback. Raises LockLost like `ack`.
         """
-        await self._nack(reason, delay, without_attempt)
+        await self._nack(reason, delay, without_attempt, dead, details)
 
     async def extend(self) -> None:
         """Starts the lease's `ttl` again. Raises LockLost if the item was removed, or another worker has it."""
@@ -111,7 +120,7 @@ async def reserve(
     daemons: Daemons, queue: str, kind: type[AnyReserved], count: int, ttl: float | None, wait: float
 ) -> list[AnyReserved]:
     request = queue_pb2.ReserveRequest(
-        queue=queue, max_items=integer("count", count, INT32), lease_ttl=duration("ttl", ttl)
+        queue=queue, max_items=integer("count", count, INT32), lease_ttl=duration("ttl", ttl), consumer=consumer_name()
     )
     until = now() + number("wait", wait)
 

@@ -7,7 +7,7 @@ from collections.abc import AsyncGenerator, Mapping, Sequence
 from dataclasses import dataclass
 from datetime import datetime, timezone
 
-from majorityd._arguments import Value, duration, text
+from majorityd._arguments import Payload, duration, text
 from majorityd._daemons import Daemons
 from majorityd._items import NewItem
 from majorityd._lease import log, seconds
@@ -49,7 +49,7 @@ class Schedules:
     async def put(
         self,
         name: str,
-        data: Value = b"",
+        data: Payload = b"",
         *,
         queue: str,
         cron: str | None = None,

@@ -9,84 +9,31 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
+from collections.abc import AsyncIterator, Awaitable, Callable
 from typing import Any, Generic, TypeVar
 
-from google.protobuf.message import Message
-
+from majorityd import _verdicts
 from majorityd._arguments import UINT32, duration, integer, number, text
 from majorityd._clock import now
 from majorityd._connection import heartbeat_interval
 from majorityd._daemons import Daemon, Daemons, Streams, back_off
-from majorityd._endpoints import Metadata
+from majorityd._delivery import Delivery
 from majorityd._functions import NotRunError
 from majorityd._lease import Pauses, describe, end_in_spite_of_cancellation, log
-from majorityd._leased import BaseItem, Command, Settled, nack_of, settle_by_call
+from majorityd._leased import BaseItem, Command, Settled, consumer_name, nack_of, settle_by_call
 from majorityd._proto import queue_pb2
 from majorityd._queue import Queue
-from majorityd.errors import Error, LockLost, Retry, is_temporary
+from majorityd.errors import Error, LockLost, is_temporary
 
 # How long a daemon may take to end a stream that the worker has closed.
 CLOSE_GRACE = 2.0
-# The longest delay of a nack.
-DELAY_MAX = 7 * 86_400.0
-# How long a stream may take to answer an ack or nack. The daemon tries for 10 s.
-SETTLE_TIMEOUT = 15.0
+# How long a function may take to end after its time limit, and after the loss of its item. Then it is stuck.
+TIMEOUT_GRACE, LOSS_GRACE = 5.0, 1.0
 # How long a worker waits to learn the outcome of effects that are still to come.
 EFFECTS_WAIT = 10.0
 
 
 AnyItem = TypeVar("AnyItem", bound=BaseItem[Any])
-
-
-class Delivery:
-    """One `Consume` stream."""
-
-    def __init__(self, daemon: Daemon, request: queue_pb2.ConsumeRequest.Open, metadata: Metadata) -> None:
-        self._commands: asyncio.Queue[queue_pb2.ConsumeRequest | None] = asyncio.Queue()
-        self._commands.put_nowait(queue_pb2.ConsumeRequest(open=request))
-        self.daemon = daemon
-        self._is_closed = False
-        self._answers: dict[str, asyncio.Future[queue_pb2.ConsumeResponse.Settled | None]] = {}
-        self.ended = asyncio.Event()
-        self.stream = daemon.exchange("QueueService/Consume", self._requests(), queue_pb2.ConsumeResponse, metadata)
-
-    async def _requests(self) -> AsyncIterator[Message]:
-        while (command := await self._commands.get()) is not None:
-            yield command
-
-    async def read(self) -> queue_pb2.ConsumeResponse:
-        event = await self.stream.read()
-        if event.HasField("settled"):
-            answer = self._answers.pop(event.settled.lease.lease_id, None)
-            if answer is not None and not answer.done():
-                answer.set_result(event.settled)
-        return event
-
-    async def settle(self, command: Command) -> Settled | None:
-        """Sends an ack or nack. Returns None if that failed, and a call has to do it."""
-        if self._is_closed:
-            return None
-        answer = self._answers[command.lease_id] = asyncio.get_running_loop().create_future()
-        if isinstance(command, queue_pb2.ItemLease):
-            self._commands.put_nowait(queue_pb2.ConsumeRequest(ack=command))
-        else:
-            self._commands.put_nowait(queue_pb2.ConsumeRequest(nack=command))
-        settled = answer.result() if (await asyncio.wait({answer}, timeout=SETTLE_TIMEOUT))[0] else None
-        return settled if settled is not None and settled.HasField("outcome") else None
-
-    def close(self) -> None:
-        """Asks the daemon for no more items. It then ends the stream."""
-        self._is_closed = True
-        self._commands.put_nowait(None)
-
-    def end(self) -> None:
-        self.close()
-        self.stream.cancel()
-        self.ended.set()
-        for answer in self._answers.values():
-            if not answer.done():
-                answer.set_result(None)
 
 
 class Work(Generic[AnyItem]):
@@ -101,6 +48,8 @@ class Work(Generic[AnyItem]):
         *,
         concurrency: int,
         ttl: float | None,
+        timeout: float | None,
+        details: bool,
     ) -> None:
         self._daemons, self._queue, self._kind, self._function = daemons, text("queue", queue), kind, function
         self._open = queue_pb2.ConsumeRequest.Open(
@@ -110,6 +59,9 @@ class Work(Generic[AnyItem]):
             client_extends=True,
             heartbeat_interval=heartbeat_interval(),
         )
+        self.timeout, self._sends_details = None if timeout is None else number("timeout", timeout), details
+        if self.timeout is not None and not self.timeout > 0:
+            raise ValueError(f"timeout must be more than 0 seconds, not {timeout}")
         self._concurrency = concurrency
         # Why the function can't be used.
         self._misuse: NotRunError | None = None
@@ -117,48 +69,92 @@ class Work(Generic[AnyItem]):
         self._delivery: Delivery | None = None
         self._extending: dict[str, tuple[AnyItem, asyncio.Task[LockLost]]] = {}
         self._tasks: set[asyncio.Task[None]] = set()
+        # Those of the tasks that have a slot, and how many of these wait for a function whose item is gone.
+        self._begun: set[asyncio.Task[Any]] = set()
+        self._stuck = 0
+        self._is_suspended = False
+        # Wakes what waits for a slot or a stop.
+        self._change = asyncio.Event()
+        #: The number of items so far, and the event loop during a run.
+        self.received = 0
+        self.loop: asyncio.AbstractEventLoop | None = None
+
+    @property
+    def is_idle(self) -> bool:
+        """Whether no item is here. While the work is suspended, none is on its way either."""
+        return len(self._tasks) <= self._stuck and not (self._is_suspended and self._delivery)
+
+    @property
+    def _usable(self) -> int:
+        return self._concurrency - self._stuck
 
     def stop(self) -> None:
         """Takes no more items. `run` returns when the functions have finished."""
         self._stopping.set()
-        if self._delivery is not None:
+        for item, _ in self._extending.values():
+            item.stopping.set()
+        self._on_change()
+
+    def suspend(self, is_suspended: bool) -> None:
+        """Asks for no items for now, but works on those that still arrive."""
+        self._is_suspended = is_suspended
+        self._on_change()
+
+    def _on_change(self) -> None:
+        self._change.set()
+        self._change.clear()
+        if self._delivery is not None and not self._wants(self._delivery):
             self._delivery.close()
+
+    def _wants(self, delivery: Delivery) -> bool:
+        return delivery.size == self._usable and not self._is_suspended and not self._stopping.is_set()
 
     async def run(self) -> None:
         """Works until `stop`. If it is cancelled, it cancels the functions and returns their items."""
-        self._slots, self._misuse = asyncio.Semaphore(self._concurrency), None
-        self._pauses = Pauses()
+        self.loop, self._change, self._misuse = asyncio.get_running_loop(), asyncio.Event(), None
+        self._pauses, self._is_suspended = Pauses(), False
         watching = asyncio.create_task(self._pauses.watch())
         consuming = asyncio.create_task(self._consume())
         stopping = asyncio.create_task(self._stopping.wait())
-        try:
-            await asyncio.wait({consuming, stopping}, return_when=asyncio.FIRST_COMPLETED)
+
+        async def finish() -> None:
+            self.stop()
             if self._delivery is not None:
+                # Items may be on their way.
                 await asyncio.wait({consuming}, timeout=CLOSE_GRACE)
-            self._stopping.set()
             consuming.cancel()
             await asyncio.wait({consuming, *self._tasks})
-            if not consuming.cancelled():
-                consuming.result()
-            if self._misuse is not None:
-                raise self._misuse
-        finally:
-            # An ack must not wait for room any more.
-            self._stopping.set()
-            for task in (watching, consuming, stopping, *self._tasks):
+
+        try:
+            await asyncio.wait({consuming, stopping}, return_when=asyncio.FIRST_COMPLETED)
+            await finish()
+        except asyncio.CancelledError:
+            for task in self._begun:
                 task.cancel()
-            await asyncio.wait({consuming, *self._tasks})
+            await finish()
+            raise
+        finally:
+            for task in (watching, consuming, stopping):
+                task.cancel()
             # Another run may be on another event loop.
-            self._stopping = asyncio.Event()
+            self._stopping, self.loop = asyncio.Event(), None
+        if not consuming.cancelled():
+            consuming.result()
+        if self._misuse is not None:
+            raise self._misuse
 
     async def _consume(self) -> None:
         """Reads one stream after the other."""
 
         async def attempt(daemon: Daemon, seconds: float) -> Delivery:
-            delivery = Delivery(daemon, self._open, await daemon.metadata(seconds))
+            metadata = await daemon.metadata(seconds)
+            self._open.max_in_flight, self._open.consumer = self._usable, consumer_name()
+            self._delivery = delivery = Delivery(daemon, self._open, metadata)
+            self._on_change()
             try:
                 await delivery.stream.wait_for_daemon(seconds)
             except BaseException:
+                self._delivery = None
                 delivery.end()
                 raise
             return delivery
@@ -166,10 +162,10 @@ class Work(Generic[AnyItem]):
         streams = Streams(self._daemons)
         while not self._stopping.is_set():
             # A new stream does not count the items of earlier ones. Each cut would add items that wait for a slot.
-            if len(self._tasks) >= self._concurrency > 0:
-                await asyncio.wait(self._tasks, return_when=asyncio.FIRST_COMPLETED)
+            if self._is_suspended or len(self._tasks) >= self._concurrency > 0:
+                await self._change.wait()
                 continue
-            self._delivery = delivery = await streams.open(attempt)
+            delivery = await streams.open(attempt)
             try:
                 while True:
                     self._on_event(await delivery.read(), delivery)
@@ -177,12 +173,12 @@ class Work(Generic[AnyItem]):
             except Error as error:
                 if not (is_temporary(error) or (error.retry_after and streams.count > 1)):
                     raise
-                if not self._stopping.is_set():
+                if self._wants(delivery):
                     log.info("queue %r: %s; connecting again", self._queue, error)
             finally:
                 self._delivery = None
                 delivery.end()
-            if not self._stopping.is_set():
+            if self._wants(delivery):
                 await streams.on_end(delivery.daemon, delivery.stream)
 
     def _on_event(self, event: queue_pb2.ConsumeResponse, delivery: Delivery) -> None:
@@ -190,11 +186,17 @@ class Work(Generic[AnyItem]):
             item = self._kind(self._daemons, self._queue, event.item)
             task = asyncio.create_task(self._work(item, delivery))
             self._tasks.add(task)
-            task.add_done_callback(self._tasks.discard)
+            self.received += 1
+            task.add_done_callback(self._on_done)
         elif event.HasField("lost") and event.lost.lease.lease_id in self._extending:
             item, extending = self._extending[event.lost.lease.lease_id]
             item._lose(LockLost(f"{item} was removed, or another worker has it"))
             extending.cancel()
+
+    def _on_done(self, task: asyncio.Task[None]) -> None:
+        self._tasks.discard(task)
+        self._begun.discard(task)
+        self._on_change()
 
     async def _work(self, item: AnyItem, delivery: Delivery) -> None:
         """Handles one item, from its arrival to its ack or nack."""
@@ -204,11 +206,10 @@ class Work(Generic[AnyItem]):
         extending = asyncio.create_task(item._extend_until_lost())
         self._extending[item._lease.lease_id] = item, extending
         try:
-            async with self._slots:
-                if self._stopping.is_set():
-                    await self._return_unbegun(item, delivery)
-                else:
-                    await self._handle(item, extending, delivery)
+            if await self._take_slot(delivery):
+                await self._handle(item, extending, delivery)
+            else:
+                await self._return_unbegun(item, delivery)
         except Exception:
             log.exception("the worker has failed on %s, which comes again if it has attempts left", item)
             delivery.close()
@@ -216,10 +217,21 @@ class Work(Generic[AnyItem]):
             extending.cancel()
             del self._extending[item._lease.lease_id]
 
+    async def _take_slot(self, delivery: Delivery) -> bool:
+        """Returns False if this worker won't get to the item: it stops, or has asked for it with a slot that is stuck."""
+        while not self._stopping.is_set():
+            if len(self._begun) < self._concurrency and (task := asyncio.current_task()):
+                self._begun.add(task)
+                return True
+            if delivery.size > self._usable:
+                break
+            await self._change.wait()
+        return False
+
     async def _return_unbegun(self, item: AnyItem, delivery: Delivery) -> None:
         # On an open stream, the daemon could deliver the item here again.
         await delivery.ended.wait()
-        await self._settle(item, _stopped(item), delivery)
+        await self._settle(item, _verdicts.stopped(item), delivery)
 
     async def _handle(self, item: AnyItem, extending: asyncio.Task[LockLost], delivery: Delivery) -> None:
         with contextlib.suppress(LockLost):
@@ -233,10 +245,12 @@ class Work(Generic[AnyItem]):
             working.cancel()
             await asyncio.wait({working})
             # A thread can't be cancelled, so its function may have finished.
-            await self._settle(item, _stopped(item) if working.cancelled() else _result(item, working), delivery)
+            await self._settle(
+                item, _verdicts.stopped(item) if working.cancelled() else _verdicts.ended(item, working), delivery
+            )
 
         try:
-            await asyncio.wait({working, extending}, return_when=asyncio.FIRST_COMPLETED)
+            await asyncio.wait({working, extending}, timeout=self.timeout, return_when=asyncio.FIRST_COMPLETED)
         except asyncio.CancelledError:
             await end_in_spite_of_cancellation(give_back)
             raise
@@ -246,12 +260,51 @@ class Work(Generic[AnyItem]):
             self.stop()
             await self._return_unbegun(item, delivery)
         elif working.done():
-            await self._settle(item, _result(item, working), delivery)
+            await self._settle(item, _verdicts.ended(item, working), delivery)
+        elif self.timeout is not None and not extending.done():
+            nack = _verdicts.timed_out(item, working, self.timeout)
+            log.error("%s %s in attempt %d. %s", item, nack.reason, item.attempt, nack.details.rstrip())
+            item._timed_out = LockLost(f"{item} {nack.reason}")
+            item.lost.set()
+            async with self._ending(item, working, TIMEOUT_GRACE):
+                if not working.done():
+                    # On an open stream, the daemon would fill the place at once.
+                    await delivery.ended.wait()
+                await self._settle(item, nack, delivery)
+                extending.cancel()
         else:
             item._lose(item._problem or extending.result())
-            working.cancel()
-            await asyncio.wait({working})
+            async with self._ending(item, working, LOSS_GRACE):
+                pass
             await self._give_up(item, extending, delivery)
+
+    @contextlib.asynccontextmanager
+    async def _ending(self, item: AnyItem, working: asyncio.Future[Any], grace: float) -> AsyncIterator[None]:
+        """Cancels a function. The block begins when that has ended or is stuck, and is left when it has ended."""
+
+        def on_end(_: object) -> None:
+            # asyncio logs an exception that nothing has asked for.
+            _ = working.cancelled() or working.exception()
+            self._on_change()
+
+        working.add_done_callback(on_end)
+        working.cancel()
+        with contextlib.suppress(asyncio.CancelledError):
+            await asyncio.wait({working}, timeout=grace)
+        if working.done():
+            yield
+            return
+        self._stuck += 1
+        try:
+            self._on_change()
+            say = log.warning if self._usable else log.error
+            say("the function for %s does not end, so this worker takes %d items at a time", item, self._usable)
+            yield
+            # With a time limit, a stop does not wait for it.
+            while not working.done() and not (self.timeout and self._stopping.is_set()):
+                await self._change.wait()
+        finally:
+            self._stuck -= 1
 
     async def _give_up(self, item: AnyItem, extending: asyncio.Task[LockLost], delivery: Delivery) -> None:
         """Returns an item whose lease has ended.
@@ -317,11 +370,13 @@ class Work(Generic[AnyItem]):
             return settle_by_call(daemon, self._queue, command, seconds)
 
         item._is_given_up = True
+        if isinstance(command, queue_pb2.ItemNack) and not self._sends_details:
+            command.ClearField("details")
         if isinstance(command, queue_pb2.ItemLease) and item._then._request.ListFields():
             try:
                 command = await self._ack_then(item)
             except asyncio.CancelledError:
-                await end_in_spite_of_cancellation(lambda: self._settle(item, _stopped(item), delivery))
+                await end_in_spite_of_cancellation(lambda: self._settle(item, _verdicts.stopped(item), delivery))
                 raise
         settled = await delivery.settle(command)
         try:
@@ -343,41 +398,6 @@ class Work(Generic[AnyItem]):
             log.warning("%s was cancelled or purged before its ack, so it has no result and no effects", item)
 
 
-async def run_all(works: Sequence[Work[Any]]) -> None:
-    """Works on several queues. If one of them fails, the others finish their items."""
-    if not works:
-        raise RuntimeError("this client has no workers; make one with `client.worker`")
-    tasks = [asyncio.create_task(work.run()) for work in works]
-    try:
-        await asyncio.gather(*tasks)
-    finally:
-        for work, task in zip(works, tasks, strict=True):
-            if not task.done():
-                work.stop()
-        await asyncio.wait(tasks)
-
-
-def _result(item: AnyItem, working: asyncio.Future[object]) -> Command:
-    """The ack of an item whose function has ended, or the nack if it has raised an exception."""
-    error = asyncio.CancelledError("cancelled") if working.cancelled() else working.exception()
-    if error is None:
-        return item._lease
-    if isinstance(error, Retry):
-        return nack_of(item, str(error), delay=_allowed_delay(item, error.delay), without_attempt=error.without_attempt)
-    log.error("%s failed in attempt %d", item, item.attempt, exc_info=error)
-    return nack_of(item, describe(error))
-
-
-def _allowed_delay(item: AnyItem, delay: float | None) -> float | None:
-    """The nearest delay that daemons accept."""
-    if delay is None:
-        return None
-    delay = number("delay", delay)
-    if delay > DELAY_MAX:
-        log.warning("%s comes again after 7 days, the longest delay, instead of %s s", item, delay)
-    return min(max(delay, 0), DELAY_MAX)
-
-
 def _lacks_room(error: Error, request: queue_pb2.AckThenRequest) -> bool:
     """Whether the ack may succeed when others have made room for its effects."""
     if error.reason != "QUEUE_FULL":
@@ -385,7 +405,3 @@ def _lacks_room(error: Error, request: queue_pb2.AckThenRequest) -> bool:
     full = error.metadata.get("queue")
     puts = sum(effect.put.queue == full for effect in request.effects) - (full == request.queue)
     return puts <= int(error.metadata.get("items_max", puts))
-
-
-def _stopped(item: AnyItem) -> queue_pb2.ItemNack:
-    return nack_of(item, "the worker was stopped", delay=0, without_attempt=True)

@@ -6,8 +6,8 @@ For example:
     async with client.lock("report", wait=10) as lock:
         await write(report, fence=lock.token)
 
-`client.lock`, `semaphore`, `queue`, `worker` and `close` are plain calls. All other methods are coroutines or async
-iterators.
+`client.lock`, `semaphore`, `queue`, `worker`, `stop` and `close` are plain calls. All other methods are coroutines or
+async iterators.
 """
 
 from __future__ import annotations
@@ -31,10 +31,11 @@ from majorityd._kv import Kv
 from majorityd._leased import BaseItem
 from majorityd._queue import Queue
 from majorityd._reserved import ReservedItem
+from majorityd._runs import run_all
 from majorityd._schedule import Schedules
 from majorityd._signals import exit_at_sigterm, handled_by_loop
 from majorityd._watch import impatient
-from majorityd._work import Work, run_all
+from majorityd._work import Work
 from majorityd.errors import LockLost
 
 __all__ = ["Client", "Item", "Kv", "Lock", "Queue", "ReservedItem", "Schedules", "Term", "Worker", "connect"]
@@ -151,23 +152,28 @@ class Worker(Generic[Result]):
         function: Callable[[Item], Coroutine[Any, Any, Result]],
         concurrency: int,
         ttl: float | None,
+        timeout: float | None = None,
+        details: bool = True,
     ) -> None:
         _functions.check(function, is_async=True)
         _functions.wrap(self, function)
         self._function = function
-        self._work = Work(daemons, queue, Item, self._call, concurrency=concurrency, ttl=ttl)
+        self._work = Work(
+            daemons, queue, Item, self._call, concurrency=concurrency, ttl=ttl, timeout=timeout, details=details
+        )
 
     __reduce_ex__ = _functions.reduced
 
     def __call__(self, item: Item) -> Coroutine[Any, Any, Result]:
         return self._function(item)
 
-    async def run(self) -> None:
+    async def run(self, *, drain: bool = False) -> None:
         """Works until `stop` or SIGTERM, and then finishes the items that it has begun.
 
         If it is cancelled, for example by Ctrl-C, it cancels the functions and returns their items.
+        With `drain`, it also ends when no item is ready or at work here. It does not wait for delayed items.
         """
-        await _run([self])
+        await _run([self], drain)
 
     def stop(self) -> None:
         self._work.stop()
@@ -180,13 +186,13 @@ class Worker(Generic[Result]):
         _functions.check_result(self._function, result, is_async=True)
 
 
-async def _run(workers: Sequence[Worker[Any]]) -> None:
+async def _run(workers: Sequence[Worker[Any]], drain: bool) -> None:
     def stop() -> None:
         for worker in workers:
             worker.stop()
 
     with handled_by_loop(stop, SIGTERM, SIGINT):
-        await run_all([worker._work for worker in workers])
+        await run_all([worker._work for worker in workers], drain)
 
 
 class Client(BaseClient[Lock]):
@@ -236,27 +242,37 @@ class Client(BaseClient[Lock]):
                     await term._release()
 
     def worker(
-        self, queue: str, *, concurrency: int = 1, ttl: float | None = None
+        self,
+        queue: str,
+        *,
+        concurrency: int = 1,
+        ttl: float | None = None,
+        timeout: float | None = None,
+        details: bool = True,
     ) -> Callable[[Callable[[Item], Coroutine[Any, Any, Result]]], Worker[Result]]:
         """Makes a worker of an async function. `Worker.run` or `Client.run` starts it.
 
         An item is done when the function returns. If it raises an exception, the item is delivered again, as the
         settings of the queue say, or after the delay of a `majorityd.Retry`.
+        After `majorityd.Fail`, the item is dead at once.
+
+        timeout: after this many seconds, the function is cancelled, and the attempt has failed.
+        details: keep the end of the traceback on the item, where all readers of the queue see it.
         """
 
         # Without arguments, `@client.worker` would pass the function.
         text("queue", queue)
 
         def make(function: Callable[[Item], Coroutine[Any, Any, Result]]) -> Worker[Result]:
-            worker = Worker(self._daemons, queue, function, concurrency, ttl)
+            worker = Worker(self._daemons, queue, function, concurrency, ttl, timeout, details)
             self._add_worker(worker)
             return worker
 
         return make
 
-    async def run(self) -> None:
+    async def run(self, *, drain: bool = False) -> None:
         """Runs all workers of this client, as `Worker.run` does."""
-        await _run(self._workers)
+        await _run(self._workers, drain)
 
 
 connect = Client

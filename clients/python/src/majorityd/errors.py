@@ -109,6 +109,10 @@ def _restored(kind: type[Retry], args: tuple[object, ...]) -> Retry:
     return kind.__new__(kind, *args)
 
 
+class Fail(Exception):
+    """Raise it in a worker's function if the item can never succeed. It is dead at once, for the given reason."""
+
+
 _BY_REASON: dict[str, type[Error]] = {
     "LEASE_LOST": LockLost,
     "PRECONDITION_FAILED": PreconditionFailed,
@@ -159,7 +163,7 @@ def not_connected(place: str, cause: str) -> Unavailable:
     message = f"no daemon answers at {place}: is a daemon running? ({cause})"
     # With TLS 1.3, a daemon refuses a client's certificate after the handshake, and gRPC only sees the end.
     if place.startswith("https://") and re.search(
-        r"(?i)ssl|tls|certificate|verif|socket closed|reset|broken pipe", cause
+        r"(?i)ssl|tls|tsi_|certificate|verif|socket closed|reset|broken pipe", cause
     ):
         message = f"the TLS handshake with {place} has failed: check `ca`, `cert` and `key`, and their expiry ({cause})"
     return Unavailable(message, code=grpc.StatusCode.UNAVAILABLE)

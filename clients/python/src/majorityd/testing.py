@@ -7,7 +7,7 @@ from collections.abc import Mapping
 from typing import Any
 
 from majorityd import aio
-from majorityd._arguments import Value, encode, mapping
+from majorityd._arguments import Payload, mapping, payload
 from majorityd._blocking import Item
 from majorityd._daemons import Daemons
 from majorityd._dev import DevDaemon
@@ -21,7 +21,7 @@ __all__ = ["DevDaemon", "aio_item", "item", "lose"]
 
 
 def item(
-    data: Value,
+    data: Payload,
     *,
     id: str = "test",
     attempt: int = 1,
@@ -35,7 +35,7 @@ def item(
 
 
 def aio_item(
-    data: Value,
+    data: Payload,
     *,
     id: str = "test",
     attempt: int = 1,
@@ -58,9 +58,9 @@ def lose(lease: Lease[Any]) -> None:
     lease._lose(LockLost(f"a test has ended the lease of {lease}"))
 
 
-def _made(kind: type[AnyItem], data: Value, attributes: Mapping[str, str] | None, **fields: Any) -> AnyItem:
+def _made(kind: type[AnyItem], data: Payload, attributes: Mapping[str, str] | None, **fields: Any) -> AnyItem:
     reserved = queue_pb2.ReservedItem(
-        payload=encode("data", data), attributes=mapping("attributes", attributes), **fields
+        payload=payload("data", data), attributes=mapping("attributes", attributes), **fields
     )
     made = kind(Daemons([], Security(), 0), "test", reserved)
     made._until = math.inf

@@ -1,0 +1,80 @@
+"""Runs the workers of several queues together: until they are stopped, or until their queues are drained."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+from collections.abc import Sequence
+from typing import Any
+
+from majorityd._queue import Queue
+from majorityd._work import Work
+from majorityd.errors import Error, NotFound, is_temporary
+
+# Seconds between two looks at workers that drain their queues.
+DRAIN_INTERVAL = 0.05
+
+
+async def run_all(works: Sequence[Work[Any]], drain: bool) -> None:
+    """If one of them fails, the others finish their items."""
+    if not works:
+        raise RuntimeError("this client has no workers; make one with `client.worker`")
+    tasks = [asyncio.create_task(work.run()) for work in works]
+    draining = asyncio.create_task(_stop_when_drained(works)) if drain else None
+    try:
+        await asyncio.gather(*tasks)
+        if draining is not None and draining.done():
+            draining.result()
+    finally:
+        if draining is not None:
+            draining.cancel()
+        for work, task in zip(works, tasks, strict=True):
+            if not task.done():
+                work.stop()
+        await asyncio.wait(tasks)
+
+
+async def _stop_when_drained(works: Sequence[Work[Any]]) -> None:
+    """An item that is on its way here is neither ready nor at work. So a second pass follows, without streams."""
+    try:
+        quiet_passes = 0
+        while quiet_passes < 2:
+            await asyncio.sleep(DRAIN_INTERVAL)
+            running = [work for work in works if work.loop]
+            if all(work.is_idle for work in running):
+                quiet_passes = quiet_passes + 1 if await _is_quiet(running) else 0
+                for work in running:
+                    work.suspend(quiet_passes > 0)
+    finally:
+        for work in works:
+            if work.loop:
+                work.stop()
+
+
+async def _is_quiet(works: Sequence[Work[Any]]) -> bool:
+    """An ack in one queue may put an item into another, so nothing may arrive during the whole pass."""
+    before = [work.received for work in works]
+    for work in works:
+        try:
+            if await _can_more_come(Queue(work._daemons, work._queue)):
+                return False
+        except NotFound:
+            pass
+        except Error as error:
+            if not is_temporary(error):
+                raise
+            return False
+    return before == [work.received for work in works]
+
+
+async def _can_more_come(queue: Queue) -> bool:
+    """Whether an item is ready, or blocked in a group that waits for no delay."""
+    counts = await queue.counts()
+    if counts.ready or not counts.blocked or not counts.delayed:
+        return counts.ready + counts.blocked > 0
+    delayed = {item.group async for item in queue.items("delayed")}
+    async with contextlib.aclosing(queue.items("blocked")) as blocked:
+        async for item in blocked:
+            if item.group not in delayed:
+                return True
+    return False

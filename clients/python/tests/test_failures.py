@@ -1,0 +1,140 @@
+"""Jobs that fail, hang or meet a deploy."""
+
+import asyncio
+import contextvars
+import math
+import os
+import subprocess
+import sys
+import threading
+
+import pytest
+from servers import LIMIT, start, until
+
+import majorityd
+from majorityd import _work, testing
+
+
+@pytest.fixture
+def name(request):
+    return request.node.name
+
+
+@pytest.mark.parametrize("details", [True, False])
+def test_failed_item_says_who_where_and_when(daemon, name, details):
+    secret = "s3cret" * 4
+    client = majorityd.connect(daemon.address, token=secret)
+    id = client.queue(name).put({"card": "ü"})
+
+    @client.worker(name, details=details)
+    def charge(item):
+        raise majorityd.Fail(f"first {'x' * 1100} {item.json()['card']}") from OSError(secret)
+
+    charge.run(drain=True)
+    item = client.queue(name).item(id)
+    assert (item.state, item.attempts, item.reason[:5], item.reason[-1]) == ("dead", 1, "first", "ü")
+    assert item.consumer.endswith(f":{os.getpid()}") and item.put_time <= item.lease_time <= item.failure_time
+    assert ("OSError: ***" in item.details and "in charge" in item.details) if details else item.details is None
+
+
+def test_stuck_thread_takes_no_items_until_it_ends(client, name, stack, monkeypatch, caplog):
+    monkeypatch.setattr(_work, "TIMEOUT_GRACE", 0.1)
+    queue, release, seen = client.queue(name), threading.Event(), []
+    queue.configure(max_attempts=1)
+    queue.put_many(majorityd.NewItem("", id=id) for id in ("hangs", "next"))
+
+    @client.worker(name, timeout=1)
+    def report(item):
+        seen.append(item)
+        release.wait()
+
+    start(stack, report)
+    item = queue.wait_for_item("hangs", LIMIT)
+    assert (item.state, item.reason) == ("dead", "timed out after 1 s") and "release.wait()" in item.details
+    assert seen[0].lost.is_set() and "takes 0 items" in caplog.text
+    with pytest.raises(majorityd.LockLost, match="timed out"):
+        seen[0].check()
+    queue.reserve(wait=LIMIT)[0].nack(delay=0, without_attempt=True)
+    release.set()
+    assert queue.wait_for_item("next", LIMIT).ending == "acked"
+
+
+def test_cancelled_item_that_hangs_holds_up_no_other(client, name, stack):
+    queue, begun, release = client.queue(name), threading.Event(), threading.Event()
+    queue.put_many(majorityd.NewItem("", id=id) for id in ("hangs", "next"))
+    start(stack, client.worker(name, ttl=3)(lambda item: (begun.set(), release.wait())))
+    stack.callback(release.set)
+    assert begun.wait(LIMIT) and queue.cancel("hangs", even_if_leased=True)
+    until(lambda: (item := queue.item("next")).consumer and item.state == "ready")
+    assert queue.reserve(wait=LIMIT)[0].attempt == 1
+
+
+def test_stuck_thread_does_not_keep_the_process(client, daemon, name):
+    client.queue(name).configure(max_attempts=1)
+    client.queue(name).put("")
+    program = f"""
+import majorityd, time
+majorityd._work.TIMEOUT_GRACE = 0
+majorityd.connect({daemon.address!r}).worker({name!r}, timeout=0.1)(lambda item: time.sleep(9999)).run(drain=True)
+"""
+    subprocess.run([sys.executable, "-c", program], check=True, timeout=LIMIT)
+    assert client.queue(name).counts().dead == 1
+
+
+def test_coroutine_is_cancelled_at_its_limit(client, daemon, name):
+    @majorityd.aio.connect(daemon.address).worker(name, timeout=0.1)
+    async def fetch(item):
+        await asyncio.sleep(9999)
+
+    client.queue(name).configure(max_attempts=2, backoff_max=0)
+    id = client.queue(name).put("")
+    asyncio.run(fetch.run(drain=True))
+    item = client.queue(name).item(id)
+    assert (item.state, item.attempts) == ("dead", 2) and "sleep(9999)" in item.details
+
+
+def test_job_learns_of_a_stop(client, name):
+    @client.worker(name)
+    def export(item):
+        assert not item.stopping.is_set()
+        client.stop()
+        assert item.stopping.wait(LIMIT)
+        item.check()
+        raise majorityd.Retry(0, without_attempt=True)
+
+    client.queue(name).put("")
+    client.run()
+    assert client.queue(name).reserve(wait=LIMIT)[0].attempt == 1
+
+
+@pytest.mark.parametrize("timeout", [None, LIMIT])
+def test_drain_follows_chains_and_each_item_has_its_context(client, name, timeout):
+    tenant, seen = contextvars.ContextVar("tenant"), []
+
+    def step(item):
+        seen.append(tenant.get())
+        tenant.set(item.id)
+        if left := int(item.text):
+            item.then.put(f"{name} {left % 2}", left - 1, group="one")
+
+    for side in range(2):
+        client.worker(f"{name} {side}", timeout=timeout)(step)
+    for delay in 999, 0:
+        client.queue(f"{name} 1").put(0, delay=delay, group="later")
+    tenant.set("of run")
+    for _ in range(2):
+        client.queue(f"{name} 0").put(19)
+        client.run(drain=True)
+    assert seen == ["of run"] * 40
+
+
+def test_note_that_exceeds_a_limit_raises():
+    then = testing.item("").then
+    then.set("key", 1)
+    for wrong in (lambda: then.delete("key"), lambda: then.result(b"x" * 65536), lambda: then.put("q", [math.nan])):
+        with pytest.raises(ValueError, match=r"once|65536|JSON"):
+            wrong()
+    with pytest.raises(majorityd.InvalidArgument, match="16 effects"):
+        for size in range(20):
+            then.put("thumbnails", {"size": size})
+    assert then.notes[15:] == [("put", "thumbnails", {"size": 14})]

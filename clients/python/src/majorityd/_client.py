@@ -13,6 +13,7 @@ from majorityd._functions import redefines
 from majorityd._hold import Hold, LockOptions
 
 AnyLock = TypeVar("AnyLock", bound=Hold[Any])
+Self = TypeVar("Self")
 
 
 class BaseClient(Generic[AnyLock]):
@@ -60,9 +61,16 @@ class BaseClient(Generic[AnyLock]):
         """A copy has connections of its own, and no workers."""
         return vars(self) | {"_daemons": copy.copy(self._daemons), "_workers": []}
 
-    def close(self) -> None:
-        """Closes the connections, without waiting. Later calls, and running workers and watches, raise RuntimeError.
+    def __enter__(self: Self) -> Self:
+        return self
 
+    def __exit__(self, *_: object) -> None:
+        self.close()
+
+    def close(self) -> None:
+        """Closes the connections, without waiting. So does the end of a `with` block on the client.
+
+        Later calls, running workers and watches, and waits for a lock or for items raise RuntimeError.
         Calls that a daemon has already got may go on. Release your locks and items first: their work may still run,
         so this does not release them. They are no longer extended, and expire.
         """

@@ -8,7 +8,7 @@ import math
 import random
 import threading
 import weakref
-from collections.abc import AsyncGenerator, Awaitable, Callable, Sequence
+from collections.abc import AsyncGenerator, Awaitable, Callable, Iterator, Sequence
 from typing import Any
 
 import grpc
@@ -42,6 +42,8 @@ ATTEMPT_MIN = 0.05
 SILENCE_MAX = 60.0
 # A stream or a waiting call that has lasted this long before it was cut is repeated without a pause.
 LASTING_MIN = 0.5
+NO_SESSION = (grpc.StatusCode.UNIMPLEMENTED, grpc.StatusCode.PERMISSION_DENIED, grpc.StatusCode.RESOURCE_EXHAUSTED)
+CLOSED = "the client is closed"
 
 
 class Daemon(Connection):
@@ -97,6 +99,18 @@ class Daemon(Connection):
                 # Beyond its limits a daemon refuses new sessions, but it still extends and ends leases.
                 if error.reason != "RATE_LIMITED" or not method.endswith(("Extend", "Release", "Ack", "Nack")):
                     raise
+        elif method == "QueueService/Reserve":
+            # A cancelled call of its own would lose an answer that is on its way. In a session, it can be withdrawn.
+            session = Session(self, await self.metadata(timeout))
+            try:
+                result = await session.call(FIELDS[method], request, timeout)
+                return result
+            except Error as error:
+                # A limit or a proxy may keep out sessions only.
+                if error.code not in NO_SESSION or not session.has_ended:
+                    raise
+            finally:
+                session.end()
         metadata = await self.metadata(timeout) + headers
         make = self.channel.unary_unary(f"/majority.v1.{method}", type(request).SerializeToString, reply.FromString)
         late = self.attempt()
@@ -117,14 +131,39 @@ class _OnLoop:
 
     def __init__(self, daemons: list[Daemon]) -> None:
         self.loop, self.daemons = asyncio.get_running_loop(), daemons
+        # The tasks that wait for a lock or for items, and whether `close` has cancelled them.
+        self.waiters: dict[asyncio.Task[Any], bool] = {}
+        self._is_closing = False
 
     def close(self) -> None:
         """May be called in any thread."""
-        for daemon in self.daemons:
-            # The loop may have ended, and the streams with it.
-            with contextlib.suppress(RuntimeError):
-                self.loop.call_soon_threadsafe(daemon.close)
-        self.daemons = []
+        # The loop may have ended, and the streams with it.
+        with contextlib.suppress(RuntimeError):
+            self.loop.call_soon_threadsafe(self._close)
+
+    def _close(self) -> None:
+        """The waiters need the connections to give back what is on its way to them."""
+        self._is_closing = True
+        for task, is_cancelled in self.waiters.items():
+            self.waiters[task] = is_cancelled or task.cancel()
+        while self.daemons and not self.waiters:
+            self.daemons.pop().close()
+
+    @contextlib.contextmanager
+    def waiting(self) -> Iterator[None]:
+        task: Any = asyncio.current_task()
+        self.waiters[task] = False
+        try:
+            yield
+        except asyncio.CancelledError:
+            # Other code may have cancelled the task, too. Python 3.10 can't tell.
+            if self.waiters[task] and getattr(task, "uncancel", int)() == 0:
+                raise RuntimeError(CLOSED) from None
+            raise
+        finally:
+            del self.waiters[task]
+            if self._is_closing:
+                self._close()
 
 
 class Daemons:
@@ -162,25 +201,33 @@ class Daemons:
             for on_loop in list(self._on_loops):
                 on_loop.close()
 
-    def _of_this_loop(self) -> list[Daemon]:
+    def check_open(self) -> None:
+        if self._is_closed:
+            raise RuntimeError(CLOSED)
+
+    def waiting(self) -> contextlib.AbstractContextManager[None]:
+        """A block that `close` cancels. It can still make calls then, and ends with a RuntimeError."""
+        return self._of_this_loop().waiting()
+
+    def _of_this_loop(self) -> _OnLoop:
         _process.prepare()
         with self._changing:
-            if self._is_closed:
-                raise RuntimeError("the client is closed")
             on_loop: _OnLoop | None = getattr(self._thread, "on_loop", None)
+            if self._is_closed and not (on_loop and asyncio.current_task() in on_loop.waiters):
+                raise RuntimeError(CLOSED)
             if on_loop is None or on_loop.loop is not asyncio.get_running_loop():
                 daemons = [Daemon(endpoint, self.security, self._uses_session) for endpoint in self._endpoints]
                 on_loop = self._thread.on_loop = _OnLoop(daemons)
                 self._on_loops.add(on_loop)
-            return on_loop.daemons
+            return on_loop
 
     @property
     def current(self) -> Daemon:
-        return self._of_this_loop()[self._turn]
+        return self._of_this_loop().daemons[self._turn]
 
     def advance(self, failed: Daemon) -> None:
         """Makes the next daemon the current one, unless another call has done so."""
-        daemons, turn = self._of_this_loop(), self._turn
+        daemons, turn = self._of_this_loop().daemons, self._turn
         if failed is daemons[turn]:
             self._turn = (turn + 1) % len(daemons)
 

@@ -169,7 +169,8 @@ class Hold(Lease[Event]):
         """
         stream, self._lease_id = None, ""
         try:
-            stream = await self._ask_daemons(is_lasting)
+            with self._daemons.waiting():
+                stream = await self._ask_daemons(is_lasting)
             acquired.set_result(None)
             problem = await self._wait_for_loss(stream)
             self._lease_id = ""
@@ -217,10 +218,15 @@ class Hold(Lease[Event]):
         while True:
             try:
                 timeout = max(give_up - now(), 0) + self._daemons.timeout
-                return await self._daemons.repeat(attempt, timeout=timeout, is_lasting=is_lasting)
+                stream = await self._daemons.repeat(attempt, timeout=timeout, is_lasting=is_lasting)
+                self._daemons.check_open()
+                return stream
             except NotAcquired:
                 if now() >= give_up:
                     raise
+            except (asyncio.CancelledError, RuntimeError):
+                await end_in_spite_of_cancellation(lambda: self._leave_nothing(request))
+                raise
 
     async def _ask_for_one(self, daemon: Daemon, request: dict[str, Any], wait: float, timeout: float) -> Events:
         metadata = await daemon.metadata(ATTEMPT_TIMEOUT)
@@ -248,25 +254,34 @@ class Hold(Lease[Event]):
                     raise Unavailable("the daemon is stopping")
                 # In the wait queue, the next event may take long.
                 patience = 0
-        except BaseException as error:
+        except BaseException:
             stream.cancel()
-            if isinstance(error, asyncio.CancelledError) and not patience and not self._lease_id:
-                await end_in_spite_of_cancellation(lambda: self._find_grant(daemon, request))
             raise
 
-    async def _find_grant(self, daemon: Daemon, request: dict[str, Any]) -> None:
+    async def _leave_nothing(self, request: dict[str, Any]) -> None:
         """The lock may have been on its way to a waiter that has left. Only the id of its lease can release it."""
         with contextlib.suppress(Exception):
-            with contextlib.suppress(AccessDenied):
-                question = lock_pb2.GetLockRequest(name=self.name)
-                found = await daemon.call("LockService/GetLock", question, lock_pb2.GetLockResponse, FIND_TIMEOUT)
-                if all(holder.owner != request["owner"] for holder in found.lock.holders):
-                    return
-            again = lock_pb2.AcquireRequest(
-                name=self.name, **{key: request[key] for key in ("owner", "ttl", "limit", "shared")}
-            )
-            answer = await daemon.call("LockService/Acquire", again, lock_pb2.AcquireResponse, FIND_TIMEOUT)
-            self._lease_id = answer.lease.lease_id
+            # The first question may overtake the end of the wait. After that end, the daemon returns grants itself.
+            for _ in range(2):
+                self._lease_id = self._lease_id or await self._find_grant(self._daemons.current, request)
+        if self._lease_id:
+            await self._end_lease()
+            self._lease_id = ""
+
+    async def _find_grant(self, daemon: Daemon, request: dict[str, Any]) -> str:
+        with contextlib.suppress(AccessDenied):
+            question = lock_pb2.GetLockRequest(name=self.name)
+            found = await daemon.call("LockService/GetLock", question, lock_pb2.GetLockResponse, FIND_TIMEOUT)
+            if all(holder.owner != request["owner"] or holder.released for holder in found.lock.holders):
+                return ""
+        fields = {key: request[key] for key in ("owner", "ttl", "limit", "shared")}
+        if len(self._names) == 1:
+            one = lock_pb2.AcquireRequest(name=self.name, **fields)
+            answer = await daemon.call("LockService/Acquire", one, lock_pb2.AcquireResponse, FIND_TIMEOUT)
+            return answer.lease.lease_id
+        each = lock_pb2.AcquireAllRequest(names=self._names, **fields)
+        answers = await daemon.call("LockService/AcquireAll", each, lock_pb2.AcquireAllResponse, FIND_TIMEOUT)
+        return answers.lease.lease_id
 
     async def _ask_for_all(self, daemon: Daemon, request: dict[str, Any], wait: float, timeout: float) -> None:
         until = now() + wait
@@ -296,7 +311,7 @@ class Hold(Lease[Event]):
 
         async def end() -> None:
             await asyncio.wait({answer}, timeout=patience)
-            if answer.done() and answer.exception() is None:
+            if answer.done() and not answer.cancelled() and answer.exception() is None:
                 self._lease_id = lease_of(answer.result()).lease_id
 
         try:

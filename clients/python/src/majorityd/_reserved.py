@@ -3,15 +3,17 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import math
 from typing import Any, TypeVar
 
 from majorityd._arguments import INT32, duration, integer, number
 from majorityd._clock import now
 from majorityd._daemons import Daemon, Daemons
-from majorityd._lease import Event, seconds
+from majorityd._lease import Event, end_in_spite_of_cancellation, seconds, timer_length
 from majorityd._leased import BaseItem, Command, consumer_name, nack_of, settle_by_call
 from majorityd._proto import queue_pb2
+from majorityd._session import RETURN_TIMEOUT
 from majorityd.errors import Error, LockLost, OutcomeUnknown
 
 # The longest wait of one call. Proxies cut a silent one after 15 s or more.
@@ -21,6 +23,26 @@ WAIT_STEP = 10.0
 class BaseReservedItem(BaseItem[Event]):
     """An item from `Queue.reserve`. Nothing extends its lease but `extend`. Any thread or task may end it."""
 
+    # Whether no extension can bring the lease back.
+    _is_gone = False
+    _timer: asyncio.TimerHandle | None = None
+
+    def _lose(self, problem: LockLost) -> None:
+        self._is_gone = True
+        super()._lose(problem)
+
+    def _watch(self) -> None:
+        """Sets `lost` when the lease expires."""
+        self._unwatch()
+        if (left := self._until - now()) > 0:
+            self._timer = asyncio.get_running_loop().call_later(timer_length(left), self._watch)
+        else:
+            self.lost.set()
+
+    def _unwatch(self) -> None:
+        if self._timer is not None:
+            self._timer.cancel()
+
     async def _renew(self) -> None:
         sent = now()
         try:
@@ -29,8 +51,10 @@ class BaseReservedItem(BaseItem[Event]):
             self._lose(problem)
             raise
         # An expired lease can be extended until another worker takes the item.
-        if not self.lost.is_set() and not self._is_given_up:
+        if not self._is_gone and not self._is_given_up:
             self._until, self._problem = sent + remaining, None
+            self.lost.clear()
+            self._watch()
 
     async def _ack(self) -> None:
         result, was_repeated = await self._settle(self._lease)
@@ -66,6 +90,7 @@ class BaseReservedItem(BaseItem[Event]):
 
         # From now on, another worker may have the item at any moment.
         was_given_up, self._is_given_up, self._until = self._is_given_up, True, -math.inf
+        self._unwatch()
         try:
             return await self._daemons.repeat(attempt), was_repeated
         except Error:
@@ -134,10 +159,25 @@ async def reserve(
             item._granted(reserved.ttl, sent + seconds(reserved.remaining))
         return items
 
-    while True:
-        items = await daemons.repeat(attempt, timeout=max(until - now(), 0) + daemons.timeout)
-        # After a wait, little or nothing is left if the time counts from the request. So start it again.
-        await asyncio.gather(*(item._confirm() for item in items if item._until - now() < item._ttl * 0.9))
-        items = [item for item in items if not item.lost.is_set()]
-        if items or not now() < until:
-            return items
+    async def give_back() -> None:
+        nacks = [nack_of(item, "", delay=0, without_attempt=True) for item in items]
+        if nacks:
+            with contextlib.suppress(Error):
+                nack = queue_pb2.NackRequest(queue=queue, items=nacks)
+                await daemons.call("QueueService/Nack", nack, queue_pb2.NackResponse, timeout=RETURN_TIMEOUT)
+
+    with daemons.waiting():
+        while True:
+            items = await daemons.repeat(attempt, timeout=max(until - now(), 0) + daemons.timeout)
+            try:
+                # After a wait, little or nothing is left if the time counts from the request. So start it again.
+                await asyncio.gather(*(item._confirm() for item in items if item._until - now() < item._ttl * 0.9))
+                daemons.check_open()
+            except (asyncio.CancelledError, RuntimeError):
+                await end_in_spite_of_cancellation(give_back)
+                raise
+            items = [item for item in items if not item.lost.is_set()]
+            for item in items:
+                item._watch()
+            if items or not now() < until:
+                return items

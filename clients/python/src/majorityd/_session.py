@@ -10,8 +10,10 @@ from typing import Any
 from google.protobuf.message import Message
 
 from majorityd._arguments import duration
+from majorityd._clock import now
 from majorityd._connection import Connection
 from majorityd._endpoints import Metadata
+from majorityd._lease import end_in_spite_of_cancellation
 from majorityd._proto import lock_pb2, queue_pb2, session_pb2
 from majorityd.errors import Error, OutcomeUnknown, from_status
 
@@ -30,6 +32,8 @@ FIELDS = {
 
 # Calls travel together up to this many bytes. A longer one travels alone.
 GROUP_BYTES = 65536
+# How long a cancelled call waits until its items are back, and how often it looks.
+RETURN_TIMEOUT, RETURN_INTERVAL = 5.0, 0.002
 
 
 class Session:
@@ -40,7 +44,7 @@ class Session:
         self._calls: collections.deque[session_pb2.SessionCall] = collections.deque()
         self._has_calls = asyncio.Event()
         self._answers: dict[int, asyncio.Future[session_pb2.SessionAnswer]] = {}
-        # The calls that were withdrawn and have no answer yet.
+        # The calls that were withdrawn, or return the items of such a call, and have no answer yet.
         self._withdrawn: dict[int, session_pb2.SessionCall] = {}
         self._ids = itertools.count(1)
         self._stream = connection.exchange("SessionService/Session", None, session_pb2.SessionResponse, metadata)
@@ -67,8 +71,10 @@ class Session:
             await asyncio.wait({answer}, timeout=timeout + 1)
             if not answer.done():
                 raise self._stream.late()
-        except BaseException:
+        except BaseException as error:
             self._withdraw(call, answer)
+            if isinstance(error, asyncio.CancelledError) and field == "reserve":
+                await end_in_spite_of_cancellation(lambda: self._wait_for_return(id))
             raise
         finally:
             del self._answers[id]
@@ -78,6 +84,12 @@ class Session:
         if not message.HasField(field):
             raise OutcomeUnknown("the daemon's answer is of a kind that this client does not know")
         return getattr(message, field)
+
+    async def _wait_for_return(self, id: int) -> None:
+        """The session, or the whole process, may end next."""
+        give_up = now() + RETURN_TIMEOUT
+        while id in self._withdrawn and not self.has_ended and now() < give_up:
+            await asyncio.sleep(RETURN_INTERVAL)
 
     def _send(self, call: session_pb2.SessionCall) -> None:
         self._calls.append(call)
@@ -106,7 +118,8 @@ class Session:
             nack = queue_pb2.NackRequest(queue=call.reserve.queue)
             for item in answer.reserve.items:
                 nack.items.add(id=item.id, lease_id=item.lease_id, delay=duration("delay", 0), without_attempt=True)
-            self._send(session_pb2.SessionCall(nack=nack))
+            self._withdrawn[call.id] = session_pb2.SessionCall(id=call.id, nack=nack)
+            self._send(self._withdrawn[call.id])
 
     async def _write(self) -> None:
         while await self._has_calls.wait():

@@ -199,6 +199,12 @@ class Client(BaseClient[Lock]):
     __doc__ = BaseClient.__doc__
     _lock = Lock
 
+    async def __aenter__(self) -> Client:
+        return self
+
+    async def __aexit__(self, *_: object) -> None:
+        self.close()
+
     @property
     def kv(self) -> Kv:
         """The keys of the cluster."""

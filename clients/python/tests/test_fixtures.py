@@ -9,7 +9,7 @@ import sys
 from pathlib import Path
 
 import pytest
-from servers import BINARY, LIMIT, until
+from servers import BINARY, LIMIT, Daemon, until
 
 from majorityd.testing import DevDaemon
 
@@ -43,6 +43,31 @@ def run_pytest(folder: Path, tests: str, *flags: str) -> subprocess.CompletedPro
 def test_each_test_starts_without_data(tmp_path: Path, flags: list[str]) -> None:
     done = run_pytest(tmp_path, LEAVES_DATA, *flags)
     assert "3 passed" in done.stdout, done.stdout + done.stderr
+
+
+@pytest.mark.parametrize("has_variable", [False, True])
+def test_client_of_a_module_reaches_the_tests_daemon(
+    tmp_path: Path, daemon: Daemon, monkeypatch: pytest.MonkeyPatch, has_variable: bool
+) -> None:
+    monkeypatch.setenv("MAJORITYD_ENDPOINT", daemon.address if has_variable else "")
+    monkeypatch.setenv("MAJORITYD_TOKEN", "of-the-developer")
+    (tmp_path / "conftest.py").write_text("import majorityd; majorityd.connect()")
+    tests = f"""
+import contextlib, majorityd, os, pytest
+kv, given = majorityd.connect().kv, majorityd.connect({daemon.address!r})
+def test_before():
+    with contextlib.nullcontext() if {has_variable} else pytest.raises(ValueError, match="no endpoint"):
+        assert kv.get("redirected") is None
+@pytest.mark.parametrize("turn", range(2))
+def test_during(monkeypatch, majorityd_client, turn):
+    monkeypatch.undo()
+    assert [it.increment("redirected") for it in (kv, majorityd.connect().kv, majorityd_client.kv)] == [1, 2, 3]
+    assert given.kv.get("redirected") is None and "MAJORITYD_TOKEN" not in os.environ
+def test_after():
+    test_before()
+"""
+    done = run_pytest(tmp_path, tests)
+    assert "4 passed" in done.stdout, done.stdout + done.stderr
 
 
 def test_other_projects_import_nothing(tmp_path: Path) -> None:

@@ -7,6 +7,7 @@ import contextlib
 import itertools
 import math
 import threading
+import weakref
 from collections.abc import Callable, Generator, Iterable, Mapping, Sequence
 from contextlib import ExitStack
 from signal import SIGINT, SIGTERM
@@ -25,6 +26,7 @@ from majorityd._kv import unchanged
 from majorityd._leased import BaseItem
 from majorityd._loop import Blocking, blocking, finish, in_thread, iterate, iterating, loop, run
 from majorityd._queue import Queue as AsyncQueue
+from majorityd._queue import to_redrive
 from majorityd._reserved import BaseReservedItem, reserve
 from majorityd._runs import run_all
 from majorityd._schedule import Schedules as AsyncSchedules
@@ -50,10 +52,12 @@ class Lock(Hold[threading.Event]):
     _event = threading.Event
 
     def __enter__(self) -> Lock:
-        self._ending = self._claim()
+        adopted = self._adopt(threading.current_thread())
+        self._ending = adopted or self._claim()
         self._ending.enter_context(handled(exit_at_sigterm, SIGTERM))
         try:
-            run(self._acquire())
+            if adopted is None:
+                run(self._acquire())
         except BaseException:
             # The caller may have been interrupted at the moment when the lock was acquired.
             self._leave()
@@ -69,11 +73,11 @@ class Lock(Hold[threading.Event]):
     def acquire(self, *, cancel: AnyEvent | None = None) -> Lock:
         with self._claim() as ending:
             try:
-                run(self._acquire_unless(cancel))
+                run(self._twin()._acquire_unless(cancel))
             except BaseException:
                 finish(self._release())
                 raise
-            self._acquired = ending.pop_all()
+            self._acquirer, self._acquired = weakref.ref(threading.current_thread()), ending.pop_all()
         return self
 
     acquire.__doc__ = aio.Lock.acquire.__doc__
@@ -186,7 +190,6 @@ class Queue(Blocking[AsyncQueue]):
     dead = iterating(AsyncQueue.dead)
     cancel = blocking(AsyncQueue.cancel)
     reschedule = blocking(AsyncQueue.reschedule)
-    redrive = blocking(AsyncQueue.redrive)
     purge = blocking(AsyncQueue.purge)
     pause = blocking(AsyncQueue.pause)
     resume = blocking(AsyncQueue.resume)
@@ -197,6 +200,11 @@ class Queue(Blocking[AsyncQueue]):
         return self._put_many(list(items))
 
     put_many.__doc__ = AsyncQueue.put_many.__doc__
+
+    def redrive(self, *ids: str | Iterable[str], all: bool = False) -> int:
+        return run(self._inner._redrive(to_redrive(ids, all)))
+
+    redrive.__doc__ = AsyncQueue.redrive.__doc__
 
     def reserve(self, count: int = 1, *, ttl: float | None = None, wait: float = 0) -> list[ReservedItem]:
         return run(reserve(self._inner._daemons, self._inner.name, ReservedItem, count, ttl, wait))

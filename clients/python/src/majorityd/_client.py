@@ -2,18 +2,25 @@
 
 from __future__ import annotations
 
+import contextlib
 import copy
-from collections.abc import Awaitable, Coroutine, Mapping
+import weakref
+from collections.abc import Awaitable, Coroutine, Iterator, Mapping
 from typing import Any, Generic, TypeVar
 
 from majorityd._arguments import number, text
 from majorityd._daemons import Daemons
-from majorityd._endpoints import Endpoint, Pem, Security, Token, default_endpoints
+from majorityd._endpoints import Endpoint, Pem, Security, Token
+from majorityd._environment import default_endpoints, with_credentials
 from majorityd._functions import redefines
 from majorityd._hold import Hold, LockOptions
+from majorityd._work import all_works
 
 AnyLock = TypeVar("AnyLock", bound=Hold[Any])
 Self = TypeVar("Self")
+
+# Not the clients, because their queues and workers may outlive them.
+_without_endpoints: weakref.WeakSet[Daemons] = weakref.WeakSet()
 
 
 class BaseClient(Generic[AnyLock]):
@@ -35,19 +42,27 @@ class BaseClient(Generic[AnyLock]):
     ) -> None:
         """Connects to one or several daemons: HOST:PORT, https://HOST:PORT or unix:///PATH.
 
-        By default, those in the variable MAJORITYD_ENDPOINT. `timeout` is for each call, with its retries.
-        `ca`, `cert` and `key` are PEM files, which may be renewed while the client runs, or PEM text as bytes.
-        By default, the CA certificates of grpcio are
-        trusted. `server_name` is the name in the daemons' certificates, if it differs from the host. `token` may be a
-        function that returns the current one. With `session`, calls for locks and queues share one stream, which needs
-        less processor time. It is for clients that make thousands of calls per second.
+        By default, those in the variable MAJORITYD_ENDPOINT. Unless credentials are passed, they then come from the
+        variables of the commands: MAJORITYD_TOKEN or MAJORITYD_TOKEN_FILE, and MAJORITYD_TLS_CA, _CERT and _KEY.
+
+        ca, cert, key: PEM files, which may be renewed while the client runs, or PEM text as bytes. By default, the CA
+            certificates of grpcio are trusted.
+        server_name: the name in the daemons' certificates, if it differs from the host.
+        token: may be a function that returns the current one.
+        timeout: for each call, with its retries.
+        session: calls for locks and queues share one stream, which needs less processor time. It is for clients that
+            make thousands of calls per second.
         """
         given = endpoints or default_endpoints()
         parsed = [Endpoint.parse(url) for urls in given for url in text("endpoints", urls).split(",")]
         security = Security(ca, cert, key, server_name, token, allow_plaintext_token, self._run_token)
         security.check(parsed)
+        if not endpoints and (ca, cert, key, token) == (None, None, None, None):
+            security = with_credentials(security, parsed)
         self._daemons = Daemons(parsed, security, number("timeout", timeout), session)
         self._workers: list[Any] = []
+        if not endpoints:
+            _without_endpoints.add(self._daemons)
 
     @staticmethod
     def _run_token(coroutine: Coroutine[Any, Any, object]) -> Awaitable[object]:
@@ -117,3 +132,18 @@ class BaseClient(Generic[AnyLock]):
     def semaphore(self, name: str, limit: int, *, ttl: float | None = None, wait: float = 0) -> AnyLock:
         """A lock that up to `limit` clients hold at the same time."""
         return self.lock(name, ttl=ttl, wait=wait, limit=limit)
+
+
+@contextlib.contextmanager
+def redirected(endpoint: str) -> Iterator[None]:
+    """Points all clients that were given no endpoints at the daemon of a test."""
+    own = {daemons: daemons.point_at([Endpoint.parse(endpoint)], Security()) for daemons in list(_without_endpoints)}
+    try:
+        yield
+    finally:
+        # A worker that the test has left running must not go on to take real items.
+        for work in list(all_works):
+            if work._daemons in own and (loop := work.loop) is not None and not loop.is_closed():
+                loop.call_soon_threadsafe(work.stop)
+        for daemons, target in own.items():
+            daemons.point_at(*target)

@@ -17,7 +17,7 @@ from google.protobuf.message import Message
 from majorityd import _process
 from majorityd._clock import grpc_timeout, now
 from majorityd._connection import Answer, Connection, Reply, Stream
-from majorityd._endpoints import Endpoint, Metadata, Security
+from majorityd._endpoints import NO_ENDPOINT, Endpoint, Metadata, Security
 from majorityd._lease import log
 from majorityd._session import FIELDS, GROUP_BYTES, Session
 from majorityd.errors import (
@@ -201,6 +201,15 @@ class Daemons:
             for on_loop in list(self._on_loops):
                 on_loop.close()
 
+    def point_at(self, endpoints: Sequence[Endpoint], security: Security) -> tuple[Sequence[Endpoint], Security]:
+        """Changes to another cluster, for a test. Returns the arguments that undo this."""
+        with self._changing:
+            for on_loop in list(self._on_loops):
+                on_loop.close()
+            before, self._thread, self._turn = (self._endpoints, self.security), threading.local(), 0
+            self._endpoints, self.security = endpoints, security
+            return before
+
     def check_open(self) -> None:
         if self._is_closed:
             raise RuntimeError(CLOSED)
@@ -216,6 +225,8 @@ class Daemons:
             if self._is_closed and not (on_loop and asyncio.current_task() in on_loop.waiters):
                 raise RuntimeError(CLOSED)
             if on_loop is None or on_loop.loop is not asyncio.get_running_loop():
+                if not self._endpoints:
+                    raise ValueError(NO_ENDPOINT)
                 daemons = [Daemon(endpoint, self.security, self._uses_session) for endpoint in self._endpoints]
                 on_loop = self._thread.on_loop = _OnLoop(daemons)
                 self._on_loops.add(on_loop)

@@ -73,7 +73,10 @@ class DevDaemon:
             time.sleep(0.01)
 
     def take_away(self, name: str) -> None:
-        """Releases a lock by force, as an operator would. Its holders notice that within a second."""
+        """Releases a lock by force, as an operator would.
+
+        Its holders notice that within a second. A holder of several locks does within a third of its `ttl`.
+        """
         for holder in self._client.holders(name):
             run(_force(self._client._daemons, name, holder.token))
 

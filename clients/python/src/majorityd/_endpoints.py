@@ -7,7 +7,6 @@ import functools
 import inspect
 import ipaddress
 import os
-import re
 import socket
 from collections.abc import Awaitable, Callable, Coroutine, Iterable
 from dataclasses import dataclass
@@ -20,6 +19,8 @@ from majorityd._tls import TlsFiles
 
 # Where gRPC looks for a proxy, in this order.
 PROXY_VARIABLES = ("grpc_proxy", "https_proxy", "http_proxy")
+
+NO_ENDPOINT = "no endpoint given: pass one, or set MAJORITYD_ENDPOINT"
 
 # What Windows editors put before the text of a file.
 MARK = "\ufeff"
@@ -82,14 +83,6 @@ class Endpoint:
         """For messages. gRPC does not say that it has asked a proxy."""
         proxy = next((name for name in PROXY_VARIABLES if os.environ.get(name)), None)
         return self.url if proxy is None or self.is_local else f"{self.url} (the environment sets {proxy})"
-
-
-def default_endpoints() -> list[str]:
-    """Those of the commands, for which a host without a port means 7480."""
-    urls = [url.strip() for url in os.environ.get("MAJORITYD_ENDPOINT", "").split(",") if url.strip()]
-    if not urls:
-        raise ValueError("no endpoint given: pass one, or set MAJORITYD_ENDPOINT")
-    return [url if re.search(r"^unix:|:\d*/?$", url) else f"{url.removesuffix('/')}:7480" for url in urls]
 
 
 @dataclass(frozen=True, repr=False)

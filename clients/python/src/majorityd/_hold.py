@@ -13,6 +13,7 @@ import functools
 import math
 import os
 import socket
+import sys
 import threading
 import uuid
 from collections.abc import Callable, Coroutine, Mapping, Sequence
@@ -82,6 +83,8 @@ class Hold(Lease[Event]):
     tokens: Mapping[str, int]
 
     _event: type[Event]
+    # The thread or task that has called `acquire`.
+    _acquirer: Callable[[], object]
 
     def __init__(self, daemons: Daemons, options: LockOptions) -> None:
         self.lost = self._event()
@@ -102,6 +105,21 @@ class Hold(Lease[Event]):
 
     def __repr__(self) -> str:
         return f"<{type(self).__name__} {', '.join(map(repr, self._names))}>"
+
+    def __del__(self) -> None:
+        is_kept = "_acquired" in vars(self) and self._task is not None and not self._task.done()
+        if is_kept and not sys.is_finalizing() and not _process.is_forked():
+            log.warning("nothing refers to %s, so it is held until this process ends: use `with`, or `release`", self)
+
+    def _twin(self) -> Hold[Event]:
+        """An object with the same state. If the task refers only to that, `__del__` notices a forgotten lock."""
+        twin = object.__new__(type(self))
+        twin.__dict__ = self.__dict__
+        return twin
+
+    def _adopt(self, caller: object) -> contextlib.ExitStack | None:
+        """For `with lock.acquire()`. To any other thread or task, the lock is in use."""
+        return self._take_ending() if "_acquired" in vars(self) and self._acquirer() is caller else None
 
     def _claim(self) -> contextlib.ExitStack:
         """Begins a block. Closing the returned stack ends it."""

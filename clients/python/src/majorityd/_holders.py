@@ -22,7 +22,7 @@ class Holder:
     #: Its fencing token.
     token: int
     #: The attributes that the client passed to `lock` or `lead`, such as its address.
-    attributes: Mapping[str, str]
+    attributes: Mapping[str, str] = field(hash=False)
     shared: bool
     #: Seconds until others may take the lock, unless the lease is extended.
     remaining: float = field(compare=False)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import math
+import warnings
 from collections.abc import AsyncGenerator, Iterable, Mapping
 from dataclasses import dataclass, field
 from datetime import datetime, timezone
@@ -61,7 +62,7 @@ class StoredItem:
     #: The effects of its ack that had become impossible, by their positions from 0.
     left_out_effects: tuple[int, ...] = ()
     put_time: datetime | None = field(default=None, compare=False)
-    #: Who has the item or had it last, and since when. This and the rest are for people, and may be missing.
+    #: Its latest consumer, and the start of that lease. This and the rest are for people, and may be missing.
     consumer: str | None = field(default=None, compare=False)
     lease_time: datetime | None = field(default=None, compare=False)
     #: Where the latest attempt failed, such as the end of a traceback, and when.
@@ -258,9 +259,17 @@ class Queue:
 
         return await self._daemons.repeat(attempt)
 
-    async def redrive(self, *ids: str) -> int:
-        """Makes dead items ready again, with zero attempts: these, or all. Returns their number."""
-        request = queue_pb2.RedriveRequest(queue=self.name, ids=[text("ids", id) for id in ids])
+    async def redrive(self, *ids: str | Iterable[str], all: bool = False) -> int:
+        """Makes dead items ready again, with zero attempts. Returns their number.
+
+        Pass ids, a list of ids, which may be empty, or `all=True`. A call without arguments also means all, and warns.
+        """
+        return await self._redrive(to_redrive(ids, all))
+
+    async def _redrive(self, ids: list[str] | None) -> int:
+        if ids == []:
+            return 0
+        request = queue_pb2.RedriveRequest(queue=self.name, ids=ids)
         answer = await self._daemons.call(
             "QueueService/Redrive",
             request,
@@ -320,6 +329,17 @@ class Queue:
             idle_expiry=duration("idle_expiry", idle_expiry),
         )
         await self._daemons.call("QueueService/ConfigureQueue", request, queue_pb2.ConfigureQueueResponse)
+
+
+def to_redrive(ids: tuple[str | Iterable[str], ...], all: bool) -> list[str] | None:
+    """The ids in the arguments of `redrive`, or None for all."""
+    if ids and all:
+        raise TypeError("redrive takes ids or all=True, not both")
+    if not ids and not all:
+        advice = "redrive() without ids reruns every dead item: pass a list, which may be empty, or all=True"
+        warnings.warn(advice, FutureWarning, stacklevel=3)
+    lists = [it if isinstance(it, Iterable) and not isinstance(it, str | bytes) else [it] for it in ids]
+    return [text("ids", id) for some in lists for id in some] if ids else None
 
 
 def _to_proto(state: State) -> str:

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import weakref
 from collections.abc import AsyncIterator, Awaitable, Callable
 from typing import Any, Generic, TypeVar
 
@@ -34,6 +35,8 @@ EFFECTS_WAIT = 10.0
 
 
 AnyItem = TypeVar("AnyItem", bound=BaseItem[Any])
+
+all_works: weakref.WeakSet[Work[Any]] = weakref.WeakSet()
 
 
 class Work(Generic[AnyItem]):
@@ -78,6 +81,7 @@ class Work(Generic[AnyItem]):
         #: The number of items so far, and the event loop during a run.
         self.received = 0
         self.loop: asyncio.AbstractEventLoop | None = None
+        all_works.add(self)
 
     @property
     def is_idle(self) -> bool:
@@ -218,7 +222,7 @@ class Work(Generic[AnyItem]):
             del self._extending[item._lease.lease_id]
 
     async def _take_slot(self, delivery: Delivery) -> bool:
-        """Returns False if this worker won't get to the item: it stops, or has asked for it with a slot that is stuck."""
+        """Returns False if this worker won't get to the item: it stops, or has asked for it with a stuck slot."""
         while not self._stopping.is_set():
             if len(self._begun) < self._concurrency and (task := asyncio.current_task()):
                 self._begun.add(task)

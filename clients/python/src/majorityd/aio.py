@@ -16,6 +16,7 @@ import asyncio
 import inspect
 import itertools
 import math
+import weakref
 from collections.abc import AsyncGenerator, Callable, Coroutine, Mapping, Sequence
 from signal import SIGINT, SIGTERM
 from types import TracebackType
@@ -81,10 +82,12 @@ class Lock(_Block):
     """
 
     async def __aenter__(self) -> Lock:
-        self._ending = self._claim()
+        adopted = self._adopt(asyncio.current_task())
+        self._ending = adopted or self._claim()
         self._ending.enter_context(handled_by_loop(exit_at_sigterm, SIGTERM))
         try:
-            await self._acquire()
+            if adopted is None:
+                await self._acquire()
         except BaseException:
             self._ending.close()
             raise
@@ -106,10 +109,11 @@ class Lock(_Block):
         """Acquires the lock without a block, and keeps it until `release`. Call `check`, or watch `lost`.
 
         Raises NotAcquired at the end of the lock's `wait`, or when the event `cancel` is set. Signals are not handled.
+        A `with` block on the lock, in the same thread or task, releases it, too.
         """
         with self._claim() as ending:
-            await self._acquire_unless(cancel)
-            self._acquired = ending.pop_all()
+            await self._twin()._acquire_unless(cancel)
+            self._acquirer, self._acquired = weakref.ref(asyncio.current_task()), ending.pop_all()
         return self
 
     async def release(self) -> None:

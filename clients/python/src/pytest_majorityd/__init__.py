@@ -12,15 +12,34 @@ if TYPE_CHECKING:
     import majorityd
     from majorityd.testing import DevDaemon
 
+# Whether pytest is importing modules. These may call `connect()` before any daemon exists.
+is_collecting = False
+
+
+@pytest.hookimpl(tryfirst=True)
+def pytest_load_initial_conftests() -> None:
+    global is_collecting
+    is_collecting = True
+
+
+def pytest_collection_finish() -> None:
+    global is_collecting
+    is_collecting = False
+
 
 @pytest.fixture
-def majorityd_daemon(monkeypatch: pytest.MonkeyPatch) -> Iterator[DevDaemon]:
-    """A real daemon without data. MAJORITYD_ENDPOINT names it during the test."""
+def majorityd_daemon() -> Iterator[DevDaemon]:
+    """A real daemon without data. During the test, all clients from a `connect()` without endpoints use it."""
+    from majorityd._client import redirected
+    from majorityd._environment import TLS, TOKEN, TOKEN_FILE
     from majorityd.testing import DevDaemon
 
     # No call can empty a used one: it would still know the ids of done items, and keep locks for their `lost_delay`.
-    with contextlib.closing(DevDaemon()) as daemon:
-        monkeypatch.setenv("MAJORITYD_ENDPOINT", daemon.endpoint)
+    # With the test's `monkeypatch`, its `undo` would bring back the developer's daemon.
+    with contextlib.closing(DevDaemon()) as daemon, pytest.MonkeyPatch.context() as patch, redirected(daemon.endpoint):
+        patch.setenv("MAJORITYD_ENDPOINT", daemon.endpoint)
+        for name in (TOKEN, TOKEN_FILE, *TLS):
+            patch.delenv(name, raising=False)
         yield daemon
 
 

@@ -31,7 +31,7 @@ from majorityd.errors import (
     Unavailable,
 )
 
-__version__ = "0.15.0"
+__version__ = "0.16.0"
 
 connect = Client
 

@@ -62,9 +62,7 @@ pub(super) async fn serve(
 ) -> u8 {
     // At the size limit of its file (ulimit -f), a write to the log must fail, not end the process.
     let _file_too_large = signal(SignalKind::from_raw(rustix::process::Signal::XFSZ.as_raw()));
-    // Some systems give huge pages to every process, 2 MB for the first byte that it uses. A failure only costs memory.
-    #[cfg(target_os = "linux")]
-    let _ = rustix::thread::disable_transparent_huge_pages(true);
+    majorityd_command::os::disable_huge_pages();
     let host = rustix::system::uname().nodename().to_string_lossy().into_owned();
     let instance =
         settings.grpc.listen.map_or_else(|| host.clone(), |listen| format!("{host}:{}", listen.port()));

@@ -6,6 +6,7 @@ pub mod earlier;
 pub mod exit_code;
 pub mod failure;
 pub mod message;
+pub mod os;
 pub mod output;
 pub mod reaper;
 pub mod signals;

@@ -7,8 +7,8 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use majorityd_runtime::system;
-use nix::sys::wait::{Id, WaitPidFlag, WaitStatus, waitid};
 use parking_lot::Mutex;
+use rustix::process::{WaitOptions, waitpid};
 use tokio::signal::unix::{SignalKind, signal};
 
 /// How long to wait for the owner of an ended child, before the next look for orphans.
@@ -39,14 +39,11 @@ pub async fn run() {
 /// Reaps orphans that have ended. Returns false if an owned child is in front of further ones.
 fn reap() -> bool {
     let owned = OWNED.lock();
-    let look = WaitPidFlag::WEXITED | WaitPidFlag::WNOHANG;
-    while let Ok(WaitStatus::Exited(ended, _) | WaitStatus::Signaled(ended, _, _)) =
-        waitid(Id::All, look | WaitPidFlag::WNOWAIT)
-    {
-        if owned.contains(&ended.as_raw()) {
+    while let Some(ended) = crate::os::any_ended_child() {
+        if owned.contains(&ended.as_raw_pid()) {
             return false;
         }
-        let _ = waitid(Id::Pid(ended), look);
+        let _ = waitpid(Some(ended), WaitOptions::NOHANG);
     }
     true
 }

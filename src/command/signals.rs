@@ -7,12 +7,13 @@ use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::mpsc;
 
 use crate::message::say;
+use crate::os;
 
 /// They ask a program to end.
 const REQUESTS: [Signal; 4] = [Signal::INT, Signal::TERM, Signal::HUP, Signal::QUIT];
 /// They would end this process, too, but mean something to its command. Real-time signals are not
 /// caught.
-const MESSAGES: [Signal; 11] = [
+const MESSAGES: [Signal; 9] = [
     Signal::USR1,
     Signal::USR2,
     Signal::ALARM,
@@ -20,8 +21,6 @@ const MESSAGES: [Signal; 11] = [
     Signal::PROF,
     Signal::ABORT,
     Signal::IO,
-    Signal::POWER,
-    Signal::STKFLT,
     Signal::XCPU,
     Signal::XFSZ,
 ];
@@ -42,8 +41,9 @@ impl Signals {
     pub fn listen() -> io::Result<Self> {
         let (sender, received) = mpsc::channel(16);
         let spawner = majorityd_runtime::system::runtime().spawner;
-        let all = [&REQUESTS[..], &MESSAGES, &STOPS].concat();
-        for name in all.into_iter().filter(|name| !is_ignored(name.as_raw())) {
+        let all = [&REQUESTS[..], &MESSAGES, os::MORE_SIGNALS, &STOPS].concat();
+        let ignored = os::ignored_signals(&Vec::from_iter(all.iter().map(|name| name.as_raw())));
+        for name in all.into_iter().filter(|name| !ignored.contains(&name.as_raw())) {
             let mut caught = signal(SignalKind::from_raw(name.as_raw()))?;
             let sender = sender.clone();
             spawner.spawn(Box::pin(async move {
@@ -83,15 +83,6 @@ impl Signals {
             done = work => Ok(done),
         }
     }
-}
-
-/// Whether this process ignores the signal with this number.
-pub fn is_ignored(signal: i32) -> bool {
-    let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
-    let mask = status.lines().find_map(|line| line.strip_prefix("SigIgn:"));
-    // The lowest bit is for signal 1.
-    mask.and_then(|mask| u64::from_str_radix(mask.trim(), 16).ok())
-        .is_some_and(|mask| mask >> (signal - 1) & 1 == 1)
 }
 
 /// Whether this signal asks a program to end.

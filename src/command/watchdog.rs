@@ -27,8 +27,8 @@ use rustix::process::{Pid, Signal};
 
 use crate::exit_code::{EXIT_FAILURE, EXIT_OK};
 use crate::message::say;
-use crate::reaper;
 use crate::signals::send_signal;
+use crate::{os, reaper};
 
 /// The name of the process. The binary becomes a watchdog if it is started with this name.
 pub const WATCHDOG: &str = "lease-watchdog";
@@ -37,10 +37,12 @@ const START: &str = "start";
 
 /// The environment variable with the mark of a command.
 const MARK: &str = "LEASE_WATCHDOG";
+/// The environment variable with the path of this binary, which the name [`WATCHDOG`] does not tell.
+const PROGRAM: &str = "LEASE_WATCHDOG_PROGRAM";
 
 /// Four numbers: the mark of a command, its process group, and two for the moment to kill it. The group
 /// is zero until the command has started. The moment is [`ENDED`] when the command has ended.
-/// Writes to a pipe are not divided up to 4,096 bytes.
+/// Writes to a pipe are not divided up to 512 bytes.
 const ORDER_BYTES: usize = 32;
 const ENDED: SharedMoment = SharedMoment([0, 0]);
 /// How long a command may take to appear after it was announced.
@@ -149,8 +151,10 @@ fn start() -> io::Result<OwnedFd> {
 
 /// The command that runs this binary as a watchdog.
 fn itself(argument: &str) -> Command {
-    // This link also works after an upgrade has replaced the file.
-    let mut command = Command::new("/proc/self/exe");
+    let program =
+        std::env::var_os(PROGRAM).filter(|_| argument != START).map_or_else(os::own_program, Into::into);
+    let mut command = Command::new(&program);
+    command.env(PROGRAM, program);
     command.arg0(WATCHDOG).arg(argument).current_dir("/").stdout(Stdio::null()).stderr(Stdio::null());
     command
 }
@@ -228,14 +232,7 @@ fn kill_command(mark: u64, group: i32, clock: &dyn Clock) {
 
 /// The process groups whose leaders have this mark. The processes that they have started have it, too.
 fn marked_groups(mark: u64) -> Vec<i32> {
-    let variable = format!("{MARK}={mark}");
-    let processes = std::fs::read_dir("/proc").into_iter().flatten().flatten();
-    let marked = processes.filter(|process| {
-        let environment = std::fs::read(process.path().join("environ")).unwrap_or_default();
-        environment.split(|&byte| byte == 0).any(|entry| entry == variable.as_bytes())
-    });
-    let ids = marked.filter_map(|process| process.file_name().to_str()?.parse().ok());
-    ids.filter(|&id| is_group_leader(id)).collect()
+    os::processes_with(&format!("{MARK}={mark}")).into_iter().filter(|&id| is_group_leader(id)).collect()
 }
 
 fn is_group_leader(id: i32) -> bool {

@@ -3,6 +3,7 @@
 
 pub mod clock;
 pub mod entropy;
+mod os;
 mod slew;
 pub mod spawn;
 pub mod system;

@@ -6,10 +6,10 @@ use std::time::Duration;
 
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
-use rustix::time::{ClockId, clock_gettime};
 
+use super::os::Kernel;
+use super::slew::SlewGuard;
 pub use super::slew::timer_length;
-use super::slew::{KernelClocks, SlewGuard};
 use super::{Clock, Entropy, Moment, Runtime, Spawn};
 
 /// The real runtime. Call it within a tokio runtime, which then runs the tasks.
@@ -26,8 +26,8 @@ pub fn clock() -> Arc<dyn Clock> {
     Arc::new(SystemClock)
 }
 
-/// A [`Moment`] of the real clock for another process on this machine: a time of `CLOCK_BOOTTIME` and one of
-/// `CLOCK_MONOTONIC_RAW`, in nanoseconds. The moment has come when either clock reaches its time.
+/// A [`Moment`] of the real clock for another process on this machine: a time of each of the kernel's two
+/// clocks, in nanoseconds. The moment has come when either clock reaches its time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SharedMoment(pub [u64; 2]);
 
@@ -44,24 +44,7 @@ impl SharedMoment {
 }
 
 /// One for the process, so that the moments of all its runtimes can be compared.
-static CLOCKS: SlewGuard<Linux> = SlewGuard::new(Linux);
-
-struct Linux;
-
-impl KernelClocks for Linux {
-    fn boot(&self) -> u64 {
-        read(ClockId::Boottime)
-    }
-
-    fn raw(&self) -> u64 {
-        read(ClockId::MonotonicRaw)
-    }
-}
-
-fn read(clock: ClockId) -> u64 {
-    let time = clock_gettime(clock);
-    u64::try_from(time.tv_sec * 1_000_000_000 + time.tv_nsec).expect("the time since boot is not negative")
-}
+static CLOCKS: SlewGuard<Kernel> = SlewGuard::new(Kernel);
 
 fn moment(nanos: u64) -> Moment {
     Moment::from_start(Duration::from_nanos(nanos))

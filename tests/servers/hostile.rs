@@ -20,7 +20,6 @@ use majorityd::server::open_files::raise_open_files;
 use majorityd::types::limits::{OPEN_FILES_SPARE, VALUE_BYTES_MAX};
 use majorityd::types::memory::MemoryBudget;
 use prost::Message;
-use rustix::process::{Pid, Resource, Rlimit, prlimit};
 use tonic::Code;
 use tonic_health::pb::health_check_response::ServingStatus;
 use tonic_types::StatusExt;
@@ -353,9 +352,8 @@ async fn daemon_recovers_from_missing_file_descriptors() {
     let daemon = DaemonProcess::serving(&servers).await;
     let bystander = Bystander::of(&daemon).await;
     let open = std::fs::read_dir(format!("/proc/{}/fd", daemon.id())).unwrap().count() as u64;
-    let pid = Pid::from_raw(daemon.id() as i32);
-    let limit = |files| prlimit(pid, Resource::Nofile, Rlimit { current: Some(files), maximum: Some(files) });
-    limit(open + 10).unwrap();
+    let limit = [format!("--pid={}", daemon.id()), format!("--nofile={}", open + 10)];
+    assert!(std::process::Command::new("prlimit").args(limit).status().unwrap().success());
     let mut crowd = Vec::new();
     for _ in 0..40 {
         crowd.push(Raw::open(daemon.address).await);

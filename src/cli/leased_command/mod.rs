@@ -28,9 +28,9 @@ use std::sync::Arc;
 
 use majorityd_command::exit_code::EXIT_FAILURE;
 use majorityd_command::message::{flush, say};
-use majorityd_command::reaper;
 use majorityd_command::signals::{Signals, is_request_to_end, send_signal};
 use majorityd_command::watchdog::WatchedCommand;
+use majorityd_command::{os, reaper};
 use rustix::process::{Pid, Signal, WaitId, WaitIdOptions};
 use tokio::process::{Child, ChildStderr, ChildStdin, Command};
 use tokio::signal::unix::{SignalKind, signal};
@@ -148,7 +148,7 @@ impl LeasedCommand {
     /// The exit status can't be read.
     pub async fn wait(mut self, mut signals: Option<&mut Signals>, subject: &str) -> io::Result<End> {
         let mut deadline = Deadline::default();
-        while !self.has_ended() {
+        while !os::has_ended(self.group) {
             let now = self.clock.now();
             let state = *self.lease.borrow_and_update();
             self.watched.set(self.group.as_raw_pid(), deadline::watchdog_at(&state));
@@ -271,15 +271,6 @@ impl LeasedCommand {
         let key = [Signal::INT, Signal::QUIT].into_iter().find(|key| status.signal() == Some(key.as_raw()));
         if let Some(key) = key.filter(|_| !self.was_asked_to_end) {
             let _ = rustix::process::kill_current_process_group(key);
-        }
-    }
-
-    /// Whether the command has ended. Does not reap it, so that its process id is not reused.
-    fn has_ended(&self) -> bool {
-        let options = WaitIdOptions::EXITED | WaitIdOptions::NOWAIT | WaitIdOptions::NOHANG;
-        match rustix::process::waitid(WaitId::Pid(self.group), options) {
-            Ok(ended) => ended.is_some(),
-            Err(error) => error != rustix::io::Errno::INTR,
         }
     }
 

@@ -8,6 +8,7 @@
 use std::fs::File;
 use std::io::IsTerminal as _;
 
+use majorityd_command::os::parent_of;
 use nix::sys::signal::SigSet;
 use rustix::process::{Pid, Signal, getpgid, getpgrp, getppid, getsid};
 use rustix::termios::{OptionalActions, Termios, tcgetattr, tcgetpgrp, tcsetattr, tcsetpgrp};
@@ -78,10 +79,4 @@ pub fn has_shell() -> bool {
         ancestor = parent_of(process);
     }
     false
-}
-
-fn parent_of(process: Pid) -> Option<Pid> {
-    let status = std::fs::read_to_string(format!("/proc/{}/status", process.as_raw_pid())).ok()?;
-    let parent = status.lines().find_map(|line| line.strip_prefix("PPid:"))?;
-    Pid::from_raw(parent.trim().parse().ok()?)
 }

@@ -30,8 +30,8 @@ use futures::future;
 use majorityd_client::Daemons;
 use majorityd_command::connect::ClientFlags;
 use majorityd_command::exit_code::{EXIT_FAILURE, EXIT_OK, EXIT_UNAVAILABLE, EXIT_USAGE};
+use majorityd_command::os::ignored_signals;
 use majorityd_command::output::{Output, print_json, print_line};
-use majorityd_command::signals::is_ignored;
 use majorityd_runtime::system;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
@@ -329,7 +329,8 @@ struct Interrupts(Vec<Signal>);
 impl Interrupts {
     fn listen() -> std::io::Result<Self> {
         // With `nohup`, a long run has to survive its terminal.
-        let hangup = Some(SignalKind::hangup()).filter(|kind| !is_ignored(kind.as_raw_value()));
+        let hangup =
+            Some(SignalKind::hangup()).filter(|kind| ignored_signals(&[kind.as_raw_value()]).is_empty());
         let kinds = [SignalKind::interrupt(), SignalKind::terminate()].into_iter().chain(hangup);
         kinds.map(signal).collect::<Result<_, _>>().map(Self)
     }

@@ -21,8 +21,8 @@ fn start(command: &mut Command) -> (Child, Pid, Printed) {
 
 /// Whether the process has ended. It may wait for its parent to read its exit status.
 fn has_ended(process: Pid) -> bool {
-    let status = std::fs::read_to_string(format!("/proc/{}/stat", process.as_raw_pid()));
-    status.map_or(true, |status| status.rsplit(')').next().unwrap().trim().starts_with('Z'))
+    let state = Command::new("ps").args(["-o", "state=", "-p", &process.as_raw_pid().to_string()]).output();
+    matches!(state.unwrap().stdout.trim_ascii().first(), None | Some(b'Z'))
 }
 
 /// Waits until the process has ended. Otherwise the test is stopped.
@@ -184,4 +184,35 @@ fn first_process_reaps_orphans() {
         return;
     }
     assert_eq!(String::from_utf8_lossy(&output.stdout), "clean\n", "{text}");
+}
+
+/// As on macOS.
+#[test]
+fn watchdog_and_nohup_work_without_proc() {
+    let hidden = |script: &str| {
+        let mut command = Command::new("unshare");
+        command.args([
+            "--mount",
+            "--propagation=private",
+            "sh",
+            "-c",
+            &format!("mount -t tmpfs none /proc && {script}"),
+        ]);
+        command
+    };
+    if !hidden("true").output().is_ok_and(|output| output.status.success()) {
+        return harness::skipped("a mount namespace needs root");
+    }
+    let daemon = daemon();
+    let script = "trap 'kill -HUP $$; echo alive' USR1; echo $$; while :; do sleep 0.05; done";
+    let (lock, mut nohup) =
+        (daemon.command(&["lock", "a", "--", "sh", "-c", script]), hidden(r#"exec nohup "$@""#));
+    nohup.arg("sh").arg(lock.get_program()).args(lock.get_args());
+    let (mut child, command, mut lines) =
+        start(nohup.env("MAJORITYD_ENDPOINT", format!("http://{}", daemon.address)));
+    signal(&child, Signal::USR1);
+    assert_eq!(lines.next().unwrap().unwrap(), "alive");
+    child.kill().unwrap();
+    child.wait().unwrap();
+    wait_for_end(command);
 }

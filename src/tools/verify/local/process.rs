@@ -7,10 +7,10 @@ use std::os::unix::process::CommandExt as _;
 use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};
 
-use majorityd_command::reaper;
 use majorityd_command::watchdog::WatchedCommand;
+use majorityd_command::{os, reaper};
 use majorityd_runtime::Moment;
-use rustix::process::{Pid, Signal, WaitId, WaitIdOptions, kill_process_group, waitid};
+use rustix::process::{Pid, Signal, kill_process_group};
 
 /// Lines of a log that a message shows.
 const TAIL_LINES: usize = 5;
@@ -87,8 +87,7 @@ impl Process {
     pub fn has_ended(&mut self) -> bool {
         let Some(id) = self.id().and_then(Pid::from_raw) else { return false };
         // It keeps its id until its own children have been killed.
-        let peek = WaitIdOptions::EXITED | WaitIdOptions::NOHANG | WaitIdOptions::NOWAIT;
-        let has_ended = !matches!(waitid(WaitId::Pid(id), peek), Ok(None));
+        let has_ended = os::has_ended(id);
         if has_ended {
             self.kill();
         }

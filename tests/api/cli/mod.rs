@@ -10,6 +10,7 @@ mod kv;
 mod lock;
 mod proxies;
 mod queue;
+mod queue_failures;
 mod queue_pipeline;
 mod queue_work;
 mod schedule;

@@ -211,3 +211,34 @@ async fn handler_that_blocks_its_thread_keeps_its_item() {
         .unwrap();
     assert_eq!(within(rival).await.unwrap(), []);
 }
+
+#[tokio::test]
+async fn handlers_fail_for_good_time_out_and_learn_of_a_stop() {
+    use majorityd::client::{Verdict, WorkContext};
+    let (_cluster, served, mut queues) = queue_alone().await;
+    let slow =
+        v1::ConfigureQueueRequest { queue: "q".into(), backoff_min: seconds(300), ..Default::default() };
+    within(queues.configure_queue(slow)).await.unwrap();
+    put(&mut queues, "q", vec![item("declined", "x"), item("hangs", "x")]).await;
+    put(&mut queues, "deployed", vec![item("long", "x")]).await;
+    let (client, stop) = (client(served.address), tokio::sync::Notify::new());
+    let handler = async |item: v1::ReservedItem, mut context: WorkContext| match &*item.id {
+        "declined" => Verdict::dead("no money").with_details("line 7"),
+        "hangs" => std::future::pending().await,
+        _ => {
+            stop.notify_one();
+            context.stopping.wait_for(|is_stopping| *is_stopping).await.unwrap();
+            Settlement::Return("later".into()).into()
+        }
+    };
+    let limited = client.worker("q", only(2)).timeout(Duration::from_millis(100));
+    within(limited.run(&handler, drop, std::future::pending())).await.unwrap();
+    within(client.worker("deployed", WorkOptions::default()).run(&handler, drop, stop.notified()))
+        .await
+        .unwrap();
+    let stored = async |queue, id| client.wait_for_item(queue, id, Duration::ZERO).await.unwrap();
+    let (declined, hung) = (stored("q", "declined").await, stored("q", "hangs").await);
+    assert_eq!((declined.state(), declined.details()), (v1::ItemState::Dead, "line 7"));
+    assert_eq!((hung.attempts, &*hung.reason), (1, "timed out after 0.1 s"));
+    assert_eq!(stored("deployed", "long").await.attempts, 0);
+}

@@ -1,0 +1,65 @@
+//! `majorityd queue work` with commands that fail for good, hang or meet a deploy.
+
+use std::io::Read as _;
+use std::process::{Command, Stdio};
+
+use harness::in_process::InProcess;
+use rustix::process::Signal;
+use serde_json::Value;
+
+use super::{daemon, printed, signal};
+
+/// Puts an item, and prepares its worker.
+fn worker(daemon: &InProcess, flags: &[&str], script: &str) -> Command {
+    assert!(daemon.command(&["queue", "put", "q", "x", "--id", "job"]).output().unwrap().status.success());
+    let mut command = daemon.command(&[&["queue", "work", "q"], flags, &["--", "sh", "-c", script]].concat());
+    command.env("MAJORITYD_CONSUMER", "pod-7").env("MAJORITYD_TOKEN", "the-secret-of-this-worker");
+    command
+}
+
+fn stored(daemon: &InProcess) -> Value {
+    let output =
+        daemon.command(&["queue", "item", "q", "job", "-o", "json"]).env_remove("MAJORITYD_JSON").output();
+    serde_json::from_slice::<Value>(&output.unwrap().stdout).unwrap()["item"].take()
+}
+
+#[test]
+fn dead_item_has_the_end_of_stderr() {
+    // The background process holds the pipe.
+    let script = "seq 9999 >&2; echo $MAJORITYD_TOKEN declined >&2; sleep 5 >&- & exit 65";
+    for flags in [&["--once", "--dead-exit-code=65"][..], &["--once", "--dead-exit-code=65", "--no-details"]]
+    {
+        let daemon = daemon();
+        let (_, text) = printed(worker(&daemon, flags, script).output().unwrap());
+        assert!(text.contains("1\n2\n") && text.contains("declined"), "{text}");
+        let item = stored(&daemon);
+        assert!(item["state"] == "ITEM_STATE_DEAD" && item["consumer"] == "pod-7", "{item}");
+        let details = item["details"].as_str().unwrap_or_default();
+        assert_eq!(details.starts_with('…') && details.contains("declined"), flags.len() == 2, "{item}");
+        assert!(details.len() <= 2_048 + '…'.len_utf8() && !details.contains("secret"), "{item}");
+    }
+}
+
+#[test]
+fn command_that_ignores_its_time_limit_is_killed() {
+    let daemon = daemon();
+    let output = worker(&daemon, &["--once", "--timeout=1s"], "trap '' TERM; sleep 9999").output().unwrap();
+    assert_eq!(output.status.code(), Some(124));
+    let item = stored(&daemon);
+    assert!(item["attempts"] == 1 && item["reason"] == "timed out after 1 s", "{item}");
+}
+
+#[test]
+fn command_that_a_stop_ends_uses_no_attempt() {
+    for (flags, signals) in
+        [(&["--signal-at-stop"][..], &[Signal::TERM][..]), (&[], &[Signal::TERM, Signal::HUP])]
+    {
+        let daemon = daemon();
+        let mut child = worker(&daemon, flags, "echo; sleep 9999").stdout(Stdio::piped()).spawn().unwrap();
+        child.stdout.take().unwrap().read_exact(&mut [0]).unwrap();
+        signals.iter().for_each(|it| signal(&child, *it));
+        child.wait().unwrap();
+        let item = stored(&daemon);
+        assert!(item["state"] == "ITEM_STATE_READY" && item["attempts"] != 1, "{item}");
+    }
+}

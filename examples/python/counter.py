@@ -2,6 +2,6 @@
 
 import majorityd
 
-client = majorityd.connect("localhost:7480")
+client = majorityd.connect()
 runs = client.kv.update("runs", lambda runs: int(runs or 0) + 1)
 print(f"run {int(runs)}")

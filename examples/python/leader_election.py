@@ -2,7 +2,7 @@
 
 import majorityd
 
-client = majorityd.connect("localhost:7480", "localhost:7481")
+client = majorityd.connect()
 for term in client.lead("scheduler", ttl=10):
     while not term.lost.wait(1):
         print(f"leading with token {term.token}", flush=True)

@@ -4,7 +4,7 @@ import datetime
 
 import majorityd
 
-client = majorityd.connect("localhost:7480")
+client = majorityd.connect()
 today = datetime.date.today().isoformat()
 with client.lock("nightly", wait=6 * 3600) as lock:
     if client.kv.get("nightly/done") != today.encode():

@@ -4,7 +4,7 @@ import time
 
 import majorityd
 
-client = majorityd.connect("localhost:7480")
+client = majorityd.connect()
 with client.semaphore("gpu", limit=3, wait=3600):
     print("training", flush=True)
     time.sleep(1)

@@ -2,7 +2,7 @@
 
 import majorityd
 
-client = majorityd.connect("localhost:7480")
+client = majorityd.connect()
 client.queue("mail").configure(max_attempts=3)
 
 

@@ -1,16 +1,21 @@
-"""Runs the programs in examples/python/ as they are, apart from the address."""
+"""Runs the programs in examples/python/ as they are."""
 
 from __future__ import annotations
 
 import contextlib
+import os
+import random
 import re
+import runpy
 import signal
 import subprocess
 import sys
+import time
 from collections.abc import Callable
 from pathlib import Path
 
-from servers import LIMIT, Daemon, until, waiters
+import pytest
+from servers import BINARY, LIMIT, Daemon, Redis, until, waiters
 
 import majorityd
 
@@ -18,8 +23,8 @@ EXAMPLES = Path(__file__).parents[3] / "examples" / "python"
 
 
 def start(name: str, daemon: Daemon) -> subprocess.Popen[str]:
-    program = re.sub(r"localhost:\d+", daemon.address, (EXAMPLES / f"{name}.py").read_text())
-    return subprocess.Popen([sys.executable, "-c", program], stdout=subprocess.PIPE, text=True)
+    env = os.environ | {"MAJORITYD_ENDPOINT": daemon.address}
+    return subprocess.Popen([sys.executable, EXAMPLES / f"{name}.py"], stdout=subprocess.PIPE, text=True, env=env)
 
 
 def output(process: subprocess.Popen[str]) -> str:
@@ -71,6 +76,50 @@ def test_counter(daemon: Daemon) -> None:
     assert sorted(output(process) for process in processes) == ["run 1\n", "run 2\n", "run 3\n"]
 
 
+def test_shop(tmp_path: Path) -> None:
+    (tmp_path / "majorityd").symlink_to(BINARY)
+    env = os.environ | {"PATH": f"{tmp_path}:{os.environ['PATH']}"}
+    command = [sys.executable, "-m", "pytest", "-p", "no:cacheprovider", str(EXAMPLES)]
+    subprocess.run(command, env=env, check=True, timeout=LIMIT)
+
+
+def test_recipes_outlast_kills(
+    nodes: list[Redis], daemons: list[Daemon], stack: contextlib.ExitStack, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setenv("MAJORITYD_ENDPOINT", ",".join(daemon.address for daemon in daemons))
+    client, chance = majorityd.connect(timeout=LIMIT), random.Random(1)
+    save = runpy.run_path(str(EXAMPLES / "few_runs.py"))["save"]
+    for name in "batches", "parts", "join", "index":
+        # Without remembered ids, a repeated parent runs its children again.
+        client.queue(name).configure(lease_ttl=3, max_attempts=0, done_retention=600 if name == "index" else 0)
+    began, rounds = time.time(), 3
+    for turn in range(rounds + 1):
+        workers = [subprocess.Popen([sys.executable, EXAMPLES / name]) for name in ("fan_in.py", "few_runs.py")]
+        for worker in workers:
+            stack.callback(worker.wait)
+            stack.callback(worker.kill)
+        if turn == rounds:
+            break
+        for words in range(10):
+            save("home", "word " * (10 * turn + words))
+        client.queue("batches").put([turn] * 20, id=str(turn))
+        until(lambda: list(client.kv.list(f"parts/{turn}/")))  # noqa: B023
+        victims: list[Daemon | Redis] = [daemons[turn % 2], chance.choice(nodes)]
+        for worker in workers:
+            worker.kill()
+        for victim in victims:
+            victim.kill()
+            victim.restart()
+        for daemon in daemons:
+            daemon.wait_until_healthy()
+    slots = (time.time() - began) / 2 + 2
+    for name in "batches", "parts", "join":
+        until(lambda: client.queue(name).counts() == majorityd.Counts(0, 0, 0, 0, 0), patience=5 * LIMIT)  # noqa: B023
+    until(lambda: client.kv.get("words/home") == b"29" and client.queue("publish").counts().ready >= rounds)
+    assert sorted(item.json() for item in client.queue("publish").reserve(99)) == [20 * n * n for n in range(rounds)]
+    assert client.queue("index").counts().done <= slots
+
+
 def test_readme(daemon: Daemon) -> None:
     text = (Path(__file__).parents[1] / "README.md").read_text()
     program = text.split("```python\n")[1].split("```")[0].replace("localhost:7480", daemon.address)
@@ -87,11 +136,12 @@ def test_first_screen_of_the_project(stack: contextlib.ExitStack) -> None:
     assert (client.kv.get("last-invoice"), client.queue("mail").item("7").state) == (b"7", "ready")
 
 
-def test_everyday_tasks(stack: contextlib.ExitStack) -> None:
+def test_everyday_tasks(stack: contextlib.ExitStack, monkeypatch: pytest.MonkeyPatch) -> None:
     daemon = Daemon(stack)
+    monkeypatch.setenv("MAJORITYD_ENDPOINT", daemon.address)
     client = majorityd.connect(daemon.address)
     guide = (EXAMPLES.parents[1] / "docs" / "guides" / "tasks.md").read_text()
-    nightly, order, pipeline = re.findall(r"```python\n(.*?)```", guide.replace("localhost:7480", daemon.address), re.S)
+    nightly, order, pipeline = re.findall(r"```python\n(.*?)```", guide, re.S)
 
     def run(program: str, is_done: Callable[[], object]) -> str:
         assert len(program.splitlines()) <= 10

@@ -79,6 +79,12 @@ def test_modules():
     assert run_pytest(tmp_path, tests).returncode == 0
 
 
+def test_plugin_does_not_warn_if_the_package_was_imported_first(tmp_path: Path) -> None:
+    (tmp_path / "test_user.py").write_text("def test_plain(): pass")
+    program = "import majorityd, pytest; raise SystemExit(pytest.main(['-Werror::pytest.PytestWarning']))"
+    subprocess.run([sys.executable, "-c", program], cwd=tmp_path, check=True, timeout=LIMIT)
+
+
 def test_daemon_ends_with_a_killed_pytest(tmp_path: Path) -> None:
     def is_gone() -> bool:
         with socket.socket() as probe:
@@ -99,4 +105,7 @@ def test_failed_start_says_why(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) 
         DevDaemon(tmp_path / "missing")
     monkeypatch.setenv("PATH", str(tmp_path))
     with pytest.raises(FileNotFoundError, match=r"majorityd\[dev\]"):
+        DevDaemon()
+    with monkeypatch.context() as patch, pytest.raises(RuntimeError, match="WSL 2"):
+        patch.setattr(sys, "platform", "win32")
         DevDaemon()

@@ -5,6 +5,8 @@
         write(report, fence=lock.token)
 
 `majorityd.aio` has the same API for asyncio.
+
+PYTEST_DONT_REWRITE: without this word, pytest warns if the package was imported before it.
 """
 
 from majorityd import aio

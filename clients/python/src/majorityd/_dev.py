@@ -8,6 +8,7 @@ import json
 import os
 import shutil
 import subprocess
+import sys
 import tempfile
 import time
 
@@ -46,6 +47,8 @@ class DevDaemon:
     endpoint: str
 
     def __init__(self, program: str | os.PathLike[str] | None = None) -> None:
+        if sys.platform == "win32":
+            raise RuntimeError("on Windows, the daemon needs WSL 2: run these tests there")
         # The developer's settings are for another daemon.
         environment = {name: value for name, value in os.environ.items() if not name.startswith("MAJORITYD_")}
         command = ["/bin/sh", "-c", TIED, "sh", program or find_program(), *ARGUMENTS]

@@ -1,4 +1,7 @@
-"""Fixtures for pytest, which loads this at every start. So it is outside of `majorityd`, and imports that late."""
+"""Fixtures for pytest, which loads this at every start. So it is outside of `majorityd`, and imports that late.
+
+PYTEST_DONT_REWRITE
+"""
 
 from __future__ import annotations
 
@@ -54,7 +57,7 @@ def majorityd_client(majorityd_daemon: DevDaemon) -> Iterator[majorityd.Client]:
 
 @pytest.fixture
 def majorityd_aio_client(majorityd_daemon: DevDaemon) -> Iterator[majorityd.aio.Client]:
-    """A client of `majorityd_daemon` for asyncio. It works on any event loop, so with any plugin for async tests."""
+    """A client of `majorityd_daemon` for asyncio. It works on any event loop of asyncio, but not with trio."""
     import majorityd
 
     with contextlib.closing(majorityd.aio.connect(majorityd_daemon.endpoint)) as client:

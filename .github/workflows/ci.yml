@@ -24,6 +24,13 @@ jobs:
         with:
           name: logs
           path: target/gate/*.log
+  macos:
+    runs-on: macos-15
+    timeout-minutes: 60
+    steps:
+      - uses: actions/checkout@v5
+      - uses: ./.github/actions/rust
+      - run: tests/run-on-macos
   oldest-rust:
     runs-on: ubuntu-24.04
     timeout-minutes: 30

@@ -16,6 +16,9 @@ jobs:
           - arch: aarch64
             runner: ubuntu-24.04-arm
             packages: binary daemon-wheel
+          - arch: aarch64
+            runner: macos-15
+            packages: binary daemon-wheel
     runs-on: ${{ matrix.runner }}
     timeout-minutes: 120
     steps:
@@ -28,7 +31,14 @@ jobs:
             echo "::error::The tag is $GITHUB_REF_NAME, but Cargo.toml has version $version."
             exit 1
           fi
-      - run: |
+      - if: runner.os == 'macOS'
+        run: |
+          brew install bash coreutils findutils gnu-sed gnu-tar
+          for tool in coreutils findutils gnu-sed gnu-tar; do
+            echo "$(brew --prefix "$tool")/libexec/gnubin" >> "$GITHUB_PATH"
+          done
+      - if: runner.os == 'Linux'
+        run: |
           sudo apt-get update
           sudo apt-get install --yes musl-tools
           rustup target add ${{ matrix.arch }}-unknown-linux-musl
@@ -50,7 +60,7 @@ jobs:
         run: tests/deploy/check-package
       - uses: actions/upload-artifact@v7
         with:
-          name: ${{ matrix.arch }}
+          name: ${{ matrix.runner }}
           path: target/package/majorityd*
           if-no-files-found: error
   draft:

@@ -172,8 +172,8 @@ async fn compare_and_set_never_forks_during_failures() {
         })
     });
     let writers: Vec<_> = writers.collect();
-    let readers = clients.iter().cloned().map(|client| {
-        let over = over.clone();
+    let readers = clients.iter().map(|client| {
+        let (client, over) = (client.clone(), over.clone());
         beside(async move {
             let mut last = (0, 0);
             while !over.load(Ordering::Relaxed) {

@@ -85,6 +85,16 @@ tests:
         eval_time: 5m
         exp_samples: [{labels: '{alertname="MajoritydPossibleLoss"}', value: 1}]
 
+  - name: also after a rollback
+    interval: 30s
+    input_series:
+      - {series: 'majorityd_cluster_events_total{instance="a", kind="possible_loss"}', values: 0x4 1x15}
+      - {series: 'majorityd_cluster_possible_losses_total{instance="a", extent="unknown"}', values: 0 0 stale}
+    promql_expr_test:
+      - expr: count by (alertname) (ALERTS{alertstate="firing", alertname!="MajoritydAbsent"})
+        eval_time: 5m
+        exp_samples: [{labels: '{alertname="MajoritydPossibleLoss"}', value: 1}]
+
   - name: so is each loss that an earlier daemon reports
     interval: 30s
     input_series:

@@ -163,7 +163,10 @@ groups:
             or max(
               (increase(majorityd_cluster_events_total{kind="possible_loss"}[6h]) > 0
                 or majorityd_cluster_events_total{kind="possible_loss"} and on (instance, job) time() - majorityd_start_time_seconds < 21600)
-              unless on (instance, job) count_over_time(majorityd_cluster_possible_losses_total[6h])
+              unless on (instance, job) (
+                majorityd_cluster_possible_losses_total
+                  or count_over_time(majorityd_cluster_possible_losses_total[6h]) unless on (instance, job) majorityd_cluster_events_total
+              )
             ) > 0
         labels:
           severity: critical

@@ -322,6 +322,17 @@ fn only_synced_files_limit_a_loss_to_a_second() {
 }
 
 #[test]
+fn old_files_may_lack_more_than_a_second() {
+    let (cluster, a) = founded(EVERY_SECOND);
+    a.kill();
+    cluster.advance(20 * 60_000);
+    power_cut(&cluster, SYNCED, &[]);
+    let b = newcomer(&cluster, EVERY_SECOND);
+    cluster.advance(RECOVERED);
+    assert_eq!(b.cluster.history.possible_losses(), (0, 1));
+}
+
+#[test]
 fn stronger_settings_count_once_a_daemon_has_seen_them() {
     let (cluster, a) = founded(DiskSettings::NO_SYNC.persistence(false));
     a.persists(ALWAYS);

@@ -133,7 +133,9 @@ impl Attempt<'_> {
         let has_lost_earlier =
             old.may_have_lost() && inquiry.in_use_since_recovery(ballot) < LOSS_REPORTED_FOR;
         mutant!(EarlierLossForgotten, let has_lost_earlier = false);
-        let is_mild = outcome.wait == Wait::Recorded && (!has_lost_earlier || old.has_lost_last_second());
+        let is_fresh = inquiry.unused().is_some_and(|unused| unused < super::report::RESTART_MAX);
+        let is_mild =
+            outcome.wait == Wait::Recorded && is_fresh && (!has_lost_earlier || old.has_lost_last_second());
         let ordinal = match outcome.loss {
             RecoveryLoss::None if has_lost_earlier => MemberList::LOST_EARLIER,
             RecoveryLoss::None => MemberList::NOTHING_LOST,

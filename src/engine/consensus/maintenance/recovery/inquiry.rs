@@ -91,13 +91,17 @@ impl Inquiry {
         self.list.is_recovering() && joins.any(|join| join.idle < STALLED_AFTER)
     }
 
+    /// The time since the last report of a daemon in the nodes' data, by wall clocks.
+    pub(super) fn unused(&self) -> Option<Duration> {
+        let peers = self.witnesses.0.iter().flat_map(|witness| &witness.reported.nodes);
+        peers.filter(|peer| peer.incarnation.is_some()).map(|peer| peer.unreached).min()
+    }
+
     /// The time from the list's recovery to the last report of a daemon, by wall clocks. `now` is a new ballot.
     pub(super) fn in_use_since_recovery(&self, now: Ballot) -> Duration {
-        let peers = self.witnesses.0.iter().flat_map(|witness| &witness.reported.nodes);
-        let unused = peers.filter(|peer| peer.incarnation.is_some()).map(|peer| peer.unreached).min();
         let stamp = self.list.recovery.filter(|_| !self.list.is_recovering());
         let age = stamp.map_or(Duration::ZERO, |stamp| now.token.since(stamp.ballot.token));
-        age.saturating_sub(unused.unwrap_or(age))
+        age.saturating_sub(self.unused().unwrap_or(age))
     }
 
     /// Names this outage, and what a recovery would keep and lose. Each outage ends with new incarnation ids.

@@ -13,6 +13,8 @@ use crate::types::kind::StampKind;
 
 /// A loss is news until daemons have reported it for this long. Their alert lasts as long.
 pub(super) const LOSS_REPORTED_FOR: Duration = Duration::from_secs(6 * 3_600);
+/// Files that no daemon has used for longer may be from a backup, which lacks more than a second.
+pub(super) const RESTART_MAX: Duration = Duration::from_secs(15 * 60);
 
 /// Whether daemons have run for hours since the latest recovery. Unknown counts as no.
 pub fn is_old(view: &View, answers: &[ListAnswer]) -> bool {

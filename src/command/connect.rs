@@ -139,7 +139,7 @@ impl ClientFlags {
         }
         // A pipe can be read only once.
         if let Some(file) = self.token_file.clone().filter(|file| file.is_file()) {
-            system::runtime().spawner.spawn(follow_token(file, client.clone()).boxed());
+            system::runtime().spawner.spawn(follow_token(file, client.clone(), security.token).boxed());
         }
         Ok(client)
     }
@@ -168,14 +168,17 @@ impl ClientFlags {
 }
 
 /// Gives the client each token that two reads in a row have found, because the file may be half written. While it is
-/// missing or has no token, the last one stays.
-async fn follow_token(file: PathBuf, client: Client) {
+/// missing or has no token that a daemon knows, the last one stays.
+async fn follow_token(file: PathBuf, client: Client, mut used: Option<String>) {
     let mut last = None;
     loop {
         system::runtime().sleep(TOKEN_READ_INTERVAL).await;
         let found = text::reread(&file).await.ok().and_then(|bytes| text::decode(&bytes).ok());
-        if let Some(token) = found.as_ref().filter(|_| found == last) {
-            let _ = client.set_token(token);
+        let found = found.map(|text| text.trim().to_owned());
+        if let Some(token) = found.as_ref().filter(|_| found == last && found != used)
+            && client.set_token_if_known(token).await.is_ok()
+        {
+            used.clone_from(&found);
         }
         last = found;
     }

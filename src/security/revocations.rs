@@ -17,7 +17,7 @@ use x509_cert::Certificate;
 use x509_cert::crl::CertificateList;
 use x509_cert::der::oid::AssociatedOid;
 use x509_cert::der::{Decode, ErrorKind, Tag};
-use x509_cert::ext::pkix::{AuthorityKeyIdentifier, SubjectKeyIdentifier};
+use x509_cert::ext::pkix::{AuthorityKeyIdentifier, BasicConstraints, SubjectKeyIdentifier};
 
 /// The most orders of the lists. Each verifies every client's certificate.
 const ORDERS_MAX: usize = 16;
@@ -136,7 +136,19 @@ pub fn warnings(authorities: &[u8], revoked: Option<&[u8]>) -> Vec<String> {
                 .to_owned(),
         );
     }
+    warnings.extend(lacks_authority(authorities).map(|rule| format!("grpc.tls.client_ca_file {rule}")));
     warnings
+}
+
+/// The rule that a file of CAs breaks if it has only certificates of servers or clients.
+pub fn lacks_authority(pem: &[u8]) -> Option<&'static str> {
+    let is_leaf = |der: &CertificateDer<'_>| {
+        Certificate::from_der(der).is_ok_and(|Certificate { tbs_certificate: own, .. }| {
+            own.issuer != own.subject
+                && !matches!(own.get(), Ok(Some((_, BasicConstraints { ca: true, .. }))))
+        })
+    };
+    certificates(pem).ok()?.iter().all(is_leaf).then_some("has no certificate of a CA")
 }
 
 impl List {

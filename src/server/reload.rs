@@ -172,21 +172,37 @@ fn certificate(
         calls.access.set_revoked_until(made.revoked_until_unix_s);
         Ok(Arc::new(made))
     };
+    let authorities = tls.client_ca_file.clone();
+    let parse = in_parts(2, authorities, move |texts, used| {
+        build(texts, used.first().is_none_or(|own| *own == texts[0]))
+    });
+    Some((paths, parse))
+}
+
+/// Parses the `own` files of a certificate and its key, and those about peers, of which the first has the `authorities`.
+/// A problem of the former must not hold up a revocation. `build` also gets the texts in use.
+fn in_parts<T>(
+    own: usize,
+    authorities: Option<PathBuf>,
+    build: impl Fn(&[Vec<u8>], &[Vec<u8>]) -> Result<Arc<T>, Unusable<T>> + Send + Sync + 'static,
+) -> Parse<T> {
     let used = Mutex::new(Vec::<Vec<u8>>::new());
-    let parse = move |texts: &[Vec<u8>], occasion| {
+    Box::new(move |texts, occasion| {
         let mut used = used.lock();
-        let built =
-            build(texts, used.first().is_none_or(|own| *own == texts[0])).inspect(|_| *used = texts.to_vec());
+        let was_fit = used.get(own).is_some_and(|old| revocations::lacks_authority(old).is_none());
+        let rule = was_fit.then(|| revocations::lacks_authority(&texts[own])).flatten();
+        if let Some((path, rule)) = authorities.as_ref().zip(rule) {
+            return Err(format!("{} {rule}", path.display()).into());
+        }
+        let built = build(texts, &used).inspect(|_| *used = texts.to_vec());
         built.map_err(|mut unusable| {
-            // A problem of the daemon's own certificate must not hold up a revocation.
-            if occasion == Occasion::Change && used[2..] != texts[2..] {
-                let mixed = [&used[..2], &texts[2..]].concat();
-                unusable.part = build(&mixed, true).ok().inspect(|_| *used = mixed);
+            if occasion == Occasion::Change && !used.is_empty() && used[own..] != texts[own..] {
+                let mixed = [&used[..own], &texts[own..]].concat();
+                unusable.part = build(&mixed, &used).ok().inspect(|_| *used = mixed);
             }
             unusable
         })
-    };
-    Some((paths, Box::new(parse)))
+    })
 }
 
 /// Refuses a certificate that peers would refuse. With `may_misfit` there is no better one, so this only warns.
@@ -261,8 +277,8 @@ fn nodes_tls(
     let (ca_file, pair_files) = (tls.ca_file.clone(), tls.cert_file.clone().zip(tls.key_file.clone()));
     let mut paths = Vec::from_iter(pair_files.clone().into_iter().flat_map(<[PathBuf; 2]>::from));
     paths.extend(ca_file.clone());
-    let used = Mutex::new(None::<Vec<u8>>);
-    let parse = move |texts: &[Vec<u8>], _: Occasion| {
+    let own = if pair_files.is_some() { 2 } else { 0 };
+    let build = move |texts: &[Vec<u8>], used: &[Vec<u8>]| {
         let now_s = clock.wall_unix_ms() / 1_000;
         let authorities = ca_file.as_deref().zip(texts.last());
         let roots = authorities.map(|(path, pem)| tls::roots(pem).map_err(|unfit| problem(path, &unfit)));
@@ -281,16 +297,15 @@ fn nodes_tls(
                 &texts[0],
                 tls::Purpose::Client,
                 now_s,
-                used.lock().as_ref().is_none_or(is_no_worse),
+                used.first().is_none_or(is_no_worse),
             )?;
-            *used.lock() = Some(texts[0].clone());
             calls.access.set_expiry(Certificate::NodesClient, tls::chain_expiry(&texts[0]));
         }
         let expiry = authorities.and_then(|(_, pem)| tls::authorities_expiry(pem, now_s));
         calls.access.set_expiry(Certificate::NodesCa, expiry);
         Ok(Arc::new(TlsFiles { roots, pair }))
     };
-    if paths.is_empty() { None } else { Some((paths, Box::new(parse))) }
+    if paths.is_empty() { None } else { Some((paths, in_parts(own, tls.ca_file.clone(), build))) }
 }
 
 fn tracing_ca(path: PathBuf, clock: Arc<dyn Clock>, calls: Arc<CallMeter>) -> Parse<()> {
@@ -639,6 +654,9 @@ mod tests {
         let client =
             crate::client::tls::certificates(ca.numbered_client(&["a"], 7).certificate.as_bytes()).unwrap();
         assert!(parse(&texts(ca.server(), &[]), Occasion::Start).is_ok());
+        let mut mistaken = texts(ca.server(), &[]);
+        mistaken[2] = mistaken[0].clone();
+        assert!(parse(&mistaken, Occasion::Change).err().unwrap().reason.contains("no certificate of a CA"));
         for (own, rule) in [(ca.future_server(), "not valid yet"), (ca.client(&["a"]), "serverAuth")] {
             let Unusable { reason, part, .. } = parse(&texts(own, &[7]), Occasion::Change).err().unwrap();
             assert!(reason.contains(rule), "{reason}");

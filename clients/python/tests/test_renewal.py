@@ -1,5 +1,6 @@
 """Clients and commands follow the files of their certificates."""
 
+import hashlib
 import shutil
 import subprocess
 
@@ -59,3 +60,16 @@ def test_change_of_the_authority_ends_no_work(stack, tmp_path, caplog):
     stale = majorityd.connect(url, ca=files["ca"], cert=tmp_path / "stale.crt", key=tmp_path / "stale.key", timeout=3)
     with pytest.raises(majorityd.Unavailable, match="TLS handshake"):
         stale.kv.get("calls")
+
+
+def test_command_keeps_its_token_until_the_new_one_is_known(stack, tmp_path):
+    old, file, rules = "o" * 40, tmp_path / "token", tmp_path / "access.toml"
+    grant = '{ services = ["queues"], prefixes = [""], rights = ["use", "read"] }'
+    digest = hashlib.sha256(old.encode()).hexdigest()
+    rules.write_text(f'[[identity]]\nname = "a"\ntoken_sha256 = ["{digest}"]\ngrants = [{grant}]')
+    file.write_text(old)
+    daemon = Daemon(stack, None, f"access.file={rules}")
+    flags = [f"--endpoint={daemon.endpoint}", f"--token-file={file}", "--ttl=6s", "--once"]
+    majorityd.connect(daemon.address, token=old).queue("q").put("")
+    job = f"echo not-yet-known >{file}; sleep 9"
+    assert Process(stack, BINARY, "queue", "work", "q", *flags, "--", "sh", "-c", job).wait() == 0

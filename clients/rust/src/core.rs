@@ -55,12 +55,17 @@ impl Client {
     /// [`ClientError::Token`]. [`ClientError::Unfit`] if the token would travel over a network
     /// without encryption and [`Security::allow_plaintext_token`] is not set.
     pub fn set_token(&self, token: &str) -> Result<(), ClientError> {
+        self.check_encryption()?;
+        self.daemons.bearer().set(token)
+    }
+
+    pub(crate) fn check_encryption(&self) -> Result<(), ClientError> {
         match self.daemons.unencrypted_address() {
             Some(endpoint) if !self.allow_plaintext_token => {
                 let why = "the connection is not encrypted, so the token is not sent".to_owned();
                 Err(ClientError::Unfit { endpoint: endpoint.to_owned(), why })
             }
-            Some(_) | None => self.daemons.bearer().set(token),
+            Some(_) | None => Ok(()),
         }
     }
 

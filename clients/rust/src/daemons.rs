@@ -62,8 +62,10 @@ pub struct Daemons {
 struct Pool {
     daemons: Vec<Daemon>,
     bearer: Bearer,
-    /// Rises when the TLS files change, and again when that is settled. So it is odd in between.
+    /// How often new TLS files have replaced the connections.
     renewals: AtomicU64,
+    /// Reads those files, and says whether they may do so soon.
+    is_renewing: std::sync::OnceLock<Box<dyn Fn() -> bool + Send + Sync>>,
 }
 
 struct Daemon {
@@ -94,7 +96,11 @@ impl Daemons {
             Ok(Daemon { address, endpoint: endpoint.into(), channel })
         };
         let daemons = addresses.into_iter().map(prepare).collect::<Result<_, ClientError>>()?;
-        Ok(Self { pool: Arc::new(Pool { daemons, bearer, renewals: 0.into() }), turn: 0, renewals: 0 })
+        Ok(Self {
+            pool: Arc::new(Pool { daemons, bearer, renewals: 0.into(), is_renewing: Default::default() }),
+            turn: 0,
+            renewals: 0,
+        })
     }
 
     pub(super) fn bearer(&self) -> &Bearer {
@@ -148,6 +154,7 @@ impl Daemons {
             daemons: self.pool.daemons.iter().map(anew).collect(),
             bearer: self.pool.bearer.clone(),
             renewals: 0.into(),
+            is_renewing: Default::default(),
         };
         Self { pool: Arc::new(pool), turn: self.turn, renewals: 0 }
     }
@@ -288,8 +295,9 @@ impl Daemons {
         Self::new(addresses.collect(), security, self.pool.bearer.clone())
     }
 
-    pub(super) fn each_connection(&self) -> impl Iterator<Item = Connection> {
-        (0..self.count()).map(|turn| Self { turn, ..self.clone() }.connection())
+    pub(super) fn each_connection(&self, bearer: &Bearer) -> Vec<Connection> {
+        let channels = self.pool.daemons.iter().map(|daemon| daemon.channel.read().clone());
+        channels.map(|channel| InterceptedService::new(channel, bearer.clone())).collect()
     }
 
     /// New calls use these connections. Streams stay on theirs.
@@ -298,20 +306,20 @@ impl Daemons {
             *own.endpoint.write() = new.endpoint.read().clone();
             *own.channel.write() = new.channel.read().clone();
         }
+        self.pool.renewals.fetch_add(1, Ordering::SeqCst);
     }
 
-    pub(super) fn note_renewal(&self) {
-        self.pool.renewals.fetch_or(1, Ordering::SeqCst);
-    }
-
-    pub(super) fn end_renewal(&self) {
-        self.pool.renewals.fetch_add(self.pool.renewals.load(Ordering::SeqCst) % 2, Ordering::SeqCst);
+    pub(super) fn follow_files(&self, is_renewing: impl Fn() -> bool + Send + Sync + 'static) {
+        self.pool.is_renewing.get_or_init(|| Box::new(is_renewing));
     }
 
     /// The error of a stream or a long call. If its certificate has lapsed and there is a newer one, it was only cut.
     pub(super) fn unless_renewed(&self, status: Status) -> Status {
-        let renewals = self.pool.renewals.load(Ordering::SeqCst);
-        match (renewals != self.renewals || renewals % 2 == 1) && has_lapsed(&status) {
+        let is_renewed = || {
+            self.pool.is_renewing.get().is_some_and(|is_renewing| is_renewing())
+                || self.pool.renewals.load(Ordering::SeqCst) != self.renewals
+        };
+        match has_lapsed(&status) && is_renewed() {
             true => Status::unavailable("the connection had the earlier client certificate"),
             false => status,
         }

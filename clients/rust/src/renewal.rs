@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use futures::FutureExt as _;
+use tokio::sync::watch;
 use tonic::{Code, Status};
 use tonic_types::StatusExt as _;
 
@@ -16,7 +17,7 @@ use crate::daemons::{Connection, Daemons};
 use crate::error::ClientError;
 use crate::proto::v1::session_service_client::SessionServiceClient;
 use crate::runtime::{Runtime, system};
-use crate::security::{ClientCertificate, Security};
+use crate::security::{Bearer, ClientCertificate, Security};
 use crate::text;
 use crate::tls::{Part, Unfit};
 
@@ -79,22 +80,20 @@ impl TlsFiles {
         (authorities.is_some() || pair.is_some()).then_some(Self { authorities, pair })
     }
 
-    /// Gives the daemons new connections if the files have changed. Returns the content that is in use then.
-    async fn renew(&self, daemons: &Daemons, used: &Security) -> Result<Security, String> {
-        let (files, base) = (self.clone(), used.clone());
-        let read = tokio::task::spawn_blocking(move || files.read(base));
-        let found = read.await.map_err(|error| error.to_string())??;
-        if (&found.authorities, &found.certificate) != (&used.authorities, &used.certificate) {
-            daemons.note_renewal();
-            self.check(&found)?;
-            let renewed = daemons.secured(&found).map_err(|error| error.to_string())?;
-            let trials =
-                renewed.each_connection().map(|connection| try_out(system::runtime(), connection).boxed());
-            futures::future::select_ok(trials).await.map_err(|status| refusal(&status))?;
-            daemons.take_connections(&renewed);
-        }
-        daemons.end_renewal();
-        Ok(found)
+    /// The content of the files, unless it is the one in `used`.
+    fn changed(&self, used: &Security) -> Result<Option<Security>, String> {
+        let found = self.read(used.clone())?;
+        Ok(((&found.authorities, &found.certificate) != (&used.authorities, &used.certificate))
+            .then_some(found))
+    }
+
+    /// Gives the daemons new connections, if one of them accepts this content.
+    async fn renew(&self, daemons: &Daemons, found: &Security) -> Result<(), String> {
+        self.check(found)?;
+        let renewed = daemons.secured(found).map_err(|error| error.to_string())?;
+        try_out_all(&renewed, daemons.bearer()).await.map_err(|status| refusal(&status))?;
+        daemons.take_connections(&renewed);
+        Ok(())
     }
 }
 
@@ -120,27 +119,52 @@ impl Client {
         let client = Self::secured(endpoints, &used)?;
         let Some(files) = files.regular() else { return Ok(client) };
         let (runtime, if_in_use) = (client.runtime.clone(), client.daemons().downgrade());
+        // The latest content that has been accepted, or refused often enough to be reported.
+        let ((judged, latest), own) = (watch::channel(used.clone()), files.clone());
+        client.daemons().follow_files(move || matches!(own.changed(&latest.borrow()), Ok(Some(_))));
         let follow = async move {
             let mut failures = 0_u32;
             loop {
                 runtime.sleep(READ_INTERVAL).await;
                 let Some(daemons) = if_in_use() else { return };
-                match files.renew(&daemons, &used).await {
-                    Ok(found) => (used, failures) = (found, 0),
-                    Err(problem) => {
-                        failures = failures.saturating_add(1);
-                        if failures == REPORTED_FAILURE {
-                            on_problem(format!(
-                                "the changed TLS files can't be used, so the earlier ones stay: {problem}"
-                            ));
-                        }
-                    }
+                let (own, base) = (files.clone(), used.clone());
+                let Ok(found) = tokio::task::spawn_blocking(move || own.changed(&base)).await else { return };
+                let result = match &found {
+                    Ok(Some(found)) => files.renew(&daemons, found).await.map(|()| used = found.clone()),
+                    other => other.clone().map(drop),
+                };
+                failures = if result.is_ok() { 0 } else { failures.saturating_add(1) };
+                if !(1..REPORTED_FAILURE).contains(&failures) {
+                    judged.send_replace(found.ok().flatten().unwrap_or_else(|| used.clone()));
+                }
+                if let (Err(problem), REPORTED_FAILURE) = (result, failures) {
+                    on_problem(format!(
+                        "the changed TLS files can't be used, so the earlier ones stay: {problem}"
+                    ));
                 }
             }
         };
         client.runtime.spawner.spawn(follow.boxed());
         Ok(client)
     }
+
+    /// Like [`Client::set_token`], but only if a daemon knows the token: a new one may arrive before the rules that name it.
+    ///
+    /// # Errors
+    /// The same, or [`ClientError::Call`] if no daemon has accepted it.
+    pub async fn set_token_if_known(&self, token: &str) -> Result<(), ClientError> {
+        self.check_encryption()?;
+        let bearer = Bearer::default();
+        bearer.set(token)?;
+        try_out_all(&self.daemons(), &bearer).await?;
+        self.set_token(token)
+    }
+}
+
+async fn try_out_all(daemons: &Daemons, bearer: &Bearer) -> Result<(), Status> {
+    let trial = |connection| try_out(system::runtime(), connection).boxed();
+    let trials: Vec<_> = daemons.each_connection(bearer).into_iter().map(trial).collect();
+    futures::future::select_ok(trials).await.map(drop)
 }
 
 /// Opens an empty session, which every known identity may do.

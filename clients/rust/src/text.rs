@@ -34,14 +34,19 @@ pub fn read(path: &Path) -> io::Result<String> {
 /// Reads a file of settings, rules, tokens or certificates.
 ///
 /// # Errors
-/// The file can't be read, or has more than 16 MiB: a wrong path must not fill the memory.
+/// The file can't be read, or has more than 16 MiB: a wrong path must not fill the memory. Revocation lists may
+/// be larger.
 pub fn read_bytes(path: &Path) -> io::Result<Vec<u8>> {
     const BYTES_MAX: usize = 16 << 20;
-    let mut bytes = Vec::new();
-    match std::fs::File::open(path)?.take(BYTES_MAX as u64 + 1).read_to_end(&mut bytes)? {
-        ..=BYTES_MAX => Ok(bytes),
-        _ => Err(io::Error::new(io::ErrorKind::FileTooLarge, "it has more than 16 MiB")),
+    const LIST: &[u8] = b"-----BEGIN X509 CRL-----";
+    let (mut file, mut bytes) = (std::fs::File::open(path)?, Vec::new());
+    if (&file).take(BYTES_MAX as u64 + 1).read_to_end(&mut bytes)? > BYTES_MAX {
+        if !bytes.windows(LIST.len()).any(|text| text == LIST) {
+            return Err(io::Error::new(io::ErrorKind::FileTooLarge, "it has more than 16 MiB"));
+        }
+        file.read_to_end(&mut bytes)?;
     }
+    Ok(bytes)
 }
 
 /// The same in another thread, for a file that is read again and again. Its disk may hang.

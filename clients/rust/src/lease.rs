@@ -61,9 +61,9 @@ impl LeaseState {
     }
 }
 
-/// When to extend a lease that an event has reported.
+/// When to extend a lease that an event has reported. Until then, it would not outlast a restart of all servers.
 pub(super) fn first_extension(ttl: Duration) -> Duration {
-    ttl / 10
+    (ttl / 10).min(Duration::from_secs(3))
 }
 
 /// The time between two extensions. It counts from the request, as the lease does. Otherwise a slow

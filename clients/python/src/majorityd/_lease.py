@@ -31,6 +31,8 @@ TIMER_SHORT = 0.02
 PAUSE_UNNOTICED = 0.25
 # How long it may take to read the events that have arrived during a pause.
 CATCH_UP = 1.0
+# When to extend a lease whose end is an estimate. Until then, it would not outlast a restart of all servers.
+ESTIMATE_MAX = 3.0
 
 
 def timer_length(left: float) -> float:
@@ -119,7 +121,8 @@ class Lease(Generic[Event]):
     async def _extend_until_lost(self) -> LockLost:
         """Extends the lease whenever a third of it has passed. Returns why it ended."""
         while True:
-            while (pause := self._until - self._ttl * 2 / 3 - now()) > 0:
+            latest = now() + ESTIMATE_MAX if self._is_estimated else math.inf
+            while (pause := min(self._until - self._ttl * 2 / 3, latest) - now()) > 0:
                 await asyncio.sleep(timer_length(pause))
             try:
                 Lease.check(self)

@@ -25,6 +25,7 @@ use std::io;
 use std::os::unix::process::ExitStatusExt as _;
 use std::process::ExitStatus;
 use std::sync::Arc;
+use std::time::Duration;
 
 use majorityd_command::exit_code::EXIT_FAILURE;
 use majorityd_command::message::{flush, say};
@@ -37,9 +38,14 @@ use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::watch;
 
 use crate::client::LeaseState;
-use crate::runtime::Clock;
+use crate::runtime::{Clock, Moment};
 use deadline::Deadline;
 use terminal::LentTerminal;
+
+/// How long processes get between a worker's SIGTERM and its SIGKILL.
+pub const KILL_AFTER: Duration = Duration::from_secs(5);
+/// No signal tells of the end of a grandchild.
+const GROUP_POLL: Duration = Duration::from_millis(50);
 
 /// A running command in its own process group. Dropping it kills the group: nothing would watch the
 /// lease any more.
@@ -146,9 +152,23 @@ impl LeasedCommand {
     ///
     /// # Errors
     /// The exit status can't be read.
-    pub async fn wait(mut self, mut signals: Option<&mut Signals>, subject: &str) -> io::Result<End> {
-        let mut deadline = Deadline::default();
-        while !os::has_ended(self.group) {
+    pub async fn wait(self, signals: Option<&mut Signals>, subject: &str) -> io::Result<End> {
+        self.wait_for_group(signals, subject, || false).await
+    }
+
+    /// The same. If the caller has signalled the group, a wrapper may end at once while its children save their work.
+    /// These then keep the lease for up to [`KILL_AFTER`], so that they don't run beside the next holder.
+    ///
+    /// # Errors
+    /// The exit status can't be read.
+    pub async fn wait_for_group(
+        mut self,
+        mut signals: Option<&mut Signals>,
+        subject: &str,
+        is_signalled: impl Fn() -> bool,
+    ) -> io::Result<End> {
+        let (mut deadline, mut kill_at) = (Deadline::default(), None);
+        while self.runs(&mut kill_at, is_signalled()) {
             let now = self.clock.now();
             let state = *self.lease.borrow_and_update();
             self.watched.set(self.group.as_raw_pid(), deadline::watchdog_at(&state));
@@ -156,7 +176,8 @@ impl LeasedCommand {
                 Some(signal) => self.enforce(signal, subject),
                 None => self.follow_terminal(&state, subject),
             }
-            let check = self.clock.sleep_until(deadline.next_check(&state, now));
+            let next = deadline.next_check(&state, now);
+            let check = self.clock.sleep_until(kill_at.map_or(next, |_| next.min(now + GROUP_POLL)));
             tokio::select! {
                 _ = self.child_changed.recv() => {}
                 _ = self.continued.recv() => if self.pause == Pause::Suspended {
@@ -182,6 +203,23 @@ impl LeasedCommand {
         let status = status?;
         self.leave_terminal(status);
         Ok(if lease_lost { End::LeaseLost } else { End::Exited(status) })
+    }
+
+    /// Whether to go on waiting. Sets `kill_at` when only children are left.
+    fn runs(&mut self, kill_at: &mut Option<Moment>, with_children: bool) -> bool {
+        let has_ended = kill_at.is_some() || os::has_ended(self.group);
+        if !has_ended || !with_children {
+            return !has_ended;
+        }
+        // Until it is reaped, the command is a member of its group. The id is not reused while that has any.
+        let _ = self.child.try_wait();
+        let now = self.clock.now();
+        let is_over = now >= *kill_at.get_or_insert(now + KILL_AFTER);
+        let has_members = rustix::process::test_kill_process_group(self.group).is_ok();
+        if has_members && is_over {
+            send_signal(self.group, Signal::KILL);
+        }
+        has_members && !is_over
     }
 
     fn enforce(&self, signal: Signal, subject: &str) {

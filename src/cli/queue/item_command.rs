@@ -30,7 +30,7 @@ use super::show::{effect_notes, removal_text};
 use super::stderr_tail::StderrTail;
 use super::then::{FILE_VARIABLE, ThenFile};
 use crate::cli::leased_command::start::{self, StartProblem};
-use crate::cli::leased_command::{End, LeasedCommand, status_code};
+use crate::cli::leased_command::{End, KILL_AFTER, LeasedCommand, status_code};
 use crate::client::{Client, LeaseState, QueueStub, Refused, Settlement, Verdict};
 use crate::proto::v1;
 use crate::runtime::{Runtime, system};
@@ -46,8 +46,6 @@ pub(super) const COMES_AGAIN: &str = "comes again if it has attempts left, and i
 /// The names of all environment variables for attributes start with this.
 const ATTRIBUTE_PREFIX: &str = "MAJORITYD_ATTRIBUTE_";
 
-/// A command that is over its time limit gets this long between SIGTERM and SIGKILL.
-const KILL_AFTER: Duration = Duration::from_secs(5);
 /// As that of `timeout`.
 const EXIT_TIMED_OUT: u8 = 124;
 
@@ -176,7 +174,9 @@ impl Commands {
         self.groups.borrow_mut().remove(&group);
         feeder.abort();
         let was_interrupted = self.has_interrupted.get();
-        let details = OptionFuture::from(tail.map(|tail| tail.end(&self.runtime))).await.unwrap_or_default();
+        let is_urgent = || timed_out.is_some() || self.is_stopping.get();
+        let details =
+            OptionFuture::from(tail.map(|tail| tail.end(&self.runtime, is_urgent))).await.unwrap_or_default();
         let mut is_dead = false;
         let settlement = match (ended, timed_out) {
             (Ok(End::LeaseLost), _) => {
@@ -211,18 +211,21 @@ impl Commands {
     /// Waits for the end of a command. Also returns the time limit if that has ended it.
     async fn wait(&self, command: LeasedCommand, id: &str) -> (io::Result<End>, Option<Duration>) {
         let (group, subject) = (command.group(), format!("the lease of the item {id:?}"));
-        let mut ended = pin!(command.wait(None, &subject));
+        let is_over = Cell::new(false);
+        let mut ended =
+            pin!(command.wait_for_group(None, &subject, || is_over.get() || self.has_interrupted.get()));
         let Some(timeout) = self.rules.timeout else { return (ended.await, None) };
         if let Either::Left((ended, _)) = select(&mut ended, self.runtime.sleep(timeout)).await {
             return (ended, None);
         }
         [Signal::TERM, Signal::CONT].into_iter().for_each(|signal| send_signal(group, signal));
-        let first = select(ended, self.runtime.sleep(KILL_AFTER)).await;
-        // Also if the command has ended: its children must not run beside the next attempt.
-        send_signal(group, Signal::KILL);
-        match first {
+        is_over.set(true);
+        match select(ended, self.runtime.sleep(KILL_AFTER)).await {
             Either::Left((ended, _)) => (ended, Some(timeout)),
-            Either::Right(((), ended)) => (ended.await, Some(timeout)),
+            Either::Right(((), ended)) => {
+                send_signal(group, Signal::KILL);
+                (ended.await, Some(timeout))
+            }
         }
     }
 

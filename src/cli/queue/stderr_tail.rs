@@ -14,14 +14,21 @@ use crate::runtime::Runtime;
 /// Far more than an item keeps, so that a token at the cut is still whole when the worker blanks it.
 const KEPT_BYTES: usize = 16 << 10;
 const POLL: Duration = Duration::from_millis(50);
-/// Ends the wait for a reader of our own stderr that hangs.
+/// Ends an urgent wait for a reader of our own stderr that hangs.
 const POLLS_MAX: usize = 100;
 
 pub(super) struct StderrTail {
     pipe: Arc<File>,
-    /// The latest bytes, and whether some of them are still being passed on.
-    state: Arc<Mutex<(Vec<u8>, bool)>>,
+    state: Arc<Mutex<Copied>>,
     closed: oneshot::Receiver<()>,
+}
+
+#[derive(Default)]
+struct Copied {
+    latest: Vec<u8>,
+    /// The bytes that were read, and those of them that were passed on.
+    read: u64,
+    written: u64,
 }
 
 impl StderrTail {
@@ -37,22 +44,27 @@ impl StderrTail {
         Ok(tail)
     }
 
-    /// Call this when the command has ended. It does not wait for a background process that holds the pipe.
-    pub(super) async fn end(mut self, runtime: &Runtime) -> String {
-        for _ in 0..POLLS_MAX {
+    /// Call this when the command has ended. Waits until its output is passed on, but not for a background process that
+    /// holds the pipe.
+    pub(super) async fn end(mut self, runtime: &Runtime, is_urgent: impl Fn() -> bool) -> String {
+        let unread = || rustix::io::ioctl_fionread(&*self.pipe).unwrap_or(0);
+        // The thread may have read a buffer that it has not counted yet.
+        let last = unread() + self.state.lock().read + KEPT_BYTES as u64;
+        for polls in 0.. {
             tokio::select! {
                 _ = &mut self.closed => break,
                 () = runtime.sleep(POLL) => {}
             }
-            if rustix::io::ioctl_fionread(&*self.pipe).unwrap_or(0) == 0 && !self.state.lock().1 {
+            let (unread, state) = (unread(), self.state.lock());
+            if state.written >= last.min(unread + state.read) || (polls >= POLLS_MAX && is_urgent()) {
                 break;
             }
         }
-        String::from_utf8_lossy(&self.state.lock().0).into_owned()
+        String::from_utf8_lossy(&self.state.lock().latest).into_owned()
     }
 }
 
-fn copy(mut pipe: &File, state: &Mutex<(Vec<u8>, bool)>) {
+fn copy(mut pipe: &File, state: &Mutex<Copied>) {
     let mut buffer = [0; KEPT_BYTES];
     loop {
         let bytes = match pipe.read(&mut buffer) {
@@ -61,12 +73,12 @@ fn copy(mut pipe: &File, state: &Mutex<(Vec<u8>, bool)>) {
             Ok(count) => &buffer[..count],
         };
         {
-            let (kept, is_writing) = &mut *state.lock();
+            let Copied { latest: kept, read, .. } = &mut *state.lock();
             kept.extend(bytes);
             kept.drain(..kept.len().saturating_sub(KEPT_BYTES));
-            *is_writing = true;
+            *read += bytes.len() as u64;
         }
         let _ = io::stderr().write_all(bytes);
-        state.lock().1 = false;
+        state.lock().written += bytes.len() as u64;
     }
 }

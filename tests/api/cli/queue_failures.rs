@@ -43,7 +43,9 @@ fn dead_item_has_the_end_of_stderr() {
 #[test]
 fn command_that_ignores_its_time_limit_is_killed() {
     let daemon = daemon();
-    let output = worker(&daemon, &["--once", "--timeout=1s"], "trap '' TERM; sleep 9999").output().unwrap();
+    let output = worker(&daemon, &["--once", "--exit-code", "--timeout=1s"], "trap '' TERM; sleep 9999")
+        .output()
+        .unwrap();
     assert_eq!(output.status.code(), Some(124));
     let item = stored(&daemon);
     assert!(item["attempts"] == 1 && item["reason"] == "timed out after 1 s", "{item}");
@@ -62,4 +64,24 @@ fn command_that_a_stop_ends_uses_no_attempt() {
         let item = stored(&daemon);
         assert!(item["state"] == "ITEM_STATE_READY" && item["attempts"] != 1, "{item}");
     }
+}
+
+#[test]
+fn job_behind_a_wrapper_keeps_its_item_while_it_saves() {
+    let daemon = daemon();
+    let job = r#"sh -c "trap 'sleep 0.5; echo saved >&2; exit' TERM; echo; while :; do sleep 0.1; done"; :"#;
+    let mut command = worker(&daemon, &["--signal-at-stop"], job);
+    let mut child = command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
+    child.stdout.take().unwrap().read_exact(&mut [0]).unwrap();
+    signal(&child, Signal::TERM);
+    // Only a worker that still runs passes this on.
+    assert!(printed(child.wait_with_output().unwrap()).1.contains("saved"));
+}
+
+#[test]
+fn slow_reader_gets_all_of_stderr() {
+    let daemon = daemon();
+    let mut child = worker(&daemon, &["--once"], "seq 20000 >&2").stderr(Stdio::piped()).spawn().unwrap();
+    let read = Command::new("sh").args(["-c", "sleep 7; cat"]).stdin(child.stderr.take().unwrap()).output();
+    assert!(child.wait().unwrap().success() && printed(read.unwrap()).1.contains("\n20000"));
 }

@@ -81,6 +81,28 @@ majorityd.connect({daemon.address!r}).worker({name!r}, timeout=0.1)(lambda item:
     assert client.queue(name).counts().dead == 1
 
 
+def test_drain_fails_if_all_threads_hang(client, name, stack, monkeypatch):
+    monkeypatch.setattr(_work, "TIMEOUT_GRACE", 0)
+    stack.callback((release := threading.Event()).set)
+    client.queue(name).put_many("ab")
+    with pytest.raises(RuntimeError, match="hang"):
+        client.worker(name, timeout=0.1)(lambda item: release.wait()).run(drain=True)
+
+
+@pytest.mark.parametrize("is_command", [False, True])
+def test_drain_waits_for_suspects(client, daemon, name, is_command):
+    queue = client.queue(name)
+    queue.put_many("abc")
+    for _ in range(2):
+        queue.reserve(3, ttl=1)
+        until(lambda: queue.counts().ready == 3)
+    if is_command:
+        daemon.command("queue", "work", name, "--concurrency=3", "--ttl=5s", "--drain", "--", "true")
+    else:
+        client.worker(name, concurrency=3, ttl=5)(print).run(drain=True)
+    assert queue.counts().done == 3
+
+
 def test_coroutine_is_cancelled_at_its_limit(client, daemon, name):
     @majorityd.aio.connect(daemon.address).worker(name, timeout=0.1)
     async def fetch(item):

@@ -58,8 +58,11 @@ kv, given = majorityd.connect().kv, majorityd.connect({daemon.address!r})
 def test_before():
     with contextlib.nullcontext() if {has_variable} else pytest.raises(ValueError, match="no endpoint"):
         assert kv.get("redirected") is None
+@pytest.fixture
+def earlier():
+    kv.set("redirected", 0)
 @pytest.mark.parametrize("turn", range(2))
-def test_during(monkeypatch, majorityd_client, turn):
+def test_during(monkeypatch, earlier, majorityd_client, turn):
     monkeypatch.undo()
     assert [it.increment("redirected") for it in (kv, majorityd.connect().kv, majorityd_client.kv)] == [1, 2, 3]
     assert given.kv.get("redirected") is None and "MAJORITYD_TOKEN" not in os.environ

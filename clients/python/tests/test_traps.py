@@ -36,6 +36,8 @@ def test_block_releases_what_its_thread_or_task_has_acquired(client, daemon):
     async def main():
         async with await majorityd.aio.connect(daemon.address).lock("combined").acquire() as lock:
             lock.check()
+        async with await asyncio.wait_for(lock.acquire(), LIMIT):
+            lock.check()
         assert client.holders("combined") == []
 
     lock = client.lock("combined").acquire()

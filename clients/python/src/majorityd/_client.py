@@ -92,8 +92,9 @@ class BaseClient(Generic[AnyLock]):
         self._daemons.close()
 
     def stop(self) -> None:
-        """Stops all workers of this client, as `Worker.stop` does."""
-        for worker in self._workers:
+        """Stops the running workers of this client, or all if none runs yet, as `Worker.stop` does."""
+        # The others would end at once in their next run.
+        for worker in [it for it in self._workers if it._work.loop] or self._workers:
             worker.stop()
 
     def _add_worker(self, worker: Any) -> None:
@@ -141,9 +142,11 @@ def redirected(endpoint: str) -> Iterator[None]:
     try:
         yield
     finally:
-        # A worker that the test has left running must not go on to take real items.
-        for work in list(all_works):
-            if work._daemons in own and (loop := work.loop) is not None and not loop.is_closed():
+        # A worker that the test has left running must not go on with real data, so its client keeps the dead daemon.
+        running = [(work, at) for work in list(all_works) if work._daemons in own and (at := work.loop)]
+        for work, loop in running:
+            own.pop(work._daemons, None)
+            if not loop.is_closed():
                 loop.call_soon_threadsafe(work.stop)
         for daemons, target in own.items():
             daemons.point_at(*target)

@@ -90,7 +90,7 @@ class Hold(Lease[Event]):
         self.lost = self._event()
         self._daemons, self._options = daemons, options
         self._names = options.names
-        self._lease_id = ""
+        self._lease_id, self._original = "", id(self)
         self._unused = threading.Lock()
         self._task: asyncio.Task[None] | None = None
         self._is_released = False
@@ -108,7 +108,7 @@ class Hold(Lease[Event]):
 
     def __del__(self) -> None:
         is_kept = "_acquired" in vars(self) and self._task is not None and not self._task.done()
-        if is_kept and not sys.is_finalizing() and not _process.is_forked():
+        if is_kept and id(self) == self._original and not sys.is_finalizing() and not _process.is_forked():
             log.warning("nothing refers to %s, so it is held until this process ends: use `with`, or `release`", self)
 
     def _twin(self) -> Hold[Event]:

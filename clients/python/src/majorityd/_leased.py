@@ -41,7 +41,7 @@ class BaseItem(Lease[Event]):
     token: the fencing token, which is higher than that of every earlier delivery.
     then: what follows when the function returns.
     lost: an event, set when the lease is lost or the worker's `timeout` is over. `check()` then raises LockLost.
-    stopping: an event, set when the worker is told to stop. A long job can then save its progress, and raise
+    stopping: an event, set when the worker begins to stop. A long job can then save its progress, and raise
         `Retry(0, without_attempt=True)`.
     """
 
@@ -143,11 +143,11 @@ def nack_of(
     dead: bool = False,
     details: str = "",
 ) -> queue_pb2.ItemNack:
-    details = item._daemons.security.without_tokens(text("details", details))
+    reason, details = map(item._daemons.security.without_tokens, (text("reason", reason), text("details", details)))
     return queue_pb2.ItemNack(
         id=item.id,
         lease_id=item._lease.lease_id,
-        reason=_shortened(text("reason", reason), REASON_MAX),
+        reason=_shortened(reason, REASON_MAX),
         delay=duration("delay", delay),
         without_attempt=without_attempt,
         dead=dead,

@@ -13,6 +13,8 @@ from majorityd.errors import Error, NotFound, is_temporary
 
 # Seconds between two looks at workers that drain their queues.
 DRAIN_INTERVAL = 0.05
+# Daemons postpone a suspect for up to its TTL. That is at most this by default.
+POSTPONED_MAX = 300.0
 
 
 async def run_all(works: Sequence[Work[Any]], drain: bool) -> None:
@@ -57,6 +59,8 @@ async def _is_quiet(works: Sequence[Work[Any]]) -> bool:
     for work in works:
         try:
             if await _can_more_come(Queue(work._daemons, work._queue)):
+                if work.timeout and not work._usable:
+                    raise RuntimeError(f"queue {work._queue!r} can't be drained: all functions of its worker hang")
                 return False
         except NotFound:
             pass
@@ -68,13 +72,26 @@ async def _is_quiet(works: Sequence[Work[Any]]) -> bool:
 
 
 async def _can_more_come(queue: Queue) -> bool:
-    """Whether an item is ready, or blocked in a group that waits for no delay."""
+    """Whether an item is ready, a postponed suspect, or blocked in a group that waits for no delay."""
     counts = await queue.counts()
+    if counts.delayed and not counts.ready and await _has_postponed(queue):
+        return True
     if counts.ready or not counts.blocked or not counts.delayed:
         return counts.ready + counts.blocked > 0
     delayed = {item.group async for item in queue.items("delayed")}
     async with contextlib.aclosing(queue.items("blocked")) as blocked:
         async for item in blocked:
             if item.group not in delayed:
+                return True
+    return False
+
+
+async def _has_postponed(queue: Queue) -> bool:
+    # Those that are due first come first.
+    async with contextlib.aclosing(queue.items("delayed")) as delayed:
+        async for item in delayed:
+            if (item.remaining or 0) > POSTPONED_MAX:
+                break
+            if item.expired_leases >= 2:
                 return True
     return False

@@ -167,7 +167,8 @@ class Work(Generic[AnyItem]):
         while not self._stopping.is_set():
             # A new stream does not count the items of earlier ones. Each cut would add items that wait for a slot.
             if self._is_suspended or len(self._tasks) >= self._concurrency > 0:
-                await self._change.wait()
+                with self._daemons.waiting():
+                    await self._change.wait()
                 continue
             delivery = await streams.open(attempt)
             try:
@@ -243,14 +244,17 @@ class Work(Generic[AnyItem]):
         if item._problem is not None or extending.done():
             await self._give_up(item, extending, delivery)
             return
-        working = asyncio.ensure_future(self._function(item))
+        began, working = now(), asyncio.ensure_future(self._function(item))
 
         async def give_back() -> None:
             working.cancel()
-            await asyncio.wait({working})
+            await asyncio.wait({working}, timeout=self.timeout and max(began + self.timeout + TIMEOUT_GRACE - now(), 0))
             # A thread can't be cancelled, so its function may have finished.
+            is_finished = working.done() and not working.cancelled()
+            if not working.done():
+                item._lose(LockLost(f"{item} was returned, because its worker was cancelled"))
             await self._settle(
-                item, _verdicts.stopped(item) if working.cancelled() else _verdicts.ended(item, working), delivery
+                item, _verdicts.ended(item, working) if is_finished else _verdicts.stopped(item), delivery
             )
 
         try:

@@ -13,6 +13,7 @@ async iterators.
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import inspect
 import itertools
 import math
@@ -81,6 +82,12 @@ class Lock(_Block):
     kept the event loop from extending the lease.
     """
 
+    def __init__(self, daemons: Daemons, options: LockOptions) -> None:
+        super().__init__(daemons, options)
+        self._maker: Callable[[], object] = lambda: None
+        with contextlib.suppress(RuntimeError, TypeError):
+            self._maker = weakref.ref(asyncio.current_task())
+
     async def __aenter__(self) -> Lock:
         adopted = self._adopt(asyncio.current_task())
         self._ending = adopted or self._claim()
@@ -113,7 +120,10 @@ class Lock(_Block):
         """
         with self._claim() as ending:
             await self._twin()._acquire_unless(cancel)
-            self._acquirer, self._acquired = weakref.ref(asyncio.current_task()), ending.pop_all()
+            task: Any = asyncio.current_task()
+            # `wait_for` and `gather` run this call in a task of its own.
+            is_helper = getattr(task.get_coro(), "cr_code", None) is Lock.acquire.__code__
+            self._acquirer, self._acquired = self._maker if is_helper else weakref.ref(task), ending.pop_all()
         return self
 
     async def release(self) -> None:

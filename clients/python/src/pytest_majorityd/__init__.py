@@ -30,6 +30,13 @@ def pytest_collection_finish() -> None:
     is_collecting = False
 
 
+@pytest.fixture(autouse=True)
+def _majorityd_first(request: pytest.FixtureRequest) -> None:
+    """The other fixtures of a test, such as one that empties queues, must reach its daemon, too."""
+    if "majorityd_daemon" in request.fixturenames:
+        request.getfixturevalue("majorityd_daemon")
+
+
 @pytest.fixture
 def majorityd_daemon() -> Iterator[DevDaemon]:
     """A real daemon without data. During the test, all clients from a `connect()` without endpoints use it."""

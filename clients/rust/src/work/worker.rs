@@ -368,9 +368,12 @@ where
     fn on_handler_ended(&mut self, key: &Key, ended: Result<Verdict, Aborted>) {
         self.last_activity = self.runtime.clock.now();
         // The item was given up if its lease was lost and the handler was dropped.
-        let Ok(Verdict { settlement, is_dead, details }) = ended else { return };
+        let Ok(Verdict { mut settlement, is_dead, details }) = ended else { return };
         let Some(job) = self.jobs.get_mut(key) else { return };
         (job.is_dead, job.details) = (is_dead, self.daemons.bearer().blank_in(details));
+        if let Settlement::Nack(refused) | Settlement::Return(refused) = &mut settlement {
+            refused.reason = self.daemons.bearer().blank_in(std::mem::take(&mut refused.reason));
+        }
         match (job.own_ack(), settlement) {
             // A plain ack could finish the item without its effects.
             (AckProgress::Answered(v1::LeaseOutcome::Unspecified), _) => {

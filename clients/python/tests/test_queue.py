@@ -24,6 +24,7 @@ def test_items_are_put_once(client: majorityd.Client) -> None:
 
 
 def test_many_items_are_put_in_batches(client: majorityd.Client) -> None:
+    client._daemons.timeout = LIMIT
     queue = client.queue("many")
     queue.put_many(str(number) for number in range(1_500))
     queue.put_many(majorityd.NewItem(bytes(1 << 20), id=f"large {number}") for number in range(5))

@@ -164,7 +164,7 @@ impl Operator {
                 if !held.is_empty() {
                     last = self.base.world.now();
                     self.base.settle(&held, None).await;
-                } else if self.base.work.options.max_attempts > 0 {
+                } else {
                     self.redrive(&queue).await;
                 }
             }

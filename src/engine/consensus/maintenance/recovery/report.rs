@@ -52,7 +52,8 @@ pub fn report_loss(cluster: &Cluster, list: &MemberList, known: Knowledge) {
         RecoveryLoss::Everything => format!("the cluster was founded again: {outcome}"),
         _ if is_mild => "the cluster was recovered: enough nodes still had their data, and sync it every second. \
                          Acknowledged writes of the last second may be lost, unless the servers were stopped cleanly. \
-                         That assumes that they have no files from a backup"
+                         After such a loss, fencing tokens rise only if the clocks are right. \
+                         All this assumes that the servers have no files from a backup"
             .to_owned(),
         _ => format!("the cluster was recovered: {outcome}"),
     };

@@ -28,7 +28,7 @@ pub trait UnaryRequest: ApiRequest + Name {
 
     /// Parses the request, carries it out and builds the answer.
     const HANDLER: Handler<Self, Self::Response>;
-    /// For the audit log: what the request is about, besides its names.
+    /// For the audit log: the subject of the request, besides its names.
     const SUBJECT: Option<fn(&Self) -> String> = None;
     /// For the audit log: how many things the call has changed.
     const CHANGED: fn(&Self::Response) -> Option<u64> = |_| None;

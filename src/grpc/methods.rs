@@ -147,7 +147,7 @@ macro_rules! methods {
     (@received $request:ident) => { v1::$request };
 }
 
-// For each method: its kind, path, request, answer and handler; what the audit log says of request and answer;
+// For each method: its kind, path, request, answer and handler; the audit fields of request and answer;
 // then the right that a call needs, and the
 // locks, queues and keys that the request names, and its load if that is unusual. `Method` explains the marks at the end.
 methods! {

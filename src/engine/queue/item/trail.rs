@@ -1,4 +1,4 @@
-//! [`Trail`]: which consumer has had an item, and how it has failed. Pure.
+//! [`Trail`]: the latest consumer and failure of an item. Pure.
 //!
 //! Earlier daemons drop all of it, and exports leave it out. So no guarantee may rest on it.
 

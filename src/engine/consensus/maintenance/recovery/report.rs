@@ -28,7 +28,7 @@ pub fn is_old(view: &View, answers: &[ListAnswer]) -> bool {
     is_outlived || ages.has_expired(StampKind::Lease, stamp, LOSS_REPORTED_FOR)
 }
 
-/// What a daemon knows about a recovery, besides its list.
+/// The facts about a recovery that are not in its list.
 #[derive(Clone, Copy, Debug)]
 pub struct Knowledge {
     /// See [`is_old`].

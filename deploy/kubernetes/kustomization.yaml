@@ -33,7 +33,7 @@ configMapGenerator:
 images:
   - name: majorityd
     newName: majorityd
-    newTag: 0.16.0
+    newTag: 1.0.0-rc.1
   - name: redis
     newName: redis
     newTag: 7-bookworm

@@ -26,7 +26,7 @@ Examples:
   majorityd check --accept persistence
 
 An error means that something does not work or that data can be lost. A warning means that it works now but may fail later.
-Notes are for information and do not change the exit code. docs/guides/operations.md lists all kinds.
+Notes are for information and do not change the exit code. docs/reference/check.md lists all kinds.
 
 Exit codes:
   0   no errors, and no warnings except accepted ones

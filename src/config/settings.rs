@@ -84,15 +84,15 @@ sections! {
         /// `majorityd cluster bootstrap`, or if bootstrap is true. With "automatic", the default, it founds
         /// one by itself unless it remembers another.
         founding: FoundingPolicy = FoundingPolicy::Automatic, FoundingPolicy::WORDS;
-        /// Has no effect since version 0.9.
+        /// Superseded, and has no effect.
         fast_creation: bool = false;
     }
 
     /// The Redis servers, and how to connect to them.
     NodesConfig {
         /// The servers, in the same order at every daemon until [a resize](../guides/resizing.md#after-a-change).
-        /// Required. Redis or Valkey, version 7 or later. Each must be an independent master (no replication,
-        /// Sentinel or Cluster) with maxmemory-policy noeviction, and may appear once, whatever the database.
+        /// Required. Redis or Valkey, version 7 or later. Each must be an independent master that has all keys,
+        /// with maxmemory-policy noeviction or volatile-*, and may appear once, whatever the database.
         ///   redis://[user:password@]host[:port][/database]   default: port 6379, database 0
         ///   host[:port][/database]                           the same, without user and password
         ///   rediss://…                                       the same, over TLS
@@ -121,7 +121,7 @@ sections! {
         #[serde(with = "duration_text")]
         reconnect_delay_max: Duration = secs(2), SERVER_WAIT;
         /// Accept servers that hide whether they evict keys.
-        /// Set to true if your managed Redis hides the CONFIG command and you know that every server uses
+        /// Set to true if neither INFO nor CONFIG shows the policy, and you know that every server uses
         /// maxmemory-policy noeviction. A server that evicts keys loses locks that clients hold.
         assume_noeviction: bool = false;
         /// How often a server's role and eviction policy are checked.

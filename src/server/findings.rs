@@ -1,5 +1,5 @@
 //! The findings of `majorityd check`: severity, kind, node, what was found and what to do. Pure.
-//! `docs/guides/operations.md` lists all kinds; a test compares.
+//! `docs/reference/check.md` lists all kinds; a test compares.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -103,7 +103,7 @@ pub enum FindingKind {
 }
 
 impl FindingKind {
-    /// All kinds, in the order of `docs/guides/operations.md`.
+    /// All kinds, in the order of `docs/reference/check.md`.
     pub const ALL: [FindingKind; 21] = [
         FindingKind::Configuration,
         FindingKind::Unreachable,
@@ -595,7 +595,7 @@ mod tests {
     use super::*;
 
     const NODE: NodeIndex = NodeIndex(1);
-    const OPERATIONS: &str = include_str!("../../docs/guides/operations.md");
+    const REFERENCE: &str = include_str!("../../docs/reference/check.md");
 
     /// A server without findings.
     fn good() -> Survey {
@@ -884,9 +884,7 @@ mod tests {
 
     #[test]
     fn documentation_lists_every_kind() {
-        let table = OPERATIONS.split("## What `majorityd check` finds").nth(1).expect("the section");
-        let table = table.split("\n## ").next().unwrap_or_default();
-        let rows = table.lines().filter_map(|line| line.strip_prefix("| `")?.split('`').next());
+        let rows = REFERENCE.lines().filter_map(|line| line.strip_prefix("| `")?.split('`').next());
         let kinds: Vec<&str> = FindingKind::ALL.iter().map(|kind| kind.as_str()).collect();
         assert_eq!(rows.collect::<Vec<_>>(), kinds);
     }

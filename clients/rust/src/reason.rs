@@ -265,7 +265,7 @@ reasons! {
         "Retry when consumers have finished some items, or raise the queue's `max_items`.";
     /// Daemons of version 0.1 refuse to fence a key by more than 16 locks.
     TooManyFences = "TOO_MANY_FENCES", ResourceExhausted, NotApplied, NEVER,
-        "Upgrade the daemon. Only version 0.1 refuses to write a key under more than 16 different locks.";
+        "Upgrade the daemon. Only the first release refuses to write a key under more than 16 locks.";
     /// The prefix of a watch matches too many keys.
     TooManyKeys = "TOO_MANY_KEYS", ResourceExhausted, NotApplied, NEVER,
         "Watch a longer prefix that matches fewer keys.";

@@ -25,7 +25,7 @@ from majorityd.errors import NotFound, from_status
 
 #: A state that only a newer daemon has is "unknown".
 State = Literal["ready", "delayed", "blocked", "leased", "dead", "done", "unknown"]
-#: How a done item ended. "removed" is from versions before 0.5, and "unknown" from a newer one.
+#: How a done item ended. "removed" is from an earlier version, and "unknown" from a newer one.
 Ending = Literal["acked", "cancelled", "purged", "expired", "removed", "unknown"]
 
 # How long a call may take that changes all items of a queue. A repeated call continues.
@@ -54,7 +54,7 @@ class StoredItem:
     group: str | None = None
     #: The value from `item.then.result`, once the item is done.
     result: bytes | None = None
-    #: How the item ended, if it is done. Only "acked" means that a worker has done it. None if a version before 0.5
+    #: How the item ended, if it is done. Only "acked" means that a worker has done it. None if an earlier version
     #: ended it, and it may have been acked.
     ending: Ending | None = None
     #: Whether some effects of its ack are still to come.

@@ -1,10 +1,11 @@
 //! Keeps the documents true: runs every command of the README, the tutorial and the guides to JSON,
-//! backups and resizing, parses the commands in the other guides, and checks links and settings.
+//! grpcurl, backups and resizing, parses the commands in the other guides, and checks links and settings.
 //!
 //! In the documents that are run, a block that starts with ```` ```sh ```` is for the reader's
 //! main terminal. A block that starts with ```` ```sh daemon ```` is for another terminal and runs
 //! until the next such block, or until the end: the reader stops it with Ctrl-C, and this test does
-//! the same.
+//! the same. A block ```` ```sh install ```` is left out, because tests/run has installed the tools. A Python
+//! block that starts with the comment `# NAME.py` is saved under that name.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
@@ -136,6 +137,11 @@ fn run(name: &str, document: &str, tools: &[&str]) -> Option<String> {
         match block.info.as_str() {
             "sh" => writeln!(script, "{text}").unwrap(),
             "sh daemon" => writeln!(script, "in_daemon_terminal '{}'", text.replace('\'', r"'\''")).unwrap(),
+            "python" => {
+                if let Some(file) = text.lines().next().and_then(|line| line.strip_prefix("# ")) {
+                    writeln!(script, "cat > {file} <<'END'\n{text}\nEND").unwrap();
+                }
+            }
             _ => {}
         }
     }
@@ -145,6 +151,10 @@ fn run(name: &str, document: &str, tools: &[&str]) -> Option<String> {
         .args(["150", "bash", "-c", &format!("exec 2>&1\n{script}")])
         .current_dir(sandbox.path())
         .env("PATH", path)
+        .env("PYTHONPATH", top().join("clients/python/src"))
+        .env("PYTHONDONTWRITEBYTECODE", "1")
+        .env("PYTEST_DISABLE_PLUGIN_AUTOLOAD", "1")
+        .env("PYTEST_PLUGINS", "pytest_majorityd")
         .env("SANDBOX", sandbox.path())
         .env("XDG_STATE_HOME", sandbox.path().join("state"))
         .env("MAJORITYD__GRPC__LISTEN", format!("127.0.0.1:{}", ports[0]))
@@ -176,20 +186,17 @@ fn readme_commands_run() {
 
 #[test]
 fn tutorial_commands_run() {
-    let Some(output) = run("docs/tutorial.md", TUTORIAL, &["grpcurl", "redis-server"]) else { return };
-    let expected = [
-        "my turn",
-        r#""contention""#,
-        r#""acquired""#,
-        "LEASE_LOST",
-        r#""repeated": true"#,
-        "FENCED",
-        "attempt 1: hello carol",
-        "LEASE_OUTCOME_OK",
-        "still works",
-        "NO_QUORUM",
-    ];
-    assert_shows(&output, &expected);
+    let Some(output) = run("docs/tutorial.md", TUTORIAL, &["pytest", "redis-server"]) else { return };
+    assert_shows(&output, &["my turn", "FENCED", "attempt 1: hello carol", "still works", "NO_QUORUM"]);
+    assert_shows(&output, &["nothing to pay", "KeyError", "billing odd: 700 EUR", "total: 1200", "1 passed"]);
+}
+
+#[test]
+fn grpcurl_commands_run() {
+    let guide = include_str!("../../docs/guides/grpcurl.md");
+    let Some(output) = run("docs/guides/grpcurl.md", guide, &["grpcurl"]) else { return };
+    assert_shows(&output, &[r#""contention""#, r#""acquired""#, "LEASE_LOST"]);
+    assert_shows(&output, &[r#""repeated": true"#, "LEASE_OUTCOME_OK"]);
 }
 
 #[test]
@@ -320,7 +327,9 @@ fn install_lines_work_in_a_checkout() {
                     }
                     // tests/scripts/packages runs this page, which is for a folder outside of a checkout.
                     ["pip", "install", ..] if name.ends_with("guides/testing.md") => {}
-                    ["pip", "install", .., package] => {
+                    ["pip", "install", package, "pytest"] | ["pip", "install", .., package] => {
+                        // The reader of the tutorial is in target/tutorial.
+                        let package = package.trim_start_matches("../../");
                         let is_there = top().join(package).join("pyproject.toml").is_file();
                         assert!(is_there, "{name}: {line}: {package} is no folder with a package");
                     }

@@ -28,6 +28,7 @@ class Case:
     fault: Literal["kill", "freeze"] | None = None
     # Operations per second of all callers together. Such a case compares latencies.
     rate: int | None = None
+    payload_bytes: int = 100
 
     @property
     def leaves_garbage(self) -> bool:
@@ -58,6 +59,10 @@ CASES = {
     "queue": Case("put + reserve + ack", "queue", "nats-3", names=1),
     "queue-session": Case("put + reserve + ack in sessions", "queue --session", "nats-3", names=1),
     "skip-locked": Case("put + reserve + ack", "queue", "postgres", names=1),
+    "queue-10k": Case("put + reserve + ack, 10 KB", "queue", "nats-3", names=1, payload_bytes=10_000),
+    "queue-100k": Case("put + reserve + ack, 100 KB", "queue", "nats-3", names=1, payload_bytes=100_000),
+    "skip-locked-10k": Case("put + reserve + ack, 10 KB", "queue", "postgres", names=1, payload_bytes=10_000),
+    "skip-locked-100k": Case("put + reserve + ack, 100 KB", "queue", "postgres", names=1, payload_bytes=100_000),
     "consume": Case("put, and take + ack on a stream", "consume", "rabbitmq-3", names=1),
     "consume-session": Case("put in sessions, one stream per connection", "consume --session", "rabbitmq-3", names=1),
     "ping": Case("a call that does nothing", "ping", "echo"),

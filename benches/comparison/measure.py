@@ -33,6 +33,7 @@ def measure(system: System, case: Case, warm_up: float, seconds: float) -> Measu
     seconds = max(seconds, FAULT_AFTER + AFTER_FAULT) if case.fault else seconds
     connections = min(case.callers, max(4, case.daemons))
     flags = [f"--callers={case.callers}", f"--connections={connections}", f"--names={case.names}"]
+    flags += [f"--payload={case.payload_bytes}"]
     flags += [f"--rate={case.rate}"] if case.rate else []
     if system.command[1] == "bench":
         flags += [f"--duration={seconds * 1e3:.0f}ms", f"--warm-up={warm_up * 1e3:.0f}ms"]

@@ -69,7 +69,9 @@ def test_command_keeps_its_token_until_the_new_one_is_known(stack, tmp_path):
     rules.write_text(f'[[identity]]\nname = "a"\ntoken_sha256 = ["{digest}"]\ngrants = [{grant}]')
     file.write_text(old)
     daemon = Daemon(stack, None, f"access.file={rules}")
-    flags = [f"--endpoint={daemon.endpoint}", f"--token-file={file}", "--ttl=6s", "--once"]
-    majorityd.connect(daemon.address, token=old).queue("q").put("")
+    flags = [f"--endpoint={daemon.endpoint}", f"--token-file={file}", "--ttl=6s", "--once", "--exit-code"]
+    queue = majorityd.connect(daemon.address, token=old).queue("q")
+    queue.put("", id="a")
     job = f"echo not-yet-known >{file}; sleep 9"
     assert Process(stack, BINARY, "queue", "work", "q", *flags, "--", "sh", "-c", job).wait() == 0
+    assert queue.item("a").ending == "acked"

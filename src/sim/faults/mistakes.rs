@@ -226,7 +226,9 @@ impl Mistakes {
         let living = self.daemons.living();
         for host in 0..self.first {
             let has_reason = |state| match state {
-                NodeState::Refused(ServerRefusal::OtherLineage) => displaced.contains(&host),
+                NodeState::Refused(ServerRefusal::OtherLineage) => {
+                    displaced.contains(&host) || self.is_displaced_by_foreign(host)
+                }
                 NodeState::Refused(ServerRefusal::OtherCluster { .. }) => {
                     self.lent.contains(&host) && self.hosts[host].was_empty.load(Ordering::Relaxed)
                 }
@@ -245,6 +247,13 @@ impl Mistakes {
                 self.hosts[host].flush();
             }
         }
+    }
+
+    /// Whether a power cut has emptied the other cluster's server in this place, and a wrong address has made it ours.
+    fn is_displaced_by_foreign(&self, host: usize) -> bool {
+        let foreign = self.first + self.nodes + host;
+        let id = |host: usize| self.hosts[host].stored_list().map(|list| list.id);
+        host < self.nodes && id(host).is_some_and(|ours| id(foreign) == Some(ours))
     }
 
     /// Checks from now on that no daemon counts a server of the other side.

@@ -9,9 +9,9 @@ from servers import Daemon, Redis
 import majorityd
 
 
-@pytest.fixture(scope="session")
+@pytest.fixture(scope="module")
 def daemon() -> Iterator[Daemon]:
-    """A daemon that all tests share. Each uses names of its own."""
+    """A daemon that the tests of one file share. Each uses names of its own."""
     with contextlib.ExitStack() as stack:
         yield Daemon(stack)
 

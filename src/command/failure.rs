@@ -65,9 +65,14 @@ pub fn describe(status: &Status, address: &str) -> String {
     format!("{} ({code} from {address})", printable(&with_causes(status)))
 }
 
-/// For an error after which the command tries again. The advice of a daemon's temporary errors is to do just that.
+/// Whether a daemon's advice is to try again.
+pub fn advises_retry(status: &Status) -> bool {
+    reason_name(status).is_some() && matches!(exit_code(status), EXIT_UNAVAILABLE | EXIT_TRY_LATER)
+}
+
+/// For an error after which the command tries again. Leaves out the advice to do just that.
 pub fn explain_retry(status: &Status, address: &str) -> String {
-    match reason_name(status).is_some() && matches!(exit_code(status), EXIT_UNAVAILABLE | EXIT_TRY_LATER) {
+    match advises_retry(status) {
         true => describe(status, address),
         false => explain(status, address),
     }

@@ -13,7 +13,7 @@ use clap::Args;
 use majorityd_command::exit_code::{
     EXIT_FAILURE, EXIT_NO_COMMAND, EXIT_NOT_EXECUTABLE, EXIT_TRY_LATER, EXIT_UNAVAILABLE,
 };
-use majorityd_command::failure::{describe, exit_code, explain, explain_retry};
+use majorityd_command::failure::{advises_retry, describe, exit_code, explain, explain_retry};
 use majorityd_command::message::{flush, say, silence};
 use majorityd_command::signals::{Signals, signal_code};
 use tokio::process::Command;
@@ -118,11 +118,11 @@ impl Guard {
         }
     }
 
-    /// `has_advised`: the user has read the advice while the command was waiting.
+    /// `has_advised`: the user has read any advice while the command was waiting, except that to try again.
     fn refusal(&self, error: ClientError, has_advised: bool) -> NotHeld {
         match error {
             ClientError::Call(status) => {
-                let explain = if has_advised { describe } else { explain };
+                let explain = if has_advised && !advises_retry(&status) { describe } else { explain };
                 say(explain(&status, self.daemons.address()));
                 NotHeld::Code(exit_code(&status))
             }

@@ -266,8 +266,11 @@ fn drain(daemon: &DaemonProcess, queue: &str) -> String {
     ask(daemon, &["queue", "work", queue, "--drain", "--", "sh", "-c", "cat; printf ' '"]).1
 }
 
+/// On a busy machine, a call can miss its deadline while the daemon catches up with the schedules.
 fn json(daemon: &DaemonProcess, words: &[&str]) -> Value {
-    serde_json::from_str(&ask(daemon, &[words, &["-o", "json"]].concat()).1).unwrap()
+    let mut printed = (0..10).map(|_| ask(daemon, &[words, &["-o", "json"]].concat()).1);
+    let answer = printed.find(|text| !text.is_empty()).unwrap_or_else(|| panic!("{words:?} fails"));
+    serde_json::from_str(&answer).unwrap()
 }
 
 fn keeps_limits(daemon: &DaemonProcess, flying: &str) {

@@ -20,7 +20,7 @@ use super::attempts::{AttemptEnd, Attempts, HEARTBEAT_INTERVAL, repeat_if_broken
 use super::call::{before, from_proto, is_lease_lost, request, to_proto};
 use super::daemons::{Daemons, LockStub};
 use super::lease::{
-    LeaseState, Loss, extension_interval, extension_retry_pause, extension_timeout, first_extension,
+    LeaseState, Loss, confirmation_timeout, extension_interval, extension_retry_pause, extension_timeout,
 };
 use crate::proto::v1;
 use crate::proto::v1::hold_response::Event;
@@ -63,7 +63,7 @@ pub enum LockEvent {
     },
     /// The lease was extended after a failure.
     ExtensionResumed,
-    /// Another client with the same owner has taken the lock over.
+    /// Another client has taken the lock over: it has the same owner, or the lease had expired.
     TakenOver,
     /// An operator has released the lock.
     ForceReleased,
@@ -111,6 +111,8 @@ pub(super) struct Keeper {
     pub is_owner_unique: bool,
     pub ttl: Duration,
     pub state: watch::Sender<LeaseState>,
+    /// See [`LeaseState::confirm_by`]. While this is set, the caller does not have the lock yet.
+    pub confirm_by: Option<Moment>,
     pub on_event: EventHandler,
     /// The last extension failed.
     pub is_failing: bool,
@@ -130,10 +132,10 @@ impl Keeper {
         confirm: Arc<Notify>,
     ) -> Released {
         let clock = self.runtime.clock.clone();
-        let mut extension = self.extend_after(first_extension(self.ttl));
+        let mut extension = self.extend_after(self.state.borrow().first_extension(clock.now()));
         let mut holder_changed = Fuse::terminated();
         loop {
-            let until = self.state.borrow().until;
+            let until = self.confirm_by.unwrap_or(self.state.borrow().until);
             tokio::select! {
                 biased;
                 _ = &mut stopped => break,
@@ -201,8 +203,8 @@ impl Keeper {
 
     /// Extends the lease once, at the current daemon.
     fn extend_after(&self, pause: Duration) -> BoxFuture<'static, Extended> {
-        let (runtime, daemons, timeout) =
-            (self.runtime.clone(), self.daemons.clone(), extension_timeout(self.ttl));
+        let timeout = if self.confirm_by.is_some() { confirmation_timeout } else { extension_timeout };
+        let (runtime, daemons, timeout) = (self.runtime.clone(), self.daemons.clone(), timeout(self.ttl));
         let (names, lease_id, reclaim) = (self.names.clone(), self.lease_id.clone(), self.reclaim.clone());
         async move {
             runtime.clock.sleep_until(runtime.clock.now() + pause).await;
@@ -219,6 +221,7 @@ impl Keeper {
         match extended {
             Ok((sent, remaining)) => {
                 self.state.send_modify(|state| state.extend(sent, remaining));
+                self.confirm_by = None;
                 if std::mem::take(&mut self.is_failing) {
                     (self.on_event)(LockEvent::ExtensionResumed);
                 }
@@ -229,7 +232,7 @@ impl Keeper {
                 Err(Loss::Taken)
             }
             Err(status) => {
-                if self.state.borrow().is_certain(self.runtime.clock.now()) && self.reclaim.learn(&status) {
+                if self.state.borrow().is_valid(self.runtime.clock.now()) && self.reclaim.learn(&status) {
                     return Ok(Duration::ZERO);
                 }
                 let address = self.daemons.address().to_owned();
@@ -365,7 +368,8 @@ mod tests {
             lease_id: String::new(),
             is_owner_unique: true,
             ttl,
-            state: watch::Sender::new(LeaseState::reported(ttl, ttl, sent)),
+            state: watch::Sender::new(LeaseState::granted(ttl, ttl, sent)),
+            confirm_by: None,
             on_event: Arc::new(drop),
             is_failing: false,
         };

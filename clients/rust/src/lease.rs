@@ -2,9 +2,9 @@
 //!
 //! A daemon counts a lease from the moment at which it grants or extends it. A client must not
 //! believe in its lease for longer than the daemon does. So it counts from the moment at which it
-//! *sent* a request that was then answered. It can't do that for a lease that arrives in an event
-//! of a stream, because the event may have been delayed. Such a lease is shortened by a quarter,
-//! and soon extended by a call.
+//! *sent* a request that was then answered. An event of a stream may be of any age, so its lease
+//! counts from the last request that the daemon had read before it. After a long wait, little is
+//! left by that rule. The client then extends the lease before the work begins.
 
 use std::time::Duration;
 
@@ -28,25 +28,22 @@ pub struct LeaseState {
     pub ttl: Duration,
     /// The lease is valid until this moment, by the clock of this process.
     pub until: Moment,
-    /// `until` is counted from a request of this process. Otherwise it is an estimate; see the
-    /// module.
+    /// A call has extended the lease. `until` is reliable before that, too.
     pub is_confirmed: bool,
     /// Set when the lease is lost. It stays lost.
     pub loss: Option<Loss>,
 }
 
 impl LeaseState {
-    /// A lease that an event reported at `now`.
-    pub(super) fn reported(ttl: Duration, remaining: Duration, now: Moment) -> Self {
-        let until = now + remaining.saturating_sub(ttl / 4);
-        Self { ttl, until, is_confirmed: false, loss: None }
+    /// A lease that a daemon has reported after it read a request that was sent at `sent`.
+    pub(super) fn granted(ttl: Duration, remaining: Duration, sent: Moment) -> Self {
+        Self { ttl, until: sent + remaining, is_confirmed: false, loss: None }
     }
 
     /// Applies the answer to a request that was sent at `sent`. A late answer to an earlier request
     /// changes nothing.
     pub(super) fn extend(&mut self, sent: Moment, remaining: Duration) {
-        let until = sent + remaining;
-        self.until = if self.is_confirmed { self.until.max(until) } else { until };
+        self.until = self.until.max(sent + remaining);
         self.is_confirmed = true;
     }
 
@@ -55,15 +52,15 @@ impl LeaseState {
         self.loss.is_none() && now < self.until
     }
 
-    /// The same, and its end is no estimate.
-    pub(super) fn is_certain(&self, now: Moment) -> bool {
-        self.is_confirmed && self.is_valid(now)
+    /// The time until a new lease is extended: when two thirds of it are left.
+    pub(super) fn first_extension(&self, now: Moment) -> Duration {
+        self.until.since(now).saturating_sub(self.ttl - extension_interval(self.ttl))
     }
-}
 
-/// When to extend a lease that an event has reported. Until then, it would not outlast a restart of all servers.
-pub(super) fn first_extension(ttl: Duration) -> Duration {
-    (ttl / 10).min(Duration::from_secs(3))
+    /// If a lease that arrives at `now` needs an extension before the work begins: until when to try that.
+    pub(super) fn confirm_by(&self, now: Moment) -> Option<Moment> {
+        self.first_extension(now).is_zero().then(|| now + self.ttl)
+    }
 }
 
 /// The time between two extensions. It counts from the request, as the lease does. Otherwise a slow
@@ -75,6 +72,11 @@ pub(super) fn extension_interval(ttl: Duration) -> Duration {
 /// How long an extension may take. Short enough to ask another daemon before the lease expires.
 pub(super) fn extension_timeout(ttl: Duration) -> Duration {
     (ttl / 4).clamp(Duration::from_millis(250), CALL_TIMEOUT / 2)
+}
+
+/// The same before the work begins. A slow answer is then better than none: no work would start on a slow network.
+pub(super) fn confirmation_timeout(ttl: Duration) -> Duration {
+    ttl.min(CALL_TIMEOUT / 2)
 }
 
 /// The pause after an extension that failed.
@@ -93,8 +95,8 @@ mod tests {
     #[test]
     fn extension_counts_from_the_request() {
         let now = Moment::from_start(ms(100_000));
-        let mut lease = LeaseState::reported(ms(30_000), ms(30_000), now);
-        assert_eq!(lease.until, now + ms(22_500));
+        let mut lease = LeaseState::granted(ms(30_000), ms(30_000), now);
+        assert_eq!(lease.until, now + ms(30_000));
         lease.extend(now + ms(10), ms(30_000));
         assert!(lease.is_confirmed && lease.until == now + ms(30_010));
         lease.extend(now, ms(30_000));
@@ -103,16 +105,16 @@ mod tests {
     }
 
     #[test]
-    fn reported_lease_is_extended_before_it_expires() {
-        for ttl in [1_000, 30_000, 3_600_000].map(ms) {
-            let lease = LeaseState::reported(ttl, ttl, Moment::ZERO);
-            assert!(lease.is_valid(Moment::ZERO + first_extension(ttl) + extension_timeout(ttl)), "{ttl:?}");
-        }
+    fn only_a_late_lease_is_confirmed_first() {
+        let at = |count| Moment::from_start(ms(count));
+        let lease = LeaseState::granted(ms(30_000), ms(30_000), at(0));
+        assert_eq!((lease.first_extension(at(9_000)), lease.confirm_by(at(9_000))), (ms(1_000), None));
+        assert_eq!(lease.confirm_by(at(10_000)), Some(at(40_000)));
     }
 
     #[test]
     fn lease_without_a_length_is_expired() {
         let now = Moment::from_start(ms(9));
-        assert!(!LeaseState::reported(Duration::ZERO, Duration::ZERO, now).is_valid(now));
+        assert!(!LeaseState::granted(Duration::ZERO, Duration::ZERO, now).is_valid(now));
     }
 }

@@ -116,8 +116,7 @@ impl Lock {
         self.state.clone()
     }
 
-    /// Extends the lease now. After that, the end of the lease is known exactly; see
-    /// [`LeaseState::is_confirmed`].
+    /// Extends the lease now, and waits until it [is confirmed](LeaseState::is_confirmed).
     ///
     /// # Errors
     /// The lock was lost.
@@ -197,10 +196,25 @@ impl Client {
         // there is time to wait.
         let mut untried = daemons.count().max(2);
         let mut has_failed = false;
-        let (stream, lease) = loop {
+        let is_exclusive = !message.shared && message.limit.is_none_or(|limit| limit <= 1);
+        let on_event = Arc::new(on_event);
+        loop {
             let began = clock.now();
-            let status = match waiter.acquire(daemons, message.clone(), &on_event).await {
-                Ok(held) => break held,
+            let status = match waiter.acquire(daemons, message.clone(), &*on_event).await {
+                Ok(held) => {
+                    let events = on_event.clone();
+                    match self.keep(daemons.clone(), held, began, is_exclusive, is_owner_unique, events).await
+                    {
+                        Ok(lock) => return Ok(lock),
+                        // Another attempt would take the lock back from a successor with the same owner.
+                        Err(Loss::Taken) if !is_owner_unique => {
+                            return Err(Status::aborted("the lock was granted, but was lost at once").into());
+                        }
+                        Err(Loss::Taken | Loss::Expired) => Box::new(Status::unavailable(
+                            "the lock was granted, but its lease could not be extended",
+                        )),
+                    }
+                }
                 Err(ClientError::Call(status)) => Box::new(daemons.unless_renewed(*status)),
                 Err(error) => return Err(error),
             };
@@ -228,23 +242,24 @@ impl Client {
                 let pause = retry_delay(&status).unwrap_or_default().max(RETRY_PAUSE);
                 clock.sleep_until(give_up_at.min(now + pause)).await;
             }
-        };
-        let is_exclusive = !message.shared && message.limit.is_none_or(|limit| limit <= 1);
-        Ok(self.keep(daemons.clone(), lease, is_exclusive, is_owner_unique, stream, Arc::new(on_event)))
+        }
     }
 
-    /// Starts the background task.
-    fn keep(
+    /// Starts the background task for a lease that was asked for at `sent`. Fails if the lease is lost before
+    /// the caller could rely on it.
+    async fn keep(
         &self,
         daemons: Daemons,
-        lease: v1::JointLease,
+        (stream, lease): Acquired,
+        sent: Moment,
         is_exclusive: bool,
         is_owner_unique: bool,
-        stream: Option<Streaming<v1::HoldResponse>>,
         on_event: EventHandler,
-    ) -> Lock {
-        let (ttl, remaining) = (from_proto(lease.ttl), from_proto(lease.remaining));
-        let (state, watched) = watch::channel(LeaseState::reported(ttl, remaining, self.runtime.clock.now()));
+    ) -> Result<Lock, Loss> {
+        let (ttl, clock) = (from_proto(lease.ttl), &self.runtime.clock);
+        let granted = LeaseState::granted(ttl, from_proto(lease.remaining), sent);
+        let confirm_by = granted.confirm_by(clock.now());
+        let (state, mut watched) = watch::channel(granted);
         let (stop, stopped) = oneshot::channel();
         let (released, is_released) = oneshot::channel();
         let confirm = Arc::new(Notify::new());
@@ -257,6 +272,7 @@ impl Client {
             is_owner_unique,
             ttl,
             state,
+            confirm_by,
             on_event,
             is_failing: false,
             reclaim: Default::default(),
@@ -269,14 +285,20 @@ impl Client {
             }
             .boxed(),
         );
-        Lock {
+        if confirm_by.is_some() {
+            // Gives up only when the task has ended. Its release could otherwise end the lease of the next attempt.
+            if watched.wait_for(|state| state.is_confirmed && state.is_valid(clock.now())).await.is_err() {
+                return Err(watched.borrow().loss.unwrap_or(Loss::Expired));
+            }
+        }
+        Ok(Lock {
             locks: lease.locks,
             is_exclusive,
             state: watched,
             confirm,
             stop: Some(stop),
             released: is_released,
-        }
+        })
     }
 }
 

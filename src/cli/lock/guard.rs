@@ -1,7 +1,7 @@
 //! [`Guard`]: acquires a lock for a command, and reports why it did not get it.
 //!
-//! The command starts after the first extension, because only then the end of the lease is known
-//! exactly. [`LeasedCommand`] ends it before the lease does.
+//! The command starts after the first extension, with a whole lease.
+//! [`LeasedCommand`] ends it before the lease does.
 
 use std::ffi::OsString;
 use std::io;
@@ -98,7 +98,9 @@ impl Guard {
         let has_advised = Arc::new(AtomicBool::new(false));
         let advised = has_advised.clone();
         let report = move |event| {
-            advised.fetch_or(matches!(event, LockEvent::DaemonFailed { .. }), Ordering::Relaxed);
+            if matches!(&event, LockEvent::DaemonFailed { status, .. } if !advises_retry(status)) {
+                advised.store(true, Ordering::Relaxed);
+            }
             if reports_waits || !matches!(event, LockEvent::Waiting { .. }) {
                 report(&name, event);
             }
@@ -121,6 +123,12 @@ impl Guard {
     /// `has_advised`: the user has read any advice while the command was waiting, except that to try again.
     fn refusal(&self, error: ClientError, has_advised: bool) -> NotHeld {
         match error {
+            // The lock was lost at once, and an event has said why.
+            ClientError::Call(status)
+                if status.code() == tonic::Code::Aborted && status.details().is_empty() =>
+            {
+                NotHeld::Lost(EXIT_TRY_LATER)
+            }
             ClientError::Call(status) => {
                 let explain = if has_advised && !advises_retry(&status) { describe } else { explain };
                 say(explain(&status, self.daemons.address()));
@@ -210,7 +218,9 @@ fn report(name: &str, event: LockEvent) {
             format!("can't extend the lock, {seconds:.1} s left: {}", explain_retry(&status, &address))
         }
         LockEvent::ExtensionResumed => "the lock is extended again".to_owned(),
-        LockEvent::TakenOver => "another client with the same owner has taken the lock over".to_owned(),
+        LockEvent::TakenOver => {
+            "another client with the same owner has taken the lock over, or the lease had expired".to_owned()
+        }
         LockEvent::ForceReleased => "an operator has released the lock by force".to_owned(),
         LockEvent::LeaseLost { address, status } => explain(&status, &address),
         LockEvent::ReleaseFailed { address, status } => {

@@ -8,6 +8,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use futures::FutureExt as _;
+use harness::relay::{OVERDUE, Relay};
 use majorityd::client::{Client, ClientError, Daemons, KeyStub, LockOptions, Loss, Refused, Then};
 use majorityd::proto::v1;
 use majorityd::proto::v1::ItemState;
@@ -58,6 +59,29 @@ async fn guard_outlasts_a_late_call_of_its_own() {
     lease(&mut other, asking("orders", &owner)).await;
     within(state.changed()).await.unwrap();
     assert_eq!(lock.loss(), None);
+}
+
+#[tokio::test]
+async fn late_grant_gives_no_lock_that_another_client_holds() {
+    let (_cluster, served, _) = alone().await;
+    let relay = Relay::to(served.address);
+    let (late, other) = (Client::new([relay.url.clone()]).unwrap(), client_of(&[&served]));
+    let short = LockOptions { ttl: Some(Duration::from_secs(2)), ..Default::default() };
+    let patient = LockOptions { wait: LIMIT, ..Default::default() };
+    let both = async { tokio::join!(late.lock(OVERDUE, short), relay.delay(other.lock(OVERDUE, patient))) };
+    let (first, second) = within(both).await;
+    assert!(first.is_err() && second.is_ok(), "{first:?}, {second:?}");
+}
+
+#[tokio::test]
+async fn lock_is_valid_after_a_wait_longer_than_its_ttl() {
+    let (_cluster, served, _) = alone().await;
+    let client = client_of(&[&served]);
+    let reserved = LockOptions { min_hold: Duration::from_secs(4), ..Default::default() };
+    drop(within(client.lock("orders", reserved)).await.unwrap());
+    let short = LockOptions { ttl: Some(Duration::from_secs(3)), wait: LIMIT, ..Default::default() };
+    let lock = within(client.lock("orders", short)).await.unwrap();
+    assert!(lock.state().borrow().is_valid(majorityd::runtime::system::runtime().clock.now()));
 }
 
 #[tokio::test]

@@ -5,6 +5,7 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
 use harness::fake_queue::FakeQueue;
+use harness::relay::{OVERDUE, Relay};
 use majorityd::client::{Client, ClientError, Refused, Security, Settlement, Then, WorkEvent, WorkOptions};
 use majorityd::node::embedded::Shortage;
 use majorityd::proto::v1;
@@ -96,6 +97,69 @@ fn only(max_items: u64) -> WorkOptions {
 
 fn no_event(event: WorkEvent) {
     panic!("{event:?}");
+}
+
+#[tokio::test]
+async fn late_item_does_not_start_after_its_ack() {
+    let (_cluster, served, mut queues) = queue_alone().await;
+    put(&mut queues, "mail", vec![item("a", OVERDUE)]).await;
+    let (relay, runs) = (Relay::to(served.address), AtomicU32::new(0));
+    let (late, other) = (Client::new([relay.url.clone()]).unwrap(), client(served.address));
+    let handler = |_, _| {
+        runs.fetch_add(1, Ordering::SeqCst);
+        async { Settlement::Ack }
+    };
+    let short = WorkOptions { lease_ttl: Some(Duration::from_secs(2)), ..only(1) };
+    let first = late.work_with_events("mail", short, handler, drop, std::future::pending());
+    let second = other.work_with_events("mail", only(1), handler, drop, std::future::pending());
+    within(async { tokio::try_join!(first, relay.delay(second)) }).await.unwrap();
+    assert_eq!(runs.load(Ordering::SeqCst), 1);
+}
+
+/// After a silence, one answer starts several handlers. The first of them blocks for longer than the leases.
+#[test]
+fn handler_does_not_start_on_an_expired_lease() {
+    let runtime = Runtime::new().unwrap();
+    let (fake, address) = FakeQueue::serve(TTL, &runtime);
+    let (runs, client) = (AtomicU32::new(0), runtime.block_on(async { client(address) }));
+    let handler = async |_, _| {
+        if runs.fetch_add(1, Ordering::SeqCst) == 0 {
+            fake.not_extending.store(true, Ordering::SeqCst);
+            std::thread::sleep(TTL);
+        }
+        std::future::pending().await
+    };
+    fake.not_extending.store(true, Ordering::SeqCst);
+    let resume = |_| fake.not_extending.store(false, Ordering::SeqCst);
+    std::thread::scope(|scope| {
+        scope.spawn(|| {
+            fake.until("a stream", |fake| fake.streams.load(Ordering::SeqCst) > 0);
+            std::thread::sleep(TTL / 2);
+            ["a", "b"].into_iter().for_each(|id| fake.put(id, "x"));
+        });
+        let options = WorkOptions { max_in_flight: 2, ..only(2) };
+        let work = client.work_with_events("mail", options, handler, resume, std::future::pending());
+        runtime.block_on(async { within(work).await }).unwrap();
+    });
+    assert_eq!(runs.load(Ordering::SeqCst), 1);
+}
+
+#[test]
+fn only_the_first_item_after_a_silence_is_extended_first() {
+    let runtime = Runtime::new().unwrap();
+    let (fake, address) = FakeQueue::serve(TTL, &runtime);
+    let worker = runtime.spawn(async move {
+        let handler = |_, _| async { Settlement::Ack };
+        client(address).work_with_events("mail", only(20), handler, drop, std::future::pending()).await
+    });
+    fake.until("a stream", |fake| fake.streams.load(Ordering::SeqCst) > 0);
+    fake.extends_slowly.store(true, Ordering::SeqCst);
+    std::thread::sleep(TTL);
+    (0..20).for_each(|id| fake.put(&id.to_string(), "x"));
+    runtime.block_on(async { within(worker).await }).unwrap().unwrap();
+    assert!((0..20).all(|id| fake.is_done(&id.to_string())));
+    // A stall of this process is a silence, too.
+    assert!((1..10).contains(&fake.extensions.load(Ordering::SeqCst)));
 }
 
 #[tokio::test]

@@ -48,6 +48,8 @@ pub struct FakeQueue {
     pub refusing: AtomicBool,
     /// Extensions fail.
     pub not_extending: AtomicBool,
+    /// Extensions take a third of a lease.
+    pub extends_slowly: AtomicBool,
     /// Acks on the stream fail.
     pub not_settling: AtomicBool,
     /// Messages on a stream after the first one are processed late.
@@ -69,6 +71,7 @@ impl FakeQueue {
             ttl,
             refusing: AtomicBool::default(),
             not_extending: AtomicBool::default(),
+            extends_slowly: AtomicBool::default(),
             not_settling: AtomicBool::default(),
             hears_late: AtomicBool::default(),
             streams: AtomicU64::default(),
@@ -373,6 +376,9 @@ impl QueueService for Shared {
         self.0.refuse()?;
         if self.0.not_extending.load(Ordering::SeqCst) {
             return Err(Status::unavailable("told not to extend"));
+        }
+        if self.0.extends_slowly.load(Ordering::SeqCst) {
+            majorityd::runtime::system::runtime().sleep(self.0.ttl / 3).await;
         }
         self.0.extensions.fetch_add(1, Ordering::SeqCst);
         let extend = |lease: v1::ItemLease| {

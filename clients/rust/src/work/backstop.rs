@@ -83,7 +83,7 @@ async fn run(queue: String, runtime: Runtime, mut daemons: Daemons, added: Weak<
                 Extension::Ended(_) => one.until = Moment::FAR,
                 Extension::Failed(status) => {
                     let now = runtime.clock.now();
-                    if now < one.until || one.item.lease.borrow().is_certain(now) {
+                    if now < one.until || one.item.lease.borrow().is_valid(now) {
                         one.item.learn_recovery(&status);
                     }
                     failure = Some(status);

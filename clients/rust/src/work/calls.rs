@@ -17,7 +17,7 @@ use super::options::Settlement;
 use crate::attempts::repeat_if_broken;
 use crate::call::{CALL_TIMEOUT, before, from_proto, item_error, request};
 use crate::daemons::Daemons;
-use crate::lease::extension_timeout;
+use crate::lease::{confirmation_timeout, extension_timeout};
 use crate::proto::v1;
 use crate::proto::v1::queue_service_extend_response::result::Outcome;
 use crate::proto::v1::settle_result;
@@ -114,6 +114,13 @@ impl Calls {
         (answer, address)
     }
 
+    /// Goes on at a daemon that has just answered, so that no item waits for a call to one that is down.
+    pub(super) fn follow(&mut self, daemons: &Daemons) {
+        if self.in_flight.is_empty() {
+            self.daemons = daemons.clone();
+        }
+    }
+
     pub(super) fn can_extend(&self) -> bool {
         !self.is_extending
     }
@@ -127,10 +134,10 @@ impl Calls {
     }
 
     /// Extends the leases of these jobs, at least one.
-    pub(super) fn extend(&mut self, jobs: &[&Job], reclaim: Reclaim) {
+    pub(super) fn extend(&mut self, jobs: &[&Job], reclaim: Reclaim, has_no_work: bool) {
         let keys: Vec<Key> = jobs.iter().map(|job| job.key()).collect();
         let shortest = jobs.iter().map(|job| job.ttl()).min().unwrap_or_default();
-        let timeout = extension_timeout(shortest);
+        let timeout = if has_no_work { confirmation_timeout(shortest) } else { extension_timeout(shortest) };
         let leases = jobs.iter().map(|job| job.item_lease()).collect();
         let message = v1::QueueServiceExtendRequest { queue: self.queue.clone(), leases, ttl: None };
         let (runtime, queues) = (self.runtime.clone(), self.daemons.queues());

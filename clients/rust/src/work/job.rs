@@ -8,7 +8,7 @@ use tokio::sync::watch;
 use super::options::{Refused, Settlement};
 use crate::call::{from_proto, to_proto};
 use crate::handled::{AckProgress, HandledItems, Registration};
-use crate::lease::{LeaseState, first_extension};
+use crate::lease::LeaseState;
 use crate::proto::v1;
 use crate::runtime::Moment;
 
@@ -33,6 +33,8 @@ pub(super) struct Job {
     pub(super) lease: watch::Sender<LeaseState>,
     /// When to extend the lease.
     pub(super) extend_at: Moment,
+    /// See [`LeaseState::confirm_by`]. While this is set, the handler does not start.
+    pub(super) confirm_by: Option<Moment>,
     pub(super) stage: Stage,
     pub(super) handled: Registration,
     /// From the verdict of its handler.
@@ -42,7 +44,7 @@ pub(super) struct Job {
 
 /// The progress of a job.
 pub(super) enum Stage {
-    /// The item waits until a handler of an earlier item has ended.
+    /// The item waits until a handler of an earlier item has ended, or for its first extension.
     Waiting(v1::ReservedItem),
     /// The handler is running.
     Running(AbortHandle),
@@ -62,22 +64,22 @@ pub(super) struct Settling {
     pub(super) is_silent: bool,
     /// The number of calls that failed.
     pub(super) failures: u32,
-    /// When to send the next call.
+    /// When to send the next call. While `is_on_stream`, the moment before it was sent there.
     pub(super) try_at: Moment,
 }
 
 impl Job {
-    /// A job for an item that has just arrived. Its lease is an estimate until the first extension
-    /// is answered; see [`lease`](crate::lease).
+    /// A job for an item that has just arrived. Its lease counts from `sent`; see [`lease`](crate::lease).
     pub(super) fn new(
         item: v1::ReservedItem,
         number: u64,
         stream: u64,
         handled: &HandledItems,
+        sent: Moment,
         now: Moment,
     ) -> Self {
-        let ttl = from_proto(item.ttl);
-        let lease = watch::Sender::new(LeaseState::reported(ttl, from_proto(item.remaining), now));
+        let granted = LeaseState::granted(from_proto(item.ttl), from_proto(item.remaining), sent);
+        let lease = watch::Sender::new(granted);
         Self {
             id: item.id.clone(),
             lease_id: item.lease_id.clone(),
@@ -85,7 +87,8 @@ impl Job {
             stream,
             handled: handled.add(item.lease_id.clone(), lease.subscribe()),
             lease,
-            extend_at: now + first_extension(ttl),
+            extend_at: now + granted.first_extension(now),
+            confirm_by: granted.confirm_by(now),
             stage: Stage::Waiting(item),
             is_dead: false,
             details: String::new(),
@@ -106,6 +109,11 @@ impl Job {
 
     pub(super) fn is_lost(&self) -> bool {
         self.lease.borrow().loss.is_some()
+    }
+
+    /// Whether the lease is valid, or its first extension may still show that.
+    pub(super) fn may_be_valid(&self, now: Moment) -> bool {
+        !self.is_lost() && now < self.confirm_by.unwrap_or(self.lease.borrow().until)
     }
 
     /// The progress of an `ack_then` of the handler.

@@ -16,8 +16,8 @@
 //!
 //! The worker extends its leases itself, by calls, and counts them as [`lease`] says. So a frozen
 //! worker loses its items, also behind a proxy that answers the daemon's pings. That costs one call per
-//! third of a lease for all handlers together, and nothing for a handler that ends within a tenth of its
-//! lease. Earlier daemons also extend the leases of items in flight on a stream.
+//! third of a lease for all handlers together, and one for an item that arrives after a long
+//! silence. Earlier daemons also extend the leases of items in flight on a stream.
 //!
 //! When the stream breaks, handlers continue while calls to any daemon extend their leases, and
 //! their results are sent in calls. Items that arrive on a new stream wait until there is room for
@@ -27,6 +27,7 @@
 
 use std::collections::BTreeMap;
 use std::pin::{Pin, pin};
+use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
@@ -53,7 +54,7 @@ use crate::limits;
 use crate::proto::v1;
 use crate::proto::v1::consume_request::Open;
 use crate::proto::v1::consume_response::{Event, Lost, Settled, settled};
-use crate::runtime::{Moment, Runtime};
+use crate::runtime::{Clock, Moment, Runtime};
 
 /// The longest time between two checks of all leases. Timers stand still while the machine sleeps,
 /// but leases expire.
@@ -139,6 +140,7 @@ impl Client {
             backstop: Backstop::start(queue.to_owned(), &runtime, daemons.clone()),
             stream: ItemStream::Paused { open_at: now },
             opened_at: None,
+            events_after: now,
             is_cut: false,
             broken_streams: 0,
             // Try each daemon once, and a single one twice.
@@ -189,6 +191,9 @@ struct Worker<F, W, E> {
     stream: ItemStream,
     /// When a daemon accepted the stream.
     opened_at: Option<Moment>,
+    /// All further events of the stream have left the daemon after this moment: the worker then opened the stream, or
+    /// sent a command whose answer it has read.
+    events_after: Moment,
     /// A proxy or the daemon has ended the stream as a matter of routine, and the next one is not open yet.
     is_cut: bool,
     /// Streams that broke since the last event.
@@ -222,13 +227,19 @@ struct Worker<F, W, E> {
 struct Handler<W> {
     key: Key,
     work: Abortable<Pin<Box<W>>>,
+    /// Until the first poll. Another handler may block the task before that, for longer than the lease.
+    start_by: Option<(Moment, Arc<dyn Clock>)>,
 }
 
-impl<W: Future> Future for Handler<W> {
+impl<W: Future<Output = Verdict>> Future for Handler<W> {
     type Output = (Key, Result<W::Output, Aborted>);
 
     fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Self::Output> {
-        let ended = ready!(self.work.poll_unpin(context));
+        let is_late = self.start_by.take().is_some_and(|(until, clock)| clock.now() >= until);
+        let ended = match is_late && !self.work.is_aborted() {
+            true => Ok(Settlement::Expire.into()),
+            false => ready!(self.work.poll_unpin(context)),
+        };
         Poll::Ready((std::mem::take(&mut self.key), ended))
     }
 }
@@ -319,7 +330,7 @@ where
     /// Gives up items whose leases are no longer valid.
     fn drop_expired(&mut self, now: Moment) {
         let watches_lease = self.options.handler_watches_lease;
-        for key in self.keys_where(|job| !job.lease.borrow().is_valid(now)) {
+        for key in self.keys_where(|job| !job.may_be_valid(now)) {
             let job = &self.jobs[&key];
             match &job.stage {
                 Stage::Waiting(_) => (self.on_event)(WorkEvent::NotStarted { id: key.0.clone() }),
@@ -342,7 +353,8 @@ where
         }
         let left = job.lease.borrow().until.since(self.runtime.clock.now());
         let reason = "its worker gave it up when the lease had expired".to_owned();
-        self.settle(key, Settlement::Nack(Refused { reason, delay: Some(left) }));
+        let settlement = if job.confirm_by.is_some() { Settlement::Return } else { Settlement::Nack };
+        self.settle(key, settlement(Refused { reason, delay: Some(left) }));
         if let Some(settling) = self.settling(key) {
             settling.is_silent = true;
         }
@@ -356,11 +368,15 @@ where
         waiting.sort_by_key(|key| self.jobs[key].number);
         for key in waiting.into_iter().take(free) {
             let Some(job) = self.jobs.get_mut(&key) else { continue };
+            if job.confirm_by.is_some() {
+                return;
+            }
             let Stage::Waiting(item) = &mut job.stage else { continue };
             let handler = (self.handler)(std::mem::take(item), job.lease.subscribe());
             let (work, handle) = abortable(Box::pin(handler));
             job.stage = Stage::Running(handle);
-            self.running.push(Handler { key, work });
+            let start_by = Some((job.lease.borrow().until, self.runtime.clock.clone()));
+            self.running.push(Handler { key, work, start_by });
             self.last_activity = now;
         }
     }
@@ -517,7 +533,7 @@ where
                 && job.handled.item.reclaim() == reclaim
         };
         let jobs: Vec<&Job> = self.jobs.values().filter(is_due_soon).take(limits::BATCH_ITEMS_MAX).collect();
-        self.calls.extend(&jobs, reclaim);
+        self.calls.extend(&jobs, reclaim, self.running.is_empty());
     }
 
     fn on_extended(&mut self, key: &Key, extension: Extension, address: &str) {
@@ -526,6 +542,7 @@ where
         match extension {
             Extension::Extended { sent, remaining } => {
                 job.lease.send_modify(|lease| lease.extend(sent, remaining));
+                job.confirm_by = None;
                 job.extend_at = sent + extension_interval(job.ttl());
                 if std::mem::take(&mut self.is_failing) {
                     (self.on_event)(WorkEvent::ExtensionResumed);
@@ -539,7 +556,7 @@ where
                 self.lose(key);
             }
             Extension::Failed(status) => {
-                if job.lease.borrow().is_certain(now) && job.handled.item.learn_recovery(&status) {
+                if job.lease.borrow().is_valid(now) && job.handled.item.learn_recovery(&status) {
                     job.extend_at = now;
                     return;
                 }
@@ -619,6 +636,7 @@ where
             StreamEvent::Due => self.open_stream(),
             StreamEvent::Opened => {
                 self.first_attempts = None;
+                self.calls.follow(&self.daemons);
                 self.opened_at = Some(self.runtime.clock.now());
                 if std::mem::take(&mut self.is_disconnected) {
                     let address = self.daemons.address().to_owned();
@@ -647,6 +665,7 @@ where
         };
         (self.opened_at, self.is_cut) = (None, false);
         self.streams += 1;
+        self.events_after = self.runtime.clock.now();
         self.stream = ItemStream::open(&self.runtime, &self.daemons, open);
     }
 
@@ -660,7 +679,11 @@ where
                     None => Err(Status::unavailable("the daemon's answer has no result")),
                 };
                 let address = self.daemons.address().to_owned();
-                self.on_settled(&(lease.id, lease.lease_id), result, &address);
+                let key = (lease.id, lease.lease_id);
+                if let Some(&mut Settling { is_on_stream: true, try_at, .. }) = self.settling(&key) {
+                    self.events_after = self.events_after.max(try_at);
+                }
+                self.on_settled(&key, result, &address);
             }
             Event::Lost(Lost { lease: Some(lease) }) => self.lose(&(lease.id, lease.lease_id)),
             // Leases are extended by calls; see the module.
@@ -672,7 +695,7 @@ where
 
     fn take(&mut self, item: v1::ReservedItem) {
         let now = self.runtime.clock.now();
-        let job = Job::new(item, self.items, self.streams, &self.handled, now);
+        let job = Job::new(item, self.items, self.streams, &self.handled, self.events_after, now);
         let key = job.key();
         if self.jobs.contains_key(&key) {
             return;

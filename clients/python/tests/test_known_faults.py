@@ -1,11 +1,7 @@
 """The known faults of docs/guarantees.md. Each test states the right behaviour, and loses its mark with the repair."""
 
-import contextlib
-import threading
-import time
-
 import pytest
-from servers import LIMIT, Daemon, Relay, start, until
+from servers import Daemon
 
 import majorityd
 from majorityd._loop import run
@@ -13,39 +9,6 @@ from majorityd._proto import lock_pb2
 
 # Not strict: on a busy machine, a pause or an expiry can hide the fault.
 pytestmark = pytest.mark.xfail(reason="a known fault")
-
-
-class LateRelay(Relay):
-    """Holds back an item with the payload `overdue`, and all that follows in both directions."""
-
-    def __init__(self, stack, daemon):
-        self.has_item, self.may_go = threading.Event(), threading.Event()
-        stack.callback(self.may_go.set)
-        super().__init__(stack, daemon)
-
-    def _pass_on(self, source, target, forgotten):
-        with contextlib.suppress(OSError):
-            while data := source.recv(65536):
-                if b"overdue" in data:
-                    self.has_item.set()
-                if self.has_item.is_set():
-                    self.may_go.wait()
-                if self.has_item.is_set() and b"overdue" not in data:
-                    # The news of the lost lease is later still.
-                    time.sleep(0.3)
-                target.sendall(data)
-
-
-def test_late_item_does_not_start_after_its_ack(client, daemon, stack):
-    relay, queue, begun = LateRelay(stack, daemon), client.queue("q"), []
-    queue.put("overdue")
-    start(stack, majorityd.connect(relay.address).worker("q", ttl=2)(lambda item: begun.append(item.text)))
-    assert relay.has_item.wait(LIMIT)
-    queue.reserve(wait=LIMIT)[0].ack()
-    relay.may_go.set()
-    queue.put("next")
-    until(lambda: "next" in begun)
-    assert "overdue" not in begun
 
 
 def test_released_lease_stays_void_after_a_loss(nodes, stack):

@@ -30,9 +30,7 @@ def test_holders_reclaim_their_leases(stack):
     start(stack, client.worker("python")(lambda item: (items.append(item), finish.wait())))
     stack.callback(finish.set)
     with client.lock("c") as one, client.lock("d", "e") as both:
-        # Only an extension makes the end of an item's lease certain.
-        until(lambda: items and not items[0]._is_estimated)
-        until(lambda: items[0]._until - majorityd._clock.now() < 28)
+        until(lambda: items)
         daemon.stop()
         for node in nodes:
             node.restart()

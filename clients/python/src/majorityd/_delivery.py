@@ -7,6 +7,7 @@ from collections.abc import AsyncIterator
 
 from google.protobuf.message import Message
 
+from majorityd._clock import now
 from majorityd._daemons import Daemon
 from majorityd._endpoints import Metadata
 from majorityd._leased import Command, Settled
@@ -25,6 +26,10 @@ class Delivery:
         self.daemon, self.size = daemon, request.max_in_flight
         self._is_closed = False
         self._answers: dict[str, asyncio.Future[queue_pb2.ConsumeResponse.Settled | None]] = {}
+        self._sent: dict[str, float] = {}
+        #: All further events have left the daemon after this moment, so their leases count from it. The worker then
+        #: opened the stream, or sent a command whose answer it has read.
+        self.events_after = now()
         self.ended = asyncio.Event()
         self.stream = daemon.exchange("QueueService/Consume", self._requests(), queue_pb2.ConsumeResponse, metadata)
 
@@ -35,7 +40,9 @@ class Delivery:
     async def read(self) -> queue_pb2.ConsumeResponse:
         event = await self.stream.read()
         if event.HasField("settled"):
-            answer = self._answers.pop(event.settled.lease.lease_id, None)
+            lease_id = event.settled.lease.lease_id
+            self.events_after = max(self.events_after, self._sent.pop(lease_id, self.events_after))
+            answer = self._answers.pop(lease_id, None)
             if answer is not None and not answer.done():
                 answer.set_result(event.settled)
         return event
@@ -45,6 +52,7 @@ class Delivery:
         if self._is_closed:
             return None
         answer = self._answers[command.lease_id] = asyncio.get_running_loop().create_future()
+        self._sent.setdefault(command.lease_id, now())
         if isinstance(command, queue_pb2.ItemLease):
             self._commands.put_nowait(queue_pb2.ConsumeRequest(ack=command))
         else:

@@ -27,12 +27,6 @@ Event = TypeVar("Event", asyncio.Event, threading.Event)
 TIMER_MAX = 1.0
 # A slew delays a timer of this length too little to be worth another wake-up.
 TIMER_SHORT = 0.02
-# The margin that a worker leaves of the shortest lease.
-PAUSE_UNNOTICED = 0.25
-# How long it may take to read the events that have arrived during a pause.
-CATCH_UP = 1.0
-# When to extend a lease whose end is an estimate. Until then, it would not outlast a restart of all servers.
-ESTIMATE_MAX = 3.0
 
 
 def timer_length(left: float) -> float:
@@ -57,8 +51,6 @@ class Lease(Generic[Event]):
     _problem: LockLost | None = None
     # Why the lease could not be extended since it was last extended.
     _trouble: Exception | None = None
-    # Whether `_until` does not count from a request of this process.
-    _is_estimated = False
     # Whether an ack or nack may have ended the lease, or still may.
     _is_given_up = False
     # The header with the latest recovery that the lease has outlasted.
@@ -89,7 +81,7 @@ class Lease(Generic[Event]):
 
     def _granted(self, ttl: Duration, until: float) -> None:
         self._ttl, self._until, self._problem, self._trouble = seconds(ttl), until, None, None
-        self._is_estimated, self._reclaim = False, ()
+        self._reclaim = ()
 
     def _lose(self, problem: LockLost) -> None:
         self._problem = self._problem or problem
@@ -101,7 +93,7 @@ class Lease(Generic[Event]):
 
     async def _extend_once(self, timeout: float) -> None:
         sent = now()
-        self._until, self._is_estimated = sent + seconds(await self._extend(timeout)), False
+        self._until = sent + seconds(await self._extend(timeout))
 
     async def _reclaiming(self, extend: Callable[[Metadata, float], Awaitable[Duration]], timeout: float) -> Duration:
         """Makes one attempt to extend. After a restart of all servers, no daemon may know that the lease is valid.
@@ -112,17 +104,19 @@ class Lease(Generic[Event]):
         try:
             return await extend(self._reclaim, timeout)
         except Unavailable as error:
-            is_certain = now() < self._until and not (self._is_estimated or self._is_given_up or self._problem)
+            is_certain = now() < self._until and not (self._is_given_up or self._problem)
             if error.reason != "RECOVERING" or "recovery" not in error.metadata or not is_certain:
                 raise
             self._reclaim = (("majorityd-recovery", error.metadata["recovery"]),)
         return await extend(self._reclaim, max(give_up - now(), 0.001))
 
+    def _time_to_extension(self) -> float:
+        return self._until - self._ttl * 2 / 3 - now()
+
     async def _extend_until_lost(self) -> LockLost:
         """Extends the lease whenever a third of it has passed. Returns why it ended."""
         while True:
-            latest = now() + ESTIMATE_MAX if self._is_estimated else math.inf
-            while (pause := min(self._until - self._ttl * 2 / 3, latest) - now()) > 0:
+            while (pause := self._time_to_extension()) > 0:
                 await asyncio.sleep(timer_length(pause))
             try:
                 Lease.check(self)
@@ -142,24 +136,6 @@ class Lease(Generic[Event]):
                 retry_at = min(now() + min(self._ttl / 20, TIMER_MAX), self._until)
                 while (pause := retry_at - now()) > 0:
                     await asyncio.sleep(timer_length(pause))
-
-
-class Pauses:
-    """Notices when this process or its event loop has stood still. Events that it reads then may be of any age."""
-
-    def __init__(self) -> None:
-        self._running, self._resumed = now(), -math.inf
-
-    async def watch(self) -> None:
-        while True:
-            await asyncio.sleep(PAUSE_UNNOTICED / 2)
-            self.is_recent()
-
-    def is_recent(self) -> bool:
-        before, self._running = self._running, now()
-        if self._running - before > PAUSE_UNNOTICED:
-            self._resumed = self._running
-        return self._running - self._resumed < CATCH_UP
 
 
 def describe(error: BaseException) -> str:

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import functools
 import json
-import math
 import os
 import socket
 from collections.abc import Mapping
@@ -14,7 +13,6 @@ from typing import Any
 from google.protobuf.duration_pb2 import Duration
 
 from majorityd._arguments import duration, text
-from majorityd._clock import now
 from majorityd._daemons import Daemon, Daemons
 from majorityd._endpoints import Metadata
 from majorityd._lease import Event, Lease, seconds
@@ -60,9 +58,10 @@ class BaseItem(Lease[Event]):
     _timed_out: LockLost | None = None
     # The thread of its function, if that has one of its own.
     _thread: int | None = None
+    _is_confirming = False
     _event: type[Event]
 
-    def __init__(self, daemons: Daemons, queue: str, reserved: queue_pb2.ReservedItem) -> None:
+    def __init__(self, daemons: Daemons, queue: str, reserved: queue_pb2.ReservedItem, sent: float) -> None:
         self.lost, self.stopping = self._event(), self._event()
         self.id, self.data, self.token = reserved.id, reserved.payload, reserved.fencing_token
         self.attempt, self.priority, self.attributes = reserved.attempt, reserved.priority, dict(reserved.attributes)
@@ -71,9 +70,7 @@ class BaseItem(Lease[Event]):
         self.then = self._then = Then()
         self._daemons, self._queue = daemons, queue
         self._lease = queue_pb2.ItemLease(id=reserved.id, lease_id=reserved.lease_id)
-        # The event may have been on its way for a while. So trust only a part of the lease; it is extended soon.
-        self._granted(reserved.ttl, now() + seconds(reserved.remaining) - seconds(reserved.ttl) / 4)
-        self._is_estimated = True
+        self._granted(reserved.ttl, sent + seconds(reserved.remaining))
 
     @property
     def text(self) -> str:
@@ -94,15 +91,22 @@ class BaseItem(Lease[Event]):
     def __repr__(self) -> str:
         return f"<Item {self.id!r}, attempt {self.attempt}>"
 
-    async def _confirm(self) -> None:
-        """Relies on the lease only if it can be extended."""
-        self._until = -math.inf
+    @property
+    def _attempt_timeout(self) -> float:
+        """Before the work begins, a slow answer is better than none. No item would start on a slow network."""
+        return min(self._ttl, 5) if self._is_confirming else super()._attempt_timeout
+
+    async def _confirm(self, timeout: float) -> None:
+        """Extends a lease of which little or nothing is certainly left."""
+        self._is_confirming, self._trouble = True, None
         try:
-            await self._extend_once(self._ttl)
+            await self._extend_once(timeout)
         except LockLost as problem:
             self._lose(problem)
         except Exception as error:
             self._trouble = error
+        finally:
+            self._is_confirming = False
 
     async def _extend(self, timeout: float) -> Duration:
         request = queue_pb2.QueueServiceExtendRequest(queue=self._queue, leases=[self._lease])

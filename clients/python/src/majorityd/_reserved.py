@@ -154,10 +154,7 @@ async def reserve(
         step = min(max(until - sent, 0), WAIT_STEP)
         request.wait_timeout.FromNanoseconds(math.ceil(step * 1e9))
         answer = await daemon.call("QueueService/Reserve", request, queue_pb2.ReserveResponse, step + timeout)
-        items = [kind(daemons, queue, reserved) for reserved in answer.items]
-        for item, reserved in zip(items, answer.items, strict=True):
-            item._granted(reserved.ttl, sent + seconds(reserved.remaining))
-        return items
+        return [kind(daemons, queue, reserved, sent) for reserved in answer.items]
 
     async def give_back() -> None:
         nacks = [nack_of(item, "", delay=0, without_attempt=True) for item in items]
@@ -171,7 +168,8 @@ async def reserve(
             items = await daemons.repeat(attempt, timeout=max(until - now(), 0) + daemons.timeout)
             try:
                 # After a wait, little or nothing is left if the time counts from the request. So start it again.
-                await asyncio.gather(*(item._confirm() for item in items if item._until - now() < item._ttl * 0.9))
+                late = [item for item in items if item._until - now() < item._ttl * 0.9]
+                await asyncio.gather(*(item._confirm(item._ttl) for item in late))
                 daemons.check_open()
             except (asyncio.CancelledError, RuntimeError):
                 await end_in_spite_of_cancellation(give_back)

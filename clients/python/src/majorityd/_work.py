@@ -20,7 +20,7 @@ from majorityd._connection import heartbeat_interval
 from majorityd._daemons import Daemon, Daemons, Streams, back_off
 from majorityd._delivery import Delivery
 from majorityd._functions import NotRunError
-from majorityd._lease import Pauses, describe, end_in_spite_of_cancellation, log
+from majorityd._lease import TIMER_MAX, describe, end_in_spite_of_cancellation, log
 from majorityd._leased import BaseItem, Command, Settled, consumer_name, nack_of, settle_by_call
 from majorityd._proto import queue_pb2
 from majorityd._queue import Queue
@@ -32,6 +32,8 @@ CLOSE_GRACE = 2.0
 TIMEOUT_GRACE, LOSS_GRACE = 5.0, 1.0
 # How long a worker waits to learn the outcome of effects that are still to come.
 EFFECTS_WAIT = 10.0
+# How long a worker may overlook its stop while it tries to extend the lease of a new item.
+CONFIRM_STEP = 6.0
 
 
 AnyItem = TypeVar("AnyItem", bound=BaseItem[Any])
@@ -116,8 +118,7 @@ class Work(Generic[AnyItem]):
     async def run(self) -> None:
         """Works until `stop`. If it is cancelled, it cancels the functions and returns their items."""
         self.loop, self._change, self._misuse = asyncio.get_running_loop(), asyncio.Event(), None
-        self._pauses, self._is_suspended = Pauses(), False
-        watching = asyncio.create_task(self._pauses.watch())
+        self._is_suspended = False
         consuming = asyncio.create_task(self._consume())
         stopping = asyncio.create_task(self._stopping.wait())
 
@@ -138,7 +139,7 @@ class Work(Generic[AnyItem]):
             await finish()
             raise
         finally:
-            for task in (watching, consuming, stopping):
+            for task in (consuming, stopping):
                 task.cancel()
             # Another run may be on another event loop.
             self._stopping, self.loop = asyncio.Event(), None
@@ -188,7 +189,7 @@ class Work(Generic[AnyItem]):
 
     def _on_event(self, event: queue_pb2.ConsumeResponse, delivery: Delivery) -> None:
         if event.HasField("item"):
-            item = self._kind(self._daemons, self._queue, event.item)
+            item = self._kind(self._daemons, self._queue, event.item, delivery.events_after)
             task = asyncio.create_task(self._work(item, delivery))
             self._tasks.add(task)
             self.received += 1
@@ -205,9 +206,9 @@ class Work(Generic[AnyItem]):
 
     async def _work(self, item: AnyItem, delivery: Delivery) -> None:
         """Handles one item, from its arrival to its ack or nack."""
-        if self._pauses.is_recent():
-            # Another worker may have the item by now.
-            await item._confirm()
+        if item._time_to_extension() <= 0:
+            # The stream was idle, or the event is late. In that case, another worker may have the item by now.
+            await self._confirm(item)
         extending = asyncio.create_task(item._extend_until_lost())
         self._extending[item._lease.lease_id] = item, extending
         try:
@@ -221,6 +222,15 @@ class Work(Generic[AnyItem]):
         finally:
             extending.cancel()
             del self._extending[item._lease.lease_id]
+
+    async def _confirm(self, item: AnyItem) -> None:
+        """Tries to extend the lease until a daemon answers, the lease has certainly expired, or the worker stops."""
+        give_up = now() + item._ttl
+        while not self._stopping.is_set() and now() < give_up:
+            await item._confirm(min(item._ttl, CONFIRM_STEP))
+            if item._trouble is None:
+                return
+            await asyncio.sleep(min(item._ttl / 20, TIMER_MAX))
 
     async def _take_slot(self, delivery: Delivery) -> bool:
         """Returns False if this worker won't get to the item: it stops, or has asked for it with a stuck slot."""
@@ -242,7 +252,7 @@ class Work(Generic[AnyItem]):
         with contextlib.suppress(LockLost):
             item.check()
         if item._problem is not None or extending.done():
-            await self._give_up(item, extending, delivery)
+            await self._give_up(item, extending, delivery, has_begun=False)
             return
         began, working = now(), asyncio.ensure_future(self._function(item))
 
@@ -314,7 +324,9 @@ class Work(Generic[AnyItem]):
         finally:
             self._stuck -= 1
 
-    async def _give_up(self, item: AnyItem, extending: asyncio.Task[LockLost], delivery: Delivery) -> None:
+    async def _give_up(
+        self, item: AnyItem, extending: asyncio.Task[LockLost], delivery: Delivery, has_begun: bool = True
+    ) -> None:
         """Returns an item whose lease has ended.
 
         That is certain only if a daemon has said so. After a pause of this process, the item may still be in flight on
@@ -322,7 +334,7 @@ class Work(Generic[AnyItem]):
         """
         problem = item._problem or extending.result()
         log.warning("%s", problem)
-        await self._settle(item, nack_of(item, str(problem), delay=0), delivery)
+        await self._settle(item, nack_of(item, str(problem), delay=0, without_attempt=not has_begun), delivery)
 
     async def _ack_then(self, item: AnyItem) -> Command:
         """Acks with effects. Returns what frees the item's place on the stream: an ack only if the lease has ended."""

@@ -62,6 +62,4 @@ def _made(kind: type[AnyItem], data: Payload, attributes: Mapping[str, str] | No
     reserved = queue_pb2.ReservedItem(
         payload=payload("data", data), attributes=mapping("attributes", attributes), **fields
     )
-    made = kind(Daemons([], Security(), 0), "test", reserved)
-    made._until = math.inf
-    return made
+    return kind(Daemons([], Security(), 0), "test", reserved, math.inf)

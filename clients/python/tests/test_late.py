@@ -1,0 +1,82 @@
+"""A worker can't see how long an item was on its way."""
+
+import contextlib
+import threading
+import time
+
+from servers import LIMIT, Relay, start, until
+
+import majorityd
+
+
+class LateRelay(Relay):
+    """Holds back an item with the payload `overdue`, and all that follows in both directions."""
+
+    def __init__(self, stack, daemon):
+        self.has_item, self.may_go = threading.Event(), threading.Event()
+        stack.callback(self.may_go.set)
+        super().__init__(stack, daemon)
+
+    def _pass_on(self, source, target, forgotten):
+        with contextlib.suppress(OSError):
+            while data := source.recv(65536):
+                if b"overdue" in data:
+                    self.has_item.set()
+                if self.has_item.is_set():
+                    self.may_go.wait()
+                target.sendall(data)
+                if b"overdue" in data:
+                    # The news of the lost lease is later still.
+                    time.sleep(0.3)
+
+
+class SlowRelay(Relay):
+    """Delays each answer about the item `tardy` by over a third of a lease of 4 s."""
+
+    def _pass_on(self, source, target, forgotten):
+        with contextlib.suppress(OSError):
+            while data := source.recv(65536):
+                if b"tardy" in data and source.getpeername()[1] == int(self._port):
+                    time.sleep(1.4)
+                target.sendall(data)
+
+
+def test_item_starts_on_a_slow_network(client, daemon, stack):
+    relay, begun = SlowRelay(stack, daemon), []
+    client.queue("slow").put("x", id="tardy")
+    start(stack, majorityd.connect(relay.address).worker("slow", ttl=4)(lambda item: begun.append(item.id)))
+    until(lambda: begun)
+
+
+def test_late_item_does_not_start_after_its_ack(client, daemon, stack):
+    relay, queue, begun = LateRelay(stack, daemon), client.queue("q"), []
+    queue.put("overdue")
+    start(stack, majorityd.connect(relay.address).worker("q", ttl=2)(lambda item: begun.append(item.text)))
+    assert relay.has_item.wait(LIMIT)
+    queue.reserve(wait=LIMIT)[0].ack()
+    relay.may_go.set()
+    queue.put("next")
+    until(lambda: "next" in begun)
+    assert "overdue" not in begun
+
+
+def test_only_the_first_item_after_a_silence_is_extended_first(client, stack, monkeypatch):
+    queue, attempts, confirmed, extend = client.queue("idle"), [], [], majorityd.Item._extend
+
+    def fail_once(item, timeout):
+        confirmed.append(item)
+        if len(confirmed) == 1:
+            raise OSError("the token can't be read")
+        return extend(item, timeout)
+
+    monkeypatch.setattr(majorityd.Item, "_extend", fail_once)
+    start(stack, client.worker("idle", ttl=4)(lambda item: attempts.append(item.attempt)))
+    queue.put("x")
+    until(lambda: queue.counts().done)
+    time.sleep(4)
+    for _ in range(20):
+        queue.put("x")
+    until(lambda: len(attempts) == 21)
+    assert set(attempts) == {1}
+    # A stall of this process is a silence, too.
+    assert 2 <= len(confirmed) < 10

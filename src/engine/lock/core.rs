@@ -117,7 +117,7 @@ impl LockCore {
         recovery: Option<&str>,
         deadline: Moment,
     ) -> Result<Result<Lease, LockAnswer>, LockError> {
-        let until = self.leases.until(lease_id);
+        let until = self.leases.running_until(lease_id);
         self.leases.check_extends(until, recovery)?;
         let change = LockChange::Extend { lease_id, ttl };
         let committed = self.registers.change(name.as_str(), change, deadline).await?;

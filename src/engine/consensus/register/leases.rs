@@ -122,13 +122,18 @@ impl Leases {
         self.known.lock().all.get(&lease_id).map(|known| known.until)
     }
 
+    /// The same, unless this daemon has seen that the lease was lost. The nodes may forget that.
+    pub fn running_until(&self, lease_id: LeaseId) -> Option<Moment> {
+        self.known.lock().all.get(&lease_id).filter(|known| !known.is_lost).map(|known| known.until)
+    }
+
     /// Forgets a lease, because it was released.
     pub fn ended(&self, lease_id: LeaseId) {
         self.known.lock().all.remove(&lease_id);
     }
 
     /// A client was told that it has lost the lease, so [`Leases::live`] no longer counts it. Its
-    /// end stays known, because the client may have named the wrong lock or item.
+    /// end stays known to its stream, because the client may have named the wrong lock or item.
     pub fn lost(&self, lease_id: LeaseId) {
         self.known.lock().all.entry(lease_id).and_modify(|known| known.is_lost = true);
     }

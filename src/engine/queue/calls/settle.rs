@@ -56,7 +56,7 @@ impl Queues {
         deadline: Moment,
     ) -> Result<Extended, QueueError> {
         self.check_open()?;
-        let until = self.leases.until(lease.lease_id);
+        let until = self.leases.running_until(lease.lease_id);
         self.leases.check_extends(until, recovery)?;
         let change = ItemChange::Extend { lease_id: lease.lease_id, ttl };
         let committed = self.items.registers.change(&name_of(queue, &lease.id), change, deadline).await?;

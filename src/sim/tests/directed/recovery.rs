@@ -118,6 +118,25 @@ fn valid_lease_is_extended_during_recovery_wait() {
     assert!(a.relies(x.as_ref()), "x's lease never expired, so no other client can have got the lock");
 }
 
+/// Another daemon releases x's lease, x learns of that, and y gets the lock. Then a power cut loses both changes.
+#[test]
+fn lost_lease_is_not_extended_during_recovery_wait() {
+    let cluster = TestCluster::on(TestNodes::founded(3));
+    let (a, b) = (cluster.maintainer(1, false), cluster.daemon(2, EXACT));
+    cluster.contact(&b);
+    cluster.advance(1_000);
+    let x = cluster.acquire(&a, "x", 60, 0).lease().expect("it was free");
+    let files = super::losses::snapshots(&cluster);
+    cluster.release(&b, &x);
+    let y = cluster.acquire(&b, "y", 60, 0).lease();
+    assert!(reclaim(&cluster, &a, &x, None).is_err(), "it was released");
+    power_cut(&cluster, files, &[&a]);
+    cluster.advance(RECOVERED);
+    waits(&a);
+    assert!(b.relies(y.as_ref()), "y has the lock");
+    assert!(reclaim(&cluster, &a, &x, None).is_err(), "x has it, too");
+}
+
 fn reclaim(
     cluster: &TestCluster,
     daemon: &Daemon,

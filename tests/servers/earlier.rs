@@ -267,9 +267,12 @@ fn drain(daemon: &DaemonProcess, queue: &str) -> String {
 }
 
 /// On a busy machine, a call can miss its deadline while the daemon catches up with the schedules.
+/// Repeats a call that a busy machine has made miss its deadline.
 fn json(daemon: &DaemonProcess, words: &[&str]) -> Value {
-    let mut printed = (0..10).map(|_| ask(daemon, &[words, &["-o", "json"]].concat()).1);
-    let answer = printed.find(|text| !text.is_empty()).unwrap_or_else(|| panic!("{words:?} fails"));
+    let mut answers = (0..10).map(|_| ask(daemon, &[words, &["-o", "json"]].concat()));
+    let is_final = |(code, text): &(_, String)| !text.is_empty() || !matches!(code, Some(69 | 75));
+    let (code, answer) = answers.find(is_final).expect("an answer in ten calls");
+    assert!(!answer.is_empty(), "{words:?} exits with {code:?}");
     serde_json::from_str(&answer).unwrap()
 }
 

@@ -253,7 +253,12 @@ impl Mistakes {
     fn is_displaced_by_foreign(&self, host: usize) -> bool {
         let foreign = self.first + self.nodes + host;
         let id = |host: usize| self.hosts[host].stored_list().map(|list| list.id);
-        host < self.nodes && id(host).is_some_and(|ours| id(foreign) == Some(ours))
+        let was_empty = |host: &Host| {
+            host.was_empty.load(Ordering::Relaxed) || host.has_lost_list.load(Ordering::Relaxed)
+        };
+        host < self.nodes
+            && was_empty(&self.hosts[foreign])
+            && id(host).is_some_and(|ours| id(foreign) == Some(ours))
     }
 
     /// Checks from now on that no daemon counts a server of the other side.

@@ -75,6 +75,8 @@ pub struct Host {
     pub slow_ms: AtomicU64,
     /// Whether the server has been empty since the cluster was founded. Nothing shows whose it is then.
     pub was_empty: AtomicBool,
+    /// It has restarted on files from before its first member list.
+    pub has_lost_list: AtomicBool,
     /// Its settings for persistence, and its rewrites.
     pub disk: Mutex<Disk>,
     /// Whether a single record of garbage crowds the server.
@@ -107,6 +109,7 @@ impl Host {
             frozen_until: Mutex::new(Moment::ZERO),
             slow_ms: AtomicU64::new(0),
             was_empty: AtomicBool::new(false),
+            has_lost_list: AtomicBool::new(false),
             disk: Mutex::new(Disk::new(DiskSettings::ALWAYS)),
             is_crowded: AtomicBool::new(false),
             restores: AtomicU64::new(0),
@@ -293,5 +296,6 @@ impl Host {
         };
         // If there is no snapshot yet, the server keeps its data.
         self.server.restart(kept.map_or(After::Kept, |keyspace| After::Replaced(keyspace.clone())));
+        self.has_lost_list.fetch_or(self.stored_list().is_none(), Ordering::Relaxed);
     }
 }

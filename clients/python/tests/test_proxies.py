@@ -103,8 +103,9 @@ def test_frozen_client_loses_its_lock_and_items(
         until(lambda: sorted(done) == ["begun", "unread"])
 
     # The daemon has ended the stream. The worker opens another, and does not begin the item that it finds in the old.
+    # It may find none, because a stream can end before an item is sent or read. test_late.py always delivers one.
     frozen.resume()
-    frozen.wait_for_log("'unread' .* another worker has it")
+    frozen.wait_for_log("item 'begun' ")
     queue.put("", id="later")
     frozen.wait_for_log("works on later")
     assert "works on unread" not in frozen.log()

@@ -31,6 +31,9 @@ def test_holders_reclaim_their_leases(stack):
     stack.callback(finish.set)
     with client.lock("c") as one, client.lock("d", "e") as both:
         until(lambda: items)
+        # Until a report names the servers, a recovery can't tell them from copies, and waits for `ttl_max`.
+        reports = set()
+        until(lambda: reports.update(nodes[0].call("GET", "{majorityd}:seen")) or len(reports) >= 3)
         daemon.stop()
         for node in nodes:
             node.restart()

@@ -75,9 +75,11 @@ pub(super) mod duration_text {
 
 /// Reads a number of bytes, which may have a unit as in Kubernetes: `256Mi`, `256MiB`, `256M` or `256MB`.
 pub(super) fn byte_size<'de, D: serde::Deserializer<'de>>(deserializer: D) -> Result<usize, D::Error> {
-    let text = <String as serde::Deserialize>::deserialize(deserializer)?;
+    let value = <config::Value as serde::Deserialize>::deserialize(deserializer)?;
+    // Like all integer settings, it may be `off` or a fraction.
+    let bytes = value.clone().try_deserialize().ok().or_else(|| bytes_in(&value.into_string().ok()?));
     let rule = "must be a whole number of bytes, or a size such as 256MiB or 256MB";
-    bytes_in(&text).ok_or_else(|| serde::de::Error::custom(rule))
+    bytes.ok_or_else(|| serde::de::Error::custom(rule))
 }
 
 fn bytes_in(text: &str) -> Option<usize> {
@@ -98,6 +100,13 @@ fn bytes_in(text: &str) -> Option<usize> {
 
 #[cfg(test)]
 mod tests {
+    #[test]
+    fn sizes_have_the_forms_of_integers() {
+        let values: [config::Value; 5] = ["off".into(), false.into(), 7.8.into(), "1Ki".into(), (-1).into()];
+        let sizes = values.map(|value| super::byte_size(value).ok());
+        assert_eq!(sizes, [Some(0), Some(0), Some(8), Some(1024), None]);
+    }
+
     #[test]
     fn sizes_may_have_a_unit() {
         let sizes =

@@ -4,6 +4,8 @@ use harness::whole::Daemon;
 
 #[path = "1fd34dd/client.rs"]
 mod program_1fd34dd;
+#[path = "33c727b5/client.rs"]
+mod program_33c727b5;
 #[path = "45d6bacc/client.rs"]
 mod program_45d6bacc;
 #[path = "6917baf/client.rs"]
@@ -14,6 +16,11 @@ mod program_d32b218;
 #[tokio::test]
 async fn program_of_1fd34dd_runs() {
     program_1fd34dd::run(&Daemon::start().await.url()).await;
+}
+
+#[tokio::test]
+async fn program_of_33c727b5_runs() {
+    program_33c727b5::run(&Daemon::start().await.url()).await;
 }
 
 #[tokio::test]

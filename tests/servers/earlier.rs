@@ -19,6 +19,7 @@ const LEVEL_3: &str = include_str!("../released/data/level-3.txt");
 const LEVEL_5: &str = include_str!("../released/data/level-5.txt");
 const LEVEL_5_CHECKSUMS: &str = include_str!("../released/data/level-5-checksums.txt");
 const LEVEL_7: &str = include_str!("../released/data/level-7.txt");
+const LEVEL_8: &str = include_str!("../released/data/level-8.txt");
 /// The scores of two states of items differ by this.
 const STATE_SIZE: u64 = 1 << 50;
 /// The data belongs to a cluster with the default name.
@@ -242,6 +243,22 @@ async fn data_of_level_5_with_checksums_opens() {
 #[tokio::test]
 async fn data_of_level_7_opens() {
     finds_workflows(LEVEL_7).await;
+}
+
+#[tokio::test]
+async fn data_of_level_8_opens() {
+    finds_workflows(LEVEL_8).await;
+}
+
+#[tokio::test]
+async fn data_of_a_failure_opens() {
+    let (servers, ..) = restored(LEVEL_8);
+    let daemon = DaemonProcess::start(&addresses(&servers), NAME).await;
+    assert_eq!(ask(&daemon, &["status", "--wait", "60s"]).0, Some(0));
+    let item = &json(&daemon, &["queue", "item", "failures", "a"])["item"];
+    let found = ["state", "consumer", "details"].map(|field| &item[field]);
+    assert_eq!(json!(found), json!(["ITEM_STATE_DEAD", "mailer", "line 7"]));
+    assert!(item["leaseTime"].is_string() && item["failureTime"].is_string(), "{item}");
 }
 
 /// Checks the data of a release that has workflows.

@@ -1,9 +1,11 @@
 """A worker can't see how long an item was on its way."""
 
+import asyncio
 import contextlib
 import threading
 import time
 
+import pytest
 from servers import LIMIT, Relay, start, until
 
 import majorityd
@@ -80,3 +82,30 @@ def test_only_the_first_item_after_a_silence_is_extended_first(client, stack, mo
     assert set(attempts) == {1}
     # A stall of this process is a silence, too.
     assert 2 <= len(confirmed) < 10
+
+
+def test_reserve_returns_no_item_whose_extension_has_failed(client, monkeypatch):
+    async def fail_slowly(item, timeout):
+        # Outlasts the wait.
+        await asyncio.sleep(8)
+        raise majorityd.Unavailable("no answer")
+
+    monkeypatch.setattr(majorityd.ReservedItem, "_extend", fail_slowly)
+    queue = client.queue("unextended")
+    queue.put("x", delay=2)
+    with pytest.raises(majorityd.Unavailable, match="no answer"):
+        until(lambda: queue.reserve(ttl=1, wait=8))
+
+
+def test_block_begins_with_a_valid_lease_after_a_slow_extension(client, monkeypatch):
+    delays, extend = [3], majorityd.Lock._extend
+
+    async def slow_once(lock, timeout):
+        await asyncio.sleep(delays.pop() if delays else 0)
+        return await extend(lock, timeout)
+
+    with client.lock("slowly", min_hold=3):
+        pass
+    monkeypatch.setattr(majorityd.Lock, "_extend", slow_once)
+    with client.lock("slowly", ttl=3, wait=LIMIT) as lock:
+        lock.check()

@@ -343,8 +343,8 @@ class Hold(Lease[Event]):
         self._lease_id, self.tokens, self.token = lease.lease_id, tokens, tokens[self.name]
         self._granted(lease.ttl, sent + seconds(lease.remaining))
         # After a wait, little or nothing is left if the time counts from the request. So start it again.
-        if self._until - now() < self._ttl / 2:
-            await self._extend_once(ATTEMPT_TIMEOUT)
+        if not self._has_half_left():
+            await self._extend_before_work(ATTEMPT_TIMEOUT)
 
     # --------------------------------------------------------------------------------
     # Keep and release

@@ -55,6 +55,7 @@ class Lease(Generic[Event]):
     _is_given_up = False
     # The header with the latest recovery that the lease has outlasted.
     _reclaim: Metadata = ()
+    _is_confirming = False
 
     def check(self) -> None:
         """Raises LockLost if the lease is lost. Call it before each access to what the lease protects."""
@@ -77,7 +78,8 @@ class Lease(Generic[Event]):
     @property
     def _attempt_timeout(self) -> float:
         """Seconds for one attempt to extend: short enough to ask another daemon before the lease expires."""
-        return min(max(self._ttl / 4, 0.25), 5)
+        # Before the work begins, a slow answer is better than none. No work would start on a slow network.
+        return min(max(self._ttl / (2 if self._is_confirming else 4), 0.25), 5)
 
     def _granted(self, ttl: Duration, until: float) -> None:
         self._ttl, self._until, self._problem, self._trouble = seconds(ttl), until, None, None
@@ -94,6 +96,22 @@ class Lease(Generic[Event]):
     async def _extend_once(self, timeout: float) -> None:
         sent = now()
         self._until = sent + seconds(await self._extend(timeout))
+
+    def _has_half_left(self) -> bool:
+        return self._until - now() >= self._ttl / 2
+
+    async def _extend_before_work(self, timeout: float) -> None:
+        """Raises unless the lease is valid afterwards."""
+        self._is_confirming = True
+        try:
+            await self._extend_once(timeout)
+            # After retries or a slow write, a second extension leaves more.
+            if not self._has_half_left():
+                await self._extend_once(self._attempt_timeout)
+            if now() >= self._until:
+                raise Unavailable(f"extending {self} takes all of its {self._ttl:g} s: raise `ttl`")
+        finally:
+            self._is_confirming = False
 
     async def _reclaiming(self, extend: Callable[[Metadata, float], Awaitable[Duration]], timeout: float) -> Duration:
         """Makes one attempt to extend. After a restart of all servers, no daemon may know that the lease is valid.

@@ -58,7 +58,6 @@ class BaseItem(Lease[Event]):
     _timed_out: LockLost | None = None
     # The thread of its function, if that has one of its own.
     _thread: int | None = None
-    _is_confirming = False
     _event: type[Event]
 
     def __init__(self, daemons: Daemons, queue: str, reserved: queue_pb2.ReservedItem, sent: float) -> None:
@@ -91,22 +90,15 @@ class BaseItem(Lease[Event]):
     def __repr__(self) -> str:
         return f"<Item {self.id!r}, attempt {self.attempt}>"
 
-    @property
-    def _attempt_timeout(self) -> float:
-        """Before the work begins, a slow answer is better than none. No item would start on a slow network."""
-        return min(self._ttl, 5) if self._is_confirming else super()._attempt_timeout
-
     async def _confirm(self, timeout: float) -> None:
         """Extends a lease of which little or nothing is certainly left."""
-        self._is_confirming, self._trouble = True, None
+        self._trouble = None
         try:
-            await self._extend_once(timeout)
+            await self._extend_before_work(timeout)
         except LockLost as problem:
             self._lose(problem)
         except Exception as error:
             self._trouble = error
-        finally:
-            self._is_confirming = False
 
     async def _extend(self, timeout: float) -> Duration:
         request = queue_pb2.QueueServiceExtendRequest(queue=self._queue, leases=[self._lease])

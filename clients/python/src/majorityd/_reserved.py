@@ -156,8 +156,8 @@ async def reserve(
         answer = await daemon.call("QueueService/Reserve", request, queue_pb2.ReserveResponse, step + timeout)
         return [kind(daemons, queue, reserved, sent) for reserved in answer.items]
 
-    async def give_back() -> None:
-        nacks = [nack_of(item, "", delay=0, without_attempt=True) for item in items]
+    async def give_back(some: list[AnyReserved] | None = None) -> None:
+        nacks = [nack_of(item, "", delay=0, without_attempt=True) for item in some or items]
         if nacks:
             with contextlib.suppress(Error):
                 nack = queue_pb2.NackRequest(queue=queue, items=nacks)
@@ -170,12 +170,19 @@ async def reserve(
                 # After a wait, little or nothing is left if the time counts from the request. So start it again.
                 late = [item for item in items if item._until - now() < item._ttl * 0.9]
                 await asyncio.gather(*(item._confirm(item._ttl) for item in late))
+                trouble = next((item._trouble for item in items if item._trouble), None)
+                items = [item for item in items if not item.lost.is_set()]
+                while expired := [item for item in items if item._until <= now()]:
+                    await give_back(expired)
+                    items = [item for item in items if item not in expired]
                 daemons.check_open()
             except (asyncio.CancelledError, RuntimeError):
                 await end_in_spite_of_cancellation(give_back)
                 raise
-            items = [item for item in items if not item.lost.is_set()]
             for item in items:
                 item._watch()
             if items or not now() < until:
+                # An empty list would say that no item was ready.
+                if trouble and not items:
+                    raise trouble
                 return items

@@ -17,6 +17,7 @@ use majorityd_command::failure::{advises_retry, describe, exit_code, explain, ex
 use majorityd_command::message::{flush, say, silence};
 use majorityd_command::signals::{Signals, signal_code};
 use tokio::process::Command;
+use tokio::sync::oneshot;
 
 use crate::cli::input::parse_pair;
 use crate::cli::kv::SHARED_LOCK;
@@ -51,7 +52,7 @@ impl HoldFlags {
     /// The options for a lock that one client holds at a time.
     pub fn options(&self, wait: Duration) -> LockOptions {
         LockOptions {
-            owner: Some(self.owner.clone().unwrap_or_else(|| unique_owner(&system::runtime()))),
+            owner: self.owner.clone(),
             ttl: self.ttl,
             wait,
             attributes: self.attributes.iter().cloned().collect(),
@@ -89,15 +90,32 @@ impl Guard {
         Self { reports_waits: false, ..self }
     }
 
-    /// Acquires a lock and extends it once.
+    /// Acquires a lock and extends it once. If it is lost before that, the wait goes on.
     ///
     /// # Errors
     /// Why that failed.
     pub async fn acquire(&mut self, names: &[String], options: LockOptions) -> Result<Lock, NotHeld> {
+        let runtime = system::runtime();
+        let (give_up_at, mut attempt) = (runtime.clock.now() + options.wait, options.clone());
+        attempt.owner.get_or_insert_with(|| unique_owner(&runtime));
+        loop {
+            let result = self.acquire_once(names, attempt.clone()).await;
+            attempt.wait = give_up_at.since(runtime.clock.now());
+            // With a given owner, another attempt would take the lock back from a successor.
+            if !matches!(result, Err(NotHeld::Lost(_))) || options.owner.is_some() || attempt.wait.is_zero() {
+                return result;
+            }
+        }
+    }
+
+    async fn acquire_once(&mut self, names: &[String], options: LockOptions) -> Result<Lock, NotHeld> {
         let (name, reports_waits) = (names[0].clone(), self.reports_waits);
         let has_advised = Arc::new(AtomicBool::new(false));
         let advised = has_advised.clone();
+        // The client keeps `report` until it has released the lock, also one that it has not returned yet.
+        let (in_use, unused) = oneshot::channel::<()>();
         let report = move |event| {
+            let _kept = &in_use;
             if matches!(&event, LockEvent::DaemonFailed { status, .. } if !advises_retry(status)) {
                 advised.store(true, Ordering::Relaxed);
             }
@@ -106,8 +124,13 @@ impl Guard {
             }
         };
         let acquiring = self.client.lock_with_events(&mut self.daemons, names, options, report);
-        let acquired =
-            self.signals.unless(acquiring).await.map_err(|signal| NotHeld::Code(signal_code(signal)))?;
+        let acquired = match self.signals.unless(acquiring).await {
+            Ok(acquired) => acquired,
+            Err(signal) => {
+                let _ = self.signals.unless(unused).await;
+                return Err(NotHeld::Code(signal_code(signal)));
+            }
+        };
         let lock = acquired.map_err(|error| self.refusal(error, has_advised.load(Ordering::Relaxed)))?;
         match self.signals.unless(lock.confirm()).await {
             Ok(Ok(())) => Ok(lock),

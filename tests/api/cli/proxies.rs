@@ -1,4 +1,4 @@
-//! Commands behind a proxy that cuts their connections.
+//! Commands behind a proxy that cuts their connections, or delays an answer.
 
 use std::io::{BufRead as _, BufReader, Read as _};
 use std::process::{Child, Stdio};
@@ -320,4 +320,30 @@ fn purge_goes_on_after_a_cut() {
     });
     let (code, text) = printed(majorityd(&["queue", "purge", "mail", "--yes", &endpoint]).output().unwrap());
     assert!(code == 0 && text.contains("3 deleted") && text.contains("cut and repeated"), "{code} {text}");
+}
+
+#[test]
+fn wait_goes_on_after_a_grant_that_came_too_late() {
+    let stage = Stage::new();
+    let mut late = stage.behind_relay("lock overdue --ttl 3s --wait 10m", "echo late >>log");
+    let other = async { stage.direct("lock overdue --wait 10m", "echo other >>log").end() };
+    Runtime::new().unwrap().block_on(stage.relay.delay(other));
+    let (code, messages) = late.end();
+    assert_eq!((code, stage.file("log").as_str()), (Some(0), "other\nlate\n"), "{messages}");
+}
+
+/// After a wait, the client extends the lease before the command has the lock.
+#[test]
+fn signal_during_the_first_extension_releases_the_lock() {
+    let stage = Stage::new();
+    stage.relay.spare_one();
+    stage.run("lock overdue --min-hold 5s -- true");
+    let mut waiter = stage.behind_relay("lock overdue --ttl 9s --wait 10m --lost-delay 1h", "true");
+    let interrupt = async {
+        signal(&waiter.0, Signal::INT);
+        stage.direct("lock overdue --wait 1m", "true").end()
+    };
+    let (code, messages) = Runtime::new().unwrap().block_on(stage.relay.delay(interrupt));
+    assert_eq!(code, Some(0), "{messages}");
+    waiter.end();
 }

@@ -17,6 +17,7 @@ pub const OVERDUE: &str = "overdue";
 struct Delay {
     has_begun: AtomicBool,
     has_ended: AtomicBool,
+    spares_one: AtomicBool,
 }
 
 pub struct Relay {
@@ -45,6 +46,11 @@ impl Relay {
             }
         });
         Self { url, sockets, delay }
+    }
+
+    /// Holds back the second answer with [`OVERDUE`] instead of the first.
+    pub fn spare_one(&self) {
+        self.delay.spares_one.store(true, Ordering::SeqCst);
     }
 
     /// Waits for an answer with [`OVERDUE`], and passes it on when `meanwhile` has completed.
@@ -84,8 +90,11 @@ fn forward(from: &TcpStream, to: &TcpStream, delay: Option<Arc<Delay>>) {
         let mut buffer = [0; 8_192];
         while let Ok(count @ 1..) = from.read(&mut buffer) {
             let is_overdue = buffer[..count].windows(OVERDUE.len()).any(|bytes| bytes == OVERDUE.as_bytes());
-            let delay =
-                delay.as_ref().filter(|delay| is_overdue && !delay.has_begun.swap(true, Ordering::SeqCst));
+            let delay = delay.as_ref().filter(|delay| {
+                is_overdue
+                    && !delay.spares_one.swap(false, Ordering::SeqCst)
+                    && !delay.has_begun.swap(true, Ordering::SeqCst)
+            });
             while delay.is_some_and(|delay| !delay.has_ended.load(Ordering::SeqCst)) {
                 thread::sleep(Duration::from_millis(20));
             }

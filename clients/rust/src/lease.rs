@@ -75,8 +75,9 @@ pub(super) fn extension_timeout(ttl: Duration) -> Duration {
 }
 
 /// The same before the work begins. A slow answer is then better than none: no work would start on a slow network.
+/// But the work needs the other half of the lease, and so does a call to the next daemon.
 pub(super) fn confirmation_timeout(ttl: Duration) -> Duration {
-    ttl.min(CALL_TIMEOUT / 2)
+    extension_timeout(ttl.saturating_mul(2))
 }
 
 /// The pause after an extension that failed.

@@ -109,7 +109,7 @@ async fn late_item_does_not_start_after_its_ack() {
         runs.fetch_add(1, Ordering::SeqCst);
         async { Settlement::Ack }
     };
-    let short = WorkOptions { lease_ttl: Some(Duration::from_secs(2)), ..only(1) };
+    let short = WorkOptions { lease_ttl: Some(Duration::from_secs(2)), drain: true, ..only(1) };
     let first = late.work_with_events("mail", short, handler, drop, std::future::pending());
     let second = other.work_with_events("mail", only(1), handler, drop, std::future::pending());
     within(async { tokio::try_join!(first, relay.delay(second)) }).await.unwrap();
@@ -122,10 +122,12 @@ fn handler_does_not_start_on_an_expired_lease() {
     let runtime = Runtime::new().unwrap();
     let (fake, address) = FakeQueue::serve(TTL, &runtime);
     let (runs, client) = (AtomicU32::new(0), runtime.block_on(async { client(address) }));
+    let stop = tokio::sync::Notify::new();
     let handler = async |_, _| {
         if runs.fetch_add(1, Ordering::SeqCst) == 0 {
             fake.not_extending.store(true, Ordering::SeqCst);
             std::thread::sleep(TTL);
+            stop.notify_one();
         }
         std::future::pending().await
     };
@@ -138,10 +140,34 @@ fn handler_does_not_start_on_an_expired_lease() {
             ["a", "b"].into_iter().for_each(|id| fake.put(id, "x"));
         });
         let options = WorkOptions { max_in_flight: 2, ..only(2) };
-        let work = client.work_with_events("mail", options, handler, resume, std::future::pending());
+        let work = client.work_with_events("mail", options, handler, resume, stop.notified());
         runtime.block_on(async { within(work).await }).unwrap();
     });
     assert_eq!(runs.load(Ordering::SeqCst), 1);
+}
+
+/// An answer after four fifths of the lease starts no handler either.
+#[test]
+fn item_that_has_not_started_does_not_count() {
+    let runtime = Runtime::new().unwrap();
+    let (fake, address) = FakeQueue::serve(TTL, &runtime);
+    *fake.extension_delay.lock().unwrap() = TTL * 4 / 5;
+    let shared = fake.clone();
+    let worker = runtime.spawn(async move {
+        let handler = |_, _| async { Settlement::Ack };
+        let speed_up = |event| {
+            if matches!(event, WorkEvent::NotStarted { .. }) {
+                *shared.extension_delay.lock().unwrap() = Duration::ZERO;
+            }
+        };
+        client(address).work_with_events("mail", only(1), handler, speed_up, std::future::pending()).await
+    });
+    fake.until("a stream", |fake| fake.streams.load(Ordering::SeqCst) > 0);
+    std::thread::sleep(TTL / 2);
+    fake.put("a", "x");
+    runtime.block_on(async { within(worker).await }).unwrap().unwrap();
+    assert!(fake.extension_delay.lock().unwrap().is_zero(), "it has started at the end of its lease");
+    assert!(fake.is_done("a"));
 }
 
 #[test]
@@ -153,13 +179,13 @@ fn only_the_first_item_after_a_silence_is_extended_first() {
         client(address).work_with_events("mail", only(20), handler, drop, std::future::pending()).await
     });
     fake.until("a stream", |fake| fake.streams.load(Ordering::SeqCst) > 0);
-    fake.extends_slowly.store(true, Ordering::SeqCst);
+    *fake.extension_delay.lock().unwrap() = TTL * 3 / 10;
     std::thread::sleep(TTL);
     (0..20).for_each(|id| fake.put(&id.to_string(), "x"));
     runtime.block_on(async { within(worker).await }).unwrap().unwrap();
     assert!((0..20).all(|id| fake.is_done(&id.to_string())));
-    // A stall of this process is a silence, too.
-    assert!((1..10).contains(&fake.extensions.load(Ordering::SeqCst)));
+    // The first extension leaves less than half of the lease. A stall of this process is a silence, too.
+    assert!((2..15).contains(&fake.extensions.load(Ordering::SeqCst)));
 }
 
 #[tokio::test]

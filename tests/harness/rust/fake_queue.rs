@@ -48,8 +48,8 @@ pub struct FakeQueue {
     pub refusing: AtomicBool,
     /// Extensions fail.
     pub not_extending: AtomicBool,
-    /// Extensions take a third of a lease.
-    pub extends_slowly: AtomicBool,
+    /// How long extensions take.
+    pub extension_delay: Mutex<Duration>,
     /// Acks on the stream fail.
     pub not_settling: AtomicBool,
     /// Messages on a stream after the first one are processed late.
@@ -71,7 +71,7 @@ impl FakeQueue {
             ttl,
             refusing: AtomicBool::default(),
             not_extending: AtomicBool::default(),
-            extends_slowly: AtomicBool::default(),
+            extension_delay: Mutex::default(),
             not_settling: AtomicBool::default(),
             hears_late: AtomicBool::default(),
             streams: AtomicU64::default(),
@@ -377,12 +377,13 @@ impl QueueService for Shared {
         if self.0.not_extending.load(Ordering::SeqCst) {
             return Err(Status::unavailable("told not to extend"));
         }
-        if self.0.extends_slowly.load(Ordering::SeqCst) {
-            majorityd::runtime::system::runtime().sleep(self.0.ttl / 3).await;
+        let delay = *self.0.extension_delay.lock().unwrap();
+        if !delay.is_zero() {
+            majorityd::runtime::system::runtime().sleep(delay).await;
         }
         self.0.extensions.fetch_add(1, Ordering::SeqCst);
         let extend = |lease: v1::ItemLease| {
-            let (ttl, remaining) = (self.0.ttl.try_into().ok(), self.0.ttl.try_into().ok());
+            let (ttl, remaining) = (self.0.ttl.try_into().ok(), (self.0.ttl - delay).try_into().ok());
             let outcome = match self.0.is_held(&lease) {
                 true => Extended::Extended(v1::queue_service_extend_response::Extended { ttl, remaining }),
                 false => Extended::Ended(v1::LeaseOutcome::LeaseLost.into()),

@@ -13,7 +13,7 @@ pub struct WorkOptions {
     pub max_in_flight: u16,
     /// The length of the leases. By default, the queue's setting.
     pub lease_ttl: Option<Duration>,
-    /// Stop after this many items.
+    /// Stop after this many items. One that is [not started](WorkEvent::NotStarted) does not count.
     pub max_items: Option<u64>,
     /// Stop when the worker has no item, and no more can come. It does not wait for delayed items, for
     /// those that are blocked behind them, or for items that other workers have. This needs the right

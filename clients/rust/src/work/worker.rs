@@ -151,6 +151,7 @@ impl Client {
             handled: self.handled.clone(),
             running: FuturesUnordered::new(),
             items: 0,
+            not_started: 0,
             streams: 0,
             stop: None,
             failure: None,
@@ -210,6 +211,8 @@ struct Worker<F, W, E> {
     running: FuturesUnordered<Handler<W>>,
     /// Items taken so far.
     items: u64,
+    /// Those of them whose leases ended before their handlers could start.
+    not_started: u64,
     /// Streams opened so far.
     streams: u64,
     stop: Option<Stop>,
@@ -261,7 +264,12 @@ where
             self.settle_due(now);
             self.count_due(now);
             if self.is_over(now) {
-                if self.stop != Some(Stop::Drained) || self.empty_counts > 0 {
+                let goes_on = match self.stop {
+                    Some(Stop::Drained) => self.empty_counts == 0,
+                    Some(Stop::Enough) => self.items_left() > 0,
+                    Some(Stop::Ended) | None => false,
+                };
+                if !goes_on {
                     return self.failure.map_or(Ok(()), |status| Err(status.into()));
                 }
                 (self.stop, self.stream) = (None, ItemStream::Paused { open_at: now });
@@ -320,6 +328,11 @@ where
         self.jobs.iter().filter(|(_, job)| condition(job)).map(|(key, _)| key.clone()).collect()
     }
 
+    /// How many more items [`WorkOptions::max_items`] allows.
+    fn items_left(&self) -> u64 {
+        self.options.max_items.unwrap_or(u64::MAX).saturating_sub(self.items - self.not_started)
+    }
+
     fn max_in_flight(&self) -> usize {
         usize::from(self.options.max_in_flight.max(1))
     }
@@ -333,7 +346,10 @@ where
         for key in self.keys_where(|job| !job.may_be_valid(now)) {
             let job = &self.jobs[&key];
             match &job.stage {
-                Stage::Waiting(_) => (self.on_event)(WorkEvent::NotStarted { id: key.0.clone() }),
+                Stage::Waiting(_) => {
+                    self.not_started += 1;
+                    (self.on_event)(WorkEvent::NotStarted { id: key.0.clone() });
+                }
                 Stage::Running(_) if watches_lease || job.own_ack() == AckProgress::Running => continue,
                 Stage::Running(handle) => handle.abort(),
                 Stage::Settling(_) => continue,
@@ -541,8 +557,10 @@ where
         let Some(job) = self.jobs.get_mut(key) else { return };
         match extension {
             Extension::Extended { sent, remaining } => {
+                // After one slow write, a second extension leaves more. If all are slow, little is better than nothing.
+                let needed = if job.lease.borrow().is_confirmed { Duration::ZERO } else { job.ttl() / 2 };
                 job.lease.send_modify(|lease| lease.extend(sent, remaining));
-                job.confirm_by = None;
+                job.confirm_by.take_if(|_| job.lease.borrow().is_valid(now + needed));
                 job.extend_at = sent + extension_interval(job.ttl());
                 if std::mem::take(&mut self.is_failing) {
                     (self.on_event)(WorkEvent::ExtensionResumed);
@@ -653,8 +671,7 @@ where
     }
 
     fn open_stream(&mut self) {
-        let left = self.options.max_items.map(|max| max.saturating_sub(self.items).max(1));
-        let left = left.and_then(|left| usize::try_from(left).ok()).unwrap_or(usize::MAX);
+        let left = usize::try_from(self.items_left().max(1)).unwrap_or(usize::MAX);
         let open = Open {
             queue: self.queue.clone(),
             max_in_flight: i32::try_from(self.max_in_flight().min(left)).ok(),
@@ -709,7 +726,7 @@ where
             Some(Stop::Drained) | None => self.items += 1,
         }
         let takes_items = matches!(self.stop, Some(Stop::Drained) | None);
-        if takes_items && self.options.max_items.is_some_and(|max| self.items >= max) {
+        if takes_items && self.items_left() == 0 {
             self.stop(Stop::Enough);
         }
     }

@@ -49,9 +49,11 @@ def released(commit: str) -> Path:
             archive = subprocess.check_output(["git", "archive", commit], cwd=ROOT)
             # With the times of the commit, cargo could take a crate of another release for up to date.
             subprocess.run(["tar", "--extract", "--touch"], cwd=folder, check=True, input=archive)
-            # All versions share their dependencies with today's. Their own crates have another profile, so they
-            # don't replace today's.
+            # All versions share their dependencies with today's.
             environment = os.environ | {"CARGO_BUILD_BUILD_DIR": str(ROOT / "target"), "CARGO_INCREMENTAL": "0"}
+            # A wrapper gives their own crates other file names. Otherwise a release with today's version number would
+            # replace today's crates, and later tests would run the old code.
+            environment["RUSTC_WORKSPACE_WRAPPER"] = "env"
             words = ["cargo", "build", "--locked", "--bin", "majorityd", "--target-dir", "target"]
             words += ["--config=profile.dev.debug=false", '--config=profile.dev.package."*".debug=false']
             subprocess.run(words, cwd=folder, env=environment, check=True)

@@ -19,7 +19,8 @@ from harness.script import PATIENCE, Failure, Result, expect, until
 
 
 def temporary_folder(stack: ExitStack) -> Path:
-    return Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="majorityd-")))
+    # A killed Redis can leave a child that still rewrites its files.
+    return Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="majorityd-", ignore_cleanup_errors=True)))
 
 
 # A script that starts thousands of processes has long ended the first ones.

@@ -211,13 +211,15 @@ def versions() -> str:
         "etcd": [PROGRAMS["etcd"][0], "--version"],
         "PostgreSQL": [PROGRAMS["postgres"][0], "--version"],
         "NATS": ["nats-server", "--version"],
-        "RabbitMQ": [str(Path(PROGRAMS["rabbitmq-3"][0]).with_name("rabbitmqctl")), "version"],
     }
     found = []
     for name, words in commands.items():
         with suppress(OSError):
             if version := re.search(r"\d+(\.\d+)+", subprocess.run(words, capture_output=True, text=True).stdout):
                 found.append(f"{name} {version[0]}")
+    # `rabbitmqctl version` would leave a port mapper running that listens on all addresses.
+    if version := re.search(r"rabbitmq_server-(\d+(\.\d+)+)", os.path.realpath(PROGRAMS["rabbitmq-3"][0])):
+        found.append(f"RabbitMQ {version[1]}")
     return ", ".join(found)
 
 

@@ -33,7 +33,7 @@ configMapGenerator:
 images:
   - name: majorityd
     newName: majorityd
-    newTag: 1.0.0-rc.1
+    newTag: 1.0.0
   - name: redis
     newName: redis
     newTag: 7-bookworm

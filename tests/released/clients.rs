@@ -4,23 +4,18 @@ use harness::whole::Daemon;
 
 #[path = "1fd34dd/client.rs"]
 mod program_1fd34dd;
-#[path = "33c727b5/client.rs"]
-mod program_33c727b5;
 #[path = "45d6bacc/client.rs"]
 mod program_45d6bacc;
 #[path = "6917baf/client.rs"]
 mod program_6917baf;
 #[path = "d32b218/client.rs"]
 mod program_d32b218;
+#[path = "e1d29575/client.rs"]
+mod program_e1d29575;
 
 #[tokio::test]
 async fn program_of_1fd34dd_runs() {
     program_1fd34dd::run(&Daemon::start().await.url()).await;
-}
-
-#[tokio::test]
-async fn program_of_33c727b5_runs() {
-    program_33c727b5::run(&Daemon::start().await.url()).await;
 }
 
 #[tokio::test]
@@ -36,4 +31,9 @@ async fn program_of_6917baf_runs() {
 #[tokio::test]
 async fn program_of_d32b218_runs() {
     program_d32b218::run(&Daemon::start().await.url()).await;
+}
+
+#[tokio::test]
+async fn program_of_e1d29575_runs() {
+    program_e1d29575::run(&Daemon::start().await.url()).await;
 }

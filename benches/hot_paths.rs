@@ -23,6 +23,7 @@ use majorityd::node::operation::{Accept, Answer, Operation, Record, RegisterKey}
 use majorityd::node::wire::{self, BatchReply};
 use majorityd::runtime::Moment;
 use majorityd::types::ids::{Attributes, LeaseId, NodeIndex, Owner, ProposerId};
+use majorityd::types::level::Level;
 use majorityd::types::quorum::ClusterSize;
 use majorityd::types::token::{Ballot, Token};
 
@@ -89,7 +90,13 @@ struct Done {
 fn round(change: LockChange, warm: Option<Box<WarmPromise<<LockKind as Kind>::Value>>>, number: u64) -> Done {
     let (tokens, jitter) = (|above: Token| Token::new(above.get().max(number) + 1).unwrap(), |most| most);
     let space = || FreeMemory::Everywhere;
-    let context = Context { now: Moment::ZERO, tokens: &tokens, jitter: &jitter, free_memory: &space };
+    let context = Context {
+        now: Moment::ZERO,
+        tokens: &tokens,
+        jitter: &jitter,
+        free_memory: &space,
+        level: &|| Level::LATEST,
+    };
     let entries = vec![RoundChange { change, cancellation: Arc::default() }];
     let size = ClusterSize::new(3).unwrap();
     let mut proposer = Proposer::<LockKind>::new(key(), size, DAEMON, entries, warm);

@@ -62,7 +62,10 @@ async fn mail(client: &Client) -> Result<(), ClientError> {
         content: Some(v1::new_item::Content::Text(to.to_owned())),
         ..Default::default()
     });
-    client.queues().put(v1::PutRequest { queue: "mail".to_owned(), items: items.into() }).await?;
+    // Each item has its own result.
+    for result in client.put("mail", items.into()).await? {
+        result?;
+    }
     let (sent, mut seen) = tokio::sync::mpsc::unbounded_channel();
     let send = |item: v1::ReservedItem| {
         let sent = sent.clone();

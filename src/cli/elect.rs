@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use clap::Args;
 use majorityd_command::connect::ClientFlags;
+use majorityd_command::exit_code::EXIT_LOST;
 use majorityd_command::message::say;
 
 use super::leased_command::{End, status_code};
@@ -23,6 +24,7 @@ Exit codes:
   the exit code of COMMAND, or 128+n if signal n ended it
   64  invalid command line or argument
   69  no daemon answers, or no quorum of nodes
+  76  the lock was lost while COMMAND was stopping
   126 COMMAND can't be run
   127 COMMAND was not found")]
 pub struct ElectArgs {
@@ -62,6 +64,7 @@ impl ElectArgs {
             lock.finish().await;
             match ended? {
                 End::Exited(status) => return Ok(status_code(status)),
+                End::LeaseLost if guard.signals.has_stopped() => return Ok(EXIT_LOST),
                 End::LeaseLost => say("this host is no longer the leader, and waits to be elected again"),
             }
         }

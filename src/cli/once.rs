@@ -12,17 +12,16 @@ use majorityd_command::connect::ClientFlags;
 use majorityd_command::exit_code::{EXIT_LOST, EXIT_OK};
 use majorityd_command::failure::Failed;
 use majorityd_command::message::say;
-use tonic::Status;
 
 use super::leased_command::{End, status_code};
 use super::lock::{Guard, HoldFlags, NotHeld, finish, run_command};
-use crate::client::{CALL_TIMEOUT, Daemons, KeyStub, Lock, request_id, to_proto};
+use crate::client::{CALL_TIMEOUT, Daemons, KeyStub, Lock, to_proto};
 use crate::config::duration::misreading;
 use crate::proto::v1;
 use crate::runtime::system;
 
 /// The names of the lock and the key start with this.
-const PREFIX: &str = "once/";
+const PREFIX: &str = crate::types::limits::ONCE_PREFIX;
 /// With a longer period, the key would have to live longer than daemons allow by default: see
 /// [`KEY_TTL_PERIODS`].
 const EVERY_MAX: Duration = Duration::from_secs(180 * 86_400);
@@ -48,6 +47,7 @@ Exit codes:
   the exit code of COMMAND, or 128+n if signal n ended it
   64  invalid command line or argument
   69  no daemon answers, or no quorum of nodes
+  75  the servers are too full for the lock or the key
   76  the lock was lost while COMMAND ran, so COMMAND was ended
   126 COMMAND can't be run
   127 COMMAND was not found")]
@@ -177,13 +177,13 @@ impl OnceArgs {
                 let run = LastRun { called_at: now, is_single: true };
                 let fence = v1::Fence { lock: self.name(), token: lock.fencing_token() };
                 let message = v1::SetRequest { fence: Some(fence), ..self.write(&run) };
-                let written = set(daemons, message).await;
+                let written = daemons.write(message).await;
                 written.map_or_else(
                     |status| {
                         say("the command succeeded, but that could not be recorded: it may run again in this period");
                         Failed::Call(status).print(daemons)
                     },
-                    |()| EXIT_OK,
+                    |_| EXIT_OK,
                 )
             }
             Ok(End::Exited(status)) => {
@@ -214,7 +214,7 @@ impl OnceArgs {
             let precondition = Some(v1::set_request::Precondition::Version(version));
             let often = LastRun { is_single: false, ..last };
             // If this fails, the next call writes it.
-            let _ = set(daemons, v1::SetRequest { precondition, ..self.write(&often) }).await;
+            let _ = daemons.write(v1::SetRequest { precondition, ..self.write(&often) }).await;
         }
         Ok(turn != Turn::Run)
     }
@@ -224,16 +224,9 @@ impl OnceArgs {
             key: self.name(),
             content: Some(v1::set_request::Content::Text(run.text())),
             ttl: Some(to_proto(self.every * KEY_TTL_PERIODS)),
-            // So that a repeated write is recognized.
-            request_id: Some(request_id(&*system::runtime().entropy)),
             ..v1::SetRequest::default()
         }
     }
-}
-
-async fn set(daemons: &mut Daemons, message: v1::SetRequest) -> Result<(), Status> {
-    let call = |mut client: KeyStub, message| async move { client.set(message).await };
-    daemons.ask_or_repeat(Daemons::keys, message, CALL_TIMEOUT, call).await.map(drop)
 }
 
 #[cfg(test)]

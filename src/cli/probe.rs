@@ -14,6 +14,7 @@ use tonic_health::pb::health_client::HealthClient;
 
 use crate::client::Daemons;
 use crate::grpc::{LIVENESS, READINESS};
+use crate::proto::v1::lock_service_server;
 use crate::runtime::system;
 
 /// The command line of `majorityd probe`.
@@ -24,7 +25,7 @@ Examples:
   majorityd probe --ready
 
 Exit codes:
-  0   the daemon answers; with --ready, it is ready
+  0   the daemon answers; with --ready or --quorum, it is ready
   1   it does not answer, or is not ready
   64  invalid command line")]
 pub struct ProbeArgs {
@@ -34,6 +35,10 @@ pub struct ProbeArgs {
     /// Also fail if the daemon is stopping, or if another daemon could serve clients better
     #[arg(long)]
     ready: bool,
+
+    /// Also fail if the daemon is stopping, or reaches no majority of the nodes
+    #[arg(long, conflicts_with = "ready")]
+    quorum: bool,
 
     /// Time for the answer
     #[arg(long, value_name = "DURATION", value_parser = humantime::parse_duration, default_value = "3s")]
@@ -74,7 +79,12 @@ impl ProbeArgs {
     }
 
     async fn ask(&self, daemons: &Daemons) -> Result<ServingStatus, Status> {
-        let service = if self.ready { READINESS } else { LIVENESS }.to_owned();
+        let service = match (self.ready, self.quorum) {
+            (true, _) => READINESS,
+            (false, true) => lock_service_server::SERVICE_NAME,
+            (false, false) => LIVENESS,
+        }
+        .to_owned();
         let answer = HealthClient::new(daemons.connection()).check(HealthCheckRequest { service }).await?;
         Ok(answer.into_inner().status())
     }

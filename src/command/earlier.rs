@@ -17,7 +17,9 @@ const RENAMED: [(&str, &str); 4] = [
     ("start_time", "started"),
 ];
 /// Fields that are missing if they have no value, as are the settings of a queue. Others are null or empty.
-const OPTIONAL: [&str; 10] = [
+const OPTIONAL: [&str; 12] = [
+    "forgotten",
+    "estimated_bytes",
     "remaining",
     "previous",
     "expires_in",

@@ -53,10 +53,12 @@ pub fn reason_name(status: &Status) -> Option<String> {
 /// An error for the user: what happened, the reason or gRPC code, the daemon, and what to do next.
 pub fn explain(status: &Status, address: &str) -> String {
     let message = describe(status, address);
-    match advice(status, &message) {
-        Some(advice) => format!("{message}\n  {advice}"),
-        None => message,
-    }
+    // After an unknown outcome, the last attempt may show what to correct. Its advice to retry would be wrong.
+    let last = std::error::Error::source(status).and_then(|cause| cause.downcast_ref::<Status>());
+    let of_last = last.filter(|last| !advises_retry(last)).and_then(|last| advice(last, &message));
+    let lines =
+        [Some(message.as_str()), advice(status, &message), of_last.filter(|text| *text != SLOW_ADVICE)];
+    lines.into_iter().flatten().collect::<Vec<_>>().join("\n  ")
 }
 
 /// The same without advice, for an error after which the command goes on.
@@ -84,7 +86,7 @@ fn with_causes(status: &Status) -> String {
     let mut source = std::error::Error::source(status);
     while let Some(cause) = source {
         let cause_text = cause.to_string();
-        if !text.contains(&cause_text) && cause_text != "transport error" {
+        if !text.contains(&cause_text) && cause_text != "transport error" && !cause.is::<Status>() {
             text = format!("{text}: {cause_text}");
         }
         source = cause.source();
@@ -93,7 +95,7 @@ fn with_causes(status: &Status) -> String {
 }
 
 /// Parts of the transport's messages, and what to do.
-const TRANSPORT_ADVICE: [(&str, &str); 6] = [
+const TRANSPORT_ADVICE: [(&str, &str); 9] = [
     (
         "Permission denied (os error",
         "This user may not connect there. For a Unix socket, check the permissions of its folder, and the daemon's setting grpc.unix_socket_access.",
@@ -104,8 +106,14 @@ const TRANSPORT_ADVICE: [(&str, &str); 6] = [
     ),
     ("UnknownIssuer", "Set --tls-ca to the CA that signed the daemon's certificate."),
     (
+        "CaUsedAsEndEntity",
+        "The daemon shows the certificate of a CA. Give it one that a CA has signed, or add `-addext basicConstraints=CA:FALSE` to `openssl req -x509`.",
+    ),
+    ("not valid for name", "Use a host name that the daemon's certificate contains."),
+    ("certificate expired", "Renew the daemon's certificate, or correct this machine's clock."),
+    (
         "invalid peer certificate",
-        "Use a host name that the daemon's certificate contains. If the certificate has expired, renew it.",
+        "Check --tls-ca and this machine's clock. On the daemon's machine, `majorityd check` examines its certificate.",
     ),
     ("CertificateRequired", "Set --tls-cert and --tls-key to a client certificate."),
     (
@@ -117,6 +125,10 @@ const TRANSPORT_ADVICE: [(&str, &str); 6] = [
 const SLOW_ADVICE: &str = "The daemon or the network is slow. Retry later.";
 
 fn advice(status: &Status, message: &str) -> Option<&'static str> {
+    // The general advice depends on the gRPC code, which commands don't print.
+    if status.code() == Code::Unknown && reason(status) == Some(Reason::OutcomeUnknown) {
+        return Some("Read the current state first: running the command again could apply the change twice.");
+    }
     if reason_name(status).is_some() {
         return reason(status).map(Reason::advice);
     }
@@ -180,6 +192,13 @@ mod tests {
         assert!(text.contains("not the gRPC port"), "{text}");
         let text = explain(&Status::from_error(Box::new(TimeoutExpired(()))), "http://a:1");
         assert!(text.ends_with(SLOW_ADVICE), "{text}");
+    }
+
+    #[test]
+    fn unsafe_retry_is_not_advised() {
+        let details = ErrorDetails::with_error_info("OUTCOME_UNKNOWN", "majorityd", HashMap::new());
+        let text = explain(&Status::with_error_details(Code::Unknown, "", details), "http://a:1");
+        assert!(text.contains("Read the current state") && !text.contains("safe"), "{text}");
     }
 
     #[test]

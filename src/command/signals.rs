@@ -1,7 +1,9 @@
 //! Signals that this process catches, and signals to process groups.
 
 use std::io;
+use std::time::Duration;
 
+use majorityd_runtime::{Moment, system};
 use rustix::process::{Pid, Signal};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::mpsc;
@@ -25,12 +27,15 @@ const MESSAGES: [Signal; 9] = [
     Signal::XFSZ,
 ];
 /// They would suspend this process, which then could not extend its leases.
-const STOPS: [Signal; 3] = [Signal::TSTP, Signal::TTIN, Signal::TTOU];
+const SUSPENSIONS: [Signal; 3] = [Signal::TSTP, Signal::TTIN, Signal::TTOU];
+/// A signal that is repeated within this time is the same request.
+const REPEATED_WITHIN: Duration = Duration::from_secs(1);
 
 /// The signals that end or suspend other programs. They are caught from the moment of
 /// [`Signals::listen`].
 pub struct Signals {
     received: mpsc::Receiver<Signal>,
+    has_stopped: bool,
 }
 
 impl Signals {
@@ -40,8 +45,8 @@ impl Signals {
     /// The operating system refuses it.
     pub fn listen() -> io::Result<Self> {
         let (sender, received) = mpsc::channel(16);
-        let spawner = majorityd_runtime::system::runtime().spawner;
-        let all = [&REQUESTS[..], &MESSAGES, os::MORE_SIGNALS, &STOPS].concat();
+        let spawner = system::runtime().spawner;
+        let all = [&REQUESTS[..], &MESSAGES, os::MORE_SIGNALS, &SUSPENSIONS].concat();
         let ignored = os::ignored_signals(&Vec::from_iter(all.iter().map(|name| name.as_raw())));
         for name in all.into_iter().filter(|name| !ignored.contains(&name.as_raw())) {
             let mut caught = signal(SignalKind::from_raw(name.as_raw()))?;
@@ -50,13 +55,13 @@ impl Signals {
                 while caught.recv().await.is_some() && sender.send(name).await.is_ok() {}
             }));
         }
-        Ok(Self { received })
+        Ok(Self { received, has_stopped: false })
     }
 
     /// Waits for the next signal that ends other programs.
     pub async fn next(&mut self) -> Signal {
         loop {
-            match self.next_or_stop().await {
+            match self.next_or_suspension().await {
                 Signal::TSTP => say("not suspended: the lease could not be extended"),
                 Signal::TTIN | Signal::TTOU => {}
                 signal => return signal,
@@ -65,10 +70,24 @@ impl Signals {
     }
 
     /// Waits for the next signal, which can also be one that suspends other programs.
-    pub async fn next_or_stop(&mut self) -> Signal {
-        match self.received.recv().await {
-            Some(signal) => signal,
-            None => std::future::pending().await,
+    pub async fn next_or_suspension(&mut self) -> Signal {
+        let Some(signal) = self.received.recv().await else { return std::future::pending().await };
+        self.has_stopped |= is_stop(signal);
+        signal
+    }
+
+    /// Whether any signal so far [was a stop](is_stop).
+    pub fn has_stopped(&self) -> bool {
+        self.has_stopped
+    }
+
+    /// Cleans up after the signal `first`, unless a second request to end comes.
+    pub async fn unless_urged(&mut self, first: Signal, clean_up: impl Future<Output = ()>) {
+        let (mut requests, clock, mut clean_up) =
+            (Requests::default(), system::clock(), std::pin::pin!(clean_up));
+        requests.count(first, clock.now());
+        while self.unless(&mut clean_up).await.is_err_and(|next| requests.count(next, clock.now()).is_none())
+        {
         }
     }
 
@@ -90,6 +109,11 @@ pub fn is_request_to_end(signal: Signal) -> bool {
     REQUESTS.contains(&signal)
 }
 
+/// The same without SIGHUP, which asks many services only to reload their settings.
+pub fn is_stop(signal: Signal) -> bool {
+    is_request_to_end(signal) && signal != Signal::HUP
+}
+
 /// The exit code of a process that was ended by this signal, as in a shell.
 pub fn signal_code(signal: Signal) -> u8 {
     128 + u8::try_from(signal.as_raw()).unwrap_or(0)
@@ -99,4 +123,42 @@ pub fn signal_code(signal: Signal) -> u8 {
 /// their user. Nothing can be done about either.
 pub fn send_signal(group: Pid, signal: Signal) {
     let _ = rustix::process::kill_process_group(group, signal);
+}
+
+/// Counts requests to end.
+#[derive(Default)]
+pub struct Requests {
+    count: u32,
+    last: Option<(Signal, Moment)>,
+}
+
+impl Requests {
+    /// The number of requests so far. `None` if this signal is not a new one: `timeout` signals the
+    /// process and then its group, and a shell and its terminal do the same when they are closed.
+    pub fn count(&mut self, signal: Signal, now: Moment) -> Option<u32> {
+        let is_repeated =
+            self.last.is_some_and(|(last, at)| last == signal && now.since(at) < REPEATED_WITHIN);
+        if !is_request_to_end(signal) || is_repeated {
+            return None;
+        }
+        self.last = Some((signal, now));
+        self.count += 1;
+        Some(self.count)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn repeated_signal_is_one_request() {
+        let at = |ms| Moment::from_start(Duration::from_millis(ms));
+        let mut requests = Requests::default();
+        assert_eq!(requests.count(Signal::TERM, at(0)), Some(1));
+        assert_eq!(requests.count(Signal::TERM, at(900)), None);
+        assert_eq!(requests.count(Signal::USR1, at(900)), None);
+        assert_eq!(requests.count(Signal::INT, at(901)), Some(2));
+        assert_eq!(requests.count(Signal::INT, at(2_000)), Some(3));
+    }
 }

@@ -69,8 +69,13 @@ impl WatchedCommand {
     /// Announces a command. If this process is killed before it can say which process group the command
     /// has, the watchdog finds it by a variable in its environment.
     pub fn announce(kill_at: Moment) -> Self {
+        Self::running(0, kill_at)
+    }
+
+    /// Watches a process group. If it is watched several times, the earliest moment counts.
+    pub fn running(group: i32, kill_at: Moment) -> Self {
         let watched = Self { mark: system::runtime().entropy.next_u64() };
-        watched.set(0, kill_at);
+        watched.set(group, kill_at);
         watched
     }
 

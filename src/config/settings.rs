@@ -236,9 +236,12 @@ sections! {
         /// permission for it. The log has every action. `majorityd dev` on loopback needs neither, unless this is false.
         actions: bool = false;
         /// Most queues with metrics of their own.
-        /// They are the first ones by name. Each scrape reads their sizes from the nodes. 0 turns these
+        /// By default, they are the first ones by name. Each scrape reads their sizes from the nodes. 0 turns these
         /// metrics off.
         queue_metrics_max: usize = 100, &*format!("0 to {}", limits::PAGE_SIZE_MAX);
+        /// Of too many queues, the largest and those with dead items get metrics.
+        /// Each scrape then compares all queues, and a queue's series can come and go.
+        queue_metrics_by_size: bool = false;
     }
 
     /// Lengths of leases, and limits for waiters.
@@ -310,7 +313,7 @@ sections! {
     QuorumConfig {
         /// How long a call without a quorum is retried.
         /// Then it fails with NO_QUORUM. So the restart of a server or a short network failure delays calls
-        /// instead of failing them.
+        /// instead of failing them. A change that was sent and then lost to other daemons gets twice this time.
         #[serde(with = "duration_text")]
         patience: Duration = secs(3), "up to `grpc.default_timeout`";
     }
@@ -338,7 +341,7 @@ sections! {
         /// garbage collection has missed.
         #[serde(with = "duration_text")]
         compare_interval: Duration = limits::COMPARE_INTERVAL, HEALING;
-        /// Records a second that such a scan reads.
+        /// Records a second that such a scan reads; a large one counts once more for each KiB.
         compare_rate: usize = limits::COMPARE_RATE, COUNT;
         // Twice the default of `locks.ttl_max`. The grace periods in `deploy/helm` repeat it.
         /// Longest [stay after SIGTERM](../guides/kubernetes.md#jobs) to measure an overdue lease.

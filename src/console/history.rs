@@ -31,7 +31,9 @@ struct CallSample {
     at: Moment,
     /// Upper bounds of the buckets, in seconds.
     bounds: Vec<f64>,
-    /// Finished calls by duration; without streams.
+    /// Finished calls, without streams.
+    count: u64,
+    /// The same by duration, without methods that may wait: an idle worker is no slow call.
     buckets: Vec<u64>,
     /// Failed calls and streams by reason, in the order of `ReasonMeter::all`.
     reasons: Vec<u64>,
@@ -71,15 +73,19 @@ pub(super) struct History {
 impl History {
     /// Adds a sample of the call counters.
     pub fn note_calls(&self, calls: &CallMeter, now: Moment) {
-        let (mut bounds, mut buckets) = (Vec::new(), Vec::new());
+        let (mut bounds, mut buckets, mut count) = (Vec::new(), Vec::new(), 0);
         for method in calls.all().filter(|method| !method.streams) {
             let shown = method.times.snapshot();
+            count += shown.buckets.iter().map(|(_, count)| count).sum::<u64>();
+            if method.waits {
+                continue;
+            }
             bounds = shown.buckets.iter().map(|(bound, _)| *bound).collect();
             buckets.resize(bounds.len(), 0);
             buckets.iter_mut().zip(&shown.buckets).for_each(|(sum, (_, count))| *sum += count);
         }
         let reasons = calls.reasons.all().map(|(_, count)| count).collect();
-        push(&mut self.calls.lock(), CallSample { at: now, bounds, buckets, reasons });
+        push(&mut self.calls.lock(), CallSample { at: now, bounds, count, buckets, reasons });
     }
 
     /// Calls in each interval.
@@ -154,7 +160,7 @@ fn figures(first: &CallSample, last: &CallSample) -> CallFigures {
     let seconds = last.at.since(first.at).as_secs_f64();
     CallFigures {
         at: last.at,
-        per_second: counts.iter().sum::<u64>() as f64 / seconds.max(0.001),
+        per_second: (last.count - first.count) as f64 / seconds.max(0.001),
         median: quantile(&counts, &last.bounds, 0.5),
         p99: quantile(&counts, &last.bounds, 0.99),
     }
@@ -234,6 +240,21 @@ mod tests {
     }
 
     #[test]
+    fn waiting_calls_count_but_have_no_time() {
+        let meter =
+            CallMeter::of([("/a.B/Reserve", false), ("/a.B/Ack", false)], []).with_waiting(["/a.B/Reserve"]);
+        let history = History::default();
+        history.note_calls(&meter, at(0));
+        for (method, ms) in [(meter.at("/a.B/Reserve"), 10_000), (meter.at("/a.B/Ack"), 1)] {
+            method.began();
+            method.ended(Some(0), Duration::from_millis(ms));
+        }
+        history.note_calls(&meter, at(1));
+        let recent = history.recent_calls().unwrap();
+        assert!(recent.per_second == 2.0 && recent.p99.unwrap() < 0.01, "{recent:?}");
+    }
+
+    #[test]
     fn queue_is_sampled_once_per_interval() {
         let history = History::default();
         let view = |ready| QueueView {
@@ -242,6 +263,7 @@ mod tests {
             counts: QueueCounts { ready, ..QueueCounts::default() },
             oldest_ready_age: None,
             oldest_blocked_age: None,
+            bytes: 0,
             done_rate: None,
         };
         for (seconds, ready) in [(0, 1), (2, 2), (15, 3), (30, 4)] {

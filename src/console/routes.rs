@@ -22,7 +22,6 @@ use super::{Console, STOPPING};
 use crate::queue::{ItemListRequest, ItemPage, ItemState, MemberPosition, QueueError};
 use crate::security::access::{AccessScope, Need, Right, Service};
 use crate::types::ids::{ItemId, LockName, QueueName};
-use crate::types::limits;
 
 /// Limit for the form of an action, in bytes. The longest has two names of 512 bytes.
 const FORM_BYTES_MAX: usize = 16 << 10;
@@ -93,7 +92,7 @@ async fn metrics(State(console): State<Arc<Console>>, request: Request) -> Respo
     let with_queues = may_read && refuse_other_sites(&console, &request).is_ok();
     let format = wanted_format(request.headers());
     if with_queues {
-        console.samples.refresh(console.samples.published).await;
+        console.samples.refresh(&console.samples.metrics).await;
     }
     respond(StatusCode::OK, format.content_type(), console.metrics.render(format, with_queues))
 }
@@ -180,14 +179,17 @@ async fn show_overview(State(console): State<Arc<Console>>, headers: HeaderMap) 
     let denial = viewer.may(READ_QUEUES, AccessScope::Prefix("")).err();
     let (inventory, sizes) = futures::join!(console.inventory(0), async {
         match &denial {
-            None => Some(console.samples.refresh(limits::PAGE_SIZE_MAX).await),
+            None => Some(console.samples.refresh(&console.samples.overview).await),
             Some(_) => None,
         }
     });
-    let queues = match (denial, sizes.as_ref().map(|sizes| (&sizes.queues, sizes.has_more))) {
+    let queues = match (denial, sizes.as_ref().map(|sizes| (&sizes.queues, sizes.has_more, sizes.cut_after)))
+    {
         (Some(denial), _) => overview::CheckedQueues::Denied(denial),
-        (None, Some((Some(queues), has_more))) => overview::CheckedQueues::Read { queues, has_more },
-        (None, Some((None, _)) | None) => overview::CheckedQueues::Unread,
+        (None, Some((Some(queues), has_more, cut_after))) => {
+            overview::CheckedQueues::Read { queues, has_more, cut_after }
+        }
+        (None, Some((None, ..)) | None) => overview::CheckedQueues::Unread,
     };
     let history = &console.samples.history;
     let shown = overview::Overview {
@@ -321,6 +323,11 @@ async fn one_queue(
         "" => list_items(console, name, state, asked).await?,
         id => find_item(console, name, id).await?,
     };
+    let blockers = items.items.iter().map(|item| async {
+        let group = item.content.group.as_ref().filter(|_| item.state == ItemState::Blocked)?;
+        console.queues.blocker(name, group, console.deadline()).await.ok()?.filter(|id| *id != item.id)
+    });
+    let blockers = futures::future::join_all(blockers).await;
     let history = &console.samples.history;
     history.note_queue(&view, frame.now);
     let offers = |action: Action| console.access.offers(viewer, action.need(), name.as_str());
@@ -329,6 +336,7 @@ async fn one_queue(
         history: &history.queue(name),
         state: items.items.first().map_or(state, |item| item.state),
         items: &items,
+        blockers: &blockers,
         rights: queue::QueueRights {
             pause: offers(Action::Pause),
             force: offers(Action::Redrive),

@@ -6,24 +6,33 @@ use std::time::Duration;
 use parking_lot::Mutex;
 
 use super::history::History;
-use crate::queue::{QueueView, Queues};
+use crate::queue::{QueueError, QueueView, Queues};
 use crate::runtime::{Clock, Moment};
+use crate::types::limits;
 
 /// Readers that come this soon after another one get the same numbers.
 const FRESH: Duration = Duration::from_secs(5);
 /// How long a scrape or page waits for the nodes. Prometheus gives up after ten seconds.
 const PATIENCE: Duration = Duration::from_secs(3);
 
-/// The sizes of the first queues, by name.
+/// The sizes of the queues that the metrics and the overview show.
 pub struct QueueSamples {
     queues: Queues,
     clock: Arc<dyn Clock>,
-    /// The most queues with metrics of their own.
-    pub(super) published: usize,
     pub(super) history: Arc<History>,
-    latest: Mutex<Sizes>,
-    /// Held while the queues are being read, so that simultaneous readers read them once.
-    reading: tokio::sync::Mutex<()>,
+    pub(super) metrics: Selection,
+    pub(super) overview: Selection,
+}
+
+/// Some of the queues.
+#[derive(Default)]
+pub(super) struct Selection {
+    pub most: usize,
+    /// Whether to prefer the largest queues and those with dead items to the first names.
+    is_by_size: bool,
+    pub latest: Mutex<Sizes>,
+    /// When they were read. Locked meanwhile, so that simultaneous readers read them once.
+    read: tokio::sync::Mutex<Option<Moment>>,
 }
 
 /// Queues at one moment.
@@ -33,43 +42,41 @@ pub struct Sizes {
     pub queues: Option<Arc<Vec<QueueView>>>,
     /// Whether there are more queues.
     pub has_more: bool,
-    /// When they were read, and how many at most.
-    read: Option<(Moment, usize)>,
+    /// The number of queues that were compared, if there was no time for the others.
+    pub cut_after: Option<usize>,
 }
 
 impl QueueSamples {
-    /// Metrics contain up to `published` queues.
-    pub fn new(queues: Queues, clock: Arc<dyn Clock>, published: usize) -> Self {
-        let (history, latest, reading) = (Arc::default(), Mutex::default(), tokio::sync::Mutex::default());
-        Self { queues, clock, published, history, latest, reading }
+    /// Metrics contain up to `most` queues.
+    pub fn new(queues: Queues, clock: Arc<dyn Clock>, most: usize, is_by_size: bool) -> Self {
+        let metrics = Selection { most, is_by_size, ..Selection::default() };
+        let overview = Selection { most: limits::PAGE_SIZE_MAX, is_by_size: true, ..Selection::default() };
+        Self { queues, clock, history: Arc::default(), metrics, overview }
     }
 
-    /// What [`QueueSamples::refresh`] has read last.
-    pub fn latest(&self) -> Sizes {
-        self.latest.lock().clone()
-    }
-
-    /// Reads the first `most` queues, unless that happened a moment ago. Without a quorum there are no
-    /// numbers, rather than old ones.
-    pub async fn refresh(&self, most: usize) -> Sizes {
-        let _one_reader = self.reading.lock().await;
-        let (now, latest) = (self.clock.now(), self.latest());
-        let is_fresh = latest.read.is_some_and(|(read, limit)| now.since(read) < FRESH && limit >= most);
-        if most == 0 || is_fresh {
-            return latest;
+    /// Reads the queues, unless that happened a moment ago. Without a quorum there are no numbers, rather than old ones.
+    pub(super) async fn refresh(&self, selection: &Selection) -> Sizes {
+        let mut read = selection.read.lock().await;
+        let now = self.clock.now();
+        if selection.most > 0 && read.is_none_or(|read| now.since(read) >= FRESH) {
+            let sizes = self.read(selection, now).await;
+            let sizes =
+                sizes.inspect_err(|error| tracing::debug!(%error, "could not read the sizes of queues"));
+            (*selection.latest.lock(), *read) = (sizes.unwrap_or_default(), Some(now));
         }
-        let read = Some((now, most));
-        let sizes = match self.queues.list("", most, "", now + PATIENCE).await {
-            Ok(page) => {
-                page.queues.iter().for_each(|view| self.history.note_queue(view, now));
-                Sizes { has_more: page.next.is_some(), queues: Some(Arc::new(page.queues)), read }
-            }
-            Err(error) => {
-                tracing::debug!(%error, "could not read the sizes of queues");
-                Sizes { read, ..Sizes::default() }
-            }
+        selection.latest.lock().clone()
+    }
+
+    async fn read(&self, selection: &Selection, now: Moment) -> Result<Sizes, QueueError> {
+        let (queues, has_more, cut_after) = if selection.is_by_size {
+            let found = self.queues.largest(selection.most, now + PATIENCE).await?;
+            let cut_after = (!found.is_complete).then_some(found.compared);
+            (found.queues, found.compared > selection.most || !found.is_complete, cut_after)
+        } else {
+            let page = self.queues.list("", selection.most, "", now + PATIENCE).await?;
+            (page.queues, page.next.is_some(), None)
         };
-        *self.latest.lock() = sizes.clone();
-        sizes
+        queues.iter().for_each(|view| self.history.note_queue(view, now));
+        Ok(Sizes { queues: Some(Arc::new(queues)), has_more, cut_after })
     }
 }

@@ -314,6 +314,8 @@ pub struct QueueMeter {
     pub effects_applied: Counter,
     /// Increments that had become impossible after their ack.
     pub effects_refused: Counter,
+    /// Nacks that lost their details or the end of their reason, because the nodes were full.
+    pub details_dropped: Counter,
     /// Occurrences of schedules that were on time.
     pub occurrences_put: Counter,
     /// Times that a schedule had missed one or more occurrences.

@@ -81,6 +81,8 @@ pub struct Call<'a> {
     pub budgets: &'a CallBudgets,
     /// The id with which an extension reclaims its leases. Streams and sessions have none.
     pub recovery: Option<&'a str>,
+    /// An earlier copy of this write may have been applied. Never set in streams and sessions.
+    pub is_repeat: bool,
 }
 
 impl Call<'_> {
@@ -148,6 +150,8 @@ pub struct Origin {
     pub is_grpc: bool,
     /// The header `majorityd-recovery`.
     pub recovery: Option<Box<str>>,
+    /// The request has the header `majorityd-repeat`, with any value but `false`.
+    pub is_repeat: bool,
 }
 
 impl Origin {
@@ -168,6 +172,7 @@ impl StreamCall {
             connection: &self.origin.connection,
             budgets: &self.origin.budgets,
             recovery: None,
+            is_repeat: false,
         }
     }
 

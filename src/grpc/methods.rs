@@ -65,6 +65,7 @@ pub(super) fn at(path: &str) -> Option<&'static Method> {
 pub fn calls() -> CallMeter {
     let methods = all().map(|method| (method.path, method.streams()));
     CallMeter::of(methods, Reason::ALL.iter().map(|reason| reason.as_str()))
+        .with_waiting(all().filter(|method| method.waits).map(|method| method.path))
 }
 
 macro_rules! methods {

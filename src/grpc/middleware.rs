@@ -39,7 +39,7 @@ use super::response_limits::ResponseLimits;
 use super::transport::ConnectionInfo;
 use super::unpack::unpack;
 use super::{methods, request_limits, status, web_pages};
-use crate::client::RECOVERY_HEADER;
+use crate::client::{RECOVERY_HEADER, REPEAT_HEADER};
 use crate::runtime::Clock;
 use crate::telemetry::calls::CallMeter;
 use crate::telemetry::identities::IdentityMeter;
@@ -149,6 +149,10 @@ impl Middleware {
             budgets,
             connection,
             recovery,
+            is_repeat: request
+                .headers()
+                .get(REPEAT_HEADER)
+                .is_some_and(|value| !value.as_bytes().eq_ignore_ascii_case(b"false")),
             is_grpc: matches!(protocol, Protocol::Grpc),
         })
     }

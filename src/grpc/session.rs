@@ -252,7 +252,15 @@ impl Session {
             Ok(caller) => {
                 let handled = record.span.in_scope(|| {
                     handler::run(
-                        Call { api, caller: &caller, time, connection, budgets, recovery: None },
+                        Call {
+                            api,
+                            caller: &caller,
+                            time,
+                            connection,
+                            budgets,
+                            recovery: None,
+                            is_repeat: false,
+                        },
                         request,
                     )
                 });

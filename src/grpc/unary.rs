@@ -42,7 +42,7 @@ pub(super) fn answer<M: UnaryRequest>(call: Request<Body>, bytes_max: usize, api
     async move {
         let answered = match request.await {
             Ok((extensions, request)) => match Origin::of(&extensions) {
-                Ok(Origin { caller, time, connection, budgets, recovery, .. }) => {
+                Ok(Origin { caller, time, connection, budgets, recovery, is_repeat, .. }) => {
                     handler::run(
                         Call {
                             api: &api,
@@ -51,6 +51,7 @@ pub(super) fn answer<M: UnaryRequest>(call: Request<Body>, bytes_max: usize, api
                             connection: &connection,
                             budgets: &budgets,
                             recovery: recovery.as_deref(),
+                            is_repeat,
                         },
                         request,
                     )

@@ -142,6 +142,8 @@ mod tests {
         let called: BTreeSet<String> = calls
             .filter_map(|rest| rest.split('\'').next())
             .filter(|word| word.chars().all(|c| c.is_ascii_uppercase()))
+            // The scripts do without it if it is denied.
+            .filter(|word| *word != "EXISTS")
             .map(str::to_owned)
             .collect();
         assert!(called.len() > 5, "{called:?}");

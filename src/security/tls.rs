@@ -19,7 +19,7 @@ use x509_cert::Certificate;
 use x509_cert::der::Decode;
 use x509_cert::der::oid::db::rfc5280;
 use x509_cert::ext::pkix::name::GeneralName;
-use x509_cert::ext::pkix::{ExtendedKeyUsage, SubjectAltName};
+use x509_cert::ext::pkix::{BasicConstraints, ExtendedKeyUsage, SubjectAltName};
 
 use super::revocations::{EveryList, Revocations};
 
@@ -213,8 +213,15 @@ pub fn misfit(pem: &[u8], purpose: Purpose, now_unix_s: u64) -> Option<&'static 
             (rfc5280::ID_KP_CLIENT_AUTH, "has a certificate without the extendedKeyUsage clientAuth")
         }
     };
-    let (_, ExtendedKeyUsage(usages)) = own.get().ok()??;
-    (!usages.contains(&usage) && !usages.contains(&rfc5280::ANY_EXTENDED_KEY_USAGE)).then_some(rule)
+    if matches!(own.get(), Ok(Some((_, ExtendedKeyUsage(usages)))) if !usages.contains(&usage)) {
+        return Some(rule);
+    }
+    // OpenSSL accepts these, and therefore Redis does. rustls does not.
+    let is_ca = matches!(own.get(), Ok(Some((_, BasicConstraints { ca: true, .. }))));
+    (is_ca && matches!(purpose, Purpose::Server)).then_some(
+        "has the certificate of a CA, which our commands and the Rust client refuse from a daemon \
+         (add `-addext basicConstraints=CA:FALSE` to `openssl req -x509`)",
+    )
 }
 
 /// When the first certificate of a chain (PEM) expires, in Unix seconds.

@@ -214,7 +214,7 @@ fn of_certificate_files(settings: &Settings, now_s: u64) -> Vec<Finding> {
     ];
     let misfits = own.into_iter().filter_map(|(file, purpose)| {
         let found = format!("{} {}", file.as_ref()?.display(), tls::misfit(&read(file)?, purpose, now_s)?);
-        let advice = "check the file and this machine's clock: peers refuse such a certificate";
+        let advice = "replace the certificate; if it is not valid yet, check this machine's clock";
         Some(Finding::overall(Severity::Warning, FindingKind::Certificate, found, advice))
     });
     expiries.into_iter().filter_map(finding).chain(misfits).collect()
@@ -274,7 +274,11 @@ fn of_restart(
 ) -> Option<(String, &'static str)> {
     let policies: Vec<_> =
         probes.iter().filter_map(|(_, probe)| Some(probe.survey.persistence?.policy)).collect();
-    wait_advice::forecast(size, &policies, list_of(judgement), super::forecast::own_ttls(settings))
+    let own = super::forecast::own_ttls(settings);
+    let (wait, advice) = wait_advice::forecast(size, &policies, list_of(judgement), own)?;
+    let data = probes.iter().map(|(_, probe)| probe.survey.data).max_by_key(|data| data.bytes);
+    let merge = data.and_then(|data| super::forecast::merge(data, own.default));
+    Some((merge.map_or(wait.clone(), |merge| format!("{wait}; and {merge}")), advice))
 }
 
 /// A note, because a warning would change the exit code where daemons differ on purpose.

@@ -449,7 +449,8 @@ pub(super) fn too_small(servers: &BTreeMap<u8, (MemoryUse, DataSize)>) -> Vec<Fi
     let needed = |node: u8| servers.iter().filter(|(other, _)| **other != node).map(|(_, it)| own(it)).min();
     let finding = |(node, (memory, _)): (&u8, &(MemoryUse, DataSize))| {
         let (max, needed) = (memory.max?, needed(*node)?);
-        if memory.has_space_for(needed) {
+        if memory.has_space_for(needed) || !servers.values().any(|(other, _)| memory.is_smaller_than(*other))
+        {
             return None;
         }
         let found =
@@ -852,6 +853,7 @@ mod tests {
         let servers = |third| BTreeMap::from([(0, of(90, 100)), (1, of(80, 0)), (2, third)]);
         assert_eq!(too_small(&servers(of(1, 100))), []);
         assert_eq!(too_small(&servers(of(1, 64))), []);
+        assert_eq!(too_small(&BTreeMap::from([(0, of(190, 100)), (1, of(1, 100))])), []);
         let mut beside_others = servers(of(1, 1));
         beside_others.values_mut().for_each(|(_, data)| data.bytes = Some(1 << 20));
         assert_eq!(too_small(&beside_others), []);

@@ -3,6 +3,7 @@
 use std::sync::{Arc, OnceLock};
 
 use crate::consensus::Cluster;
+use crate::consensus::crowding::TURN_LETTER;
 use crate::kv::Keys;
 use crate::lock::Locks;
 use crate::node::{Hint, HintSink};
@@ -38,11 +39,13 @@ impl HintRouter {
                 self.cluster.get().into_iter().for_each(|cluster| cluster.on_connection_change());
                 self.node_changed.notify(usize::MAX);
             }
-            (Hint::Wake(key), Some((locks, ..))) => {
-                if let Some((KIND_LOCK, name)) = kind_and_name(key) {
-                    locks.on_wake(node, name);
+            (Hint::Wake(key), Some((locks, ..))) => match (kind_and_name(key), self.cluster.get()) {
+                (Some((KIND_LOCK, name)), _) => locks.on_wake(node, name),
+                (Some((TURN_LETTER, message)), Some(cluster)) => {
+                    cluster.crowding.on_wake(message, cluster.runtime.clock.now())
                 }
-            }
+                (Some(_) | None, _) => {}
+            },
             (Hint::Changed(key), Some((locks, queues, keys))) => match kind_and_name(key) {
                 Some((KIND_LOCK, name)) => locks.on_changed(name),
                 Some((KIND_LIMITER, name)) => queues.on_room(name),

@@ -56,9 +56,10 @@ use note_file::NoteFile;
 use settings::{grpc_settings, open_files_needed};
 use socket_file::SocketFile;
 
-/// How long a stopping daemon may take to leave wait queues and to return undelivered items. What
-/// it can't return in time expires on the nodes.
-const CLEANUP_TIMEOUT: Duration = Duration::from_secs(1);
+/// How long a stopping daemon may take to leave wait queues and to end leases that no client got: the rest of
+/// `grpc.shutdown_grace`, within these bounds. What it can't end in time expires on the nodes.
+const CLEANUP_MIN: Duration = Duration::from_secs(1);
+const CLEANUP_MAX: Duration = Duration::from_secs(5);
 
 /// Which nodes a daemon uses.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -167,11 +168,12 @@ pub async fn run(
     let console = Arc::new(console(&daemon, &settings, calls.clone(), live_files.access.clone(), stopping));
     let grace = settings.grpc.wait_for_clients.then_some(settings.grpc.shutdown_grace);
     let (locks, queues, meter) = (daemon.locks.clone(), daemon.queues.clone(), calls.clone());
-    let (mut second_signal, mut linger_max) = (None, Duration::ZERO);
+    let (mut second_signal, mut linger_max, mut grace_ends) = (None, Duration::ZERO, runtime.clock.now());
     let shutdown = async {
         if shutdown.await == Stop::Lingering {
             linger_max = settings.healing.linger_max;
         }
+        grace_ends = runtime.clock.now() + settings.grpc.shutdown_grace;
         // It may come while the last calls end.
         second_signal = next_signal().ok();
         supervisor::report_stopping();
@@ -216,7 +218,8 @@ pub async fn run(
         never = logins => match never {},
     }
 
-    let until = runtime.clock.now() + CLEANUP_TIMEOUT;
+    let now = runtime.clock.now();
+    let until = grace_ends.clamp(now + CLEANUP_MIN, now + CLEANUP_MAX);
     futures::join!(daemon.locks.wait_until_idle(until), daemon.queues.wait_until_idle(until));
     if is_on_redis {
         tokio::select! {
@@ -301,8 +304,12 @@ pub fn console(
 ) -> Console {
     let (grpc, http) = (grpc_settings(settings), &settings.http);
     let runtime = daemon.cluster.runtime.clone();
-    let samples =
-        Arc::new(QueueSamples::new(daemon.queues.clone(), runtime.clock.clone(), http.queue_metrics_max));
+    let samples = Arc::new(QueueSamples::new(
+        daemon.queues.clone(),
+        runtime.clock.clone(),
+        http.queue_metrics_max,
+        http.queue_metrics_by_size,
+    ));
     let sources = MetricSources {
         cluster: daemon.cluster.clone(),
         locks: daemon.locks.clone(),

@@ -128,37 +128,80 @@ async fn hung_up(hangup: Option<&mut Signal>) {
     }
 }
 
+/// The files for one side of TLS connections: their paths, or their texts.
+#[derive(Clone, Default)]
+struct TlsParts<T> {
+    certificate: Option<T>,
+    key: Option<T>,
+    authorities: Option<T>,
+    revoked: Option<T>,
+}
+
+type TlsTexts = TlsParts<Vec<u8>>;
+
+impl TlsParts<PathBuf> {
+    fn list(&self) -> Vec<PathBuf> {
+        [&self.certificate, &self.key, &self.authorities, &self.revoked]
+            .into_iter()
+            .flatten()
+            .cloned()
+            .collect()
+    }
+
+    /// Names the texts of the files in [`Self::list`].
+    fn with_texts(&self, texts: &[Vec<u8>]) -> TlsTexts {
+        let mut texts = texts.iter().cloned();
+        let mut next = |path: &Option<PathBuf>| path.as_ref().and_then(|_| texts.next());
+        TlsParts {
+            certificate: next(&self.certificate),
+            key: next(&self.key),
+            authorities: next(&self.authorities),
+            revoked: next(&self.revoked),
+        }
+    }
+
+    fn path(&self, part: tls::Part) -> &Path {
+        let path = match part {
+            tls::Part::Certificate => &self.certificate,
+            tls::Part::Key => &self.key,
+            tls::Part::Authorities => &self.authorities,
+            tls::Part::Revoked => &self.revoked,
+        };
+        path.as_deref().unwrap_or(Path::new("a file"))
+    }
+
+    fn problems(&self, unfit: &[tls::Unfit]) -> String {
+        unfit.iter().map(|unfit| problem(self.path(unfit.part), unfit)).collect::<Vec<_>>().join("; ")
+    }
+}
+
 fn certificate(
     tls: &GrpcTlsConfig,
     clock: Arc<dyn Clock>,
     calls: Arc<CallMeter>,
 ) -> Option<(Vec<PathBuf>, Parse<tls::Server>)> {
-    let mut paths = vec![tls.cert_file.clone()?, tls.key_file.clone()?];
-    paths.extend(tls.client_ca_file.clone());
-    // Validated settings have a revocation list only together with `client_ca_file`.
-    paths.extend(tls.client_crl_file.clone());
+    let paths = TlsParts {
+        certificate: Some(tls.cert_file.clone()?),
+        key: Some(tls.key_file.clone()?),
+        authorities: tls.client_ca_file.clone(),
+        revoked: tls.client_crl_file.clone(),
+    };
     let required = tls.client_auth == ClientAuth::Required;
-    let of_part = paths.clone();
-    let build = move |texts: &[Vec<u8>], may_misfit: bool| -> Result<_, Unusable<tls::Server>> {
-        let [certificate, key, of_clients @ ..] = texts else {
+    in_parts(paths, move |paths, texts, used| {
+        let (Some(certificate), Some(key)) = (&texts.certificate, &texts.key) else {
             return Err("files are missing".to_owned().into());
         };
         let now_s = clock.wall_unix_ms() / 1_000;
-        check_fit(&of_part[0], certificate, tls::Purpose::Server, now_s, may_misfit)?;
-        let revoked = of_clients.get(1).map(Vec::as_slice);
+        // Some clients accept what ours refuse. Their operator must be able to renew such a certificate.
+        let misfit = |pem| tls::misfit(pem, tls::Purpose::Server, now_s);
+        let may_misfit = used.certificate.as_ref().is_none_or(|old| {
+            old == certificate || (misfit(old) == misfit(certificate) && !has_expired(certificate, now_s))
+        });
+        check_fit(paths.path(tls::Part::Certificate), certificate, tls::Purpose::Server, now_s, may_misfit)?;
+        let (authorities, revoked) = (texts.authorities.as_deref(), texts.revoked.as_deref());
         let clients =
-            of_clients.first().map(|authorities| tls::ClientVerification { authorities, revoked, required });
-        let made = tls::server(certificate, key, clients);
-        let made = made.map_err(|unfit| {
-            let path = |part| match part {
-                tls::Part::Certificate => &of_part[0],
-                tls::Part::Key => &of_part[1],
-                tls::Part::Authorities => &of_part[2],
-                tls::Part::Revoked => &of_part[3],
-            };
-            let problems = unfit.iter().map(|unfit| format!("{} {}", path(unfit.part).display(), unfit.rule));
-            problems.collect::<Vec<_>>().join("; ")
-        })?;
+            authorities.map(|authorities| tls::ClientVerification { authorities, revoked, required });
+        let made = tls::server(certificate, key, clients).map_err(|unfit| paths.problems(&unfit))?;
         if made.revoked_until_unix_s.is_some_and(|until| until < now_s) {
             tracing::warn!(
                 "a certificate revocation list is past its update date (grpc.tls.client_crl_file); it is still in use"
@@ -167,42 +210,47 @@ fn certificate(
         let warnings = clients.map(|clients| revocations::warnings(clients.authorities, clients.revoked));
         warnings.iter().flatten().for_each(|warning| tracing::warn!("{warning}"));
         calls.access.set_expiry(Certificate::Server, made.expires_unix_s);
-        let authorities = of_clients.first().and_then(|pem| tls::authorities_expiry(pem, now_s));
+        let authorities = authorities.and_then(|pem| tls::authorities_expiry(pem, now_s));
         calls.access.set_expiry(Certificate::ClientCa, authorities);
         calls.access.set_revoked_until(made.revoked_until_unix_s);
         Ok(Arc::new(made))
-    };
-    let authorities = tls.client_ca_file.clone();
-    let parse = in_parts(2, authorities, move |texts, used| {
-        build(texts, used.first().is_none_or(|own| *own == texts[0]))
-    });
-    Some((paths, parse))
+    })
 }
 
-/// Parses the `own` files of a certificate and its key, and those about peers, of which the first has the `authorities`.
-/// A problem of the former must not hold up a revocation. `build` also gets the texts in use.
+/// The files to watch, and their parser; `None` without files. A problem of the daemon's own certificate or key must not
+/// hold up a revocation. `build` gets the paths, the new texts, and the texts in use.
 fn in_parts<T>(
-    own: usize,
-    authorities: Option<PathBuf>,
-    build: impl Fn(&[Vec<u8>], &[Vec<u8>]) -> Result<Arc<T>, Unusable<T>> + Send + Sync + 'static,
-) -> Parse<T> {
-    let used = Mutex::new(Vec::<Vec<u8>>::new());
-    Box::new(move |texts, occasion| {
-        let mut used = used.lock();
-        let was_fit = used.get(own).is_some_and(|old| revocations::lacks_authority(old).is_none());
-        let rule = was_fit.then(|| revocations::lacks_authority(&texts[own])).flatten();
-        if let Some((path, rule)) = authorities.as_ref().zip(rule) {
-            return Err(format!("{} {rule}", path.display()).into());
+    paths: TlsParts<PathBuf>,
+    build: impl Fn(&TlsParts<PathBuf>, &TlsTexts, &TlsTexts) -> Result<Arc<T>, Unusable<T>>
+    + Send
+    + Sync
+    + 'static,
+) -> Option<(Vec<PathBuf>, Parse<T>)> {
+    let (list, used) = (paths.list(), Mutex::new(TlsTexts::default()));
+    let parse: Parse<T> = Box::new(move |texts, occasion| {
+        let (texts, mut used) = (paths.with_texts(texts), used.lock());
+        if let (Some(old), Some(new)) = (&used.authorities, &texts.authorities)
+            && revocations::lacks_authority(old).is_none()
+            && let Some(rule) = revocations::lacks_authority(new)
+        {
+            return Err(format!("{} {rule}", paths.path(tls::Part::Authorities).display()).into());
         }
-        let built = build(texts, &used).inspect(|_| *used = texts.to_vec());
+        let built = build(&paths, &texts, &used).inspect(|_| *used = texts.clone());
         built.map_err(|mut unusable| {
-            if occasion == Occasion::Change && !used.is_empty() && used[own..] != texts[own..] {
-                let mixed = [&used[..own], &texts[own..]].concat();
-                unusable.part = build(&mixed, &used).ok().inspect(|_| *used = mixed);
+            let concerns_peers = used.authorities != texts.authorities || used.revoked != texts.revoked;
+            if occasion == Occasion::Change && used.certificate.is_some() && concerns_peers {
+                let mixed =
+                    TlsParts { certificate: used.certificate.clone(), key: used.key.clone(), ..texts };
+                unusable.part = build(&paths, &mixed, &used).ok().inspect(|_| *used = mixed);
             }
             unusable
         })
-    })
+    });
+    (!list.is_empty()).then_some((list, parse))
+}
+
+fn has_expired(pem: &[u8], now_s: u64) -> bool {
+    tls::chain_expiry(pem).is_some_and(|expiry| expiry <= now_s)
 }
 
 /// Refuses a certificate that peers would refuse. With `may_misfit` there is no better one, so this only warns.
@@ -213,7 +261,7 @@ fn check_fit<T>(
     now_s: u64,
     may_misfit: bool,
 ) -> Result<(), Unusable<T>> {
-    let has_expired = !may_misfit && tls::chain_expiry(pem).is_some_and(|expiry| expiry <= now_s);
+    let has_expired = !may_misfit && has_expired(pem, now_s);
     let rule =
         has_expired.then_some("has a certificate that has expired").or(tls::misfit(pem, purpose, now_s));
     match rule.map(|rule| format!("{} {rule}", path.display())) {
@@ -274,38 +322,31 @@ fn nodes_tls(
     clock: Arc<dyn Clock>,
     calls: Arc<CallMeter>,
 ) -> Option<(Vec<PathBuf>, Parse<TlsFiles>)> {
-    let (ca_file, pair_files) = (tls.ca_file.clone(), tls.cert_file.clone().zip(tls.key_file.clone()));
-    let mut paths = Vec::from_iter(pair_files.clone().into_iter().flat_map(<[PathBuf; 2]>::from));
-    paths.extend(ca_file.clone());
-    let own = if pair_files.is_some() { 2 } else { 0 };
-    let build = move |texts: &[Vec<u8>], used: &[Vec<u8>]| {
-        let now_s = clock.wall_unix_ms() / 1_000;
-        let authorities = ca_file.as_deref().zip(texts.last());
-        let roots = authorities.map(|(path, pem)| tls::roots(pem).map_err(|unfit| problem(path, &unfit)));
-        let roots = roots.transpose()?;
+    let (certificate, key) = tls.cert_file.clone().zip(tls.key_file.clone()).unzip();
+    let paths = TlsParts { certificate, key, authorities: tls.ca_file.clone(), revoked: None };
+    in_parts(paths, move |paths, texts, used| {
+        let (now_s, authorities) = (clock.wall_unix_ms() / 1_000, texts.authorities.as_deref());
+        let roots = authorities.map(tls::roots).transpose().map_err(|unfit| paths.problems(&[unfit]))?;
         let mut pair = None;
-        if let Some((certificate, key)) = &pair_files {
-            pair = Some(tls::pair(&texts[0], &texts[1]).map_err(|unfit| {
-                let path = |part| if part == tls::Part::Key { key } else { certificate };
-                unfit.iter().map(|unfit| problem(path(unfit.part), unfit)).collect::<Vec<_>>().join("; ")
-            })?);
+        if let (Some(certificate), Some(key)) = (&texts.certificate, &texts.key) {
+            pair = Some(tls::pair(certificate, key).map_err(|unfit| paths.problems(&unfit))?);
             // Servers that ask for no certificate take any, so one that did not fit may be followed by another.
             let is_no_worse =
-                |old: &Vec<u8>| *old == texts[0] || tls::misfit(old, tls::Purpose::Client, now_s).is_some();
+                |old: &Vec<u8>| old == certificate || tls::misfit(old, tls::Purpose::Client, now_s).is_some();
+            let may_misfit = used.certificate.as_ref().is_none_or(is_no_worse);
             check_fit(
+                paths.path(tls::Part::Certificate),
                 certificate,
-                &texts[0],
                 tls::Purpose::Client,
                 now_s,
-                used.first().is_none_or(is_no_worse),
+                may_misfit,
             )?;
-            calls.access.set_expiry(Certificate::NodesClient, tls::chain_expiry(&texts[0]));
+            calls.access.set_expiry(Certificate::NodesClient, tls::chain_expiry(certificate));
         }
-        let expiry = authorities.and_then(|(_, pem)| tls::authorities_expiry(pem, now_s));
+        let expiry = authorities.and_then(|pem| tls::authorities_expiry(pem, now_s));
         calls.access.set_expiry(Certificate::NodesCa, expiry);
         Ok(Arc::new(TlsFiles { roots, pair }))
-    };
-    if paths.is_empty() { None } else { Some((paths, in_parts(own, tls.ca_file.clone(), build))) }
+    })
 }
 
 fn tracing_ca(path: PathBuf, clock: Arc<dyn Clock>, calls: Arc<CallMeter>) -> Parse<()> {
@@ -637,6 +678,27 @@ mod tests {
             *clock.0.lock() = later;
             files.check(false).await;
             assert_eq!(now.borrow().count(), identities, "{text:?} for {seconds} s");
+        }
+    }
+
+    #[test]
+    fn certificate_that_clients_refuse_replaces_only_its_like() {
+        let file = Some(PathBuf::from("file"));
+        let settings = GrpcTlsConfig { cert_file: file.clone(), key_file: file, ..Default::default() };
+        let signed = |asked: &rcgen::CertificateParams| {
+            let key = rcgen::KeyPair::generate().unwrap();
+            [asked.self_signed(&key).unwrap().pem(), key.serialize_pem()].map(String::into_bytes)
+        };
+        let [fit, mut of_ca, mut for_any] = [(); 3].map(|()| rcgen::CertificateParams::default());
+        of_ca.is_ca = rcgen::IsCa::Ca(rcgen::BasicConstraints::Unconstrained);
+        for_any.extended_key_usages = vec![rcgen::ExtendedKeyUsagePurpose::Any];
+        for (unfit, rule) in [(of_ca, "CA:FALSE"), (for_any, "serverAuth")] {
+            let calls = Arc::new(CallMeter::of([], []));
+            let (_, parse) = certificate(&settings, crate::runtime::system::clock(), calls).unwrap();
+            assert!(parse(&signed(&unfit), Occasion::Start).is_ok());
+            assert!(parse(&signed(&unfit), Occasion::Change).is_ok(), "a renewal is refused");
+            assert!(parse(&signed(&fit), Occasion::Change).is_ok());
+            assert!(parse(&signed(&unfit), Occasion::Change).err().unwrap().reason.contains(rule));
         }
     }
 

@@ -16,6 +16,9 @@
 //! This crate is one test program. Each module imports only those before it in this list: [`random`],
 //! [`history`], [`invariants`], [`world`], [`judge`], [`faults`], [`clients`], [`run`].
 
+#[cfg(not(debug_assertions))]
+compile_error!("the simulation needs debug assertions for its mutants; to optimise it, use --profile soak");
+
 pub mod clients;
 pub mod faults;
 pub mod history;

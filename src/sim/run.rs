@@ -11,12 +11,14 @@ use futures::FutureExt;
 use majorityd_engine::kv::Write;
 use majorityd_engine::lock::{AcquireRequest, Acquisition, Terms};
 use majorityd_engine::runtime::Moment;
+use majorityd_engine::runtime::tiny_limits::TinyLimits;
 use majorityd_engine::types::ids::LockName;
 use majorityd_engine::types::kind::{KIND_ITEM, KIND_KEY, KIND_LOCK, KIND_QUEUE};
 use majorityd_engine::types::limits;
 
 use crate::clients::cells::{CellClient, CellWorkload, run_cell_client};
 use crate::clients::consumers::Consumer;
+use crate::clients::crowd::{self, Crowd};
 use crate::clients::dead_holders::{self, DeadHolders};
 use crate::clients::groups::Groups;
 use crate::clients::keys::{self, KeyClient, KeyWorkload, run_key_client};
@@ -153,12 +155,12 @@ pub fn run_new_names(seed: u64) -> RunReport {
     run_with(&world, options, random)
 }
 
-/// Simulates one seed with the mistakes of operators.
-pub fn run_mistakes(seed: u64) -> RunReport {
+/// Simulates one seed with an addition, such as [`RunOptions::add_crowd`].
+pub fn run_adding(seed: u64, add: impl FnOnce(&mut RunOptions, &mut Random)) -> RunReport {
     let world = World::new(seed);
     let mut random = world.fork();
     let mut options = RunOptions::draw_without_steps(&mut random);
-    options.add_mistakes();
+    add(&mut options, &mut Random::new(!seed));
     run_with(&world, options, random)
 }
 
@@ -172,6 +174,7 @@ pub fn run_time_fault(seed: u64, fault: TimeFault) -> RunReport {
 }
 
 fn run_with(world: &World, options: RunOptions, mut random: Random) -> RunReport {
+    let _limits = options.tiny_limits.map(TinyLimits::new);
     let judge = Arc::new(Judge::new(world));
     judge.log(format_args!("{options}"));
     let rate = |random: &mut Random| [-1_000, 0, 0, 1_000][random.index(4)];
@@ -229,6 +232,26 @@ fn run_with(world: &World, options: RunOptions, mut random: Random) -> RunReport
     if let Some(groups) = &groups {
         run_task(world, FOUNDING, groups.clone().start());
     }
+    let crowd = options.has_crowd.then(|| Crowd::start(&clients));
+    if (options.has_crowd || options.tiny_limits.is_some()) && !options.is_calm && !options.has_short_lives {
+        let mut random = world.fork();
+        if random.chance(25) {
+            // Daemons queue at the first node. The end of the faults makes it quick again.
+            hosts[0].slow_ms.store(random.magnitude(8), Ordering::Relaxed);
+        }
+        if random.chance(60) {
+            world.spawn(
+                ENVIRONMENT,
+                crate::faults::turns::disturb(world.clone(), daemons.clone(), options.faults_for, random)
+                    .boxed(),
+            );
+        }
+    }
+    if options.has_full_servers {
+        let fill =
+            crate::faults::memory::fill(world.clone(), hosts.clone(), options.faults_for, world.fork());
+        world.spawn(ENVIRONMENT, fill.boxed());
+    }
     if options.has_time_fault() {
         start_dead_holders(world, &clients);
     }
@@ -276,6 +299,11 @@ fn run_with(world: &World, options: RunOptions, mut random: Random) -> RunReport
     let over = || judge.is_violated() || (is_calm() && judge.progress(|progress| progress.is_over()));
     world.run(world.now() + faults_for + SETTLING + HEALING, over);
     judge.expect(judge.progress(|progress| progress.judge()));
+    if let Some(crowd) = crowd.filter(|_| !judge.is_violated())
+        && !run_task(world, VISITING, crowd.finish())
+    {
+        judge.violated("the crowd's counter can't be read at the end".to_owned());
+    }
     if let Some(groups) = groups.filter(|_| !judge.is_violated())
         && !run_task(world, DRAINING, groups.finish())
     {
@@ -536,10 +564,11 @@ fn sweeping(options: &RunOptions, judge: &Judge) -> Duration {
 /// Checks that no node still stores a removed key.
 fn check_keys_forgotten(world: &World, hosts: &[Arc<Host>], clients: &Arc<LockClients>) {
     if clients.options.keys.ages {
-        // Request ids must expire by slow clocks, too. No client uses the keys any more.
-        world.run_until(world.now() + limits::REQUESTS_KEPT + SETTLING);
+        // Request ids and both generations of pins must expire by slow clocks, too. No client uses the keys any more.
+        world.run_until(world.now() + limits::REQUESTS_KEPT * 2 + SETTLING);
     }
-    let left = || hosts.iter().flat_map(|host| host.records(KIND_KEY)).collect::<BTreeSet<_>>();
+    let stored = || hosts.iter().flat_map(|host| host.records(KIND_KEY));
+    let left = || stored().filter(|name| name != crowd::COUNTER).collect::<BTreeSet<_>>();
     if !world.run(world.now() + sweeping(&clients.options, &clients.judge), || left().is_empty()) {
         clients.judge.violated(format!("removed keys are still stored on nodes: {:?}", left()));
     }

@@ -112,6 +112,8 @@ pub struct MethodMeter {
     pub method: &'static str,
     /// Whether requests or responses are a stream.
     pub streams: bool,
+    /// Whether its calls may wait for a lock or an item.
+    pub waits: bool,
     /// Calls that have not ended.
     pub in_flight: Gauge,
     /// Durations of finished calls.
@@ -141,6 +143,15 @@ impl CallMeter {
         }
     }
 
+    /// Marks the methods with these paths as ones that [may wait](MethodMeter::waits).
+    pub fn with_waiting(mut self, paths: impl IntoIterator<Item = &'static str>) -> Self {
+        for path in paths {
+            self.methods.get_mut(path).and_then(Arc::get_mut).expect("a new meter of a known method").waits =
+                true;
+        }
+        self
+    }
+
     /// The counters for a path; those of `other` if it is unknown.
     pub fn at(&self, path: &str) -> &Arc<MethodMeter> {
         self.methods.get(path).unwrap_or(&self.other)
@@ -156,7 +167,7 @@ impl MethodMeter {
     fn new(service: &'static str, method: &'static str, streams: bool) -> Self {
         let codes = std::array::from_fn(|_| Counter::default());
         let (in_flight, times) = (Gauge::default(), DurationHistogram::default());
-        Self { service, method, streams, in_flight, times, codes }
+        Self { service, method, streams, waits: false, in_flight, times, codes }
     }
 
     /// Counts a new call. [`Self::ended`] must follow.

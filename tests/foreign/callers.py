@@ -11,6 +11,7 @@ import importlib
 import json
 import os
 import re
+import shutil
 import signal
 import subprocess
 import tempfile
@@ -157,7 +158,7 @@ def running(words, request):
             try:
                 yield child
             finally:
-                # grpcurl is the child of a wrapper.
+                # grpcurl may be the child of a wrapper.
                 if child.poll() is None:
                     os.killpg(child.pid, signal.SIGKILL)
 
@@ -180,7 +181,13 @@ class Grpcurl:
         return answer
 
     def stream(self, method, request, timeout=PATIENCE):
-        words = [tools.TOOLS / "bin/grpcurl", "-v", f"-max-time={timeout}", "-d=@", *self.arguments]
+        words = [
+            shutil.which(tools.TOOLS / "bin/grpcurl") or "grpcurl",
+            "-v",
+            f"-max-time={timeout}",
+            "-d=@",
+            *self.arguments,
+        ]
         with running([*words, path(method)[1:]], json.dumps(request).encode()) as child:
             output = ""
             for line in child.stdout:

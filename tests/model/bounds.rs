@@ -65,11 +65,15 @@ pub fn attempt(ballot: u8, list: u8, promised: &[usize], accepted: &[usize]) -> 
 
 /// Node 2 restarts, the others agree that it joins, and the join has begun.
 pub fn joining(keeps: Keeps) -> Vec<Action> {
-    let change = ListChange::Join(2);
-    let start =
-        [Action::Restart { node: 2, keeps }, Action::ProposeList { ballot: 1, quorum: 0b011, change }];
-    let accepts = (0..N).map(|node| Action::AcceptList { ballot: 1, node });
-    start.into_iter().chain(accepts).chain([Action::BeginJoin { join: 1, node: 2 }]).collect()
+    joining_as(1, 2, keeps)
+}
+
+/// The same for any node and list ballot.
+pub fn joining_as(ballot: u8, node: usize, keeps: Keeps) -> Vec<Action> {
+    let (change, quorum) = (ListChange::Join(node), 0b111 ^ with(0, node));
+    let start = [Action::Restart { node, keeps }, Action::ProposeList { ballot, quorum, change }];
+    let accepts = (0..N).map(|node| Action::AcceptList { ballot, node });
+    start.into_iter().chain(accepts).chain([Action::BeginJoin { join: ballot, node }]).collect()
 }
 
 /// Node 2 has copied the current data of these nodes.

@@ -174,7 +174,13 @@ impl Register {
     }
 
     pub fn deliver_merge(&self, state: &mut State, join: u8, node: usize, source: usize) {
-        let Some(from) = state.joins[usize::from(join)].merges[source] else { return };
+        let merges = state.joins[usize::from(join)].merges;
+        let Some(mut from) = merges[source] else { return };
+        // A value that a read of the sources would return gets no flag.
+        let agreeing = merges.iter().flatten().filter(|(record, ..)| {
+            record.ballot == from.0.ballot && (!record.copied || self.is(Mutant::EqualBallotsSuffice))
+        });
+        from.0.copied = agreeing.count() < Q as usize;
         if self.merge(state, node, join + 1, from) {
             let merged = &mut state.joins[usize::from(join)].merged;
             *merged = with(*merged, source);

@@ -27,6 +27,10 @@ pub enum Mutant {
     CopiedCounts,
     /// A repeated accept succeeds on a copied record, too.
     CopiedAnswersAgain,
+    /// A join leaves out the flag `copied` if its sources have equal ballots, even as copies.
+    EqualBallotsSuffice,
+    /// A join leaves out that flag if the node's files had accepted the same ballot.
+    FlagFromFiles,
     /// A merge does not raise the promise.
     MergeForgetsPromise,
     /// A joining node accepts prepares and accepts.

@@ -57,6 +57,9 @@ impl Register {
             return false;
         }
         let node = &mut state.nodes[node];
+        if self.is(Mutant::FlagFromFiles) && !node.record.copied {
+            node.wiped = node.record.ballot;
+        }
         if !self.is(Mutant::KeepsOldData) {
             node.record = Record::default();
             node.floor = 0;
@@ -72,8 +75,9 @@ impl Register {
         if node.incarnation != id || node.ended && !self.is(Mutant::MergedAfterEnd) {
             return false;
         }
-        self.merge_record(&mut node.record, from.0);
-        self.merge_record(&mut node.list, from.2);
+        let copied = from.0.copied && from.0.ballot != node.wiped;
+        self.merge_record(&mut node.record, Record { copied, ..from.0 });
+        self.merge_record(&mut node.list, Record { copied: true, ..from.2 });
         if !self.is(Mutant::MergeForgetsFloor) {
             node.floor = node.floor.max(from.1);
         }
@@ -83,7 +87,7 @@ impl Register {
     fn merge_record(&self, record: &mut Record, from: Record) {
         if from.ballot > record.ballot {
             record.ballot = from.ballot;
-            record.copied = true;
+            record.copied = from.copied;
             record.promise = record.promise.max(from.ballot);
         }
         if !self.is(Mutant::MergeForgetsPromise) {

@@ -48,6 +48,8 @@ pub struct Node {
     /// Data that was saved to disk at some time, for a restart with old data: record, floor and
     /// list.
     pub saved: Option<(Record, u8, Record)>,
+    /// Only for a mutant: the accepted ballot that the latest join has removed.
+    pub wiped: u8,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, PartialOrd, Ord)]

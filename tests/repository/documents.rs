@@ -4,19 +4,21 @@
 //! In the documents that are run, a block that starts with ```` ```sh ```` is for the reader's
 //! main terminal. A block that starts with ```` ```sh daemon ```` is for another terminal and runs
 //! until the next such block, or until the end: the reader stops it with Ctrl-C, and this test does
-//! the same. A block ```` ```sh install ```` is left out, because tests/run has installed the tools. A Python
+//! the same. A block ```` ```sh install ```` makes the Python client and pytest available, without pip. A Python
 //! block that starts with the comment `# NAME.py` is saved under that name.
+//!
+//! Each terminal has only the variables that the page sets there. Guides may assume that `majorityd` is installed.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
 use std::fs;
 use std::os::unix::fs::{PermissionsExt as _, symlink};
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::{Command, Stdio};
 
 use clap::Parser as _;
+use harness::has_program;
 use harness::ports::free_ports;
-use harness::{clear_settings, has_program};
 use majorityd::cli::Cli;
 
 const README: &str = include_str!("../../README.md");
@@ -30,7 +32,7 @@ const PORTS: &[&str] = &["7480", "7481", "7490", "6391", "6392", "6393", "6394",
 /// included.
 const PRELUDE: &str = r#"
 set -eu
-daemon=
+SANDBOX=$PWD first_path=$PATH daemon=
 stop_daemon() {
   [ -z "$daemon" ] || { kill -TERM -- "-$daemon" && wait "$daemon"; } 2>/dev/null || true
   daemon=
@@ -38,11 +40,11 @@ stop_daemon() {
 in_daemon_terminal() {
   stop_daemon
   set -m
-  bash -eu -c "cd '$SANDBOX'; $1" > "$SANDBOX/daemon.log" 2>&1 < /dev/null &
+  env -i HOME="$HOME" PATH="$first_path" bash -eu -c "cd '$SANDBOX'; $1" > "$SANDBOX/daemon.log" 2>&1 < /dev/null &
   daemon=$!
   set +m
   for _ in $(seq 300); do
-    code=0; majorityd status > /dev/null 2>&1 || code=$?
+    code=0; "$SANDBOX/target/debug/majorityd" status > /dev/null 2>&1 || code=$?
     # A new cluster may still grant no locks (5).
     case $code in 0 | 5) return 0 ;; esac
     sleep 0.1
@@ -68,11 +70,23 @@ trap clean_up EXIT
 /// nothing to do. Without `--locked`, it would compile other versions of the dependencies.
 const CARGO: &str = "#!/bin/sh
 case $1 in
-  run) while [ \"$1\" != -- ]; do shift; done; shift; exec majorityd \"$@\" ;;
+  run) while [ \"$1\" != -- ]; do shift; done; shift; exec target/debug/majorityd \"$@\" ;;
   install) [ \"$*\" = 'install --locked --profile dist --path .' ] ;;
   *) exit 1 ;;
 esac
 ";
+
+/// Moves the program's default ports to free ones. A page's other programs don't see these variables.
+const MAJORITYD: &str = r#"#!/bin/sh
+export MAJORITYD__GRPC__LISTEN="${MAJORITYD__GRPC__LISTEN-127.0.0.1:7480}"
+export MAJORITYD__HTTP__LISTEN="${MAJORITYD__HTTP__LISTEN-127.0.0.1:7481}"
+export MAJORITYD_ENDPOINT="${MAJORITYD_ENDPOINT-http://127.0.0.1:7480}"
+exec 'BINARY' "$@"
+"#;
+
+/// What `pip install clients/python pytest` amounts to.
+const PIP_INSTALL: &str = "export PYTHONPATH='TOP/clients/python/src' PYTHONDONTWRITEBYTECODE=1 \
+                           PYTEST_DISABLE_PLUGIN_AUTOLOAD=1 PYTEST_PLUGINS=pytest_majorityd\n";
 
 /// A block of code in a document: what follows the opening fence, and the lines.
 struct Block {
@@ -114,29 +128,28 @@ fn with_ports(text: String, free: &[u16]) -> String {
 /// shows.
 fn run(name: &str, document: &str, tools: &[&str]) -> Option<String> {
     let sandbox = tempfile::tempdir().unwrap();
-    let path = [
-        sandbox.path().join("target/debug"),
-        sandbox.path().join("bin"),
-        top().join("target/tools/bin"),
-        PathBuf::from(std::env::var("PATH").unwrap_or_default()),
-    ];
-    let path = path.map(|folder| folder.display().to_string()).join(":");
+    let installed = name.starts_with("docs/guides/").then(|| sandbox.path().join("target/debug"));
+    let of_system = std::env::var_os("PATH").unwrap_or_default();
+    let folders = installed.into_iter().chain([sandbox.path().join("bin"), top().join("target/tools/bin")]);
+    let path = std::env::join_paths(folders.chain(std::env::split_paths(&of_system))).unwrap();
     if !tools.iter().all(|tool| has_program(tool)) {
         return None;
     }
     write_program(&sandbox.path().join("bin/cargo"), CARGO);
     // This test is one of those that tests/run would run.
     write_program(&sandbox.path().join("tests/run"), "#!/bin/sh\n");
-    fs::create_dir_all(sandbox.path().join("target/debug")).unwrap();
-    symlink(harness::binary(), sandbox.path().join("target/debug/majorityd")).unwrap();
+    let ports: [u16; PORTS.len()] = free_ports();
+    let binary = harness::binary().display().to_string();
+    let wrapper = with_ports(MAJORITYD.to_owned(), &ports).replace("BINARY", &binary);
+    write_program(&sandbox.path().join("target/debug/majorityd"), &wrapper);
 
     let mut script = PRELUDE.to_owned();
-    let ports: [u16; PORTS.len()] = free_ports();
     for block in blocks(document) {
         let text = with_ports(block.text, &ports);
         match block.info.as_str() {
             "sh" => writeln!(script, "{text}").unwrap(),
             "sh daemon" => writeln!(script, "in_daemon_terminal '{}'", text.replace('\'', r"'\''")).unwrap(),
+            "sh install" => script += &PIP_INSTALL.replace("TOP", &top().display().to_string()),
             "python" => {
                 if let Some(file) = text.lines().next().and_then(|line| line.strip_prefix("# ")) {
                     writeln!(script, "cat > {file} <<'END'\n{text}\nEND").unwrap();
@@ -145,21 +158,12 @@ fn run(name: &str, document: &str, tools: &[&str]) -> Option<String> {
             _ => {}
         }
     }
-    let mut command = Command::new("timeout");
-    clear_settings(&mut command);
-    let output = command
+    let output = Command::new("timeout")
         .args(["150", "bash", "-c", &format!("exec 2>&1\n{script}")])
         .current_dir(sandbox.path())
+        .env_clear()
         .env("PATH", path)
-        .env("PYTHONPATH", top().join("clients/python/src"))
-        .env("PYTHONDONTWRITEBYTECODE", "1")
-        .env("PYTEST_DISABLE_PLUGIN_AUTOLOAD", "1")
-        .env("PYTEST_PLUGINS", "pytest_majorityd")
-        .env("SANDBOX", sandbox.path())
-        .env("XDG_STATE_HOME", sandbox.path().join("state"))
-        .env("MAJORITYD__GRPC__LISTEN", format!("127.0.0.1:{}", ports[0]))
-        .env("MAJORITYD__HTTP__LISTEN", format!("127.0.0.1:{}", ports[1]))
-        .env("MAJORITYD_ENDPOINT", format!("http://127.0.0.1:{}", ports[0]))
+        .env("HOME", sandbox.path())
         .stdin(Stdio::null())
         .output()
         .unwrap();

@@ -51,14 +51,14 @@ fn in_table(setting: &Declaration) -> String {
     format!("| `{}` | {default} | {} | {meaning} |\n", setting.name, setting.allowed).replace("|  |", "| |")
 }
 
-fn compare(file: &str, make: impl FnOnce(&str) -> String) {
+pub fn compare(file: &str, make: impl FnOnce(&str) -> String) {
     let path = Path::new(env!("CARGO_MANIFEST_DIR")).join(file);
     let found = fs::read_to_string(&path).unwrap();
     let made = make(&found);
     if std::env::var("SETTINGS").is_ok_and(|mode| mode == "rewrite") {
         return fs::write(path, made).unwrap();
     }
-    assert!(found == made, "{file} is out of date: run SETTINGS=rewrite tests/run settings:: repository");
+    assert!(found == made, "{file} is out of date: run SETTINGS=rewrite tests/run _shows_the_ repository");
 }
 
 /// The text above the first section is written by hand.

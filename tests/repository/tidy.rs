@@ -59,7 +59,9 @@ const DAEMON: Modules = &[
             CLUSTER_STATE,
             &[
                 "backup",
+                "client::FINAL_HEADER",
                 "client::RECOVERY_HEADER",
+                "client::REPEAT_HEADER",
                 "client::from_proto",
                 "client::item_error",
                 "client::reason",

@@ -353,7 +353,7 @@ async fn level_is_raised_after_an_upgrade() {
         let since = Level::LATEST_SINCE.as_bytes();
         let level = [&[0x92, Level::LATEST.0 as u8, 0xa0 + since.len() as u8][..], since].concat();
         let at = list.windows(level.len()).position(|bytes| bytes == level).expect("the level");
-        list[at..at + level.len()].copy_from_slice(b"\x92\x63\xa699.0.0");
+        list.splice(at..at + level.len(), *b"\x92\x63\xa699.0.0");
         // The checksums of 17 bytes before the stamps no longer fit. Records without them are read, too.
         let end = list.len() - 8 * usize::from(u16::from_be_bytes([list[39], list[40]]));
         list.drain(end - 17..end);

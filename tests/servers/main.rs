@@ -31,6 +31,7 @@ mod identity;
 mod keys;
 mod lifecycle;
 mod managed;
+mod memory_bound;
 mod mistakes;
 mod nodes_fail;
 mod on_call;

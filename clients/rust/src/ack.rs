@@ -8,6 +8,7 @@ use tonic_types::StatusExt as _;
 use super::call::{CALL_TIMEOUT, is_temporary, pause_after, retry_delay};
 use super::core::Client;
 use super::daemons::{Daemons, QueueStub};
+use super::doubt::Doubt;
 use super::handled::{AckProgress, HandledItem};
 use super::then::Then;
 use crate::proto::v1;
@@ -35,7 +36,7 @@ impl Client {
     /// ```
     ///
     /// # Errors
-    /// That of the last daemon. It is safe to repeat the call, or to nack the item.
+    /// That of the last daemon, as [`Doubt::error`] reports it. It is safe to repeat the call, or to nack the item.
     pub async fn ack_then(
         &self,
         queue: &str,
@@ -77,15 +78,18 @@ impl Client {
         on_wait: impl FnOnce(&Status),
     ) -> Result<v1::AckThenResponse, Status> {
         let handled = request.lease.as_ref().and_then(|lease| self.handled.get(&lease.lease_id));
-        let Some(handled) = handled else { return send(daemons, &request).await };
+        let mut doubt = Doubt::default();
+        let Some(handled) = handled else {
+            return send(daemons, &request, &mut doubt).await.map_err(|last| doubt.error(last));
+        };
         let mut running = handled.begin_ack();
-        let answer = self.repeat_ack(daemons, &request, &handled, on_wait).await;
+        let answer = self.repeat_ack(daemons, &request, &handled, &mut doubt, on_wait).await;
         running.end = match &answer {
             Ok(answer) => AckProgress::Answered(answer.outcome()),
             Err(status) if Obstacle::of(status, &request) == Obstacle::Lasting => AckProgress::None,
             Err(_) => AckProgress::Postponed,
         };
-        answer
+        answer.map_err(|last| doubt.error(last))
     }
 
     async fn repeat_ack(
@@ -93,12 +97,13 @@ impl Client {
         daemons: &mut Daemons,
         request: &v1::AckThenRequest,
         handled: &HandledItem,
+        doubt: &mut Doubt,
         on_wait: impl FnOnce(&Status),
     ) -> Result<v1::AckThenResponse, Status> {
         let clock = &self.runtime.clock;
         let (mut on_wait, mut failures, mut give_up_at) = (Some(on_wait), 0_u32, None);
         loop {
-            let status = match send(daemons, request).await {
+            let status = match send(daemons, request, doubt).await {
                 Ok(answer) => return Ok(answer),
                 Err(status) => status,
             };
@@ -123,10 +128,16 @@ impl Client {
 }
 
 /// Sends an ack, and waits a while for effects that are still to come.
-async fn send(daemons: &mut Daemons, request: &v1::AckThenRequest) -> Result<v1::AckThenResponse, Status> {
+async fn send(
+    daemons: &mut Daemons,
+    request: &v1::AckThenRequest,
+    doubt: &mut Doubt,
+) -> Result<v1::AckThenResponse, Status> {
     let message = v1::AckThenRequest { allow_pending: true, ..request.clone() };
     let call = |mut client: QueueStub, message| async move { client.ack_then(message).await };
-    let mut answer = daemons.ask(Daemons::queues, message, CALL_TIMEOUT, call).await?;
+    let (answer, new_doubt) = daemons.ask_with_doubt(Daemons::queues, message, CALL_TIMEOUT, call).await;
+    doubt.raise_if(new_doubt.exists());
+    let mut answer = answer?;
     // The answer to a repeated ack says nothing about effects.
     let is_repeated = answer.ending() == v1::ItemEnding::Acked && !request.effects.is_empty();
     if is_repeated || has_pending(&answer) {

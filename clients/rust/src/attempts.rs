@@ -11,6 +11,7 @@ use tonic_types::StatusExt as _;
 
 use super::call::{CALL_TIMEOUT, is_broken, may_succeed_elsewhere};
 use super::daemons::Daemons;
+use super::doubt::{Doubt, is_read};
 use crate::runtime::{Moment, Runtime, system};
 
 /// How often a silent stream shows a sign of life. By default, proxies cut it after 15 to 60 s.
@@ -39,6 +40,7 @@ where
 
 /// What follows an attempt that has ended with an error.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[expect(clippy::exhaustive_enums, reason = "released")]
 pub enum AttemptEnd {
     /// Try again. There is nothing to report.
     Cut,
@@ -95,7 +97,7 @@ impl Attempts {
     /// [`CALL_TIMEOUT`] more for the answer.
     ///
     /// # Errors
-    /// The error of the last attempt.
+    /// The error of the last attempt; for a write, as [`Doubt::error`] reports it.
     pub async fn call<A, F>(
         &mut self,
         daemons: &mut Daemons,
@@ -104,13 +106,17 @@ impl Attempts {
     where
         F: Future<Output = Result<Response<A>, Status>>,
     {
+        let mut doubt = Doubt::default();
         loop {
             let status = match call(daemons, self.until.since(self.began)).await {
                 Ok(answer) => return Ok(answer.into_inner()),
                 Err(status) => status,
             };
+            if !is_read::<A>() {
+                doubt.note(&status);
+            }
             if self.on_error(daemons, &status).await == AttemptEnd::Final {
-                return Err(status);
+                return Err(doubt.error(status));
             }
         }
     }
@@ -165,21 +171,12 @@ impl Attempts {
 
 #[cfg(test)]
 mod tests {
-    use std::collections::HashMap;
 
     use tonic::{Code, ConnectError};
-    use tonic_types::ErrorDetails;
 
     use super::AttemptEnd::{Cut, Failed, Final};
     use super::*;
-
-    fn from_daemon(code: Code, reason: &str) -> Status {
-        Status::with_error_details(
-            code,
-            "",
-            ErrorDetails::with_error_info(reason, "majorityd", HashMap::new()),
-        )
-    }
+    use crate::doubt::tests::from_daemon;
 
     fn refused() -> Status {
         Status::from_error(Box::new(ConnectError("connection refused".into())))

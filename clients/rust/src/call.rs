@@ -14,6 +14,11 @@ use crate::runtime::{Entropy, Moment, Runtime};
 /// Time limit of a call that the daemon answers without waiting for anything.
 pub const CALL_TIMEOUT: Duration = Duration::from_secs(10);
 
+/// The header of a key write of which an earlier copy may have been applied. Its value is `true`.
+pub const REPEAT_HEADER: &str = "majorityd-repeat";
+/// The metadata of an unknown outcome that no repeat can clear up. Its value is `true`.
+pub const FINAL_HEADER: &str = "majorityd-final";
+
 /// The pause after the first failure. It doubles with each further one.
 const BACKOFF_MIN: Duration = Duration::from_millis(100);
 /// The longest such pause.
@@ -68,6 +73,11 @@ pub fn item_error(error: &tonic_types::pb::Status) -> Status {
 pub(super) fn lacks_answer(status: &Status) -> bool {
     let codes = [Code::Unavailable, Code::Unknown, Code::Cancelled, Code::Internal, Code::DeadlineExceeded];
     codes.contains(&status.code()) && status.get_details_error_info().is_none()
+}
+
+/// Whether an error has one of these reasons.
+pub(super) fn has_reason(status: &Status, reasons: &[&str]) -> bool {
+    status.get_details_error_info().is_some_and(|info| reasons.contains(&info.reason.as_str()))
 }
 
 /// Whether a daemon has ended a call because the token with which it began was removed. The client may have a new one.

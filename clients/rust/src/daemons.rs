@@ -9,8 +9,10 @@ use tonic::service::interceptor::InterceptedService;
 use tonic::transport::{Channel, Endpoint};
 use tonic::{Code, Request, Response, Status};
 
-use super::call::{has_lapsed, is_broken, is_temporary, lacks_answer, may_succeed_elsewhere, request};
+use super::call::{has_lapsed, is_broken, may_succeed_elsewhere, request};
+use super::doubt::{Doubt, is_read};
 use super::error::ClientError;
+use super::numbered::IdleCallers;
 use super::security::{Bearer, Security};
 use crate::limits;
 use crate::proto::v1::backup_service_client::BackupServiceClient;
@@ -62,6 +64,7 @@ pub struct Daemons {
 struct Pool {
     daemons: Vec<Daemon>,
     bearer: Bearer,
+    idle_callers: IdleCallers,
     /// How often new TLS files have replaced the connections.
     renewals: AtomicU64,
     /// Reads those files, and says whether they may do so soon.
@@ -97,7 +100,13 @@ impl Daemons {
         };
         let daemons = addresses.into_iter().map(prepare).collect::<Result<_, ClientError>>()?;
         Ok(Self {
-            pool: Arc::new(Pool { daemons, bearer, renewals: 0.into(), is_renewing: Default::default() }),
+            pool: Arc::new(Pool {
+                daemons,
+                bearer,
+                idle_callers: IdleCallers::default(),
+                renewals: 0.into(),
+                is_renewing: Default::default(),
+            }),
             turn: 0,
             renewals: 0,
         })
@@ -105,6 +114,10 @@ impl Daemons {
 
     pub(super) fn bearer(&self) -> &Bearer {
         &self.pool.bearer
+    }
+
+    pub(super) fn idle_callers(&self) -> &IdleCallers {
+        &self.pool.idle_callers
     }
 
     /// The first address to which a token would travel over a network without encryption.
@@ -153,6 +166,7 @@ impl Daemons {
         let pool = Pool {
             daemons: self.pool.daemons.iter().map(anew).collect(),
             bearer: self.pool.bearer.clone(),
+            idle_callers: IdleCallers::default(),
             renewals: 0.into(),
             is_renewing: Default::default(),
         };
@@ -199,7 +213,7 @@ impl Daemons {
     /// methods above, such as [`Daemons::keys`].
     ///
     /// # Errors
-    /// The error of the last call.
+    /// The error of the last call; for a write, as [`Doubt::error`] reports it.
     pub async fn ask<C, M: Clone, A, F>(
         &mut self,
         service: impl Fn(&Self) -> C,
@@ -207,6 +221,22 @@ impl Daemons {
         timeout: Duration,
         call: impl Fn(C, Request<M>) -> F,
     ) -> Result<A, Status>
+    where
+        F: Future<Output = Result<Response<A>, Status>>,
+    {
+        let (answer, doubt) = self.ask_with_doubt(service, message, timeout, call).await;
+        answer.map_err(|last| doubt.error(last))
+    }
+
+    /// Like [`Daemons::ask`], but returns the result of the last call as it is. For callers that retry further, or
+    /// whose answer has an error for each item.
+    pub async fn ask_with_doubt<C, M: Clone, A, F>(
+        &mut self,
+        service: impl Fn(&Self) -> C,
+        message: M,
+        timeout: Duration,
+        call: impl Fn(C, Request<M>) -> F,
+    ) -> (Result<A, Status>, Doubt)
     where
         F: Future<Output = Result<Response<A>, Status>>,
     {
@@ -218,7 +248,7 @@ impl Daemons {
     /// a `request_id`.
     ///
     /// # Errors
-    /// The error of the last call.
+    /// The error of the last call; for a write, as [`Doubt::error`] reports it.
     pub async fn ask_or_repeat<C, M: Clone, A, F>(
         &mut self,
         service: impl Fn(&Self) -> C,
@@ -229,7 +259,8 @@ impl Daemons {
     where
         F: Future<Output = Result<Response<A>, Status>>,
     {
-        self.ask_each(self.count().max(2), service, message, timeout, call).await
+        let (answer, doubt) = self.ask_each(self.count().max(2), service, message, timeout, call).await;
+        answer.map_err(|last| doubt.error(last))
     }
 
     async fn ask_each<C, M: Clone, A, F>(
@@ -239,24 +270,26 @@ impl Daemons {
         message: M,
         timeout: Duration,
         call: impl Fn(C, Request<M>) -> F,
-    ) -> Result<A, Status>
+    ) -> (Result<A, Status>, Doubt)
     where
         F: Future<Output = Result<Response<A>, Status>>,
     {
         let clock = system::clock();
-        let (limit, mut calls, mut has_broken) = (clock.now() + timeout, 0, false);
+        let (limit, mut calls, mut doubt) = (clock.now() + timeout, 0, Doubt::default());
         loop {
             let status = match call(service(self), request(message.clone(), timeout)).await {
-                Ok(answer) => return Ok(answer.into_inner()),
+                Ok(answer) => return (Ok(answer.into_inner()), doubt),
                 Err(status) => self.unless_renewed(status),
             };
             calls += 1;
+            if !is_read::<A>() {
+                doubt.note(&status);
+            }
             let tries_next = calls < self.count() && may_succeed_elsewhere(&status);
             let tries_again = calls < calls_max && is_broken(&status) && clock.now() < limit;
             if !tries_next && !tries_again {
-                return Err(if has_broken { after_broken_call(status) } else { status });
+                return (Err(status), doubt);
             }
-            has_broken |= is_broken(&status);
             self.advance(&status);
         }
     }
@@ -324,16 +357,6 @@ impl Daemons {
             false => status,
         }
     }
-}
-
-/// A daemon can only say that the last attempt was not applied.
-fn after_broken_call(status: Status) -> Status {
-    if lacks_answer(&status) || !is_temporary(&status) {
-        return status;
-    }
-    let message =
-        format!("{}; an earlier attempt got no answer, and its outcome is unknown", status.message());
-    Status::with_details(status.code(), message, status.details().to_vec().into())
 }
 
 /// Checks the address of a daemon: `http://HOST:PORT`, `https://HOST:PORT` or `unix:///PATH`.

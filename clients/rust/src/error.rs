@@ -7,6 +7,7 @@ use crate::proto::v1;
 
 /// Why the client could not do what it was asked.
 #[derive(Debug, thiserror::Error)]
+#[expect(clippy::exhaustive_enums, reason = "released")]
 pub enum ClientError {
     /// No endpoint was given.
     #[error("no endpoint given")]
@@ -48,8 +49,15 @@ impl From<Status> for ClientError {
     }
 }
 
+/// Follows the name of a lock.
+pub(crate) const LACKS_MEMORY: &str =
+    "is free, but the servers are out of memory: raise their maxmemory, or drain or purge the largest queues";
+
 /// For example: `is held by "alice" for another 12 s`.
 fn describe(contention: &v1::Contention) -> String {
+    if contention.out_of_memory {
+        return LACKS_MEMORY.to_owned();
+    }
     let Some(holder) = &contention.holder else {
         return "is reserved for a client that has waited longer".to_owned();
     };

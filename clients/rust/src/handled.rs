@@ -20,6 +20,7 @@ pub(super) struct HandledItems(Arc<Mutex<BTreeMap<String, Arc<HandledItem>>>>);
 pub(super) struct HandledItem {
     pub lease: watch::Receiver<LeaseState>,
     is_stopping: AtomicBool,
+    has_started: AtomicBool,
     ack: Mutex<AckProgress>,
     /// An ack or nack may have ended the lease.
     is_given_up: AtomicBool,
@@ -57,6 +58,7 @@ impl HandledItems {
         let item = Arc::new(HandledItem {
             lease,
             is_stopping: AtomicBool::new(false),
+            has_started: AtomicBool::new(false),
             ack,
             is_given_up: AtomicBool::new(false),
             reclaim: Mutex::default(),
@@ -78,6 +80,20 @@ impl HandledItem {
 
     pub fn is_stopping(&self) -> bool {
         self.is_stopping.load(Ordering::Relaxed)
+    }
+
+    /// The handler has begun its work, so from now on an expired lease uses an attempt.
+    pub fn start(&self) {
+        self.has_started.store(true, Ordering::Relaxed);
+    }
+
+    pub fn has_started(&self) -> bool {
+        self.has_started.load(Ordering::Relaxed)
+    }
+
+    /// Whether the handler's own ack has ended the lease.
+    pub fn is_acked(&self) -> bool {
+        matches!(self.ack(), AckProgress::Answered(_))
     }
 
     pub fn ack(&self) -> AckProgress {

@@ -19,6 +19,7 @@ use tonic::{Status, Streaming};
 use super::attempts::{AttemptEnd, Attempts, HEARTBEAT_INTERVAL, repeat_if_broken};
 use super::call::{before, from_proto, is_lease_lost, request, to_proto};
 use super::daemons::{Daemons, LockStub};
+use super::doubt::Doubt;
 use super::lease::{
     LeaseState, Loss, confirmation_timeout, extension_interval, extension_retry_pause, extension_timeout,
 };
@@ -38,6 +39,7 @@ const RELEASE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Something that happened while a client waits for a lock or holds it. For messages and logs.
 #[derive(Clone, Debug)]
+#[expect(clippy::exhaustive_enums, reason = "released")]
 pub enum LockEvent {
     /// The client waits for the lock. Sent again whenever it moves up.
     Waiting {
@@ -45,7 +47,7 @@ pub enum LockEvent {
         position: u32,
     },
     /// A daemon could not serve the request for the lock. The client tries again while it has time to
-    /// wait. Sent for the first failure only.
+    /// wait. Sent for the first failure only, and once if the servers lack memory for the lock.
     DaemonFailed {
         /// The daemon that was called.
         address: String,
@@ -85,6 +87,7 @@ pub enum LockEvent {
 
 /// The result of a release.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[expect(clippy::exhaustive_enums, reason = "released")]
 pub enum Released {
     /// The lock is free.
     Yes,
@@ -250,15 +253,17 @@ impl Keeper {
     async fn release(mut self) -> Released {
         let timeout = RELEASE_TIMEOUT;
         let clock = self.runtime.clock.clone();
+        let mut doubt = Doubt::default();
         for attempt in 1..=RELEASE_ATTEMPTS {
             let call = release(self.daemons.locks(), self.names.clone(), self.lease_id.clone(), timeout);
             let status = match before(&self.runtime, clock.now() + timeout, call).await {
                 Ok(was_released) => return Released::of(was_released, attempt > 1),
                 Err(status) => status,
             };
+            doubt.note(&status);
             if attempt == RELEASE_ATTEMPTS {
                 let address = self.daemons.address().to_owned();
-                (self.on_event)(LockEvent::ReleaseFailed { address, status });
+                (self.on_event)(LockEvent::ReleaseFailed { address, status: doubt.error(status) });
                 break;
             }
             self.daemons.advance(&status);

@@ -13,6 +13,7 @@ use crate::runtime::Moment;
 
 /// How a lease was lost.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[expect(clippy::exhaustive_enums, reason = "released")]
 pub enum Loss {
     /// A daemon has reported that the lease has ended. Another client may hold the lock or the
     /// item.
@@ -23,6 +24,7 @@ pub enum Loss {
 
 /// What this process knows about one of its leases.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[expect(clippy::exhaustive_structs, reason = "released")]
 pub struct LeaseState {
     /// The length of the lease.
     pub ttl: Duration,

@@ -8,11 +8,16 @@ use std::time::Duration;
 use futures::FutureExt;
 use tokio::sync::{Notify, oneshot, watch};
 use tonic::{Code, Status, Streaming};
+use tonic_types::{ErrorDetails, StatusExt};
 
 use super::attempts::{HEARTBEAT_INTERVAL, is_cut};
-use super::call::{CALL_TIMEOUT, before, from_proto, may_succeed_elsewhere, request, retry_delay, to_proto};
+use super::call::{
+    CALL_TIMEOUT, before, from_proto, has_reason, lacks_answer, may_succeed_elsewhere, request, retry_delay,
+    to_proto,
+};
 use super::core::Client;
 use super::daemons::Daemons;
+use super::doubt::Doubt;
 use super::error::ClientError;
 use super::keeper::{EventHandler, Keeper, LockEvent, RETRY_PAUSE, Released};
 use super::lease::{LeaseState, Loss};
@@ -23,6 +28,7 @@ use crate::runtime::{Moment, Runtime};
 
 /// How to acquire a lock.
 #[derive(Clone, Debug, Default)]
+#[expect(clippy::exhaustive_structs, reason = "released")]
 pub struct LockOptions {
     /// The name of the holder. A client that asks with the same owner gets the lock, too. This one then
     /// reports a loss, but only while it has the stream on which a single lock was granted. By default, a
@@ -143,6 +149,9 @@ impl Lock {
 impl Client {
     /// Acquires a lock and extends its lease until the returned [`Lock`] is released or dropped.
     ///
+    /// Dropping the future ends the wait. A lock that was granted just then is released in the background, unless
+    /// [`LockOptions::owner`] is set: another client may have that owner, too. Its `min_hold` still applies.
+    ///
     /// # Errors
     /// [`ClientError::Contended`] if another client held the lock until the end of the wait, and
     /// [`ClientError::Call`].
@@ -173,14 +182,58 @@ impl Client {
         options: LockOptions,
         on_event: impl Fn(LockEvent) + Send + Sync + 'static,
     ) -> Result<Lock, ClientError> {
+        if options.owner.is_some() {
+            return self.acquire(daemons, names, options, false, on_event).await;
+        }
+        let options = LockOptions { owner: Some(unique_owner(&self.runtime)), ..options };
+        let mut call = UnansweredCall { client: self, daemons, names, options: Some(options.clone()) };
+        let acquired = self.acquire(call.daemons, names, options, true, on_event).await;
+        call.options = None;
+        acquired
+    }
+
+    /// Releases a lock whose grant may have been on its way when the call was cancelled. Only the grant has the lease
+    /// id, so this acquires the lock again. The owner in `options` must be unique, or it would rob another client.
+    #[doc(hidden)]
+    pub async fn withdraw(&self, daemons: &mut Daemons, names: &[String], options: LockOptions) {
+        let again = async {
+            // Usually there was no grant. If that can't be read, as without the permission, the acquire finds out.
+            let message = v1::GetLockRequest { name: names.first()?.clone() };
+            if let Ok(found) = daemons.locks().get_lock(message).await {
+                found
+                    .into_inner()
+                    .lock?
+                    .holders
+                    .iter()
+                    .find(|holder| Some(&holder.owner) == options.owner.as_ref())?;
+            }
+            let (wait, min_hold, lost_delay) = Default::default();
+            self.acquire(daemons, names, LockOptions { wait, min_hold, lost_delay, ..options }, true, drop)
+                .await
+                .ok()
+        };
+        tokio::select! {
+            acquired = again => if let Some(lock) = acquired {
+                lock.finish().await;
+            },
+            () = self.runtime.sleep(WITHDRAW_TIMEOUT) => {}
+        }
+    }
+
+    async fn acquire(
+        &self,
+        daemons: &mut Daemons,
+        names: &[String],
+        options: LockOptions,
+        is_owner_unique: bool,
+        on_event: impl Fn(LockEvent) + Send + Sync + 'static,
+    ) -> Result<Lock, ClientError> {
         let clock = &self.runtime.clock;
         let give_up_at = clock.now() + options.wait;
-        let is_owner_unique = options.owner.is_none();
-        let owner = options.owner.unwrap_or_else(|| unique_owner(&self.runtime));
         let message = v1::AcquireAllRequest {
             names: names.to_vec(),
             // With an owner, a repeated call gets the same lock.
-            owner: Some(owner),
+            owner: options.owner,
             ttl: options.ttl.map(to_proto),
             wait_timeout: None,
             rank: 0,
@@ -190,12 +243,18 @@ impl Client {
             min_hold: Some(to_proto(options.min_hold)),
             lost_delay: Some(to_proto(options.lost_delay)),
         };
-        let mut waiter =
-            Waiter { runtime: &self.runtime, give_up_at, rank: None, position: None, is_queued: false };
+        let mut waiter = Waiter {
+            runtime: &self.runtime,
+            give_up_at,
+            rank: None,
+            position: None,
+            is_queued: false,
+            has_lacked_memory: false,
+        };
         // Call each daemon at least once, and a single one twice. After that, continue only while
         // there is time to wait.
         let mut untried = daemons.count().max(2);
-        let mut has_failed = false;
+        let (mut has_failed, mut doubt) = (false, Doubt::default());
         let is_exclusive = !message.shared && message.limit.is_none_or(|limit| limit <= 1);
         let on_event = Arc::new(on_event);
         loop {
@@ -219,9 +278,10 @@ impl Client {
                 Err(error) => return Err(error),
             };
             let now = clock.now();
+            doubt.note(&status);
             // This time limit is the client's own, not that of a proxy.
             if status.code() == Code::DeadlineExceeded && now >= give_up_at + CALL_TIMEOUT {
-                return Err(status.into());
+                return Err(acquire_error(*status, doubt));
             }
             if waiter.is_queued && is_cut(&status, now.since(began)) {
                 untried = daemons.count().max(2);
@@ -230,7 +290,7 @@ impl Client {
             }
             untried = untried.saturating_sub(1);
             if !may_succeed_elsewhere(&status) || (untried == 0 && now >= give_up_at) {
-                return Err(status.into());
+                return Err(acquire_error(*status, doubt));
             }
             // Other daemons may be able to serve it at once. So report only that none was.
             if untried == 0 && !std::mem::replace(&mut has_failed, true) {
@@ -302,6 +362,37 @@ impl Client {
     }
 }
 
+/// Together with the release, this takes at most the ten seconds after which containers are killed.
+const WITHDRAW_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// Withdraws a call for a lock if its future is dropped.
+struct UnansweredCall<'a> {
+    client: &'a Client,
+    daemons: &'a mut Daemons,
+    names: &'a [String],
+    /// `None` once the call has ended.
+    options: Option<LockOptions>,
+}
+
+impl Drop for UnansweredCall<'_> {
+    fn drop(&mut self) {
+        let Some(options) = self.options.take() else { return };
+        let (client, mut daemons, names) = (self.client.clone(), self.daemons.clone(), self.names.to_vec());
+        self.client
+            .runtime
+            .spawner
+            .spawn(async move { client.withdraw(&mut daemons, &names, options).await }.boxed());
+    }
+}
+
+/// Neither RECOVERING nor an error without a reason says that no lease was granted: see docs/reference/errors.md.
+fn acquire_error(last: Status, doubt: Doubt) -> ClientError {
+    match lacks_answer(&last) || has_reason(&last, &["RECOVERING"]) {
+        true => last.into(),
+        false => doubt.error(last).into(),
+    }
+}
+
 /// The default owner. It is unique, so that a repeated call is safe and no other client takes the
 /// lock over. Operators find the holder by its host and process id.
 fn unique_owner(runtime: &Runtime) -> String {
@@ -323,6 +414,7 @@ struct Waiter<'a> {
     position: Option<u32>,
     /// The last call has waited among other clients.
     is_queued: bool,
+    has_lacked_memory: bool,
 }
 
 impl Waiter<'_> {
@@ -347,6 +439,15 @@ impl Waiter<'_> {
         let wait = self.wait();
         self.is_queued = !wait.is_zero();
         self.acquire_all(daemons, message, wait).await
+    }
+
+    fn report_lack_of_memory(&mut self, daemons: &Daemons, name: &str, on_event: &impl Fn(LockEvent)) {
+        if !std::mem::replace(&mut self.has_lacked_memory, true) {
+            let details = ErrorDetails::with_error_info("OUT_OF_MEMORY", "majorityd", []);
+            let message = format!("lock {name:?} {}", crate::error::LACKS_MEMORY);
+            let status = Status::with_error_details(tonic::Code::ResourceExhausted, message, details);
+            on_event(LockEvent::DaemonFailed { address: daemons.address().to_owned(), status });
+        }
     }
 
     fn wait(&self) -> Duration {
@@ -397,12 +498,14 @@ impl Waiter<'_> {
                 response.ok_or_else(|| Status::unavailable("the daemon ended the stream too early"))?;
             match response.event {
                 Some(Event::Acquired(lease)) => return Ok((Some(stream), joint(lease))),
-                Some(Event::Waiting(Waiting { position, rank })) => {
+                Some(Event::Waiting(Waiting { position, rank, out_of_memory })) => {
                     self.is_queued = true;
                     // Not in place of a rank from an earlier daemon.
                     self.rank = self.rank.filter(|rank| *rank != 0).or(Some(rank));
-                    // Positions go back and forth while waiters are cut and come back.
-                    if self.position.is_none_or(|before| position < before) {
+                    if out_of_memory {
+                        self.report_lack_of_memory(daemons, &name, on_event);
+                    } else if self.position.is_none_or(|before| position < before) {
+                        // Positions go back and forth while waiters are cut and come back.
                         self.position = Some(position);
                         on_event(LockEvent::Waiting { position });
                     }

@@ -7,7 +7,7 @@ use futures::{FutureExt, StreamExt};
 
 /// Package `majority.v1`.
 pub mod v1 {
-    #![allow(missing_docs, clippy::all)]
+    #![allow(missing_docs, clippy::all, clippy::exhaustive_enums, clippy::exhaustive_structs)]
     tonic::include_proto!("majority.v1");
 }
 

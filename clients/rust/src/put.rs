@@ -7,6 +7,7 @@ use tonic::Status;
 use super::call::{CALL_TIMEOUT, item_error, may_succeed_elsewhere};
 use super::core::Client;
 use super::daemons::{Daemons, QueueStub};
+use super::doubt::Doubt;
 use crate::proto::v1;
 use crate::proto::v1::put_response::result::Outcome;
 use crate::runtime::system;
@@ -24,8 +25,8 @@ impl Client {
     /// unknown is put again, and still only once.
     ///
     /// # Errors
-    /// The error of the last attempt. An earlier one, or one whose error has no reason, may have put the
-    /// items. To repeat the call safely, give them ids.
+    /// The error of the last attempt, as [`Doubt::error`] reports it. If it has the reason `OUTCOME_UNKNOWN` or no
+    /// reason, the items may have been put. To repeat the call safely, give them ids.
     pub async fn put(&self, queue: &str, items: Vec<v1::NewItem>) -> Result<PutResults, Status> {
         self.daemons().put(queue, items).await
     }
@@ -42,6 +43,7 @@ impl Daemons {
             item.id = Some(format!("{:032x}", runtime.entropy.next_u128()));
         }
         let mut results: Vec<Option<Result<_, Status>>> = vec![None; items.len()];
+        let (mut doubts, mut of_calls) = (vec![Doubt::default(); items.len()], Doubt::default());
         for attempt in 1..=ATTEMPTS {
             let again = |result: &Option<Result<_, Status>>| match result {
                 None => true,
@@ -60,31 +62,36 @@ impl Daemons {
                 items: left.iter().map(|&at| items[at].clone()).collect(),
             };
             let call = |mut client: QueueStub, message| async move { client.put(message).await };
-            let answer = match self.ask(Self::queues, message, CALL_TIMEOUT, call).await {
+            let (answer, doubt) = self.ask_with_doubt(Self::queues, message, CALL_TIMEOUT, call).await;
+            of_calls.raise_if(doubt.exists());
+            left.iter().for_each(|&at| doubts[at].raise_if(doubt.exists()));
+            let answer = match answer {
                 Ok(answer) => answer,
                 Err(status) if may_succeed_elsewhere(&status) && attempt < ATTEMPTS => {
                     self.advance(&status);
                     continue;
                 }
-                Err(status) if results.iter().all(Option::is_none) => return Err(status),
+                Err(status) if results.iter().all(Option::is_none) => return Err(of_calls.error(status)),
                 Err(status) => {
                     left.into_iter().for_each(|at| results[at] = Some(Err(status.clone())));
                     break;
                 }
             };
             for (at, result) in left.into_iter().zip(answer.results) {
-                results[at] = Some(match result.outcome {
+                let result = match result.outcome {
                     Some(Outcome::Put(put)) => Ok(put),
                     Some(Outcome::Error(error)) => Err(item_error(&error)),
                     None => Err(no_result()),
-                });
+                };
+                results[at] = Some(result.inspect_err(|status| doubts[at].note(status)));
             }
             let mut errors = results.iter().flatten().filter_map(|result| result.as_ref().err());
             if let Some(status) = errors.find(|status| may_succeed_elsewhere(status)) {
                 self.advance(status);
             }
         }
-        Ok(results.into_iter().map(|result| result.unwrap_or_else(|| Err(no_result()))).collect())
+        let results = results.into_iter().map(|result| result.unwrap_or_else(|| Err(no_result())));
+        Ok(results.zip(doubts).map(|(result, doubt)| result.map_err(|last| doubt.error(last))).collect())
     }
 }
 

@@ -237,7 +237,7 @@ reasons! {
     NoSuchSchedule = "NO_SUCH_SCHEDULE", NotFound, NotApplied, NEVER,
         "Check the name with `majorityd schedule ls`. After a retry of `DeleteSchedule`, this error can \
          mean that the first attempt succeeded.";
-    /// Too few nodes are available.
+    /// Too few nodes are available, or other daemons have won every round for a contended record.
     NoQuorum = "NO_QUORUM", Unavailable, NotApplied, after_ms(1000),
         "Retry later. Operators: the message names the cause, and the problem of each node that is not available.";
     /// The daemon grants no leases yet, because leases from before a recovery may still be valid.
@@ -254,7 +254,8 @@ reasons! {
          read the current state first, then decide: a retry could apply the change twice. \
          `UNKNOWN` is used for an acquire or hold without an owner, a key write without \
          `request_id` and `version`, a put without an item id, and a call whose answer was \
-         dropped because the client reads too slowly. A lease that was acquired unnoticed \
+         dropped because the client reads too slowly. It is also used if a key can no longer \
+         tell whether it has applied the `request_id`. A lease that was acquired unnoticed \
          expires by itself.";
     /// The wait queue of a lock or a queue is full.
     TooManyWaiters = "TOO_MANY_WAITERS", ResourceExhausted, NotApplied, after_ms(1000),
@@ -276,8 +277,9 @@ reasons! {
     /// The nodes have no memory left for new data.
     OutOfMemory = "OUT_OF_MEMORY", ResourceExhausted, NotApplied, after_ms(5000),
         "Retry later. Operators: raise `maxmemory` of the Redis servers that the message names, \
-         delete keys or purge queues. Calls that need no more memory still work: release, \
-         extend, ack, nack, delete.";
+         delete keys, or drain or purge the largest queues. A purge keeps the items' ids; \
+         `--forget-ids` frees them too, but a repeated put then runs again. Calls that need no \
+         more memory still work: release, extend, ack, nack, delete.";
     /// Changes arrive faster than the nodes can apply them.
     Overloaded = "OVERLOADED", ResourceExhausted, NotApplied, after_ms(500),
         "Slow down. Changes to this record, or bytes of values and payloads at this daemon, \

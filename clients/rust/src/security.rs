@@ -15,6 +15,7 @@ use crate::tls::{self, Part, Unfit};
 /// TLS settings for `https://` endpoints, and the client's token. Certificates and keys are PEM
 /// text.
 #[derive(Clone, Default)]
+#[expect(clippy::exhaustive_structs, reason = "released")]
 pub struct Security {
     /// The CA certificates that sign the daemons' certificates. By default, the CA certificates of
     /// this machine.
@@ -33,6 +34,7 @@ pub struct Security {
 
 /// A client certificate and its key, as PEM text.
 #[derive(Clone, PartialEq, Eq)]
+#[expect(clippy::exhaustive_structs, reason = "released")]
 pub struct ClientCertificate {
     /// The certificate, followed by the certificates of intermediate CAs.
     pub chain: Vec<u8>,

@@ -3,9 +3,7 @@
 use tonic::{Code, Status};
 use tonic_types::StatusExt as _;
 
-use super::call::CALL_TIMEOUT;
 use super::core::Client;
-use super::daemons::{Daemons, KeyStub};
 use crate::proto::v1;
 use crate::proto::v1::set_request::{Content, Precondition};
 use crate::runtime::Entropy;
@@ -22,9 +20,10 @@ impl Client {
     /// Sets a key to what `change` makes of its value, which is `None` if the key has none. Calls
     /// `change` again if another client has written meanwhile. Returns the new value.
     ///
+    /// The new value has no TTL, even if the old one had.
+    ///
     /// # Errors
-    /// If a read or write fails. If the error is `UNAVAILABLE`, has the reason `OUTCOME_UNKNOWN` or has
-    /// no reason, the value may have been set.
+    /// If a read or write fails. [`Client::write`] says after which errors the value may have been set.
     pub async fn update(
         &self,
         key: &str,
@@ -32,9 +31,7 @@ impl Client {
     ) -> Result<Vec<u8>, Status> {
         let mut daemons = self.daemons();
         loop {
-            let call = |mut client: KeyStub, message| async move { client.get(message).await };
-            let message = v1::GetRequest { key: key.to_owned() };
-            let found = daemons.ask_or_repeat(Daemons::keys, message, CALL_TIMEOUT, call).await?.key_value;
+            let found = daemons.get(key).await?;
             let value = change(found.as_ref().map(|found| &*found.value));
             let precondition =
                 found.map_or(Precondition::Absent(true), |found| Precondition::Version(found.version));
@@ -42,11 +39,9 @@ impl Client {
                 key: key.to_owned(),
                 content: Some(Content::Value(value.clone().into())),
                 precondition: Some(precondition),
-                request_id: Some(request_id(&*self.runtime.entropy)),
                 ..v1::SetRequest::default()
             };
-            let call = |mut client: KeyStub, message| async move { client.set(message).await };
-            match daemons.ask_or_repeat(Daemons::keys, message, CALL_TIMEOUT, call).await {
+            match daemons.write(message).await {
                 Ok(_) => return Ok(value),
                 Err(status) if is_outdated(&status) => {}
                 Err(status) => return Err(status),

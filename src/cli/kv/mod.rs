@@ -1,7 +1,7 @@
 //! `majorityd kv`: reads, writes and watches keys.
 //!
-//! Every write carries a unique request id. If a daemon does not answer, the command sends the same
-//! write to the next daemon, and it is applied only once.
+//! [`Daemons::write`] gives every write a numbered request id. If a daemon does not answer, it sends the
+//! same write to the next daemon, and it is applied at most once.
 
 mod watch;
 
@@ -18,11 +18,10 @@ use tonic::{Response, Status};
 
 use super::input::read_all;
 use super::pages::{PAGE_SIZE, all_pages};
-use crate::client::{self, CALL_TIMEOUT, Daemons, KeyStub, from_proto, to_proto};
+use crate::client::{CALL_TIMEOUT, Daemons, KeyStub, from_proto, to_proto};
 use crate::proto::v1;
 use crate::proto::v1::set_request::{Content, Precondition};
 use crate::proto::v1::watch_request::Target;
-use crate::runtime::system;
 
 /// Set for commands under a lock that several clients may hold at a time.
 pub const SHARED_LOCK: &str = "MAJORITYD_LOCK_SHARED";
@@ -276,7 +275,7 @@ async fn run(command: KvCommand, daemons: &mut Daemons, output: Output) -> Resul
                 delta: Some(delta),
                 initial,
                 ttl: ttl.map(to_proto),
-                request_id: Some(request_id()),
+                request_id: None,
                 fence: fence.fence()?,
             };
             increment(daemons, message, output).await
@@ -290,11 +289,6 @@ async fn run(command: KvCommand, daemons: &mut Daemons, output: Output) -> Resul
             Err(watch::run(daemons, target, start_version, output).await.into())
         }
     }
-}
-
-/// Identifies a write, so that a repeated one is recognized.
-fn request_id() -> String {
-    client::request_id(&*system::runtime().entropy)
 }
 
 /// Calls one daemon after the other until one is available.
@@ -320,7 +314,16 @@ async fn get(daemons: &mut Daemons, key: String, raw: bool, output: Output) -> R
             let _ = io::stdout().lock().write_all(&found.value);
         }
         Output::Json => print_message(&answer),
-        Output::Text => print_line(&text_of(&found.value)),
+        Output::Text => {
+            let text = text_of(&found.value);
+            print_line(&text);
+            if text.as_bytes() != found.value {
+                eprintln!(
+                    "majorityd: this is not the exact value, which has tabs, control characters or binary data; \
+                     use --raw to get it"
+                );
+            }
+        }
     }
     Ok(End::Done)
 }
@@ -348,11 +351,10 @@ async fn set(daemons: &mut Daemons, set: Set, output: Output) -> Result<End, Fai
         ttl: ttl.map(to_proto),
         precondition,
         return_previous: false,
-        request_id: Some(request_id()),
+        request_id: None,
         fence: fence.fence()?,
     };
-    let call = |mut client: KeyStub, message| async move { client.set(message).await };
-    let written = ask(daemons, message, call).await?;
+    let written = daemons.write(message).await?;
     output.print(written, |written| format!("version {}", written.key_value.unwrap_or_default().version));
     Ok(End::Done)
 }
@@ -364,10 +366,9 @@ async fn delete(
     fence: Option<v1::Fence>,
     output: Output,
 ) -> Result<End, Failed> {
-    let request_id = Some(request_id());
-    let message = v1::DeleteRequest { key: key.clone(), version, return_previous: false, request_id, fence };
-    let call = |mut client: KeyStub, message| async move { client.delete(message).await };
-    let done = ask(daemons, message, call).await?;
+    let message =
+        v1::DeleteRequest { key: key.clone(), version, return_previous: false, request_id: None, fence };
+    let done = daemons.write(message).await?;
     match output {
         Output::Json => {
             print_answer(&done, json!({ "key": key }));
@@ -387,8 +388,7 @@ async fn increment(
     output: Output,
 ) -> Result<End, Failed> {
     let key = message.key.clone();
-    let call = |mut client: KeyStub, message| async move { client.increment(message).await };
-    let sum = ask(daemons, message, call).await?;
+    let sum = daemons.write(message).await?;
     match output {
         Output::Json => print_answer(&sum, json!({ "key": key })),
         Output::Text => print_line(&sum.number.to_string()),
@@ -403,10 +403,8 @@ async fn touch(
     fence: Option<v1::Fence>,
     output: Output,
 ) -> Result<End, Failed> {
-    let (ttl, request_id) = (ttl.map(to_proto), Some(request_id()));
-    let message = v1::TouchRequest { key: key.clone(), ttl, request_id, fence };
-    let call = |mut client: KeyStub, message| async move { client.touch(message).await };
-    let done = ask(daemons, message, call).await?;
+    let message = v1::TouchRequest { key: key.clone(), ttl: ttl.map(to_proto), request_id: None, fence };
+    let done = daemons.write(message).await?;
     match output {
         Output::Json => {
             print_answer(&done, json!({ "key": key }));

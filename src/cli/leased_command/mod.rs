@@ -12,11 +12,13 @@
 //! ```text
 //! start     starts programs
 //! deadline  when a command has to end
+//! shared    one of several leases of a command
 //! terminal  lends the terminal to a command
 //! ```
 //! The [watchdog](majorityd_command::watchdog) kills commands if this process can't.
 
 mod deadline;
+pub mod shared;
 pub mod start;
 mod terminal;
 
@@ -29,7 +31,7 @@ use std::time::Duration;
 
 use majorityd_command::exit_code::EXIT_FAILURE;
 use majorityd_command::message::{flush, say};
-use majorityd_command::signals::{Signals, is_request_to_end, send_signal};
+use majorityd_command::signals::{Requests, Signals, is_request_to_end, is_stop, send_signal, signal_code};
 use majorityd_command::watchdog::WatchedCommand;
 use majorityd_command::{os, reaper};
 use rustix::process::{Pid, Signal, WaitId, WaitIdOptions};
@@ -46,6 +48,11 @@ use terminal::LentTerminal;
 pub const KILL_AFTER: Duration = Duration::from_secs(5);
 /// No signal tells of the end of a grandchild.
 const GROUP_POLL: Duration = Duration::from_millis(50);
+/// systemd signals all processes of a service, so a command may end before this process has got its own signal. It waits
+/// for that signal: after a failure, if the command leaves processes behind, and if SIGTERM has ended it.
+const LAG_AFTER_FAILURE: Duration = Duration::from_millis(10);
+const LAG_WITH_CHILDREN: Duration = Duration::from_millis(100);
+pub(in crate::cli) const LAG_AFTER_SIGTERM: Duration = Duration::from_millis(500);
 
 /// A running command in its own process group. Dropping it kills the group: nothing would watch the
 /// lease any more.
@@ -63,7 +70,31 @@ pub struct LeasedCommand {
     pause: Pause,
     /// This process has passed on a request to end.
     was_asked_to_end: bool,
+    stops: Requests,
+    /// The process group has got a stop signal, from this process or from the terminal.
+    was_stopped: bool,
+    last_passed_on: Option<Signal>,
+    /// The key that has ended the command, such as Ctrl-C. The other programs of this job get it at the end.
+    key_for_job: Option<Signal>,
+    stage: Stage,
     is_over: bool,
+}
+
+/// What the lease is kept for.
+#[derive(Clone, Copy)]
+enum Stage {
+    Command,
+    /// The command has ended. A stop that comes before `until` may have been the cause.
+    Ended {
+        has_failed: bool,
+        until: Moment,
+    },
+    /// The rest of a group that was signalled.
+    Children {
+        kill_at: Moment,
+    },
+    /// Nothing any more: that rest was killed.
+    Killed,
 }
 
 /// Why a command does not run, although it has not ended.
@@ -120,6 +151,11 @@ impl LeasedCommand {
             terminal: None,
             pause: Pause::None,
             was_asked_to_end: false,
+            stops: Requests::default(),
+            was_stopped: false,
+            last_passed_on: None,
+            key_for_job: None,
+            stage: Stage::Command,
             is_over: false,
         })
     }
@@ -150,14 +186,17 @@ impl LeasedCommand {
     /// Waits until the command has ended, and ends it before the lease expires. `subject` names the
     /// lease in messages. Passes `signals` on to the command.
     ///
+    /// At a stop signal, a start script may end at once while its service shuts down. So this then waits for the whole
+    /// process group, which would otherwise run beside the next holder.
+    ///
     /// # Errors
     /// The exit status can't be read.
     pub async fn wait(self, signals: Option<&mut Signals>, subject: &str) -> io::Result<End> {
-        self.wait_for_group(signals, subject, || false).await
+        self.wait_for_group(signals, subject, |_| false).await
     }
 
-    /// The same. If the caller has signalled the group, a wrapper may end at once while its children save their work.
-    /// These then keep the lease for up to [`KILL_AFTER`], so that they don't run beside the next holder.
+    /// The same for a group that others may signal. `is_signalled` says whether they have, given whether the command
+    /// has failed. The rest of the group then keeps the lease for up to [`KILL_AFTER`].
     ///
     /// # Errors
     /// The exit status can't be read.
@@ -165,10 +204,13 @@ impl LeasedCommand {
         mut self,
         mut signals: Option<&mut Signals>,
         subject: &str,
-        is_signalled: impl Fn() -> bool,
+        is_signalled: impl Fn(bool) -> bool,
     ) -> io::Result<End> {
-        let (mut deadline, mut kill_at) = (Deadline::default(), None);
-        while self.runs(&mut kill_at, is_signalled()) {
+        let mut deadline = Deadline::default();
+        while let Some(look_again_at) = self.advance(&is_signalled, subject) {
+            if deadline.has_ended_command() && matches!(self.stage, Stage::Ended { .. }) {
+                break;
+            }
             let now = self.clock.now();
             let state = *self.lease.borrow_and_update();
             self.watched.set(self.group.as_raw_pid(), deadline::watchdog_at(&state));
@@ -176,8 +218,7 @@ impl LeasedCommand {
                 Some(signal) => self.enforce(signal, subject),
                 None => self.follow_terminal(&state, subject),
             }
-            let next = deadline.next_check(&state, now);
-            let check = self.clock.sleep_until(kill_at.map_or(next, |_| next.min(now + GROUP_POLL)));
+            let check = self.clock.sleep_until(deadline.next_check(&state, now).min(look_again_at));
             tokio::select! {
                 _ = self.child_changed.recv() => {}
                 _ = self.continued.recv() => if self.pause == Pause::Suspended {
@@ -192,39 +233,90 @@ impl LeasedCommand {
         let was_killed = self.clock.now() >= deadline::watchdog_at(&self.lease.borrow());
         let lease_lost = was_killed || deadline.has_ended_command() || self.lease.borrow().loss.is_some();
         if lease_lost {
-            // The command has ended, but it is not reaped yet. So its process id still identifies
-            // its group.
+            // The id of a group is not reused while that has members.
             send_signal(self.group, Signal::KILL);
         }
         self.is_over = true;
         self.watched.end();
         let status = self.child.wait().await;
         reaper::hold_off(|owned| owned.remove(&self.group.as_raw_pid()));
-        let status = status?;
-        self.leave_terminal(status);
+        if let Some(key) = self.key_for_job {
+            let _ = rustix::process::kill_current_process_group(key);
+        }
+        let status = match (status?, self.stage) {
+            // A script has reported success, but its work was cut short.
+            (status, Stage::Killed) if status.success() => ExitStatus::from_raw(Signal::KILL.as_raw()),
+            (status, _) => status,
+        };
         Ok(if lease_lost { End::LeaseLost } else { End::Exited(status) })
     }
 
-    /// Whether to go on waiting. Sets `kill_at` when only children are left.
-    fn runs(&mut self, kill_at: &mut Option<Moment>, with_children: bool) -> bool {
-        let has_ended = kill_at.is_some() || os::has_ended(self.group);
-        if !has_ended || !with_children {
-            return !has_ended;
-        }
-        // Until it is reaped, the command is a member of its group. The id is not reused while that has any.
-        let _ = self.child.try_wait();
+    /// Moves on to the stage that applies now. Returns when to look again, or `None` if nothing is left to wait for.
+    fn advance(&mut self, is_signalled: impl Fn(bool) -> bool, subject: &str) -> Option<Moment> {
         let now = self.clock.now();
-        let is_over = now >= *kill_at.get_or_insert(now + KILL_AFTER);
-        let has_members = rustix::process::test_kill_process_group(self.group).is_ok();
-        if has_members && is_over {
-            send_signal(self.group, Signal::KILL);
+        loop {
+            self.stage = match self.stage {
+                Stage::Command if os::has_ended(self.group) => self.on_end(now),
+                Stage::Command => return Some(Moment::FAR),
+                Stage::Ended { has_failed, .. } if self.was_stopped || is_signalled(has_failed) => {
+                    if self.was_stopped && os::group_runs(self.group) {
+                        let group = self.group.as_raw_pid();
+                        say(format!(
+                            "the command has ended; keeping {subject} until the rest of its process group {group} \
+                             has ended, too. A second Ctrl-C or SIGTERM kills that group"
+                        ));
+                    }
+                    Stage::Children { kill_at: if self.was_stopped { Moment::FAR } else { now + KILL_AFTER } }
+                }
+                Stage::Ended { until, .. } => return (now < until).then(|| until.min(now + GROUP_POLL)),
+                Stage::Children { kill_at } if now < kill_at && os::group_runs(self.group) => {
+                    return Some(now + GROUP_POLL);
+                }
+                Stage::Children { .. } | Stage::Killed => {
+                    // Also if only zombies were seen: a process may have started during the search.
+                    send_signal(self.group, Signal::KILL);
+                    return None;
+                }
+            };
         }
-        has_members && !is_over
     }
 
-    fn enforce(&self, signal: Signal, subject: &str) {
+    fn on_end(&mut self, now: Moment) -> Stage {
+        // Until it is reaped, the command is a member of its group.
+        let Ok(Some(status)) = self.child.try_wait() else {
+            return Stage::Ended { has_failed: true, until: now };
+        };
+        let is_cause = |signal: &Signal| status_code(status) == signal_code(*signal);
+        // Such as a SIGHUP that a service takes for a reload, and its start script does not.
+        self.was_stopped |= self.last_passed_on.as_ref().is_some_and(is_cause);
+        // The terminal sends Ctrl-C to the group, and not to this process.
+        if let Some(key) =
+            [Signal::INT, Signal::QUIT].into_iter().find(is_cause).filter(|_| self.terminal.is_some())
+        {
+            self.stops.count(key, now);
+            self.was_stopped = true;
+        }
+        self.leave_terminal(status);
+        let lag = match () {
+            () if is_cause(&Signal::TERM) => LAG_AFTER_SIGTERM,
+            () if os::group_runs(self.group) => LAG_WITH_CHILDREN,
+            () if status.success() => Duration::ZERO,
+            () => LAG_AFTER_FAILURE,
+        };
+        Stage::Ended { has_failed: !status.success(), until: now + lag }
+    }
+
+    /// If only the children of the command are left, kills them.
+    fn kill_children(&mut self) {
+        if let Stage::Children { .. } = self.stage {
+            self.stage = Stage::Killed;
+        }
+    }
+
+    fn enforce(&mut self, signal: Signal, subject: &str) {
         send_signal(self.group, signal);
         if signal == Signal::KILL {
+            self.kill_children();
             say(format!("killing the command: {subject} is lost or about to expire"));
         } else {
             // A suspended process receives SIGTERM only when it continues.
@@ -244,6 +336,13 @@ impl LeasedCommand {
             }
             signal => {
                 send_signal(self.group, signal);
+                self.last_passed_on = Some(signal);
+                if is_stop(signal) {
+                    self.was_stopped = true;
+                    if self.stops.count(signal, self.clock.now()) > Some(1) {
+                        self.kill_children();
+                    }
+                }
                 if is_request_to_end(signal) {
                     self.was_asked_to_end = true;
                     // A stopped process receives the signal only when it continues.
@@ -307,9 +406,7 @@ impl LeasedCommand {
         let Some(terminal) = self.terminal.take() else { return };
         terminal.take_back(status.signal().is_some());
         let key = [Signal::INT, Signal::QUIT].into_iter().find(|key| status.signal() == Some(key.as_raw()));
-        if let Some(key) = key.filter(|_| !self.was_asked_to_end) {
-            let _ = rustix::process::kill_current_process_group(key);
-        }
+        self.key_for_job = key.filter(|_| !self.was_asked_to_end);
     }
 
     /// The signal that has stopped the command since the last call.
@@ -331,7 +428,7 @@ impl Drop for LeasedCommand {
 /// Never completes without signals.
 async fn next_signal(signals: &mut Option<&mut Signals>) -> Signal {
     match signals {
-        Some(signals) => signals.next_or_stop().await,
+        Some(signals) => signals.next_or_suspension().await,
         None => std::future::pending().await,
     }
 }

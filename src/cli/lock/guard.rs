@@ -99,7 +99,7 @@ impl Guard {
         let (give_up_at, mut attempt) = (runtime.clock.now() + options.wait, options.clone());
         attempt.owner.get_or_insert_with(|| unique_owner(&runtime));
         loop {
-            let result = self.acquire_once(names, attempt.clone()).await;
+            let result = self.acquire_once(names, attempt.clone(), options.owner.is_none()).await;
             attempt.wait = give_up_at.since(runtime.clock.now());
             // With a given owner, another attempt would take the lock back from a successor.
             if !matches!(result, Err(NotHeld::Lost(_))) || options.owner.is_some() || attempt.wait.is_zero() {
@@ -108,7 +108,12 @@ impl Guard {
         }
     }
 
-    async fn acquire_once(&mut self, names: &[String], options: LockOptions) -> Result<Lock, NotHeld> {
+    async fn acquire_once(
+        &mut self,
+        names: &[String],
+        options: LockOptions,
+        is_owner_unique: bool,
+    ) -> Result<Lock, NotHeld> {
         let (name, reports_waits) = (names[0].clone(), self.reports_waits);
         let has_advised = Arc::new(AtomicBool::new(false));
         let advised = has_advised.clone();
@@ -123,11 +128,17 @@ impl Guard {
                 report(&name, event);
             }
         };
-        let acquiring = self.client.lock_with_events(&mut self.daemons, names, options, report);
+        let acquiring = self.client.lock_with_events(&mut self.daemons, names, options.clone(), report);
         let acquired = match self.signals.unless(acquiring).await {
             Ok(acquired) => acquired,
             Err(signal) => {
-                let _ = self.signals.unless(unused).await;
+                let clean_up = async {
+                    let _ = unused.await;
+                    if is_owner_unique {
+                        self.client.withdraw(&mut self.daemons, names, options).await;
+                    }
+                };
+                self.signals.unless_urged(signal, clean_up).await;
                 return Err(NotHeld::Code(signal_code(signal)));
             }
         };
@@ -157,6 +168,10 @@ impl Guard {
                 say(explain(&status, self.daemons.address()));
                 NotHeld::Code(exit_code(&status))
             }
+            ClientError::Contended { ref contention, .. } if contention.out_of_memory => {
+                say(error.to_string());
+                NotHeld::Lost(EXIT_TRY_LATER)
+            }
             ClientError::Contended { .. } => NotHeld::Contended(error.to_string()),
             ClientError::NoEndpoint
             | ClientError::Endpoint { .. }
@@ -173,7 +188,7 @@ impl Guard {
 pub enum NotHeld {
     /// Other clients held it until the end of the wait. Says which.
     Contended(String),
-    /// The lock was lost before the command could start. The exit code.
+    /// The lock was lost before the command could start, or the servers had no memory for it. The exit code.
     Lost(u8),
     /// Something else, which has been reported. The exit code.
     Code(u8),
@@ -193,8 +208,9 @@ pub async fn finish(quiet: bool, body: impl Future<Output = Result<u8, u8>>) -> 
 /// Runs a command while a lock is held, and forwards signals to it.
 ///
 /// # Errors
-/// The exit code, if the command can't be run.
+/// The exit code, if the command can't be run, or a signal has come before its start.
 pub async fn run_command(lock: &Lock, command: &[OsString], signals: &mut Signals) -> Result<End, u8> {
+    signals.unless(async {}).await.map_err(signal_code)?;
     run(lock, command, signals).await.map_err(|error| {
         say(start::explain(&command[0], &error));
         if error.kind() == io::ErrorKind::NotFound { EXIT_NO_COMMAND } else { EXIT_NOT_EXECUTABLE }

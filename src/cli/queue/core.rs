@@ -1,14 +1,17 @@
 //! What the subcommands of `majorityd queue` share.
 
+use std::convert::Infallible;
 use std::time::Duration;
 
 use tonic::{Request, Response, Status};
 
-use crate::client::{Attempts, CALL_TIMEOUT, Daemons, QueueStub, request};
+use crate::client::{Attempts, CALL_TIMEOUT, Daemons, Doubt, QueueStub, request};
 use crate::proto::v1;
 
 /// Time limit of a call that visits all items of a queue.
 const SWEEP_TIMEOUT: Duration = Duration::from_secs(600);
+/// How often the command shows the queue's counts meanwhile.
+const PROGRESS_INTERVAL: Duration = Duration::from_secs(5);
 
 /// The result of a command whose calls all succeeded.
 #[derive(Debug, PartialEq, Eq)]
@@ -34,9 +37,23 @@ where
     daemons.ask(Daemons::queues, message, CALL_TIMEOUT, call).await
 }
 
+/// The same for a write to items. The errors in its answer cover only the last attempt, so pass them to the doubt.
+pub(super) async fn change_items<M: Clone, A, F>(
+    daemons: &mut Daemons,
+    message: M,
+    call: impl Fn(QueueStub, Request<M>) -> F,
+) -> Result<(A, Doubt), Status>
+where
+    F: Future<Output = Result<Response<A>, Status>>,
+{
+    let (answer, doubt) = daemons.ask_with_doubt(Daemons::queues, message, CALL_TIMEOUT, call).await;
+    Ok((answer.map_err(|last| doubt.error(last))?, doubt))
+}
+
 /// Makes a call that visits all items of a queue. After a cut, the next call does the rest.
 pub(super) async fn sweep<M: Clone, A, F>(
     daemons: &mut Daemons,
+    queue: &str,
     message: M,
     call: impl Fn(QueueStub, Request<M>) -> F,
 ) -> Result<A, Status>
@@ -46,7 +63,11 @@ where
     let mut attempts = Attempts::of_call(SWEEP_TIMEOUT);
     let call =
         |daemons: &Daemons, left| call(daemons.queues(), request(message.clone(), left + CALL_TIMEOUT));
-    let answer = attempts.call(daemons, call).await;
+    let progress = show_progress(daemons.clone(), queue);
+    let answer = tokio::select! {
+        answer = attempts.call(daemons, call) => answer,
+        never = progress => match never {},
+    };
     if attempts.was_cut() {
         eprintln!(
             "majorityd: the call was cut and repeated; what follows leaves out what it had done before"
@@ -55,11 +76,29 @@ where
     answer
 }
 
-/// Why a queue has delivered nothing, as far as a daemon says.
-pub(super) async fn why_no_item(daemons: &mut Daemons, queue: &str) -> String {
+async fn show_progress(mut daemons: Daemons, queue: &str) -> Infallible {
+    let clock = crate::runtime::system::clock();
+    loop {
+        clock.sleep_until(clock.now() + PROGRESS_INTERVAL).await;
+        if let Some(state) = state_of(&mut daemons, queue).await {
+            let (open, dead, done) =
+                (state.ready + state.delayed + state.leased + state.blocked(), state.dead, state.done);
+            eprintln!(
+                "majorityd: still working; the queue has {open} unfinished, {dead} dead and {done} done items"
+            );
+        }
+    }
+}
+
+async fn state_of(daemons: &mut Daemons, queue: &str) -> Option<v1::Queue> {
     let message = v1::GetQueueRequest { queue: queue.to_owned() };
     let call = |mut client: QueueStub, message| async move { client.get_queue(message).await };
-    let state = ask(daemons, message, call).await.ok().and_then(|answer| answer.queue).unwrap_or_default();
+    ask(daemons, message, call).await.ok()?.queue
+}
+
+/// Why a queue has delivered nothing, as far as a daemon says.
+pub(super) async fn why_no_item(daemons: &mut Daemons, queue: &str) -> String {
+    let state = state_of(daemons, queue).await.unwrap_or_default();
     let settings = state.settings.unwrap_or_default();
     if settings.paused {
         format!("the queue {queue:?} is paused. To resume it: majorityd queue resume {queue:?}")

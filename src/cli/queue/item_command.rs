@@ -52,45 +52,41 @@ const EXIT_TIMED_OUT: u8 = 124;
 /// The flags for commands that fail, hang or are stopped.
 #[derive(Debug, clap::Args)]
 pub(super) struct CommandRules {
-    /// End COMMAND after this time: SIGTERM, and SIGKILL 5 s later. That counts as an attempt
+    /// End a job after this time: SIGTERM, and SIGKILL 5 s later. That counts as an attempt
     #[arg(long, value_name = "DURATION", value_parser = parse_timeout)]
-    timeout: Option<Duration>,
+    pub(super) timeout: Option<Duration>,
     /// Exit code of COMMAND that makes its item dead at once (repeatable)
     #[arg(long, value_name = "CODE", value_parser = clap::value_parser!(i32).range(1..=255))]
     dead_exit_code: Vec<i32>,
-    /// Send SIGTERM to running commands when the worker is stopped. Those that then fail use no attempt
+    /// Send SIGTERM to running commands when the worker is stopped
     #[arg(long)]
     signal_at_stop: bool,
-    /// Don't store the end of stderr with an item that has failed; all readers of the queue could see it
+    /// Don't store the end of stderr, or of the answer, with an item that has failed; all readers of the queue could see it
     #[arg(long)]
-    no_details: bool,
+    pub(super) no_details: bool,
 }
 
-fn parse_timeout(text: &str) -> Result<Duration, String> {
+pub(super) fn parse_timeout(text: &str) -> Result<Duration, String> {
     let timeout = humantime::parse_duration(text).map_err(|error| error.to_string())?;
-    if timeout.is_zero() {
-        Err("must be more than zero; leave it out for no limit".to_owned())
-    } else {
-        Ok(timeout)
-    }
+    if timeout.is_zero() { Err("must be more than zero".to_owned()) } else { Ok(timeout) }
 }
 
 /// State that the handlers of all items share. They run in one task.
 pub(super) struct Commands {
-    queue: String,
+    pub(super) queue: String,
     /// The command and its arguments.
-    words: Vec<OsString>,
-    rules: CommandRules,
+    pub(super) words: Vec<OsString>,
+    pub(super) rules: CommandRules,
     pub(super) runtime: Runtime,
     /// The client of the worker.
     client: Client,
     /// The process groups of running commands.
-    groups: RefCell<BTreeSet<i32>>,
+    pub(super) groups: RefCell<BTreeSet<i32>>,
     /// Tells the worker to take no more items.
     pub(super) stop: Notify,
-    is_stopping: Cell<bool>,
-    /// The worker has signalled its commands because it stops, so their failures are not their fault.
-    has_interrupted: Cell<bool>,
+    pub(super) is_stopping: Cell<bool>,
+    /// The worker has signalled its commands because it stops.
+    pub(super) has_interrupted: Cell<bool>,
     /// Some command was started.
     has_run: Cell<bool>,
     /// The exit code if the command can't be run.
@@ -140,6 +136,23 @@ impl Commands {
         }
     }
 
+    pub(super) fn is_stopping(&self) -> bool {
+        self.is_stopping.get()
+    }
+
+    /// Stops the worker with this exit code.
+    pub(super) fn fail(&self, problem: &str, code: u8) {
+        say(problem);
+        self.failure.set(Some(code));
+        self.stop();
+    }
+
+    pub(super) fn fail_to_start(&self, error: &io::Error) {
+        let code =
+            if error.kind() == io::ErrorKind::NotFound { EXIT_NO_COMMAND } else { EXIT_NOT_EXECUTABLE };
+        self.fail(&start::explain(&self.words[0], error), code);
+    }
+
     /// Ends all running commands.
     pub(super) fn interrupt(&self, signal: Signal) {
         self.has_interrupted.set(true);
@@ -173,7 +186,8 @@ impl Commands {
         let (ended, timed_out) = self.wait(command, &item.id).await;
         self.groups.borrow_mut().remove(&group);
         feeder.abort();
-        let was_interrupted = self.has_interrupted.get();
+        // systemd also signals the commands, so any failure during a stop may be due to that stop.
+        let was_interrupted = self.is_stopping.get();
         let is_urgent = || timed_out.is_some() || self.is_stopping.get();
         let details =
             OptionFuture::from(tail.map(|tail| tail.end(&self.runtime, is_urgent))).await.unwrap_or_default();
@@ -212,8 +226,10 @@ impl Commands {
     async fn wait(&self, command: LeasedCommand, id: &str) -> (io::Result<End>, Option<Duration>) {
         let (group, subject) = (command.group(), format!("the lease of the item {id:?}"));
         let is_over = Cell::new(false);
-        let mut ended =
-            pin!(command.wait_for_group(None, &subject, || is_over.get() || self.has_interrupted.get()));
+        let is_signalled = |has_failed| {
+            is_over.get() || self.has_interrupted.get() || (has_failed && self.is_stopping.get())
+        };
+        let mut ended = pin!(command.wait_for_group(None, &subject, is_signalled));
         let Some(timeout) = self.rules.timeout else { return (ended.await, None) };
         if let Either::Left((ended, _)) = select(&mut ended, self.runtime.sleep(timeout)).await {
             return (ended, None);
@@ -264,7 +280,7 @@ impl Commands {
     }
 
     /// Says what has become of an item whose lease was lost.
-    async fn whereabouts(&self, id: &str) -> String {
+    pub(super) async fn whereabouts(&self, id: &str) -> String {
         let message = v1::GetItemRequest { queue: self.queue.clone(), id: id.to_owned() };
         let call = |mut client: QueueStub, message| async move { client.get_item(message).await };
         let item = match ask(&mut self.client.daemons(), message, call).await {
@@ -314,10 +330,7 @@ impl Commands {
             match StartProblem::of(&error, self.has_run.get() && clock.now() < missing_until) {
                 StartProblem::TooLong => return Err(failed(&item.id, text)),
                 StartProblem::Lasting => {
-                    say(&*text);
-                    let is_missing = error.kind() == io::ErrorKind::NotFound;
-                    self.failure.set(Some(if is_missing { EXIT_NO_COMMAND } else { EXIT_NOT_EXECUTABLE }));
-                    self.stop();
+                    self.fail_to_start(&error);
                     return Err(Settlement::Return(text.into()));
                 }
                 StartProblem::Passing if !std::mem::replace(&mut is_waiting, true) => {
@@ -330,7 +343,7 @@ impl Commands {
                 return Err(Settlement::Expire);
             }
             if self.is_stopping.get() {
-                return Err(Settlement::Return(text.into()));
+                return Err(Settlement::Return(Refused { reason: text, delay: Some(Duration::ZERO) }));
             }
         }
     }
@@ -359,7 +372,7 @@ fn failed(id: &str, reason: String) -> Settlement {
     Settlement::Nack(Refused { reason, delay: None })
 }
 
-fn describe(status: ExitStatus) -> String {
+pub(super) fn describe(status: ExitStatus) -> String {
     match (status.code(), status.signal()) {
         (Some(code), _) => format!("exit status {code}"),
         (None, Some(signal)) => format!("killed by signal {signal}"),

@@ -9,11 +9,15 @@ use majorityd_command::failure::Failed;
 use majorityd_command::output::{Output, print_bytes, print_line, print_message, printable};
 use tonic::Status;
 
-use super::core::{End, ask, sweep};
+use super::core::{End, ask, change_items, sweep};
+use super::search::{ItemFilter, ItemSearch};
 use super::show::{item_result_text, item_text, items_table, removal_text, state_name};
-use crate::client::{Daemons, QueueStub, to_proto};
+use crate::client::{Daemons, Doubt, QueueStub, to_proto};
 use crate::proto::v1;
 use crate::types::limits;
+
+/// How often `cancel` searches one state.
+const CANCEL_PASSES_MAX: u32 = 10;
 
 /// The states in which items can be listed and purged.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
@@ -38,6 +42,8 @@ pub(super) struct Items {
     /// Also print the payloads
     #[arg(long)]
     payloads: bool,
+    #[command(flatten)]
+    filter: ItemFilter,
 }
 
 #[derive(Debug, Args)]
@@ -50,6 +56,8 @@ pub(super) struct Dead {
     /// Also print the payloads
     #[arg(long)]
     payloads: bool,
+    #[command(flatten)]
+    filter: ItemFilter,
 }
 
 #[derive(Debug, Args)]
@@ -75,11 +83,13 @@ pub(super) struct Redrive {
     /// The queue
     queue: String,
     /// Ids of the items
-    #[arg(required_unless_present = "all", conflicts_with = "all")]
+    #[arg(required_unless_present_any = ["all", "filter"], conflicts_with_all = ["all", "filter"])]
     ids: Vec<String>,
     /// Redrive all dead items
     #[arg(long)]
     all: bool,
+    #[command(flatten)]
+    filter: ItemFilter,
 }
 
 #[derive(Debug, Args)]
@@ -99,8 +109,13 @@ pub(super) struct Cancel {
     /// The queue
     queue: String,
     /// Ids of the items
-    #[arg(required = true)]
+    #[arg(required_unless_present = "filter", conflicts_with_all = ["filter", "state"])]
     ids: Vec<String>,
+    #[command(flatten)]
+    filter: ItemFilter,
+    /// With a filter: only items in this state [default: all states]
+    #[arg(long, value_enum)]
+    state: Option<State>,
     /// Also remove items that a consumer is working on
     #[arg(long)]
     even_if_leased: bool,
@@ -122,28 +137,15 @@ impl Items {
     pub(super) async fn run(self, daemons: &mut Daemons, output: Output) -> Result<End, Failed> {
         let Self { limit, payloads, .. } = self;
         let mut items = Vec::new();
-        let mut page_token = String::new();
-        let mut has_more = true;
-        while has_more && items.len() < limit {
-            let size = (limit - items.len()).min(limits::ITEMS_PAGE_SIZE_MAX);
-            let message = v1::ListItemsRequest {
-                queue: self.queue.clone(),
-                state: self.state.proto(),
-                page_size: i32::try_from(size).unwrap_or(i32::MAX),
-                page_token: page_token.clone(),
-                with_payloads: payloads,
-            };
-            let call = |mut client: QueueStub, message| async move { client.list_items(message).await };
-            let page = ask(daemons, message, call).await?;
-            items.extend(page.items);
-            // If a page returned the token that it was asked with, the loop would never end.
-            has_more = !page.next_page_token.is_empty() && page.next_page_token != page_token;
-            page_token = page.next_page_token;
+        let mut search = ItemSearch::new(&self.queue, self.state.proto(), &self.filter);
+        search.request.with_payloads = payloads;
+        while search.has_more && items.len() < limit {
+            items.extend(search.next(daemons, limit - items.len()).await?);
         }
-        if has_more {
+        if search.has_more {
             eprintln!("majorityd: there may be more than {} items; --limit shows more", items.len());
         }
-        output.print(v1::ListItemsResponse { items, next_page_token: page_token }, |list| {
+        output.print(v1::ListItemsResponse { items, next_page_token: search.request.page_token }, |list| {
             items_table(&list.items, payloads)
         });
         Ok(End::Done)
@@ -151,8 +153,8 @@ impl Items {
 }
 
 impl From<Dead> for Items {
-    fn from(Dead { queue, limit, payloads }: Dead) -> Self {
-        Self { queue, state: State::Dead, limit: limit.unwrap_or(usize::MAX), payloads }
+    fn from(Dead { queue, limit, payloads, filter }: Dead) -> Self {
+        Self { queue, state: State::Dead, limit: limit.unwrap_or(usize::MAX), payloads, filter }
     }
 }
 
@@ -196,17 +198,29 @@ impl OneItem {
 
 impl Redrive {
     pub(super) async fn run(self, daemons: &mut Daemons, output: Output) -> Result<End, Failed> {
-        // For the daemon, an empty list of ids means all dead items.
-        let batches: Vec<Vec<String>> = match self.all {
-            true => vec![Vec::new()],
-            false => self.ids.chunks(limits::BATCH_ITEMS_MAX).map(<[String]>::to_vec).collect(),
-        };
         let mut redriven = 0;
-        for ids in batches {
+        let mut redrive = async |daemons: &mut Daemons, ids| {
             let message = v1::RedriveRequest { queue: self.queue.clone(), ids };
             let call = |mut client: QueueStub, message| async move { client.redrive(message).await };
-            redriven += sweep(daemons, message, call).await?.redriven;
+            sweep(daemons, &self.queue, message, call).await.map(|answer| redriven += answer.redriven)
+        };
+        let ended: Result<(), Status> = async {
+            if self.filter.is_set() {
+                let mut search = ItemSearch::new(&self.queue, State::Dead.proto(), &self.filter);
+                while let Some(ids) = search.next_ids(daemons).await? {
+                    redrive(daemons, ids).await?;
+                }
+            } else if self.all {
+                // For the daemon, an empty list of ids means all dead items.
+                redrive(daemons, Vec::new()).await?;
+            }
+            for ids in self.ids.chunks(limits::BATCH_ITEMS_MAX) {
+                redrive(daemons, ids.to_vec()).await?;
+            }
+            Ok(())
         }
+        .await;
+        ended.inspect_err(|_| print_partial("redriven", redriven))?;
         output.print(v1::RedriveResponse { redriven }, |_| format!("{redriven} redriven"));
         Ok(End::Done)
     }
@@ -222,7 +236,8 @@ impl Reschedule {
                 delay: Some(to_proto(self.delay)),
             };
             let call = |mut client: QueueStub, message| async move { client.reschedule(message).await };
-            results.extend(ask(daemons, message, call).await?.results);
+            let (answer, doubt) = change_items(daemons, message, call).await?;
+            results.extend(answer.results.into_iter().map(|result| corrected(result, doubt)));
         }
         match output {
             Output::Json => print_message(&v1::RescheduleResponse { results: results.clone() }),
@@ -235,21 +250,84 @@ impl Reschedule {
 impl Cancel {
     pub(super) async fn run(self, daemons: &mut Daemons, output: Output) -> Result<End, Failed> {
         let mut results = Vec::new();
-        for ids in self.ids.chunks(limits::BATCH_ITEMS_MAX) {
+        let ended = match self.filter.is_set() {
+            true => self.cancel_matches(daemons, &mut results).await,
+            false => self.cancel(daemons, &self.ids, &mut results).await,
+        };
+        ended.inspect_err(|_| {
+            print_partial("cancelled", results.iter().filter(|it| is_changed(it)).count() as u64)
+        })?;
+        match output {
+            Output::Json => print_message(&v1::CancelResponse { results: results.clone() }),
+            Output::Text if results.is_empty() => eprintln!("majorityd: no item matches"),
+            Output::Text => print_results("cancelled", &results),
+        }
+        Ok(end_of(&results))
+    }
+
+    async fn cancel_matches(
+        &self,
+        daemons: &mut Daemons,
+        results: &mut Vec<v1::ItemResult>,
+    ) -> Result<(), Status> {
+        // Blocked items come first. Otherwise each would become ready when the one before it is gone.
+        let all = [State::Blocked, State::Delayed, State::Ready, State::Leased, State::Dead];
+        for state in all.into_iter().filter(|state| self.state.is_none_or(|only| only == *state)) {
+            for pass in 1.. {
+                let (mut search, before) =
+                    (ItemSearch::new(&self.queue, state.proto(), &self.filter), results.len());
+                while let Some(ids) = search.next_ids(daemons).await? {
+                    self.cancel(daemons, &ids, results).await?;
+                }
+                // While a node lags, a list that is not sorted by puts can skip items.
+                if matches!(state, State::Ready | State::Dead) || !results[before..].iter().any(is_changed) {
+                    break;
+                } else if pass == CANCEL_PASSES_MAX {
+                    return Err(Status::aborted(
+                        "more and more items match; stop their producer, and repeat this command",
+                    ));
+                }
+            }
+        }
+        Ok(())
+    }
+
+    async fn cancel(
+        &self,
+        daemons: &mut Daemons,
+        ids: &[String],
+        results: &mut Vec<v1::ItemResult>,
+    ) -> Result<(), Status> {
+        for ids in ids.chunks(limits::BATCH_ITEMS_MAX) {
             let message = v1::CancelRequest {
                 queue: self.queue.clone(),
                 ids: ids.to_vec(),
                 even_if_leased: self.even_if_leased,
             };
             let call = |mut client: QueueStub, message| async move { client.cancel(message).await };
-            results.extend(ask(daemons, message, call).await?.results);
+            let (answer, doubt) = change_items(daemons, message, call).await?;
+            results.extend(answer.results.into_iter().map(|result| corrected(result, doubt)));
         }
-        match output {
-            Output::Json => print_message(&v1::CancelResponse { results: results.clone() }),
-            Output::Text => print_results("cancelled", &results),
-        }
-        Ok(end_of(&results))
+        Ok(())
     }
+}
+
+/// An error may say that nothing happened, which is true only of the last call.
+fn print_partial(done: &str, count: u64) {
+    if count > 0 {
+        eprintln!("majorityd: {count} items were {done} before the following error");
+    }
+}
+
+fn is_changed(result: &v1::ItemResult) -> bool {
+    matches!(&result.result, Some(v1::item_result::Result::Found(found)) if found.changed)
+}
+
+fn corrected(mut result: v1::ItemResult, doubt: Doubt) -> v1::ItemResult {
+    if let Some(v1::item_result::Result::Error(error)) = &mut result.result {
+        doubt.correct_item(error);
+    }
+    result
 }
 
 /// Prints the result for each item. `done` says what happened to those that were changed.
@@ -261,6 +339,5 @@ fn print_results(done: &str, results: &[v1::ItemResult]) {
 
 /// The command fails if any item was not changed.
 fn end_of(results: &[v1::ItemResult]) -> End {
-    let is_changed = |result: &v1::ItemResult| matches!(&result.result, Some(v1::item_result::Result::Found(found)) if found.changed);
     if results.iter().all(is_changed) { End::Done } else { End::Code(EXIT_FAILURE) }
 }

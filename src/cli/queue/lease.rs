@@ -7,11 +7,12 @@ use majorityd_command::failure::Failed;
 use majorityd_command::output::{Output, json_of, print_json, print_line, print_message, printable};
 use tonic::Status;
 
-use super::core::{End, ask, why_no_item};
+use super::core::{End, change_items, why_no_item};
 use super::show::{effect_notes, outcome_text, removal_text, reserved_text};
 use crate::cli::input::parse_pair;
 use crate::client::{
-    Attempts, CALL_TIMEOUT, Client, Daemons, QueueStub, Then, from_proto, item_error, request, to_proto,
+    Attempts, CALL_TIMEOUT, Client, Daemons, Doubt, QueueStub, Then, from_proto, item_error, request,
+    to_proto,
 };
 use crate::proto::v1;
 use crate::proto::v1::queue_service_extend_response::result::Outcome as Extended;
@@ -139,15 +140,15 @@ impl ItemLease {
     async fn ack(self, daemons: &mut Daemons, output: Output) -> Result<End, Failed> {
         let message = v1::AckRequest { queue: self.queue.clone(), leases: vec![self.lease()] };
         let call = |mut client: QueueStub, message| async move { client.ack(message).await };
-        let answer = ask(daemons, message, call).await?;
-        self.settled(answer.results, output)
+        let (answer, doubt) = change_items(daemons, message, call).await?;
+        self.settled(answer.results, doubt, output)
     }
 
-    fn settled(&self, results: Vec<v1::SettleResult>, output: Output) -> Result<End, Failed> {
+    fn settled(&self, results: Vec<v1::SettleResult>, doubt: Doubt, output: Output) -> Result<End, Failed> {
         let result = results.into_iter().next().unwrap_or_default();
         match result.result {
             Some(Settled::Outcome(outcome)) => Ok(self.print(outcome, result.ending, output)),
-            Some(Settled::Error(error)) => Err(item_error(&error).into()),
+            Some(Settled::Error(error)) => Err(doubt.error(item_error(&error)).into()),
             None => Err(no_result()),
         }
     }
@@ -221,8 +222,8 @@ impl Nack {
         };
         let message = v1::NackRequest { queue: self.lease.queue.clone(), items: vec![item] };
         let call = |mut client: QueueStub, message| async move { client.nack(message).await };
-        let answer = ask(daemons, message, call).await?;
-        self.lease.settled(answer.results, output)
+        let (answer, doubt) = change_items(daemons, message, call).await?;
+        self.lease.settled(answer.results, doubt, output)
     }
 }
 
@@ -234,7 +235,7 @@ impl Extend {
             ttl: self.ttl.map(to_proto),
         };
         let call = |mut client: QueueStub, message| async move { client.extend(message).await };
-        let answer = ask(daemons, message, call).await?;
+        let (answer, doubt) = change_items(daemons, message, call).await?;
         let result = answer.results.into_iter().next().unwrap_or_default();
         match &result.outcome {
             Some(Extended::Extended(extended)) => {
@@ -254,7 +255,7 @@ impl Extend {
                     end => Ok(end),
                 }
             }
-            Some(Extended::Error(error)) => Err(item_error(error).into()),
+            Some(Extended::Error(error)) => Err(doubt.error(item_error(error)).into()),
             None => Err(no_result()),
         }
     }

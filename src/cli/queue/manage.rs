@@ -44,6 +44,10 @@ pub(super) struct Purge {
     /// `blocked` [default: all states]
     #[arg(long = "state", value_enum, value_delimiter = ',')]
     states: Vec<State>,
+    /// Also drop the ids and results of all done items, which frees their memory within a minute; a
+    /// repeated put with such an id then runs again
+    #[arg(long)]
+    forget_ids: bool,
     /// Confirm that the items are to be deleted
     #[arg(long, required = true)]
     yes: bool,
@@ -53,6 +57,10 @@ pub(super) struct Purge {
 pub(super) struct Delete {
     /// The queue
     queue: String,
+    /// Also drop the ids and results of all done items, which frees their memory within a minute; a
+    /// repeated put with such an id then runs again
+    #[arg(long)]
+    forget_ids: bool,
     /// Confirm that the queue is to be deleted
     #[arg(long, required = true)]
     yes: bool,
@@ -114,19 +122,19 @@ impl Purge {
         let all = [State::Ready, State::Delayed, State::Leased, State::Dead];
         let states = if self.states.is_empty() { &all[..] } else { &self.states };
         let states = states.iter().map(|state| state.proto()).collect();
-        let message = v1::PurgeRequest { queue: self.queue, states };
+        let message = v1::PurgeRequest { queue: self.queue.clone(), states, forget_ids: self.forget_ids };
         let call = |mut client: QueueStub, message| async move { client.purge(message).await };
-        let answer = sweep(daemons, message, call).await?;
+        let answer = sweep(daemons, &self.queue, message, call).await?;
         output.print(answer, |answer| format!("{} deleted", answer.purged));
-        Ok(End::Done)
+        Ok(confirm_forgetting(self.forget_ids, answer.forgotten, output))
     }
 }
 
 impl Delete {
     pub(super) async fn run(self, daemons: &mut Daemons, output: Output) -> Result<End, Failed> {
-        let message = v1::DeleteQueueRequest { queue: self.queue.clone() };
+        let message = v1::DeleteQueueRequest { queue: self.queue.clone(), forget_ids: self.forget_ids };
         let call = |mut client: QueueStub, message| async move { client.delete_queue(message).await };
-        let answer = sweep(daemons, message, call).await?;
+        let answer = sweep(daemons, &self.queue, message, call).await?;
         match output {
             Output::Json => print_answer(&answer, json!({ "queue": self.queue })),
             Output::Text => {
@@ -134,6 +142,19 @@ impl Delete {
                 print_line(&format!("deleted the queue {:?} with {items} items", printable(&self.queue)));
             }
         }
-        Ok(End::Done)
+        Ok(confirm_forgetting(self.forget_ids, answer.forgotten, output))
     }
+}
+
+fn confirm_forgetting(was_asked: bool, forgotten: Option<u64>, output: Output) -> End {
+    match (forgotten, output) {
+        (None, _) if was_asked => {
+            return End::Refused(
+                "the ids were kept: repeat this command at a daemon of version 1.1 or later".to_owned(),
+            );
+        }
+        (Some(count), Output::Text) => print_line(&format!("{count} done items forgotten")),
+        (None, _) | (Some(_), Output::Json) => {}
+    }
+    End::Done
 }

@@ -6,19 +6,21 @@
 //!
 //! * `put.rs`: `put`
 //! * `lease.rs`: `reserve`, `ack`, `nack` and `extend`
-//! * `work.rs`: `work`, which runs a command for each item
+//! * `work.rs`: `work`, which runs a command for each item, or posts it to a server (`job_server/`)
 //! * `then.rs`: `then`, with which that command says what follows
-//! * `items.rs`: `items`, `item`, `redrive`, `reschedule` and `cancel`
+//! * `items.rs`: `items`, `item`, `redrive`, `reschedule` and `cancel`, with their filters in `search.rs`
 //! * `manage.rs`: everything for whole queues, with the flags in `settings.rs`
 //! * `schedule.rs`: `majorityd schedule`
 
 mod core;
 mod item_command;
 mod items;
+mod job_server;
 mod lease;
 mod manage;
 mod put;
 pub mod schedule;
+mod search;
 mod settings;
 mod show;
 mod stderr_tail;
@@ -103,7 +105,7 @@ Example:
 Example:
   majorityd queue extend mail ITEM_ID LEASE_ID --ttl 10m")]
     Extend(lease::Extend),
-    /// Run a command for each item
+    /// Run a command for each item, or post each item to an HTTP server
     ///
     /// COMMAND gets the payload on stdin and these environment variables: MAJORITYD_QUEUE,
     /// MAJORITYD_ITEM_ID, MAJORITYD_ATTEMPT, MAJORITYD_PRIORITY, MAJORITYD_FENCING_TOKEN,
@@ -117,14 +119,19 @@ Example:
     /// to write. While another queue or the servers are too full for them, the worker keeps the item
     /// and repeats the ack.
     ///
+    /// With --url, COMMAND is a server. The worker starts it once, and posts each payload to it. A 2xx
+    /// answer marks the item as done. After any other answer it is delivered again: after Retry-After if
+    /// that is set, and never with the header `majorityd-dead: true`. To end a handler, the worker
+    /// restarts the server. It exits with 1 if the address is taken, or the server does not listen.
+    ///
     /// An item is delivered at least once, so COMMAND may run twice for the same item. If the lease
     /// of an item is lost or can't be extended, the process group of its command gets SIGTERM, and
     /// SIGKILL before the lease expires. Processes that left the group (setsid) are not stopped.
     ///
     /// On SIGINT, SIGTERM, SIGHUP or SIGQUIT, the worker takes no more items, waits for running
-    /// commands and exits with 0. A second signal kills the commands, which uses no attempt.
-    /// A third one ends the worker
-    /// at once. Commands run in the terminal's background: they can write to the terminal but not
+    /// commands and exits with 0. A command that fails meanwhile uses no attempt. A second signal kills the
+    /// commands, and a third one ends the worker at once.
+    /// Commands run in the terminal's background: they can write to the terminal but not
     /// read from it.
     ///
     /// If no daemon answers at the start, the worker exits with 69; run `majorityd status --wait 1m`
@@ -133,6 +140,7 @@ Example:
 Examples:
   majorityd queue work mail --concurrency 4 -- ./send-mail.sh
   majorityd queue work mail --drain -- ./send-mail.sh            stop when the queue is empty
+  majorityd queue work mail --url http://127.0.0.1:3000/job -- node server.js
   majorityd queue work count -- sh -c 'wc -w | majorityd queue then put store -'")]
     Work(work::Work),
     /// In a command of `queue work`: give a result, or say what follows the item
@@ -205,6 +213,7 @@ Example:
     #[command(after_help = "\
 Examples:
   majorityd queue redrive mail ITEM_ID
+  majorityd queue redrive mail --reason 'timed out'
   majorityd queue redrive mail --all")]
     Redrive(items::Redrive),
     /// Deliver items at another time, or now
@@ -215,10 +224,15 @@ Examples:
   majorityd queue reschedule mail ITEM_ID --delay 1h
   majorityd queue reschedule mail ITEM_ID                        deliver it now")]
     Reschedule(items::Reschedule),
-    /// Remove items by their ids
+    /// Remove items by their ids, or those that match a filter
+    ///
+    /// With a filter, the command lists items and then removes them. It also removes one that was
+    /// redriven in between.
     #[command(after_help = "\
-Example:
-  majorityd queue cancel mail ITEM_ID")]
+Examples:
+  majorityd queue cancel mail ITEM_ID
+  majorityd queue cancel mail --group customer-7
+  majorityd queue cancel mail --state dead --reason 'no such user'")]
     Cancel(items::Cancel),
     /// Delete items permanently
     #[command(after_help = "\

@@ -223,6 +223,7 @@ pub(super) fn queue_text(queue: &v1::Queue) -> String {
     rows.extend(blocked_age(queue).map(|age| ("oldest blocked", seconds(age))));
     let settings = settings_rows(&queue.settings.unwrap_or_default());
     rows.extend(settings.iter().map(|(title, text)| (title.as_str(), text.clone())));
+    rows.extend(queue.estimated_bytes.map(|bytes| ("bytes", bytes.to_string())));
     block(&rows)
 }
 
@@ -230,10 +231,11 @@ fn is_paused(queue: &v1::Queue) -> bool {
     queue.settings.is_some_and(|settings| settings.paused)
 }
 
-/// The last columns are only there if a queue is paused, or has blocked items.
+/// The last columns are only there if a queue is paused or has blocked items, and if the daemon knows sizes.
 pub(super) fn queue_table(queues: &[v1::Queue]) -> String {
     let has_paused = queues.iter().any(is_paused);
     let has_blocked = queues.iter().any(|queue| queue.blocked.is_some());
+    let has_bytes = queues.iter().any(|queue| queue.estimated_bytes.is_some());
     let row = |queue: &v1::Queue| {
         let mut row = vec![
             queue.name.clone(),
@@ -247,6 +249,9 @@ pub(super) fn queue_table(queues: &[v1::Queue]) -> String {
         row.extend(has_paused.then(|| delivery(queue)));
         row.extend(has_blocked.then(|| queue.blocked().to_string()));
         row.extend(has_blocked.then(|| blocked_age(queue).map_or("-".to_owned(), seconds)));
+        row.extend(
+            has_bytes.then(|| queue.estimated_bytes.map_or("-".to_owned(), |bytes| bytes.to_string())),
+        );
         row
     };
     let rows: Vec<_> = queues.iter().map(row).collect();
@@ -254,6 +259,7 @@ pub(super) fn queue_table(queues: &[v1::Queue]) -> String {
     titles.extend(has_paused.then_some("DELIVERY"));
     titles.extend(has_blocked.then_some("BLOCKED"));
     titles.extend(has_blocked.then_some("OLDEST-BLOCKED"));
+    titles.extend(has_bytes.then_some("BYTES"));
     table(&titles, &rows)
 }
 

@@ -1,31 +1,30 @@
 //! `majorityd queue work`: runs a command for each item of a queue.
 //!
 //! The worker loop is [`Client::worker`]. This file has the flags, the messages and the
-//! reaction to signals; `item_command` runs the commands.
+//! reaction to signals; `item_command` runs the commands, and `job_server` posts items.
 
 use std::ffi::OsString;
 use std::pin::pin;
 use std::time::Duration;
 
 use clap::Args;
-use futures::future::pending;
+use futures::future::{Either, pending};
 use majorityd_command::exit_code::{EXIT_FAILURE, EXIT_OK};
 use majorityd_command::failure::{Failed, exit_code, explain, explain_retry};
 use majorityd_command::message::{flush, say};
-use majorityd_command::signals::{Signals, is_request_to_end, signal_code};
+use majorityd_command::signals::{Requests, Signals, is_request_to_end, signal_code};
 use rustix::process::Signal;
 use tonic::Code;
 
 use super::core::{End, ask};
-use super::item_command::{COMES_AGAIN, CommandRules, Commands};
+use super::item_command::{COMES_AGAIN, CommandRules, Commands, parse_timeout};
+use super::job_server::{JobServer, JobUrl};
 use super::show::outcome_text;
 use crate::client::{Client, ClientError, Daemons, QueueStub, WorkContext, WorkEvent, WorkOptions};
 use crate::proto::v1;
-use crate::runtime::{Clock, Moment};
+use crate::runtime::Clock;
 use crate::types::limits;
 
-/// A signal that is repeated within this time is the same request.
-const REPEATED_WITHIN: Duration = Duration::from_secs(1);
 /// When to look whether the queue is paused: after the start, and then regularly.
 const FIRST_LOOK: Duration = Duration::from_secs(1);
 const NEXT_LOOK: Duration = Duration::from_secs(30);
@@ -34,7 +33,7 @@ const NEXT_LOOK: Duration = Duration::from_secs(30);
 pub(super) struct Work {
     /// The queue
     queue: String,
-    /// Number of commands that run at the same time
+    /// Number of jobs that run at the same time
     #[arg(
         long,
         default_value_t = 1,
@@ -59,6 +58,13 @@ pub(super) struct Work {
     /// With --once: end with the exit code of COMMAND
     #[arg(long, requires = "once")]
     exit_code: bool,
+    /// Start COMMAND once, as a server, and post each item to this address: `http://127.0.0.1:PORT/PATH` or
+    /// `unix:///SOCKET:/PATH`
+    #[arg(long, conflicts_with_all = ["exit_code", "dead_exit_code"])]
+    url: Option<JobUrl>,
+    /// With --url: how long the server may take until it listens
+    #[arg(long, value_name = "DURATION", default_value = "1m", requires = "url", value_parser = parse_timeout)]
+    start_timeout: Duration,
     #[command(flatten)]
     rules: CommandRules,
     /// The command and its arguments
@@ -92,8 +98,20 @@ impl Work {
         let queue = self.queue.clone();
         let passes_exit_code = self.exit_code;
         let commands = Commands::new(self.queue, self.command, self.rules, client.clone());
-        let handler = |item, context: WorkContext| commands.handle(item, context.lease);
-        let working = client.worker(&queue, options).run(handler, report, commands.stop.notified());
+        let server = self
+            .url
+            .map(|url| JobServer::new(&commands, url, self.start_timeout, options.max_items.is_some()));
+        let handler = |item, context: WorkContext| match &server {
+            Some(server) => Either::Left(server.handle(item, context.lease)),
+            None => Either::Right(commands.handle(item, context.lease)),
+        };
+        let working = async {
+            let work = client.worker(&queue, options).run(handler, report, commands.stop.notified());
+            match &server {
+                Some(server) => server.run_for(work).await.unwrap_or(Ok(())),
+                None => work.await,
+            }
+        };
         let (mut working, mut reporting_pauses) =
             (pin!(working), pin!(report_pauses(&queue, client.daemons(), &*commands.runtime.clock)));
         let mut requests = Requests::default();
@@ -104,7 +122,7 @@ impl Work {
                 result = &mut working => return exit_code_of(&commands, passes_exit_code, result),
                 () = &mut reporting_pauses => continue,
             };
-            let running = commands.running();
+            let running = server.as_ref().map_or_else(|| commands.running(), JobServer::open_requests);
             match requests.count(signal, commands.runtime.clock.now()) {
                 Some(1) => {
                     say(match running {
@@ -122,28 +140,6 @@ impl Work {
                 None => commands.signal(signal),
             }
         }
-    }
-}
-
-/// Counts requests to end.
-#[derive(Default)]
-struct Requests {
-    count: u32,
-    last: Option<(Signal, Moment)>,
-}
-
-impl Requests {
-    /// The number of requests so far. `None` if this signal is not a new one: `timeout` signals the
-    /// process and then its group, and a shell and its terminal do the same when they are closed.
-    fn count(&mut self, signal: Signal, now: Moment) -> Option<u32> {
-        let is_repeated =
-            self.last.is_some_and(|(last, at)| last == signal && now.since(at) < REPEATED_WITHIN);
-        if !is_request_to_end(signal) || is_repeated {
-            return None;
-        }
-        self.last = Some((signal, now));
-        self.count += 1;
-        Some(self.count)
     }
 }
 
@@ -220,20 +216,4 @@ fn report(event: WorkEvent) {
             format!("{id:?} {what}: the item {COMES_AGAIN}. {}", explain_retry(&status, &address))
         }
     });
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn repeated_signal_is_one_request() {
-        let at = |ms| Moment::from_start(Duration::from_millis(ms));
-        let mut requests = Requests::default();
-        assert_eq!(requests.count(Signal::TERM, at(0)), Some(1));
-        assert_eq!(requests.count(Signal::TERM, at(900)), None);
-        assert_eq!(requests.count(Signal::USR1, at(900)), None);
-        assert_eq!(requests.count(Signal::INT, at(901)), Some(2));
-        assert_eq!(requests.count(Signal::INT, at(2_000)), Some(3));
-    }
 }

@@ -126,8 +126,9 @@ impl Collector for MetricsCollector {
         let (mut page, sources) = (Page::new(encoder), &self.sources);
         cluster::write(&mut page, sources)?;
         work::write(&mut page, sources)?;
+        queues::write_withheld(&mut page, !self.with_queues && sources.samples.metrics.most > 0)?;
         if self.with_queues {
-            queues::write(&mut page, &sources.samples.latest(), sources.samples.published)?;
+            queues::write(&mut page, &sources.samples.metrics.latest.lock())?;
         }
         Ok(())
     }

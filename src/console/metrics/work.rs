@@ -278,6 +278,8 @@ fn write_workflows(page: &mut Page<'_>, queues: &QueueMeter) -> fmt::Result {
     )?;
     let help = "Failed attempts to finish effects, run a schedule or expire a queue. Each is tried again.";
     page.counter("majorityd_chore_failures", help, queues.chores_failed.get())?;
+    let help = "Nacks that lost their details or the end of their reason, because the nodes were full.";
+    page.counter("majorityd_queue_details_dropped", help, queues.details_dropped.get())?;
     let help = "Times that consumers found a queue at its max_in_flight or rate_limit.";
     page.counter("majorityd_queue_limit_waits", help, queues.limited.get())
 }

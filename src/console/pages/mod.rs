@@ -231,6 +231,14 @@ fn ago(then_unix_ms: u64, now_unix_ms: u64) -> String {
     }
 }
 
+/// Bytes in the largest unit that fits, such as `1.5 MiB`.
+fn memory(bytes: u64) -> String {
+    match [(30, "GiB"), (20, "MiB"), (10, "KiB")].into_iter().find(|(bits, _)| bytes >> bits > 0) {
+        Some((bits, unit)) => format!("{:.1} {unit}", bytes as f64 / f64::from(1 << bits)),
+        None => format!("{bytes} B"),
+    }
+}
+
 #[cfg(test)]
 pub(super) mod testing {
     use std::sync::Arc;

@@ -7,7 +7,7 @@ use std::time::Duration;
 use maud::{Markup, html};
 
 use super::chart::{chart, short};
-use super::{Frame, cluster, count, denied, link, span};
+use super::{Frame, cluster, count, denied, link, memory, span};
 use crate::consensus::{ClusterInventory, ClusterStatus};
 use crate::console::health::Health;
 use crate::console::history::CallFigures;
@@ -46,7 +46,7 @@ pub(in crate::console) enum CheckedQueues<'a> {
     /// Too few nodes have answered.
     Unread,
     /// These were read. There may be more.
-    Read { queues: &'a [QueueView], has_more: bool },
+    Read { queues: &'a [QueueView], has_more: bool, cut_after: Option<usize> },
 }
 
 pub(in crate::console) fn overview(frame: &Frame, shown: &Overview<'_>) -> Markup {
@@ -55,6 +55,7 @@ pub(in crate::console) fn overview(frame: &Frame, shown: &Overview<'_>) -> Marku
         (figures(frame, shown))
         div.columns {
             (attention(&shown.queues))
+            @if let CheckedQueues::Read { queues, .. } = &shown.queues { (largest(queues)) }
             (errors(shown.errors))
         }
         @if !shown.identities.is_empty() { (identities(shown.identities)) }
@@ -80,8 +81,8 @@ fn figures(frame: &Frame, shown: &Overview<'_>) -> Markup {
             (tile("99th percentile", &p99, Some(chart("99th percentile in seconds", frame.now, slowest))))
         }
         p.note {
-            "Calls to this daemon in the last minute, and charts of the last hour. Times leave out streams, but "
-            "include waiting for a lock or item."
+            "Calls to this daemon in the last minute, and charts of the last hour. Times leave out streams, and "
+            "calls that may wait for a lock or an item."
         }
         @if let Some(inventory) = shown.inventory {
             section.tiles aria-label="Contents" {
@@ -115,7 +116,7 @@ fn complaint(queue: &QueueView) -> Option<String> {
     let dead = (queue.counts.dead > 0).then(|| count(queue.counts.dead, "dead item", "dead items"));
     let paused = queue.options.is_paused.then(|| "paused".to_owned());
     let old = queue.oldest_ready_age.filter(|age| *age > OLD);
-    let old = old.map(|age| format!("its next item was put {} ago", span(age)));
+    let old = old.map(|age| format!("a ready item was put {} ago", span(age)));
     let all: Vec<String> = [dead, paused, old].into_iter().flatten().collect();
     (!all.is_empty()).then(|| all.join(", "))
 }
@@ -127,9 +128,10 @@ fn attention(checked: &CheckedQueues<'_>) -> Markup {
             @match checked {
                 CheckedQueues::Denied(denial) => (denied(denial)),
                 CheckedQueues::Unread => p.empty { "Unknown: too few nodes have answered." },
-                CheckedQueues::Read { queues, has_more } => {
+                CheckedQueues::Read { queues, has_more, cut_after } => {
                     (complaints(queues))
-                    @if *has_more { p.note { "Only the first " (queues.len()) " queues were checked, by name." } }
+                    @if let Some(compared) = cut_after { p.note { "Only the first " (compared) " queues were checked, by name." } }
+                    @else if *has_more { p.note { "Only the largest queues and those with dead items were checked." } }
                 }
             }
         }
@@ -153,6 +155,23 @@ fn complaints(queues: &[QueueView]) -> Markup {
         }
         @if more > 0 { p.note { "And " (more) " more." } }
     }
+}
+
+fn largest(queues: &[QueueView]) -> Markup {
+    let mut queues: Vec<_> = queues.iter().filter(|queue| queue.bytes > 0).collect();
+    queues.sort_by_key(|queue| Reverse(queue.bytes));
+    html! { @if !queues.is_empty() {
+        section {
+            h2 { "Largest queues" }
+            table {
+                thead { tr { th { "Queue" } th.number { "Estimated memory" } } }
+                tbody { @for queue in queues.iter().take(QUEUES_SHOWN) { tr {
+                    td { a href=(link("queue", &[("name", queue.queue.as_str())])) { (queue.queue) } }
+                    td.number { (memory(queue.bytes)) }
+                } } }
+            }
+        }
+    } }
 }
 
 /// The busiest first.
@@ -209,6 +228,7 @@ mod tests {
             counts: QueueCounts { dead, ..QueueCounts::default() },
             oldest_ready_age: Some(Duration::from_secs(60)),
             oldest_blocked_age: None,
+            bytes: 0,
             done_rate: None,
         };
         let frame = frame(Tab::Overview);
@@ -221,7 +241,7 @@ mod tests {
             calls: &[],
             recent: None,
             errors: &[("NO_QUORUM", 12)],
-            queues: CheckedQueues::Read { queues: &queues, has_more: true },
+            queues: CheckedQueues::Read { queues: &queues, has_more: true, cut_after: Some(3) },
         };
         let text = page(&frame, "Overview", &html! {}, Some(&overview(&frame, &shown)));
         check(&text);

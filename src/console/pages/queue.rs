@@ -4,9 +4,10 @@ use maud::{Markup, html};
 
 use super::chart::{chart, short};
 use super::overview::tile;
-use super::{Action, Frame, ago, count, link, span};
+use super::{Action, Frame, ago, count, link, memory, span};
 use crate::console::history::QueueSample;
 use crate::queue::{Ending, ItemPage, ItemState, ItemView, QueueView};
+use crate::types::ids::ItemId;
 
 /// The most bytes of a payload on the page.
 const PAYLOAD_SHOWN: usize = 4_096;
@@ -28,6 +29,8 @@ pub(in crate::console) struct OneQueue<'a> {
     pub history: &'a [QueueSample],
     pub state: ItemState,
     pub items: &'a ItemPage,
+    /// For each item, the one that it waits for.
+    pub blockers: &'a [Option<ItemId>],
     pub rights: QueueRights,
 }
 
@@ -58,7 +61,8 @@ pub(in crate::console) fn queue(frame: &Frame, shown: &OneQueue<'_>) -> Markup {
             (tile("Leased", &counts.leased.to_string(), drawn("leased items", |sample| sample.leased as f64)))
             (tile("Dead", &counts.dead.to_string(), drawn("dead items", |sample| sample.dead as f64)))
             (tile("Done per second", &queue.done_rate.map_or("–".to_owned(), short), drawn("done items per second", |sample| sample.done_rate)))
-            (tile("Age of the next item", &queue.oldest_ready_age.map_or("–".to_owned(), span), None))
+            (tile("Estimated memory", &memory(queue.bytes), None))
+            (tile("Age of the oldest ready item", &queue.oldest_ready_age.map_or("–".to_owned(), span), None))
             @if let Some(age) = queue.oldest_blocked_age { (tile("Age of the oldest blocked item", &span(age), None)) }
         }
         p.note {
@@ -123,7 +127,9 @@ fn items(frame: &Frame, shown: &OneQueue<'_>) -> Markup {
     let state = state_name(shown.state);
     html! {
         @if shown.items.items.is_empty() { p.empty { "No items." } }
-        @for item in &shown.items.items { (item_details(frame, name, item, shown.rights)) }
+        @for (item, blocker) in shown.items.items.iter().zip(shown.blockers) {
+            (item_details(frame, name, item, blocker.as_ref(), shown.rights))
+        }
         @if let Some(next) = &shown.items.next {
             @let due = next.due_unix_ms.to_string();
             @let query = [("name", name), ("state", state), ("after", &next.member), ("due", &due)];
@@ -132,7 +138,13 @@ fn items(frame: &Frame, shown: &OneQueue<'_>) -> Markup {
     }
 }
 
-fn item_details(frame: &Frame, queue: &str, item: &ItemView, rights: QueueRights) -> Markup {
+fn item_details(
+    frame: &Frame,
+    queue: &str,
+    item: &ItemView,
+    blocker: Option<&ItemId>,
+    rights: QueueRights,
+) -> Markup {
     let id = item.id.as_str();
     let is_removed = !matches!(item.ending, Ending::Acked | Ending::Unknown);
     let trail = &item.trail;
@@ -154,6 +166,7 @@ fn item_details(frame: &Frame, queue: &str, item: &ItemView, rights: QueueRights
                 span { "put " (ago(item.put_unix_ms, frame.now_unix_ms)) ", " (count(item.attempts.into(), "attempt", "attempts")) } " "
                 @if item.state == ItemState::Done { span.tag.warning[is_removed] { (ending_name(item.ending)) } " " }
                 @if let (ItemState::Leased, Some(leased)) = (item.state, &leased) { span { "leased " (leased) } " " }
+                @if let Some(group) = &item.content.group { span { "group " code { (group) } } " " }
                 @if !item.reason.is_empty() { span.reason { (item.reason) } }
                 code.beginning { (beginning(&item.content.payload)) }
             }
@@ -165,6 +178,7 @@ fn item_details(frame: &Frame, queue: &str, item: &ItemView, rights: QueueRights
                 @if let Some(remaining) = item.remaining { dt { "Time left" } dd { (span(remaining)) } }
                 @if let Some(left) = item.expires_in { dt { "Expires in" } dd { (span(left)) } }
                 @if let Some(group) = &item.content.group { dt { "Group" } dd { (group) } }
+                @if let Some(id) = blocker { dt { "Waits for" } dd { a href=(link("queue", &[("name", queue), ("id", id.as_str())])) { (id) } } }
                 @if let Some(result) = &item.result { dt { "Result" } dd { pre { (payload(result)) } } }
                 @if item.has_pending_effects { dt { "Effects" } dd { "Some are still to come" } }
                 @for position in item.left_out.positions() { dt { "Left out" } dd { "Effect " (position + 1) " of its ack" } }
@@ -235,7 +249,7 @@ mod tests {
     use super::super::{Tab, page};
     use super::*;
     use crate::queue::{EffectSet, ItemContent, MemberPosition, QueueCounts, QueueOptions};
-    use crate::types::ids::{ItemId, QueueName};
+    use crate::types::ids::QueueName;
     use crate::types::token::Token;
 
     #[test]
@@ -269,12 +283,19 @@ mod tests {
             counts: QueueCounts { dead: 1, ..QueueCounts::default() },
             oldest_ready_age: None,
             oldest_blocked_age: None,
+            bytes: 0,
             done_rate: None,
         };
         let items = ItemPage { items: vec![item], next };
         let rights = QueueRights { pause: true, force: true, edit: true };
-        let shown =
-            OneQueue { queue: &queue_view, history: &[], state: ItemState::Dead, items: &items, rights };
+        let shown = OneQueue {
+            queue: &queue_view,
+            history: &[],
+            state: ItemState::Dead,
+            items: &items,
+            blockers: &[None],
+            rights,
+        };
         let text = page(&frame, "mail", &html! {}, Some(&queue(&frame, &shown)));
         check(&text);
         for part in [
@@ -294,7 +315,7 @@ mod tests {
         for (item, part) in
             [(ItemView { ending: Ending::Cancelled, ..done }, "warning\">cancelled<"), (acked, "Effect 2 of")]
         {
-            let text = item_details(&frame, "mail", &item, rights).into_string();
+            let text = item_details(&frame, "mail", &item, None, rights).into_string();
             assert!(text.contains(part), "{part}: {text}");
         }
     }

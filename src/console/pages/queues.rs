@@ -3,7 +3,7 @@
 use maud::{Markup, html};
 
 use super::chart::{chart, short};
-use super::{Frame, link, search, span};
+use super::{Frame, link, memory, search, span};
 use crate::console::history::QueueSample;
 use crate::queue::{QueuePage, QueueView};
 
@@ -25,7 +25,8 @@ pub(in crate::console) fn list(
             div.scroll { table {
                 thead { tr {
                     th { "Queue" } th.number { "Ready" } th.wide { "Last hour" } th.number { "Delayed" }
-                    th.number.wide { "Leased" } th.number { "Dead" } th.number.wide { "Done per second" } th { "Age of the next item" }
+                    th.number.wide { "Leased" } th.number { "Dead" } th.number.wide { "Done per second" } th.number.wide { "Memory" }
+                    th { "Oldest ready item" }
                 } }
                 tbody { @for queue in &page.queues { (row(frame, queue, &history(queue))) } }
             } }
@@ -58,6 +59,7 @@ fn row(frame: &Frame, queue: &QueueView, history: &[QueueSample]) -> Markup {
                 @if queue.counts.dead > 0 { a.bad href=(to("dead")) { (queue.counts.dead) } } @else { "0" }
             }
             td.number.wide { (queue.done_rate.map_or("–".to_owned(), short)) }
+            td.number.wide { (memory(queue.bytes)) }
             td { (queue.oldest_ready_age.map_or("–".to_owned(), span)) }
         }
     }
@@ -82,6 +84,7 @@ mod tests {
             counts: QueueCounts { ready: 12, dead: 3, ..QueueCounts::default() },
             oldest_ready_age: Some(Duration::from_secs(150)),
             oldest_blocked_age: None,
+            bytes: 0,
             done_rate: Some(1.5),
         };
         let queues = QueuePage { queues: vec![queue], next: None };

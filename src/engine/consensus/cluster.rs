@@ -11,12 +11,14 @@ use parking_lot::Mutex;
 use super::backoff::ListBackoff;
 use super::comparison::HeaderRules;
 use super::connections::{Connections, NodeLink};
+use super::crowding::Crowding;
 use super::duty::Duty;
 use super::machine::{Context, FreeMemory};
 use super::members::lease_limits::OwnTtls;
 use super::members::{ClusterHistory, ClusterNote, EventKind, MemberState, View, Views};
 use super::warm_cache::WarmCache;
 use crate::counters::Meter;
+use crate::node::admission::{MemoryNeed, Needs};
 use crate::node::batch::{OperationOutcome, incarnation_of};
 use crate::node::data_size::DataSize;
 use crate::node::operation::{Answer, Backlog, DueRequest, Operation, RegisterKey};
@@ -56,6 +58,8 @@ pub struct Cluster {
     pub(super) data_size: Mutex<Option<DataSize>>,
     /// The idle registers that keep their warm promise.
     pub warm: Arc<WarmCache>,
+    /// The registers at which this daemon takes turns with others.
+    pub crowding: Crowding,
     /// This daemon's part in maintenance.
     pub duty: Duty,
     /// Counters of everything that happens here.
@@ -81,6 +85,31 @@ pub struct Cluster {
     pub(super) header_rules: HeaderRules,
 }
 
+/// Why a round has not finished although a quorum is available.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Stall {
+    SlowNodes,
+    Contention,
+    Unexplained,
+}
+
+impl Stall {
+    fn as_str(self) -> &'static str {
+        match self {
+            Self::SlowNodes => {
+                "too few nodes have answered in time: they are slow, or have only just become available"
+            }
+            Self::Contention => {
+                "the record is contended: the nodes answer, but other daemons keep changing it first; retry, or \
+                 spread the calls over more names or fewer daemons"
+            }
+            Self::Unexplained => {
+                "no round has finished in time: the record is contended, or the nodes are slow"
+            }
+        }
+    }
+}
+
 impl Cluster {
     /// Creates a cluster of these nodes, which must be in the order of their indexes.
     pub fn new(size: ClusterSize, nodes: Vec<Arc<dyn Node>>, proposer: ProposerId, runtime: Runtime) -> Self {
@@ -97,6 +126,7 @@ impl Cluster {
             lag: Mutex::default(),
             data_size: Mutex::default(),
             warm: WarmCache::new(runtime.clone()),
+            crowding: Crowding::default(),
             duty: Duty::default(),
             meter: Meter::default(),
             runtime,
@@ -185,6 +215,7 @@ impl Cluster {
             },
             jitter: &|most| self.runtime.entropy.jitter(most),
             free_memory: &|| self.free_memory(),
+            level: &|| self.views.level(),
         })
     }
 
@@ -230,22 +261,43 @@ impl Cluster {
         if self.reachable() < quorum || self.reachable_with_memory() >= quorum {
             FreeMemory::Quorum
         } else {
-            FreeMemory::Short
+            // A node may fail meanwhile, which must not refuse a write that needs nothing.
+            let is_free = |need| matches!(need, MemoryNeed::Nothing | MemoryNeed::Admitted);
+            FreeMemory::Short(Needs::that(|need| is_free(need) || self.admitting(need) >= quorum))
         }
     }
 
     /// The number of [reachable](Cluster::is_reachable) members that can store new data.
     pub fn reachable_with_memory(&self) -> usize {
+        self.admitting(MemoryNeed::Space)
+    }
+
+    /// Whether too few nodes have memory for new items and keys.
+    pub fn is_full(&self) -> bool {
+        !self.free_memory().admits(MemoryNeed::Space)
+    }
+
+    fn admitting(&self, need: MemoryNeed) -> usize {
         let Some(view) = self.views.current() else { return 0 };
         let batchers = self.batchers();
         let counted = batchers.iter().filter(|batcher| self.is_reachable(&view, batcher.node().index()));
-        counted.filter(|batcher| batcher.storage() == Storage::Ready).count()
+        counted.filter(|batcher| batcher.admits(need)).count()
     }
 
     /// The number of [reachable](Cluster::is_reachable) members.
     pub fn reachable(&self) -> usize {
         let Some(view) = self.views.current() else { return 0 };
         self.size().indexes().filter(|node| self.is_reachable(&view, *node)).count()
+    }
+
+    /// The usual time until a quorum has answered.
+    pub fn round_trip(&self) -> Duration {
+        let Some(view) = self.views.current() else { return Duration::ZERO };
+        let reachable = view.members().filter(|node| self.is_reachable(&view, *node));
+        let mut times: Vec<_> =
+            reachable.filter_map(|node| Some(self.batcher(node)?.usual_round_trip())).collect();
+        times.sort_unstable();
+        times.into_iter().take(view.list.size().quorum()).next_back().unwrap_or_default()
     }
 
     /// Whether a node is connected, can store something, and is a member with the incarnation that the
@@ -280,10 +332,12 @@ impl Cluster {
     pub(super) fn lacks_space(&self, view: &View, node: NodeIndex, bytes: u64) -> bool {
         let of = |node: NodeIndex| self.batcher(node)?.node().memory_use();
         let others = self.size().indexes().filter(|other| *other != node && self.is_reachable(view, *other));
-        let used = others.filter_map(|other| Some(of(other)?.used)).min();
+        let others: Vec<_> = others.filter_map(of).collect();
+        let used = others.iter().map(|other| other.used).min();
         of(node).zip(used).is_some_and(|(memory, used)| {
+            let is_smaller = others.iter().any(|other| memory.is_smaller_than(*other));
             // An estimate may miss a few large values. Then the join itself shows that they don't fit.
-            !memory.has_space_for(used.min(bytes.max(memory.used)))
+            is_smaller && !memory.has_space_for(used.min(bytes.max(memory.used)))
         })
     }
 
@@ -306,9 +360,14 @@ impl Cluster {
 
     /// Describes why the cluster does not serve, for error messages.
     pub fn describe_problems(&self) -> String {
+        self.describe_stall(Stall::SlowNodes)
+    }
+
+    /// The same. If a quorum is available, it names this cause.
+    pub(super) fn describe_stall(&self, stall: Stall) -> String {
         self.history.problem().unwrap_or_else(|| match self.history.recovery_advice() {
-            Some(advice) => format!("{}. {advice}", self.describe_nodes()),
-            None => self.describe_nodes(),
+            Some(advice) => format!("{}. {advice}", self.describe_nodes_with(stall)),
+            None => self.describe_nodes_with(stall),
         })
     }
 
@@ -319,13 +378,17 @@ impl Cluster {
 
     /// Describes why nodes are not available.
     pub(super) fn describe_nodes(&self) -> String {
+        self.describe_nodes_with(Stall::SlowNodes)
+    }
+
+    fn describe_nodes_with(&self, stall: Stall) -> String {
         match self.starvation() {
-            Some(starvation) => format!("{starvation} It sees: {}", self.problems_of_nodes()),
-            None => self.problems_of_nodes(),
+            Some(starvation) => format!("{starvation} It sees: {}", self.problems_of_nodes(stall)),
+            None => self.problems_of_nodes(stall),
         }
     }
 
-    fn problems_of_nodes(&self) -> String {
+    fn problems_of_nodes(&self, stall: Stall) -> String {
         let view = self.views.current();
         let (batchers, size) = (self.batchers(), self.size());
         let problems =
@@ -349,7 +412,7 @@ impl Cluster {
                 problems.push("this daemon has not read the member list yet".to_owned())
             }
             Some(view) if problems.is_empty() || self.reachable() >= size.quorum() => {
-                problems.insert(0, self.delay(&view))
+                problems.insert(0, self.delay(&view, stall))
             }
             Some(_) | None => {}
         }
@@ -357,10 +420,9 @@ impl Cluster {
     }
 
     /// Why calls fail although a quorum is available.
-    fn delay(&self, view: &View) -> String {
-        if view.list.leases.allow(self.views.lease_refused()) {
-            return "too few nodes have answered in time: they are slow, or have only just become available"
-                .to_owned();
+    fn delay(&self, view: &View, stall: Stall) -> String {
+        if stall == Stall::Contention || view.list.leases.allow(self.views.lease_refused()) {
+            return stall.as_str().to_owned();
         }
         let cause = match view.members().any(|node| self.history.notes(node).is_rewriting) {
             true => "they are rewriting their append-only files",
@@ -497,9 +559,14 @@ impl Cluster {
             self.meter.conflicts.inc();
         }
         if let Some(token) = highest_token(answer) {
-            mutant!(TokensUnobserved, return);
-            self.tokens.observe(token);
+            self.observe_token(token);
         }
+    }
+
+    /// Makes later ballots higher than this token.
+    pub(super) fn observe_token(&self, token: Token) {
+        mutant!(TokensUnobserved, return);
+        self.tokens.observe(token);
     }
 }
 
@@ -519,13 +586,13 @@ fn highest_token(answer: &Answer) -> Option<Token> {
         Answer::FirstBlocked(Some((_, Some(record)))) => Some(record.promise.token),
         Answer::Records(batch) => batch.rows.iter().flatten().map(|record| record.promise.token).max(),
         Answer::Record(None)
-        | Answer::Ages(_)
-        | Answer::Digests(_)
         | Answer::Census(_)
+        | Answer::Sizes(_)
         | Answer::FirstBlocked(_)
         | Answer::Inventory(_)
         | Answer::Accepted
         | Answer::Names(_)
+        | Answer::Turn { .. }
         | Answer::Lacking(_)
         | Answer::Listing(_)
         | Answer::Due(_)

@@ -55,16 +55,16 @@ pub(super) enum Resume<O> {
 }
 
 /// Runs a machine on from a point that it has reached already. `view` is the member list that its last
-/// round relies on.
+/// round relies on. The second deadline is for a machine that [needs more time](Machine::needs_more_time).
 pub(super) async fn drive_on<M: Machine>(
     cluster: &Cluster,
     machine: &mut M,
-    deadline: Moment,
+    [deadline, deadline_max]: [Moment; 2],
     view: Option<Arc<View>>,
     resume: Resume<M::Outcome>,
 ) -> M::Outcome {
     let mut drive = Drive::new(cluster, deadline);
-    drive.round.view = view;
+    (drive.round.view, drive.deadline_max) = (view, deadline_max);
     let action = match resume {
         Resume::Action(action) => action,
         Resume::Resend(operation) => {
@@ -122,6 +122,7 @@ pub(super) fn judge(
 struct Drive<'a> {
     cluster: &'a Cluster,
     deadline: Moment,
+    deadline_max: Moment,
     replies: Inbox<Reply>,
     round: Round,
     /// For tracing, a span for each node whose reply is outstanding.
@@ -183,7 +184,16 @@ impl<'a> Drive<'a> {
         let replies = Inbox::with_capacity(cluster.size().nodes());
         let round = Round { number: 0, request: None, view: None, outstanding: 0, list_refreshed: None };
         let node_spans = [const { tracing::Span::none() }; NODE_INDEXES];
-        Self { cluster, deadline, replies, round, node_spans, alarm: None, timer: None }
+        Self {
+            cluster,
+            deadline,
+            deadline_max: deadline,
+            replies,
+            round,
+            node_spans,
+            alarm: None,
+            timer: None,
+        }
     }
 
     async fn run<M: Machine>(&mut self, machine: &mut M) -> M::Outcome {
@@ -222,6 +232,10 @@ impl<'a> Drive<'a> {
                 }
             }
             action = match self.next_input().await {
+                Input::Deadline if self.now() < self.deadline_max && machine.needs_more_time() => {
+                    self.deadline = self.deadline_max;
+                    Action::Wait(None)
+                }
                 Input::Deadline => return machine.give_up(),
                 Input::ListRefreshed => self.resend(machine),
                 Input::Alarm => self.on_alarm(machine),
@@ -248,6 +262,9 @@ impl<'a> Drive<'a> {
         let is_unsaved = view.as_ref().is_some_and(|view| view.allows_unsaved_promises());
         self.round.request = Some(Request::Operation(if is_unsaved { encoded.unsaved() } else { encoded }));
         self.send(view, machine);
+        if matches!(operation, Operation::Accept(_)) {
+            machine.on_accept_sent();
+        }
         true
     }
 

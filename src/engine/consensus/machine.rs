@@ -7,9 +7,11 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use crate::node::admission::{MemoryNeed, Needs};
 use crate::node::operation::{Answer, Operation, RegisterKey};
 use crate::runtime::Moment;
 use crate::types::ids::NodeIndex;
+use crate::types::level::Level;
 use crate::types::quorum::ClusterSize;
 use crate::types::token::Token;
 
@@ -52,8 +54,18 @@ pub enum FreeMemory {
     Everywhere,
     /// Some members are full, but a quorum can store new data.
     Quorum,
-    /// A quorum is reachable, but too many of its nodes are full.
-    Short,
+    /// A quorum is reachable, but too many of its nodes are full. It still meets these needs.
+    Short(Needs),
+}
+
+impl FreeMemory {
+    /// Whether a quorum has memory for a write.
+    pub fn admits(self, need: MemoryNeed) -> bool {
+        match self {
+            Self::Everywhere | Self::Quorum => true,
+            Self::Short(needs) => needs.contains(need),
+        }
+    }
 }
 
 /// The time, random numbers and facts that a machine may use. Every call passes them in.
@@ -66,6 +78,8 @@ pub struct Context<'a> {
     pub jitter: &'a dyn Fn(Duration) -> Duration,
     /// Returns whether the members have memory left.
     pub free_memory: &'a dyn Fn() -> FreeMemory,
+    /// Returns the level of the cluster, as far as this daemon knows.
+    pub level: &'a dyn Fn() -> Level,
 }
 
 /// A protocol state machine. The driver calls one method after another and follows the actions.
@@ -96,6 +110,14 @@ pub trait Machine: Send {
     /// The driver is about to send the latest operation to these nodes. If the cluster had others so far,
     /// the machine counts the replies by the new size.
     fn on_send(&mut self, size: ClusterSize);
+
+    /// The driver has handed an accept to all nodes.
+    fn on_accept_sent(&mut self) {}
+
+    /// Whether the machine should go on after its usual time, if its callers can wait.
+    fn needs_more_time(&self) -> bool {
+        false
+    }
 
     /// The deadline has passed. Returns what is certain by now.
     fn give_up(&mut self) -> Self::Outcome;

@@ -49,6 +49,7 @@ mod backoff;
 pub mod cluster;
 mod comparison;
 pub mod connections;
+pub mod crowding;
 pub mod driver;
 pub mod duty;
 mod inventory;
@@ -60,6 +61,7 @@ pub mod readiness;
 pub mod register;
 mod scan;
 pub mod status;
+mod turn;
 pub mod warm_cache;
 
 pub use cluster::Cluster;

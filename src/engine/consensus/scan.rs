@@ -36,6 +36,15 @@ impl Walk {
         Self { cursor: Some(PageRequest::START), rate, count, due: Moment::ZERO }
     }
 
+    /// Goes on with another node, at the same rate.
+    pub(super) fn begin_again(&mut self) {
+        self.cursor = Some(PageRequest::START);
+    }
+
+    pub(super) fn count(&self) -> usize {
+        self.count
+    }
+
     pub(super) fn is_complete(&self) -> bool {
         self.cursor.is_none()
     }
@@ -89,11 +98,17 @@ impl Cluster {
 
     /// Estimates the cluster's data from a sample of one member's records.
     pub(super) async fn estimate_data(&self, view: &View) -> DataSize {
+        match view.members().find(|node| self.is_reachable(view, *node)) {
+            Some(member) => self.sample_data(member, None).await,
+            None => DataSize::default(),
+        }
+    }
+
+    /// The same for this node, which may be in a recovery.
+    pub(super) async fn sample_data(&self, node: NodeIndex, recovery: Option<Ballot>) -> DataSize {
         let sample = PageRequest::of_keys(PageRequest::START, DataSize::SAMPLE);
-        let question = Operation::Page(PageRequest { bytes: 1 << 20, with_values: true, ..sample }).encode();
-        let member = view.members().find(|node| self.is_reachable(view, *node));
-        let asked = member.map(|node| (node, question)).into_iter();
-        let Some((.., Answer::Page(page))) = self.ask_under(view.vid, asked).await.pop() else {
+        let question = Operation::Page(PageRequest { bytes: 1 << 20, with_values: true, recovery, ..sample });
+        let Some((.., Answer::Page(page))) = self.ask_each(vec![node], &question).await.pop() else {
             return DataSize::default();
         };
         let lengths =

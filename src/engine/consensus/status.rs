@@ -293,12 +293,13 @@ impl ClusterStatus {
         if serving == Serving::NothingNew {
             return format!(
                 "OUT OF MEMORY: {with_memory} of {nodes} nodes can store new data, {quorum} needed. Raise `maxmemory`, \
-                 delete keys or purge queues. Leases can still be extended and released, and items acked."
+                 delete keys, or drain or purge queues. Locks work within a reserve, and items can be acked."
             );
         }
         let degraded = self.with_damage(self.degraded(with_memory));
         if self.grants {
-            return degraded.unwrap_or_else(|| format!("HEALTHY: {nodes} of {nodes} nodes available"));
+            let state = degraded.unwrap_or_else(|| format!("HEALTHY: {nodes} of {nodes} nodes available"));
+            return self.with_lag(state);
         }
         let list = view.map(|view| &view.list);
         let cause = list
@@ -318,6 +319,16 @@ impl ClusterStatus {
             Some(degraded) => format!("{starting} {degraded}"),
             None => starting,
         }
+    }
+
+    /// Adds a sentence about the available node that has missed the most writes.
+    fn with_lag(&self, state: String) -> String {
+        let behind = self.nodes.iter().filter(|node| node.counts && node.missed > USUAL_MISSES);
+        let Some(NodeStatus { index, missed, .. }) = behind.max_by_key(|node| node.missed) else {
+            return state;
+        };
+        let state = state.trim_end_matches('.');
+        format!("{state}. Node {index} has missed writes to {missed} records, and is catching up.")
     }
 
     /// Adds a warning about damaged records.
@@ -457,6 +468,8 @@ const UNSTABLE: &str = "it joins again and again: its server keeps restarting or
                         servers as this node (compare their nodes.addresses)";
 const TOO_SMALL: &str =
     "its maxmemory is too small for the data of the other nodes: raise it, or the node can't join";
+/// Under contention, every node may lack this many writes all the time.
+const USUAL_MISSES: u64 = 100;
 /// From this percentage of `maxmemory` on, the status of a node has a warning.
 const NEARLY_FULL: u64 = 90;
 
@@ -617,6 +630,11 @@ mod tests {
         let of = |letters: &str, view: Option<&View>| status(letters, view).summary;
         let three = view(&[M, M, M]);
         assert_eq!(of("+++", Some(&three)), "HEALTHY: 3 of 3 nodes available");
+        let mut behind = status("+++", Some(&three));
+        behind.nodes[2].missed = 20_000;
+        let lag =
+            "HEALTHY: 3 of 3 nodes available. Node 2 has missed writes to 20000 records, and is catching up.";
+        assert_eq!(behind.summarize(Some(&three), Duration::ZERO, Serving::All, 3), lag);
         assert_eq!(
             of("++-", Some(&three)),
             "DEGRADED: 2 of 3 nodes available, 2 needed. One more failure stops the service."

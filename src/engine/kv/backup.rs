@@ -43,7 +43,7 @@ impl Keys {
         match self.core.registers.change_above(key.as_str(), change, version, deadline).await?.answer {
             KeyAnswer::Written(_) => Ok(Restored::Stored),
             KeyAnswer::Refused(_) => Ok(Restored::Existing),
-            KeyAnswer::Read(_) => unreachable!("a restore is answered like a write"),
+            KeyAnswer::Read(_) | KeyAnswer::Forgotten => unreachable!("a restore is written or refused"),
         }
     }
 }

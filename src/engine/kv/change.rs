@@ -3,15 +3,15 @@
 //!
 //! Every change first removes what has expired, in the same step: a key is only reported as absent
 //! if the nodes have agreed on that. Then a write checks, in this order, whether its request id is
-//! known, its fence, and its precondition.
+//! known or may have been forgotten, its fence, and its precondition.
 
 use std::time::Duration;
 
 use bytes::Bytes;
 
 use super::value::{CompletedRequest, Expiry, KeyBackup, KeyValue, Stored, StoredResult};
-use super::{Entry, Fence, Mutation, Precondition, Write, WriteResult, Written, rules};
-use crate::consensus::register::{Attempt, Kind, Publish, Verdict};
+use super::{Entry, Fence, Mutation, Precondition, Write, WriteResult, Written, requests, rules};
+use crate::consensus::register::{Attempt, Kind, MemoryNeed, Publish, Verdict};
 use crate::node::operation::{Record, Stamp};
 use crate::runtime::mutant;
 use crate::types::duration::millis;
@@ -22,11 +22,12 @@ use crate::types::token::{Ballot, Token};
 
 /// Ordinals that tell the stamps of one attempt apart.
 const EXPIRY_STAMP: u8 = 0;
-const REQUESTS_STAMP: u8 = KEY_HISTORY_STAMPS[0];
 const FENCES_STAMP: u8 = KEY_HISTORY_STAMPS[1];
 const TICKETS_STAMP: u8 = 3;
 /// The length of the longest decimal number of 64 bits.
 const COUNTER_BYTES_MAX: usize = 20;
+/// Longer than the values that `once` writes.
+const ONCE_BYTES_MAX: usize = 64;
 
 /// The kind of register that stores a key.
 #[derive(Debug)]
@@ -39,6 +40,8 @@ pub enum KeyChange {
     Get,
     /// Change the value.
     Write(Mutation),
+    /// The daemon's own repeat of a write, which it has first sent under this token.
+    WriteAgain(Mutation, Token),
     /// Remove what has expired. Background work sends this for keys that no client reads.
     Tidy,
     /// Add a ticket, unless the write would be refused now. Answers like a read otherwise.
@@ -66,6 +69,8 @@ pub enum KeyAnswer {
     Written(Written),
     /// The write was not done.
     Refused(WriteRefusal),
+    /// The write was not done now, but the key can't tell whether an earlier copy of it was.
+    Forgotten,
 }
 
 /// The answer to a read.
@@ -136,7 +141,8 @@ impl Kind for KeyKind {
                     }
                 }
             }
-            KeyChange::Write(mutation) => with_write(mutation, current, attempt),
+            KeyChange::Write(mutation) => with_write(mutation, None, current, attempt),
+            KeyChange::WriteAgain(mutation, first) => with_write(mutation, Some(*first), current, attempt),
             KeyChange::Stage(ticket, write) => match carry_out(write, &mut current.clone(), attempt) {
                 Ok(_) => {
                     current.tickets.push(*ticket);
@@ -150,6 +156,7 @@ impl Kind for KeyKind {
                 with_reading(current, attempt)
             }
         };
+        requests::rotate(&mut new, attempt);
         new.tickets_stamp =
             (!new.tickets.is_empty()).then(|| old.tickets_stamp.unwrap_or(stamp(TICKETS_STAMP, attempt)));
         Verdict::of(old, new, answer)
@@ -157,11 +164,6 @@ impl Kind for KeyKind {
 
     fn check(old: &KeyValue, new: &KeyValue) -> Result<(), &'static str> {
         super::invariants::check(old, new)
-    }
-
-    /// The memory for an effect was granted with its plan.
-    fn is_granted(change: &KeyChange) -> bool {
-        matches!(change, KeyChange::Stage(..) | KeyChange::Redeem(..))
     }
 
     fn is_soft(change: &KeyChange) -> bool {
@@ -184,12 +186,17 @@ impl Kind for KeyKind {
         value.has_content()
     }
 
-    /// A longer value needs more memory, too. Values as short as a number are exempt, so that
-    /// counters keep working when nodes are full.
-    fn adds(old: &KeyValue, new: &KeyValue) -> bool {
-        let length =
-            |value: &KeyValue| value.stored.as_ref().map(|stored| stored.data.len().max(COUNTER_BYTES_MAX));
-        length(new) > length(old)
+    fn need(name: &str, change: &KeyChange, old: &KeyValue, new: &KeyValue) -> MemoryNeed {
+        let is_of_once = name.starts_with(limits::ONCE_PREFIX) && length(new) <= Some(ONCE_BYTES_MAX);
+        match (change, length(new) > length(old)) {
+            (KeyChange::Stage(..) | KeyChange::Redeem(..), _) => MemoryNeed::Admitted,
+            (KeyChange::Write(_) | KeyChange::WriteAgain(..), true) if is_of_once => {
+                MemoryNeed::OnceKey.only_if(!old.has_content())
+            }
+            (_, true) => MemoryNeed::Space,
+            // The deletion of an absent key leaves its request id or fence.
+            (_, false) => MemoryNeed::Margin.only_if(new.has_content() && !old.has_content()),
+        }
     }
 
     fn publish(old: &KeyValue, new: &KeyValue) -> Publish {
@@ -198,6 +205,12 @@ impl Kind for KeyKind {
         let announce = old.version != new.version || expiry(old) != expiry(new);
         Publish { announce, wake: Vec::new() }
     }
+}
+
+/// The length of the value. All that are as short as a number count the same, so that counters keep working on
+/// full nodes.
+pub(super) fn length(value: &KeyValue) -> Option<usize> {
+    value.stored.as_ref().map(|stored| stored.data.len().max(COUNTER_BYTES_MAX))
 }
 
 fn stamp(ordinal: u8, attempt: &Attempt<'_>) -> Stamp {
@@ -221,7 +234,7 @@ fn redeemed(
     if !ticket.redeem(&mut current.tickets) {
         return with_reading(current, attempt);
     }
-    let (mut new, answer) = with_write(&write.clone().into(), current, attempt);
+    let (mut new, answer) = with_write(&write.clone().into(), None, current, attempt);
     new.tickets.extend(matches!(answer, KeyAnswer::Refused(_)).then_some(ticket.left_out()));
     (new, answer)
 }
@@ -231,7 +244,25 @@ fn with_reading(value: KeyValue, attempt: &Attempt<'_>) -> (KeyValue, KeyAnswer)
     (value, answer)
 }
 
-fn with_write(mutation: &Mutation, value: KeyValue, attempt: &Attempt<'_>) -> (KeyValue, KeyAnswer) {
+/// `first` is that of [`KeyChange::WriteAgain`].
+fn with_write(
+    mutation: &Mutation,
+    first: Option<Token>,
+    mut value: KeyValue,
+    attempt: &Attempt<'_>,
+) -> (KeyValue, KeyAnswer) {
+    if let Some(answer) = first_answer(mutation, &value) {
+        return (value, answer);
+    }
+    mutant!(
+        RefusalBeforeAdmission,
+        if let Err(refused) = write(mutation, &value, attempt) {
+            return (value, KeyAnswer::Refused(refused));
+        }
+    );
+    if !requests::admit(&mut value, mutation, first, attempt) {
+        return (value, KeyAnswer::Forgotten);
+    }
     match write(mutation, &value, attempt) {
         Ok((new, written)) => (new, KeyAnswer::Written(written)),
         Err(refused) => (value, KeyAnswer::Refused(refused)),
@@ -248,6 +279,7 @@ fn without_expired(old: &KeyValue, attempt: &Attempt<'_>) -> KeyValue {
         value.requests.clear();
         value.requests_stamp = None;
     }
+    requests::rotate(&mut value, attempt);
     if rules::have_fences_expired(&value, attempt.ages) {
         value.fences.clear();
         value.fences_stamp = None;
@@ -293,9 +325,6 @@ fn write(
     old: &KeyValue,
     attempt: &Attempt<'_>,
 ) -> Result<(KeyValue, Written), WriteRefusal> {
-    if let Some(result) = completed_before(mutation, old)? {
-        return Ok((old.clone(), Written { result: result.into(), previous: None, repeated: true }));
-    }
     check_fence(mutation.fence.as_ref(), old)?;
     let mut new = old.clone();
     let result = carry_out(&mutation.write, &mut new, attempt)?;
@@ -307,24 +336,20 @@ fn write(
     mutant!(NoOpUnremembered, let request = match result { WriteResult::Deleted { version: None } | WriteResult::Touched { version: None, .. } => None, _ => request });
     if let Some(id) = request {
         let (fingerprint, result) = (fingerprint(mutation), StoredResult::from(&result));
-        new.requests.push(CompletedRequest { id, fingerprint, result });
-        let surplus = new.requests.len().saturating_sub(limits::REQUESTS_MAX);
-        new.requests.drain(..surplus);
-        new.requests_stamp = Some(stamp(REQUESTS_STAMP, attempt));
+        requests::remember(&mut new, CompletedRequest { id, fingerprint, result }, attempt);
     }
     let previous = mutation.previous.then(|| old.entry(attempt.ages)).flatten();
     Ok((new, Written { result, previous, repeated: false }))
 }
 
-/// The result of the first request with the same id, if this is a repeat.
-fn completed_before(mutation: &Mutation, old: &KeyValue) -> Result<Option<StoredResult>, WriteRefusal> {
-    match mutation.request.and_then(|id| rules::find_request(old, id)) {
-        Some(request) if request.fingerprint != fingerprint(mutation) => Err(WriteRefusal::RequestIdReused),
-        // Fingerprints are short, so a malicious client can find two requests with the same one.
-        Some(request) if !answers(request.result, &mutation.write) => Err(WriteRefusal::RequestIdReused),
-        Some(request) => Ok(Some(request.result)),
-        None => Ok(None),
-    }
+/// The answer to a request whose id the key remembers.
+fn first_answer(mutation: &Mutation, old: &KeyValue) -> Option<KeyAnswer> {
+    let request = rules::find_request(old, mutation.request?)?;
+    // Fingerprints are short, so a malicious client can find two requests with the same one.
+    Some(match request.fingerprint == fingerprint(mutation) && answers(request.result, &mutation.write) {
+        true => KeyAnswer::Written(Written { result: request.result.into(), previous: None, repeated: true }),
+        false => KeyAnswer::Refused(WriteRefusal::RequestIdReused),
+    })
 }
 
 /// Whether a write of this kind can have had this result.

@@ -105,6 +105,7 @@ fn result(answer: KeyAnswer) -> Result<WriteResult, WriteRefusal> {
         KeyAnswer::Written(written) => Ok(written.result),
         KeyAnswer::Refused(refused) => Err(refused),
         KeyAnswer::Read(reading) => panic!("a write was expected: {reading:?}"),
+        KeyAnswer::Forgotten => panic!("no request is forgotten here"),
     }
 }
 

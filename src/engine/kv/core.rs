@@ -88,7 +88,7 @@ impl KeyCore {
             match self.registers.query(key.as_str(), KeyChange::Get, deadline).await {
                 Ok(committed) => match committed.answer {
                     KeyAnswer::Read(reading) => return Ok(reading),
-                    KeyAnswer::Written(_) | KeyAnswer::Refused(_) => {
+                    KeyAnswer::Written(_) | KeyAnswer::Refused(_) | KeyAnswer::Forgotten => {
                         unreachable!("Get is answered with Read")
                     }
                 },

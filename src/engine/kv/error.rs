@@ -58,6 +58,14 @@ pub enum KvError {
         /// The key.
         key: Key,
     },
+    /// The key can't tell whether the write was applied, and no repeat will find out.
+    #[error(
+        "the outcome is unknown: {key} can no longer tell whether this request was applied; don't repeat it, but read the key and decide"
+    )]
+    Forgotten {
+        /// The key.
+        key: Key,
+    },
     /// This daemon is writing too many bytes at the moment. Nothing happened.
     #[error(
         "this daemon is already writing values of {bytes} bytes, and the limit is {max}; nothing happened"

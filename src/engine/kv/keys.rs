@@ -16,7 +16,9 @@ use crate::consensus::register::{RegisterError, Sweep};
 use crate::runtime::{Moment, mutant};
 use crate::types::ids::Key;
 use crate::types::kind::KIND_KEY;
+use crate::types::level::Level;
 use crate::types::limits;
+use crate::types::token::{Ballot, Token};
 
 /// How many keys of a page are read at the same time, at most and at first. Their values are in memory
 /// together.
@@ -47,60 +49,83 @@ impl Keys {
         Ok(self.core.read(key, deadline).await?.entry)
     }
 
-    /// Writes a key. If the mutation has a request id, a write with an unknown outcome is repeated
-    /// until the deadline, and happens only once.
+    /// Writes a key, at most once. If the mutation has a request id, a write with an unknown outcome is repeated
+    /// until the deadline, as long as the key can tell whether it was applied.
     ///
     /// # Errors
     /// [`KvError`] says whether the write may have happened.
     pub async fn write(&self, key: &Key, mutation: Mutation, deadline: Moment) -> Result<Written, KvError> {
         self.core.check_open()?;
-        let mut is_in_doubt = false;
-        // The ballots of all attempts are higher than this one.
-        let first = self.core.registers.cluster().next_ballot();
-        let answer = loop {
-            let change = KeyChange::Write(mutation.clone());
-            let pending = match self.core.writes.take(size_of(&mutation.write)) {
-                Ok(budget) => {
-                    // The first attempt may have succeeded, and the record may be forgotten by now.
-                    let options = if is_in_doubt {
-                        ChangeOptions::after_unknown(first)
-                    } else {
-                        ChangeOptions::default()
-                    };
-                    let options = options.with_budget(budget);
-                    self.core.registers.enqueue_with(key.as_str(), change, options, deadline)
-                }
-                // An earlier attempt may have succeeded.
-                Err(_) if is_in_doubt => return Err(RegisterError::OutcomeUnknown.into()),
-                Err(WriteBudgetFull { taken, max }) => {
-                    return Err(KvError::TooMuchToWrite { bytes: taken, max });
-                }
-            };
-            let result = match pending {
-                Ok(pending) => self.core.registers.wait(pending, deadline).await,
-                Err(error) => Err(error),
-            };
-            match result {
-                Ok(committed) => break committed.answer,
-                // The register remembers the request id, so a repeat can't write twice.
-                Err(RegisterError::OutcomeUnknown)
+        let deadline = deadline.min(self.core.now() + limits::REPEATS_FOR);
+        let needs_level = mutation.is_repeat;
+        mutant!(RepeatTrustsStaleLevel, let needs_level = false);
+        if needs_level {
+            // A daemon that has not heard of an upgrade would pin nothing on the warm path.
+            match self.core.registers.require(Level::AT_MOST_ONCE, deadline).await {
+                Ok(()) | Err(RegisterError::LevelTooLow { .. }) => {}
+                Err(error) => return Err(error.into()),
+            }
+        }
+        let mut first = None;
+        loop {
+            let is_in_doubt = first.is_some();
+            return match self.try_write(key, &mutation, &mut first, deadline).await {
+                Ok(KeyAnswer::Written(written)) => Ok(written),
+                Ok(KeyAnswer::Refused(refused)) => Err(error_of(key, &mutation, refused)),
+                Ok(KeyAnswer::Forgotten) => Err(KvError::Forgotten { key: key.clone() }),
+                Ok(KeyAnswer::Read(_)) => unreachable!("a write is not answered with Read"),
+                Err(KvError::Register(RegisterError::OutcomeUnknown))
                     if mutation.request.is_some() && self.core.now() < deadline =>
                 {
-                    is_in_doubt = true;
+                    // Ends the repeats of that mutant, which would spin while no virtual time passes.
+                    mutant!(
+                        RepeatNeedsLowFloor,
+                        if is_in_doubt {
+                            return Err(RegisterError::OutcomeUnknown.into());
+                        }
+                    );
+                    continue;
                 }
                 // The error says that nothing happened, but that is true of this repeat only.
                 Err(error) if is_in_doubt => {
-                    mutant!(RepeatForgetsDoubt, return Err(error.into()));
-                    return Err(RegisterError::OutcomeUnknown.into());
+                    mutant!(RepeatForgetsDoubt, return Err(error));
+                    Err(RegisterError::OutcomeUnknown.into())
                 }
-                Err(error) => return Err(error.into()),
+                Err(error) => Err(error),
+            };
+        }
+    }
+
+    /// Runs one round. `first` is the token of the first accept that any round has sent with this write.
+    async fn try_write(
+        &self,
+        key: &Key,
+        mutation: &Mutation,
+        first: &mut Option<Token>,
+        deadline: Moment,
+    ) -> Result<KeyAnswer, KvError> {
+        let KeyCore { registers, writes, .. } = &*self.core;
+        let budget = writes.take(size_of(&mutation.write));
+        let budget =
+            budget.map_err(|WriteBudgetFull { taken, max }| KvError::TooMuchToWrite { bytes: taken, max })?;
+        let (change, options) = match *first {
+            None if mutation.request.is_none() => {
+                (KeyChange::Write(mutation.clone()), ChangeOptions::default())
+            }
+            None => (KeyChange::Write(mutation.clone()), ChangeOptions::repeatable()),
+            Some(token) => {
+                // No floor is too high: an applied id keeps its record for longer than the daemon repeats.
+                let since = Ballot::MAX;
+                mutant!(RepeatNeedsLowFloor, let since = Ballot { token, ..since });
+                (KeyChange::WriteAgain(mutation.clone(), token), ChangeOptions::after_unknown(since))
             }
         };
-        match answer {
-            KeyAnswer::Written(written) => Ok(written),
-            KeyAnswer::Refused(refused) => Err(error_of(key, &mutation, refused)),
-            KeyAnswer::Read(_) => unreachable!("a write is answered with Written or Refused"),
-        }
+        let pending = registers.enqueue_with(key.as_str(), change, options.with_budget(budget), deadline)?;
+        let cancellation = pending.cancellation();
+        let result = registers.wait(pending, deadline).await;
+        mutant!(RepeatCountsFromNow, *first = Some(registers.cluster().next_ballot().token));
+        *first = first.or(cancellation.first_token());
+        Ok(result?.answer)
     }
 
     /// The keys after `after` whose names start with `prefix`, in byte order. Each key is read like

@@ -4,7 +4,7 @@
 //! From the rules up to the calls:
 //!
 //! * [`value`] is what a register stores for one key. `rules` and [`change`] say how it changes.
-//!   They are pure functions.
+//!   `requests` applies each request at most once. They are pure functions.
 //! * `core` has the state that all calls share.
 //! * [`keys`] is the interface for callers. `watch` has the streams of changes, and `watchers` says
 //!   which watches a change concerns.
@@ -17,6 +17,7 @@ mod core;
 pub mod error;
 mod invariants;
 pub mod keys;
+mod requests;
 mod rules;
 mod stored;
 mod tickets;
@@ -26,6 +27,8 @@ mod watchers;
 
 #[cfg(test)]
 mod change_tests;
+#[cfg(test)]
+mod requests_tests;
 #[cfg(test)]
 mod ticket_tests;
 
@@ -117,6 +120,8 @@ pub struct Mutation {
     pub write: Write,
     /// A repeat with the same id is not applied again, and gets the answer to the first request.
     pub request: Option<RequestId>,
+    /// The client has sent an earlier copy, which may have been applied. Matters only with a numbered id.
+    pub is_repeat: bool,
     /// The lock under which the client writes.
     pub fence: Option<Fence>,
     /// Return the previous value in the answer.
@@ -125,7 +130,7 @@ pub struct Mutation {
 
 impl From<Write> for Mutation {
     fn from(write: Write) -> Self {
-        Self { write, request: None, fence: None, previous: false }
+        Self { write, request: None, is_repeat: false, fence: None, previous: false }
     }
 }
 

@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use prost::Message;
 
-use super::value::{CompletedRequest, Expiry, KeyValue, Stored, StoredResult};
+use super::value::{CompletedRequest, Expiry, Generation, KeyValue, Stored, StoredResult};
 use crate::consensus::register::stored::{self, StoredForm};
 use crate::node::operation::Record;
 use crate::types::ids::RequestId;
@@ -34,6 +34,20 @@ struct StoredKey {
     /// Their stamp is the first.
     #[prost(bytes = "bytes", tag = "10")]
     tickets: Bytes,
+    /// The open generation and the closed one. Both or none, from level 9 on.
+    #[prost(message, repeated, tag = "11")]
+    generations: Vec<StoredGeneration>,
+    #[prost(uint32, tag = "12")]
+    closed_stamp: u32,
+}
+
+#[derive(Clone, PartialEq, Message)]
+struct StoredGeneration {
+    #[prost(uint64, tag = "1")]
+    mark: u64,
+    /// The high and the low half of each id.
+    #[prost(fixed64, repeated, tag = "2")]
+    pins: Vec<u64>,
 }
 
 #[derive(Clone, PartialEq, Message)]
@@ -89,6 +103,7 @@ impl KeyValue {
         };
         let fence =
             |(lock, token): &(String, _)| StoredFence { lock: lock.clone(), token: form.distance(*token) };
+        let generations = self.closed.iter().flat_map(|(closed, _)| [&self.open, closed]);
         stored::write(&StoredKey {
             data: self.stored.as_ref().map(|stored| stored.data.clone()),
             ttl_ms: expiry.map(|expiry| expiry.ttl_ms),
@@ -98,6 +113,8 @@ impl KeyValue {
             writes: self.writes,
             requests: self.requests.iter().map(request).collect(),
             requests_stamp: self.requests_stamp.map(|stamp| form.position(stamp)),
+            generations: generations.map(StoredGeneration::of).collect(),
+            closed_stamp: self.closed.as_ref().map_or(0, |(_, stamp)| form.position(*stamp)),
             fences: self.fences.iter().map(fence).collect(),
             fences_stamp: self.fences_stamp.map(|stamp| form.position(stamp)),
         })
@@ -128,7 +145,14 @@ impl StoredKey {
             Some(ttl_ms) => Some(Expiry { stamp: form.stamp(self.ttl_stamp)?, ttl_ms }),
         };
         let fence = |fence: StoredFence| Some((fence.lock, form.token(fence.token)?));
+        let (open, closed) = match &self.generations[..] {
+            [] => Default::default(),
+            [open, closed] => (open.load()?, Some((closed.load()?, form.stamp(self.closed_stamp)?))),
+            _ => return None,
+        };
         Some(KeyValue {
+            open,
+            closed,
             stored: self.data.map(|data| Stored { data, expiry }),
             version: form.token(self.version)?,
             writes: self.writes,
@@ -138,6 +162,20 @@ impl StoredKey {
             fences_stamp: stamp(self.fences_stamp)?,
             tickets: Ticket::decode_all(&self.tickets)?,
             tickets_stamp: stamp((!self.tickets.is_empty()).then_some(0))?,
+        })
+    }
+}
+
+impl StoredGeneration {
+    fn of(Generation { mark, pins }: &Generation) -> Self {
+        Self { mark: *mark, pins: pins.iter().flat_map(|id| [id.0, id.1]).collect() }
+    }
+
+    fn load(&self) -> Option<Generation> {
+        let (halves, []) = self.pins.as_chunks() else { return None };
+        Some(Generation {
+            mark: self.mark,
+            pins: halves.iter().map(|&[high, low]| RequestId(high, low)).collect(),
         })
     }
 }

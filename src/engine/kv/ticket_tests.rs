@@ -74,6 +74,7 @@ fn changing([old, changes]: [&str; 2]) -> String {
         KeyAnswer::Read(_) => format!("{new} | -"),
         KeyAnswer::Written(_) => format!("{new} | written"),
         KeyAnswer::Refused(refusal) => format!("{new} | {refusal:?}").replace(&i64::MAX.to_string(), "max"),
+        KeyAnswer::Forgotten => panic!("an effect has no request id"),
     }
 }
 
@@ -128,14 +129,16 @@ fn ticket_stays_until_it_is_discarded() {
 
 #[test]
 fn full_nodes_accept_the_write_of_an_effect() {
-    let is_granted =
-        |[words]: [&str; 1]| KeyKind::is_granted(&change(&words.split(' ').collect::<Vec<_>>())).to_string();
+    let need = |[words]: [&str; 1]| {
+        let change = change(&words.split(' ').collect::<Vec<_>>());
+        format!("{:?}", KeyKind::need("key", &change, &Default::default(), &register("5~").value))
+    };
     let rows = "
-        its plan has paid for the ticket | stage t1 set a  | true
-        and for the write                | redeem t1 set a | true
-        another write needs memory       | set a           | false
+        its plan has paid for the ticket | stage t1 set a  | Admitted
+        and for the write                | redeem t1 set a | Admitted
+        another write needs memory       | set a           | Space
     ";
-    table(is_granted, rows);
+    table(need, rows);
 }
 
 #[test]

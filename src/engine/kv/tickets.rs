@@ -1,9 +1,9 @@
 //! Writes that are effects of an ack.
 
-use super::change::{KeyAnswer, KeyChange, KeyKind};
+use super::change::{KeyAnswer, KeyChange, length};
 use super::keys::{Keys, error_of};
 use super::{KvError, Write};
-use crate::consensus::register::{Kind, RegisterError};
+use crate::consensus::register::{RECORD_BYTES, RegisterError};
 use crate::runtime::Moment;
 use crate::types::ids::Key;
 use crate::types::ticket::Ticket;
@@ -44,16 +44,18 @@ impl Keys {
         self.core.registers.change(key, KeyChange::Discard(ticket), deadline).await.map(drop)
     }
 
-    /// Whether full nodes would take the write by itself.
-    pub(crate) async fn fits(
+    /// The memory that a write would add, in bytes.
+    pub(crate) async fn growth(
         &self,
         key: &Key,
         write: &Write,
         deadline: Moment,
-    ) -> Result<bool, RegisterError> {
+    ) -> Result<usize, RegisterError> {
         let (registers, change) = (&self.core.registers, KeyChange::Write(write.clone().into()));
         let read = registers.read(key.as_str(), deadline).await?;
-        Ok(!KeyKind::adds(&read.value, &registers.preview(&change, read.value.clone(), &read.ages)))
+        let bytes = |value| length(value).map_or(0, |length| RECORD_BYTES + 2 * key.as_str().len() + length);
+        let new = registers.preview(&change, read.value.clone(), &read.ages);
+        Ok(bytes(&new).saturating_sub(bytes(&read.value)))
     }
 
     pub(crate) async fn tickets(&self, key: &str, deadline: Moment) -> Result<Vec<Ticket>, RegisterError> {
@@ -65,6 +67,7 @@ fn is_written(key: &Key, write: &Write, answer: &KeyAnswer) -> Result<bool, KvEr
     match answer {
         KeyAnswer::Written(_) => Ok(true),
         KeyAnswer::Read(_) => Ok(false),
+        KeyAnswer::Forgotten => unreachable!("an effect has no request id"),
         KeyAnswer::Refused(refused) => Err(error_of(key, &write.clone().into(), *refused)),
     }
 }

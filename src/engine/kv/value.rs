@@ -27,6 +27,10 @@ pub struct KeyValue {
     pub requests: Vec<CompletedRequest>,
     /// The requests are removed when this stamp is older than [`limits::REQUESTS_KEPT`].
     pub requests_stamp: Option<Stamp>,
+    /// Collects marks and pins while there is a closed generation.
+    pub open: Generation,
+    /// Removed when its stamp is older than [`limits::REQUESTS_KEPT`].
+    pub closed: Option<(Generation, Stamp)>,
     /// The locks that the key was written under lately, each with its highest fencing token. The lock of
     /// the latest write comes last.
     pub fences: Vec<(String, Token)>,
@@ -37,6 +41,15 @@ pub struct KeyValue {
     pub tickets: Vec<Ticket>,
     /// Set while there are tickets, so that garbage collection finds those that were left behind.
     pub tickets_stamp: Option<Stamp>,
+}
+
+/// What stops further copies of numbered requests that are not in [`KeyValue::requests`].
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Generation {
+    /// The highest number that was pushed out of the list; zero for none.
+    pub mark: u64,
+    /// Requests of which a repeat came first, so that the original may still arrive.
+    pub pins: Vec<RequestId>,
 }
 
 /// What an export keeps of a key.
@@ -140,9 +153,10 @@ impl KeyValue {
         let expiry = self.stored.as_ref().and_then(|stored| stored.expiry);
         let expiry = expiry.map(|expiry| (expiry.stamp, expiry.ttl()));
         let requests = self.requests_stamp.map(|stamp| (stamp, limits::REQUESTS_KEPT));
+        let closed = self.closed.as_ref().map(|(_, stamp)| (*stamp, limits::REQUESTS_KEPT));
         let fences = self.fences_stamp.map(|stamp| (stamp, limits::FENCES_KEPT));
         let tickets = self.tickets_stamp.map(|stamp| (stamp, limits::RECHECK_AFTER));
-        tickets.into_iter().chain(expiry).chain(requests).chain(fences).collect()
+        tickets.into_iter().chain(expiry).chain(requests).chain(closed).chain(fences).collect()
     }
 
     /// Whether the record has to be kept. A version alone can be forgotten, because the nodes never
@@ -150,6 +164,7 @@ impl KeyValue {
     pub fn has_content(&self) -> bool {
         self.stored.is_some()
             || !self.requests.is_empty()
+            || self.closed.is_some()
             || !self.fences.is_empty()
             || !self.tickets.is_empty()
     }

@@ -11,7 +11,7 @@ use super::locks::Locks;
 use super::waiter::{Arrival, OnPosition};
 use super::{AcquireRequest, Acquisition, LockError, Terms, rules};
 use crate::consensus::register::RegisterError;
-use crate::runtime::Moment;
+use crate::runtime::{Moment, mutant};
 use crate::types::ids::{Attributes, LeaseId, LockName, Owner};
 use crate::types::token::Token;
 
@@ -49,18 +49,22 @@ impl LockCore {
         deadline: Moment,
         on_position: OnPosition<'a>,
     ) -> BoxFuture<'a, Result<Acquisition, LockError>> {
-        let lease_id = LeaseId::from_bytes(self.runtime().entropy.next_u128().to_be_bytes());
-        self.acquire_under(lease_id, request, deadline, on_position)
+        self.acquire_under(None, request, deadline, on_position)
     }
 
-    /// Like [`LockCore::acquire`], with a lease id of the caller's choice. It must be new.
+    pub(super) fn new_lease_id(&self) -> LeaseId {
+        LeaseId::from_bytes(self.runtime().entropy.next_u128().to_be_bytes())
+    }
+
+    /// Like [`LockCore::acquire`], but the caller may choose the lease id. It must be new.
     pub fn acquire_under<'a>(
         self: &'a Arc<Self>,
-        lease_id: LeaseId,
+        chosen_id: Option<LeaseId>,
         request: AcquireRequest,
         deadline: Moment,
         on_position: OnPosition<'a>,
     ) -> BoxFuture<'a, Result<Acquisition, LockError>> {
+        let lease_id = chosen_id.unwrap_or_else(|| self.new_lease_id());
         if let Err(error) = self.check_open() {
             return future::ready(Err(error)).boxed();
         }
@@ -77,11 +81,12 @@ impl LockCore {
         // A ballot drawn now is higher than those of all clients that came earlier.
         let newest = self.registers.cluster().next_rank();
         let rank = rank.map_or(newest, |rank| rank.min(newest));
-        let arrival = Arrival { rank, acquire, started, is_unsure: false };
+        let mut arrival = Arrival { rank, acquire, started, is_unsure: false };
         // The owner may hold the lock already. Then it gets the lock again without waiting.
         if has_named_owner && self.wait_queues.has(name.as_str()) {
             return async move {
-                let tried = self.try_once(&name, arrival.acquire.clone(), deadline).await;
+                let repeat_until = if chosen_id.is_some() { started } else { until };
+                let tried = self.try_until_known(&name, &mut arrival.acquire, repeat_until, deadline).await;
                 if !matches!(tried, Ok(Acquisition::Contended(_))) {
                     return self.counted(tried);
                 }
@@ -154,6 +159,30 @@ impl LockCore {
                 self.check_grants().inspect_err(|_| self.abandon(name.clone(), lease_id))?;
                 Ok(Acquisition::Acquired(self.lease_of(name, &committed)))
             }
+        }
+    }
+
+    /// Tries again while the outcome is unknown. Each try has a new lease id, because the daemon abandons the
+    /// earlier one in the background, which would end a lease that the client relies on.
+    async fn try_until_known(
+        self: &Arc<Self>,
+        name: &LockName,
+        acquire: &mut Acquire,
+        until: Moment,
+        deadline: Moment,
+    ) -> Result<Acquisition, LockError> {
+        let mut doubt = None;
+        loop {
+            match self.try_once(name, acquire.clone(), deadline).await {
+                Err(error)
+                    if error.is_outcome_unknown() && self.now() < until && self.check_open().is_ok() =>
+                {
+                    doubt = Some(error);
+                }
+                tried => return tried.map_err(|error| doubt.unwrap_or(error)),
+            }
+            mutant!(RepeatedTryKeepsLeaseId, continue);
+            acquire.lease_id = self.new_lease_id();
         }
     }
 

@@ -88,7 +88,7 @@ impl Locks {
         let left = deadline.since(self.core.now());
         let acquire_until = deadline - (left / 10).min(RELEASE_BEFORE_DEADLINE);
         loop {
-            let lease_id = LeaseId::from_bytes(entropy.next_u128().to_be_bytes());
+            let lease_id = self.core.new_lease_id();
             let mut held = HeldLocks {
                 core: self.core.clone(),
                 leases: Vec::new(),
@@ -213,7 +213,7 @@ impl HeldLocks {
                 attributes: request.attributes.clone(),
             };
             let lease_id = lease_id.for_lock(name);
-            let mut acquiring = core.acquire_under(lease_id, acquire, deadline, None);
+            let mut acquiring = core.acquire_under(Some(lease_id), acquire, deadline, None);
             let acquired = loop {
                 let timer = core.runtime().clock.sleep_until(self.extend_at);
                 match future::select(&mut acquiring, timer).await {

@@ -14,7 +14,9 @@ use bytes::Bytes;
 use super::calls::Calls;
 use super::value::{Holder, LockValue, MinHold, Offer, WaitRequest, WaitingDaemon};
 use super::{Contention, Terms, audit, rules};
-use crate::consensus::register::{Attempt, Kind, LeaseEvent, Leases, Publish, Verdict};
+use crate::consensus::register::{
+    Attempt, Kind, LeaseEvent, Leases, MemoryNeed, Publish, RECORD_BYTES, SMALL_RECORD_BYTES, Verdict,
+};
 use crate::node::operation::{Record, Stamp};
 use crate::runtime::mutant;
 use crate::types::duration::millis;
@@ -244,6 +246,25 @@ impl Kind for LockKind {
 
     fn is_read(change: &LockChange) -> bool {
         matches!(change, LockChange::Read)
+    }
+
+    /// A lock that is in use takes further holders and waiters, so that a busy semaphore keeps its size.
+    fn need(name: &str, _: &LockChange, old: &LockValue, new: &LockValue) -> MemoryNeed {
+        if Self::is_listed(old) || !Self::is_listed(new) {
+            return MemoryNeed::Nothing;
+        }
+        let is_small = RECORD_BYTES + 2 * name.len() + new.encode(Ballot::ZERO).len() <= SMALL_RECORD_BYTES;
+        match (is_small, name.starts_with(crate::types::limits::ONCE_PREFIX)) {
+            // A released lock keeps its place in the reserve until its record is removed.
+            (true, false) => MemoryNeed::Lock.only_if(*old == LockValue::default()),
+            (true, true) => MemoryNeed::OnceLock,
+            (false, _) => MemoryNeed::Space,
+        }
+    }
+
+    /// Not releases: a stream of them would starve the acquires.
+    fn is_urgent(change: &LockChange) -> bool {
+        matches!(change, LockChange::Extend { .. })
     }
 
     /// Holders may share a stamp. Then it is listed once, with the shortest length.
@@ -641,6 +662,7 @@ fn contention(value: &LockValue, attempt: &Attempt<'_>) -> Contention {
         holders: u32::try_from(holders().count()).unwrap_or(u32::MAX),
         limit: value.limit,
         waiters: value.waiters(),
+        lacks_memory: false,
     }
 }
 

@@ -4,8 +4,6 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures::FutureExt;
-
 use super::change::{Acquire, LockAnswer, LockChange, LockKind};
 use super::value::LockValue;
 use super::wait_queue::{LockWaitQueue, LockWaitQueues};
@@ -256,7 +254,7 @@ impl LockCore {
                 }
             }
         };
-        self.runtime().spawner.spawn(task.boxed());
+        self.shutdown.spawn(self.runtime(), task);
     }
 }
 

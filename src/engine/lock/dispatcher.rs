@@ -10,14 +10,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::FutureExt;
-use futures::future;
+use futures::future::{self, Either};
 
 use super::change::{EntryView, LockAnswer, LockChange};
 use super::core::LockCore;
 use super::wait_queue::{LockWaitQueue, WaitUpdate};
 use super::{Contention, Lease};
 use crate::consensus::register::RegisterError;
-use crate::consensus::register::registers::ChangeResult;
+use crate::consensus::register::registers::{ChangeOptions, ChangeResult};
 use crate::runtime::mutant;
 use crate::types::ids::{LeaseId, LockName, NodeIndex};
 
@@ -83,7 +83,7 @@ impl Dispatcher {
     }
 
     async fn run(mut self) {
-        let mut renewed = self.core.now();
+        let (mut renewed, mut has_slept) = (self.core.now(), false);
         loop {
             // Listen before trying, so that nothing that happens in between is missed.
             let state = self
@@ -96,7 +96,9 @@ impl Dispatcher {
             let now = self.core.now();
             let is_renewal_due = now.since(renewed) > self.core.entry_ttl() / 3;
             let renew = has_entry && (must_recount || is_renewal_due);
-            match self.try_for_waiters(renew).await {
+            let is_poll = std::mem::take(&mut has_slept) && has_entry && !renew;
+            mutant!(PollsPrepare, let is_poll = false);
+            match self.try_for_waiters(renew, is_poll).await {
                 Next::Stop => return,
                 Next::Again => {}
                 Next::Sleep(pause) => {
@@ -107,7 +109,7 @@ impl Dispatcher {
                     let until = self.core.now() + pause;
                     mutant!(NeverPolls, let until = crate::runtime::Moment::FAR);
                     let timer = self.core.runtime().clock.sleep_until(until);
-                    future::select(woken, timer).await;
+                    has_slept = matches!(future::select(woken, timer).await, Either::Right(_));
                 }
             }
         }
@@ -115,7 +117,7 @@ impl Dispatcher {
 
     /// Tries to acquire the lock for the first waiters. If releases have started attempts already,
     /// waits for their outcomes instead.
-    async fn try_for_waiters(&mut self, renew: bool) -> Next {
+    async fn try_for_waiters(&mut self, renew: bool, is_poll: bool) -> Next {
         let core = self.core.clone();
         let name = self.name.clone();
         let name = name.as_str();
@@ -141,8 +143,9 @@ impl Dispatcher {
             }
             for attempt in attempts {
                 let lease_id = attempt.lease_id;
-                match core.registers.enqueue(name, [LockChange::Acquire(attempt)], deadline) {
-                    Ok([pending]) => started.push((lease_id, pending)),
+                let options = if is_poll { ChangeOptions::poll() } else { ChangeOptions::default() };
+                match core.registers.enqueue_with(name, LockChange::Acquire(attempt), options, deadline) {
+                    Ok(pending) => started.push((lease_id, pending)),
                     Err(error) => next = self.on_result(lease_id, Err(error)),
                 }
             }
@@ -257,6 +260,12 @@ impl Dispatcher {
                 let pause = self.pause(&entry.contention);
                 queue.finish_attempt(Ok(entry.contention.clone()));
                 if entry.is_offered { Next::Again } else { Next::Sleep(pause) }
+            }
+            // The grant has removed the daemon's entry, and no earlier attempt can bring it back. So it need not leave.
+            None if queue.len() == 0 => {
+                mutant!(LeavesAfterGrant, return Next::Again);
+                queue.last_result = None;
+                Next::Again
             }
             Some(_) | None => {
                 queue.inform_waiters();

@@ -43,12 +43,11 @@ impl Locks {
         let (events, receiver) = mpsc::channel(EVENTS_MAX);
         let (client, client_gone) = oneshot::channel();
         let core = self.core.clone();
-        let runtime = core.runtime().clone();
         let task = async move {
             let mut hold = Hold { core, request, liveness, events, client_gone };
             hold.run(deadline).await;
         };
-        runtime.spawner.spawn(task.boxed());
+        self.core.shutdown.spawn(self.core.runtime(), task);
         Events { receiver, _client: client }.boxed()
     }
 }
@@ -93,9 +92,9 @@ impl Hold {
     async fn run(&mut self, deadline: Moment) {
         let core = self.core.clone();
         let mut events = self.events.clone();
-        let mut on_position = |position| {
+        let mut on_position = |position, lacks_memory| {
             // A slow client may miss a position. The next one replaces it.
-            let _ = events.try_send(Ok(HoldEvent::Waiting { position }));
+            let _ = events.try_send(Ok(HoldEvent::Waiting { position, lacks_memory }));
         };
         let acquire = core.acquire(self.request.acquire.clone(), deadline, Some(&mut on_position));
         // When the client goes away, dropping this future withdraws the acquire or releases its

@@ -185,11 +185,11 @@ impl Locks {
         self.core.shutdown.begin();
     }
 
-    /// Completes when the daemon has left all wait queues after [`Locks::shut_down`], or at
-    /// `until`.
+    /// Completes when the daemon has left all wait queues after [`Locks::shut_down`], and has released the
+    /// leases that no client got, or at `until`.
     pub async fn wait_until_idle(&self, until: Moment) {
         let clock = self.core.runtime().clock.clone();
-        while !self.core.wait_queues.is_empty() && clock.now() < until {
+        while (!self.core.wait_queues.is_empty() || self.core.shutdown.has_tasks()) && clock.now() < until {
             clock.sleep_until(clock.now() + IDLE_CHECK_INTERVAL).await;
         }
     }

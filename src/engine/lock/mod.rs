@@ -122,6 +122,8 @@ pub struct Contention {
     pub limit: u32,
     /// The approximate number of waiters at all daemons.
     pub waiters: u32,
+    /// The lock is free, but the nodes have no memory for it.
+    pub lacks_memory: bool,
 }
 
 /// What other clients may know about the holder of a lock.
@@ -219,6 +221,8 @@ pub enum HoldEvent {
     Waiting {
         /// The number of waiters ahead; 0 for the next one.
         position: u32,
+        /// As in [`Contention`].
+        lacks_memory: bool,
     },
     /// The wait ended without the lock. The last event.
     TimedOut(Contention),

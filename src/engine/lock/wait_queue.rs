@@ -97,8 +97,8 @@ pub(super) enum Interest {
 /// An update for a waiting call.
 #[derive(Debug)]
 pub(super) enum WaitUpdate {
-    /// The number of waiters ahead of it, at all daemons.
-    Position(u32),
+    /// The number of waiters ahead of it, at all daemons, and whether the last attempt has lacked memory.
+    Position(u32, bool),
     /// The dispatcher has finished an attempt.
     Attempted,
     /// The client has the lock. The waiter has been removed from the queue.
@@ -288,7 +288,10 @@ impl LockWaitQueue {
         let position = u32::try_from(position).unwrap_or(u32::MAX);
         let update = match waiter.interest {
             Interest::Grant => return,
-            Interest::Position => WaitUpdate::Position(self.ahead_elsewhere.saturating_add(position)),
+            Interest::Position => {
+                let lacks_memory = matches!(self.last_result, Some(Err(RegisterError::OutOfMemory { .. })));
+                WaitUpdate::Position(self.ahead_elsewhere.saturating_add(position), lacks_memory)
+            }
             Interest::Attempts => WaitUpdate::Attempted,
         };
         // This can't fail: the receiver exists for as long as the waiter is in the queue.
@@ -355,7 +358,7 @@ mod tests {
 
     fn positions(updates: &Inbox<WaitUpdate>) -> Vec<u32> {
         let position = |update| match update {
-            WaitUpdate::Position(position) => position,
+            WaitUpdate::Position(position, _) => position,
             other => panic!("a position was expected: {other:?}"),
         };
         std::iter::from_fn(|| updates.take()).map(position).collect()

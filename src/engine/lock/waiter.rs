@@ -30,9 +30,9 @@ const LAST_READ_BEFORE_DEADLINE: Duration = Duration::from_millis(50);
 /// Pause before the lock is read again, if the first read found no holder.
 const HANDOVER: Duration = Duration::from_millis(10);
 
-/// Called with the number of waiters ahead whenever it changes. `None` for clients that don't ask
-/// for it.
-pub(super) type OnPosition<'a> = Option<&'a mut (dyn FnMut(u32) + Send)>;
+/// Called with the number of waiters ahead, and whether the nodes lack memory, whenever that changes. `None` for
+/// clients that don't ask for it.
+pub(super) type OnPosition<'a> = Option<&'a mut (dyn FnMut(u32, bool) + Send)>;
 
 /// A client that starts to wait.
 pub(super) struct Arrival {
@@ -218,10 +218,11 @@ impl LockCore {
                 Either::Left((Some(WaitUpdate::Granted(lease)), _)) => {
                     return Ok(Acquisition::Acquired(lease));
                 }
-                Either::Left((Some(WaitUpdate::Position(now)), _)) => {
+                Either::Left((Some(WaitUpdate::Position(ahead, lacks_memory)), _)) => {
+                    let now = (ahead, lacks_memory);
                     if let (Some(on_position), true) = (&mut on_position, position.replace(now) != Some(now))
                     {
-                        on_position(now);
+                        on_position(ahead, lacks_memory);
                     }
                 }
                 Either::Left((Some(WaitUpdate::Attempted), _)) => {}
@@ -270,11 +271,13 @@ impl LockCore {
         let mut found = self.last_result(&waiter, started);
         // If the outcome of an attempt for this client is unknown, a read can't clear that up.
         let is_unsure = matches!(found, Err(LockError::Register(RegisterError::OutcomeUnknown)));
+        let was_refused = matches!(found, Err(LockError::Register(RegisterError::OutOfMemory { .. })));
         while !is_unsure && let Ok(contention) = self.read_contention(&waiter.name, limit).await {
             let holder = contention.holder.as_ref().map(|holder| holder.owner.clone());
-            found = Ok(Acquisition::Contended(contention));
+            let lacks_memory = was_refused && holder.is_none();
+            found = Ok(Acquisition::Contended(Contention { lacks_memory, ..contention }));
             let again = self.now() + HANDOVER;
-            if holder.is_some() && holder != self.owner_of(&waiter) || again >= limit {
+            if holder.is_some() && holder != self.owner_of(&waiter) || again >= limit || lacks_memory {
                 break;
             }
             // The lock is passing from one holder to the next, or was just granted to this client.
@@ -316,7 +319,7 @@ impl LockCore {
                 Err(RegisterError::DeadlineExceeded { waited: self.now().since(started) }.into())
             }
             // That was the deadline of the attempt, not that of the client.
-            Some(Err(RegisterError::DeadlineExceeded { .. })) => Err(self.registers.no_quorum().into()),
+            Some(Err(RegisterError::DeadlineExceeded { .. })) => Err(self.registers.unfinished().into()),
             Some(Err(error)) => Err(error.clone().into()),
         }
     }

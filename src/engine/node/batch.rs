@@ -17,6 +17,7 @@ use futures::stream::FuturesUnordered;
 use futures::{FutureExt, StreamExt};
 use parking_lot::Mutex;
 
+use super::admission::{Excess, MemoryNeed};
 use super::clocks::NodeClocks;
 use super::handshake::{ServerRefusal, Welcome};
 use super::operation::{Answer, RegisterKey};
@@ -316,7 +317,7 @@ impl Batcher {
     }
 
     /// The highest count of writes that the daemon knows of an incarnation id.
-    #[cfg(feature = "sim")]
+    #[cfg(debug_assertions)]
     pub fn expected_writes(&self, incarnation: Incarnation) -> u64 {
         self.shared.counts.lock().of(incarnation)
     }
@@ -329,6 +330,11 @@ impl Batcher {
     /// Information from the latest reply; `None` before the first.
     pub fn last_reply(&self) -> Option<LastReply> {
         self.shared.last.lock().clone()
+    }
+
+    /// About the median time of the latest batches.
+    pub fn usual_round_trip(&self) -> Duration {
+        self.shared.stalls.lock().usual
     }
 
     /// How the node has answered lately.
@@ -369,6 +375,11 @@ impl Batcher {
     /// Whether the node can store new data, according to its latest answers.
     pub fn storage(&self) -> Storage {
         self.shared.storage.get()
+    }
+
+    /// Whether the node has memory for a write.
+    pub fn admits(&self, need: MemoryNeed) -> bool {
+        self.storage() != Storage::Full || self.shared.storage_reports.lock().admits_when_full(need)
     }
 
     /// Why the node can't store new data, if it can't.
@@ -625,7 +636,7 @@ impl Sender {
         done: BatchReply,
         sent: LocalTime,
     ) {
-        let BatchReply::Done { incarnation, now_us, writes, is_full, clock, .. } = done else {
+        let BatchReply::Done { incarnation, now_us, writes, memory, clock, .. } = done else {
             unreachable!("other replies have no answers")
         };
         let meter = &self.shared.meter;
@@ -634,7 +645,7 @@ impl Sender {
         meter.answered.add(bundle.accepts.len() as u64);
         self.note(incarnation, now_us, writes, true, round_trip);
         self.measure(now_us, clock, sent, &mut []);
-        self.update_storage(&[], is_full, None);
+        self.update_storage(&[], memory, None);
         let refused = &mut self.shared.misses.lock().refused;
         if !refused.is_empty() {
             bundle.accepts.iter().filter_map(Encoded::accepts).for_each(|key| _ = refused.remove(key));
@@ -708,7 +719,7 @@ impl Sender {
                 now_us,
                 mut answers,
                 writes,
-                is_full,
+                memory,
                 trial,
                 clock,
             })) if answers.len() == count => {
@@ -716,7 +727,7 @@ impl Sender {
                 meter.batches.observe_duration(round_trip);
                 self.note(incarnation, now_us, writes, is_saved, round_trip);
                 self.measure(now_us, clock, sent, &mut answers);
-                self.update_storage(&answers, is_full, trial);
+                self.update_storage(&answers, memory, trial);
                 let delivery = move |answered| match answered {
                     Some(Answer::Failed { message }) if Storage::of_refusal(&message).is_some() => {
                         meter.unsent.inc();
@@ -810,17 +821,17 @@ impl Sender {
     fn update_storage(
         &self,
         answers: &[Option<Answer>],
-        is_full: Option<bool>,
+        memory: Option<Result<(), Excess>>,
         trial: Option<Result<(), String>>,
     ) {
         let (now, reports) = (self.runtime.clock.now(), &self.shared.storage_reports);
         if trial == Some(Ok(())) {
             reports.lock().after_trial();
         }
-        let mut storage = match (trial, is_full) {
+        let mut storage = match (trial, memory) {
             (Some(Err(message)), _) => Some(reports.lock().after_refusal(&message)),
-            (_, Some(is_full)) if is_full || self.shared.storage.get() != Storage::Ready => {
-                Some(reports.lock().after_write(is_full, self.node.memory_use(), now))
+            (_, Some(memory)) if memory.is_err() || self.shared.storage.get() != Storage::Ready => {
+                Some(reports.lock().after_write(memory.err(), self.node.memory_use(), now))
             }
             _ => None,
         };

@@ -43,7 +43,6 @@ constants! {
     CLAIM: u8 = 50;
     CENSUS: u8 = 51;
     INVENTORY: u8 = 52;
-    AGES: u8 = 53;
     BACKDATE: u8 = 54;
     FIRST_BLOCKED: u8 = 55;
     REMINDERS: u8 = 56;
@@ -52,7 +51,12 @@ constants! {
     DUE: u8 = 59;
     OCCUPIED: u8 = 60;
     LACKING: u8 = 61;
-    DIGESTS: u8 = 62;
+    CHECK_INDEX: u8 = 62;
+    TURN: u8 = 63;
+    SIZES: u8 = 64;
+    LEAVE: u8 = super::operation::TurnRequest::Leave as u8;
+
+    ONCE_PREFIX: &str = limits::ONCE_PREFIX;
 
     // Results of a whole batch.
     BATCH_DONE: u8 = 0;
@@ -84,12 +88,12 @@ constants! {
     INVENTORY_OF: u8 = 18;
     DAMAGED: u8 = 19;
     LIST_OF: u8 = 20;
-    AGES_OF: u8 = 22;
     FIRST_OF: u8 = 23;
     DUE_OF: u8 = 24;
     LACKING_OF: u8 = 25;
-    DIGESTS_OF: u8 = 26;
     PARTLY: u8 = 27;
+    TURN_OF: u8 = 28;
+    SIZES_OF: u8 = 29;
 
     // Positions in a record, from 1. `wire/record.rs` describes its bytes.
     BALLOT: usize = 17;
@@ -123,6 +127,8 @@ constants! {
     DEAD: u8 = 4;
     DONE: u8 = 5;
     BLOCKED: u8 = 6;
+    /// No state: a census lists the done items whose ids are still remembered.
+    KEPT: u8 = 8;
 
     // The rest is described in `keyspace.rs`. Fields of the node record, from 1:
     NODE_FORMAT: usize = 1;
@@ -195,6 +201,8 @@ constants! {
     STATS_KEY: &str = "{majorityd}:stats";
     DUE_KEY: &str = "{majorityd}:i:due";
     REMINDERS_KEY: &str = "{majorityd}:i:reminders";
+    TURNS_KEY: &str = "{majorityd}:i:turns";
+    TURNS_OF: &str = "{majorityd}:i:t:";
     RESCORED_KEY: &str = "{majorityd}:i:rescored";
     /// It never exists. Redis refuses the first write of a script if it is out of memory, but no deletion, and no
     /// later write. So a script deletes this key to write on a full server.

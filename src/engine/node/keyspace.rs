@@ -24,6 +24,8 @@
 //! | `{majorityd}:i:due` | sorted set | register keys for garbage collection, scored by the second when they are due (`lua/due.lua`). Versions before 0.9 don't keep it | `accept`, `merge`, `due` | `forget`, `due`, a join |
 //! | `{majorityd}:i:parked` | sorted set | those of them that wait until records can be removed again, scored by the second since when | `due` | `due`, a join |
 //! | `{majorityd}:i:rescored` | sorted set | for each queue, up to which score its index was corrected after the clock went back; under `QUEUE\x1f`, how many items with that score were right | `claim`, `census` | the same, `report`, a join |
+//! | `{majorityd}:i:t:REGISTER` | string | the daemons that take turns at a register (`lua/turns.lua`). Versions before 1.1 ignore it | `turn` | `turn`, `report`, a join |
+//! | `{majorityd}:i:turns` | sorted set | those registers, scored by the second of their last use | the same | the same |
 //! | `{majorityd}:floor` | string | highest promise of any deleted record, 16 bytes | `forget`, `merge` | `begin_join` |
 //! | `{majorityd}:writes` | string | number of batches that changed a record, decimal | these batches | `begin_join` |
 //! | `{majorityd}:seen` | string | what daemons report about each node | `report` | – |
@@ -108,7 +110,8 @@
 //!
 //! There are two kinds of channels: `majorityd:CLUSTER:d:PROPOSER` notifies one daemon, and `majorityd:CLUSTER:changes` announces
 //! changes. Messages contain a register key. For an item, they name its queue and, instead of its id, the
-//! daemon that changed it.
+//! daemon that changed it. A daemon whose turn has come gets `t:NUMBER:TOKEN`, and one that should take turns
+//! `t::REGISTER`.
 
 use std::fmt::Display;
 

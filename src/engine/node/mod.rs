@@ -12,6 +12,7 @@
 //! * [`embedded`] runs the Lua scripts inside this process. The daemon's module `redis` connects to a
 //!   Redis server.
 
+pub mod admission;
 pub mod batch;
 pub mod clocks;
 pub mod connector;
@@ -25,7 +26,6 @@ pub mod keyspace;
 pub mod operation;
 pub mod persistence;
 pub mod plain_read;
-#[cfg(feature = "sim")]
 pub mod proxy;
 pub mod script;
 pub mod stalls;

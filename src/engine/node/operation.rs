@@ -132,6 +132,13 @@ pub enum Operation {
     Claim(ClaimRequest),
     /// Counts the items of a queue in the node's index. Answer: [`Answer::Census`]. A hint.
     Census(CensusRequest),
+    /// Estimates the memory of queues. Answer: [`Answer::Sizes`]. A hint.
+    Sizes {
+        /// Their names.
+        queues: Vec<String>,
+        /// Whether to look at 32 items of each state instead of 4, and to find the oldest ready item.
+        is_thorough: bool,
+    },
     /// Finds the first blocked item of a group in the node's index. Answer: [`Answer::FirstBlocked`]. A hint.
     FirstBlocked {
         /// Name of the queue.
@@ -152,6 +159,23 @@ pub enum Operation {
         done: Vec<String>,
         /// Maximum number of reminders.
         limit: usize,
+    },
+    /// Enters or leaves the queue of the daemons that compete for a register. Answer: [`Answer::Turn`].
+    Turn {
+        /// The register.
+        key: RegisterKey,
+        /// The caller's daemon and its highest token, which the next daemon has to outbid.
+        caller: Ballot,
+        /// Tells the waits of one daemon apart.
+        number: u64,
+        /// What to do.
+        request: TurnRequest,
+        /// A daemon that has outbid the caller. The node asks it to take turns, too.
+        rival: Option<ProposerId>,
+        /// The caller enters only behind fewer daemons than this.
+        limit: Option<u64>,
+        /// Other daemons end the caller's turn after this time.
+        length: Duration,
     },
     /// Gives the node its first incarnation id when a cluster is founded. Answers: [`Answer::Accepted`];
     /// [`Answer::Conflict`] if the node has another member list, a later promise on it, or an incarnation
@@ -186,8 +210,8 @@ pub enum Operation {
         /// Keys and stored records of the source.
         rows: Vec<(RegisterKey, Bytes)>,
     },
-    /// Like [`Operation::Merge`], for records [with ages](super::wire::with_ages) in the place of their times. If
-    /// the node has no record for a key, its stamps get these ages.
+    /// Like [`Operation::Merge`], for [merged records](super::wire::for_merge), each key once. The node keeps their
+    /// flag "copied" as it is. If it has no record for a key, the stamps get the ages in the row.
     MergeAged {
         /// The incarnation id of the joining node.
         incarnation: Incarnation,
@@ -195,12 +219,11 @@ pub enum Operation {
         floor: Ballot,
         /// Keys and records.
         rows: Vec<(RegisterKey, Bytes)>,
+        /// What to add to the node's count of merged records.
+        compared: usize,
     },
-    /// Asks a joining node which records it lacks. The others count as merged. Answers: [`Answer::Lacking`] or
-    /// [`Answer::Conflict`].
+    /// Asks a node which records it lacks, whatever its gate says. Answer: [`Answer::Lacking`].
     Lacking {
-        /// The incarnation id of the joining node.
-        incarnation: Incarnation,
         /// The keys that a source has.
         keys: Vec<RegisterKey>,
     },
@@ -216,17 +239,11 @@ pub enum Operation {
         /// The registers to read.
         keys: Vec<RegisterKey>,
     },
-    /// Reads digests of records, to compare them with those of other nodes. Answer: [`Answer::Digests`].
-    Digests {
-        /// The registers to read.
-        keys: Vec<RegisterKey>,
-    },
-    /// Reads the ages of the stamps in records. Answer: [`Answer::Ages`].
-    Ages {
-        /// As in [`PageRequest::recovery`].
-        recovery: Option<Ballot>,
-        /// The registers to read.
-        keys: Vec<RegisterKey>,
+    /// Compares the order in an item's record with its queue's index. Answers: [`Answer::Accepted`] or
+    /// [`Answer::Damaged`].
+    CheckIndex {
+        /// The register.
+        key: RegisterKey,
     },
     /// Makes stamps older that the node has held for a shorter time. Answer: [`Answer::Accepted`].
     Backdate {
@@ -266,6 +283,8 @@ pub enum Operation {
         done: Vec<RegisterKey>,
         /// Maximum number of names.
         limit: usize,
+        /// Where to begin if there are more. Any number will do, and 0 is the first name.
+        from: u32,
     },
     /// Counts what the node has, and lists the daemons that reported to it. Answer:
     /// [`Answer::Inventory`]. A hint.
@@ -275,12 +294,24 @@ pub enum Operation {
     },
 }
 
+/// What [`Operation::Turn`] does.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum TurnRequest {
+    /// Ends the caller's turn or wait.
+    Leave,
+    /// Waits behind all others. May be repeated.
+    Enter,
+    /// Waits behind the current turn and other urgent waiters only.
+    EnterUrgently,
+}
+
 /// What to count and list of a queue.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CensusRequest {
     /// Name of the queue.
     pub queue: String,
-    /// Also list members of this set ([`super::keyspace`]).
+    /// Also list members of this set ([`super::keyspace`]). Of the done items, `k` has those whose ids are remembered, and
+    /// `x` the others.
     pub set: char,
     /// Maximum number of members to list.
     pub limit: usize,
@@ -405,6 +436,18 @@ pub struct PageRequest {
 impl PageRequest {
     /// The first cursor, and the cursor of the last page.
     pub const START: Bytes = Bytes::from_static(b"0");
+
+    /// Asks for the first of these records that fit into 512 KiB.
+    pub fn of_records(keys: Vec<RegisterKey>) -> Self {
+        Self {
+            cursor: Self::START,
+            count: keys.len(),
+            bytes: 512 << 10,
+            recovery: None,
+            with_values: true,
+            keys,
+        }
+    }
 
     /// Asks for about `count` keys, without their values.
     pub fn of_keys(cursor: Bytes, count: usize) -> Self {
@@ -593,6 +636,8 @@ pub struct RecordPage {
     /// Keys and stored records. The record is `None` if it was not requested, did not fit, or does
     /// not exist.
     pub rows: Vec<(RegisterKey, Option<Bytes>)>,
+    /// The node has read this many rows, from the first on. Only there `None` means that no record exists.
+    pub examined: usize,
 }
 
 /// What a node has promised for a queue.
@@ -665,6 +710,17 @@ pub struct Census {
     pub members: Vec<String>,
 }
 
+/// The size of a queue, according to one node's index.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct QueueSize {
+    /// About the memory of its items, done ones included.
+    pub bytes: u64,
+    /// Items that failed too often.
+    pub dead: u64,
+    /// The ready member that was put first, of any priority.
+    pub oldest_ready: Option<String>,
+}
+
 /// A part of a node's index.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct NameList {
@@ -704,17 +760,6 @@ pub struct RecordSummary {
     pub guard_expired: bool,
     /// Whether there is a guard that has not expired.
     pub guarded: bool,
-}
-
-/// Stands for the bytes of a record that are the same on all nodes that have its ballot.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum RecordDigest {
-    /// There is no record.
-    Absent,
-    /// The node can't read the record, or its index has the item at another place.
-    Damaged,
-    /// The beginning of the SHA-1 of those bytes.
-    Of(u64),
 }
 
 /// What all daemons have reported to this node.
@@ -799,6 +844,13 @@ pub enum Answer {
     Accepted,
     /// Keys of registers in byte order, or reminders.
     Names(Vec<String>),
+    /// The queue of the daemons that compete for a register.
+    Turn {
+        /// The number of daemons ahead of the caller; after it has left, of all daemons.
+        others: u64,
+        /// The caller has not lost its position.
+        was_queued: bool,
+    },
     /// The keys for which a joining node has no record.
     Lacking(Vec<RegisterKey>),
     /// Names from the index.
@@ -808,15 +860,12 @@ pub enum Answer {
     /// States of records, in the order of the request; `None` if there is no record. May cover only
     /// the first keys if records are large, but at least one.
     Ballots(Vec<Option<RecordSummary>>),
-    /// Records without their values, in the order of the request. May cover only the first keys, as
-    /// [`Answer::Ballots`] does.
-    Ages(Vec<Option<Record>>),
-    /// In the order of the request. May cover only the first keys, as [`Answer::Ballots`] does.
-    Digests(Vec<RecordDigest>),
     /// The claimed items of a queue.
     Claimed(ClaimAnswer),
     /// Number of items in a queue.
     Census(Census),
+    /// The sizes of the first queues, at least one.
+    Sizes(Vec<QueueSize>),
     /// The member of an item, and perhaps its record; `None` if the group has no blocked item.
     FirstBlocked(Option<(String, Option<Box<Record>>)>),
     /// Numbers from the node's index, and daemons.
@@ -864,7 +913,6 @@ impl Answer {
                 of_record(record)
             }
             Self::FirstBlocked(Some((_, Some(record)))) => of_record(record),
-            Self::Ages(records) => records.iter_mut().flatten().for_each(of_record),
             Self::Claimed(claimed) => claimed.items.iter_mut().for_each(|(_, record)| of_record(record)),
             Self::Records(RecordBatch { measure, .. }) | Self::Page(RecordPage { measure, .. }) => {
                 visit(measure)

@@ -124,7 +124,7 @@ impl PlainRead {
             }))
         };
         let (incarnation, now_us, answers) = (record.incarnation, *now_us, vec![answer]);
-        let (writes, is_full, trial, clock) = Default::default();
-        Ok(BatchReply::Done { incarnation, list: own, now_us, answers, writes, is_full, trial, clock })
+        let (writes, memory, trial, clock) = Default::default();
+        Ok(BatchReply::Done { incarnation, list: own, now_us, answers, writes, memory, trial, clock })
     }
 }

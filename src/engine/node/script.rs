@@ -23,8 +23,9 @@ macro_rules! files {
 }
 
 files! {
-    ages announce answers batch bulk clock due duty gate hello hints index join jumps key_loss lost_keys maintenance
-    open others queue quick quick_write record records registers reminders report run scores statistics
+    ages announce answers batch bulk clock due duty excess gate hello hints index join jumps key_loss lost_keys
+    maintenance open others queue quick quick_write record records registers reminders report run scores sizes
+    statistics turns
 }
 
 /// The script that runs batches.
@@ -58,13 +59,13 @@ fn build(kind: ScriptKind, name: &str, identity: &DaemonIdentity, index: NodeInd
     finished(mutant::lua(kind, joined(file(name))), own)
 }
 
-#[cfg(not(feature = "sim"))]
+#[cfg(not(debug_assertions))]
 fn finished(text: String, own: [(&'static str, String); 5]) -> String {
     with_constants(&text, &own)
 }
 
 /// Tests start thousands of daemons with a few different scripts, and would spend most of their time here.
-#[cfg(feature = "sim")]
+#[cfg(debug_assertions)]
 fn finished(text: String, own: [(&'static str, String); 5]) -> String {
     type Known = std::collections::BTreeMap<([(&'static str, String); 5], String), String>;
     static KNOWN: parking_lot::Mutex<Known> = parking_lot::Mutex::new(Known::new());

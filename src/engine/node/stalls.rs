@@ -16,6 +16,8 @@ pub const QUIET_PERIOD: Duration = Duration::from_secs(10);
 /// Until then it is slow, if it has stalled this often within [`WINDOW`].
 const SLOW_STALLS: usize = 3;
 const WINDOW: Duration = Duration::from_secs(60);
+/// For the usual time of an answer. The first answer says little, because it may follow a busy start.
+const FIRST_GUESS: Duration = Duration::from_millis(1);
 
 /// How a node has answered lately.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -40,6 +42,8 @@ pub struct Stalls {
     run: Option<Arc<str>>,
     /// When it was last out of memory. The daemons report what it has missed only afterwards.
     pub full_at: Option<Moment>,
+    /// About the median time of the latest answers: each moves it by an eighth at most.
+    pub usual: Duration,
 }
 
 impl Stalls {
@@ -48,7 +52,12 @@ impl Stalls {
     pub fn note(&mut self, sent: Moment, ended: Moment, run: Option<&Arc<str>>) -> bool {
         if let Some(run) = run.filter(|run| self.run.as_ref() != Some(run)) {
             // A machine that reboots leaves batches unanswered, too.
-            *self = Self { run: Some(run.clone()), ..Self::default() };
+            *self = Self { run: Some(run.clone()), usual: FIRST_GUESS, ..Self::default() };
+        }
+        if run.is_some() {
+            let step = self.usual / 8;
+            self.usual =
+                ended.since(sent).clamp(self.usual - step, self.usual + step + Duration::from_micros(10));
         }
         if ended.since(sent) < STALL {
             self.quiet_since = self.quiet_since.or(run.map(|_| ended));

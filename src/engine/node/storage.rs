@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU8, Ordering};
 use std::time::Duration;
 
+use super::admission::{Excess, MemoryNeed};
 use crate::runtime::Moment;
 
 /// Whether a node can store new data.
@@ -13,7 +14,7 @@ pub enum Storage {
     /// It stores everything.
     #[default]
     Ready,
-    /// It exceeds its `maxmemory`. Daemons send it nothing that needs more memory.
+    /// It exceeds its `maxmemory`. Daemons send it only what it [admits](Excess::admits).
     Full,
     /// It can't save its data to disk, and therefore refuses every write.
     Failing,
@@ -44,8 +45,8 @@ impl Storage {
         match self {
             Storage::Ready => None,
             Storage::Full => Some(
-                "it is out of memory (above its maxmemory) and stores nothing new: raise maxmemory, delete keys \
-                 or purge queues",
+                "it is out of memory (above its maxmemory) and stores no new items or keys: raise maxmemory, delete keys, \
+                 or drain or purge the largest queues",
             ),
             Storage::Failing => Some(
                 "it can't save its data to disk, so it refuses every write (MISCONF): free or repair the disk; the server's log \
@@ -109,6 +110,12 @@ impl MemoryUse {
         self.max.is_some_and(|max| garbage >= (max.saturating_sub(self.used) / 2).max(max / 20))
     }
 
+    /// Whether its `maxmemory` is below that of another server. Full servers exceed their limit, so one of the same
+    /// size is never too small for their data.
+    pub fn is_smaller_than(self, other: Self) -> bool {
+        self.max.unwrap_or(u64::MAX) < other.max.unwrap_or(u64::MAX)
+    }
+
     /// Whether data that needs this many bytes on another server fits. It may exceed the limit by a
     /// quarter, because two copies never need exactly the same memory.
     pub fn has_space_for(self, bytes: u64) -> bool {
@@ -151,6 +158,8 @@ const LINES_MAX: usize = 32;
 #[derive(Debug, Default)]
 pub struct StorageReports {
     full_at: Option<Moment>,
+    /// From the latest write; `None` if that has found memory.
+    excess: Option<Excess>,
     /// Set from a refused write until a trial has passed.
     refusal: Option<(Storage, Arc<str>)>,
     /// For each line: when it was logged last, and how often it has occurred since.
@@ -179,12 +188,18 @@ impl StorageReports {
         self.refusal.as_ref().map(|(_, cause)| cause.clone())
     }
 
-    /// Updates the state after a write. `is_full` comes from its answer, `memory` from the last
+    /// Whether the node takes a write while it counts as full. Just below its limit, it lacks only space.
+    pub fn admits_when_full(&self, need: MemoryNeed) -> bool {
+        self.excess.map_or(need != MemoryNeed::Space, |excess| excess.admits(need))
+    }
+
+    /// Updates the state after a write. `excess` comes from its answer, `memory` from the last
     /// inspection.
-    pub fn after_write(&mut self, is_full: bool, memory: Option<MemoryUse>, now: Moment) -> Storage {
+    pub fn after_write(&mut self, excess: Option<Excess>, memory: Option<MemoryUse>, now: Moment) -> Storage {
+        self.excess = excess;
         let is_nearly_full =
             || memory.and_then(MemoryUse::percent).is_some_and(|percent| percent >= ROOM_BELOW);
-        if is_full || self.full_at.is_some() && is_nearly_full() {
+        if excess.is_some() || self.full_at.is_some() && is_nearly_full() {
             self.full_at = Some(now);
         }
         self.full_at = self.full_at.filter(|at| now.since(*at) < FULL_FOR);
@@ -237,11 +252,11 @@ mod tests {
             (false, 98, 14, Storage::Full),
             (false, 97, 17, Storage::Ready),
         ] {
-            let found = heard.after_write(is_full, used(percent), at(seconds));
+            let found = heard.after_write(is_full.then(Excess::default), used(percent), at(seconds));
             assert_eq!(found, expected, "{is_full} {percent} {seconds}");
         }
-        assert_eq!(heard.after_write(true, None, at(20)), Storage::Full);
-        assert_eq!(heard.after_write(false, None, at(23)), Storage::Ready);
+        assert_eq!(heard.after_write(Some(Excess::default()), None, at(20)), Storage::Full);
+        assert_eq!(heard.after_write(None, None, at(23)), Storage::Ready);
     }
 
     #[test]
@@ -259,11 +274,11 @@ mod tests {
     fn only_a_trial_ends_a_refusal() {
         let mut heard = StorageReports::default();
         assert_eq!(heard.after_refusal("QUOTA exceeded. Pay more. script: 1f, on line 3"), Storage::Refusing);
-        assert_eq!(heard.after_write(false, None, at(9)), Storage::Refusing);
+        assert_eq!(heard.after_write(None, None, at(9)), Storage::Refusing);
         let problem = Storage::Refusing.describe(heard.cause().as_deref());
         assert_eq!(problem.as_deref(), Some("it refuses writes. Cause: QUOTA exceeded"));
         heard.after_trial();
-        assert_eq!((heard.after_write(false, None, at(9)), heard.cause()), (Storage::Ready, None));
+        assert_eq!((heard.after_write(None, None, at(9)), heard.cause()), (Storage::Ready, None));
     }
 
     #[test]

@@ -34,6 +34,7 @@ use crate::types::limits;
 use crate::types::memory::MemoryBudget;
 use crate::types::token::Token;
 
+pub use calls::largest::LargestQueues;
 pub use calls::queues::Queues;
 pub use error::QueueError;
 pub use group::value::GroupKind;
@@ -87,6 +88,11 @@ pub struct ItemContent {
 }
 
 impl ItemContent {
+    /// The length of payload and attributes, which an item loses when it is done.
+    pub(crate) fn bytes(&self) -> usize {
+        self.payload.len() + self.attributes.iter().map(|(key, value)| key.len() + value.len()).sum::<usize>()
+    }
+
     /// The level that a cluster needs to store this content.
     pub(crate) fn level(&self) -> Level {
         if self.group.is_some() { Level::WORKFLOWS } else { Level::FIRST }
@@ -406,7 +412,9 @@ pub struct QueueView {
     pub options: QueueOptions,
     /// The number of its items.
     pub counts: QueueCounts,
-    /// How long ago the first ready item was put, by wall clocks; `None` if no item is ready.
+    /// About the memory that they take on each node.
+    pub bytes: u64,
+    /// How long ago the oldest ready item was put, by wall clocks; `None` if no item is ready.
     pub oldest_ready_age: Option<Duration>,
     /// The same for the oldest blocked item.
     pub oldest_blocked_age: Option<Duration>,

@@ -9,6 +9,7 @@ pub mod lag;
 pub mod liveness;
 pub mod mutant;
 pub mod shutdown;
+pub mod tiny_limits;
 
 pub use majorityd_runtime::{Clock, Entropy, Moment, Runtime, Spawn, system};
 

@@ -2,7 +2,7 @@
 //!
 //! A test that finds no error proves little unless it would find one if a rule were missing. So a
 //! `mutant!` statement stands beside each rule, and some test must fail when it is switched on.
-//! These statements do nothing in builds without the feature `sim`. To read the protocol, skip them.
+//! These statements do nothing in builds without debug assertions. To read the protocol, skip them.
 //!
 //! Switches apply to one thread: a simulation runs on one thread, so tests can run in parallel.
 //! Several can be on at once, because rules back each other up. Mutants of the Lua scripts must be
@@ -178,7 +178,7 @@ mutants! {
     JoinsUncompared = "joins-uncompared",
     /// Anti-entropy compares only ballots, so damage stays until a second fault.
     /// See `docs/internals/design/data-loss.md#damaged-records`.
-    DigestsUncompared = "digests-uncompared",
+    ContentsUncompared = "contents-uncompared",
     /// A read or a change uses one of two different values with the same ballot.
     /// See `docs/internals/design/data-loss.md#damaged-records`.
     ValuesUncompared = "values-uncompared",
@@ -250,9 +250,6 @@ mutants! {
     /// No daemon lingers. If all are short-lived, a dead holder's lease hardly ends. Liveness only.
     /// See `docs/internals/design/clocks.md#lingering`.
     OverdueUnnoted = "overdue-unnoted",
-    /// A recovery takes a merge for complete that the node has done in part. It then lacks committed values.
-    /// See `docs/internals/design/batches.md#large-values`.
-    PartlyCountsAsDone = "partly-counts-as-done",
     /// A daemon that stops takes its latest measurements with it. Liveness only.
     /// See `docs/internals/design/clocks.md#lingering`.
     NoLastReport = "no-last-report",
@@ -376,6 +373,37 @@ mutants! {
     /// A retry takes any value for proof that the register was not absent, also one from after a removal.
     /// See `docs/internals/protocol.md#the-retry-rule`.
     RetryTrustsNewRecord = "retry-trusts-new-record",
+    /// The history only has to reach back before the last attempt. If the first one was committed, the
+    /// change is applied twice.
+    /// See `docs/internals/protocol.md#the-retry-rule`.
+    RetryCountsFromLast = "retry-counts-from-last",
+    /// A fast ballot in the history counts as older than every attempt. A change is applied twice.
+    /// See `docs/internals/protocol.md#the-retry-rule`.
+    RetryTrustsFastBallot = "retry-trusts-fast-ballot",
+    /// A daemon also removes other daemons' vids from the middle of the history. Their changes are
+    /// applied twice.
+    /// See `docs/internals/protocol.md#the-history`.
+    HistoryDropsOthers = "history-drops-others",
+    /// A daemon keeps its own vids in the history. One busy daemon then makes the others' outcomes
+    /// unknown.
+    /// See `docs/internals/protocol.md#the-history`.
+    HistoryKeepsOwn = "history-keeps-own",
+    /// A daemon also removes its own vids from the oldest places. Another daemon's first write then
+    /// ends as unknown.
+    /// See `docs/internals/protocol.md#the-history`.
+    HistoryDropsOldest = "history-drops-oldest",
+    /// Histories are long also below level 9. Version 1.0 cuts them in its repairs, so that copies
+    /// differ.
+    /// See `docs/internals/protocol.md#the-history`.
+    HistoryIgnoresLevel = "history-ignores-level",
+    /// A round that has sent an accept and lost to other daemons gets no more time. Its outcome is
+    /// unknown on healthy nodes.
+    /// See `docs/internals/protocol.md#contention`.
+    LoserGivesUpEarly = "loser-gives-up-early",
+    /// An acquire with an unknown outcome is repeated under the same lease id. The daemon then abandons
+    /// a lease that its client relies on.
+    /// See `docs/internals/protocol.md#contention`.
+    RepeatedTryKeepsLeaseId = "repeated-try-keeps-lease-id",
     /// A daemon sends whatever the rules of a kind have made. A fault in them then reaches the nodes.
     /// See `docs/internals/protocol.md#invariants`.
     InvariantsUnchecked = "invariants-unchecked",
@@ -635,6 +663,57 @@ mutants! {
     /// A stream gets several items whose leases keep expiring. One that crashes its consumer then makes the others dead.
     /// See `docs/internals/design/queues.md#items-that-crash-their-consumer`.
     SuspectsMeet = "suspects-meet",
+
+    /// A daemon exits while it takes or returns a lease. The item then uses an attempt, and a lock waits for its TTL.
+    /// See `docs/internals/design/queues.md#a-daemon-stops`.
+    StopLeavesLeases = "stop-leaves-leases",
+
+    /// A stopping daemon ends a stream right behind an item. A client that drops unread events loses that item.
+    /// See `docs/internals/design/queues.md#a-daemon-stops`.
+    StopCutsStream = "stop-cuts-stream",
+
+    /// Daemons that compete for a register only pause at random, and keep outbidding each other. Liveness only.
+    /// See `docs/internals/design/turns.md#taking-turns`.
+    NoTurns = "no-turns",
+    /// A join leaves out the flag "copied" if its sources have the same ballot, even as copies. After two joins, a
+    /// read then returns a value that only one node has accepted.
+    /// See `docs/internals/protocol.md#when-a-node-loses-its-data`.
+    EqualBallotsSuffice = "equal-ballots-suffice",
+    /// Reserve and margin of full nodes have no end. Locks and results then grow a server until it is killed.
+    /// See `docs/internals/design/full-servers.md#the-reserve`.
+    FullNodesUnbounded = "full-nodes-unbounded",
+
+    /// A daemon that wins every race never learns that others wait, and starves them. Liveness only.
+    /// See `docs/internals/design/turns.md#taking-turns`.
+    RivalIsNotAsked = "rival-is-not-asked",
+
+    /// Extensions wait for their turn like other changes, so leases of a busy lock may expire. Liveness only.
+    /// See `docs/internals/design/turns.md#urgent-changes`.
+    NoUrgentTurns = "no-urgent-turns",
+
+    /// Daemons queue at the first node even if it is slow, which slows down every turn. Liveness only.
+    /// See `docs/internals/design/turns.md#when-turns-fail`.
+    TurnsAtSlowNode = "turns-at-slow-node",
+
+    /// All idle daemons react to each announcement at once. Liveness only.
+    /// See `docs/internals/design/turns.md#waking-fewer-daemons`.
+    NoHesitation = "no-hesitation",
+
+    /// All daemons that see a free permit lease an item for it. Liveness only.
+    /// See `docs/internals/design/turns.md#fewer-leases-in-vain`.
+    AllDaemonsClaim = "all-daemons-claim",
+
+    /// A lock waiter's poll takes a turn, although it changes nothing. Liveness only.
+    /// See `docs/internals/design/turns.md#rounds-that-are-left-out`.
+    PollsPrepare = "polls-prepare",
+
+    /// A daemon takes a turn to remove an entry that its grant has removed already. Liveness only.
+    /// See `docs/internals/design/turns.md#rounds-that-are-left-out`.
+    LeavesAfterGrant = "leaves-after-grant",
+
+    /// Reading a limiter takes a turn to remove expired deliveries. Liveness only.
+    /// See `docs/internals/design/turns.md#rounds-that-are-left-out`.
+    LimiterPollWrites = "limiter-poll-writes",
 
     /// A lease is granted before the member list allows its length. A recovery then does not wait
     /// until it has expired.
@@ -919,6 +998,9 @@ mutants! {
     /// A drain compares accepted ballots, but no promises. Breaks: an acknowledged write is never lost.
     /// See `docs/internals/design/membership.md#the-drain`.
     DrainIgnoresPromises = "drain-ignores-promises",
+    /// A node leaves while a value is only half-written. Breaks: an acknowledged write is never lost.
+    /// See `docs/internals/design/membership.md#the-drain`.
+    DrainWithoutAgreement = "drain-without-agreement",
     /// A drain leaves the floors as they are. Breaks: tokens only grow.
     /// See `docs/internals/design/membership.md#the-drain`.
     DrainIgnoresFloors = "drain-ignores-floors",
@@ -1105,6 +1187,64 @@ mutants! {
     /// is reported as not applied. An earlier attempt may have succeeded.
     /// See `docs/internals/protocol.md#the-retry-rule`.
     RepeatForgetsDoubt = "repeat-forgets-doubt",
+    /// A daemon repeats a write whose id may have been pushed out of the list. It is applied twice.
+    /// See `docs/internals/design/keys.md#the-daemons-own-repeat`.
+    RepeatTrustsFullList = "repeat-trusts-full-list",
+    /// The old version in the answer to a touch counts as proof that the list reaches back far enough.
+    /// A write is applied twice.
+    /// See `docs/internals/design/keys.md#the-daemons-own-repeat`.
+    RepeatTrustsTouch = "repeat-trusts-touch",
+    /// The list only has to reach back to the repeat, and not to the first accept. A write is applied
+    /// twice.
+    /// See `docs/internals/design/keys.md#the-daemons-own-repeat`.
+    RepeatCountsFromNow = "repeat-counts-from-now",
+    /// A repeat is refused without an accept. The first attempt can then surface from a single node.
+    /// See `docs/internals/design/keys.md#the-daemons-own-repeat`.
+    RepeatAnswersWithoutAccept = "repeat-answers-without-accept",
+    /// A repeat on an absent key needs a floor below its first accept. After an old warm ballot, it
+    /// never succeeds. Liveness only.
+    /// See `docs/internals/design/keys.md#the-daemons-own-repeat`.
+    RepeatNeedsLowFloor = "repeat-needs-low-floor",
+    /// A write with an id always uses an old warm ballot. One slow node then makes it unknown, without
+    /// any contention.
+    /// See `docs/internals/design/keys.md#the-daemons-own-repeat`.
+    RepeatableWriteStartsOld = "repeatable-write-starts-old",
+    /// A request replaces all entries of its caller. A list that has overflowed then looks short, and a
+    /// daemon's own repeat is applied twice.
+    /// See `docs/internals/design/keys.md#numbered-ids`.
+    RequestsShrink = "requests-shrink",
+    /// The mark is the latest number that was pushed out, and not the highest. A repeat is applied
+    /// twice.
+    /// See `docs/internals/design/keys.md#numbered-ids`.
+    MarkFalls = "mark-falls",
+    /// A repeat whose number equals the mark is applied, for the second time.
+    /// See `docs/internals/design/keys.md#numbered-ids`.
+    MarkAdmitsEqual = "mark-admits-equal",
+    /// A late original is applied after its repeat.
+    /// See `docs/internals/design/keys.md#numbered-ids`.
+    PinsIgnored = "pins-ignored",
+    /// A repeat goes on although there is no room for its pin. Its late original is applied, too.
+    /// See `docs/internals/design/keys.md#numbered-ids`.
+    FullPinsAdmit = "full-pins-admit",
+    /// A late copy is applied again after a later call of its caller has replaced its entry.
+    /// See `docs/internals/design/keys.md#numbered-ids`.
+    CallerOrderIgnored = "caller-order-ignored",
+    /// Fence and precondition come first, and a refused repeat pins nothing. A call is both refused and
+    /// applied.
+    /// See `docs/internals/design/keys.md#numbered-ids`.
+    RefusalBeforeAdmission = "refusal-before-admission",
+    /// Marks and pins stay for ever, and make all later repeats unknown.
+    /// See `docs/internals/design/keys.md#numbered-ids`.
+    GenerationsNeverExpire = "generations-never-expire",
+    /// The open generation expires with the closed one. A recent request is applied twice.
+    /// See `docs/internals/design/keys.md#numbered-ids`.
+    GenerationsExpireTogether = "generations-expire-together",
+    /// Marks and pins are stored below level 9, where version 1.0 would drop them and their stamp.
+    /// See `docs/internals/design/keys.md#numbered-ids`.
+    NumberedIdsIgnoreLevel = "numbered-ids-ignore-level",
+    /// A daemon that has not heard of an upgrade pins no repeat. The late original is applied, too.
+    /// See `docs/internals/design/keys.md#numbered-ids`.
+    RepeatTrustsStaleLevel = "repeat-trusts-stale-level",
     /// Versions are counted instead of taken from ballots. After a key was deleted, its versions
     /// then start again.
     /// See `docs/internals/design/keys.md#versions`.
@@ -1137,22 +1277,22 @@ pub enum ScriptKind {
     Hello,
 }
 
-#[cfg(any(test, feature = "sim"))]
+#[cfg(any(test, debug_assertions))]
 pub use switched::{MutantGuard, is_on, lua, switch_on};
 
 /// Whether the rule is missing. Always false in this build.
-#[cfg(not(any(test, feature = "sim")))]
+#[cfg(not(any(test, debug_assertions)))]
 pub const fn is_on(_: Mutant) -> bool {
     false
 }
 
 /// Applies the mutants that are on to a script. There are none in this build.
-#[cfg(not(any(test, feature = "sim")))]
+#[cfg(not(any(test, debug_assertions)))]
 pub fn lua(_: ScriptKind, text: String) -> String {
     text
 }
 
-#[cfg(any(test, feature = "sim"))]
+#[cfg(any(test, debug_assertions))]
 mod switched {
     use std::cell::Cell;
     use std::marker::PhantomData;
@@ -1296,7 +1436,7 @@ mod switched {
                 Mutant::MergeUnmarked => (Batch, "string.char(state + COPIED)", "string.char(state)"),
                 Mutant::MergeKeepsTimes => (
                     Batch,
-                    "sub(theirs, GUARD, #theirs - TIME_LENGTH * count) .. (times or times_of(theirs, own))",
+                    "sub(theirs, GUARD, #theirs - TIME_LENGTH * count) .. times_of(theirs, own)",
                     "sub(theirs, GUARD)",
                 ),
                 Mutant::ServesWhileJoining => (Batch, "if join_phase ~= SERVING then", "if false then"),

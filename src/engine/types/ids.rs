@@ -240,7 +240,30 @@ pub type Attributes = Vec<(String, String)>;
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Serialize, Deserialize)]
 pub struct RequestId(pub u64, pub u64);
 
+/// The parts of a request id of the form `NNNNNNNN-NNNN-8N6d-a10c-e1CCCCCCCCCC`
+/// (`docs/guides/keys.md#numbered-ids`).
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct NumberedId {
+    /// 40 random bits. A caller makes one call at a time.
+    pub caller: u64,
+    /// 52 bits, higher with each call of the caller, and never zero.
+    pub number: u64,
+}
+
+impl From<NumberedId> for RequestId {
+    fn from(NumberedId { caller, number }: NumberedId) -> Self {
+        Self(number >> 4 << 16 | (number & 0xf) << 8 | 0x806d, 0xa1_0ce1 << 40 | caller)
+    }
+}
+
 impl RequestId {
+    /// `None` for an id of any other form.
+    pub fn numbered(self) -> Option<NumberedId> {
+        let id =
+            NumberedId { caller: self.1 & 0xff_ffff_ffff, number: self.0 >> 16 << 4 | self.0 >> 8 & 0xf };
+        (id.number > 0 && Self::from(id) == self).then_some(id)
+    }
+
     /// Parses a UUID (RFC 9562) in upper or lower case, with or without hyphens.
     pub fn parse(text: &str) -> Option<Self> {
         let hyphens = |at: usize| matches!(at, 8 | 13 | 18 | 23);

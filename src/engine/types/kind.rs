@@ -20,8 +20,8 @@ pub const KIND_LIMITER: char = 'f';
 /// A schedule.
 pub const KIND_SCHEDULE: char = 's';
 
-/// The ordinals of the stamps of a key's request ids and of its fences.
-pub const KEY_HISTORY_STAMPS: [u8; 2] = [1, 2];
+/// The ordinals of the stamps of a key's request ids, of its fences, and of its pins and mark.
+pub const KEY_HISTORY_STAMPS: [u8; 3] = [1, 2, 4];
 
 /// The purpose of a stamp, which decides which clock it follows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -45,14 +45,18 @@ impl Level {
     /// Stores nothing new, but shuts out versions up to 0.14. Their recoveries trust files that lack writes, or wait too
     /// briefly, and a lock can get two holders.
     pub const RECOVERIES: Self = Self(8);
+    /// Histories by daemon, and the marks and pins of numbered request ids. Version 1.0 would cut the histories,
+    /// and drop marks and pins.
+    pub const AT_MOST_ONCE: Self = Self(9);
     /// The highest level that this version supports. New clusters have it.
-    pub const LATEST: Self = Self::RECOVERIES;
+    pub const LATEST: Self = Self::AT_MOST_ONCE;
     /// The first version that supports [`Level::LATEST`].
-    pub const LATEST_SINCE: &'static str = "0.15.0";
+    pub const LATEST_SINCE: &'static str = "1.1.0";
 
     /// What this level allows, for error messages.
     pub fn purpose(self) -> &'static str {
         match self {
+            Self::AT_MOST_ONCE => "safe repeats of writes to busy keys",
             Self::RECOVERIES => "the safety fixes of versions 0.12 to 0.15",
             Self::MEASURED => "the safety fixes of version 0.11",
             Self::EVIDENCE => "the safety fixes of version 0.10",

@@ -6,6 +6,8 @@ use std::time::Duration;
 /// Length of a name of a lock, queue or key, in bytes. Long enough for a path; short enough that a
 /// thousand names fit in a batch.
 pub const NAME_BYTES_MAX: usize = 512;
+/// The command `once` has a lock and a key with this prefix. Full servers keep a reserve for them.
+pub const ONCE_PREFIX: &str = "once/";
 /// Length of an owner, in bytes. Enough for a host name, a pod name and a thread.
 pub const OWNER_BYTES_MAX: usize = 512;
 /// Number of attributes of a lease or an item. They are for people who want to know who holds a
@@ -30,11 +32,16 @@ pub const KEY_TTL_MAX_DEFAULT: Duration = Duration::from_secs(365 * 86_400);
 pub const BATCH_ITEMS_MAX: usize = 1_000;
 /// Total size of a batch request, in bytes: the default message limit of gRPC servers.
 pub const BATCH_BYTES_TOTAL_MAX: usize = 4 << 20;
-/// Number of request ids that a key remembers. That many other writes may come between a request
+/// Number of request ids that a key remembers. That many other callers may write between a request
 /// and its repetition. Each id adds about 40 bytes to every accept of the key.
 pub const REQUESTS_MAX: usize = 128;
 /// How long a key remembers request ids after the last one. No client retries for longer.
 pub const REQUESTS_KEPT: Duration = Duration::from_secs(600);
+/// Number of repeats that a key pins. Enough for the calls that one daemon loses when it dies. Each adds 16
+/// bytes to every accept of the key.
+pub const PINS_MAX: usize = 256;
+/// How long a daemon repeats a write at most. Half of [`REQUESTS_KEPT`], so that its id can't expire meanwhile.
+pub const REPEATS_FOR: Duration = Duration::from_secs(300);
 /// Number of locks whose tokens fence one key: the latest that it was written under. Every accept of the
 /// key carries the tokens.
 pub const FENCES_MAX: usize = 16;
@@ -203,9 +210,11 @@ pub const CHANGESET_MAX: usize = 128;
 /// Number of changes that may wait for one register in one daemon.
 pub const CHANGES_QUEUED_MAX: usize = 16_384;
 /// Number of earlier vids that a value remembers; the retry rule
-/// (`docs/internals/protocol.md#the-retry-rule`) needs them. With eight, 2 of 120 test runs with 64
-/// concurrent writers ended with an unknown outcome.
-pub const RECENT_MAX: usize = 16;
+/// (`docs/internals/protocol.md#the-retry-rule`) needs them. Each daemon takes about one place of
+/// 11 bytes, so this many can write at the same time.
+pub const RECENT_MAX: usize = 32;
+/// The same for the member list, and for all registers below level 9. Version 1.0 reads no more.
+pub const RECENT_SHORT_MAX: usize = 16;
 /// Maximum number of entries on a list page.
 pub const PAGE_SIZE_MAX: usize = 1_000;
 /// Number of entries on a list page if the client requests none.

@@ -45,7 +45,11 @@ impl Workflows {
         let level = effects.iter().map(AckEffect::level).fold(Level::WORKFLOWS, Level::max);
         queues.items.registers.require(level, deadline).await?;
         let plan = EffectPlan { cause: PlanCause::Ack(queue.clone(), lease.clone()), effects };
-        let commit = match self.effects.stage(&plan, deadline).await {
+        let stage = async {
+            self.effects.admit(&plan, result.as_ref().map_or(0, Bytes::len), deadline).await?;
+            self.effects.stage(&plan, deadline).await
+        };
+        let commit = match stage.await {
             Ok(commit) => commit,
             Err(error) => {
                 return match queues.items.inspect(queue, &lease.id, deadline).await {

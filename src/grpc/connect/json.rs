@@ -194,7 +194,7 @@ mod tests {
             ("NackRequest", r#"{"reason":""}"#, "It belongs inside each entry of items"),
             ("PutRequest", r#"{"items":[{"queue":""}]}"#, "It belongs at the top of the request"),
             ("SetRequest", r#"{"token":1}"#, "It belongs inside fence"),
-            ("PurgeRequest", r#"{"ids":[]}"#, "has queue, states"),
+            ("PurgeRequest", r#"{"ids":[]}"#, "has queue, states, forgetIds"),
             ("GetRequest", r#"{"colour":1}"#, "GetRequest has key"),
         ] {
             let refusal = decode(&message(request), text.as_bytes()).unwrap_err();

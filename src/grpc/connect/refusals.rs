@@ -62,6 +62,8 @@ fn hint(request: &MessageDescriptor, message: &MessageDescriptor, name: &str) ->
     let likeness = |field: &FieldDescriptor| {
         let own = plain(field.name());
         let is_part = name.len().min(own.len()) >= 2 && (own.contains(&name) || name.contains(&own));
+        // A caller that names `ids` wants to purge less, and not more.
+        let is_part = is_part && !(own == "forgetids" && name.starts_with("id"));
         // `leases` and `items` are both the list of a batch.
         let is_batch = [&name, &own].iter().all(|name| matches!(name.as_str(), "leases" | "items"));
         let likeness = strsim::normalized_damerau_levenshtein(&name, &own);

@@ -69,6 +69,7 @@ async fn set_one(
 
 async fn write(call: Call<'_>, key: &Key, mutation: Mutation, deadline: Moment) -> Result<Written, Status> {
     let failed = failed_with(retry_of(&mutation));
+    let mutation = Mutation { is_repeat: call.is_repeat, ..mutation };
     call.api.keys.write(key, mutation, deadline).await.map_err(failed)
 }
 
@@ -104,7 +105,10 @@ fn parse_delete(request: v1::DeleteRequest, limits: &ValidationLimits) -> Result
     let fence = fields.fence(request.fence.as_ref());
     let parsed = || {
         let write = Write::Delete { version: version? };
-        Some((key?, Mutation { write, request: id?, fence: fence?, previous: request.return_previous }))
+        Some((
+            key?,
+            Mutation { request: id?, fence: fence?, previous: request.return_previous, ..write.into() },
+        ))
     };
     fields.finish(parsed())
 }
@@ -121,7 +125,7 @@ fn parse_increment(
     let parsed = || {
         let (delta, initial) = (request.delta.unwrap_or(1), request.initial);
         let write = Write::Increment { delta, initial, ttl: ttl? };
-        Some((key?, Mutation { write, request: id?, fence: fence?, previous: false }))
+        Some((key?, Mutation { request: id?, fence: fence?, ..write.into() }))
     };
     fields.finish(parsed())
 }
@@ -134,7 +138,7 @@ fn parse_touch(request: v1::TouchRequest, limits: &ValidationLimits) -> Result<(
     let fence = fields.fence(request.fence.as_ref());
     let parsed = || {
         let write = Write::Touch { ttl: ttl? };
-        Some((key?, Mutation { write, request: id?, fence: fence?, previous: false }))
+        Some((key?, Mutation { request: id?, fence: fence?, ..write.into() }))
     };
     fields.finish(parsed())
 }
@@ -240,7 +244,10 @@ impl Fields<'_> {
         let id = self.request_id(request.request_id.as_deref());
         let fence = self.fence(request.fence.as_ref());
         let write = Write::Set { data: data?, ttl: ttl?, precondition: precondition? };
-        Some((key?, Mutation { write, request: id?, fence: fence?, previous: request.return_previous }))
+        Some((
+            key?,
+            Mutation { request: id?, fence: fence?, previous: request.return_previous, ..write.into() },
+        ))
     }
 }
 
@@ -349,6 +356,7 @@ mod tests {
         // The nodes store whole milliseconds.
         let ttl = Some(Duration::from_millis(2_001));
         let expected = Mutation {
+            is_repeat: false,
             write: Write::Set { data: Bytes::new(), ttl, precondition },
             request: RequestId::parse(ID),
             fence: Some(Fence { lock: LockName::parse("l").unwrap(), token: token(9) }),

@@ -93,7 +93,9 @@ impl Fields<'_> {
 fn hold_event(event: &HoldEvent, rank: Token, now: Moment) -> v1::HoldResponse {
     use v1::hold_response::{Ended, Event, Jeopardy, Lost, Waiting};
     let event = match event {
-        HoldEvent::Waiting { position } => Event::Waiting(Waiting { position: *position, rank: rank.get() }),
+        HoldEvent::Waiting { position, lacks_memory } => {
+            Event::Waiting(Waiting { position: *position, out_of_memory: *lacks_memory, rank: rank.get() })
+        }
         HoldEvent::TimedOut(contended) => Event::TimedOut(contention(contended, rank)),
         HoldEvent::Acquired(acquired) => Event::Acquired(lease(acquired, now)),
         HoldEvent::Extended(extended) => Event::Extended(lease(extended, now)),

@@ -60,6 +60,7 @@ pub(super) fn contention(contention: &Contention, rank: Token) -> v1::Contention
         holders: contention.holders,
         limit: contention.limit,
         rank: rank.get(),
+        out_of_memory: contention.lacks_memory,
     }
 }
 

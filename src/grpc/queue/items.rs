@@ -88,9 +88,15 @@ pub async fn redrive(call: Call<'_>, request: v1::RedriveRequest) -> Result<v1::
 
 /// Removes all items in some states.
 pub async fn purge(call: Call<'_>, request: v1::PurgeRequest) -> Result<v1::PurgeResponse, Status> {
+    let (queues, forget_ids) = (&call.api.queues, request.forget_ids);
     let (queue, states) = call.parse(request, parse_purge)?;
-    let purged = call.api.queues.purge(&queue, &states, call.deadline()).await.map_err(failed)?;
-    Ok(v1::PurgeResponse { purged })
+    if forget_ids {
+        let (purged, forgotten) =
+            queues.remove_and_forget(&queue, Some(&states), call.deadline()).await.map_err(failed)?;
+        return Ok(v1::PurgeResponse { purged, forgotten: Some(forgotten) });
+    }
+    let purged = queues.purge(&queue, &states, call.deadline()).await.map_err(failed)?;
+    Ok(v1::PurgeResponse { purged, forgotten: None })
 }
 
 fn parse_get_item(
@@ -310,14 +316,18 @@ mod tests {
         use v1::ItemState::{Dead, Delayed, Done, Leased, Ready, Unspecified};
         let purging = |states: &[v1::ItemState]| {
             let states = states.iter().map(|state| i32::from(*state)).collect();
-            parse_purge(v1::PurgeRequest { queue: "mail".to_owned(), states }, &ValidationLimits::default())
+            parse_purge(
+                v1::PurgeRequest { queue: "mail".to_owned(), states, ..Default::default() },
+                &ValidationLimits::default(),
+            )
         };
         let (_, states) = purging(&[Dead, Ready, Dead, Leased, Delayed]).unwrap();
         assert_eq!(states, [ItemState::Ready, ItemState::Delayed, ItemState::Leased, ItemState::Dead]);
         assert_eq!(paths(purging(&[])), [named("states", Reason::InvalidState)]);
         let expected = [named("states[1]", Reason::InvalidState), named("states[2]", Reason::InvalidState)];
         assert_eq!(paths(purging(&[Ready, Done, Unspecified])), expected);
-        let unknown = v1::PurgeRequest { queue: "mail".to_owned(), states: vec![6, i32::MIN] };
+        let unknown =
+            v1::PurgeRequest { queue: "mail".to_owned(), states: vec![6, i32::MIN], ..Default::default() };
         assert_eq!(paths(parse_purge(unknown, &ValidationLimits::default())).len(), 2);
 
         let redriving = |ids: &[&str]| {

@@ -65,8 +65,13 @@ pub async fn delete_queue(
     request: v1::DeleteQueueRequest,
 ) -> Result<v1::DeleteQueueResponse, Status> {
     let queue = call.parse(request.queue, queue_name)?;
+    if request.forget_ids {
+        let (items, forgotten) =
+            call.api.queues.remove_and_forget(&queue, None, call.deadline()).await.map_err(failed)?;
+        return Ok(v1::DeleteQueueResponse { items, forgotten: Some(forgotten) });
+    }
     let items = call.api.queues.delete(&queue, call.deadline()).await.map_err(failed)?;
-    Ok(v1::DeleteQueueResponse { items })
+    Ok(v1::DeleteQueueResponse { items, forgotten: None })
 }
 
 fn parse_list(request: v1::ListQueuesRequest, limits: &ValidationLimits) -> Result<ListRequest, Invalid> {
@@ -99,6 +104,7 @@ fn queue_view(view: &QueueView) -> v1::Queue {
         oldest_ready_age: view.oldest_ready_age.map(duration),
         oldest_blocked_age: view.oldest_blocked_age.map(duration),
         done_per_second: view.done_rate,
+        estimated_bytes: Some(view.bytes),
     }
 }
 
@@ -179,6 +185,7 @@ mod tests {
             counts: QueueCounts { ready: 1, delayed: 2, leased: 3, dead: 4, done: 5, blocked: 0 },
             oldest_ready_age: Some(Duration::from_secs(7)),
             oldest_blocked_age: None,
+            bytes: 0,
             done_rate: Some(1.5),
         };
         let shown = queue_view(&queue);

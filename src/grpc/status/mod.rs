@@ -20,7 +20,7 @@ use tonic_types::{ErrorDetails, FieldViolation, StatusExt};
 use super::budget::{BudgetScope, Exceeded, Resource};
 use super::violation::{Invalid, Violation};
 use crate::client::reason::{CallOutcome, Reason, Retry};
-use crate::client::{RECOVERY_HEADER, recovery_id};
+use crate::client::{FINAL_HEADER, RECOVERY_HEADER, recovery_id};
 use crate::consensus::register::RegisterError;
 use crate::consensus::register::leases::Recovering;
 use crate::consensus::{BootstrapError, LowerError, RecoveryError, ResizeError, UpgradeError};
@@ -193,6 +193,10 @@ impl ServiceError for KvError {
                 ],
             ),
             KvError::RequestIdReused { key } => with(Reason::RequestIdReused, &[("key", key.as_str())]),
+            KvError::Forgotten { key } => {
+                let metadata = [("key", key.as_str()), ("final", "true")];
+                with_headers(build(Reason::OutcomeUnknown, Retry::Unsafe, &self.to_string(), &metadata, None))
+            }
             KvError::TooManyKeys { prefix, max } => {
                 with(Reason::TooManyKeys, &[("prefix", prefix), ("keys_max", &max.to_string())])
             }
@@ -305,13 +309,16 @@ fn recovering(wait: Recovering, retry: Retry, text: &str) -> Status {
     let (wait_ms, id) = (wait.wait_ms().to_string(), wait.id());
     let mut metadata = vec![("wait_ms", wait_ms.as_str())];
     metadata.extend(id.as_deref().map(|id| ("recovery", id)));
-    with_recovery(build(Reason::Recovering, retry, text, &metadata, Some(retry_after)))
+    with_headers(build(Reason::Recovering, retry, text, &metadata, Some(retry_after)))
 }
 
-/// Repeats the id of a recovery in the plain metadata.
-fn with_recovery(mut status: Status) -> Status {
+/// Repeats the id of a recovery, and that an outcome is final, in the plain metadata.
+fn with_headers(mut status: Status) -> Status {
     if let Some(id) = recovery_id(&status).and_then(|id| id.parse().ok()) {
         status.metadata_mut().insert(RECOVERY_HEADER, id);
+    }
+    if status.get_details_error_info().is_some_and(|info| info.metadata.contains_key("final")) {
+        status.metadata_mut().insert(FINAL_HEADER, MetadataValue::from_static("true"));
     }
     status
 }
@@ -378,7 +385,7 @@ pub fn of_message(message: &tonic_types::Status) -> Status {
     let mut status = Status::with_details(code, message.message.clone(), message.encode_to_vec().into());
     let Some(reason) = reason_of(&status) else { return status };
     status.metadata_mut().insert(REASON, MetadataValue::from_static(reason.as_str()));
-    with_recovery(with_outcome(status, reason.outcome()))
+    with_headers(with_outcome(status, reason.outcome()))
 }
 
 /// The reason in the details of a status.

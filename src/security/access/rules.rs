@@ -129,12 +129,22 @@ impl Rules {
 
     /// The identities that differ from those of the `earlier` rules, each as "added NAME", "changed NAME" or "removed NAME".
     pub fn changes(&self, earlier: &Self) -> Vec<String> {
+        #[derive(PartialEq)]
+        struct Entry<'a> {
+            identity: &'a Identity,
+            tokens: Vec<&'a [u8; 32]>,
+            certificates: Vec<&'a CertificateName>,
+        }
         let [old, new] = [earlier, self].map(|rules| {
             let all = rules.identities.iter().chain(&rules.anonymous);
-            let mut entries: Vec<_> = all.map(|it| (&it.name, (it, Vec::new(), Vec::new()))).collect();
-            rules.tokens.iter().for_each(|(hash, at)| entries[*at].1.1.push(hash));
-            rules.certificates.iter().for_each(|(name, at)| entries[*at].1.2.push(name));
-            std::collections::BTreeMap::from_iter(entries)
+            let mut entries: Vec<_> = all
+                .map(|identity| Entry { identity, tokens: Vec::new(), certificates: Vec::new() })
+                .collect();
+            rules.tokens.iter().for_each(|(hash, at)| entries[*at].tokens.push(hash));
+            rules.certificates.iter().for_each(|(name, at)| entries[*at].certificates.push(name));
+            std::collections::BTreeMap::from_iter(
+                entries.into_iter().map(|entry| (&entry.identity.name, entry)),
+            )
         });
         let changed = new.iter().filter(|(name, entry)| old.get(*name) != Some(entry));
         let changed = changed

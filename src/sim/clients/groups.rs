@@ -80,7 +80,8 @@ impl Groups {
             daemon.workflows.configure_queue(&queue(), patch, deadline).await
         })
         .await;
-        for at in 0..PRODUCERS + 4 {
+        let consumers = if options.has_crowd { options.daemons as u32 } else { 2 };
+        for at in 0..PRODUCERS + 2 + consumers {
             let client = SimQueueClient::new(world, CLIENTS + at, judge, daemons, &options.queues);
             let task = match at.checked_sub(PRODUCERS) {
                 None => self.clone().produce(client, at.into()).boxed(),

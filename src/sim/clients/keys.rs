@@ -12,7 +12,7 @@ use majorityd_engine::consensus::register::RegisterError;
 use majorityd_engine::kv::change::WriteRefusal;
 use majorityd_engine::kv::{Entry, Fence, Keys, KvError, Mutation, Precondition, Write, WriteResult};
 use majorityd_engine::runtime::Moment;
-use majorityd_engine::types::ids::{Key, LockName, RequestId};
+use majorityd_engine::types::ids::{Key, LockName, NumberedId, RequestId};
 use majorityd_engine::types::token::Token;
 
 use crate::history::key::{KeyReply, KeyRequest};
@@ -101,13 +101,14 @@ impl KeyClient {
     /// one.
     async fn round(&mut self, daemons: &Arc<SimDaemons>) -> Option<KeyReply> {
         let key = name(self.random.below(self.settings.keys));
-        let asked = self.ask(&key);
+        let mut asked = self.ask(&key);
         if asked == KeyRequest::Get && self.random.chance(self.settings.listed) {
             return self.list(daemons).await;
         }
         if asked != KeyRequest::Get && daemons.pick_hanging(&mut self.random).is_some() {
-            let (mut other, all, key, asked) = (self.another(), daemons.clone(), key.clone(), asked.clone());
-            daemons.leave_behind(&mut self.random, async move { other.send(&all, &key, &asked).await });
+            let (mut other, all, key, late) = (self.another(), daemons.clone(), key.clone(), asked.clone());
+            asked = repeat_of(&asked);
+            daemons.leave_behind(&mut self.random, async move { other.send(&all, &key, &late).await });
         }
         let KeyRequest::Write(Mutation { request: Some(_), .. }) = &asked else {
             return self.send(daemons, &key, &asked).await;
@@ -118,7 +119,7 @@ impl KeyClient {
             let pause = self.world.sleep(Duration::from_micros(self.random.below(8_000)));
             let later = async {
                 pause.await;
-                other.send(daemons, &key, &asked).await
+                other.send(daemons, &key, &repeat_of(&asked)).await
             };
             let (one, other) = future::join(self.send(daemons, &key, &asked), later).await;
             return one.or(other);
@@ -126,6 +127,7 @@ impl KeyClient {
         let mut reply = None;
         for _ in 0..SENDS_MAX {
             reply = self.send(daemons, &key, &asked).await.or(reply);
+            asked = repeat_of(&asked);
             if self.random.chance(if reply.is_some() { 60 } else { 15 }) {
                 break;
             }
@@ -264,7 +266,9 @@ impl KeyClient {
         };
         let request = random.chance(self.settings.requests).then(|| {
             self.requests += 1;
-            RequestId(self.client.into(), self.requests)
+            // The numbers of different clients drift apart, as with wrong clocks.
+            let (caller, number) = (self.client.into(), self.requests);
+            if random.chance(70) { NumberedId { caller, number }.into() } else { RequestId(caller, number) }
         });
         let fence = random.chance(self.settings.fenced).then(|| {
             // Tokens grow with time. A client that is late has a lower one.
@@ -273,7 +277,14 @@ impl KeyClient {
             Fence { lock, token: Token::new(1 + now / 2 + random.below(6)).expect("a small number") }
         });
         let previous = random.chance(30);
-        KeyRequest::Write(Mutation { write, request, fence, previous })
+        KeyRequest::Write(Mutation { write, request, is_repeat: false, fence, previous })
+    }
+}
+
+fn repeat_of(asked: &KeyRequest) -> KeyRequest {
+    match asked {
+        KeyRequest::Get => KeyRequest::Get,
+        KeyRequest::Write(mutation) => KeyRequest::Write(Mutation { is_repeat: true, ..mutation.clone() }),
     }
 }
 
@@ -301,7 +312,12 @@ fn version_of(reply: &KeyReply) -> Option<Option<Token>> {
     }
 }
 
-async fn make(daemon: Arc<SimDaemon>, key: Key, asked: KeyRequest, deadline: Moment) -> Outcome<KeyReply> {
+pub(super) async fn make(
+    daemon: Arc<SimDaemon>,
+    key: Key,
+    asked: KeyRequest,
+    deadline: Moment,
+) -> Outcome<KeyReply> {
     let keys = daemon.keys.clone();
     let call = async move { ask(&keys, &key, asked, deadline).await };
     daemon.call(call).await.unwrap_or_else(|| Outcome::Unknown("the daemon died".into()))
@@ -331,6 +347,7 @@ fn outcome_of(error: &KvError) -> Outcome<KeyReply> {
         KvError::Fenced { highest, .. } => refused(WriteRefusal::Fenced(*highest)),
         KvError::RequestIdReused { .. } => refused(WriteRefusal::RequestIdReused),
         KvError::Register(RegisterError::OutcomeUnknown) => Outcome::Unknown("outcome unknown".into()),
+        KvError::Forgotten { .. } => Outcome::Unknown("forgotten".into()),
         KvError::TooManyKeys { .. }
         | KvError::TooMuchToWatch { .. }
         | KvError::TooMuchToWrite { .. }

@@ -80,14 +80,7 @@ const ROUNDS_AFTER_FAULTS: u32 = 2;
 impl LockClients {
     /// Runs one client: until the faults are over, and then until it has been served often enough.
     pub async fn live(self: Arc<Self>, number: u32) {
-        let random = self.world.fork();
-        let request = LastRequest {
-            terms: Terms::exclusive(Duration::ZERO),
-            asked: Moment::ZERO,
-            is_named: false,
-            min_hold_until: Moment::ZERO,
-        };
-        let mut client = LockClient { all: self.clone(), number, random, request };
+        let mut client = LockClient::new(&self, number);
         let mut served_after_faults = 0;
         while served_after_faults < ROUNDS_AFTER_FAULTS && !self.judge.is_violated() {
             let faults_over = self.faults_over.load(Ordering::Relaxed);
@@ -105,6 +98,16 @@ impl LockClients {
 }
 
 impl LockClient {
+    pub(super) fn new(all: &Arc<LockClients>, number: u32) -> Self {
+        let request = LastRequest {
+            terms: Terms::exclusive(Duration::ZERO),
+            asked: Moment::ZERO,
+            is_named: false,
+            min_hold_until: Moment::ZERO,
+        };
+        Self { all: all.clone(), number, random: all.world.fork(), request }
+    }
+
     async fn round(&mut self) -> Served {
         let generation = super::generation(&self.all.world, self.all.options.new_names);
         let name = LockName::parse(&format!("n{}{generation}", self.random.below(self.all.options.names)));
@@ -281,6 +284,21 @@ impl LockClient {
                 self.log(format_args!("does not get {name}: {}", outcome(&other)));
                 Served::No
             }
+        }
+    }
+
+    /// Holds a lock for a few milliseconds, as a part of a crowd.
+    pub(super) async fn work_briefly(&mut self, daemon: &Arc<SimDaemon>, name: &LockName, terms: Terms) {
+        let request = self.request(name);
+        let request = AcquireRequest { terms, wait: request.wait / 10, ..request };
+        self.request.terms = terms;
+        match self.acquire(daemon, request).await {
+            Some(Ok(Acquisition::Acquired(lease))) => {
+                self.holds(daemon, &lease);
+                self.pass(Duration::from_millis(20)).await;
+                self.release(&lease).await;
+            }
+            other => self.log(format_args!("does not get {name}: {}", outcome(&other))),
         }
     }
 

@@ -2,6 +2,7 @@
 
 pub mod cells;
 pub mod consumers;
+pub mod crowd;
 pub mod dead_holders;
 pub mod groups;
 pub mod keys;

@@ -81,7 +81,7 @@ impl Workflows {
     /// Draws the settings of the queue.
     pub fn new(clients: &Arc<LockClients>) -> Arc<Self> {
         let mut random = clients.world.fork();
-        let is_busy = clients.options.daemons > 1 && random.chance(20);
+        let is_busy = clients.options.has_crowd || clients.options.daemons > 1 && random.chance(20);
         let scale = if is_busy { 3 } else { 1 };
         let notes = WorkflowNotes { skips_overlapping: random.chance(40), ..WorkflowNotes::default() };
         let patch = QueueOptionsPatch {
@@ -125,7 +125,8 @@ impl Workflows {
         })
         .await;
         let LockClients { world, judge, daemons, options, .. } = &*self.clients;
-        for at in 0..if self.is_busy { 11 } else { 7 } {
+        let consumers = if self.is_busy { options.daemons.max(8) as u32 } else { 4 };
+        for at in 0..3 + consumers {
             let client = SimQueueClient::new(world, CLIENTS + at, judge, daemons, &options.queues);
             world.spawn(
                 ENVIRONMENT,

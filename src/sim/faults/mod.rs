@@ -7,8 +7,10 @@
 //! they keep their data. Only in runs that check nothing but leases do they lose their latest writes
 //! then. Only in runs about time do q or more clocks jump.
 
+pub mod memory;
 pub mod mistakes;
 pub mod short_lives;
+pub mod turns;
 
 use majorityd_engine::runtime::Moment;
 use majorityd_engine::types::ids::Incarnation;

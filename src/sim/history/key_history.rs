@@ -2,7 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use majorityd_engine::kv::Mutation;
+use majorityd_engine::kv::{Mutation, WriteResult};
+use majorityd_engine::runtime::tiny_limits::capacity;
 use majorityd_engine::types::ids::RequestId;
 use majorityd_engine::types::limits;
 
@@ -83,9 +84,10 @@ pub fn operations(calls: &RecordedCalls<KeyRequest, KeyReply>) -> Result<Vec<Tim
     }
     for (id, sends) in requests {
         let others = remembered_after(calls, &sends);
-        if others >= limits::REQUESTS_MAX {
+        if id.numbered().is_none() && others >= capacity(limits::REQUESTS_MAX) && sends.len() > 1 {
             // The key may have forgotten this request, because it remembers a limited number.
-            operations.extend(sends.iter().map(|number| alone(calls, *number)));
+            // Repeats of numbered ids have the header, and no such excuse.
+            operations.extend(sends.iter().filter_map(|number| apart(calls, &sends, *number)));
         } else {
             together(calls, &sends, &mut operations)
                 .map_err(|message| format!("request {id:?}: {message}"))?;
@@ -110,6 +112,32 @@ fn alone(calls: &RecordedCalls<KeyRequest, KeyReply>, number: usize) -> TimedOpe
     let ended = call.ended.filter(|_| reply.is_some());
     let operation = KeyOperation { asked: call.asked.clone(), start: call.start, end: call.end, reply };
     TimedOperation { number, operation, began: call.began, ended }
+}
+
+/// One of the `sends` of a request that the key may have forgotten, so that each may have written. An answer
+/// "repeated" reports the write of any of them, its own included. `None` if another answer stands for that write.
+fn apart(
+    calls: &RecordedCalls<KeyRequest, KeyReply>,
+    sends: &[usize],
+    number: usize,
+) -> Option<TimedOperation> {
+    let written = |number: &usize| match answer_of(&calls.0[*number].outcome)? {
+        KeyReply::Written(written) => Some(written),
+        KeyReply::Seen(_) | KeyReply::Refused(_) => None,
+    };
+    let mut timed = alone(calls, number);
+    let Some(own) = written(&number).filter(|own| own.repeated) else { return Some(timed) };
+    if matches!(own.result, WriteResult::Touched { .. } | WriteResult::Deleted { version: None }) {
+        // Without a version, the answer does not say which write it reports.
+        (timed.operation.reply, timed.ended) = (None, None);
+        return Some(timed);
+    }
+    let reports = sends.iter().filter_map(|send| Some((*send, written(send)?)));
+    let same = reports.filter(|(_, other)| other.result == own.result);
+    let (witness, _) = same.min_by_key(|(send, other)| (other.repeated, calls.0[*send].ended))?;
+    let earliest = sends.iter().map(|send| &calls.0[*send]).min_by_key(|call| call.began)?;
+    (timed.began, timed.operation.start) = (earliest.began, earliest.start);
+    (witness == number).then_some(timed)
 }
 
 /// Combines the repeats of one request. At most one of them did the write; the others must report

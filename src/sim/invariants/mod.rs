@@ -4,6 +4,7 @@
 //! and reports a violation at once.
 
 pub mod accounting;
+pub mod counter;
 pub mod deliveries;
 pub mod ended;
 pub mod exclusion;

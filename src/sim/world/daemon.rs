@@ -3,6 +3,7 @@
 
 use majorityd_engine::consensus::Cluster;
 use majorityd_engine::consensus::connections::Connections;
+use majorityd_engine::consensus::crowding::TURN_LETTER;
 use majorityd_engine::consensus::maintenance::anti_entropy::AntiEntropySettings;
 use majorityd_engine::consensus::maintenance::membership::MembershipSettings;
 use majorityd_engine::consensus::maintenance::recovery::RecoveryMode;
@@ -142,8 +143,10 @@ impl SimDaemon {
         self.queues.shut_down();
         self.keys.shut_down();
         let (locks, cluster, until) = (self.locks.clone(), self.cluster.clone(), self.now() + GRACE);
+        let queues = self.queues.clone();
         self.call(async move {
             locks.wait_until_idle(until).await;
+            queues.wait_until_idle(until).await;
             maintenance::linger(&cluster, LINGER_MAX).await;
         })
         .await;
@@ -611,11 +614,13 @@ fn hint_sink(room: Room, alive: Arc<AtomicBool>) -> HintSink {
             Some((kind.parse::<char>().ok()?, name.to_owned()))
         };
         match hint {
-            Hint::Wake(key) => {
-                if let Some((KIND_LOCK, name)) = parse(&key) {
-                    locks.on_wake(node, &name);
+            Hint::Wake(key) => match parse(&key) {
+                Some((KIND_LOCK, name)) => locks.on_wake(node, &name),
+                Some((TURN_LETTER, message)) => {
+                    cluster.crowding.on_wake(&message, cluster.runtime.clock.now())
                 }
-            }
+                Some(_) | None => {}
+            },
             Hint::Changed(key) => match parse(&key) {
                 Some((KIND_LOCK, name)) => locks.on_changed(&name),
                 Some((KIND_KEY, name)) => keys.on_changed(&name),

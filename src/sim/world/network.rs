@@ -29,6 +29,8 @@ const RECONNECT_PAUSE: Duration = Duration::from_millis(100);
 /// Faults of the whole network, shared by all links.
 #[derive(Default)]
 pub struct NetworkFaults {
+    /// For measurements: each message takes about this long. Without it, up to 2 ms.
+    pub one_way: Option<Duration>,
     /// Lost messages, in percent.
     pub loss: AtomicU64,
     /// Late messages, in percent.
@@ -56,7 +58,10 @@ impl NetworkFaults {
             if random.chance(self.loss.load(Ordering::Relaxed)) {
                 return None;
             }
-            let micros = 50 + random.below(2_000);
+            let micros = match self.one_way {
+                Some(usual) => usual.as_micros() as u64 * (90 + random.below(21)) / 100,
+                None => 50 + random.below(2_000),
+            };
             let late = random.chance(self.late.load(Ordering::Relaxed));
             let late = if late { random.magnitude(self.late_bits.load(Ordering::Relaxed)) } else { 0 };
             Some(Duration::from_micros(micros) + Duration::from_millis(late))

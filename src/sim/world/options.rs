@@ -53,6 +53,12 @@ pub struct RunOptions {
     pub groups: bool,
     /// Clients of locks and cells move on to other names all the time.
     pub new_names: bool,
+    /// Many daemons use a few names [at full speed](crate::clients::crowd).
+    pub has_crowd: bool,
+    /// Whether servers are full at times.
+    pub has_full_servers: bool,
+    /// The length of histories and of lists of request ids, if it is not the usual one.
+    pub tiny_limits: Option<usize>,
     /// The run has no timers, and ends when its clients have finished.
     pub is_short: bool,
     /// Whether the operator has declared the cluster new (`cluster.bootstrap`).
@@ -373,6 +379,13 @@ impl RunOptions {
                 options.add_time_fault(faults[random.index(faults.len())], &mut random);
             }
         }
+        let mut random_load = Random::new(random.clone().bits().rotate_left(28));
+        if !options.is_short && random_load.chance(12) {
+            options.add_crowd(&mut random_load);
+        } else if random_load.chance(20) {
+            options.add_tiny_limits(&mut random_load);
+        }
+        options.has_full_servers = !options.is_short && !options.has_crowd && random_load.chance(15);
         let has_few_records = options.queues.producers == 0 && !options.workflows && !options.groups;
         if has_few_records && random.chance(40) {
             options.join_rate = 1 + random.index(2);
@@ -408,6 +421,29 @@ impl RunOptions {
         }
         options.faults.extend(random.chance(20).then_some(FaultKind::Rewrite));
         options
+    }
+
+    /// Lets 8 to 32 daemons compete for keys, locks, a queue with limits, and groups. Half of these runs have a
+    /// healthy network, because lost messages would thin out the crowd.
+    pub fn add_crowd(&mut self, random: &mut Random) {
+        (self.has_crowd, self.workflows, self.groups) = (true, true, true);
+        self.daemons = [8, 8, 12, 16, 24, 32][random.index(6)];
+        self.faults_for = Duration::from_secs(4 + random.below(6));
+        if random.chance(50) {
+            (self.loss, self.late, self.stalls) = (0, 0, Stalls::default());
+        }
+        if random.chance(50) {
+            self.add_tiny_limits(random);
+        }
+    }
+
+    /// Gives histories and lists of request ids two to four entries, and adds clients that overflow them.
+    pub fn add_tiny_limits(&mut self, random: &mut Random) {
+        self.tiny_limits = Some(2 + random.index(3));
+        if !self.is_short {
+            self.daemons = self.daemons.max(3 + random.index(3));
+            self.keys = KeyOptions { clients: 4, keys: 1, requests: 80, ..self.keys };
+        }
     }
 
     /// Leaves out the workloads that need right wall clocks, or a cluster that loses nothing.
@@ -506,6 +542,9 @@ impl RunOptions {
             workflows: false,
             groups: false,
             new_names: false,
+            has_crowd: false,
+            has_full_servers: false,
+            tiny_limits: None,
             is_short: false,
             bootstrap: random.chance(80),
             ttl_default: Duration::from_secs(2),
@@ -551,6 +590,15 @@ impl fmt::Display for RunOptions {
         }
         if self.join_rate < JOIN_RATE {
             write!(f, "; joins copy {} records a second", self.join_rate)?;
+        }
+        if self.has_full_servers {
+            write!(f, "; full servers")?;
+        }
+        if self.has_crowd {
+            write!(f, "; a crowd")?;
+        }
+        if let Some(entries) = self.tiny_limits {
+            write!(f, "; lists of {entries} entries")?;
         }
         if self.has_slews {
             write!(f, "; clocks slew")?;

@@ -152,7 +152,7 @@ impl BenchArgs {
                 .unwrap_or_else(|| format!("bench/{:016x}/", runtime.entropy.next_u64())),
             names: self.names(),
             callers: u64::from(self.callers),
-            payload: vec![b'x'; self.payload].into(),
+            payload: generator::payload(self.payload).into(),
         };
         let channels = daemons.connect(self.connections as usize).await;
         let channels = channels.map_err(|error| Status::unavailable(chain(&error)))?;

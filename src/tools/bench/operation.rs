@@ -94,7 +94,7 @@ pub(super) async fn clean_up(operation: Operation, target: &Target, channel: &Co
     let mut queues = QueueServiceClient::new(channel.clone());
     for number in 0..target.names {
         let queue = target.name(number);
-        let message = v1::DeleteQueueRequest { queue: queue.clone() };
+        let message = v1::DeleteQueueRequest { queue: queue.clone(), ..Default::default() };
         if let Err(status) = queues.delete_queue(request(message, WAIT)).await {
             eprintln!("majorityd: can't delete the queue {queue:?}: {}", why(status));
         }

@@ -39,6 +39,7 @@ use self::call::clock_time;
 use self::caller::starting_at;
 use self::judge::Conclusion;
 use self::local::clocks;
+pub use self::local::clocks::find_library as find_faketime;
 use self::local::cluster::LocalCluster;
 use self::local::faults::{self, Fault};
 use self::report::Report;
@@ -110,6 +111,10 @@ pub struct VerifyArgs {
     /// Number of servers: 3, 5 or 7
     #[arg(long, default_value = "3", value_name = "N", value_parser = parse_servers, requires = "local", help_heading = LOCAL)]
     servers: usize,
+
+    /// Number of daemons: 2 to 64
+    #[arg(long, default_value = "2", value_name = "N", value_parser = clap::value_parser!(u8).range(2..=64), requires = "local", help_heading = LOCAL)]
+    daemons: u8,
 
     /// Program of the servers, such as valkey-server
     #[arg(long, default_value = "redis-server", value_name = "PROGRAM", requires = "local", help_heading = LOCAL)]
@@ -229,10 +234,19 @@ impl VerifyArgs {
             }
             show("libfaketime is not installed, so the clocks of the servers are not stepped.");
         }
-        show(&format!("Starting {} Redis servers and two daemons in a temporary folder.", self.servers));
+        show(&format!(
+            "Starting {} Redis servers and {} daemons in a temporary folder.",
+            self.servers, self.daemons
+        ));
         let ttl_max = faults::longest_lease(&self.chosen_faults(), self.ttl);
-        LocalCluster::start((&redis, self.servers), &majorityd, faketime, (self.ttl, ttl_max), self.managed)
-            .await
+        LocalCluster::start(
+            (&redis, self.servers),
+            (&majorityd, self.daemons.into()),
+            faketime,
+            (self.ttl, ttl_max),
+            self.managed,
+        )
+        .await
     }
 
     fn chosen_faults(&self) -> Vec<Fault> {

@@ -68,7 +68,7 @@ impl Space {
         // These calls change nothing, so a missing right leaves nothing behind.
         let name = run.name("start");
         leftovers(run, daemons).await?;
-        let delete = v1::DeleteQueueRequest { queue: name.clone() };
+        let delete = v1::DeleteQueueRequest { queue: name.clone(), ..Default::default() };
         allow(inner(daemons.queues().delete_queue(request(delete, TIMEOUT))).await, Reason::NoSuchQueue)?;
         let force = v1::ForceReleaseRequest { name: name.clone(), fencing_token: 1 };
         allow(inner(daemons.locks().force_release(request(force, TIMEOUT))).await, Reason::TokenNotHeld)?;
@@ -173,7 +173,7 @@ async fn remove_at(run: &Run, daemons: &Daemons) -> Result<bool, Status> {
         allow(inner(daemons.locks().force_release(request(force, TIMEOUT))).await, Reason::TokenNotHeld)?;
     }
     for queue in queues {
-        let delete = request(v1::DeleteQueueRequest { queue }, REMOVE_WITHIN / 3);
+        let delete = request(v1::DeleteQueueRequest { queue, ..Default::default() }, REMOVE_WITHIN / 3);
         allow(inner(daemons.queues().delete_queue(delete)).await, Reason::NoSuchQueue)?;
     }
     for key in keys {

@@ -143,6 +143,49 @@ fn every_signal_reaches_the_command() {
     }
 }
 
+/// A start script that ends at a stop signal, and its service, which only reports one.
+const SERVICE: &str = r#"sh -c 'trap "echo stopping" TERM INT; echo $$; while :; do sleep 0.05; done'; :"#;
+
+#[test]
+fn stop_keeps_the_lock_until_the_whole_group_has_ended() {
+    let daemon = daemon();
+    let run = |words: &[&str]| daemon.command(words).output().unwrap().status.code();
+    for (end, code) in [("by itself", 143), ("second signal", 143), ("lost lock", 76)] {
+        let mut command = daemon.command(&["elect", "a", "--owner=twin", "--", "sh", "-c", SERVICE]);
+        let (mut child, service, _printed) = start(command.stderr(Stdio::piped()));
+        signal(&child, Signal::TERM);
+        let mut said = BufReader::new(child.stderr.take().unwrap()).lines();
+        assert!(said.any(|line| line.unwrap().contains("process group")));
+        assert_eq!(run(&["lock", "a", "--", "true"]), Some(75), "a successor runs beside the service");
+        match end {
+            "by itself" => kill_process(service, Signal::KILL).unwrap(),
+            "second signal" => signal(&child, Signal::INT),
+            _ => assert_eq!(run(&["lock", "a", "--owner=twin", "--", "true"]), Some(0)),
+        }
+        assert_eq!(child.wait().unwrap().code(), Some(code), "{end}");
+        wait_for_end(service);
+        assert_eq!(run(&["lock", "a", "--", "true"]), Some(0), "{end}");
+    }
+}
+
+#[test]
+fn script_that_hides_a_stop_does_not_free_the_lock() {
+    let daemon = daemon();
+    let service = r#"sh -c 'trap "" TERM HUP INT; echo $$; exec sleep 600' & wait"#;
+    for (start_of_script, first, code) in [("trap 'exit 0' TERM", Signal::TERM, 137), (":", Signal::HUP, 129)]
+    {
+        let mut command =
+            daemon.command(&["lock", "a", "--", "sh", "-c", &format!("{start_of_script}; {service}")]);
+        let (mut child, service, _printed) = start(command.stderr(Stdio::piped()));
+        signal(&child, first);
+        let mut said = BufReader::new(child.stderr.take().unwrap()).lines();
+        assert!(said.any(|line| line.unwrap().contains("process group")));
+        [Signal::TERM, Signal::INT].into_iter().for_each(|next| signal(&child, next));
+        assert_eq!(child.wait().unwrap().code(), Some(code));
+        wait_for_end(service);
+    }
+}
+
 #[test]
 fn stopped_command_can_be_ended() {
     let daemon = daemon();
@@ -179,8 +222,8 @@ fn first_process_reaps_orphans() {
     command.env("MAJORITYD_ENDPOINT", format!("http://{}", daemon.address));
     let output = command.output().unwrap();
     let text = String::from_utf8_lossy(&output.stderr);
-    if text.contains("Operation not permitted") {
-        harness::skipped("a process id namespace needs root");
+    if text.starts_with("unshare: ") {
+        harness::skipped("a process id namespace needs root, outside a chroot");
         return;
     }
     assert_eq!(String::from_utf8_lossy(&output.stdout), "clean\n", "{text}");

@@ -88,6 +88,17 @@ fn values_can_be_any_bytes() {
 }
 
 #[test]
+fn get_warns_if_it_changes_the_value() {
+    let stage = Stage::new();
+    for (value, shown) in [("a\tb", "a\u{fffd}b"), ("a\nb", "a\nb")] {
+        stage.run(&["set", "k", value]);
+        let output = stage.command(&["get", "k"]).output().unwrap();
+        assert_eq!((output.status.code(), output.stdout), (Some(0), format!("{shown}\n").into_bytes()));
+        assert_eq!(String::from_utf8_lossy(&output.stderr).contains("--raw"), value != shown);
+    }
+}
+
+#[test]
 fn write_under_a_lock_is_fenced() {
     let stage = Stage::new();
     let set = |token: &str| {

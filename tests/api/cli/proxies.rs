@@ -236,19 +236,19 @@ fn worker_goes_on_and_takes_no_more_than_it_can_run() {
 }
 
 /// Answers the first call with `answer(0)`, and so on. Returns its endpoint.
-fn scripted(answer: impl Fn(usize) -> Response + Clone + Send + Sync + 'static) -> (String, Runtime) {
+pub fn scripted(answer: impl Fn(usize) -> Response + Clone + Send + Sync + 'static) -> (String, Runtime) {
     let calls = Arc::new(AtomicUsize::new(0));
     let handler = move || std::future::ready(answer(calls.fetch_add(1, Ordering::SeqCst)));
     let (address, runtime) = serve(Routes::from(axum::Router::new().fallback(handler)));
     (format!("--endpoint={address}"), runtime)
 }
 
-fn error_page() -> Response {
+pub fn error_page() -> Response {
     (StatusCode::BAD_GATEWAY, "<html>no daemon</html>").into_response()
 }
 
 /// Messages, and an end without a reason.
-fn messages(messages: &[impl prost::Message], end: Code) -> Response {
+pub fn messages(messages: &[impl prost::Message], end: Code) -> Response {
     let mut body = Vec::new();
     for message in messages {
         // A flag for "not compressed", and the length.
@@ -316,7 +316,7 @@ fn purge_goes_on_after_a_cut() {
             std::thread::sleep(Duration::from_millis(600));
             tonic::Status::deadline_exceeded("upstream request timeout").into_http()
         }
-        _ => messages(&[v1::PurgeResponse { purged: 3 }], Code::Ok),
+        _ => messages(&[v1::PurgeResponse { purged: 3, ..Default::default() }], Code::Ok),
     });
     let (code, text) = printed(majorityd(&["queue", "purge", "mail", "--yes", &endpoint]).output().unwrap());
     assert!(code == 0 && text.contains("3 deleted") && text.contains("cut and repeated"), "{code} {text}");

@@ -66,6 +66,15 @@ fn command_that_a_stop_ends_uses_no_attempt() {
     }
 }
 
+/// As with systemd's default `KillMode`.
+#[test]
+fn signal_to_worker_and_command_uses_no_attempt() {
+    let daemon = daemon();
+    assert!(worker(&daemon, &[], "kill $PPID $$").status().unwrap().success());
+    let item = stored(&daemon);
+    assert!(item["state"] == "ITEM_STATE_READY" && item["attempts"] != 1, "{item}");
+}
+
 #[test]
 fn job_behind_a_wrapper_keeps_its_item_while_it_saves() {
     let daemon = daemon();

@@ -74,6 +74,19 @@ async fn late_grant_gives_no_lock_that_another_client_holds() {
 }
 
 #[tokio::test]
+async fn cancelled_call_releases_a_grant_that_was_on_its_way() {
+    let (_cluster, served, _) = alone().await;
+    let relay = Relay::to(served.address);
+    let (client, other) = (Client::new([relay.url.clone()]).unwrap(), client_of(&[&served]));
+    tokio::select! {
+        biased;
+        () = relay.delay(async {}) => {}
+        _ = client.lock(OVERDUE, LockOptions { ttl: Some(Duration::from_secs(300)), ..Default::default() }) => unreachable!(),
+    }
+    within(other.lock(OVERDUE, LockOptions { wait: LIMIT, ..Default::default() })).await.unwrap();
+}
+
+#[tokio::test]
 async fn lock_is_valid_after_a_wait_longer_than_its_ttl() {
     let (_cluster, served, _) = alone().await;
     let client = client_of(&[&served]);

@@ -33,6 +33,8 @@ async fn pages_show_locks_and_queues() {
     let mut queues = QueueServiceClient::new(served.channel().await);
     let put = v1::PutRequest { queue: "mail".to_owned(), items: vec![item("i-1", "to: <bob>")] };
     within(queues.put(put)).await.unwrap();
+    let items = ["o&1", "o&2"].map(|id| v1::NewItem { group: Some("<ann>".into()), ..item(id, "") }).into();
+    within(queues.put(v1::PutRequest { queue: "orders".to_owned(), items })).await.unwrap();
     for (path, parts) in [
         ("/", &["The cluster is healthy", "Locks in use"][..]),
         ("/locks", &["reports/&lt;1&gt;", "ann"]),
@@ -44,6 +46,7 @@ async fn pages_show_locks_and_queues() {
         ("/queue?name=mail&id=i-1", &["to: &lt;bob&gt;"]),
         ("/queue?name=mail&id=other", &["No items."]),
         ("/queue?name=mail&due=x", &["i-1"]),
+        ("/queue?name=orders&state=blocked", &["group <code>&lt;ann&gt;", "name=orders&amp;id=o%261"]),
         ("/queue?name=none", &["There is no such queue."]),
         ("/cluster", &["embedded:0", "This daemon"]),
     ] {
@@ -59,6 +62,29 @@ async fn pages_show_locks_and_queues() {
         }
     })
     .await;
+}
+
+#[tokio::test]
+async fn largest_queue_is_shown_whatever_its_name() {
+    let (mut cluster, served, _) = alone().await;
+    let mut queues = QueueServiceClient::new(served.channel().await);
+    for (queue, bytes) in [("first", 1), ("last", 100_000)] {
+        let put = v1::PutRequest { queue: queue.to_owned(), items: vec![item("1", &"x".repeat(bytes))] };
+        within(queues.put(put)).await.unwrap();
+    }
+    for (is_by_size, expected) in [(false, "first"), (true, "last")] {
+        cluster.settings.http.queue_metrics_max = 1;
+        cluster.settings.http.queue_metrics_by_size = is_by_size;
+        let served = cluster.daemon().await;
+        let metrics = get(served.http, "/metrics").await.body;
+        assert!(
+            metrics.contains(&format!("majorityd_queue_estimated_bytes{{queue=\"{expected}\"}}")),
+            "{metrics}"
+        );
+        assert!(metrics.contains("majorityd_queues_left_out 1"));
+        let overview = get(served.http, "/").await.body;
+        assert!(overview.find("name=last").unwrap() < overview.find("name=first").unwrap(), "{overview}");
+    }
 }
 
 /// An image or a script of another web site must not keep the nodes busy.
@@ -97,7 +123,9 @@ async fn pages_follow_the_access_rules() {
     let mut queues = QueueServiceClient::new(known(&served, "ops").await);
     let put = v1::PutRequest { queue: "b/secret".to_owned(), items: vec![item("i-1", "x")] };
     within(queues.put(put)).await.unwrap();
+    assert!(with_token(&served, "/metrics", "ops").await.body.contains("majorityd_queues_withheld 0"));
     let scraped = get(served.http, "/metrics").await;
+    assert!(scraped.body.contains("majorityd_queues_withheld 1"));
     assert!(scraped.body.contains("majorityd_build_info") && !scraped.body.contains("secret"));
     assert!(with_token(&served, "/metrics", "ops").await.body.contains("queue=\"b/secret\""));
 

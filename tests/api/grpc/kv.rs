@@ -438,3 +438,33 @@ async fn increments_without_ids_count_each_time() {
     numbers.sort_unstable();
     assert_eq!(numbers, (1..=256).collect::<Vec<_>>(), "each sum is seen once");
 }
+
+#[tokio::test]
+async fn repeat_that_the_key_has_forgotten_is_finally_unknown() {
+    let (_cluster, _served, mut client) = kv_alone().await;
+    let request_id_of_call = Some("12345678-9abc-8d6d-a10c-e1fedcba9876".to_owned());
+    let original = v1::IncrementRequest { request_id: request_id_of_call, ..counting("visits") };
+    let repeat = || {
+        let mut request = Request::new(original.clone());
+        request.metadata_mut().insert("majorityd-repeat", "true".parse().unwrap());
+        request
+    };
+    client.increment(original.clone()).await.unwrap();
+    assert!(client.increment(repeat()).await.unwrap().into_inner().repeated);
+    let other = |number| {
+        let (mut client, request_id) = (client.clone(), request_id(number));
+        async move { client.increment(v1::IncrementRequest { request_id, ..counting("visits") }).await }
+    };
+    futures::future::try_join_all((0..128).map(other)).await.unwrap();
+
+    let status = client.increment(repeat()).await.unwrap_err();
+    let headers = ["majorityd-reason", "majorityd-outcome", "majorityd-final"];
+    let headers = headers.map(|name| status.metadata().get(name).unwrap().to_str().unwrap());
+    assert_eq!((status.code(), headers), (Code::Unknown, ["OUTCOME_UNKNOWN", "unknown", "true"]));
+    assert_eq!(client.increment(counting("visits")).await.unwrap().into_inner().number, 130);
+
+    let request_id = Some("00000000-0000-816d-a10c-e10000000001".to_owned());
+    let mut below_the_mark = Request::new(v1::IncrementRequest { request_id, ..counting("visits") });
+    below_the_mark.metadata_mut().insert("majorityd-repeat", "false".parse().unwrap());
+    assert_eq!(client.increment(below_the_mark).await.unwrap().into_inner().number, 131);
+}

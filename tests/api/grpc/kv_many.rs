@@ -192,7 +192,7 @@ async fn key_pages_list_every_key_once_in_order() {
     let mut names: Vec<String> = (0..2_000).map(|number| format!("job/{number}")).collect();
     // A prefix of a name, names next to the prefix, and a name that is not ASCII.
     names.extend(["job/", "job", "jobs", "job0", "job/ü", "a", "z"].map(str::to_owned));
-    for names in names.chunks(1_000) {
+    for names in names.chunks(100) {
         let results = batch_set(&mut one, names.iter().map(|name| setting(name, name)).collect()).await;
         assert!(results.iter().all(|result| matches!(result, Done::Set(_))));
     }

@@ -264,7 +264,7 @@ async fn fencing_tokens_rise_across_daemons() {
         start(async move {
             let mut tokens = Vec::new();
             for _ in 0..10 {
-                let held = contested_lease(&mut client, waiting("orders", &format!("worker {number}"))).await;
+                let held = lease(&mut client, waiting("orders", &format!("worker {number}"))).await;
                 tokens.push(held.fencing_token);
                 let check = check_token(&mut client, "orders", held.fencing_token).await;
                 assert!(check.highest && check.held, "{check:?}");
@@ -281,16 +281,4 @@ async fn fencing_tokens_rise_across_daemons() {
         }
     }
     assert_eq!(tokens.len(), 80);
-}
-
-/// Repeats the call once after an unknown outcome, as the API asks of a client with an owner. A daemon
-/// that another one overtakes can't always tell whether its change happened.
-async fn contested_lease(client: &mut Client, request: v1::AcquireRequest) -> v1::Lease {
-    match within(client.acquire(request.clone())).await.map(|answer| answer.into_inner().outcome) {
-        Ok(Some(v1::acquire_response::Outcome::Lease(lease))) => lease,
-        Err(status) if status.code() == Code::Unavailable && reason(&status) == "OUTCOME_UNKNOWN" => {
-            lease(client, request).await
-        }
-        other => panic!("{other:?}"),
-    }
 }

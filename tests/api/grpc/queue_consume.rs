@@ -273,7 +273,7 @@ async fn lease_ended_elsewhere_is_reported_as_lost() {
     let mut consumer = Consumer::open(&mut one, Open { lease_ttl: seconds(1), ..opening("mail", 1) }).await;
     let first = consumer.item().await;
     let states = vec![v1::ItemState::Leased.into()];
-    let purging = v1::PurgeRequest { queue: "mail".to_owned(), states };
+    let purging = v1::PurgeRequest { queue: "mail".to_owned(), states, ..Default::default() };
     within(two.purge(purging)).await.unwrap();
     match consumer.next_event().await {
         Ok(Some(Event::Lost(lost))) => assert_eq!(lost.lease, Some(lease_of(&first))),

@@ -71,12 +71,12 @@ async fn redrive(client: &mut QueueClient, queue: &str, ids: &[&str]) -> Result<
 
 pub async fn purge(client: &mut QueueClient, queue: &str, states: &[ItemState]) -> Result<u64, Status> {
     let states = states.iter().map(|state| i32::from(*state)).collect();
-    let request = v1::PurgeRequest { queue: queue.to_owned(), states };
+    let request = v1::PurgeRequest { queue: queue.to_owned(), states, ..Default::default() };
     within(client.purge(request)).await.map(|answer| answer.into_inner().purged)
 }
 
 async fn delete(client: &mut QueueClient, queue: &str) -> Result<u64, Status> {
-    let request = v1::DeleteQueueRequest { queue: queue.to_owned() };
+    let request = v1::DeleteQueueRequest { queue: queue.to_owned(), ..Default::default() };
     within(client.delete_queue(request)).await.map(|answer| answer.into_inner().items)
 }
 
@@ -469,4 +469,31 @@ async fn pages_of_large_items_are_accepted() {
         request.page_token = page.next_page_token;
     }
     assert_eq!(found, 500);
+}
+
+#[tokio::test]
+async fn only_forget_ids_ends_the_retention() {
+    let (_cluster, _served, [mut client, _]) = queue_pair().await;
+    let keep = v1::ConfigureQueueRequest { done_retention: seconds(3_600), ..configuring("mail") };
+    configure(&mut client, keep).await;
+    let items = |ids: &[&str]| ids.iter().map(|id| item(id, "x")).collect();
+    put(&mut client, "mail", items(&["a", "b"])).await;
+    purge(&mut client, "mail", &[ItemState::Ready]).await.unwrap();
+    put(&mut client, "mail", items(&["a", "c"])).await;
+    until_counts(&client, "mail", [1, 0, 0, 0, 2]).await;
+
+    let request = v1::PurgeRequest {
+        queue: "mail".to_owned(),
+        states: vec![ItemState::Ready.into()],
+        forget_ids: true,
+    };
+    let answer = within(client.purge(request)).await.unwrap().into_inner();
+    assert_eq!((answer.purged, answer.forgotten), (1, Some(2)));
+    put(&mut client, "mail", items(&["a", "b", "c"])).await;
+    assert_eq!(purge(&mut client, "mail", &[ItemState::Ready]).await.unwrap(), 3);
+
+    delete(&mut client, "mail").await.unwrap();
+    let request = v1::DeleteQueueRequest { queue: "mail".to_owned(), forget_ids: true };
+    assert_eq!(within(client.delete_queue(request.clone())).await.unwrap().into_inner().forgotten, Some(3));
+    not_found(within(client.delete_queue(request)).await, "NO_SUCH_QUEUE");
 }

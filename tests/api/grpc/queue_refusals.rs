@@ -89,9 +89,13 @@ async fn every_method_refuses_an_invalid_queue_name() {
         let request = v1::CancelRequest { queue: of(), ids: vec![], even_if_leased: false };
         refused(within(client.cancel(request)).await, &wrong);
         refused(within(client.redrive(v1::RedriveRequest { queue: of(), ids: vec![] })).await, &wrong);
-        let request = v1::PurgeRequest { queue: of(), states: vec![ItemState::Dead.into()] };
+        let request =
+            v1::PurgeRequest { queue: of(), states: vec![ItemState::Dead.into()], ..Default::default() };
         refused(within(client.purge(request)).await, &wrong);
-        refused(within(client.delete_queue(v1::DeleteQueueRequest { queue: of() })).await, &wrong);
+        refused(
+            within(client.delete_queue(v1::DeleteQueueRequest { queue: of(), ..Default::default() })).await,
+            &wrong,
+        );
     }
 }
 
@@ -286,7 +290,7 @@ async fn queue_reads_and_removals_check_their_fields() {
         (vec![6], "states[0]"),
         (vec![-1], "states[0]"),
     ] {
-        let request = v1::PurgeRequest { queue: queue(), states };
+        let request = v1::PurgeRequest { queue: queue(), states, ..Default::default() };
         refused(within(client.purge(request)).await, &[(field, "INVALID_STATE")]);
     }
     let list = |prefix: &str, page_size, page_token: &str| v1::ListQueuesRequest {

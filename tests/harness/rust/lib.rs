@@ -67,7 +67,7 @@ pub fn clear_settings(command: &mut Command) {
 pub fn has_program(name: &str) -> bool {
     let is_there = program(name).is_some();
     if !is_there {
-        skipped(&format!("it needs {name}, which tests/run installs"));
+        skipped(&format!("it needs {name}, which `tests/install --all` installs"));
     }
     is_there
 }

@@ -6,7 +6,7 @@
 
 use std::io::{BufRead, BufReader, Write};
 use std::net::TcpStream;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};
 use std::sync::Once;
 use std::time::Duration;
@@ -27,18 +27,18 @@ const HIDDEN_CONFIG: &str = "HIDDEN-CONFIG";
 const INSTALL_REDIS: &str =
     "these tests need redis-server (7 or later) in PATH; on Debian and Ubuntu: apt-get install redis-server";
 
-fn faketime() -> String {
-    format!("/usr/lib/{}-linux-gnu/faketime/libfaketimeMT.so.1", std::env::consts::ARCH)
+fn faketime() -> PathBuf {
+    majorityd_tools::verify::find_faketime().expect("this test needs libfaketime: run tests/install --all")
 }
 
-/// Ends the test program `servers` before its first server, if a tool is missing. Nearly all its tests need
-/// them, and a test can't be skipped from within.
+/// Ends the test program `servers` before its first server, if there is no Redis. Nearly all its tests need
+/// one, and a test can't be skipped from within.
 fn skip_without_tools() {
     static CHECK: Once = Once::new();
     CHECK.call_once(|| {
         let is_test = std::env::args().next().is_some_and(|path| path.contains("deps/servers-"));
-        if is_test && (crate::program("redis-server").is_none() || !Path::new(&faketime()).exists()) {
-            crate::skipped("all of tests/servers needs redis-server and faketime, which tests/run installs");
+        if is_test && crate::program("redis-server").is_none() {
+            crate::skipped("all of tests/servers needs redis-server, which tests/run installs");
             std::process::exit(0);
         }
     });
@@ -203,7 +203,7 @@ impl RedisServer {
         if self.steered {
             // libc must come before jemalloc, which would read the clock before libfaketime is
             // ready.
-            command.env("LD_PRELOAD", format!("{}:libc.so.6", faketime()));
+            command.env("LD_PRELOAD", format!("{}:libc.so.6", faketime().display()));
             command.env("FAKETIME_TIMESTAMP_FILE", self.clock_file()).env("FAKETIME_FMT", "%s");
             command.env("FAKETIME_NO_CACHE", "1").env("FAKETIME_DONT_FAKE_MONOTONIC", "1").env("TZ", "UTC");
         }

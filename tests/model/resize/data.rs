@@ -25,6 +25,7 @@ struct Record {
     ballot: u8,
     /// The writes that the value includes.
     value: Set,
+    copied: bool,
 }
 
 impl Record {
@@ -52,7 +53,10 @@ struct State {
     records: [Record; NODES],
     writes: [Write; WRITES],
     acknowledged: Set,
-    /// The nodes that the copy or drain has read, and the merge of their records.
+    /// The writes that a read could have returned.
+    shown: Set,
+    /// The nodes that the copy or drain has read, and the merge of their records. That has the flag `copied`
+    /// unless a read would return it.
     sources: Set,
     read: Record,
 }
@@ -66,6 +70,8 @@ enum Step {
     SendAgain {
         write: usize,
     },
+    /// The last write has got its quorum of promises, and its prepare still reaches this node.
+    PrepareLate(usize),
     ReadSource(usize),
     /// The drain writes the value again on this quorum. Then the node leaves.
     Rewrite(Set),
@@ -95,25 +101,29 @@ impl Resizing {
         }
         write.record = write.record.merged(*record);
         if is_reached {
-            write.record = Record { promise: ballot, ballot, value: with(write.record.value, at) };
+            write.record =
+                Record { promise: ballot, ballot, value: with(write.record.value, at), copied: false };
             (write.is_accepting, write.votes) = (true, 0);
         }
         Some(())
     }
 
-    /// Whether all sources have at least what the drain has read.
+    /// Whether the sources agree, and have at least what the drain has read.
     fn is_spread(&self, state: &State) -> bool {
-        nodes(state.sources).map(|node| state.records[node]).all(|record| {
-            let has_promise =
-                record.promise >= state.read.promise || self.is(ResizeMutant::DrainIgnoresPromises);
-            record.ballot >= state.read.ballot && has_promise
-        })
+        let agree = readable(state, state.sources).is_some() || self.is(ResizeMutant::DrainWithoutAgreement);
+        agree
+            && nodes(state.sources).map(|node| state.records[node]).all(|record| {
+                let has_promise =
+                    record.promise >= state.read.promise || self.is(ResizeMutant::DrainIgnoresPromises);
+                record.ballot >= state.read.ballot && has_promise
+            })
     }
 
     fn next_list(&self, state: &mut State) {
         let added = self.voters(state.list + 1) & !self.voters(state.list);
         for node in nodes(added).filter(|_| !self.is(ResizeMutant::AddedEmpty)) {
-            state.records[node] = state.read;
+            let copied = state.read.copied && !self.is(ResizeMutant::AddedUnflagged);
+            state.records[node] = Record { copied, ..state.read };
         }
         (state.list, state.sources, state.read) = (state.list + 1, 0, Record::default());
     }
@@ -121,6 +131,15 @@ impl Resizing {
 
 fn highest(state: &State, quorum: Set) -> Record {
     nodes(quorum).map(|node| state.records[node]).fold(Record::default(), Record::merged)
+}
+
+/// The value that a read of this quorum returns without a round.
+fn readable(state: &State, quorum: Set) -> Option<Set> {
+    let Record { ballot, value, .. } = highest(state, quorum);
+    nodes(quorum)
+        .map(|node| state.records[node])
+        .all(|record| record.ballot == ballot && !record.copied)
+        .then_some(value)
 }
 
 impl Model for Resizing {
@@ -139,6 +158,10 @@ impl Model for Resizing {
             );
         }
         let voters = self.voters(state.list);
+        if state.writes[WRITES - 1].is_accepting {
+            let has_older_value = |node: &usize| (1..WRITES as u8).contains(&state.records[*node].ballot);
+            steps.extend(nodes(voters).filter(has_older_value).map(Step::PrepareLate));
+        }
         let Some(next) = self.lists.get(usize::from(state.list) + 1) else { return };
         if !is_quorum(state.sources, voters) {
             steps.extend(nodes(voters & !state.sources).map(Step::ReadSource));
@@ -161,19 +184,25 @@ impl Model for Resizing {
                     write.record = if write.is_accepting { write.record } else { Record::default() };
                 }
             }
+            Step::PrepareLate(node) => state.records[node].promise = WRITES as u8,
             Step::ReadSource(node) => {
+                let (read, record) = (state.read, state.records[node]);
+                let copied =
+                    read.copied || record.copied || state.sources != 0 && read.ballot != record.ballot;
                 (state.gates[node], state.sources) = (state.list, with(state.sources, node));
-                state.read = state.read.merged(state.records[node]);
+                state.read = Record { copied, ..read.merged(record) };
             }
             Step::Rewrite(quorum) => {
                 let ballot = WRITES as u8 + 1 + state.list;
-                let record = Record { promise: ballot, ballot, ..highest(&state, quorum) };
+                let record = Record { promise: ballot, ballot, copied: false, ..highest(&state, quorum) };
                 nodes(quorum)
                     .for_each(|node| (state.gates[node], state.records[node]) = (state.list, record));
                 self.next_list(&mut state);
             }
             Step::NextList => self.next_list(&mut state),
         }
+        let shown = quorums(self.voters(state.list)).filter_map(|quorum| readable(&state, quorum));
+        state.shown = shown.fold(state.shown, |all, value| all | value);
         Some(state)
     }
 
@@ -181,7 +210,7 @@ impl Model for Resizing {
         vec![
             Property::always(SAFE, |model: &Self, state: &State| {
                 quorums(model.voters(state.list))
-                    .all(|quorum| state.acknowledged & !highest(state, quorum).value == 0)
+                    .all(|quorum| (state.acknowledged | state.shown) & !highest(state, quorum).value == 0)
             }),
             Property::sometimes(DONE, |model: &Self, state: &State| {
                 usize::from(state.list) + 1 == model.lists.len()

@@ -23,6 +23,10 @@ pub enum ResizeMutant {
     RemovedUndrained,
     /// A drain compares accepted ballots, but no promises.
     DrainIgnoresPromises,
+    /// A node leaves although the drain's sources show no committed value.
+    DrainWithoutAgreement,
+    /// A new node's record never has the flag `copied`.
+    AddedUnflagged,
     /// A round keeps its votes under another list.
     VotesKept,
     /// The voters change before the plan for that is committed.

@@ -407,14 +407,14 @@ fn upkeep() -> impl Strategy<Value = Operation> {
     });
     prop_oneof![
         2 => page,
-        1 => keys().prop_map(|keys| Operation::Ages { recovery: None, keys }),
+        1 => keys().prop_map(|keys| Operation::Lacking { keys }),
         2 => prop::collection::vec((key(), ages), 0..4).prop_map(|rows| Operation::Backdate { rows }),
         1 => keys().prop_map(|keys| Operation::Ballots { keys }),
         2 => prop::collection::vec(forgotten, 0..6).prop_map(|records| Operation::Forget { records }),
         2 => (prop::collection::vec(news, 0..=NODES), missed)
             .prop_map(|(nodes, missed)| Operation::Report(DaemonReport { nodes, missed, daemon: "d".into(), ..Default::default() })),
         1 => (node, keys(), 0usize..3)
-            .prop_map(|(node, done, limit)| Operation::Missed { node, done, limit }),
+            .prop_map(|(node, done, limit)| Operation::Missed { node, done, limit, from: 1 }),
     ]
 }
 

@@ -34,11 +34,13 @@ async fn daemon_stays_ready_while_the_servers_are_full_or_down() {
     seen("full servers", || async { (daemon.health().await == ServingStatus::NotServing).then_some(()) })
         .await;
     until_readiness(&daemon, true, "has a quorum").await;
+    assert_eq!(probe(&daemon.url(), &["--quorum", "--timeout", "1m"]).0, 0);
     for stopped in [1..3, 0..1] {
         servers[stopped].iter_mut().for_each(RedisServer::kill);
         // Longer than the daemon's grace.
         harness::waiting::pause(std::time::Duration::from_secs(6)).await;
         until_readiness(&daemon, true, "no other daemon is known to have one").await;
+        assert_eq!(probe(&daemon.url(), &["--quorum"]).0, 1);
     }
     assert!(!daemon.log().contains("not ready"), "{}", daemon.log());
 

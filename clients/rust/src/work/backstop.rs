@@ -62,7 +62,7 @@ async fn run(queue: String, runtime: Runtime, mut daemons: Daemons, added: Weak<
         runtime.sleep(CHECK_INTERVAL).await;
         let Some(added) = added.upgrade() else { return };
         watched.append(&mut added.lock());
-        watched.retain(|one| one.item.lease.has_changed().is_ok());
+        watched.retain(|one| one.item.lease.has_changed().is_ok() && !one.item.is_acked());
         let now = runtime.clock.now();
         let mut missed: Vec<_> = watched.iter_mut().filter(|one| one.is_missed(now)).collect();
         // The header speaks for all leases of a call. Those without one get it from the answer.

@@ -7,6 +7,7 @@ use tokio::sync::watch;
 
 use super::options::{Refused, Settlement};
 use crate::call::{from_proto, to_proto};
+use crate::doubt::Doubt;
 use crate::handled::{AckProgress, HandledItems, Registration};
 use crate::lease::LeaseState;
 use crate::proto::v1;
@@ -64,8 +65,16 @@ pub(super) struct Settling {
     pub(super) is_silent: bool,
     /// The number of calls that failed.
     pub(super) failures: u32,
+    pub(super) doubt: Doubt,
     /// When to send the next call. While `is_on_stream`, the moment before it was sent there.
     pub(super) try_at: Moment,
+}
+
+impl Settling {
+    /// Stops waiting for the answer of the stream. The daemon may have applied what was sent there.
+    pub(super) fn leave_stream(&mut self) {
+        self.doubt.raise_if(std::mem::take(&mut self.is_on_stream));
+    }
 }
 
 impl Job {
@@ -123,7 +132,9 @@ impl Job {
 
     /// Whether the item still needs its lease.
     pub(super) fn needs_lease(&self) -> bool {
-        matches!(self.stage, Stage::Waiting(_) | Stage::Running(_)) && !self.is_lost()
+        matches!(self.stage, Stage::Waiting(_) | Stage::Running(_))
+            && !self.is_lost()
+            && !self.handled.item.is_acked()
     }
 
     pub(super) fn nack(&self, refused: &Refused, without_attempt: bool) -> v1::ItemNack {

@@ -8,6 +8,7 @@ use crate::proto::v1;
 
 /// How to work on a queue.
 #[derive(Clone, Debug)]
+#[expect(clippy::exhaustive_structs, reason = "released")]
 pub struct WorkOptions {
     /// How many items are handled at the same time. At least one.
     pub max_in_flight: u16,
@@ -43,6 +44,7 @@ impl Default for WorkOptions {
 /// A handler could not process its item. The item is delivered again, or is dead after the queue's
 /// last attempt.
 #[derive(Clone, Debug, PartialEq, Eq)]
+#[expect(clippy::exhaustive_structs, reason = "released")]
 pub struct Refused {
     /// Stored with the item, for operators.
     pub reason: String,
@@ -59,6 +61,7 @@ impl<T: Into<String>> From<T> for Refused {
 
 /// What to do with an item when its handler has ended.
 #[derive(Clone, Debug, PartialEq, Eq)]
+#[expect(clippy::exhaustive_enums, reason = "released")]
 pub enum Settlement {
     /// The item is done.
     Ack,
@@ -72,6 +75,7 @@ pub enum Settlement {
 
 /// Something that happened to a worker. For messages and logs.
 #[derive(Clone, Debug)]
+#[expect(clippy::exhaustive_enums, reason = "released")]
 pub enum WorkEvent {
     /// The connection to the daemon was lost. Handlers continue while their leases are valid, and
     /// the worker reconnects. Not sent if a stream is cut and the next one opens at once.

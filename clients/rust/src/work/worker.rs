@@ -47,8 +47,9 @@ use crate::attempts::{HEARTBEAT_INTERVAL, is_cut};
 use crate::call::{is_temporary, item_error, pause_after, retry_delay, to_proto};
 use crate::core::Client;
 use crate::daemons::Daemons;
+use crate::doubt::Doubt;
 use crate::error::ClientError;
-use crate::handled::{AckProgress, HandledItems};
+use crate::handled::{AckProgress, HandledItem, HandledItems};
 use crate::lease::{LeaseState, Loss, extension_interval, extension_retry_pause, extension_timeout};
 use crate::limits;
 use crate::proto::v1;
@@ -231,14 +232,20 @@ struct Handler<W> {
     key: Key,
     work: Abortable<Pin<Box<W>>>,
     /// Until the first poll. Another handler may block the task before that, for longer than the lease.
-    start_by: Option<(Moment, Arc<dyn Clock>)>,
+    unstarted: Option<(Arc<HandledItem>, Arc<dyn Clock>)>,
 }
 
 impl<W: Future<Output = Verdict>> Future for Handler<W> {
     type Output = (Key, Result<W::Output, Aborted>);
 
     fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Self::Output> {
-        let is_late = self.start_by.take().is_some_and(|(until, clock)| clock.now() >= until);
+        let mut is_late = false;
+        if let Some((item, clock)) = self.unstarted.take() {
+            is_late = clock.now() >= item.lease.borrow().until;
+            if !is_late {
+                item.start();
+            }
+        }
         let ended = match is_late && !self.work.is_aborted() {
             true => Ok(Settlement::Expire.into()),
             false => ready!(self.work.poll_unpin(context)),
@@ -369,7 +376,7 @@ where
         }
         let left = job.lease.borrow().until.since(self.runtime.clock.now());
         let reason = "its worker gave it up when the lease had expired".to_owned();
-        let settlement = if job.confirm_by.is_some() { Settlement::Return } else { Settlement::Nack };
+        let settlement = if job.handled.item.has_started() { Settlement::Nack } else { Settlement::Return };
         self.settle(key, settlement(Refused { reason, delay: Some(left) }));
         if let Some(settling) = self.settling(key) {
             settling.is_silent = true;
@@ -384,15 +391,19 @@ where
         waiting.sort_by_key(|key| self.jobs[key].number);
         for key in waiting.into_iter().take(free) {
             let Some(job) = self.jobs.get_mut(&key) else { continue };
-            if job.confirm_by.is_some() {
+            if job.confirm_by.is_some() || !job.may_be_valid(self.runtime.clock.now()) {
                 return;
             }
             let Stage::Waiting(item) = &mut job.stage else { continue };
             let handler = (self.handler)(std::mem::take(item), job.lease.subscribe());
             let (work, handle) = abortable(Box::pin(handler));
             job.stage = Stage::Running(handle);
-            let start_by = Some((job.lease.borrow().until, self.runtime.clock.clone()));
-            self.running.push(Handler { key, work, start_by });
+            // A handler may do its work before it returns its future.
+            if !job.may_be_valid(self.runtime.clock.now()) {
+                job.handled.item.start();
+            }
+            let unstarted = Some((job.handled.item.clone(), self.runtime.clock.clone()));
+            self.running.push(Handler { key, work, unstarted });
             self.last_activity = now;
         }
     }
@@ -445,6 +456,7 @@ where
             is_in_call: false,
             is_silent: false,
             failures: 0,
+            doubt: Doubt::default(),
             try_at: now,
         });
     }
@@ -455,7 +467,9 @@ where
             let patience = extension_timeout(job.ttl());
             if let Stage::Settling(settling) = &mut job.stage {
                 // If the daemon of the stream hangs, another one has to get a call within the lease.
-                settling.is_on_stream &= now < settling.try_at + patience;
+                if now >= settling.try_at + patience {
+                    settling.leave_stream();
+                }
             }
         }
         // See CLOSE_GRACE. Acks need not wait, because an item that is done is not delivered again.
@@ -516,13 +530,19 @@ where
         settling.try_at = now + pause_after(settling.failures, &*entropy);
         settling.is_in_call = false;
         settling.is_on_stream = false;
+        settling.doubt.note(&status);
         if is_temporary(&status) && !(is_expired && settling.failures >= SETTLE_ATTEMPTS) {
             return;
         }
         let (was_done, is_silent) = (settling.settlement == Settlement::Ack, settling.is_silent);
         if !is_silent {
             let (id, address) = (key.0.clone(), address.to_owned());
-            (self.on_event)(WorkEvent::NotSettled { id, address, status, was_done });
+            (self.on_event)(WorkEvent::NotSettled {
+                id,
+                address,
+                status: settling.doubt.error(status),
+                was_done,
+            });
         }
         // The item may still be in flight on its stream. Then an earlier daemon extends the lease until the stream ends.
         if job.stream == self.streams && self.stop.is_none() && self.stream.is_open() {
@@ -596,7 +616,7 @@ where
             }
             // The lease may have ended because of this ack or nack. Another call returns its
             // outcome.
-            Stage::Settling(settling) => settling.is_on_stream = false,
+            Stage::Settling(settling) => settling.leave_stream(),
         }
     }
 
@@ -735,7 +755,7 @@ where
     fn leave_stream(&mut self) {
         for job in self.jobs.values_mut() {
             if let Stage::Settling(settling) = &mut job.stage {
-                settling.is_on_stream = false;
+                settling.leave_stream();
             }
         }
     }

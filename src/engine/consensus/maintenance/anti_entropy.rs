@@ -3,24 +3,21 @@
 //! It finds what the other tasks have not noted: changes that a member has missed, records that
 //! were only copied, damaged records, and garbage without an entry in the due index.
 //!
-//! One member after the other lists its keys, page by page, and the [`GarbageCollector`] serves them. If the
-//! members differ, the daemon checks again a moment later, because most differences are writes under way, and
-//! then repairs the register.
+//! The [`GarbageCollector`] serves the registers that are empty, have expired or differ. If the members differ, the
+//! daemon checks again a moment later, because most differences are writes under way, and then repairs the register.
 
-use std::collections::BTreeSet;
 use std::time::Duration;
 
-use bytes::Bytes;
-
 use super::garbage_collection::{GarbageCollector, Served};
-use super::repair::{RepairResult, repair};
-use crate::consensus::members::MemberState;
-use crate::consensus::scan::{PAGE_COUNT, Walk};
-use crate::node::operation::{Answer, Operation, RecordDigest, RecordPage, RegisterKey};
+use super::repair::{RepairResult, repair_all};
+use super::row::RegisterRow;
+use super::walk::{DataWalk, NodeFailed, Peer, Sources};
+use crate::node::operation::{Record, RegisterKey};
 use crate::runtime::mutant;
-use crate::types::ids::NodeIndex;
 use crate::types::limits;
 
+/// For the rate, each this many bytes of a record count as another key.
+const BYTES_PER_KEY: usize = 1 << 10;
 /// How long after the first check to check differences again.
 const RECHECK_AFTER: Duration = Duration::from_secs(1);
 
@@ -71,8 +68,11 @@ impl AntiEntropy {
                 continue;
             }
             let mut result = AntiEntropyResult::default();
-            for source in cluster.size().indexes() {
-                self.walk(source, &mut result).await;
+            let mut members = self.members();
+            while members.len() >= cluster.size().quorum()
+                && let Err(NodeFailed(failed)) = self.walk(&members, &mut result).await
+            {
+                members.retain(|(node, _)| *node != failed);
             }
             cluster.meter.maintenance.walks.inc();
             if result.repaired > 0 || result.swept > 0 {
@@ -82,65 +82,56 @@ impl AntiEntropy {
         }
     }
 
-    /// Compares all keys that one member has.
-    async fn walk(&self, source: NodeIndex, result: &mut AntiEntropyResult) {
-        let (cluster, mut walk) = (&self.collector.cluster, Walk::new(self.settings.rate.max(1), PAGE_COUNT));
-        while let Some(page) = walk.next(&cluster.runtime, |cursor| self.page(source, cursor)).await {
-            let keys = page.into_keys();
-            result.keys += keys.len() as u64;
-            cluster.meter.maintenance.compared.add(keys.len() as u64);
-            let (swept, differing) = self.compare(keys, |key| self.sweeps_itself(key)).await;
-            result.swept += swept;
-            if differing.is_empty() {
-                continue;
+    /// The members that this daemon can reach.
+    fn members(&self) -> Vec<Peer> {
+        let cluster = &self.collector.cluster;
+        let Some(view) = cluster.views.current() else { return Vec::new() };
+        let reachable = view.list.nodes().filter(|(node, _)| cluster.is_reachable(&view, *node));
+        reachable.map(|(node, entry)| (node, entry.incarnation)).collect()
+    }
+
+    async fn walk(&self, nodes: &[Peer], result: &mut AntiEntropyResult) -> Result<(), NodeFailed> {
+        let (cluster, rate) = (&*self.collector.cluster, self.settings.rate.max(1));
+        let mut walk =
+            DataWalk::new(Sources { cluster, nodes, recovery: None, goes_on: &|| true }, nodes[0], rate);
+        while let Some(mut page) = walk.next().await? {
+            page.rows.retain(|row| !row.key.is_members());
+            let keys = (page.rows.len() + page.skipped) as u64;
+            result.keys += keys;
+            cluster.meter.maintenance.compared.add(keys);
+            let weight: usize = page.rows.iter().map(|row| row.bytes() / BYTES_PER_KEY).sum();
+            self.compare(page.rows, result).await;
+            cluster.runtime.sleep(Duration::from_secs_f64(weight as f64 / rate as f64)).await;
+        }
+        Ok(())
+    }
+
+    async fn compare(&self, rows: Vec<RegisterRow>, result: &mut AntiEntropyResult) {
+        let cluster = &self.collector.cluster;
+        let (mut wrong, mut due) = (Vec::new(), Vec::new());
+        for row in rows {
+            let has_damage = row.has_damage();
+            mutant!(ContentsUncompared, let has_damage = false);
+            let is_settled =
+                row.has_one_ballot() && row.merged(cluster.size()).is_none_or(|it| it.is_committed);
+            if has_damage {
+                wrong.push(row.key);
+            } else if !is_settled || row.records().flatten().any(may_be_garbage) {
+                due.push(row.key);
             }
+        }
+        let Served { swept, differing } = self.collector.serve(due, |key| self.sweeps_itself(key)).await;
+        result.swept += swept;
+        if !differing.is_empty() {
             cluster.runtime.sleep(RECHECK_AFTER).await;
-            for key in self.compare(differing, |_| false).await.1 {
-                let repaired = u64::from(repair(cluster, &key).await == RepairResult::Repaired);
-                result.repaired += repaired;
-                cluster.meter.maintenance.mended.add(repaired);
-            }
+            let again =
+                self.collector.serve(differing.into_iter().map(|(key, _)| key).collect(), |_| false).await;
+            wrong.extend(again.differing.into_iter().map(|(key, _)| key));
         }
-    }
-
-    /// Lets garbage collection serve these registers. Returns how many it has swept, and those on which the members
-    /// differ: in their ballots, or in any other byte that they should share.
-    async fn compare(
-        &self,
-        keys: Vec<RegisterKey>,
-        may_sweep: impl Fn(&RegisterKey) -> bool,
-    ) -> (u64, Vec<RegisterKey>) {
-        let mut differing = self.differing_digests(&keys).await;
-        let Served { swept, differing: by_ballot } = self.collector.serve(keys, may_sweep).await;
-        differing.extend(by_ballot.into_iter().map(|(key, _)| key));
-        (swept, differing.into_iter().collect())
-    }
-
-    async fn differing_digests(&self, mut keys: &[RegisterKey]) -> BTreeSet<RegisterKey> {
-        let (cluster, mut differing) = (&self.collector.cluster, BTreeSet::new());
-        mutant!(DigestsUncompared, return differing);
-        while !keys.is_empty()
-            && let Some(view) = cluster.views.current()
-        {
-            let answers = cluster.ask_members(&view, &Operation::Digests { keys: keys.to_vec() }).await;
-            let pick = |(_, answer)| if let Answer::Digests(column) = answer { Some(column) } else { None };
-            let columns: Vec<_> = answers.into_iter().filter_map(pick).collect();
-            let Some(answered @ 1..) = columns.iter().map(|column| column.len().min(keys.len())).min() else {
-                break;
-            };
-            for (at, key) in keys[..answered].iter().enumerate() {
-                let mut digests =
-                    columns.iter().map(|column| column[at]).filter(|it| *it != RecordDigest::Absent);
-                if digests
-                    .next()
-                    .is_some_and(|first| first == RecordDigest::Damaged || digests.any(|it| it != first))
-                {
-                    differing.insert(key.clone());
-                }
-            }
-            keys = &keys[answered..];
-        }
-        differing
+        let repairs = repair_all(cluster, wrong, None).await;
+        let repaired = repairs.iter().filter(|(_, result)| *result == RepairResult::Repaired).count() as u64;
+        result.repaired += repaired;
+        cluster.meter.maintenance.mended.add(repaired);
     }
 
     /// Whether to remove what has expired in this register now. One with holders goes into the due index instead,
@@ -152,11 +143,12 @@ impl AntiEntropy {
         }
         !has_holders
     }
+}
 
-    async fn page(&self, source: NodeIndex, cursor: Bytes) -> Option<RecordPage> {
-        let cluster = &self.collector.cluster;
-        let view = cluster.views.current()?;
-        view.list.entry(source).filter(|entry| entry.state == MemberState::Member)?;
-        cluster.page_of_keys(&view, source, cursor).await
+/// Whether a record is empty, or its guard may have expired. A stamp from the future has no age, and guards nothing.
+fn may_be_garbage(record: &Record) -> bool {
+    match record.ages.first().filter(|_| !record.guard.is_zero()) {
+        Some((_, age)) => *age >= record.guard || age.is_zero(),
+        None => !record.listed,
     }
 }

@@ -1,345 +1,227 @@
-//! [`struct@Copy`]: copies the records of one node to others, page by page.
+//! [`struct@Copy`]: gives nodes the merged records of some sources, in a join or a recovery.
+//!
+//! A damaged record is never copied. If no intact one makes up for it, a joining node gets a stub, which counts as
+//! damaged. Each step queues with the calls of clients, so the copy slows down when the servers are busy.
 
 use std::borrow::Cow;
-use std::fmt;
-use std::time::Duration;
 
 use bytes::Bytes;
 use futures::future;
 
-use super::{backdating, rounds};
-use crate::consensus::cluster::Cluster;
-use crate::consensus::scan::Walk;
-use crate::node::operation::{Answer, Operation, PageRequest, RecordPage, RegisterKey, StampAges};
-use crate::node::wire::damage::{Damage, damage_of};
-use crate::node::wire::has_timer;
+use super::row::{MergedRecord, RegisterRow};
+use super::walk::{DataWalk, NodeFailed, PATIENCE, PAUSE, Peer, RowPage, Sources};
+use super::{backdating, damage, rounds};
+use crate::node::operation::{Answer, Operation, Record, RegisterKey};
+use crate::node::wire::damage::Damage;
 use crate::runtime::{Moment, mutant};
-use crate::types::ids::{Incarnation, NodeIndex};
+use crate::types::ids::NodeIndex;
 use crate::types::quorum::ClusterSize;
 use crate::types::token::Ballot;
 
-/// How many keys a page covers. The source needs some milliseconds for it.
-const PAGE_COUNT: usize = 400;
-/// A page covers at most what is copied in this many seconds, so that a slow copy shows some
-/// progress.
-const PAGE_SECONDS: usize = 2;
-/// The most bytes of values in a page, unless a single value is larger.
-const PAGE_BYTES: usize = 512 * 1024;
-/// How long to retry if a node does not answer, or uses another member list at the moment.
-const PATIENCE: Duration = Duration::from_secs(5);
-/// How often ages are sent if the nodes are slow. The quickest attempt counts.
-const BACKDATE_ATTEMPTS: u32 = 5;
-/// Pause before a retry.
-const PAUSE: Duration = Duration::from_millis(100);
+/// How often a page's ages are read if the nodes are slow. The quickest attempt counts.
+const AGE_ATTEMPTS: u32 = 5;
 
-/// A node to copy to, and the incarnation that the copy is for.
-pub type CopyTarget = (NodeIndex, Incarnation);
-
-/// Why a copy has failed.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum CopyFailed {
-    /// The source did not answer, or not with the expected incarnation.
-    Source,
-    /// A target did not accept the data.
-    Target,
-}
-
-impl fmt::Display for CopyFailed {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            Self::Source => "its source did not answer",
-            Self::Target => "the node did not accept the data",
-        })
-    }
-}
-
-/// A copy from one node to others.
-#[derive(Clone)]
-pub struct Copy<'a> {
-    /// The cluster.
-    pub cluster: &'a Cluster,
-    /// Whether to go on. Called before each request.
-    pub goes_on: &'a (dyn Fn() -> bool + Sync),
-    /// How many records to copy each second; zero for no limit.
-    pub rate: usize,
-    /// The ballot of the recovery that the copy is part of, if it is.
-    pub recovery: Option<Ballot>,
-    /// N and q.
+pub(super) struct Copy<'a> {
+    pub sources: Sources<'a>,
+    /// The nodes that get the records. Those that are no sources are emptied first.
+    pub targets: &'a [Peer],
     pub size: ClusterSize,
-    /// The nodes that confirm the ages of copied stamps. Without them, the stamps start again.
-    pub witnesses: &'a [(NodeIndex, Incarnation)],
-    /// Called with the number of records after each page, and with 0 while old data is being
-    /// removed.
+    /// Called with the number of keys after each page, and with 0 while old data is being removed.
     pub on_page: &'a (dyn Fn(usize) + Sync),
 }
 
+/// Whether emptied targets may have a page's registers already. They then ignore the ages in a merge.
+#[derive(Clone, Copy, PartialEq)]
+enum Visit {
+    First,
+    Again,
+}
+
 impl Copy<'_> {
-    /// Copies all records of `source`, as long as it has this incarnation.
+    /// Copies all records, at most `rate` each second unless that is zero.
     ///
-    /// # Errors
-    /// [`CopyFailed`]. Some records may have been copied.
-    pub async fn all(
-        &self,
-        source: NodeIndex,
-        incarnation: Option<Incarnation>,
-        targets: &[CopyTarget],
-    ) -> Result<(), CopyFailed> {
-        let (runtime, mut walk) = (&self.cluster.runtime, Walk::new(self.rate, self.page_count()));
-        let read = |cursor| self.page(source, incarnation, self.request(cursor, Vec::new()));
-        let mut next = walk.next(runtime, read).await;
-        loop {
-            let (page, is_last) = (next.ok_or(CopyFailed::Source)?, walk.is_complete());
-            let records = page.rows.len();
-            // The source reads the next page while the targets store this one.
-            let copy = self.copy_page(source, incarnation, page, targets);
-            let copied;
-            (copied, next) = future::join(copy, walk.next(runtime, read)).await;
-            copied?;
-            (self.on_page)(records);
-            if is_last {
-                return Ok(());
-            }
+    /// The first target is the walk's reference. In a join, that must be no source: a source can get a promise for a
+    /// key after its scan, and the other sources' value would never be read. In a recovery the gates are closed.
+    pub async fn all(&self, rate: usize) -> Result<(), NodeFailed> {
+        for target in self.targets.iter().filter(|target| !self.sources.nodes.contains(target)) {
+            // The node accepts no merge before it is empty.
+            self.merge_as_stored(*target, Vec::new()).await?;
         }
+        let Some(reference) = self.targets.first() else { return Ok(()) };
+        let mut walk = DataWalk::new(self.sources, *reference, rate);
+        let mut next = walk.next().await?;
+        while let Some(page) = next {
+            // No further ahead than one page, because its ages get old while it waits.
+            ((), next) = future::try_join(self.store(&page, Visit::First), walk.next()).await?;
+            (self.on_page)(page.rows.len() + page.skipped);
+        }
+        Ok(())
     }
 
-    /// Copies those of these records that `source` has.
-    ///
-    /// # Errors
-    /// As for [`Copy::all`].
-    pub async fn some(
-        &self,
-        (source, incarnation): (NodeIndex, Incarnation),
-        mut keys: Vec<RegisterKey>,
-        targets: &[CopyTarget],
-    ) -> Result<(), CopyFailed> {
+    /// Copies these registers.
+    pub async fn some(&self, mut keys: Vec<RegisterKey>) -> Result<(), NodeFailed> {
         while !keys.is_empty() {
-            let page = self.first_records((source, incarnation), &keys).await?;
-            keys.drain(..page.rows.len());
-            let rows = self.checked(source, Some(incarnation), page.rows, page.floor).await?;
-            self.merge(page.floor, rows, targets).await?;
+            self.store(&self.sources.read(&mut keys).await?, Visit::Again).await?;
         }
         Ok(())
     }
 
-    /// The records for the first of these keys, at least one. A row without a value has no record.
-    pub(super) async fn first_records(
-        &self,
-        (source, incarnation): (NodeIndex, Incarnation),
-        keys: &[RegisterKey],
-    ) -> Result<RecordPage, CopyFailed> {
-        let page =
-            self.page(source, Some(incarnation), self.request(PageRequest::START, keys.to_vec())).await;
-        let mut page = page.filter(|page| page.rows.len() == keys.len()).ok_or(CopyFailed::Source)?;
-        // Rows after the last value may not have fitted.
-        if let Some(last) = page.rows.iter().rposition(|(_, raw)| raw.is_some()) {
-            page.rows.truncate(last + 1);
+    async fn store(&self, page: &RowPage, visit: Visit) -> Result<(), NodeFailed> {
+        let stand_ins = self.note_damage(&page.rows).await?;
+        let merged = self.merged(page);
+        let merges = self.targets.iter().map(|target| self.merge(*target, page, &merged, visit));
+        let needs_ages = future::try_join_all(merges).await?.contains(&true);
+        if !stand_ins.is_empty() {
+            self.merge_as_stored(self.targets[0], stand_ins).await?;
         }
-        Ok(page)
-    }
-
-    /// Copies the records of a page. Values that did not fit are requested again by their keys.
-    async fn copy_page(
-        &self,
-        source: NodeIndex,
-        incarnation: Option<Incarnation>,
-        mut page: RecordPage,
-        targets: &[CopyTarget],
-    ) -> Result<(), CopyFailed> {
-        loop {
-            let (shown, left): (Vec<_>, Vec<_>) = page.rows.into_iter().partition(|(_, raw)| raw.is_some());
-            let rows = self.checked(source, incarnation, shown, page.floor).await?;
-            self.merge(page.floor, rows, targets).await?;
-            if left.is_empty() {
-                return Ok(());
-            }
-            page = self.values(source, incarnation, left.into_iter().map(|(key, _)| key).collect()).await?;
+        if needs_ages && self.was_slow(page) {
+            let timed = merged.iter().filter(|(_, record)| !record.ages.is_empty());
+            self.backdate_again(timed.map(|(row, _)| row.key.clone()).collect()).await?;
         }
+        Ok(())
     }
 
-    /// A page with these keys, and the values of the first ones.
-    pub(super) async fn values(
+    /// Each register once, because a scan may repeat keys. Items are in their order, which is cheaper for an index.
+    fn merged<'p>(&self, page: &'p RowPage) -> Vec<(&'p RegisterRow, MergedRecord<'p>)> {
+        let mut merged: Vec<_> =
+            page.rows.iter().filter_map(|row| Some((row, row.merged(self.size)?))).collect();
+        merged
+            .sort_by_key(|(row, record)| (record.highest.place.as_ref().map(|place| place.order), &row.key));
+        merged.dedup_by_key(|(row, _)| &row.key);
+        merged
+    }
+
+    /// Sends a target what it lacks. Returns whether it has got ages.
+    async fn merge(
         &self,
-        source: NodeIndex,
-        incarnation: Option<Incarnation>,
-        keys: Vec<RegisterKey>,
-    ) -> Result<RecordPage, CopyFailed> {
-        let page = self.page(source, incarnation, self.request(PageRequest::START, keys)).await;
-        // A page always has the first value, however large it is. If it is missing, the record
-        // is gone. The copy would not be complete, so it fails.
-        page.filter(|page| page.rows.first().is_some_and(|(_, raw)| raw.is_some())).ok_or(CopyFailed::Source)
+        target: Peer,
+        page: &RowPage,
+        merged: &[(&RegisterRow, MergedRecord<'_>)],
+        visit: Visit,
+    ) -> Result<bool, NodeFailed> {
+        let Sources { nodes, recovery, .. } = self.sources;
+        let was_read_by_quorum = recovery.is_none()
+            && page.view.as_ref().is_some_and(|view| {
+                view.list.size() == self.size && nodes.iter().all(|(node, id)| view.counts(*node, Some(*id)))
+            });
+        let new = merged.iter().filter(|(row, record)| !record.is_in(self.record_of(target, row)));
+        let rows = new.map(|(row, record)| {
+            (row.key.clone(), record.encode(was_read_by_quorum && !row.key.is_members()))
+        });
+        // The progress of a recovery counts each register once.
+        let compared = page.rows.len() + if recovery.is_none() { page.skipped } else { 0 };
+        // Also without rows: it carries the floor, and shows other daemons that the copy goes on.
+        let merge =
+            Operation::MergeAged { incarnation: target.1, floor: page.floor, rows: rows.collect(), compared };
+        self.send(target.0, &merge).await?;
+        // The member list is never emptied.
+        let was_there =
+            |row: &RegisterRow| visit == Visit::Again || nodes.contains(&target) || row.key.is_members();
+        self.backdate(target, merged.iter().filter(|(row, _)| was_there(row)).collect()).await?;
+        Ok(merged.iter().any(|(row, record)| self.is_late(target, row, record)))
     }
 
-    /// The records that are intact. In a recovery the source stays, and tells itself that the others are damaged. A
-    /// join has compared them with those of its other sources before.
-    async fn checked(
+    /// The intact record of a target that is a source, too.
+    fn record_of<'r>(&self, target: Peer, row: &'r RegisterRow) -> Option<&'r Record> {
+        row.records().nth(self.sources.nodes.iter().position(|source| *source == target)?)?
+    }
+
+    fn is_late(&self, target: Peer, row: &RegisterRow, record: &MergedRecord<'_>) -> bool {
+        backdating::is_late(&backdating::ages_in(&row.key, self.record_of(target, row)), &record.ages)
+    }
+
+    async fn backdate(
         &self,
-        source: NodeIndex,
-        incarnation: Option<Incarnation>,
-        rows: Vec<(RegisterKey, Option<Bytes>)>,
-        floor: Ballot,
-    ) -> Result<Vec<(RegisterKey, Bytes)>, CopyFailed> {
-        let (mut copied, mut misplaced) = (Vec::with_capacity(rows.len()), Vec::new());
-        for (key, raw) in rows.into_iter().filter_map(|(key, raw)| Some((key, raw?))) {
-            let Some(damage) = damage_of(&key, &raw) else {
-                copied.push((key, raw));
-                continue;
-            };
-            self.cluster.batcher(source).inspect(|link| link.note_damage(&key));
-            match (damage, self.recovery) {
-                _ if key.is_members() => return Err(CopyFailed::Source),
-                (Damage::Misplaced, Some(_)) => misplaced.push((key, Bytes::new())),
-                (Damage::Broken, _) | (Damage::Misplaced, None) => {}
-            }
-        }
-        if let Some(incarnation) = incarnation.filter(|_| !misplaced.is_empty()) {
-            self.send(source, &Operation::Merge { incarnation, floor, rows: misplaced }).await?;
-        }
-        Ok(copied)
+        target: Peer,
+        merged: Vec<&(&RegisterRow, MergedRecord<'_>)>,
+    ) -> Result<(), NodeFailed> {
+        let late = merged.into_iter().filter(|(row, record)| self.is_late(target, row, record));
+        let rows: Vec<_> = late.map(|(row, record)| (row.key.clone(), record.ages.clone())).collect();
+        if rows.is_empty() { Ok(()) } else { self.send(target.0, &Operation::Backdate { rows }).await }
     }
 
-    pub(super) fn request(&self, cursor: Bytes, keys: Vec<RegisterKey>) -> PageRequest {
-        let (count, recovery) = (self.page_count(), self.recovery);
-        PageRequest { cursor, count, bytes: PAGE_BYTES, recovery, with_values: true, keys }
+    /// Ages lack the time since they were read, and each join would pass that loss on to the next.
+    fn was_slow(&self, page: &RowPage) -> bool {
+        mutant!(SlowAgesKept, return false);
+        self.now().since(page.asked) > backdating::USUAL_LAG
     }
 
-    pub(super) async fn page(
-        &self,
-        source: NodeIndex,
-        incarnation: Option<Incarnation>,
-        request: PageRequest,
-    ) -> Option<RecordPage> {
-        match self.ask(source, incarnation, &Operation::Page(request)).await? {
-            Answer::Page(page) => Some(page),
-            _ => None,
-        }
-    }
-
-    /// Asks a node until it answers, as long as it has this incarnation.
-    pub(super) async fn ask(
-        &self,
-        node: NodeIndex,
-        incarnation: Option<Incarnation>,
-        question: &Operation,
-    ) -> Option<Answer> {
-        let deadline = self.now() + PATIENCE;
-        while (self.goes_on)() {
-            match rounds::ask_one(self.cluster, node, question).await {
-                // The node has another incarnation now, and the earlier answers came from the old one.
-                Some((answered, _)) if answered != incarnation => return None,
-                Some((
-                    _,
-                    answer @ (Answer::Page(_) | Answer::Ages(_) | Answer::Digests(_) | Answer::Lacking(_)),
-                )) => {
-                    return Some(answer);
+    async fn backdate_again(&self, mut keys: Vec<RegisterKey>) -> Result<(), NodeFailed> {
+        for _ in 0..AGE_ATTEMPTS {
+            let mut unread = std::mem::take(&mut keys);
+            while !unread.is_empty() {
+                let page = self.sources.read(&mut unread).await?;
+                let merged = self.merged(&page);
+                future::try_join_all(
+                    self.targets.iter().map(|target| self.backdate(*target, merged.iter().collect())),
+                )
+                .await?;
+                if self.was_slow(&page) {
+                    keys.extend(page.rows.iter().map(|row| row.key.clone()));
                 }
-                _ if self.cluster.runtime.may_retry(PAUSE, deadline).await => {}
-                Some(_) | None => break,
-            }
-        }
-        None
-    }
-
-    /// The ages of the first of these registers on each witness.
-    async fn ages(&self, keys: &[RegisterKey]) -> Option<Vec<Vec<StampAges>>> {
-        let question = Operation::Ages { recovery: self.recovery, keys: keys.to_vec() };
-        let asked =
-            self.witnesses.iter().map(|(node, incarnation)| self.ask(*node, Some(*incarnation), &question));
-        let ages_in = |answer| match answer {
-            Some(Answer::Ages(records)) if !records.is_empty() && records.len() <= keys.len() => {
-                let records = keys.iter().zip(&records);
-                Some(records.map(|(key, record)| backdating::ages_in(key, record.as_ref())).collect())
-            }
-            _ => None,
-        };
-        future::join_all(asked).await.into_iter().map(ages_in).collect()
-    }
-
-    /// Gives the stamps of these registers the ages that the witnesses confirm: on the targets, and on
-    /// witnesses that are late.
-    pub(super) async fn backdate(
-        &self,
-        mut keys: &[RegisterKey],
-        targets: &[CopyTarget],
-    ) -> Result<(), CopyFailed> {
-        let mut attempts = 0;
-        while !keys.is_empty() && !self.witnesses.is_empty() {
-            let began = self.now();
-            let done = self.backdate_first(keys, targets).await?;
-            attempts += 1;
-            let was_slow = self.now().since(began) > backdating::USUAL_LAG;
-            mutant!(SlowAgesKept, let was_slow = false);
-            if !was_slow || attempts == BACKDATE_ATTEMPTS {
-                (keys, attempts) = (&keys[done..], 0);
             }
         }
         Ok(())
     }
 
-    /// Backdates the first of these registers. Returns their number.
-    async fn backdate_first(
-        &self,
-        keys: &[RegisterKey],
-        targets: &[CopyTarget],
-    ) -> Result<usize, CopyFailed> {
-        let answers = self.ages(keys).await.ok_or(CopyFailed::Source)?;
-        let count = answers.iter().map(Vec::len).min().unwrap_or(keys.len());
-        let proven_at =
-            |at: usize| backdating::proven(self.size, answers.iter().map(|ages| ages[at].clone()).collect());
-        let proven: Vec<_> = (0..count).map(proven_at).collect();
-        let others = targets.iter().filter(|target| !self.witnesses.contains(target));
-        let witnesses = self.witnesses.iter().zip(&answers).map(|((node, _), ages)| (*node, &ages[..]));
-        for (node, own) in others.map(|(node, _)| (*node, &[][..])).chain(witnesses) {
-            let is_late = |at: &usize| backdating::is_late(own.get(*at).unwrap_or(&Vec::new()), &proven[*at]);
-            let rows: Vec<_> =
-                (0..count).filter(is_late).map(|at| (keys[at].clone(), proven[at].clone())).collect();
-            if !rows.is_empty() {
-                self.send(node, &Operation::Backdate { rows }).await?;
+    /// Has damaged records repaired later, and returns their stand-ins. A recovery has none, because they would
+    /// overwrite the intact records of its sources.
+    async fn note_damage(&self, rows: &[RegisterRow]) -> Result<Vec<(RegisterKey, Bytes)>, NodeFailed> {
+        let (Sources { cluster, nodes, recovery, .. }, mut stand_ins) = (self.sources, Vec::new());
+        for row in rows {
+            for (source, damage) in row.damaged() {
+                cluster.batcher(nodes[source].0).inspect(|link| link.note_damage(&row.key));
+                if row.key.is_members() {
+                    return Err(NodeFailed(nodes[source].0));
+                }
+                if recovery.is_some() && damage == Damage::Misplaced {
+                    // The source can't tell that by itself.
+                    self.merge_as_stored(nodes[source], vec![(row.key.clone(), Bytes::new())]).await?;
+                }
+            }
+            if recovery.is_none() {
+                stand_ins.extend(
+                    row.stand_ins(&cluster.header_rules).into_iter().map(|raw| (row.key.clone(), raw)),
+                );
             }
         }
-        Ok(count)
+        let keys: Vec<_> = stand_ins.iter().map(|(key, _)| key.clone()).collect();
+        let keepers = nodes.iter().map(|(node, _)| *node).collect();
+        let is_noted = keys.is_empty() || damage::note(cluster, keepers, keys).await;
+        if is_noted { Ok(stand_ins) } else { Err(NodeFailed(nodes[0].0)) }
     }
 
-    pub(super) fn page_count(&self) -> usize {
-        if self.rate == 0 { PAGE_COUNT } else { PAGE_COUNT.min(PAGE_SECONDS * self.rate) }
-    }
-
-    pub(super) async fn merge(
+    async fn merge_as_stored(
         &self,
-        floor: Ballot,
+        (node, incarnation): Peer,
         rows: Vec<(RegisterKey, Bytes)>,
-        targets: &[CopyTarget],
-    ) -> Result<(), CopyFailed> {
-        for (node, incarnation) in targets {
-            let operation = Operation::Merge { incarnation: *incarnation, floor, rows: rows.clone() };
-            self.send(*node, &operation).await?;
-        }
-        let timed: Vec<_> = rows.into_iter().filter(|(_, raw)| has_timer(raw)).map(|(key, _)| key).collect();
-        self.backdate(&timed, targets).await
+    ) -> Result<(), NodeFailed> {
+        self.send(node, &Operation::Merge { incarnation, floor: Ballot::ZERO, rows }).await
     }
 
     /// Sends an operation until the node accepts it. Repeating a merge is harmless.
-    pub async fn send(&self, node: NodeIndex, operation: &Operation) -> Result<(), CopyFailed> {
+    pub async fn send(&self, node: NodeIndex, operation: &Operation) -> Result<(), NodeFailed> {
+        let Sources { cluster, goes_on, .. } = self.sources;
         let (mut operation, mut deadline) = (Cow::Borrowed(operation), self.now() + PATIENCE);
-        while (self.goes_on)() {
-            match rounds::ask_one(self.cluster, node, &operation).await {
+        while goes_on() {
+            match rounds::ask_one(cluster, node, &operation).await {
                 Some((_, Answer::Accepted)) => return Ok(()),
                 Some((_, Answer::Partly(done))) => {
-                    mutant!(PartlyCountsAsDone, return Ok(()));
                     (operation, deadline) = (Cow::Owned(operation.without_rows(done)), self.now() + PATIENCE);
                 }
                 Some((_, Answer::Wiping)) => {
                     deadline = self.now() + PATIENCE;
                     (self.on_page)(0);
                 }
-                Some((_, Answer::Conflict { .. })) => return Err(CopyFailed::Target),
-                _ if self.cluster.runtime.may_retry(PAUSE, deadline).await => {}
+                Some((_, Answer::Conflict { .. })) => break,
+                _ if cluster.runtime.may_retry(PAUSE, deadline).await => {}
                 Some(_) | None => break,
             }
         }
-        Err(CopyFailed::Target)
+        Err(NodeFailed(node))
     }
 
-    pub(super) fn now(&self) -> Moment {
-        self.cluster.runtime.clock.now()
+    fn now(&self) -> Moment {
+        self.sources.cluster.runtime.clock.now()
     }
 }

@@ -52,7 +52,7 @@ pub(super) async fn until_known(cluster: &Cluster) {
 
 /// The first registers in the notes of these nodes.
 pub(super) async fn noted(cluster: &Cluster, keepers: Vec<NodeIndex>) -> BTreeSet<RegisterKey> {
-    let question = Operation::Missed { node: NOTES, done: Vec::new(), limit: NOTES_AT_ONCE };
+    let question = Operation::Missed { node: NOTES, done: Vec::new(), limit: NOTES_AT_ONCE, from: 0 };
     let answers = cluster.ask_each(keepers, &question).await.into_iter();
     let names =
         answers.flat_map(|(.., answer)| if let Answer::Names(names) = answer { names } else { Vec::new() });
@@ -61,6 +61,6 @@ pub(super) async fn noted(cluster: &Cluster, keepers: Vec<NodeIndex>) -> BTreeSe
 
 pub(super) async fn remove_notes(cluster: &Cluster, keepers: Vec<NodeIndex>, done: Vec<RegisterKey>) {
     if !done.is_empty() {
-        cluster.ask_each(keepers, &Operation::Missed { node: NOTES, done, limit: 1 }).await;
+        cluster.ask_each(keepers, &Operation::Missed { node: NOTES, done, limit: 0, from: 0 }).await;
     }
 }

@@ -183,13 +183,13 @@ impl Drain {
     async fn spread(&self, keys: Vec<RegisterKey>, floor: Ballot) -> Option<()> {
         let first = self.summaries(&keys).await?;
         let uneven: Vec<_> =
-            keys.into_iter().zip(first).filter(|(_, first)| !is_spread(first, first, floor)).collect();
+            keys.into_iter().zip(first).filter(|(_, first)| !self.is_spread(first, first, floor)).collect();
         for some in uneven.chunks(WRITES_AT_ONCE) {
             let writes = some.iter().map(|(key, first)| {
                 self.retry(move |view| async move {
                     // Most differences are writes in progress, which another round would only disturb.
                     let now = self.summaries(std::slice::from_ref(key)).await?.pop()?;
-                    let is_done = is_spread(first, &now, floor)
+                    let is_done = self.is_spread(first, &now, floor)
                         || write_again(&self.cluster, &view, key).await != RepairResult::NotNow;
                     is_done.then_some(())
                 })
@@ -197,6 +197,12 @@ impl Drain {
             future::join_all(writes).await.into_iter().collect::<Option<()>>()?;
         }
         Some(())
+    }
+
+    fn is_spread(&self, first: &Summaries, now: &Summaries, floor: Ballot) -> bool {
+        let quorum_may_shrink = matches!(self.purpose, Purpose::Removal(_));
+        mutant!(DrainWithoutAgreement, let quorum_may_shrink = false);
+        has_caught_up(first, now, floor) && (!quorum_may_shrink || is_committed(now))
     }
 
     async fn summaries(&self, keys: &[RegisterKey]) -> Option<Vec<Summaries>> {
@@ -241,10 +247,19 @@ impl Drain {
 
 /// Whether each source `now` has at least the ballot and the promise that any of them had at `first`. A
 /// source without a record may have promised anything up to the highest floor.
-fn is_spread(first: &Summaries, now: &Summaries, floor: Ballot) -> bool {
+fn has_caught_up(first: &Summaries, now: &Summaries, floor: Ballot) -> bool {
     let Some(ballot) = first.iter().flatten().map(|record| record.ballot).max() else { return true };
     let promises = first.iter().map(|record| record.map_or(floor, |record| record.promise));
     let promise = promises.fold(Ballot::ZERO, Ballot::max);
     mutant!(DrainIgnoresPromises, let promise = Ballot::ZERO);
     now.iter().all(|record| record.is_some_and(|record| record.ballot >= ballot && record.promise >= promise))
+}
+
+/// Whether these answers of a quorum would be enough for a read. Otherwise a value that was never committed could
+/// be on a quorum of the smaller cluster.
+fn is_committed(summaries: &Summaries) -> bool {
+    let mut ballots = summaries.iter().map(|record| record.map_or(Ballot::ZERO, |record| record.ballot));
+    let is_copied = summaries.iter().flatten().any(|record| record.copied);
+    !is_copied
+        && ballots.next().is_some_and(|first| !first.is_fast() && ballots.all(|ballot| ballot == first))
 }

@@ -17,7 +17,7 @@ use futures::channel::mpsc;
 use futures::future::BoxFuture;
 use futures::{FutureExt, StreamExt, stream};
 
-use super::repair::{REPAIRS_AT_ONCE, repair};
+use super::repair::repair_all;
 use crate::consensus::cluster::Cluster;
 use crate::consensus::members::{MemberState, View};
 use crate::consensus::register::Sweep;
@@ -139,8 +139,7 @@ impl GarbageCollector {
         let rested = Token::at_unix_ms(cluster.token_time_ms());
         let resting =
             differing.into_iter().filter(|(_, ballot)| rested.since(ballot.token) >= FORGET_LAG / 2);
-        let repair = |(key, _)| async move { _ = repair(cluster, &key).await };
-        stream::iter(resting).for_each_concurrent(REPAIRS_AT_ONCE, repair).await;
+        repair_all(cluster, resting.map(|(key, _)| key).collect(), None).await;
     }
 
     /// Removes expired data from these registers, and begins to remove those that say nothing. Leaves them out

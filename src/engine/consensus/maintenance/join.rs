@@ -9,7 +9,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use super::copy::{Copy, CopyFailed};
+use super::copy::Copy;
+use super::walk::{NodeFailed, Sources};
 use super::{damage, rounds};
 use crate::consensus::cluster::Cluster;
 use crate::consensus::members::change::MemberChange;
@@ -86,27 +87,31 @@ impl Join {
     }
 
     /// Copies everything from q members.
-    async fn copy(&self, copied: &AtomicU64, started: Moment) -> Result<(), CopyFailed> {
+    async fn copy(&self, copied: &AtomicU64, started: Moment) -> Result<(), String> {
         let logged = AtomicU64::new(0);
         let on_page = |records: usize| self.note_progress(copied, &logged, records, started);
-        let view = self.current_view().ok_or(CopyFailed::Target)?;
-        let sources = self.sources(&view).ok_or(CopyFailed::Source)?;
+        let view = self.current_view().ok_or("the member list no longer has this join")?;
+        let nodes = &self.sources(&view).ok_or("too few members can be its sources")?[..];
+        mutant!(PromotedEarly, let nodes = &nodes[..0]);
+        let goes_on = &|| self.current_view().is_some() && !self.cluster.is_too_small(self.node);
         let copy = Copy {
-            cluster: &self.cluster,
-            goes_on: &|| self.current_view().is_some() && !self.cluster.is_too_small(self.node),
-            rate: self.rate,
-            recovery: None,
+            sources: Sources { cluster: &self.cluster, nodes, recovery: None, goes_on },
+            targets: &[(self.node, self.incarnation)],
             size: view.list.size(),
-            witnesses: &sources,
             on_page: &on_page,
         };
-        let target = (self.node, self.incarnation);
-        mutant!(PromotedEarly, let copy = Copy { witnesses: &[], ..copy });
-        copy.wipe(target).await?;
-        copy.all_witnesses(target).await?;
+        let explain = |failed: NodeFailed| match goes_on() {
+            true => failed.to_string(),
+            false => "the node is too small, or the member list no longer has this join".to_owned(),
+        };
+        copy.all(self.rate).await.map_err(explain)?;
         damage::until_known(&self.cluster).await;
-        self.catch_up(&copy).await?;
-        copy.send(self.node, &Operation::EndJoin { incarnation: self.incarnation }).await
+        let known = self.cluster.history.damaged();
+        self.catch_up(&copy).await.map_err(explain)?;
+        if self.cluster.history.damaged() > known {
+            damage::until_known(&self.cluster).await;
+        }
+        copy.send(self.node, &Operation::EndJoin { incarnation: self.incarnation }).await.map_err(explain)
     }
 
     /// q other members of one list, even if the size changes meanwhile. Reachable ones come first.
@@ -127,9 +132,9 @@ impl Join {
 
     /// Copies the timers that were set meanwhile, by the notes of the daemons. A repair would bring them
     /// later, but once the node is a member, the operator may restart a node that knows their age.
-    async fn catch_up(&self, copy: &Copy<'_>) -> Result<(), CopyFailed> {
-        let Some(&source) = copy.witnesses.last() else { return Ok(()) };
-        let notes = |done| Operation::Missed { node: self.node, done, limit: NOTES_AT_ONCE };
+    async fn catch_up(&self, copy: &Copy<'_>) -> Result<(), NodeFailed> {
+        let Some(&source) = copy.sources.nodes.last() else { return Ok(()) };
+        let notes = |done| Operation::Missed { node: self.node, done, limit: NOTES_AT_ONCE, from: 0 };
         for _ in 0..NOTE_PAGES_MAX {
             let answer = rounds::ask_one(&self.cluster, source.0, &notes(Vec::new())).await;
             let Some((_, Answer::Names(names))) = answer else { break };
@@ -138,9 +143,9 @@ impl Join {
                 break;
             }
             // Before the copy, so that a note about a later write stays.
-            let keepers = copy.witnesses.iter().map(|(node, _)| *node).collect();
+            let keepers = copy.sources.nodes.iter().map(|(node, _)| *node).collect();
             self.cluster.ask_each(keepers, &notes(keys.clone())).await;
-            copy.some(source, keys, &[(self.node, self.incarnation)]).await?;
+            copy.some(keys).await?;
             if names.len() < NOTES_AT_ONCE {
                 break;
             }

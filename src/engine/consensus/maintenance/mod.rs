@@ -2,25 +2,26 @@
 //!
 //! * [`membership`]: keeps the member list.
 //! * [`join`]: copies the cluster's data to a node that has lost its data, and makes it a member
-//!   again. `quorum_copy` does the copying.
+//!   again.
 //! * [`resize`]: begins to add or remove a node. A join completes the one, and `drain` the other.
 //!   [`discovery`] finds the servers afterwards.
 //! * [`recovery`]: recovers the cluster after too many nodes have lost their data.
 //! * [`adoption`]: makes restored or moved servers a cluster of their own.
-//! * [`reports`]: brings to nodes the changes that they have missed, and puts out nodes that are
-//!   gone. With `standby`, which lets an unused daemon pause.
+//! * [`reports`]: notes the changes that nodes have missed, and puts out nodes that are gone. With
+//!   `catch_up`, which brings them these changes, and `standby`, which lets an unused daemon pause.
 //! * [`anti_entropy`]: finds differences that no daemon has noted.
 //! * [`garbage_collection`]: removes expired data, and registers that say nothing.
 //! * [`linger()`]: keeps a daemon that stops until it has measured overdue leases.
 //!
-//! [`copy`], [`repair`], `damage`, `backdating`, [`rounds`] and [`persistence`] are shared. [`start`] starts all
-//! tasks.
+//! `walk` reads all data, `row` compares it, and `copy` stores the result. [`repair`], `damage`, `backdating`,
+//! [`rounds`] and [`persistence`] are shared, too. [`start`] starts all tasks.
 
 pub mod adoption;
 pub mod anti_entropy;
 mod backdating;
 pub mod bootstrap;
-pub mod copy;
+mod catch_up;
+mod copy;
 mod damage;
 pub mod discovery;
 mod drain;
@@ -30,16 +31,17 @@ mod linger;
 pub mod membership;
 mod noted_cluster;
 pub mod persistence;
-mod quorum_copy;
 pub mod recovery;
 pub mod repair;
 pub mod reports;
 pub mod resize;
 pub mod rounds;
+mod row;
 mod settings;
 mod standby;
 pub mod ttl_max;
 pub mod upgrade;
+mod walk;
 
 use std::sync::Arc;
 

@@ -1,24 +1,24 @@
-//! [`repair`]: brings the agreed value of one register to the members that lack it, or whose record is damaged.
+//! [`repair_all`]: brings the agreed value of a register to the members that lack it, or whose record is damaged.
 
 use std::sync::Arc;
 
 use futures::{StreamExt, future, stream};
 
 use super::backdating::backdate;
+use super::row::{RegisterRow, contradict};
 use super::{damage, rounds};
 use crate::consensus::cluster::{Cluster, ROUND_TIMEOUT};
-use crate::consensus::comparison::have_same_content;
 use crate::consensus::members::change::MemberChange;
 use crate::consensus::members::{MemberState, View};
 use crate::consensus::register::agreement::agree;
-use crate::node::operation::{Accept, Answer, Operation, Record, RecordDigest, RegisterKey, ReportAnswer};
+use crate::node::operation::{Accept, Answer, Operation, PageRequest, Record, RegisterKey, ReportAnswer};
 use crate::node::storage::Storage;
 use crate::runtime::mutant;
 use crate::types::ids::NodeIndex;
 use crate::types::token::{Ballot, Token};
 
-/// How many registers are repaired at a time. Their values are in memory together.
-pub(super) const REPAIRS_AT_ONCE: usize = 8;
+/// How many damaged registers are repaired at a time.
+const REPAIRS_AT_ONCE: usize = 8;
 
 /// The result of a repair.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -51,33 +51,84 @@ impl Copies {
                 _ => None,
             })
             .collect();
-        let all = || records.iter().filter_map(|(_, record)| record.as_ref());
-        let differ =
-            |one: &Record, other: &Record| one.ballot == other.ballot && !have_same_content(one, other);
-        let has_damage = is_unreadable || all().any(|one| all().any(|other| differ(one, other)));
+        let has_damage =
+            is_unreadable || contradict(records.iter().filter_map(|(_, record)| record.as_ref()));
         Self { records, has_damage }
     }
 }
 
-/// Reads a register on all members and repairs differences.
-pub async fn repair(cluster: &Cluster, key: &RegisterKey) -> RepairResult {
-    let Some(view) = cluster.views.current() else { return RepairResult::NotNow };
-    let Copies { records, has_damage } = Copies::read(cluster, &view, key).await;
-    let has_quorum = records.len() >= view.list.size().quorum();
-    if has_damage {
-        if has_quorum && Box::pin(replace_damaged(cluster, &view, key)).await != RepairResult::NotNow {
+/// Reads registers on all members and repairs differences. Those of a page are repaired together, so that they share
+/// batches. Leaves out the last ones if too few members answer, or the one that is known to be `behind` does not.
+pub async fn repair_all(
+    cluster: &Cluster,
+    mut keys: Vec<RegisterKey>,
+    behind: Option<NodeIndex>,
+) -> Vec<(RegisterKey, RepairResult)> {
+    let mut results = Vec::with_capacity(keys.len());
+    while !keys.is_empty()
+        && let Some(view) = cluster.views.current()
+    {
+        let answers =
+            cluster.ask_members(&view, &Operation::Page(PageRequest::of_records(keys.clone()))).await;
+        let pick = |(node, answer)| if let Answer::Page(page) = answer { Some((node, page)) } else { None };
+        let (nodes, pages): (Vec<_>, Vec<_>) = answers.into_iter().filter_map(pick).unzip();
+        if nodes.len() < view.list.size().quorum() || behind.is_some_and(|node| !nodes.contains(&node)) {
+            break;
+        }
+        let (damaged, intact): (Vec<_>, Vec<_>) =
+            RegisterRow::take(&mut keys, &pages).into_iter().partition(RegisterRow::has_damage);
+        drop(pages);
+        let repairs = intact.into_iter().map(|row| {
+            row.records().flatten().for_each(|record| cluster.observe_token(record.promise.token));
+            let records: Vec<_> = nodes.iter().copied().zip(row.records().map(|it| it.cloned())).collect();
+            let (key, view) = (row.key, &view);
+            async move { (key.clone(), repair_intact(cluster, view, &key, &records).await) }
+        });
+        results.extend(future::join_all(repairs).await);
+        results
+            .extend(repair_damaged(cluster, &view, damaged.into_iter().map(|row| row.key).collect()).await);
+    }
+    results
+}
+
+/// The same for registers that may be damaged. They share one new member list, because each would stop the rounds of
+/// the others.
+async fn repair_damaged(
+    cluster: &Cluster,
+    view: &View,
+    keys: Vec<RegisterKey>,
+) -> Vec<(RegisterKey, RepairResult)> {
+    let tries =
+        stream::iter(keys).map(|key| async move { (Box::pin(overwrite(cluster, view, &key)).await, key) });
+    let tries: Vec<_> = tries.buffered(REPAIRS_AT_ONCE).collect().await;
+    let needs_list = tries.iter().any(|(tried, _)| matches!(tried, Overwrite::RefusedBy(_)));
+    let renewed = &if needs_list { Box::pin(renew_list(cluster, view)).await } else { None };
+    let ends = stream::iter(tries).map(|(tried, key)| async move {
+        let is_replaced = match (tried, renewed) {
+            (Overwrite::NoDamage(result), _) => return (key, result),
+            (Overwrite::Done, _) => true,
+            (Overwrite::RefusedBy(nodes), Some(renewed)) => Box::pin(discard(cluster, renewed, &key, nodes)).await,
+            (Overwrite::RefusedBy(_), None) | (Overwrite::Failed, _) => false,
+        };
+        if is_replaced {
             tracing::warn!(record = ?key, "a damaged record was replaced: check the servers' disks and memory");
-            return RepairResult::Repaired;
+            return (key, RepairResult::Repaired);
         }
         let is_noted = Box::pin(damage::note(cluster, view.members().collect(), vec![key.clone()])).await;
-        return if is_noted { RepairResult::Damaged } else { RepairResult::NotNow };
-    }
-    if !has_quorum {
-        return RepairResult::NotNow;
-    }
-    let result = repair_value(cluster, &view, key, &records).await;
+        (key, if is_noted { RepairResult::Damaged } else { RepairResult::NotNow })
+    });
+    ends.buffered(REPAIRS_AT_ONCE).collect().await
+}
+
+async fn repair_intact(
+    cluster: &Cluster,
+    view: &View,
+    key: &RegisterKey,
+    records: &[(NodeIndex, Option<Record>)],
+) -> RepairResult {
+    let result = repair_value(cluster, view, key, records).await;
     // Also if the values were equal: a later change may have brought an old stamp to a node.
-    let is_done = result != RepairResult::NotNow && backdate(cluster, view.list.size(), key, &records).await;
+    let is_done = result != RepairResult::NotNow && backdate(cluster, view.list.size(), key, records).await;
     if is_done { result } else { RepairResult::NotNow }
 }
 
@@ -94,8 +145,14 @@ pub(super) async fn repair_noted_damage(
     if keepers.is_empty() || is_joining || reports.len() < members {
         return;
     }
-    let repairs = stream::iter(damage::noted(cluster, keepers.clone()).await).map(|key| async move {
-        if repair(cluster, &key).await == RepairResult::Damaged {
+    // Repairs may renew the list.
+    let same_members = || cluster.views.current().filter(|current| current.list == view.list);
+    let Some(view) = &same_members() else { return };
+    let noted = damage::noted(cluster, keepers.clone()).await.into_iter().collect();
+    let results = repair_damaged(cluster, view, noted).await;
+    let Some(view) = &same_members() else { return };
+    let repairs = stream::iter(results).map(|(key, result)| async move {
+        if result == RepairResult::Damaged {
             return None;
         }
         let copies = Copies::read(cluster, view, &key).await;
@@ -113,36 +170,50 @@ fn damaged_in(answers: &[(NodeIndex, Answer)]) -> Vec<NodeIndex> {
         .collect()
 }
 
+enum Overwrite {
+    NoDamage(RepairResult),
+    Done,
+    /// These nodes can't read their promises.
+    RefusedBy(Vec<NodeIndex>),
+    Failed,
+}
+
 /// Replaces the damaged records of a register with the value that a quorum of the other members has.
-async fn replace_damaged(cluster: &Cluster, view: &View, key: &RegisterKey) -> RepairResult {
-    // That is enough for a node that can still read its promise.
-    if write_again(cluster, view, key).await == RepairResult::NotNow {
-        return RepairResult::NotNow;
+async fn overwrite(cluster: &Cluster, view: &View, key: &RegisterKey) -> Overwrite {
+    let Copies { records, has_damage } = Copies::read(cluster, view, key).await;
+    match (has_damage, records.len() >= view.list.size().quorum()) {
+        (false, true) => Overwrite::NoDamage(repair_intact(cluster, view, key, &records).await),
+        (false, false) => Overwrite::NoDamage(RepairResult::NotNow),
+        (true, true) if write_again(cluster, view, key).await != RepairResult::NotNow => {
+            let damaged = damaged_in(&cluster.ask_members(view, &Operation::Read { key: key.clone() }).await);
+            if damaged.is_empty() { Overwrite::Done } else { Overwrite::RefusedBy(damaged) }
+        }
+        (true, _) => Overwrite::Failed,
     }
-    let damaged = damaged_in(&cluster.ask_members(view, &Operation::Read { key: key.clone() }).await);
-    if damaged.is_empty() {
-        return RepairResult::Repaired;
-    }
-    // Under a new list, no round counts the promise that such a node has forgotten.
+}
+
+/// Under a new list, no round counts a promise that a node has forgotten.
+async fn renew_list(cluster: &Cluster, view: &View) -> Option<Arc<View>> {
     let refreshed = cluster.views.refreshed();
     if !rounds::change(cluster, Some(MemberChange::Renew)).await {
-        return RepairResult::NotNow;
+        return None;
     }
     cluster.views.request_refresh();
     future::select(refreshed, cluster.runtime.sleep(ROUND_TIMEOUT)).await;
-    let Some(renewed) = cluster.views.current().filter(|new| new.vid > view.vid && new.list == view.list)
-    else {
-        return RepairResult::NotNow;
-    };
-    if write_again(cluster, &renewed, key).await == RepairResult::NotNow {
-        return RepairResult::NotNow;
+    cluster.views.current().filter(|new| new.vid > view.vid && new.list == view.list)
+}
+
+/// Removes the records that were `damaged` before the list was renewed. Returns whether they are replaced.
+async fn discard(cluster: &Cluster, renewed: &View, key: &RegisterKey, damaged: Vec<NodeIndex>) -> bool {
+    if write_again(cluster, renewed, key).await == RepairResult::NotNow {
+        return false;
     }
     let discards = damaged.into_iter().map(|node| {
         let incarnation = renewed.list.entry(node).map(|entry| entry.incarnation);
         (node, Operation::Discard { key: key.clone(), incarnation }.encode())
     });
     cluster.ask_under(renewed.vid, discards).await;
-    write_again(cluster, &renewed, key).await
+    write_again(cluster, renewed, key).await != RepairResult::NotNow
 }
 
 async fn repair_value(
@@ -236,10 +307,7 @@ async fn intact(
     }
     mutant!(IndexUnasked, return None);
     // The index of each node has a second copy of an item's order.
-    let answers = cluster.ask_members(view, &Operation::Digests { keys: vec![key.clone()] }).await;
-    let suspects =
-        answers.iter().filter(|(_, answer)| *answer == Answer::Digests(vec![RecordDigest::Damaged]));
-    without(&suspects.map(|(node, _)| *node).collect::<Vec<_>>())
+    without(&damaged_in(&cluster.ask_members(view, &Operation::CheckIndex { key: key.clone() }).await))
 }
 
 fn accept_of(key: &RegisterKey, ballot: Ballot, record: &Record) -> Accept {

@@ -9,9 +9,12 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures::{StreamExt, future, stream};
+use futures::channel::mpsc;
+use futures::{StreamExt, future};
+use parking_lot::Mutex;
 
-use super::repair::{REPAIRS_AT_ONCE, RepairResult, repair, repair_noted_damage};
+use super::catch_up::{missed_by, needs_notes, repair_missed};
+use super::repair::repair_noted_damage;
 use super::standby::{Reports, Standby, read_reports};
 use super::{damage, rounds, upgrade};
 use crate::consensus::cluster::Cluster;
@@ -20,7 +23,7 @@ use crate::consensus::members::change::MemberChange;
 use crate::consensus::members::list_state::ListAnswer;
 use crate::consensus::members::{DrainOrder, EventKind, Member, MemberList, MemberState, View};
 use crate::node::NodeState;
-use crate::node::operation::{Answer, DaemonReport, NodeReport, Operation, RegisterKey, ReportAnswer};
+use crate::node::operation::{DaemonReport, NodeReport, ReportAnswer};
 use crate::runtime::mutant;
 use crate::types::duration::duration_as_text;
 use crate::types::ids::NodeIndex;
@@ -29,10 +32,6 @@ use crate::types::ids::NodeIndex;
 const INTERVAL: Duration = Duration::from_secs(1);
 /// A node that is unreachable for less than this is never put out because of garbage.
 const CROWDED_OUT_AFTER: Duration = Duration::from_secs(10);
-/// How many notes about missed registers are read at a time.
-const MISSED_BATCH: usize = 100;
-/// For how long after a report the notes of one node are repaired. The next report has to wait.
-const REPAIR_FOR: Duration = Duration::from_millis(100);
 
 /// Asks the members that have answered for the counts of writes that other daemons have seen. Returns
 /// whether a quorum has told them.
@@ -68,16 +67,6 @@ fn learn_counts(cluster: &Cluster, list: &MemberList, reported: &ReportAnswer) {
     }
 }
 
-/// The number of registers that a node has missed, by the notes of a member.
-fn missed_by(node: NodeIndex, reported: &ReportAnswer) -> u64 {
-    reported.nodes.get(usize::from(node.0)).map_or(0, |peer| peer.notes)
-}
-
-/// A node that is out will get a copy of everything, unless it is back before its drain has ended.
-fn needs_notes(list: &MemberList, node: NodeIndex, entry: &Member) -> bool {
-    entry.state != MemberState::Out || list.drain_of(node).is_some()
-}
-
 /// The task that reports and repairs.
 pub struct Reporter {
     /// The cluster.
@@ -91,6 +80,23 @@ pub struct Reporter {
 impl Reporter {
     /// Runs until the daemon stops.
     pub async fn run(self) {
+        // Repairs use the latest answers, and run concurrently so that they don't delay reports.
+        let (latest, (mut news, mut has_news)) = (Mutex::new(None), mpsc::channel(0));
+        let reporting = self.keep_reporting(|view, reports| {
+            *latest.lock() = Some((view, reports));
+            let _ = news.try_send(());
+        });
+        let repairing = async {
+            while has_news.next().await.is_some() {
+                let Some((view, reports)) = latest.lock().take() else { continue };
+                repair_missed(&self.cluster, &view, &reports).await;
+                repair_noted_damage(&self.cluster, &view, &reports).await;
+            }
+        };
+        future::join(reporting, repairing).await;
+    }
+
+    async fn keep_reporting(&self, mut repair: impl FnMut(Arc<View>, Reports)) {
         let runtime = self.cluster.runtime.clone();
         let (mut standby, mut whole_at) = (Standby::new(self.roster_size), runtime.clock.now());
         self.cluster.duty.set(Role::Undecided, runtime.clock.now());
@@ -131,8 +137,7 @@ impl Reporter {
             }
             // All daemons read the same notes. If hundreds repaired one register, no ballot would get through.
             if !self.cluster.duty.gives_way() {
-                self.repair_missed(&view, &reports).await;
-                repair_noted_damage(&self.cluster, &view, &reports).await;
+                repair(view, reports);
             }
         }
     }
@@ -231,40 +236,5 @@ impl Reporter {
                 cluster.views.request_refresh();
             }
         }
-    }
-
-    /// Repairs some of the registers that each reachable member has missed a change of.
-    async fn repair_missed(&self, view: &View, reports: &Reports) {
-        for (node, entry) in (0..).map(NodeIndex).zip(&view.list.entries) {
-            let is_reachable = reports.iter().any(|(reporter, _)| *reporter == node);
-            for (keeper, _) in reports.iter().filter(|(_, reported)| missed_by(node, reported) > 0) {
-                // The others have the same notes as the node itself. A join uses those about its node.
-                let drop_all = *keeper == node || !needs_notes(&view.list, node, entry);
-                if drop_all || is_reachable && entry.state == MemberState::Member {
-                    let until = self.cluster.runtime.clock.now() + REPAIR_FOR;
-                    while self.repair_notes_of(*keeper, node, drop_all).await == MISSED_BATCH
-                        && self.cluster.runtime.clock.now() < until
-                    {}
-                }
-            }
-        }
-    }
-
-    /// Repairs registers by the notes that `keeper` has about `node`, and removes these notes. With
-    /// `drop_all` it only removes them. Returns how many were removed.
-    async fn repair_notes_of(&self, keeper: NodeIndex, node: NodeIndex, drop_all: bool) -> usize {
-        let missed = |done| Operation::Missed { node, done, limit: MISSED_BATCH };
-        let notes = rounds::ask_one(&self.cluster, keeper, &missed(Vec::new())).await;
-        let Some((_, Answer::Names(names))) = notes else { return 0 };
-        let repairs = stream::iter(names).map(|name| async move {
-            let key = RegisterKey::from_bytes(name.as_bytes());
-            let result = if drop_all { RepairResult::Unneeded } else { repair(&self.cluster, &key).await };
-            self.cluster.meter.maintenance.repaired.add(u64::from(result == RepairResult::Repaired));
-            (result != RepairResult::NotNow).then_some(key)
-        });
-        let done: Vec<_> = repairs.buffered(REPAIRS_AT_ONCE).filter_map(future::ready).collect().await;
-        let count = done.len();
-        let is_removed = count > 0 && rounds::ask_one(&self.cluster, keeper, &missed(done)).await.is_some();
-        if is_removed { count } else { 0 }
     }
 }

@@ -225,9 +225,10 @@ fn apply_checked(cluster: &Cluster, change: &MemberChange, old: &MemberList) -> 
 pub fn accept_of(ballot: Ballot, vid: Ballot, base: Option<&Record>, list: &MemberList) -> Accept {
     let recent = match base {
         Some(base) if base.vid == vid => base.recent.clone(),
-        Some(base) => {
-            std::iter::once(base.vid).chain(base.recent.iter().copied()).take(limits::RECENT_MAX).collect()
-        }
+        Some(base) => std::iter::once(base.vid)
+            .chain(base.recent.iter().copied())
+            .take(limits::RECENT_SHORT_MAX)
+            .collect(),
         None => vec![Ballot::ZERO],
     };
     Accept {

@@ -76,6 +76,11 @@ impl Views {
         self.current.load_full()
     }
 
+    /// The level in the current view; the lowest if there is none.
+    pub fn level(&self) -> Level {
+        self.current.load().as_ref().map_or(Level::FIRST, |view| view.list.level.number)
+    }
+
     /// Replaces the current view. Rounds that a node refused because of its list are sent again.
     pub fn install(&self, view: View) {
         if view.list.leases.allow(self.lease_refused()) {

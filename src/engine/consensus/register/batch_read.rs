@@ -7,8 +7,6 @@
 
 use std::sync::Arc;
 
-use bytes::Bytes;
-
 use super::Ages;
 use super::agreement::{agree, read_status, wait_for_all};
 use super::kind::{Attempt, Kind, Verdict};
@@ -138,14 +136,7 @@ impl Machine for BatchRead {
 
 /// The records before the first one that did not fit on the page.
 fn first_records(page: RecordPage) -> RecordBatch {
-    let (mut bytes, mut rows) = (0, Vec::with_capacity(page.rows.len()));
-    for (_, raw) in page.rows {
-        if !rows.is_empty() && bytes >= limits::BATCH_READ_BYTES_MAX {
-            break;
-        }
-        bytes += raw.as_ref().map_or(0, Bytes::len);
-        rows.push(raw.as_ref().map(show));
-    }
+    let rows = page.rows[..page.examined].iter().map(|(_, raw)| raw.as_ref().map(show)).collect();
     RecordBatch { now_us: page.now_us, measure: page.measure, rows }
 }
 

@@ -2,6 +2,7 @@
 
 use std::collections::VecDeque;
 use std::sync::Arc;
+use std::time::Duration;
 
 use futures::channel::oneshot;
 
@@ -13,8 +14,12 @@ use super::queue_claim::Promises;
 use super::write_budget::BudgetGuard;
 use crate::consensus::members::View;
 use crate::runtime::{Moment, mutant};
+use crate::types::level::Level;
 use crate::types::limits;
 use crate::types::token::Ballot;
+
+/// Other daemons need 500 writes a second to overflow a key's request ids in this time.
+const WARM_FOR_REPEATABLE: Duration = Duration::from_millis(250);
 
 /// A change that was agreed on.
 #[derive(Clone, Debug, PartialEq)]
@@ -54,11 +59,15 @@ impl<A> PendingChange<A> {
 #[derive(Default)]
 pub struct ChangeOptions {
     start: Option<Start>,
-    unknown_since: Option<Ballot>,
+    pub(super) unknown_since: Option<Ballot>,
     /// Memory that the change uses while it waits and is written.
     budget: Option<BudgetGuard>,
+    /// See [`ChangeOptions::repeatable`].
+    is_repeatable: bool,
     /// See [`ChangeOptions::cold`].
     pub(super) is_cold: bool,
+    /// See [`ChangeOptions::poll`].
+    pub(super) is_poll: bool,
 }
 
 /// A reason why a round needs no prepare.
@@ -82,16 +91,27 @@ impl ChangeOptions {
     }
 
     /// For a change that was tried before with an unknown outcome, under this ballot or a later
-    /// one, while the register was absent as far as the caller knows. The change must recognize its
-    /// own effect in the value. If the register is absent again, it may have been forgotten since,
+    /// one. The change must recognize its own effect in the value, and is answered only after an accept.
+    /// If the register is absent, it may have been forgotten since,
     /// and unless the nodes can rule that out, the outcome stays unknown.
     pub fn after_unknown(first: Ballot) -> Self {
         Self { unknown_since: Some(first), ..Self::default() }
     }
 
+    /// For a change that the daemon repeats if the value shows what has happened since its first ballot. An old warm
+    /// ballot would ask for too much, so it is used only where the history is likely to give the answer.
+    pub fn repeatable() -> Self {
+        Self { is_repeatable: true, ..Self::default() }
+    }
+
     /// For a change that no other is likely to follow. The daemon keeps no warm promise, which saves memory.
     pub fn cold() -> Self {
         Self { is_cold: true, ..Self::default() }
+    }
+
+    /// For a change that probably changes nothing. Its round begins with a read.
+    pub fn poll() -> Self {
+        Self { is_poll: true, ..Self::default() }
     }
 
     /// The bytes that the change holds on to.
@@ -163,6 +183,11 @@ impl<K: Kind> ChangeQueue<K> {
         let views = self.began_under.as_deref().zip(view.as_deref());
         let is_valid = views.is_some_and(|(then, now)| !now.has_recovered_since(then));
         mutant!(WarmOutlivesRecovery, let is_valid = true);
+        let is_old = now.since(self.ended) > WARM_FOR_REPEATABLE
+            && self.waiting.iter().take(count).any(|change| change.options.is_repeatable);
+        mutant!(RepeatableWriteStartsOld, let is_old = false);
+        let has_short_history = view.as_ref().is_none_or(|view| view.list.level.number < Level::AT_MOST_ONCE);
+        self.warm.take_if(|warm| is_old && (has_short_history || warm.has_full_history()));
         self.began_under = view;
         let warm = self.warm.take().filter(|_| is_valid).filter(|warm| {
             // Garbage collection may have removed an unlisted value, and the warm promise with it.

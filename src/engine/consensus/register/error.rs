@@ -4,13 +4,13 @@
 
 use std::time::Duration;
 
-use crate::consensus::cluster::Cluster;
+use crate::consensus::cluster::{Cluster, Stall};
 use crate::types::level::Level;
 
 /// Why a change or read of a register failed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum RegisterError {
-    /// Too few members answered in time. Nothing happened.
+    /// Too few members answered in time, or other daemons have won every round. Nothing happened.
     #[error("{}; nothing happened", shortage(*reachable, *nodes, *quorum, detail))]
     NoQuorum {
         /// How many members were available when the daemon last looked.
@@ -44,7 +44,7 @@ pub enum RegisterError {
     },
     /// The change needs memory, and too few nodes have any left. Nothing happened.
     #[error(
-        "out of memory: {nodes} use more than their maxmemory, so nothing new can be stored: delete keys, purge queues or raise maxmemory; nothing happened"
+        "out of memory: {nodes} use more than their maxmemory, so this can't be stored: raise maxmemory, delete keys, or drain or purge the largest queues (--forget-ids frees their memory within a minute, but a repeated put then runs again); nothing happened"
     )]
     OutOfMemory {
         /// The full nodes, with their addresses.
@@ -78,12 +78,17 @@ pub enum RegisterError {
 impl RegisterError {
     /// A [`RegisterError::NoQuorum`] that describes the current problems of the nodes.
     pub fn no_quorum(cluster: &Cluster) -> Self {
+        Self::stalled(cluster, Stall::SlowNodes)
+    }
+
+    /// The same. If a quorum is available, it names this cause.
+    pub(super) fn stalled(cluster: &Cluster, stall: Stall) -> Self {
         let size = cluster.size();
         Self::NoQuorum {
             reachable: cluster.reachable(),
             nodes: size.nodes(),
             quorum: size.quorum(),
-            detail: cluster.describe_problems(),
+            detail: cluster.describe_stall(stall),
         }
     }
 }

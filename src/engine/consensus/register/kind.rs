@@ -10,6 +10,7 @@ use bytes::Bytes;
 
 use super::Ages;
 use crate::consensus::comparison::Header;
+use crate::node::admission::MemoryNeed;
 use crate::node::operation::{QueuePosition, Record, Stamp};
 use crate::types::ids::{Owner, ProposerId};
 use crate::types::level::Level;
@@ -19,6 +20,8 @@ use crate::types::token::{Ballot, Token};
 pub trait Kind: Send + Sync + 'static {
     /// The letter that begins the keys of this kind ([`crate::types::kind`]).
     const LETTER: char;
+    /// Whether daemons that keep colliding at such a register take turns.
+    const TAKES_TURNS: bool = true;
     /// The value of a register. The default stands for "absent".
     type Value: Clone + Default + Debug + PartialEq + Send + Sync;
     /// A change of the value, as data.
@@ -70,6 +73,11 @@ pub trait Kind: Send + Sync + 'static {
         false
     }
 
+    /// Whether the change goes first when daemons take turns, because a delay would cost a lease or idle a permit.
+    fn is_urgent(_: &Self::Change) -> bool {
+        false
+    }
+
     /// The stamps in the value, each with the age at which it ends what it stands for. If the value
     /// has a guard, that is the first.
     fn stamps(value: &Self::Value) -> Vec<(Stamp, Duration)>;
@@ -94,17 +102,10 @@ pub trait Kind: Send + Sync + 'static {
         false
     }
 
-    /// Whether `new` needs memory that `old` did not. Full nodes take no such change. Changes that
-    /// only keep a record in order (a lease, a waiter, the reason of a nack) must not count, or
-    /// nothing could ever be removed from a full node.
-    fn adds(old: &Self::Value, new: &Self::Value) -> bool {
-        Self::is_listed(new) && !Self::is_listed(old)
-    }
-
-    /// Whether full nodes take the change even if it [adds](Kind::adds): the caller has made sure that it frees
-    /// as much elsewhere.
-    fn is_granted(_: &Self::Change) -> bool {
-        false
+    /// The memory that a change of the register with this name needs. It is asked only while a node is full.
+    /// Changes that keep a record in order, such as a lease, must need nothing, or a full node could never be emptied.
+    fn need(_name: &str, _: &Self::Change, old: &Self::Value, new: &Self::Value) -> MemoryNeed {
+        MemoryNeed::Space.only_if(Self::is_listed(new) && !Self::is_listed(old))
     }
 
     /// The position of the register among the items of its queue, if it is an item.
@@ -168,12 +169,14 @@ pub struct Attempt<'a> {
     pub ages: &'a Ages,
     /// The position of the change in its changeset, from 0.
     pub place: u32,
+    /// The level of the cluster. It is at least that under which the old value was stored.
+    pub level: Level,
 }
 
 impl<'a> Attempt<'a> {
-    /// An attempt for the first change of a changeset.
+    /// An attempt for the first change of a changeset. The proposer sets the level for values that it stores.
     pub fn new(ballot: Ballot, ages: &'a Ages) -> Self {
-        Self { ballot, ages, place: 0 }
+        Self { ballot, ages, place: 0, level: Level::LATEST }
     }
 
     /// A stamp for this change alone.

@@ -11,7 +11,8 @@
 //! * [`leases`]: until when leases are valid, and whether any may be granted.
 //! * [`registers`]: the facade. `change_queue`, `shards` and `warm_cache` hold the waiting changes
 //!   and the warm promises, `round_runner` applies them, `accept_batcher` sends the accepts of many
-//!   registers together, and `read_batcher` collects reads.
+//!   registers together, and `read_batcher` collects reads. `in_turns` runs rounds that other daemons
+//!   compete with.
 
 mod accept_batcher;
 pub mod agreement;
@@ -21,6 +22,7 @@ pub mod cancellation;
 mod change_queue;
 pub mod error;
 pub mod hint_count;
+mod in_turns;
 mod kind;
 pub mod leases;
 mod listing;
@@ -42,6 +44,8 @@ mod batch_read_tests;
 pub(crate) mod kind_tests;
 
 pub use super::ages::Ages;
+pub use super::turn::Turn;
+pub use crate::node::admission::{MemoryNeed, RECORD_BYTES, SMALL_RECORD_BYTES};
 pub use crate::types::kind::StampKind;
 pub use cancellation::Cancellation;
 pub use error::RegisterError;

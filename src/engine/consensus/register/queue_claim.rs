@@ -212,6 +212,7 @@ mod tests {
     use crate::consensus::members::{MemberList, RecoveryLoss};
     use crate::runtime::Moment;
     use crate::types::ids::ProposerId;
+    use crate::types::level::Level;
 
     fn ballot(token: u64) -> Ballot {
         Ballot { token: Token::new(token).unwrap(), proposer: ProposerId(7) }
@@ -287,7 +288,13 @@ mod tests {
     fn run(replies: &[(u8, NodeReply)]) -> (String, Option<ClaimAnswers>) {
         let (tokens, jitter) = (|_| Token::new(5).unwrap(), |most| most);
         let (now, free_memory) = (Moment::ZERO, || FreeMemory::Everywhere);
-        let context = Context { now, tokens: &tokens, jitter: &jitter, free_memory: &free_memory };
+        let context = Context {
+            now,
+            tokens: &tokens,
+            jitter: &jitter,
+            free_memory: &free_memory,
+            level: &|| Level::LATEST,
+        };
         let mut claimer = claimer();
         let mut steps = String::new();
         let mut last = None;

@@ -14,14 +14,18 @@ use super::Ages;
 use super::cancellation::Cancellation;
 use super::change_queue::QueuedChange;
 use super::error::RegisterError;
+use super::in_turns::{InTurns, RoundTime};
 use super::kind::Kind;
 use super::proposer::{Proposer, RoundChange};
 use super::queue_claim::{ClaimAnswers, ClaimResult, Claimer};
 use super::read_batcher::{self, PendingRead, ReadBatcher};
 use super::round_runner::RoundRunner;
 use super::shards::Shards;
-use crate::consensus::cluster::Cluster;
-use crate::consensus::driver::{drive, drive_from};
+use crate::consensus::cluster::{Cluster, Stall};
+use crate::consensus::driver::{Resume, drive_from};
+use crate::consensus::machine::Machine as _;
+use crate::consensus::turn::Turn;
+use crate::node::admission::MemoryNeed;
 use crate::node::operation::{Answer, ClaimRequest, Operation, RegisterKey};
 use crate::runtime::{Moment, mutant};
 use crate::types::ids::NodeIndex;
@@ -95,6 +99,11 @@ impl<K: Kind> Registers<K> {
     /// A [`RegisterError::NoQuorum`] that describes the current problems of the nodes.
     pub fn no_quorum(&self) -> RegisterError {
         self.runner.no_quorum()
+    }
+
+    /// The same for a step that has not finished, if the caller does not know why.
+    pub fn unfinished(&self) -> RegisterError {
+        RegisterError::stalled(self.cluster(), Stall::Unexplained)
     }
 }
 
@@ -206,6 +215,7 @@ impl<K: Kind> Registers<K> {
             return Err(RegisterError::Overloaded { waiting, max });
         }
         let is_next = !queue.is_running;
+        let must_hurry = !is_next && changes.iter().any(K::is_urgent);
         let pending = changes.map(|change| {
             let (sender, result) = oneshot::channel();
             let cancellation = Arc::new(Cancellation::default());
@@ -220,6 +230,9 @@ impl<K: Kind> Registers<K> {
         });
         let was_running = std::mem::replace(&mut queue.is_running, true);
         drop(shard);
+        if must_hurry {
+            self.cluster().crowding.hurry(&RegisterKey::new(K::LETTER, &name));
+        }
         Ok((pending, (!was_running).then_some(name)))
     }
 
@@ -248,6 +261,17 @@ impl<K: Kind> Registers<K> {
         self.check_known_level(needed)
     }
 
+    /// Admits a call of several changes before its first one.
+    ///
+    /// # Errors
+    /// [`RegisterError::OutOfMemory`].
+    pub fn admit(&self, need: MemoryNeed) -> Result<(), RegisterError> {
+        match self.cluster().free_memory().admits(need) {
+            true => Ok(()),
+            false => Err(RegisterError::OutOfMemory { nodes: self.cluster().full_nodes() }),
+        }
+    }
+
     /// Whether this daemon knows that the cluster has this level.
     pub fn has_level(&self, needed: Level) -> bool {
         self.cluster().views.current().is_some_and(|view| view.list.level.number >= needed)
@@ -268,8 +292,8 @@ impl<K: Kind> Registers<K> {
     /// A [`RegisterError`], which says whether the change may have happened.
     pub async fn wait(&self, pending: PendingChange<K::Answer>, deadline: Moment) -> ChangeResult<K::Answer> {
         let PendingChange { cancellation, mut result, enqueued, is_next } = pending;
-        // A timer for each change would be 2 % of its cost.
-        if is_next && deadline >= enqueued + self.runner.patience * 2 {
+        // A timer for each change would be 2 % of its cost. A round takes twice the patience at most, and may start late.
+        if is_next && deadline >= enqueued + self.runner.patience * 3 {
             return result.await.unwrap_or(Err(RegisterError::OutcomeUnknown));
         }
         let timer = self.cluster().runtime.clock.sleep_until(deadline);
@@ -334,7 +358,10 @@ impl<K: Kind> Registers<K> {
         let key = RegisterKey::new(K::LETTER, name);
         let mut reader = Proposer::<K>::new(key, cluster.size(), cluster.proposer, Vec::new(), None);
         let started = runner.now();
-        let result = drive(cluster, &mut reader, deadline.min(started + runner.patience)).await;
+        let time =
+            RoundTime { started, patience: runner.patience, latest: deadline.min(started + runner.patience) };
+        let first = Resume::Action(cluster.with_context(|context| reader.start(context)));
+        let result = InTurns::new(self.cluster(), &mut reader).run(time, None, first, ()).await;
         match result.agreed {
             Some(agreed) => {
                 runner.meter().reads.observe_duration(runner.now().since(started));
@@ -344,7 +371,7 @@ impl<K: Kind> Registers<K> {
             }
             None => Err(match result.unreadable {
                 Some(detail) => RegisterError::Unreadable { detail },
-                None => runner.no_quorum(),
+                None => runner.given_up(reader.is_contended()),
             }),
         }
     }
@@ -381,6 +408,13 @@ impl<K: Kind> Registers<K> {
         let (answers, view) = drive_from(cluster, &mut claimer, deadline, None).await;
         let result = answers.zip(view).map(|(answers, view)| answers.under(view));
         result.ok_or_else(|| runner.no_quorum())
+    }
+
+    /// Tells one node that this daemon begins work of some `rounds` under this name, until the [`Turn`] is dropped. Also
+    /// returns how many daemons are at that work already, as a hint. If they are `limit`, this one does not count.
+    /// `None` if no node answers.
+    pub async fn announce_work(&self, name: &str, rounds: u32, limit: u64) -> Option<(Turn, u64)> {
+        Turn::enter(self.cluster(), &RegisterKey::new(K::LETTER, name), rounds, limit).await
     }
 
     /// Claims items on the first reachable node only. If all daemons do so, that node decides which

@@ -14,17 +14,19 @@ use tracing::Instrument;
 
 use super::change_queue::{ChangeOptions, ChangeResult, Changeset, Committed};
 use super::error::RegisterError;
+use super::in_turns::{Followers, InTurns, RoundTime, is_crowded};
 use super::kind::{Kind, LeaseEvent};
 use super::proposer::{ChangeOutcome, Proposer, RoundResult};
 use super::shards::Shards;
 use super::spans::round_span;
-use crate::consensus::cluster::Cluster;
-use crate::consensus::driver::{Resume, drive_on};
+use crate::consensus::cluster::{Cluster, Stall};
+use crate::consensus::driver::Resume;
 use crate::consensus::machine::{Action, Machine};
 use crate::consensus::members::View;
 use crate::counters::KindMeter;
 use crate::node::operation::RegisterKey;
 use crate::runtime::{AUDIT, Moment};
+use crate::types::limits;
 use crate::types::token::Ballot;
 
 /// Runs the rounds of all registers of one kind.
@@ -48,15 +50,43 @@ pub(super) struct RoundStarts {
 pub(super) struct Round<K: Kind> {
     pub(super) name: Arc<str>,
     pub(super) proposer: Proposer<K>,
-    /// Where the results go. The options hold on to the memory of a change until it has ended.
-    callers: Vec<(oneshot::Sender<ChangeResult<K::Answer>>, ChangeOptions)>,
-    started: Moment,
-    deadline: Moment,
+    callers: Callers<K>,
+    time: RoundTime,
     /// The member list that its promises rely on: those of a claim, or a warm one.
     pub(super) view: Option<Arc<View>>,
     pub(super) span: tracing::Span,
     /// Whether the nodes are known to have a large record, so that they may postpone an accept.
     pub(super) replaces_large: bool,
+}
+
+/// Where the results go. The options hold on to the memory of a change until it has ended.
+type Callers<K> = Vec<(oneshot::Sender<ChangeResult<<K as Kind>::Answer>>, ChangeOptions)>;
+
+/// The changes that have come while a round has waited for its turn. Without them, each turn would carry only half.
+struct Latecomers<'a, K: Kind> {
+    shards: &'a Shards<K>,
+    name: &'a str,
+    callers: &'a mut Callers<K>,
+}
+
+impl<K: Kind> Followers<K> for Latecomers<'_, K> {
+    fn are_urgent(&self) -> bool {
+        let shard = self.shards.lock(self.name);
+        shard.queues[self.name].waiting.iter().any(|change| K::is_urgent(&change.queued.change))
+    }
+
+    fn join(&mut self, proposer: &mut Proposer<K>) -> Moment {
+        let (mut shard, mut latest) = (self.shards.lock(self.name), Moment::ZERO);
+        let queue = shard.queues.get_mut(self.name).expect("its queue stays while a round runs");
+        queue.waiting.retain(|change| !change.queued.cancellation.is_withdrawn());
+        let count = queue.waiting.len().min(limits::CHANGESET_MAX - self.callers.len());
+        for change in queue.waiting.drain(..count) {
+            latest = latest.max(change.deadline);
+            proposer.add(change.queued, change.options.unknown_since);
+            self.callers.push((change.result, change.options));
+        }
+        latest
+    }
 }
 
 /// A round and its first action.
@@ -75,35 +105,40 @@ impl<K: Kind> RoundRunner<K> {
         let cluster = &*self.cluster;
         let unknown_since = changeset.unknown_since();
         let Changeset { changes, warm, promises } = changeset;
+        let (key, started) = (RegisterKey::new(K::LETTER, name), self.now());
+        let is_crowded = is_crowded::<K>(cluster, &key, started);
+        // Other daemons have outbid the warm promise, or wait for their turn.
+        let warm = warm.filter(|_| !is_crowded);
+        // A try for a lock that is held must not take a turn.
+        let reads_first = changes
+            .iter()
+            .all(|change| change.options.is_poll || (is_crowded && K::is_soft(&change.queued.change)));
         let meter = self.meter();
         meter.changes.observe(changes.len());
         if warm.is_some() || promises.is_some() {
             meter.warm.inc();
         }
         let span = round_span(changes.iter().map(|change| &change.span));
-        let started = self.now();
         let latest = changes.iter().map(|change| change.deadline).max().expect("a changeset is not empty");
         let (changes, callers): (Vec<_>, Vec<_>) =
             changes.into_iter().map(|change| (change.queued, (change.result, change.options))).unzip();
-        let key = RegisterKey::new(K::LETTER, name);
         let size = promises.as_ref().map_or_else(|| cluster.size(), |promises| promises.view.list.size());
         let view =
             promises.as_ref().map(|promises| promises.view.clone()).or(current.filter(|_| warm.is_some()));
         let replaces_large = warm.as_ref().is_some_and(|warm| warm.is_large());
-        let mut proposer = Proposer::<K>::new(key, size, cluster.proposer, changes, warm);
+        let mut proposer =
+            Proposer::<K>::new(key, size, cluster.proposer, changes, warm).reading_first(reads_first);
         if let Some(first) = unknown_since {
             proposer = proposer.after_unknown(first);
         }
         if let Some(promises) = promises {
             proposer = proposer.with_promises(promises);
         }
-        let deadline = latest.min(started + self.patience);
         let mut round = Box::new(Round {
             name: name.clone(),
             proposer,
             callers,
-            started,
-            deadline,
+            time: RoundTime { started, patience: self.patience, latest },
             view,
             span,
             replaces_large,
@@ -119,7 +154,9 @@ impl<K: Kind> RoundRunner<K> {
         resume: Resume<RoundResult<K>>,
     ) -> Option<Arc<str>> {
         let view = round.view.take();
-        let driving = drive_on(&self.cluster, &mut round.proposer, round.deadline, view, resume);
+        let latecomers = Latecomers { shards: &self.shards, name: &round.name, callers: &mut round.callers };
+        let driving =
+            InTurns::new(&self.cluster, &mut round.proposer).run(round.time, view, resume, latecomers);
         let result = driving.instrument(round.span.clone()).await;
         self.end(round, result)
     }
@@ -130,16 +167,17 @@ impl<K: Kind> RoundRunner<K> {
         if is_absent && round.proposer.has_ballot() {
             self.cluster.note_bare(RegisterKey::new(K::LETTER, &round.name));
         }
-        let Round { name, callers, started, .. } = *round;
+        let is_contended = round.proposer.is_contended();
+        let Round { name, callers, time, .. } = *round;
         let RoundResult { outcomes, warm, .. } = result;
         let now = self.now();
         let is_cold = callers.iter().all(|(_, options)| options.is_cold);
         for (outcome, (result, _options)) in outcomes.into_iter().zip(callers) {
             // If the caller has gone away, nothing waits for the result.
-            let _ = result.send(self.result_of(&name, outcome));
+            let _ = result.send(self.result_of(&name, outcome, is_contended));
         }
         let mut shard = self.shards.lock(&name);
-        self.meter().rounds.observe_duration(now.since(started));
+        self.meter().rounds.observe_duration(now.since(time.started));
         let queue = shard.queues.get_mut(&name).expect("its queue stays while a round runs");
         queue.warm = warm.filter(|warm| !is_cold && !K::is_final(warm.value()));
         queue.ended = now;
@@ -150,7 +188,12 @@ impl<K: Kind> RoundRunner<K> {
         None
     }
 
-    fn result_of(&self, name: &str, outcome: ChangeOutcome<K::Answer>) -> ChangeResult<K::Answer> {
+    fn result_of(
+        &self,
+        name: &str,
+        outcome: ChangeOutcome<K::Answer>,
+        is_contended: bool,
+    ) -> ChangeResult<K::Answer> {
         let counters = &self.meter().outcomes;
         let (counter, result) = match outcome {
             ChangeOutcome::Done { answer, ballot, first_sent, events } => {
@@ -163,7 +206,7 @@ impl<K: Kind> RoundRunner<K> {
                 (&counters.done, Ok(Committed { answer, ballot, first_sent }))
             }
             ChangeOutcome::Withdrawn | ChangeOutcome::NotApplied => {
-                (&counters.no_quorum, Err(self.no_quorum()))
+                (&counters.no_quorum, Err(self.given_up(is_contended)))
             }
             ChangeOutcome::Unknown => (&counters.unknown, Err(RegisterError::OutcomeUnknown)),
             ChangeOutcome::Unreadable(detail) => {
@@ -198,6 +241,11 @@ impl<K: Kind> RoundRunner<K> {
             return self.no_quorum();
         }
         RegisterError::DeadlineExceeded { waited: self.now().since(began) }
+    }
+
+    /// The error of a round whose time is over, and that has changed nothing.
+    pub(super) fn given_up(&self, is_contended: bool) -> RegisterError {
+        RegisterError::stalled(&self.cluster, if is_contended { Stall::Contention } else { Stall::SlowNodes })
     }
 
     pub(super) fn no_quorum(&self) -> RegisterError {

@@ -90,7 +90,7 @@ pub fn damaged(what: &str) -> String {
 }
 
 /// The record of a value, with stamps that the node has just got.
-#[cfg(any(test, feature = "sim"))]
+#[cfg(any(test, debug_assertions))]
 pub fn record_of<K: super::Kind>(vid: Ballot, value: &K::Value) -> Record {
     let ages = K::stamps(value).into_iter().map(|(stamp, _)| (stamp, Default::default()));
     Record {

@@ -1,9 +1,9 @@
 -- The environment of scripts on an embedded server, as in Redis 7. Arguments, from the Rust side:
 -- `run` executes a command and returns its reply, or {err = …}; `skip_disk`; `pack`; `unpack_all` and
--- `unpack_some` return an error message, or false and the results; `sha1hex`. Returns the environment, to
+-- `unpack_some` return an error message, or false and the results. Returns the environment, to
 -- which Rust adds KEYS and ARGV, and `invoke`. The wrappers are written in Lua so that errors are tables or
 -- strings, not userdata of the binding.
-local run, skip_disk, pack, unpack_all, unpack_some, sha1hex = ...
+local run, skip_disk, pack, unpack_all, unpack_some = ...
 
 local function call(...)
   local reply = run(...)
@@ -35,7 +35,7 @@ local function set_repl(targets)
 end
 
 local environment = {
-  redis = { call = call, pcall = run, set_repl = set_repl, sha1hex = sha1hex, REPL_NONE = 0, REPL_ALL = 3 },
+  redis = { call = call, pcall = run, set_repl = set_repl, REPL_NONE = 0, REPL_ALL = 3 },
   cmsgpack = { pack = pack, unpack = unpack_string, unpack_limit = unpack_limit },
   string = string, table = table, math = math,
   assert = assert, error = error, ipairs = ipairs, next = next, pairs = pairs, pcall = pcall, rawequal = rawequal,

@@ -60,8 +60,15 @@ pub enum Shortage {
     /// Nothing: all writes work.
     #[default]
     None,
-    /// The server exceeds its `maxmemory`.
+    /// The server exceeds its `maxmemory`, and does not say by how much.
     Memory,
+    /// The server exceeds its `maxmemory`.
+    Exceeds {
+        /// `used_memory`, in bytes.
+        used: u64,
+        /// `maxmemory`.
+        max: u64,
+    },
     /// The server can't save its data to disk.
     Disk,
 }
@@ -70,11 +77,11 @@ impl Shortage {
     /// The error for the first write of a script. Redis never refuses later ones.
     fn refusal(self, name: &[u8]) -> Option<&'static str> {
         match (self, name) {
-            (Shortage::Memory, b"SET" | b"MSET" | b"INCR" | b"ZADD") => {
+            (Shortage::Memory | Shortage::Exceeds { .. }, b"SET" | b"MSET" | b"INCR" | b"ZADD") => {
                 Some("OOM command not allowed when used memory > 'maxmemory'.")
             }
             (Shortage::Disk, _) => Some("MISCONF Redis is configured to save RDB snapshots, but it can't."),
-            (Shortage::None | Shortage::Memory, _) => None,
+            (Shortage::None | Shortage::Memory | Shortage::Exceeds { .. }, _) => None,
         }
     }
 }
@@ -88,13 +95,16 @@ impl Store {
     fn info(&self) -> String {
         let id = self.replication_id();
         let Stats { policy, evicted, changes, commands, replicated, reworded, .. } = self.stats;
-        let info = format!(
+        let mut info = format!(
             "role:master\r\nmaster_replid:{id}\r\nmaster_replid2:{replicated:040x}\r\nevicted_keys:{evicted}\r\n\
              maxmemory_policy:{}\r\ncmdstat_config|set:calls={changes}\r\ntotal_commands_processed:{commands}\r\n\
              total_net_repl_input_bytes:{replicated}\r\naof_enabled:1\r\naof_rewrites:0\r\n\
              aof_rewrite_scheduled:0\r\nunexpected_error_replies:0\r\n",
             policy.unwrap_or("noeviction")
         );
+        if let Shortage::Exceeds { used, max } = self.shortage {
+            info += &format!("used_memory:{used}\r\nmaxmemory:{max}\r\n");
+        }
         match reworded {
             Some((usual, shown)) => info.replace(usual, shown),
             None => info,
@@ -188,10 +198,6 @@ impl Interpreter {
         });
         let unpack = lua.create_function(unpack_all);
         let unpack_limit = lua.create_function(unpack_limit);
-        let sha1hex = lua.create_function(|_, bytes: mlua::LuaString| {
-            let digest = ring::digest::digest(&ring::digest::SHA1_FOR_LEGACY_USE_ONLY, &bytes.as_bytes());
-            Ok(digest.as_ref().iter().map(|byte| format!("{byte:02x}")).collect::<String>())
-        });
         let (environment, invoke) = lua
             .load(include_str!("environment.lua"))
             .set_name("@environment")
@@ -201,7 +207,6 @@ impl Interpreter {
                 pack.expect(MEMORY),
                 unpack.expect(MEMORY),
                 unpack_limit.expect(MEMORY),
-                sha1hex.expect(MEMORY),
             ))
             .expect("the environment is a valid script");
         Self { environment, invoke, compiled: BTreeMap::new(), store, lua }

@@ -295,7 +295,7 @@ impl EmbeddedServer {
 ///
 /// # Errors
 /// The message of the error that the script raised.
-#[cfg(any(test, feature = "sim"))]
+#[cfg(any(test, debug_assertions))]
 pub fn eval(script: &str, keys: &[Bytes], args: &[Bytes]) -> Result<Bytes, String> {
     Interpreter::new().run(script, keys, args)
 }

@@ -1,25 +1,8 @@
--- ages and backdate: how a node that got a stamp late learns how old it is
+-- backdate: how a node that got a stamp late learns how old it is
 -- (`docs/internals/design/clocks.md#timers-keep-their-age`).
 --
--- Needs: sub, head_of, now_us, stamps_in, time_of, is_damaged, time_bytes, time_now, times_now, visit_records, rewrite
+-- Needs: sub, head_of, now_us, time_of, time_bytes, time_now, rewrite
 -- Changes: operations
-
--- ages: returns records without their values. The answer may cover only the first keys, but at least
--- one, if their records are large. A recovery passes its ballot, as for page.
---
--- Answers: {AGES_OF, [false or the record's beginning with the names of its stamps and their times, …]}.
-operations[AGES] = function(_, keys)
-  local rows = {}
-  visit_records(keys, RECORDS, function(i, record)
-    rows[i] = false
-    if record and not is_damaged(record) then
-      local count, at = stamps_in(record)
-      local names_end, times_at = at + NAME_LENGTH * count - 1, #record + 1 - TIME_LENGTH * count
-      rows[i] = names_end < times_at and sub(record, 1, names_end) .. times_now(sub(record, times_at))
-    end
-  end)
-  return { AGES_OF, rows }
-end
 
 -- backdate: makes stamps older. `rows` has keys, each followed by an array with names of stamps and their
 -- ages in milliseconds, in turn. The daemon must know that each stamp has at least this age. That is true

@@ -1,12 +1,12 @@
 -- Returns MessagePack: [BATCH_DONE, incarnation id, vid of the node's member list, microseconds, [answer, …],
 -- writes, room, refusal, line, era, setback, old doubt, doubt, stored steady time, stored checkpoints or ''].
 -- `writes` counts the batches that have changed something on this node; it is 0 if this one has not. `room` is 1
--- if the server has free memory, 2 if it exceeds its maxmemory, and 0 if this batch did not find out. quick_write.lua
--- describes `refusal`, and clock.lua the rest.
+-- if the server has free memory, the array of excess.lua if it exceeds its maxmemory, and 0 if this batch did not find
+-- out. quick_write.lua describes `refusal`, and clock.lua the rest.
 --
 -- Needs: pack, unpack_all, now_us, is_saved, incarnation, writes, own_list, new_stats, saves_stats, answers
 -- Needs: era, setback, last, highest, old_doubt, doubt, put_back, has_new_time, fell_from, measured, inherited
--- Needs: wrote, is_full, refusal
+-- Needs: wrote, is_full, refusal, excess
 -- Changes: line
 
 -- How often a batch without other writes stores the time, in microseconds.
@@ -62,7 +62,11 @@ if fell_from then
     end
   end)
 end
-local room = is_full and 2 or is_full == false and 1 or 0
+local room = is_full == false and 1 or 0
+if is_full then
+  include('excess')
+  room = excess
+end
 return pack({
   BATCH_DONE, incarnation, own_list, now_us, answers, is_counted and writes + 1 or 0, room, refusal,
   line, era, setback, old_doubt, doubt, (time and now_us or math.min(last, now_us)) + setback, inherited,

@@ -1,12 +1,12 @@
 -- found, begin_join, merge, lacking and end_join: how a node gets an incarnation id, and the data of other
 -- nodes (`docs/internals/design/identity.md#founding` and
 -- `docs/internals/protocol.md#when-a-node-loses-its-data`). They ignore the gate, because a node without an
--- incarnation serves no other operations. All of them answer ACCEPTED, or {CONFLICT, promise on the member
+-- incarnation serves no other operations. All but lacking answer ACCEPTED, or {CONFLICT, promise on the member
 -- list}.
 --
 -- Needs: byte, sub, head_of, now_us, incarnation, phase, own_list, below, stamps_in, is_damaged, time_bytes, times_of
--- Needs: load, rewrite, store_node, raise_floor, is_current, refused
--- Changes: writes, floor, operations, node
+-- Needs: move, write_index, load, rewrite, store_node, raise_floor, is_current, refused
+-- Changes: writes, wrote, floor, operations, node
 -- Offers: store_moved_node
 
 -- found: gives this node its first incarnation id when a cluster is founded. The founding daemon sends it
@@ -85,19 +85,18 @@ end
 --
 -- A record that the node can't read stays damaged, here or from the daemon: the other copies alone may lack a
 -- committed value, and nothing would show that. wire/damage.rs says what the daemon sends for a damaged source.
-local function merged(own, theirs, times)
+local function merged(own, theirs, state_byte)
   if is_damaged(theirs) then
     return theirs
   end
-  -- The usual case for all sources but the first: the same promise and ballot.
   if own and sub(own, 1, VERSION) == sub(theirs, 1, VERSION) then
     return own
   end
   local record, promise = own, sub(theirs, 1, 16)
   if not own or below(sub(own, BALLOT, VERSION), sub(theirs, BALLOT, VERSION), 16) then
     local state, count = byte(theirs, STATE) % COPIED, stamps_in(theirs)
-    record = sub(theirs, 1, VERSION) .. string.char(state + COPIED)
-      .. sub(theirs, GUARD, #theirs - TIME_LENGTH * count) .. (times or times_of(theirs, own))
+    record = sub(theirs, 1, VERSION) .. (state_byte or string.char(state + COPIED))
+      .. sub(theirs, GUARD, #theirs - TIME_LENGTH * count) .. times_of(theirs, own)
   end
   if not own then
     return record
@@ -108,16 +107,39 @@ local function merged(own, theirs, times)
   return promise .. sub(record, BALLOT)
 end
 
--- The same for a record that ends with the ages of its stamps, in milliseconds. q nodes have confirmed them.
-local function merged_with_ages(own, theirs)
-  if own or is_damaged(theirs) then
-    return merged(own, theirs)
+-- Turns the ages at the end of a record, in milliseconds, into times. Returns the record and the times.
+local function with_times(aged)
+  local times, first = '', #aged + 1 - TIME_LENGTH * stamps_in(aged)
+  for at = first, #aged, TIME_LENGTH do
+    times = times .. time_bytes(now_us - 1000 * head_of(aged, at))
   end
-  local times = ''
-  for at = #theirs + 1 - TIME_LENGTH * stamps_in(theirs), #theirs, TIME_LENGTH do
-    times = times .. time_bytes(now_us - 1000 * head_of(theirs, at))
+  return times == '' and aged or sub(aged, 1, first - 1) .. times, times
+end
+
+-- Merges a record whose flag COPIED the daemon has decided on, and whose ages q nodes have confirmed.
+local function merged_with_ages(own, aged)
+  return own and merged(own, aged, sub(aged, STATE, STATE)) or (with_times(aged))
+end
+
+-- Stores such records with one command, if the node has none of them. Returns whether it did. The user may lack the
+-- permission for EXISTS.
+local function store_new(rows)
+  local keys, new = {}, {}
+  for i = 1, #rows / 2 do
+    keys[i] = RECORDS .. rows[2 * i - 1]
   end
-  return merged(own, theirs, times)
+  if #keys == 0 or redis.pcall('EXISTS', unpack(keys)) ~= 0 then
+    return false
+  end
+  for i, key in ipairs(keys) do
+    local record, times = with_times(rows[2 * i])
+    new[2 * i - 1], new[2 * i] = key, record
+    move(key, false, record, times)
+  end
+  redis.call('MSET', unpack(new))
+  wrote = true
+  write_index()
+  return true
 end
 
 -- Whether merges and the end of a join for this incarnation id are too late. A recovery ends as soon as a
@@ -129,8 +151,9 @@ end
 
 -- merge: adds records of another node, given as keys and records in turn. Also answers WIPING_YET if
 -- old data is still being deleted. Then nothing was merged, and the daemon sends it again. If the
--- node's own records are large, it may answer {PARTLY, number of merged rows}.
-operations[MERGE] = function(id, their_floor, rows, has_ages)
+-- node's own records are large, it may answer {PARTLY, number of merged rows}. With `compared`, the
+-- number of keys that the page stands for, the records have ages and their final flag.
+operations[MERGE] = function(id, their_floor, rows, compared)
   if is_over(id) then
     return refused()
   end
@@ -139,25 +162,25 @@ operations[MERGE] = function(id, their_floor, rows, has_ages)
     return WIPING_YET
   end
   raise_floor(their_floor)
-  local answer, count = rewrite(rows, has_ages == 1 and merged_with_ages or merged)
-  node[NODE_MERGED] = node[NODE_MERGED] + count
+  local answer, count = ACCEPTED, 0
+  if not (compared and store_new(rows)) then
+    answer, count = rewrite(rows, compared and merged_with_ages or merged)
+  end
+  node[NODE_MERGED] = node[NODE_MERGED] + (compared and (answer == ACCEPTED and compared or 0) or count)
   store_moved_node()
   return answer
 end
 
--- lacking: answers {LACKING_OF, [key, …]} with those of the keys that have no record here.
-operations[LACKING] = function(id, keys)
-  if is_over(id) or phase == WIPING then
-    return refused()
-  end
+-- lacking: answers {LACKING_OF, [key, …]} with those of the full keys that have no record here.
+operations[LACKING] = function(keys)
   local lacking = {}
-  for _, key in ipairs(keys) do
-    -- Records may be large. After an error the record is copied again, which is harmless.
-    local length = redis.pcall('STRLEN', RECORDS .. key)
-    lacking[#lacking + 1] = (type(length) ~= 'number' or length == 0) and key or nil
+  if #keys > 0 and redis.pcall('EXISTS', unpack(keys)) ~= #keys then
+    for _, key in ipairs(keys) do
+      -- Records may be large. After an error the record is read again, which is harmless.
+      local length = redis.pcall('STRLEN', key)
+      lacking[#lacking + 1] = (type(length) ~= 'number' or length == 0) and key or nil
+    end
   end
-  node[NODE_MERGED] = node[NODE_MERGED] + #keys - #lacking
-  store_moved_node()
   return { LACKING_OF, lacking }
 end
 

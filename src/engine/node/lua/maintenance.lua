@@ -1,4 +1,4 @@
--- list, page, ballots, digests, forget and discard: how daemons look at many registers, and remove those
+-- list, page, ballots, check_index, forget and discard: how daemons look at many registers, and remove those
 -- without content.
 --
 -- Needs: byte, sub, find, seen_line, shut, floor, forget_incarnation
@@ -31,32 +31,29 @@ end
 
 -- page: returns some of this node's records, in no particular order. Without keys, it continues from
 -- the cursor ('0' at the start, and in the answer at the end); each record that exists all the time
--- is returned at least once. With keys, it returns those. Once the values exceed `max_bytes`,
+-- is returned at least once. With full keys, it returns those. Once the values exceed `max_bytes`,
 -- further records come without value, to be requested by key; the first always has its value. A
 -- recovery passes its ballot, which opens the gate if this node has promised it on the member list.
 --
--- Answers: {PAGE_OF, cursor, floor, [key, record or false, …]}.
+-- Answers: {PAGE_OF, cursor, floor, [full key, …], [record or false for the first keys, …]}.
 operations[PAGE] = function(_, cursor, count, max_bytes, with_values, keys)
   if #keys == 0 then
-    local page = redis.call('SCAN', cursor, 'MATCH', RECORDS .. '*', 'COUNT', count)
-    cursor = page[1]
-    for i, key in ipairs(page[2]) do
-      keys[i] = sub(key, KIND_AT)
-    end
+    cursor, keys = unpack(redis.call('SCAN', cursor, 'MATCH', RECORDS .. '*', 'COUNT', count))
   end
-  local rows = {}
-  for i, key in ipairs(keys) do
-    rows[2 * i - 1], rows[2 * i] = key, false
-  end
+  local records = {}
   if with_values == 1 then
-    visit_records(keys, RECORDS, function(i, record)
-      rows[2 * i] = record and (is_damaged(record) and record or record_now(record))
+    visit_records(keys, nil, function(i, record)
+      records[i] = record
+      local high, low = byte(record or '', STAMPS, STAMPS + 1)
+      if low and high + low > 0 and not is_damaged(record) then
+        records[i] = record_now(record)
+      end
     end, max_bytes)
   end
-  return { PAGE_OF, cursor, floor, rows }
+  return { PAGE_OF, cursor, floor, keys, records }
 end
 
--- The bytes of records after which ballots and digests end. Comparisons run all the time, so they get less.
+-- The bytes of records after which ballots ends. Comparisons run all the time, so they get less.
 local COMPARED_MAX = SPENT_MAX / 4
 
 -- Whether a record has the id of a done item that must be remembered, by the daemon's measure.
@@ -80,27 +77,17 @@ operations[BALLOTS] = function(keys)
   return { BALLOTS_OF, rows }
 end
 
--- Whether the record of an item has an order that its queue's index does not have.
-local function is_out_of_place(key, record)
-  local separator = sub(key, 1, 1) == 'q' and state_of(record) > 0 and find(key, SEPARATOR, 1, true)
+-- check_index: answers {DAMAGED, why} if the record of an item has an order that its queue's index does not have, and
+-- otherwise ACCEPTED.
+operations[CHECK_INDEX] = function(key)
+  local record = load(key)
+  if is_damaged(record) then
+    return { DAMAGED, 'its header is invalid' }
+  end
+  local separator = record and sub(key, 1, 1) == 'q' and state_of(record) > 0 and find(key, SEPARATOR, 1, true)
   local member = separator and sub(record, REST, REST + 10) .. sub(key, separator + 1)
-  return member and not redis.call('ZRANK', INDEX_OF .. sub(key, 1, separator - 1), member)
-end
-
--- digests: returns a digest of each record, without its promise, the flag COPIED and the times (wire/damage.rs).
--- The answer may cover only the first keys, as that of ballots does.
---
--- Answers: {DIGESTS_OF, [false, '' if it is damaged or out of place, or 16 hexadecimal digits, …]}.
-operations[DIGESTS] = function(keys)
-  local rows = {}
-  visit_records(keys, RECORDS, function(i, record)
-    rows[#rows + 1] = record and ''
-    if record and not is_damaged(record) and not is_out_of_place(keys[i], record) then
-      local state, last = string.char(byte(record, STATE) % COPIED), #record - TIME_LENGTH * stamps_in(record)
-      rows[#rows] = sub(redis.sha1hex(sub(record, BALLOT, VERSION) .. state .. sub(record, GUARD, last)), 1, 16)
-    end
-  end, COMPARED_MAX)
-  return { DIGESTS_OF, rows }
+  local is_elsewhere = member and not redis.call('ZRANK', INDEX_OF .. sub(key, 1, separator - 1), member)
+  return is_elsewhere and { DAMAGED, 'the index has it at another place' } or ACCEPTED
 end
 
 -- forget: deletes records without content (`docs/internals/protocol.md#garbage-collection`), given as key,

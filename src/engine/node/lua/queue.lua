@@ -5,7 +5,7 @@
 -- Needs: load_clock, times_now, measured_left, removals, append, due_bytes, timed, score_of, move, write_index, prepare
 -- Needs: after_jump, checkpoints, load, range, column_of, visit_records
 -- Changes: put_back, has_new_time, wrote, operations
--- Offers: now_ms, text, between
+-- Offers: now_ms, text, between, scores_of
 
 now_ms = math.floor(now_us / 1000)
 -- Number of marks, expired leases, and delayed items without an entry by priority that one operation
@@ -26,7 +26,7 @@ end
 local MARK_MAX = 10000
 
 -- The scores of a state: from the first up to the second, which does not belong to it.
-local function scores_of(state)
+function scores_of(state)
   return (state - READY) * STATE_SIZE, (state - READY + 1) * STATE_SIZE
 end
 
@@ -303,12 +303,15 @@ operations[CLAIM] = function(queue, count, max_bytes, mark_ms, used_ms, ballot, 
 end
 
 -- Returns up to `limit` members in one state in their order, after the member `after` ('' for the
--- start). Of done items, only those that need not be remembered any more. If `after` has left
+-- start). Done items are KEPT while their ids are remembered, and DONE afterwards. If `after` has left
 -- the state, the list continues where it would be if it were due at `due_ms`.
 local function members_after(set, state, limit, after, due_ms)
-  local from, to = scores_of(state)
+  local low, high = scores_of(state == KEPT and DONE or state)
+  local from, to = low, high
   if state == DELAYED then
     from = from + now_ms
+  elseif state == KEPT then
+    from = from + now_ms + 1
   elseif state == DONE then
     to = from + now_ms + 1
   elseif state < READY then
@@ -318,7 +321,7 @@ local function members_after(set, state, limit, after, due_ms)
   local last = redis.call('ZCOUNT', set, '-inf', text(to, true)) - 1
   local first = redis.call('ZCOUNT', set, '-inf', text(from, true))
   if after ~= '' then
-    local score, low, high = score_in(set, after), scores_of(state)
+    local score = score_in(set, after)
     if score and score >= math.min(from, low) and score < high then
       first = redis.call('ZRANK', set, after) + 1
     else

@@ -40,13 +40,13 @@ end
 
 -- Reads the records whose full keys are `prefix` and one of `names`. Calls `visit` with the position, the record or
 -- false, and the full key: at least once, and no more once the records have `bytes_max`, or `visit` returns true.
--- Returns the number of calls.
+-- Returns the number of calls. Without a prefix, the names are full keys.
 function visit_records(names, prefix, visit, bytes_max)
   local count, visited, bytes = #names, 0, 0
   while visited < count do
     local keys = {}
     for i = 1, math.min(count - visited, bytes < visited * LARGE and math.min(2 * visited, CHUNK) or FEW) do
-      keys[i] = prefix .. names[visited + i]
+      keys[i] = prefix and prefix .. names[visited + i] or names[visited + i]
     end
     local records, has_ended = redis.call('MGET', unpack(keys)), false
     for i = 1, #keys do

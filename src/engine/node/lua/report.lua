@@ -5,7 +5,7 @@
 --
 -- Needs: pack, unpack_all, now_us, list_vid, checkpoints, incarnation, phase, own_list, shut, highest_in_run, key_loss
 -- Needs: line, setback, highest, load_clock, range, node, try_nothing, store_moved_node, listed_of
--- Needs: duty_in, enlist, ids_in, is_count
+-- Needs: duty_in, enlist, ids_in, is_count, sweep_turns
 -- Changes: measured, refusal, has_jumped, operations
 
 local DAEMONS_KEY, NOTES = '{majorityd}:daemons', '{majorityd}:n:'
@@ -188,6 +188,7 @@ operations[REPORT] = function(news, missed, daemon, sightings, token, offer)
   if is_on_duty or stands_by then
     redis.call('SET', DUTY_KEY, pack(duty))
   end
+  pcall(sweep_turns)
   if daemon ~= '' then
     note_daemon(daemon, stands_by)
   end
@@ -214,11 +215,12 @@ end
 
 -- missed: returns up to `limit` keys of registers that a node has missed, and deletes the notes of
 -- those that were repaired.
-operations[MISSED] = function(missing, repaired, limit)
+operations[MISSED] = function(missing, repaired, limit, from)
   for _, key in ipairs(repaired) do
     redis.call('ZREM', NOTES .. missing, key)
   end
-  return { NAMES, range('ZRANGEBYLEX', NOTES .. missing, '-', '+', 'LIMIT', 0, limit) }
+  local first = from % math.max(redis.call('ZCARD', NOTES .. missing) - limit + 1, 1)
+  return { NAMES, limit > 0 and range('ZRANGE', NOTES .. missing, first, first + limit - 1) or {} }
 end
 
 -- inventory: counts the names in this node's index, and lists the `limit` daemons that reported last.

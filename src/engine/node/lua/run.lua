@@ -4,10 +4,10 @@
 -- Needs: operations, try_nothing, is_current, on_late_register
 -- Changes: shut, spent, answers, refusal
 
--- Whether an operation ignores the gate, because it has its own checks.
+-- Whether an operation ignores the gate, because it has its own checks, or needs none.
 local IS_UNGATED = {
   [FOUND] = true, [BEGIN_JOIN] = true, [MERGE] = true, [END_JOIN] = true, [REPORT] = true, [BACKDATE] = true,
-  [READ_REPORTS] = true, [DISCARD] = true, [LACKING] = true,
+  [READ_REPORTS] = true, [DISCARD] = true, [LACKING] = true, [TURN] = true,
 }
 -- Each kind of operation may spend SPENT_MAX, so that a flood of lists holds up no claim. This many kinds may do so.
 local KINDS_MAX = 4
@@ -21,7 +21,7 @@ local function run_one(code, ...)
   if code < LIST then
     return on_late_register(code, ...)
   end
-  local recovery = (code == PAGE or code == AGES) and (...) or ''
+  local recovery = code == PAGE and (...) or ''
   if recovery ~= '' then
     if not is_current(recovery) then
       return GATED

@@ -115,7 +115,7 @@ fn is_whole_without_sum(mut stored: &[u8], is_list: bool) -> bool {
 }
 
 /// A record of this version as version 0.9 writes it, or without `has_checksum` as version 0.6 does.
-#[cfg(feature = "sim")]
+#[cfg(debug_assertions)]
 pub fn without_seal(raw: &[u8], vid: Ballot, times: usize, has_checksum: bool) -> Vec<u8> {
     let (rest, times) = raw.split_at(raw.len() - times);
     let (named_end, found) = (rest.len() - 4, &rest[rest.len() - 4..]);

@@ -2,13 +2,12 @@
 //! (`docs/internals/design/data-loss.md#damaged-records`).
 
 use bytes::Bytes;
-use ring::digest;
 
 use super::checksum::{self, STATE_AT};
-use super::record::{BARE, TIME, bare, decode_named, decode_record, shared_parts};
+use super::record::{BARE, TIME, bare, decode_named, decode_record};
 use crate::node::constants::COPIED;
 use crate::node::keyspace::FORMAT;
-use crate::node::operation::{RecordDigest, RegisterKey};
+use crate::node::operation::{Record, RegisterKey};
 use crate::runtime::mutant;
 use crate::types::ids::ProposerId;
 use crate::types::token::Ballot;
@@ -22,21 +21,14 @@ pub enum Damage {
     Misplaced,
 }
 
-/// The fault in the record that a node has for this register; `None` if it passes all checks.
-pub fn damage_of(key: &RegisterKey, raw: &[u8]) -> Option<Damage> {
-    let Ok((_, name)) = decode_named(raw, 0) else { return Some(Damage::Broken) };
-    mutant!(NameUnchecked, return None);
-    name.is_some_and(|name| name != checksum::name_sum(key)).then_some(Damage::Misplaced)
-}
-
-/// The answer of a node to [`Operation::Digests`](crate::node::operation::Operation::Digests) for an intact record.
-pub fn digest_of(raw: &[u8]) -> RecordDigest {
-    let Some((ballot, state, rest)) = shared_parts(raw) else { return RecordDigest::Damaged };
-    let mut context = digest::Context::new(&digest::SHA1_FOR_LEGACY_USE_ONLY);
-    [ballot, &[state], rest].iter().for_each(|part| context.update(part));
-    RecordDigest::Of(u64::from_be_bytes(
-        *context.finish().as_ref().first_chunk().expect("SHA-1 has 20 bytes"),
-    ))
+/// Decodes the record that a node has for this register.
+///
+/// # Errors
+/// Its fault, unless it passes all checks.
+pub fn decode_checked(key: &RegisterKey, raw: &[u8], now_us: u64) -> Result<Record, Damage> {
+    let (record, name) = decode_named(raw, now_us).map_err(|_| Damage::Broken)?;
+    mutant!(NameUnchecked, return Ok(record));
+    if name.is_some_and(|name| name != checksum::name_sum(key)) { Err(Damage::Misplaced) } else { Ok(record) }
 }
 
 /// The record that a joining node gets for a damaged one, beside the `intact` ones of its other sources. If one of these is
@@ -44,7 +36,7 @@ pub fn digest_of(raw: &[u8]) -> RecordDigest {
 /// latest value may be missing.
 pub fn stand_in(key: &RegisterKey, damaged: &[u8], intact: &[&Bytes]) -> Bytes {
     let promise = ballot_at(damaged, 0).unwrap_or(Ballot::ZERO);
-    if damage_of(key, damaged) == Some(Damage::Misplaced) {
+    if decode_checked(key, damaged, 0) == Err(Damage::Misplaced) {
         return Bytes::new();
     }
     let highest = highest_possible_ballot(damaged);

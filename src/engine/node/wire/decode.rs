@@ -4,13 +4,15 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-use super::record::{Malformed, decode_record, decode_summary, decode_without_value};
+use super::record::{Malformed, decode_record, decode_summary};
+use crate::node::admission::Excess;
 use crate::node::constants::*;
 use crate::node::incarnation_from_wire;
 use crate::node::key_loss::KeyLoss;
+use crate::node::keyspace::RECORD_PREFIX;
 use crate::node::operation::{
-    Answer, Backlog, Census, ClaimAnswer, DuePage, Inventory, JoinState, NameList, PeerReport, Record,
-    RecordDigest, RecordPage, RecordSummary, RegisterKey, ReportAnswer, Sighting, member_to_text,
+    Answer, Backlog, Census, ClaimAnswer, DuePage, Inventory, JoinState, NameList, PeerReport, QueueSize,
+    Record, RecordPage, RecordSummary, RegisterKey, ReportAnswer, Sighting, member_to_text,
 };
 use crate::node::stopwatch::{ClockReading, Measure};
 use crate::types::ids::{Incarnation, NodeIndex, ProposerId};
@@ -18,6 +20,7 @@ use crate::types::token::{Ballot, Token};
 
 /// The reply to a batch.
 #[derive(Clone, Debug, PartialEq)]
+#[expect(clippy::large_enum_variant, reason = "nearly every reply is the large one")]
 pub enum BatchReply {
     /// The batch was run. Answers are `None` if the gate was closed.
     Done {
@@ -31,8 +34,8 @@ pub enum BatchReply {
         answers: Vec<Option<Answer>>,
         /// Number of batches that have changed something on this node; `None` if this one has not.
         writes: Option<u64>,
-        /// Whether the server exceeds its `maxmemory`; `None` if unknown.
-        is_full: Option<bool>,
+        /// An error if the server was out of memory; `None` if unknown.
+        memory: Option<Result<(), Excess>>,
         /// The error of a refused write, or that the trial of all kinds of writes has passed.
         trial: Option<Result<(), String>>,
         /// The state of the node's clock; `None` for a plain read.
@@ -134,6 +137,11 @@ impl<'a> Reader<'a> {
         Ok(RegisterKey::from_bytes(self.bytes()?))
     }
 
+    fn full_keys(&mut self) -> Result<Vec<RegisterKey>, Malformed> {
+        let key = |full: &[u8]| full.strip_prefix(RECORD_PREFIX.as_bytes()).map(RegisterKey::from_bytes);
+        (0..self.array()?).map(|_| key(self.bytes()?).ok_or(Malformed("key of a record expected"))).collect()
+    }
+
     pub(super) fn vid(&mut self) -> Result<Ballot, Malformed> {
         match self.bytes()? {
             [] => Ok(Ballot::ZERO),
@@ -182,16 +190,18 @@ fn decode_with(
     let now_us = input.number()?;
     let answers = decode_answers(&mut input, now_us)?;
     let writes = Some(input.number()?).filter(|writes| *writes != 0);
-    let is_full = match input.number()? {
-        0 => None,
-        1 => Some(false),
-        2 => Some(true),
-        _ => return Err(Malformed("0, 1 or 2 expected")),
+    let memory = if input.is_number() {
+        (input.number()? != 0).then_some(Ok(()))
+    } else {
+        input.array()?;
+        let (used, max, locks, once_keys) =
+            (input.number()?, input.number()?, input.number()?, input.number()?);
+        Some(Err(Excess { used, max, locks, once_keys }))
     };
     let refusal = if input.is_false() { None } else { Some(input.text()?) };
     let trial = refusal.map(|refusal| if refusal.is_empty() { Ok(()) } else { Err(refusal) });
     let clock = Some(read_clock(&mut input)?);
-    Ok(BatchReply::Done { incarnation, list, now_us, answers, writes, is_full, trial, clock })
+    Ok(BatchReply::Done { incarnation, list, now_us, answers, writes, memory, trial, clock })
 }
 
 fn decode_answer(input: &mut Reader<'_>, now_us: u64) -> Result<Option<Answer>, Malformed> {
@@ -219,6 +229,7 @@ fn decode_answer(input: &mut Reader<'_>, now_us: u64) -> Result<Option<Answer>, 
             let names = (0..input.array()?).map(|_| Ok(String::from_utf8_lossy(input.bytes()?).into_owned()));
             Answer::Names(names.collect::<Result<_, Malformed>>()?)
         }
+        TURN_OF => Answer::Turn { others: input.number()?, was_queued: input.number()? == 1 },
         LIST_OF => {
             let names = (0..input.array()?).map(|_| input.text()).collect::<Result<_, _>>()?;
             let last = Some(input.text()?).filter(|last| !last.is_empty());
@@ -229,22 +240,19 @@ fn decode_answer(input: &mut Reader<'_>, now_us: u64) -> Result<Option<Answer>, 
             let summaries = (0..input.array()? / 2).map(|_| decode_state(input));
             Answer::Ballots(summaries.collect::<Result<_, Malformed>>()?)
         }
-        AGES_OF => {
-            Answer::Ages((0..input.array()?).map(|_| decode_ages(input, now_us)).collect::<Result<_, _>>()?)
-        }
         DUE_OF => Answer::Due(DuePage {
             keys: (0..input.array()?).map(|_| input.key()).collect::<Result<_, _>>()?,
             has_more: input.number()? == 1,
             backlog: Backlog { lag: Duration::from_secs(input.number()?), parked: input.number()? },
         }),
-        LACKING_OF => Answer::Lacking((0..input.array()?).map(|_| input.key()).collect::<Result<_, _>>()?),
-        DIGESTS_OF => {
-            Answer::Digests((0..input.array()?).map(|_| decode_digest(input)).collect::<Result<_, _>>()?)
-        }
+        LACKING_OF => Answer::Lacking(input.full_keys()?),
         PARTLY => Answer::Partly(input.number()? as usize),
         FORGOTTEN => Answer::Forgotten(input.number()?),
         CLAIMED => Answer::Claimed(decode_claimed(input, now_us)?),
         CENSUS_OF => Answer::Census(decode_census(input)?),
+        SIZES_OF => {
+            Answer::Sizes((0..input.array()? / 3).map(|_| decode_size(input)).collect::<Result<_, _>>()?)
+        }
         FIRST_OF => {
             let (member, raw) = (input.member()?, input.bytes()?);
             Answer::FirstBlocked(
@@ -271,13 +279,12 @@ fn stored(raw: &[u8], now_us: u64, answer: impl FnOnce(Record) -> Answer) -> Ans
 
 fn decode_page(input: &mut Reader<'_>, now_us: u64) -> Result<RecordPage, Malformed> {
     let (cursor, floor) = (Bytes::copy_from_slice(input.bytes()?), input.ballot()?);
-    let rows = (0..input.array()? / 2).map(|_| {
-        let key = input.key()?;
-        let raw = if input.is_false() { None } else { Some(Bytes::copy_from_slice(input.bytes()?)) };
-        Ok((key, raw))
-    });
-    let rows = rows.collect::<Result<_, Malformed>>()?;
-    Ok(RecordPage { cursor, now_us, measure: Measure::default(), rows, floor })
+    let mut rows: Vec<_> = input.full_keys()?.into_iter().map(|key| (key, None)).collect();
+    let examined = input.array()?;
+    for (_, raw) in rows.get_mut(..examined).ok_or(Malformed("more records than keys"))? {
+        *raw = if input.is_false() { None } else { Some(Bytes::copy_from_slice(input.bytes()?)) };
+    }
+    Ok(RecordPage { cursor, now_us, measure: Measure::default(), rows, examined, floor })
 }
 
 fn decode_state(input: &mut Reader<'_>) -> Result<Option<RecordSummary>, Malformed> {
@@ -285,19 +292,6 @@ fn decode_state(input: &mut Reader<'_>) -> Result<Option<RecordSummary>, Malform
     let is_guarded = input.number()? != 0;
     // A damaged record looks like a missing one, so a comparison repairs it.
     Ok(header.and_then(|header| decode_summary(header, is_guarded).ok()))
-}
-
-fn decode_digest(input: &mut Reader<'_>) -> Result<RecordDigest, Malformed> {
-    if input.is_false() {
-        return Ok(RecordDigest::Absent);
-    }
-    let digest = u64::from_str_radix(&input.text()?, 16);
-    Ok(digest.map_or(RecordDigest::Damaged, RecordDigest::Of))
-}
-
-fn decode_ages(input: &mut Reader<'_>, now_us: u64) -> Result<Option<Record>, Malformed> {
-    let raw = if input.is_false() { None } else { Some(input.bytes()?) };
-    Ok(raw.and_then(|raw| decode_without_value(raw, now_us).ok()).map(|(record, ..)| record))
 }
 
 fn decode_claimed(input: &mut Reader<'_>, now_us: u64) -> Result<ClaimAnswer, Malformed> {
@@ -334,6 +328,11 @@ fn decode_census(input: &mut Reader<'_>) -> Result<Census, Malformed> {
         reminders: input.number()?,
         members,
     })
+}
+
+fn decode_size(input: &mut Reader<'_>) -> Result<QueueSize, Malformed> {
+    let (bytes, dead) = (input.number()?, input.number()?);
+    Ok(QueueSize { bytes, dead, oldest_ready: Some(input.member()?).filter(|oldest| !oldest.is_empty()) })
 }
 
 fn decode_inventory(input: &mut Reader<'_>) -> Result<Inventory, Malformed> {

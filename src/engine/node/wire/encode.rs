@@ -88,7 +88,7 @@ impl Encoded {
     /// Lets the node keep the operation out of its append-only file, if it can only leave a promise or a hint. The
     /// sender must not use that promise after a recovery.
     pub fn unsaved(self) -> Self {
-        let is_promise = matches!(self.code, READ | PREPARE | SOFT_PREPARE | DUE);
+        let is_promise = matches!(self.code, READ | PREPARE | SOFT_PREPARE | DUE | TURN);
         mutant!(AcceptsUnsaved, let is_promise = true);
         Self { is_saved: !is_promise, ..self }
     }
@@ -181,13 +181,22 @@ impl Operation {
                     Some(after) => (text_to_member(&after.member), after.due_unix_ms),
                     None => (Vec::new(), 0),
                 };
-                out.code(CENSUS).bytes(census.queue.as_bytes()).number(number_of(census.set).into());
+                let set = if census.set == 'k' { KEPT } else { number_of(census.set) };
+                out.code(CENSUS).bytes(census.queue.as_bytes()).number(set.into());
                 out.number(census.limit as u64).bytes(&after).number(due_unix_ms).millis(census.kept_for);
                 CENSUS
             }
             Operation::FirstBlocked { queue, due, with_record } => {
                 out.code(FIRST_BLOCKED).bytes(queue.as_bytes()).millis(*due).number((*with_record).into());
                 FIRST_BLOCKED
+            }
+            Operation::Sizes { queues, is_thorough } => {
+                out.code(SIZES).array(queues.len());
+                for queue in queues {
+                    out.bytes(queue.as_bytes());
+                }
+                out.number((*is_thorough).into());
+                SIZES
             }
             Operation::Occupied { queues } => {
                 out.code(OCCUPIED).keys(queues);
@@ -200,6 +209,13 @@ impl Operation {
                 }
                 REMINDERS
             }
+            Operation::Turn { key, caller, number, request, rival, limit, length } => {
+                out.code(TURN).bytes(key.as_bytes()).bytes(format!("{}{number}", caller.proposer).as_bytes());
+                out.number(*request as u64).millis(*length).bytes(caller.token.get().to_string().as_bytes());
+                out.bytes(rival.map(|rival| rival.to_string()).unwrap_or_default().as_bytes());
+                out.number(limit.unwrap_or(0));
+                TURN
+            }
             Operation::Found { founding, incarnation, run } => {
                 out.code(FOUND).ballot(*founding).bytes(&incarnation.to_be_bytes()).bytes(run.as_bytes());
                 FOUND
@@ -209,16 +225,18 @@ impl Operation {
                 BEGIN_JOIN
             }
             Operation::Merge { incarnation, floor, rows }
-            | Operation::MergeAged { incarnation, floor, rows } => {
+            | Operation::MergeAged { incarnation, floor, rows, .. } => {
                 out.code(MERGE).bytes(&incarnation.0.to_be_bytes()).ballot(*floor).array(2 * rows.len());
                 for (key, raw) in rows {
                     out.bytes(key.as_bytes()).bytes(raw);
                 }
-                out.number(matches!(self, Operation::MergeAged { .. }).into());
+                if let Operation::MergeAged { compared, .. } = self {
+                    out.number(*compared as u64);
+                }
                 MERGE
             }
-            Operation::Lacking { incarnation, keys } => {
-                out.code(LACKING).bytes(&incarnation.0.to_be_bytes()).keys(keys);
+            Operation::Lacking { keys } => {
+                out.code(LACKING).full_keys(keys);
                 LACKING
             }
             Operation::EndJoin { incarnation } => {
@@ -227,20 +245,16 @@ impl Operation {
             }
             Operation::Page(page) => {
                 out.code(PAGE).recovery(page.recovery).bytes(&page.cursor).number(page.count as u64);
-                out.number(page.bytes as u64).number(page.with_values.into()).keys(&page.keys);
+                out.number(page.bytes as u64).number(page.with_values.into()).full_keys(&page.keys);
                 PAGE
             }
             Operation::Ballots { keys } => {
                 out.code(BALLOTS).keys(keys);
                 BALLOTS
             }
-            Operation::Digests { keys } => {
-                out.code(DIGESTS).keys(keys);
-                DIGESTS
-            }
-            Operation::Ages { recovery, keys } => {
-                out.code(AGES).recovery(*recovery).keys(keys);
-                AGES
+            Operation::CheckIndex { key } => {
+                out.code(CHECK_INDEX).bytes(key.as_bytes());
+                CHECK_INDEX
             }
             Operation::Backdate { rows } => {
                 out.code(BACKDATE).array(2 * rows.len());
@@ -273,8 +287,12 @@ impl Operation {
                 out.code(READ_REPORTS).number((*is_gated).into());
                 READ_REPORTS
             }
-            Operation::Missed { node, done, limit } => {
-                out.code(MISSED).number(node.0.into()).keys(done).number(*limit as u64);
+            Operation::Missed { node, done, limit, from } => {
+                out.code(MISSED)
+                    .number(node.0.into())
+                    .keys(done)
+                    .number(*limit as u64)
+                    .number((*from).into());
                 MISSED
             }
             Operation::Inventory { limit } => {

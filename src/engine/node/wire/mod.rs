@@ -14,8 +14,8 @@ mod places;
 pub mod record;
 mod writer;
 
-#[cfg(feature = "sim")]
+#[cfg(debug_assertions)]
 pub use checksum::without_seal;
 pub use decode::{BatchReply, decode, decode_accepted};
 pub use encode::{Batch, Encoded, encode};
-pub use record::{Malformed, decode_head, decode_record, has_timer, show, with_ages};
+pub use record::{Malformed, decode_record, for_merge, show};

@@ -281,10 +281,7 @@ pub(super) fn decode_named(raw: &[u8], now_us: u64) -> Result<(Record, Option<Na
 
 /// Decodes a record, except for its history and value. Also returns the vid that the gate reads if this is the
 /// member list, and the bytes that are left.
-pub(super) fn decode_without_value(
-    raw: &[u8],
-    now_us: u64,
-) -> Result<(Record, Option<Ballot>, &[u8]), Malformed> {
+fn decode_without_value(raw: &[u8], now_us: u64) -> Result<(Record, Option<Ballot>, &[u8]), Malformed> {
     let mut input = Reader(raw);
     let header = Header::read(&mut input)?;
     let (mut place, mut list_vid) = (None, None);
@@ -337,15 +334,18 @@ pub(super) fn decode_summary(header: &[u8], is_guarded: bool) -> Result<RecordSu
     })
 }
 
-/// A record without its value; `None` if that part is damaged.
-pub fn decode_head(raw: &[u8], now_us: u64) -> Option<Record> {
-    decode_without_value(raw, now_us).ok().map(|(record, ..)| record)
-}
-
-/// Replaces the times at the end of a record by these ages of its stamps, in milliseconds, or by zero.
-pub fn with_ages(raw: Bytes, head: Option<&Record>, ages: &[(Stamp, Duration)]) -> Bytes {
-    let Some(head) = head.filter(|head| !head.ages.is_empty()) else { return raw };
-    let mut out = Vec::from(raw);
+/// A stored record with another promise and flag. The times at its end become these ages of its stamps, in
+/// milliseconds, or zero. `head` is the decoded record.
+pub fn for_merge(
+    raw: &[u8],
+    head: &Record,
+    promise: Ballot,
+    is_copied: bool,
+    ages: &[(Stamp, Duration)],
+) -> Bytes {
+    let mut out = raw.to_vec();
+    out[..Ballot::BYTES].copy_from_slice(&promise.to_bytes());
+    out[STATE_AT] = out[STATE_AT] & !COPIED | if is_copied { COPIED } else { 0 };
     out.truncate(out.len() - TIME * head.ages.len());
     for (stamp, _) in &head.ages {
         let age = ages.iter().find(|(known, _)| known == stamp).map_or(0, |(_, age)| age.as_millis() as u64);
@@ -371,7 +371,7 @@ pub fn show(raw: &Bytes) -> StoredRecord {
 
 /// The parts of a record that are the same on all nodes that have its ballot: all but the promise, the flag
 /// "copied" and the times. `None` if the header is damaged.
-pub(super) fn shared_parts(raw: &[u8]) -> Option<(&[u8], u8, &[u8])> {
+fn shared_parts(raw: &[u8]) -> Option<(&[u8], u8, &[u8])> {
     let header = Header::read(&mut Reader(raw)).ok()?;
     let rest = raw.get(STATE_AT + 1..raw.len().checked_sub(TIME * header.stamps)?)?;
     Some((&raw[Ballot::BYTES..STATE_AT], header.state & !COPIED, rest))

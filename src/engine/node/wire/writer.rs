@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use crate::node::keyspace::RECORD_PREFIX;
 use crate::node::operation::{RegisterKey, Sighting, StampAges};
 use crate::types::duration::millis;
 use crate::types::ids::Incarnation;
@@ -76,6 +77,15 @@ impl Writer {
         self.array(keys.len());
         for key in keys {
             self.bytes(key.as_bytes());
+        }
+        self
+    }
+
+    /// The same with the prefix of records, which saves the script a string for each.
+    pub fn full_keys(&mut self, keys: &[RegisterKey]) -> &mut Self {
+        self.array(keys.len());
+        for key in keys {
+            self.joined(RECORD_PREFIX.as_bytes(), key.as_bytes());
         }
         self
     }

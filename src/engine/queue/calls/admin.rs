@@ -41,13 +41,7 @@ impl Queues {
     ) -> Result<QueuePage, QueueError> {
         let names = self.options.names(prefix, after, page_size, deadline).await?;
         let known: Vec<_> = names.names.iter().filter_map(|name| QueueName::parse(name).ok()).collect();
-        // The index may be out of date and still name a deleted queue.
-        let mut views = Vec::with_capacity(known.len());
-        for some in known.chunks(AT_ONCE) {
-            let some = some.iter().map(|queue| self.view_queue(queue, deadline));
-            views.extend(future::try_join_all(some).await?);
-        }
-        let queues = views.into_iter().flatten().collect();
+        let queues = self.view_queues(&known, deadline).await?;
         let next = names.names.last().filter(|_| names.more).cloned();
         Ok(QueuePage { queues, next })
     }
@@ -102,6 +96,33 @@ impl Queues {
         Ok(removed + self.remove_items(queue, all, Duration::ZERO, deadline).await.map_err(after)?)
     }
 
+    /// Purges the items in these states, or deletes the queue if there are none, and keeps the id of no done item.
+    /// Returns the number of removed items, and that of earlier done items.
+    ///
+    /// # Errors
+    /// As for [`Queues::purge`]. A deleted queue counts as long as it has done items.
+    pub async fn remove_and_forget(
+        &self,
+        queue: &QueueName,
+        states: Option<&[ItemState]>,
+        deadline: Moment,
+    ) -> Result<(u64, u64), QueueError> {
+        let exists = self.options.current(queue, deadline).await?.is_some();
+        let removed = match states {
+            _ if !exists => 0,
+            None => self.delete(queue, deadline).await?,
+            Some(states) => {
+                self.current_census(queue, Duration::ZERO, deadline).await?;
+                self.remove_items(queue, states, Duration::ZERO, deadline).await?
+            }
+        };
+        match (Edit { queues: self, queue, change: ItemChange::Forget, deadline }).all(&['k']).await {
+            Ok(0) if !exists => Err(QueueError::NoSuchQueue { queue: queue.clone() }),
+            Ok(forgotten) => Ok((removed, forgotten)),
+            Err(_) => Err(QueueError::Unfinished { queue: queue.clone(), items: removed }),
+        }
+    }
+
     pub(super) async fn check_exists(
         &self,
         queue: &QueueName,
@@ -111,11 +132,26 @@ impl Queues {
         options.ok_or_else(|| QueueError::NoSuchQueue { queue: queue.clone() })
     }
 
+    /// Leaves out deleted queues, which an index may still name.
+    pub(super) async fn view_queues(
+        &self,
+        queues: &[QueueName],
+        deadline: Moment,
+    ) -> Result<Vec<QueueView>, QueueError> {
+        let mut views = Vec::with_capacity(queues.len());
+        for some in queues.chunks(AT_ONCE) {
+            let some = some.iter().map(|queue| self.view_queue(queue, deadline));
+            views.extend(future::try_join_all(some).await?.into_iter().flatten());
+        }
+        Ok(views)
+    }
+
     async fn view_queue(&self, queue: &QueueName, deadline: Moment) -> Result<Option<QueueView>, QueueError> {
         let Some(options) = self.options.current(queue, deadline).await? else { return Ok(None) };
         // An item that was done within the window is remembered for nearly the whole retention time.
         let window = options.done_retention.min(RATE_WINDOW);
         let census = self.current_census(queue, options.done_retention - window, deadline).await?;
+        let size = self.index.sizes(std::slice::from_ref(queue), true, deadline).await?.swap_remove(0);
         let age = async |member: Option<String>| match member.and_then(|member| parse_member(&member)) {
             Some((order, id)) => self.index.age_of(queue, &id, order, deadline).await.map(Some),
             None => Ok(None),
@@ -124,7 +160,8 @@ impl Queues {
             queue: queue.clone(),
             options,
             counts: census.counts,
-            oldest_ready_age: age(census.first).await?,
+            bytes: size.bytes,
+            oldest_ready_age: age(size.oldest_ready).await?,
             oldest_blocked_age: age(census.oldest_blocked).await?,
             done_rate: (!window.is_zero()).then(|| census.kept as f64 / window.as_secs_f64()),
         }))

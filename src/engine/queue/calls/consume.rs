@@ -16,7 +16,7 @@ use std::time::Duration;
 
 use futures::channel::{mpsc, oneshot};
 use futures::future::{self, BoxFuture, FusedFuture, OptionFuture};
-use futures::stream::{BoxStream, FuturesUnordered};
+use futures::stream::{BoxStream, FusedStream, FuturesUnordered};
 use futures::{FutureExt, Stream, StreamExt, select_biased};
 
 use crate::consensus::register::RegisterError;
@@ -35,6 +35,9 @@ use crate::types::token::Token;
 const SETTLE_FOR: Duration = Duration::from_secs(10);
 /// The shortest delay of a suspect that must not meet another one.
 const SUSPECT_DELAY_MIN: Duration = Duration::from_secs(1);
+/// How long a stopping daemon keeps a stream open behind an item, so that the client can read it. A client with a
+/// single daemon can't extend meanwhile, so this is also at most a tenth of the item's lease.
+const READ_WITHIN: Duration = Duration::from_secs(2);
 
 type Event = Result<ConsumeEvent, QueueError>;
 
@@ -54,7 +57,6 @@ impl Queues {
         // not read.
         let (events, receiver) = mpsc::channel(2 * request.max_in_flight);
         let (client, client_gone) = oneshot::channel();
-        let runtime = queues.items.runtime().clone();
         let stream =
             Events { queues: queues.clone(), queue: request.queue.clone(), receiver, _client: client };
         let task = async move {
@@ -67,10 +69,11 @@ impl Queues {
                 work: FuturesUnordered::new(),
                 expired: Vec::new(),
                 has_expired: false,
+                last_sent: None,
             };
             consumer.run(commands, client_gone).await;
         };
-        runtime.spawner.spawn(task.boxed());
+        self.shutdown.spawn(self.items.runtime(), task);
         stream.boxed()
     }
 }
@@ -125,6 +128,8 @@ struct Consumer {
     /// A lease has expired, so the client may be hanging. It gets no more items until it answers a
     /// ping.
     has_expired: bool,
+    /// The last item that was sent, and when the client will have read it.
+    last_sent: Option<(ItemId, Moment)>,
 }
 
 /// An item that the client has.
@@ -170,7 +175,8 @@ impl Consumer {
         let mut timer = queues.items.runtime().clock.sleep_until(timer_at).fuse();
         loop {
             if queues.shutdown.has_begun() {
-                return self.shut_down().await;
+                drop(reserving);
+                return self.shut_down(commands).await;
             }
             if self.has_expired && request.client_extends {
                 // An answer to a ping would prove nothing, and each further item would lose an attempt.
@@ -230,8 +236,24 @@ impl Consumer {
         }
     }
 
-    /// Answers the commands that are still running, then ends the stream.
-    async fn shut_down(&mut self) {
+    /// Takes commands until the client has read all items, answers them, and ends the stream
+    /// (`docs/internals/design/queues.md#a-daemon-stops`).
+    async fn shut_down(&mut self, mut commands: impl FusedStream<Item = ConsumeCommand> + Unpin) {
+        mutant!(StopCutsStream, self.last_sent = None);
+        while let Some((_, read_by)) =
+            self.last_sent.as_ref().filter(|(id, _)| self.in_flight.contains_key(id))
+            && !commands.is_terminated()
+        {
+            let mut is_read = self.queues.items.runtime().clock.sleep_until(*read_by).fuse();
+            let step = select_biased! {
+                () = is_read => break,
+                done = self.work.select_next_some() => self.on_done(done).await,
+                command = commands.next() => command.map_or(Next::Continue, |command| self.on_command(command)),
+            };
+            if let Next::End = step {
+                return;
+            }
+        }
         while let Some(done) = self.work.next().await {
             if let Next::End = self.on_done(done).await {
                 return;
@@ -284,6 +306,7 @@ impl Consumer {
     async fn on_reserved(&mut self, reserved: Result<Vec<Reserved>, QueueError>) -> Next {
         let items = match reserved {
             Ok(items) => items,
+            Err(QueueError::ShuttingDown) => return Next::Continue,
             Err(error) => {
                 self.send_last(Err(error));
                 return Next::End;
@@ -304,6 +327,8 @@ impl Consumer {
                 next_extension: extension::next_time(self.queues.items.runtime(), item.ttl),
             };
             let lease = Leased { id: item.id.clone(), lease_id: item.lease_id };
+            self.last_sent =
+                Some((item.id.clone(), self.queues.items.now() + READ_WITHIN.min(item.ttl / 10)));
             // The item may come back before the stream has noticed that its last lease has ended.
             let mut next = match self.in_flight.insert(item.id.clone(), in_flight) {
                 Some(last) => {
@@ -432,6 +457,14 @@ impl Consumer {
     fn read_due_items(&mut self) {
         let now = self.queues.items.now();
         for (id, item) in self.in_flight.iter_mut().filter(|(_, item)| item.next_extension <= now) {
+            // An extension through this daemon shows the same, without the payload. The next one may come a little late.
+            let shown_for = extension::interval(item.ttl) * 11 / 10;
+            if let Some(until) = self.queues.leases.running_until(item.lease_id)
+                && let Some(age) = item.ttl.checked_sub(until.since(now)).filter(|age| *age < shown_for)
+            {
+                (item.valid_until, item.next_extension) = (until, now + (shown_for - age));
+                continue;
+            }
             item.next_extension = Moment::FAR;
             let (queues, queue, token) = (self.queues.clone(), self.request.queue.clone(), item.token);
             let lease = Leased { id: id.clone(), lease_id: item.lease_id };

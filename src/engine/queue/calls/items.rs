@@ -15,7 +15,7 @@ use crate::queue::item::{
 use crate::queue::{Edited, Ending, ItemListRequest, ItemPage, ItemState, ItemView, QueueError, Queues};
 use crate::runtime::Moment;
 use crate::types::duration::millis;
-use crate::types::ids::{ItemId, QueueName};
+use crate::types::ids::{GroupName, ItemId, QueueName};
 use crate::types::token::Token;
 
 /// How many items are read at the same time, and about how many bytes. A node answers nothing else
@@ -74,6 +74,19 @@ impl Queues {
             let pause = (self.items.now().since(started) / 8).clamp(shortest, longest);
             self.items.runtime().clock.sleep_until(until.min(self.items.now() + pause)).await;
         }
+    }
+
+    /// The item that the blocked ones of a group wait for.
+    ///
+    /// # Errors
+    /// [`QueueError::Register`] without a quorum.
+    pub async fn blocker(
+        &self,
+        queue: &QueueName,
+        group: &GroupName,
+        deadline: Moment,
+    ) -> Result<Option<ItemId>, QueueError> {
+        Ok(self.turns.groups.get(queue, group, deadline).turn().await?.map(|turn| turn.id))
     }
 
     /// Lists the items in one state. The list is not a snapshot: items that change their state

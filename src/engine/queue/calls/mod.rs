@@ -7,6 +7,7 @@ mod edit;
 mod group_follow_up;
 mod group_put;
 mod items;
+pub mod largest;
 mod put;
 mod putting;
 pub mod queues;

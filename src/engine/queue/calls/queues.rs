@@ -62,7 +62,8 @@ impl Queues {
             index: index.clone(),
             wait_queues: wait_queues.clone(),
         });
-        let returns = Arc::new(Returns::new(items.clone(), leases.clone(), wait_queues.clone()));
+        let returns =
+            Arc::new(Returns::new(items.clone(), leases.clone(), wait_queues.clone(), shutdown.clone()));
         let leaser = Leaser {
             items: items.clone(),
             leases: leases.clone(),
@@ -70,6 +71,7 @@ impl Queues {
             turns: turns.clone(),
             limiter: limiter.clone(),
             returns: returns.clone(),
+            shutdown: shutdown.clone(),
             ttl_max: settings.ttl_max,
         };
         let dispatchers = Arc::new(Dispatchers {
@@ -104,7 +106,7 @@ impl Queues {
     /// A node passed on that a queue with `max_in_flight` has room again.
     pub fn on_room(&self, queue: &str) {
         if let Ok(queue) = QueueName::parse(queue) {
-            self.wait_queues.wake_for_waiters(&queue);
+            self.wait_queues.with(&queue, |waiting| waiting.announced.notify(waiting.waiters.len().min(1)));
         }
     }
 
@@ -129,7 +131,8 @@ impl Queues {
         self.writes.filled()
     }
 
-    /// Stops accepting calls. Waiting calls and streams end with [`QueueError::ShuttingDown`].
+    /// Stops accepting calls, except plain acks, nacks and extensions.
+    /// Waiting calls and streams end with [`QueueError::ShuttingDown`].
     /// Items that were leased for them but not sent to the client are given back.
     pub fn shut_down(&self) {
         self.shutdown.begin();
@@ -139,7 +142,7 @@ impl Queues {
     /// `until`.
     pub async fn wait_until_idle(&self, until: Moment) {
         let clock = self.items.runtime().clock.clone();
-        while self.returns.is_returning() && clock.now() < until {
+        while self.shutdown.has_tasks() && clock.now() < until {
             clock.sleep_until(clock.now() + IDLE_CHECK_INTERVAL).await;
         }
     }

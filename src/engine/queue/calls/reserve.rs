@@ -133,8 +133,10 @@ impl Queues {
             let timer = self.items.runtime().clock.sleep_until(limit);
             match future::select(&mut waiter.answer, future::select(timer, self.shutdown.wait())).await {
                 Either::Left((Ok(items), _)) => return Ok(items),
-                // The dispatcher has dropped the waiter: a claim found nothing.
-                Either::Left((Err(_), _)) => return self.no_items(queue, started),
+                // The dispatcher has dropped the waiter: a claim found nothing, or the daemon stops.
+                Either::Left((Err(_), _)) => {
+                    return self.check_open().and_then(|()| self.no_items(queue, started));
+                }
                 Either::Right((Either::Right(_), _)) => {}
                 Either::Right((Either::Left(_), _)) => {
                     let may_stay = limit < deadline;

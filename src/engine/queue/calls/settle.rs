@@ -11,6 +11,18 @@ use crate::queue::{Extended, Leased, Nack, QueueError, Queues, Settled};
 use crate::runtime::Moment;
 use crate::types::ids::{LeaseId, QueueName};
 
+/// The longest reason that full nodes store.
+const SHORT_REASON_BYTES: usize = 64;
+
+/// Returns whether the reason was too long for full nodes.
+fn shorten(reason: &mut String) -> bool {
+    let is_long = reason.len() > SHORT_REASON_BYTES;
+    if is_long {
+        reason.truncate((0..=SHORT_REASON_BYTES).rfind(|end| reason.is_char_boundary(*end)).unwrap_or(0));
+    }
+    is_long
+}
+
 impl Queues {
     /// Restarts leases, with another length if `ttl` is given. Returns one result for each, in
     /// order.
@@ -55,7 +67,6 @@ impl Queues {
         recovery: Option<&str>,
         deadline: Moment,
     ) -> Result<Extended, QueueError> {
-        self.check_open()?;
         let until = self.leases.running_until(lease.lease_id);
         self.leases.check_extends(until, recovery)?;
         let change = ItemChange::Extend { lease_id: lease.lease_id, ttl };
@@ -88,7 +99,6 @@ impl Queues {
         lease: &Leased,
         deadline: Moment,
     ) -> Result<Settled, QueueError> {
-        self.check_open()?;
         let options = self.options.or_default(queue, deadline).await?;
         let change = ItemChange::Ack { lease_id: lease.lease_id, retention: options.done_retention };
         let settled = self.end_lease(queue, lease, change, &self.items.meter().acked, deadline).await?;
@@ -102,9 +112,12 @@ impl Queues {
         nack: Nack,
         deadline: Moment,
     ) -> Result<Settled, QueueError> {
-        self.check_open()?;
         let options = self.options.or_default(queue, deadline).await?;
-        let Nack { lease, delay, reason, without_attempt, is_dead, details } = nack;
+        let Nack { lease, delay, mut reason, without_attempt, is_dead, mut details } = nack;
+        if self.items.cluster().is_full() {
+            let is_shortened = details.take().is_some() | shorten(&mut reason);
+            self.items.meter().details_dropped.add(is_shortened.into());
+        }
         let runtime = self.items.runtime();
         let delay = match delay {
             _ if is_dead => Delay::Forever,

@@ -52,7 +52,7 @@ impl Queues {
         deadline: Moment,
     ) -> Result<Option<bool>, RegisterError> {
         let NewItem { content, delay, .. } = item;
-        self.options.of_created(queue, deadline).await?;
+        self.options.create_for_effect(queue, deadline).await?;
         let order = match &content.group {
             Some(group) => self.turns.groups.get(queue, group, deadline).draw(None).await?.last,
             None => self.items.cluster().next_ballot().token,

@@ -7,6 +7,7 @@
 //! the next delay or lease expires, and every few seconds in case an announcement got lost.
 
 use std::collections::VecDeque;
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -18,8 +19,8 @@ use super::limiter::CHECK_INTERVAL;
 use super::limiter::keeper::LimitKeeper;
 use super::wait_queue::{EMPTY_FOR_POLLS, ItemWaitQueue, ItemWaiter};
 use super::{IdleQueues, ItemWaitQueues, Leaser, Leasing, OwnItem};
-use crate::consensus::register::RegisterError;
 use crate::consensus::register::queue_claim::ClaimResult;
+use crate::consensus::register::{RegisterError, Turn};
 use crate::queue::item::{Items, parse_member};
 use crate::queue::settings::cache::OptionsCache;
 use crate::queue::{QueueOptions, Reserved};
@@ -42,6 +43,8 @@ const AFTER_DUE: Duration = Duration::from_millis(10);
 
 /// In a queue with limits: the pause until the limiter has counted the items of the last claim.
 const LEASING_PAUSE: Duration = Duration::from_millis(1);
+/// When to look whether the daemons that were claiming have left room.
+const ROOM_TAKEN_PAUSE: Duration = Duration::from_millis(50);
 
 /// Starts the tasks that serve waiters. A waiter that gets no item returns here.
 pub struct Dispatchers {
@@ -62,6 +65,7 @@ struct Dispatcher {
 }
 
 /// The next step of the dispatcher after a claim.
+#[derive(Clone, Copy)]
 enum Next {
     /// No call waits.
     Idle,
@@ -69,6 +73,8 @@ enum Next {
     Again,
     /// Wait this long, or until the queue's event wakes the dispatcher.
     Sleep(Duration),
+    /// The same, but other daemons wake up at that moment, too: a limit may allow more items then.
+    AtLimit(Duration),
     /// The queue has no item, and none is due.
     Empty,
 }
@@ -91,7 +97,8 @@ impl Dispatchers {
             }
             waiting.note_news(is_own, self.items.now());
             if !waiting.waiters.is_empty() {
-                waiting.hints.add(node, cluster.size().quorum(), self.items.runtime(), &waiting.wake);
+                let event = if is_own { &waiting.wake } else { &waiting.announced };
+                waiting.hints.add(node, cluster.size().quorum(), self.items.runtime(), event);
             }
         }
     }
@@ -127,7 +134,7 @@ impl Dispatchers {
             }
             all.deliver(&queue, waiter, leased);
         };
-        self.items.runtime().spawner.spawn(task.boxed());
+        self.shutdown.spawn(self.items.runtime(), task);
     }
 
     /// Sends leased items to a waiter. Items that it can no longer have are given back. If there is
@@ -168,13 +175,35 @@ impl Dispatcher {
         let (mut idle_since, mut has_slept) = (None, false);
         loop {
             // Listen before claiming, so that nothing that happens in between is missed.
-            let woken = self.all.wait_queues.lock().get(&self.queue).map(|waiting| waiting.wake.listen());
-            let Some(woken) = woken else { break };
+            let woken = self
+                .all
+                .wait_queues
+                .lock()
+                .get(&self.queue)
+                .map(|waiting| (waiting.wake.listen(), waiting.announced.listen()));
+            let Some((woken, announced)) = woken else { break };
             if self.all.shutdown.has_begun() {
                 self.all.wait_queues.lock().remove(&self.queue);
                 break;
             }
-            let pause = match self.claim_for_waiters().await {
+            let next = self.claim_for_waiters().await;
+            let woken = future::select(woken, self.all.shutdown.wait());
+            let announced = pin!(async {
+                match next {
+                    Next::AtLimit(pause) => {
+                        drop(future::select(announced, self.all.items.runtime().sleep(pause)).await)
+                    }
+                    Next::Idle | Next::Again | Next::Sleep(_) | Next::Empty => announced.await,
+                }
+                self.hesitate().await;
+            });
+            let woken = future::select(woken, announced);
+            let pause = match next {
+                Next::AtLimit(_) => {
+                    idle_since = None;
+                    woken.await;
+                    continue;
+                }
                 Next::Again => {
                     idle_since = None;
                     continue;
@@ -186,7 +215,6 @@ impl Dispatcher {
                 // A queue in use is woken before its first poll, and saves the trouble.
                 Next::Empty if std::mem::take(&mut has_slept) => {
                     idle_since = None;
-                    let woken = future::select(woken, self.all.shutdown.wait());
                     self.all.idle_queues.poll_until(&self.queue, woken).await;
                     continue;
                 }
@@ -208,10 +236,21 @@ impl Dispatcher {
                 }
             };
             let timer = self.all.items.runtime().sleep(pause);
-            let ended = future::select(woken, future::select(timer, self.all.shutdown.wait())).await;
+            let ended = future::select(woken, timer).await;
             has_slept = matches!(ended, Either::Right(_));
         }
         self.all.items.cluster().unwatch();
+    }
+
+    /// Leaves the first move to other daemons, if those have been faster lately.
+    async fn hesitate(&self) {
+        let Dispatchers { items, wait_queues, .. } = &*self.all;
+        let window = wait_queues.with(&self.queue, |waiting| {
+            waiting.hesitation.window(items.now(), || items.cluster().round_trip())
+        });
+        if let Some(window) = window.filter(|window| !window.is_zero()) {
+            items.runtime().sleep(items.runtime().entropy.jitter(window)).await;
+        }
     }
 
     /// Claims as many items as the waiters want, and starts to lease them.
@@ -229,11 +268,17 @@ impl Dispatcher {
             Err(error) => return self.fail(Some(error)),
         };
         if options.is_paused {
-            return self.pause_waiters(None);
+            return Next::Sleep(self.pause_waiters(None));
         }
         let room = match self.room(&options, deadline).await {
             Ok(room) => room,
             Err(next) => return next,
+        };
+        let can_wait = || all.wait_queues.with(&self.queue, |waiting| waiting.has_last_try()) == Some(false);
+        let admitted =
+            if options.is_limited() && can_wait() { self.limits.admit(room).await } else { Ok(None) };
+        let Ok(turn) = admitted.map(|turn| turn.map(Arc::new)) else {
+            return Next::AtLimit(ROOM_TAKEN_PAUSE);
         };
         let asked = all.items.now();
         let claim = match self.prepare_claim(asked, room, &options) {
@@ -242,7 +287,7 @@ impl Dispatcher {
         };
         match claim.send(&all.items, &self.queue, deadline).await {
             Ok((claimed, is_from_single_node)) => {
-                self.assign(claimed, is_from_single_node, &claim, asked, &options)
+                self.assign(claimed, is_from_single_node, &claim, asked, &options, turn)
             }
             Err(error) => self.fail(Some(error)),
         }
@@ -268,7 +313,9 @@ impl Dispatcher {
         });
         if room.items == 0 {
             all.items.meter().limited.inc();
-            return Err(self.pause_waiters(Some(room.wait.unwrap_or(CHECK_INTERVAL))));
+            let pause = self.pause_waiters(Some(room.wait.unwrap_or(CHECK_INTERVAL)));
+            let is_shared = room.wait.is_some() && !self.limits.uses_share();
+            return Err(if is_shared { Next::AtLimit(pause) } else { Next::Sleep(pause) });
         }
         match (room.items as usize).saturating_sub(leased.unwrap_or(0)) {
             0 => Err(Next::Again),
@@ -288,7 +335,7 @@ impl Dispatcher {
             let (limits, number) = (self.limits.clone(), leases.len());
             count += number;
             limits.begin_own(number);
-            self.all.items.runtime().spawner.spawn(Box::pin(async move {
+            self.all.shutdown.spawn(self.all.items.runtime(), async move {
                 let (leaser, lease_ttl, consumer) = (&all.leaser, waiter.lease_ttl, waiter.consumer.clone());
                 let leasing = Leasing { leaser, queue: &queue, lease_ttl, consumer, options: &options };
                 let leased = leasing.lease_own_under(leases.into_iter(), Some(&limits)).await;
@@ -297,7 +344,7 @@ impl Dispatcher {
                     return all.requeue(&queue, waiter);
                 }
                 all.deliver(&queue, waiter, leased);
-            }));
+            });
         }
         count
     }
@@ -340,6 +387,7 @@ impl Dispatcher {
         claim: &Claim,
         asked: Moment,
         options: &QueueOptions,
+        turn: Option<Arc<Turn>>,
     ) -> Next {
         let all = &self.all;
         let (next_due, found, is_contended) = (claimed.next_due, claimed.items.len(), claimed.contended);
@@ -361,7 +409,7 @@ impl Dispatcher {
         let in_use = Arc::new(());
         waiting.add_claim(asked, &in_use, chosen.len() < found);
         waiting.note_claimed(is_contended, found, all.items.now());
-        self.start_leasing(waiting, &mut chosen, options, &in_use);
+        self.start_leasing(waiting, &mut chosen, options, &in_use, turn);
         let is_outdated = waiting.changes() != claim.changes;
         if is_all && chosen.is_empty() {
             self.note_empty(waiting, claim, asked, next_due, options);
@@ -429,6 +477,7 @@ impl Dispatcher {
         items: &mut VecDeque<ChosenItem>,
         options: &QueueOptions,
         claim: &Arc<()>,
+        turn: Option<Arc<Turn>>,
     ) {
         while !items.is_empty() {
             let Some(waiter) = waiting.waiters.pop_front() else { break };
@@ -438,23 +487,24 @@ impl Dispatcher {
                 waiting.own.note_leased(order, id);
             }
             let (all, queue, options) = (self.all.clone(), self.queue.clone(), options.clone());
-            let (items, claim) = (items.drain(..count).collect(), claim.clone());
+            let (items, claim, turn) = (items.drain(..count).collect(), claim.clone(), turn.clone());
             let limits = options.is_limited().then(|| self.limits.clone());
-            self.all.items.runtime().spawner.spawn(Box::pin(async move {
+            self.all.shutdown.spawn(self.all.items.runtime(), async move {
                 let (leaser, lease_ttl, consumer) = (&all.leaser, waiter.lease_ttl, waiter.consumer.clone());
                 let leasing = Leasing { leaser, queue: &queue, lease_ttl, consumer, options: &options };
                 all.deliver(&queue, waiter, leasing.lease_claimed(items, claim, limits.as_ref()).await);
-            }));
+                drop(turn);
+            });
         }
     }
 
-    /// The queue is paused, or at its limit: calls wait as if it were empty.
-    fn pause_waiters(&self, length: Option<Duration>) -> Next {
+    /// The queue is paused, or at its limit: calls wait as if it were empty. Returns the time until the next try.
+    fn pause_waiters(&self, length: Option<Duration>) -> Duration {
         if let Some(waiting) = self.all.wait_queues.lock().get_mut(&self.queue) {
             waiting.last_error = None;
             waiting.finish_claim();
         }
-        Next::Sleep(self.pause(length))
+        self.pause(length)
     }
 
     /// No item can be leased now.

@@ -10,7 +10,6 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures::FutureExt;
 use futures::channel::oneshot;
 
 use super::Dispatchers;
@@ -18,8 +17,8 @@ use super::leasing::reserved;
 use super::wait_queue::ItemWaiter;
 use crate::consensus::register::registers::{ChangeResult, PendingChange};
 use crate::consensus::register::{Committed, Leases, RegisterError};
-use crate::queue::item::{Item, ItemAnswer};
-use crate::queue::{ConsumerName, NewItem, QueueOptions};
+use crate::queue::item::{Item, ItemAnswer, NewLease};
+use crate::queue::{NewItem, QueueOptions};
 use crate::runtime::Moment;
 use crate::types::ids::{ItemId, LeaseId, QueueName};
 
@@ -42,9 +41,10 @@ impl<'a> HandoffGuard<'a> {
         Self { dispatchers, queue, handoff }
     }
 
-    /// The id, length and consumer of the lease that the item is put with.
-    pub fn lease(&self) -> Option<(LeaseId, Duration, ConsumerName)> {
-        self.handoff.as_ref().map(|handoff| (handoff.lease_id, handoff.ttl, handoff.waiter.consumer.clone()))
+    /// The lease that the item is put with.
+    pub fn lease(&self) -> Option<NewLease> {
+        let Handoff { waiter, lease_id, ttl } = self.handoff.as_ref()?;
+        Some(NewLease { id: *lease_id, ttl: *ttl, consumer: waiter.consumer.clone() })
     }
 
     /// The put has started.
@@ -101,7 +101,7 @@ impl Dispatchers {
             // This fails if the call has gone away.
             let _ = sender.send(result);
         };
-        self.items.runtime().spawner.spawn(task.boxed());
+        self.shutdown.spawn(self.items.runtime(), task);
         receiver
     }
 

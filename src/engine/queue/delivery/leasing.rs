@@ -13,6 +13,7 @@ use crate::consensus::register::registers::ChangeOptions;
 use crate::consensus::register::{Leases, RegisterError};
 use crate::queue::item::{GroupWork, Item, ItemAnswer, ItemChange, Items, name_of, parse_member};
 use crate::queue::{ConsumerName, ItemState, Leased, QueueOptions, Reserved};
+use crate::runtime::shutdown::Shutdown;
 use crate::runtime::{Moment, mutant};
 use crate::types::ids::{ItemId, LeaseId, QueueName};
 
@@ -26,6 +27,7 @@ pub struct Leaser {
     pub turns: Arc<Turns>,
     pub limiter: Arc<Limiter>,
     pub returns: Arc<Returns>,
+    pub shutdown: Arc<Shutdown>,
     pub ttl_max: Duration,
 }
 
@@ -69,7 +71,10 @@ impl Leaser {
         leased.iter().for_each(|item| self.leases.note(item.lease_id, item.valid_until));
         // Then the item may be ready again, before those that are leased without a claim.
         if let Some(first) = leased.iter().map(|item| item.valid_until).min() {
-            self.wait_queues.with(queue, |waiting| waiting.note_due(first));
+            self.wait_queues.with(queue, |waiting| {
+                waiting.note_due(first);
+                waiting.hesitation = Default::default();
+            });
         }
         leased
     }
@@ -146,11 +151,15 @@ impl Leasing<'_> {
         options: ChangeOptions,
         limits: Option<&Arc<LimitKeeper>>,
     ) -> Result<Reserved, NotLeased> {
-        let Leaser { items, turns, returns, .. } = self.leaser;
+        let Leaser { items, turns, returns, shutdown, .. } = self.leaser;
+        if shutdown.has_begun() {
+            return Err(NotLeased::Other);
+        }
         let name = name_of(self.queue, &id);
         let ttl = self.leaser.length(self.lease_ttl, self.options);
         let QueueOptions { max_attempts, done_retention: retention, .. } = *self.options;
-        let (consumer, now_unix_ms) = (self.consumer.clone(), items.runtime().clock.wall_unix_ms());
+        let consumer = self.consumer.clone().filter(|_| !items.cluster().is_full());
+        let now_unix_ms = items.runtime().clock.wall_unix_ms();
         let change = ItemChange::Lease { lease_id, ttl, max_attempts, retention, consumer, now_unix_ms };
         let deadline = items.deadline();
         let pending =

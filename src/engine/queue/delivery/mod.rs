@@ -11,6 +11,7 @@ mod advance;
 mod claim;
 mod dispatcher;
 mod handoff;
+mod hesitation;
 mod idle_queues;
 mod leasing;
 mod limiter;

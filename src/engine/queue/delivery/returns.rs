@@ -1,14 +1,12 @@
 //! [`Returns`]: gives back items that were leased, but that no consumer received.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
-
-use futures::FutureExt;
 
 use super::ItemWaitQueues;
 use crate::consensus::register::Leases;
 use crate::queue::item::{ItemChange, Items, name_of};
+use crate::runtime::shutdown::Shutdown;
 use crate::types::ids::{ItemId, LeaseId, QueueName};
 
 /// How long the daemon tries to give back an item that no consumer received. After that the lease
@@ -21,13 +19,17 @@ pub struct Returns {
     items: Items,
     leases: Arc<Leases>,
     wait_queues: Arc<ItemWaitQueues>,
-    /// The number of items that are being given back.
-    returning: AtomicUsize,
+    shutdown: Arc<Shutdown>,
 }
 
 impl Returns {
-    pub fn new(items: Items, leases: Arc<Leases>, wait_queues: Arc<ItemWaitQueues>) -> Self {
-        Self { items, leases, wait_queues, returning: AtomicUsize::new(0) }
+    pub fn new(
+        items: Items,
+        leases: Arc<Leases>,
+        wait_queues: Arc<ItemWaitQueues>,
+        shutdown: Arc<Shutdown>,
+    ) -> Self {
+        Self { items, leases, wait_queues, shutdown }
     }
 
     /// Gives an item back in the background. If that fails for too long, the lease runs out.
@@ -45,18 +47,11 @@ impl Returns {
         then: impl Future<Output = ()> + Send + 'static,
     ) {
         let (returns, queue, name) = (self.clone(), queue.clone(), name_of(queue, id));
-        self.returning.fetch_add(1, Ordering::AcqRel);
         let task = async move {
             returns.return_lease(&queue, &name, lease_id, delay).await;
             then.await;
-            returns.returning.fetch_sub(1, Ordering::AcqRel);
         };
-        self.items.runtime().spawner.spawn(task.boxed());
-    }
-
-    /// Whether items are still being given back.
-    pub fn is_returning(&self) -> bool {
-        self.returning.load(Ordering::Acquire) > 0
+        self.shutdown.spawn(self.items.runtime(), task);
     }
 
     async fn return_lease(&self, queue: &QueueName, name: &str, lease_id: LeaseId, delay: Duration) {

@@ -9,6 +9,7 @@ use event_listener::Event;
 use futures::channel::oneshot;
 
 use super::OwnItem;
+use super::hesitation::Hesitation;
 use super::own_items::{OwnItems, token_of};
 use crate::consensus::register::RegisterError;
 use crate::consensus::register::hint_count::HintCount;
@@ -38,6 +39,9 @@ pub struct ItemWaitQueue {
     pub waiters: VecDeque<ItemWaiter>,
     /// Wakes the dispatcher.
     pub wake: Arc<Event>,
+    /// The same for news that wakes the dispatchers of other daemons, too.
+    pub announced: Arc<Event>,
+    pub hesitation: Hesitation,
     /// The nodes that announced a ready item since the last claim.
     pub hints: HintCount,
     /// Why the last claim failed.

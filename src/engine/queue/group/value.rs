@@ -6,7 +6,7 @@ use bytes::Bytes;
 use prost::Message;
 
 use crate::consensus::register::stored::{self, StoredForm};
-use crate::consensus::register::{Attempt, Kind, Verdict};
+use crate::consensus::register::{Attempt, Kind, MemoryNeed, Verdict};
 use crate::node::operation::{Record, Stamp};
 use crate::runtime::mutant;
 use crate::types::ids::ItemId;
@@ -129,7 +129,7 @@ impl Kind for GroupKind {
     }
 
     /// Consumers must be able to empty the queues of full nodes.
-    fn adds(_: &GroupValue, _: &GroupValue) -> bool {
-        false
+    fn need(_: &str, _: &GroupChange, _: &GroupValue, _: &GroupValue) -> MemoryNeed {
+        MemoryNeed::Nothing
     }
 }

@@ -39,7 +39,8 @@ fn changing([old, changes]: [&str; 2]) -> String {
     assert_eq!(answer, group.value, "the answer is not the new value");
     assert_eq!(GroupKind::is_listed(&group.value), has_turn, "only an idle group may be removed");
     assert_eq!(GroupKind::is_guarded(&group.value), has_turn, "anti-entropy checks each turn");
-    assert!(!GroupKind::adds(&register(old).value, &group.value), "full nodes would stop the group");
+    let need = GroupKind::need("g", &GroupChange::Draw(None), &register(old).value, &group.value);
+    assert_eq!(need, crate::consensus::register::MemoryNeed::Nothing, "full nodes would stop the group");
     new
 }
 

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use super::{Index, census_in, census_request};
 use crate::consensus::register::{RegisterError, wait_unless};
-use crate::node::operation::{Census, CensusRequest, Operation};
+use crate::node::operation::{Answer, Census, CensusRequest, Operation, QueueSize};
 use crate::queue::QueueCounts;
 use crate::queue::item::{name_of, parse_member};
 use crate::runtime::{Moment, mutant};
@@ -16,9 +16,7 @@ pub struct QueueCensus {
     pub counts: QueueCounts,
     /// Done items that are remembered for longer than was asked.
     pub kept: u64,
-    /// The name of the first ready item in the index.
-    pub first: Option<String>,
-    /// That of the blocked item that was put first.
+    /// The name in the index of the blocked item that was put first.
     pub oldest_blocked: Option<String>,
     /// Reminders are due, so some items that count as ready may be dead.
     pub has_reminders: bool,
@@ -36,7 +34,35 @@ fn first_of<R: Ord>(
     firsts.into_iter().nth(median).flatten()
 }
 
+fn median(counts: impl Iterator<Item = u64>) -> u64 {
+    let mut counts: Vec<_> = counts.collect();
+    counts.sort_unstable();
+    counts[(counts.len() - 1) / 2]
+}
+
 impl Index {
+    /// The sizes of the first of these queues, at least one: the medians of a quorum. See [`Operation::Sizes`].
+    pub async fn sizes(
+        &self,
+        queues: &[QueueName],
+        is_thorough: bool,
+        deadline: Moment,
+    ) -> Result<Vec<QueueSize>, RegisterError> {
+        let question =
+            Operation::Sizes { queues: queues.iter().map(ToString::to_string).collect(), is_thorough };
+        let pick = |answer| match answer {
+            Answer::Sizes(sizes) if (1..=queues.len()).contains(&sizes.len()) => Some(sizes),
+            _ => None,
+        };
+        let answers = self.items.registers.ask_quorum(&question, pick, deadline).await?;
+        let merged = |at: usize| QueueSize {
+            bytes: median(answers.iter().map(|of| of[at].bytes)),
+            dead: median(answers.iter().map(|of| of[at].dead)),
+            oldest_ready: first_of(answers.iter().map(|of| of[at].oldest_ready.clone()), parse_member),
+        };
+        Ok((0..answers.iter().map(Vec::len).min().unwrap_or(0)).map(merged).collect())
+    }
+
     /// The time since an item was put. Its order shows that, unless tokens are ahead of the time.
     pub async fn age_of(
         &self,
@@ -64,11 +90,7 @@ impl Index {
     ) -> Result<QueueCensus, RegisterError> {
         let censuses =
             self.ask(CensusRequest { kept_for, ..census_request(queue, 'r', 0, None) }, deadline).await?;
-        let median = |pick: fn(&Census) -> u64| {
-            let mut counts: Vec<u64> = censuses.iter().map(pick).collect();
-            counts.sort_unstable();
-            counts[(counts.len() - 1) / 2]
-        };
+        let median = |pick: fn(&Census) -> u64| median(censuses.iter().map(pick));
         let counts = QueueCounts {
             ready: median(|census| census.ready),
             delayed: median(|census| census.delayed),
@@ -78,12 +100,10 @@ impl Index {
             done: median(|census| census.done),
         };
         let kept = median(|census| census.kept);
-        let first = first_of(censuses.iter().map(|of| of.first.clone()), str::to_owned);
         let oldest_blocked = first_of(censuses.iter().map(|of| of.oldest_blocked.clone()), parse_member);
         Ok(QueueCensus {
             counts,
             kept,
-            first,
             oldest_blocked,
             has_reminders: censuses.iter().any(|of| of.reminders > 0),
         })
@@ -109,6 +129,18 @@ impl Index {
         counts.sort_unstable();
         mutant!(LowerCountTaken, return Ok(counts[(counts.len() - 1) / 2]));
         Ok(counts[self.items.cluster().size().quorum().min(counts.len()) - 1])
+    }
+
+    /// Whether half of the indexes have at most `few` done items, including those that await garbage collection.
+    pub async fn has_few_done(
+        &self,
+        queue: &QueueName,
+        few: usize,
+        deadline: Moment,
+    ) -> Result<bool, RegisterError> {
+        let censuses = self.ask(census_request(queue, 'x', few + 1, None), deadline).await?;
+        let with_few = censuses.iter().filter(|of| of.done + of.members.len() as u64 <= few as u64);
+        Ok(2 * with_few.count() >= censuses.len())
     }
 
     /// Whether no index of a quorum has an item that is not done.

@@ -11,8 +11,8 @@ use std::time::Duration;
 use bytes::Bytes;
 
 use super::put::{self, GroupStep, entering, expiry_of, ready_after, timer_of};
-use super::{ConsumerName, Item, ItemValue, PutItem, Standing, StoredState, Timer, Trail, rules};
-use crate::consensus::register::{Attempt, Kind, Leases, Publish, StampKind, Verdict};
+use super::{ConsumerName, Item, ItemValue, NewLease, PutItem, Standing, StoredState, Timer, Trail, rules};
+use crate::consensus::register::{Attempt, Kind, Leases, MemoryNeed, Publish, StampKind, Verdict};
 use crate::node::operation::{QueuePosition, Record, Stamp};
 use crate::queue::{Edited, EffectSet, Ending, ItemBackup, ItemContent, ItemState, Settled};
 use crate::runtime::mutant;
@@ -110,6 +110,8 @@ pub enum ItemChange {
     Tidy { retention: Duration, max_attempts: u32, now_unix_ms: u64 },
     /// Remove the item if it is in one of these states.
     Purge { states: Vec<ItemState>, retention: Duration, ending: Ending },
+    /// End the retention of a done item, and drop its result.
+    Forget,
 }
 
 /// A step in the turn of an item.
@@ -127,6 +129,7 @@ pub enum Delay {
     Length(Duration),
     /// The first duration after the first attempt, doubled after each further attempt, up to the
     /// second duration. The random number adds up to a quarter, so that items which fail together don't return together.
+    /// At the second duration, it takes up to a fifth away.
     Backoff(Duration, Duration, u16),
     /// The item is dead.
     Forever,
@@ -172,6 +175,8 @@ type ItemVerdict = Verdict<ItemValue, ItemAnswer>;
 
 impl Kind for ItemKind {
     const LETTER: char = KIND_ITEM;
+    // Claims divide the items of a queue among the daemons.
+    const TAKES_TURNS: bool = false;
     type Value = ItemValue;
     type Change = ItemChange;
     type Answer = ItemAnswer;
@@ -220,9 +225,15 @@ impl Kind for ItemKind {
         }
     }
 
-    /// The memory for an effect was granted with its plan.
-    fn is_granted(change: &ItemChange) -> bool {
-        matches!(change, ItemChange::Stage(_) | ItemChange::Redeem(..))
+    fn need(_: &str, change: &ItemChange, old: &ItemValue, new: &ItemValue) -> MemoryNeed {
+        match change {
+            ItemChange::Stage(_)
+            | ItemChange::Redeem(..)
+            | ItemChange::AckThen { result: Some(_), .. }
+            | ItemChange::Nack { details: Some(_), .. } => MemoryNeed::Admitted,
+            ItemChange::Restore(_) => MemoryNeed::Space,
+            _ => MemoryNeed::Space.only_if(Self::is_listed(new) && !Self::is_listed(old)),
+        }
     }
 
     fn is_read(change: &ItemChange) -> bool {
@@ -312,7 +323,8 @@ fn apply_to_item(change: &ItemChange, old: &ItemValue, attempt: &Attempt<'_>) ->
         ItemChange::Touch => Verdict::Changed(old.clone(), ItemAnswer::Value(Box::new(old.clone()))),
         ItemChange::Restore(backup) => apply_restore(backup, old, attempt),
         ItemChange::Lease { lease_id, ttl, max_attempts, retention, consumer, now_unix_ms } => apply_lease(
-            ((*lease_id, *ttl, consumer.clone()), *now_unix_ms),
+            NewLease { id: *lease_id, ttl: *ttl, consumer: consumer.clone() },
+            *now_unix_ms,
             *max_attempts,
             *retention,
             old,
@@ -397,6 +409,11 @@ fn apply_to_item(change: &ItemChange, old: &ItemValue, attempt: &Attempt<'_>) ->
         ItemChange::Purge { states, retention, ending } => edit(old, attempt, |item, state| {
             (states.contains(&state) && state != ItemState::Done)
                 .then(|| done(item, *ending, *retention, attempt))
+        }),
+        ItemChange::Forget => edit(old, attempt, |item, _| {
+            // With a draft, the retention is over, and a put is under way.
+            let is_kept = matches!(item.state, StoredState::Done(Some(_))) && old.draft.is_none();
+            is_kept.then(|| Item { state: StoredState::Done(None), result: None, ..item.clone() })
         }),
         ItemChange::Tidy { retention, max_attempts, now_unix_ms } => edit(old, attempt, |item, state| {
             if rules::has_lost_last_lease(item, *max_attempts, attempt.ages) {
@@ -660,7 +677,8 @@ fn apply_restore(backup: &ItemBackup, old: &ItemValue, attempt: &Attempt<'_>) ->
 }
 
 fn apply_lease(
-    (lease, now_unix_ms): ((LeaseId, Duration, ConsumerName), u64),
+    lease: NewLease,
+    now_unix_ms: u64,
     max_attempts: u32,
     retention: Duration,
     old: &ItemValue,
@@ -684,7 +702,7 @@ fn apply_lease(
 fn leased(
     old: &ItemValue,
     item: &Item,
-    (lease_id, ttl, consumer): (LeaseId, Duration, ConsumerName),
+    NewLease { id: lease_id, ttl, consumer }: NewLease,
     now_unix_ms: u64,
     attempt: &Attempt<'_>,
 ) -> ItemVerdict {
@@ -702,14 +720,18 @@ fn leased(
 
 impl Delay {
     /// The delay after this many attempts.
-    fn length(self, attempts: u32) -> Option<Duration> {
+    pub(super) fn length(self, attempts: u32) -> Option<Duration> {
         match self {
             Delay::Length(length) => Some(length),
             Delay::Forever => None,
             Delay::Backoff(first, longest, random) => {
                 let doubled = 2u32.saturating_pow(attempts.saturating_sub(1).min(31));
-                let least = first.saturating_mul(doubled).min(longest);
-                Some(least + (least / 4).min(longest - least) * random.into() / u16::MAX.into())
+                let usual = first.saturating_mul(doubled).min(longest);
+                let part = |spread: Duration| spread * random.into() / u16::MAX.into();
+                Some(match usual + usual / 4 <= longest {
+                    true => usual + part(usual / 4),
+                    false => longest - part((longest / 5).min(longest.saturating_sub(first))),
+                })
             }
         }
     }

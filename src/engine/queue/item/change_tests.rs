@@ -6,8 +6,8 @@ use std::time::Duration;
 use bytes::Bytes;
 
 use super::change::{Delay, ItemAnswer, ItemChange, ItemKind};
-use super::value::PutItem;
 use super::value::{Item, ItemBackup, ItemValue, StoredState, Timer};
+use super::value::{NewLease, PutItem};
 use crate::consensus::register::stored::record_of;
 use crate::consensus::register::{Ages, Attempt, Kind, Verdict};
 use crate::node::operation::Stamp;
@@ -126,7 +126,10 @@ fn put(order: u64, delay_s: u64) -> ItemChange {
 
 fn put_leased(order: u64) -> ItemChange {
     let ItemChange::Put(put) = put(order, 0) else { unreachable!() };
-    ItemChange::Put(PutItem { lease: Some((lease(7), Duration::from_secs(30), None)), ..put })
+    ItemChange::Put(PutItem {
+        lease: Some(NewLease { id: lease(7), ttl: Duration::from_secs(30), consumer: None }),
+        ..put
+    })
 }
 
 fn lease_as(number: u8, max_attempts: u32) -> ItemChange {
@@ -285,6 +288,16 @@ fn only_the_lease_id_acks_nacks_and_extends() {
     assert_eq!(stamp.ballot, ballot(NOW), "the lease restarts");
     let longer = ItemChange::Extend { lease_id: lease(1), ttl: Some(Duration::from_secs(99)) };
     assert_eq!(apply(&longer, &leased(), 3).1, ItemAnswer::Extended(Duration::from_secs(99)));
+}
+
+#[test]
+fn longest_backoff_is_spread_but_not_below_the_shortest() {
+    for (first, longest, expected) in
+        [(2, 100, [100, 80]), (90, 100, [100, 90]), (100, 100, [100, 100]), (1, 0, [0, 0])]
+    {
+        let delay = |random| Delay::Backoff(Duration::from_secs(first), Duration::from_secs(longest), random);
+        assert_eq!([0, u16::MAX].map(|random| delay(random).length(40).unwrap().as_secs()), expected);
+    }
 }
 
 #[test]

@@ -20,6 +20,6 @@ pub(crate) use change::{Delay, ItemAnswer, ItemChange, TurnStep};
 pub(crate) use put::GroupStep;
 pub(crate) use store::{GroupWork, Items, persist};
 pub use trail::{ConsumerName, Trail};
-pub use value::{Draft, Item, ItemValue, Link, PutItem, StoredState, Timer};
+pub use value::{Draft, Item, ItemValue, Link, NewLease, PutItem, StoredState, Timer};
 pub(crate) use value::{ITEM_BYTES, Standing};
 pub(crate) use value::{blocked_position, name_of, parse_member, parse_order, split};

@@ -116,7 +116,7 @@ impl Items {
 
     /// The error of a step that clients can't see. Whatever became of it, nothing happened for them.
     pub fn harmless(&self, error: RegisterError) -> RegisterError {
-        if error == RegisterError::OutcomeUnknown { self.registers.no_quorum() } else { error }
+        if error == RegisterError::OutcomeUnknown { self.registers.unfinished() } else { error }
     }
 
     /// The same for a step that was repeated from `began` up to its deadline. That may just have been short.

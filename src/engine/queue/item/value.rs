@@ -43,9 +43,19 @@ pub struct PutItem {
     pub now_unix_ms: u64,
     /// The time until the item is ready.
     pub delay: Duration,
-    /// Lease the item in the same step, with this id, length and name: a consumer at this daemon waits
-    /// for it and no other item comes first.
-    pub lease: Option<(LeaseId, Duration, ConsumerName)>,
+    /// Lease the item in the same step: a consumer at this daemon waits for it, and no other item comes first.
+    pub lease: Option<NewLease>,
+}
+
+/// A lease that an item is about to get.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct NewLease {
+    /// What the consumer needs to extend or settle the item.
+    pub id: LeaseId,
+    /// Counts from when the nodes store the lease.
+    pub ttl: Duration,
+    /// Shown to operators.
+    pub consumer: ConsumerName,
 }
 
 /// An item that is stored, but not put yet. No client can see it.

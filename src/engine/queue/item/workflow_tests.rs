@@ -525,10 +525,10 @@ fn index_shows_what_an_item_waits_for() {
 
 #[test]
 fn full_nodes_accept_the_put_of_an_effect() {
-    assert!(
-        ItemKind::is_granted(&change(&["redeem", "t1"])) && ItemKind::is_granted(&change(&["stage", "t1"]))
-    );
-    assert!(!ItemKind::is_granted(&change(&["put"])));
+    use crate::consensus::register::MemoryNeed;
+    let need = |words| ItemKind::need("q", &change(words), &register("-").value, &register("ready").value);
+    assert_eq!([need(&["redeem", "t1"][..]), need(&["stage", "t1"])], [MemoryNeed::Admitted; 2]);
+    assert_eq!(need(&["put"]), MemoryNeed::Space);
 }
 
 #[test]

@@ -124,6 +124,14 @@ impl OptionsCache {
         }
     }
 
+    /// Creates the queue of a committed effect, if it does not exist.
+    pub async fn create_for_effect(&self, queue: &QueueName, deadline: Moment) -> Result<(), RegisterError> {
+        if self.recent(queue, deadline).await?.is_none() {
+            self.change(queue, QueueChange::Create, deadline).await?;
+        }
+        Ok(())
+    }
+
     pub async fn configure(
         &self,
         queue: &QueueName,

@@ -5,7 +5,7 @@ use std::time::Duration;
 use bytes::Bytes;
 
 use super::value::{QueueOptions, QueueOptionsPatch, QueueValue};
-use crate::consensus::register::{Attempt, Kind, Verdict};
+use crate::consensus::register::{Attempt, Kind, MemoryNeed, Verdict};
 use crate::node::operation::{Record, Stamp};
 use crate::types::kind::KIND_QUEUE;
 use crate::types::level::Level;
@@ -20,6 +20,8 @@ pub struct QueueKind;
 pub enum QueueChange {
     /// Change some settings. Creates the queue if it does not exist.
     Configure(QueueOptionsPatch),
+    /// Create the queue for a committed effect, also on full nodes.
+    Create,
     /// Store exported settings.
     Restore {
         /// The settings.
@@ -75,6 +77,7 @@ impl Kind for QueueKind {
             QueueChange::Pause(is_paused) => {
                 before.map(|options| QueueOptions { is_paused: *is_paused, ..options })
             }
+            QueueChange::Create => Some(before.unwrap_or_default()),
             QueueChange::Touch => before,
             QueueChange::Remove => None,
             QueueChange::Expire(used) if old.used == Some(*used) => None,
@@ -90,10 +93,17 @@ impl Kind for QueueKind {
         match change {
             QueueChange::Configure(patch) => patch.applied_to(QueueOptions::default()).level(),
             QueueChange::Restore { options, .. } => options.level(),
-            QueueChange::Pause(_) | QueueChange::Remove | QueueChange::Touch | QueueChange::Expire(_) => {
-                Level::FIRST
-            }
+            QueueChange::Create
+            | QueueChange::Pause(_)
+            | QueueChange::Remove
+            | QueueChange::Touch
+            | QueueChange::Expire(_) => Level::FIRST,
         }
+    }
+
+    fn need(_: &str, change: &QueueChange, old: &QueueValue, new: &QueueValue) -> MemoryNeed {
+        let need = if *change == QueueChange::Create { MemoryNeed::Admitted } else { MemoryNeed::Space };
+        need.only_if(old.options.is_none() && new.options.is_some())
     }
 
     fn stamps(value: &QueueValue) -> Vec<(Stamp, Duration)> {

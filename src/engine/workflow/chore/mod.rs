@@ -55,16 +55,16 @@ impl Chores {
         Ok(())
     }
 
-    /// Stores a plan under a new id; on full nodes only if it `is_granted`.
+    /// Stores a plan under a new id; on full nodes only if it `is_admitted`.
     pub async fn add_plan(
         &self,
         id: u128,
         plan: Bytes,
-        is_granted: bool,
+        is_admitted: bool,
         deadline: Moment,
     ) -> Result<(), RegisterError> {
         let add =
-            if is_granted { ChoreChange::Grant(plan) } else { ChoreChange::Add(RETRY_AFTER, Some(plan)) };
+            if is_admitted { ChoreChange::Grant(plan) } else { ChoreChange::Add(RETRY_AFTER, Some(plan)) };
         let fresh = ChangeOptions::fresh(self.registers.cluster().next_ballot());
         let pending = self.registers.enqueue_with(&Chore::Plan(id).name(), add, fresh, deadline)?;
         self.registers.wait(pending, deadline).await.map(drop)

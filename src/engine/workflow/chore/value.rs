@@ -6,7 +6,7 @@ use bytes::Bytes;
 use prost::Message;
 
 use crate::consensus::register::stored::{self, StoredForm};
-use crate::consensus::register::{Attempt, Kind, StampKind, Verdict};
+use crate::consensus::register::{Attempt, Kind, MemoryNeed, StampKind, Verdict};
 use crate::node::operation::{ItemOrder, QueuePosition, Record, Stamp};
 use crate::queue::item::Timer;
 use crate::types::duration::millis;
@@ -96,6 +96,8 @@ impl StoredChore {
 
 impl Kind for ChoreKind {
     const LETTER: char = KIND_ITEM;
+    // Claims divide the items of a queue among the daemons.
+    const TAKES_TURNS: bool = false;
     type Value = Option<PendingChore>;
     type Change = ChoreChange;
     type Answer = Option<PendingChore>;
@@ -149,8 +151,10 @@ impl Kind for ChoreKind {
         value.is_some()
     }
 
-    fn is_granted(change: &ChoreChange) -> bool {
-        matches!(change, ChoreChange::Grant(_))
+    fn need(_: &str, change: &ChoreChange, old: &Self::Value, new: &Self::Value) -> MemoryNeed {
+        let need =
+            if matches!(change, ChoreChange::Grant(_)) { MemoryNeed::Admitted } else { MemoryNeed::Space };
+        need.only_if(old.is_none() && new.is_some())
     }
 
     fn is_final(value: &Self::Value) -> bool {

@@ -1,6 +1,7 @@
 //! Effects that happen exactly once: store the plan, give each target a ticket, commit, redeem the tickets.
 //! See `docs/internals/design/workflows.md#effects`.
 
+mod admission;
 pub mod kind;
 pub mod plan;
 
@@ -25,9 +26,6 @@ use crate::types::ticket::Ticket;
 pub use kind::{EffectOutcome, EffectStep};
 pub use plan::{EffectPlan, PlanCause};
 
-/// On full nodes, a plan may be this much larger than the payload that its ack frees.
-const SPARE_BYTES: usize = 4 << 10;
-
 #[derive(Clone)]
 pub struct Effects {
     pub queues: Arc<Queues>,
@@ -41,7 +39,8 @@ fn steps(id: u128, plan: &EffectPlan) -> impl Iterator<Item = (Ticket, EffectSte
 }
 
 impl Effects {
-    /// Stores a plan and its tickets. Returns the ticket that commits it; `None` if it has no effects.
+    /// Stores a plan and its tickets. Returns the ticket that commits it; `None` if it has no effects. An ack must
+    /// have passed [`Effects::admit`].
     pub async fn stage(&self, plan: &EffectPlan, deadline: Moment) -> Result<Option<Ticket>, WorkflowError> {
         if plan.effects.is_empty() {
             return Ok(None);
@@ -69,12 +68,8 @@ impl Effects {
         plan: &EffectPlan,
         deadline: Moment,
     ) -> Result<Result<Ticket, KvError>, RegisterError> {
-        match self.chores.add_plan(id, plan.encode(), false, deadline).await {
-            Err(RegisterError::OutOfMemory { .. }) if self.pays_for_itself(plan, deadline).await? => {
-                self.chores.add_plan(id, plan.encode(), true, deadline).await?;
-            }
-            added => added?,
-        }
+        let is_admitted = matches!(plan.cause, PlanCause::Ack(..));
+        self.chores.add_plan(id, plan.encode(), is_admitted, deadline).await?;
         let (items, mut tickets) = (&self.queues.items, Vec::new());
         for (ticket, step) in steps(id, plan) {
             tickets.push(async move {
@@ -97,22 +92,6 @@ impl Effects {
             tracing::debug!(%error, "could not finish the effects; a chore will");
         }
         Ok(staged?.map(|()| Ticket::commit(id)))
-    }
-
-    /// Whether full nodes may take a plan. Workers must be able to empty the queues, but not to fill them
-    /// without an end: an item may be replaced by new keys, or by one other item of about its size.
-    async fn pays_for_itself(&self, plan: &EffectPlan, deadline: Moment) -> Result<bool, RegisterError> {
-        let PlanCause::Ack(queue, lease) = &plan.cause else { return Ok(false) };
-        let value = self.queues.items.inspect(queue, &lease.id, deadline).await?;
-        let freed = value.alive().map_or(0, |item| item.content.payload.len());
-        let puts = plan.effects.iter().filter(|effect| matches!(effect, AckEffect::Put(..))).count();
-        let mut fits = puts <= 1 && plan.encode().len() <= freed + SPARE_BYTES;
-        for (_, step) in steps(0, plan) {
-            if let (true, 1, EffectStep::Write(key, write)) = (fits, puts, step) {
-                fits = self.keys.fits(key, &write, deadline).await?;
-            }
-        }
-        Ok(fits)
     }
 
     /// Refuses a plan that would take a queue above its `max_items`.

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use prost::Message;
 
 use crate::consensus::register::stored::{self, StoredForm};
-use crate::consensus::register::{Attempt, Kind, Verdict};
+use crate::consensus::register::{Attempt, Kind, MemoryNeed, Verdict};
 use crate::node::operation::{Record, Stamp};
 use crate::queue::NewItem;
 use crate::runtime::mutant;
@@ -368,6 +368,12 @@ impl Kind for ScheduleKind {
 
     fn is_guarded(value: &ScheduleValue) -> bool {
         value.since.is_some()
+    }
+
+    fn need(_: &str, _: &ScheduleChange, old: &ScheduleValue, new: &ScheduleValue) -> MemoryNeed {
+        let bytes = |value: &ScheduleValue| value.schedule.as_ref().map(|it| it.spec.item.content.bytes());
+        let need = if Self::is_listed(old) { MemoryNeed::Margin } else { MemoryNeed::Space };
+        need.only_if(bytes(new) > bytes(old))
     }
 
     fn is_listed(value: &ScheduleValue) -> bool {

@@ -18,7 +18,7 @@ use crate::consensus::register::Kind;
 use crate::consensus::register::kind_tests::{
     NOW, Register, assert_stored, decoding, number, seconds, table, ticket, ticket_text, token,
 };
-use crate::queue::item::{ItemChange, ItemKind, ItemValue, PutItem, StoredState};
+use crate::queue::item::{ItemChange, ItemKind, ItemValue, NewLease, PutItem, StoredState};
 use crate::queue::{ItemContent, NewItem};
 use crate::types::ids::{GroupName, ItemId, LeaseId, ProposerId, QueueName};
 use crate::types::level::Level;
@@ -239,7 +239,11 @@ fn item_value(state: &str) -> ItemValue {
         put_by: ProposerId(1),
         now_unix_ms: 0,
         delay: seconds(if state == "delayed" { "5" } else { "0" }),
-        lease: (state == "leased").then(|| (LeaseId::from_bytes([1; 16]), seconds("5"), Default::default())),
+        lease: (state == "leased").then(|| NewLease {
+            id: LeaseId::from_bytes([1; 16]),
+            ttl: seconds("5"),
+            consumer: None,
+        }),
     };
     let mut value = Register::<ItemKind>::after(&ItemChange::Put(put)).value;
     match (state, &mut value.item) {

@@ -14,7 +14,7 @@ use std::any::Any;
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, Weak};
 use std::task::{Poll, Waker};
 use std::time::Duration;
 
@@ -42,7 +42,9 @@ use majorityd_engine::node::operation::{Answer, Operation, RegisterKey};
 use majorityd_engine::node::proxy::{NodeProxy, Pending, ProxiedRequest, as_node};
 use majorityd_engine::node::storage::MemoryUse;
 use majorityd_engine::node::wire::Batch;
-use majorityd_engine::node::{CallError, DaemonIdentity, Node, NodeState, Persistence, SyncPolicy};
+use majorityd_engine::node::{
+    CallError, DaemonIdentity, Hint, HintSink, Node, NodeState, Persistence, SyncPolicy,
+};
 use majorityd_engine::queue::{QueueServiceSettings, Queues};
 use majorityd_engine::runtime::{Clock, Entropy, Moment, Runtime, Spawn};
 use majorityd_engine::types::ids::{LockName, Owner, ProposerId};
@@ -127,6 +129,17 @@ struct TestConnection {
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().expect("no holder of this lock panics")
+}
+
+/// Wakes a daemon for its turns. Scenarios pass on all other hints by hand.
+fn turns_only(cluster: Arc<OnceLock<Weak<Cluster>>>) -> HintSink {
+    Arc::new(move |_, hint| {
+        if let (Hint::Wake(message), Some(cluster)) = (hint, cluster.get().and_then(Weak::upgrade))
+            && let Some(message) = String::from_utf8_lossy(&message).strip_prefix("t:")
+        {
+            cluster.crowding.on_wake(message, cluster.runtime.clock.now());
+        }
+    })
 }
 
 /// Code of the first operation of a batch. A soft prepare counts as a prepare.
@@ -378,9 +391,10 @@ impl TestCluster {
             known: Default::default(),
         };
         let (all, of_daemon, shared) = (self.nodes.servers.clone(), tasks.clone(), self.shared.clone());
+        let woken = Arc::<OnceLock<Weak<Cluster>>>::default();
+        let hints = turns_only(woken.clone());
         let connection = move |server: usize, index, identity| {
-            let hints = Arc::new(|_, _| {});
-            let inner = EmbeddedNode::new(all[server].clone(), identity, index, hints);
+            let inner = EmbeddedNode::new(all[server].clone(), identity, index, hints.clone());
             let links = Mutex::new((BTreeMap::new(), Link::Open));
             Arc::new(TestConnection {
                 inner,
@@ -407,6 +421,7 @@ impl TestCluster {
             Arc::new(SimConnector { servers: self.nodes.servers.clone(), configured, aliases, connect });
         let links = Connections::new(size, nodes, Some(connector), runtime.clone());
         let cluster = Arc::new(Cluster::over(links, proposer, runtime));
+        woken.get_or_init(|| Arc::downgrade(&cluster));
         let locks = Locks::new(cluster.clone(), LockSettings::default());
         let keys = Keys::new(cluster.clone(), KeySettings::default());
         let queues = Queues::new(cluster.clone(), QueueServiceSettings::default());

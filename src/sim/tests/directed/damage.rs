@@ -385,7 +385,7 @@ fn anti_entropy_repairs_any_part_of_a_record() {
     for (writer, at) in
         [(Writer::Current, None), (Writer::Version9, Some(STATE_AT + 3)), (Writer::Version6, None)]
     {
-        fails_only_without(Mutant::DigestsUncompared, || {
+        fails_only_without(Mutant::ContentsUncompared, || {
             let (cluster, a, digit) = with_balance();
             rewrite_as(&cluster, BALANCE, writer);
             let intact = content(&record(&cluster, 0, BALANCE));

@@ -20,7 +20,7 @@ use super::nodes::{ManualDaemon, Round, ScenarioResult, TestNodes, fails_only_wi
 
 const KEY: &str = "k:lock";
 
-fn set(data: &'static str) -> Write {
+pub fn set(data: &'static str) -> Write {
     Write::Set { data: data.into(), ttl: None, precondition: Precondition::None }
 }
 

@@ -2,11 +2,9 @@
 
 use majorityd_engine::kv::{Precondition, Write};
 use majorityd_engine::node::embedded::After;
-use majorityd_engine::runtime::mutant::Mutant;
 use majorityd_engine::types::ids::Key;
 
 use super::cluster::{Daemon, EXACT, Link, TestCluster};
-use super::nodes::{fails_only_without, guarantee};
 use super::queues::{new_item, put, queue, reserve};
 use super::recovery::{RECOVERED, power_cut, waits};
 use super::timers::{finish, maintained, restart};
@@ -76,19 +74,17 @@ fn large_items_hide_no_ready_one() {
 /// Only node 2 keeps the small values.
 #[test]
 fn recovery_replaces_large_values() {
-    fails_only_without(Mutant::PartlyCountsAsDone, || {
-        let (cluster, a) = maintained();
-        set_all(&cluster, &a, LARGE);
-        let lost = After::Replaced(cluster.nodes.snapshot(0));
-        let b = cluster.daemon(2, EXACT);
-        b.link(1, Link::Cut);
-        cluster.contact(&b);
-        set_all(&cluster, &b, 1);
-        b.kill();
-        power_cut(&cluster, [lost, After::Kept, After::Kept], &[&a]);
-        cluster.advance(RECOVERED);
-        waits(&a);
-        a.link(2, Link::Cut);
-        guarantee(have_length(&cluster, &a, 1), "an acknowledged write is lost")
-    });
+    let (cluster, a) = maintained();
+    set_all(&cluster, &a, LARGE);
+    let lost = After::Replaced(cluster.nodes.snapshot(0));
+    let b = cluster.daemon(2, EXACT);
+    b.link(1, Link::Cut);
+    cluster.contact(&b);
+    set_all(&cluster, &b, 1);
+    b.kill();
+    power_cut(&cluster, [lost, After::Kept, After::Kept], &[&a]);
+    cluster.advance(RECOVERED);
+    waits(&a);
+    a.link(2, Link::Cut);
+    assert!(have_length(&cluster, &a, 1), "an acknowledged write is lost");
 }

@@ -227,3 +227,26 @@ fn hanging_consumer_that_extends_itself_gets_no_more_items() {
     let item = item.expect("q nodes answer");
     assert_eq!((item.state, item.attempts), (ItemState::Ready, 1));
 }
+
+#[test]
+fn stream_reads_an_item_only_if_another_daemon_extends_it() {
+    for is_own in [true, false] {
+        let (cluster, a, b) = two();
+        put(&cluster, &a, "job");
+        let (items, _stream) = consume(&cluster, &a);
+        cluster.advance(100);
+        let (lease, reads) = (super::effects::lease(&items.lock()[0]), a.plain_reads(0).len());
+        cluster.take_exchanges();
+        for _ in 0..5 {
+            cluster.advance(1_900);
+            let leases = vec![lease.clone()];
+            cluster.ask(if is_own { &a } else { &b }, |queues, deadline| async move {
+                queues.extend(&queue(), leases, None, None, deadline).await
+            });
+        }
+        let exchanges = cluster.take_exchanges();
+        let calls = exchanges.iter().filter(|it| it.node == 0 && it.daemon == a.cluster.proposer).count();
+        let reads = calls + a.plain_reads(0).len() - reads - if is_own { 5 } else { 0 };
+        assert_eq!(reads == 0, is_own, "{reads} reads");
+    }
+}

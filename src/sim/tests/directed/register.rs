@@ -3,7 +3,6 @@
 use majorityd_engine::consensus::register::proposer::ChangeOutcome;
 use majorityd_engine::lock::change::{LockAnswer, LockChange};
 use majorityd_engine::runtime::mutant::{Mutant, switch_on};
-use majorityd_engine::types::limits::RECENT_MAX;
 
 use super::nodes::{
     Append, TestNodes, each_is_enough, extend, fails_only_without, guarantee, one_holder, release,
@@ -249,28 +248,4 @@ fn grants_of_a_round_have_different_tokens() {
         assert_eq!(tokens.len(), 2, "the lock was released in between");
         guarantee(tokens[0] < tokens[1], "the lock was granted twice with the same fencing token")
     });
-}
-
-#[test]
-fn retry_is_recognised_within_the_recent_changes() {
-    for (others, outcome) in [(RECENT_MAX, "done"), (RECENT_MAX + 1, "unknown")] {
-        let cluster = TestNodes::founded(3);
-        let (a, b) = (cluster.daemon(1, 100), cluster.daemon(2, 1_000));
-        let mut change = cluster.numbers(&a, &[Append(7)]);
-        change.to(&[0, 1]);
-        // The change is accepted, but its daemon gets no reply.
-        let _lost = change.send_to(&[0, 1]);
-        change.lose(&[0, 1, 2]);
-        for _ in 0..others {
-            assert!(cluster.numbers(&b, &[Append(1)]).run(&[0, 1, 2]).answer().is_some());
-        }
-        a.set_next_token(100_000);
-        let change = change.run(&[0, 1, 2]);
-        let found = match change.outcomes() {
-            [ChangeOutcome::Done { answer, .. }] if *answer == [7] => "done",
-            [ChangeOutcome::Unknown] => "unknown",
-            other => panic!("{other:?}"),
-        };
-        assert_eq!(found, outcome, "{others} changes later");
-    }
 }

@@ -4,12 +4,12 @@ use majorityd_engine::consensus::maintenance::membership::MembershipSettings;
 use majorityd_engine::consensus::maintenance::resize;
 use majorityd_engine::consensus::{EventKind, ResizeError, ResizeStart};
 use majorityd_engine::node::embedded::After;
-use majorityd_engine::node::operation::{Answer, ForgetRequest, Operation, RegisterKey};
+use majorityd_engine::node::operation::{Accept, Answer, ForgetRequest, Operation, RegisterKey};
 use majorityd_engine::runtime::mutant::Mutant;
 use majorityd_engine::types::token::Ballot;
 
 use super::cluster::{Call, Daemon, EXACT, Link, TestCluster};
-use super::nodes::{ScenarioResult, TestNodes, fails_only_without, guarantee};
+use super::nodes::{ScenarioResult, TestNodes, fails_only_without, guarantee, list_accept};
 
 /// Five servers, and a cluster on some of them.
 fn founded(servers: &[u8]) -> (TestCluster, Daemon) {
@@ -90,6 +90,31 @@ fn promise_outlives_the_nodes_that_gave_it() {
 #[test]
 fn floor_outlives_the_nodes_that_had_it() {
     fails_only_without(Mutant::DrainIgnoresFloors, || promise_is_kept(true));
+}
+
+/// Nodes 0 and 1 of five accept a value, and node 2 copies it. A later round has not seen it. Of three nodes, the
+/// first two are a quorum, so a read returns that value.
+#[test]
+fn smaller_quorum_commits_no_half_written_value() {
+    fails_only_without(Mutant::DrainWithoutAgreement, || {
+        let (cluster, daemon) = founded(&[0, 1, 2, 3, 4]);
+        let key = RegisterKey::new('l', "lock");
+        let [first, later] = [(); 2].map(|()| daemon.cluster.next_ballot());
+        let run = |node, operation| cluster.nodes.run_by(daemon.view().vid, node, &operation);
+        let accepts = |node, ballot| {
+            let (key, value, stamps) = (key.clone(), Default::default(), Vec::new());
+            let accept = Accept { key, value, stamps, ..list_accept(ballot, &daemon.view().list) };
+            run(node, Operation::Accept(accept.into())) == Some(Answer::Accepted)
+        };
+        assert!((0..2).all(|node| accepts(node, first)));
+        (0..5).for_each(|node| {
+            _ = run(node, Operation::Prepare { key: key.clone(), ballot: later, soft: false })
+        });
+        cluster.restart(2, After::Wiped, &[&daemon]);
+        cluster.advance(10_000);
+        [4, 3].into_iter().for_each(|server| resize(&cluster, &daemon, None, Some(server)));
+        guarantee(!(0..2).all(|node| accepts(node, later)), "a round replaces a value that it has not seen")
+    });
 }
 
 #[test]

@@ -12,13 +12,12 @@ use majorityd_engine::runtime::mutant::Mutant;
 use majorityd_engine::types::ids::Key;
 
 use super::backup::{backups, everything};
-use super::cluster::{Daemon, EXACT, Link, TestCluster};
+use super::cluster::{Daemon, EXACT, Link, PAGE, TestCluster};
 use super::nodes::{ScenarioResult, fails_only_without, guarantee};
 use super::queues::{cluster, new_item, queue, reserving};
 
 /// Length of the timers, in seconds.
 pub const LENGTH: u64 = 50;
-const AGES: u8 = 53;
 
 pub fn finish<T: Send + 'static>(cluster: &TestCluster, call: impl Future<Output = T> + Send + 'static) -> T {
     let call = cluster.call(call);
@@ -130,7 +129,7 @@ fn slow_joins_do_not_add_up() {
         let timers = Timers::start(&cluster, &daemon);
         cluster.advance(10_000);
         for (node, source) in [(0, 2), (1, 2), (2, 1), (0, 2), (1, 2)] {
-            daemon.link_for(source, AGES, Link::HoldReply);
+            daemon.link_for(source, PAGE, Link::HoldReply);
             cluster.restart(node, After::Wiped, &[&daemon]);
             (0..300).find(|_| (cluster.advance(100), daemon.has_held(source)).1).expect("ages are read");
             cluster.advance(900);
@@ -221,7 +220,7 @@ fn timers_that_are_set_during_a_join_keep_their_age() {
     let lock = cluster.acquire_one(&daemon, "other", "x", LENGTH, 0);
     cluster.advance(5_000);
     assert!(lock.lease().is_some());
-    daemon.link_for(1, AGES, Link::HoldReply);
+    daemon.link_for(1, PAGE, Link::HoldReply);
     cluster.restart(2, After::Wiped, &[&daemon]);
     let is_joining = || daemon.view().list.entries[2].state == MemberState::Joining;
     (0..300).find(|_| (cluster.advance(100), is_joining()).1).expect("the join begins");

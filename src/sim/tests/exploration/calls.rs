@@ -6,12 +6,12 @@ use std::time::Duration;
 use majorityd_engine::consensus::register::Kind;
 use majorityd_engine::consensus::register::proposer::ChangeOutcome;
 use majorityd_engine::kv::change::{KeyAnswer, KeyChange, KeyKind};
-use majorityd_engine::kv::{Precondition, Write, WriteResult};
+use majorityd_engine::kv::{Mutation, Precondition, Write, WriteResult};
 use majorityd_engine::lock::Terms;
 use majorityd_engine::lock::change::{Acquire, LockAnswer, LockChange, LockKind};
 use majorityd_engine::lock::value::WaitRequest;
 use majorityd_engine::runtime::Moment;
-use majorityd_engine::types::ids::{LeaseId, Owner, ProposerId};
+use majorityd_engine::types::ids::{LeaseId, Owner, ProposerId, RequestId};
 use majorityd_engine::types::token::Token;
 
 use crate::tests::directed::nodes::{GRACE, extend, release};
@@ -95,6 +95,11 @@ impl Told {
 pub trait Subject: Kind + Debug + Sized {
     /// `version` is the one that the client has last seen.
     fn change(call: Call, client: u8, version: Option<u64>) -> Self::Change;
+
+    /// The change with a request id. `first` is the token of its first accept, if this is a repeat.
+    fn with_id(change: Self::Change, _: RequestId, _first: Option<Token>) -> Self::Change {
+        change
+    }
 
     fn told(call: Call, answer: &Self::Answer, first_sent: Option<Moment>) -> Told;
 }
@@ -181,6 +186,15 @@ impl Subject for KeyKind {
         KeyChange::Write(write.into())
     }
 
+    fn with_id(change: KeyChange, id: RequestId, first: Option<Token>) -> KeyChange {
+        let KeyChange::Write(mutation) = change else { return change };
+        let mutation = Mutation { request: Some(id), ..mutation };
+        match first {
+            None => KeyChange::Write(mutation),
+            Some(first) => KeyChange::WriteAgain(mutation, first),
+        }
+    }
+
     fn told(_: Call, answer: &KeyAnswer, _: Option<Moment>) -> Told {
         match answer {
             KeyAnswer::Read(reading) => {
@@ -198,6 +212,7 @@ impl Subject for KeyKind {
                 WriteResult::Deleted { version: None } => Told::plain(Outcome::Refused, None),
                 WriteResult::Touched { .. } => panic!("no call touches"),
             },
+            KeyAnswer::Forgotten => Told::Unknown,
             KeyAnswer::Refused(_) => Told::plain(Outcome::Refused, None),
         }
     }

@@ -43,6 +43,8 @@ pub struct Scene {
     pub joins: bool,
     /// Whether removals, and the calls of the second client, run on all nodes at once. That leaves far fewer states.
     pub has_bystander: bool,
+    /// Whether writes have request ids. A daemon then repeats one whose outcome is unknown, which counts as a retry.
+    pub has_ids: bool,
 }
 
 /// A node, and the reply that it has made to the current request of each daemon and of the collector.
@@ -138,7 +140,7 @@ pub struct Cluster<K> {
 impl<K: Subject> Cluster<K> {
     pub fn new(scene: Scene) -> Self {
         let (mut nodes, mut proposers) = (Acceptors::new(), Proposers::new());
-        let setup = Setup { client: PROBE, calls: &[Call::Read], first_token: 1_000 };
+        let setup = Setup { client: PROBE, calls: &[Call::Read], first_token: 1_000, has_ids: false };
         let probe = proposers.start::<K>(&mut nodes, setup);
         let (histories, begun, ended, probed) = Default::default();
         Self { scene, nodes, proposers, histories, begun, ended, probe, probed, kind: PhantomData }
@@ -180,7 +182,8 @@ impl<K: Subject> Cluster<K> {
         let nodes = [0, 1, 2].map(|server| self.nodes.founded(if joins { server } else { 0 }));
         let daemons = [0, 1, 2].map(|at| {
             let calls = clients.get(at).copied().unwrap_or_default();
-            let setup = Setup { client: at as u8, calls, first_token: 100 * clocks[at] };
+            let setup =
+                Setup { client: at as u8, calls, first_token: 100 * clocks[at], has_ids: self.scene.has_ids };
             self.proposers.start::<K>(&mut self.nodes, setup)
         });
         let columns = nodes.map(|node| Column { node, replies: [None; 4] });

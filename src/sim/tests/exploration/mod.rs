@@ -16,6 +16,7 @@ mod words;
 use majorityd_engine::kv::change::KeyKind;
 use majorityd_engine::lock::change::LockKind;
 use majorityd_engine::runtime::mutant::{Mutant, switch_on};
+use majorityd_engine::runtime::tiny_limits::TinyLimits;
 
 use self::calls::Call::{
     self, Acquire, AcquireAgain, Delete, Extend, ExtendBriefly, Increment, Read, Release, Set, SetWithTtl,
@@ -35,6 +36,7 @@ fn scene(clients: &'static [&'static [Call]]) -> Scene {
         collections: 0,
         joins: false,
         has_bystander: false,
+        has_ids: false,
     }
 }
 
@@ -149,6 +151,37 @@ fn retry() {
 fn retry_after_later_changes_of_another_daemon() {
     let scene = Scene { retries: 1, has_bystander: true, ..scene(&[&[Increment], &[Increment, Increment]]) };
     finds::<KeyKind>(scene, &[Mutant::RetryIgnoresHistory]);
+}
+
+#[test]
+fn retry_after_its_base_has_left_the_history() {
+    let clients: &[&[Call]] = &[&[Increment], &[Increment, Increment, Increment]];
+    let scene = Scene { retries: 1, has_bystander: true, ..scene(clients) };
+    finds::<KeyKind>(scene, &[Mutant::HistoryDropsOthers]);
+    for entries in 0..=2 {
+        let _limits = TinyLimits::new(entries);
+        finds::<KeyKind>(scene, if entries == 0 { &[Mutant::RetryAssumesHistory] } else { &[] });
+    }
+}
+
+#[test]
+fn own_repeat_beside_a_full_list_of_request_ids() {
+    let clients: &[&[Call]] = &[&[Increment], &[Increment, Increment, Increment]];
+    for entries in 1..=2 {
+        let _limits = TinyLimits::new(entries);
+        let scene = Scene { retries: 1, has_bystander: true, has_ids: true, ..scene(clients) };
+        finds::<KeyKind>(scene, &[Mutant::RepeatTrustsFullList]);
+    }
+}
+
+#[test]
+#[ignore = "tests/run --long"]
+fn large_two_retries_without_a_history() {
+    let _limits = TinyLimits::new(0);
+    finds::<KeyKind>(
+        Scene { retries: 2, ..scene(&[&[Increment], &[Increment]]) },
+        &[Mutant::RetryCountsFromLast],
+    );
 }
 
 #[test]

@@ -10,12 +10,13 @@ use std::time::Duration;
 
 use majorityd_engine::consensus::machine::{Action, Context, FreeMemory, Machine, NodeReply};
 use majorityd_engine::consensus::register::proposer::{
-    Cancellation, Proposer, RoundChange, RoundResult, WarmPromise,
+    Cancellation, ChangeOutcome, Proposer, RoundChange, RoundResult, WarmPromise,
 };
 use majorityd_engine::node::operation::{Answer, Operation, RegisterKey};
-use majorityd_engine::types::ids::{NodeIndex, ProposerId};
+use majorityd_engine::types::ids::{NodeIndex, ProposerId, RequestId};
+use majorityd_engine::types::level::Level;
 use majorityd_engine::types::quorum::ClusterSize;
-use majorityd_engine::types::token::Token;
+use majorityd_engine::types::token::{Ballot, Token};
 
 use super::acceptors::{Acceptors, List};
 use super::calls::{Call, Outcome, Subject, Time, Told, moment};
@@ -32,6 +33,7 @@ pub struct Setup {
     pub client: u8,
     pub calls: &'static [Call],
     pub first_token: u64,
+    pub has_ids: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -211,6 +213,8 @@ struct Daemon<K: Subject> {
     list: List,
     warm: Option<Box<WarmPromise<K::Value>>>,
     round: Option<Round<K>>,
+    /// Set while the daemon repeats a call: the token of its first accept.
+    first: Option<Token>,
 }
 
 #[derive(Debug)]
@@ -224,7 +228,16 @@ struct Round<K: Subject> {
 impl<K: Subject> Daemon<K> {
     fn new(setup: Setup) -> Self {
         let next_token = Cell::new(setup.first_token);
-        Self { setup, position: 0, seen: None, next_token, list: List::First, warm: None, round: None }
+        Self {
+            setup,
+            position: 0,
+            seen: None,
+            next_token,
+            list: List::First,
+            warm: None,
+            round: None,
+            first: None,
+        }
     }
 
     fn step(&mut self, nodes: &Acceptors, input: Input, now: Time) -> Output {
@@ -245,20 +258,35 @@ impl<K: Subject> Daemon<K> {
             tokens: &tokens,
             jitter: &|_| Duration::ZERO,
             free_memory: &|| FreeMemory::Everywhere,
+            level: &|| Level::LATEST,
         };
         match round.step(nodes, input, context) {
             Ok(output) => output,
+            Err(RoundResult { outcomes, .. })
+                if self.setup.has_ids
+                    && self.first.is_none()
+                    && matches!(outcomes[0], ChangeOutcome::Unknown) =>
+            {
+                self.first = round.cancellation.first_token();
+                self.step(nodes, Input::Begin, now);
+                Output::Retries
+            }
             Err(result) => Output::Answers(self.end(result)),
         }
     }
 
     fn begin(&mut self) {
-        let Setup { client, calls, .. } = self.setup;
+        let Setup { client, calls, has_ids, .. } = self.setup;
         let change = K::change(calls[self.position], client, self.seen.map(|(_, version)| version));
+        let request = RequestId(client.into(), self.position as u64);
+        let change = if has_ids { K::with_id(change, request, self.first) } else { change };
         let cancellation = Arc::<Cancellation>::default();
         let changes = vec![RoundChange { change, cancellation: cancellation.clone() }];
         let (size, id) = (ClusterSize::new(3).expect("an odd number"), ProposerId(u64::from(client) + 1));
-        let proposer = Proposer::new(register::<K>(), size, id, changes, self.warm.take());
+        let mut proposer = Proposer::new(register::<K>(), size, id, changes, self.warm.take());
+        if let Some(token) = self.first {
+            proposer = proposer.after_unknown(Ballot { token, proposer: id });
+        }
         self.round = Some(Round { proposer, cancellation, request: None, may_wake: false });
     }
 
@@ -275,7 +303,10 @@ impl<K: Subject> Daemon<K> {
 
     fn end(&mut self, result: RoundResult<K>) -> Told {
         let call = self.setup.calls[self.position];
-        let told = Told::of::<K>(&result.outcomes[0], call);
+        let told = match Told::of::<K>(&result.outcomes[0], call) {
+            Told::NotApplied if self.first.is_some() => Told::Unknown,
+            told => told,
+        };
         match (call, told) {
             (Call::Set(number) | Call::Swap(number), Told::Answer { outcome: Outcome::Done, token, .. }) => {
                 self.seen = Some(number).zip(token);
@@ -284,6 +315,7 @@ impl<K: Subject> Daemon<K> {
             _ => {}
         }
         (self.position, self.warm, self.round) = (self.position + 1, result.warm, None);
+        self.first = None;
         told
     }
 }

@@ -24,16 +24,27 @@ const NODES: usize = 3;
 const PERIOD: Duration = Duration::from_secs(10);
 const STEP: Duration = Duration::from_millis(100);
 
-struct Fleet {
-    world: World,
-    hosts: Vec<Arc<Host>>,
-    daemons: Arc<SimDaemons>,
+pub(super) struct Fleet {
+    pub world: World,
+    pub hosts: Vec<Arc<Host>>,
+    pub daemons: Arc<SimDaemons>,
     random: Random,
 }
 
 impl Fleet {
-    /// Starts all daemons at the same moment, on empty servers. A round trip takes about 20 ms.
+    /// A round trip takes about 20 ms.
     fn start(count: usize) -> Self {
+        let fleet = Self::on(
+            NetworkFaults { late: 100.into(), late_bits: 5.into(), ..Default::default() },
+            count,
+            None,
+        );
+        fleet.hosts.iter().for_each(|host| host.slow_ms.store(20, Ordering::Relaxed));
+        fleet
+    }
+
+    /// Starts all daemons at the same moment, on empty servers.
+    pub fn on(network: NetworkFaults, count: usize, ttl_default: Option<Duration>) -> Self {
         let world = World::new(super::number("SIM_SEED", 1));
         let mut random = world.fork();
         let drawn = RunOptions::draw(&mut random);
@@ -43,16 +54,15 @@ impl Fleet {
             roster_size: ROSTER_SIZE,
             bootstrap: true,
             has_slews: false,
+            ttl_default: ttl_default.unwrap_or(drawn.ttl_default),
             ..drawn
         };
         let hosts: Vec<_> = (0..NODES as u64).map(|name| Host::new(&world, name, 0)).collect();
-        hosts.iter().for_each(|host| host.slow_ms.store(20, Ordering::Relaxed));
-        let network = Arc::new(NetworkFaults { late: 100.into(), late_bits: 5.into(), ..Default::default() });
-        let daemons = SimDaemons::start(&world, &options, &hosts, &network, &mut random);
+        let daemons = SimDaemons::start(&world, &options, &hosts, &Arc::new(network), &mut random);
         Self { world, hosts, daemons, random }
     }
 
-    fn pass(&self, length: Duration) {
+    pub fn pass(&self, length: Duration) {
         self.world.run_until(self.world.now() + length);
     }
 
@@ -77,7 +87,7 @@ impl Fleet {
         self.daemons.living().iter().map(|daemon| number(daemon)).sum()
     }
 
-    fn is_healthy(&self) -> bool {
+    pub fn is_healthy(&self) -> bool {
         let grants = |daemon: &SimDaemon| daemon.cluster.views.current().is_some_and(|view| view.grants);
         self.count(|daemon| daemon.cluster.reachable() < NODES || !grants(daemon)) == 0
     }

@@ -1,5 +1,7 @@
 //! Compares the linearizability checker with an independent one, on histories of the simulation.
 
+use majorityd_engine::runtime::tiny_limits::TinyLimits;
+
 use super::plain_run;
 use crate::history::cell::{CellCall, CellModel, CellReply, CellState};
 use crate::history::cell_history::{judge, timed};
@@ -37,7 +39,8 @@ fn cell_histories_are_decided_and_cover_all_outcomes() {
 fn key_histories_are_decided_and_include_repeats() {
     let (mut all, mut undecided, mut repeated, mut refused) = (JudgedCalls::default(), 0, 0, 0);
     for seed in 1..=20 {
-        let history = &plain_run(seed).keys;
+        let report = plain_run(seed);
+        let (history, _limits) = (&report.keys, TinyLimits::new(report.entries_max));
         let judged = key_history::judge(history, STEPS_MAX).expect("an order");
         all.answered += judged.answered;
         all.unknown += judged.unknown;

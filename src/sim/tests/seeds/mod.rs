@@ -13,17 +13,22 @@
 //! clients of groups, and are short. With `SIM_NEW_NAMES=1`, clients race for new
 //! locks and cells. `SIM_STEPS=1`, `SIM_PAUSED_MACHINES=1`, `SIM_SLEWS=1` and `SIM_SHORT_LIVES=1` each give
 //! every run one of the faults of time. With `SIM_OLD_FILES=1`, servers restart on [any earlier files](crate::old_files).
+//! With `SIM_CROWDS=1`, 8 to 32 daemons use a few names at full speed. With `SIM_TINY_LIMITS=1`, histories and
+//! lists of request ids overflow all the time.
 
 mod fleet;
 mod histories;
 mod mutants;
+mod one_name;
 mod queues;
+mod turns;
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, OnceLock};
 
 use crate::judge::RunReport;
-use crate::world::options::TimeFault;
+use crate::run::run_adding;
+use crate::world::options::{RunOptions, TimeFault};
 use majorityd_engine::runtime::mutant::{Mutant, switch_on};
 
 fn number(name: &str, otherwise: u64) -> u64 {
@@ -40,7 +45,9 @@ fn run(seed: u64) -> RunReport {
         Some("SIM_SLEWS") => crate::run::run_time_fault(seed, TimeFault::Slews),
         Some("SIM_SHORT_LIVES") => crate::run::run_time_fault(seed, TimeFault::ShortLives),
         Some("SIM_OLD_FILES") => crate::old_files::run(seed),
-        Some(_) => crate::run::run_mistakes(seed),
+        Some("SIM_CROWDS") => run_adding(seed, RunOptions::add_crowd),
+        Some("SIM_TINY_LIMITS") => run_adding(seed, RunOptions::add_tiny_limits),
+        Some(_) => run_adding(seed, |options, _| options.add_mistakes()),
         None => crate::run::run(seed),
     }
 }
@@ -61,6 +68,7 @@ fn mode() -> Option<&'static str> {
     ["SIM_WORKFLOWS", "SIM_GROUPS", "SIM_NEW_NAMES", "SIM_MISTAKES", "SIM_OLD_FILES"]
         .into_iter()
         .chain(["SIM_STEPS", "SIM_PAUSED_MACHINES", "SIM_SLEWS", "SIM_SHORT_LIVES"])
+        .chain(["SIM_CROWDS", "SIM_TINY_LIMITS"])
         .find(|name| number(name, 0) != 0)
 }
 
@@ -147,6 +155,23 @@ fn seeds_keep_all_invariants() {
 #[test]
 fn first_seeds_find_no_violation() {
     assert_eq!(run_many(2, 4).violations, []);
+}
+
+/// The smallest crowd, without the checks for leftovers, because a merge has no optimised build.
+#[test]
+fn first_seeds_with_a_crowd() {
+    let report = run_adding(1, |options, random| {
+        options.add_crowd(random);
+        (options.daemons, options.is_short, options.clients, options.cell_clients) = (8, true, 0, 0);
+        (options.nodes, options.spares, options.queues) = (3, 0, Default::default());
+    });
+    assert_eq!(report.violation, None, "{}", report.trace);
+}
+
+#[test]
+fn first_seeds_with_tiny_limits() {
+    let report = run_adding(1, RunOptions::add_tiny_limits);
+    assert_eq!(report.violation, None, "replay with SIM_TINY_LIMITS=1 SIM_SEED=1");
 }
 
 #[test]

@@ -7,8 +7,8 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use majorityd_engine::runtime::mutant::{Mutant, switch_on};
 
 use super::run;
-use crate::run::run_time_fault;
-use crate::world::options::TimeFault;
+use crate::run::{run_adding, run_time_fault};
+use crate::world::options::{RunOptions, TimeFault};
 
 /// The first of `seeds` in which the judge finds the mutant. A run that the mutant makes panic does not count.
 fn first_caught(mutant: Mutant, seeds: u64) -> Option<(u64, String)> {
@@ -111,6 +111,16 @@ fn faults_of_time_find_mutants() {
         let _out = switch_on(mutant);
         let is_found = (1..=SEEDS).any(|seed| run_time_fault(seed, fault).violation.is_some());
         assert!(is_found, "no seed with {fault:?} found {mutant}");
+    }
+}
+
+#[test]
+#[ignore = "tests/run --long"]
+fn crowds_find_mutants() {
+    for mutant in [Mutant::RepeatTrustsFullList, Mutant::HistoryDropsOthers, Mutant::PinsIgnored] {
+        let _out = switch_on(mutant);
+        let seed = (1..=SEEDS).find(|seed| run_adding(*seed, RunOptions::add_crowd).violation.is_some());
+        println!("{mutant}: seed {}", seed.unwrap_or_else(|| panic!("no seed found {mutant}")));
     }
 }
 

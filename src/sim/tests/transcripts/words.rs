@@ -100,12 +100,10 @@ fn request(Request { code, key, argument }: &Request, now_us: u64) -> Option<Str
         45 => "read a page of records".to_owned(),
         51 => "count the items".to_owned(),
         52 => "count the records".to_owned(),
-        53 => "read the ages of stamps".to_owned(),
         54 => "set the ages of stamps".to_owned(),
         55 => "find the first blocked item".to_owned(),
         56 => "remove reminders".to_owned(),
         61 => "ask which records are missing".to_owned(),
-        62 => "read digests of records".to_owned(),
         other => panic!("operation {other} needs words"),
     })
 }

@@ -168,6 +168,13 @@ impl Caller {
     }
 }
 
+/// Random bytes, because some systems would compress a repeated letter.
+pub fn payload(length: usize) -> Vec<u8> {
+    let mut bytes = vec![0; length];
+    fastrand::Rng::with_seed(1).fill(&mut bytes);
+    bytes
+}
+
 #[cfg(test)]
 mod tests {
     use std::sync::atomic::{AtomicU64, Ordering};

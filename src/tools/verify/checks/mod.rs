@@ -4,6 +4,7 @@
 //! A check reports only what no correct cluster could have answered, whatever became of the calls whose
 //! outcome is unknown.
 
+pub mod counter;
 pub mod items;
 pub mod key;
 pub mod leases;

@@ -1,6 +1,7 @@
 //! The clients: each makes calls until the run ends, and passes them to a check.
 
 mod cluster;
+mod counter;
 mod items;
 mod keys;
 mod locks;
@@ -34,5 +35,6 @@ pub async fn work(run: &Run, daemons: &Daemons, space: &Space) {
         timers::watch(space, callers(5)),
         resting::keep(space, callers(2)),
         cluster::compare(run, daemons, space),
+        counter::share(run, daemons, space),
     );
 }

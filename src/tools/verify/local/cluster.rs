@@ -1,4 +1,4 @@
-//! [`LocalCluster`]: Redis servers that sync each write, and two daemons.
+//! [`LocalCluster`]: Redis servers that sync each write, and daemons.
 
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
@@ -17,7 +17,6 @@ use super::server::LocalServer;
 use crate::verify::caller::starting_at;
 use crate::verify::events::status_of;
 
-const DAEMONS: usize = 2;
 const SETTINGS: &str = "majorityd.toml";
 /// How often the daemons are asked until the cluster has to be whole again. Counted in polls, so that a pause of
 /// this process does not use the time up.
@@ -49,14 +48,14 @@ impl LocalCluster {
     /// A message for the user.
     pub async fn start(
         (redis, size): (&Path, usize),
-        majorityd: &Path,
+        (majorityd, daemon_count): (&Path, usize),
         faketime: Option<PathBuf>,
         (ttl, ttl_max): (Duration, Duration),
         is_managed: bool,
     ) -> Result<Self, String> {
         let folder = tempfile::Builder::new().prefix("majorityd-verify-").tempdir();
         let folder = folder.map_err(|error| format!("can't create a temporary folder: {error}"))?;
-        let sockets = (0..DAEMONS).map(|number| folder.path().join(format!("daemon-{number}.sock")));
+        let sockets = (0..daemon_count).map(|number| folder.path().join(format!("daemon-{number}.sock")));
         let sockets: Vec<_> = sockets.map(|socket| socket.display().to_string()).collect();
         let client = Client::new(sockets.iter().map(|socket| format!("unix://{socket}")).collect::<Vec<_>>());
         let endpoints = client.map_err(|error| error.to_string())?.daemons();
@@ -183,8 +182,8 @@ impl LocalCluster {
             {
                 return Err(format!("{} has ended by itself:\n{}", process.name, process.tail()));
             }
-            let each =
-                (0..DAEMONS).map(async |position| status_of(&starting_at(&self.endpoints, position)).await);
+            let each = (0..self.daemons.len())
+                .map(async |position| status_of(&starting_at(&self.endpoints, position)).await);
             match future::join_all(each)
                 .await
                 .into_iter()

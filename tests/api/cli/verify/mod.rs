@@ -100,6 +100,19 @@ fn finds_an_increment_that_counts_twice() {
 }
 
 #[test]
+fn finds_one_surplus_in_the_shared_counter() {
+    static HAS_LIED: AtomicBool = AtomicBool::new(false);
+    let lie: Lie = |call| {
+        call.change_request("KvService/Increment", |it: &mut v1::IncrementRequest| {
+            if it.key.contains("/shared/") && !HAS_LIED.swap(true, Ordering::Relaxed) {
+                it.delta = Some(2);
+            }
+        })
+    };
+    finds(lie, "keys", "increments were made");
+}
+
+#[test]
 fn finds_a_lost_item() {
     let lie: Lie = |call| {
         let outcome = Some(v1::put_response::result::Outcome::Put(Default::default()));
@@ -281,6 +294,7 @@ fn mistakes_are_refused_before_the_run() {
         (&["--report=/no/such/folder/page.html"][..], 64, "can't write /no/such/folder"),
         (&["--faults=kill"], 64, "--local"),
         (&["--local", "--servers=4"], 64, "must be 3, 5 or 7"),
+        (&["--local", "--daemons=1"], 64, "2..=64"),
         (&["--ttl=1h"], 69, "Choose another --ttl"),
         (&["--prefix=a\tb"], 69, "Choose another --prefix"),
         (&["--local", "--redis-server=no-such-server"], 69, "needs redis-server"),

@@ -89,8 +89,6 @@ async fn maintenance_reads_few_large_records() {
         page(Vec::new()),
         page(locks()),
         Operation::Ballots { keys: locks() },
-        Operation::Digests { keys: locks() },
-        Operation::Ages { recovery: None, keys: locks() },
         Operation::Backdate { rows: locks().into_iter().map(|key| (key, Vec::new())).collect() },
         Operation::Due(DueRequest { bare: Vec::new(), limit: 100, late: Duration::ZERO, may_remove: true }),
         Operation::Forget { records: locks().into_iter().map(forget).collect() },

@@ -517,7 +517,7 @@ pub(super) async fn joining_node_serves_only_the_list(subject: &dyn Subject) {
         Operation::Page(page),
         Operation::Ballots { keys: vec![lock("a")] },
         Operation::Forget { records: Vec::new() },
-        Operation::Missed { node: NodeIndex(0), done: Vec::new(), limit: 1 },
+        Operation::Missed { node: NodeIndex(0), done: Vec::new(), limit: 1, from: 0 },
     ];
     let refused = async |phase: &str| {
         let before = subject.dump();

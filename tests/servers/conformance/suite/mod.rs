@@ -22,6 +22,7 @@ mod plain_reads;
 mod queues;
 mod records;
 mod reports;
+mod turns;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -430,7 +431,7 @@ cases! {
     hints_reach_subscribers,
     values_of_other_types_count_as_absent,
     damaged_record_refuses_all_operations,
-    digests_cover_what_all_nodes_share,
+    lacking_names_the_keys_without_a_record,
     large_records_are_postponed,
     full_server_accepts_writes_and_reports_it,
     full_server_can_be_founded,
@@ -471,7 +472,10 @@ cases! {
     queues::blocked_items_are_found_by_group_and_by_age,
     queues::lists_have_marked_items_and_continue_after_one_that_has_moved,
     queues::reminders_come_until_they_are_deleted,
+    turns::turns_pass_in_order_and_end,
+    turns::waiters_for_turns_have_a_limit_and_are_swept,
     queues::census_counts_all_and_lists_the_first,
+    queues::sizes_have_bytes_and_the_oldest_item_of_any_priority,
     queues::census_continues_after_a_member,
     queues::queues_are_separate,
     queues::occupied_queues_have_items_that_are_or_get_ready,
@@ -724,11 +728,10 @@ async fn put_stamps(connection: &NodeConnection) -> [Stamp; 2] {
 /// The ages of these stamps, rounded to seconds.
 async fn seconds_held(connection: &NodeConnection) -> Vec<u128> {
     let keys = vec![lock("absent"), lock("a")];
-    let Answer::Ages(ages) = connection.run(Operation::Ages { recovery: None, keys }).await else {
-        panic!("ages")
-    };
-    assert_eq!(ages[0], None);
-    ages[1].iter().flat_map(|record| &record.ages).map(|(_, age)| (age.as_millis() + 500) / 1_000).collect()
+    let page = connection.page(founding(), PageRequest::of_records(keys)).await;
+    assert_eq!((&page.rows[0].1, page.examined), (&None, 2));
+    let record = wire::decode_record(page.rows[1].1.as_ref().unwrap(), page.now_us).unwrap();
+    record.ages.iter().map(|(_, age)| (age.as_millis() + 500) / 1_000).collect()
 }
 
 async fn stamps_can_only_be_made_older(subject: &dyn Subject) {
@@ -967,43 +970,22 @@ async fn damaged_record_refuses_all_operations(subject: &dyn Subject) {
     }
 }
 
-async fn digests_cover_what_all_nodes_share(subject: &dyn Subject) {
-    use majorityd::node::operation::RecordDigest;
+async fn lacking_names_the_keys_without_a_record(subject: &dyn Subject) {
     let connection = member(subject).await;
-    let stamped = Accept { stamps: vec![stamp(ballot(5, 1))], ..accept(lock("a"), ballot(5, 1), "x") };
-    connection.run(Operation::Accept(Arc::new(stamped))).await;
-    let Some(StoredValue::Bytes(stored)) = subject.dump().get(b"{majorityd}:r:l:a").cloned() else {
-        panic!("a record")
-    };
-    let intact = wire::damage::digest_of(&stored);
-    // Position and bit, and whether the digest stays; `None` if the node sees the damage itself.
-    for (at, bit, stays) in [
-        (6, 1, Some(true)),
-        (33, 128, Some(true)),
-        (stored.len() - 1, 1, Some(true)),
-        (31, 1, Some(false)),
-        (33, 1, Some(false)),
-        (stored.len() - 9, 1, Some(false)),
-        (7, 4, None),
-        (32, 1, None),
-    ] {
-        let mut flipped = stored.to_vec();
-        flipped[at] ^= bit;
-        let expected = stays.map_or(RecordDigest::Damaged, |_| wire::damage::digest_of(&flipped));
-        assert_eq!(expected == intact, stays == Some(true), "byte {at}");
-        subject.put(b"{majorityd}:r:l:a", StoredValue::Bytes(flipped.into()));
-        let question = Operation::Digests { keys: vec![lock("a"), lock("b")] };
-        let (_, _, answers) = connection.done(founding(), &[question]).await;
-        assert_eq!(answers, [Some(Answer::Digests(vec![expected, RecordDigest::Absent]))], "byte {at}");
+    connection.run(Operation::Accept(Arc::new(accept(lock("a"), ballot(5, 1), "x")))).await;
+    for (keys, lacking) in [(vec![], vec![]), (vec!["a", "a"], vec![]), (vec!["b", "a", "c"], vec!["b", "c"])]
+    {
+        let [keys, lacking] = [keys, lacking].map(|names| names.into_iter().map(lock).collect());
+        assert_eq!(connection.run(Operation::Lacking { keys }).await, Answer::Lacking(lacking));
     }
 }
 
 /// Whether a reply says that the server is full. Panics unless all operations were done.
 fn fullness(reply: Result<BatchReply, CallError>) -> Option<bool> {
-    let Ok(BatchReply::Done { answers, is_full, .. }) = reply else { panic!("{reply:?}") };
+    let Ok(BatchReply::Done { answers, memory, .. }) = reply else { panic!("{reply:?}") };
     let failed = |answer: &Option<Answer>| matches!(answer, None | Some(Answer::Failed { .. }));
     assert!(!answers.iter().any(failed), "{answers:?}");
-    is_full
+    memory.map(|memory| memory.is_err())
 }
 
 async fn full_server_accepts_writes_and_reports_it(subject: &dyn Subject) {
@@ -1105,7 +1087,7 @@ async fn unreadable_batch_is_refused_as_a_whole(subject: &dyn Subject) {
 /// records in a page may differ.
 pub fn same_answers(one: &BatchReply, other: &BatchReply) -> bool {
     let (
-        BatchReply::Done { incarnation, list, now_us, answers, writes, is_full, trial, clock },
+        BatchReply::Done { incarnation, list, now_us, answers, writes, memory, trial, clock },
         BatchReply::Done { .. },
     ) = (one, other)
     else {
@@ -1127,15 +1109,15 @@ pub fn same_answers(one: &BatchReply, other: &BatchReply) -> bool {
         now_us: now2,
         answers: answers2,
         writes: writes2,
-        is_full: is_full2,
+        memory: memory2,
         trial: trial2,
         clock: clock2,
     } = other
     else {
         return false;
     };
-    (incarnation, list, now_us, writes, is_full, trial)
-        == (incarnation2, list2, now2, writes2, is_full2, trial2)
+    (incarnation, list, now_us, writes, memory, trial)
+        == (incarnation2, list2, now2, writes2, memory2, trial2)
         && clock == clock2
         && answers.len() == answers2.len()
         && answers.iter().zip(answers2).all(alike)
@@ -1171,6 +1153,7 @@ pub fn without_run(keyspace: &Keyspace) -> Keyspace {
     keyspace
 }
 
+#[cfg(debug_assertions)]
 #[cfg(test)]
 mod tests {
     use std::panic::{AssertUnwindSafe, catch_unwind};

@@ -599,6 +599,7 @@ pub(super) async fn census_counts_all_and_lists_the_first(subject: &dyn Subject)
         shows('r', 9, vec![member(1, "a"), member(2, "b"), member(3, "c")]),
         shows('d', 9, vec![member(11, "u"), member(12, "v")]),
         shows('w', 9, vec![member(4, "w")]),
+        shows('k', 9, vec![member(6, "x")]),
     ] {
         assert_eq!(connection.census(set, limit).await, expected, "{set}, {limit}");
     }
@@ -788,4 +789,28 @@ pub(super) async fn occupied_queues_have_items_that_are_or_get_ready(subject: &d
         let answer = connection.run(Operation::Occupied { queues: queues.clone() }).await;
         assert_eq!(answer, Answer::Names(Vec::from_iter(expected)), "{set}");
     }
+}
+
+pub(super) async fn sizes_have_bytes_and_the_oldest_item_of_any_priority(subject: &dyn Subject) {
+    let connection = super::member(subject).await;
+    let at = |priority: usize, age: usize| priority << 56 | age;
+    for (priority, first) in [(1, 200), (2, 300), (3, 100), (4, 400)] {
+        for age in first..first + 10 {
+            connection.ready(at(priority, age), &age.to_string()).await;
+        }
+    }
+    let dead =
+        Accept { value: vec![0; 100_000].into(), ..standing(ballot(1, 1), 'd', 1, "dead", Duration::ZERO) };
+    connection.run(Operation::Accept(dead.into())).await;
+    let sizes = async |queues| match connection.run(Operation::Sizes { queues, is_thorough: true }).await {
+        Answer::Sizes(sizes) => sizes,
+        other => panic!("{other:?}"),
+    };
+    let [empty, size] = &sizes(vec!["other".into(), QUEUE.into()]).await[..] else { panic!("not two sizes") };
+    assert_eq!(
+        (empty, size.dead, &size.oldest_ready),
+        (&Default::default(), 1, &Some(member(at(3, 100), "100")))
+    );
+    assert!((110_000..130_000).contains(&size.bytes), "{size:?}");
+    assert!((1..100).contains(&sizes(vec![QUEUE.into(); 1_000]).await.len()), "an answer has a limit");
 }

@@ -202,7 +202,7 @@ pub(super) async fn missed_writes_are_noted_until_repaired(subject: &dyn Subject
     };
     let missed = |node, done: &[&str], limit| {
         let done = done.iter().map(|name| lock(name)).collect();
-        Operation::Missed { node: NodeIndex(node), done, limit }
+        Operation::Missed { node: NodeIndex(node), done, limit, from: 0 }
     };
     let names = |names: &[&str]| Answer::Names(names.iter().map(|name| format!("l:{name}")).collect());
     assert_eq!(notes(note(0, &["b", "a", "c"])).await, [3, 0, 0]);
@@ -295,7 +295,7 @@ pub(super) async fn batches_with_changes_are_counted(subject: &dyn Subject) {
         names_from(""),
         Operation::Ballots { keys: vec![lock("a")] },
         Operation::Report(nothing_new()),
-        Operation::Missed { node: NodeIndex(0), done: vec![lock("a")], limit: 1 },
+        Operation::Missed { node: NodeIndex(0), done: vec![lock("a")], limit: 1, from: 0 },
         Operation::Forget { records: Vec::new() },
     ];
     assert_eq!(connection.writes(by, &quiet).await, None);

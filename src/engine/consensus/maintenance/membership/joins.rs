@@ -63,15 +63,13 @@ impl Joins {
         Some(MemberChange::Rejoin { node, was, fresh: rounds::fresh_incarnation(cluster) })
     }
 
-    /// Call this before a change is sent. Only the daemon that made an id may begin its join.
-    pub(super) fn expect(&mut self, change: &MemberChange) {
-        if let MemberChange::Rejoin { fresh, .. } = change {
-            // Others have failed long ago. If one is committed after all, its join stalls and is started over.
-            if self.unbegun.len() >= UNBEGUN_MAX {
-                self.unbegun.clear();
-            }
-            self.unbegun.insert(*fresh);
+    /// Notes an id that this daemon has made. No other daemon may begin its join.
+    pub(super) fn expect(&mut self, fresh: Incarnation) {
+        // Others have failed long ago. If one is committed after all, its join stalls and is started over.
+        if self.unbegun.len() >= UNBEGUN_MAX {
+            self.unbegun.clear();
         }
+        self.unbegun.insert(fresh);
     }
 
     /// Begins the joins whose ids this daemon has made, each once.

@@ -289,13 +289,16 @@ impl Membership {
             self.patience = Patience::default();
         }
         cluster.connections.keep_only(&view.list);
+        self.recovery.joins.drain(..).for_each(|id| self.joins.expect(id));
         self.joins.begin(&cluster, &view, self.settings.join_rate);
         let is_refused = !behind.is_empty() && !self.bring_up_to_date(&record, &view.list, behind).await;
         // No other daemon may know what this one knows, so it does not wait for its turn.
         let Some(change) = prolong.or(self.next_change(&record, &view, answers, waited).await) else {
             return if is_refused { NextRead::Soon } else { NextRead::Later };
         };
-        self.joins.expect(&change);
+        if let MemberChange::Rejoin { fresh, .. } = change {
+            self.joins.expect(fresh);
+        }
         match (rounds::change(&cluster, Some(change.clone())).await, decision::is_routine(&change)) {
             (true, true) => tracing::info!(%change, "the member list was changed"),
             (true, false) => tracing::warn!(%change, "the member list was changed"),

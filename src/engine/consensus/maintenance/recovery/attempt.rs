@@ -3,14 +3,19 @@
 //! The nodes promise a new member list, so that no older round can go on. The sources get each other's records. Then
 //! the list is confirmed, and the other nodes join.
 
+use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::{FutureExt, select_biased};
+
 use super::inquiry::Inquiry;
+use super::progress::MergeProgress;
 use super::report::LOSS_REPORTED_FOR;
 use crate::consensus::cluster::Cluster;
 use crate::consensus::maintenance::copy::Copy;
 use crate::consensus::maintenance::rounds;
+use crate::consensus::maintenance::walk::Sources;
 use crate::consensus::members::change::MemberChange;
 use crate::consensus::members::evidence::{RecoveryVerdict, Wait};
 use crate::consensus::members::list_state::ListState;
@@ -18,7 +23,7 @@ use crate::consensus::members::witnesses::Witnesses;
 use crate::consensus::members::{LeaseLimits, Member, MemberList, MemberState, RecoveryLoss};
 use crate::node::operation::{Answer, DaemonReport, Operation, Stamp};
 use crate::runtime::mutant;
-use crate::types::ids::NodeIndex;
+use crate::types::ids::{Incarnation, NodeIndex};
 use crate::types::quorum::ClusterSize;
 use crate::types::token::Ballot;
 
@@ -37,8 +42,8 @@ pub(super) struct Attempt<'a> {
 }
 
 impl Attempt<'_> {
-    /// Recovers the cluster.
-    pub(super) async fn run(&self) -> Result<(), &'static str> {
+    /// Recovers the cluster. Sets `joins` to the ids that it makes for joining nodes.
+    pub(super) async fn run(&self, joins: &mut Vec<Incarnation>) -> Result<(), &'static str> {
         let (cluster, size) = (self.cluster, self.size);
         let ballot = cluster.next_ballot();
         let mut promised = rounds::promises(cluster, ballot).await;
@@ -89,6 +94,8 @@ impl Attempt<'_> {
         if !have_kept_running() {
             return Err("a node has restarted, or its connection has ended");
         }
+        let joining = new.entries.iter().filter(|entry| entry.state == MemberState::Joining);
+        *joins = joining.map(|entry| entry.incarnation).collect();
         let confirm = MemberChange::ConfirmRecovery { entries: new.entries.clone() };
         match rounds::change(cluster, Some(confirm)).await {
             true => Ok(()),
@@ -183,6 +190,14 @@ impl Attempt<'_> {
         }
     }
 
+    async fn show_progress(&self, sources: &[NodeIndex], ballot: Ballot) -> Infallible {
+        let mut progress = MergeProgress::default();
+        loop {
+            self.cluster.runtime.sleep(Duration::from_secs(1)).await;
+            progress.update(self.cluster, sources, ballot).await;
+        }
+    }
+
     /// Gives each member of the new list the records of all sources.
     async fn merge(
         &self,
@@ -201,23 +216,19 @@ impl Attempt<'_> {
                 return Err("a node refused to begin");
             }
         }
+        let (cluster, nodes) = (self.cluster, &all[..sources.len()]);
+        mutant!(RecoversUnmerged, let nodes = &nodes[..0]);
         let copy = Copy {
-            cluster: self.cluster,
-            goes_on: &|| true,
-            rate: 0,
-            recovery: Some(ballot),
+            sources: Sources { cluster, nodes, recovery: Some(ballot), goes_on: &|| true },
+            targets: &all,
             size: list.size(),
-            witnesses: &[],
             on_page: &|_| {},
         };
-        for (source, incarnation) in sources.iter().map(target) {
-            mutant!(RecoversUnmerged, break);
-            let targets: Vec<_> = all.iter().copied().filter(|(node, _)| *node != source).collect();
-            // The last source has the records of all others by then.
-            let witnesses = if sources.last() == Some(&source) { &all[..] } else { &[] };
-            let copy = Copy { witnesses, ..copy.clone() };
-            copy.all(source, Some(incarnation), &targets).await.map_err(|_| "a copy was not complete")?;
-        }
+        let copied = select_biased! {
+            copied = copy.all(0).fuse() => copied,
+            never = self.show_progress(sources, ballot).fuse() => match never {},
+        };
+        copied.map_err(|_| "a copy was not complete")?;
         for (node, incarnation) in all.iter().copied() {
             copy.send(node, &Operation::EndJoin { incarnation })
                 .await

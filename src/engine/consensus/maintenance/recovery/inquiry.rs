@@ -25,7 +25,7 @@ pub(super) struct Inquiry {
     /// The highest list, with the limits and weak disks of any later one that this daemon has used. The limits are at
     /// least those of its settings, which may have been raised since the files were written.
     pub(super) list: MemberList,
-    ballot: Ballot,
+    pub(super) ballot: Ballot,
     pub(super) witnesses: Witnesses,
     pub(super) evidence: Evidence,
 }

@@ -8,6 +8,7 @@
 mod attempt;
 pub mod command;
 mod inquiry;
+mod progress;
 pub mod report;
 
 use std::sync::Arc;
@@ -19,9 +20,10 @@ use crate::consensus::members::MemberList;
 use crate::consensus::members::list_state::ListAnswer;
 use crate::consensus::members::witnesses::RecoveryDoubt;
 use crate::runtime::{Moment, mutant};
-use crate::types::ids::NodeIndex;
+use crate::types::ids::{Incarnation, NodeIndex};
 use attempt::{Attempt, Permission};
 use inquiry::Inquiry;
+use progress::MergeProgress;
 
 /// How long to wait before a recovery. Nodes that restart together need a moment until all of them
 /// answer.
@@ -52,6 +54,10 @@ pub struct Recovery {
     mode: RecoveryMode,
     /// Since when the cluster needs a recovery.
     since: Option<Moment>,
+    /// Of another daemon's attempt.
+    progress: MergeProgress,
+    /// The ids that this daemon's attempt has made for joining nodes. No other daemon may begin these joins.
+    pub(super) joins: Vec<Incarnation>,
 }
 
 /// Why a recovery does not go on, for operators.
@@ -65,12 +71,12 @@ pub enum Obstacle {
 impl Recovery {
     /// For a cluster that needs no recovery yet.
     pub fn new(cluster: Arc<Cluster>, mode: RecoveryMode) -> Self {
-        Self { cluster, mode, since: None }
+        Self { cluster, mode, since: None, progress: MergeProgress::default(), joins: Vec::new() }
     }
 
     /// The cluster is in use again.
     pub fn end(&mut self) {
-        self.since = None;
+        (self.since, self.progress) = Default::default();
         *self.cluster.recovery_requested.lock() = None;
     }
 
@@ -81,8 +87,7 @@ impl Recovery {
         let answers: Vec<_> = answers.iter().filter(|answer| size.contains(answer.node)).cloned().collect();
         let requested = command::requested_plan(&cluster);
         let awaited = self.awaited(list, &answers, waited).filter(|_| requested.is_none());
-        let advice =
-            awaited.clone().unwrap_or_else(|| "The cluster needs a recovery, which is under way.".to_owned());
+        let advice = awaited.clone().unwrap_or_else(|| self.progress.describe());
         let needs_recovery = answers.iter().any(|answer| !list.counts(answer.node, answer.incarnation));
         cluster.history.set_recovery_advice((needs_recovery || list.is_recovering()).then(|| advice.clone()));
         if answers.len() < size.quorum() || answers.len() < size.nodes() && awaited.is_some() {
@@ -109,8 +114,10 @@ impl Recovery {
             return Some(Obstacle::Doubt(awaited));
         }
         if inquiry.is_under_way() {
+            self.progress.update(&cluster, &rounds::nodes_of(&answers), inquiry.ballot).await;
             return Some(Obstacle::Waiting("a recovery is under way".to_owned()));
         }
+        self.progress = MergeProgress::default();
         cluster.history.set_problem(None);
         let permission = match requested {
             Some(plan) if self.awaited(list, &answers, waited).is_some() => Permission::Plan(plan),
@@ -119,7 +126,7 @@ impl Recovery {
                 Permission::Nodes(rounds::nodes_of(&answers))
             }
         };
-        let failed = Attempt { cluster: &cluster, size, permission }.run().await.err();
+        let failed = Attempt { cluster: &cluster, size, permission }.run(&mut self.joins).await.err();
         // After a failure, give other daemons some time.
         self.since = Some(self.now());
         failed

@@ -6,13 +6,13 @@ use super::super::Ages;
 use super::super::kind::{Attempt, Kind, Publish, header_of, reminder_text};
 use super::changeset::AppliedChangeset;
 use super::core::{BaseValue, MORE_ANSWERS_WAIT, Phase, Proposer, Purpose, SentAttempt, Step};
+use super::history;
 use super::round::{AgedFrom, AgreedValue, ChangeOutcome, RoundResult, WarmPromise};
 use crate::consensus::comparison::Header;
 use crate::consensus::machine::{Action, Context, NodeReply};
 use crate::node::operation::{Accept, Answer, Operation};
 use crate::runtime::mutant;
 use crate::types::ids::NodeIndex;
-use crate::types::limits;
 use crate::types::quorum::{QuorumStatus, Tally};
 use crate::types::token::{Ballot, Token};
 
@@ -52,7 +52,7 @@ impl<K: Kind> Proposer<K> {
         mutant!(WarmTwice, self.warm = Some(warm.clone()));
         let WarmPromise { value, vid, recent, next, aged_from, .. } = *warm;
         let base = BaseValue { raw: Default::default(), value, vid, recent, aged_from };
-        self.first_ballot.get_or_insert(next);
+        self.has_ballot = true;
         // This daemon knows that its last value was agreed on, so it will never look for it.
         let is_remembered = vid.proposer != self.proposer;
         Some(self.propose(next, base, is_remembered, changeset, context))
@@ -74,12 +74,12 @@ impl<K: Kind> Proposer<K> {
         if lacks_promises {
             return self.prepare(false, context);
         }
-        if !self.freeze(&changeset) {
+        if !self.freeze(&changeset, ballot) {
             // A change was withdrawn since it was applied. Apply the changeset again without it.
             return self.prepare(false, context);
         }
-        let history = is_remembered.then_some(base.vid).into_iter().chain(base.recent.iter().copied());
-        let recent = history.take(limits::RECENT_MAX).collect();
+        let vids = is_remembered.then_some(base.vid).into_iter().chain(base.recent.iter().copied());
+        let recent = history::shortened(vids.collect(), self.proposer, (context.level)());
         self.adds = changeset.adds;
         let (value, outcomes) = changeset.into_applied(ballot, context.now);
         self.sent.push(SentAttempt { ballot, base: base.vid, outcomes });

@@ -6,6 +6,7 @@ use super::super::kind::{Attempt, Kind, LeaseEvent, Verdict};
 use super::core::Proposer;
 use super::round::ChangeOutcome;
 use crate::consensus::machine::{Context, FreeMemory};
+use crate::node::admission::MemoryNeed;
 use crate::runtime::{Moment, mutant};
 use crate::types::token::Ballot;
 
@@ -14,7 +15,7 @@ pub(super) struct AppliedChangeset<K: Kind> {
     pub(super) value: K::Value,
     /// Whether the value is new.
     pub(super) is_changed: bool,
-    /// Whether the new value needs more memory, so that full nodes must not get it.
+    /// Whether the new value needs more memory, and has a quorum without the full nodes.
     pub(super) adds: bool,
     outcomes: Vec<PendingOutcome<K::Answer>>,
 }
@@ -46,8 +47,9 @@ impl<K: Kind> Proposer<K> {
             adds: false,
             outcomes: Vec::with_capacity(self.changes.len()),
         };
+        let level = (context.level)();
         for (queued, place) in self.changes.iter().zip(0..) {
-            let attempt = &Attempt { place, ..*attempt };
+            let attempt = &Attempt { place, level, ..*attempt };
             let outcome = if queued.cancellation.is_withdrawn() {
                 PendingOutcome::Withdrawn
             } else {
@@ -56,12 +58,19 @@ impl<K: Kind> Proposer<K> {
                         PendingOutcome::Answer { answer, is_changed: false, events: Vec::new() }
                     }
                     Verdict::Changed(value, answer) => {
-                        let is_granted = memory == FreeMemory::Everywhere || K::is_granted(&queued.change);
-                        let memory = if is_granted { FreeMemory::Everywhere } else { memory };
+                        let need =
+                            match (memory != FreeMemory::Everywhere).then(|| self.key.parts()).flatten() {
+                                Some((_, name)) => K::need(name, &queued.change, &changeset.value, &value),
+                                None => MemoryNeed::Nothing,
+                            };
                         mutant!(InvariantsUnchecked, let is_promised = false);
                         match K::check(&changeset.value, &value) {
                             Err(violation) if is_promised => PendingOutcome::Violation(violation),
-                            Ok(()) | Err(_) => changeset.change(&queued.change, value, answer, memory),
+                            Ok(()) | Err(_) if !memory.admits(need) => PendingOutcome::OutOfMemory,
+                            Ok(()) | Err(_) => {
+                                changeset.adds |= memory == FreeMemory::Quorum && need != MemoryNeed::Nothing;
+                                changeset.change(&queued.change, value, answer)
+                            }
                         }
                     }
                 }
@@ -73,10 +82,11 @@ impl<K: Kind> Proposer<K> {
 
     /// Rules out withdrawals, because the changeset is about to be sent. Returns `false` if a change
     /// was withdrawn since it was applied.
-    pub(super) fn freeze(&self, changeset: &AppliedChangeset<K>) -> bool {
+    pub(super) fn freeze(&self, changeset: &AppliedChangeset<K>, ballot: Ballot) -> bool {
+        let first = self.sent.first().map_or(ballot, |sent| sent.ballot);
         let mut all_frozen = true;
         for (queued, outcome) in self.changes.iter().zip(&changeset.outcomes) {
-            if !matches!(outcome, PendingOutcome::Withdrawn) && !queued.cancellation.freeze() {
+            if !matches!(outcome, PendingOutcome::Withdrawn) && !queued.cancellation.freeze(first.token) {
                 all_frozen = false;
             }
         }
@@ -93,13 +103,7 @@ impl<K: Kind> AppliedChangeset<K> {
         change: &K::Change,
         value: K::Value,
         answer: K::Answer,
-        memory: FreeMemory,
     ) -> PendingOutcome<K::Answer> {
-        let adds = memory != FreeMemory::Everywhere && K::adds(&self.value, &value);
-        if adds && memory == FreeMemory::Short {
-            return PendingOutcome::OutOfMemory;
-        }
-        self.adds |= adds;
         self.is_changed = true;
         let is_logged = LevelFilter::current() >= LevelFilter::DEBUG;
         let events = if is_logged { K::lease_events(change, &self.value, &value) } else { Vec::new() };

@@ -21,8 +21,8 @@ pub const MORE_ANSWERS_WAIT: Duration = Duration::from_millis(50);
 /// Bounds of the pause after a conflict. The pause is random, up to twice the duration of the
 /// round, and this maximum doubles with each further conflict.
 ///
-/// It depends on the duration because the winners of the conflict go on meanwhile. After they have
-/// written [`RECENT_MAX`](crate::types::limits::RECENT_MAX) values, the outcome of an earlier
+/// It depends on the duration because the winners of the conflict go on meanwhile. After
+/// [`RECENT_MAX`](crate::types::limits::RECENT_MAX) of them have written, the outcome of an earlier
 /// accept can no longer be found out.
 const CONFLICT_PAUSE: (Duration, Duration) = (Duration::from_micros(500), Duration::from_millis(250));
 /// The longest pause if too few nodes could be reached.
@@ -38,19 +38,23 @@ pub struct Proposer<K: Kind> {
     pub(super) warm: Option<Box<WarmPromise<K::Value>>>,
     /// Promises that a claim of queue items has got already.
     pub(super) promises: Option<Promises>,
-    /// An earlier round with an unknown outcome may have applied the changes to an absent register,
-    /// under this ballot or a later one.
+    /// An earlier round with an unknown outcome may have applied the changes, under this ballot or a later one.
     pub(super) unknown_since: Option<Ballot>,
     pub(super) phase: Phase<K>,
     /// The accepts that were sent with the changeset's changes. Their outcome is open.
     pub(super) sent: Vec<SentAttempt<K::Answer>>,
-    pub(super) first_ballot: Option<Ballot>,
+    /// The round has done more than read.
+    pub(super) has_ballot: bool,
     /// When the latest prepare or accept was sent.
     pub(super) sent_at: Moment,
     /// How long after that a node reported a conflict.
     pub(super) conflict_after: Option<Duration>,
     /// How many rounds were lost to conflicts, up to 10.
     pub(super) conflicts: u32,
+    /// The latest attempt that has failed was lost to a conflict.
+    pub(super) was_outbid: bool,
+    /// See [`Proposer::reading_first`].
+    pub(super) reads_first: bool,
     pub(super) repeated_reads: u32,
     /// The round stores more than before, so full nodes do not take part.
     pub(super) adds: bool,
@@ -141,10 +145,19 @@ impl<K: Kind> Proposer<K> {
         if self.adds { Action::Add(operation) } else { Action::Send(operation) }
     }
 
+    /// Whether an accept with the changes may be on a single node. Only a later accept keeps it from surfacing,
+    /// so there is no answer without one.
+    pub(super) fn needs_accept(&self) -> bool {
+        mutant!(AnswersWithoutAccept, return false);
+        mutant!(RepeatAnswersWithoutAccept, return !self.sent.is_empty());
+        !self.sent.is_empty() || self.unknown_since.is_some()
+    }
+
     /// Pauses before the next prepare, so that other daemons can finish.
     pub(super) fn pause(&mut self, context: &Context<'_>) -> Step<K> {
         self.phase = Phase::Idle;
         let (shortest, longest) = CONFLICT_PAUSE;
+        self.was_outbid = self.conflict_after.is_some();
         let most = match self.conflict_after.take() {
             Some(round) => {
                 self.conflicts = (self.conflicts + 1).min(10);

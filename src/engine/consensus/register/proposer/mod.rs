@@ -17,11 +17,12 @@
 //! its outcome is [`ChangeOutcome::Unknown`].
 //!
 //! `read`, `prepare` and `accept` hold the phases, and `changeset` applies the changes. `core` has the
-//! state, and `round` what goes in and comes out.
+//! state, and `round` what goes in and comes out. `history` has the retry rule.
 
 mod accept;
 mod changeset;
 mod core;
+mod history;
 mod prepare;
 mod read;
 mod round;
@@ -65,10 +66,12 @@ impl<K: Kind> Proposer<K> {
             unknown_since: None,
             phase: Phase::Idle,
             sent: Vec::new(),
-            first_ballot: None,
+            has_ballot: false,
             sent_at: Moment::ZERO,
             conflict_after: None,
             conflicts: 0,
+            was_outbid: false,
+            reads_first: false,
             repeated_reads: 0,
             adds: false,
             damaged: Vec::new(),
@@ -81,7 +84,7 @@ impl<K: Kind> Proposer<K> {
         self
     }
 
-    /// For changes that were tried before with an unknown outcome, on an absent register, under
+    /// For changes that were tried before with an unknown outcome, under
     /// this ballot or a later one. They must recognize their own effect in the value. If the
     /// register is absent again, it may have been forgotten, and the outcome may stay unknown.
     pub fn after_unknown(mut self, first: Ballot) -> Self {
@@ -89,9 +92,60 @@ impl<K: Kind> Proposer<K> {
         self
     }
 
+    /// Begins with a read, for changes that probably change nothing. A read disturbs no other daemon.
+    pub fn reading_first(mut self, reads_first: bool) -> Self {
+        self.reads_first = reads_first;
+        self
+    }
+
+    /// The register.
+    pub fn key(&self) -> &RegisterKey {
+        &self.key
+    }
+
+    /// Whether an accept with the changes was sent, and its outcome is open.
+    pub fn has_open_accept(&self) -> bool {
+        !self.sent.is_empty()
+    }
+
+    /// Whether the round goes before others. An open accept must be looked for while the history still has it.
+    pub fn is_urgent(&self) -> bool {
+        self.has_open_accept() || self.changes.iter().any(|queued| K::is_urgent(&queued.change))
+    }
+
+    /// Adds a change. [`Self::prepare_again`] must follow. `unknown_since` is as for [`Self::after_unknown`].
+    ///
+    /// # Panics
+    /// If an accept is open: its outcome would not be that of this change.
+    pub fn add(&mut self, change: RoundChange<K>, unknown_since: Option<Ballot>) {
+        assert!(!self.has_open_accept(), "the changeset is frozen");
+        self.changes.push(change);
+        self.unknown_since = self.unknown_since.into_iter().chain(unknown_since).min();
+    }
+
+    /// Replaces a prepare that was held back by one with a new ballot.
+    pub fn prepare_again(&mut self, context: &Context<'_>) -> Step<K> {
+        self.prepare(false, context)
+    }
+
+    /// Whether the latest attempt that has failed was lost to a conflict.
+    pub fn was_outbid(&self) -> bool {
+        self.was_outbid
+    }
+
+    /// The round's time has passed in the turns of other daemons, which counts as contention.
+    pub fn note_missed_turn(&mut self) {
+        (self.was_outbid, self.conflicts) = (true, self.conflicts + 2);
+    }
+
     /// Whether the round has done more than read.
     pub fn has_ballot(&self) -> bool {
-        self.first_ballot.is_some()
+        self.has_ballot
+    }
+
+    /// Whether other daemons keep this round from finishing. One conflict is usual after a change of daemons.
+    pub fn is_contended(&self) -> bool {
+        self.was_outbid && self.conflicts > 1
     }
 
     /// Drops the answers so far, because the latest operation is sent again.
@@ -121,7 +175,7 @@ impl<K: Kind> Machine for Proposer<K> {
             return self.start_with_promises(promises, context);
         }
         self.sent_at = context.now;
-        let only_reads = self.changes.iter().all(|queued| K::is_read(&queued.change));
+        let only_reads = self.reads_first || self.changes.iter().all(|queued| K::is_read(&queued.change));
         match self.start_warm(context) {
             Some(step) => step,
             // A prepare of an absent register stores a record. If nodes are full, that must not
@@ -205,6 +259,12 @@ impl<K: Kind> Machine for Proposer<K> {
             | Phase::Preparing(Preparing { tally, .. })
             | Phase::Accepting { tally, .. } => *tally = Tally::new(size),
         }
+    }
+
+    /// The nodes answer, so one more won ballot would turn an unknown outcome into an answer.
+    fn needs_more_time(&self) -> bool {
+        mutant!(LoserGivesUpEarly, return false);
+        self.was_outbid && !self.sent.is_empty()
     }
 
     fn give_up(&mut self) -> RoundResult<K> {

@@ -4,10 +4,10 @@
 use super::super::agreement::agree;
 use super::super::kind::{Attempt, Kind};
 use super::super::queue_claim::Promises;
-use super::core::{BaseValue, MORE_ANSWERS_WAIT, Phase, Preparing, Proposer, Step};
+use super::core::{MORE_ANSWERS_WAIT, Phase, Preparing, Proposer, Step};
 use super::round::{AgedFrom, AgreedValue, ChangeOutcome, RoundResult};
 use crate::consensus::comparison::is_disputed;
-use crate::consensus::machine::{Action, Context, NodeReply};
+use crate::consensus::machine::{Action, Context, FreeMemory, NodeReply};
 use crate::consensus::register::StampKind;
 use crate::node::operation::{Answer, Operation};
 use crate::runtime::mutant;
@@ -22,12 +22,13 @@ impl<K: Kind> Proposer<K> {
         self.sent_at = context.now;
         self.damaged.clear();
         let ballot = Ballot { token: (context.tokens)(Token::ZERO), proposer: self.proposer };
-        self.first_ballot.get_or_insert(ballot);
+        self.has_ballot = true;
         // After an accept was sent the changeset must be finished: with real promises, and on full
         // nodes too.
         let was_sent = !self.sent.is_empty();
         let soft = may_be_soft && !was_sent && self.changes.iter().all(|queued| K::is_soft(&queued.change));
-        self.adds &= !was_sent;
+        // So must a round whose quorum has filled up meanwhile.
+        self.adds = self.adds && !was_sent && (context.free_memory)() == FreeMemory::Quorum;
         self.phase = Phase::Preparing(Preparing::new(ballot, self.size));
         self.send(Operation::Prepare { key: self.key.clone(), ballot, soft })
     }
@@ -37,7 +38,7 @@ impl<K: Kind> Proposer<K> {
     /// again.
     pub(super) fn start_with_promises(&mut self, promises: Promises, context: &Context<'_>) -> Step<K> {
         let Promises { ballot, records, floor, .. } = promises;
-        self.first_ballot.get_or_insert(ballot);
+        self.has_ballot = true;
         let mut preparing = Preparing { floor, ..Preparing::new(ballot, self.size) };
         let needed = self.size.quorum();
         mutant!(LeasesOnFewer, let needed = 0);
@@ -107,10 +108,7 @@ impl<K: Kind> Proposer<K> {
             return self.propose(ballot, base, true, changeset, context);
         }
         let outcomes = changeset.into_unchanged(ballot);
-        // After an accept was sent, there is no answer without another accept.
-        let has_sent = !self.sent.is_empty();
-        mutant!(AnswersWithoutAccept, let has_sent = false);
-        if is_committed && !has_sent {
+        if is_committed && !self.needs_accept() {
             let agreeing = preparing.records.iter().filter(|(_, record)| record.ballot == highest);
             let nodes = agreeing.map(|(node, _)| *node).collect();
             // If no node has promised anything, the warm promise is still valid.
@@ -119,41 +117,6 @@ impl<K: Kind> Proposer<K> {
             return Action::Done(RoundResult { outcomes, warm, agreed, unreadable: None });
         }
         self.finish(ballot, base, outcomes, context)
-    }
-}
-
-/// The retry rule: a change is never applied twice (`docs/internals/protocol.md#the-retry-rule`).
-impl<K: Kind> Proposer<K> {
-    /// The latest of our attempts that made the value, or one of the values before it.
-    fn find_own_attempt(&self, base: &BaseValue<K::Value>) -> Option<usize> {
-        let is_in_history = |ballot: &Ballot| *ballot == base.vid || base.recent.contains(ballot);
-        mutant!(RetryAppliesAgain, return None);
-        mutant!(RetryIgnoresHistory, return self.sent.iter().rposition(|sent| sent.ballot == base.vid));
-        self.sent.iter().rposition(|sent| is_in_history(&sent.ballot))
-    }
-
-    /// Whether the changeset may be applied, given that none of our attempts is in the known history of
-    /// the value. It may if the history is complete: it must reach back to the base of our last
-    /// attempt.
-    fn may_apply(&self, base: &BaseValue<K::Value>, floor: Ballot) -> bool {
-        mutant!(RetryIgnoresFloor, let floor = Ballot::ZERO);
-        let may_be_forgotten = |first| floor >= first;
-        let Some(last) = self.sent.last() else {
-            return base.vid != Ballot::ZERO || !self.unknown_since.is_some_and(may_be_forgotten);
-        };
-        let is_known = last.base == base.vid || base.recent.contains(&last.base);
-        mutant!(RetryAssumesHistory, let is_known = true);
-        // An attempt on an absent register may have been agreed on, removed, and forgotten by
-        // garbage collection. Then the floor is at least as high as our first ballot.
-        let first = self.first_ballot.expect("set before the first accept");
-        let is_complete = is_known && (last.base != Ballot::ZERO || !may_be_forgotten(first));
-        // A value from before our first ballot shows that the register was not absent. Its history may
-        // be long, but it does not begin with our attempt.
-        let is_older = |vid: &Ballot| *vid != Ballot::ZERO && *vid < first;
-        let has_existed = last.base == Ballot::ZERO && base.recent.iter().chain([&base.vid]).any(is_older);
-        mutant!(RetryTrustsNewRecord, let has_existed = last.base == Ballot::ZERO && base.vid != Ballot::ZERO);
-        mutant!(RetryAppliesAgain, return true);
-        is_complete || has_existed
     }
 }
 

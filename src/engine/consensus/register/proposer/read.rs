@@ -57,8 +57,8 @@ impl<K: Kind> Proposer<K> {
         let ages = self.ages(records(), tally.outstanding());
         // If nodes are full, all changes begin with a read, also those that ask for a token.
         let ballot = match (context.free_memory)() {
-            FreeMemory::Everywhere => Ballot::ZERO,
-            FreeMemory::Quorum | FreeMemory::Short => {
+            FreeMemory::Everywhere if !self.reads_first => Ballot::ZERO,
+            FreeMemory::Everywhere | FreeMemory::Quorum | FreeMemory::Short(_) => {
                 Ballot { token: (context.tokens)(Token::ZERO), proposer: self.proposer }
             }
         };
@@ -67,7 +67,7 @@ impl<K: Kind> Proposer<K> {
             // The other nodes may confirm that something has expired. If they are silent, a prepare decides.
             return Action::Wait(Some(MORE_ANSWERS_WAIT));
         }
-        if changeset.is_changed {
+        if changeset.is_changed || self.needs_accept() {
             self.adds = changeset.adds;
             return self.prepare(false, context);
         }

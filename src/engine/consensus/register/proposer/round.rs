@@ -76,6 +76,11 @@ impl<V> WarmPromise<V> {
         &self.value
     }
 
+    /// Whether more daemons may be writing the register than its history has places.
+    pub fn has_full_history(&self) -> bool {
+        self.recent.len() >= crate::types::limits::RECENT_MAX
+    }
+
     /// Whether a stamp may be old enough by now. Then a change must know the ages.
     pub(super) fn may_be_aged(&self, now: Moment) -> bool {
         self.aged_from.iter().any(|aged| aged.at <= now)

@@ -23,9 +23,11 @@ use super::super::kind::{Attempt, Kind, Publish, Verdict};
 use super::super::queue_claim::Promises;
 use super::{Cancellation, ChangeOutcome, Proposer, RoundChange, RoundResult, WarmPromise};
 use crate::consensus::machine::{Action, Context, FreeMemory, Machine, NodeReply};
+use crate::node::admission::{MemoryNeed, Needs};
 use crate::node::operation::{Accept, Answer, Operation, Record, RegisterKey, Stamp};
 use crate::runtime::Moment;
 use crate::types::ids::{NodeIndex, ProposerId};
+use crate::types::level::Level;
 use crate::types::quorum::ClusterSize;
 use crate::types::token::{Ballot, Token};
 
@@ -115,13 +117,17 @@ impl Kind for Appending {
         false
     }
 
-    fn adds(old: &Numbers, new: &Numbers) -> bool {
-        new.numbers.len() > old.numbers.len()
+    fn need(_: &str, _: &Append, old: &Numbers, new: &Numbers) -> MemoryNeed {
+        MemoryNeed::Space.only_if(new.numbers.len() > old.numbers.len())
     }
 
     fn publish(_: &Numbers, _: &Numbers) -> Publish {
         Publish::default()
     }
+}
+
+fn short() -> FreeMemory {
+    FreeMemory::Short(Needs::that(|need| need != MemoryNeed::Space))
 }
 
 const ME: ProposerId = ProposerId(1);
@@ -178,6 +184,7 @@ impl Bench {
                 tokens: &tokens,
                 jitter: &|most| most,
                 free_memory: &|| self.free_memory,
+                level: &|| Level::LATEST,
             },
         )
     }
@@ -410,15 +417,28 @@ fn retry_finds_its_own_attempt() {
 fn retry_applies_again_only_with_complete_history() {
     let base = record(ballot(50, OTHER), ballot(50, OTHER), &[ballot(40, OTHER)], &numbers(&[1]), TEN);
     let complete = record(ballot(60, OTHER), ballot(60, OTHER), &[ballot(50, OTHER)], &numbers(&[1, 2]), TEN);
-    let gap = record(ballot(99, OTHER), ballot(99, OTHER), &[ballot(98, OTHER)], &numbers(&[3]), TEN);
-    for (found, again) in [(base.clone(), true), (complete, true), (gap, false), (absent(), false)] {
+    // The attempt has token 100.
+    let back_to = |oldest| {
+        record(ballot(150, OTHER), ballot(150, OTHER), &[ballot(oldest, OTHER)], &numbers(&[3]), TEN)
+    };
+    for (found, again) in [
+        (base.clone(), true),
+        (complete, true),
+        (back_to(40), true),
+        (back_to(120), false),
+        (absent(), false),
+    ] {
         let mut bench = Bench::new(&[Append::One(7)]);
         bench.start();
         accept_of(&bench.two_reply(&promised(base.clone())));
         bench.reply(0, NodeReply::Lost);
         bench.reply(1, NodeReply::Lost);
+        bench.token.set(200);
         bench.wake();
-        let step = bench.two_reply(&promised(found.clone()));
+        let step = bench.two_reply(&NodeReply::Answer(Answer::Promised {
+            record: found.clone(),
+            floor: ballot(160, OTHER),
+        }));
         if again {
             let accept = accept_of(&step);
             assert_eq!(accept.vid, accept.ballot, "a new attempt: {found:?}");
@@ -731,10 +751,8 @@ fn unknown_change_on_absent_needs_a_low_floor() {
 #[test]
 fn full_nodes_refuse_additions_but_not_removals() {
     let held = record(ballot(50, OTHER), ballot(50, OTHER), &[], &numbers(&[7]), TEN);
-    let mut bench = Bench {
-        free_memory: FreeMemory::Short,
-        ..Bench::new(&[Append::One(1), Append::Clear, Append::One(2)])
-    };
+    let mut bench =
+        Bench { free_memory: short(), ..Bench::new(&[Append::One(1), Append::Clear, Append::One(2)]) };
     assert!(is_read(&bench.start()), "a prepare would store a record");
     let step = bench.two_reply(&read(&held));
     assert!(matches!(step, Action::Send(Operation::Prepare { .. })), "{step:?}");
@@ -753,8 +771,7 @@ fn full_nodes_refuse_additions_but_not_removals() {
 
 #[test]
 fn refused_addition_writes_nothing() {
-    let mut bench =
-        Bench { free_memory: FreeMemory::Short, ..Bench::warm(&[Append::One(2)], Some(warm_after_one())) };
+    let mut bench = Bench { free_memory: short(), ..Bench::warm(&[Append::One(2)], Some(warm_after_one())) };
     assert!(is_read(&bench.start()), "another daemon may have changed the value since");
     let none = NodeReply::Answer(Answer::Record(None));
     assert_eq!(result_of(bench.two_reply(&none)).outcomes, [ChangeOutcome::OutOfMemory]);
@@ -774,7 +791,7 @@ fn additions_skip_full_nodes_until_sent() {
     bench.reply(0, accepted());
     bench.reply(1, NodeReply::Refused);
     assert!(matches!(bench.reply(2, NodeReply::Refused), Action::Pause(_)));
-    bench.free_memory = FreeMemory::Short;
+    bench.free_memory = short();
     assert!(matches!(bench.wake(), Action::Send(Operation::Prepare { .. })));
     let taken = record(sent.ballot, sent.vid, &sent.recent, &Numbers::default(), TEN);
     let taken = Record { value: sent.value.clone(), ..taken };
@@ -782,4 +799,11 @@ fn additions_skip_full_nodes_until_sent() {
     let step = bench.reply(1, promised(absent()));
     assert!(matches!(step, Action::Send(Operation::Accept(_))), "{step:?}");
     assert_eq!(answers(&result_of(bench.two_reply(&accepted()))), [Some(1)]);
+}
+
+#[test]
+fn round_asks_full_nodes_once_its_quorum_has_filled_up() {
+    let mut bench = Bench { free_memory: short(), ..Bench::new(&[Append::One(1)]) };
+    bench.proposer.adds = true;
+    assert!(matches!(bench.wake(), Action::Send(Operation::Prepare { .. })));
 }

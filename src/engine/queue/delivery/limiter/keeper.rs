@@ -11,7 +11,8 @@ use super::own_share::{HeldShare, OwnShare, RENEW_INTERVAL};
 use super::shares::{SHARE_TTL, limits_of, mark_lease, share_of_lease};
 use super::value::{LimiterChange, LimiterRoom};
 use super::{Limiter, limiter_name};
-use crate::consensus::register::{Leases, RegisterError};
+use crate::consensus::register::{Leases, RegisterError, Turn};
+use crate::node::operation::QueuePosition;
 use crate::queue::{Leased, QueueOptions};
 use crate::runtime::{Moment, Runtime, mutant};
 use crate::types::ids::{LeaseId, QueueName};
@@ -19,16 +20,24 @@ use crate::types::level::Level;
 
 /// How often a share without a free permit is read. Acks at other daemons don't announce that they free one.
 const FULL_PAUSE: Duration = Duration::from_millis(25);
+/// After the room has gone to other daemons, a daemon asks for this long how many of them are claiming.
+const SCARCE_FOR: Duration = Duration::from_secs(30);
+/// A claim, a lease, and the limiter's count with its wait for a turn.
+const DELIVERY_ROUNDS: u32 = 4;
+
+/// Enough other daemons are claiming items to fill the room.
+pub struct RoomTaken;
 
 pub struct LimitKeeper {
     limiter: Arc<Limiter>,
     queue: QueueName,
     own: Mutex<OwnShare>,
+    scarce_until: Mutex<Moment>,
 }
 
 impl LimitKeeper {
     pub fn new(limiter: Arc<Limiter>, queue: QueueName) -> Self {
-        Self { limiter, queue, own: Mutex::default() }
+        Self { limiter, queue, own: Mutex::default(), scarce_until: Mutex::default() }
     }
 
     /// How many items are worth claiming now. Also chooses where they are counted, so the items of the last
@@ -73,6 +82,29 @@ impl LimitKeeper {
         Ok(LimiterRoom { wait: wait.or(room.wait), ..room })
     }
 
+    /// Lets hardly more daemons claim than there is `room` for (`docs/internals/design/turns.md#fewer-leases-in-vain`). Keep
+    /// the result until the limiter has counted the items.
+    pub async fn admit(&self, room: usize) -> Result<Option<Turn>, RoomTaken> {
+        mutant!(AllDaemonsClaim, return Ok(None));
+        if self.uses_share() || *self.scarce_until.lock() <= self.now() {
+            return Ok(None);
+        }
+        let name = format!("{}{}claims", self.queue, QueuePosition::SEPARATOR);
+        // One more, because a daemon ahead may have been counted already, or lose its item to another one.
+        let limit = room as u64 + 1;
+        match self.limiter.registers.announce_work(&name, DELIVERY_ROUNDS, limit).await {
+            Some((_, others)) if others >= limit => {
+                self.note_scarcity();
+                Err(RoomTaken)
+            }
+            entered => Ok(entered.map(|(turn, _)| turn)),
+        }
+    }
+
+    fn note_scarcity(&self) {
+        *self.scarce_until.lock() = self.now() + SCARCE_FOR;
+    }
+
     /// Whether the last [`Self::room`] has chosen a share.
     pub fn uses_share(&self) -> bool {
         self.own.lock().chosen.is_some()
@@ -109,6 +141,9 @@ impl LimitKeeper {
         let contended = taken.answer.is_contended.then(|| self.now().since(began));
         if self.own.lock().note_delivery(contended, self.now()) {
             self.start();
+        }
+        if taken.answer.items == 0 && taken.answer.is_contended {
+            self.note_scarcity();
         }
         mutant!(LimitsUnchecked, return true);
         taken.answer.items > 0

@@ -52,8 +52,16 @@ impl Limiter {
         options: &QueueOptions,
         deadline: Moment,
     ) -> Result<LimiterRoom, RegisterError> {
-        let name = limiter_name(queue, share);
-        let read = || self.registers.query(&name, LimiterChange::Get(options.clone()), deadline);
+        self.read(&limiter_name(queue, share), LimiterChange::Get(options.clone()), deadline).await
+    }
+
+    async fn read(
+        &self,
+        name: &str,
+        change: LimiterChange,
+        deadline: Moment,
+    ) -> Result<LimiterRoom, RegisterError> {
+        let read = || self.registers.query(name, change.clone(), deadline);
         Ok(persist(self.index.items.runtime(), deadline, read).await?.answer)
     }
 
@@ -64,12 +72,14 @@ impl Limiter {
         options: &QueueOptions,
         deadline: Moment,
     ) -> Result<LimiterRoom, RegisterError> {
-        let room = self.get(queue, None, options, deadline).await?;
+        let poll = LimiterChange::Poll(options.clone());
+        mutant!(LimiterPollWrites, let poll = LimiterChange::Get(options.clone()));
+        let room = self.read(queue.as_str(), poll.clone(), deadline).await?;
         if room.items > 0 || room.wait.is_some() || !self.is_check_due(queue) {
             return Ok(room);
         }
         self.check(queue, room, None, options, deadline).await?;
-        self.get(queue, None, options, deadline).await
+        self.read(queue.as_str(), poll, deadline).await
     }
 
     /// How many items the consumers at this daemon wait for.

@@ -3,7 +3,7 @@
 use std::array;
 use std::time::Duration;
 
-use super::shares::{Allowance, Amount, ShareRequest, limits_of};
+use super::shares::{Allowance, Amount, SHARES_MAX, ShareRequest, limits_of};
 use crate::queue::QueueOptions;
 use crate::runtime::{Moment, mutant};
 
@@ -14,7 +14,7 @@ pub const RENEW_INTERVAL: Duration = Duration::from_millis(500);
 const BUSY_FROM: u32 = 16;
 /// With less, it is no longer busy.
 const BUSY_UNTIL: u32 = 4;
-/// Daemons that outbid each other may be too slow to become busy. So a delivery counts once more for each such
+/// Daemons that wait for each other may be too slow to become busy. So a delivery counts once more for each such
 /// time that it has waited beside others, up to half of [`BUSY_FROM`].
 const WAIT_COUNTS: Duration = Duration::from_millis(10);
 
@@ -106,6 +106,8 @@ impl OwnShare {
     /// Returns whether a share is worthwhile.
     pub fn note_delivery(&mut self, contended: Option<Duration>, now: Moment) -> bool {
         let waits = contended.unwrap_or_default().as_millis() / WAIT_COUNTS.as_millis();
+        // A share keeps its permits between two jobs. If there are few, taking turns makes better use of them.
+        let waits = if (1..SHARES_MAX.into()).contains(&self.options.max_in_flight) { 0 } else { waits };
         let count = self.recent(now).saturating_add((waits + 1).min((BUSY_FROM / 2).into()) as u32);
         self.recent.0 = count;
         if contended.is_some() {

@@ -10,7 +10,7 @@ use super::shares::{
     Allowance, Amount, SHARE_TTL, ShareRequest, Shares, StoredShare, limits_of, share_of_lease,
 };
 use crate::consensus::register::stored::{self, StoredForm};
-use crate::consensus::register::{Attempt, Kind, Publish, StampKind, Verdict};
+use crate::consensus::register::{Attempt, Kind, MemoryNeed, Publish, StampKind, Verdict};
 use crate::node::operation::{Record, Stamp};
 use crate::queue::{Leased, QueueOptions};
 use crate::runtime::mutant;
@@ -43,6 +43,8 @@ pub struct LimiterValue {
 pub enum LimiterChange {
     /// Read the room under these settings.
     Get(QueueOptions),
+    /// The same, but expired deliveries alone are no reason for a write: the next `Take` or sweep removes them.
+    Poll(QueueOptions),
     /// Count a delivery if there is room. Answers with the room before.
     Take(QueueOptions, Leased),
     /// Free the permits of leases that have ended.
@@ -182,8 +184,11 @@ impl Kind for LimiterKind {
     ) -> Verdict<LimiterValue, LimiterRoom> {
         let mut new = old.clone();
         let room = match change {
-            LimiterChange::Get(options) => {
+            LimiterChange::Get(options) | LimiterChange::Poll(options) => {
                 let room = new.room(options, attempt);
+                if matches!(change, LimiterChange::Poll(_)) && new.shares == old.shares {
+                    new.parts.clone_from(&old.parts);
+                }
                 LimiterRoom { permits: old.permits.clone(), shares: new.shares.clone(), ..room }
             }
             LimiterChange::Take(options, lease) => {
@@ -242,7 +247,11 @@ impl Kind for LimiterKind {
     }
 
     fn is_read(change: &LimiterChange) -> bool {
-        matches!(change, LimiterChange::Get(_))
+        matches!(change, LimiterChange::Get(_) | LimiterChange::Poll(_))
+    }
+
+    fn is_urgent(change: &LimiterChange) -> bool {
+        matches!(change, LimiterChange::Free(_))
     }
 
     fn stamps(value: &LimiterValue) -> Vec<(Stamp, Duration)> {
@@ -264,8 +273,8 @@ impl Kind for LimiterKind {
     }
 
     /// Consumers must be able to empty the queues of full nodes.
-    fn adds(_: &LimiterValue, _: &LimiterValue) -> bool {
-        false
+    fn need(_: &str, _: &LimiterChange, _: &LimiterValue, _: &LimiterValue) -> MemoryNeed {
+        MemoryNeed::Nothing
     }
 
     /// A permit of a share is of use to its holder alone, so other daemons are not woken for it.

@@ -60,7 +60,12 @@ fn run(steps: &str) -> (Register<LimiterKind>, Vec<String>) {
                 answers.push(if deliver(&mut limiter, &options, item) { "yes" } else { "no" }.to_owned())
             }
         }
-        assert!(!LimiterKind::adds(&old, &limiter.value), "full nodes would stop the consumers");
+        let need = LimiterKind::need("q", &get, &old, &limiter.value);
+        assert_eq!(
+            need,
+            crate::consensus::register::MemoryNeed::Nothing,
+            "full nodes would stop the consumers"
+        );
     }
     (limiter, answers)
 }

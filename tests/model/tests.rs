@@ -1,9 +1,9 @@
 //! Explores the model in `tests/model` completely within bounds, and checks that it finds each
 //! mutant.
 //!
-//! `tests/model/README.md` has the bounds. `tests/run --long repository` explores wider ones.
+//! `tests/model/README.md` has the bounds. `tests/run --long model` explores wider ones.
 
-use register_model::bounds::{Bounds, Role, attempt, copied, forgotten, joining, promoted};
+use register_model::bounds::{Bounds, Role, attempt, copied, forgotten, joining, joining_as, promoted};
 use register_model::explore;
 use register_model::model::{Action, Keeps};
 use register_model::mutants::Mutant;
@@ -110,6 +110,24 @@ fn model_garbage_collection_during_joins() {
     holds("forgetting, a write, a join", Bounds { forgets: true, ..bounds });
 }
 
+/// Only node 0 has the first value, and the others have promised the second ballot. They join in turn.
+fn second_join(roles: &[Role]) -> Bounds {
+    Bounds { lists: 4, restarts: 2, mirrors: false, ..of(roles) }.after(&[
+        attempt(1, 0, &[0, 1], &[0]),
+        attempt(2, 0, &[1, 2], &[]),
+        joining(Keeps::Nothing),
+        copied(&[0, 1]),
+        promoted(),
+        joining_as(3, 1, Keeps::Nothing),
+    ])
+}
+
+#[test]
+fn model_garbage_collection_after_two_joins() {
+    let explored = explore(Bounds { forgets: true, ..second_join(&[Clear, Write]) }, None);
+    assert!(explored.is_done && explored.violation.is_none(), "{:?}", explored.violation);
+}
+
 /// For each mutant, the steps before the exploration, and the bounds. Without the mutant the same
 /// exploration finds nothing.
 fn mutants() -> Vec<(Mutant, Bounds)> {
@@ -167,6 +185,21 @@ fn mutants() -> Vec<(Mutant, Bounds)> {
                 attempt(1, 0, &[0, 1], &[0]),
                 attempt(2, 0, &[1, 2], &[]),
                 everything(),
+            ]),
+        ),
+        (Mutant::EqualBallotsSuffice, reads(second_join(&[Write, Write]))),
+        // Node 2 loses its vote in a join, so the second write misses it. Then its old files come back.
+        (
+            Mutant::FlagFromFiles,
+            reads(second_join(&[Write, Write])).after(&[
+                attempt(1, 0, &[0, 1], &[2]),
+                [&everything()[..1], &[Action::Save { node: 2 }], &everything()[1..]].concat(),
+                copied(&[0, 1]),
+                promoted(),
+                (1..=2).map(|ballot| Action::SendAgain { ballot, list: 2 }).collect(),
+                vec![Action::Accept { ballot: 1, node: 0, list: 2 }],
+                attempt(2, 2, &[1, 2], &[]),
+                joining_as(3, 2, Keeps::Saved),
             ]),
         ),
         (Mutant::NoFloor, forgets(plain(&[Write, Clear, Write])).after(&[freed()])),
@@ -280,6 +313,8 @@ fn model_finds_every_mutant_of_a_resize() {
         (ResizeMutant::AddedEmpty, GROWING),
         (ResizeMutant::RemovedUndrained, REPLACING),
         (ResizeMutant::DrainIgnoresPromises, REPLACING),
+        (ResizeMutant::DrainWithoutAgreement, SHRINKING),
+        (ResizeMutant::AddedUnflagged, GROWING),
         (ResizeMutant::VotesKept, REPLACING),
     ];
     for (mutant, lists) in data {

@@ -1,0 +1,204 @@
+//! A write is applied at most once, also if its key has forgotten it (`docs/internals/design/keys.md#request-ids`).
+
+use std::time::Duration;
+
+use majorityd_engine::kv::{KvError, Mutation, Precondition, Write, Written};
+use majorityd_engine::runtime::mutant::Mutant;
+use majorityd_engine::runtime::tiny_limits::TinyLimits;
+use majorityd_engine::types::ids::{Key, NumberedId, RequestId};
+use majorityd_engine::types::level::Level;
+
+use super::cluster::{ACCEPT, Call, Daemon, EXACT, Link, TestCluster};
+use super::keys::{DELETE, add, requested, set};
+use super::nodes::{ScenarioResult, TestNodes, ballot, fails_only_without, fails_without_any, guarantee};
+
+type Answer = Result<Written, KvError>;
+
+const TOUCH: Write = Write::Touch { ttl: None };
+/// Longer than a round may take, in milliseconds.
+const ROUND_MS: u64 = 3_500;
+
+/// Two daemons, and a key with the value 0 that remembers two requests.
+struct Scene {
+    cluster: TestCluster,
+    a: Daemon,
+    b: Daemon,
+    _limits: TinyLimits,
+}
+
+fn key() -> Key {
+    Key::parse("k").expect("a good name")
+}
+
+fn with_id(id: u64, write: &Write) -> Mutation {
+    Mutation { request: Some(RequestId(2, id)), ..write.clone().into() }
+}
+
+impl Scene {
+    fn new() -> Self {
+        let cluster = TestCluster::on(TestNodes::founded(3));
+        let (a, b) = (cluster.daemon(1, EXACT), cluster.daemon(2, EXACT));
+        let scene = Self { cluster, a, b, _limits: TinyLimits::new(2) };
+        scene.write(set("0").into()).expect("all nodes answer");
+        scene
+    }
+
+    fn begin(&self, daemon: &Daemon, mutation: Mutation) -> Call<Answer> {
+        let (keys, deadline) =
+            (daemon.keys.clone(), daemon.cluster.runtime.clock.now() + Duration::from_secs(20));
+        self.cluster.call(async move { keys.write(&key(), mutation, deadline).await })
+    }
+
+    fn end<T>(&self, call: &Call<T>) -> T {
+        let step = |_| {
+            self.cluster.advance(10);
+            call.ended()
+        };
+        (0..2_500).find_map(step).expect("the deadline has passed")
+    }
+
+    fn write(&self, mutation: Mutation) -> Answer {
+        self.end(&self.begin(&self.b, mutation))
+    }
+
+    fn value(&self) -> String {
+        let (keys, deadline) = (self.b.keys.clone(), self.b.deadline());
+        let entry = self.end(&self.cluster.call(async move { keys.get(&key(), deadline).await }));
+        String::from_utf8_lossy(&entry.expect("a quorum answers").expect("it was set").data).into_owned()
+    }
+
+    /// Daemon A hears nothing of its accept, until its round has ended and it repeats the write.
+    fn interrupted(&self, write: Write, accept: Link, meanwhile: impl FnOnce()) -> Answer {
+        (0..3).for_each(|node| self.a.link_for(node, ACCEPT, accept));
+        let call = self.begin(&self.a, requested(write));
+        (0..3).for_each(|node| self.a.link(node, Link::Cut));
+        self.a.lose_held();
+        meanwhile();
+        self.cluster.advance(ROUND_MS);
+        (0..3).for_each(|node| self.a.link(node, Link::Open));
+        self.end(&call)
+    }
+
+    fn fill_list(&self, write: &Write) {
+        (0..2).for_each(|id| drop(self.write(with_id(id, write)).expect("all nodes answer")));
+    }
+}
+
+fn is_forgotten(answer: &Answer) -> bool {
+    matches!(answer, Err(KvError::Forgotten { .. }))
+}
+
+#[test]
+fn own_repeat_of_a_forgotten_write_is_unknown() {
+    fails_without_any(&[Mutant::RepeatTrustsFullList, Mutant::RepeatCountsFromNow], || {
+        let scene = Scene::new();
+        let answer = scene.interrupted(add(100), Link::HoldReply, || scene.fill_list(&add(1)));
+        guarantee(is_forgotten(&answer) && scene.value() == "102", "an increment was applied twice")
+    });
+}
+
+#[test]
+fn version_of_a_touch_proves_nothing() {
+    fails_only_without(Mutant::RepeatTrustsTouch, || {
+        let scene = Scene::new();
+        let answer = scene.interrupted(TOUCH, Link::HoldReply, || scene.fill_list(&TOUCH));
+        guarantee(is_forgotten(&answer), "a touch was applied twice")
+    });
+}
+
+#[test]
+fn own_repeat_on_a_quiet_key_with_a_full_list_succeeds() {
+    for accept in [Link::HoldRequest, Link::HoldReply] {
+        for (earlier, later) in [(TOUCH, add(0).into()), (add(0), with_id(9, &add(0)))] {
+            let scene = Scene::new();
+            scene.fill_list(&earlier);
+            let answer = scene.interrupted(add(100), accept, || drop(scene.write(later)));
+            assert_eq!(answer.unwrap().repeated, accept == Link::HoldReply);
+            assert_eq!(scene.value(), "100");
+        }
+    }
+}
+
+/// A round with a delete and a set-if-absent reaches only node 0. The other nodes refuse the repeated set.
+fn refused_repeat() -> ScenarioResult {
+    let scene = Scene::new();
+    let Scene { cluster, a, b, .. } = &scene;
+    a.link_for(0, ACCEPT, Link::HoldReply);
+    (1..3).for_each(|node| a.link_for(node, ACCEPT, Link::Cut));
+    let create = Write::Set { data: "new".into(), ttl: None, precondition: Precondition::Absent };
+    let (keys, key, deadline) = (a.keys.clone(), key(), a.deadline() + Duration::from_secs(10));
+    let call = cluster.call(async move {
+        let writes = [DELETE.into(), requested(create)].map(|mutation| keys.write(&key, mutation, deadline));
+        futures::future::join_all(writes).await.remove(1)
+    });
+    (0..3).for_each(|node| a.link(node, Link::Cut));
+    a.lose_held();
+    cluster.advance(ROUND_MS);
+    (1..3).for_each(|node| a.link(node, Link::Open));
+    assert!(matches!(scene.end(&call), Err(KvError::PreconditionFailed { .. })));
+    b.link(2, Link::Cut);
+    guarantee(scene.value() == "0", "a write was refused, and took effect later")
+}
+
+#[test]
+fn refused_repeat_never_surfaces() {
+    fails_only_without(Mutant::RepeatAnswersWithoutAccept, refused_repeat);
+}
+
+#[test]
+fn repeat_is_pinned_by_a_daemon_that_has_missed_the_upgrade() {
+    fails_only_without(Mutant::RepeatTrustsStaleLevel, || {
+        let scene = Scene::new();
+        let (upgraded, mut before) = (scene.b.view(), scene.b.view().list);
+        before.level.number = Level::RECOVERIES;
+        scene.b.use_list(ballot(1, 1), before);
+        let original =
+            Mutation { request: Some(NumberedId { caller: 1, number: 1 }.into()), ..add(100).into() };
+        let repeat = scene.begin(&scene.b, Mutation { is_repeat: true, ..original.clone() });
+        scene.b.use_list(upgraded.vid, upgraded.list);
+        scene.end(&repeat).unwrap();
+        scene.fill_list(&add(1));
+        guarantee(
+            is_forgotten(&scene.write(original)) && scene.value() == "102",
+            "a late original was applied",
+        )
+    });
+}
+
+/// Daemon A has a warm promise from before the other writes, and one node is slow.
+fn increments_after(scene: &Scene, other_writes: impl FnOnce()) -> ScenarioResult {
+    scene.end(&scene.begin(&scene.a, add(1).into())).expect("all nodes answer");
+    other_writes();
+    scene.cluster.advance(1_000);
+    scene.a.link(2, Link::HoldRequest);
+    guarantee(
+        scene.end(&scene.begin(&scene.a, requested(add(1)))).is_ok(),
+        "a write without contention has failed",
+    )
+}
+
+#[test]
+fn old_warm_promise_does_not_stop_a_write_to_a_removed_key() {
+    fails_only_without(Mutant::RepeatNeedsLowFloor, || {
+        let scene = Scene::new();
+        increments_after(&scene, || {
+            scene.write(DELETE.into()).unwrap();
+            scene.cluster.nodes.forget_everywhere("k:k");
+        })
+    });
+}
+
+#[test]
+fn old_warm_promise_does_not_stop_a_write_before_the_upgrade() {
+    fails_only_without(Mutant::RepeatableWriteStartsOld, || {
+        let scene = Scene::new();
+        let (c, mut view) = (scene.cluster.daemon(3, EXACT), scene.a.view());
+        view.list.level.number = Level::RECOVERIES;
+        [&scene.a, &scene.b, &c].iter().for_each(|daemon| daemon.use_list(view.vid, view.list.clone()));
+        increments_after(&scene, || {
+            for (id, daemon) in (0..).zip([&scene.b, &c].repeat(2)) {
+                scene.end(&scene.begin(daemon, with_id(id, &add(1)))).unwrap();
+            }
+        })
+    });
+}

@@ -1,0 +1,98 @@
+//! Many daemons on one name (`docs/internals/design/turns.md`). All times are virtual.
+
+use std::sync::atomic::Ordering;
+
+use majorityd_engine::runtime::mutant::{Mutant, switch_on};
+
+use super::one_name::{Case, Figures, Load};
+
+/// On healthy nodes, no call may fail or end as unknown.
+fn without_errors(case: &Case) -> Figures {
+    let figures = case.measure();
+    println!("{figures:?}");
+    assert!(figures.errors.is_empty());
+    figures
+}
+
+fn with(mutant: Mutant, case: &Case) -> Figures {
+    let _out = switch_on(mutant);
+    let figures = case.measure();
+    println!("{mutant}: {:?}", Figures { errors: Vec::new(), ..figures.clone() });
+    figures
+}
+
+#[test]
+fn counter_serves_all_daemons_in_turn() {
+    let figures = without_errors(&Case::of(Load::Counter));
+    assert!(figures.per_second >= 40.0 && figures.longest_call.as_millis() <= 1_000);
+}
+
+#[test]
+fn counter_starves_daemons_without_turns() {
+    for mutant in [Mutant::NoTurns, Mutant::RivalIsNotAsked] {
+        assert!(with(mutant, &Case::of(Load::Counter)).longest_call.as_millis() > 1_000);
+    }
+}
+
+#[test]
+fn lock_wastes_no_turns() {
+    let rate = without_errors(&Case::of(Load::Lock)).per_second;
+    assert!(rate >= 15.0);
+    assert!(with(Mutant::LeavesAfterGrant, &Case::of(Load::Lock)).per_second < rate);
+    // Waiters poll only if they wait for seconds.
+    let many = Case { daemons: 100, ..Case::of(Load::Lock) };
+    assert!(without_errors(&many).per_second > 2.0 * with(Mutant::PollsPrepare, &many).per_second);
+}
+
+#[test]
+fn extensions_go_first() {
+    let case = Case::of(Load::Semaphore);
+    let figures = without_errors(&case);
+    assert!(figures.per_second >= 15.0 && figures.longest_extension.as_millis() <= 250);
+    assert!(with(Mutant::NoUrgentTurns, &case).longest_extension.as_millis() > 250);
+}
+
+#[test]
+fn limits_of_queues_are_used() {
+    for (load, least, mutant) in
+        [(Load::InFlight, 8.0, Mutant::NoHesitation), (Load::Rate, 40.0, Mutant::LimiterPollWrites)]
+    {
+        let figures = without_errors(&Case::of(load));
+        assert!(
+            figures.per_second >= least && with(mutant, &Case::of(load)).operations > figures.operations,
+            "{load:?}"
+        );
+    }
+}
+
+#[test]
+fn few_items_are_leased_in_vain() {
+    let case = Case::of(Load::InFlight);
+    assert!(3 * without_errors(&case).returned < 2 * with(Mutant::AllDaemonsClaim, &case).returned);
+}
+
+#[test]
+fn slow_node_does_not_set_the_pace() {
+    let case = Case {
+        fault: |fleet| fleet.hosts[0].slow_ms.store(100, Ordering::Relaxed),
+        ..Case::of(Load::Counter)
+    };
+    assert!(case.measure().per_second > 1.3 * with(Mutant::TurnsAtSlowNode, &case).per_second);
+}
+
+#[test]
+fn turns_go_on_if_a_node_hangs_or_daemons_die() {
+    let hangs = Case {
+        fault: |fleet| fleet.hosts[0].freeze(fleet.world.now() + std::time::Duration::from_secs(5)),
+        ..Case::of(Load::Counter)
+    };
+    let die =
+        Case { fault: |fleet| fleet.daemons.kill(&fleet.daemons.living()[0]), ..Case::of(Load::Counter) };
+    assert!([hangs, die].map(|case| without_errors(&case).per_second).iter().all(|rate| *rate >= 30.0));
+}
+
+#[test]
+fn daemons_without_wake_ups_return_to_pauses() {
+    let case = Case { hints_lost: 100, daemons: 8, ..Case::of(Load::Counter) };
+    assert!(case.measure().per_second > 0.7 * with(Mutant::NoTurns, &case).per_second);
+}

@@ -1,0 +1,71 @@
+//! The queue of the daemons that compete for a register: `turn`.
+
+use majorityd::node::operation::TurnRequest::{self, Enter, EnterUrgently, Leave};
+
+use super::*;
+
+async fn ask(connection: &NodeConnection, daemon: u64, request: TurnRequest) -> u64 {
+    let (key, caller, length) = (lock("a"), ballot(77, daemon), Duration::from_millis(50));
+    match connection
+        .run(Operation::Turn { key, caller, number: 5, request, rival: None, limit: None, length })
+        .await
+    {
+        Answer::Turn { others, .. } => others,
+        other => panic!("{other:?}"),
+    }
+}
+
+pub(super) async fn turns_pass_in_order_and_end(subject: &dyn Subject) {
+    let (connection, mut woken) = (member(subject).await, subject.connect(ProposerId(4)).await);
+    subject.set_full(true);
+    for (second, daemon, request, others) in [
+        (0, 1, Enter, 0),
+        (0, 2, Enter, 1),
+        (0, 3, Enter, 2),
+        (0, 2, Enter, 1),
+        (0, 4, EnterUrgently, 1),
+        (0, 3, EnterUrgently, 2),
+        (0, 1, Leave, 3),
+        // Daemon 4 has died in its turn, and daemon 3 has stopped asking.
+        (1, 2, Enter, 1),
+        (3, 6, Enter, 0),
+        (3, 6, Leave, 0),
+    ] {
+        subject.set_time(START + second);
+        assert_eq!(ask(&connection, daemon, request).await, others, "{daemon}: {request:?}");
+    }
+    assert_eq!(woken.hint().await, Hint::Wake(format!("t:5:{}", ballot(77, 1).token.get()).into()));
+    subject.set_full(false);
+}
+
+pub(super) async fn waiters_for_turns_have_a_limit_and_are_swept(subject: &dyn Subject) {
+    let connection = member(subject).await;
+    for daemon in 0..=256 {
+        assert_eq!(ask(&connection, daemon, Enter).await, daemon % 256);
+    }
+    ask(&connection, 255, Leave).await;
+    let (key, caller, length) = (lock("a"), ballot(77, 999), Duration::ZERO);
+    connection
+        .run(Operation::Turn {
+            key,
+            caller,
+            number: 5,
+            request: Enter,
+            rival: None,
+            limit: Some(255),
+            length,
+        })
+        .await;
+    assert_eq!(ask(&connection, 255, Leave).await, 255, "a daemon has entered beyond its own limit");
+    let stored = || {
+        ["{majorityd}:i:turns", "{majorityd}:i:t:l:a"].map(|key| subject.dump().get(key.as_bytes()).is_some())
+    };
+    for second in [START + 10, START - 10] {
+        ask(&connection, 1, Enter).await;
+        connection.report(DaemonReport::default()).await;
+        assert_eq!(stored(), [true; 2]);
+        subject.set_time(second);
+        connection.report(DaemonReport::default()).await;
+        assert_eq!(stored(), [false; 2]);
+    }
+}

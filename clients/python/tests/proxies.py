@@ -1,18 +1,23 @@
-"""Proxies in front of a daemon: real ones, and one that cuts calls when a test says so."""
+"""Proxies in front of a daemon: real ones, one that cuts calls when a test says so, and scripted answers."""
 
 from __future__ import annotations
 
 import collections
 import concurrent.futures
 import contextlib
+import copy
 import threading
 from collections.abc import Iterator
 from typing import Any
 
 import grpc
 import harness
+import pytest
 from harness.tools import install_debian
 from servers import Daemon
+
+from majorityd import _daemons
+from majorityd._proto import error_pb2
 
 
 def nginx(stack: contextlib.ExitStack, daemon: Daemon, silence: int) -> str:
@@ -111,3 +116,27 @@ class Cutter(grpc.GenericRpcHandler):
                 self._running.discard(call)
 
         return grpc.stream_stream_rpc_method_handler(pass_on)
+
+
+def refusal(reason: str, code: grpc.StatusCode, **metadata: str) -> error_pb2.Status:
+    """An error as a daemon sends it."""
+    status = error_pb2.Status(code=code.value[0], message=reason)
+    info = error_pb2.ErrorInfo(domain="majorityd", reason=reason, metadata=metadata)
+    status.details.add(type_url="type.googleapis.com/google.rpc.ErrorInfo", value=info.SerializeToString())
+    return status
+
+
+def script(monkeypatch: pytest.MonkeyPatch, *answers: object) -> list[tuple[Any, Any]]:
+    """Ends the next attempts with these answers or errors. Returns a list that gets their requests and headers."""
+    sent: list[tuple[Any, Any]] = []
+
+    async def call(_: object, method: str, request: object, reply: object, timeout: float, headers: object) -> object:
+        answer = answers[len(sent)]
+        sent.append((copy.copy(request), headers))
+        if isinstance(answer, Exception):
+            raise answer
+        return answer
+
+    monkeypatch.setattr(_daemons.Daemon, "_call", call)
+    monkeypatch.setattr(_daemons, "PAUSE_MIN", 0)
+    return sent

@@ -24,6 +24,14 @@ def test_redrive_of_an_empty_list_does_nothing(client):
     assert [it.filename for it in warned] == [__file__]
 
 
+def test_redrive_takes_any_number_of_ids(client):
+    queue = client.queue("many-declined")
+    first, last = queue.put_many([""] * 2)
+    for item in queue.reserve(2):
+        item.nack("declined", dead=True)
+    assert queue.redrive([first, *map(str, range(1_000)), last]) == 2
+
+
 def test_forgotten_lock_warns_and_stays_held(daemon, caplog):
     with majorityd.connect(daemon.address) as client:
         client.lock("remembered").acquire().release()

@@ -27,7 +27,7 @@ from majorityd._leased import BaseItem
 from majorityd._loop import Blocking, blocking, finish, in_thread, iterate, iterating, loop, run
 from majorityd._queue import Queue as AsyncQueue
 from majorityd._queue import to_redrive
-from majorityd._reserved import BaseReservedItem, reserve
+from majorityd._reserved import BaseReservedItem, give_back, reserve
 from majorityd._runs import run_all
 from majorityd._schedule import Schedules as AsyncSchedules
 from majorityd._signals import exit_at_sigterm, handled
@@ -207,7 +207,24 @@ class Queue(Blocking[AsyncQueue]):
     redrive.__doc__ = AsyncQueue.redrive.__doc__
 
     def reserve(self, count: int = 1, *, ttl: float | None = None, wait: float = 0) -> list[ReservedItem]:
-        return run(reserve(self._inner._daemons, self._inner.name, ReservedItem, count, ttl, wait))
+        items: list[ReservedItem] = []
+        busy = asyncio.Lock()
+
+        async def take() -> None:
+            async with busy:
+                items.extend(await reserve(self._inner._daemons, self._inner.name, ReservedItem, count, ttl, wait))
+
+        async def undo() -> None:
+            async with busy:
+                await give_back(items)
+
+        try:
+            run(take())
+        except BaseException:
+            # A signal may have interrupted the caller, and the process may end next.
+            finish(undo())
+            raise
+        return items
 
     reserve.__doc__ = AsyncQueue.reserve.__doc__
 

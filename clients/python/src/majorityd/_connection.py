@@ -8,7 +8,7 @@ import functools
 import math
 import os
 import weakref
-from collections.abc import AsyncIterator, Callable, Coroutine, Iterator
+from collections.abc import Callable, Coroutine, Iterator
 from typing import Any, Generic, TypeVar, cast
 
 import grpc
@@ -62,6 +62,9 @@ CHANNEL_OPTIONS: list[tuple[str, Any]] = [
     ("grpc.max_reconnect_backoff_ms", 2_000),
     # By default, gRPC looks a name up only once in 30 s, even if none of its addresses answers any more.
     ("grpc.dns_min_time_between_resolutions_ms", 100),
+    # A retry policy from DNS would repeat a write without saying so. With no policy, gRPC repeats only calls that no
+    # server has begun to handle.
+    ("grpc.service_config_disable_resolution", 1),
     # The largest value that any configuration allows, and 4 MiB for the rest of the message.
     ("grpc.max_receive_message_length", 20 << 20),
 ]
@@ -111,13 +114,19 @@ class Stream(Generic[Reply]):
         while True:
             # A proxy answers pings also for a daemon that hangs.
             rest = min(until - now(), HEARTBEAT_INTERVAL * HEARTBEATS_MISSED if self._has_heartbeats else math.inf)
-            event = await self._answer(self._call.read(), None if rest == math.inf else rest)
+            event = await self._answer(self._next(), None if rest == math.inf else rest)
             if event is grpc.aio.EOF:
                 raise ended(self._connection.place)
             self._connection.heard, self.was_served = now(), True
             if not ("heartbeat" in event.DESCRIPTOR.fields_by_name and event.HasField("heartbeat")):
                 return cast(Reply, event)
             self._has_heartbeats = True
+
+    async def _next(self) -> Any:
+        if isinstance(self._call, grpc.aio.StreamStreamCall):
+            # After a failed write, `read` would drop the events that have already arrived. The iterator does not.
+            return await anext(aiter(self._call), grpc.aio.EOF)
+        return await self._call.read()
 
     async def wait_for_daemon(self, timeout: float) -> None:
         """Waits until the daemon has accepted the stream."""
@@ -133,10 +142,10 @@ class Stream(Generic[Reply]):
         except grpc.aio.AioRpcError as error:
             raise self._connection.unless_renewed(from_call(error, self._connection.place), self._pems) from None
 
-    async def write(self, message: Message) -> None:
-        """Sends a message on a stream without an iterator of requests. Does nothing if the stream has ended."""
-        with contextlib.suppress(grpc.aio.AioRpcError, asyncio.InvalidStateError):
-            await self._call.write(message)
+    async def write(self, message: Message | None) -> None:
+        """Sends a message, or closes this side of the stream with None. Does nothing if the stream has ended."""
+        with contextlib.suppress(grpc.aio.AioRpcError, grpc.aio.InternalError, asyncio.InvalidStateError):
+            await (self._call.done_writing() if message is None else self._call.write(message))
 
     def cancel(self) -> None:
         self._call.cancel()
@@ -301,12 +310,10 @@ class Connection:
         make = self.channel.unary_stream(f"/majority.v1.{method}", type(request).SerializeToString, reply.FromString)
         return Stream(make(request, metadata=metadata), self)
 
-    def exchange(
-        self, method: str, requests: AsyncIterator[Message] | None, reply: type[Reply], metadata: Metadata
-    ) -> Stream[Reply]:
-        """Opens a stream in both directions. Without `requests`, `Stream.write` sends them."""
+    def exchange(self, method: str, reply: type[Reply], metadata: Metadata) -> Stream[Reply]:
+        """Opens a stream in both directions. With an iterator of requests, gRPC would cancel it at a late write."""
         make = self.channel.stream_stream(f"/majority.v1.{method}", _serialize, reply.FromString)
-        return Stream(make(requests, metadata=metadata), self)
+        return Stream(make(metadata=metadata), self)
 
 
 def _serialize(message: Message) -> bytes:

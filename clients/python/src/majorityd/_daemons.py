@@ -21,11 +21,11 @@ from majorityd._endpoints import NO_ENDPOINT, Endpoint, Metadata, Security
 from majorityd._lease import log
 from majorityd._session import FIELDS, GROUP_BYTES, Session
 from majorityd.errors import (
-    AccessDenied,
     Error,
     OutcomeUnknown,
     Unavailable,
-    denied_after_unknown,
+    after_unknown,
+    covers_earlier_attempts,
     ended,
     from_call,
     is_late,
@@ -249,25 +249,29 @@ class Daemons:
         timeout: float | None = None,
         attempt_timeout: float = ATTEMPT_TIMEOUT,
         is_lasting: bool = False,
+        writes: bool = True,
     ) -> Answer:
         """Calls `attempt(daemon, seconds)` for one daemon after the other until it succeeds. Must be repeatable.
 
         An exception that is not an Error, for example of the token function, ends the call if its first attempt raises
         it. Later it is temporary, because the function has worked before. With `is_lasting`, it always is.
+
+        If the outcome of one attempt is unknown, so is that of a call that `writes` and then fails.
         """
         give_up = now() + (self.timeout if timeout is None else timeout)
         failures = 0
         unknown: OutcomeUnknown | None = None
+        daemon = self.current
         while True:
-            daemon, began = self.current, now()
+            began = now()
             try:
                 answer = await attempt(daemon, max(min(attempt_timeout, give_up - began), 0.001))
                 self._has_warned = False
                 return answer
             except Exception as error:
-                if unknown is not None and isinstance(error, AccessDenied) and not is_temporary(error):
-                    raise denied_after_unknown(error) from unknown
                 if not (is_temporary(error) if isinstance(error, Error) else is_lasting):
+                    if writes and unknown and isinstance(error, Error) and not covers_earlier_attempts(error):
+                        raise after_unknown(error) from unknown
                     raise
                 problem, is_lasting = error, True
             log.info("%s: %s", daemon.place, problem)
@@ -282,10 +286,9 @@ class Daemons:
                 unknown = problem
             # A waiter that was cut off has to be back before its turn comes.
             failures = 0 if was_cut else failures + 1
-            if self._is_closed and unknown is not None:
-                raise unknown
-            if not stays:
-                self.advance(daemon)
+            with self._unless_closed(unknown):
+                if not stays:
+                    self.advance(daemon)
             pause = 0.0
             if failures and failures % len(self._endpoints) == 0:
                 rounds = min(failures // len(self._endpoints) - 1, 10)
@@ -293,9 +296,17 @@ class Daemons:
                 pause = min(pause, attempt_timeout) * random.uniform(0.5, 1)
                 self._warn(problem, give_up - now())
             if now() + pause + ATTEMPT_MIN >= give_up:
-                # If the outcome of one attempt is unknown, so is that of the call.
                 raise unknown or problem
             await asyncio.sleep(pause)
+            with self._unless_closed(unknown):
+                daemon = self.current
+
+    @contextlib.contextmanager
+    def _unless_closed(self, unknown: OutcomeUnknown | None) -> Iterator[None]:
+        """Another thread may close the client at any moment. Its RuntimeError must not hide an unknown outcome."""
+        try:
+            yield
+        finally:
             if self._is_closed and unknown is not None:
                 raise unknown
 
@@ -335,7 +346,7 @@ class Streams:
 
     async def open(self, attempt: Callable[[Daemon, float], Awaitable[Answer]]) -> Answer:
         """Repeats the attempt until it succeeds, like `Daemons.repeat`."""
-        opened = await self._daemons.repeat(attempt, timeout=math.inf, is_lasting=self.count > 0)
+        opened = await self._daemons.repeat(attempt, timeout=math.inf, is_lasting=self.count > 0, writes=False)
         self.count, self._opened = self.count + 1, now()
         return opened
 

@@ -3,9 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncIterator
-
-from google.protobuf.message import Message
 
 from majorityd._clock import now
 from majorityd._daemons import Daemon
@@ -31,11 +28,13 @@ class Delivery:
         #: opened the stream, or sent a command whose answer it has read.
         self.events_after = now()
         self.ended = asyncio.Event()
-        self.stream = daemon.exchange("QueueService/Consume", self._requests(), queue_pb2.ConsumeResponse, metadata)
+        self.stream = daemon.exchange("QueueService/Consume", queue_pb2.ConsumeResponse, metadata)
+        self._writing = asyncio.create_task(self._write())
 
-    async def _requests(self) -> AsyncIterator[Message]:
+    async def _write(self) -> None:
         while (command := await self._commands.get()) is not None:
-            yield command
+            await self.stream.write(command)
+        await self.stream.write(None)
 
     async def read(self) -> queue_pb2.ConsumeResponse:
         event = await self.stream.read()
@@ -68,6 +67,7 @@ class Delivery:
     def end(self) -> None:
         self.close()
         self.stream.cancel()
+        self._writing.cancel()
         self.ended.set()
         for answer in self._answers.values():
             if not answer.done():

@@ -76,6 +76,16 @@ class LockOptions:
         }
 
 
+class _Keeper(asyncio.Task[None]):
+    """The task that keeps a lease. It knows which task has cancelled it, because that one may be waiting for it."""
+
+    canceller: object = None
+
+    def cancel(self, msg: object = None) -> bool:
+        self.canceller = asyncio.current_task(self.get_loop())
+        return super().cancel(msg)
+
+
 class Hold(Lease[Event]):
     """One or several locks that are held together."""
 
@@ -92,7 +102,7 @@ class Hold(Lease[Event]):
         self._names = options.names
         self._lease_id, self._original = "", id(self)
         self._unused = threading.Lock()
-        self._task: asyncio.Task[None] | None = None
+        self._task: _Keeper | None = None
         self._is_released = False
 
     @property
@@ -133,7 +143,7 @@ class Hold(Lease[Event]):
         """Acquires the locks. A task extends their lease until `_release`. `Daemons.repeat` describes `is_lasting`."""
         self.lost, self._is_released = self._event(), False
         acquired = asyncio.get_running_loop().create_future()
-        self._task = asyncio.create_task(self._keep(acquired, is_lasting))
+        self._task = _Keeper(self._keep(acquired, is_lasting))
         try:
             await asyncio.shield(acquired)
         except BaseException:
@@ -149,12 +159,12 @@ class Hold(Lease[Event]):
         try:
             # Neither kind of event can wake an event loop from another thread.
             while not cancel.is_set():
-                if (await asyncio.wait({acquiring}, timeout=CANCEL_DELAY))[0]:
+                if (await asyncio.wait({acquiring}, timeout=CANCEL_DELAY))[0] and not cancel.is_set():
                     return acquiring.result()
             raise NotAcquired(f"the wait for {self} was cancelled", metadata={"lock": self.name})
         except BaseException:
             acquiring.cancel()
-            await asyncio.wait({acquiring})
+            await asyncio.gather(acquiring, return_exceptions=True)
             await self._release()
             raise
 
@@ -257,7 +267,7 @@ class Hold(Lease[Event]):
             **request,
         )
         stream = daemon.stream("LockService/Hold", hold, lock_pb2.HoldResponse, metadata)
-        patience = ATTEMPT_TIMEOUT
+        patience, has_warned = ATTEMPT_TIMEOUT, False
         try:
             while True:
                 event = await self._uncancelled(stream.read(wait + timeout), lambda event: event.acquired, patience)
@@ -270,6 +280,9 @@ class Hold(Lease[Event]):
                     raise _not_acquired(self.name, event.timed_out)
                 if kind in ("lost", "ended"):
                     raise Unavailable("the daemon is stopping")
+                if event.waiting.out_of_memory and not has_warned:
+                    has_warned = True
+                    log.warning("lock %r %s", self.name, _LACKS_MEMORY)
                 # In the wait queue, the next event may take long.
                 patience = 0
         except BaseException:
@@ -431,9 +444,14 @@ class Hold(Lease[Event]):
         return await self._daemons.call(f"LockService/{method}", message, reply, **limits)
 
 
+_LACKS_MEMORY = "is free, but the servers are out of memory: raise maxmemory, or drain or purge the largest queues"
+
+
 def _not_acquired(name: str, contention: lock_pb2.Contention) -> NotAcquired:
     holder, rest = contention.holder, math.ceil(seconds(contention.holder.remaining))
-    if not contention.HasField("holder"):
+    if contention.out_of_memory:
+        state = _LACKS_MEMORY
+    elif not contention.HasField("holder"):
         state = "is reserved for a client that has waited longer"
     elif contention.holders > 1:
         state = f"is held by {contention.holders} clients; the first of their leases ends in {rest} s"

@@ -4,21 +4,54 @@ from __future__ import annotations
 
 import contextlib
 import itertools
-import uuid
+import math
 from collections.abc import AsyncGenerator, Callable, Iterable
 from typing import Any
 
 from majorityd._arguments import INT64, UINT64, Value, duration, encode, integer, text
+from majorityd._callers import request_id
+from majorityd._clock import now
+from majorityd._connection import Reply
 from majorityd._daemons import Daemon, Daemons
 from majorityd._hold import Hold
 from majorityd._leased import BaseItem
 from majorityd._proto import kv_pb2
 from majorityd._values import Entry, to_entry
 from majorityd._watch import impatient, watch
-from majorityd.errors import PreconditionFailed, from_status
+from majorityd.errors import OutcomeUnknown, PreconditionFailed, from_status
 
 # The most keys in one call.
 BATCH_KEYS = 1_000
+# For how many seconds a write is repeated. A key remembers it for twice as long, which leaves time for the way there.
+REPEAT_MAX = 300.0
+REPEAT_HEADERS = (("majorityd-repeat", "true"),)
+
+
+async def _write(
+    daemons: Daemons,
+    method: str,
+    request: kv_pb2.SetRequest | kv_pb2.DeleteRequest | kv_pb2.IncrementRequest | kv_pb2.TouchRequest,
+    reply: type[Reply],
+) -> Reply:
+    """Makes a call that is applied at most once."""
+    # The start of the first attempt that may have been applied.
+    first_doubt = math.inf
+
+    async def attempt(daemon: Daemon, seconds: float) -> Reply:
+        nonlocal first_doubt
+        began = now()
+        if began + seconds > first_doubt + REPEAT_MAX:
+            message = f"no daemon has confirmed the write of {request.key!r} in {REPEAT_MAX:g} s: read the key"
+            raise OutcomeUnknown(message, metadata={"final": "true"})
+        try:
+            # A key has room for only so many repeats. So an attempt after a refusal counts as the first.
+            return await daemon.call(method, request, reply, seconds, REPEAT_HEADERS if first_doubt < math.inf else ())
+        except OutcomeUnknown:
+            first_doubt = min(first_doubt, began)
+            raise
+
+    with request_id() as request.request_id:
+        return await daemons.repeat(attempt)
 
 
 def _fence(hold: Hold[Any] | None) -> kv_pb2.Fence | None:
@@ -102,22 +135,20 @@ class Kv:
             value=encode("value", value),
             ttl=duration("ttl", ttl),
             version=integer("version", version, UINT64),
-            request_id=str(uuid.uuid4()),
             fence=_fence(fence),
         )
         if exists is not None:
             setattr(request, "present" if exists else "absent", True)
-        return (await self._daemons.call("KvService/Set", request, kv_pb2.SetResponse)).key_value.version
+        return (await _write(self._daemons, "KvService/Set", request, kv_pb2.SetResponse)).key_value.version
 
     async def delete(self, key: str, *, version: int | None = None, fence: Hold[Any] | None = None) -> bool:
         """Deletes the value. Returns whether there was one."""
         request = kv_pb2.DeleteRequest(
             key=text("key", key),
             version=integer("version", version, UINT64),
-            request_id=str(uuid.uuid4()),
             fence=_fence(fence),
         )
-        return (await self._daemons.call("KvService/Delete", request, kv_pb2.DeleteResponse)).deleted
+        return (await _write(self._daemons, "KvService/Delete", request, kv_pb2.DeleteResponse)).deleted
 
     async def increment(
         self, key: str, delta: int = 1, *, ttl: float | None = None, fence: Hold[Any] | None = None
@@ -127,15 +158,14 @@ class Kv:
             key=text("key", key),
             delta=integer("delta", delta, INT64),
             ttl=duration("ttl", ttl),
-            request_id=str(uuid.uuid4()),
             fence=_fence(fence),
         )
-        return (await self._daemons.call("KvService/Increment", request, kv_pb2.IncrementResponse)).number
+        return (await _write(self._daemons, "KvService/Increment", request, kv_pb2.IncrementResponse)).number
 
     async def touch(self, key: str, ttl: float | None) -> bool:
         """Starts the TTL again; None removes it. Returns whether there is a value."""
-        request = kv_pb2.TouchRequest(key=text("key", key), ttl=duration("ttl", ttl), request_id=str(uuid.uuid4()))
-        return (await self._daemons.call("KvService/Touch", request, kv_pb2.TouchResponse)).found
+        request = kv_pb2.TouchRequest(key=text("key", key), ttl=duration("ttl", ttl))
+        return (await _write(self._daemons, "KvService/Touch", request, kv_pb2.TouchResponse)).found
 
     async def update(
         self,

@@ -12,7 +12,7 @@ from majorityd._clock import now
 from majorityd._daemons import Daemon, Daemons
 from majorityd._items import ItemId, NewItem, _RandomId
 from majorityd._proto import queue_pb2
-from majorityd.errors import Error, from_status
+from majorityd.errors import Error, OutcomeUnknown, from_status
 
 # The most items and bytes in one call. The daemon allows 4 MiB with ids and attributes.
 BATCH_ITEMS, BATCH_BYTES = 1_000, 3 << 20
@@ -102,7 +102,8 @@ async def _put_batch(daemons: Daemons, queue: str, batch: Sequence[queue_pb2.New
                 id = put[item.id] = ItemId(item.id)
                 id.duplicate, id._queue = result.put.duplicate, request.queue
         if problems:
-            raise problems[0]
+            # A refusal would say that none of the remaining items was put.
+            raise next((problem for problem in problems if isinstance(problem, OutcomeUnknown)), problems[0])
 
     # All items have ids, so they stay single if the call is repeated.
     await daemons.repeat(attempt)

@@ -19,7 +19,7 @@ from majorityd._daemons import Daemon, Daemons
 from majorityd._items import ItemId, NewItem
 from majorityd._lease import seconds
 from majorityd._proto import queue_pb2
-from majorityd._puts import put, put_many
+from majorityd._puts import BATCH_ITEMS, put, put_many
 from majorityd._reserved import ReservedItem, reserve
 from majorityd.errors import NotFound, from_status
 
@@ -99,6 +99,8 @@ class Counts:
     #: Seconds since the oldest ready and the oldest blocked item were put, or None if there is no such item.
     oldest_ready_age: float | None = field(default=None, compare=False)
     oldest_blocked_age: float | None = field(default=None, compare=False)
+    #: About the memory that the items take on each server; None from daemons before 1.1.
+    estimated_bytes: int | None = field(default=None, compare=False)
 
 
 class Queue:
@@ -158,6 +160,7 @@ class Queue:
             queue.blocked,
             oldest_ready_age=seconds(queue.oldest_ready_age) if queue.HasField("oldest_ready_age") else None,
             oldest_blocked_age=seconds(queue.oldest_blocked_age) if queue.HasField("oldest_blocked_age") else None,
+            estimated_bytes=queue.estimated_bytes if queue.HasField("estimated_bytes") else None,
         )
 
     async def item(self, id: str) -> StoredItem:
@@ -263,12 +266,13 @@ class Queue:
         """Makes dead items ready again, with zero attempts. Returns their number.
 
         Pass ids, a list of ids, which may be empty, or `all=True`. A call without arguments also means all, and warns.
+        The ids are sent 1,000 at a time, so after an error the first ones may be ready.
         """
         return await self._redrive(to_redrive(ids, all))
 
     async def _redrive(self, ids: list[str] | None) -> int:
-        if ids == []:
-            return 0
+        if ids is not None and not 0 < len(ids) <= BATCH_ITEMS:
+            return sum([await self._redrive(ids[at : at + BATCH_ITEMS]) for at in range(0, len(ids), BATCH_ITEMS)])
         request = queue_pb2.RedriveRequest(queue=self.name, ids=ids)
         answer = await self._daemons.call(
             "QueueService/Redrive",

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import functools
 import math
 from typing import Any, TypeVar
 
@@ -130,6 +131,8 @@ class ReservedItem(BaseReservedItem[asyncio.Event]):
 
         With `without_attempt`, this delivery does not count. With `dead`, the item is dead at once. It keeps the end
         of `details`, such as a traceback. Raises LockLost like `ack`.
+
+        At a stop, pass `delay=0` with `without_attempt`, so that another worker gets the item at once.
         """
         await self._nack(reason, delay, without_attempt, dead, details)
 
@@ -139,6 +142,18 @@ class ReservedItem(BaseReservedItem[asyncio.Event]):
 
 
 AnyReserved = TypeVar("AnyReserved", bound=BaseReservedItem[Any])
+
+
+async def give_back(items: list[AnyReserved]) -> None:
+    """Returns items of one queue that the caller has not seen."""
+    if not items:
+        return
+    request = queue_pb2.NackRequest(queue=items[0]._queue)
+    for item in items:
+        item._unwatch()
+        request.items.append(nack_of(item, "", delay=0, without_attempt=True))
+    with contextlib.suppress(Error):
+        await items[0]._daemons.call("QueueService/Nack", request, queue_pb2.NackResponse, timeout=RETURN_TIMEOUT)
 
 
 async def reserve(
@@ -156,13 +171,6 @@ async def reserve(
         answer = await daemon.call("QueueService/Reserve", request, queue_pb2.ReserveResponse, step + timeout)
         return [kind(daemons, queue, reserved, sent) for reserved in answer.items]
 
-    async def give_back(some: list[AnyReserved] | None = None) -> None:
-        nacks = [nack_of(item, "", delay=0, without_attempt=True) for item in some or items]
-        if nacks:
-            with contextlib.suppress(Error):
-                nack = queue_pb2.NackRequest(queue=queue, items=nacks)
-                await daemons.call("QueueService/Nack", nack, queue_pb2.NackResponse, timeout=RETURN_TIMEOUT)
-
     with daemons.waiting():
         while True:
             items = await daemons.repeat(attempt, timeout=max(until - now(), 0) + daemons.timeout)
@@ -172,12 +180,13 @@ async def reserve(
                 await asyncio.gather(*(item._confirm(item._ttl) for item in late))
                 trouble = next((item._trouble for item in items if item._trouble), None)
                 items = [item for item in items if not item.lost.is_set()]
-                while expired := [item for item in items if item._until <= now()]:
-                    await give_back(expired)
-                    items = [item for item in items if item not in expired]
+                # While one extension is slow, the leases of the other items run out.
+                while expiring := [item for item in items if item._until - now() < item._ttl / 3]:
+                    await give_back(expiring)
+                    items = [item for item in items if item not in expiring]
                 daemons.check_open()
             except (asyncio.CancelledError, RuntimeError):
-                await end_in_spite_of_cancellation(give_back)
+                await end_in_spite_of_cancellation(functools.partial(give_back, items))
                 raise
             for item in items:
                 item._watch()

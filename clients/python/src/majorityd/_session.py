@@ -47,7 +47,7 @@ class Session:
         # The calls that were withdrawn, or return the items of such a call, and have no answer yet.
         self._withdrawn: dict[int, session_pb2.SessionCall] = {}
         self._ids = itertools.count(1)
-        self._stream = connection.exchange("SessionService/Session", None, session_pb2.SessionResponse, metadata)
+        self._stream = connection.exchange("SessionService/Session", session_pb2.SessionResponse, metadata)
         self._reading = asyncio.create_task(self._read())
         self._writing = asyncio.create_task(self._write())
 

@@ -12,6 +12,7 @@ import os
 import signal
 import sys
 import threading
+import weakref
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from contextvars import ContextVar
@@ -77,6 +78,8 @@ class _Block:
 _blocks: list[_Block] = []
 # The blocks around the present code, also those in tasks that have started the present one.
 _around: ContextVar[tuple[_Block, ...]] = ContextVar("majorityd blocks", default=())
+# Tasks that release the lock of a task that has ended. asyncio.run may be ending, and an exit would abandon them.
+last_releases: weakref.WeakSet[asyncio.Task[None]] = weakref.WeakSet()
 
 
 def _numbers(loop: asyncio.AbstractEventLoop) -> set[signal.Signals]:
@@ -92,7 +95,11 @@ def _handle(loop: asyncio.AbstractEventLoop, number: signal.Signals) -> None:
         block.end()
         block.is_terminated = number == signal.SIGTERM
     for handler in dict.fromkeys(block.handler for block in chosen):
-        handler()
+        releases = [task for task in asyncio.all_tasks(loop) if task in last_releases]
+        if handler is exit_at_sigterm and releases:
+            asyncio.gather(*releases, return_exceptions=True).add_done_callback(lambda _: exit_at_sigterm())
+        else:
+            handler()
 
 
 @contextmanager

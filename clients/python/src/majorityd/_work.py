@@ -345,7 +345,9 @@ class Work(Generic[AnyItem]):
         except Exception as error:
             log.error("the ack of %s is not confirmed; the item is returned unless it is done: %s", item, error)
             may_pass = isinstance(error, Error) and (is_temporary(error) or _lacks_room(error, request))
-            return nack_of(item, describe(error), without_attempt=may_pass)
+            # A worker that goes on needs the back-off, or it would repeat the job without a pause.
+            delay = 0 if may_pass and self._stopping.is_set() else None
+            return nack_of(item, describe(error), delay, without_attempt=may_pass)
         if answer.outcome not in queue_pb2.LeaseOutcome.values():
             # A plain ack could finish the item without its effects.
             return nack_of(item, f"the ack has the outcome {answer.outcome}, which this client does not know")
@@ -386,9 +388,6 @@ class Work(Generic[AnyItem]):
                 refusals += 1
 
     async def _settle(self, item: AnyItem, command: Command, delivery: Delivery) -> None:
-        def attempt(daemon: Daemon, seconds: float) -> Awaitable[Settled]:
-            return settle_by_call(daemon, self._queue, command, seconds)
-
         item._is_given_up = True
         if isinstance(command, queue_pb2.ItemNack) and not self._sends_details:
             command.ClearField("details")
@@ -398,6 +397,16 @@ class Work(Generic[AnyItem]):
             except asyncio.CancelledError:
                 await end_in_spite_of_cancellation(lambda: self._settle(item, _verdicts.stopped(item), delivery))
                 raise
+        try:
+            await self._send(item, command, delivery)
+        except asyncio.CancelledError:
+            await end_in_spite_of_cancellation(lambda: self._send(item, command, delivery))
+            raise
+
+    async def _send(self, item: AnyItem, command: Command, delivery: Delivery) -> None:
+        def attempt(daemon: Daemon, seconds: float) -> Awaitable[Settled]:
+            return settle_by_call(daemon, self._queue, command, seconds)
+
         settled = await delivery.settle(command)
         try:
             if settled is None:

@@ -27,7 +27,7 @@ from majorityd import _functions
 from majorityd._arguments import text
 from majorityd._client import BaseClient
 from majorityd._daemons import Daemons
-from majorityd._hold import AnyEvent, Hold, LockOptions
+from majorityd._hold import AnyEvent, Events, Hold, LockOptions
 from majorityd._holders import Holder, holders, watch_holder
 from majorityd._kv import Kv
 from majorityd._leased import BaseItem
@@ -35,7 +35,7 @@ from majorityd._queue import Queue
 from majorityd._reserved import ReservedItem
 from majorityd._runs import run_all
 from majorityd._schedule import Schedules
-from majorityd._signals import exit_at_sigterm, handled_by_loop
+from majorityd._signals import exit_at_sigterm, handled_by_loop, last_releases
 from majorityd._watch import impatient
 from majorityd._work import Work
 from majorityd.errors import LockLost
@@ -51,6 +51,33 @@ class _Block(Hold[asyncio.Event]):
     _event = asyncio.Event
     _block: asyncio.Task[Any] | None = None
     _has_cancelled = False
+
+    async def _acquire(self, is_lasting: bool = False) -> None:
+        self._acquirer = weakref.ref(asyncio.current_task())
+        await super()._acquire(is_lasting)
+
+    async def _wait_for_loss(self, stream: Events | None) -> LockLost:
+        """The end of asyncio.run cancels all tasks at once. The one that uses the lock needs it for its cleanup."""
+        try:
+            return await super()._wait_for_loss(stream)
+        except asyncio.CancelledError:
+            user: Any = self._block or self._acquirer()
+            if self._is_released or user is None or user.done() or (self._task and self._task.canceller is user):
+                raise
+            keeping = asyncio.create_task(self._extend_until_lost())
+            try:
+                await asyncio.wait({keeping, user}, return_when=asyncio.FIRST_COMPLETED)
+            finally:
+                keeping.cancel()
+            if user.done():
+                raise
+            return keeping.result()
+
+    async def _end_lease(self) -> None:
+        user: Any = self._acquirer()
+        if self._task is not None and (user is None or user.done()):
+            last_releases.add(self._task)
+        await super()._end_lease()
 
     def _begin(self) -> None:
         self._block, self._has_cancelled = asyncio.current_task(), False

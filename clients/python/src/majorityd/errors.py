@@ -1,7 +1,8 @@
 """The exceptions of this package.
 
 A call that returns was applied. One that raises `OutcomeUnknown` may have been applied, or may still be. One that
-raises any other `Error` was not applied.
+raises any other `Error` was not applied. If a daemon refuses the repeat of an attempt that may have been applied, the
+error is an `OutcomeUnknown` that also has the class and the `reason` of the refusal. So catch `OutcomeUnknown` first.
 
 docs/reference/errors.md in the repository lists all reasons, and what to do about each.
 """
@@ -82,8 +83,20 @@ class OutcomeUnknown(Unavailable):
     """No daemon has confirmed the call. It may have been applied, may still be, or never will."""
 
 
-class _DeniedAndUnknown(AccessDenied, OutcomeUnknown):
+class _RefusedAndUnknown(OutcomeUnknown):
+    """A daemon has refused the call after an attempt whose outcome is unknown."""
+
+
+class _DeniedAndUnknown(AccessDenied, _RefusedAndUnknown):
     """A proxy has denied access, or a daemon has after an attempt whose outcome is unknown."""
+
+
+class _NotFoundAndUnknown(NotFound, _RefusedAndUnknown):
+    """The earlier attempt may have removed it."""
+
+
+class _InvalidAndUnknown(InvalidArgument, _RefusedAndUnknown):
+    """The daemon of the earlier attempt may have other limits."""
 
 
 class Retry(Exception):
@@ -130,6 +143,15 @@ _BY_CODE: dict[grpc.StatusCode, type[Error]] = {
     grpc.StatusCode.DEADLINE_EXCEEDED: Unavailable,
 }
 
+_AFTER_UNKNOWN: dict[type[Error], type[Error]] = {
+    AccessDenied: _DeniedAndUnknown,
+    NotFound: _NotFoundAndUnknown,
+    InvalidArgument: _InvalidAndUnknown,
+}
+
+# A key looks for an earlier attempt before it refuses a write for one of these reasons.
+_DECIDED_BY_KEY = ("PRECONDITION_FAILED", "FENCED", "NOT_AN_INTEGER", "INTEGER_OVERFLOW", "REQUEST_ID_REUSED")
+
 # How gRPC begins its message if it has found no connection for a call, so nothing was sent. A message that is missing
 # here only makes the outcome unknown.
 _NOT_CONNECTED = ("failed to connect to all addresses", "DNS resolution failed", "errors resolving")
@@ -142,11 +164,25 @@ def is_temporary(error: Error) -> bool:
     if isinstance(error, AccessDenied):
         # The token with which a stream or a waiting call began is gone. The next attempt asks for the current one.
         return "token_removed" in error.metadata
+    if isinstance(error, _RefusedAndUnknown) or error.metadata.get("final") == "true":
+        return False
     return isinstance(error, Unavailable) or error.reason in ("OVERLOADED", "RATE_LIMITED")
 
 
-def denied_after_unknown(error: AccessDenied) -> AccessDenied:
-    return _DeniedAndUnknown(str(error), code=error.code, reason=error.reason, metadata=error.metadata)
+def covers_earlier_attempts(error: Error) -> bool:
+    """Whether the error is true of the whole call, even after an attempt whose outcome is unknown."""
+    return isinstance(error, (OutcomeUnknown, LockLost, NotAcquired)) or error.reason in _DECIDED_BY_KEY
+
+
+def after_unknown(error: Error) -> Error:
+    """Makes a refusal an OutcomeUnknown. Handlers for its class or its reason still get it."""
+    return _AFTER_UNKNOWN.get(type(error), _RefusedAndUnknown)(
+        f"{error} (an earlier attempt may have been applied)",
+        code=error.code,
+        reason=error.reason,
+        metadata=error.metadata,
+        retry_after=error.retry_after,
+    )
 
 
 def ended(place: str) -> OutcomeUnknown:

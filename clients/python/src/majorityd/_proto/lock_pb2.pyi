@@ -62,18 +62,20 @@ class Holder(_message.Message):
     def __init__(self, owner: _Optional[str] = ..., fencing_token: _Optional[int] = ..., ttl: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., remaining: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., acquire_time: _Optional[_Union[_timestamp_pb2.Timestamp, _Mapping]] = ..., attributes: _Optional[_Mapping[str, str]] = ..., shared: bool = ..., released: bool = ...) -> None: ...
 
 class Contention(_message.Message):
-    __slots__ = ("holder", "waiters", "holders", "limit", "rank")
+    __slots__ = ("holder", "waiters", "holders", "limit", "rank", "out_of_memory")
     HOLDER_FIELD_NUMBER: _ClassVar[int]
     WAITERS_FIELD_NUMBER: _ClassVar[int]
     HOLDERS_FIELD_NUMBER: _ClassVar[int]
     LIMIT_FIELD_NUMBER: _ClassVar[int]
     RANK_FIELD_NUMBER: _ClassVar[int]
+    OUT_OF_MEMORY_FIELD_NUMBER: _ClassVar[int]
     holder: Holder
     waiters: int
     holders: int
     limit: int
     rank: int
-    def __init__(self, holder: _Optional[_Union[Holder, _Mapping]] = ..., waiters: _Optional[int] = ..., holders: _Optional[int] = ..., limit: _Optional[int] = ..., rank: _Optional[int] = ...) -> None: ...
+    out_of_memory: bool
+    def __init__(self, holder: _Optional[_Union[Holder, _Mapping]] = ..., waiters: _Optional[int] = ..., holders: _Optional[int] = ..., limit: _Optional[int] = ..., rank: _Optional[int] = ..., out_of_memory: bool = ...) -> None: ...
 
 class Lock(_message.Message):
     __slots__ = ("name", "holders", "waiters", "nodes", "limit", "holder")
@@ -300,12 +302,14 @@ class HoldRequest(_message.Message):
 class HoldResponse(_message.Message):
     __slots__ = ("waiting", "timed_out", "acquired", "extended", "jeopardy", "lost", "ended", "heartbeat")
     class Waiting(_message.Message):
-        __slots__ = ("position", "rank")
+        __slots__ = ("position", "rank", "out_of_memory")
         POSITION_FIELD_NUMBER: _ClassVar[int]
         RANK_FIELD_NUMBER: _ClassVar[int]
+        OUT_OF_MEMORY_FIELD_NUMBER: _ClassVar[int]
         position: int
         rank: int
-        def __init__(self, position: _Optional[int] = ..., rank: _Optional[int] = ...) -> None: ...
+        out_of_memory: bool
+        def __init__(self, position: _Optional[int] = ..., rank: _Optional[int] = ..., out_of_memory: bool = ...) -> None: ...
     class Jeopardy(_message.Message):
         __slots__ = ("remaining",)
         REMAINING_FIELD_NUMBER: _ClassVar[int]

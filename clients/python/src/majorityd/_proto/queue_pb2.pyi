@@ -217,7 +217,7 @@ class QueueSettings(_message.Message):
     def __init__(self, lease_ttl: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., max_attempts: _Optional[int] = ..., backoff_min: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., backoff_max: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., max_items: _Optional[int] = ..., done_retention: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., paused: bool = ..., max_in_flight: _Optional[int] = ..., rate_limit: _Optional[int] = ..., rate_period: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., idle_expiry: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ...) -> None: ...
 
 class Queue(_message.Message):
-    __slots__ = ("name", "settings", "ready", "delayed", "leased", "dead", "done", "oldest_ready_age", "done_per_second", "blocked", "oldest_blocked_age")
+    __slots__ = ("name", "settings", "ready", "delayed", "leased", "dead", "done", "oldest_ready_age", "done_per_second", "blocked", "oldest_blocked_age", "estimated_bytes")
     NAME_FIELD_NUMBER: _ClassVar[int]
     SETTINGS_FIELD_NUMBER: _ClassVar[int]
     READY_FIELD_NUMBER: _ClassVar[int]
@@ -229,6 +229,7 @@ class Queue(_message.Message):
     DONE_PER_SECOND_FIELD_NUMBER: _ClassVar[int]
     BLOCKED_FIELD_NUMBER: _ClassVar[int]
     OLDEST_BLOCKED_AGE_FIELD_NUMBER: _ClassVar[int]
+    ESTIMATED_BYTES_FIELD_NUMBER: _ClassVar[int]
     name: str
     settings: QueueSettings
     ready: int
@@ -240,7 +241,8 @@ class Queue(_message.Message):
     done_per_second: float
     blocked: int
     oldest_blocked_age: _duration_pb2.Duration
-    def __init__(self, name: _Optional[str] = ..., settings: _Optional[_Union[QueueSettings, _Mapping]] = ..., ready: _Optional[int] = ..., delayed: _Optional[int] = ..., leased: _Optional[int] = ..., dead: _Optional[int] = ..., done: _Optional[int] = ..., oldest_ready_age: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., done_per_second: _Optional[float] = ..., blocked: _Optional[int] = ..., oldest_blocked_age: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ...) -> None: ...
+    estimated_bytes: int
+    def __init__(self, name: _Optional[str] = ..., settings: _Optional[_Union[QueueSettings, _Mapping]] = ..., ready: _Optional[int] = ..., delayed: _Optional[int] = ..., leased: _Optional[int] = ..., dead: _Optional[int] = ..., done: _Optional[int] = ..., oldest_ready_age: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., done_per_second: _Optional[float] = ..., blocked: _Optional[int] = ..., oldest_blocked_age: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., estimated_bytes: _Optional[int] = ...) -> None: ...
 
 class NewItem(_message.Message):
     __slots__ = ("id", "payload", "text", "priority", "delay", "attributes", "expires_after", "group")
@@ -739,30 +741,38 @@ class CancelResponse(_message.Message):
     def __init__(self, results: _Optional[_Iterable[_Union[ItemResult, _Mapping]]] = ...) -> None: ...
 
 class PurgeRequest(_message.Message):
-    __slots__ = ("queue", "states")
+    __slots__ = ("queue", "states", "forget_ids")
     QUEUE_FIELD_NUMBER: _ClassVar[int]
     STATES_FIELD_NUMBER: _ClassVar[int]
+    FORGET_IDS_FIELD_NUMBER: _ClassVar[int]
     queue: str
     states: _containers.RepeatedScalarFieldContainer[ItemState]
-    def __init__(self, queue: _Optional[str] = ..., states: _Optional[_Iterable[_Union[ItemState, str]]] = ...) -> None: ...
+    forget_ids: bool
+    def __init__(self, queue: _Optional[str] = ..., states: _Optional[_Iterable[_Union[ItemState, str]]] = ..., forget_ids: bool = ...) -> None: ...
 
 class PurgeResponse(_message.Message):
-    __slots__ = ("purged",)
+    __slots__ = ("purged", "forgotten")
     PURGED_FIELD_NUMBER: _ClassVar[int]
+    FORGOTTEN_FIELD_NUMBER: _ClassVar[int]
     purged: int
-    def __init__(self, purged: _Optional[int] = ...) -> None: ...
+    forgotten: int
+    def __init__(self, purged: _Optional[int] = ..., forgotten: _Optional[int] = ...) -> None: ...
 
 class DeleteQueueRequest(_message.Message):
-    __slots__ = ("queue",)
+    __slots__ = ("queue", "forget_ids")
     QUEUE_FIELD_NUMBER: _ClassVar[int]
+    FORGET_IDS_FIELD_NUMBER: _ClassVar[int]
     queue: str
-    def __init__(self, queue: _Optional[str] = ...) -> None: ...
+    forget_ids: bool
+    def __init__(self, queue: _Optional[str] = ..., forget_ids: bool = ...) -> None: ...
 
 class DeleteQueueResponse(_message.Message):
-    __slots__ = ("items",)
+    __slots__ = ("items", "forgotten")
     ITEMS_FIELD_NUMBER: _ClassVar[int]
+    FORGOTTEN_FIELD_NUMBER: _ClassVar[int]
     items: int
-    def __init__(self, items: _Optional[int] = ...) -> None: ...
+    forgotten: int
+    def __init__(self, items: _Optional[int] = ..., forgotten: _Optional[int] = ...) -> None: ...
 
 class QueueErrorDetails(_message.Message):
     __slots__ = ("retry_info",)

@@ -2,6 +2,7 @@ package main
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"log"
 	"os"
@@ -9,17 +10,25 @@ import (
 	"sync/atomic"
 	"time"
 
+	spb "google.golang.org/genproto/googleapis/rpc/status"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/credentials"
 	"google.golang.org/grpc/metadata"
+	"google.golang.org/grpc/peer"
 	"google.golang.org/grpc/status"
-
-	pb "majorityd/v1"
+	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/reflect/protoreflect"
 )
 
 const pause = 200 * time.Millisecond
-const recovery = "majorityd-recovery"
+const recovery, repeat = "majorityd-recovery", "majorityd-repeat"
+
+var errUnknown = errors.New("the call may have been applied")
+
+// These reasons hold for all tries of a call.
+var decided = map[string]bool{"LEASE_LOST": true, "PRECONDITION_FAILED": true, "FENCED": true,
+	"NOT_AN_INTEGER": true, "INTEGER_OVERFLOW": true, "REQUEST_ID_REUSED": true}
 
 // daemons calls one daemon, and moves on to the next when it fails.
 type daemons struct {
@@ -53,7 +62,7 @@ func connect(addresses []string) (*daemons, error) {
 	}
 	d := &daemons{}
 	for _, address := range addresses {
-		conn, err := grpc.Dial(address, options...)
+		conn, err := grpc.Dial(strings.TrimPrefix(address, "http://"), options...)
 		if err != nil {
 			return nil, err
 		}
@@ -65,25 +74,42 @@ func connect(addresses []string) (*daemons, error) {
 // call repeats a request until a daemon answers or refuses it, or ctx ends. The timeout is for each try. It returns
 // when it sent the last try.
 func (d *daemons) call(ctx context.Context, timeout time.Duration, method string,
-	request, answer any) (time.Time, error) {
+	request, answer any) (_ time.Time, failure error) {
+	headers, reason := metadata.MD{}, ""
+	defer func() {
+		if failure != nil && headers[repeat] != nil && !decided[reason] {
+			failure = fmt.Errorf("%w: %v", errUnknown, failure)
+		}
+	}()
+	tries := ctx
+	if method == "QueueService/Reserve" {
+		tries = context.Background() // a cancelled try would lose an item that is on its way
+	}
 	for {
 		sent, index := time.Now(), int(d.current.Load())
 		var trailer metadata.MD
-		try, cancel := context.WithTimeout(ctx, timeout)
-		err := d.conns[index].Invoke(try, "/majority.v1."+method, request, answer, grpc.Trailer(&trailer))
+		var to peer.Peer
+		try, cancel := context.WithTimeout(metadata.NewOutgoingContext(tries, headers.Copy()), timeout)
+		err := d.conns[index].Invoke(try, "/majority.v1."+method, request, answer,
+			grpc.Trailer(&trailer), grpc.Peer(&to))
 		cancel()
 		if err == nil {
-			err = itemError(answer)
+			err = batchError(answer)
 		}
-		if reason := trailer.Get("majorityd-reason"); len(reason) > 0 {
-			err = status.Errorf(status.Code(err), "%s: %s", reason[0], status.Convert(err).Message())
+		if reason = strings.Join(trailer["majorityd-reason"], ""); reason != "" {
+			err = status.Errorf(status.Code(err), "%s: %s", reason, status.Convert(err).Message())
 		}
-		if !mayPass(err) || ctx.Err() != nil {
+		// After a try that may have been applied, all others must say that they are repeats.
+		if to.Addr != nil && strings.Join(trailer["majorityd-outcome"], "") != "not-applied" {
+			headers.Set(repeat, "true")
+		}
+		isFinal := trailer["majorityd-final"] != nil || headers[repeat] != nil && lacksID(method, request)
+		if !mayPass(err) || isFinal || ctx.Err() != nil {
 			return sent, err
 		}
 		// After a restart of all servers, this reclaims a lease. It is valid, as the deadline has not passed.
 		if deadline, _ := ctx.Deadline(); len(trailer[recovery]) > 0 && time.Now().Before(deadline) {
-			ctx = metadata.NewOutgoingContext(ctx, metadata.MD{recovery: trailer[recovery]})
+			headers[recovery] = trailer[recovery]
 		}
 		log.Printf("%s: %s; trying again", method, status.Convert(err).Message())
 		d.current.Store(int32((index + 1) % len(d.conns)))
@@ -106,15 +132,41 @@ func mayPass(err error) bool {
 	return false
 }
 
-// itemError returns the error that a call for one item has inside its answer.
-func itemError(answer any) error {
-	switch answer := answer.(type) {
-	case *pb.PutResponse:
-		return status.ErrorProto(answer.Results[0].GetError())
-	case *pb.QueueServiceExtendResponse:
-		return status.ErrorProto(answer.Results[0].GetError())
-	case interface{ GetResults() []*pb.SettleResult }:
-		return status.ErrorProto(answer.GetResults()[0].GetError())
+// batchError returns the errors that a batch has inside its answer. One with several entries is not repeated, because
+// some may have succeeded.
+func batchError(answer any) error {
+	code, texts := codes.OK, []string{}
+	entries := append(list(answer, "results"), list(answer, "entries")...)
+	for at, entry := range entries {
+		if entry, ok := entry.(interface{ GetError() *spb.Status }); ok && entry.GetError() != nil {
+			code = codes.Code(entry.GetError().Code)
+			texts = append(texts, fmt.Sprintf("entry %d: %s", at, entry.GetError().Message))
+		}
 	}
-	return nil
+	if code != codes.OK && len(entries) > 1 {
+		code = codes.Aborted
+	}
+	return status.Error(code, strings.Join(texts, "; "))
+}
+
+// lacksID tells whether a repeat could put an item twice, or write a key twice.
+func lacksID(method string, request any) bool {
+	for _, part := range append(list(request, "items"), request) {
+		item, isItem := part.(interface{ GetId() string })
+		write, isWrite := part.(interface{ GetRequestId() string })
+		if method == "QueueService/Put" && isItem && item.GetId() == "" || isWrite && write.GetRequestId() == "" {
+			return true
+		}
+	}
+	return false
+}
+
+// list returns the messages in a repeated field, if the message has that field.
+func list(message any, name protoreflect.Name) (parts []any) {
+	fields := message.(proto.Message).ProtoReflect()
+	field := fields.Descriptor().Fields().ByName(name)
+	for at := 0; field != nil && field.IsList() && at < fields.Get(field).List().Len(); at++ {
+		parts = append(parts, fields.Get(field).List().Get(at).Message().Interface())
+	}
+	return parts
 }

@@ -24,6 +24,8 @@ func keep(ctx context.Context, stop time.Time, extend func(context.Context) (tim
 	work func(context.Context) error) error {
 	if time.Now().After(stop) {
 		return errLost
+	} else if ctx.Err() != nil {
+		return ctx.Err()
 	}
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()

@@ -1,5 +1,5 @@
 // Counts its start under the lock "start", then sends the items of the queue "mail" until Ctrl-C. The arguments are the
-// addresses of daemons, by default 127.0.0.1:7480.
+// addresses of daemons, by default MAJORITYD_ENDPOINT or 127.0.0.1:7480.
 //
 // Copy the other files, and replace this one. examples/README.md shows how to generate the package majorityd/v1.
 package main
@@ -10,6 +10,7 @@ import (
 	"log"
 	"os"
 	"os/signal"
+	"strings"
 	"syscall"
 	"time"
 
@@ -20,7 +21,9 @@ const ttl = 30 * time.Second
 
 func main() {
 	addresses := os.Args[1:]
-	if len(addresses) == 0 {
+	if endpoint := os.Getenv("MAJORITYD_ENDPOINT"); len(addresses) == 0 && endpoint != "" {
+		addresses = strings.Split(endpoint, ",")
+	} else if len(addresses) == 0 {
 		addresses = []string{"127.0.0.1:7480"}
 	}
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
@@ -51,7 +54,9 @@ func run(ctx context.Context, addresses []string) error {
 // send is the work on one item. It has to return soon after ctx has ended.
 func send(ctx context.Context, item *pb.ReservedItem) error {
 	if len(item.Payload) == 0 {
-		return errors.New("no recipient")
+		return jobFailure{error: errors.New("no recipient"), dead: true}
+	} else if string(item.Payload) == "away" {
+		return jobFailure{error: errors.New("try later"), delay: time.Hour}
 	}
 	select {
 	case <-time.After(100 * time.Millisecond):

@@ -5,6 +5,8 @@ import (
 	"errors"
 	"fmt"
 	"log"
+	"os"
+	"strings"
 	"time"
 
 	"google.golang.org/protobuf/types/known/durationpb"
@@ -12,12 +14,27 @@ import (
 	pb "majorityd/v1"
 )
 
+// jobFailure is the error of an item that can never succeed, or that needs a delay until its next attempt.
+type jobFailure struct {
+	error
+	dead  bool
+	delay time.Duration
+}
+
 // workQueue calls work for one item after the other, until ctx ends or a daemon refuses to give items. If work returns
 // an error, the item is delivered again. If its lease is lost, the context of work is cancelled.
+//
+// To stop gracefully, cancel ctx and wait for this function. If work then returns an error, its item uses no attempt.
 func workQueue(ctx context.Context, d *daemons, queue string, ttl time.Duration,
 	work func(context.Context, *pb.ReservedItem) error) error {
-	request := &pb.ReserveRequest{Queue: queue, LeaseTtl: durationpb.New(ttl), WaitTimeout: durationpb.New(ttl / 3)}
-	for {
+	wait := 2 * time.Second // a stop waits for the answer
+	if wait > ttl/3 {
+		wait = ttl / 3
+	}
+	request := &pb.ReserveRequest{Queue: queue, LeaseTtl: durationpb.New(ttl), WaitTimeout: durationpb.New(wait)}
+	host, _ := os.Hostname()
+	request.Consumer = fmt.Sprintf("%s:%d", host, os.Getpid())
+	for ctx.Err() == nil {
 		var reserved pb.ReserveResponse
 		sent, err := d.call(ctx, ttl/2, "QueueService/Reserve", request, &reserved)
 		if err != nil {
@@ -41,11 +58,18 @@ func workQueue(ctx context.Context, d *daemons, queue string, ttl time.Duration,
 		workItem := func(ctx context.Context) error { return work(ctx, item) }
 		if err := keep(ctx, stopTime(sent, item.Remaining), extend, workItem); err != nil {
 			log.Printf("item %q failed: %v", item.Id, err)
-			items := []*pb.ItemNack{{Id: item.Id, LeaseId: item.LeaseId, Reason: fmt.Sprintf("%.250s", err)}}
-			items[0].WithoutAttempt = ctx.Err() != nil // the worker is stopping
+			var failure jobFailure
+			errors.As(err, &failure)
+			text := func(format string) string { return strings.ToValidUTF8(fmt.Sprintf(format, err), "?") }
+			items := []*pb.ItemNack{{Id: item.Id, LeaseId: item.LeaseId, Reason: text("%.250s"),
+				Details: text("%+.2000v"), Dead: failure.dead, WithoutAttempt: ctx.Err() != nil}}
+			if items[0].WithoutAttempt || failure.delay > 0 {
+				items[0].Delay = durationpb.New(failure.delay)
+			}
 			endLease(d, ttl, "QueueService/Nack", &pb.NackRequest{Queue: queue, Items: items}, &pb.NackResponse{})
 		} else {
 			endLease(d, ttl, "QueueService/Ack", &pb.AckRequest{Queue: queue, Leases: leases}, &pb.AckResponse{})
 		}
 	}
+	return ctx.Err()
 }

@@ -1,5 +1,6 @@
 import static java.util.concurrent.TimeUnit.MILLISECONDS;
 
+import com.google.protobuf.Message;
 import io.grpc.CallOptions;
 import io.grpc.Channel;
 import io.grpc.ChannelCredentials;
@@ -14,34 +15,35 @@ import io.grpc.Status;
 import io.grpc.Status.Code;
 import io.grpc.StatusRuntimeException;
 import io.grpc.TlsChannelCredentials;
-import io.grpc.protobuf.StatusProto;
 import io.grpc.stub.ClientCalls;
 import io.grpc.stub.MetadataUtils;
 import java.io.File;
 import java.io.IOException;
+import java.net.ConnectException;
+import java.net.UnknownHostException;
 import java.nio.file.Files;
 import java.nio.file.Path;
 import java.util.List;
 import java.util.Set;
+import java.util.StringJoiner;
 import java.util.concurrent.atomic.AtomicReference;
-import majorityd.v1.AckResponse;
-import majorityd.v1.NackResponse;
-import majorityd.v1.PutResponse;
-import majorityd.v1.QueueServiceExtendResponse;
+import java.util.function.BooleanSupplier;
 
 /** Calls one daemon, and moves on to the next when it fails. All times are in milliseconds. */
 final class Daemons implements AutoCloseable {
-  static final Metadata.Key<String> REASON = Metadata.Key.of("majorityd-reason", Metadata.ASCII_STRING_MARSHALLER);
+  static final Metadata.Key<String> REASON = key("majorityd-reason");
   static final Deadline NEVER = Deadline.after(Long.MAX_VALUE, MILLISECONDS);
-  private static final Metadata.Key<String> AUTHORIZATION =
-      Metadata.Key.of("authorization", Metadata.ASCII_STRING_MARSHALLER);
-  private static final Metadata.Key<String> RECOVERY =
-      Metadata.Key.of("majorityd-recovery", Metadata.ASCII_STRING_MARSHALLER);
+  private static final Metadata.Key<String> AUTHORIZATION = key("authorization");
+  private static final Metadata.Key<String> RECOVERY = key("majorityd-recovery");
+  private static final Metadata.Key<String> REPEAT = key("majorityd-repeat");
   private static final String CA = System.getenv("MAJORITYD_TLS_CA");
   private static final String TOKEN_FILE = System.getenv("MAJORITYD_TOKEN_FILE");
   private static final long PAUSE = 200;
   private static final Set<Code> MAY_PASS = Set.of(
       Code.UNAVAILABLE, Code.DEADLINE_EXCEEDED, Code.RESOURCE_EXHAUSTED, Code.CANCELLED, Code.UNKNOWN, Code.INTERNAL);
+  // These reasons hold for all tries of a call.
+  private static final Set<String> DECIDED = Set.of(
+      "LEASE_LOST", "PRECONDITION_FAILED", "FENCED", "NOT_AN_INTEGER", "INTEGER_OVERFLOW", "REQUEST_ID_REUSED");
 
   /** An answer, and when its request was sent. A Deadline is a moment on the monotonic clock. */
   record Reply<A>(A answer, Deadline sent) {}
@@ -54,6 +56,10 @@ final class Daemons implements AutoCloseable {
     ChannelCredentials security = CA == null
         ? InsecureChannelCredentials.create() : TlsChannelCredentials.newBuilder().trustManager(new File(CA)).build();
     channels = addresses.stream().map(address -> Grpc.newChannelBuilder(address, security).build()).toList();
+  }
+
+  private static Metadata.Key<String> key(String name) {
+    return Metadata.Key.of(name, Metadata.ASCII_STRING_MARSHALLER);
   }
 
   /** Reads the file for each call, so that its token can be replaced. */
@@ -73,10 +79,16 @@ final class Daemons implements AutoCloseable {
   /** Repeats a request until a daemon answers or refuses it, or until the deadline. The timeout is for each try. */
   <R, A> Reply<A> call(MethodDescriptor<R, A> method, R request, long timeout, Deadline deadline)
       throws InterruptedException {
+    return call(method, request, timeout, deadline, () -> false);
+  }
+
+  /** Returns null instead of beginning a try while the caller is stopping. */
+  <R, A> Reply<A> call(MethodDescriptor<R, A> method, R request, long timeout, Deadline deadline,
+      BooleanSupplier stopping) throws InterruptedException {
     var headers = new Metadata();
     var trailers = new AtomicReference<Metadata>();
     var capture = MetadataUtils.newCaptureMetadataInterceptor(new AtomicReference<>(), trailers);
-    while (true) {
+    while (!stopping.getAsBoolean()) {
       int index = current;
       var sent = Deadline.after(0, MILLISECONDS);
       var options = CallOptions.DEFAULT.withDeadline(sent.offset(timeout, MILLISECONDS).minimum(deadline));
@@ -84,14 +96,24 @@ final class Daemons implements AutoCloseable {
         var channel = ClientInterceptors.intercept(
             withToken(channels.get(index)), capture, MetadataUtils.newAttachHeadersInterceptor(headers));
         A answer = ClientCalls.blockingUnaryCall(channel, method, options, request);
-        return new Reply<>(checkItem(answer), sent);
+        return new Reply<>(checkBatch(answer), sent);
       } catch (StatusRuntimeException e) {
-        if (!MAY_PASS.contains(e.getStatus().getCode()) || deadline.timeRemaining(MILLISECONDS) <= PAUSE) {
-          String reason = e.getTrailers() == null ? null : e.getTrailers().get(REASON);
-          throw e.getStatus().augmentDescription(reason).asRuntimeException(e.getTrailers());
+        var details = e.getTrailers() == null ? new Metadata() : e.getTrailers();
+        boolean isUnsent = e.getCause() instanceof ConnectException || e.getCause() instanceof UnknownHostException;
+        // After a try that may have been applied, all others must say that they are repeats.
+        if (!isUnsent && !"not-applied".equals(details.get(key("majorityd-outcome"))) && !headers.containsKey(REPEAT)) {
+          headers.put(REPEAT, "true");
+        }
+        boolean mayPass = MAY_PASS.contains(e.getStatus().getCode()) && !details.containsKey(key("majorityd-final"));
+        mayPass &= !(headers.containsKey(REPEAT) && lacksId(method.getBareMethodName(), request));
+        if (!mayPass || deadline.timeRemaining(MILLISECONDS) <= PAUSE) {
+          var last = e.getStatus().augmentDescription(details.get(REASON)).asRuntimeException(details);
+          var unknown = Status.UNKNOWN.withDescription("the call may have been applied: " + last.getMessage());
+          boolean isDecided = DECIDED.contains(String.valueOf(details.get(REASON)));
+          throw headers.containsKey(REPEAT) && !isDecided ? unknown.asRuntimeException() : last;
         }
         // After a restart of all servers, this reclaims a lease. It is valid, as the deadline has not passed.
-        if (trailers.get() != null && trailers.get().containsKey(RECOVERY)) {
+        if (deadline != NEVER && trailers.get() != null && trailers.get().containsKey(RECOVERY)) {
           headers.discardAll(RECOVERY);
           headers.put(RECOVERY, trailers.get().get(RECOVERY));
         }
@@ -100,20 +122,35 @@ final class Daemons implements AutoCloseable {
       current = (index + 1) % channels.size();
       Thread.sleep(PAUSE);
     }
+    return null;
   }
 
-  /** A call for one item can have its error inside the answer. */
-  private static <A> A checkItem(A answer) {
-    if (answer instanceof QueueServiceExtendResponse extend && extend.getResults(0).hasError()) {
-      throw StatusProto.toStatusRuntimeException(extend.getResults(0).getError());
-    } else if (answer instanceof PutResponse put && put.getResults(0).hasError()) {
-      throw StatusProto.toStatusRuntimeException(put.getResults(0).getError());
-    } else if (answer instanceof AckResponse ack && ack.getResults(0).hasError()) {
-      throw StatusProto.toStatusRuntimeException(ack.getResults(0).getError());
-    } else if (answer instanceof NackResponse nack && nack.getResults(0).hasError()) {
-      throw StatusProto.toStatusRuntimeException(nack.getResults(0).getError());
+  /** A batch has its errors inside the answer. One with several entries is not repeated: some may have succeeded. */
+  private static <A> A checkBatch(A answer) {
+    List<?> entries = field(answer, "results|entries") instanceof List<?> list ? list : List.of();
+    var errors = new StringJoiner("; ");
+    var status = Status.OK;
+    for (int at = 0; at < entries.size(); at++) {
+      if (field(entries.get(at), "error") instanceof com.google.rpc.Status error) {
+        errors.add("entry " + at + ": " + error.getMessage());
+        status = entries.size() > 1 ? Status.ABORTED : Status.fromCodeValue(error.getCode());
+      }
     }
+    if (!status.isOk()) throw status.withDescription(errors.toString()).asRuntimeException();
     return answer;
+  }
+
+  /** Whether a repeat could put an item twice, or write a key twice. */
+  private static boolean lacksId(String method, Object request) {
+    List<?> parts = field(request, "items") instanceof List<?> items ? items : List.of(request);
+    return method.matches("Put|Set|BatchSet|Delete|Increment|Touch")
+        && parts.stream().anyMatch(part -> field(part, "id|request_id") == null);
+  }
+
+  /** The value of a field with one of these names, or null. */
+  private static Object field(Object message, String names) {
+    return ((Message) message).getAllFields().entrySet().stream()
+        .filter(field -> field.getKey().getName().matches(names)).map(field -> field.getValue()).findAny().orElse(null);
   }
 
   @Override

@@ -1,6 +1,10 @@
 import com.google.protobuf.util.Durations;
 import io.grpc.Status;
+import java.io.PrintWriter;
+import java.io.StringWriter;
+import java.lang.management.ManagementFactory;
 import java.util.concurrent.ExecutionException;
+import java.util.function.BooleanSupplier;
 import majorityd.v1.AckRequest;
 import majorityd.v1.ItemLease;
 import majorityd.v1.ItemNack;
@@ -11,17 +15,33 @@ import majorityd.v1.ReserveRequest;
 import majorityd.v1.ReservedItem;
 
 final class Worker {
+  /** Says after how many milliseconds the item comes again. */
+  static final class Failure extends Exception {
+    static final long NEVER = -1;
+    final long delay;
+
+    Failure(String message, long delay) {
+      super(message);
+      this.delay = delay;
+    }
+  }
+
   /**
-   * Runs the work for one item after the other, until this thread is interrupted or a daemon refuses to give items. If
+   * Runs the work for one item after the other, until {@code stopping} is true or a daemon refuses to give items. If
    * the work throws, the item is delivered again. If its lease is lost, the work is interrupted. {@code ttl} is in
    * milliseconds.
+   *
+   * <p>A stop lets the work finish. Long work should watch {@code stopping} and throw: its item then uses no attempt.
    */
-  static void workQueue(Daemons daemons, String queue, long ttl, Leases.Work<ReservedItem> work)
-      throws InterruptedException {
+  static void workQueue(Daemons daemons, String queue, long ttl, BooleanSupplier stopping,
+      Leases.Work<ReservedItem> work) throws InterruptedException {
+    long wait = Math.min(ttl / 3, 2000); // a stop waits for the answer
     var request = ReserveRequest.newBuilder().setQueue(queue)
-        .setLeaseTtl(Durations.fromMillis(ttl)).setWaitTimeout(Durations.fromMillis(ttl / 3)).build();
+        .setConsumer(ManagementFactory.getRuntimeMXBean().getName())
+        .setLeaseTtl(Durations.fromMillis(ttl)).setWaitTimeout(Durations.fromMillis(wait)).build();
     while (true) {
-      var reply = daemons.call(QueueServiceGrpc.getReserveMethod(), request, ttl / 2, Daemons.NEVER);
+      var reply = daemons.call(QueueServiceGrpc.getReserveMethod(), request, ttl / 2, Daemons.NEVER, stopping);
+      if (reply == null) return;
       if (reply.answer().getItemsCount() == 0) continue;
 
       var item = reply.answer().getItems(0);
@@ -36,6 +56,7 @@ final class Worker {
         return Leases.stopTime(extended.sent(), result.getExtended().getRemaining());
       };
       try {
+        if (stopping.getAsBoolean()) throw new ExecutionException("the worker was stopped", null);
         Leases.keep(Leases.stopTime(reply.sent(), item.getRemaining()), extension, work, item);
         var ack = AckRequest.newBuilder().setQueue(queue).addLeases(lease).build();
         Leases.end(daemons, QueueServiceGrpc.getAckMethod(), ack, ttl);
@@ -43,6 +64,13 @@ final class Worker {
         System.err.println("item " + item.getId() + " failed: " + e.getMessage());
         var nack = NackRequest.newBuilder().setQueue(queue).addItems(ItemNack.newBuilder()
             .setId(item.getId()).setLeaseId(item.getLeaseId()).setReason(String.format("%.250s", e.getMessage())));
+        if (stopping.getAsBoolean()) nack.getItemsBuilder(0).setWithoutAttempt(true).setDelay(Durations.ZERO);
+        var trace = new StringWriter();
+        (e.getCause() == null ? e : e.getCause()).printStackTrace(new PrintWriter(trace));
+        nack.getItemsBuilder(0).setDetails(String.format("%.2000s", trace));
+        if (e.getCause() instanceof Failure own) {
+          nack.getItemsBuilder(0).setDead(own.delay < 0).setDelay(Durations.fromMillis(Math.max(own.delay, 0)));
+        }
         Leases.end(daemons, QueueServiceGrpc.getNackMethod(), nack.build(), ttl);
       }
     }

@@ -1,14 +1,21 @@
+import { hostname } from 'node:os';
 import { duration, endLease, keep, stopTime } from './lease.mjs';
 
 /**
  * Calls `work(item, signal)` for one item after the other, until a daemon refuses to give items. If it throws, the item
  * is delivered again. If its lease is lost, the signal is aborted. `ttl` is in milliseconds.
+ * An error can have `dead: true` if the item can never succeed, or a `delay` until the next attempt.
+ *
+ * To stop gracefully, abort the signal `stopping` and await this function. That lets the work finish. Long work should
+ * watch `stopping` and throw: its item then uses no attempt.
  */
-export async function workQueue(daemons, queue, ttl, work) {
-  const request = { queue, leaseTtl: duration(ttl), waitTimeout: duration(ttl / 3) };
-  for (;;) {
-    const reserved = await daemons.call('QueueService/Reserve', request, ttl / 2);
-    const [item] = reserved.items;
+export async function workQueue(daemons, queue, ttl, work, stopping = new AbortController().signal) {
+  const wait = Math.min(ttl / 3, 2000); // a stop waits for the answer
+  const consumer = `${hostname()}:${process.pid}`;
+  const request = { queue, consumer, leaseTtl: duration(ttl), waitTimeout: duration(wait) };
+  while (!stopping.aborted) {
+    const reserved = await daemons.call('QueueService/Reserve', request, ttl / 2, Infinity, stopping);
+    const item = reserved?.items[0];
     if (!item) continue;
 
     const leases = [{ id: item.id, leaseId: item.leaseId }];
@@ -18,11 +25,16 @@ export async function workQueue(daemons, queue, ttl, work) {
       return stopTime(sent, results[0].extended.remaining);
     };
     try {
+      if (stopping.aborted) throw new Error('the worker was stopped');
       await keep(stopTime(reserved.sent, item.remaining), extend, (signal) => work(item, signal));
       await endLease(daemons, 'QueueService/Ack', { queue, leases }, ttl);
     } catch (error) {
       console.error(`item ${item.id} failed: ${error}`);
-      const items = [{ ...leases[0], reason: [...String(error)].slice(0, 250).join('') }];
+      const cut = (text, length) => Buffer.from(String(text).slice(0, length)).toString(); // stays valid UTF-8
+      const nack = { reason: cut(error, 250), details: cut(error?.stack ?? '', 2000), dead: error?.dead === true };
+      if (stopping.aborted && !nack.dead) Object.assign(nack, { withoutAttempt: true, delay: '0s' });
+      if (Number.isFinite(error?.delay)) nack.delay = duration(Math.max(error.delay, 0));
+      const items = [{ ...leases[0], ...nack }];
       await endLease(daemons, 'QueueService/Nack', { queue, items }, ttl);
     }
   }

@@ -1,25 +1,46 @@
 # frozen_string_literal: true
 
+require 'socket'
 require 'majority/v1/queue_services_pb'
 require_relative 'lease'
 
+# An error with `dead: true` if the item can never succeed, or with a `delay` in seconds until the next attempt.
+class JobFailure < StandardError
+  attr_reader :fields
+
+  def initialize(message, **fields)
+    super(message)
+    @fields = fields
+  end
+end
+
 # Calls the block for one item after the other, until a daemon refuses to give items. If the block raises an error, the
 # item is delivered again. If its lease is lost, the thread of the block is killed.
-def work_queue(daemons, queue, ttl)
+#
+# It stops gracefully once `stopping` returns true, and lets the block finish. A long block should watch `stopping` and
+# raise an error: its item then uses no attempt.
+def work_queue(daemons, queue, ttl, stopping: -> { false })
   queues = Majority::V1::QueueService
-  request = Majority::V1::ReserveRequest.new(queue:, lease_ttl: ttl, wait_timeout: ttl / 3.0)
-  loop do
-    answer, sent = daemons.call(queues, :reserve, request, ttl / 2.0)
-    next unless (item = answer.items.first)
+  wait_timeout = [ttl / 3.0, 2].min # a stop waits for the answer
+  consumer = "#{Socket.gethostname}:#{Process.pid}"
+  request = Majority::V1::ReserveRequest.new(queue:, consumer:, lease_ttl: ttl, wait_timeout:)
+  until stopping.call
+    answer, sent = daemons.call(queues, :reserve, request, ttl / 2.0, stopping:)
+    next unless (item = answer&.items&.first)
 
     lease = { id: item.id, lease_id: item.lease_id }
     extend_lease = ->(deadline) { extend_item(daemons, queue, lease, ttl, deadline) }
     begin
+      raise 'the worker was stopped' if stopping.call
+
       Lease.keep(Lease.stop_time(sent, item.remaining), extend_lease) { yield item }
       Lease.finish(daemons, queues, :ack, Majority::V1::AckRequest.new(queue:, leases: [lease]), ttl)
     rescue StandardError => e
       warn "item #{item.id} failed: #{e.message}"
       nack = lease.merge(reason: e.message.dump[0, 1000]) # the message need not be UTF-8
+      nack.update(without_attempt: true, delay: { seconds: 0 }) if stopping.call
+      nack.update(details: e.backtrace.first(15).join("\n").force_encoding('UTF-8').scrub)
+      nack.update(e.fields) if e.is_a?(JobFailure)
       Lease.finish(daemons, queues, :nack, Majority::V1::NackRequest.new(queue:, items: [nack]), ttl)
     end
   end

@@ -1,8 +1,14 @@
 # shellcheck shell=bash
 # Calls one daemon, and moves on to the next when it fails. Needs curl 7.84 or later, and jq.
-# MAJORITYD_ADDRESS lists the daemons, separated by commas. All times are in milliseconds.
+# MAJORITYD_ADDRESS or MAJORITYD_ENDPOINT lists the daemons, separated by commas: HOST:PORT, http://… or unix://….
+# All times are in milliseconds.
 
-IFS=, read -ra daemons <<<"${MAJORITYD_ADDRESS:-127.0.0.1:7480}"
+IFS=, read -ra daemons <<<"${MAJORITYD_ADDRESS:-${MAJORITYD_ENDPOINT:-127.0.0.1:7480}}"
+# These reasons hold for all tries of a call.
+DECIDED='^(LEASE_LOST|PRECONDITION_FAILED|FENCED|NOT_AN_INTEGER|INTEGER_OVERFLOW|REQUEST_ID_REUSED):'
+# Filters for jq: the errors in a batch, and whether a repeat could put an item twice, or write a key twice.
+ERRORS='[.results // .entries // [] | to_entries[] | select(.value.error) | "entry \(.key): \(.value.error.message)"]'
+LACKS_ID='.items // [.] | any(.id == null and .requestId == null)'
 
 # Only Linux shows a shell a clock that is never set back.
 now() {
@@ -14,27 +20,38 @@ seconds() { printf '%d.%03d' $(($1 / 1000)) $(($1 % 1000)); }
 
 # call METHOD REQUEST TIMEOUT DEADLINE
 # Repeats a request until a daemon answers, refuses it (64), or until the deadline on the clock of `now` (69). The
-# timeout is for each try. Sets `answer`, and `sent`: when the last try was sent.
+# timeout is for each try. Sets `answer`, and `sent`: when the last try was sent. A call that may have been applied
+# never returns 64.
 call() {
-  local timeout output status problem id recovery=''
+  local timeout output status problem outcome final id to recovery='' repeat=''
   while sent=$(now) && ((sent < $4)); do
+    [[ $1 == */Reserve && ${signalled-} ]] && return 143 # a worker that stops asks for no more items
     timeout=$(($3 < $4 - sent ? $3 : $4 - sent))
-    output=$(curl --silent --show-error --max-time "$(seconds $timeout)" --header "connect-timeout-ms: $timeout" \
-      --header "majorityd-recovery: $recovery" --write-out '\n%{http_code} %header{majorityd-recovery}' \
-      --json @- "http://${daemons[0]}/majority.v1.$1" <<<"$2") || output=$'\n000'
+    [[ ${daemons[0]} == *://* ]] && to=("${daemons[0]}/majority.v1.$1") || to=("http://${daemons[0]}/majority.v1.$1")
+    [[ ${daemons[0]} != unix://* ]] || to=(--unix-socket "${daemons[0]#unix://}" "http://localhost/majority.v1.$1")
+    output=$(exec curl --silent --show-error --max-time "$(seconds $timeout)" --header "connect-timeout-ms: $timeout" \
+      --header "majorityd-recovery: $recovery" --header "majorityd-repeat: $repeat" \
+      --write-out '\n%{http_code},%header{majorityd-outcome},%header{majorityd-final},%header{majorityd-recovery}' \
+      --json @- "${to[@]}" <<<"$2") || output=$'\n000,'$?
     answer=${output%$'\n'*}
-    read -r status id <<<"${output##*$'\n'}"
+    IFS=, read -r status outcome final id <<<"${output##*$'\n'}"
     # Reclaims a lease after a restart of all servers. That is safe because an extension's deadline is in its lease.
     recovery=${id:-$recovery}
-    # A call for one item can have its error inside the answer.
-    [[ $status == 200 ]] && jq -e '.results[0].error == null' <<<"$answer" >/dev/null && return 0
+    [[ $status == 200 ]] && jq -e "$ERRORS == []" <<<"$answer" >/dev/null && return 0
     # An error from a proxy need not be JSON.
-    problem=$(jq -r '.results[0].error // . | "\(.reason // .code): \(.message)"' <<<"$answer" 2>/dev/null)
+    problem=$(jq -r "[.reason // empty, ${ERRORS}[] // .message] | join(\": \")" <<<"$answer" 2>/dev/null)
     [[ $status == 000 ]] || echo "$1: ${problem:-HTTP status $status}" >&2
-    [[ $status != 40[0134] ]] || return 64
+    # After a try that may have been applied, all others must say that they are repeats. With its exit codes 6 and 7,
+    # curl has sent nothing.
+    [[ $outcome == not-applied || $outcome == [67] ]] || repeat=true
+    [[ $status =~ 40[0134]|501 && (-z $repeat || $problem =~ $DECIDED) ]] && return 64
+    # A batch that has partly succeeded is not repeated.
+    [[ $status =~ 40[0134]|501 || $final || ($status == 200 && $problem) ]] && break
+    [[ $repeat && $1 =~ /(Put|Set|BatchSet|Delete|Increment|Touch)$ ]] && jq -e "$LACKS_ID" <<<"$2" >/dev/null && break
     daemons=("${daemons[@]:1}" "${daemons[0]}")
     (($(now) + 200 < $4)) || break
     sleep 0.2
   done
+  [[ -z $repeat ]] || echo "$1: the call may have been applied" >&2
   return 69
 }

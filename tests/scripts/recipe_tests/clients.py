@@ -1,8 +1,11 @@
 """Builds the clients, and says how to start them.
 
-A client does one job: `lock`, `worker`, `producer` or `counter`. The programs in drivers/ take the job and a name as
-arguments, and the variables of examples/shell: MAJORITYD_ADDRESS, TTL and WAIT. Their work writes the lines that
-journal.py describes, until there is a file `finish`. A counter prints its sum.
+A process does one job: one of LOCKS or WORKERS, `producer` or `counter`. The programs in drivers/ take the job and a
+name as arguments, CONCURRENCY, and the variables of examples/shell: MAJORITYD_ADDRESS, TTL and WAIT. A counter prints
+its sum.
+
+Their work writes the lines that journal.py describes, also after SIGTERM: the scene decides how long a shutdown takes.
+It succeeds when there is a file `finish`. With a file `abort`, it gives up as a long job should at a stop.
 """
 
 import hashlib
@@ -13,7 +16,7 @@ from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
 
-from harness import ROOT, expect, tools
+from harness import ROOT, expect, free_ports, tools
 from recipe_tests.journal import GIVEN_UP, GOES_ON, TWO_HOLDERS
 
 Command = Sequence[str | Path]
@@ -22,6 +25,14 @@ BUILD = ROOT / "target" / "recipes"
 DRIVERS = Path(__file__).with_name("drivers")
 EXAMPLES = ROOT / "examples"
 PROTOS = [f"proto/majority/v1/{name}.proto" for name in ("common", "kv", "lock", "queue")]
+RUST_DRIVER = ROOT / "target" / "debug" / "examples" / "driver"
+# The jobs that keep a lease. `signaller` is `queue work --signal-at-stop`.
+LOCKS, WORKERS = ("lock", "leader", "once"), ("worker", "reserve", "signaller")
+USUAL_JOBS = ("lock", "worker", "producer", "counter", "demo")
+# Requests that users add to a recipe: a batch that partly fails, and an increment without a request id.
+OWN_REQUESTS = ("batch", "careless")
+# Items at a time, for the workers that can take several.
+CONCURRENCY = 8
 COUNTED_TWICE, LOST_TURN, LEASE_UNUSED = "it did not count once", "it lost its turn", "a lease was left unused"
 
 
@@ -37,6 +48,7 @@ class Client:
     demo: Command | None = None
     #: By job, the fault that the judge has to find in a wrong client.
     faults: Mapping[str, str] = field(default_factory=dict)
+    jobs: Sequence[str] = (*USUAL_JOBS, *OWN_REQUESTS)
 
 
 def driver(*words: str | Path) -> Callable[[str, str, int], Command]:
@@ -87,12 +99,12 @@ def java(_: Path) -> Client:
     jar, built = top / "recipes.jar", top / "built"
     path = ":".join(f"/usr/share/java/{name}.jar" for name in [*names, "geronimo-annotation-1.3-spec"])
     sources = [*sorted(EXAMPLES.glob("java/*.java")), DRIVERS / "Driver.java"]
-    digest = hashlib.sha256(b"".join((ROOT / file).read_bytes() for file in [*sources, *PROTOS])).hexdigest()
+    digest = hashlib.sha256(b"".join(file.read_bytes() for file in sources + [ROOT / it for it in PROTOS])).hexdigest()
     if not built.exists() or built.read_text() != digest:
         generated = empty(empty(top) / "generated")
         plugin = "--plugin=protoc-gen-grpc-java=/usr/bin/grpc_java_plugin"
         run("protoc", "-Iproto", plugin, f"--java_out={generated}", f"--grpc-java_out={generated}", *PROTOS)
-        folders = ["-sourcepath", generated, "-d", top / "classes"]
+        folders: Command = ["-sourcepath", generated, "-d", top / "classes"]
         run("javac", "-J-XX:TieredStopAtLevel=1", "-nowarn", "-cp", path, *folders, *sources)
         run("jar", "--create", "--file", jar, "-C", top / "classes", ".")
         built.write_text(digest)
@@ -102,7 +114,8 @@ def java(_: Path) -> Client:
 
 
 def ruby(_: Path) -> Client:
-    tools.install_debian("ruby", "ruby-grpc", "ruby-grpc-tools", "ruby-googleapis-common-protos-types")
+    packages = ["ruby", "ruby-grpc", "ruby-grpc-tools", "ruby-googleapis-common-protos-types"]
+    tools.install_debian(*packages, "libprotobuf-dev")
     generated = empty(BUILD / "ruby")
     run("grpc_tools_ruby_protoc", "-Iproto", f"--ruby_out={generated}", f"--grpc_out={generated}", *PROTOS)
     start = ["/usr/bin/ruby", f"-I{generated}"]
@@ -125,33 +138,76 @@ def shell(_: Path) -> Client:
     scripts = {"lock": "with-lock", "worker": "work-queue", "producer": "put", "counter": "increment"}
 
     def command(job: str, name: str, _: int) -> Command:
+        if job in OWN_REQUESTS:
+            return ["bash", DRIVERS / "driver.sh", EXAMPLES / "shell", job, name]
         rest: Command = {"counter": [], "producer": ["text"]}.get(job, [DRIVERS / "work"])
         return [EXAMPLES / "shell" / scripts[job], name, *rest]
 
     return Client("shell", command)
 
 
-def python(_: Path) -> Client:
+def python_package(name: str, program: str, *jobs: str) -> Client:
     interpreter = tools.install("grpcio>=1.49.1", "protobuf>=4.25")
     env = {"PYTHONPATH": str(ROOT / "clients" / "python" / "src")}
-    return Client("python", driver(interpreter, DRIVERS / "driver.py"), env, has_streams=True)
+    return Client(name, driver(interpreter, DRIVERS / program), env, has_streams=True, jobs=jobs)
 
 
-def rust(binary: Path) -> Client:
-    """The command line is built on the Rust client."""
+def python(_: Path) -> Client:
+    return python_package("python", "driver.py", *USUAL_JOBS, "leader", "reserve")
 
+
+def asyncio(_: Path) -> Client:
+    return python_package("asyncio", "driver_aio.py", "lock", "leader", "worker", "reserve")
+
+
+def commands(binary: Path) -> Client:
     def command(job: str, name: str, ttl: int) -> Command:
-        return {
-            "lock": [binary, "lock", name, f"--ttl={ttl}s", "--wait=10m", "--", DRIVERS / "work"],
-            "worker": [binary, "queue", "work", name, f"--ttl={ttl}s", "--", DRIVERS / "work"],
-            "producer": [binary, "queue", "put", name, "text"],
-            "counter": [binary, "kv", "incr", name],
-        }[job]
+        work: Command = [f"--ttl={ttl}s", "--", DRIVERS / "work"]
+        worker = ["queue", "work", name, f"--concurrency={CONCURRENCY}"]
+        words: dict[str, Command] = {
+            "lock": ["lock", name, "--wait=10m", *work],
+            "leader": ["elect", name, *work],
+            "once": ["once", name, "--every=24h", *work],
+            "worker": [*worker, *work],
+            "signaller": [*worker, "--signal-at-stop", *work],
+            "producer": ["queue", "put", name, "text"],
+            "counter": ["kv", "incr", name],
+        }
+        return [binary, *words[job]]
 
-    return Client("rust", command, has_streams=True)
+    return Client("commands", command, has_streams=True, jobs=[*USUAL_JOBS, "leader", "once", "signaller"])
 
 
-CLIENTS = {build.__name__: build for build in (go, java, ruby, node, shell, python, rust)}
+def job_server(name: str, binary: Path, server: Callable[[int], Command]) -> Client:
+    def command(_: str, queue: str, ttl: int) -> Command:
+        [port] = free_ports(1)
+        flags = [f"--concurrency={CONCURRENCY}", f"--ttl={ttl}s", f"--url=http://127.0.0.1:{port}/"]
+        return [binary, "queue", "work", queue, *flags, "--", *server(port)]
+
+    return Client(name, command, {"PHP_CLI_SERVER_WORKERS": str(CONCURRENCY)}, has_streams=True, jobs=["worker"])
+
+
+def url_node(binary: Path) -> Client:
+    tools.need("node", "nodejs")
+    return job_server("url_node", binary, lambda port: ["node", DRIVERS / "server.mjs", str(port)])
+
+
+def url_php(binary: Path) -> Client:
+    tools.need("php", "php-cli")
+    return job_server("url_php", binary, lambda port: ["php", "-q", "-S", f"127.0.0.1:{port}", DRIVERS / "server.php"])
+
+
+def build_rust() -> None:
+    subprocess.run(["cargo", "build", "--quiet", "-p", "majorityd-client", "--example", "driver"], cwd=ROOT, check=True)
+
+
+def rust(_: Path) -> Client:
+    expect(RUST_DRIVER.is_file(), f"{RUST_DRIVER} is missing; type: cargo test --workspace --no-run")
+    return Client("rust", driver(RUST_DRIVER), has_streams=True, jobs=["lock", "leader", "worker"])
+
+
+BUILDERS = (go, java, ruby, node, shell, python, asyncio, commands, rust, url_node, url_php)
+CLIENTS = {build.__name__: build for build in BUILDERS}
 
 
 def wrong(scene: str) -> Client | None:
@@ -163,7 +219,7 @@ def wrong(scene: str) -> Client | None:
     text = program.with_name(file).read_text()
     expect(right in text, f"examples/node/{file} has changed: adapt MISTAKES in {__file__}")
     program.with_name(file).write_text(text.replace(right, mistake))
-    return Client("wrong", driver("node", program), faults=faults)
+    return Client("wrong", driver("node", program), faults=faults, jobs=list(faults))
 
 
 def both(fault: str) -> dict[str, str]:
@@ -182,4 +238,5 @@ MISTAKES = {
         "for (const id of ['owner', 'requestId']) request[id] &&= crypto.randomUUID();",
         {"lock": LEASE_UNUSED, "counter": COUNTED_TWICE},
     ),
+    "busy-key": ("daemons.mjs", "majorityd-repeat", "another-header", {"counter": COUNTED_TWICE}),
 }

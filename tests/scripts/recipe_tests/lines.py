@@ -5,7 +5,7 @@ from pathlib import Path
 
 from harness import ROOT, expect
 
-MOST_LINES, MOST_COLUMNS = 40, 120
+MOST_LINES, MOST_COLUMNS = {"lock": 40, "worker": 60}, 120
 GUIDE = ROOT / "docs" / "guides" / "recipes.md"
 FOLDERS = {"Go": "go", "Java": "java", "Ruby": "ruby", "Node.js": "node", "Shell": "shell"}
 # By the name of a file. All other files are shared by the recipes, except for the demo in `main`.
@@ -29,8 +29,8 @@ def check() -> None:
         lines = dict.fromkeys(["lock", "worker", "producer", "counter", "shared", "demo"], 0)
         for file in (ROOT / "examples" / folder).iterdir():
             lines[RECIPES.get(file.stem.lower(), "shared")] += count(file)
-        for recipe in "lock", "worker":
-            expect(lines[recipe] <= MOST_LINES, f"the {recipe} in {language} has {lines[recipe]} lines")
+        for recipe, most in MOST_LINES.items():
+            expect(lines[recipe] <= most, f"the {recipe} in {language} has {lines[recipe]} lines")
         del lines["demo"]
         rows.append(f"| [{language}](../../examples/{folder}) | {' | '.join(map(str, lines.values()))} |")
     table = "\n".join(rows)

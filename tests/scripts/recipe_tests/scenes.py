@@ -2,10 +2,12 @@
 
 import hashlib
 import json
+import os
 import re
 import signal
 import subprocess
 import time
+import uuid
 from collections.abc import Sequence
 from typing import Any
 
@@ -94,6 +96,43 @@ def frozen(stage: Stage) -> None:
         track.actors[0].signal(signal.SIGCONT)
     stage.wait_for_successors()
     stage.finish()
+
+
+def killed(stage: Stage) -> None:
+    """Only the holder's first process gets SIGKILL. Its work has to end before the rival begins."""
+    stage.begin()
+    stage.excuse(TTL / 2, may_overlap=False)
+    tracks = stage.sound("lock", "worker")
+    for track in tracks:
+        os.kill(track.actors[0].pid, signal.SIGKILL)
+    stage.wait(tracks, lambda track: track.journal.read()[0].silence > 10, "the rival works", check=False)
+    for track in tracks:
+        track.expect(not track.journal.violation, track.journal.violation)
+        track.expect(track.actors[0].has_ended(), "a process is left")
+
+
+def sidecar(stage: Stage) -> None:
+    """The only daemon has a Unix socket, as in a pod."""
+    daemon = Daemon(stage.stack, stage.binary, [node.address for node in stage.nodes], unix=True)
+    # Debian's gRPC for Java is older than its support for Unix sockets.
+    stage.clients = [client for client in stage.clients if client.name != "java"]
+    count(stage, stage.add("counter"), lambda _: [daemon.endpoint])
+
+
+def own_requests(stage: Stage) -> None:
+    """A recipe reports all errors of a batch, and repeats no write without an id."""
+    _, [lossy] = start_proxy(stage, 1, LOSE_UNTIL_MENDED)
+    for track in stage.add("batch", "careless"):
+        track.start([lossy, *stage.addresses][track.job == "batch" :])
+        stage.wait([track], has_ended, "the program ends", check=False)
+        log = track.actors[0].log()
+        track.expect(track.actors[0].exit_code() and UNKNOWN in log, f"it did not fail with {UNKNOWN!r}")
+    for track in stage.sound("batch"):
+        track.expect(re.search("entry 1: .*entry 2: ", track.actors[0].log()), "it did not print both errors")
+        item = stage.call("QueueService/GetItem", queue=track.name, id="own")["item"]
+        track.expect(item["group"] == "ann", "the item has no group")
+    for track in stage.sound("careless"):
+        track.expect(stage.call("KvService/Get", key=track.name)["keyValue"]["text"] == "1", COUNTED_TWICE)
 
 
 def restart(stage: Stage) -> None:
@@ -195,6 +234,67 @@ def answer_lost(stage: Stage) -> None:
     stage.wait(stage.sound(*methods), has_lost, "the proxy has dropped the answers")
 
 
+# Drops all answers at a port until it gets a request for /mend. Logs each final answer that it passes on.
+LOSE_UNTIL_MENDED = """
+    http-request set-var(proc.mended) dst_port if { path /mend }
+    http-request return status 200 if { path /mend }
+    http-response deny deny_status 502 unless { dst_port,sub(proc.mended) eq 0 }
+    http-response set-var(txn.final) res.hdr(majorityd-final)
+    log stdout format raw local0
+    log-format "%fi:%fp final=%[var(txn.final)]"
+"""
+UNKNOWN = "the call may have been applied"
+
+
+def busy_key(stage: Stage) -> None:
+    """A counter loses its answers until the key has forgotten it. It has to count once, and end as unknown."""
+    tracks = stage.add("counter")
+    proxy, addresses = start_proxy(stage, len(tracks), LOSE_UNTIL_MENDED)
+
+    def value(track: Track) -> int:
+        return int(stage.call("KvService/Get", key=track.name).get("keyValue", {}).get("text", 0))
+
+    for track, address in zip(tracks, addresses, strict=True):
+        track.start([address])
+        stage.wait([track], value, "the first try counts", check=False)
+        for _ in range(130):
+            stage.call("KvService/Increment", key=track.name, delta=1000, requestId=str(uuid.uuid4()))
+        subprocess.run(["curl", "--silent", "--noproxy", "*", f"http://{address}/mend"], check=True)
+        stage.wait([track], has_ended, "the counter ends", check=False)
+        track.expect(value(track) == 130_001, f"{COUNTED_TWICE}: the key is {value(track)}")
+        track.expect(track.actors[0].exit_code(), "it has ended with 0")
+        # The ready-made clients have words of their own.
+        track.expect(UNKNOWN in track.actors[0].log() or track.client.has_streams, f"it did not print {UNKNOWN!r}")
+        # A slow client may miss an answer.
+        track.expect(proxy.log().count(f"{address} final=true") <= 3, "it went on after a final answer")
+
+
+def repeat_refused(stage: Stage) -> None:
+    """A daemon refuses an example's second try. The outcome is unknown, unless the first found no connection."""
+    strict = start_strict_daemon(stage)
+    _, [lossy] = start_proxy(stage, 1, LOSE_UNTIL_MENDED)
+    for first in lossy, stage.addresses[0]:
+        if first != lossy:
+            stage.daemons[0].kill()
+        tracks = [track for track in stage.add("counter") if not track.client.has_streams]
+        for track in tracks:
+            track.start([first, strict.address])
+            stage.wait([track], has_ended, "the counter ends", check=False)
+            log = track.actors[0].log()
+            track.expect("lacks the permission" in log, "it did not print the refusal")
+            track.expect((UNKNOWN in log) == (first == lossy), "it has reported the wrong outcome")
+
+
+def has_ended(track: Track) -> bool:
+    return track.actors[0].exit_code() is not None
+
+
+def start_strict_daemon(stage: Stage) -> Daemon:
+    rules = temporary_folder(stage.stack) / "access.toml"
+    rules.write_text('[anonymous]\ngrants = [{ services = ["locks"], prefixes = [""], rights = ["read"] }]\n')
+    return Daemon(stage.stack, stage.binary, [node.address for node in stage.nodes], f"access.file={rules}")
+
+
 def start_proxy(stage: Stage, count: int, rules: str = "") -> tuple[Process, list[str]]:
     """HAProxy in front of both daemons, at several addresses. It takes HTTP/1.1 and 2, and answers pings itself."""
     addresses = [f"127.0.0.1:{port}" for port in free_ports(count)]
@@ -229,9 +329,7 @@ def produce(stage: Stage, tracks: Sequence[Track], addresses: Addresses) -> None
 
 def refused(stage: Stage) -> None:
     """Errors that can't pass end the program with the daemon's message."""
-    rules = temporary_folder(stage.stack) / "access.toml"
-    rules.write_text('[anonymous]\ngrants = [{ services = ["locks"], prefixes = [""], rights = ["read"] }]\n')
-    strict = Daemon(stage.stack, stage.binary, [node.address for node in stage.nodes], f"access.file={rules}")
+    strict = start_strict_daemon(stage)
     messages = {}
     for track in stage.add("lock", "worker"):
         track.start(stage.addresses, ttl=6000)
@@ -243,7 +341,7 @@ def refused(stage: Stage) -> None:
     for track in stage.add("worker"):
         track.start([strict.address])
         messages[track] = "lacks the permission use"
-    stage.wait(messages, lambda track: track.actors[0].exit_code() is not None, "the program ends", check=False)
+    stage.wait(messages, has_ended, "the program ends", check=False)
     for track, message in messages.items():
         track.expect(track.actors[0].exit_code(), "it has ended with 0")
         track.expect(message in track.actors[0].log(), f"it did not print {message!r}")
@@ -278,8 +376,13 @@ def secured(stage: Stage) -> None:
 
 
 def demo(stage: Stage) -> None:
-    """The programs for users do what they say. They ack one item, and nack another with the reason."""
-    script = [EXAMPLES / "shell" / "work-queue", "mail", "sh", "-c", 'to=$(cat) && [ "$to" ] && echo "sent to $to"']
+    """The programs for users do what they say. They ack one item, delay one, and fail one for good."""
+    send = """case $(cat) in
+        alice) exec echo sent to alice ;;
+        away) echo '{"delay": "3600s"}' >"$MAJORITYD_NACK_FILE" ;;
+        *) echo '{"dead": true, "details": "no recipient"}' >"$MAJORITYD_NACK_FILE" ;;
+    esac; exit 1"""
+    script: Command = [EXAMPLES / "shell" / "work-queue", "mail", "sh", "-c", send]
     starts = 0
     for track in stage.add("demo"):
         if track.client.demo or track.client.name == "shell":
@@ -293,13 +396,17 @@ def play_demo(stage: Stage, track: Track, command: Command) -> None:
     def item(id: str) -> Any:
         return stage.call("QueueService/GetItem", queue="mail", id=id)["item"]
 
-    bad, good = f"{track.name}-bad", f"{track.name}-good"
-    stage.call("QueueService/Put", queue="mail", items=[{"id": bad, "text": ""}, {"id": good, "text": "alice"}])
+    texts = {f"{track.name}-{text}": text for text in ("", "away", "alice")}
+    bad, late, good = texts
+    stage.call("QueueService/Put", queue="mail", items=[{"id": id, "text": text} for id, text in texts.items()])
     track.start(stage.addresses, command=command)
     stage.wait([track], lambda _: item(good)["state"] == "ITEM_STATE_DONE" and item(bad)["reason"], "it has worked")
     track.actors[0].signal(signal.SIGKILL)
     track.expect("sent to alice" in track.output() + track.actors[0].log(), "it did not send the item")
     track.expect(re.search("no recipient|exit code 1", item(bad)["reason"]), f"the nack is wrong: {item(bad)}")
+    is_explained = item(bad).keys() >= {"details", "consumer"}
+    track.expect(is_explained and item(bad)["state"] == "ITEM_STATE_DEAD", f"it is not dead with details: {item(bad)}")
+    track.expect(float(item(late).get("remaining", "0s")[:-1]) > 3000, f"it is not delayed: {item(late)}")
 
 
 SCENES = {
@@ -313,8 +420,13 @@ SCENES = {
         daemons_fail,
         cut_off,
         frozen,
+        killed,
+        sidecar,
+        own_requests,
         restart,
         no_quorum,
         answer_lost,
+        busy_key,
+        repeat_refused,
     )
 }

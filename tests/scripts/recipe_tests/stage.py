@@ -3,64 +3,19 @@
 import contextlib
 import http.client
 import json
-import os
-import signal
-import subprocess
 import time
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from contextlib import ExitStack
 from pathlib import Path
 from typing import Any
 
 from harness import PATIENCE, Daemon, Redis, expect, temporary_folder
-from recipe_tests.clients import Client, Command
+from recipe_tests.actor import Actor
+from recipe_tests.clients import CONCURRENCY, Client, Command
 from recipe_tests.journal import GIVEN_UP, STEPS_PER_SECOND, Journal
 
 # Seconds. A recipe gives each try a sixth of it, and that has to be enough on a busy machine.
 TTL = 6
-
-
-class Actor:
-    """A client's process with all that it starts, in a session of their own."""
-
-    def __init__(self, stack: ExitStack, command: Command, env: Mapping[str, str], output: Path, errors: Path) -> None:
-        self._errors = errors
-        inherited = {name: value for name, value in os.environ.items() if not name.lower().endswith("_proxy")}
-        with output.open("ab") as stdout, errors.open("ab") as stderr:
-            self._child = subprocess.Popen(
-                command,
-                stdin=subprocess.DEVNULL,
-                stdout=stdout,
-                stderr=stderr,
-                cwd=output.parent,
-                env={**inherited, **env},
-                start_new_session=True,
-            )
-        stack.callback(self._child.wait)
-        stack.callback(self.signal, signal.SIGKILL)
-
-    def exit_code(self) -> int | None:
-        return self._child.poll()
-
-    def log(self) -> str:
-        return self._errors.read_text(errors="replace")
-
-    def signal(self, number: signal.Signals) -> None:
-        """Reaches all processes, also those that are started meanwhile."""
-        reached: set[int] = set()
-        while others := {int(pid) for pid in os.listdir("/proc") if pid.isdigit() and self._has(int(pid))} - reached:
-            for pid in others:
-                with contextlib.suppress(ProcessLookupError):
-                    os.kill(pid, number)
-            reached |= others
-            # Processes that run keep starting others.
-            if number == signal.SIGCONT:
-                return
-
-    def _has(self, pid: int) -> bool:
-        with contextlib.suppress(OSError):
-            return os.getsid(pid) == self._child.pid
-        return False
 
 
 class Track:
@@ -68,14 +23,16 @@ class Track:
 
     def __init__(self, stack: ExitStack, client: Client, job: str) -> None:
         self.client, self.job, self.name = client, job, f"{client.name}-{job}"
+        self.lock_name = f"once/{self.name}" if job == "once" else self.name
         self._stack, self.folder = stack, temporary_folder(stack)
         self.journal = Journal(self.folder / "journal")
+        self.env = {**client.env, "WAIT": "600", "CONCURRENCY": str(CONCURRENCY)}
         self.actors: list[Actor] = []
         self.problem: str | None = None
 
     def start(self, addresses: Sequence[str], ttl: int = TTL, command: Command | None = None) -> None:
         name = "rival" if self.actors else "first"
-        env = {**self.client.env, "ACTOR": name, "TTL": str(ttl), "WAIT": "600"}
+        env = {**self.env, "ACTOR": name, "TTL": str(ttl)}
         env["MAJORITYD_ADDRESS"] = env["MAJORITYD_ENDPOINT"] = ",".join(addresses)
         command = command or self.client.command(self.job, self.name, ttl)
         self.actors.append(Actor(self._stack, command, env, self.journal.path, self.folder / name))
@@ -111,7 +68,7 @@ class Stage:
 
     def __init__(self, stack: ExitStack, binary: Path, clients: Sequence[Client]) -> None:
         self.stack, self.binary, self.clients = stack, binary, clients
-        self.nodes = [Redis(stack) for _ in range(3)]
+        self.nodes = [Redis(stack, tcp=True) for _ in range(3)]
         self.daemons: list[Daemon] = []
         self.addresses: list[str] = []
         self.tracks: list[Track] = []
@@ -133,7 +90,7 @@ class Stage:
         return answer
 
     def lock(self, track: Track) -> Any:
-        return self.call("LockService/GetLock", name=track.name)["lock"]
+        return self.call("LockService/GetLock", name=track.lock_name)["lock"]
 
     def item(self, track: Track) -> Any:
         return self.call("QueueService/GetItem", queue=track.name, id="item")["item"]
@@ -142,8 +99,7 @@ class Stage:
         self.call("QueueService/Put", queue=track.name, items=[{"id": "item", "text": ""}])
 
     def add(self, *jobs: str) -> list[Track]:
-        """A wrong client gets only the jobs that it does wrong."""
-        pairs = [(client, job) for client in self.clients for job in jobs if not client.faults or job in client.faults]
+        pairs = [(client, job) for client in self.clients for job in jobs if job in client.jobs]
         tracks = [Track(self.stack, client, job) for client, job in pairs]
         self.tracks += tracks
         return tracks
@@ -185,9 +141,13 @@ class Stage:
 
     def start_rivals(self, addresses: Addresses) -> None:
         # A worker starts as fast as the program for the lock, whose wait can be seen.
-        for track in self.sound("worker") + self.sound("lock"):
-            track.start(addresses(track))
-        self.wait(self.sound("lock"), lambda track: self.lock(track)["waiters"], "the rival waits")
+        # If all clients started at once, they would leave the daemons too little processor time.
+        for client in self.clients:
+            tracks = [track for track in self.sound("worker") + self.sound("lock") if track.client is client]
+            for track in tracks:
+                track.start(addresses(track))
+            locks = [track for track in tracks if track.job == "lock"]
+            self.wait(locks, lambda track: self.lock(track)["waiters"], "the rival waits")
 
     def excuse(self, seconds: float, *, may_overlap: bool) -> None:
         for track in self.sound("lock", "worker"):

@@ -48,6 +48,12 @@ def install_debian(*packages: str) -> None:
             expect(done.returncode == 0, f"could not install packages; type: {advice}")
 
 
+def install_for_tests() -> None:
+    """Installs the programs that the Rust tests need, such as grpcurl."""
+    with exclusive("apt"):
+        expect(subprocess.run([ROOT / "tests/install", "--all"]).returncode == 0, "programs are missing")
+
+
 def install(*requirements: str, venv: Path = TOOLS) -> Path:
     """Installs packages from PyPI into a virtual environment, and returns its Python."""
     # pip takes seconds to find that it has nothing to do, so a file lists what it has installed.

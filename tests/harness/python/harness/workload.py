@@ -151,7 +151,7 @@ class Data:
 def facts(message: Message) -> dict[str, Any]:
     """The fields of a message. Of a time that passes, only whether it is about right."""
     fields = MessageToDict(message, preserving_proto_field_name=True)
-    for name in ("oldest_ready_age", "oldest_blocked_age", "done_per_second"):
+    for name in ("oldest_ready_age", "oldest_blocked_age", "done_per_second", "estimated_bytes"):
         fields.pop(name, None)
     if "remaining" in fields:
         fields["remaining"] = DAY - HOUR < float(fields["remaining"].rstrip("s")) <= DAY

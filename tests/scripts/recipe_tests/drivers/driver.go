@@ -3,14 +3,19 @@ package main
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"log"
 	"os"
+	"os/signal"
 	"strings"
+	"syscall"
 	"time"
 
 	pb "majorityd/v1"
 )
+
+var running, _ = signal.NotifyContext(context.Background(), syscall.SIGTERM)
 
 func work(ctx context.Context, token uint64) error {
 	for {
@@ -18,7 +23,13 @@ func work(ctx context.Context, token uint64) error {
 		select {
 		case <-time.After(100 * time.Millisecond):
 		case <-ctx.Done():
-			return ctx.Err()
+			if running.Err() == nil {
+				return ctx.Err()
+			}
+			ctx = context.Background()
+		}
+		if _, err := os.Stat("abort"); err == nil {
+			return errors.New("aborted")
 		}
 		if _, err := os.Stat("finish"); err == nil {
 			fmt.Println(os.Getenv("ACTOR"), token, "done")
@@ -28,7 +39,7 @@ func work(ctx context.Context, token uint64) error {
 }
 
 func main() {
-	ctx, name := context.Background(), os.Args[2]
+	ctx, name := running, os.Args[2]
 	ttl, _ := time.ParseDuration(os.Getenv("TTL") + "s")
 	d, err := connect(strings.Split(os.Getenv("MAJORITYD_ADDRESS"), ","))
 	if err != nil {
@@ -43,6 +54,13 @@ func main() {
 		})
 	case "producer":
 		err = put(ctx, d, name, "text")
+	case "batch":
+		if err = putAs(ctx, d, name, "text", "own", "ann"); err == nil {
+			request := &pb.CancelRequest{Queue: name, Ids: []string{"own", "x", "y"}}
+			_, err = d.call(ctx, ttl, "QueueService/Cancel", request, &pb.CancelResponse{})
+		}
+	case "careless":
+		_, err = d.call(ctx, ttl, "KvService/Increment", &pb.IncrementRequest{Key: name}, &pb.IncrementResponse{})
 	case "counter":
 		var sum int64
 		sum, err = increment(ctx, d, name)

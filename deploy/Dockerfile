@@ -58,8 +58,8 @@ EXPOSE 7480
 # grpc.tls or grpc.allow_plaintext.
 ENTRYPOINT ["/usr/local/bin/majorityd"]
 CMD ["serve"]
-# The daemon is healthy if it can read a lock from a quorum. This lock never exists, so nothing is
-# left behind. `status` is unsuitable, because its exit code also reports unavailable nodes, which
-# are no fault of this daemon.
+# The daemon is healthy if it reaches a quorum. The check needs no token. With TLS, set MAJORITYD_ENDPOINT and
+# MAJORITYD_TLS_CA for it. `status` is unsuitable, because its exit code also reports unavailable nodes, which are no
+# fault of this daemon.
 HEALTHCHECK --interval=10s --timeout=5s --start-period=10s --retries=3 \
-    CMD ["/usr/local/bin/majorityd", "lock", "get", "health-check"]
+    CMD ["/usr/local/bin/majorityd", "probe", "--quorum"]

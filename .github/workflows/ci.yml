@@ -30,7 +30,8 @@ jobs:
     steps:
       - uses: actions/checkout@v5
       - uses: ./.github/actions/rust
-      - run: tests/run-on-macos
+      - run: tests/run
+      - run: tests/run --ci
   oldest-rust:
     runs-on: ubuntu-24.04
     timeout-minutes: 30

@@ -15,7 +15,7 @@ jobs:
             packages: binary deb image chart wheel daemon-wheel
           - arch: aarch64
             runner: ubuntu-24.04-arm
-            packages: binary daemon-wheel
+            packages: binary deb image daemon-wheel
           - arch: aarch64
             runner: macos-15
             packages: binary daemon-wheel

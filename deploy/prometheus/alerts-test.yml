@@ -103,3 +103,38 @@ tests:
       - expr: count by (alertname) (ALERTS{alertstate="firing", alertname!="MajoritydAbsent"})
         eval_time: 5m
         exp_samples: [{labels: '{alertname="MajoritydPossibleLoss"}', value: 1}]
+
+  - name: withheld queues matter unless another daemon reports them
+    interval: 1m
+    input_series:
+      - {series: 'majorityd_queues_withheld{job="blind", instance="a"}', values: 1x20}
+      - {series: 'majorityd_queues_withheld{job="covered", instance="a"}', values: 1x20}
+      - {series: 'majorityd_queues_left_out{job="covered", instance="b"}', values: 0x20}
+    promql_expr_test:
+      - expr: count by (job) (ALERTS{alertstate="firing", alertname="MajoritydQueuesWithheld"})
+        eval_time: 15m
+        exp_samples: [{labels: '{job="blind"}', value: 1}]
+
+  - name: only lasting growth of all servers predicts that they will be full
+    interval: 1m
+    input_series:
+      - {series: 'majorityd_node_memory_used_bytes{job="backlog", node="0"}', values: 20+2x25}
+      - {series: 'majorityd_node_memory_max_bytes{job="backlog", node="0"}', values: 100x25}
+      - {series: 'majorityd_node_memory_used_bytes{job="backlog", node="1"}', values: 20+2x25}
+      - {series: 'majorityd_node_memory_max_bytes{job="backlog", node="1"}', values: 100x25}
+      - {series: 'majorityd_node_memory_used_bytes{job="slow", node="0"}', values: 30+0.5x25}
+      - {series: 'majorityd_node_memory_max_bytes{job="slow", node="0"}', values: 100x25}
+      - {series: 'majorityd_node_memory_used_bytes{job="slow", node="1"}', values: 30+0.5x25}
+      - {series: 'majorityd_node_memory_max_bytes{job="slow", node="1"}', values: 100x25}
+      - {series: 'majorityd_node_memory_used_bytes{job="burst", node="0"}', values: 20x10 60x15}
+      - {series: 'majorityd_node_memory_max_bytes{job="burst", node="0"}', values: 100x25}
+      - {series: 'majorityd_node_memory_used_bytes{job="burst", node="1"}', values: 20x10 60x15}
+      - {series: 'majorityd_node_memory_max_bytes{job="burst", node="1"}', values: 100x25}
+      - {series: 'majorityd_node_memory_used_bytes{job="join", node="0"}', values: 0+3x20}
+      - {series: 'majorityd_node_memory_max_bytes{job="join", node="0"}', values: 100x25}
+      - {series: 'majorityd_node_memory_used_bytes{job="join", node="1"}', values: 60x25}
+      - {series: 'majorityd_node_memory_max_bytes{job="join", node="1"}', values: 100x25}
+    promql_expr_test:
+      - expr: count by (job) (max_over_time(ALERTS{alertstate="firing", alertname="MajoritydMemoryFullSoon"}[20m]))
+        eval_time: 20m
+        exp_samples: [{labels: '{job="backlog"}', value: 1}]

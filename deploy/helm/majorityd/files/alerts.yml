@@ -269,6 +269,16 @@ groups:
           summary: "Some queues have no metrics, so no alert covers them"
           runbook_url: docs/guides/operations.md#majoritydqueuesleftout
 
+      - alert: MajoritydQueuesWithheld
+        # One daemon that reports the queues is enough.
+        expr: max by (job) (majorityd_queues_withheld) == 1 unless on (job) majorityd_queues_left_out
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: "Prometheus may not read the queues, so no alert covers them"
+          runbook_url: docs/guides/operations.md#majoritydqueueswithheld
+
       - alert: MajoritydScheduleMissed
         # A daemon that starts after an outage counts before its first scrape, so `increase` alone would miss that.
         expr: >-
@@ -348,6 +358,21 @@ groups:
         annotations:
           summary: "Node {{ $labels.node }} uses {{ $value | humanizePercentage }} of its maxmemory"
           runbook_url: docs/guides/operations.md#majoritydnodememoryfillsup
+
+      # One server grows when it joins, and all grow for a moment after a burst. Neither is a reason.
+      - alert: MajoritydMemoryFullSoon
+        expr: >-
+          min by (job) (
+            predict_linear(majorityd_node_memory_used_bytes[10m], 3600) / majorityd_node_memory_max_bytes
+          ) > 1
+            and min by (job) (deriv(majorityd_node_memory_used_bytes[3m])) > 0
+            and min by (job) (majorityd_node_memory_used_bytes / majorityd_node_memory_max_bytes) > 0.2
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "At this rate, the servers will be full within an hour"
+          runbook_url: docs/guides/operations.md#majoritydmemoryfullsoon
 
       - alert: MajoritydNodeDiskFails
         expr: max by (job, node) (majorityd_node_disk_fails) == 1

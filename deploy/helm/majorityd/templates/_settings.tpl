@@ -40,6 +40,11 @@
 {{- $any := ternary "[::]" "0.0.0.0" $hasIpv6 }}
 {{- $grpc := dict "listen" (((.Values.settings).grpc).listen | default (print $any ":7480")) "allow_plaintext" true }}
 {{- $http := dict "listen" (((.Values.settings).http).listen | default (print $any ":7481")) "allow_remote" true }}
+{{- /* An image of another version may refuse this setting. */}}
+{{- $hasOwnImage := (ternary .Values.image (dict "tag" .Values.image) (kindIs "map" .Values.image)).tag }}
+{{- if not (or $hasOwnImage (hasKey ((.Values.settings).http | default dict) "queue_metrics_by_size")) }}
+  {{- $_ := set $http "queue_metrics_by_size" true }}
+{{- end }}
 {{- include "majorityd.settings" (list . (dict "grpc" $grpc "http" $http)) }}
 {{- end }}
 

@@ -51,6 +51,8 @@ CASES = {
     "locks-session": Case("lock pair in sessions, a name for each caller", "locks --session", "etcd"),
     "one-caller": Case("lock pair, one name, one caller", "locks", "etcd", callers=1, names=1),
     "one-name": Case("lock pair, one name for all", "locks", "etcd", names=1),
+    "one-name-8": Case("lock pair, one name, 8 daemons", "locks", "etcd", names=1, daemons=8),
+    "one-name-32": Case("lock pair, one name, 32 daemons", "locks", "etcd", names=1, daemons=32),
     "one-name-1000": Case("lock pair, one name for 1,000 callers", "locks", None, callers=1000, names=1),
     "redlock": Case("lock pair without a disk, a name for each caller", "locks", "rslock"),
     "advisory": Case("lock pair, a name for each caller", "locks", "postgres"),

@@ -66,7 +66,7 @@ pub async fn run(
     let mut callers = Vec::new();
     for number in 0..load.callers {
         let mut client = clients[number as usize % clients.len()].clone();
-        let payload = vec![b'x'; load.payload];
+        let payload = crate::generator::payload(load.payload);
         if matches!(operation, Operation::Get) {
             client.put(load.name(number), payload.clone(), None).await?;
         }

@@ -65,7 +65,7 @@ pub async fn run(servers: &[String], load: &Load) -> Result<LoadReport, Error> {
         let stream = streams[number as usize % streams.len()].clone();
         let consumer =
             stream.get_stream(SUBJECT).await?.get_or_create_consumer(SUBJECT, config.clone()).await?;
-        callers.push(Caller { stream, consumer, payload: vec![b'x'; load.payload] });
+        callers.push(Caller { stream, consumer, payload: crate::generator::payload(load.payload) });
     }
     Ok(load.put_on(callers).await)
 }

@@ -34,6 +34,7 @@ struct Caller {
     client: Client,
     steps: Steps,
     load: Load,
+    payload: Vec<u8>,
     /// The number of the next name. It advances by the number of callers, as in `majorityd bench`.
     next: u64,
 }
@@ -48,7 +49,7 @@ impl Caller {
                 self.client.execute(unlock, &[&name]).await?;
             }
             Steps::Queue { put, reserve, ack } => {
-                self.client.execute(put, &[&vec![b'x'; self.load.payload]]).await?;
+                self.client.execute(put, &[&self.payload]).await?;
                 let id: i64 = loop {
                     if let Some(row) = self.client.query_opt(reserve, &[]).await? {
                         break row.get(0);
@@ -86,7 +87,8 @@ pub async fn run(operation: Operation, server: &str, load: &Load) -> Result<Load
                 ack: client.prepare(ACK).await?,
             },
         };
-        callers.push(Caller { client, steps, load: *load, next: number });
+        let payload = crate::generator::payload(load.payload);
+        callers.push(Caller { client, steps, load: *load, payload, next: number });
     }
     Ok(load.put_on(callers).await)
 }

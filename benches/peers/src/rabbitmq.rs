@@ -68,7 +68,12 @@ pub async fn run(servers: &[String], load: &Load) -> Result<LoadReport, Error> {
             BasicConsumeOptions::default(),
             FieldTable::default(),
         );
-        callers.push(Caller { consumer: consumed.await?, channel, queue, payload: vec![b'x'; load.payload] });
+        callers.push(Caller {
+            consumer: consumed.await?,
+            channel,
+            queue,
+            payload: crate::generator::payload(load.payload),
+        });
     }
     Ok(load.put_on(callers).await)
 }

@@ -34,6 +34,19 @@ needs_compose() {
   docker compose version || { from_apt docker-compose docker-compose && compose=(docker-compose); }
 }
 
+# needs_prometheus PROGRAM: only unpacks the package, because it would start a server.
+needs_prometheus() {
+  local package
+  mkdir -p target/prometheus
+  PATH=$PATH:$PWD/target/prometheus/usr/bin
+  [[ $(id -u) != 0 ]] || has "$1" || apt-get update -qq || true
+  # After Debian 12, promtool has a package of its own.
+  for package in "$1" prometheus; do
+    has "$1" || (cd target/prometheus && apt-get download "$package" && dpkg-deb --extract "$package"_*.deb .) || true
+  done
+  has "$1" || skip "$1 is missing (apt-get install prometheus)"
+}
+
 needs_root() { [[ $(id -u) == 0 ]] || skip "it needs root"; }
 
 # Sets `stand_ins` to the flag for machines that reach no registry of images.
@@ -47,8 +60,7 @@ needs_docker() {
   fi
 }
 
-# needs_daemon [PROFILE]: sets DAEMON to a daemon with the features that we ship. It is a copy, because the build of
-# the tests writes one with the feature `sim` to the same path.
+# needs_daemon [PROFILE]: builds the daemon, and sets DAEMON to a copy that no later build replaces.
 needs_daemon() {
   local profile=${1-dev}
   tests/run --install

@@ -700,8 +700,6 @@ pub struct Census {
     pub done: u64,
     /// Those that are remembered for longer than [`CensusRequest::kept_for`].
     pub kept: u64,
-    /// The member that is next in the queue.
-    pub first: Option<String>,
     /// The blocked member that was put first.
     pub oldest_blocked: Option<String>,
     /// Reminders that are due, of all queues. A census adds one for each lease that has expired.

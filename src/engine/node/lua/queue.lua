@@ -357,8 +357,7 @@ end
 -- census: counts the items of a queue by this node's index, and lists some members in one state.
 --
 -- Answers: {CENSUS_OF, ready, delayed, leased, dead, done, done items that are remembered for more
--- than `kept_ms`, first ready member or '', [member, …], blocked, oldest blocked member or '',
--- reminders that are due}.
+-- than `kept_ms`, [member, …], blocked, oldest blocked member or '', reminders that are due}.
 operations[CENSUS] = function(queue, state, limit, after, due_ms, kept_ms)
   local set = INDEX_OF .. 'q:' .. queue
   advance(queue, state == READY and math.max(limit, 1) or 1)
@@ -366,11 +365,10 @@ operations[CENSUS] = function(queue, state, limit, after, due_ms, kept_ms)
     return redis.call('ZCOUNT', set, text(from), text(to, true))
   end
   local done_from, done_to = scores_of(DONE)
-  local first = range('ZRANGEBYSCORE', set, '0', '0', 'LIMIT', 0, 1)[1] or ''
   return {
     CENSUS_OF, count(-2 ^ 53, STATE_SIZE + now_ms), count(STATE_SIZE + now_ms, 2 * STATE_SIZE),
     count(scores_of(LEASED)), count(scores_of(DEAD)),
-    count(done_from + now_ms + 1, done_to), count(done_from + now_ms + kept_ms + 1, done_to), first,
+    count(done_from + now_ms + 1, done_to), count(done_from + now_ms + kept_ms + 1, done_to),
     members_after(set, state, limit, after, due_ms), count(scores_of(BLOCKED)), oldest_blocked(queue, set),
     redis.call('ZCOUNT', REMINDERS_KEY, '-inf', text(now_ms)),
   }

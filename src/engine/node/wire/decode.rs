@@ -310,9 +310,8 @@ fn decode_claimed(input: &mut Reader<'_>, now_us: u64) -> Result<ClaimAnswer, Ma
 
 fn decode_census(input: &mut Reader<'_>) -> Result<Census, Malformed> {
     let (ready, delayed, leased) = (input.number()?, input.number()?, input.number()?);
-    let (dead, done, kept, first) = (input.number()?, input.number()?, input.number()?, input.member()?);
+    let (dead, done, kept) = (input.number()?, input.number()?, input.number()?);
     let members = (0..input.array()?).map(|_| input.member()).collect::<Result<_, Malformed>>()?;
-    let first = Some(first).filter(|first| !first.is_empty());
     let (blocked, oldest_blocked) =
         (input.number()?, Some(input.member()?).filter(|oldest| !oldest.is_empty()));
     Ok(Census {
@@ -323,7 +322,6 @@ fn decode_census(input: &mut Reader<'_>) -> Result<Census, Malformed> {
         dead,
         done,
         kept,
-        first,
         oldest_blocked,
         reminders: input.number()?,
         members,

@@ -589,9 +589,7 @@ pub(super) async fn census_counts_all_and_lists_the_first(subject: &dyn Subject)
     connection.stand(ballot(1, 1), 'l', 5, "l", seconds(9)).await;
     connection.stand(ballot(1, 1), 'x', 6, "x", seconds(9)).await;
     connection.stand(ballot(1, 1), 'x', 7, "forgotten", Duration::ZERO).await;
-    let first = Some(member(1, "a"));
-    let expected =
-        Census { ready: 3, delayed: 1, leased: 1, dead: 2, done: 1, kept: 1, first, ..Census::default() };
+    let expected = Census { ready: 3, delayed: 1, leased: 1, dead: 2, done: 1, kept: 1, ..Census::default() };
     let shows = |set, limit, members: Vec<String>| (set, limit, Census { members, ..expected.clone() });
     for (set, limit, expected) in [
         shows('r', 0, vec![]),
@@ -606,7 +604,7 @@ pub(super) async fn census_counts_all_and_lists_the_first(subject: &dyn Subject)
     // A claimed item still counts as ready, but is not the next to be delivered.
     connection.claim(claim(1, ballot(2, 1))).await;
     let census = connection.census('r', 9).await;
-    assert_eq!((census.ready, census.first), (3, Some(member(2, "b"))));
+    assert_eq!(census.ready, 3);
     assert_eq!(census.members, [member(2, "b"), member(3, "c")]);
     let kept = async |kept_for| {
         connection.census_with(CensusRequest { kept_for, ..census_request('r', 0) }).await.kept

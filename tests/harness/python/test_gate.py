@@ -68,11 +68,13 @@ class Gate(unittest.TestCase):
         self.assertIn("0 passed, 3 failed, 1 skipped", self.output)
 
     def test_interrupted_run_goes_on(self):
-        self.define(a="true", b="test -e target/waits || { touch target/waits; sleep 600; }", c="true")
+        self.define(a="true", b="test -e target/waits || { echo hangs; touch target/waits; sleep 600; }", c="true")
         gate = self.start("--allow-skips")
         until((self.root / "target/waits").exists)
         gate.send_signal(signal.SIGTERM)
-        self.assertEqual([self.finish(gate), self.gate()], [(3, "a b"), (0, "b c")])
+        self.assertEqual(self.finish(gate), (3, "a b"))
+        self.assertIn("b was interrupted:\nhangs", self.output)
+        self.assertEqual(self.gate(), (0, "b c"))
 
     def test_seed_stays_until_it_passes(self):
         self.define(a="echo $SEED >>target/begun; test -e code")

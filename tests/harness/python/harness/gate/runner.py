@@ -14,6 +14,7 @@ from harness.gate.steps import Step
 
 # Seconds in which a step may remove its containers and servers.
 GRACE = 60
+INTERRUPTED = "it was interrupted"
 # Variables that change what the tests do. A result under them would pass for that of the whole step.
 OVERRIDES = re.compile(r"(SIM|CRON|PROPTEST|PYTEST)_.*|SERVERS|DAEMON|SETTINGS|TRANSCRIPTS|RELEASED|MAJORITYD.*")
 
@@ -111,4 +112,4 @@ def run(steps: Sequence[Step], results: Results) -> None:
             signal.signal(number, signal.SIG_IGN)
         for run in runs:
             run.stop()
-            run.store("not run", "it was interrupted")
+            run.store("not run", INTERRUPTED)

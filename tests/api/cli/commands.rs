@@ -4,6 +4,7 @@ use std::io::{BufRead as _, BufReader, Lines};
 use std::process::{Child, ChildStdout, Command, Stdio};
 
 use harness::terminal::Terminal;
+use harness::waiting::{PATIENCE, now};
 use rustix::process::{Pid, Signal, kill_process};
 
 use super::{daemon, signal};
@@ -25,11 +26,20 @@ fn has_ended(process: Pid) -> bool {
     matches!(state.unwrap().stdout.trim_ascii().first(), None | Some(b'Z'))
 }
 
-/// Waits until the process has ended. Otherwise the test is stopped.
 fn wait_for_end(process: Pid) {
+    let deadline = now() + PATIENCE;
     while !has_ended(process) {
-        std::thread::yield_now();
+        assert!(now() < deadline, "the command {process:?} still runs");
     }
+}
+
+/// Starts a command that waits for input, and types Ctrl-Z.
+fn suspend(terminal: &mut Terminal, lock: &str) {
+    let script = "echo up; read x; echo reads; read x; echo said $x";
+    terminal.type_until(&format!("$MAJORITYD {lock} -- sh -c '{script}'\n"), "\nup");
+    // The command may get the terminal with a SIGCONT, as after `fg`. That would cancel an earlier Ctrl-Z.
+    terminal.type_until("\n", "reads");
+    terminal.type_until("\x1a", "Stopped");
 }
 
 #[test]
@@ -51,8 +61,7 @@ fn command_can_ask_a_question() {
 fn ctrl_z_suspends_the_command_and_fg_continues_it() {
     let daemon = daemon();
     let mut terminal = Terminal::shell(&daemon);
-    terminal.type_until("$MAJORITYD lock a -- sh -c 'echo up; read x; echo said $x'\n", "\nup");
-    terminal.type_until("\x1a", "Stopped");
+    suspend(&mut terminal, "lock a");
     terminal.type_until("fg\n", "lock a");
     terminal.type_until("hi\n", "said hi");
 }
@@ -61,8 +70,7 @@ fn ctrl_z_suspends_the_command_and_fg_continues_it() {
 fn suspended_command_ends_with_its_lease() {
     let daemon = daemon();
     let mut terminal = Terminal::shell(&daemon);
-    terminal.type_until("$MAJORITYD lock a --ttl 6s -- sh -c 'echo up; read x; echo said $x'\n", "\nup");
-    terminal.type_until("\x1a", "Stopped");
+    suspend(&mut terminal, "lock a --ttl 6s");
     terminal.type_until("$MAJORITYD lock a --wait 30s -- echo next has it\n", "\nnext has it");
     terminal.type_until("fg; echo code $?\n", "code 76");
 }

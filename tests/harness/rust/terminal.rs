@@ -2,12 +2,15 @@
 
 use std::io::{Read as _, Write as _};
 use std::process::{Child, Command, Stdio};
+use std::sync::mpsc::{Receiver, channel};
 
 use crate::in_process::InProcess;
+use crate::waiting::{PATIENCE, now};
 
 /// A shell with job control, which calls the binary as `$MAJORITYD`.
 pub struct Terminal {
     script: Child,
+    screen: Receiver<String>,
     seen: String,
 }
 
@@ -19,8 +22,15 @@ impl Terminal {
         command.args(["--quiet", "--flush", "--command", shell, "/dev/null"]);
         command.env("MAJORITYD", crate::binary());
         command.env("MAJORITYD_ENDPOINT", format!("http://{}", daemon.address));
-        let script = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();
-        let mut terminal = Self { script, seen: String::new() };
+        let mut script = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();
+        let (mut output, (shown, screen)) = (script.stdout.take().unwrap(), channel());
+        std::thread::spawn(move || {
+            let mut buffer = [0; 1_024];
+            while let Ok(count @ 1..) = output.read(&mut buffer) {
+                let _ = shown.send(String::from_utf8_lossy(&buffer[..count]).into_owned());
+            }
+        });
+        let mut terminal = Self { script, screen, seen: String::new() };
         terminal.until("ready$ ");
         terminal
     }
@@ -31,13 +41,13 @@ impl Terminal {
         self.until(text);
     }
 
-    /// Reads until the terminal shows this text. It blocks without it; then the test is stopped.
     fn until(&mut self, text: &str) {
-        let mut buffer = [0; 1_024];
+        let deadline = now() + PATIENCE;
         while !self.seen.contains(text) {
-            let read = self.script.stdout.as_mut().unwrap().read(&mut buffer).unwrap();
-            assert!(read > 0, "the shell ended before {text:?}: {}", self.seen);
-            self.seen.push_str(&String::from_utf8_lossy(&buffer[..read]));
+            match self.screen.recv_timeout(deadline - now()) {
+                Ok(more) => self.seen.push_str(&more),
+                Err(why) => panic!("the terminal does not show {text:?} ({why}): {}", self.seen),
+            }
         }
         let end = self.seen.find(text).unwrap() + text.len();
         self.seen.drain(..end);

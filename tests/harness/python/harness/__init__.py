@@ -7,6 +7,7 @@ A script puts tests/harness/python on `sys.path`, and imports from here. These m
     builds      today's daemon and released versions
     processes   any process, with its log; free ports
     servers     Redis servers, daemons and clusters
+    checklist   a cluster for production, as the manual sets it up
     verify      `majorityd verify`, as the clients and the judge of a script
     relay       the program that delays the replies of a server
 

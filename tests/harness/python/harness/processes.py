@@ -143,6 +143,11 @@ class Process:
         finally:
             self.kill()
 
+    def restart(self) -> None:
+        """Stops the program if it runs, and starts it in the same folder."""
+        self.stop()
+        self._spawn()
+
     def kill(self) -> None:
         """Like a crash."""
         self._child.kill()

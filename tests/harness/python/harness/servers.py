@@ -32,8 +32,7 @@ class Redis(Process):
 
     def restart(self) -> None:
         """Stops the server if it runs, and starts it at the same address, without its data."""
-        self.stop()
-        self._spawn()
+        super().restart()
         self._wait_until_ready()
 
     def call(self, *words: str | bytes) -> list[bytes]:

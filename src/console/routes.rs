@@ -19,7 +19,7 @@ use super::pages::{self, Frame, Tab, cluster, denied, locks, overview, queue, qu
 use super::responses::{self, HTML, TEXT, respond};
 use super::viewer::{Denial, Viewer, is_embedded_elsewhere};
 use super::{Console, STOPPING};
-use crate::queue::{ItemListRequest, ItemPage, ItemState, MemberPosition, QueueError};
+use crate::queue::{ItemCursor, ItemListRequest, ItemPage, ItemState, QueueError};
 use crate::security::access::{AccessScope, Need, Right, Service};
 use crate::types::ids::{ItemId, LockName, QueueName};
 
@@ -352,12 +352,11 @@ async fn list_items(
     state: ItemState,
     asked: &Asked,
 ) -> Result<ItemPage, QueueError> {
-    let after = MemberPosition { member: asked.after.clone(), due_unix_ms: asked.due.parse().unwrap_or(0) };
     let request = ItemListRequest {
         queue: name.clone(),
         state,
         page_size: ITEMS_PAGE_SIZE,
-        after: Some(after).filter(|after| !after.member.is_empty()),
+        after: ItemCursor::parse(&asked.due, &asked.after).or_else(|| ItemCursor::parse("0", &asked.after)),
         bytes_max: ITEMS_PAGE_BYTES,
         with_payloads: true,
     };

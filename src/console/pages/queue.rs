@@ -126,12 +126,14 @@ fn items(frame: &Frame, shown: &OneQueue<'_>) -> Markup {
     let name = shown.queue.queue.as_str();
     let state = state_name(shown.state);
     html! {
-        @if shown.items.items.is_empty() { p.empty { "No items." } }
+        @if shown.items.items.is_empty() {
+            p.empty { @if shown.items.next.is_some() { "No items on this page." } @else { "No items." } }
+        }
         @for (item, blocker) in shown.items.items.iter().zip(shown.blockers) {
             (item_details(frame, name, item, blocker.as_ref(), shown.rights))
         }
         @if let Some(next) = &shown.items.next {
-            @let due = next.due_unix_ms.to_string();
+            @let due = next.number();
             @let query = [("name", name), ("state", state), ("after", &next.member), ("due", &due)];
             p { a href=(link("queue", &query)) rel="next" { "Next page" } }
         }
@@ -248,7 +250,7 @@ mod tests {
     use super::super::testing::{ODD, check, frame};
     use super::super::{Tab, page};
     use super::*;
-    use crate::queue::{EffectSet, ItemContent, MemberPosition, QueueCounts, QueueOptions};
+    use crate::queue::{EffectSet, ItemContent, ItemCursor, QueueCounts, QueueOptions};
     use crate::types::ids::QueueName;
     use crate::types::token::Token;
 
@@ -276,7 +278,7 @@ mod tests {
             result: None,
             trail: Default::default(),
         };
-        let next = Some(MemberPosition { member: "0 1".into(), due_unix_ms: 7 });
+        let next = Some(ItemCursor { member: "0 1".into(), due_unix_ms: 7, node: None });
         let queue_view = QueueView {
             queue: QueueName::parse("mail").unwrap(),
             options: QueueOptions::default(),

@@ -483,7 +483,7 @@ impl Cluster {
         &self,
         view: &View,
         question: &Operation,
-        pick: impl Fn(Answer) -> Option<T>,
+        pick: impl Fn(NodeIndex, Answer) -> Option<T>,
         wait: impl Fn(&[T]) -> Duration,
     ) -> Option<Vec<T>> {
         let (encoded, quorum) = (question.encode(), view.list.size().quorum());
@@ -491,7 +491,7 @@ impl Cluster {
         let replies: FuturesUnordered<_> = view.members().map(ask).collect();
         let mut answers = replies.filter_map(|mut reply| {
             let counted = reply.pop().filter(|(node, incarnation, _)| view.counts(*node, *incarnation));
-            future::ready(counted.and_then(|(.., answer)| pick(answer)))
+            future::ready(counted.and_then(|(node, _, answer)| pick(node, answer)))
         });
         let mut counted: Vec<_> = answers.by_ref().take(quorum).collect().await;
         let wait = (counted.len() == quorum).then(|| wait(&counted))?;

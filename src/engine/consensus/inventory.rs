@@ -94,7 +94,8 @@ impl Cluster {
     pub(super) async fn inventory_under(&self, view: &View, daemons: usize) -> Option<ClusterInventory> {
         let pick = |answer| if let Answer::Inventory(inventory) = answer { Some(inventory) } else { None };
         let question = Operation::Inventory { limit: daemons };
-        let answers = self.ask_quorum(view, &question, pick, |_| wait_unless(false)).await?;
+        let answers =
+            self.ask_quorum(view, &question, |_, answer| pick(answer), |_| wait_unless(false)).await?;
         Some(ClusterInventory::merge(&answers))
     }
 }

@@ -704,6 +704,8 @@ pub struct Census {
     pub oldest_blocked: Option<String>,
     /// Reminders that are due, of all queues. A census adds one for each lease that has expired.
     pub reminders: u64,
+    /// For a list of ready items: those whose delay or lease has ended, and that the node has yet to move to that set.
+    pub overdue: u64,
     /// Members of the requested set.
     pub members: Vec<String>,
 }

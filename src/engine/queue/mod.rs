@@ -16,6 +16,7 @@
 //! This file has the requests and answers of that interface.
 
 mod calls;
+mod cursor;
 pub(crate) mod delivery;
 mod error;
 mod group;
@@ -42,7 +43,7 @@ pub use item::value::ItemBackup;
 pub use item::{ConsumerName, Trail};
 pub use settings::value::{QueueOptions, QueueOptionsPatch};
 
-pub use crate::node::operation::MemberPosition;
+pub use cursor::ItemCursor;
 
 /// The settings of all queues at this daemon.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -442,7 +443,7 @@ pub struct ItemListRequest {
     /// The most items of a page.
     pub page_size: usize,
     /// [`ItemPage::next`] of the page before; `None` for the first page.
-    pub after: Option<MemberPosition>,
+    pub after: Option<ItemCursor>,
     /// The page ends when its items have more bytes, unless the first alone has. Payloads count even
     /// if they are not returned, because the nodes send them.
     pub bytes_max: usize,
@@ -457,5 +458,5 @@ pub struct ItemPage {
     /// The items.
     pub items: Vec<ItemView>,
     /// Where the next page starts; `None` on the last page.
-    pub next: Option<MemberPosition>,
+    pub next: Option<ItemCursor>,
 }

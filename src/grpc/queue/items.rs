@@ -14,9 +14,7 @@ use crate::grpc::fields::{
 use crate::grpc::status;
 use crate::grpc::violation::Invalid;
 use crate::proto::v1;
-use crate::queue::{
-    Edited, Ending, ItemListRequest, ItemPage, ItemState, ItemView, MemberPosition, QueueError,
-};
+use crate::queue::{Edited, Ending, ItemCursor, ItemListRequest, ItemPage, ItemState, ItemView, QueueError};
 use crate::types::ids::{ItemId, QueueName};
 use crate::types::limits;
 
@@ -216,15 +214,13 @@ impl Fields<'_> {
 }
 
 /// `Some(None)` for the first page, `None` if the token is invalid.
-fn page_token_to_member(text: &str) -> Option<Option<MemberPosition>> {
+fn page_token_to_member(text: &str) -> Option<Option<ItemCursor>> {
     let position = page_token_to_position(text)?;
     if position.is_empty() {
         return Some(None);
     }
-    let (due_unix_ms, member) = position.split_once(' ')?;
-    let due_unix_ms = due_unix_ms.parse().ok().filter(|due| *due < 1 << 53)?;
-    let is_member = !member.is_empty();
-    is_member.then(|| Some(MemberPosition { member: member.to_owned(), due_unix_ms }))
+    let (number, member) = position.split_once(' ')?;
+    ItemCursor::parse(number, member).map(Some)
 }
 
 /// The results of a `Reschedule` or a `Cancel`, in the order of the ids.
@@ -294,7 +290,7 @@ pub(in crate::grpc) fn state(state: ItemState) -> v1::ItemState {
 
 /// A page of `ListItems`.
 fn item_page(page: ItemPage) -> v1::ListItemsResponse {
-    let token = |next: MemberPosition| page_token_from(&format!("{} {}", next.due_unix_ms, next.member));
+    let token = |next: ItemCursor| page_token_from(&format!("{} {}", next.number(), next.member));
     v1::ListItemsResponse {
         items: page.items.into_iter().map(item_view).collect(),
         next_page_token: page.next.map(token).unwrap_or_default(),
@@ -377,7 +373,7 @@ mod tests {
             parse_list_items(request, &ValidationLimits::default())
         };
         for member in ["a", "\u{1}-5:\u{0}i \nd", &"x".repeat(534)] {
-            let next = MemberPosition { member: member.to_owned(), due_unix_ms: 1_704_067_200_123 };
+            let next = ItemCursor { member: member.to_owned(), due_unix_ms: 1_704_067_200_123, node: None };
             let sent = item_page(ItemPage { items: vec![], next: Some(next.clone()) });
             let parsed = request("mail", v1::ItemState::Dead, 0, &sent.next_page_token).unwrap();
             assert_eq!((parsed.after, parsed.page_size), (Some(next), 100));
@@ -408,7 +404,7 @@ mod tests {
             reason: "x".repeat(1_024),
             ..view(&"x".repeat(512))
         };
-        let next = MemberPosition { member: "x".repeat(534), due_unix_ms: 1 << 52 };
+        let next = ItemCursor { member: "x".repeat(534), due_unix_ms: 1 << 52, node: None };
         let items = vec![largest; limits::ITEMS_PAGE_SIZE_MAX];
         let sent = item_page(ItemPage { items, next: Some(next) });
         assert!(sent.encoded_len() < 3 << 20, "{}", sent.encoded_len());

@@ -10,6 +10,7 @@ use super::registers::Registers;
 use crate::consensus::cluster::Cluster;
 use crate::node::operation::{Answer, NameList, Operation};
 use crate::runtime::Moment;
+use crate::types::ids::NodeIndex;
 
 /// Pause before the nodes are asked again.
 const RETRY_PAUSE: Duration = Duration::from_millis(50);
@@ -81,6 +82,20 @@ impl<K: Kind> Registers<K> {
         &self,
         question: &Operation,
         pick: impl Fn(Answer) -> Option<T>,
+        wait: impl Fn(&[T]) -> Duration,
+        deadline: Moment,
+    ) -> Result<Vec<T>, RegisterError> {
+        self.ask_by_node(question, |_, answer| pick(answer), wait, deadline).await
+    }
+
+    /// The same. `pick` also learns which node has answered.
+    ///
+    /// # Errors
+    /// [`RegisterError::NoQuorum`].
+    pub async fn ask_by_node<T>(
+        &self,
+        question: &Operation,
+        pick: impl Fn(NodeIndex, Answer) -> Option<T>,
         wait: impl Fn(&[T]) -> Duration,
         deadline: Moment,
     ) -> Result<Vec<T>, RegisterError> {

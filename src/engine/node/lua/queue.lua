@@ -357,7 +357,8 @@ end
 -- census: counts the items of a queue by this node's index, and lists some members in one state.
 --
 -- Answers: {CENSUS_OF, ready, delayed, leased, dead, done, done items that are remembered for more
--- than `kept_ms`, [member, …], blocked, oldest blocked member or '', reminders that are due}.
+-- than `kept_ms`, [member, …], blocked, oldest blocked member or '', reminders that are due, for a list of ready
+-- items: those that are due but not among them yet}.
 operations[CENSUS] = function(queue, state, limit, after, due_ms, kept_ms)
   local set = INDEX_OF .. 'q:' .. queue
   advance(queue, state == READY and math.max(limit, 1) or 1)
@@ -365,12 +366,14 @@ operations[CENSUS] = function(queue, state, limit, after, due_ms, kept_ms)
     return redis.call('ZCOUNT', set, text(from), text(to, true))
   end
   local done_from, done_to = scores_of(DONE)
+  local overdue = state == READY and limit > 0
+    and count(STATE_SIZE, STATE_SIZE + now_ms) + count(scores_of(LEASED), scores_of(LEASED) + now_ms) or 0
   return {
     CENSUS_OF, count(-2 ^ 53, STATE_SIZE + now_ms), count(STATE_SIZE + now_ms, 2 * STATE_SIZE),
     count(scores_of(LEASED)), count(scores_of(DEAD)),
     count(done_from + now_ms + 1, done_to), count(done_from + now_ms + kept_ms + 1, done_to),
     members_after(set, state, limit, after, due_ms), count(scores_of(BLOCKED)), oldest_blocked(queue, set),
-    redis.call('ZCOUNT', REMINDERS_KEY, '-inf', text(now_ms)),
+    redis.call('ZCOUNT', REMINDERS_KEY, '-inf', text(now_ms)), overdue,
   }
 end
 

@@ -324,6 +324,7 @@ fn decode_census(input: &mut Reader<'_>) -> Result<Census, Malformed> {
         kept,
         oldest_blocked,
         reminders: input.number()?,
+        overdue: input.number()?,
         members,
     })
 }

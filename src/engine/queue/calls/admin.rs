@@ -180,14 +180,14 @@ impl Queues {
         states.extend(states.contains(&Ready).then_some(Blocked));
         let change = ItemChange::Purge { states: states.clone(), retention, ending: Ending::Purged };
         // The index has a set for each state, and one for items that were claimed a moment ago.
-        // Items whose delay or lease has expired are in the set of ready items.
+        // Items whose delay, lease or mark has expired move to the set of ready items, so that is read after them.
         let open = &[Ready, Delayed, ItemState::Leased][..];
         let sets = [
             ('b', &[Blocked][..]),
-            ('r', open),
-            ('m', open),
             ('w', &[Delayed]),
             ('l', &[ItemState::Leased]),
+            ('m', open),
+            ('r', open),
             ('d', &[Dead]),
         ];
         let sets = sets.into_iter().filter(|(_, of)| of.iter().any(|state| states.contains(state)));

@@ -4,10 +4,8 @@ use std::collections::BTreeSet;
 
 use futures::{StreamExt, future, stream};
 
-use crate::node::operation::MemberPosition;
-use crate::queue::index::census_request;
 use crate::queue::item::{ItemAnswer, ItemChange, parse_member};
-use crate::queue::{Edited, QueueError, Queues};
+use crate::queue::{Edited, ItemState, QueueError, Queues};
 use crate::runtime::{Moment, mutant};
 use crate::types::ids::{ItemId, QueueName};
 use crate::types::token::Token;
@@ -32,23 +30,32 @@ impl Edit<'_> {
     pub async fn all(&self, sets: &[char]) -> Result<u64, QueueError> {
         let began = self.queues.items.cluster().next_ballot().token;
         let firsts = future::try_join_all(sets.iter().map(|set| self.page(*set, None))).await?;
+        let is_long = firsts.iter().flatten().any(|list| list.len() >= PAGE);
         let mut changed = 0;
-        for (set, first) in sets.iter().zip(firsts) {
-            self.all_of(*set, first, began, &mut changed)
-                .await
-                .map_err(|error| error.after(self.queue, changed))?;
-        }
-        Ok(changed)
+        let edits = async {
+            for (set, first) in sets.iter().zip(firsts) {
+                self.all_of(*set, first, [Token::MAX, began], &mut changed).await?;
+            }
+            // Items whose delay or lease has ended meanwhile have left their sets before their pages were read.
+            if is_long
+                && matches!(&self.change, ItemChange::Purge { states, .. } if states.contains(&ItemState::Ready))
+            {
+                self.all_of('r', self.page('r', None).await?, [began; 2], &mut changed).await?;
+            }
+            Ok::<_, QueueError>(())
+        };
+        edits.await.map(|()| changed).map_err(|error| error.after(self.queue, changed))
     }
 
+    /// `until` is the latest order to change on the first page, and `began` that on the others.
     async fn all_of(
         &self,
         set: char,
         mut lists: Vec<Vec<String>>,
-        began: Token,
+        [mut until, began]: [Token; 2],
         changed: &mut u64,
     ) -> Result<(), QueueError> {
-        let (mut until, mut after, mut passed) = (Token::MAX, None, BTreeSet::new());
+        let (mut after, mut passed) = (None, BTreeSet::new());
         loop {
             // Other sets are sorted by scores, so a list of them continues only after a member that stays.
             let is_by_order = matches!(set, 'r' | 'd');
@@ -85,10 +92,8 @@ impl Edit<'_> {
 
     /// The next members of a set, by each index of a quorum.
     async fn page(&self, set: char, after: Option<String>) -> Result<Vec<Vec<String>>, QueueError> {
-        let after = after.map(|member| MemberPosition { member, due_unix_ms: 0 });
-        let censuses =
-            self.queues.index.ask(census_request(self.queue, set, PAGE, after), self.deadline).await?;
-        Ok(censuses.into_iter().map(|census| census.members).collect())
+        let page = self.queues.index.page(self.queue, set, PAGE, after.as_deref(), self.deadline).await?;
+        page.ok_or_else(|| QueueError::Unfinished { queue: self.queue.clone(), items: 0 })
     }
 
     /// Changes these items. Returns the number of those that the change applied to.

@@ -7,12 +7,13 @@ use futures::future;
 
 use super::edit::Edit;
 use crate::consensus::register::RegisterError;
-use crate::node::operation::MemberPosition;
 use crate::queue::index::listing::position_after;
 use crate::queue::item::{
     ITEM_BYTES, ItemChange, StoredState, blocked_position, name_of, parse_member, rules,
 };
-use crate::queue::{Edited, Ending, ItemListRequest, ItemPage, ItemState, ItemView, QueueError, Queues};
+use crate::queue::{
+    Edited, Ending, ItemCursor, ItemListRequest, ItemPage, ItemState, ItemView, QueueError, Queues,
+};
 use crate::runtime::Moment;
 use crate::types::duration::millis;
 use crate::types::ids::{GroupName, ItemId, QueueName};
@@ -103,7 +104,13 @@ impl Queues {
         if matches!(request.state, ItemState::Dead | ItemState::Ready) && request.after.is_none() {
             self.current_census(&request.queue, Duration::ZERO, deadline).await?;
         }
-        let members = self.index.members(request, deadline).await?;
+        let (members, node) = self.index.members(request, deadline).await?;
+        if members.names.is_empty() && members.more {
+            // "00" comes before all members. Clients give up if they get the same token again, so it has the time.
+            let member = request.after.as_ref().map_or("00", |after| &after.member).to_owned();
+            let due_unix_ms = self.items.runtime().clock.wall_unix_ms();
+            return Ok(ItemPage { items: Vec::new(), next: Some(ItemCursor { member, due_unix_ms, node }) });
+        }
         let mut page = ItemPage { items: Vec::new(), next: None };
         let (mut rest, mut last) = (members.names.as_slice(), request.after.clone());
         let (mut bytes, mut largest) = (0, READ_BYTES / 2);
@@ -126,11 +133,15 @@ impl Queues {
                 let view = view.filter(|view| view.state == request.state);
                 let remaining = view.as_ref().and_then(|view| view.remaining);
                 last = Some(match group.filter(|_| request.state == ItemState::Blocked) {
-                    Some(group) => MemberPosition {
+                    Some(group) => ItemCursor {
+                        node,
                         member: member.clone(),
                         due_unix_ms: millis(blocked_position(&group, Token::ZERO).due),
                     },
-                    None => position_after(request.state, member, remaining, last.as_ref(), now_unix_ms),
+                    None => ItemCursor {
+                        node,
+                        ..position_after(request.state, member, remaining, last.as_ref(), now_unix_ms)
+                    },
                 });
                 page.items.extend(view.map(|mut view| {
                     if !request.with_payloads {

@@ -1,41 +1,110 @@
 //! Lists the members of a queue's sets.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::time::Duration;
 
-use super::{Index, census_request};
-use crate::consensus::register::{Names, RegisterError, merge_names};
-use crate::node::operation::{MemberPosition, NameList};
-use crate::queue::{ItemListRequest, ItemState};
+use super::{Index, census_in, census_request};
+use crate::consensus::register::{Names, RegisterError, merge_names, wait_unless};
+use crate::node::operation::{Census, MemberPosition, NameList, Operation};
+use crate::queue::{ItemCursor, ItemListRequest, ItemState};
 use crate::runtime::Moment;
 use crate::types::duration::millis;
+use crate::types::ids::{NodeIndex, QueueName};
 use crate::types::limits;
 
+/// How long a page waits for the node that the list follows, before it changes to another one.
+const FOLLOWED_NODE_WAIT: Duration = Duration::from_secs(1);
+
 impl Index {
-    /// The next members of the set that has the items in a state, by the indexes of a quorum.
-    pub async fn members(&self, request: &ItemListRequest, deadline: Moment) -> Result<Names, RegisterError> {
+    /// The next members of the set that has the items in a state, and the node whose order they have. There may be
+    /// none yet, although more follow.
+    pub async fn members(
+        &self,
+        request: &ItemListRequest,
+        deadline: Moment,
+    ) -> Result<(Names, Option<NodeIndex>), RegisterError> {
         let ItemListRequest { queue, state, page_size, after, .. } = request;
-        let ask = async |set, limit, after| {
-            let answers = self.ask(census_request(queue, set, limit, after), deadline).await?;
-            Ok::<_, RegisterError>(answers.into_iter().map(|census| census.members).collect::<Vec<_>>())
+        let after = after.as_ref().map(|after| after.member.as_str());
+        let set = match state {
+            ItemState::Ready => 'r',
+            ItemState::Dead => 'd',
+            ItemState::Blocked => return self.by_score('b', |of| of.blocked, request, deadline).await,
+            ItemState::Delayed => return self.by_score('w', |of| of.delayed, request, deadline).await,
+            ItemState::Leased => return self.by_score('l', |of| of.leased, request, deadline).await,
+            ItemState::Done => return Ok((Names { names: Vec::new(), more: false }, None)),
         };
-        let in_set = async |set| ask(set, *page_size, after.clone()).await;
-        Ok(match state {
-            ItemState::Ready => {
-                let mut indexes = in_set('r').await?;
-                // Items that a daemon has claimed a moment ago are in a set of their own, by time.
-                let marked: BTreeSet<String> =
-                    ask('m', limits::BATCH_ITEMS_MAX, None).await?.into_iter().flatten().collect();
-                let is_next = |member: &String| after.as_ref().is_none_or(|after| *member > after.member);
-                indexes.push(marked.into_iter().filter(is_next).take(*page_size).collect());
-                merge_names(full_lists(indexes, *page_size), *page_size).0
+        let Some(mut indexes) = self.page(queue, set, *page_size, after, deadline).await? else {
+            return Ok((Names { names: Vec::new(), more: true }, None));
+        };
+        if *state == ItemState::Ready {
+            // Items that a daemon has claimed a moment ago are in a set of their own, by time.
+            let marked =
+                self.ask(census_request(queue, 'm', limits::BATCH_ITEMS_MAX, None), deadline).await?;
+            let marked: BTreeSet<String> = marked.into_iter().flat_map(|census| census.members).collect();
+            let is_next = |member: &String| after.is_none_or(|after| member.as_str() > after);
+            indexes.push(marked.into_iter().filter(is_next).take(*page_size).collect());
+        }
+        Ok((merge_names(full_lists(indexes, *page_size), *page_size).0, None))
+    }
+
+    /// The next members of a set, by each index of a quorum.
+    ///
+    /// A census moves only as many due items to the ready ones as it lists. The others would later land before the end
+    /// of this page, so this asks until all are moved. Returns `None` if that takes half of the time.
+    pub async fn page(
+        &self,
+        queue: &QueueName,
+        set: char,
+        limit: usize,
+        after: Option<&str>,
+        deadline: Moment,
+    ) -> Result<Option<Vec<Vec<String>>>, RegisterError> {
+        let after = after.map(|member| MemberPosition { member: member.to_owned(), due_unix_ms: 0 });
+        let (began, mut request) = (self.items.now(), census_request(queue, set, limit, after));
+        loop {
+            let censuses = self.ask(request.clone(), deadline).await?;
+            if censuses.iter().all(|census| census.overdue == 0) {
+                let first = |census: Census| census.members.into_iter().take(limit).collect();
+                return Ok(Some(censuses.into_iter().map(first).collect()));
             }
-            ItemState::Dead => merge_names(full_lists(in_set('d').await?, *page_size), *page_size).0,
-            ItemState::Blocked => merge_by_rank(in_set('b').await?, *page_size),
-            ItemState::Delayed => merge_by_rank(in_set('w').await?, *page_size),
-            ItemState::Leased => merge_by_rank(in_set('l').await?, *page_size),
-            ItemState::Done => Names { names: Vec::new(), more: false },
-        })
+            if self.items.now().since(began) >= deadline.since(began) / 2 {
+                return Ok(None);
+            }
+            request.limit = limit.max(limits::BATCH_ITEMS_MAX);
+        }
+    }
+
+    /// Nodes differ in the order of items that are due at nearly the same time, so a list of several pages follows one
+    /// node. It takes the one with the median count: a node that has missed writes has too few items, or too many.
+    async fn by_score(
+        &self,
+        set: char,
+        count: fn(&Census) -> u64,
+        request: &ItemListRequest,
+        deadline: Moment,
+    ) -> Result<(Names, Option<NodeIndex>), RegisterError> {
+        let (limit, followed) = (request.page_size, request.after.as_ref().and_then(|after| after.node));
+        let after =
+            request.after.clone().map(|it| MemberPosition { member: it.member, due_unix_ms: it.due_unix_ms });
+        let question = Operation::Census(census_request(&request.queue, set, limit, after));
+        let find = |answers: &[(NodeIndex, Census)]| answers.iter().position(|it| Some(it.0) == followed);
+        let wait = |answers: &[(NodeIndex, Census)]| match (followed, find(answers)) {
+            (_, Some(_)) => Duration::ZERO,
+            (Some(_), None) => FOLLOWED_NODE_WAIT,
+            (None, None) => wait_unless(answers.windows(2).all(|pair| pair[0].1 == pair[1].1)),
+        };
+        let pick = |node, answer| Some((node, census_in(answer)?));
+        let mut answers = self.items.registers.ask_by_node(&question, pick, wait, deadline).await?;
+        answers.sort_by_key(|(_, census)| count(census));
+        let (node, census) = &answers[find(&answers).unwrap_or(answers.len() / 2)];
+        let mut names = Names { names: census.members.clone(), more: census.members.len() >= limit };
+        if request.after.is_none() && !names.more {
+            // The only page has room for what that node lacks.
+            let others = answers.iter().flat_map(|(_, other)| &other.members);
+            let lacking: BTreeSet<_> = others.filter(|member| !census.members.contains(member)).collect();
+            names.names.extend(lacking.into_iter().take(limit - census.members.len()).cloned());
+        }
+        Ok((names, Some(*node)))
     }
 }
 
@@ -45,30 +114,16 @@ pub fn position_after(
     state: ItemState,
     member: &str,
     remaining: Option<Duration>,
-    last: Option<&MemberPosition>,
+    last: Option<&ItemCursor>,
     now_unix_ms: u64,
-) -> MemberPosition {
+) -> ItemCursor {
     let due_unix_ms = match (state, remaining) {
         (ItemState::Ready | ItemState::Dead | ItemState::Done, _) => 0,
         (ItemState::Blocked, _) => last.map_or(0, |last| last.due_unix_ms),
         (ItemState::Delayed | ItemState::Leased, Some(remaining)) => now_unix_ms + millis(remaining),
         (ItemState::Delayed | ItemState::Leased, None) => last.map_or(now_unix_ms, |last| last.due_unix_ms),
     };
-    MemberPosition { member: member.to_owned(), due_unix_ms }
-}
-
-/// Merges lists that are in the order of time. Nodes measure time differently, but they agree on the
-/// order of members that are not due at nearly the same moment.
-fn merge_by_rank(indexes: Vec<Vec<String>>, limit: usize) -> Names {
-    let is_full = indexes.iter().any(|names| names.len() >= limit);
-    let mut ranks: BTreeMap<String, usize> = BTreeMap::new();
-    for (rank, name) in indexes.into_iter().flat_map(|names| names.into_iter().enumerate()) {
-        ranks.entry(name).and_modify(|best| *best = rank.min(*best)).or_insert(rank);
-    }
-    let mut names: Vec<(usize, String)> = ranks.into_iter().map(|(name, rank)| (rank, name)).collect();
-    names.sort_unstable();
-    let more = is_full || names.len() > limit;
-    Names { names: names.into_iter().take(limit).map(|(_, name)| name).collect(), more }
+    ItemCursor { member: member.to_owned(), due_unix_ms, node: None }
 }
 
 /// A list with as many names as were asked for may have more after the last one.
@@ -85,7 +140,7 @@ mod tests {
     #[test]
     fn lists_by_time_continue_after_items_that_have_left() {
         let second = Duration::from_secs(1);
-        let last = MemberPosition { member: "a".to_owned(), due_unix_ms: 70 };
+        let last = ItemCursor { member: "a".to_owned(), due_unix_ms: 70, node: None };
         for (state, remaining, last, due) in [
             (ItemState::Delayed, Some(second), Some(&last), 1_050),
             (ItemState::Delayed, None, Some(&last), 70),
@@ -94,23 +149,11 @@ mod tests {
             (ItemState::Dead, None, None, 0),
         ] {
             let next = position_after(state, "b", remaining, last, 50);
-            assert_eq!(next, MemberPosition { member: "b".to_owned(), due_unix_ms: due }, "{state:?}");
-        }
-    }
-
-    #[test]
-    fn lists_by_time_keep_their_order() {
-        let names = |names: &[&str]| names.iter().map(|name| (*name).to_owned()).collect::<Vec<_>>();
-        for (one, two, limit, page, more) in [
-            (&["c", "a"][..], &["c", "a"][..], 5, &["c", "a"][..], false),
-            (&["c", "a"], &["c", "a"], 2, &["c", "a"], true),
-            // The second node has missed `c`, and the first one `b`.
-            (&["c", "a"], &["a", "b"], 5, &["a", "c", "b"], false),
-            (&["c", "a"], &["b"], 2, &["b", "c"], true),
-            (&[], &[], 5, &[], false),
-        ] {
-            let merged = merge_by_rank(vec![names(one), names(two)], limit);
-            assert_eq!(merged, Names { names: names(page), more }, "{one:?} {two:?} {limit}");
+            assert_eq!(
+                next,
+                ItemCursor { member: "b".to_owned(), due_unix_ms: due, node: None },
+                "{state:?}"
+            );
         }
     }
 }

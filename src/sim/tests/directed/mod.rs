@@ -54,6 +54,7 @@ mod keys;
 mod large_values;
 mod late_calls;
 mod lease_limits;
+mod listing;
 mod locks;
 mod losses;
 mod lost_lists;

@@ -95,13 +95,24 @@ class Cluster:
             for name, result in zip(names, results, strict=True):
                 if text_of(result) != name:
                     yield f"the key {name} has changed: {result}"
-        if (found := self.counts("resting")) != {"ready": records // 2}:
-            yield f"{records // 2} items should rest, and their queue has {dict(found)}"
+        expected = [name for names in resting_names(records // 2) for name in names]
+        if (found := list(self.payloads("resting"))) != expected:
+            yield f"the {len(expected)} resting items have changed, and are now {len(found)}"
+
+    def payloads(self, queue: str) -> Iterator[str]:
+        request = {"queue": queue, "state": "ITEM_STATE_READY", "pageSize": BATCH, "withPayloads": True}
+        while request.get("pageToken") != "":
+            page = self.call("QueueService/ListItems", **request)
+            yield from (base64.b64decode(item["payload"]).decode() for item in page["items"])
+            request["pageToken"] = page["nextPageToken"]
+
+    def owners(self, lock: str) -> list[str]:
+        return [holder["owner"] for holder in self.call("LockService/GetLock", name=lock)["lock"]["holders"]]
 
     def alerts(self, severity: str) -> list[str]:
         """The alerts that have fired at any time."""
-        seen = self.reader.series("last_over_time(majorityd_build_info[1d])")
-        expect(len(seen) == len(self.daemons), f"Prometheus has seen only {len(seen)} daemons")
+        seen = self.reader.series("avg_over_time(up[1d]) > 0.5")
+        expect(len(seen) == len(self.daemons), f"Prometheus has watched only {len(seen)} daemons")
         fired = self.reader.series(f'last_over_time(ALERTS{{alertstate="firing", severity="{severity}"}}[1d])')
         return sorted({labels["alertname"] for labels in fired})
 

@@ -1,5 +1,6 @@
 """Judges the journal. All clients append to it, so its order is the order in time. Its lines are:
 
+started PID                  the service of a pod has started
 sum N                        an increment has returned N
 put QUEUE ID                 an item was put. Its id is GROUP.PRODUCER.NUMBER
 begin NAME TOKEN [ID]        work has begun under a lock, or on an item
@@ -13,7 +14,7 @@ from collections.abc import Iterator
 
 # How many clients may work at a time.
 LIMITS = {"lock": 1, "leader": 1, "semaphore": 4, "ordered": 6}
-QUEUES = {"ordered": {"maxInFlight": LIMITS["ordered"]}, "rated": {"rateLimit": 20}}
+QUEUES = {"ordered": {"maxInFlight": LIMITS["ordered"]}, "rated": {"rateLimit": 10}}
 
 
 class Day:
@@ -23,6 +24,17 @@ class Day:
     def find(self, *start: str) -> list[list[str]]:
         """The other words of the lines that start with these."""
         return [words[len(start) :] for words in self.lines if tuple(words[: len(start)]) == start]
+
+    def stalls(self) -> Iterator[str]:
+        """Each name must be used between two restarts of clients. A leader stays until its own restart."""
+        starts = [index for index, words in enumerate(self.lines) if words[0] == "started"]
+        restarts = starts[len(starts) // 2 :]
+        for first, last in itertools.pairwise([*restarts, len(self.lines)]):
+            used = {words[1] if words[0] == "end" else words[0] for words in self.lines[first:last]}
+            for name in {"sum", *LIMITS, *QUEUES} - {"leader", *used}:
+                yield f"{name} was not used after restart {restarts.index(first) + 1}"
+        if not any(words[:2] == ["end", "leader"] for words in self.lines[restarts[-1] :]):
+            yield "there was no leader at the end"
 
     def errors(self) -> Iterator[str]:
         return (" ".join(words) for words in self.find("error"))

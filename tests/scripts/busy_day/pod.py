@@ -1,5 +1,6 @@
 """The clients at one daemon: service.py and commands, which use the Rust client. They know all other daemons, too."""
 
+import re
 import signal
 from collections.abc import Iterator, Sequence
 from contextlib import ExitStack
@@ -21,6 +22,11 @@ LEADER = """(
   sleep 1
   echo end leader $MAJORITYD_FENCING_TOKEN
 ) & wait"""
+# Messages of an ordinary day. An indented line is advice for the one above it.
+HARMLESS = re.compile(
+    r"(trying|tries|connected|extended) again|can't extend|waiting for|taking no more|rest of its process group"
+    r"|^Terminated|^ "
+)
 
 
 def worker(binary: Path, queue: str) -> Command:
@@ -58,5 +64,8 @@ class Pod:
             until(actor.has_ended, lambda: "a client does not stop", pause=0.2, patience=3 * PATIENCE)
             if actor.exit_code() != (128 + signal.SIGTERM if name == "elect" else 0):
                 yield f"{name} has ended with {actor.exit_code()}: {actor.log()[-500:]}"
-        # The Python client only logs some failures, such as that of a release.
-        yield from (line for line in self.actors["service"].log().splitlines() if "trying again" not in line)
+            # Clients only log some failures, such as that of a release.
+            yield from (f"{name}: {line}" for line in actor.log().splitlines() if not HARMLESS.search(line))
+
+    def owns(self, owner: str) -> bool:
+        return any(str(actor.pid) in re.split("[:/]", owner) for actor in self.actors.values())

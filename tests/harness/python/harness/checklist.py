@@ -79,6 +79,8 @@ class Reader:
         flags = f"--config.file={self.save('prometheus.yml', settings)} --storage.tsdb.path=data"
         prometheus = self.start(f"prometheus {flags} --web.listen-address=127.0.0.1:{self.web}", self.web)
         prometheus.wait_for_log("Server is ready")
+        with urllib.request.urlopen(f"http://127.0.0.1:{self.web}/api/v1/rules", timeout=PATIENCE) as answer:
+            expect(json.load(answer)["data"]["groups"], "Prometheus has loaded no alerts")
         return prometheus
 
     def series(self, query: str) -> list[dict[str, str]]:

@@ -25,7 +25,7 @@ LEADER = """(
 # Messages of an ordinary day. An indented line is advice for the one above it.
 HARMLESS = re.compile(
     r"(trying|tries|connected|extended) again|can't extend|waiting for|taking no more|rest of its process group"
-    r"|^Terminated|^ "
+    r"|is the leader|^Terminated|^ "
 )
 
 

@@ -41,7 +41,7 @@ class Service:
             try:
                 await action()
             except majorityd.Error as error:
-                note("error", repr(error))
+                note("error", time.strftime("%X"), action.__name__, repr(error))
             await asyncio.sleep(random.uniform(0, 2 * pause))
 
     async def count(self) -> None:

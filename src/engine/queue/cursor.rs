@@ -2,6 +2,11 @@
 
 use crate::types::ids::NodeIndex;
 
+/// Comes before all members.
+const FIRST: &str = "00";
+/// Two reads of an unchanged item give due times that differ by less than this.
+const DUE_ERROR_MS: u64 = 1_000;
+
 /// The last item of a page.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ItemCursor {
@@ -14,6 +19,21 @@ pub struct ItemCursor {
 }
 
 impl ItemCursor {
+    /// The same place among the ready items. Clients give up if they get the same token twice, so this changes the
+    /// node, which that list ignores.
+    pub(super) fn again(after: Option<&Self>) -> Self {
+        let node = after.is_none_or(|after| after.node.is_none()).then_some(NodeIndex(0));
+        Self { member: after.map_or(FIRST, |after| &after.member).to_owned(), due_unix_ms: 0, node }
+    }
+
+    /// If the item is due later now, a place shortly before its old one: repeated items are better than missing ones.
+    pub(super) fn before_move_to(&self, due_unix_ms: u64) -> Self {
+        if due_unix_ms < self.due_unix_ms + DUE_ERROR_MS {
+            return self.clone();
+        }
+        Self { member: FIRST.to_owned(), due_unix_ms: self.due_unix_ms.saturating_sub(DUE_ERROR_MS), ..*self }
+    }
+
     /// The time and the node as text. The next page may go to a daemon of 1.0, which expects one number. So the node is
     /// a count of leading zeros.
     pub fn number(&self) -> String {

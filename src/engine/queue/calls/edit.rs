@@ -4,6 +4,8 @@ use std::collections::BTreeSet;
 
 use futures::{StreamExt, future, stream};
 
+use crate::node::operation::MemberPosition;
+use crate::queue::index::census_request;
 use crate::queue::item::{ItemAnswer, ItemChange, parse_member};
 use crate::queue::{Edited, ItemState, QueueError, Queues};
 use crate::runtime::{Moment, mutant};
@@ -22,6 +24,13 @@ pub struct Edit<'a> {
     pub deadline: Moment,
 }
 
+/// The next members of a set, by each index of a quorum.
+struct Page {
+    lists: Vec<Vec<String>>,
+    /// It was not read at once, so it may have items that were put meanwhile.
+    is_late: bool,
+}
+
 impl Edit<'_> {
     /// Changes the items that are in these sets now. Returns their number.
     ///
@@ -29,33 +38,46 @@ impl Edit<'_> {
     /// show that it was put before.
     pub async fn all(&self, sets: &[char]) -> Result<u64, QueueError> {
         let began = self.queues.items.cluster().next_ballot().token;
-        let firsts = future::try_join_all(sets.iter().map(|set| self.page(*set, None))).await?;
-        let is_long = firsts.iter().flatten().any(|list| list.len() >= PAGE);
         let mut changed = 0;
-        let edits = async {
-            for (set, first) in sets.iter().zip(firsts) {
-                self.all_of(*set, first, [Token::MAX, began], &mut changed).await?;
-            }
-            // Items whose delay or lease has ended meanwhile have left their sets before their pages were read.
-            if is_long
-                && matches!(&self.change, ItemChange::Purge { states, .. } if states.contains(&ItemState::Ready))
-            {
-                self.all_of('r', self.page('r', None).await?, [began; 2], &mut changed).await?;
+        let passes = async {
+            // During a long pass, items move to pages that it has already read, for example when their delay ends.
+            if self.pass(sets, began, true, &mut changed).await? && self.removes_ready() {
+                self.pass(sets, began, false, &mut changed).await?;
             }
             Ok::<_, QueueError>(())
         };
-        edits.await.map(|()| changed).map_err(|error| error.after(self.queue, changed))
+        passes.await.map(|()| changed).map_err(|error| error.after(self.queue, changed))
     }
 
-    /// `until` is the latest order to change on the first page, and `began` that on the others.
+    fn removes_ready(&self) -> bool {
+        matches!(&self.change, ItemChange::Purge { states, .. } if states.contains(&ItemState::Ready))
+    }
+
+    /// Returns whether a set had several pages.
+    async fn pass(
+        &self,
+        sets: &[char],
+        began: Token,
+        is_first: bool,
+        changed: &mut u64,
+    ) -> Result<bool, QueueError> {
+        let firsts = future::try_join_all(sets.iter().map(|set| self.page(*set, None))).await?;
+        let is_long = firsts.iter().flat_map(|page| &page.lists).any(|list| list.len() >= PAGE);
+        for (set, first) in sets.iter().zip(firsts) {
+            self.all_of(*set, Page { is_late: first.is_late || !is_first, ..first }, began, changed).await?;
+        }
+        Ok(is_long)
+    }
+
     async fn all_of(
         &self,
         set: char,
-        mut lists: Vec<Vec<String>>,
-        [mut until, began]: [Token; 2],
+        first: Page,
+        began: Token,
         changed: &mut u64,
     ) -> Result<(), QueueError> {
-        let (mut after, mut passed) = (None, BTreeSet::new());
+        let mut until = if first.is_late { began } else { Token::MAX };
+        let (mut lists, mut after, mut passed) = (first.lists, None, BTreeSet::new());
         loop {
             // Other sets are sorted by scores, so a list of them continues only after a member that stays.
             let is_by_order = matches!(set, 'r' | 'd');
@@ -76,7 +98,7 @@ impl Edit<'_> {
                     mutant!(
                         LaterItemsEdited,
                         if some > 0 {
-                            lists = self.page(set, after.clone()).await?;
+                            lists = self.page(set, after.clone()).await?.lists;
                             continue;
                         }
                     );
@@ -86,14 +108,21 @@ impl Edit<'_> {
                 Some(last) if passed.insert(last.clone()) => after = Some(last),
                 Some(_) => return Ok(()),
             }
-            (lists, until) = (self.page(set, after.clone()).await?, began);
+            (lists, until) = (self.page(set, after.clone()).await?.lists, began);
         }
     }
 
-    /// The next members of a set, by each index of a quorum.
-    async fn page(&self, set: char, after: Option<String>) -> Result<Vec<Vec<String>>, QueueError> {
-        let page = self.queues.index.page(self.queue, set, PAGE, after.as_deref(), self.deadline).await?;
-        page.ok_or_else(|| QueueError::Unfinished { queue: self.queue.clone(), items: 0 })
+    async fn page(&self, set: char, after: Option<String>) -> Result<Page, QueueError> {
+        let after = after.map(|member| MemberPosition { member, due_unix_ms: 0 });
+        let (index, question) = (&self.queues.index, census_request(self.queue, set, PAGE, after));
+        let answers = index.ask(question.clone(), self.deadline).await?;
+        let is_late = self.removes_ready() && answers.iter().any(|census| census.overdue > 0);
+        let lists = match is_late {
+            true => index.with_overdue(question, answers, self.deadline).await?,
+            false => Some(answers.into_iter().map(|census| census.members).collect()),
+        };
+        let lists = lists.ok_or_else(|| QueueError::Unfinished { queue: self.queue.clone(), items: 0 })?;
+        Ok(Page { lists, is_late })
     }
 
     /// Changes these items. Returns the number of those that the change applied to.

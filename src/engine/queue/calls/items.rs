@@ -104,12 +104,10 @@ impl Queues {
         if matches!(request.state, ItemState::Dead | ItemState::Ready) && request.after.is_none() {
             self.current_census(&request.queue, Duration::ZERO, deadline).await?;
         }
+        let request = &ItemListRequest { after: self.resume(request, deadline).await?, ..request.clone() };
         let (members, node) = self.index.members(request, deadline).await?;
         if members.names.is_empty() && members.more {
-            // "00" comes before all members. Clients give up if they get the same token again, so it has the time.
-            let member = request.after.as_ref().map_or("00", |after| &after.member).to_owned();
-            let due_unix_ms = self.items.runtime().clock.wall_unix_ms();
-            return Ok(ItemPage { items: Vec::new(), next: Some(ItemCursor { member, due_unix_ms, node }) });
+            return Ok(ItemPage { items: Vec::new(), next: Some(ItemCursor::again(request.after.as_ref())) });
         }
         let mut page = ItemPage { items: Vec::new(), next: None };
         let (mut rest, mut last) = (members.names.as_slice(), request.after.clone());
@@ -122,12 +120,14 @@ impl Queues {
             for (member, view) in some.iter().zip(views) {
                 let size = view.as_ref().map_or(0, bytes_of) + ITEM_BYTES;
                 (bytes, largest) = (bytes + size, size.max(largest / 2));
-                if bytes > request.bytes_max && !page.items.is_empty() {
+                if (bytes > request.bytes_max || page.items.len() >= request.page_size)
+                    && !page.items.is_empty()
+                {
                     page.next = last;
                     return Ok(page);
                 }
 
-                let now_unix_ms = self.items.runtime().clock.wall_unix_ms();
+                let now_unix_ms = self.items.cluster().nodes_time_ms();
                 let group = view.as_ref().and_then(|view| view.content.group.clone());
                 // The index may be out of date, and the item in another state by now.
                 let view = view.filter(|view| view.state == request.state);
@@ -154,6 +154,21 @@ impl Queues {
         }
         page.next = last.filter(|_| members.more);
         Ok(page)
+    }
+
+    /// Where a list goes on. Its last item may have moved to the end since, for example by an extension.
+    async fn resume(
+        &self,
+        request: &ItemListRequest,
+        deadline: Moment,
+    ) -> Result<Option<ItemCursor>, RegisterError> {
+        let (Some(after), ItemState::Delayed | ItemState::Leased) = (&request.after, request.state) else {
+            return Ok(request.after.clone());
+        };
+        let view = self.view(&request.queue, parse_member(&after.member).map(|(_, id)| id), deadline).await?;
+        let remaining = view.filter(|view| view.state == request.state).and_then(|view| view.remaining);
+        let now_unix_ms = self.items.cluster().nodes_time_ms();
+        Ok(Some(after.before_move_to(remaining.map_or(0, |remaining| now_unix_ms + millis(remaining)))))
     }
 
     async fn view(

@@ -5,11 +5,11 @@ use std::time::Duration;
 
 use super::{Index, census_in, census_request};
 use crate::consensus::register::{Names, RegisterError, merge_names, wait_unless};
-use crate::node::operation::{Census, MemberPosition, NameList, Operation};
+use crate::node::operation::{Census, CensusRequest, MemberPosition, NameList, Operation};
 use crate::queue::{ItemCursor, ItemListRequest, ItemState};
 use crate::runtime::Moment;
 use crate::types::duration::millis;
-use crate::types::ids::{NodeIndex, QueueName};
+use crate::types::ids::NodeIndex;
 use crate::types::limits;
 
 /// How long a page waits for the node that the list follows, before it changes to another one.
@@ -33,7 +33,10 @@ impl Index {
             ItemState::Leased => return self.by_score('l', |of| of.leased, request, deadline).await,
             ItemState::Done => return Ok((Names { names: Vec::new(), more: false }, None)),
         };
-        let Some(mut indexes) = self.page(queue, set, *page_size, after, deadline).await? else {
+        let after_member = after.map(|member| MemberPosition { member: member.to_owned(), due_unix_ms: 0 });
+        let question = census_request(queue, set, *page_size, after_member);
+        let answers = self.ask(question.clone(), deadline).await?;
+        let Some(mut indexes) = self.with_overdue(question, answers, deadline).await? else {
             return Ok((Names { names: Vec::new(), more: true }, None));
         };
         if *state == ItemState::Ready {
@@ -47,31 +50,25 @@ impl Index {
         Ok((merge_names(full_lists(indexes, *page_size), *page_size).0, None))
     }
 
-    /// The next members of a set, by each index of a quorum.
+    /// The members in these answers, or in later ones.
     ///
     /// A census moves only as many due items to the ready ones as it lists. The others would later land before the end
-    /// of this page, so this asks until all are moved. Returns `None` if that takes half of the time.
-    pub async fn page(
+    /// of this page, so this asks again until all are moved. Returns `None` if that takes half of the time.
+    pub async fn with_overdue(
         &self,
-        queue: &QueueName,
-        set: char,
-        limit: usize,
-        after: Option<&str>,
+        mut question: CensusRequest,
+        mut answers: Vec<Census>,
         deadline: Moment,
     ) -> Result<Option<Vec<Vec<String>>>, RegisterError> {
-        let after = after.map(|member| MemberPosition { member: member.to_owned(), due_unix_ms: 0 });
-        let (began, mut request) = (self.items.now(), census_request(queue, set, limit, after));
-        loop {
-            let censuses = self.ask(request.clone(), deadline).await?;
-            if censuses.iter().all(|census| census.overdue == 0) {
-                let first = |census: Census| census.members.into_iter().take(limit).collect();
-                return Ok(Some(censuses.into_iter().map(first).collect()));
-            }
+        let (began, limit) = (self.items.now(), question.limit);
+        question.limit = limit.max(limits::BATCH_ITEMS_MAX);
+        while answers.iter().any(|census| census.overdue > 0) {
             if self.items.now().since(began) >= deadline.since(began) / 2 {
                 return Ok(None);
             }
-            request.limit = limit.max(limits::BATCH_ITEMS_MAX);
+            answers = self.ask(question.clone(), deadline).await?;
         }
+        Ok(Some(answers.into_iter().map(|census| census.members.into_iter().take(limit).collect()).collect()))
     }
 
     /// Nodes differ in the order of items that are due at nearly the same time, so a list of several pages follows one
@@ -99,10 +96,10 @@ impl Index {
         let (node, census) = &answers[find(&answers).unwrap_or(answers.len() / 2)];
         let mut names = Names { names: census.members.clone(), more: census.members.len() >= limit };
         if request.after.is_none() && !names.more {
-            // The only page has room for what that node lacks.
+            // A short list also gets what that node lacks. Its own members may all be outdated.
             let others = answers.iter().flat_map(|(_, other)| &other.members);
             let lacking: BTreeSet<_> = others.filter(|member| !census.members.contains(member)).collect();
-            names.names.extend(lacking.into_iter().take(limit - census.members.len()).cloned());
+            names.names.extend(lacking.into_iter().cloned());
         }
         Ok((names, Some(*node)))
     }

@@ -3,7 +3,8 @@
 use std::ops::Range;
 use std::time::Duration;
 
-use majorityd_engine::queue::{ItemListRequest, ItemState, NewItem};
+use majorityd_engine::queue::{ItemCursor, ItemListRequest, ItemState, NewItem};
+use majorityd_engine::types::ids::ItemId;
 
 use super::cluster::{ACCEPT, Daemon, EXACT, Link, TestCluster};
 use super::queues::{cluster, new_item, queue};
@@ -11,6 +12,7 @@ use super::timers::finish;
 
 /// More than a purge reads at once.
 const BACKLOG: u64 = 2_200;
+const AMPLE: Duration = Duration::from_secs(9);
 
 fn put_delayed(cluster: &TestCluster, daemon: &Daemon, numbers: Range<u64>, delay_ms: impl Fn(u64) -> u64) {
     let item = |number: u64| NewItem {
@@ -24,35 +26,47 @@ fn put_delayed(cluster: &TestCluster, daemon: &Daemon, numbers: Range<u64>, dela
     }
 }
 
-/// Reads all pages, and gives each this much time.
-fn list(cluster: &TestCluster, daemon: &Daemon, state: ItemState, time: Duration) -> Vec<u64> {
-    let (queues, clock) = (daemon.queues.clone(), daemon.cluster.runtime.clock.clone());
-    let mut request = ItemListRequest {
+/// Reads the page after the cursor within this time, and moves the cursor.
+fn page(
+    cluster: &TestCluster,
+    daemon: &Daemon,
+    state: ItemState,
+    time: Duration,
+    cursor: &mut Option<ItemCursor>,
+) -> Vec<u64> {
+    let (queues, deadline) = (daemon.queues.clone(), daemon.cluster.runtime.clock.now() + time);
+    let request = ItemListRequest {
         queue: queue(),
         state,
         page_size: 7,
-        after: None,
+        after: cursor.clone(),
         bytes_max: 1 << 20,
         with_payloads: false,
     };
-    finish(cluster, async move {
-        let mut numbers = Vec::new();
-        for _ in 0..100 {
-            let page = queues.list_items(&request, clock.now() + time).await.expect("q nodes answer");
-            numbers.extend(page.items.iter().map(|item| item.id.as_str().parse::<u64>().expect("a number")));
-            request.after = page.next;
-            if request.after.is_none() {
-                break;
-            }
-        }
-        numbers
-    })
+    let page =
+        finish(cluster, async move { queues.list_items(&request, deadline).await }).expect("q nodes answer");
+    assert!(page.items.len() <= 7 && (page.next.is_none() || page.next != *cursor));
+    *cursor = page.next;
+    page.items.iter().map(|item| item.id.as_str().parse().expect("a number")).collect()
+}
+
+fn list(cluster: &TestCluster, daemon: &Daemon, state: ItemState, time: Duration) -> Vec<u64> {
+    let mut cursor = None;
+    let mut numbers = page(cluster, daemon, state, time, &mut cursor);
+    while cursor.is_some() && numbers.len() < 200 {
+        numbers.extend(page(cluster, daemon, state, time, &mut cursor));
+    }
+    numbers
+}
+
+fn ids(numbers: Range<u64>) -> Vec<ItemId> {
+    numbers.map(|number| ItemId::parse(&number.to_string()).expect("a good id")).collect()
 }
 
 #[test]
 fn items_whose_delay_has_ended_are_listed_as_ready() {
     // Half a nanosecond is no time, so the first pages are empty.
-    for time in [Duration::from_secs(9), Duration::from_nanos(1)] {
+    for time in [AMPLE, Duration::from_nanos(1)] {
         let cluster = cluster();
         let daemon = cluster.daemon(1, EXACT);
         put_delayed(&cluster, &daemon, 0..60, |number| 2_000 - 10 * number);
@@ -99,8 +113,35 @@ fn delayed_items_are_listed_once_if_nodes_order_them_differently() {
         daemon.link(0, Link::Open);
         daemon.deliver_held(0);
         cluster.advance(1_000);
-        let mut listed = list(&cluster, &daemon, ItemState::Delayed, Duration::from_secs(9));
+        let mut listed = list(&cluster, &daemon, ItemState::Delayed, AMPLE);
         listed.sort_unstable();
         assert_eq!(listed, Vec::from_iter(0..60));
     }
+}
+
+#[test]
+fn list_does_not_follow_its_last_item_to_the_end() {
+    let cluster = cluster();
+    let daemon = cluster.daemon(1, EXACT);
+    put_delayed(&cluster, &daemon, 0..10, |number| 60_000 + 2_000 * number);
+    let mut cursor = None;
+    page(&cluster, &daemon, ItemState::Delayed, AMPLE, &mut cursor);
+    let (queues, deadline) = (daemon.queues.clone(), daemon.deadline());
+    finish(&cluster, async move { queues.reschedule(&queue(), ids(6..7), 100 * AMPLE, deadline).await });
+    assert_eq!(page(&cluster, &daemon, ItemState::Delayed, AMPLE, &mut cursor), [7, 8, 9, 6]);
+}
+
+#[test]
+fn outdated_members_leave_room_in_a_short_list() {
+    let cluster = cluster();
+    let daemon = cluster.daemon(1, EXACT);
+    put_delayed(&cluster, &daemon, 0..6, |_| 60_000);
+    daemon.link(2, Link::Cut);
+    let (queues, deadline) = (daemon.queues.clone(), daemon.deadline());
+    finish(&cluster, async move { queues.cancel(&queue(), ids(0..6), false, deadline).await })
+        .expect("q nodes answer");
+    put_delayed(&cluster, &daemon, 6..10, |_| 60_000);
+    daemon.link(2, Link::Open);
+    daemon.link(0, Link::Cut);
+    assert_eq!(list(&cluster, &daemon, ItemState::Delayed, AMPLE), [6, 7, 8, 9]);
 }

@@ -15,8 +15,10 @@ from busy_day.judge import LIMITS, QUEUES
 from majorityd import aio
 
 # Seconds. All pods count at full speed at the same moments, as if a schedule had woken them.
-RUSH_EVERY, RUSH = 15, 2
+RUSH_EVERY, RUSH = 30, 3
 COUNTING_TASKS = 4
+# The mean pause between two uses of a name by one pod. With half of it, two cores are never idle.
+PAUSE = 4
 WAIT = 120
 
 
@@ -31,23 +33,31 @@ async def work(name: str, lease: aio.Lock | aio.Term | aio.Item, until: Awaitabl
     note("end", name, lease.token, *item)
 
 
+def random_pause() -> float:
+    return random.uniform(0, 2 * PAUSE)
+
+
+def until_rush() -> float:
+    since = time.time() % RUSH_EVERY
+    return 0 if since < RUSH else RUSH_EVERY - since
+
+
 class Service:
     def __init__(self, group: str) -> None:
         self.client, self.stopping, self.is_leader = aio.connect(), asyncio.Event(), False
         self.group, self.numbers = group, itertools.count()
 
-    async def repeat(self, action: Callable[[], Awaitable[None]], pause: float) -> None:
+    async def repeat(self, action: Callable[[], Awaitable[None]], pause: Callable[[], float]) -> None:
         while not self.stopping.is_set():
             try:
                 await action()
             except majorityd.Error as error:
                 note("error", time.strftime("%X"), action.__name__, repr(error))
-            await asyncio.sleep(random.uniform(0, 2 * pause))
+            with contextlib.suppress(asyncio.TimeoutError):
+                await asyncio.wait_for(self.stopping.wait(), pause())
 
     async def count(self) -> None:
         note("sum", await self.client.kv.increment("counter"))
-        while time.time() % RUSH_EVERY < RUSH:
-            note("sum", await self.client.kv.increment("counter"))
 
     async def lock(self) -> None:
         async with self.client.lock("lock", wait=WAIT) as lock:
@@ -84,8 +94,8 @@ class Service:
         note("started", os.getpid())
         await asyncio.gather(
             job.run(),
-            *(self.repeat(self.count, 1) for _ in range(COUNTING_TASKS)),
-            *(self.repeat(action, 2) for action in (self.lock, self.semaphore, self.produce)),
+            *(self.repeat(self.count, until_rush) for _ in range(COUNTING_TASKS)),
+            *(self.repeat(action, random_pause) for action in (self.count, self.lock, self.semaphore, self.produce)),
         )
         with contextlib.suppress(asyncio.CancelledError):
             await candidate

@@ -17,7 +17,7 @@ from majorityd import aio
 # Seconds. All pods count at full speed at the same moments, as if a schedule had woken them.
 RUSH_EVERY, RUSH = 30, 3
 COUNTING_TASKS = 4
-# The mean pause between two uses of a name by one pod. With half of it, two cores are never idle.
+# The mean pause between two uses of a name by one pod. Two cores carry not much more.
 PAUSE = 4
 WAIT = 120
 

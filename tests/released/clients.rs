@@ -8,6 +8,8 @@ mod program_1fd34dd;
 mod program_45d6bacc;
 #[path = "6917baf/client.rs"]
 mod program_6917baf;
+#[path = "9a6e5df0/client.rs"]
+mod program_9a6e5df0;
 #[path = "d32b218/client.rs"]
 mod program_d32b218;
 #[path = "e1d29575/client.rs"]
@@ -36,4 +38,9 @@ async fn program_of_d32b218_runs() {
 #[tokio::test]
 async fn program_of_e1d29575_runs() {
     program_e1d29575::run(&Daemon::start().await.url()).await;
+}
+
+#[tokio::test]
+async fn program_of_9a6e5df0_runs() {
+    program_9a6e5df0::run(&Daemon::start().await.url()).await;
 }

@@ -9,8 +9,11 @@ use harness::redis_server::{Data, RedisServer, Reply, addresses, servers};
 use harness::waiting::seen;
 use majorityd::node::earlier;
 use majorityd::node::wire::earlier::Record4;
+use majorityd::proto::v1;
+use majorityd::proto::v1::kv_service_client::KvServiceClient;
 use majorityd::types::level::Level;
 use serde_json::{Value, json};
+use tonic::{Code, Request};
 
 const NODE: &str = "majorityd:node";
 const FORMAT_4: &str = include_str!("../released/data/format-4.txt");
@@ -20,6 +23,7 @@ const LEVEL_5: &str = include_str!("../released/data/level-5.txt");
 const LEVEL_5_CHECKSUMS: &str = include_str!("../released/data/level-5-checksums.txt");
 const LEVEL_7: &str = include_str!("../released/data/level-7.txt");
 const LEVEL_8: &str = include_str!("../released/data/level-8.txt");
+const LEVEL_9: &str = include_str!("../released/data/level-9.txt");
 /// The scores of two states of items differ by this.
 const STATE_SIZE: u64 = 1 << 50;
 /// The data belongs to a cluster with the default name.
@@ -248,6 +252,31 @@ async fn data_of_level_7_opens() {
 #[tokio::test]
 async fn data_of_level_8_opens() {
     finds_workflows(LEVEL_8).await;
+}
+
+#[tokio::test]
+async fn data_of_level_9_opens() {
+    finds_workflows(LEVEL_9).await;
+}
+
+/// The counter has had the calls 1 to 130, and of call 1 only a repeat. It lists the last 128.
+#[tokio::test]
+async fn data_of_a_busy_key_opens() {
+    let (servers, ..) = restored(LEVEL_9);
+    let daemon = DaemonProcess::start(&addresses(&servers), NAME).await;
+    assert_eq!(ask(&daemon, &["status", "--wait", "60s"]).0, Some(0));
+    let mut keys = KvServiceClient::new(daemon.channel().await);
+    let mut increment = async |call: u32, is_repeat: bool| {
+        let request_id = Some(format!("{call:08x}-0000-806d-a10c-e1{call:010x}"));
+        let mut request =
+            Request::new(v1::IncrementRequest { key: "busy".into(), request_id, ..Default::default() });
+        request.metadata_mut().insert("majorityd-repeat", is_repeat.to_string().parse().unwrap());
+        keys.increment(request).await.map(|answer| answer.into_inner().number).map_err(|error| error.code())
+    };
+    assert_eq!(increment(1, false).await, Err(Code::Unknown), "the pin is lost");
+    assert_eq!(increment(2, true).await, Err(Code::Unknown), "the mark is lost");
+    assert_eq!(increment(3, true).await, Ok(3), "the first answer is lost");
+    assert_eq!(increment(131, true).await, Ok(131));
 }
 
 #[tokio::test]

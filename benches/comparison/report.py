@@ -21,7 +21,7 @@ COLOURS = {
 
 
 def tables(results: Results) -> str:
-    all_lines = [list(table(results)) for table in (_rates, _latencies, _gaps)]
+    all_lines = [list(table(results)) for table in (_rates, _latencies, _gaps, _changes)]
     return "\n\n".join("\n".join(lines) for lines in all_lines if lines[2:])
 
 
@@ -71,6 +71,15 @@ def _gaps(results: Results) -> Iterator[str]:
         for system, rounds in systems.items() if CASES[case].fault else ():
             gaps, failed = _spread([one.gap_ms for one in rounds], 0), _spread([one.failed for one in rounds], 0)
             yield f"| {CASES[case].title} | {system} | {rounds[0].syncs} | {gaps} | {failed} |"
+
+
+def _changes(results: Results) -> Iterator[str]:
+    yield "| Case | Ratio to the earlier build |"
+    yield "| --- | --- |"
+    for case, systems in _at_full_speed(results).items():
+        if "earlier" in systems:
+            rounds = zip(systems["majorityd"], systems["earlier"], strict=True)
+            yield f"| {case} | {_spread([new.rate / max(old.rate, 1) for new, old in rounds], 2)} |"
 
 
 def _at_full_speed(results: Results) -> Results:

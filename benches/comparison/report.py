@@ -33,6 +33,11 @@ def _spread(values: list[float], digits: int) -> str:
     return f"{statistics.median(values):,.{digits}f} ({min(values):,.{digits}f}–{max(values):,.{digits}f})"
 
 
+def _ratio(ours: list[Measurement], theirs: list[Measurement]) -> str:
+    rounds = zip(ours, theirs, strict=True)
+    return _spread([one.rate / other.rate if other.rate else math.inf if one.rate else 1 for one, other in rounds], 2)
+
+
 def _rates(results: Results) -> Iterator[str]:
     yield "| Work | Against | Per second | Ratio | p99, ms | CPU, µs |"
     yield "| --- | --- | --: | --- | --: | --: |"
@@ -42,13 +47,12 @@ def _rates(results: Results) -> Iterator[str]:
             if system == case.other:
                 continue
             both = [ours, systems[case.other]] if case.other else [ours]
-            ratios = [one.rate / max(other.rate, 1) for one, other in zip(ours, both[-1], strict=True)]
             cpu = [statistics.median(one.cpu_us[group] for one in ours) for group in ("daemons", "Redis")]
             cells = [
                 case.title + ("" if system == "majorityd" else f" ({system})"),
                 case.other or "",
                 "/".join(f"{_median(rounds, 'rate'):,.0f}" for rounds in both),
-                _spread(ratios, 2) if case.other else "",
+                _ratio(ours, both[-1]) if case.other else "",
                 "/".join(f"{_median(rounds, 'p99_ms'):.1f}" for rounds in both),
                 "+".join(f"{micros:.0f}" for micros in cpu),
             ]
@@ -78,8 +82,7 @@ def _changes(results: Results) -> Iterator[str]:
     yield "| --- | --- |"
     for case, systems in _at_full_speed(results).items():
         if "earlier" in systems:
-            rounds = zip(systems["majorityd"], systems["earlier"], strict=True)
-            yield f"| {case} | {_spread([new.rate / max(old.rate, 1) for new, old in rounds], 2)} |"
+            yield f"| {case} | {_ratio(systems['majorityd'], systems['earlier'])} |"
 
 
 def _at_full_speed(results: Results) -> Results:

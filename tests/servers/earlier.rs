@@ -2,6 +2,7 @@
 //! `tests/released/save-data` wrote it.
 
 use std::process::Output;
+use std::time::Duration;
 
 use harness::majorityd;
 use harness::process::{DaemonProcess, config};
@@ -259,7 +260,7 @@ async fn data_of_level_9_opens() {
     finds_workflows(LEVEL_9).await;
 }
 
-/// The counter has had the calls 1 to 130, and of call 1 only a repeat. It lists the last 128.
+/// The counter has applied calls 1 to 130, and lists the last 128. Call 1 arrived as a repeat, so it is pinned.
 #[tokio::test]
 async fn data_of_a_busy_key_opens() {
     let (servers, ..) = restored(LEVEL_9);
@@ -270,6 +271,7 @@ async fn data_of_a_busy_key_opens() {
         let request_id = Some(format!("{call:08x}-0000-806d-a10c-e1{call:010x}"));
         let mut request =
             Request::new(v1::IncrementRequest { key: "busy".into(), request_id, ..Default::default() });
+        request.set_timeout(Duration::from_secs(60));
         request.metadata_mut().insert("majorityd-repeat", is_repeat.to_string().parse().unwrap());
         keys.increment(request).await.map(|answer| answer.into_inner().number).map_err(|error| error.code())
     };

@@ -193,7 +193,7 @@ def url_node(binary: Path) -> Client:
 
 
 def url_php(binary: Path) -> Client:
-    tools.need("php", "php-cli")
+    tools.install_debian("php-cli")
     return job_server("url_php", binary, lambda port: ["php", "-q", "-S", f"127.0.0.1:{port}", DRIVERS / "server.php"])
 
 

@@ -184,12 +184,6 @@ impl Cluster {
         }
     }
 
-    /// The time on the nodes' clocks, in Unix milliseconds, or this machine's if they are unknown.
-    pub fn nodes_time_ms(&self) -> u64 {
-        let clock = &self.runtime.clock;
-        self.connections.clocks.unix_ms(clock.now()).unwrap_or_else(|| clock.wall_unix_ms())
-    }
-
     /// The time in new tokens, in Unix milliseconds: this machine's, unless that is far ahead of the
     /// nodes'. Tokens never go back, so one wrong clock would push them ahead for good.
     pub fn token_time_ms(&self) -> u64 {

@@ -708,6 +708,8 @@ pub struct Census {
     pub overdue: u64,
     /// Members of the requested set.
     pub members: Vec<String>,
+    /// For each delayed, leased or blocked member, its [`MemberPosition::due_unix_ms`].
+    pub dues: Vec<u64>,
 }
 
 /// The size of a queue, according to one node's index.

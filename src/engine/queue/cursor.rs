@@ -4,15 +4,13 @@ use crate::types::ids::NodeIndex;
 
 /// Comes before all members.
 const FIRST: &str = "00";
-/// Two reads of an unchanged item give due times that differ by less than this.
-const DUE_ERROR_MS: u64 = 1_000;
 
 /// The last item of a page.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ItemCursor {
     /// Its name in the nodes' indexes.
     pub member: String,
-    /// About when it was due, in case it has left its state since.
+    /// When it was due at that node, in case it has moved since.
     pub due_unix_ms: u64,
     /// The node whose order the list follows.
     pub node: Option<NodeIndex>,
@@ -24,14 +22,6 @@ impl ItemCursor {
     pub(super) fn again(after: Option<&Self>) -> Self {
         let node = after.is_none_or(|after| after.node.is_none()).then_some(NodeIndex(0));
         Self { member: after.map_or(FIRST, |after| &after.member).to_owned(), due_unix_ms: 0, node }
-    }
-
-    /// If the item is due later now, a place shortly before its old one: repeated items are better than missing ones.
-    pub(super) fn before_move_to(&self, due_unix_ms: u64) -> Self {
-        if due_unix_ms < self.due_unix_ms + DUE_ERROR_MS {
-            return self.clone();
-        }
-        Self { member: FIRST.to_owned(), due_unix_ms: self.due_unix_ms.saturating_sub(DUE_ERROR_MS), ..*self }
     }
 
     /// The time and the node as text. The next page may go to a daemon of 1.0, which expects one number. So the node is

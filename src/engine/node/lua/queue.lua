@@ -302,9 +302,12 @@ operations[CLAIM] = function(queue, count, max_bytes, mark_ms, used_ms, ballot, 
   return { CLAIMED, rows, floor, next_due, is_contended, is_cut_short, 0, 0 }
 end
 
+local DUE_ERROR_MS = 1000
+
 -- Returns up to `limit` members in one state in their order, after the member `after` ('' for the
 -- start). Done items are KEPT while their ids are remembered, and DONE afterwards. If `after` has left
--- the state, the list continues where it would be if it were due at `due_ms`.
+-- the state or is due later, the list continues where it would be if it were due at `due_ms`.
+-- For delayed, leased and blocked members, also returns when each is due.
 local function members_after(set, state, limit, after, due_ms)
   local low, high = scores_of(state == KEPT and DONE or state)
   local from, to = low, high
@@ -322,7 +325,10 @@ local function members_after(set, state, limit, after, due_ms)
   local first = redis.call('ZCOUNT', set, '-inf', text(from, true))
   if after ~= '' then
     local score = score_in(set, after)
-    if score and score >= math.min(from, low) and score < high then
+    -- The time may come from another node, or from a daemon's estimate. A lower score is no move: all scores fall
+    -- when the clock goes back.
+    local has_moved = score and due_ms > 0 and score - low - due_ms >= DUE_ERROR_MS
+    if score and score >= math.min(from, low) and score < high and not has_moved then
       first = redis.call('ZRANK', set, after) + 1
     else
       -- No id has this byte, so the probe comes right after the member.
@@ -333,7 +339,16 @@ local function members_after(set, state, limit, after, due_ms)
     end
   end
   last = math.min(last, first + limit - 1)
-  return last >= first and range('ZRANGE', set, first, last) or {}
+  if last < first then
+    return {}, {}
+  elseif state ~= DELAYED and state ~= LEASED and state ~= BLOCKED then
+    return range('ZRANGE', set, first, last), {}
+  end
+  local rows, dues = range('ZRANGE', set, first, last, 'WITHSCORES'), {}
+  for i = 1, #rows / 2 do
+    dues[i] = rows[2 * i] - low
+  end
+  return column_of(rows, 2), dues
 end
 
 -- The blocked member that was put first, or ''. Removes entries that daemons of earlier versions have left
@@ -358,7 +373,7 @@ end
 --
 -- Answers: {CENSUS_OF, ready, delayed, leased, dead, done, done items that are remembered for more
 -- than `kept_ms`, [member, …], blocked, oldest blocked member or '', reminders that are due, for a list of ready
--- items: those that are due but not among them yet}.
+-- items: those that are due but not among them yet, [due time of a member, …]}.
 operations[CENSUS] = function(queue, state, limit, after, due_ms, kept_ms)
   local set = INDEX_OF .. 'q:' .. queue
   advance(queue, state == READY and math.max(limit, 1) or 1)
@@ -368,12 +383,13 @@ operations[CENSUS] = function(queue, state, limit, after, due_ms, kept_ms)
   local done_from, done_to = scores_of(DONE)
   local overdue = state == READY and limit > 0
     and count(STATE_SIZE, STATE_SIZE + now_ms) + count(scores_of(LEASED), scores_of(LEASED) + now_ms) or 0
+  local members, dues = members_after(set, state, limit, after, due_ms)
   return {
     CENSUS_OF, count(-2 ^ 53, STATE_SIZE + now_ms), count(STATE_SIZE + now_ms, 2 * STATE_SIZE),
     count(scores_of(LEASED)), count(scores_of(DEAD)),
     count(done_from + now_ms + 1, done_to), count(done_from + now_ms + kept_ms + 1, done_to),
-    members_after(set, state, limit, after, due_ms), count(scores_of(BLOCKED)), oldest_blocked(queue, set),
-    redis.call('ZCOUNT', REMINDERS_KEY, '-inf', text(now_ms)), overdue,
+    members, count(scores_of(BLOCKED)), oldest_blocked(queue, set),
+    redis.call('ZCOUNT', REMINDERS_KEY, '-inf', text(now_ms)), overdue, dues,
   }
 end
 

@@ -325,6 +325,7 @@ fn decode_census(input: &mut Reader<'_>) -> Result<Census, Malformed> {
         oldest_blocked,
         reminders: input.number()?,
         overdue: input.number()?,
+        dues: (0..input.array()?).map(|_| input.number()).collect::<Result<_, Malformed>>()?,
         members,
     })
 }

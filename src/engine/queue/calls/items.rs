@@ -7,17 +7,12 @@ use futures::future;
 
 use super::edit::Edit;
 use crate::consensus::register::RegisterError;
-use crate::queue::index::listing::position_after;
-use crate::queue::item::{
-    ITEM_BYTES, ItemChange, StoredState, blocked_position, name_of, parse_member, rules,
-};
+use crate::queue::item::{ITEM_BYTES, ItemChange, StoredState, name_of, parse_member, rules};
 use crate::queue::{
     Edited, Ending, ItemCursor, ItemListRequest, ItemPage, ItemState, ItemView, QueueError, Queues,
 };
 use crate::runtime::Moment;
-use crate::types::duration::millis;
 use crate::types::ids::{GroupName, ItemId, QueueName};
-use crate::types::token::Token;
 
 /// How many items are read at the same time, and about how many bytes. A node answers nothing else
 /// while it sends them.
@@ -104,20 +99,19 @@ impl Queues {
         if matches!(request.state, ItemState::Dead | ItemState::Ready) && request.after.is_none() {
             self.current_census(&request.queue, Duration::ZERO, deadline).await?;
         }
-        let request = &ItemListRequest { after: self.resume(request, deadline).await?, ..request.clone() };
-        let (members, node) = self.index.members(request, deadline).await?;
-        if members.names.is_empty() && members.more {
+        let members = self.index.members(request, deadline).await?;
+        if members.cursors.is_empty() && members.more {
             return Ok(ItemPage { items: Vec::new(), next: Some(ItemCursor::again(request.after.as_ref())) });
         }
         let mut page = ItemPage { items: Vec::new(), next: None };
-        let (mut rest, mut last) = (members.names.as_slice(), request.after.clone());
+        let (mut rest, mut last) = (members.cursors.as_slice(), request.after.clone());
         let (mut bytes, mut largest) = (0, READ_BYTES / 2);
         while !rest.is_empty() {
             let (some, others) = rest.split_at(rest.len().min((READ_BYTES / largest).clamp(1, READ_AT_ONCE)));
-            let ids = some.iter().map(|member| parse_member(member).map(|(_, id)| id));
+            let ids = some.iter().map(|cursor| parse_member(&cursor.member).map(|(_, id)| id));
             let views = ids.map(|id| self.view(&request.queue, id, deadline));
             let views: Vec<Option<ItemView>> = future::try_join_all(views).await?;
-            for (member, view) in some.iter().zip(views) {
+            for (cursor, view) in some.iter().zip(views) {
                 let size = view.as_ref().map_or(0, bytes_of) + ITEM_BYTES;
                 (bytes, largest) = (bytes + size, size.max(largest / 2));
                 if (bytes > request.bytes_max || page.items.len() >= request.page_size)
@@ -127,22 +121,9 @@ impl Queues {
                     return Ok(page);
                 }
 
-                let now_unix_ms = self.items.cluster().nodes_time_ms();
-                let group = view.as_ref().and_then(|view| view.content.group.clone());
+                last = Some(cursor.clone());
                 // The index may be out of date, and the item in another state by now.
                 let view = view.filter(|view| view.state == request.state);
-                let remaining = view.as_ref().and_then(|view| view.remaining);
-                last = Some(match group.filter(|_| request.state == ItemState::Blocked) {
-                    Some(group) => ItemCursor {
-                        node,
-                        member: member.clone(),
-                        due_unix_ms: millis(blocked_position(&group, Token::ZERO).due),
-                    },
-                    None => ItemCursor {
-                        node,
-                        ..position_after(request.state, member, remaining, last.as_ref(), now_unix_ms)
-                    },
-                });
                 page.items.extend(view.map(|mut view| {
                     if !request.with_payloads {
                         view.content.payload = Bytes::new();
@@ -156,22 +137,7 @@ impl Queues {
         Ok(page)
     }
 
-    /// Where a list goes on. Its last item may have moved to the end since, for example by an extension.
-    async fn resume(
-        &self,
-        request: &ItemListRequest,
-        deadline: Moment,
-    ) -> Result<Option<ItemCursor>, RegisterError> {
-        let (Some(after), ItemState::Delayed | ItemState::Leased) = (&request.after, request.state) else {
-            return Ok(request.after.clone());
-        };
-        let view = self.view(&request.queue, parse_member(&after.member).map(|(_, id)| id), deadline).await?;
-        let remaining = view.filter(|view| view.state == request.state).and_then(|view| view.remaining);
-        let now_unix_ms = self.items.cluster().nodes_time_ms();
-        Ok(Some(after.before_move_to(remaining.map_or(0, |remaining| now_unix_ms + millis(remaining)))))
-    }
-
-    async fn view(
+    pub(super) async fn view(
         &self,
         queue: &QueueName,
         id: Option<ItemId>,

@@ -4,25 +4,29 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use super::{Index, census_in, census_request};
-use crate::consensus::register::{Names, RegisterError, merge_names, wait_unless};
+use crate::consensus::register::{RegisterError, merge_names, wait_unless};
 use crate::node::operation::{Census, CensusRequest, MemberPosition, NameList, Operation};
 use crate::queue::{ItemCursor, ItemListRequest, ItemState};
 use crate::runtime::Moment;
-use crate::types::duration::millis;
 use crate::types::ids::NodeIndex;
 use crate::types::limits;
 
 /// How long a page waits for the node that the list follows, before it changes to another one.
 const FOLLOWED_NODE_WAIT: Duration = Duration::from_secs(1);
 
+/// A page of a set. It may be empty, although more members follow.
+pub struct Members {
+    pub cursors: Vec<ItemCursor>,
+    pub more: bool,
+}
+
 impl Index {
-    /// The next members of the set that has the items in a state, and the node whose order they have. There may be
-    /// none yet, although more follow.
+    /// The next members of the set that has the items in a state.
     pub async fn members(
         &self,
         request: &ItemListRequest,
         deadline: Moment,
-    ) -> Result<(Names, Option<NodeIndex>), RegisterError> {
+    ) -> Result<Members, RegisterError> {
         let ItemListRequest { queue, state, page_size, after, .. } = request;
         let after = after.as_ref().map(|after| after.member.as_str());
         let set = match state {
@@ -31,13 +35,13 @@ impl Index {
             ItemState::Blocked => return self.by_score('b', |of| of.blocked, request, deadline).await,
             ItemState::Delayed => return self.by_score('w', |of| of.delayed, request, deadline).await,
             ItemState::Leased => return self.by_score('l', |of| of.leased, request, deadline).await,
-            ItemState::Done => return Ok((Names { names: Vec::new(), more: false }, None)),
+            ItemState::Done => return Ok(Members { cursors: Vec::new(), more: false }),
         };
         let after_member = after.map(|member| MemberPosition { member: member.to_owned(), due_unix_ms: 0 });
         let question = census_request(queue, set, *page_size, after_member);
         let answers = self.ask(question.clone(), deadline).await?;
         let Some(mut indexes) = self.with_overdue(question, answers, deadline).await? else {
-            return Ok((Names { names: Vec::new(), more: true }, None));
+            return Ok(Members { cursors: Vec::new(), more: true });
         };
         if *state == ItemState::Ready {
             // Items that a daemon has claimed a moment ago are in a set of their own, by time.
@@ -47,7 +51,10 @@ impl Index {
             let is_next = |member: &String| after.is_none_or(|after| member.as_str() > after);
             indexes.push(marked.into_iter().filter(is_next).take(*page_size).collect());
         }
-        Ok((merge_names(full_lists(indexes, *page_size), *page_size).0, None))
+        let (merged, _) = merge_names(full_lists(indexes, *page_size), *page_size);
+        let cursors =
+            merged.names.into_iter().map(|member| ItemCursor { member, due_unix_ms: 0, node: None });
+        Ok(Members { cursors: cursors.collect(), more: merged.more })
     }
 
     /// The members in these answers, or in later ones.
@@ -79,48 +86,38 @@ impl Index {
         count: fn(&Census) -> u64,
         request: &ItemListRequest,
         deadline: Moment,
-    ) -> Result<(Names, Option<NodeIndex>), RegisterError> {
+    ) -> Result<Members, RegisterError> {
         let (limit, followed) = (request.page_size, request.after.as_ref().and_then(|after| after.node));
         let after =
             request.after.clone().map(|it| MemberPosition { member: it.member, due_unix_ms: it.due_unix_ms });
         let question = Operation::Census(census_request(&request.queue, set, limit, after));
         let find = |answers: &[(NodeIndex, Census)]| answers.iter().position(|it| Some(it.0) == followed);
+        let agree = |a: &Census, b: &Census| count(a) == count(b) && a.members == b.members;
         let wait = |answers: &[(NodeIndex, Census)]| match (followed, find(answers)) {
             (_, Some(_)) => Duration::ZERO,
             (Some(_), None) => FOLLOWED_NODE_WAIT,
-            (None, None) => wait_unless(answers.windows(2).all(|pair| pair[0].1 == pair[1].1)),
+            (None, None) => wait_unless(answers.windows(2).all(|pair| agree(&pair[0].1, &pair[1].1))),
         };
         let pick = |node, answer| Some((node, census_in(answer)?));
         let mut answers = self.items.registers.ask_by_node(&question, pick, wait, deadline).await?;
         answers.sort_by_key(|(_, census)| count(census));
-        let (node, census) = &answers[find(&answers).unwrap_or(answers.len() / 2)];
-        let mut names = Names { names: census.members.clone(), more: census.members.len() >= limit };
-        if request.after.is_none() && !names.more {
+        let chosen = &answers[find(&answers).unwrap_or(answers.len() / 2)];
+        let mut members =
+            Members { cursors: cursors(chosen).collect(), more: chosen.1.members.len() >= limit };
+        if request.after.is_none() && !members.more {
             // A short list also gets what that node lacks. Its own members may all be outdated.
-            let others = answers.iter().flat_map(|(_, other)| &other.members);
-            let lacking: BTreeSet<_> = others.filter(|member| !census.members.contains(member)).collect();
-            names.names.extend(lacking.into_iter().cloned());
+            let mut seen: BTreeSet<_> = chosen.1.members.iter().cloned().collect();
+            members
+                .cursors
+                .extend(answers.iter().flat_map(cursors).filter(|it| seen.insert(it.member.clone())));
         }
-        Ok((names, Some(*node)))
+        Ok(members)
     }
 }
 
-/// Where a list continues after this member. If the item is no longer in this state, the time of the
-/// member before it counts: a list by time can't continue without one.
-pub fn position_after(
-    state: ItemState,
-    member: &str,
-    remaining: Option<Duration>,
-    last: Option<&ItemCursor>,
-    now_unix_ms: u64,
-) -> ItemCursor {
-    let due_unix_ms = match (state, remaining) {
-        (ItemState::Ready | ItemState::Dead | ItemState::Done, _) => 0,
-        (ItemState::Blocked, _) => last.map_or(0, |last| last.due_unix_ms),
-        (ItemState::Delayed | ItemState::Leased, Some(remaining)) => now_unix_ms + millis(remaining),
-        (ItemState::Delayed | ItemState::Leased, None) => last.map_or(now_unix_ms, |last| last.due_unix_ms),
-    };
-    ItemCursor { member: member.to_owned(), due_unix_ms, node: None }
+fn cursors((node, census): &(NodeIndex, Census)) -> impl Iterator<Item = ItemCursor> {
+    let members = census.members.iter().cloned().zip(census.dues.iter().copied());
+    members.map(|(member, due_unix_ms)| ItemCursor { member, due_unix_ms, node: Some(*node) })
 }
 
 /// A list with as many names as were asked for may have more after the last one.
@@ -128,29 +125,4 @@ pub fn full_lists(lists: Vec<Vec<String>>, limit: usize) -> Vec<NameList> {
     let full =
         |names: Vec<String>| NameList { last: names.last().filter(|_| names.len() >= limit).cloned(), names };
     lists.into_iter().map(full).collect()
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn lists_by_time_continue_after_items_that_have_left() {
-        let second = Duration::from_secs(1);
-        let last = ItemCursor { member: "a".to_owned(), due_unix_ms: 70, node: None };
-        for (state, remaining, last, due) in [
-            (ItemState::Delayed, Some(second), Some(&last), 1_050),
-            (ItemState::Delayed, None, Some(&last), 70),
-            (ItemState::Leased, None, None, 50),
-            (ItemState::Ready, None, Some(&last), 0),
-            (ItemState::Dead, None, None, 0),
-        ] {
-            let next = position_after(state, "b", remaining, last, 50);
-            assert_eq!(
-                next,
-                ItemCursor { member: "b".to_owned(), due_unix_ms: due, node: None },
-                "{state:?}"
-            );
-        }
-    }
 }

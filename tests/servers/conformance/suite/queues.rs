@@ -599,7 +599,9 @@ pub(super) async fn census_counts_all_and_lists_the_first(subject: &dyn Subject)
         shows('w', 9, vec![member(4, "w")]),
         shows('k', 9, vec![member(6, "x")]),
     ] {
-        assert_eq!(connection.census(set, limit).await, expected, "{set}, {limit}");
+        // Nodes round the time up.
+        let dues = Vec::from_iter((set == 'w').then_some(START * 1_000 + 9_001));
+        assert_eq!(connection.census(set, limit).await, Census { dues, ..expected }, "{set}, {limit}");
     }
     // A claimed item still counts as ready, but is not the next to be delivered.
     connection.claim(claim(1, ballot(2, 1))).await;
@@ -626,11 +628,15 @@ pub(super) async fn census_continues_after_a_member(subject: &dyn Subject) {
     };
     assert_eq!(after('d', member(1, "d1"), 0).await, [member(2, "d2"), member(3, "d3")]);
     assert_eq!(after('d', member(2, "gone"), 0).await, [member(3, "d3"), member(4, "d4")]);
-    assert_eq!(after('w', member(3, "w3"), 1).await, [member(2, "w2"), member(1, "w1")]);
-    assert_eq!(after('w', member(1, "w1"), 1).await, Vec::<String>::new());
-    // The member has left the set, so its time counts.
+    assert_eq!(after('w', member(3, "w3"), START * 1_000 + 96_500).await, [member(2, "w2"), member(1, "w1")]);
+    assert_eq!(after('w', member(1, "w1"), 0).await, Vec::<String>::new());
+    // The clock may have gone back.
+    assert_eq!(after('w', member(2, "w2"), (START + 500) * 1_000).await, [member(1, "w1")]);
+    // The member has left the set or is due later, so its time counts.
     let due_unix_ms = START * 1_000 + 97_500;
-    assert_eq!(after('w', member(9, "gone"), due_unix_ms).await, [member(2, "w2"), member(1, "w1")]);
+    for last in [member(9, "gone"), member(1, "w1")] {
+        assert_eq!(after('w', last, due_unix_ms).await, [member(2, "w2"), member(1, "w1")]);
+    }
 }
 
 pub(super) async fn queues_are_separate(subject: &dyn Subject) {

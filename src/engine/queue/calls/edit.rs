@@ -1,8 +1,8 @@
 //! [`Edit`]: applies one change to many items of a queue.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
-use futures::{StreamExt, future, stream};
+use futures::{StreamExt, TryStreamExt, future, stream};
 
 use crate::node::operation::MemberPosition;
 use crate::queue::index::census_request;
@@ -31,18 +31,38 @@ struct Page {
     is_late: bool,
 }
 
+/// The items that an edit leaves alone, because they come into its sets only while it runs.
+struct Spared {
+    put_after: Token,
+    /// These were in other states.
+    ids: BTreeSet<ItemId>,
+    /// There were more of those.
+    is_partial: bool,
+}
+
 impl Edit<'_> {
     /// Changes the items that are in these sets now. Returns their number.
     ///
-    /// The first page of each set is exact. Further pages are read later, so there the order of an item has to
-    /// show that it was put before.
+    /// A page that is read at once is exact. On later ones, the order of an item has to show that it was put before.
     pub async fn all(&self, sets: &[char]) -> Result<u64, QueueError> {
-        let began = self.queues.items.cluster().next_ballot().token;
+        let put_after = self.queues.items.cluster().next_ballot().token;
+        let mut spared = Spared { put_after, ids: BTreeSet::new(), is_partial: false };
+        let first_pages = || future::try_join_all(sets.iter().map(|set| self.page(*set, None)));
+        let firsts = first_pages().await?;
+        let is_long = firsts.iter().flat_map(|page| &page.lists).any(|list| list.len() >= PAGE);
+        if is_long {
+            self.spare_other_states(sets, &mut spared).await?;
+        }
         let mut changed = 0;
         let passes = async {
+            for (set, first) in sets.iter().zip(firsts) {
+                self.all_of(*set, first, &spared, &mut changed).await?;
+            }
             // During a long pass, items move to pages that it has already read, for example when their delay ends.
-            if self.pass(sets, began, true, &mut changed).await? && self.removes_ready() {
-                self.pass(sets, began, false, &mut changed).await?;
+            if is_long && self.removes_ready() && !spared.is_partial {
+                for (set, first) in sets.iter().zip(first_pages().await?) {
+                    self.all_of(*set, Page { is_late: true, ..first }, &spared, &mut changed).await?;
+                }
             }
             Ok::<_, QueueError>(())
         };
@@ -53,30 +73,43 @@ impl Edit<'_> {
         matches!(&self.change, ItemChange::Purge { states, .. } if states.contains(&ItemState::Ready))
     }
 
-    /// Returns whether a set had several pages.
-    async fn pass(
-        &self,
-        sets: &[char],
-        began: Token,
-        is_first: bool,
-        changed: &mut u64,
-    ) -> Result<bool, QueueError> {
-        let firsts = future::try_join_all(sets.iter().map(|set| self.page(*set, None))).await?;
-        let is_long = firsts.iter().flat_map(|page| &page.lists).any(|list| list.len() >= PAGE);
-        for (set, first) in sets.iter().zip(firsts) {
-            self.all_of(*set, Page { is_late: first.is_late || !is_first, ..first }, began, changed).await?;
+    /// Notes the first page of each state that a purge leaves out. Those items are the next to change their state.
+    async fn spare_other_states(&self, sets: &[char], spared: &mut Spared) -> Result<(), QueueError> {
+        use ItemState::{Blocked, Dead, Delayed, Leased, Ready};
+        let ItemChange::Purge { states, .. } = &self.change else { return Ok(()) };
+        let all = [(Blocked, 'b'), (Delayed, 'w'), (Ready, 'r'), (Ready, 'm'), (Leased, 'l'), (Dead, 'd')];
+        let others: Vec<_> =
+            all.into_iter().filter(|(state, _)| !states.contains(state)).map(|it| it.1).collect();
+        let pages = future::try_join_all(others.iter().map(|set| self.page(*set, None))).await?;
+        for (set, Page { lists, .. }) in others.into_iter().zip(pages) {
+            spared.is_partial |= lists.iter().any(|list| list.len() >= PAGE);
+            let mut votes = BTreeMap::<ItemId, usize>::new();
+            for (_, id) in lists.iter().flatten().filter_map(|member| parse_member(member)) {
+                *votes.entry(id).or_default() += 1;
+            }
+            let nodes = lists.len();
+            let checks = votes.into_iter().map(|(id, votes)| async move {
+                if votes >= nodes && !sets.contains(&set) {
+                    return Ok::<_, QueueError>(Some(id));
+                }
+                // An index is out of date, or the set can have items of a chosen state. So read the item.
+                let view = self.queues.view(self.queue, Some(id), self.deadline).await?;
+                Ok(view.filter(|view| !states.contains(&view.state)).map(|view| view.id))
+            });
+            let ids: Vec<_> = stream::iter(checks).buffer_unordered(CHANGE_AT_ONCE).try_collect().await?;
+            spared.ids.extend(ids.into_iter().flatten());
         }
-        Ok(is_long)
+        Ok(())
     }
 
     async fn all_of(
         &self,
         set: char,
         first: Page,
-        began: Token,
+        spared: &Spared,
         changed: &mut u64,
     ) -> Result<(), QueueError> {
-        let mut until = if first.is_late { began } else { Token::MAX };
+        let mut until = if first.is_late { spared.put_after } else { Token::MAX };
         let (mut lists, mut after, mut passed) = (first.lists, None, BTreeSet::new());
         loop {
             // Other sets are sorted by scores, so a list of them continues only after a member that stays.
@@ -90,8 +123,8 @@ impl Edit<'_> {
             let items = members.filter_map(|member| parse_member(member));
             // Items that came after the change began stay as they are.
             mutant!(LaterItemsEdited, until = Token::MAX);
-            let some =
-                self.count(items.filter(|(order, _)| *order <= until).map(|(_, id)| id).collect()).await?;
+            let items = items.filter(|(order, id)| *order <= until && !spared.ids.contains(id));
+            let some = self.count(items.map(|(_, id)| id).collect()).await?;
             *changed += some;
             match full {
                 None => {
@@ -108,7 +141,7 @@ impl Edit<'_> {
                 Some(last) if passed.insert(last.clone()) => after = Some(last),
                 Some(_) => return Ok(()),
             }
-            (lists, until) = (self.page(set, after.clone()).await?.lists, began);
+            (lists, until) = (self.page(set, after.clone()).await?.lists, spared.put_after);
         }
     }
 

@@ -24,7 +24,12 @@ fn view(cluster: &TestCluster, daemon: &Daemon, id: &str) -> ItemView {
         .expect("the cluster serves")
 }
 
-fn nack(cluster: &TestCluster, daemon: &Daemon, item: &Reserved, change: impl FnOnce(&mut Nack)) -> Settled {
+pub fn nack(
+    cluster: &TestCluster,
+    daemon: &Daemon,
+    item: &Reserved,
+    change: impl FnOnce(&mut Nack),
+) -> Settled {
     let (lease, delay) = (Leased { id: item.id.clone(), lease_id: item.lease_id }, Some(Duration::ZERO));
     let mut nack =
         Nack { lease, delay, reason: String::new(), without_attempt: false, is_dead: false, details: None };

@@ -3,11 +3,14 @@
 use std::ops::Range;
 use std::time::Duration;
 
-use majorityd_engine::queue::{ItemCursor, ItemListRequest, ItemState, NewItem};
+use majorityd_engine::queue::{ItemCursor, ItemListRequest, ItemState, NewItem, Settled};
 use majorityd_engine::types::ids::ItemId;
 
 use super::cluster::{ACCEPT, Daemon, EXACT, Link, TestCluster};
-use super::queues::{cluster, new_item, queue};
+use super::effects::drain;
+use super::failures::nack;
+use super::groups::two;
+use super::queues::{cluster, new_item, put, queue, reserve};
 use super::timers::finish;
 
 /// More than a purge reads at once.
@@ -26,6 +29,17 @@ fn put_delayed(cluster: &TestCluster, daemon: &Daemon, numbers: Range<u64>, dela
     }
 }
 
+fn request(state: ItemState, after: Option<ItemCursor>) -> ItemListRequest {
+    ItemListRequest { queue: queue(), state, page_size: 7, after, bytes_max: 1 << 20, with_payloads: false }
+}
+
+fn release(daemon: &Daemon) {
+    for node in 0..3 {
+        daemon.link(node, Link::Open);
+        daemon.deliver_held(node);
+    }
+}
+
 /// Reads the page after the cursor within this time, and moves the cursor.
 fn page(
     cluster: &TestCluster,
@@ -35,14 +49,7 @@ fn page(
     cursor: &mut Option<ItemCursor>,
 ) -> Vec<u64> {
     let (queues, deadline) = (daemon.queues.clone(), daemon.cluster.runtime.clock.now() + time);
-    let request = ItemListRequest {
-        queue: queue(),
-        state,
-        page_size: 7,
-        after: cursor.clone(),
-        bytes_max: 1 << 20,
-        with_payloads: false,
-    };
+    let request = request(state, cursor.clone());
     let page =
         finish(cluster, async move { queues.list_items(&request, deadline).await }).expect("q nodes answer");
     assert!(page.items.len() <= 7 && (page.next.is_none() || page.next != *cursor));
@@ -61,6 +68,11 @@ fn list(cluster: &TestCluster, daemon: &Daemon, state: ItemState, time: Duration
 
 fn ids(numbers: Range<u64>) -> Vec<ItemId> {
     numbers.map(|number| ItemId::parse(&number.to_string()).expect("a good id")).collect()
+}
+
+fn reschedule(cluster: &TestCluster, daemon: &Daemon, numbers: Range<u64>, delay: Duration) {
+    let (queues, deadline) = (daemon.queues.clone(), daemon.deadline());
+    finish(cluster, async move { queues.reschedule(&queue(), ids(numbers), delay, deadline).await });
 }
 
 #[test]
@@ -87,10 +99,7 @@ fn purge_finds_items_whose_delay_ends_before_or_meanwhile() {
         let states = [ItemState::Ready, ItemState::Delayed];
         let purge = cluster.call(async move { queues.purge(&queue(), &states, deadline).await });
         cluster.advance(meanwhile);
-        for node in 0..3 {
-            daemon.link(node, Link::Open);
-            daemon.deliver_held(node);
-        }
+        release(&daemon);
         cluster.advance(5_000);
         assert_eq!(
             purge.ended().and_then(Result::ok),
@@ -126,9 +135,94 @@ fn list_does_not_follow_its_last_item_to_the_end() {
     put_delayed(&cluster, &daemon, 0..10, |number| 60_000 + 2_000 * number);
     let mut cursor = None;
     page(&cluster, &daemon, ItemState::Delayed, AMPLE, &mut cursor);
-    let (queues, deadline) = (daemon.queues.clone(), daemon.deadline());
-    finish(&cluster, async move { queues.reschedule(&queue(), ids(6..7), 100 * AMPLE, deadline).await });
+    reschedule(&cluster, &daemon, 6..7, 100 * AMPLE);
     assert_eq!(page(&cluster, &daemon, ItemState::Delayed, AMPLE, &mut cursor), [7, 8, 9, 6]);
+}
+
+#[test]
+fn last_item_may_move_while_its_page_is_read() {
+    for calls in 0.. {
+        let (cluster, a, b) = two();
+        put_delayed(&cluster, &b, 0..10, |number| 60_000 + 2_000 * number);
+        a.pause_after_calls(3 * calls);
+        let first = cluster.begin(&a, |queues, deadline| async move {
+            queues.list_items(&request(ItemState::Delayed, None), deadline).await
+        });
+        let was_paused = a.is_paused();
+        reschedule(&cluster, &b, 6..7, 100 * AMPLE);
+        a.resume();
+        cluster.advance(1_000);
+        let mut cursor = first.ended().expect("it has ended").expect("q nodes answer").next;
+        let second = page(&cluster, &b, ItemState::Delayed, AMPLE, &mut cursor);
+        assert!(second.ends_with(&[8, 9, 6]), "after {calls} calls: {second:?}");
+        if !was_paused {
+            break;
+        }
+    }
+}
+
+#[test]
+fn long_purge_spares_items_that_were_in_other_states() {
+    let (cluster, a, b) = two();
+    let [buried, retried] = ["buried", "retried"].map(|id| {
+        put(&cluster, &b, id);
+        reserve(&cluster, &b, 60).expect("it is ready")
+    });
+    // Node 2 misses that item 0 is no longer delayed.
+    put_delayed(&cluster, &b, 0..1, |_| 60_000);
+    put_delayed(&cluster, &b, 1..BACKLOG, |_| 0);
+    put_delayed(&cluster, &b, BACKLOG..BACKLOG + 1, |_| 60_000);
+    cluster.advance(100);
+    b.link(2, Link::Cut);
+    reschedule(&cluster, &b, 0..1, Duration::ZERO);
+    a.link(0, Link::Cut);
+    a.link_for(1, ACCEPT, Link::HoldReply);
+
+    let purge = cluster.begin(&a, |queues, deadline| async move {
+        queues.purge(&queue(), &[ItemState::Ready, ItemState::Dead], deadline).await
+    });
+    cluster.advance(100);
+    assert_eq!(nack(&cluster, &b, &buried, |nack| nack.is_dead = true), Settled::Buried);
+    assert_eq!(nack(&cluster, &b, &retried, |_| ()), Settled::Done);
+    reschedule(&cluster, &b, BACKLOG..BACKLOG + 1, Duration::ZERO);
+    release(&a);
+    cluster.advance(5_000);
+    assert_eq!(purge.ended().and_then(Result::ok), Some(BACKLOG));
+    assert_eq!(drain(&cluster, &a), ["retried", &BACKLOG.to_string()]);
+}
+
+#[test]
+fn long_purge_of_delayed_items_spares_a_ready_one_that_is_delayed_meanwhile() {
+    let (cluster, a, b) = two();
+    put_delayed(&cluster, &b, 0..BACKLOG + 1, |number| 60_000 * number);
+    cluster.advance(100);
+    (0..3).for_each(|node| a.link_for(node, ACCEPT, Link::HoldReply));
+    let purge = cluster.begin(&a, |queues, deadline| async move {
+        queues.purge(&queue(), &[ItemState::Delayed], deadline).await
+    });
+    cluster.advance(100);
+    reschedule(&cluster, &b, 0..1, 100 * AMPLE);
+    release(&a);
+    cluster.advance(5_000);
+    assert_eq!(purge.ended().and_then(Result::ok), Some(BACKLOG));
+    assert_eq!(list(&cluster, &a, ItemState::Delayed, AMPLE), [0]);
+}
+
+#[test]
+fn long_purge_makes_no_second_pass_if_it_can_not_note_all_other_items() {
+    let (cluster, a, b) = two();
+    put_delayed(&cluster, &b, 0..BACKLOG, |number| 60_000 + number);
+    put_delayed(&cluster, &b, BACKLOG..2 * BACKLOG, |_| 0);
+    cluster.advance(100);
+    (0..3).for_each(|node| a.link_for(node, ACCEPT, Link::HoldReply));
+    let purge = cluster.begin(&a, |queues, deadline| async move {
+        queues.purge(&queue(), &[ItemState::Ready], deadline).await
+    });
+    cluster.advance(100);
+    reschedule(&cluster, &b, BACKLOG - 1..BACKLOG, Duration::ZERO);
+    release(&a);
+    cluster.advance(5_000);
+    assert_eq!(purge.ended().and_then(Result::ok), Some(BACKLOG));
 }
 
 #[test]

@@ -31,6 +31,21 @@ struct Page {
     is_late: bool,
 }
 
+impl Page {
+    fn is_full(&self) -> bool {
+        self.lists.iter().any(|list| list.len() >= PAGE)
+    }
+
+    /// The items in any list, and for each whether it is in all lists.
+    fn items(&self) -> BTreeMap<ItemId, bool> {
+        let mut votes = BTreeMap::<ItemId, usize>::new();
+        for (_, id) in self.lists.iter().flatten().filter_map(|member| parse_member(member)) {
+            *votes.entry(id).or_default() += 1;
+        }
+        votes.into_iter().map(|(id, votes)| (id, votes >= self.lists.len())).collect()
+    }
+}
+
 /// The items that an edit leaves alone, because they come into its sets only while it runs.
 struct Spared {
     put_after: Token,
@@ -47,21 +62,22 @@ impl Edit<'_> {
     pub async fn all(&self, sets: &[char]) -> Result<u64, QueueError> {
         let put_after = self.queues.items.cluster().next_ballot().token;
         let mut spared = Spared { put_after, ids: BTreeSet::new(), is_partial: false };
-        let first_pages = || future::try_join_all(sets.iter().map(|set| self.page(*set, None)));
-        let firsts = first_pages().await?;
-        let is_long = firsts.iter().flat_map(|page| &page.lists).any(|list| list.len() >= PAGE);
-        if is_long {
-            self.spare_other_states(sets, &mut spared).await?;
-        }
+        let firsts = self.first_pages(sets).await?;
+        let is_long = firsts.iter().any(|(_, page)| page.is_full());
+        self.spare_other_states(&firsts, &mut spared).await?;
         let mut changed = 0;
         let passes = async {
-            for (set, first) in sets.iter().zip(firsts) {
-                self.all_of(*set, first, &spared, &mut changed).await?;
+            for (set, first) in firsts {
+                if self.other_sets().contains(&set) {
+                    let ids = first.items().into_keys().filter(|id| spared.ids.contains(id)).collect();
+                    changed += self.misplaced(set, ids).await?;
+                }
+                self.all_of(set, first, &spared, &mut changed).await?;
             }
             // During a long pass, items move to pages that it has already read, for example when their delay ends.
             if is_long && self.removes_ready() && !spared.is_partial {
-                for (set, first) in sets.iter().zip(first_pages().await?) {
-                    self.all_of(*set, Page { is_late: true, ..first }, &spared, &mut changed).await?;
+                for (set, first) in self.first_pages(sets).await? {
+                    self.all_of(set, Page { is_late: true, ..first }, &spared, &mut changed).await?;
                 }
             }
             Ok::<_, QueueError>(())
@@ -73,33 +89,65 @@ impl Edit<'_> {
         matches!(&self.change, ItemChange::Purge { states, .. } if states.contains(&ItemState::Ready))
     }
 
-    /// Notes the first page of each state that a purge leaves out. Those items are the next to change their state.
-    async fn spare_other_states(&self, sets: &[char], spared: &mut Spared) -> Result<(), QueueError> {
+    /// The sets of the states that a purge leaves out.
+    fn other_sets(&self) -> Vec<char> {
         use ItemState::{Blocked, Dead, Delayed, Leased, Ready};
-        let ItemChange::Purge { states, .. } = &self.change else { return Ok(()) };
+        let ItemChange::Purge { states, .. } = &self.change else { return Vec::new() };
         let all = [(Blocked, 'b'), (Delayed, 'w'), (Ready, 'r'), (Ready, 'm'), (Leased, 'l'), (Dead, 'd')];
-        let others: Vec<_> =
-            all.into_iter().filter(|(state, _)| !states.contains(state)).map(|it| it.1).collect();
-        let pages = future::try_join_all(others.iter().map(|set| self.page(*set, None))).await?;
-        for (set, Page { lists, .. }) in others.into_iter().zip(pages) {
-            spared.is_partial |= lists.iter().any(|list| list.len() >= PAGE);
-            let mut votes = BTreeMap::<ItemId, usize>::new();
-            for (_, id) in lists.iter().flatten().filter_map(|member| parse_member(member)) {
-                *votes.entry(id).or_default() += 1;
-            }
-            let nodes = lists.len();
-            let checks = votes.into_iter().map(|(id, votes)| async move {
-                if votes >= nodes && !sets.contains(&set) {
-                    return Ok::<_, QueueError>(Some(id));
+        all.into_iter().filter(|(state, _)| !states.contains(state)).map(|(_, set)| set).collect()
+    }
+
+    /// Notes the first page of each state that a purge leaves out. Those items are the next to change their state.
+    async fn spare_other_states(
+        &self,
+        firsts: &[(char, Page)],
+        spared: &mut Spared,
+    ) -> Result<(), QueueError> {
+        let others = self.other_sets();
+        let (known, chosen): (Vec<_>, Vec<_>) = firsts.iter().partition(|(set, _)| others.contains(set));
+        let unknown = others.iter().filter(|set| known.iter().all(|(first, _)| first != *set));
+        let pages = future::try_join_all(unknown.map(|set| self.page(*set, None))).await?;
+        let listed = BTreeSet::from_iter(chosen.iter().flat_map(|(_, page)| page.items().into_keys()));
+        let has_more = chosen.iter().any(|(_, page)| page.is_full());
+        let mut disputed = BTreeSet::new();
+        for page in known.iter().map(|(_, page)| page).chain(&pages) {
+            spared.is_partial |= page.is_full();
+            for (id, is_agreed) in page.items() {
+                // One index may have it in a chosen state, so the item has to tell which one is out of date.
+                if !is_agreed && (has_more || listed.contains(&id)) {
+                    disputed.insert(id);
+                } else {
+                    spared.ids.insert(id);
                 }
-                // An index is out of date, or the set can have items of a chosen state. So read the item.
-                let view = self.queues.view(self.queue, Some(id), self.deadline).await?;
-                Ok(view.filter(|view| !states.contains(&view.state)).map(|view| view.id))
-            });
-            let ids: Vec<_> = stream::iter(checks).buffer_unordered(CHANGE_AT_ONCE).try_collect().await?;
-            spared.ids.extend(ids.into_iter().flatten());
+            }
         }
+        let chosen = self.in_chosen_states(disputed.iter().cloned().collect()).await?;
+        spared.ids.extend(disputed.into_iter().filter(|id| !chosen.contains(id)));
         Ok(())
+    }
+
+    /// Changes those of these items that a clock step has put into this set too early. Returns their number.
+    ///
+    /// They are in a chosen state. So is an item that has just changed, but that one has also left the set.
+    async fn misplaced(&self, set: char, ids: Vec<ItemId>) -> Result<u64, QueueError> {
+        let chosen = self.in_chosen_states(ids).await?;
+        if chosen.is_empty() {
+            return Ok(0);
+        }
+        let listed = self.page(set, None).await?.items();
+        self.count(chosen.into_iter().filter(|id| listed.get(id) == Some(&true)).collect()).await
+    }
+
+    /// Reads these items. Returns those that are in a state which the purge removes.
+    async fn in_chosen_states(&self, ids: Vec<ItemId>) -> Result<BTreeSet<ItemId>, QueueError> {
+        let mut chosen = BTreeSet::new();
+        let ItemChange::Purge { states, .. } = &self.change else { return Ok(chosen) };
+        let reads = ids.into_iter().map(|id| self.queues.view(self.queue, Some(id), self.deadline));
+        let mut views = stream::iter(reads).buffer_unordered(CHANGE_AT_ONCE);
+        while let Some(view) = views.try_next().await? {
+            chosen.extend(view.filter(|view| states.contains(&view.state)).map(|view| view.id));
+        }
+        Ok(chosen)
     }
 
     async fn all_of(
@@ -143,6 +191,11 @@ impl Edit<'_> {
             }
             (lists, until) = (self.page(set, after.clone()).await?.lists, spared.put_after);
         }
+    }
+
+    async fn first_pages(&self, sets: &[char]) -> Result<Vec<(char, Page)>, QueueError> {
+        let pages = future::try_join_all(sets.iter().map(|set| self.page(*set, None))).await?;
+        Ok(sets.iter().copied().zip(pages).collect())
     }
 
     async fn page(&self, set: char, after: Option<String>) -> Result<Page, QueueError> {

@@ -1,4 +1,4 @@
-//! Lists and purges of more items than fit into a page.
+//! Lists and purges of more items than fit into a page, and of items that change meanwhile.
 
 use std::ops::Range;
 use std::time::Duration;
@@ -6,12 +6,12 @@ use std::time::Duration;
 use majorityd_engine::queue::{ItemCursor, ItemListRequest, ItemState, NewItem, Settled};
 use majorityd_engine::types::ids::ItemId;
 
-use super::cluster::{ACCEPT, Daemon, EXACT, Link, TestCluster};
+use super::cluster::{ACCEPT, CENSUS, Daemon, EXACT, Link, TestCluster};
 use super::effects::drain;
 use super::failures::nack;
 use super::groups::two;
 use super::queues::{cluster, new_item, put, queue, reserve};
-use super::timers::finish;
+use super::timers::{finish, maintained};
 
 /// More than a purge reads at once.
 const BACKLOG: u64 = 2_200;
@@ -27,6 +27,26 @@ fn put_delayed(cluster: &TestCluster, daemon: &Daemon, numbers: Range<u64>, dela
         let put = finish(cluster, async move { queues.put(&queue(), items, deadline).await });
         assert!(put.expect("q nodes answer").iter().all(Result::is_ok));
     }
+}
+
+/// Purges these states. `meanwhile` runs when the nodes have listed their items, before the daemon has the lists.
+fn purge_around(
+    cluster: &TestCluster,
+    daemon: &Daemon,
+    states: &'static [ItemState],
+    meanwhile: impl FnOnce(),
+) -> u64 {
+    (0..3).for_each(|node| daemon.link_for(node, CENSUS, Link::HoldReply));
+    let purge = cluster
+        .begin(daemon, |queues, deadline| async move { queues.purge(&queue(), states, deadline).await });
+    // The first census only counts.
+    (0..3).for_each(|node| daemon.deliver_held(node));
+    cluster.run_ready();
+    assert!(daemon.has_held(1), "the purge has asked for its lists");
+    meanwhile();
+    release(daemon);
+    cluster.advance(5_000);
+    purge.ended().expect("it has ended").expect("q nodes answer")
 }
 
 fn request(state: ItemState, after: Option<ItemCursor>) -> ItemListRequest {
@@ -206,6 +226,73 @@ fn long_purge_of_delayed_items_spares_a_ready_one_that_is_delayed_meanwhile() {
     cluster.advance(5_000);
     assert_eq!(purge.ended().and_then(Result::ok), Some(BACKLOG));
     assert_eq!(list(&cluster, &a, ItemState::Delayed, AMPLE), [0]);
+}
+
+#[test]
+fn short_purge_spares_a_ready_item_that_is_leased_or_delayed_meanwhile() {
+    let (cluster, a, b) = two();
+    put_delayed(&cluster, &b, 0..2, |_| 0);
+    reserve(&cluster, &b, 60).expect("item 0 is ready");
+    // Node 2 misses two puts.
+    b.link(2, Link::Cut);
+    put_delayed(&cluster, &b, 2..4, |number| 60_000 * (number / 3));
+    let removed = purge_around(&cluster, &a, &[ItemState::Leased, ItemState::Delayed], || {
+        reserve(&cluster, &b, 60).expect("item 1 is ready");
+        reschedule(&cluster, &b, 2..3, 100 * AMPLE);
+    });
+    assert_eq!(removed, 2);
+    assert_eq!(list(&cluster, &a, ItemState::Leased, AMPLE), [1]);
+    assert_eq!(list(&cluster, &a, ItemState::Delayed, AMPLE), [2]);
+}
+
+#[test]
+fn short_purge_spares_a_running_job_that_a_lagging_node_lists_as_ready() {
+    let (cluster, a, b) = two();
+    // More than a purge changes at once. The running job comes last.
+    put_delayed(&cluster, &b, 0..100, |_| 5_000);
+    put(&cluster, &b, "running");
+    b.link(2, Link::Cut);
+    let running = reserve(&cluster, &b, 60).expect("it is ready");
+    cluster.advance(5_000);
+    a.link(0, Link::Cut);
+    a.link_for(1, ACCEPT, Link::HoldReply);
+    let purge = cluster.begin(&a, |queues, deadline| async move {
+        queues.purge(&queue(), &[ItemState::Ready], deadline).await
+    });
+    cluster.advance(100);
+    assert_eq!(nack(&cluster, &b, &running, |_| ()), Settled::Done);
+    release(&a);
+    cluster.advance(5_000);
+    assert_eq!(purge.ended().and_then(Result::ok), Some(100));
+    assert_eq!(drain(&cluster, &a), ["running"]);
+}
+
+/// Otherwise their delays would end first, and the purge would remove nothing.
+#[test]
+fn purge_removes_delayed_items_before_it_reads_a_ready_backlog() {
+    for backlog in [2_000, BACKLOG] {
+        let (cluster, a, b) = two();
+        put_delayed(&cluster, &b, 0..1, |_| 60_000);
+        put_delayed(&cluster, &b, 1..backlog, |_| 0);
+        a.pause_after_calls(3 * 12);
+        let _purge = cluster.begin(&a, |queues, deadline| async move {
+            queues.purge(&queue(), &[ItemState::Delayed], deadline).await
+        });
+        cluster.advance(100);
+        assert!(a.is_paused(), "the backlog takes more round trips");
+        assert_eq!(list(&cluster, &b, ItemState::Delayed, AMPLE), [0; 0]);
+    }
+}
+
+#[test]
+fn purge_finds_a_leased_item_that_a_clock_step_has_listed_as_ready() {
+    let (cluster, daemon) = maintained();
+    put(&cluster, &daemon, "0");
+    reserve(&cluster, &daemon, 60).expect("it is ready");
+    (0..3).for_each(|node| cluster.nodes.jump(node, 3_600));
+    let (queues, deadline) = (daemon.queues.clone(), daemon.deadline());
+    let purge = finish(&cluster, async move { queues.purge(&queue(), &[ItemState::Leased], deadline).await });
+    assert_eq!(purge.ok(), Some(1));
 }
 
 #[test]

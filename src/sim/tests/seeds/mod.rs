@@ -148,7 +148,8 @@ fn seeds_keep_all_invariants() {
     let Found { runs, grants, violations } = run_many(from, seeds);
     println!("{runs} seeds, {grants} grants, {} violations", violations.len());
     assert_eq!(violations, []);
-    assert!(grants > 5 * seeds, "clients rarely got a lock: {grants} grants in {seeds} runs");
+    let has_locks = mode() != Some("SIM_GROUPS");
+    assert!(!has_locks || grants > 5 * seeds, "clients rarely got a lock: {grants} grants in {seeds} runs");
 }
 
 /// For merges, which have no optimised build.

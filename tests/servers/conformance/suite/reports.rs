@@ -234,7 +234,11 @@ pub(super) async fn notes_of_missed_writes_are_limited(subject: &dyn Subject) {
         let missed = vec![(NodeIndex(0), names.map(|i| lock(&format!("{i}"))).collect())];
         connection.report(DaemonReport { missed, ..nothing_new() }).await.nodes[0].notes
     };
-    assert_eq!(note(0..NOTES_MAX - 1).await, NOTES_MAX - 1);
+    // In parts, because a busy machine can need over a minute for all of them.
+    for first in (0..NOTES_MAX).step_by(5_000) {
+        let end = (first + 5_000).min(NOTES_MAX - 1);
+        assert_eq!(note(first..end).await, end);
+    }
     assert_eq!(note(NOTES_MAX..NOTES_MAX + 5).await, NOTES_MAX);
     assert_eq!(note(NOTES_MAX + 5..NOTES_MAX + 6).await, NOTES_MAX);
     // A key that is already noted needs no space.

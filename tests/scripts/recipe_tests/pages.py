@@ -30,7 +30,7 @@ def handlers(stage: Stage) -> None:
     run("go", "build", "-o", folder / "job", folder / "job.go")
     for file, words in ("job.js", ["node"]), ("job.php", ["php", "-S", f"127.0.0.1:{port}"]), ("job", []):
         stage.call("QueueService/ConfigureQueue", queue=file, maxAttempts=1)
-        stage.call("QueueService/Put", queue=file, items=[{"text": "alice"}, {"text": ""}])
+        stage.call("QueueService/Put", queue=file, items=[{"id": "a", "text": "alice"}, {"id": "b", "text": ""}])
         expect(drain(stage, file, port, *words, folder / file) == ("1", "1"), f"{file} has not done its work")
 
 
@@ -48,7 +48,8 @@ def webhooks(stage: Stage) -> None:
     threading.Thread(target=customer.serve_forever).start()
     stage.stack.callback(customer.shutdown)
     hooks = [{"url": f"http://127.0.0.1:{customer.server_port}/", "event": event} for event in (1, 2, 3)]
-    stage.call("QueueService/Put", queue="hooks", items=[{"text": json.dumps(it), "group": "acme"} for it in hooks])
+    items = [{"id": f"event-{it['event']}", "text": json.dumps(it), "group": "acme"} for it in hooks]
+    stage.call("QueueService/Put", queue="hooks", items=items)
     [port] = free_ports(1)
     counts = drain(stage, "hooks", port, "env", f"PORT={port}", "node", EXAMPLES / "webhooks/server.mjs")
     expect((seen, counts) == ([1, 1, 2, 3], ("2", "1")), f"the customer has got {seen}; done and dead: {counts}")

@@ -81,13 +81,19 @@ class Stage:
             daemon.wait_until_healthy()
 
     def call(self, method: str, **request: object) -> Any:
-        with contextlib.closing(http.client.HTTPConnection(self.addresses[-1], timeout=PATIENCE)) as connection:
-            headers = {"content-type": "application/json"}
-            connection.request("POST", f"/majority.v1.{method}", json.dumps(request), headers)
-            response = connection.getresponse()
-            answer = json.load(response)
-        expect(response.status == 200, f"{method} {request} failed: {answer}")
-        return answer
+        """Repeats the call after 503, as a client would. On a busy machine, even healthy nodes can answer too late."""
+        give_up = time.monotonic() + PATIENCE
+        while True:
+            with contextlib.closing(http.client.HTTPConnection(self.addresses[-1], timeout=PATIENCE)) as connection:
+                headers = {"content-type": "application/json"}
+                connection.request("POST", f"/majority.v1.{method}", json.dumps(request), headers)
+                response = connection.getresponse()
+                answer = json.load(response)
+            if response.status != 503 or time.monotonic() > give_up:
+                expect(response.status == 200, f"{method} {request} failed: {answer}")
+                return answer
+            print(f"    {method} is repeated after {answer['reason']}", flush=True)
+            time.sleep(0.2)
 
     def lock(self, track: Track) -> Any:
         return self.call("LockService/GetLock", name=track.lock_name)["lock"]

@@ -16,6 +16,7 @@ from recipe_tests.journal import GIVEN_UP, STEPS_PER_SECOND, Journal
 
 # Seconds. A recipe gives each try a sixth of it, and that has to be enough on a busy machine.
 TTL = 6
+REPEATS_MAX = 2
 
 
 class Track:
@@ -81,18 +82,20 @@ class Stage:
             daemon.wait_until_healthy()
 
     def call(self, method: str, **request: object) -> Any:
-        """Repeats the call after 503, as a client would. On a busy machine, even healthy nodes can answer too late."""
-        give_up = time.monotonic() + PATIENCE
+        """Repeats the call after 503, because on a busy machine even healthy nodes can answer too late."""
+        # A second reservation would hide that the first one got the item.
+        repeats = 0 if method == "QueueService/Reserve" else REPEATS_MAX
         while True:
             with contextlib.closing(http.client.HTTPConnection(self.addresses[-1], timeout=PATIENCE)) as connection:
                 headers = {"content-type": "application/json"}
                 connection.request("POST", f"/majority.v1.{method}", json.dumps(request), headers)
                 response = connection.getresponse()
                 answer = json.load(response)
-            if response.status != 503 or time.monotonic() > give_up:
+            if response.status != 503 or not repeats:
                 expect(response.status == 200, f"{method} {request} failed: {answer}")
                 return answer
             print(f"    {method} is repeated after {answer['reason']}", flush=True)
+            repeats -= 1
             time.sleep(0.2)
 
     def lock(self, track: Track) -> Any:

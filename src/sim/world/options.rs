@@ -14,6 +14,9 @@ use super::Stalls;
 use super::disk::{Disk, DiskSettings};
 use crate::random::Random;
 
+/// [`RunOptions::spares`] in runs with resizes.
+const SPARES: usize = 8;
+
 /// Sizes, workload and faults of one run.
 #[derive(Clone, Debug)]
 pub struct RunOptions {
@@ -404,7 +407,8 @@ impl RunOptions {
         options.queues = QueueWorkload::draw(&mut Random::new(random.clone().bits().rotate_left(32)));
         options.workflows = Random::new(random.clone().bits().rotate_left(8)).chance(35);
         options.groups = Random::new(random.clone().bits().rotate_left(16)).chance(20);
-        options.spares = if Random::new(random.clone().bits().rotate_left(48)).chance(30) { 8 } else { 0 };
+        options.spares =
+            if Random::new(random.clone().bits().rotate_left(48)).chance(30) { SPARES } else { 0 };
         if Random::new(random.clone().bits().rotate_left(40)).chance(60) {
             options.roster_size = 1;
         }
@@ -509,6 +513,11 @@ impl RunOptions {
             self.faults.extend(FaultKind::MISTAKES);
             self.fault_every /= 2;
         }
+    }
+
+    /// Lets an operator add, remove and replace servers.
+    pub fn add_resizes(&mut self) {
+        self.spares = SPARES;
     }
 
     /// The smallest size of the cluster during the run. The faults stay within what it tolerates.

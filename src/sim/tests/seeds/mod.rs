@@ -14,7 +14,7 @@
 //! locks and cells. `SIM_STEPS=1`, `SIM_PAUSED_MACHINES=1`, `SIM_SLEWS=1` and `SIM_SHORT_LIVES=1` each give
 //! every run one of the faults of time. With `SIM_OLD_FILES=1`, servers restart on [any earlier files](crate::old_files).
 //! With `SIM_CROWDS=1`, 8 to 32 daemons use a few names at full speed. With `SIM_TINY_LIMITS=1`, histories and
-//! lists of request ids overflow all the time.
+//! lists of request ids overflow all the time. With `SIM_RESIZES=1`, an operator resizes the cluster in every run.
 
 mod fleet;
 mod histories;
@@ -47,6 +47,7 @@ fn run(seed: u64) -> RunReport {
         Some("SIM_OLD_FILES") => crate::old_files::run(seed),
         Some("SIM_CROWDS") => run_adding(seed, RunOptions::add_crowd),
         Some("SIM_TINY_LIMITS") => run_adding(seed, RunOptions::add_tiny_limits),
+        Some("SIM_RESIZES") => run_adding(seed, |options, _| options.add_resizes()),
         Some(_) => run_adding(seed, |options, _| options.add_mistakes()),
         None => crate::run::run(seed),
     }
@@ -68,7 +69,7 @@ fn mode() -> Option<&'static str> {
     ["SIM_WORKFLOWS", "SIM_GROUPS", "SIM_NEW_NAMES", "SIM_MISTAKES", "SIM_OLD_FILES"]
         .into_iter()
         .chain(["SIM_STEPS", "SIM_PAUSED_MACHINES", "SIM_SLEWS", "SIM_SHORT_LIVES"])
-        .chain(["SIM_CROWDS", "SIM_TINY_LIMITS"])
+        .chain(["SIM_CROWDS", "SIM_TINY_LIMITS", "SIM_RESIZES"])
         .find(|name| number(name, 0) != 0)
 }
 

@@ -312,12 +312,22 @@ impl Cluster {
     /// Notes the accepts with timers that a joining node does not get. Its copy may be past them, and
     /// only while q other nodes have a timer can the node learn its age. Notes all accepts for a node that
     /// is out, as long as it may come back with its own data.
-    pub(super) fn note_skipped(&self, view: &View, node: NodeIndex, operations: &[Encoded]) {
-        let is_joining = view.list.entry(node).is_some_and(|entry| entry.state == MemberState::Joining);
-        let may_return = view.list.drain_of(node).is_some();
-        if let Some(batcher) = self.batcher(node).filter(|_| is_joining || may_return) {
-            let noted = operations.iter().filter(|operation| may_return || operation.accepts_timer());
-            noted.for_each(|operation| batcher.skip(operation));
+    pub(super) fn note_skipped(&self, view: &View, operations: &[Encoded]) {
+        // These include a node that is being added, although it is not one of the N.
+        for (node, entry) in view.list.nodes() {
+            mutant!(
+                AddedNodeUnnoted,
+                if view.list.servers.adding() == Some(node) {
+                    continue;
+                }
+            );
+            let may_return = view.list.drain_of(node).is_some();
+            if (may_return || entry.state == MemberState::Joining)
+                && let Some(batcher) = self.batcher(node)
+            {
+                let noted = operations.iter().filter(|operation| may_return || operation.accepts_timer());
+                noted.for_each(|operation| batcher.skip(operation));
+            }
         }
     }
 

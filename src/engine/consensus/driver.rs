@@ -328,6 +328,9 @@ impl<'a> Drive<'a> {
         let sender = self.replies.sender();
         let (size, batchers) = (self.size(), self.cluster.batchers());
         machine.on_send(size);
+        if let (Some(view), Request::Operation(operation)) = (&self.round.view, request) {
+            self.cluster.note_skipped(view, std::slice::from_ref(operation));
+        }
         for node in size.indexes() {
             let batcher = batchers.iter().find(|batcher| batcher.index() == node);
             self.round.outstanding |= 1 << node.0;
@@ -345,9 +348,6 @@ impl<'a> Drive<'a> {
                     Request::PlainRead(read) => batcher.read_plain(view.vid, read.clone(), number, &sender),
                 },
                 None => {
-                    if let (Some(view), Request::Operation(operation)) = (&self.round.view, request) {
-                        self.cluster.note_skipped(view, node, std::slice::from_ref(operation));
-                    }
                     let delivery = OperationOutcome::Unsent(refusal.unwrap_or("not a member").into());
                     sender
                         .put(Reply { node, round: number, delivery }, false)

@@ -312,6 +312,12 @@ mutants! {
     /// A copy does not repeat ages that were slow to arrive. The delays of several joins then add up.
     /// See `docs/internals/design/clocks.md#timers-keep-their-age`.
     SlowAgesKept = "slow-ages-kept",
+    /// A node that is being added is not told of the timers that are set after its copy, so they start again.
+    /// See `docs/internals/design/clocks.md#timers-keep-their-age`.
+    AddedNodeUnnoted = "added-node-unnoted",
+    /// A join ends without the timers that were set after its copy, if one question about them gets no answer.
+    /// See `docs/internals/design/clocks.md#timers-keep-their-age`.
+    NotesAskedOnce = "notes-asked-once",
     /// A node takes the age of a stamp from a single other node. One clock that jumps then counts twice,
     /// and ends a lease early.
     /// See `docs/internals/design/clocks.md#timers-keep-their-age`.

@@ -41,8 +41,6 @@ pub struct DeadHolders {
     until: Moment,
     /// Until when the marks of a daemon that died in a call may hide the item.
     hidden_until: Moment,
-    /// The size of the cluster and its servers at the last call.
-    servers: Option<(usize, Vec<Option<String>>)>,
 }
 
 /// The answer to a request for the lease.
@@ -87,7 +85,7 @@ impl DeadHolders {
         let mut random = all.world.fork();
         let ttl = Duration::from_millis(1_000 + random.below(7_000));
         let (all, until, hidden_until) = (all.clone(), Moment::ZERO, Moment::ZERO);
-        Self { all, number, random, name, ttl, last: None, until, hidden_until, servers: None }
+        Self { all, number, random, name, ttl, last: None, until, hidden_until }
     }
 
     /// Runs until a lease is granted after the faults.
@@ -111,7 +109,6 @@ impl DeadHolders {
     /// Asks once. Returns whether it got the lease.
     async fn round(&mut self, daemon: &SimDaemon) -> bool {
         let asked = self.all.world.now();
-        self.notice_resize(daemon);
         match self.ask(daemon).await {
             Some(Answer::Granted(lease, token, until)) => {
                 self.holds(daemon, lease, token, daemon.clock.global(until));
@@ -128,18 +125,6 @@ impl DeadHolders {
             None => {}
         }
         false
-    }
-
-    /// A new member learns the age of a stamp only from a quorum of the new size. If a node is missing, there may
-    /// be none, and the lease starts again.
-    fn notice_resize(&mut self, daemon: &SimDaemon) {
-        let Some(view) = daemon.cluster.views.current() else { return };
-        let servers = (view.list.size().nodes(), view.list.servers.locations.clone());
-        let is_resized = self.servers.replace(servers.clone()).is_some_and(|before| before != servers);
-        if is_resized && view.members().count() < view.list.size().nodes() {
-            let now = self.all.world.now();
-            self.all.judge.lateness(|rule| rule.calm_since = rule.calm_since.max(now));
-        }
     }
 
     async fn ask(&self, daemon: &SimDaemon) -> Option<Answer> {

@@ -136,8 +136,16 @@ impl Join {
         let Some(&source) = copy.sources.nodes.last() else { return Ok(()) };
         let notes = |done| Operation::Missed { node: self.node, done, limit: NOTES_AT_ONCE, from: 0 };
         for _ in 0..NOTE_PAGES_MAX {
-            let answer = rounds::ask_one(&self.cluster, source.0, &notes(Vec::new())).await;
-            let Some((_, Answer::Names(names))) = answer else { break };
+            let question = notes(Vec::new());
+            mutant!(
+                NotesAskedOnce,
+                if rounds::ask_one(&self.cluster, source.0, &question).await.is_none() {
+                    break;
+                }
+            );
+            let Answer::Names(names) = copy.sources.ask(source, &question).await? else {
+                return Err(NodeFailed(source.0));
+            };
             let keys: Vec<_> = names.iter().map(|name| RegisterKey::from_bytes(name.as_bytes())).collect();
             if keys.is_empty() {
                 break;

@@ -149,14 +149,16 @@ impl Sources<'_> {
     }
 
     /// Asks a node until it answers.
-    async fn ask(&self, (node, incarnation): Peer, question: &Operation) -> Result<Answer, NodeFailed> {
+    pub async fn ask(&self, (node, incarnation): Peer, question: &Operation) -> Result<Answer, NodeFailed> {
         let runtime = &self.cluster.runtime;
         let deadline = runtime.clock.now() + PATIENCE;
         while (self.goes_on)() {
             match rounds::ask_one(self.cluster, node, question).await {
                 // The earlier answers came from another incarnation.
                 Some((answered, _)) if answered != Some(incarnation) => break,
-                Some((_, answer @ (Answer::Page(_) | Answer::Lacking(_)))) => return Ok(answer),
+                Some((_, answer @ (Answer::Page(_) | Answer::Lacking(_) | Answer::Names(_)))) => {
+                    return Ok(answer);
+                }
                 _ if runtime.may_retry(PAUSE, deadline).await => {}
                 Some(_) | None => break,
             }

@@ -303,13 +303,13 @@ impl<K: Kind> RoundRunner<K> {
 
 impl<K: Kind> Bundle<K> {
     fn send(&self, cluster: &Cluster, replies: &InboxSender<BundleReply>) {
+        cluster.note_skipped(&self.view, self.accepts.accepts());
         for node in self.size.indexes() {
             if self.view.list.entry(node).is_some_and(|entry| entry.state == MemberState::Member)
                 && let Some(batcher) = cluster.batcher(node)
             {
                 batcher.submit_bundle(self.accepts.clone(), replies);
             } else {
-                cluster.note_skipped(&self.view, node, self.accepts.accepts());
                 let outcomes = vec![OperationOutcome::Unsent("not a member".into()); self.rounds.len()];
                 let _ = replies.put(BundleReply { node, outcomes: BundleOutcomes::Each(outcomes) }, false);
             }

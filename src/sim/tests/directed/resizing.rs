@@ -12,7 +12,7 @@ use super::cluster::{Call, Daemon, EXACT, Link, TestCluster};
 use super::nodes::{ScenarioResult, TestNodes, fails_only_without, guarantee, list_accept};
 
 /// Five servers, and a cluster on some of them.
-fn founded(servers: &[u8]) -> (TestCluster, Daemon) {
+pub fn founded(servers: &[u8]) -> (TestCluster, Daemon) {
     let cluster = TestCluster::on(TestNodes::unused(5));
     let daemon = started(&cluster, 1, servers);
     (cluster, daemon)

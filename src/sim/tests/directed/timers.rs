@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use futures::TryStreamExt;
 use majorityd_engine::backup::BackupRecord;
+use majorityd_engine::consensus::maintenance::membership::MembershipSettings;
 use majorityd_engine::consensus::members::MemberState;
 use majorityd_engine::kv::{Precondition, Write};
 use majorityd_engine::node::embedded::After;
@@ -13,8 +14,9 @@ use majorityd_engine::types::ids::Key;
 
 use super::backup::{backups, everything};
 use super::cluster::{Daemon, EXACT, Link, PAGE, TestCluster};
-use super::nodes::{ScenarioResult, fails_only_without, guarantee};
+use super::nodes::{ScenarioResult, fails_only_without, fails_without_any, guarantee};
 use super::queues::{cluster, new_item, queue, reserving};
+use super::resizing;
 
 /// Length of the timers, in seconds.
 pub const LENGTH: u64 = 50;
@@ -233,6 +235,40 @@ fn timers_that_are_set_during_a_join_keep_their_age() {
     until_whole(&cluster, &daemon);
     cluster.stop(0);
     assert_eq!(timers.are_on_time(&cluster, &daemon), Ok(()));
+}
+
+/// Adds a node to these servers, of which the first ones are `running`. The timers are set after its copy.
+fn add_node(servers: &[u8], running: u8) -> ScenarioResult {
+    let ((cluster, copier), new) = (resizing::founded(servers), servers.len() as u8);
+    (running..new).for_each(|node| cluster.stop(node));
+    (0..running).for_each(|node| copier.link_for(node, PAGE, Link::HoldReply));
+    let _begun = resizing::begin(&cluster, &copier, Some(new), None);
+    // The first source sends one page. Each other one sends its records of that page, and then its keys.
+    for _ in 0..2 * running - 1 {
+        (0..running).for_each(|node| copier.deliver_held(node));
+        let is_asked = || (0..running).any(|node| copier.has_held(node));
+        (0..300).find(|_| (cluster.advance(10), is_asked()).1).expect("a page is read");
+    }
+    copier.freeze();
+    let writer = cluster.maintainer_of(2, MembershipSettings::default(), servers);
+    cluster.start_reports(&writer);
+    cluster.advance(1_000);
+    // This changes the member list, so the gate refuses the copier's next question.
+    let timers = Timers::start(&cluster, &writer);
+    cluster.advance(4_000);
+    (0..running).for_each(|node| copier.link(node, Link::Open));
+    copier.resume();
+    cluster.advance(3_000);
+    assert_eq!(writer.view().list.size().nodes(), servers.len() + 1);
+    timers.are_on_time(&cluster, &writer)
+}
+
+/// In both clusters, every quorum of the new size needs the new node. So no later repair could confirm an age for it.
+#[test]
+fn timers_that_are_set_while_a_node_is_added_keep_their_age() {
+    let mutants = [Mutant::AddedNodeUnnoted, Mutant::NotesAskedOnce];
+    fails_without_any(&mutants, || add_node(&[0], 1));
+    fails_without_any(&mutants, || add_node(&[0, 1, 2], 2));
 }
 
 #[test]

@@ -569,6 +569,9 @@ mutants! {
     /// A copy that has run by itself passes for its original, and their data is merged.
     /// See `docs/internals/design/identity.md#a-copy-is-another-cluster`.
     CopiesMerge = "copies-merge",
+    /// A repair writes the member list like any register: by an old view, or to a server of another lineage.
+    /// See `docs/internals/design/identity.md#a-copy-is-another-cluster`.
+    ListRepaired = "list-repaired",
     /// A server joins in the place of a member that is in use. Two servers then push each other out
     /// for ever. Liveness only.
     /// See `docs/internals/design/identity.md#locations-and-nodes-in-use`.

@@ -57,6 +57,13 @@ impl Copies {
     }
 }
 
+/// Notes may name the member list. It has no gate, so only its own rounds may write it: they check each server, and
+/// count by the highest list in the answers.
+fn may_repair(key: &RegisterKey) -> bool {
+    mutant!(ListRepaired, return true);
+    !key.is_members()
+}
+
 /// Reads registers on all members and repairs differences. Those of a page are repaired together, so that they share
 /// batches. Leaves out the last ones if too few members answer, or the one that is known to be `behind` does not.
 pub async fn repair_all(
@@ -64,7 +71,8 @@ pub async fn repair_all(
     mut keys: Vec<RegisterKey>,
     behind: Option<NodeIndex>,
 ) -> Vec<(RegisterKey, RepairResult)> {
-    let mut results = Vec::with_capacity(keys.len());
+    let left_alone = keys.extract_if(.., |key| !may_repair(key));
+    let mut results: Vec<_> = left_alone.map(|key| (key, RepairResult::Unneeded)).collect();
     while !keys.is_empty()
         && let Some(view) = cluster.views.current()
     {
@@ -180,6 +188,9 @@ enum Overwrite {
 
 /// Replaces the damaged records of a register with the value that a quorum of the other members has.
 async fn overwrite(cluster: &Cluster, view: &View, key: &RegisterKey) -> Overwrite {
+    if !may_repair(key) {
+        return Overwrite::NoDamage(RepairResult::Unneeded);
+    }
     let Copies { records, has_damage } = Copies::read(cluster, view, key).await;
     match (has_damage, records.len() >= view.list.size().quorum()) {
         (false, true) => Overwrite::NoDamage(repair_intact(cluster, view, key, &records).await),

@@ -2,17 +2,20 @@
 
 use majorityd_engine::consensus::maintenance::adoption::{self, AdoptedData, Adoption, AdoptionError};
 use majorityd_engine::consensus::maintenance::membership::MembershipSettings;
-use majorityd_engine::consensus::members::RecoveryLoss;
+use majorityd_engine::consensus::members::{RecoveryLoss, View};
 use majorityd_engine::consensus::{BootstrapError, EventKind, ResizeError};
 use majorityd_engine::node::NodeState;
 use majorityd_engine::node::embedded::{After, Keyspace};
 use majorityd_engine::node::handshake::ServerRefusal;
+use majorityd_engine::node::operation::{Accept, Operation};
 use majorityd_engine::runtime::mutant::Mutant;
 use majorityd_engine::types::ids::NodeIndex;
 
 use super::cluster::{ACCEPT, Daemon, EXACT, Link, PAGE, PREPARE, TestCluster};
 use super::daemons::bootstrap;
-use super::nodes::{ScenarioResult, TestNodes, fails_only_without, fails_without_any, guarantee};
+use super::nodes::{
+    ScenarioResult, TestNodes, fails_only_without, fails_without_any, guarantee, list_accept,
+};
 use super::resizing::{begin, resize};
 
 const ORIGINAL: [u8; 3] = [0, 1, 2];
@@ -221,6 +224,31 @@ fn copy_that_has_run_never_merges_with_its_original() {
         };
         fails_only_without(Mutant::CopiesMerge, scenario);
     }
+}
+
+/// A daemon of the copy has one address of the original, whose list it has not read yet.
+#[test]
+fn repair_gives_the_original_no_list_of_its_copy() {
+    fails_only_without(Mutant::ListRepaired, || {
+        let (cluster, original) = founded(&ORIGINAL);
+        load(&cluster, &ORIGINAL, &COPY);
+        let trial = started(&cluster, 2, &COPY);
+        let (View { vid, list, .. }, before) = (trial.view(), Some(original.view().list));
+        [&original, &trial].into_iter().for_each(Daemon::kill);
+        let mixed = cluster.stranger(3, EXACT, &[4, 5, 2]);
+        mixed.use_list(vid, list.clone());
+        cluster.contact(&mixed);
+        // A round of the list reaches one node, and leaves a note about the other.
+        mixed.link(1, Link::Cut);
+        let accept = Accept { vid, ..list_accept(mixed.cluster.next_ballot(), &list) };
+        let (nodes, accept) = (mixed.cluster.clone(), Operation::Accept(accept.into()).encode());
+        let sent = [0, 1].map(|node| (NodeIndex(node), accept.clone()));
+        let _round = cluster.call(async move { nodes.ask_under(vid, sent.into_iter()).await.len() });
+        mixed.link(1, Link::Open);
+        cluster.start_reports(&mixed);
+        cluster.advance(5_000);
+        guarantee(cluster.nodes.lists(&[2])[0].list() == before, "the original has got the list of its copy")
+    });
 }
 
 #[test]

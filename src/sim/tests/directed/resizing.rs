@@ -2,10 +2,14 @@
 
 use majorityd_engine::consensus::maintenance::membership::MembershipSettings;
 use majorityd_engine::consensus::maintenance::resize;
+use majorityd_engine::consensus::members::list_state::ListAnswer;
 use majorityd_engine::consensus::{EventKind, ResizeError, ResizeStart};
 use majorityd_engine::node::embedded::After;
-use majorityd_engine::node::operation::{Accept, Answer, ForgetRequest, Operation, RegisterKey};
+use majorityd_engine::node::operation::{
+    Accept, Answer, DaemonReport, ForgetRequest, Operation, RegisterKey,
+};
 use majorityd_engine::runtime::mutant::Mutant;
+use majorityd_engine::types::ids::NodeIndex;
 use majorityd_engine::types::token::Ballot;
 
 use super::cluster::{Call, Daemon, EXACT, Link, TestCluster};
@@ -131,6 +135,33 @@ fn round_counts_by_the_new_size() {
         cluster.advance(100);
         guarantee(appending.done().is_none(), "two of five nodes have acknowledged a write")
     });
+}
+
+/// A repair counts by the daemon's view. After two resizes, a quorum of that view may know nothing of the latest list.
+#[test]
+fn repair_leaves_the_list_alone() {
+    // A note about a missed write, and one about damage, which only daemons before 1.1 make for the list.
+    for noted in [1, 255] {
+        fails_only_without(Mutant::ListRepaired, || {
+            let (cluster, daemon) = founded(&[0, 1, 2]);
+            let (late, view) = (cluster.stranger(2, EXACT, &[0, 1, 2]), daemon.view());
+            daemon.kill();
+            late.use_list(view.vid, view.list.clone());
+            cluster.contact(&late);
+            let run = |node, operation| cluster.nodes.run_by(view.vid, node, &operation);
+            let repeat = Accept { vid: view.vid, ..list_accept(late.cluster.next_ballot(), &view.list) };
+            assert_eq!(run(0, Operation::Accept(repeat.into())), Some(Answer::Accepted));
+            let missed = vec![(NodeIndex(noted), vec![RegisterKey::members()])];
+            run(0, Operation::Report(DaemonReport { missed, ..Default::default() }));
+            let ballots = || Vec::from_iter(cluster.nodes.lists(&[0, 1, 2]).iter().map(ListAnswer::ballot));
+            let before = ballots();
+            cluster.start_reports(&late);
+            cluster.advance(5_000);
+            let notes = Operation::Missed { node: NodeIndex(noted), done: Vec::new(), limit: 1, from: 0 };
+            assert_eq!(run(0, notes), Some(Answer::Names(Vec::new())), "the note must go");
+            guarantee(ballots() == before, "the list was written by a view that no gate has checked")
+        });
+    }
 }
 
 #[test]

@@ -560,7 +560,7 @@ mutants! {
     /// clusters then.
     /// See `docs/internals/design/identity.md#a-recovery-needs-the-right-servers`.
     LivingClusterTaken = "living-cluster-taken",
-    /// Reports of a node that joins or is out pass for a quorum in use, so no recovery ever begins.
+    /// Reports of a node that joins or is out pass for a quorum in use, so no recovery or adoption ever begins.
     /// See `docs/internals/design/identity.md#a-recovery-needs-the-right-servers`.
     OwnReportsBlockRecovery = "own-reports-block-recovery",
     /// A recovery takes any servers for members. The real ones go on as a second cluster.

@@ -116,9 +116,9 @@ pub async fn adopt(
 ) -> Result<Adoption, AdoptionError> {
     let servers = read_all(connector).await?;
     let lists = || servers.iter().filter_map(|server| Some((server, server.list.as_ref()?)));
-    for (server, (_, list)) in lists() {
+    for server in &servers {
         mutant!(AdoptsMembers, break);
-        if server.witness().is_some_and(|witness| witness.shows_quorum_in_use(list)) {
+        if server.may_be_serving(&servers) {
             return Err(AdoptionError::InUse(server.location.clone()));
         }
     }
@@ -199,6 +199,20 @@ impl Server {
     /// The server in the place that it has in its own cluster.
     fn witness(&self) -> Option<Witness> {
         Some(Witness::of(self.content.node.as_ref()?.index, &self.location, &self.content))
+    }
+
+    /// Whether it shows a quorum in use that is not all among the `servers`, or that can serve.
+    fn may_be_serving(&self, servers: &[Server]) -> bool {
+        let Some((witness, own @ (_, list))) = self.witness().zip(self.list.as_ref()) else { return false };
+        // Without a quorum, no daemon updates this list. They go by the highest one of the servers that they use.
+        let in_use =
+            servers.iter().filter(|it| it.witness().is_some_and(|it| witness.shows_server_in_use(list, &it)));
+        let lists =
+            in_use.filter_map(|it| it.list.as_ref()).filter(|(_, it)| Lineage::of(it) == Lineage::of(list));
+        let (_, latest) =
+            lists.fold(own, |one, other| std::cmp::max_by_key(one, other, |(ballot, _)| *ballot));
+        let all = Witnesses(servers.iter().filter_map(Server::witness).collect());
+        all.lack_part_of_a_quorum_in_use(list, &witness) || witness.shows_quorum_of_members_in_use(latest)
     }
 
     /// The incarnation id whose data it has.

@@ -71,6 +71,18 @@ impl Witness {
         size.indexes().filter(|node| self.shows_in_use(list, *node)).count() >= size.quorum()
     }
 
+    /// The same without the nodes that join or are out, which can't serve.
+    pub fn shows_quorum_of_members_in_use(&self, list: &MemberList) -> bool {
+        let members = list.nodes().filter(|(_, entry)| entry.state == MemberState::Member);
+        members.filter(|(node, _)| self.shows_in_use(list, *node)).count() >= list.size().quorum()
+    }
+
+    /// Whether daemons use that other server, as the node that the list names.
+    pub fn shows_server_in_use(&self, list: &MemberList, other: &Witness) -> bool {
+        self.shows_in_use(list, other.node)
+            && other.incarnation == list.entry(other.node).map(|it| it.incarnation)
+    }
+
     fn shows_in_use(&self, list: &MemberList, node: NodeIndex) -> bool {
         let peer = self.reported.nodes.get(usize::from(node.0)).zip(list.entry(node));
         list.counts(self.node, self.incarnation)
@@ -187,13 +199,14 @@ impl Witnesses {
         kept.map(|entry| entry.incarnation)
     }
 
-    /// Whether a node that this server shows in use is none of these servers. Daemons also report nodes that join
-    /// or are out, so a quorum that seems in use may be unable to serve. If all of it takes part, none is left behind.
-    fn lack_a_node_in_use(&self, list: &MemberList, witness: &Witness) -> bool {
-        mutant!(OwnReportsBlockRecovery, return true);
+    /// Whether this server shows a quorum in use, with a node that is none of these servers. Daemons also report nodes
+    /// that join or are out, so such a quorum may be unable to serve. If all of it takes part, none is left behind.
+    pub fn lack_part_of_a_quorum_in_use(&self, list: &MemberList, witness: &Witness) -> bool {
+        mutant!(OwnReportsBlockRecovery, return witness.shows_quorum_in_use(list));
         let is_here =
             |node| self.of(node).and_then(|own| own.incarnation) == list.entry(node).map(|it| it.incarnation);
-        list.size().indexes().any(|node| witness.shows_in_use(list, node) && !is_here(node))
+        witness.shows_quorum_in_use(list)
+            && list.size().indexes().any(|node| witness.shows_in_use(list, node) && !is_here(node))
     }
 
     /// Checks that a recovery with these servers leaves no quorum of the real members behind.
@@ -201,10 +214,7 @@ impl Witnesses {
     /// # Errors
     /// A [`RecoveryDoubt`].
     pub fn allow_recovery(&self, list: &MemberList) -> Result<(), RecoveryDoubt> {
-        let alive = self
-            .0
-            .iter()
-            .find(|witness| witness.shows_quorum_in_use(list) && self.lack_a_node_in_use(list, witness));
+        let alive = self.0.iter().find(|witness| self.lack_part_of_a_quorum_in_use(list, witness));
         mutant!(LivingClusterTaken, let alive = None);
         if let Some(witness) = alive {
             return Err(RecoveryDoubt::InUse(witness.location.clone()));

@@ -2,7 +2,7 @@
 
 use majorityd_engine::consensus::maintenance::adoption::{self, AdoptedData, Adoption, AdoptionError};
 use majorityd_engine::consensus::maintenance::membership::MembershipSettings;
-use majorityd_engine::consensus::members::{RecoveryLoss, View};
+use majorityd_engine::consensus::members::{MemberState, RecoveryLoss, View};
 use majorityd_engine::consensus::{BootstrapError, EventKind, ResizeError};
 use majorityd_engine::node::NodeState;
 use majorityd_engine::node::embedded::{After, Keyspace};
@@ -380,6 +380,57 @@ fn adoption_replaces_lost_servers_and_reports_the_loss() {
     assert_eq!(data, [AdoptedData::Incomplete, AdoptedData::Empty, AdoptedData::Empty]);
     settle(&cluster, &daemon);
     assert_eq!((cluster.numbers(&daemon), daemon.view().list.loss), (vec![1], RecoveryLoss::Anything));
+}
+
+/// Server 0 is lost for good while node 2 joins. The daemon goes on reporting nodes 1 and 2, which can't serve.
+#[test]
+fn reports_of_a_joining_node_do_not_prevent_an_adoption() {
+    fails_only_without(Mutant::OwnReportsBlockRecovery, || {
+        let (cluster, first) = founded(&ORIGINAL);
+        first.link_for(0, PAGE, Link::Cut);
+        cluster.restart(2, After::Wiped, &[&first]);
+        cluster.advance(4_000);
+        assert_eq!(first.view().list.entries[2].state, MemberState::Joining);
+        for servers in [ORIGINAL, [4, 1, 2]] {
+            assert!(matches!(adopt(&cluster, &servers), Err(AdoptionError::InUse(_))), "nodes 0 and 1 serve");
+        }
+        cluster.stop(0);
+        cluster.advance(4_000);
+        assert!(
+            matches!(adopt(&cluster, &[4, 1, 5]), Err(AdoptionError::InUse(_))),
+            "node 2 may be a member"
+        );
+        guarantee(adopt(&cluster, &[4, 1, 2]).is_ok(), "servers that can't serve are refused as in use")?;
+        assert_eq!(cluster.numbers(&started(&cluster, 2, &[4, 1, 2])), [1]);
+        Ok(())
+    });
+}
+
+/// Node 2 is put out, and is back after server 0 was lost. By its old list, nodes 1 and 2 are a quorum of members.
+#[test]
+fn old_list_of_a_node_that_is_out_does_not_prevent_an_adoption() {
+    let (cluster, first) = founded(&ORIGINAL);
+    first.disconnect_from(2);
+    cluster.advance(10_000);
+    assert_eq!(first.view().list.entries[2].state, MemberState::Out);
+    cluster.stop(0);
+    first.reconnect();
+    cluster.advance(4_000);
+    adopt(&cluster, &[4, 1, 2]).expect("these servers can't serve");
+    assert_eq!(cluster.numbers(&started(&cluster, 2, &[4, 1, 2])), [1]);
+}
+
+/// Only node 1 has a list without node 2. The daemon does not reach it, and serves with the other two.
+#[test]
+fn half_written_list_allows_no_adoption() {
+    let (cluster, first) = founded(&ORIGINAL);
+    first.disconnect_from(1);
+    let mut list = first.view().list;
+    list.entries[2].state = MemberState::Out;
+    cluster.nodes.put_list(1, first.cluster.next_ballot(), &list);
+    cluster.advance(4_000);
+    assert_eq!(cluster.numbers(&first), [1]);
+    assert!(matches!(adopt(&cluster, &ORIGINAL), Err(AdoptionError::InUse(_))));
 }
 
 #[test]

@@ -58,7 +58,6 @@ const FOUND_BY_SEEDS: &[Mutant] = &[
     Mutant::ReaderBesideWriter,
     Mutant::MinHoldIgnored,
     Mutant::LostDelayIgnored,
-    Mutant::ExpiredByOne,
     Mutant::NeverSwept,
     Mutant::OneLeaseOfEachLock,
     Mutant::GivenUpLeasesStay,
@@ -112,6 +111,19 @@ fn faults_of_time_find_mutants() {
         let is_found = (1..=SEEDS).any(|seed| run_time_fault(seed, fault).violation.is_some());
         assert!(is_found, "no seed with {fault:?} found {mutant}");
     }
+}
+
+/// This mutant shows only if a clock jumps forward while a TTL or delay runs, and few seeds have that.
+#[test]
+#[ignore = "tests/run --long"]
+fn jumping_clocks_find_mutants() {
+    let violation = |seed| run_adding(seed, |options, _| options.add_jumps()).violation;
+    let mutant = switch_on(Mutant::ExpiredByOne);
+    let (seed, message) =
+        (1..=SEEDS).find_map(|seed| Some((seed, violation(seed)?))).expect("a seed finds it");
+    println!("{}: seed {seed}: {message}", Mutant::ExpiredByOne);
+    drop(mutant);
+    assert_eq!(violation(seed), None, "seed {seed} fails without the mutant, too");
 }
 
 #[test]

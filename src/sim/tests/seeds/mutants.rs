@@ -113,7 +113,7 @@ fn faults_of_time_find_mutants() {
     }
 }
 
-/// This mutant shows only if a clock jumps forward while a TTL or delay runs, and few seeds have that.
+/// Ordinary seeds rarely let a clock jump forward while a TTL runs, so here the clocks jump all the time.
 #[test]
 #[ignore = "tests/run --long"]
 fn jumping_clocks_find_mutants() {

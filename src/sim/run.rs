@@ -1,6 +1,6 @@
 //! [`run`]: one simulated run. Daemons found a cluster, clients work while faults are injected, and
 //! then everything is repaired. At the end, all clients must be served and no data may be left
-//! over. Then the cluster meets a [loss of data](losses).
+//! over. Then the cluster meets a [loss of data](losses), and at last the clocks of a minority jump.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -359,8 +359,11 @@ fn run_with(world: &World, options: RunOptions, mut random: Random) -> RunReport
         check_queues_forgotten(world, &hosts, &clients);
     }
     judge.judge_histories(&clients.options.queues.options);
-    if !judge.is_violated() && !run_task(world, HEALING, losses::outlast(clients.clone(), hosts)) {
+    if !judge.is_violated() && !run_task(world, HEALING, losses::outlast(clients.clone(), hosts.clone())) {
         judge.violated("the cluster does not serve again after a loss of data".to_owned());
+    }
+    if !judge.is_violated() {
+        run_task(world, VISITING, timers::outlast_jumping_minority(clients.clone(), hosts));
     }
     end()
 }

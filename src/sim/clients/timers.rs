@@ -142,3 +142,16 @@ pub async fn outlast_wrong_clocks(clients: Arc<LockClients>, hosts: Vec<Arc<Host
         clients.judge.violated("calls fail after the clocks were corrected".to_owned());
     }
 }
+
+/// Lets the clocks of a minority jump forward while timers run, past their end. They must not end early.
+pub async fn outlast_jumping_minority(clients: Arc<LockClients>, hosts: Vec<Arc<Host>>) {
+    let mut random = clients.world.fork();
+    let timers = Timers::start(clients.clone(), WRONG_FOR).await;
+    clients.world.sleep(WRONG_FOR / 2).await;
+    for node in random.pick(hosts.len(), (hosts.len() - 1) / 2) {
+        let off = WRONG_MS_MIN + random.magnitude(38) as i64;
+        clients.judge.log(format_args!("FAULT     the clock of listed node {node} is off by {off} ms"));
+        hosts[node].set_clock(off);
+    }
+    timers.check_not_early().await;
+}

@@ -450,15 +450,6 @@ impl RunOptions {
         }
     }
 
-    /// Makes this a short run with cells, whose only faults are frequent jumps of a minority's clocks.
-    pub fn add_jumps(&mut self) {
-        self.shorten();
-        self.calm_down();
-        (self.faults, self.is_calm) = (vec![FaultKind::Jump], false);
-        (self.nodes, self.cell_clients, self.fault_every) =
-            (self.nodes.max(3), 4, Duration::from_millis(500));
-    }
-
     /// Leaves out the workloads that need right wall clocks, or a cluster that loses nothing.
     fn shorten(&mut self) {
         (self.is_short, self.workflows, self.groups, self.cell_clients) = (true, false, false, 0);

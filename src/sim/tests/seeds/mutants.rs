@@ -58,6 +58,7 @@ const FOUND_BY_SEEDS: &[Mutant] = &[
     Mutant::ReaderBesideWriter,
     Mutant::MinHoldIgnored,
     Mutant::LostDelayIgnored,
+    Mutant::ExpiredByOne,
     Mutant::NeverSwept,
     Mutant::OneLeaseOfEachLock,
     Mutant::GivenUpLeasesStay,
@@ -111,19 +112,6 @@ fn faults_of_time_find_mutants() {
         let is_found = (1..=SEEDS).any(|seed| run_time_fault(seed, fault).violation.is_some());
         assert!(is_found, "no seed with {fault:?} found {mutant}");
     }
-}
-
-/// Ordinary seeds rarely let a clock jump forward while a TTL runs, so here the clocks jump all the time.
-#[test]
-#[ignore = "tests/run --long"]
-fn jumping_clocks_find_mutants() {
-    let violation = |seed| run_adding(seed, |options, _| options.add_jumps()).violation;
-    let mutant = switch_on(Mutant::ExpiredByOne);
-    let (seed, message) =
-        (1..=SEEDS).find_map(|seed| Some((seed, violation(seed)?))).expect("a seed finds it");
-    println!("{}: seed {seed}: {message}", Mutant::ExpiredByOne);
-    drop(mutant);
-    assert_eq!(violation(seed), None, "seed {seed} fails without the mutant, too");
 }
 
 #[test]

@@ -8,10 +8,10 @@ mod program_1fd34dd;
 mod program_45d6bacc;
 #[path = "6917baf/client.rs"]
 mod program_6917baf;
-#[path = "9a6e5df0/client.rs"]
-mod program_9a6e5df0;
 #[path = "d32b218/client.rs"]
 mod program_d32b218;
+#[path = "e16824ce/client.rs"]
+mod program_e16824ce;
 #[path = "e1d29575/client.rs"]
 mod program_e1d29575;
 
@@ -41,6 +41,6 @@ async fn program_of_e1d29575_runs() {
 }
 
 #[tokio::test]
-async fn program_of_9a6e5df0_runs() {
-    program_9a6e5df0::run(&Daemon::start().await.url()).await;
+async fn program_of_e16824ce_runs() {
+    program_e16824ce::run(&Daemon::start().await.url()).await;
 }

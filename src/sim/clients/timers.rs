@@ -143,7 +143,8 @@ pub async fn outlast_wrong_clocks(clients: Arc<LockClients>, hosts: Vec<Arc<Host
     }
 }
 
-/// Lets the clocks of a minority jump forward while timers run, past their end. They must not end early.
+/// Lets the clocks of a minority jump past the end of running timers. The timers must not end early, and
+/// calls must still succeed.
 pub async fn outlast_jumping_minority(clients: Arc<LockClients>, hosts: Vec<Arc<Host>>) {
     let mut random = clients.world.fork();
     let timers = Timers::start(clients.clone(), WRONG_FOR).await;
@@ -154,4 +155,7 @@ pub async fn outlast_jumping_minority(clients: Arc<LockClients>, hosts: Vec<Arc<
         hosts[node].set_clock(off);
     }
     timers.check_not_early().await;
+    if !timers.remove().await {
+        clients.judge.violated("calls fail after the clocks of a minority have jumped".to_owned());
+    }
 }

@@ -1,4 +1,4 @@
-"""From the manifests and the daemon of the last release to today's, with `kubectl apply` alone."""
+"""From the manifests and the daemon of an earlier release to today's, with `kubectl apply` alone."""
 
 import json
 import shutil

@@ -346,8 +346,10 @@ fn run_with(world: &World, options: RunOptions, mut random: Random) -> RunReport
     {
         judge.violated(format!("workflows do not end; nodes still store: {:?}", workflows.records(&hosts)));
     }
-    if !judge.is_violated() {
-        run_task(world, VISITING, timers::outlast_wrong_clocks(clients.clone(), hosts.clone()));
+    if !judge.is_violated()
+        && !run_task(world, VISITING, timers::outlast_wrong_clocks(clients.clone(), hosts.clone()))
+    {
+        judge.violated("a call hangs while the clocks are wrong, or after their correction".to_owned());
     }
     if !judge.is_violated() {
         check_leftovers(world, &hosts, &daemons, &clients.options, &judge, idle);
@@ -362,8 +364,10 @@ fn run_with(world: &World, options: RunOptions, mut random: Random) -> RunReport
     if !judge.is_violated() && !run_task(world, HEALING, losses::outlast(clients.clone(), hosts.clone())) {
         judge.violated("the cluster does not serve again after a loss of data".to_owned());
     }
-    if !judge.is_violated() {
-        run_task(world, VISITING, timers::outlast_jumping_minority(clients.clone(), hosts));
+    if !judge.is_violated()
+        && !run_task(world, VISITING, timers::outlast_jumping_minority(clients.clone(), hosts))
+    {
+        judge.violated("a call hangs while the clocks of a minority jump".to_owned());
     }
     end()
 }

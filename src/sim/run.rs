@@ -205,7 +205,7 @@ fn run_with(world: &World, options: RunOptions, mut random: Random) -> RunReport
         faults_over: Default::default(),
     });
     if !options.is_short {
-        start_timers(world, &clients);
+        start_timers(&clients);
     }
     for client in 1..=options.clients {
         judge.progress(|progress| progress.begin(client));
@@ -226,11 +226,11 @@ fn run_with(world: &World, options: RunOptions, mut random: Random) -> RunReport
     start_queues(world, &clients);
     let workflows = options.workflows.then(|| Workflows::new(&clients));
     if let Some(workflows) = &workflows {
-        run_task(world, FOUNDING, workflows.clone().start());
+        set_up(&clients, "workflows", workflows.clone().start());
     }
     let groups = options.groups.then(|| Groups::new(&clients));
     if let Some(groups) = &groups {
-        run_task(world, FOUNDING, groups.clone().start());
+        set_up(&clients, "groups", groups.clone().start());
     }
     let crowd = options.has_crowd.then(|| Crowd::start(&clients));
     if (options.has_crowd || options.tiny_limits.is_some()) && !options.is_calm && !options.has_short_lives {
@@ -389,7 +389,7 @@ fn start_dead_holders(world: &World, clients: &Arc<LockClients>) {
         rule.has_slews = options.has_slews;
         rule.calm_since = if options.is_calm { Moment::ZERO } else { Moment::FAR };
     });
-    run_task(world, FOUNDING, dead_holders::put_item(clients.clone()));
+    set_up(clients, "dead holders", dead_holders::put_item(clients.clone()));
     for (number, name) in (DEAD_HOLDERS..).zip(dead_holders::names()) {
         judge.progress(|progress| progress.begin(number));
         world.spawn(ENVIRONMENT, DeadHolders::new(clients, number, name).live().boxed());
@@ -397,10 +397,10 @@ fn start_dead_holders(world: &World, clients: &Arc<LockClients>) {
 }
 
 /// Starts timers that outlast the faults.
-fn start_timers(world: &World, clients: &Arc<LockClients>) {
-    let clients = clients.clone();
+fn start_timers(all: &Arc<LockClients>) {
+    let clients = all.clone();
     clients.judge.progress(|progress| progress.begin(TIMERS));
-    run_task(world, FOUNDING, async move {
+    set_up(all, "timers", async move {
         let timers =
             Timers::start(clients.clone(), REPAIRING + clients.options.faults_for + SETTLING + TIMERS_AFTER)
                 .await;
@@ -459,7 +459,7 @@ fn start_queues(world: &World, clients: &Arc<LockClients>) {
         return;
     }
     let first = daemons.living()[0].clone();
-    run_task(world, FOUNDING, queues::configure(first, judge.clone(), work.clone()));
+    set_up(clients, "queues", queues::configure(first, judge.clone(), work.clone()));
     let faults_over = || {
         let clients = clients.clone();
         move || clients.faults_over.load(Ordering::Relaxed)
@@ -528,7 +528,15 @@ fn check_queues_forgotten(world: &World, hosts: &[Arc<Host>], clients: &Arc<Lock
     judge.violated(format!("queues were deleted, but nodes still store: {:?}", left()));
 }
 
+/// Runs the set-up of a workload. A run whose set-up hangs would pass without that workload.
+fn set_up(clients: &LockClients, workload: &str, task: impl Future<Output = ()> + Send + 'static) {
+    if !run_task(&clients.world, FOUNDING, task) {
+        clients.judge.violated(format!("the set-up of {workload} does not end"));
+    }
+}
+
 /// Runs until `task` ends, at most for `most`. Returns whether it ended.
+#[must_use]
 fn run_task(world: &World, most: Duration, task: impl Future<Output = ()> + Send + 'static) -> bool {
     let done = Arc::new(AtomicBool::new(false));
     let over = done.clone();
@@ -543,7 +551,7 @@ fn remove_keys(world: &World, clients: &Arc<LockClients>) {
         return;
     }
     let (daemon, message, keys) = (daemons.living()[0].clone(), judge.clone(), options.keys.keys);
-    run_task(world, VISITING, async move {
+    let removed = run_task(world, VISITING, async move {
         for key in (0..keys).map(keys::name) {
             let (keys, name, deadline) = (daemon.keys.clone(), key.clone(), daemon.now() + VISITING / 3);
             let delete = Write::Delete { version: None };
@@ -553,6 +561,9 @@ fn remove_keys(world: &World, clients: &Arc<LockClients>) {
             }
         }
     });
+    if !removed {
+        judge.violated("the removal of the keys hangs at the end".to_owned());
+    }
     let all_empty = || judge.watches(|watches| watches.all_empty());
     if !judge.is_violated() && !world.run(world.now() + WATCHING, all_empty) {
         judge.violated("all keys were removed, but some watches did not report it".to_owned());
@@ -643,7 +654,9 @@ fn check_leftovers(
             let _ = sender.send((daemon.actor.0, daemon.locks.waiters(), listed));
         }
     };
-    run_task(world, VISITING, visit);
+    if !run_task(world, VISITING, visit) {
+        judge.violated("not every daemon answered at the end".to_owned());
+    }
     // Tasks that these calls started may need some time to end.
     world.run_until(world.now() + SETTLING);
     let tasks_of = |daemon: u32| {
@@ -653,9 +666,6 @@ fn check_leftovers(
         .try_iter()
         .map(|(daemon, waiters, listed)| Remaining { daemon, waiters, tasks: tasks_of(daemon), listed })
         .collect();
-    if remaining.len() < living.len() {
-        judge.violated("not every daemon answered at the end".to_owned());
-    }
     judge.expect(leftovers::judge(&remaining));
     if !world.run(world.now() + FORGETTING, || locks().is_empty()) {
         judge.violated(format!("free locks without waiters are still stored on nodes: {:?}", locks()));

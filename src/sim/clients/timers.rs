@@ -29,6 +29,8 @@ pub struct Timers {
     clients: Arc<LockClients>,
     /// The timers end between these moments.
     due: (Moment, Moment),
+    /// Whether a check fails if it gets no answer.
+    needs_answers: bool,
 }
 
 fn key() -> Key {
@@ -59,7 +61,12 @@ impl Timers {
             other => clients.judge.violated(format!("timers can't be started: {other:?}")),
         }
         let due = (began + length, clients.world.now() + length);
-        Self { clients, due }
+        Self { clients, due, needs_answers: false }
+    }
+
+    /// For times in which all nodes work: a check that gets no answer fails.
+    fn needing_answers(self) -> Self {
+        Self { needs_answers: true, ..self }
     }
 
     /// Waits until shortly before the timers are due, and checks that they still run.
@@ -113,7 +120,11 @@ impl Timers {
             let is_reserved = queues.reserve(request, deadline).await.ok().map(|items| !items.is_empty());
             [is_absent, is_reserved]
         };
-        daemon.call(call).await.unwrap_or_default()
+        let ended = daemon.call(call).await.unwrap_or_default();
+        if self.needs_answers && ended.contains(&None) {
+            self.clients.judge.violated(format!("timers can't be read; TTL and delay: {ended:?}"));
+        }
+        ended
     }
 }
 
@@ -132,7 +143,7 @@ pub async fn outlast_wrong_clocks(clients: Arc<LockClients>, hosts: Vec<Arc<Host
     };
     set(of_nodes, of_daemons);
     world.sleep(WRONG_FOR / 2).await;
-    let timers = Timers::start(clients.clone(), 2 * WRONG_FOR).await;
+    let timers = Timers::start(clients.clone(), 2 * WRONG_FOR).await.needing_answers();
     world.sleep(WRONG_FOR / 2).await;
     set(0, 0);
     clients.judge.clocks_caught_up.store(of_nodes < 0, Ordering::Relaxed);
@@ -147,7 +158,7 @@ pub async fn outlast_wrong_clocks(clients: Arc<LockClients>, hosts: Vec<Arc<Host
 /// calls must still succeed.
 pub async fn outlast_jumping_minority(clients: Arc<LockClients>, hosts: Vec<Arc<Host>>) {
     let mut random = clients.world.fork();
-    let timers = Timers::start(clients.clone(), WRONG_FOR).await;
+    let timers = Timers::start(clients.clone(), WRONG_FOR).await.needing_answers();
     clients.world.sleep(WRONG_FOR / 2).await;
     for node in random.pick(hosts.len(), (hosts.len() - 1) / 2) {
         let off = WRONG_MS_MIN + random.magnitude(38) as i64;

@@ -1,7 +1,6 @@
 """Puts the load of a case on a system."""
 
 import json
-import sys
 import time
 from contextlib import ExitStack
 from dataclasses import dataclass
@@ -48,8 +47,8 @@ def measure(system: System, case: Case, warm_up: float, seconds: float) -> Measu
         expect(generator.wait(seconds + 120) == 0, f"the load has failed: {generator.log()}")
         log = generator.log()
     report, _ = json.JSONDecoder().raw_decode(log[log.index("{") :])
-    if report["failed"] and not case.fault:
-        print(f"  failed: {report['failed']}", file=sys.stderr)
+    # Failed calls take time and count for nothing, so they would favour the other system.
+    expect(bool(case.fault) or not report["failed"], f"calls have failed without a fault: {report['failed']}")
     rate, latency = report["per_second"], report["latency_us"]
     return Measurement(
         syncs=system.syncs,

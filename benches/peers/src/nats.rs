@@ -16,6 +16,9 @@ const SUBJECT: &str = "bench";
 /// A new cluster refuses streams until it has elected a leader.
 const CLUSTER_START: Duration = Duration::from_secs(30);
 
+/// A fetch that does not wait sometimes finds no message, although the caller's own is confirmed.
+const FETCH_WAIT: Duration = Duration::from_secs(5);
+
 struct Caller {
     stream: Context,
     consumer: PullConsumer,
@@ -28,8 +31,8 @@ impl Work for Caller {
     async fn once(&mut self) -> Result<(), String> {
         let put = self.stream.publish(SUBJECT, self.payload.clone().into()).await;
         put.map_err(|error| error.to_string())?.await.map_err(|error| error.to_string())?;
-        let mut fetched =
-            self.consumer.fetch().max_messages(1).messages().await.map_err(|error| error.to_string())?;
+        let request = self.consumer.batch().max_messages(1).expires(FETCH_WAIT);
+        let mut fetched = request.messages().await.map_err(|error| error.to_string())?;
         let message =
             fetched.next().await.ok_or("nothing was fetched")?.map_err(|error| error.to_string())?;
         message.ack().await.map_err(|error| error.to_string())

@@ -93,11 +93,10 @@ pub fn promoted() -> Vec<Action> {
     start.into_iter().chain((0..N).map(|node| Action::AcceptList { ballot: 2, node })).collect()
 }
 
-/// These nodes have all returned the record with this ballot, and remove it.
+/// All nodes have returned the record with this ballot, and these nodes remove it.
 pub fn forgotten(ballot: u8, list: u8, nodes: u8) -> Vec<Action> {
-    let each = || (0..N).filter(move |node| has(nodes, *node));
-    let reads = each().map(|node| Action::ReadToForget { node });
-    let removals = each().map(|node| Action::Forget { node });
+    let reads = (0..N).map(|node| Action::ReadToForget { node });
+    let removals = (0..N).filter(|node| has(nodes, *node)).map(|node| Action::Forget { node });
     let send = [Action::SendForget { ballot }];
     [Action::BeginForget { list }].into_iter().chain(reads).chain(send).chain(removals).collect()
 }

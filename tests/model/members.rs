@@ -181,6 +181,9 @@ impl Register {
             record.ballot == from.0.ballot && (!record.copied || self.is(Mutant::EqualBallotsSuffice))
         });
         from.0.copied = agreeing.count() < Q as usize;
+        if !self.is(Mutant::PromiseIgnoresFloor) {
+            from.0.promise = merged_promise(&state.joins[usize::from(join)]);
+        }
         if self.merge(state, node, join + 1, from) {
             let merged = &mut state.joins[usize::from(join)].merged;
             *merged = with(*merged, source);
@@ -235,4 +238,19 @@ impl Register {
             Keeps::Nothing => (node.record, node.floor, node.list) = Default::default(),
         }
     }
+}
+
+/// The highest promise of the sources that were read so far, or 0 if none has the record. A source
+/// without the record contributes its floor, because the joined node ignores its own floor once it
+/// has a record.
+///
+/// `RegisterRow::merged` reads all sources before one merge. Here each source has its own merge, but
+/// the source that is read last is merged after all reads. So the promise at `end_join` is the same.
+fn merged_promise(join: &Join) -> u8 {
+    let sources = || join.merges.iter().flatten();
+    if !sources().any(|(record, ..)| record.exists()) {
+        return 0;
+    }
+    let promises = sources().map(|(record, floor, _)| if record.exists() { record.promise } else { *floor });
+    promises.fold(0, u8::max)
 }

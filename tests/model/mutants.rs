@@ -39,6 +39,8 @@ pub enum Mutant {
     NoFloor,
     /// A merge does not include the floor.
     MergeForgetsFloor,
+    /// The promise of a merged record ignores the floor of a source without the record.
+    PromiseIgnoresFloor,
     /// q equal members are enough to remove a record.
     ForgottenByQuorum,
     /// Records are removed while a node is joining.

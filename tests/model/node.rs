@@ -23,7 +23,7 @@ impl Register {
 
     /// On an absent record, ballots up to the floor are refused.
     fn under_floor(&self, record: &Record, floor: u8, ballot: u8) -> bool {
-        record.promise == 0 && ballot <= floor && !self.is(Mutant::NoFloor)
+        !record.exists() && ballot <= floor && !self.is(Mutant::NoFloor)
     }
 
     /// Returns whether the ballot was promised. A repeated prepare succeeds.
@@ -103,7 +103,8 @@ impl Register {
     }
 
     /// `forget(ballot)`: removes the record if it still has this ballot, and raises the floor to
-    /// its promise.
+    /// its promise. A real node also keeps a record whose promise has risen since it was read, so the
+    /// model permits more removals.
     pub fn forget(&self, state: &mut State, node: usize, ballot: u8) {
         let node = &mut state.nodes[node];
         if node.record.ballot == ballot {

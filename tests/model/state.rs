@@ -36,6 +36,13 @@ pub struct Record {
     pub copied: bool,
 }
 
+impl Record {
+    /// Every stored record has a promise, even one without a value.
+    pub fn exists(&self) -> bool {
+        self.promise > 0
+    }
+}
+
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct Node {
     pub incarnation: u8,

@@ -7,6 +7,7 @@ use register_model::bounds::{Bounds, Role, attempt, copied, forgotten, joining, 
 use register_model::explore;
 use register_model::model::{Action, Keeps};
 use register_model::mutants::Mutant;
+use register_model::properties::AGREEMENT;
 use register_model::resize::{self, ResizeMutant};
 
 use Role::{Clear, NoChange, RetryOf, Write};
@@ -128,6 +129,25 @@ fn model_garbage_collection_after_two_joins() {
     assert!(explored.is_done && explored.violation.is_none(), "{:?}", explored.violation);
 }
 
+/// Two writes are based on an empty value. Nodes 0 and 2 have promised the higher ballot, and node 0
+/// has then removed its record. If node 2 restarts, only the floor of node 0 shows that promise.
+#[test]
+fn model_join_after_partial_removal() {
+    let bounds = Bounds { forgets: true, ..with_join(&[Clear, Write, Write]) }.after(&[
+        attempt(1, 0, &[0, 1], &[0, 1, 2]),
+        attempt(2, 0, &[0, 1], &[]),
+        attempt(3, 0, &[0, 2], &[]),
+        forgotten(1, 0, 0b001),
+    ]);
+    let explored = explore(bounds.clone(), None);
+    println!("partial removal: {} states, {:.1} s", explored.states, explored.took.as_secs_f32());
+    assert_eq!(explored.violation, None);
+    assert!(explored.is_done);
+
+    let broken = explore(bounds, Some(Mutant::PromiseIgnoresFloor)).violation.map(|(rule, _)| rule);
+    assert_eq!(broken, Some(AGREEMENT), "these bounds must lose a value if the join ignores the floor");
+}
+
 /// For each mutant, the steps before the exploration, and the bounds. Without the mutant the same
 /// exploration finds nothing.
 fn mutants() -> Vec<(Mutant, Bounds)> {
@@ -225,6 +245,12 @@ fn mutants() -> Vec<(Mutant, Bounds)> {
                 forgotten(2, 0, 0b111),
                 everything(),
             ]),
+        ),
+        // The records have only promises, and node 1 lacks the higher one. Neither attempt clears the
+        // value, because the loss of an empty value breaks no rule.
+        (
+            Mutant::PromiseIgnoresFloor,
+            forgets(join(&[Write, Write])).after(&[proposed(), attempt(2, 0, &[0, 2], &[])]),
         ),
         // The copy has the first write, the members have the second.
         (

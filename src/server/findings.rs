@@ -361,8 +361,8 @@ fn persistence(node: NodeIndex, survey: &Survey) -> Option<Finding> {
             "run CONFIG SET no-appendfsync-on-rewrite no, and set it in the configuration file",
         ),
         (Some(true), _) if survey.answers_before_sync && survey.appendfsync.as_deref() == Some("always") => warning(
-            "with io-threads above 1, Redis 8 may answer a write before it syncs it: if a quorum loses power at the same time, \
-             the last writes are lost in spite of appendfsync always"
+            "with io-threads above 1, Redis 8, Valkey 9.1 and later versions may answer a write before they sync it: if a quorum \
+             loses power at the same time, the last writes are lost in spite of appendfsync always"
                 .to_owned(),
             "set io-threads 1 in the configuration file, and restart the server",
         ),

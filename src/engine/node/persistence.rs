@@ -93,12 +93,20 @@ impl Persistence {
 }
 
 /// Whether the server may answer a write before it syncs it, in spite of `appendfsync always`. Redis 8.6 and 8.8 do
-/// that with I/O threads. Redis 7 and Valkey don't.
+/// that with I/O threads, and so does Valkey 9.1. Only versions that are known not to do it are trusted.
 pub fn may_answer_before_sync(value_of: impl Fn(&str) -> Option<String>) -> bool {
     mutant!(ThreadsIgnored, return false);
-    let syncs_first = value_of("valkey_version").is_some()
-        || value_of("redis_version").is_some_and(|it| it.starts_with("7."));
+    // Valkey also reports a `redis_version`, which is always 7.2.
+    let syncs_first = match value_of("valkey_version") {
+        Some(version) => major_and_minor(&version).is_some_and(|release| release < (9, 1)),
+        None => value_of("redis_version").is_some_and(|it| it.starts_with("7.")),
+    };
     !syncs_first && value_of("io-threads").as_deref() != Some("1")
+}
+
+fn major_and_minor(version: &str) -> Option<(u32, u32)> {
+    let mut parts = version.split('.');
+    Some((parts.next()?.parse().ok()?, parts.next()?.parse().ok()?))
 }
 
 #[cfg(test)]
@@ -136,7 +144,14 @@ mod tests {
             ("io-threads=4", Some(EverySecond), Idle),
             ("io-threads=", Some(EverySecond), Idle),
             ("io-threads=4 redis_version=7.0.15", Some(Always), Idle),
-            ("io-threads=4 redis_version=7.2.4 valkey_version=9.1.0", Some(Always), Idle),
+            ("io-threads=4 redis_version=7.2.4 valkey_version=8.1.4", Some(Always), Idle),
+            ("io-threads=4 redis_version=7.2.4 valkey_version=9.0.3", Some(Always), Idle),
+            ("io-threads=4 redis_version=7.2.4 valkey_version=9.1.0", Some(EverySecond), Idle),
+            ("io-threads=4 redis_version=7.2.4 valkey_version=10.0.0", Some(EverySecond), Idle),
+            ("io-threads=4 redis_version=7.2.4 valkey_version=9", Some(EverySecond), Idle),
+            ("io-threads=4 redis_version=7.2.4 valkey_version=unstable", Some(EverySecond), Idle),
+            ("io-threads= redis_version=7.2.4 valkey_version=9.1.0", Some(EverySecond), Idle),
+            ("io-threads=1 redis_version=7.2.4 valkey_version=9.1.0", Some(Always), Idle),
             // A hidden setting never passes for the safe value.
             ("appendfsync=", None, Idle),
             ("appendfsync= aof_rewrite_in_progress=1", None, Unsettled),

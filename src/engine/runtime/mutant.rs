@@ -742,7 +742,7 @@ mutants! {
     /// A node with `no-appendfsync-on-rewrite yes` counts as one that syncs.
     /// See `docs/internals/design/durability.md#settings-of-the-servers`.
     SkippedSyncsIgnored = "skipped-syncs-ignored",
-    /// Redis 8 with I/O threads counts as syncing before it answers. A recovery then denies a loss.
+    /// Every server with I/O threads counts as syncing before it answers. A recovery then denies a loss.
     /// See `docs/internals/design/durability.md#settings-of-the-servers`.
     ThreadsIgnored = "threads-ignored",
     /// A recovery trusts the settings after the restart, although they were weaker before.

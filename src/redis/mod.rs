@@ -152,6 +152,8 @@ struct Link {
     watching: bool,
     /// The state of the server at its last inspection.
     vitals: client::Vitals,
+    /// Whether the latest attempt to inspect the server got an answer. A refused server may still give one.
+    has_answered: bool,
     /// The latest [`Welcome::run`], and when the server was last seen with it.
     seen: Option<(Arc<str>, Moment, Option<Replicated>)>,
     /// Whether a connection has dropped hints because too many arrived at once.
@@ -219,6 +221,7 @@ impl RedisNode {
                 generation: 0,
                 watching: false,
                 vitals: client::Vitals::default(),
+                has_answered: false,
                 seen: None,
                 has_many_hints: false,
                 logged: false,
@@ -314,6 +317,11 @@ impl Node for RedisNode {
         self.shared.link().vitals.disk
     }
 
+    fn is_inspected(&self) -> bool {
+        let link = self.shared.link();
+        link.has_answered && !matches!(link.state, NodeState::Unreachable(_))
+    }
+
     fn connects(&self) -> u64 {
         self.shared.link().generation
     }
@@ -406,7 +414,8 @@ impl Shared {
 
     /// Connects and does the handshake.
     async fn establish(&self) -> Result<Established, Failure> {
-        let batches = client::connect(&self.options).await?;
+        let batches =
+            client::connect(&self.options).await.inspect_err(|_| self.link().has_answered = false)?;
         let (digest, welcome) = self.shake_hands(&batches.client).await?;
         let (subscriptions, messages) = self.connect_for_hints().await?;
         let subscribed = Subscribed::default();
@@ -539,7 +548,9 @@ impl Shared {
 
     /// Inspects the server. Also returns its run_id.
     async fn inspect(&self, client: &Client) -> Result<(Inspection, Arc<str>), Failure> {
-        let (found, vitals) = client::inspect(client, self.options.assume_noeviction).await?;
+        let answer = client::inspect(client, self.options.assume_noeviction).await;
+        self.link().has_answered = answer.is_ok();
+        let (found, vitals) = answer?;
         self.link().vitals = vitals;
         let judged = handshake::inspect(&found);
         if let Err(ServerRefusal::Evicts { .. }) = judged {

@@ -34,6 +34,7 @@ mod managed;
 mod memory_bound;
 mod mistakes;
 mod nodes_fail;
+mod old_figures;
 mod on_call;
 mod order;
 mod queues;

@@ -6,6 +6,7 @@ use super::page::{Labels, Page, label, with};
 use super::{MetricSources, process};
 use crate::consensus::connections::NodeLink;
 use crate::consensus::{ClusterStatus, EventKind, Figures, MemberState, NodeConnection, NodeStatus};
+use crate::telemetry::access::AccessMeter;
 use crate::telemetry::counters::NodeMeter;
 
 pub(super) fn write(page: &mut Page<'_>, sources: &MetricSources) -> fmt::Result {
@@ -13,6 +14,7 @@ pub(super) fn write(page: &mut Page<'_>, sources: &MetricSources) -> fmt::Result
     write_daemon(page, &status)?;
     write_quorum(page, &status)?;
     write_nodes(page, &status.nodes)?;
+    write_logins(page, &status.nodes, &sources.calls.access)?;
     write_queues(page, &sources.cluster.batchers())?;
     write_servers(page, &sources.cluster.batchers())?;
     let help = "Delays of a timer of this daemon. They grow while it lacks processor time or is paused.";
@@ -103,6 +105,16 @@ fn write_nodes(page: &mut Page<'_>, nodes: &[NodeStatus]) -> fmt::Result {
     page.gauges("majorityd_node_join_records", help, merged)
 }
 
+/// Trial connections pause while a node is unreachable, so their last result says nothing then.
+fn write_logins(page: &mut Page<'_>, nodes: &[NodeStatus], access: &AccessMeter) -> fmt::Result {
+    let fails = access.login_fails();
+    let reached = nodes.iter().filter(|node| node.connection != NodeConnection::Unreachable);
+    let logins = reached.filter_map(|node| Some((of(node), f64::from(*fails.get(&node.index.0)?))));
+    let help =
+        "1 if the latest trial connection to the node failed, with the current password and certificates.";
+    page.gauges("majorityd_node_login_fails", help, logins)
+}
+
 fn write_queues(page: &mut Page<'_>, batchers: &[NodeLink]) -> fmt::Result {
     let node = |batcher: &NodeLink| label("node", batcher.node().index());
     let batches = batchers.iter().map(|batcher| (node(batcher), batcher.meter().batches.snapshot()));
@@ -130,10 +142,11 @@ fn write_queues(page: &mut Page<'_>, batchers: &[NodeLink]) -> fmt::Result {
     page.gauge("majorityd_node_operations_queued_max", help, max)
 }
 
-/// What each server said about itself at its last inspection.
+/// The figures of the servers that answer inspections. Old figures could silence an alert, or keep one firing.
 fn write_servers(page: &mut Page<'_>, batchers: &[NodeLink]) -> fmt::Result {
     let each = |figure: fn(&NodeLink) -> Option<u64>| {
-        batchers.iter().filter_map(move |link| Some((label("node", link.index()), figure(link)?)))
+        let inspected = batchers.iter().filter(|link| link.node().is_inspected());
+        inspected.filter_map(move |link| Some((label("node", link.index()), figure(link)?)))
     };
     let mut gauges =
         |name, help, figure| page.gauges(name, help, each(figure).map(|(node, it)| (node, it as f64)));

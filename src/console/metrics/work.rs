@@ -129,11 +129,6 @@ fn write_credentials(page: &mut Page<'_>, access: &AccessMeter) -> fmt::Result {
     let all = expiries.iter().map(|(certificate, expiry)| (label("what", certificate), *expiry as f64));
     let help = "Expiry date of each certificate that the daemon depends on, in Unix seconds.";
     page.gauges("majorityd_certificate_expiry_seconds", help, all)?;
-    let logins = access.login_fails().into_iter();
-    let logins = logins.map(|(node, fails)| (label("node", node), f64::from(u8::from(fails))));
-    let help =
-        "1 if the latest trial connection to the node failed, with the current password and certificates.";
-    page.gauges("majorityd_node_login_fails", help, logins)?;
     let expiry = expiries.get(&Certificate::Server).map(|expiry| (Labels::new(), *expiry as f64));
     let help = "Earliest expiry date in the server's certificate chain, in Unix seconds.";
     page.gauges("majorityd_tls_certificate_expiry_seconds", help, expiry)?;

@@ -97,6 +97,11 @@ pub trait Node: Send + Sync + 'static {
         None
     }
 
+    /// Whether the server answers inspections. If not, [`Node::memory_use`] and [`Node::disk_state`] are old.
+    fn is_inspected(&self) -> bool {
+        matches!(self.state(), NodeState::Ready(_))
+    }
+
     /// How many connections have passed the handshake.
     fn connects(&self) -> u64 {
         0

@@ -151,6 +151,19 @@ async fn missing_or_empty_password_file_keeps_the_password() {
     daemon.until_metric(STALE, 0.0).await;
 }
 
+#[tokio::test]
+async fn failed_login_is_not_reported_for_a_stopped_server() {
+    let (mut servers, folder) = (protected_servers(1), tempfile::tempdir().unwrap());
+    let file = folder.path().join("password");
+    std::fs::write(&file, "OLD_PASSWORD").unwrap();
+    let daemon = with_password(&servers, &file).await;
+    std::fs::write(&file, "NEW_PASSWORD").unwrap();
+    daemon.until_metric(LOGIN_FAILS, 1.0).await;
+    servers[0].kill();
+    daemon.until_metric("majorityd_node_connection{node=\"0\",state=\"unreachable\"}", 1.0).await;
+    assert_eq!(daemon.metric(LOGIN_FAILS).await, None);
+}
+
 /// The file changes as in a Kubernetes volume, and before the server knows the password.
 #[tokio::test]
 async fn refused_password_is_reported_while_connections_are_open() {

@@ -1,6 +1,11 @@
 # Prometheus alerts for majorityd. docs/guides/operations.md has a section for each alert, and
 # docs/reference/metrics.md explains the metrics; a test checks both. Every daemon reports the
 # cluster as it sees it, so alerts about the cluster may come from several daemons.
+#
+# Old figures must neither silence an alert nor keep one firing:
+# - A daemon without a quorum reports the cluster as it last saw it. Rules ignore it while another
+#   daemon has a quorum.
+# - Daemons up to 1.1.0 repeat the last figures of a server that they can't reach. Rules ignore these.
 groups:
   - name: majorityd
     rules:
@@ -42,7 +47,9 @@ groups:
           runbook_url: docs/guides/operations.md#majoritydquorummarginzero
 
       - alert: MajoritydMemoryMarginZero
-        expr: majorityd_cluster_memory_margin == 0 and majorityd_cluster_nodes > 1
+        expr: |
+          majorityd_cluster_memory_margin == 0 and majorityd_cluster_nodes > 1
+          unless on (job, instance) (majorityd_cluster_quorum_margin < 0 and on (job) majorityd_cluster_quorum_margin >= 0)
         for: 15m
         labels:
           severity: warning
@@ -51,7 +58,9 @@ groups:
           runbook_url: docs/guides/operations.md#majoritydmemorymarginzero
 
       - alert: MajoritydGarbagePilesUp
-        expr: majorityd_garbage_collection_lag_seconds > 120
+        expr: |
+          majorityd_garbage_collection_lag_seconds > 120
+          unless on (job, instance) (majorityd_cluster_quorum_margin < 0 and on (job) majorityd_cluster_quorum_margin >= 0)
         for: 2m
         labels:
           severity: warning
@@ -90,7 +99,9 @@ groups:
           runbook_url: docs/guides/operations.md#majoritydnodeunavailable
 
       - alert: MajoritydLoginFails
-        expr: majorityd_node_login_fails == 1
+        expr: |
+          majorityd_node_login_fails == 1
+          unless ignoring (state) majorityd_node_connection{state="unreachable"} == 1
         for: 10m
         labels:
           severity: warning
@@ -99,7 +110,9 @@ groups:
           runbook_url: docs/guides/operations.md#majoritydloginfails
 
       - alert: MajoritydNodeNotMember
-        expr: majorityd_node_member{state=~"joining|out"} == 1
+        expr: |
+          majorityd_node_member{state=~"joining|out"} == 1
+          unless on (job, instance) (majorityd_cluster_quorum_margin < 0 and on (job) majorityd_cluster_quorum_margin >= 0)
         for: 30m
         labels:
           severity: warning
@@ -210,10 +223,15 @@ groups:
           summary: "{{ $labels.instance }} failed to extend leases of connected clients in time"
           runbook_url: docs/guides/operations.md#majoritydleasesexpire
 
-      # All daemons report the same numbers of a queue, so these rules take the maximum. They use the
-      # last value of five minutes, because a daemon leaves the queues out while it can't read them.
+      # All daemons report the same numbers of a queue, so these rules take the maximum. A daemon
+      # leaves the queues out while it can't read them. Only if all do, the rules use the last value of
+      # five minutes.
       - alert: MajoritydQueueDeadItems
-        expr: max by (job, queue) (last_over_time(majorityd_queue_items{state="dead"}[5m])) > 0
+        expr: |
+          (
+            max by (job, queue) (majorityd_queue_items{state="dead"})
+              or max by (job, queue) (last_over_time(majorityd_queue_items{state="dead"}[5m]))
+          ) > 0
         for: 1m
         labels:
           severity: warning
@@ -224,8 +242,15 @@ groups:
       # Reports new dead items while the alert above is firing or silenced because of earlier ones.
       - alert: MajoritydQueueMoreDeadItems
         expr: |
-          max by (job, queue) (last_over_time(majorityd_queue_items{state="dead"}[5m]))
-            > (max by (job, queue) (last_over_time(majorityd_queue_items{state="dead"}[5m] offset 1h)) > 0)
+          (
+            max by (job, queue) (majorityd_queue_items{state="dead"})
+              or max by (job, queue) (last_over_time(majorityd_queue_items{state="dead"}[5m]))
+          ) > (
+            (
+              max by (job, queue) (majorityd_queue_items{state="dead"} offset 1h)
+                or max by (job, queue) (last_over_time(majorityd_queue_items{state="dead"}[5m] offset 1h))
+            ) > 0
+          )
         for: 1m
         labels:
           severity: warning
@@ -238,12 +263,25 @@ groups:
       - alert: MajoritydQueueOldItem
         expr: |
           (
-            max by (job, queue) (last_over_time(majorityd_queue_oldest_ready_seconds[5m])) > 600
-              and max by (job, queue) (last_over_time(majorityd_queue_items{state="ready"}[5m])) > 0
-            or max by (job, queue) (last_over_time(majorityd_queue_oldest_blocked_seconds[5m])) > 600
-              and max by (job, queue) (last_over_time(majorityd_queue_items{state="blocked"}[5m])) > 0
-          )
-            unless max by (job, queue) (last_over_time(majorityd_queue_paused[5m])) == 1
+            (
+              max by (job, queue) (majorityd_queue_oldest_ready_seconds)
+                or max by (job, queue) (last_over_time(majorityd_queue_oldest_ready_seconds[5m]))
+            ) > 600 and (
+              max by (job, queue) (majorityd_queue_items{state="ready"})
+                or max by (job, queue) (last_over_time(majorityd_queue_items{state="ready"}[5m]))
+            ) > 0
+            or
+            (
+              max by (job, queue) (majorityd_queue_oldest_blocked_seconds)
+                or max by (job, queue) (last_over_time(majorityd_queue_oldest_blocked_seconds[5m]))
+            ) > 600 and (
+              max by (job, queue) (majorityd_queue_items{state="blocked"})
+                or max by (job, queue) (last_over_time(majorityd_queue_items{state="blocked"}[5m]))
+            ) > 0
+          ) unless (
+            max by (job, queue) (majorityd_queue_paused)
+              or max by (job, queue) (last_over_time(majorityd_queue_paused[5m]))
+          ) == 1
         for: 5m
         labels:
           severity: warning
@@ -252,7 +290,11 @@ groups:
           runbook_url: docs/guides/operations.md#majoritydqueueolditem
 
       - alert: MajoritydQueuePaused
-        expr: max by (job, queue) (last_over_time(majorityd_queue_paused[5m])) == 1
+        expr: |
+          (
+            max by (job, queue) (majorityd_queue_paused)
+              or max by (job, queue) (last_over_time(majorityd_queue_paused[5m]))
+          ) == 1
         for: 1h
         labels:
           severity: warning
@@ -351,7 +393,11 @@ groups:
           runbook_url: docs/guides/operations.md#majoritydstarved
 
       - alert: MajoritydNodeMemoryFillsUp
-        expr: max by (job, node) (majorityd_node_memory_used_bytes / majorityd_node_memory_max_bytes) > 0.8
+        expr: |
+          max by (job, node) (
+            majorityd_node_memory_used_bytes / majorityd_node_memory_max_bytes
+              unless ignoring (state) majorityd_node_connection{state="unreachable"} == 1
+          ) > 0.8
         for: 5m
         labels:
           severity: warning
@@ -360,13 +406,22 @@ groups:
           runbook_url: docs/guides/operations.md#majoritydnodememoryfillsup
 
       # One server grows when it joins, and all grow for a moment after a burst. Neither is a reason.
+      # Unavailable servers don't grow with the others, so they are left out. A slope outlasts its
+      # series by three minutes, so it needs a current value.
       - alert: MajoritydMemoryFullSoon
         expr: >-
           min by (job) (
             predict_linear(majorityd_node_memory_used_bytes[10m], 3600) / majorityd_node_memory_max_bytes
+              unless majorityd_node_counts == 0
           ) > 1
-            and min by (job) (deriv(majorityd_node_memory_used_bytes[3m])) > 0
-            and min by (job) (majorityd_node_memory_used_bytes / majorityd_node_memory_max_bytes) > 0.2
+          and min by (job) (
+            deriv(majorityd_node_memory_used_bytes[3m]) and majorityd_node_memory_used_bytes
+              unless majorityd_node_counts == 0
+          ) > 0
+          and min by (job) (
+            majorityd_node_memory_used_bytes / majorityd_node_memory_max_bytes
+              unless majorityd_node_counts == 0
+          ) > 0.2
         for: 5m
         labels:
           severity: warning
@@ -375,7 +430,11 @@ groups:
           runbook_url: docs/guides/operations.md#majoritydmemoryfullsoon
 
       - alert: MajoritydNodeDiskFails
-        expr: max by (job, node) (majorityd_node_disk_fails) == 1
+        expr: |
+          max by (job, node) (
+            majorityd_node_disk_fails
+              unless ignoring (state) majorityd_node_connection{state="unreachable"} == 1
+          ) == 1
         for: 1m
         labels:
           severity: warning
@@ -438,8 +497,14 @@ groups:
           runbook_url: docs/guides/operations.md#majoritydnodequeuesaturated
 
       - alert: MajoritydCertificateExpires
-        # Daemons of earlier versions have only the second metric.
-        expr: (majorityd_certificate_expiry_seconds or ignoring (what) majorityd_tls_certificate_expiry_seconds) - time() < 14 * 86400
+        # Daemons of earlier versions have only the second metric. A daemon that can't use a node
+        # knows only its last certificate, which is ignored while another daemon sees the current one.
+        expr: |
+          (majorityd_certificate_expiry_seconds or ignoring (what) majorityd_tls_certificate_expiry_seconds) - time() < 14 * 86400
+          unless on (job, instance, what) label_replace(
+            majorityd_node_connection{state="ready"} == 0 and on (job, node) majorityd_node_connection{state="ready"} == 1,
+            "what", "node $1", "node", "(.+)"
+          )
         for: 1h
         labels:
           severity: warning

@@ -519,6 +519,10 @@ mutants! {
     /// A joining node gets only the first source's record of a key, although another source has a later one.
     /// See `docs/internals/protocol.md#when-a-node-loses-its-data`.
     JoinsByFirstValues = "joins-by-first-values",
+    /// A merged record lacks the promise that a source without the record has in its floor. A quorum can then accept a
+    /// lower ballot, and a committed write is lost.
+    /// See `docs/internals/protocol.md#when-a-node-loses-its-data`.
+    MergeIgnoresFloors = "merge-ignores-floors",
     /// Unreachable nodes are never put out of the member list. No register can then be deleted on
     /// the other nodes. Liveness only.
     /// See `docs/internals/protocol.md#nodes-that-stay-away`.

@@ -16,6 +16,8 @@ pub(super) struct RegisterRow {
     pub key: RegisterKey,
     /// For each node: its record as it is stored, and decoded.
     copies: Vec<Option<(Bytes, Result<Record, Damage>)>>,
+    /// The highest floor of the nodes without a record. They may have promised anything up to that.
+    floor: Ballot,
 }
 
 /// The merge of a register's intact records.
@@ -41,7 +43,11 @@ impl RegisterRow {
                 let record = decode_checked(&key, &raw, page.now_us);
                 Some((raw, record.map(|record| Record { measure: page.measure.clone(), ..record })))
             };
-            Self { copies: pages.iter().map(copy).collect(), key }
+            // The member list is never removed, so no floor applies to it.
+            let lacking = pages.iter().filter(|page| page.rows[at].1.is_none() && !key.is_members());
+            let floor = lacking.map(|page| page.floor).max().unwrap_or(Ballot::ZERO);
+            mutant!(MergeIgnoresFloors, let floor = Ballot::ZERO);
+            Self { copies: pages.iter().map(copy).collect(), floor, key }
         };
         keys.drain(..count).enumerate().map(row).collect()
     }
@@ -52,7 +58,7 @@ impl RegisterRow {
         mutant!(JoinsByFirstValues, let compared = 1);
         let candidates = || self.intact().take(compared);
         let (raw, highest) = candidates().min_by_key(|(_, record)| std::cmp::Reverse(record.ballot))?;
-        let promise = candidates().map(|(_, record)| record.promise).max()?;
+        let promise = candidates().map(|(_, record)| record.promise).fold(self.floor, Ballot::max);
         let ages = self.records().map(|record| backdating::ages_in(&self.key, record));
         let ages =
             if highest.ages.is_empty() { Vec::new() } else { backdating::proven(size, ages.collect()) };

@@ -3,7 +3,9 @@
 use majorityd_engine::consensus::members::MemberState;
 use majorityd_engine::lock::change::LockChange;
 use majorityd_engine::node::embedded::After;
+use majorityd_engine::node::operation::{Answer, ForgetRequest, Operation, RegisterKey};
 use majorityd_engine::runtime::mutant::Mutant;
+use majorityd_engine::types::token::Ballot;
 
 use super::cluster::{ACCEPT, EXACT, Link, PREPARE, TestCluster};
 use super::daemons::not_both;
@@ -56,6 +58,37 @@ fn node_becomes_member_after_a_full_copy() {
 fn copy_reads_q_other_members() {
     // The first source is node 0, which missed the lock.
     fails_only_without(Mutant::CopiedFromOne, || copied_to_node_2(0));
+}
+
+/// All nodes promise a low ballot, and then nodes 0 and 2 a high one. Only node 0 removes its record, so its floor
+/// stands for that promise. Then node 2 joins, or the cluster recovers.
+#[test]
+fn promise_in_a_floor_outlives_a_merge() {
+    for restarted in [&[2][..], &[0, 1, 2]] {
+        fails_only_without(Mutant::MergeIgnoresFloors, || {
+            let cluster = TestCluster::on(TestNodes::founded(3));
+            let daemon = cluster.maintainer(1, false);
+            cluster.advance(1_000);
+            let key = RegisterKey::new('l', "lock");
+            let [low, between, high] = [(); 3].map(|()| daemon.cluster.next_ballot());
+            let promises = |node, ballot| {
+                let prepare = Operation::Prepare { key: key.clone(), ballot, soft: false };
+                matches!(
+                    cluster.nodes.run_by(daemon.view().vid, node, &prepare),
+                    Some(Answer::Promised { .. })
+                )
+            };
+            assert!((0..3).all(|node| promises(node, low)) && promises(0, high) && promises(2, high));
+            let seen = ForgetRequest { key: key.clone(), ballot: Ballot::ZERO, promise: high.token };
+            assert!(cluster.nodes.forget(daemon.view().vid, 0, &seen));
+            let files = |node| if node == 2 { After::Wiped } else { After::Kept };
+            restarted.iter().for_each(|node| cluster.restart(*node, files(*node), &[&daemon]));
+            cluster.advance(10_000);
+            assert_eq!(daemon.cluster.reachable(), 3);
+            let votes = (0..3).filter(|node| promises(*node, between)).count();
+            guarantee(votes < 2, "a quorum breaks the promise of an earlier one")
+        });
+    }
 }
 
 /// x's accept reaches node 2 and then, late, node 0. Between the two, node 2 joins.

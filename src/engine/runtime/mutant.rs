@@ -523,6 +523,12 @@ mutants! {
     /// lower ballot, and a committed write is lost.
     /// See `docs/internals/protocol.md#when-a-node-loses-its-data`.
     MergeIgnoresFloors = "merge-ignores-floors",
+    /// A join starts over if a source is silent for some seconds. Liveness only.
+    /// See `docs/internals/design/membership.md#interrupted-joins`.
+    JoinGivesUp = "join-gives-up",
+    /// A daemon starts a join over that has only waited for the cluster's quorum. Liveness only.
+    /// See `docs/internals/design/membership.md#interrupted-joins`.
+    OutageCountsAsStall = "outage-counts-as-stall",
     /// Unreachable nodes are never put out of the member list. No register can then be deleted on
     /// the other nodes. Liveness only.
     /// See `docs/internals/protocol.md#nodes-that-stay-away`.

@@ -11,7 +11,7 @@ use std::time::Duration;
 use super::garbage_collection::{GarbageCollector, Served};
 use super::repair::{RepairResult, repair_all};
 use super::row::RegisterRow;
-use super::walk::{DataWalk, NodeFailed, Peer, Sources};
+use super::walk::{DataWalk, NodeFailed, PATIENCE, Peer, Sources};
 use crate::node::operation::{Record, RegisterKey};
 use crate::runtime::mutant;
 use crate::types::limits;
@@ -92,8 +92,8 @@ impl AntiEntropy {
 
     async fn walk(&self, nodes: &[Peer], result: &mut AntiEntropyResult) -> Result<(), NodeFailed> {
         let (cluster, rate) = (&*self.collector.cluster, self.settings.rate.max(1));
-        let mut walk =
-            DataWalk::new(Sources { cluster, nodes, recovery: None, goes_on: &|| true }, nodes[0], rate);
+        let sources = Sources { cluster, nodes, recovery: None, patience: PATIENCE, goes_on: &|| true };
+        let mut walk = DataWalk::new(sources, nodes[0], rate);
         while let Some(mut page) = walk.next().await? {
             page.rows.retain(|row| !row.key.is_members());
             let keys = (page.rows.len() + page.skipped) as u64;

@@ -9,7 +9,7 @@ use bytes::Bytes;
 use futures::future;
 
 use super::row::{MergedRecord, RegisterRow};
-use super::walk::{DataWalk, NodeFailed, PATIENCE, PAUSE, Peer, RowPage, Sources};
+use super::walk::{DataWalk, NodeFailed, PAUSE, Peer, RowPage, Sources};
 use super::{backdating, damage, rounds};
 use crate::node::operation::{Answer, Operation, Record, RegisterKey};
 use crate::node::wire::damage::Damage;
@@ -201,16 +201,16 @@ impl Copy<'_> {
 
     /// Sends an operation until the node accepts it. Repeating a merge is harmless.
     pub async fn send(&self, node: NodeIndex, operation: &Operation) -> Result<(), NodeFailed> {
-        let Sources { cluster, goes_on, .. } = self.sources;
-        let (mut operation, mut deadline) = (Cow::Borrowed(operation), self.now() + PATIENCE);
+        let Sources { cluster, patience, goes_on, .. } = self.sources;
+        let (mut operation, mut deadline) = (Cow::Borrowed(operation), self.now() + patience);
         while goes_on() {
             match rounds::ask_one(cluster, node, &operation).await {
                 Some((_, Answer::Accepted)) => return Ok(()),
                 Some((_, Answer::Partly(done))) => {
-                    (operation, deadline) = (Cow::Owned(operation.without_rows(done)), self.now() + PATIENCE);
+                    (operation, deadline) = (Cow::Owned(operation.without_rows(done)), self.now() + patience);
                 }
                 Some((_, Answer::Wiping)) => {
-                    deadline = self.now() + PATIENCE;
+                    deadline = self.now() + patience;
                     (self.on_page)(0);
                 }
                 Some((_, Answer::Conflict { .. })) => break,

@@ -24,6 +24,9 @@ use crate::types::token::Ballot;
 const LOG_INTERVAL: Duration = Duration::from_secs(5);
 /// How long to retry the last step, which makes the node a member.
 const PROMOTE_FOR: Duration = Duration::from_secs(10);
+/// How long the copy waits for a silent node, and then goes on where it was. If the cluster serves without that node,
+/// a daemon starts the stalled join over much sooner, with other sources.
+const SILENCE_MAX: Duration = Duration::from_secs(600);
 /// How many notes are copied at a time.
 const NOTES_AT_ONCE: usize = 200;
 /// Enough for all notes that a node keeps. It ends a join that clients would otherwise keep going.
@@ -94,15 +97,20 @@ impl Join {
         let nodes = &self.sources(&view).ok_or("too few members can be its sources")?[..];
         mutant!(PromotedEarly, let nodes = &nodes[..0]);
         let goes_on = &|| self.current_view().is_some() && !self.cluster.is_too_small(self.node);
+        let patience = SILENCE_MAX;
+        mutant!(JoinGivesUp, let patience = super::walk::PATIENCE);
         let copy = Copy {
-            sources: Sources { cluster: &self.cluster, nodes, recovery: None, goes_on },
+            sources: Sources { cluster: &self.cluster, nodes, recovery: None, patience, goes_on },
             targets: &[(self.node, self.incarnation)],
             size: view.list.size(),
             on_page: &on_page,
         };
         let explain = |failed: NodeFailed| match goes_on() {
             true => failed.to_string(),
-            false => "the node is too small, or the member list no longer has this join".to_owned(),
+            false if self.cluster.is_too_small(self.node) => "the node is too small".to_owned(),
+            false => {
+                format!("the member list no longer has this join, whose next step was for node {}", failed.0)
+            }
         };
         copy.all(self.rate).await.map_err(explain)?;
         damage::until_known(&self.cluster).await;

@@ -22,7 +22,7 @@ use crate::types::token::Ballot;
 const PAGE_COUNT: usize = 400;
 /// A page covers at most the keys of this many seconds, so that a slow join shows some progress.
 const PAGE_SECONDS: usize = 2;
-/// How long to retry if a node does not answer, or uses another member list at the moment.
+/// The usual [`Sources::patience`].
 pub(super) const PATIENCE: Duration = Duration::from_secs(5);
 /// Pause before a retry.
 pub(super) const PAUSE: Duration = Duration::from_millis(100);
@@ -42,6 +42,8 @@ pub(super) struct Sources<'a> {
     pub nodes: &'a [Peer],
     /// The ballot of the recovery that reads, if any.
     pub recovery: Option<Ballot>,
+    /// How long to retry if a node does not answer, or uses another member list at the moment.
+    pub patience: Duration,
     /// Called before each request.
     pub goes_on: &'a (dyn Fn() -> bool + Sync),
 }
@@ -151,7 +153,7 @@ impl Sources<'_> {
     /// Asks a node until it answers.
     pub async fn ask(&self, (node, incarnation): Peer, question: &Operation) -> Result<Answer, NodeFailed> {
         let runtime = &self.cluster.runtime;
-        let deadline = runtime.clock.now() + PATIENCE;
+        let deadline = runtime.clock.now() + self.patience;
         while (self.goes_on)() {
             match rounds::ask_one(self.cluster, node, question).await {
                 // The earlier answers came from another incarnation.

@@ -9,8 +9,8 @@ use majorityd_engine::lock::Lease;
 use majorityd_engine::node::embedded::After;
 use majorityd_engine::runtime::mutant::Mutant;
 
-use super::cluster::{Daemon, EXACT, Link, TestCluster};
-use super::nodes::{ScenarioResult, TestNodes, fails_only_without, guarantee};
+use super::cluster::{Daemon, EXACT, Link, PAGE, TestCluster};
+use super::nodes::{ScenarioResult, TestNodes, fails_only_without, fails_without_any, guarantee};
 use super::recovery::{RECOVERED, power_cut};
 
 /// Number of locks that are held during the join.
@@ -138,6 +138,44 @@ fn joining_node_restarted_at_each_step() {
         copier.resume();
         joining.comes_to_its_end(copier)
     });
+}
+
+/// Node 1 is silent for half a minute, so the cluster has no quorum. The other daemon reaches it again first.
+#[test]
+fn join_goes_on_when_a_silent_source_is_back() {
+    fails_without_any(&[Mutant::JoinGivesUp, Mutant::OutageCountsAsStall], || {
+        let joining = joining(40).expect("a join takes longer");
+        let Joining { cluster, copier, .. } = &joining;
+        copier.resume();
+        let other = maintainer(cluster, 3);
+        cluster.advance(1_100);
+        let entry = copier.view().list.entries[2];
+        assert_eq!(entry.state, MemberState::Joining);
+        [copier, &other].into_iter().for_each(|daemon| daemon.link(1, Link::Cut));
+        cluster.advance(30_000);
+        other.link(1, Link::Open);
+        cluster.advance(2_000);
+        copier.link(1, Link::Open);
+        joining.comes_to_its_end(copier)?;
+        guarantee(copier.view().list.entries[2].incarnation == entry.incarnation, "the join has started over")
+    });
+}
+
+/// Of five nodes, the other three members can be the sources.
+#[test]
+fn join_takes_other_sources_if_one_stays_silent() {
+    for silent in 0..4 {
+        let cluster = TestCluster::on(TestNodes::founded(5));
+        let copier = cluster.maintainer(1, false);
+        cluster.advance(1_000);
+        (0..4).for_each(|node| copier.link_for(node, PAGE, Link::Cut));
+        cluster.restart(4, After::Wiped, &[&copier]);
+        cluster.advance(2_000);
+        cluster.stop(silent);
+        (0..4).for_each(|node| copier.link(node, Link::Open));
+        cluster.advance(20_000);
+        assert!(is_whole(&copier.view().list), "node {silent} is silent");
+    }
 }
 
 #[test]

@@ -8,7 +8,7 @@ use crate::consensus::maintenance::rounds;
 use crate::consensus::members::list_state::ListAnswer;
 use crate::consensus::members::{JoinProgress, MemberList, MemberState};
 use crate::node::operation::{Answer, Operation, ReportAnswer};
-use crate::runtime::Moment;
+use crate::runtime::{Moment, mutant};
 use crate::types::ids::{Incarnation, NodeIndex};
 
 /// A join without progress for this time, and up to half as much at random, has stalled.
@@ -17,12 +17,18 @@ const STALLED_AFTER: Duration = Duration::from_secs(10);
 /// A node that has done a step of its join within this time makes progress, even if the step found no records.
 const MOVING_WITHIN: Duration = Duration::from_secs(3);
 
+/// The most time between two looks that counts towards a stall. A daemon looks only while the cluster has a quorum, and
+/// no join can make progress without one.
+const LOOK_WITHIN: Duration = Duration::from_secs(3);
+
 #[derive(Default)]
 pub(super) struct StalledJoins(BTreeMap<NodeIndex, WatchedJoin>);
 
 struct WatchedJoin {
     last: Progress,
-    moved: Moment,
+    /// For how long this daemon has seen no progress.
+    idle: Duration,
+    looked: Moment,
     /// The first count of merged records that this daemon has seen, and when.
     first: Option<(u64, Moment)>,
 }
@@ -68,8 +74,12 @@ impl StalledJoins {
                 wiping: join.is_some_and(|join| join.wiping),
             };
             let now = cluster.runtime.clock.now();
-            let watched =
-                self.0.entry(answer.node).or_insert(WatchedJoin { last: progress, moved: now, first: None });
+            let new = WatchedJoin { last: progress, idle: Duration::ZERO, looked: now, first: None };
+            let watched = self.0.entry(answer.node).or_insert(new);
+            let unwatched = now.since(std::mem::replace(&mut watched.looked, now));
+            let counted = unwatched.min(LOOK_WITHIN);
+            mutant!(OutageCountsAsStall, let counted = unwatched);
+            watched.idle += counted;
             if let Some(join) = join {
                 let records = cluster.data_size.lock().and_then(|size| size.records);
                 let expected = records.map(|records| records.saturating_mul(list.size().quorum() as u64));
@@ -88,10 +98,8 @@ impl StalledJoins {
             let is_moving =
                 join.is_some_and(|join| join.idle < if join.wiping { STALLED_AFTER } else { MOVING_WITHIN });
             if watched.last != progress || is_moving {
-                (watched.last, watched.moved) = (progress, now);
-            } else if now.since(watched.moved)
-                > STALLED_AFTER + cluster.runtime.entropy.jitter(STALLED_AFTER / 2)
-            {
+                (watched.last, watched.idle) = (progress, Duration::ZERO);
+            } else if watched.idle > STALLED_AFTER + cluster.runtime.entropy.jitter(STALLED_AFTER / 2) {
                 stalled = Some(answer.node);
             }
         }

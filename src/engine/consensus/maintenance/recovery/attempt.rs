@@ -15,7 +15,7 @@ use super::report::LOSS_REPORTED_FOR;
 use crate::consensus::cluster::Cluster;
 use crate::consensus::maintenance::copy::Copy;
 use crate::consensus::maintenance::rounds;
-use crate::consensus::maintenance::walk::Sources;
+use crate::consensus::maintenance::walk::{self, Sources};
 use crate::consensus::members::change::MemberChange;
 use crate::consensus::members::evidence::{RecoveryVerdict, Wait};
 use crate::consensus::members::list_state::ListState;
@@ -219,7 +219,13 @@ impl Attempt<'_> {
         let (cluster, nodes) = (self.cluster, &all[..sources.len()]);
         mutant!(RecoversUnmerged, let nodes = &nodes[..0]);
         let copy = Copy {
-            sources: Sources { cluster, nodes, recovery: Some(ballot), goes_on: &|| true },
+            sources: Sources {
+                cluster,
+                nodes,
+                recovery: Some(ballot),
+                patience: walk::PATIENCE,
+                goes_on: &|| true,
+            },
             targets: &all,
             size: list.size(),
             on_page: &|_| {},

@@ -9,7 +9,7 @@ use bytes::Bytes;
 use futures::future::BoxFuture;
 
 use super::keyspace::{DUTY_KEY, MEMBERS_KEY, NODE_KEY, SEEN_KEY, SIGHTINGS_KEY, WRITES_KEY};
-use super::operation::{Record, ReportAnswer};
+use super::operation::{JoinState, Record, ReportAnswer};
 use super::wire::identity::{StoredNode, decode_has_standby, decode_seen, decode_sightings, decode_writes};
 use super::{DaemonIdentity, Node, wire};
 use crate::types::ids::NodeIndex;
@@ -67,6 +67,7 @@ impl ServerContent {
         let reported = ReportAnswer {
             nodes: seen.and_then(|raw| decode_seen(&raw, now_us).ok()).unwrap_or_default(),
             aside: node.as_ref().and_then(|node| node.aside),
+            join: node.as_ref().filter(|node| node.is_joining).map(|_| JoinState::default()),
             writes: decode_writes(writes.as_deref()),
             sightings: sightings.and_then(|raw| decode_sightings(&raw).ok()).unwrap_or_default(),
             has_standby: duty.is_some_and(|raw| decode_has_standby(&raw, now_us) == Ok(true)),

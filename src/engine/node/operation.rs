@@ -795,7 +795,7 @@ pub struct ReportAnswer {
 }
 
 /// Progress of a node's join, as the node reports it.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct JoinState {
     /// Whether old data is still being deleted.
     pub wiping: bool,

@@ -811,6 +811,10 @@ mutants! {
     /// A recovery that starts over trusts a node that the first attempt has begun to empty.
     /// See `docs/internals/design/recovery.md#evidence`.
     HalfFilledTrusted = "half-filled-trusted",
+    /// The repeat of an adoption that had only empty servers left begins anew. It then makes another cluster id, and may
+    /// take complete data for incomplete.
+    /// See `docs/internals/design/identity.md#adoption`.
+    AdoptedAgain = "adopted-again",
     /// A put trusts the lower of two counts, which may be that of a stale node, and exceeds `max_items`.
     /// See `docs/internals/design/queues.md#claims`.
     LowerCountTaken = "lower-count-taken",

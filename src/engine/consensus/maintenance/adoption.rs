@@ -73,9 +73,20 @@ pub enum AdoptionError {
     Mixed(String, String),
     /// Daemons use a server.
     #[error(
-        "{0} belongs to a cluster that daemons are using: correct nodes.addresses. If it is the right server, its cluster works and needs no adoption"
+        "{0} belongs to a cluster that daemons are using: correct nodes.addresses. If it is the right server, its cluster works and needs no adoption. If it has lost its quorum just now, try again in 15 s"
     )]
     InUse(String),
+    /// Daemons use a server together with others that are not configured, although they seem unable to serve.
+    #[error(
+        "daemons still use {member} together with {}, which nodes.addresses leaves out. That cluster seems to have no quorum, but a server that is left out may have a later member list. Add it to nodes.addresses, or stop the daemons and try again in 15 s",
+        .others.join(" and ")
+    )]
+    LeavesNodeInUse {
+        /// The configured server.
+        member: String,
+        /// The other nodes in use.
+        others: Vec<String>,
+    },
     /// A server is a member of a cluster that would go on without it.
     #[error(
         "{member} is a member of a cluster that has a quorum of other servers ({}): correct nodes.addresses, or, if those are not needed any more, stop them",
@@ -115,19 +126,30 @@ pub async fn adopt(
     is_check: bool,
 ) -> Result<Adoption, AdoptionError> {
     let servers = read_all(connector).await?;
-    let lists = || servers.iter().filter_map(|server| Some((server, server.list.as_ref()?)));
     for server in &servers {
         mutant!(AdoptsMembers, break);
-        if server.may_be_serving(&servers) {
-            return Err(AdoptionError::InUse(server.location.clone()));
-        }
+        server.check_unused(&servers)?;
     }
-    if let Some((_, (_, list))) = lists().next().filter(|(_, (_, list))| is_adopted(list, name, &servers)) {
-        return Ok(adoption(list, &servers));
+    let (ballot, list) =
+        match lists_of(&servers).next().filter(|(_, (_, list))| is_adopted(list, name, &servers)) {
+            Some((_, written)) => written.clone(),
+            None => plan(connector, &servers, runtime).await?,
+        };
+    if !is_check {
+        write_all(connector, name, &servers, (ballot, &list)).await?;
     }
+    Ok(adoption(&list, &servers))
+}
+
+/// The new list with its ballot, if some server still has a list of the old cluster.
+async fn plan(
+    connector: &dyn Connector,
+    servers: &[Server],
+    runtime: &Runtime,
+) -> Result<(Ballot, MemberList), AdoptionError> {
+    let lists = || lists_of(servers);
     // An interrupted command has given some servers the new id already.
-    let is_done =
-        |server: &Server| lists().any(|(_, (_, old))| server.id() == Some(new_id(old.id, &servers)));
+    let is_done = |server: &Server| lists().any(|(_, (_, old))| server.id() == Some(new_id(old.id, servers)));
     let (done, rest): (Vec<_>, Vec<_>) = lists().partition(|(server, _)| is_done(server));
     let (holder, (ballot, old)) =
         rest.iter().max_by_key(|(_, (ballot, _))| *ballot).ok_or(AdoptionError::NoData)?;
@@ -138,16 +160,16 @@ pub async fn adopt(
         return Err(AdoptionError::Mixed(holder.location.clone(), other.location.clone()));
     }
     let witnesses = Witnesses(rest.iter().filter_map(|(server, _)| server.witness()).collect());
-    check_left_behind(connector, &servers, old, &witnesses).await?;
+    check_left_behind(connector, servers, old, &witnesses).await?;
 
-    let (ballot, list) = match done.first() {
+    Ok(match done.first() {
         Some((_, written)) => (*written).clone(),
-        None => (ballot_above(*ballot, runtime), new_list(old, &servers, &witnesses, runtime)),
-    };
-    if !is_check {
-        write_all(connector, name, &servers, (ballot, &list)).await?;
-    }
-    Ok(adoption(&list, &servers))
+        None => (ballot_above(*ballot, runtime), new_list(old, servers, &witnesses, runtime)),
+    })
+}
+
+fn lists_of(servers: &[Server]) -> impl Iterator<Item = (&Server, &(Ballot, MemberList))> {
+    servers.iter().filter_map(|server| Some((server, server.list.as_ref()?)))
 }
 
 fn adoption(list: &MemberList, servers: &[Server]) -> Adoption {
@@ -166,9 +188,16 @@ fn adoption(list: &MemberList, servers: &[Server]) -> Adoption {
     }
 }
 
-/// Whether the servers are as an earlier command has left them: no daemon has served from them since.
+/// Whether the servers are as an earlier command has left them: no daemon has served from them since. If that
+/// command was interrupted, some may have no list yet.
 fn is_adopted(list: &MemberList, name: &str, servers: &[Server]) -> bool {
-    servers.iter().all(|server| {
+    mutant!(
+        AdoptedAgain,
+        if lists_of(servers).count() < servers.len() {
+            return false;
+        }
+    );
+    lists_of(servers).all(|(server, _)| {
         let reported = &server.content.reported;
         server.id() == Some(list.id)
             && list.entries.len() == servers.len()
@@ -201,9 +230,9 @@ impl Server {
         Some(Witness::of(self.content.node.as_ref()?.index, &self.location, &self.content))
     }
 
-    /// Whether it shows a quorum in use that is not all among the `servers`, or that can serve.
-    fn may_be_serving(&self, servers: &[Server]) -> bool {
-        let Some((witness, own @ (_, list))) = self.witness().zip(self.list.as_ref()) else { return false };
+    /// Refuses a server that shows a quorum in use which can serve, or which is not all among the `servers`.
+    fn check_unused(&self, servers: &[Server]) -> Result<(), AdoptionError> {
+        let Some((witness, own @ (_, list))) = self.witness().zip(self.list.as_ref()) else { return Ok(()) };
         // Without a quorum, no daemon updates this list. They go by the highest one of the servers that they use.
         let in_use =
             servers.iter().filter(|it| it.witness().is_some_and(|it| witness.shows_server_in_use(list, &it)));
@@ -212,7 +241,18 @@ impl Server {
         let (_, latest) =
             lists.fold(own, |one, other| std::cmp::max_by_key(one, other, |(ballot, _)| *ballot));
         let all = Witnesses(servers.iter().filter_map(Server::witness).collect());
-        all.lack_part_of_a_quorum_in_use(list, &witness) || witness.shows_quorum_of_members_in_use(latest)
+        if witness.shows_quorum_of_members_in_use(latest) {
+            return Err(AdoptionError::InUse(self.location.clone()));
+        }
+        if !all.lack_part_of_a_quorum_in_use(list, &witness) {
+            return Ok(());
+        }
+        let describe = |node| match all.locations(list, node).first() {
+            Some(location) => format!("node {node} at {location}"),
+            None => format!("node {node}"),
+        };
+        let others = all.lacking_nodes_in_use(list, &witness).into_iter().map(describe).collect();
+        Err(AdoptionError::LeavesNodeInUse { member: self.location.clone(), others })
     }
 
     /// The incarnation id whose data it has.
@@ -326,8 +366,14 @@ async fn write_all(
         (0..).map(NodeIndex).zip(servers).filter(|(_, server)| server.id() != Some(list.id))
     {
         let run = server.content.run.clone();
-        let node =
-            StoredNode { cluster: name.to_owned(), index, run, incarnation: None, aside: server.data() };
+        let node = StoredNode {
+            cluster: name.to_owned(),
+            index,
+            run,
+            incarnation: None,
+            aside: server.data(),
+            is_joining: false,
+        };
         let written =
             connector.overwrite(&server.location, node.encode((list.id, servers.len()), &accept, &sightings));
         written

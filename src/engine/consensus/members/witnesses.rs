@@ -203,10 +203,14 @@ impl Witnesses {
     /// that join or are out, so such a quorum may be unable to serve. If all of it takes part, none is left behind.
     pub fn lack_part_of_a_quorum_in_use(&self, list: &MemberList, witness: &Witness) -> bool {
         mutant!(OwnReportsBlockRecovery, return witness.shows_quorum_in_use(list));
+        witness.shows_quorum_in_use(list) && !self.lacking_nodes_in_use(list, witness).is_empty()
+    }
+
+    /// The nodes that this server shows in use, and that are none of these servers.
+    pub fn lacking_nodes_in_use(&self, list: &MemberList, witness: &Witness) -> Vec<NodeIndex> {
         let is_here =
             |node| self.of(node).and_then(|own| own.incarnation) == list.entry(node).map(|it| it.incarnation);
-        witness.shows_quorum_in_use(list)
-            && list.size().indexes().any(|node| witness.shows_in_use(list, node) && !is_here(node))
+        list.size().indexes().filter(|node| witness.shows_in_use(list, *node) && !is_here(*node)).collect()
     }
 
     /// Checks that a recovery with these servers leaves no quorum of the real members behind.

@@ -29,6 +29,8 @@ pub struct StoredNode {
     pub incarnation: Option<Incarnation>,
     /// The incarnation id whose data the server had at its last restart.
     pub aside: Option<Incarnation>,
+    /// Whether a join or a recovery is still copying data to it.
+    pub is_joining: bool,
 }
 
 impl StoredNode {
@@ -52,7 +54,14 @@ impl StoredNode {
             true => (incarnation, aside),
             false => (None, incarnation.filter(|_| is_serving).or(aside)),
         };
-        Ok(Self { cluster, index, run: run.to_owned(), incarnation, aside })
+        Ok(Self {
+            cluster,
+            index,
+            run: run.to_owned(),
+            incarnation,
+            aside,
+            is_joining: is_same_run && !is_serving,
+        })
     }
 
     /// The keys and values that make a server this node of a cluster of `nodes` nodes.

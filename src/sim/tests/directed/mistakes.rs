@@ -7,6 +7,7 @@ use majorityd_engine::consensus::{BootstrapError, EventKind, ResizeError};
 use majorityd_engine::node::NodeState;
 use majorityd_engine::node::embedded::{After, Keyspace};
 use majorityd_engine::node::handshake::ServerRefusal;
+use majorityd_engine::node::keyspace::MEMBERS_KEY;
 use majorityd_engine::node::operation::{Accept, Operation};
 use majorityd_engine::runtime::mutant::Mutant;
 use majorityd_engine::types::ids::NodeIndex;
@@ -369,6 +370,57 @@ fn interrupted_adoption_can_be_repeated() {
     }
 }
 
+/// The command ends after it has changed this many servers.
+fn interrupt_adoption(cluster: &TestCluster, servers: &[u8], changes: usize) {
+    let before: Vec<_> = servers.iter().map(|server| (*server, cluster.nodes.snapshot(*server))).collect();
+    adopt(cluster, servers).expect("the command can be repeated");
+    let list_of = |data: &Keyspace| data.get(MEMBERS_KEY.as_bytes()).cloned();
+    let changed = before
+        .into_iter()
+        .filter(|(server, data)| list_of(data) != list_of(&cluster.nodes.snapshot(*server)));
+    changed.skip(changes).for_each(|(server, data)| go_back(cluster, server, data));
+}
+
+#[test]
+fn adoption_that_is_interrupted_twice_ends_alike() {
+    fails_only_without(Mutant::AdoptedAgain, adopt_with_interruptions);
+}
+
+fn adopt_with_interruptions() -> ScenarioResult {
+    let cases: [(&[u8], &[u8]); 6] = [
+        (&ORIGINAL, &[0, 1, 2]),
+        (&ORIGINAL, &[0, 1, 5]),
+        (&ORIGINAL, &[0, 4, 5]),
+        (&ORIGINAL, &[4, 1, 5]),
+        (&ORIGINAL, &[0, 1, 4, 5, 6]),
+        (&[0], &[0, 4, 5]),
+    ];
+    for (old, new) in cases {
+        let ending = |interruptions: &[usize]| {
+            let (cluster, first) = founded(old);
+            first.kill();
+            old.iter().filter(|server| !new.contains(server)).for_each(|server| cluster.stop(*server));
+            cluster.advance(5_000);
+            interruptions.iter().for_each(|changes| interrupt_adoption(&cluster, new, *changes));
+            let adoption = adopt(&cluster, new);
+            let daemon = cluster.maintainer_of(2, MembershipSettings::default(), new);
+            cluster.advance(6_000);
+            (adoption, daemon.view().list.loss, cluster.numbers(&daemon))
+        };
+        let expected = ending(&[]);
+        for first in 1..new.len() {
+            for second in 1..=new.len() - first {
+                let found = ending(&[first, second]);
+                guarantee(
+                    found == expected,
+                    &format!("{old:?} to {new:?} after {first} and {second}: {found:?}"),
+                )?;
+            }
+        }
+    }
+    Ok(())
+}
+
 #[test]
 fn adoption_replaces_lost_servers_and_reports_the_loss() {
     let (cluster, first) = founded(&ORIGINAL);
@@ -396,10 +448,8 @@ fn reports_of_a_joining_node_do_not_prevent_an_adoption() {
         }
         cluster.stop(0);
         cluster.advance(4_000);
-        assert!(
-            matches!(adopt(&cluster, &[4, 1, 5]), Err(AdoptionError::InUse(_))),
-            "node 2 may be a member"
-        );
+        let refusal = adopt(&cluster, &[4, 1, 5]).expect_err("node 2 may be a member").to_string();
+        assert!(refusal.contains("together with node 2 at 2") && !refusal.contains("works"), "{refusal}");
         guarantee(adopt(&cluster, &[4, 1, 2]).is_ok(), "servers that can't serve are refused as in use")?;
         assert_eq!(cluster.numbers(&started(&cluster, 2, &[4, 1, 2])), [1]);
         Ok(())

@@ -809,12 +809,41 @@ mutants! {
     /// See `docs/internals/design/membership.md#nodes-that-are-out`.
     DrainedNodeMerged = "drained-node-merged",
     /// A recovery that starts over trusts a node that the first attempt has begun to empty.
-    /// See `docs/internals/design/recovery.md#evidence`.
+    /// See `docs/internals/design/recovery.md#interrupted-attempts`.
     HalfFilledTrusted = "half-filled-trusted",
+    /// An attempt's list lacks the ids that the attempt before it has given to the sources. The next one then trusts no
+    /// node, and removed data is back.
+    /// See `docs/internals/design/recovery.md#interrupted-attempts`.
+    AttemptForgetsIds = "attempt-forgets-ids",
+    /// An attempt's list does not say which nodes it has distrusted. Its merges make them look complete, so the next
+    /// attempt has other sources.
+    /// See `docs/internals/design/recovery.md#interrupted-attempts`.
+    DistrustForgotten = "distrust-forgotten",
+    /// If a node is missing, the next attempt distrusts the sources whose merge has ended, and removed data is back.
+    /// See `docs/internals/design/recovery.md#interrupted-attempts`.
+    MergedSourceDistrusted = "merged-source-distrusted",
+    /// A rewrite that the merges of an attempt have started costs the next one its short wait.
+    /// See `docs/internals/design/recovery.md#interrupted-attempts`.
+    OwnRewriteCounts = "own-rewrite-counts",
+    /// A recovery that takes long reports more than the loss of a second, because the files have grown old meanwhile.
+    /// See `docs/internals/design/recovery.md#interrupted-attempts`.
+    FilesAgeInRecovery = "files-age-in-recovery",
+    /// Many attempts push the earlier lists out of the history, so a daemon can't prove that its last one was lost.
+    /// See `docs/internals/design/recovery.md#interrupted-attempts`.
+    AttemptsFillHistory = "attempts-fill-history",
     /// The repeat of an adoption that had only empty servers left begins anew. It then makes another cluster id, and may
     /// take complete data for incomplete.
     /// See `docs/internals/design/identity.md#adoption`.
     AdoptedAgain = "adopted-again",
+    /// An attempt that fails changes the id of the operator's plan, so no other follows. Liveness only.
+    /// See `docs/internals/design/recovery.md#an-operators-recovery`.
+    AttemptOutdatesPlan = "attempt-outdates-plan",
+    /// A daemon outbids another one's attempt before or after its merge. Liveness only.
+    /// See `docs/internals/design/recovery.md#one-attempt-at-a-time`.
+    AttemptsOutbid = "attempts-outbid",
+    /// A daemon begins an attempt after its random pause, although another one has begun meanwhile. Liveness only.
+    /// See `docs/internals/design/recovery.md#one-attempt-at-a-time`.
+    NoSecondLook = "no-second-look",
     /// A put trusts the lower of two counts, which may be that of a stale node, and exceeds `max_items`.
     /// See `docs/internals/design/queues.md#claims`.
     LowerCountTaken = "lower-count-taken",

@@ -70,8 +70,8 @@ pub struct MemberList {
     pub wait_ms: Option<u64>,
     /// The possible data loss of the last recovery.
     pub loss: RecoveryLoss,
-    /// While a recovery is not confirmed, the entries from before it. They show which nodes have
-    /// kept their data.
+    /// While a recovery is not confirmed, the entries from before this attempt. A node that it trusts is a member here,
+    /// with the id under which it has its data. A node that it has found wanting is joining.
     pub before: Vec<Member>,
     /// What daemons may store. Version `6917baf` can't read a list with this field, so the first level
     /// is left out.
@@ -384,6 +384,11 @@ impl MemberList {
     /// Whether the list is that of a recovery which is not confirmed yet.
     pub fn is_recovering(&self) -> bool {
         self.founding && !self.before.is_empty()
+    }
+
+    /// The entries that say which nodes' data a recovery may rely on.
+    pub fn entries_before_recovery(&self) -> &[Member] {
+        if self.is_recovering() { &self.before } else { &self.entries }
     }
 
     /// Encodes the list as it is stored.

@@ -106,6 +106,25 @@ impl Witness {
         entries.any(|entry| self.has_data_of(entry.incarnation))
     }
 
+    /// The id under which it has its data. That is the one which it keeps aside when a merge begins, or when it restarts.
+    pub fn whole_incarnation(&self) -> Option<Incarnation> {
+        self.incarnation.filter(|_| self.reported.join.is_none()).or(self.reported.aside)
+    }
+
+    /// Whether the id that an attempt has given it stands for all that it had before.
+    fn has_data_for_new_id(&self, list: &MemberList) -> bool {
+        // After a greater loss, the attempt also merges nodes that it does not trust.
+        let were_sources_trusted = list.loss <= RecoveryLoss::LatestWrites;
+        mutant!(
+            MergedSourceDistrusted,
+            if !were_sources_trusted {
+                return false;
+            }
+        );
+        // Attempts of versions before 1.2 leave neither their verdict nor the id kept aside in `before`.
+        self.reported.join.is_none() || were_sources_trusted && self.reported.aside.is_some()
+    }
+
     fn has_data_of(&self, incarnation: Incarnation) -> bool {
         [self.incarnation, self.reported.aside].contains(&Some(incarnation))
     }
@@ -178,17 +197,18 @@ impl Witnesses {
     /// The incarnation of which a server still has all data, if the members rely on that.
     pub fn kept_incarnation(&self, list: &MemberList, witness: &Witness) -> Option<Incarnation> {
         let index = usize::from(witness.node.0);
-        let before = if list.is_recovering() { &list.before } else { &list.entries };
-        // If an earlier recovery is started over, the nodes that it has merged have all data, too.
-        // One that it has emptied has them when its copy is complete.
-        let is_being_filled = witness.reported.join.is_some() && witness.reported.aside.is_none();
-        mutant!(HalfFilledTrusted, let is_being_filled = false);
-        let merged = list.entries.get(index).filter(|entry| {
-            list.loss <= RecoveryLoss::LatestWrites && entry.state == MemberState::Member && !is_being_filled
-        });
-        let was_member =
-            |entry: &&Member| entry.state == MemberState::Member || list.drain_of(witness.node).is_some();
-        let mut candidates = [before.get(index).filter(was_member), merged].into_iter().flatten();
+        let is_relied_on = |entry: &&Member| match entry.state {
+            MemberState::Member => true,
+            MemberState::Joining => false,
+            MemberState::Out => list.drain_of(witness.node).is_some(),
+        };
+        let before = list.entries_before_recovery().get(index).filter(is_relied_on);
+        // A source of an interrupted attempt has its data under that attempt's id, too. Any other node has only what
+        // the attempt has copied to it.
+        let was_source = before.is_some() && witness.has_data_for_new_id(list);
+        mutant!(HalfFilledTrusted, let was_source = list.loss <= RecoveryLoss::LatestWrites);
+        let merged = list.entries.get(index).filter(|entry| was_source && entry.state == MemberState::Member);
+        let mut candidates = [before, merged].into_iter().flatten();
         let kept = candidates.find(|entry| {
             let reports = self.0.iter().filter_map(|other| other.reported.nodes.get(index));
             let remembered = reports.filter(|report| report.incarnation == Some(entry.incarnation));

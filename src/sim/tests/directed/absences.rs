@@ -16,10 +16,6 @@ use super::timers::maintained;
 
 const ABSENT: NodeIndex = NodeIndex(2);
 
-fn until(cluster: &TestCluster, what: &str, has_happened: impl Fn() -> bool) {
-    assert!((0..600).any(|_| (cluster.advance(100), has_happened()).1), "{what}");
-}
-
 /// Node 1 misses a write, and no daemon notes that. An item is acked while node 2 is unreachable, and node 2 is put
 /// out. Unless `drains`, the drain makes no progress.
 fn put_out(drains: bool) -> (TestCluster, Daemon) {
@@ -37,7 +33,7 @@ fn put_out(drains: bool) -> (TestCluster, Daemon) {
         a.link_for(0, PAGE, Link::Cut);
     }
     done(&cluster, &a);
-    until(&cluster, "node 2 is put out", || a.view().list.entries[2].state == MemberState::Out);
+    cluster.until("node 2 is put out", || a.view().list.entries[2].state == MemberState::Out);
     // Time for garbage collection.
     cluster.advance(30_000);
     (cluster, a)
@@ -107,7 +103,7 @@ fn drained_node_may_be_joining_when_another_fails() {
     let (cluster, a) = put_out(true);
     a.reconnect();
     a.link_for(2, MERGE, Link::Cut);
-    until(&cluster, "node 2 begins to join", || a.view().list.entries[2].state == MemberState::Joining);
+    cluster.until("node 2 begins to join", || a.view().list.entries[2].state == MemberState::Joining);
     lose_a_node(&cluster, &a);
     assert_eq!(has_lost_nothing(&cluster, &a), Ok(()));
 }
@@ -120,7 +116,7 @@ fn member_that_missed_a_promotion_does_not_take_the_node_for_drained() {
         let (cluster, a) = put_out(true);
         a.reconnect();
         a.link_for(2, END_JOIN, Link::HoldRequest);
-        until(&cluster, "the copy is complete", || a.has_held(2));
+        cluster.until("the copy is complete", || a.has_held(2));
         a.link_for(1, ACCEPT, Link::Cut);
         a.deliver_held(2);
         cluster.advance(2_000);
@@ -140,7 +136,7 @@ fn another_daemon_takes_over_the_drain() {
     a.kill();
     cluster.stop(2);
     let b = cluster.full_daemon(3);
-    until(&cluster, "the drain ends", || {
+    cluster.until("the drain ends", || {
         b.cluster.views.current().is_some_and(|view| view.list.is_drained(ABSENT))
     });
 }
@@ -152,7 +148,7 @@ fn interrupted_recovery_brings_nothing_back() {
         let (cluster, a) = put_out(true);
         lose_a_node(&cluster, &a);
         a.link_for(2, step, Link::HoldRequest);
-        until(&cluster, "the recovery begins", || a.has_held(2));
+        cluster.until("the recovery begins", || a.has_held(2));
         a.kill();
         has_lost_nothing(&cluster, &cluster.maintainer(3, false))
     };

@@ -80,6 +80,7 @@ pub const NEVER: Persistence = Persistence::idle(SyncPolicy::Never);
 pub const READ: u8 = 1;
 pub const PREPARE: u8 = 2;
 pub const ACCEPT: u8 = 16;
+pub const BEGIN_JOIN: u8 = 42;
 pub const MERGE: u8 = 43;
 pub const END_JOIN: u8 = 44;
 pub const PAGE: u8 = 45;
@@ -107,6 +108,8 @@ pub struct Exchange {
 /// Tasks of a daemon, and the number of calls that it makes before it pauses.
 struct DaemonTasks {
     calls_left: AtomicI64,
+    /// Replaces `calls_left` at the next prepare.
+    calls_from_prepare: Mutex<Option<u32>>,
     aborts: Mutex<Vec<AbortHandle>>,
     /// While the daemon is frozen, the tasks that have become ready.
     frozen: Mutex<Option<Vec<Waker>>>,
@@ -208,6 +211,9 @@ impl NodeProxy for TestConnection {
             links.0.get(&kind).copied().unwrap_or(links.1)
         };
         let arrive = || deliver().now_or_never().expect("done when polled");
+        if let Some(calls) = lock(&self.tasks.calls_from_prepare).take_if(|_| kind == PREPARE) {
+            self.tasks.calls_left.store(calls.into(), Ordering::Relaxed);
+        }
         // The last call before a pause arrives, but the daemon gets no reply.
         let link = match self.tasks.calls_left.load(Ordering::Relaxed) {
             1 => Link::HoldReply,
@@ -371,6 +377,7 @@ impl TestCluster {
         let size = ClusterSize::new(servers.len()).expect("an odd number");
         let tasks = Arc::new(DaemonTasks {
             calls_left: AtomicI64::new(i64::MAX),
+            calls_from_prepare: Mutex::default(),
             aborts: Mutex::default(),
             frozen: Mutex::default(),
         });
@@ -609,6 +616,11 @@ impl TestCluster {
         self.run_ready();
     }
 
+    /// Lets time pass until something has happened, for at most a minute.
+    pub fn until(&self, what: &str, has_happened: impl Fn() -> bool) {
+        assert!((0..600).any(|_| (self.advance(100), has_happened()).1), "it takes too long until {what}");
+    }
+
     /// Starts a call and runs it until it waits for time or messages.
     pub fn call<T: Send + 'static>(&self, call: impl Future<Output = T> + Send + 'static) -> Call<T> {
         let result = Arc::new(Mutex::new(None));
@@ -833,6 +845,11 @@ impl Daemon {
         self.tasks.calls_left.store(calls.into(), Ordering::Relaxed);
     }
 
+    /// The same, but the count begins with the daemon's next prepare.
+    pub fn pause_after_prepare(&self, calls: u32) {
+        *lock(&self.tasks.calls_from_prepare) = Some(calls);
+    }
+
     /// Runs none of the daemon's tasks until [`Daemon::resume`], so no time limit ends a call.
     pub fn freeze(&self) {
         *lock(&self.tasks.frozen) = Some(Vec::new());
@@ -845,6 +862,7 @@ impl Daemon {
 
     /// Continues after a pause and delivers the held messages.
     pub fn resume(&self) {
+        *lock(&self.tasks.calls_from_prepare) = None;
         self.tasks.calls_left.store(i64::MAX, Ordering::Relaxed);
         self.connections.iter().for_each(|connection| connection.deliver_held(|_| true));
         lock(&self.tasks.frozen).take().into_iter().flatten().for_each(Waker::wake);

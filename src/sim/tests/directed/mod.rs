@@ -48,6 +48,7 @@ mod handoff;
 mod history;
 mod identity;
 mod interrupted_joins;
+mod interrupted_recoveries;
 mod invariants;
 mod joining;
 mod keys;

@@ -35,7 +35,7 @@ fn state(cluster: &TestCluster, daemon: &Daemon) -> RecoveryState {
     finish(cluster, async move { command::state(&nodes).await }).expect("a node answers")
 }
 
-fn plan(cluster: &TestCluster, daemon: &Daemon) -> RecoveryPlan {
+pub fn plan(cluster: &TestCluster, daemon: &Daemon) -> RecoveryPlan {
     let RecoveryState::Needed(plan) = state(cluster, daemon) else { panic!("no recovery is needed") };
     plan
 }
@@ -44,7 +44,7 @@ fn wait_id(cluster: &TestCluster, daemon: &Daemon) -> Option<String> {
     if let RecoveryState::Waiting { id, .. } = state(cluster, daemon) { Some(id) } else { None }
 }
 
-fn begin(cluster: &TestCluster, daemon: &Daemon, id: &str) -> Result<bool, RecoveryError> {
+pub fn begin(cluster: &TestCluster, daemon: &Daemon, id: &str) -> Result<bool, RecoveryError> {
     let (nodes, id) = (daemon.cluster.clone(), id.to_owned());
     finish(cluster, async move { command::begin(&nodes, &id).await })
 }

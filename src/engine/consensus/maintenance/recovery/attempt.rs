@@ -21,7 +21,7 @@ use crate::consensus::members::evidence::{RecoveryVerdict, Wait};
 use crate::consensus::members::list_state::ListState;
 use crate::consensus::members::witnesses::Witnesses;
 use crate::consensus::members::{LeaseLimits, Member, MemberList, MemberState, RecoveryLoss};
-use crate::node::operation::{Answer, DaemonReport, Operation, Stamp};
+use crate::node::operation::{Accept, Answer, DaemonReport, Operation, Record, Stamp};
 use crate::runtime::mutant;
 use crate::types::ids::{Incarnation, NodeIndex};
 use crate::types::quorum::ClusterSize;
@@ -85,7 +85,8 @@ impl Attempt<'_> {
         );
         let have_kept_running =
             rounds::watch_runs(cluster, [&verdict.sources[..], &verdict.refilled].concat());
-        let accept = Operation::Accept(Arc::new(rounds::accept_of(ballot, ballot, Some(&record), &new)));
+        let accept = Operation::Accept(Arc::new(accept_of(ballot, &record, &list, &new)));
+        self.follow_plan(&inquiry, &new);
         let accepted = cluster.ask_each(nodes.clone(), &accept).await;
         if accepted.iter().filter(|(_, _, answer)| *answer == Answer::Accepted).count() < nodes.len() {
             return Err("not all nodes accepted the member list");
@@ -119,6 +120,15 @@ impl Attempt<'_> {
         }
     }
 
+    /// Lets the operator's request hold for the next attempt, in case this one fails.
+    fn follow_plan(&self, inquiry: &Inquiry, new: &MemberList) {
+        mutant!(AttemptOutdatesPlan, return);
+        let mut requested = self.cluster.recovery_requested.lock();
+        if let Some((id, _)) = requested.as_mut().filter(|(id, _)| *id == inquiry.plan_id()) {
+            *id = inquiry.plan_id_under(new);
+        }
+    }
+
     /// The list of the recovery. The nodes that get all data are members with a new incarnation, and the others must
     /// join.
     fn new_list(&self, inquiry: &Inquiry, verdict: &RecoveryVerdict, ballot: Ballot) -> MemberList {
@@ -141,6 +151,10 @@ impl Attempt<'_> {
             old.may_have_lost() && inquiry.in_use_since_recovery(ballot) < LOSS_REPORTED_FOR;
         mutant!(EarlierLossForgotten, let has_lost_earlier = false);
         let is_fresh = inquiry.unused().is_some_and(|unused| unused < super::report::RESTART_MAX);
+        // Daemons send no reports during a recovery, so the files look older with each attempt.
+        let was_fresh = old.is_recovering() && old.has_lost_last_second();
+        mutant!(FilesAgeInRecovery, let was_fresh = false);
+        let is_fresh = is_fresh || was_fresh;
         let is_mild =
             outcome.wait == Wait::Recorded && is_fresh && (!has_lost_earlier || old.has_lost_last_second());
         let ordinal = match outcome.loss {
@@ -156,7 +170,7 @@ impl Attempt<'_> {
             recovery: Some(Stamp { ballot, ordinal }),
             wait_ms: (outcome.wait == Wait::Recorded).then_some(leases.running_ms),
             loss: outcome.loss.max(RecoveryLoss::LatestWrites),
-            before: if old.is_recovering() { old.before.clone() } else { old.entries.clone() },
+            before: inquiry.next_before(),
             ..old.clone()
         }
     }
@@ -242,4 +256,12 @@ impl Attempt<'_> {
         }
         Ok(())
     }
+}
+
+/// The accept of an attempt's list. Earlier attempts stay out of its history: no daemon has used their lists, and they
+/// would push out those that daemons look for.
+fn accept_of(ballot: Ballot, base: &Record, old: &MemberList, new: &MemberList) -> Accept {
+    let accept = rounds::accept_of(ballot, ballot, Some(base), new);
+    mutant!(AttemptsFillHistory, return accept);
+    if old.is_recovering() { Accept { recent: base.recent.clone(), ..accept } } else { accept }
 }

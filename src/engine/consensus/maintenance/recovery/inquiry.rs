@@ -7,10 +7,10 @@ use ring::digest;
 
 use crate::consensus::cluster::Cluster;
 use crate::consensus::maintenance::{noted_cluster, rounds};
-use crate::consensus::members::MemberList;
 use crate::consensus::members::evidence::{Evidence, Freshness, Holding, NodeEvidence, RecoveryOutcome};
 use crate::consensus::members::list_state::ListAnswer;
 use crate::consensus::members::witnesses::{RecoveryDoubt, Witness, Witnesses};
+use crate::consensus::members::{Member, MemberList, MemberState};
 use crate::node::{Persistence, SyncPolicy};
 use crate::runtime::mutant;
 use crate::types::duration::millis;
@@ -19,6 +19,8 @@ use crate::types::token::Ballot;
 
 /// Another daemon's recovery is started over after this time without progress.
 const STALLED_AFTER: Duration = Duration::from_secs(10);
+/// A merge that has taken a step within this time is running.
+const MOVING_WITHIN: Duration = Duration::from_secs(3);
 
 /// The servers' answers at one time.
 pub(super) struct Inquiry {
@@ -34,8 +36,7 @@ impl Inquiry {
     /// Asks the nodes that have given these answers. `None` if one of them fails.
     pub(super) async fn of(cluster: &Cluster, list: &MemberList, answers: &[ListAnswer]) -> Option<Self> {
         let nodes = rounds::nodes_of(answers);
-        let asked =
-            future::join(rounds::witnesses(cluster, nodes.clone()), rounds::persistence(cluster, nodes));
+        let asked = future::join(rounds::witnesses(cluster, nodes.clone()), disks(cluster, nodes));
         let (witnesses, disks) = asked.await;
         if witnesses.0.len() < answers.len() {
             return None;
@@ -61,7 +62,7 @@ impl Inquiry {
             node,
             holding: witnesses.of(node).map_or(Holding::Silent, |it| holding(cluster, &list, &witnesses, it)),
             is_drained: list.is_drained(node),
-            policy: policy(&list, &disks, node),
+            policy: witnesses.of(node).and_then(|witness| policy(&list, &disks, witness)),
         };
         let noted = noted_cluster::of_these_servers(cluster);
         let evidence = Evidence {
@@ -87,8 +88,35 @@ impl Inquiry {
 
     /// Whether some daemon's attempt is making progress.
     pub(super) fn is_under_way(&self) -> bool {
+        self.has_merged_within(STALLED_AFTER)
+    }
+
+    /// Whether that attempt has just merged a page, so that it may be about to confirm its list.
+    pub(super) fn is_merging_now(&self) -> bool {
+        self.has_merged_within(MOVING_WITHIN)
+    }
+
+    fn has_merged_within(&self, length: Duration) -> bool {
         let mut joins = self.witnesses.0.iter().filter_map(|witness| witness.reported.join);
-        self.list.is_recovering() && joins.any(|join| join.idle < STALLED_AFTER)
+        self.list.is_recovering() && joins.any(|join| join.idle < length)
+    }
+
+    /// The [`MemberList::before`] of a new attempt. It passes on which nodes are trusted, because the attempt changes
+    /// their ids and counts of writes. See `docs/internals/design/recovery.md#interrupted-attempts`.
+    pub(super) fn next_before(&self) -> Vec<Member> {
+        let mut before = self.list.entries_before_recovery().to_vec();
+        for witness in &self.witnesses.0 {
+            let Some(entry) = before.get_mut(usize::from(witness.node.0)) else { continue };
+            if self.witnesses.has_kept_all(&self.list, witness) {
+                mutant!(AttemptForgetsIds, continue);
+                let incarnation = witness.whole_incarnation().unwrap_or(entry.incarnation);
+                *entry = Member { state: MemberState::Member, incarnation };
+            } else {
+                mutant!(DistrustForgotten, continue);
+                entry.state = MemberState::Joining;
+            }
+        }
+        before
     }
 
     /// The time since the last report of a daemon in the nodes' data, by wall clocks.
@@ -106,16 +134,23 @@ impl Inquiry {
 
     /// Names this outage, and what a recovery would keep and lose. Each outage ends with new incarnation ids.
     pub(super) fn plan_id(&self) -> String {
-        let (list, verdict) = (&self.list, self.evidence.verdict());
-        let entries = if list.is_recovering() { &list.before[..] } else { &list.entries[..] };
-        mutant!(PlanOutlastsOutage, let entries = &entries[..0]);
+        self.plan_id_under(&self.list)
+    }
+
+    /// The id that the same plan has once the servers have this list of an attempt.
+    pub(super) fn plan_id_under(&self, list: &MemberList) -> String {
+        let verdict = self.evidence.verdict();
+        // Without a node that is being added, which an attempt takes out of the list.
+        let entry = |node: NodeIndex| list.entries_before_recovery().get(usize::from(node.0));
+        let ids: Vec<_> = list.size().indexes().filter_map(entry).map(|entry| entry.incarnation).collect();
+        mutant!(PlanOutlastsOutage, let ids = Vec::new());
         let kept = |node: &NodeEvidence| match node.holding {
             Holding::Silent => None,
             Holding::Nothing | Holding::Short | Holding::Holes(_) => Some(false),
             Holding::Kept(_) => Some(true),
         };
         let nodes: Vec<_> = self.evidence.nodes.iter().map(kept).collect();
-        let plan = rmp_serde::to_vec(&(list.id, entries, nodes, verdict.outcome.loss));
+        let plan = rmp_serde::to_vec(&(list.id, ids, nodes, verdict.outcome.loss));
         let sum = digest::digest(&digest::SHA256, &plan.expect("MessagePack can hold all of it"));
         sum.as_ref()[..8].iter().map(|byte| format!("{byte:02x}")).collect()
     }
@@ -149,8 +184,21 @@ fn holding(cluster: &Cluster, list: &MemberList, witnesses: &Witnesses, witness:
     })
 }
 
-fn policy(list: &MemberList, disks: &[(NodeIndex, Persistence)], node: NodeIndex) -> Option<SyncPolicy> {
-    let now = disks.iter().find(|(other, _)| *other == node)?.1.settled_policy()?;
+/// Asks twice if an answer is missing, because an unknown policy costs the long wait.
+async fn disks(cluster: &Cluster, nodes: Vec<NodeIndex>) -> Vec<(NodeIndex, Persistence)> {
+    let mut disks = rounds::persistence(cluster, nodes.clone()).await;
+    let missing = nodes.into_iter().filter(|node| disks.iter().all(|(other, _)| other != node)).collect();
+    disks.extend(rounds::persistence(cluster, missing).await);
+    disks
+}
+
+fn policy(list: &MemberList, disks: &[(NodeIndex, Persistence)], witness: &Witness) -> Option<SyncPolicy> {
+    let node = witness.node;
+    let (_, disk) = disks.iter().find(|(other, _)| *other == node)?;
+    // The merges of an attempt may start a rewrite. That says nothing against the file that the server has loaded.
+    let was_examined = list.is_recovering() && witness.incarnation.is_some();
+    mutant!(OwnRewriteCounts, let was_examined = false);
+    let now = if was_examined { disk.policy } else { disk.settled_policy() }?;
     mutant!(WeakDisksForgotten, return Some(now));
     Some(now.min(list.noted_policy(node)))
 }

@@ -1,11 +1,13 @@
 //! [`Recovery`]: recovers a cluster after too many nodes have lost their data, as after a power
 //! cut.
 //!
-//! This file decides when a recovery begins. `inquiry` collects the [evidence](crate::consensus::members::evidence),
-//! `attempt` acts on its verdict, and [`command`] is the operator's part. [`report`] tells operators about
-//! it. `docs/internals/protocol.md#when-a-majority-loses-its-data` has the reasons.
+//! This file decides when a recovery begins, with `attempt_watch`. `inquiry` collects the
+//! [evidence](crate::consensus::members::evidence), `attempt` acts on its verdict, and [`command`] is the operator's
+//! part. [`report`] tells operators about it. `docs/internals/protocol.md#when-a-majority-loses-its-data` has the
+//! reasons.
 
 mod attempt;
+mod attempt_watch;
 pub mod command;
 mod inquiry;
 mod progress;
@@ -22,6 +24,7 @@ use crate::consensus::members::witnesses::RecoveryDoubt;
 use crate::runtime::{Moment, mutant};
 use crate::types::ids::{Incarnation, NodeIndex};
 use attempt::{Attempt, Permission};
+use attempt_watch::AttemptWatch;
 use inquiry::Inquiry;
 use progress::MergeProgress;
 
@@ -54,6 +57,7 @@ pub struct Recovery {
     mode: RecoveryMode,
     /// Since when the cluster needs a recovery.
     since: Option<Moment>,
+    attempts: AttemptWatch,
     /// Of another daemon's attempt.
     progress: MergeProgress,
     /// The ids that this daemon's attempt has made for joining nodes. No other daemon may begin these joins.
@@ -71,12 +75,19 @@ pub enum Obstacle {
 impl Recovery {
     /// For a cluster that needs no recovery yet.
     pub fn new(cluster: Arc<Cluster>, mode: RecoveryMode) -> Self {
-        Self { cluster, mode, since: None, progress: MergeProgress::default(), joins: Vec::new() }
+        Self {
+            cluster,
+            mode,
+            since: None,
+            attempts: AttemptWatch::default(),
+            progress: MergeProgress::default(),
+            joins: Vec::new(),
+        }
     }
 
     /// The cluster is in use again.
     pub fn end(&mut self) {
-        (self.since, self.progress) = Default::default();
+        (self.since, self.attempts, self.progress) = Default::default();
         *self.cluster.recovery_requested.lock() = None;
     }
 
@@ -84,6 +95,7 @@ impl Recovery {
     pub async fn step(&mut self, list: &MemberList, answers: &[ListAnswer]) -> Option<Obstacle> {
         let (cluster, now, size) = (self.cluster.clone(), self.now(), list.size());
         let waited = now.since(*self.since.get_or_insert(now));
+        self.attempts.observe(answers, now);
         let answers: Vec<_> = answers.iter().filter(|answer| size.contains(answer.node)).cloned().collect();
         let requested = command::requested_plan(&cluster);
         let awaited = self.awaited(list, &answers, waited).filter(|_| requested.is_none());
@@ -113,16 +125,22 @@ impl Recovery {
         if let Some(awaited) = awaited {
             return Some(Obstacle::Doubt(awaited));
         }
+        if inquiry.is_merging_now() {
+            self.attempts.note_step(now);
+        }
         if inquiry.is_under_way() {
             self.progress.update(&cluster, &rounds::nodes_of(&answers), inquiry.ballot).await;
             return Some(Obstacle::Waiting("a recovery is under way".to_owned()));
+        }
+        if self.attempts.is_busy(now) {
+            return None;
         }
         self.progress = MergeProgress::default();
         cluster.history.set_problem(None);
         let permission = match requested {
             Some(plan) if self.awaited(list, &answers, waited).is_some() => Permission::Plan(plan),
             Some(_) | None => {
-                cluster.runtime.sleep(cluster.runtime.entropy.jitter(JITTER)).await;
+                self.pause().await?;
                 Permission::Nodes(rounds::nodes_of(&answers))
             }
         };
@@ -131,6 +149,15 @@ impl Recovery {
         self.since = Some(self.now());
         failed
             .map(|reason| Obstacle::Waiting(format!("a recovery failed and will be started over: {reason}")))
+    }
+
+    /// Pauses for a random time. Returns `None` if another daemon has begun an attempt meanwhile.
+    async fn pause(&mut self) -> Option<()> {
+        let runtime = &self.cluster.runtime;
+        runtime.sleep(runtime.entropy.jitter(JITTER)).await;
+        mutant!(NoSecondLook, return Some(()));
+        let (answers, _) = rounds::read(&self.cluster).await;
+        (!self.attempts.observe(&answers, self.now())).then_some(())
     }
 
     /// Says why the settings make a recovery wait, with advice for operators; `None` if it may begin.

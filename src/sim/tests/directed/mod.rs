@@ -49,6 +49,7 @@ mod history;
 mod identity;
 mod interrupted_joins;
 mod interrupted_recoveries;
+mod interrupted_twice;
 mod invariants;
 mod joining;
 mod keys;

@@ -37,7 +37,9 @@ pub fn begin(
 ) -> Call<Result<ResizeStart, ResizeError>> {
     let (nodes, deadline) = (daemon.cluster.clone(), daemon.deadline());
     let [add, remove] = [add, remove].map(|server| server.map(|server| server.to_string()));
-    cluster.call(async move { resize::begin(&nodes, add.as_deref(), remove.as_deref(), deadline).await })
+    cluster.begin(daemon, |_, _| async move {
+        resize::begin(&nodes, add.as_deref(), remove.as_deref(), deadline).await
+    })
 }
 
 pub fn resize(cluster: &TestCluster, daemon: &Daemon, add: Option<u8>, remove: Option<u8>) {

@@ -25,6 +25,7 @@ pub mod history;
 pub mod invariants;
 pub mod judge;
 pub mod old_files;
+pub mod power_cuts;
 mod random;
 pub mod run;
 mod tests;

@@ -15,6 +15,7 @@
 //! every run one of the faults of time. With `SIM_OLD_FILES=1`, servers restart on [any earlier files](crate::old_files).
 //! With `SIM_CROWDS=1`, 8 to 32 daemons use a few names at full speed. With `SIM_TINY_LIMITS=1`, histories and
 //! lists of request ids overflow all the time. With `SIM_RESIZES=1`, an operator resizes the cluster in every run.
+//! With `SIM_POWER_CUTS=1`, every run has an [interrupted recovery](crate::power_cuts), as one in 25 has anyway.
 
 mod fleet;
 mod histories;
@@ -45,18 +46,23 @@ fn run(seed: u64) -> RunReport {
         Some("SIM_SLEWS") => crate::run::run_time_fault(seed, TimeFault::Slews),
         Some("SIM_SHORT_LIVES") => crate::run::run_time_fault(seed, TimeFault::ShortLives),
         Some("SIM_OLD_FILES") => crate::old_files::run(seed),
+        Some("SIM_POWER_CUTS") => crate::power_cuts::run(seed),
         Some("SIM_CROWDS") => run_adding(seed, RunOptions::add_crowd),
         Some("SIM_TINY_LIMITS") => run_adding(seed, RunOptions::add_tiny_limits),
         Some("SIM_RESIZES") => run_adding(seed, |options, _| options.add_resizes()),
         Some(_) => run_adding(seed, |options, _| options.add_mistakes()),
-        None => crate::run::run(seed),
+        None => run_without_mode(seed),
     }
+}
+
+fn run_without_mode(seed: u64) -> RunReport {
+    if seed.is_multiple_of(25) { crate::power_cuts::run(seed) } else { crate::run::run(seed) }
 }
 
 /// A run without a mode or a mutant. Several tests look at the first seeds, so those run only once.
 fn plain_run(seed: u64) -> Arc<RunReport> {
     static FIRST: [OnceLock<Arc<RunReport>>; 21] = [const { OnceLock::new() }; 21];
-    let run = || Arc::new(crate::run::run(seed));
+    let run = || Arc::new(run_without_mode(seed));
     FIRST.get(seed as usize).map_or_else(run, |report| report.get_or_init(run).clone())
 }
 
@@ -69,7 +75,7 @@ fn mode() -> Option<&'static str> {
     ["SIM_WORKFLOWS", "SIM_GROUPS", "SIM_NEW_NAMES", "SIM_MISTAKES", "SIM_OLD_FILES"]
         .into_iter()
         .chain(["SIM_STEPS", "SIM_PAUSED_MACHINES", "SIM_SLEWS", "SIM_SHORT_LIVES"])
-        .chain(["SIM_CROWDS", "SIM_TINY_LIMITS", "SIM_RESIZES"])
+        .chain(["SIM_CROWDS", "SIM_TINY_LIMITS", "SIM_RESIZES", "SIM_POWER_CUTS"])
         .find(|name| number(name, 0) != 0)
 }
 
@@ -174,6 +180,14 @@ fn first_seeds_with_a_crowd() {
 fn first_seeds_with_tiny_limits() {
     let report = run_adding(1, RunOptions::add_tiny_limits);
     assert_eq!(report.violation, None, "replay with SIM_TINY_LIMITS=1 SIM_SEED=1");
+}
+
+#[test]
+fn power_cuts_lose_nothing() {
+    for seed in 1..=3 {
+        let report = crate::power_cuts::run(seed);
+        assert_eq!(report.violation, None, "replay with SIM_POWER_CUTS=1 SIM_SEED={seed}");
+    }
 }
 
 #[test]

@@ -134,6 +134,16 @@ fn old_files_find_mutants() {
     }
 }
 
+#[test]
+#[ignore = "tests/run --long"]
+fn power_cuts_find_mutants() {
+    for mutant in [Mutant::AttemptForgetsIds, Mutant::HalfFilledTrusted, Mutant::NoSecondLook] {
+        let _out = switch_on(mutant);
+        let seed = (1..=SEEDS).find(|seed| crate::power_cuts::run(*seed).violation.is_some());
+        println!("{mutant}: seed {}", seed.unwrap_or_else(|| panic!("no seed found {mutant}")));
+    }
+}
+
 /// Prints for every mutant the first seed that finds it: `SIM_SEEDS=300 tests/run survey`.
 #[test]
 #[ignore = "a survey, not a test"]

@@ -835,6 +835,9 @@ mutants! {
     /// take complete data for incomplete.
     /// See `docs/internals/design/identity.md#adoption`.
     AdoptedAgain = "adopted-again",
+    /// An adoption may write empty servers first. If it is interrupted, they can recover without those that have data.
+    /// See `docs/internals/design/identity.md#adoption`.
+    AdoptedInOrder = "adopted-in-order",
     /// An attempt that fails changes the id of the operator's plan, so no other follows. Liveness only.
     /// See `docs/internals/design/recovery.md#an-operators-recovery`.
     AttemptOutdatesPlan = "attempt-outdates-plan",

@@ -164,7 +164,7 @@ async fn plan(
 
     Ok(match done.first() {
         Some((_, written)) => (*written).clone(),
-        None => (ballot_above(*ballot, runtime), new_list(old, servers, &witnesses, runtime)),
+        None => (ballot_above(*ballot, runtime), new_list(old, servers, &witnesses)),
     })
 }
 
@@ -197,18 +197,22 @@ fn is_adopted(list: &MemberList, name: &str, servers: &[Server]) -> bool {
             return false;
         }
     );
-    lists_of(servers).all(|(server, _)| {
-        let reported = &server.content.reported;
-        server.id() == Some(list.id)
-            && list.entries.len() == servers.len()
-            && server
-                .content
-                .node
-                .as_ref()
-                .is_some_and(|node| node.cluster == name && node.incarnation.is_none())
-            && reported.sightings == sightings(list, servers)
-            && reported.nodes.iter().all(|peer| peer.incarnation.is_none())
-    })
+    list.entries.len() == servers.len()
+        && list.nodes().zip(servers).all(|((node, entry), server)| {
+            if server.list.is_none() {
+                // Any other id shows that the server had complete data, and has lost it since.
+                return entry.incarnation == untrusted_id(list.id, node);
+            }
+            let reported = &server.content.reported;
+            server.id() == Some(list.id)
+                && server
+                    .content
+                    .node
+                    .as_ref()
+                    .is_some_and(|node| node.cluster == name && node.incarnation.is_none())
+                && reported.sightings == sightings(list, servers)
+                && reported.nodes.iter().all(|peer| peer.incarnation.is_none())
+        })
 }
 
 fn sightings(list: &MemberList, servers: &[Server]) -> Vec<Sighting> {
@@ -321,6 +325,11 @@ fn new_id(old: ClusterId, servers: &[Server]) -> ClusterId {
     ClusterId::random(|| number | 1)
 }
 
+/// The listed id of a node without complete data. No server has it, and a repeat of the command recognises it.
+fn untrusted_id(cluster: ClusterId, node: NodeIndex) -> Incarnation {
+    Incarnation((cluster.0.get() ^ (u64::from(node.0) << 1)) | 1)
+}
+
 fn ballot_above(ballot: Ballot, runtime: &Runtime) -> Ballot {
     let tokens = TokenClock::default();
     tokens.observe(ballot.token);
@@ -332,19 +341,19 @@ fn ballot_above(ballot: Ballot, runtime: &Runtime) -> Ballot {
 
 /// A list in which no node has the listed incarnation. If the servers have all data of the old cluster, those with
 /// complete data are listed with its incarnation id, so that the recovery trusts them.
-fn new_list(old: &MemberList, servers: &[Server], witnesses: &Witnesses, runtime: &Runtime) -> MemberList {
+fn new_list(old: &MemberList, servers: &[Server], witnesses: &Witnesses) -> MemberList {
+    let id = new_id(old.id, servers);
     let size = old.size();
     let trusted = BTreeSet::from_iter(witnesses.trusted(old).into_iter().filter(|node| size.contains(*node)));
-    let entry = |server: &Server| {
+    let entry = |(node, server): (NodeIndex, &Server)| {
         let is_trusted = trusted.len() >= size.quorum()
             && server.witness().is_some_and(|witness| witnesses.has_kept_all(old, &witness));
-        let incarnation =
-            server.data().filter(|_| is_trusted).unwrap_or(Incarnation(runtime.entropy.next_u64() | 1));
+        let incarnation = server.data().filter(|_| is_trusted).unwrap_or(untrusted_id(id, node));
         Member { state: MemberState::Member, incarnation }
     };
     MemberList {
-        id: new_id(old.id, servers),
-        entries: servers.iter().map(entry).collect(),
+        id,
+        entries: (0..).map(NodeIndex).zip(servers).map(entry).collect(),
         founding: false,
         before: Vec::new(),
         servers: Servers::default(),
@@ -362,9 +371,12 @@ async fn write_all(
 ) -> Result<(), AdoptionError> {
     let accept = rounds::accept_of(ballot, ballot, None, list);
     let sightings = sightings(list, servers);
-    for (index, server) in
-        (0..).map(NodeIndex).zip(servers).filter(|(_, server)| server.id() != Some(list.id))
-    {
+    let mut unwritten: Vec<_> = (0..).map(NodeIndex).zip(servers).collect();
+    unwritten.retain(|(_, server)| server.id() != Some(list.id));
+    // After an interruption, a quorum of empty servers must not recover without the data.
+    unwritten.sort_by_key(|(_, server)| server.list.is_none());
+    mutant!(AdoptedInOrder, unwritten.sort_by_key(|(index, _)| *index));
+    for (index, server) in unwritten {
         let run = server.content.run.clone();
         let node = StoredNode {
             cluster: name.to_owned(),

@@ -1,14 +1,20 @@
 //! Wrong addresses, copies, reboots and snapshots (`docs/internals/design/identity.md`).
 
+use std::sync::Arc;
+use std::sync::atomic::{AtomicI64, Ordering};
+
+use bytes::Bytes;
+use futures::future::{self, BoxFuture};
 use majorityd_engine::consensus::maintenance::adoption::{self, AdoptedData, Adoption, AdoptionError};
 use majorityd_engine::consensus::maintenance::membership::MembershipSettings;
+use majorityd_engine::consensus::maintenance::recovery::RecoveryMode;
 use majorityd_engine::consensus::members::{MemberState, RecoveryLoss, View};
 use majorityd_engine::consensus::{BootstrapError, EventKind, ResizeError};
-use majorityd_engine::node::NodeState;
+use majorityd_engine::node::connector::{Connector, ServerContent};
 use majorityd_engine::node::embedded::{After, Keyspace};
 use majorityd_engine::node::handshake::ServerRefusal;
-use majorityd_engine::node::keyspace::MEMBERS_KEY;
 use majorityd_engine::node::operation::{Accept, Operation};
+use majorityd_engine::node::{DaemonIdentity, Node, NodeState};
 use majorityd_engine::runtime::mutant::Mutant;
 use majorityd_engine::types::ids::NodeIndex;
 
@@ -370,15 +376,77 @@ fn interrupted_adoption_can_be_repeated() {
     }
 }
 
+/// Reaches the servers like another connector, but fails after some writes.
+struct Interrupted {
+    connector: Arc<dyn Connector>,
+    writes_left: AtomicI64,
+}
+
+impl Connector for Interrupted {
+    fn configured(&self) -> Vec<String> {
+        self.connector.configured()
+    }
+
+    fn locate(&self, address: &str) -> Result<String, String> {
+        self.connector.locate(address)
+    }
+
+    fn connect(&self, location: &str, index: NodeIndex, identity: DaemonIdentity) -> Option<Arc<dyn Node>> {
+        self.connector.connect(location, index, identity)
+    }
+
+    fn inspect(&self, location: &str) -> BoxFuture<'static, Result<ServerContent, String>> {
+        self.connector.inspect(location)
+    }
+
+    fn overwrite(
+        &self,
+        location: &str,
+        values: Vec<(&'static str, Bytes)>,
+    ) -> BoxFuture<'static, Result<(), String>> {
+        if self.writes_left.fetch_sub(1, Ordering::Relaxed) > 0 {
+            self.connector.overwrite(location, values)
+        } else {
+            Box::pin(future::ready(Err("the command was interrupted".to_owned())))
+        }
+    }
+}
+
 /// The command ends after it has changed this many servers.
 fn interrupt_adoption(cluster: &TestCluster, servers: &[u8], changes: usize) {
-    let before: Vec<_> = servers.iter().map(|server| (*server, cluster.nodes.snapshot(*server))).collect();
-    adopt(cluster, servers).expect("the command can be repeated");
-    let list_of = |data: &Keyspace| data.get(MEMBERS_KEY.as_bytes()).cloned();
-    let changed = before
-        .into_iter()
-        .filter(|(server, data)| list_of(data) != list_of(&cluster.nodes.snapshot(*server)));
-    changed.skip(changes).for_each(|(server, data)| go_back(cluster, server, data));
+    let nodes = cluster.stranger(99, EXACT, servers).cluster;
+    let connector = nodes.connections.connector.clone().expect("it has one");
+    let connector = Interrupted { connector, writes_left: AtomicI64::new(changes as i64) };
+    cluster.call(async move { adoption::adopt(&connector, "cluster", &nodes.runtime, false).await });
+}
+
+/// Only server 0 has data. A daemon that need not wait for all nodes starts before the command is repeated.
+#[test]
+fn interrupted_adoption_leaves_no_quorum_without_the_data() {
+    fails_only_without(Mutant::AdoptedInOrder, || {
+        let (cluster, first) = founded(&ORIGINAL);
+        first.kill();
+        (1..3).for_each(|server| cluster.stop(server));
+        cluster.advance(5_000);
+        interrupt_adoption(&cluster, &[4, 5, 0], 2);
+        let settings = MembershipSettings { recovery: RecoveryMode::Available, ..Default::default() };
+        let daemon = cluster.maintainer_of(2, settings, &[4, 5, 0]);
+        cluster.advance(40_000);
+        guarantee(cluster.numbers(&daemon) == [1], "the cluster has recovered without its data")
+    });
+}
+
+#[test]
+fn repeated_adoption_reports_a_server_that_was_emptied_since() {
+    for servers in [[0, 1, 5], [5, 0, 1]] {
+        let (cluster, first) = founded(&ORIGINAL);
+        first.kill();
+        cluster.stop(2);
+        cluster.advance(5_000);
+        assert!(adopt(&cluster, &servers).unwrap().is_complete);
+        cluster.restart(1, After::Wiped, &[]);
+        assert!(!adopt(&cluster, &servers).unwrap().is_complete, "{servers:?}");
+    }
 }
 
 #[test]

@@ -838,6 +838,9 @@ mutants! {
     /// An adoption may write empty servers first. If it is interrupted, they can recover without those that have data.
     /// See `docs/internals/design/identity.md#adoption`.
     AdoptedInOrder = "adopted-in-order",
+    /// Attempts that fail quickly, one after another, keep all other daemons from recovering. Liveness only.
+    /// See `docs/internals/design/recovery.md#one-attempt-at-a-time`.
+    FailuresCountAsProgress = "failures-count-as-progress",
     /// An attempt that fails changes the id of the operator's plan, so no other follows. Liveness only.
     /// See `docs/internals/design/recovery.md#an-operators-recovery`.
     AttemptOutdatesPlan = "attempt-outdates-plan",

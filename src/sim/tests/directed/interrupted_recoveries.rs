@@ -9,11 +9,12 @@ use majorityd_engine::consensus::members::{EventKind, MemberList, RecoveryLoss};
 use majorityd_engine::node::Persistence;
 use majorityd_engine::node::embedded::After;
 use majorityd_engine::node::keyspace::RECORD_PREFIX;
+use majorityd_engine::node::operation::{Operation, RegisterKey};
 use majorityd_engine::runtime::mutant::{Mutant, switch_on};
 use majorityd_engine::types::ids::NodeIndex;
 
 use super::cluster::{
-    ACCEPT, ALWAYS, BEGIN_JOIN, Daemon, END_JOIN, EVERY_SECOND, Link, MERGE, PREPARE, TestCluster,
+    ACCEPT, ALWAYS, BEGIN_JOIN, Daemon, END_JOIN, EVERY_SECOND, EXACT, Link, MERGE, PREPARE, TestCluster,
 };
 use super::lease_limits::settings;
 use super::losses::{add, balance, snapshots};
@@ -250,6 +251,16 @@ fn files_do_not_age_during_a_recovery() {
     });
 }
 
+#[test]
+fn backup_from_the_middle_of_a_recovery_may_lack_more_than_a_second() {
+    let outage = Outage::of("+++", EVERY_SECOND);
+    outage.interrupt(Stop::Before(MERGE));
+    outage.cluster.advance(20 * 60_000);
+    power_cut(&outage.cluster, SYNCED, &[]);
+    let ending = outage.end_after(&[]).expect("nothing interrupts it");
+    assert_ne!(ending.ordinal, Some(MemberList::LOST_LAST_SECOND));
+}
+
 /// The files lack a list that daemon a has used. It is cut off until the recovery has ended.
 #[test]
 fn lost_list_is_reported_after_many_attempts() {
@@ -302,22 +313,32 @@ fn recovery_outlasts_a_hundred_interruptions() {
     outlasts_a_hundred_interruptions("++o");
 }
 
-/// Each step is followed by the same one, and by each that leaves the servers in another state.
-#[test]
-fn two_attempts_interrupted_at_each_step() {
+/// Interrupts the first attempt at each step, and the second one at each of the stops for that step.
+fn interrupt_two_attempts(seconds: impl Fn(Stop) -> Vec<Stop>) {
     for signs in OUTAGES {
         let (expected, steps) = (uninterrupted(signs, ALWAYS), steps_of(signs, &[]));
         assert!(steps > 20, "{signs}: an attempt has only {steps} steps");
         for first in (1..=steps).map(Stop::After) {
-            for second in [first, Stop::Before(BEGIN_JOIN), Stop::Before(MERGE), Stop::Merged] {
+            for second in seconds(first) {
                 // An attempt that finds the data merged needs fewer calls, and may end.
                 if let Some(ending) = Outage::of(signs, ALWAYS).end_after(&[first, second]) {
                     assert_eq!(ending, expected, "{signs}: {first:?}, then {second:?}");
                 }
             }
         }
-        outlasts_a_hundred_interruptions(signs);
     }
+}
+
+#[test]
+fn two_attempts_interrupted_at_each_step() {
+    interrupt_two_attempts(|_| vec![Stop::Before(BEGIN_JOIN)]);
+}
+
+#[test]
+#[ignore = "tests/run --long"]
+fn attempts_interrupted_in_more_ways() {
+    interrupt_two_attempts(|first| vec![first, Stop::Before(MERGE), Stop::Merged]);
+    OUTAGES.into_iter().for_each(outlasts_a_hundred_interruptions);
 }
 
 /// Servers that sync each write lose nothing in a second power cut, either.
@@ -396,6 +417,23 @@ fn daemon_looks_again_after_its_pause() {
         outage.cluster.advance(3_000);
         let attempts = daemons.iter().filter(has_begun).count();
         guarantee(attempts == 1, &format!("{attempts} daemons have begun an attempt"))
+    });
+}
+
+/// A daemon of an earlier version can't write to one server. So it prepares the list every 3 s, and gets no further.
+#[test]
+fn failing_attempts_keep_no_daemon_out() {
+    fails_only_without(Mutant::FailuresCountAsProgress, || {
+        let outage = Outage::of("+++", ALWAYS);
+        let (cluster, daemon) = (&outage.cluster, outage.start());
+        let failing = cluster.stranger(9, EXACT, &cluster.nodes.all());
+        cluster.contact(&failing);
+        for _ in 0..10 {
+            let ballot = failing.cluster.next_ballot();
+            cluster.nodes.run(0, &Operation::Prepare { key: RegisterKey::members(), ballot, soft: false });
+            cluster.advance(3_000);
+        }
+        guarantee(daemon.cluster.views.current().is_some(), "no recovery begins")
     });
 }
 

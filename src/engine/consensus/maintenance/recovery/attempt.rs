@@ -151,8 +151,10 @@ impl Attempt<'_> {
             old.may_have_lost() && inquiry.in_use_since_recovery(ballot) < LOSS_REPORTED_FOR;
         mutant!(EarlierLossForgotten, let has_lost_earlier = false);
         let is_fresh = inquiry.unused().is_some_and(|unused| unused < super::report::RESTART_MAX);
-        // Daemons send no reports during a recovery, so the files look older with each attempt.
-        let was_fresh = old.is_recovering() && old.has_lost_last_second();
+        // Daemons send no reports during a recovery, so the files look older with each attempt. If all servers have
+        // restarted since, they may have loaded a backup from the middle of the recovery.
+        let has_kept_running = inquiry.witnesses.0.iter().any(|witness| witness.incarnation.is_some());
+        let was_fresh = old.is_recovering() && old.has_lost_last_second() && has_kept_running;
         mutant!(FilesAgeInRecovery, let was_fresh = false);
         let is_fresh = is_fresh || was_fresh;
         let is_mild =

@@ -11,6 +11,9 @@ use crate::types::token::Ballot;
 /// An attempt has stopped if the servers show no step of it for this long. Before and after its merge, it needs a few
 /// round trips from one visible step to the next.
 const STEP_WITHIN: Duration = Duration::from_secs(4);
+/// Steps that follow each other for longer without a merged page are those of attempts that fail. Daemons before 1.2
+/// repeat theirs sooner than [`STEP_WITHIN`].
+const MERGE_WITHIN: Duration = Duration::from_secs(10);
 
 #[derive(Default)]
 pub(super) struct AttemptWatch {
@@ -18,6 +21,8 @@ pub(super) struct AttemptWatch {
     highest: Option<(Ballot, Ballot)>,
     /// Until when an attempt may be between two steps.
     busy_until: Moment,
+    /// Until when these steps must lead to a merged page.
+    merge_by: Moment,
 }
 
 impl AttemptWatch {
@@ -34,19 +39,24 @@ impl AttemptWatch {
         let is_recovering = || answers.iter().filter_map(ListAnswer::list).any(|list| list.is_recovering());
         // The last list before an outage is new to this watch, too, but no attempt has made it.
         if has_changed && (promise > ballot || is_recovering()) {
-            self.note_step(now);
+            if now >= self.busy_until {
+                self.merge_by = now + MERGE_WITHIN;
+            }
+            self.busy_until = now + STEP_WITHIN;
         }
         has_changed
     }
 
-    /// An attempt has just made progress.
-    pub fn note_step(&mut self, now: Moment) {
+    /// An attempt has just merged a page.
+    pub fn note_merge(&mut self, now: Moment) {
+        self.merge_by = now + MERGE_WITHIN;
         self.busy_until = now + STEP_WITHIN;
     }
 
     /// Whether an attempt may still be running.
     pub fn is_busy(&self, now: Moment) -> bool {
         mutant!(AttemptsOutbid, return false);
-        now < self.busy_until
+        mutant!(FailuresCountAsProgress, return now < self.busy_until);
+        now < self.busy_until.min(self.merge_by)
     }
 }

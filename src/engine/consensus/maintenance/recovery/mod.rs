@@ -126,7 +126,7 @@ impl Recovery {
             return Some(Obstacle::Doubt(awaited));
         }
         if inquiry.is_merging_now() {
-            self.attempts.note_step(now);
+            self.attempts.note_merge(now);
         }
         if inquiry.is_under_way() {
             self.progress.update(&cluster, &rounds::nodes_of(&answers), inquiry.ballot).await;

@@ -48,9 +48,8 @@ impl Procedure {
         cluster
     }
 
-    /// Starts a daemon that pauses after this many calls of the procedure, and runs it until then. Returns it as an
-    /// error if the procedure has not ended.
-    fn run(self, cluster: &TestCluster, id: u64, calls: u32) -> Result<Daemon, Daemon> {
+    /// Starts a daemon that dies after this many calls of the procedure. Returns it if the procedure has ended first.
+    fn run(self, cluster: &TestCluster, id: u64, calls: u32) -> Option<Daemon> {
         let daemon = cluster.maintainer_of(id, MembershipSettings::default(), &FIRST_SERVERS);
         daemon.cluster.introduction.get_or_init(|| id.to_string());
         daemon.pause_after_prepare(calls);
@@ -72,7 +71,11 @@ impl Procedure {
             })
         };
         cluster.until(&format!("{self:?} ends"), || daemon.is_paused() || has_ended());
-        if has_ended() { Ok(daemon) } else { Err(daemon) }
+        if has_ended() {
+            return Some(daemon);
+        }
+        daemon.kill();
+        None
     }
 
     fn has_ended(self, list: &MemberList) -> bool {
@@ -112,7 +115,7 @@ impl Procedure {
 
     /// The number of calls that one daemon needs.
     fn steps(self) -> u32 {
-        let ends_within = |calls: &u32| self.run(&self.prepare(), 2, *calls).is_ok();
+        let ends_within = |calls: &u32| self.run(&self.prepare(), 2, *calls).is_some();
         let steps = (1..CALLS_MAX).find(ends_within).expect("the procedure ends");
         assert!(steps > 12, "{self:?} has only {steps} steps");
         steps
@@ -121,9 +124,8 @@ impl Procedure {
     fn interrupt_twice(self, first: u32, second: u32) {
         let cluster = self.prepare();
         let mut daemons = (2..).zip([first, second, u32::MAX]);
-        let last =
-            daemons.find_map(|(id, calls)| self.run(&cluster, id, calls).inspect_err(Daemon::kill).ok());
-        let last = last.expect("the third daemon does not pause");
+        let last = daemons.find_map(|(id, calls)| self.run(&cluster, id, calls));
+        let last = last.expect("the third daemon does not die");
         last.resume();
         self.check(&cluster, &last, (first, second));
     }

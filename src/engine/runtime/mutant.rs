@@ -841,6 +841,10 @@ mutants! {
     /// Attempts that fail quickly, one after another, keep all other daemons from recovering. Liveness only.
     /// See `docs/internals/design/recovery.md#one-attempt-at-a-time`.
     FailuresCountAsProgress = "failures-count-as-progress",
+    /// A daemon with `cluster.bootstrap` that finishes another one's founding waits for leases, although it has just
+    /// seen all nodes empty. Liveness only.
+    /// See `docs/internals/design/identity.md#the-wait-after-a-founding`.
+    CleanNodesUnnoted = "clean-nodes-unnoted",
     /// An attempt that fails changes the id of the operator's plan, so no other follows. Liveness only.
     /// See `docs/internals/design/recovery.md#an-operators-recovery`.
     AttemptOutdatesPlan = "attempt-outdates-plan",

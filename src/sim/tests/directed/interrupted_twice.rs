@@ -4,10 +4,11 @@
 use majorityd_engine::consensus::maintenance::membership::MembershipSettings;
 use majorityd_engine::consensus::members::{EventKind, MemberList, MemberState, RecoveryLoss};
 use majorityd_engine::node::embedded::After;
+use majorityd_engine::runtime::mutant::Mutant;
 use majorityd_engine::types::ids::NodeIndex;
 
 use super::cluster::{Daemon, Link, TestCluster};
-use super::nodes::TestNodes;
+use super::nodes::{TestNodes, fails_only_without, guarantee};
 use super::resizing;
 
 const FIRST_SERVERS: [u8; 3] = [0, 1, 2];
@@ -143,14 +144,35 @@ fn two_daemons_die_at_each_step() {
     }
 }
 
+/// Daemon b has seen the empty nodes, and pauses before it founds the cluster. Daemon a writes its list, and dies.
+#[test]
+fn interrupted_bootstrap_needs_no_wait() {
+    fails_only_without(Mutant::CleanNodesUnnoted, || {
+        let cluster = TestCluster::on(TestNodes::unused(3));
+        let b = cluster.maintainer(2, true);
+        b.pause_after_calls(4);
+        cluster.until("daemon b reads the nodes again", || b.is_paused());
+        b.freeze();
+        let a = cluster.maintainer(1, true);
+        a.pause_after_prepare(6);
+        cluster.until("daemon a has written its list", || a.is_paused());
+        a.kill();
+        b.resume();
+        cluster.advance(5_000);
+        guarantee(b.view().grants, "a new cluster waits for earlier leases")
+    });
+}
+
+/// Each pair of steps. A replacement has too many, so it gets a part of them that differs for each first step.
 #[test]
 #[ignore = "tests/run --long"]
-fn two_daemons_die_at_any_two_steps() {
+fn two_daemons_die_in_more_ways() {
     for procedure in Procedure::ALL {
         let steps = procedure.steps();
-        println!("{procedure:?} has {steps} steps");
+        let stride = steps.pow(2).div_ceil(2_500);
         for first in 1..steps {
-            (1..steps).for_each(|second| procedure.interrupt_twice(first, second));
+            let seconds = (1 + first % stride..steps).step_by(stride as usize);
+            seconds.for_each(|second| procedure.interrupt_twice(first, second));
         }
     }
 }

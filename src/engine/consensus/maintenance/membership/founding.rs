@@ -81,14 +81,17 @@ impl Founder {
     /// whose cluster no daemon has used.
     pub(super) async fn found(&mut self, stuck: Option<&MemberList>) {
         let runtime = self.cluster.runtime.clone();
+        // Before the pause, because another daemon may begin a founding meanwhile that this one has to finish.
+        let has_seen_clean = stuck.is_none() && !self.has_lost_everything();
+        mutant!(CleanNodesUnnoted, let has_seen_clean = false);
+        if has_seen_clean {
+            self.seen_clean = Some(runtime.clock.now());
+        }
         let jitter = runtime.entropy.jitter(JITTER);
         runtime.sleep(jitter).await;
         let (answers, _) = rounds::read(&self.cluster).await;
         let state = ListState::of(&answers, self.cluster.connections.configured);
         let is_clean = matches!(state, ListState::Absent { new_cluster: true });
-        if is_clean && !self.has_lost_everything() {
-            self.seen_clean = Some(runtime.clock.now());
-        }
         if is_clean != stuck.is_none() || self.cluster.connections.listed().is_some() {
             return;
         }

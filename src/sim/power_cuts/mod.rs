@@ -13,7 +13,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use futures::FutureExt;
-use majorityd_engine::consensus::members::{EventKind, MemberList};
+use majorityd_engine::consensus::members::{EventKind, MemberList, RecoveryLoss};
 use majorityd_engine::node::embedded::After;
 use majorityd_engine::runtime::Moment;
 use majorityd_engine::types::ids::{Incarnation, NodeIndex};
@@ -198,7 +198,8 @@ impl Run {
     fn has_recovered(&self) -> bool {
         let mut seen = self.seen.lock();
         for list in self.hosts.iter().filter_map(|host| host.stored_list()) {
-            let Some(stamp) = list.recovery else { continue };
+            // A founding may leave a stamp, too.
+            let Some(stamp) = list.recovery.filter(|_| list.loss != RecoveryLoss::None) else { continue };
             if seen.attempts.insert(stamp.ballot) {
                 self.judge.log(format_args!("an attempt has written {list:?}"));
             }
@@ -240,7 +241,7 @@ impl Run {
 
     fn all_grant_again(&self) -> bool {
         let mut views = self.daemons.living().into_iter().map(|daemon| daemon.cluster.views.current());
-        views.all(|view| view.is_some_and(|view| view.grants && view.list.recovery.is_some()))
+        views.all(|view| view.is_some_and(|view| view.grants && view.list.loss != RecoveryLoss::None))
     }
 
     fn until(&self, what: &str, has_happened: impl Fn() -> bool) -> Result<(), String> {

@@ -6,8 +6,7 @@ from collections.abc import Iterator, Sequence
 from contextlib import ExitStack
 from pathlib import Path
 
-from recipe_tests.actor import Actor
-from recipe_tests.clients import Command
+from recipe_tests.actor import Actor, Command
 
 from busy_day.judge import QUEUES
 from harness import PATIENCE, ROOT, temporary_folder, tools, until

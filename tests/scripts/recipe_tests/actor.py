@@ -4,11 +4,11 @@ import contextlib
 import os
 import signal
 import subprocess
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from contextlib import ExitStack
 from pathlib import Path
 
-from recipe_tests.clients import Command
+Command = Sequence[str | Path]
 
 
 class Actor:

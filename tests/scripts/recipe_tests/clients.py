@@ -17,9 +17,8 @@ from dataclasses import dataclass, field
 from pathlib import Path
 
 from harness import ROOT, expect, free_ports, tools
+from recipe_tests.actor import Command
 from recipe_tests.journal import GIVEN_UP, GOES_ON, TWO_HOLDERS
-
-Command = Sequence[str | Path]
 
 BUILD = ROOT / "target" / "recipes"
 DRIVERS = Path(__file__).with_name("drivers")

@@ -12,7 +12,8 @@ from collections.abc import Sequence
 from typing import Any
 
 from harness import Daemon, Process, free_ports, temporary_folder
-from recipe_tests.clients import COUNTED_TWICE, EXAMPLES, LEASE_UNUSED, LOST_TURN, Command
+from recipe_tests.actor import Command
+from recipe_tests.clients import COUNTED_TWICE, EXAMPLES, LEASE_UNUSED, LOST_TURN
 from recipe_tests.stage import TTL, Addresses, Stage, Track
 
 

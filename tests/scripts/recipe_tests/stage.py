@@ -10,8 +10,8 @@ from pathlib import Path
 from typing import Any
 
 from harness import PATIENCE, Daemon, Redis, expect, temporary_folder
-from recipe_tests.actor import Actor
-from recipe_tests.clients import CONCURRENCY, Client, Command
+from recipe_tests.actor import Actor, Command
+from recipe_tests.clients import CONCURRENCY, Client
 from recipe_tests.journal import GIVEN_UP, STEPS_PER_SECOND, Journal
 
 # Seconds. A recipe gives each try a sixth of it, and that has to be enough on a busy machine.

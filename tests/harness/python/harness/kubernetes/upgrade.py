@@ -10,20 +10,19 @@ from harness.kubernetes.client import wait
 from harness.kubernetes.trial import DAEMONS, RESOURCES, Trial
 from harness.script import ROOT, expect
 
-RELEASE = "1fd34dd"
 FOLDERS = ["deploy/kubernetes", "deploy/kubernetes-tls"]
 
 
-def run(trial: Trial, variant: str) -> Sequence[str]:
+def run(trial: Trial, variant: str, release: str) -> Sequence[str]:
     old, new, is_encrypted = trial.folder / "old", trial.folder / "new", variant.endswith("tls")
     old.mkdir()
-    archive = subprocess.check_output(["git", "archive", RELEASE, *FOLDERS], cwd=ROOT)
+    archive = subprocess.check_output(["git", "archive", release, *FOLDERS], cwd=ROOT)
     subprocess.run(["tar", "--extract"], cwd=old, input=archive, check=True)
     for folder in FOLDERS:
         shutil.copytree(ROOT / folder, new / folder)
     if is_encrypted:
         trial.create_certificates()
-    with trial.step(f"{variant}: apply the manifests of {RELEASE}"):
+    with trial.step(f"{variant}: apply the manifests of {release}"):
         apply(trial, old, variant, trial.images.released)
         trial.wait_for_pods("redis", 3)
         trial.wait_for_daemons()
@@ -40,8 +39,10 @@ def run(trial: Trial, variant: str) -> Sequence[str]:
     # Without its kind and name, and with the image, which Kustomize would set.
     patch = patch[patch.index("spec:") :].replace("image: majorityd", f"image: {trial.images.majorityd}")
     trial.verify_through_sidecar(patch)
-    with trial.step(f"{variant}: roll the servers, which get a password"):
-        expect(len(trial.roll("redis")) == 3, "not every server was restarted once")
+    with trial.step(f"{variant}: roll the servers"):
+        # No server is outdated if the release had the same manifests for them.
+        restarted = trial.roll("redis") or trial.roll("redis", "--all")
+        expect(len(restarted) == 3, "not every server was restarted once")
         trial.expect_passwords("redis")
     with trial.step(f"{variant}: {'run the example with sidecars' if is_encrypted else 'change the password'}"):
         if is_encrypted:

@@ -7,11 +7,11 @@ permissions:
   contents: read
 jobs:
   long:
-    # Groups and steps of tests/steps.toml. Each run draws new seeds.
+    # Arguments of tests/gate. Each run draws new seeds. Together, the last two are `soak`.
     strategy:
       fail-fast: false
       matrix:
-        steps: [night, long-simulation, seeds]
+        steps: [gate, deploy, slowest, searches --minutes 300]
     runs-on: ubuntu-24.04
     timeout-minutes: 360
     steps:
@@ -19,7 +19,11 @@ jobs:
         with:
           fetch-depth: 0
       - uses: ./.github/actions/set-up
-      - run: tests/gate ${{ matrix.steps }}
+      # Kubernetes and one test need root.
+      - run: sudo --preserve-env env "HOME=$HOME" "PATH=$PATH" tests/gate ${{ matrix.steps }}
+      # For the cache and the logs.
+      - if: always()
+        run: sudo chown --recursive "$USER" target ~/.cargo
       - if: failure()
         uses: actions/upload-artifact@v7
         with:

@@ -60,10 +60,19 @@ needs_docker() {
   fi
 }
 
+needs_kubernetes() {
+  needs_root
+  needs_micromamba
+  from_apt containerd containerd
+  from_apt ip iproute2
+  from_apt iptables iptables
+  from_apt openssl openssl
+}
+
 # needs_daemon [PROFILE]: builds the daemon, and sets DAEMON to a copy that no later build replaces.
 needs_daemon() {
   local profile=${1-dev}
-  tests/run --install
+  tests/install --all
   cargo build --locked --profile "$profile"
   export DAEMON=$PWD/target/shipped/$profile/majorityd
   install -D "target/${profile/dev/debug}/majorityd" "$DAEMON"

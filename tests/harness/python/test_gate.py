@@ -1,5 +1,6 @@
 """Tests tests/gate, in a repository with steps of its own."""
 
+import re
 import shutil
 import signal
 import subprocess
@@ -8,10 +9,17 @@ import tempfile
 import unittest
 from pathlib import Path
 
-from harness import ROOT, builds, until
-from harness.gate import steps
+from harness import ROOT, until
 
-INPUTS = '[inputs]\ncode = ["code*"]\nall = ["."]\n'
+TABLES = """
+groups = { product = "gate", deploy = "deploy", searches = "soak", slowest = "soak" }
+inputs = { code = ["code*", ":!code-of-a-benchmark"], all = ["."] }
+"""
+DEFAULTS = {"group": '"product"', "inputs": '["code"]'}
+SEARCH = '\ngroup = "searches"\ncovers = "5 seeds"'
+SLOW = '\ngroup = "slowest"'
+# Ends a soak as its time would, but at a known point.
+STOP = "kill $PPID; sleep 600"
 
 
 class Gate(unittest.TestCase):
@@ -27,10 +35,11 @@ class Gate(unittest.TestCase):
 
     def define(self, **scripts):
         """A script may be followed by further fields. Each step notes its name when it begins."""
-        text = INPUTS
+        text = TABLES
         for name, script in scripts.items():
             run, _, fields = script.partition("\n")
             text += f"[step.{name}]\nrun = 'echo {name} >>target/begun; {run}'\n{fields}\n"
+            text += "".join(f"{key} = {value}\n" for key, value in DEFAULTS.items() if f"{key} =" not in fields)
         self.write("tests/steps.toml", text)
 
     def start(self, *words):
@@ -46,7 +55,7 @@ class Gate(unittest.TestCase):
         return self.finish(self.start(*words))
 
     def test_only_changed_inputs_repeat_a_step(self):
-        self.define(seeds="true", site='true\ninputs = "all"')
+        self.define(seeds="true", site='true\ninputs = ["all"]')
         self.assertEqual([self.gate(), self.gate()], [(0, "seeds site"), (0, "")])
         self.write("manual.md")
         self.assertEqual(self.gate(), (0, "site"))
@@ -54,6 +63,17 @@ class Gate(unittest.TestCase):
         self.assertEqual([self.gate("--list"), self.gate("seeds")], [(3, ""), (0, "seeds")])
         self.assertEqual(self.gate("--again", "seeds"), (0, "seeds"))
         self.assertEqual(self.gate("seed"), (1, ""))
+
+    def test_step_depends_on_its_own_files(self):
+        self.define(a="cat tests/own || true", b='true\ninputs = ["code", "code-of-a-benchmark"]')
+        self.assertEqual(self.gate(), (0, "a b"))
+        for name, repeated in ("tests/own", "a"), ("code-of-a-benchmark", "b"), ("tests/other", ""):
+            self.write(name)
+            self.assertEqual(self.gate(), (0, repeated))
+
+    def test_gate_leaves_out_deploy_and_soak(self):
+        self.define(a="true", b='true\ngroup = "deploy"', c="true" + SEARCH, d="true" + SLOW)
+        self.assertEqual([self.gate(), self.gate("deploy"), self.gate("soak")], [(0, "a"), (0, "b"), (0, "c d")])
 
     def test_skipped_step_has_not_passed(self):
         self.define(a='skip "no Docker"', b="true")
@@ -84,9 +104,44 @@ class Gate(unittest.TestCase):
         self.assertEqual(self.gate(), (0, first))
         self.assertNotEqual(self.gate("--again")[1], first)
 
-    def test_small_run_does_not_count_as_a_whole_one(self):
-        self.define(a="true\nparts = [1, 2]\nsmall.parts = [1]")
-        self.assertEqual([self.gate("--small"), self.gate()], [(0, "a"), (0, "a a")])
+    def test_failure_is_replayed_without_its_result(self):
+        self.define(a="echo $SEED >>target/begun; false")
+        first = self.gate()
+        words = re.findall(r"replay: tests/gate (.*)", self.output)[0].split()
+        shutil.rmtree(self.root / "target/gate")
+        self.assertEqual(self.gate(*words), first)
+
+    def test_soak_repeats_only_searches_each_time_with_a_new_seed(self):
+        search = "echo $SEED >>target/seeds; (($(wc -l <target/seeds) < 3)) || { " + STOP + "; }"
+        self.define(a=search + SEARCH, b="true" + SLOW)
+        self.assertEqual(self.gate("soak", "--minutes=60"), (3, "a b a a"))
+        self.assertRegex(self.output, r"\na +passed .* 2 × 5 seeds\n")
+        self.assertEqual(len(set((self.root / "target/seeds").read_text().split())), 3)
+
+    def test_next_soak_begins_where_the_time_ran_out(self):
+        self.define(a="sleep 600" + SEARCH, b="sleep 600" + SLOW)
+        self.assertEqual(self.gate("soak", "--minutes=0.02")[0], 3)
+        self.assertRegex(self.output, r"\na +not run .* the time ran out\nb +not run .* no time was left\n")
+        self.define(a="echo; sleep 600" + SEARCH, b=STOP + SLOW)
+        self.assertEqual(self.gate("soak", "--minutes=60"), (3, "b"))
+
+    def test_soak_that_has_used_its_time_passes(self):
+        self.define(a="true" + SLOW, b="sleep 600" + SEARCH)
+        code, _ = self.gate("soak", "--minutes=0.05")
+        # On a busy machine, even the first step may not finish.
+        self.assertEqual(code, 0 if "runs: 1 passed" in self.output else 3)
+
+    def test_end_of_a_soak_hides_no_violation(self):
+        finds = 'test -e target/found || { touch target/found; echo "seed 7: two holders"; }; '
+        self.define(a=finds + STOP + SEARCH, b="true" + SLOW)
+        self.assertEqual(self.gate("soak", "--minutes=60"), (1, "a"))
+        self.assertIn("seed 7: two holders", self.output)
+        # It goes first, and has failed until it passes.
+        self.assertEqual(self.gate("soak", "--minutes=60"), (1, "a"))
+
+    def test_soak_goes_on_after_a_failure(self):
+        self.define(a="false" + SEARCH, b="true" + SLOW)
+        self.assertEqual(self.gate("soak", "--minutes=60"), (1, "a b"))
 
     def test_change_during_a_step_voids_it(self):
         self.define(a="touch code")
@@ -96,10 +151,6 @@ class Gate(unittest.TestCase):
         waits = "until test -e target/b; do sleep 0.1; done; sleep 0.5; touch target/a\nbackground = true"
         self.define(a=waits, b="touch target/b", c="test -e target/a\nquiet = true")
         self.assertEqual(self.gate()[0], 0)
-
-    def test_each_release_is_upgraded(self):
-        upgrades = steps.choose(steps.read(ROOT, small=False), ["upgrade"])
-        self.assertEqual([step.name for step in upgrades], [f"upgrade-{commit}" for commit in builds.releases()])
 
 
 unittest.main()

@@ -1,1 +1,4 @@
-"""The parts of tests/gate: `steps` reads the list, `results` keeps what has passed, and `runner` runs the rest."""
+"""The parts of tests/gate.
+
+`steps` reads the list, `results` keeps what has passed, `runner` runs the rest, and `soak` runs it for a given time.
+"""

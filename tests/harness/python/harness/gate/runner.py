@@ -1,6 +1,7 @@
 """Runs steps in two lanes: the main one, and one for those that mostly wait."""
 
 import contextlib
+import math
 import os
 import re
 import secrets
@@ -10,13 +11,16 @@ import time
 from collections.abc import Sequence
 
 from harness.gate.results import Result, Results, State
-from harness.gate.steps import Step
+from harness.gate.steps import FUNCTIONS, Step
 
 # Seconds in which a step may remove its containers and servers.
 GRACE = 60
 INTERRUPTED = "it was interrupted"
+OUT_OF_TIME = "the time ran out"
+# How the simulation and `majorityd verify` report a violation before they end.
+FINDING = re.compile(r"^seed \d+: |\bVIOLATED  ", re.MULTILINE)
 # Variables that change what the tests do. A result under them would pass for that of the whole step.
-OVERRIDES = re.compile(r"(SIM|CRON|PROPTEST|PYTEST)_.*|SERVERS|DAEMON|SETTINGS|TRANSCRIPTS|RELEASED|MAJORITYD.*")
+OVERRIDES = re.compile(r"(SIM|CRON|PROPTEST|PYTEST)_.*|SERVERS|DAEMON|SETTINGS|SHARD|TRANSCRIPTS|RELEASED|MAJORITYD.*")
 
 
 class Run:
@@ -25,14 +29,16 @@ class Run:
     def __init__(self, step: Step, results: Results) -> None:
         self.step, self.results, self.log = step, results, results.file(step, "log")
         self.start, self.digest = time.monotonic(), step.digest(results.root)
-        self.seed = results.of(step).seed or 1 + secrets.randbits(40)
-        self.store("not run", "it has not finished")
+        self.started = time.time()
+        self.before = results.of(step)
+        self.seed = 1 + secrets.randbits(40) if self.before.seed is None else self.before.seed
+        self.store("not run", "it has not finished", self.seed)
         env = {name: value for name, value in os.environ.items() if not OVERRIDES.fullmatch(name)}
         env |= {"SEED": str(self.seed), "CARGO_TARGET_DIR": str(results.root / "target")}
         print(f"{time.strftime('%X')}  {step.name} ...", flush=True)
         with self.log.open("w") as log:
             self.shell = subprocess.Popen(
-                ["bash", "-euo", "pipefail", "-c", f"source tests/harness/steps.sh\n{step.run}"],
+                ["bash", "-euo", "pipefail", "-c", f"source {FUNCTIONS}\n{step.run}"],
                 cwd=results.root,
                 env=env,
                 stdin=subprocess.DEVNULL,
@@ -41,9 +47,9 @@ class Run:
                 start_new_session=True,
             )
 
-    def store(self, state: State, why: str) -> None:
-        seed = None if state == "passed" else self.seed
-        self.results.store(self.step, Result(state, why, time.monotonic() - self.start, self.digest, seed))
+    def store(self, state: State, why: str, seed: int | None) -> None:
+        seconds = time.monotonic() - self.start
+        self.results.store(self.step, Result(state, why, seconds, self.digest, seed, self.started))
 
     def poll(self) -> State | None:
         """Stores and returns the result, once there is one."""
@@ -61,9 +67,22 @@ class Run:
             print(output)
         elif self.digest != self.step.digest(self.results.root):
             state, why = "not run", "its inputs changed while it ran"
-        self.store(state, why)
+        seed = self.seed if state == "FAILED" else None if state == "passed" else self.before.seed
+        self.store(state, why, seed)
         print(f"{time.strftime('%X')}  {self.step.name}: {state}", flush=True)
         return state
+
+    def cut_off(self, why: str) -> None:
+        """Ends the step early. That must not hide a violation, of this run or of the last one."""
+        # The signal may cause failures of its own, so read the log first.
+        has_found = FINDING.search(self.log.read_text(errors="replace"))
+        self.stop()
+        if has_found:
+            self.store("FAILED", f"a violation: see {self.log.relative_to(self.results.root)}", self.seed)
+        elif self.before.state == "FAILED":
+            self.store("FAILED", f"in an earlier run; this time {why}", self.seed)
+        else:
+            self.store("not run", why, self.before.seed)
 
     def stop(self) -> None:
         """Also ends what the step has left running."""
@@ -93,11 +112,14 @@ def next_step(waiting: Sequence[Step], running: Sequence[Step]) -> Step | None:
     return None
 
 
-def run(steps: Sequence[Step], results: Results) -> None:
+def run(steps: Sequence[Step], results: Results, end: float = math.inf) -> list[State]:
+    """Returns the results of the steps that have finished before `end`, a time of the monotonic clock."""
     waiting = list(steps)
     runs: list[Run] = []
+    states: list[State] = []
+    why = INTERRUPTED
     try:
-        while waiting or runs:
+        while (waiting or runs) and time.monotonic() < end:
             while step := next_step(waiting, [run.step for run in runs]):
                 waiting.remove(step)
                 runs.append(Run(step, results))
@@ -105,11 +127,14 @@ def run(steps: Sequence[Step], results: Results) -> None:
             for run in list(runs):
                 if state := run.poll():
                     runs.remove(run)
+                    states.append(state)
                     if state == "FAILED" and run.step.required:
                         waiting.clear()
+        why = OUT_OF_TIME
     finally:
-        for number in signal.SIGINT, signal.SIGTERM, signal.SIGHUP:
-            signal.signal(number, signal.SIG_IGN)
         for run in runs:
-            run.stop()
-            run.store("not run", INTERRUPTED)
+            # Steps are left only if tests/gate is about to exit.
+            for number in signal.SIGINT, signal.SIGTERM, signal.SIGHUP:
+                signal.signal(number, signal.SIG_IGN)
+            run.cut_off(why)
+    return states

@@ -2,6 +2,7 @@
 
 import hashlib
 import os
+import re
 import subprocess
 from collections.abc import Sequence
 from dataclasses import dataclass
@@ -11,53 +12,69 @@ import tomllib
 
 from harness.script import expect
 
+FUNCTIONS = "tests/harness/steps.sh"
+PATH = re.compile(r"(?<![\w$/.])\w[\w.-]*(?:/[\w.-]+)+|\b[\w-]+\.yml\b")
+
 
 @dataclass(frozen=True)
 class Step:
     name: str
     run: str
-    groups: Sequence[str]
-    # Pathspecs of git.
-    inputs: Sequence[str]
-    is_small: bool
+    # The words that choose it: its name with and without the part, its group, and that group's command.
+    names: Sequence[str]
+    # Lists of pathspecs of git. An exclusion holds only within its list.
+    inputs: Sequence[Sequence[str]]
+    covers: str = ""
     background: bool = False
     quiet: bool = False
     required: bool = False
     minutes_max: float = 120
 
+    @property
+    def is_search(self) -> bool:
+        return "searches" in self.names
+
+    def files(self, root: Path) -> list[str]:
+        """Its inputs, and the files that its command names."""
+        lists = [*self.inputs, [FUNCTIONS, *PATH.findall(self.run)]]
+        return sorted({name for pathspecs in lists for name in list_files(root, pathspecs)})
+
     def digest(self, root: Path) -> str:
-        """The hash of the command and of its input files. It is the same on every machine."""
-        listing = ["git", "ls-files", "-z", "--cached", "--others", "--exclude-standard", "--", *self.inputs]
+        """The hash of the command and of its files. It is the same on every machine."""
         digest = hashlib.sha256(self.run.encode())
-        for name in sorted(set(subprocess.check_output(listing, cwd=root).split(b"\0"))):
-            path = root / os.fsdecode(name)
+        for name in self.files(root):
+            path = root / name
             if path.is_symlink():
-                digest.update(b"%s\0link %s\0" % (name, bytes(path.readlink())))
+                digest.update(b"%s\0link %s\0" % (os.fsencode(name), bytes(path.readlink())))
             elif path.is_file():
                 content = hashlib.sha256(path.read_bytes()).digest()
-                digest.update(b"%s\0%o %s" % (name, path.stat().st_mode & 0o100, content))
+                digest.update(b"%s\0%o %s" % (os.fsencode(name), path.stat().st_mode & 0o100, content))
         return digest.hexdigest()[:16]
 
 
-def read(root: Path, small: bool) -> list[Step]:
+def list_files(root: Path, pathspecs: Sequence[str]) -> list[str]:
+    words = ["git", "ls-files", "-z", "--cached", "--others", "--exclude-standard", "--", *pathspecs]
+    return os.fsdecode(subprocess.check_output(words, cwd=root)).split("\0")[:-1]
+
+
+def read(root: Path) -> list[Step]:
     """All steps in their order, with one for each part of those that have parts."""
     tables = tomllib.loads((root / "tests/steps.toml").read_text())
     steps = []
     for name, fields in tables["step"].items():
-        reduced = fields.pop("small", {})
-        is_small = small and bool(reduced)
-        fields |= reduced if small else {}
-        run, groups = fields.pop("run"), [name, *fields.pop("groups", [])]
-        inputs = tables["inputs"][fields.pop("inputs", "code")]
+        run = fields.pop("run")
+        group = fields.pop("group")
+        inputs = [tables["inputs"].get(entry, [entry]) for entry in fields.pop("inputs")]
         for part in fields.pop("parts", [None]):
             full_name = name if part is None else f"{name}-{part}"
-            steps.append(Step(full_name, run.replace("$PART", str(part)), groups, inputs, is_small, **fields))
+            names = [full_name, name, group, tables["groups"][group]]
+            steps.append(Step(full_name, run.replace("$PART", str(part)), names, inputs, **fields))
     return steps
 
 
 def choose(steps: Sequence[Step], names: Sequence[str]) -> list[Step]:
-    """The steps with these names or groups, or else all."""
-    known = {name for step in steps for name in (step.name, *step.groups)}
+    """The steps with these names, groups or commands."""
     for name in names:
-        expect(name in known, f"there is no step or group {name!r}; type: tests/gate --list")
-    return [step for step in steps if not names or {step.name, *step.groups}.intersection(names)]
+        is_known = any(name in step.names for step in steps)
+        expect(is_known, f"there is no step or group {name!r}; type: tests/gate --list gate deploy soak")
+    return [step for step in steps if set(step.names).intersection(names)]

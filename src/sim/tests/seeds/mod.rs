@@ -117,6 +117,17 @@ struct Found {
     violations: Vec<(u64, String)>,
 }
 
+/// Names its seed if the run panics. The other threads go on, and a soak may end them before the test fails.
+struct RunningSeed(u64);
+
+impl Drop for RunningSeed {
+    fn drop(&mut self) {
+        if std::thread::panicking() {
+            println!("seed {}: the run has panicked\n{}", self.0, replay(self.0));
+        }
+    }
+}
+
 /// Runs seeds on all cores, each run on one thread.
 fn run_many(from: u64, seeds: u64) -> Found {
     let (next, found) = (AtomicU64::new(from), Mutex::new(Found::default()));
@@ -126,6 +137,7 @@ fn run_many(from: u64, seeds: u64) -> Found {
             if seed >= from + seeds {
                 return;
             }
+            let _running = RunningSeed(seed);
             let report = shared_run(seed);
             let mut found = found.lock().expect("no run panics");
             found.runs += 1;

@@ -137,7 +137,27 @@ class Gate(unittest.TestCase):
         self.assertEqual(self.gate("soak", "--minutes=60"), (1, "a"))
         self.assertIn("seed 7: two holders", self.output)
         # It goes first, and has failed until it passes.
+        self.assertEqual(self.gate("soak", "--minutes=60", "--again"), (1, "a"))
+        self.assertIn("seed 7: two holders", self.output)
+
+    def test_end_of_a_soak_hides_no_failed_test(self):
+        self.define(a='trap "echo some::test --- FAILED" EXIT; ' + STOP + SLOW)
         self.assertEqual(self.gate("soak", "--minutes=60"), (1, "a"))
+
+    def test_long_step_that_has_failed_goes_first_only_once(self):
+        self.define(a="false" + SLOW, b=STOP + SLOW)
+        self.gate("a")
+        self.define(a="sleep 600" + SLOW, b=STOP + SLOW)
+        self.gate("a", "--minutes=0.02")
+        self.assertEqual(self.gate("soak", "--minutes=60"), (3, "b"))
+
+    def test_other_seed_does_not_erase_a_failure(self):
+        self.define(a="test $SEED = 0")
+        self.assertEqual([self.gate(), self.gate("--seed=0")], [(1, "a"), (1, "")])
+
+    def test_only_a_soak_may_run_out_of_time(self):
+        self.define(a="true")
+        self.assertEqual(self.gate("--minutes=1"), (1, ""))
 
     def test_soak_goes_on_after_a_failure(self):
         self.define(a="false" + SEARCH, b="true" + SLOW)

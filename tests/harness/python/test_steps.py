@@ -32,7 +32,7 @@ def needs_of(name):
     for parts in re.findall(r'\bROOT((?: / "[^"]+")+)', text):
         needs += files_in("/".join(re.findall(r'"([^"]+)"', parts)))
     for module, words in re.findall(r"^from ([\w.]+) import (.*)", text, re.MULTILINE):
-        for folder in "tests/harness/python", "tests/scripts":
+        for folder in "tests/harness/python", "tests/scripts", "tests/foreign":
             base = f"{folder}/{module.replace('.', '/')}"
             paths = [f"{base}.py", f"{base}/__init__.py", *(f"{base}/{word}.py" for word in words.split(", "))]
             needs += [path for path in paths if (ROOT / path).is_file()]
@@ -42,14 +42,15 @@ def needs_of(name):
 def needs_of_step(step):
     """Begins with the scripts that the command names, and with the step's Rust tests."""
     named = [path for path in steps.PATH.findall(step.run) if (ROOT / path).is_file()]
-    rust = [name for name in FILES[step.name] if name.startswith("tests/") and name.endswith(".rs")]
+    folders = ("tests/", "src/") if " unit" in step.run else "tests/"
+    rust = [name for name in FILES[step.name] if name.startswith(folders) and name.endswith(".rs")]
     waiting = named + (rust if "tests/tiers" in FILES[step.name] else [])
     found = set()
     while waiting:
         name = waiting.pop()
         if name not in found:
             found.add(name)
-            waiting += needs_of(name) if name.startswith("tests/") else []
+            waiting += needs_of(name) if name.startswith(folders) else []
     return found
 
 

@@ -7,6 +7,7 @@ from pathlib import Path
 from typing import Literal
 
 from harness.gate.steps import Step
+from harness.script import expect
 
 EXIT_FAILED, EXIT_INCOMPLETE = 1, 3
 
@@ -51,7 +52,9 @@ class Results:
         """Makes the step run again, with this seed if there is one."""
         result = self.of(step)
         seed = result.seed if seed is None else seed
-        self.store(step, Result(digest=step.digest(self.root), seed=seed, started=result.started))
+        expect(result.seed in (None, seed), f"{step.name} must first pass with the seed {result.seed}")
+        if result.state != "FAILED":
+            self.store(step, Result(digest=step.digest(self.root), seed=seed, started=result.started))
 
     def report(self, steps: Sequence[Step], allow_skips: bool) -> int:
         """Prints the table, and returns the exit code."""

@@ -5,6 +5,7 @@ import math
 import os
 import re
 import secrets
+import shutil
 import signal
 import subprocess
 import time
@@ -19,6 +20,8 @@ INTERRUPTED = "it was interrupted"
 OUT_OF_TIME = "the time ran out"
 # How the simulation and `majorityd verify` report a violation before they end.
 FINDING = re.compile(r"^seed \d+: |\bVIOLATED  ", re.MULTILINE)
+# A Rust test. When tests/run is stopped, it prints the output so far before it passes the signal on.
+FAILED_TEST = re.compile(r" (---|\.\.\.) FAILED$", re.MULTILINE)
 # Variables that change what the tests do. A result under them would pass for that of the whole step.
 OVERRIDES = re.compile(r"(SIM|CRON|PROPTEST|PYTEST)_.*|SERVERS|DAEMON|SETTINGS|SHARD|TRANSCRIPTS|RELEASED|MAJORITYD.*")
 
@@ -51,6 +54,12 @@ class Run:
         seconds = time.monotonic() - self.start
         self.results.store(self.step, Result(state, why, seconds, self.digest, seed, self.started))
 
+    def keep_log(self, cause: str) -> str:
+        """A fault may not come back, so the next run must not overwrite its log. Returns the words for the table."""
+        kept = self.results.file(self.step, "failed.log")
+        shutil.copy(self.log, kept)
+        return f"{cause}: see {kept.relative_to(self.results.root)}"
+
     def poll(self) -> State | None:
         """Stores and returns the result, once there is one."""
         code = self.shell.poll()
@@ -63,7 +72,7 @@ class Run:
         why = "; ".join(skipped)
         if code != 0:
             cause = f"no end after {self.step.minutes_max} min" if code is None else f"exit code {code}"
-            why = f"{cause}: see {self.log.relative_to(self.results.root)}"
+            why = self.keep_log(cause)
             print(output)
         elif self.digest != self.step.digest(self.results.root):
             state, why = "not run", "its inputs changed while it ran"
@@ -73,12 +82,12 @@ class Run:
         return state
 
     def cut_off(self, why: str) -> None:
-        """Ends the step early. That must not hide a violation, of this run or of the last one."""
+        """Ends the step early. That must not hide a failure, of this run or of the last one."""
         # The signal may cause failures of its own, so read the log first.
         has_found = FINDING.search(self.log.read_text(errors="replace"))
         self.stop()
-        if has_found:
-            self.store("FAILED", f"a violation: see {self.log.relative_to(self.results.root)}", self.seed)
+        if has_found or FAILED_TEST.search(self.log.read_text(errors="replace")):
+            self.store("FAILED", self.keep_log(f"before {why}"), self.seed)
         elif self.before.state == "FAILED":
             self.store("FAILED", f"in an earlier run; this time {why}", self.seed)
         else:

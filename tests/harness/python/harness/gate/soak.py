@@ -36,9 +36,11 @@ class Soak:
         self.has_ended = True
 
     def rank(self, step: Step) -> tuple[bool, float]:
-        """First a step that has not passed since a failure. Then the one that has waited longest, also across soaks."""
+        """First a step that has failed. Then the one that has waited longest, also across soaks."""
         result = self.results.of(step)
-        return result.seed is None, result.started
+        # Only once, or a step that is too long for the soak would keep out all others.
+        is_urgent = result.seed is not None and runner.OUT_OF_TIME not in result.why
+        return not is_urgent, result.started
 
     def report(self, allow_skips: bool) -> int:
         """Prints the table, and returns the exit code. A step for which no time was left is no failure."""

@@ -24,9 +24,10 @@ def run(trial: Trial, variant: str, release: str) -> Sequence[str]:
         trial.create_certificates()
     with trial.step(f"{variant}: apply the manifests of {release}"):
         apply(trial, old, variant, trial.images.released)
-        trial.wait_for_pods("redis", 3)
         trial.wait_for_daemons()
-        trial.majorityd(DAEMONS, "cluster", "bootstrap")
+        # As the guide says, repeat it while servers start. They are ready only as members.
+        wait(lambda: not trial.majorityd(DAEMONS, "cluster", "bootstrap", check=False).returncode, "it bootstraps")
+        trial.wait_for_pods("redis", 3)
     trial.verify_through_service(is_encrypted)
     with trial.step(f"{variant}: apply today's"):
         servers = trial.uids("redis")

@@ -19,7 +19,7 @@ DEFAULTS = {"group": '"product"', "inputs": '["code"]'}
 SEARCH = '\ngroup = "searches"\ncovers = "5 seeds"'
 SLOW = '\ngroup = "slowest"'
 # Ends a soak as its time would, but at a known point.
-STOP = "kill $PPID; sleep 600"
+STOP = "kill $PPID; while sleep 0.1; do :; done"
 
 
 class Gate(unittest.TestCase):
@@ -141,7 +141,7 @@ class Gate(unittest.TestCase):
         self.assertIn("seed 7: two holders", self.output)
 
     def test_end_of_a_soak_hides_no_failed_test(self):
-        self.define(a='trap "echo some::test --- FAILED" EXIT; ' + STOP + SLOW)
+        self.define(a='trap "echo some::test --- FAILED; exit" TERM; ' + STOP + SLOW)
         self.assertEqual(self.gate("soak", "--minutes=60"), (1, "a"))
 
     def test_long_step_that_has_failed_goes_first_only_once(self):

@@ -9,13 +9,14 @@ import shutil
 import signal
 import subprocess
 import time
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 
 from harness.gate.results import Result, Results, State
 from harness.gate.steps import FUNCTIONS, Step
 
 # Seconds in which a step may remove its containers and servers.
 GRACE = 60
+SIGNALS = signal.SIGINT, signal.SIGTERM, signal.SIGHUP
 INTERRUPTED = "it was interrupted"
 OUT_OF_TIME = "the time ran out"
 # How the simulation and `majorityd verify` report a violation before they end.
@@ -121,29 +122,41 @@ def next_step(waiting: Sequence[Step], running: Sequence[Step]) -> Step | None:
     return None
 
 
+@contextlib.contextmanager
+def deferred_interrupt() -> Iterator[list[int]]:
+    """Collects signals, and raises KeyboardInterrupt only at the end. Earlier, it could lose a new step."""
+    received: list[int] = []
+    # nohup ignores SIGHUP.
+    numbers = [number for number in SIGNALS if signal.getsignal(number) != signal.SIG_IGN]
+    handlers = {number: signal.signal(number, lambda number, _: received.append(number)) for number in numbers}
+    try:
+        yield received
+    finally:
+        for number, handler in handlers.items():
+            signal.signal(number, signal.SIG_IGN if received else handler)
+    if received:
+        raise KeyboardInterrupt
+
+
 def run(steps: Sequence[Step], results: Results, end: float = math.inf) -> list[State]:
     """Returns the results of the steps that have finished before `end`, a time of the monotonic clock."""
     waiting = list(steps)
     runs: list[Run] = []
     states: list[State] = []
-    why = INTERRUPTED
-    try:
-        while (waiting or runs) and time.monotonic() < end:
-            while step := next_step(waiting, [run.step for run in runs]):
-                waiting.remove(step)
-                runs.append(Run(step, results))
-            time.sleep(0.05)
-            for run in list(runs):
-                if state := run.poll():
-                    runs.remove(run)
-                    states.append(state)
-                    if state == "FAILED" and run.step.required:
-                        waiting.clear()
-        why = OUT_OF_TIME
-    finally:
-        for run in runs:
-            # Steps are left only if tests/gate is about to exit.
-            for number in signal.SIGINT, signal.SIGTERM, signal.SIGHUP:
-                signal.signal(number, signal.SIG_IGN)
-            run.cut_off(why)
+    with deferred_interrupt() as signals:
+        try:
+            while (waiting or runs) and not signals and time.monotonic() < end:
+                while step := next_step(waiting, [run.step for run in runs]):
+                    waiting.remove(step)
+                    runs.append(Run(step, results))
+                time.sleep(0.05)
+                for run in list(runs):
+                    if state := run.poll():
+                        runs.remove(run)
+                        states.append(state)
+                        if state == "FAILED" and run.step.required:
+                            waiting.clear()
+        finally:
+            for run in runs:
+                run.cut_off(INTERRUPTED if signals else OUT_OF_TIME)
     return states

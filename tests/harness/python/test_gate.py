@@ -120,7 +120,7 @@ class Gate(unittest.TestCase):
 
     def test_next_soak_begins_where_the_time_ran_out(self):
         self.define(a="sleep 600" + SEARCH, b="sleep 600" + SLOW)
-        self.assertEqual(self.gate("soak", "--minutes=0.02")[0], 3)
+        self.assertEqual(self.gate("soak", "--minutes=1e-9")[0], 3)
         self.assertRegex(self.output, r"\na +not run .* the time ran out\nb +not run .* no time was left\n")
         self.define(a="echo; sleep 600" + SEARCH, b=STOP + SLOW)
         self.assertEqual(self.gate("soak", "--minutes=60"), (3, "b"))
@@ -136,6 +136,7 @@ class Gate(unittest.TestCase):
         self.define(a=finds + STOP + SEARCH, b="true" + SLOW)
         self.assertEqual(self.gate("soak", "--minutes=60"), (1, "a"))
         self.assertIn("seed 7: two holders", self.output)
+        self.assertRegex(self.output, r"\nb +not run .* the soak was interrupted\n")
         # It goes first, and has failed until it passes.
         self.assertEqual(self.gate("soak", "--minutes=60", "--again"), (1, "a"))
         self.assertIn("seed 7: two holders", self.output)
@@ -148,7 +149,7 @@ class Gate(unittest.TestCase):
         self.define(a="false" + SLOW, b=STOP + SLOW)
         self.gate("a")
         self.define(a="sleep 600" + SLOW, b=STOP + SLOW)
-        self.gate("a", "--minutes=0.02")
+        self.gate("a", "--minutes=1e-9")
         self.assertEqual(self.gate("soak", "--minutes=60"), (3, "b"))
 
     def test_other_seed_does_not_erase_a_failure(self):

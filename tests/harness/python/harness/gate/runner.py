@@ -145,7 +145,7 @@ def run(steps: Sequence[Step], results: Results, end: float = math.inf) -> list[
     states: list[State] = []
     with deferred_interrupt() as signals:
         try:
-            while (waiting or runs) and not signals and time.monotonic() < end:
+            while (waiting or runs) and not signals:
                 while step := next_step(waiting, [run.step for run in runs]):
                     waiting.remove(step)
                     runs.append(Run(step, results))
@@ -156,6 +156,8 @@ def run(steps: Sequence[Step], results: Results, end: float = math.inf) -> list[
                         states.append(state)
                         if state == "FAILED" and run.step.required:
                             waiting.clear()
+                if time.monotonic() >= end:
+                    break
         finally:
             for run in runs:
                 run.cut_off(INTERRUPTED if signals else OUT_OF_TIME)

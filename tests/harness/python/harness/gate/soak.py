@@ -22,7 +22,7 @@ class Soak:
     def run(self) -> None:
         end = time.monotonic() + 60 * self.minutes
         due = [step for step in self.steps if step.is_search or self.results.of(step).state != "passed"]
-        while due and time.monotonic() < end:
+        while due:
             step = min(due, key=self.rank)
             start = time.monotonic()
             try:
@@ -33,6 +33,8 @@ class Soak:
             self.passes[step.name] += has_passed
             if not (has_passed and step.is_search):
                 due.remove(step)
+            if time.monotonic() >= end:
+                break
         self.has_ended = True
 
     def rank(self, step: Step) -> tuple[bool, float]:
@@ -52,7 +54,8 @@ class Soak:
             state = result.state
             notes = [f"{passes} × {step.covers}" if passes and step.is_search else "", result.why]
             if step.name not in self.seconds:
-                notes = ["in an earlier run" if state in ("passed", "FAILED") else "no time was left"]
+                why = "no time was left" if self.has_ended else "the soak was interrupted"
+                notes = [why if state == "not run" else "in an earlier run"]
             elif passes and state == "not run" and result.why in (runner.OUT_OF_TIME, runner.INTERRUPTED):
                 state, notes = "passed", notes[:1]
             minutes = self.seconds.get(step.name, 0) / 60

@@ -41,7 +41,7 @@ def needs_of(name):
 
 def needs_of_step(step):
     """Begins with the scripts that the command names, and with the step's Rust tests."""
-    named = [path for path in steps.PATH.findall(step.run) if (ROOT / path).is_file()]
+    named = [path for path in steps.PATH.findall(step.run) if files_in(path) == [path]]
     folders = ("tests/", "src/") if " unit" in step.run else "tests/"
     rust = [name for name in FILES[step.name] if name.startswith(folders) and name.endswith(".rs")]
     waiting = named + (rust if "tests/tiers" in FILES[step.name] else [])

@@ -24,7 +24,7 @@ def test_session_serves_locks_and_queues(daemon: Daemon) -> None:
     assert queue.put("again", id=id) == id
     assert queue.counts().ready == 1
     with pytest.raises(majorityd.InvalidArgument):
-        queue.put("work", delay=-1)
+        queue.put("work", delay=400 * 86_400)
 
 
 def test_many_calls_share_a_session(daemon: Daemon) -> None:

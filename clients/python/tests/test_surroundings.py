@@ -99,7 +99,7 @@ def test_copies_are_whole(client: majorityd.Client, duplicate: Any) -> None:
     id = queue.put("x")
     client.kv.set("copied", "x")
     with pytest.raises(majorityd.InvalidArgument) as refused:
-        queue.put("x", delay=-1)
+        queue.put("x", delay=400 * 86_400)
     values = [id, queue.item(id), queue.counts(), client.kv.entry("copied"), majorityd.NewItem("x")]
     for original in [*values, refused.value, majorityd.Retry(5, "busy"), Later()]:
         twin = duplicate(original)

@@ -16,8 +16,10 @@ from google.protobuf.duration_pb2 import Duration
 #: A value to write. Text is stored as UTF-8, and a number as decimal text. Objects with the buffer protocol, such as
 #: bytearray and memoryview, are stored as their bytes.
 Value = bytes | bytearray | memoryview | str | int
-#: The payload or result of an item: a value, or a dict or list, which is stored as JSON.
+#: The payload of an item: a value, or a dict or list, which is stored as JSON.
 Payload = Value | dict[Any, Any] | list[Any]
+#: The result of an item: a payload, or None or a tuple, which are stored as JSON.
+Result = Payload | tuple[Any, ...] | None
 
 INT32, INT64 = range(-(2**31), 2**31), range(-(2**63), 2**63)
 UINT32, UINT64 = range(2**32), range(2**64)
@@ -51,7 +53,14 @@ def duration(name: str, value: float | None) -> Duration | None:
     seconds = number(name, value)
     if not abs(seconds) <= _SECONDS_MAX:
         raise ValueError(f"{name} must be a finite number of seconds, not {value}")
-    return Duration(seconds=int(seconds // 1), nanos=int(seconds % 1 * 1e9))
+    whole = int(seconds)
+    return Duration(seconds=whole, nanos=int((seconds - whole) * 1e9))
+
+
+def waiting_time(name: str, value: float | None) -> Duration | None:
+    """The delay of an item. A negative one means now, because `when - now()` may have just passed."""
+    time = duration(name, value)
+    return Duration() if time is not None and time.ToNanoseconds() < 0 else time
 
 
 def integer(name: str, value: Any, allowed: range) -> int | None:
@@ -88,8 +97,14 @@ def encode(name: str, value: Value) -> bytes:
 
 
 def payload(name: str, value: Payload) -> bytes:
-    if not isinstance(value, dict | list):
-        return encode(name, value)
+    return _json(name, value) if isinstance(value, dict | list) else encode(name, value)
+
+
+def outcome(name: str, value: Result) -> bytes:
+    return _json(name, value) if value is None or isinstance(value, tuple) else payload(name, value)
+
+
+def _json(name: str, value: object) -> bytes:
     try:
         # Other languages can't read NaN.
         return json.dumps(value, allow_nan=False, ensure_ascii=False, separators=(",", ":")).encode()

@@ -34,7 +34,7 @@ class NewItem:
     data: Payload
     #: The same id is the same item, so a second put changes nothing. By default, a new one.
     id: str = field(default_factory=_random_id)
-    #: Seconds until the item is delivered.
+    #: Seconds until the item is delivered. A negative delay means now.
     delay: float = 0
     #: Lower comes first.
     priority: int = 0

@@ -12,10 +12,10 @@ from typing import Any
 
 from google.protobuf.duration_pb2 import Duration
 
-from majorityd._arguments import duration, text
+from majorityd._arguments import text, waiting_time
 from majorityd._daemons import Daemon, Daemons
 from majorityd._endpoints import Metadata
-from majorityd._lease import Event, Lease, seconds
+from majorityd._lease import Event, Lease, log, seconds
 from majorityd._proto import queue_pb2
 from majorityd._then import Then
 from majorityd.errors import LockLost, from_status
@@ -56,6 +56,8 @@ class BaseItem(Lease[Event]):
 
     # Apart from `_problem`, because the lease is extended until the nack.
     _timed_out: LockLost | None = None
+    # The exception that has made this attempt fail.
+    _error: BaseException | None = None
     # The thread of its function, if that has one of its own.
     _thread: int | None = None
     _event: type[Event]
@@ -144,11 +146,17 @@ def nack_of(
         id=item.id,
         lease_id=item._lease.lease_id,
         reason=_shortened(reason, REASON_MAX),
-        delay=duration("delay", delay),
+        delay=waiting_time("delay", delay),
         without_attempt=without_attempt,
         dead=dead,
         details=details.encode(errors="replace")[-DETAILS_SENT:].decode(errors="ignore"),
     )
+
+
+def log_death(item: BaseItem[Any], nack: Command) -> None:
+    """Error trackers take records of the level ERROR."""
+    reason = getattr(nack, "reason", "") or "no reason given"
+    log.error("%s is dead after attempt %d: %s", item, item.attempt, reason, exc_info=item._error)
 
 
 def consumer_name() -> str:

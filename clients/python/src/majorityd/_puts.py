@@ -7,7 +7,7 @@ import hashlib
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import replace
 
-from majorityd._arguments import INT32, Payload, duration, integer, mapping, payload, text
+from majorityd._arguments import INT32, Payload, duration, integer, mapping, payload, text, waiting_time
 from majorityd._clock import now
 from majorityd._daemons import Daemon, Daemons
 from majorityd._items import ItemId, NewItem, _RandomId
@@ -26,7 +26,7 @@ def to_proto(item: NewItem, place: str) -> queue_pb2.NewItem:
         id=text(f"{place}id", item.id),
         payload=payload(f"{place}data", item.data),
         priority=integer(f"{place}priority", item.priority, INT32),
-        delay=duration(f"{place}delay", item.delay),
+        delay=waiting_time(f"{place}delay", item.delay),
         attributes=mapping(f"{place}attributes", item.attributes),
         expires_after=duration(f"{place}expires_after", item.expires_after),
         group=None if item.group is None else text(f"{place}group", item.group),

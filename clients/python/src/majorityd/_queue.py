@@ -13,7 +13,7 @@ from google.protobuf.internal.enum_type_wrapper import EnumTypeWrapper
 from google.protobuf.message import Message
 from google.protobuf.timestamp_pb2 import Timestamp
 
-from majorityd._arguments import UINT32, UINT64, Payload, duration, integer, number, text
+from majorityd._arguments import UINT32, UINT64, Payload, duration, integer, number, text, waiting_time
 from majorityd._clock import now
 from majorityd._daemons import Daemon, Daemons
 from majorityd._items import ItemId, NewItem
@@ -126,7 +126,7 @@ class Queue:
         """Puts an item, and returns its id.
 
         An id that is in the queue, or was done recently, changes nothing. Then `duplicate` of the returned id is true.
-        The items of a `group` are delivered in order, one at a time.
+        The items of a `group` are delivered in order, one at a time. A negative `delay` means now.
         """
         item = NewItem(data, id, delay, priority, attributes or {}, expires_after, group)  # type: ignore[arg-type]
         return await put(self._daemons, self.name, item)
@@ -248,7 +248,7 @@ class Queue:
 
         Raises NotFound like `item`.
         """
-        request = queue_pb2.RescheduleRequest(queue=self.name, ids=[text("id", id)], delay=duration("delay", delay))
+        request = queue_pb2.RescheduleRequest(queue=self.name, ids=[text("id", id)], delay=waiting_time("delay", delay))
         return await self._change("QueueService/Reschedule", request, queue_pb2.RescheduleResponse)
 
     async def _change(

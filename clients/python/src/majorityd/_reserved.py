@@ -12,7 +12,7 @@ from majorityd._arguments import INT32, duration, integer, number
 from majorityd._clock import now
 from majorityd._daemons import Daemon, Daemons
 from majorityd._lease import Event, end_in_spite_of_cancellation, seconds, timer_length
-from majorityd._leased import BaseItem, Command, consumer_name, nack_of, settle_by_call
+from majorityd._leased import BaseItem, Command, consumer_name, log_death, nack_of, settle_by_call
 from majorityd._proto import queue_pb2
 from majorityd._session import RETURN_TIMEOUT
 from majorityd.errors import Error, LockLost, OutcomeUnknown
@@ -66,7 +66,10 @@ class BaseReservedItem(BaseItem[Event]):
         raise self._lost_by(result)
 
     async def _nack(self, reason: str, delay: float | None, without_attempt: bool, dead: bool, details: str) -> None:
-        result, was_repeated = await self._settle(nack_of(self, reason, delay, without_attempt, dead, details))
+        nack = nack_of(self, reason, delay, without_attempt, dead, details)
+        result, was_repeated = await self._settle(nack)
+        if result.outcome == queue_pb2.LEASE_OUTCOME_BURIED:
+            log_death(self, nack)
         if result.outcome in (queue_pb2.LEASE_OUTCOME_OK, queue_pb2.LEASE_OUTCOME_BURIED):
             return
         if was_repeated:

@@ -5,13 +5,11 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Any
 
-import grpc
-
-from majorityd._arguments import INT64, Payload, Value, duration, encode, integer, payload, text
+from majorityd._arguments import INT64, Payload, Result, Value, duration, encode, integer, outcome, text
+from majorityd._effects import check_effect, refused
 from majorityd._items import NewItem
 from majorityd._proto.queue_pb2 import AckThenRequest, Effect
 from majorityd._puts import to_template
-from majorityd.errors import InvalidArgument
 
 EFFECTS_MAX, BYTES_MAX = 16, 64 << 10
 
@@ -20,8 +18,8 @@ class Then:
     """What follows when a worker's function returns: `item.then`. Up to 16 effects, and 64 KiB with the result.
 
     The methods only take notes, so they are never awaited. The effects happen exactly once and in order if the item is
-    done by this delivery, and otherwise not at all. A call raises InvalidArgument if it exceeds a limit, or names a key
-    a second time.
+    done by this delivery, and otherwise not at all. A call raises InvalidArgument if it has an invalid name or time,
+    exceeds a limit, or names a key a second time.
 
     For tests, `notes` lists the calls: ("put", queue, data), ("set", key, value), ("increment", key, delta),
     ("delete", key) and ("result", value).
@@ -61,9 +59,12 @@ class Then:
         """Removes a key."""
         self._add(Effect(delete=Effect.Delete(key=text("key", key))), "delete", key)
 
-    def result(self, value: Payload) -> None:
-        """Keeps a result for `Queue.wait_for_item`, for the queue's `done_retention`."""
-        result = payload("value", value)
+    def result(self, value: Result) -> None:
+        """Keeps a result for `Queue.wait_for_item`, for the queue's `done_retention`.
+
+        Besides a dict or list, None and a tuple are stored as JSON.
+        """
+        result = outcome("value", value)
         self._check_size(len(result))
         self._request.result = result
         self.notes.append(("result", value))
@@ -71,12 +72,11 @@ class Then:
     def _add(self, effect: Effect, *note: object) -> None:
         if len(self._request.effects) == EFFECTS_MAX:
             problem = f"an ack has at most {EFFECTS_MAX} effects, and this would make {EFFECTS_MAX + 1} entries"
-            raise _refused("TOO_LARGE", f"{problem}: use `put_many` with ids for more")
+            raise refused("TOO_LARGE", f"{problem}: use `put_many` with ids for more")
+        check_effect(effect, f"effects[{len(self._request.effects)}]")
         if (key := _key(effect)) and key in map(_key, self._request.effects):
             field = f"effects[{len(self._request.effects)}].{note[0]}.key"
-            raise _refused(
-                "DUPLICATE_KEY", f"{field}: an ack may change the key {key!r} only once: combine the changes"
-            )
+            raise refused("DUPLICATE_KEY", f"{field}: an ack may change the key {key!r} only once: combine the changes")
         self._check_size(effect.ByteSize() + len(self._request.result))
         self._request.effects.append(effect)
         self.notes.append(note)
@@ -86,12 +86,8 @@ class Then:
             problem = (
                 f"the effects would have {size} bytes together with the result, and an ack has at most {BYTES_MAX}"
             )
-            raise _refused("TOO_LARGE", f"{problem}: store the data elsewhere, and pass its name")
+            raise refused("TOO_LARGE", f"{problem}: store the data elsewhere, and pass its name")
 
 
 def _key(effect: Effect) -> str:
     return effect.set.key or effect.increment.key or effect.delete.key
-
-
-def _refused(reason: str, message: str) -> InvalidArgument:
-    return InvalidArgument(message, code=grpc.StatusCode.INVALID_ARGUMENT, reason=reason)

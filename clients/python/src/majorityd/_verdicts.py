@@ -24,6 +24,7 @@ def ended(item: BaseItem[Any], working: asyncio.Future[Any]) -> Command:
     error = asyncio.CancelledError("cancelled") if working.cancelled() else working.exception()
     if error is None:
         return item._lease
+    item._error = error
     details = "".join(traceback.format_exception(type(error), error, _from_function(error.__traceback__)))
     if isinstance(error, Retry):
         return nack_of(item, str(error), _allowed_delay(item, error.delay), error.without_attempt, details=details)

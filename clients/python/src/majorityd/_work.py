@@ -21,7 +21,7 @@ from majorityd._daemons import Daemon, Daemons, Streams, back_off
 from majorityd._delivery import Delivery
 from majorityd._functions import NotRunError
 from majorityd._lease import TIMER_MAX, describe, end_in_spite_of_cancellation, log
-from majorityd._leased import BaseItem, Command, Settled, consumer_name, nack_of, settle_by_call
+from majorityd._leased import BaseItem, Command, Settled, consumer_name, log_death, nack_of, settle_by_call
 from majorityd._proto import queue_pb2
 from majorityd._queue import Queue
 from majorityd.errors import Error, LockLost, is_temporary
@@ -344,6 +344,7 @@ class Work(Generic[AnyItem]):
             answer = await self._ack_when_there_is_room(item, request)
         except Exception as error:
             log.error("the ack of %s is not confirmed; the item is returned unless it is done: %s", item, error)
+            item._error = error
             may_pass = isinstance(error, Error) and (is_temporary(error) or _lacks_room(error, request))
             # A worker that goes on needs the back-off, or it would repeat the job without a pause.
             delay = 0 if may_pass and self._stopping.is_set() else None
@@ -420,7 +421,7 @@ class Work(Generic[AnyItem]):
             return
         is_ack = isinstance(command, queue_pb2.ItemLease)
         if settled.outcome == queue_pb2.LEASE_OUTCOME_BURIED:
-            log.warning("%s is dead after attempt %d", item, item.attempt)
+            log_death(item, command)
         if is_ack and settled.outcome == queue_pb2.LEASE_OUTCOME_LEASE_LOST:
             log.warning("%s was done, but its lease had ended before, so it may be done twice", item)
         if is_ack and settled.HasField("ending") and settled.ending != queue_pb2.ITEM_ENDING_ACKED:

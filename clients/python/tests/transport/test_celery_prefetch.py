@@ -1,0 +1,118 @@
+"""A worker takes no more than it should, and gives back what it has not begun."""
+
+import signal
+
+import pytest
+from rig import POOLS, TTL
+
+slow = pytest.mark.slow
+LONG = {"lease_ttl": 300}
+
+
+def test_arrival_wakes_the_loop(site):
+    """The hub gets no other event, and runs no `on_tick`."""
+
+    class Hub:
+        def add_reader(self, bell, callback):
+            self.bell, self.callback = bell, callback
+
+        def remove_reader(self, bell):
+            pass
+
+    hub, received = Hub(), []
+    with site.app().connection_for_read() as connection:
+        connection.register_with_event_loop(hub)
+        with connection.SimpleQueue("celery") as queue:
+            queue.consumer.register_callback(lambda body, message: received.append(message))
+            queue.consumer.consume()
+            hub.callback()
+            site.send("quick", "a")
+            while not received:
+                hub.bell.settimeout(60)
+                hub.bell.recv(1, 2)
+                hub.callback()
+
+
+def test_prefetch_count_holds_over_all_queues(site):
+    for queue in "abc":
+        site.queue("ConfigureQueue", queue, maxAttempts=1)
+        for number in range(3):
+            site.send("wait", f"{queue}{number}", queue=queue)
+    worker = site.worker("--queues=a,b,c", options=LONG, worker_prefetch_multiplier=1)
+    for count in range(1, 10):
+        site.wait(lambda count=count: len(site.journal("start")) == count)
+        site.wait(lambda: sum(site.counts(queue).get("leased", 0) for queue in "abc") == 1)
+        assert worker.log().count("] received") == count
+        site.end(site.journal("start")[-1])
+    assert {name[0] for name in site.journal("start")[:6]} == set("abc"), "the queues take turns"
+    for queue in "abc":
+        site.wait_for_counts(queue, done=3)
+
+
+@pytest.mark.parametrize("pool", ["prefork", *(pytest.param(pool, marks=slow) for pool in POOLS[1:])])
+def test_warm_shutdown_returns_unstarted_tasks_at_once(site, pool):
+    site.queue("ConfigureQueue", maxAttempts=1)
+    for name in "abcd":
+        site.send("wait", name)
+    worker = site.worker(pool=pool, options=LONG)
+    site.wait_for("start", "a")
+    site.wait_for_counts(leased=4)
+    worker.terminate()
+    site.wait_for_counts(leased=1, ready=3)
+    site.end()
+    assert worker.wait() == 0
+    assert site.journal("start") == ["a"]
+    assert site.counts() == {"done": 1, "ready": 3}
+
+
+@slow
+@pytest.mark.parametrize("pool", ["prefork", "threads", "gevent"])
+def test_task_is_acked_while_the_shutdown_waits_for_another(site, pool):
+    for name in "ab":
+        site.send("wait", name)
+    worker = site.worker(pool=pool, concurrency=2, options=LONG)
+    site.wait_for("start", *"ab")
+    worker.terminate()
+    worker.wait_for_log("Warm shutdown")
+    site.end("a")
+    site.wait_for_counts(done=1, leased=1)
+
+
+@slow
+@pytest.mark.parametrize("number, env", [(signal.SIGQUIT, {}), (signal.SIGTERM, {"REMAP_SIGTERM": "SIGQUIT"})])
+def test_cold_shutdown_uses_no_attempt(site, number, env):
+    site.queue("ConfigureQueue", maxAttempts=1)
+    for name in "ab":
+        site.send("wait", name)
+    worker = site.worker(options=LONG, env=env)
+    site.wait_for("start", "a")
+    worker.process.send_signal(number)
+    worker.wait()
+    assert site.counts() == {"ready": 2}
+
+
+@slow
+def test_killed_workers_take_one_suspect_at_a_time(site):
+    site.queue("ConfigureQueue", maxAttempts=3)
+    for name in "abc":
+        site.send("wait", name)
+    for attempt in 1, 2:
+        worker = site.worker(concurrency=3, options={"lease_ttl": TTL})
+        site.wait(lambda attempt=attempt: len(site.journal("start")) == 3 * attempt)
+        worker.kill()
+    worker = site.worker(concurrency=3, options={"lease_ttl": TTL})
+    site.wait(lambda: site.counts() == {"leased": 1, "delayed": 2} and len(site.journal("start")) == 7)
+    worker.kill()
+    site.end()
+    site.worker()
+    site.wait_for_counts(dead=1, done=2)
+
+
+def test_backlog_is_reserved_in_batches(site, proxy):
+    for number in range(100):
+        site.send("quick", number)
+    site.worker(concurrency=2, via=[proxy.address], worker_prefetch_multiplier=8)
+    site.wait_for_counts(done=100)
+    assert sorted(map(int, site.journal("done"))) == list(range(100))
+    assert max(request["maxItems"] for request in proxy.of("Reserve")) == 16
+    assert any(request["maxItems"] >= 8 for request in proxy.of("Reserve")[1:8])

@@ -8,7 +8,9 @@ Their work writes the lines that journal.py describes, also after SIGTERM: the s
 It succeeds when there is a file `finish`. With a file `abort`, it gives up as a long job should at a stop.
 """
 
+import base64
 import hashlib
+import json
 import os
 import shutil
 import subprocess
@@ -48,6 +50,10 @@ class Client:
     #: By job, the fault that the judge has to find in a wrong client.
     faults: Mapping[str, str] = field(default_factory=dict)
     jobs: Sequence[str] = (*USUAL_JOBS, *OWN_REQUESTS)
+    #: What its worker needs as the text of an item.
+    payload: str = ""
+    #: The scenes that don't apply to it.
+    skips: Sequence[str] = ()
 
 
 def driver(*words: str | Path) -> Callable[[str, str, int], Command]:
@@ -159,6 +165,15 @@ def asyncio(_: Path) -> Client:
     return python_package("asyncio", "driver_aio.py", "lock", "leader", "worker", "reserve")
 
 
+def celery(_: Path) -> Client:
+    command = driver(tools.install("celery==5.7.0", "kombu==5.7.0"), DRIVERS / "driver_celery.py")
+    env = {"PYTHONPATH": str(ROOT / "clients" / "python" / "src"), "C_FORCE_ROOT": "1"}
+    message = {"version": 1, "body": base64.b64encode(b"[[], {}, {}]").decode(), "content-type": "application/json"}
+    message |= {"headers": {"task": "work", "id": "task"}, "properties": {"delivery_info": {}}}
+    # A task whose item is removed runs on, with an error in the log. And a refusal comes before any reservation.
+    return Client("celery", command, env, jobs=["worker"], payload=json.dumps(message), skips=["forced", "refused"])
+
+
 def commands(binary: Path) -> Client:
     def command(job: str, name: str, ttl: int) -> Command:
         work: Command = [f"--ttl={ttl}s", "--", DRIVERS / "work"]
@@ -205,7 +220,7 @@ def rust(_: Path) -> Client:
     return Client("rust", driver(RUST_DRIVER), has_streams=True, jobs=["lock", "leader", "worker"])
 
 
-BUILDERS = (go, java, ruby, node, shell, python, asyncio, commands, rust, url_node, url_php)
+BUILDERS = (go, java, ruby, node, shell, python, asyncio, celery, commands, rust, url_node, url_php)
 CLIENTS = {build.__name__: build for build in BUILDERS}
 
 

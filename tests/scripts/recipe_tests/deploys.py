@@ -68,7 +68,8 @@ def produce(stage: Stage, batch: int, enough: threading.Event) -> Counter[Track]
     while not enough.wait(0.2):
         for track in stage.sound(*WORKERS):
             if (lacking := batch - counts(stage, track)["ready"]) > 0:
-                items = [{"id": f"item-{put[track] + number}", "text": ""} for number in range(lacking)]
+                text = track.client.payload
+                items = [{"id": f"item-{put[track] + number}", "text": text} for number in range(lacking)]
                 answer = stage.call("QueueService/Put", queue=track.name, items=items)
                 expect(not any("error" in result for result in answer["results"]), f"a put has failed: {answer}")
                 put[track] += lacking

@@ -105,7 +105,7 @@ class Stage:
         return self.call("QueueService/GetItem", queue=track.name, id="item")["item"]
 
     def put(self, track: Track) -> None:
-        self.call("QueueService/Put", queue=track.name, items=[{"id": "item", "text": ""}])
+        self.call("QueueService/Put", queue=track.name, items=[{"id": "item", "text": track.client.payload}])
 
     def add(self, *jobs: str) -> list[Track]:
         pairs = [(client, job) for client in self.clients for job in jobs if job in client.jobs]

@@ -242,7 +242,7 @@ SCENES = {
         Scene("stop-slowly", working_for_long, stop_slowly),
         Scene("stop-unfinished", working, abort),
         Scene("start-script", working_in_script, abort, WITH_COMMAND),
-        Scene("service-stop", working_without_handler, stop_service, [*WITH_COMMAND, "url_node", "url_php"]),
+        Scene("service-stop", working_without_handler, stop_service, [*WITH_COMMAND, "url_node", "url_php", "celery"]),
         Scene("service-stop-script", working_in_script, stop_service, WITH_COMMAND),
         Scene("unanswered-waiter", waiting_unanswered, stop_for_good),
         Scene("unanswered-holder", working_unanswered, stop_for_good),

@@ -1,4 +1,4 @@
-"""Messages for all who listen now, such as commands for workers and their replies. Each is a key that expires.
+"""Messages for all present listeners, such as commands for workers and their replies. Each is a key that expires.
 
 With a queue for each worker, a command would cost a put for each, and would also reach workers that start later.
 """

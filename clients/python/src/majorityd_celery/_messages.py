@@ -86,7 +86,7 @@ def title(message: Json) -> str:
 
 
 def name_part(text: object) -> str:
-    """Any text as a part of a key's name. What is long, or has unusual characters, becomes its hash."""
+    """Any text as a part of a key's name. Long text, or text with unusual characters, becomes its hash."""
     if re.fullmatch(r"[\w.@:-]{1,128}", str(text), re.ASCII):
         return str(text)
     return "#" + hashlib.sha256(str(text).encode(errors="backslashreplace")).hexdigest()

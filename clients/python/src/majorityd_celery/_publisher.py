@@ -45,7 +45,7 @@ def publish(cluster: Cluster, caller: Caller, message: Json, timeout: float | No
 
 
 def _is_event(message: Json) -> bool:
-    """Applications can rename the exchange for events, so this goes by the marks of Celery's dispatcher."""
+    """Applications can rename the exchange for events, so this checks what Celery's dispatcher always sets."""
     is_transient: bool = message["properties"].get("delivery_mode") == TRANSIENT
     return is_transient and set(message["headers"]) == {"hostname"}
 

@@ -79,7 +79,9 @@ def test_new_worker_learns_revocations_from_the_others(site):
     id = site.send("quick", "a").id
     site.app().control.revoke(id, reply=True, limit=1, timeout=60)
     # A new worker waits one second for replies, which a busy machine may miss.
-    while "sync with 1 nodes" not in (new := site.worker("--mingle", "--queues=other")).log():
+    for _ in range(5):
+        if "sync with 1 nodes" in (new := site.worker("--mingle", "--queues=other")).log():
+            break
         new.stop()
     old.stop()
     site.app().control.add_consumer("celery")

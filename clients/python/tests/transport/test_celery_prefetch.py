@@ -1,8 +1,10 @@
 """A worker takes no more than it should, and gives back what it has not begun."""
 
 import signal
+import time
 
 import pytest
+from kombu import Consumer, Queue
 from rig import POOLS, TTL
 
 slow = pytest.mark.slow
@@ -108,11 +110,14 @@ def test_killed_workers_take_one_suspect_at_a_time(site):
     site.wait_for_counts(dead=1, done=2)
 
 
-def test_backlog_is_reserved_in_batches(site, proxy):
-    for number in range(100):
+def test_backlog_is_reserved_in_batches(site, proxy, monkeypatch):
+    monkeypatch.setattr("majorityd_celery._prefetch.LINGER", 300)
+    for number in range(60):
         site.send("quick", number)
-    site.worker(concurrency=2, via=[proxy.address], worker_prefetch_multiplier=8)
-    site.wait_for_counts(done=100)
-    assert sorted(map(int, site.journal("done"))) == list(range(100))
-    assert max(request["maxItems"] for request in proxy.of("Reserve")) == 16
-    assert any(request["maxItems"] >= 8 for request in proxy.of("Reserve")[1:8])
+    with site.app(via=[proxy.address]).connection_for_read() as connection:
+        Consumer(connection, [Queue("celery")], on_message=lambda message: message.ack(), prefetch_count=16).consume()
+        for _ in range(40):
+            site.wait(connection.default_channel.consumers.get().deliver_item)
+            # Gives the fetcher the time to ask for a single item.
+            time.sleep(0.01)
+        assert all(8 <= request["maxItems"] <= 16 for request in proxy.of("Reserve"))

@@ -61,9 +61,8 @@ def test_negative_delay_means_now(client, queue, name):
 
 
 def test_other_negative_times_are_refused_with_their_value(client):
-    with pytest.raises(majorityd.InvalidArgument, match="ttl") as refused:
+    with pytest.raises(majorityd.InvalidArgument, match=r"ttl .* 0 s and -500000000 ns"):
         client.kv.set("negative", "", ttl=-0.5)
-    assert "500000000" not in str(refused.value)
 
 
 EFFECTS = [

@@ -71,15 +71,19 @@ class Schedules:
         skip_overlapping: put nothing for an occurrence while the last item is neither done nor dead.
 
         Times that people often misread, such as "*/90 * * * *", cause a warning in the logger "majorityd".
-        The other arguments describe the item, as for `Queue.put`.
+        The other arguments describe the item, as for `Queue.put`, but `delay` can't be negative.
         """
         item = NewItem(
             data, delay=delay, priority=priority, attributes=attributes or {}, expires_after=expires_after, group=group
         )
+        template = to_template(item)
+        # Unlike the delay of a put, this one is negative only by mistake, so the daemon has to refuse it.
+        if (given := duration("delay", delay)) is not None:
+            template.delay.CopyFrom(given)
         request = schedule_pb2.PutScheduleRequest(
             name=text("name", name),
             queue=text("queue", queue),
-            item=to_template(item),
+            item=template,
             cron=text("cron", cron or ""),
             zone=text("zone", zone or ""),
             every=duration("every", every),

@@ -12,7 +12,7 @@ the forks of a worker, so its tasks could not use locks.
     _fetcher, _prefetch      reserve items, and decide how many
     _consumers               delivers them on Celery's loop
     _keeper                  extends their leases, and sends acks and nacks
-    _worker                  learns from Celery when a task begins, and when a shutdown does
+    _worker, _requests       learn from Celery when a shutdown begins, and when a task begins and ends
     _daemons                 calls and failover
 """
 

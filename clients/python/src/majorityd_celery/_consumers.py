@@ -95,7 +95,7 @@ class Consumers:
             consumer.callback(self._unpack(delivery, consumer.no_ack))
         except Exception:
             # Otherwise a message that Celery can't take would end one worker after the other, for ever.
-            delivery.lease.has_failed = True
+            delivery.lease.has_failed = not self.prefetch.is_stopping
             raise
         return True
 

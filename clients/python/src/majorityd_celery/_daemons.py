@@ -11,8 +11,10 @@ from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass
 from typing import Any
 
+from celery._state import get_current_worker_task
+
 from majorityd_celery._credentials import Credentials
-from majorityd_celery._errors import Failure, Refused, Unavailable
+from majorityd_celery._errors import Failure, Refused, Unavailable, log
 from majorityd_celery._settings import Endpoint, Settings
 
 Json = dict[str, Any]
@@ -27,6 +29,9 @@ TRY_MIN = 0.05
 IDLE_MAX = 45.0
 # The most entries in one call.
 BATCH_MAX = 1_000
+WARNING_INTERVAL = 60.0
+# Only tasks that end can make room, so no task waits for it.
+NO_ROOM = {"QUEUE_FULL", "OUT_OF_MEMORY"}
 # The codes of failures that don't pass, in the spelling of answers and in that of their entries.
 FINAL_CODES = {
     "invalid_argument": 3,
@@ -74,7 +79,24 @@ class Caller:
         self._idle: list[_Connection] = []
 
     def call(self, method: str, request: Json, timeout: float = CALL_TIMEOUT, try_timeout: float = TRY_TIMEOUT) -> Json:
-        """Repeats a call until all its entries have succeeded, or the time is up."""
+        """Repeats a call until all its entries have succeeded, or the time is up. A running task has no such limit.
+
+        If a task could not send its retry or the next part of its chain, Celery would end it without them.
+        """
+        next_warning = 0.0
+        while True:
+            try:
+                return self._repeat(method, request, timeout, try_timeout)
+            except Unavailable as error:
+                task = get_current_worker_task()
+                if not task or task.request.is_eager or error.reason in NO_ROOM:
+                    raise
+                if time.monotonic() >= next_warning:
+                    next_warning = time.monotonic() + WARNING_INTERVAL
+                    log.warning("a task waits for the daemons: %s[%s]: %s", task.name, task.request.id, error)
+            time.sleep(PAUSE)
+
+    def _repeat(self, method: str, request: Json, timeout: float, try_timeout: float) -> Json:
         give_up, failures = time.monotonic() + timeout, 0
         telling: Unavailable | None = None
         while True:

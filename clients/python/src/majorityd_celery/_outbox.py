@@ -12,7 +12,7 @@ from collections import defaultdict, deque
 
 from majorityd_celery import _broadcasts, _messages, _native
 from majorityd_celery._bindings import Bindings
-from majorityd_celery._daemons import Caller, Daemons, Json
+from majorityd_celery._daemons import WARNING_INTERVAL, Caller, Daemons, Json
 from majorityd_celery._errors import Failure, log
 
 # Beyond this, the oldest are dropped.
@@ -21,7 +21,6 @@ WAITING_MAX = 10_000
 BATCH_MAX = 48
 # Seconds between two batches.
 INTERVAL = 0.05
-WARNING_INTERVAL = 60.0
 
 
 class Outbox:

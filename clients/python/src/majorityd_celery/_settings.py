@@ -66,13 +66,16 @@ class Settings:
     @staticmethod
     def read(urls: Sequence[str], options: Mapping[str, Any], wants_tls: bool = False) -> Settings:
         """Ignores unknown options, because kombu adds its own, and those for Redis may still be there."""
+        if options.get("global_keyprefix") and "prefix" not in options:
+            raise ValueError("`global_keyprefix` is for Redis: set the transport option `prefix` instead")
         files = {name: os.fspath(options[name]) for name in TLS_FILES if options.get(name)}
         wants_tls = bool(wants_tls or files or options.get("server_name"))
         if not files:
             files = {name: path for name in TLS_FILES if (path := os.environ.get(f"MAJORITYD_TLS_{name.upper()}"))}
         if ("cert" in files) != ("key" in files):
             raise ValueError("a TLS certificate and its key need each other: set both `cert` and `key`")
-        endpoints = _endpoints(urls, options.get("endpoints"), has_tls=wants_tls or bool(files))
+        given = _option(options, "endpoints", str | list | tuple | None, None, "a str or a list of them")
+        endpoints = _endpoints(urls, given, has_tls=wants_tls or bool(files))
         for endpoint in endpoints:
             if wants_tls and endpoint.host and not endpoint.has_tls:
                 raise ValueError(f"{endpoint.url}: the connection is not encrypted; TLS settings need https://")
@@ -101,7 +104,7 @@ def _endpoints(urls: Sequence[str], given: str | Sequence[str] | None, has_tls: 
     if not given and hosts:
         given = [f"https://{host}" if has_tls else host for host in hosts]
     given = given or os.environ.get("MAJORITYD_ENDPOINT", "")
-    listed = [url.strip() for url in (given.split(",") if isinstance(given, str) else given) if url.strip()]
+    listed = [url.strip() for url in (given.split(",") if isinstance(given, str) else map(str, given)) if url.strip()]
     return tuple(map(Endpoint.parse, dict.fromkeys(listed or [f"127.0.0.1:{DEFAULT_PORT}"])))
 
 

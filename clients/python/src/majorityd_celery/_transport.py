@@ -16,7 +16,6 @@ from majorityd_celery import _native
 from majorityd_celery._channel import EXCHANGE_TYPES, Channel, Declared
 from majorityd_celery._cluster import clusters
 from majorityd_celery._consumers import Consumers, prefetches
-from majorityd_celery._daemons import TRY_TIMEOUT
 from majorityd_celery._errors import Unavailable
 from majorityd_celery._link import Link
 from majorityd_celery._prefetch import Prefetch
@@ -40,8 +39,10 @@ class Transport(base.Transport):
 
     def __init__(self, client: Any, **options: object) -> None:
         super().__init__(client, **options)
-        first = client.hostname or ""
-        if first and client.port and "://" not in first:
+        if not (first := client.hostname):
+            # A worker might load this package too late for its hooks.
+            raise ValueError("broker_url is missing: set it to majorityd://HOST:PORT, or to majorityd:// alone")
+        if client.port and "://" not in first:
             first = f"{first}:{client.port}"
         settings = Settings.read(client.alt or [first], client.transport_options, wants_tls=bool(client.ssl))
         self.link = _native.PerProcess(lambda: Link(settings))
@@ -57,16 +58,8 @@ class Transport(base.Transport):
         return "1"
 
     def establish_connection(self) -> Transport:
-        """Asks each daemon once. kombu repeats this."""
         link = self.link.get()
-        settings = link.cluster.settings
-        for others in reversed(range(len(settings.endpoints))):
-            try:
-                link.caller.try_once("KvService/Get", {"key": settings.key_name("ping")}, TRY_TIMEOUT)
-                break
-            except Unavailable:
-                if not others:
-                    raise
+        link.caller.call("KvService/Get", {"key": link.cluster.settings.key_name("ping")})
         return self
 
     def create_channel(self, connection: object) -> Channel:

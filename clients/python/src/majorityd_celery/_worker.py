@@ -1,32 +1,24 @@
-"""What a Celery worker has to tell the transport: when a task really begins, and when the shutdown does."""
+"""Prepares a Celery worker for this transport, and returns its unstarted tasks when a shutdown begins."""
 
 from __future__ import annotations
 
-import functools
-import weakref
-from collections.abc import Callable
 from typing import Any
 
+import celery
 from celery import bootsteps, signals
-from celery.concurrency import thread
-from celery.exceptions import TaskRevokedError
-from celery.worker import state
+from celery.concurrency import prefork
 from celery.worker.consumer import Mingle, Tasks
 
-from majorityd_celery import _native
-from majorityd_celery._channel import Channel
+from majorityd_celery import _native, _requests
 from majorityd_celery._errors import log
-from majorityd_celery._leases import Lease, Stage
 from majorityd_celery._prefetch import Prefetch
-
-USUAL_STRATEGY = "celery.worker.strategy:default"
 
 
 def prepare(app: Any) -> None:
     # A new worker then learns from the others which tasks are revoked.
     Mingle.compatible_transports.add("majorityd")
     app.steps["consumer"].add(Leases)
-    signals.task_received.connect(_follow)
+    signals.task_received.connect(_requests.follow)
 
 
 class Leases(bootsteps.StartStopStep):
@@ -36,11 +28,24 @@ class Leases(bootsteps.StartStopStep):
     _prefetch: Prefetch | None = None
 
     def start(self, consumer: Any) -> None:
-        settings = consumer.app.conf
-        if not self._prefetch and not (settings.task_acks_late and settings.task_reject_on_worker_lost):
-            log.warning("a task is lost if its process dies: set task_acks_late and task_reject_on_worker_lost")
+        """Runs again after each reconnect."""
+        if not self._prefetch:
+            _warn_of(consumer.app.conf)
+            self._watch_for_shutdown(consumer.controller)
+            if celery.VERSION < (5, 7) and isinstance(consumer.pool, prefork.TaskPool) and consumer.pool.flush:
+                _keep_running_jobs(consumer.pool)
         self._prefetch = consumer.task_consumer.channel.consumers.get().prefetch
+
+    def _watch_for_shutdown(self, worker: Any) -> None:
         signals.worker_shutting_down.connect(self._on_signal)
+        # From 5.5 on, a cold shutdown begins with this method, and sends its signal at the end.
+        if wait := getattr(worker, "wait_for_soft_shutdown", None):
+
+            def return_and_wait() -> None:
+                self._on_signal()
+                wait()
+
+            worker.wait_for_soft_shutdown = return_and_wait
 
     def close(self, consumer: Any) -> None:
         if self._prefetch:
@@ -63,75 +68,22 @@ class Leases(bootsteps.StartStopStep):
         return {"broker": {**{k: v for k, v in broker.items() if k != "password"}, "transport_options": options}}
 
 
-class _NotStarted(Exception):
-    pass
+def _warn_of(settings: Any) -> None:
+    if not (settings.task_acks_late and settings.task_reject_on_worker_lost):
+        log.warning("a task is lost if its process dies: set task_acks_late and task_reject_on_worker_lost")
+    if settings.task_protocol == 1:
+        log.warning("a revoked task may run, and an expired one gets no state: set task_protocol to 2")
+    if str(settings.result_backend).startswith("rpc"):
+        log.warning("with rpc://, results may not arrive, and their queues stay: use another result backend")
 
 
-def _follow(sender: Any, request: Any, **_: object) -> None:
-    """Celery has got a task. It may wait there for a process, for its rate limit or for its ETA."""
-    message = getattr(request, "message", None)
-    channel = getattr(message, "channel", None)
-    # Other strategies, such as that for batches, start tasks in their own ways.
-    if not message or not isinstance(channel, Channel) or request.task.Strategy != USUAL_STRATEGY:
-        return
-    prefetch = channel.consumers.get().prefetch
-    if not (lease := prefetch.lease(message.delivery_tag)):
-        return
-    # A cycle would keep a dropped request alive.
-    known = weakref.ref(request)
-    prefetch.defer(lease, functools.partial(_is_dropped, known, lease, channel))
-    _guard_start(known, sender.pool, functools.partial(prefetch.begin, lease))
-    _settle_at_once(request, channel, message.delivery_tag)
+def _keep_running_jobs(pool: Any) -> None:
+    """At a reconnect, older versions of the pool `prefork` forget their running tasks, and never ack them."""
+    flush, jobs = pool.flush, pool._pool._cache
 
+    def flush_unstarted() -> None:
+        running = {id: job for id, job in jobs.items() if job._accepted}
+        flush()
+        jobs.update({id: job for id, job in running.items() if not job.ready()})
 
-def _guard_start(known: weakref.ref[Any], pool: Any, begin: Callable[[], bool]) -> None:
-    """Lets the task start only if its item has not been returned or lost while it waited."""
-    refusal: type[BaseException]
-    if pool.is_green:
-        from greenlet import GreenletExit
-
-        name, refusal = "on_accepted", GreenletExit
-    elif isinstance(pool, thread.TaskPool):
-        # This pool takes all tasks at once, and calls this method when a thread is free.
-        name, refusal = "on_accepted", _NotStarted
-    else:
-        # The worker takes this error as "next task, please", and records nothing.
-        name, refusal = "execute_using_pool", TaskRevokedError
-
-    def guarded(*arguments: object, **options: object) -> object:
-        request: Any = known()
-        if begin():
-            return getattr(type(request), name)(request, *arguments, **options)
-        state.reserved_requests.discard(request)
-        # The same task may have come again.
-        if state.requests.get(request.id) is request:
-            del state.requests[request.id]
-        raise refusal
-
-    setattr(known(), name, guarded)
-
-
-def _settle_at_once(request: Any, channel: Channel, tag: int) -> None:
-    """Celery leaves acks to its loop. That runs late with threads and gevent, and before 5.7 not in a warm shutdown."""
-    ack, reject = request._on_ack, request._on_reject
-
-    def on_ack(*arguments: object) -> None:
-        channel.basic_ack(tag)
-        ack(*arguments)
-
-    def on_reject(logger: object, errors: object, requeue: bool = False) -> None:
-        channel.basic_reject(tag, requeue)
-        reject(logger, errors, requeue)
-
-    request._on_ack, request._on_reject = on_ack, on_reject
-
-
-def _is_dropped(known: weakref.ref[Any], lease: Lease, channel: Channel) -> bool:
-    """Whether Celery will never ack the task. Its lease must not be extended for ever."""
-    request = known()
-    if request is None:
-        # If it has run, it may be dropped again and again.
-        lease.has_failed = lease.has_failed or (lease.stage is Stage.RUNNING and channel.connection is not None)
-        return True
-    # At a reconnect, the pool forgets the tasks that it has not sent to a process yet.
-    return channel.connection is None and (request._already_cancelled or request.time_start is None)
+    pool.flush = flush_unstarted

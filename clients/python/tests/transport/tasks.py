@@ -49,6 +49,28 @@ def again(self, name):
     note("done", name)
 
 
+@app.task(name="wait_and_retry", bind=True)
+def wait_and_retry(self, name):
+    if self.request.retries:
+        return note("done", name)
+    note("start", name)
+    while not Path("end-all").exists():
+        time.sleep(0.05)
+    raise self.retry(countdown=0)
+
+
+@app.task(name="escape")
+def escape(name):
+    """Raises an exception that Celery does not take for the failure of a task."""
+    note("start", name)
+    raise {"memory": MemoryError, "exit": SystemExit}[name]
+
+
+@app.task(name="send")
+def send(queue):
+    quick.apply_async(["sent"], queue=queue)
+
+
 @app.task(name="requeue")
 def requeue(name):
     note("start", name)

@@ -63,6 +63,9 @@ def test_endpoints_mean_the_same_as_for_the_client(url):
         ("majorityd://a", {"lease_ttl": "30"}, "`lease_ttl` must be a number"),
         ("majorityd://a", {"revoke_ttl": 0}, "`revoke_ttl` must be from"),
         ("majorityd://a", {"prefix": None}, "`prefix` must be a str"),
+        ("majorityd://a", {"global_keyprefix": "shop"}, "option `prefix` instead"),
+        ("majorityd://", {"endpoints": 7480}, "`endpoints` must be a str or a list"),
+        (None, {"endpoints": "a:1"}, "broker_url is missing"),
     ],
 )
 def test_mistakes_are_refused_by_name(url, options, problem):

@@ -4,6 +4,7 @@ import json
 import re
 
 import pytest
+from rig import POOLS
 
 
 def errors(worker):
@@ -45,6 +46,31 @@ def test_message_that_ends_the_worker_uses_an_attempt(site):
 
 
 @pytest.mark.slow
+@pytest.mark.parametrize("how, pool", [*(("memory", pool) for pool in POOLS), *(("exit", pool) for pool in POOLS[1:])])
+def test_task_that_escapes_celery_uses_its_own_attempts(site, pool, how):
+    """Celery neither acks nor rejects it. Some pools end their worker."""
+    site.queue("ConfigureQueue", maxAttempts=1)
+    site.send("escape", how)
+    site.send("quick", "good")
+    worker = site.worker(pool=pool, options={"lease_ttl": 300}, worker_lost_wait=1)
+    site.wait(lambda: site.counts().get("dead"))
+    site.wait(lambda: errors(worker))
+    site.worker()
+    site.wait_for_counts(dead=1, done=1)
+    assert site.journal("done") == ["good"]
+
+
+@pytest.mark.slow
+def test_task_does_not_wait_for_room_in_a_full_queue(site):
+    """All workers could wait for each other."""
+    site.queue("ConfigureQueue", maxItems=1)
+    site.send("send", "celery")
+    worker = site.worker()
+    site.wait_for_counts(done=1)
+    assert "QUEUE_FULL" in worker.log()
+
+
+@pytest.mark.slow
 def test_refused_reservation_ends_the_worker(site):
     worker = site.worker(wait=False, options={"lease_ttl": 6000})
     assert worker.wait() != 0
@@ -52,8 +78,9 @@ def test_refused_reservation_ends_the_worker(site):
 
 
 @pytest.mark.slow
-def test_early_acks_get_a_warning(site):
+def test_unsafe_settings_get_a_warning(site):
     site.send("wait", "a")
-    worker = site.worker(task_acks_late=False)
+    worker = site.worker(task_acks_late=False, task_protocol=1, result_backend="rpc://")
     site.wait_for_counts(done=1)
+    assert "set task_protocol to 2" in worker.log() and "use another result backend" in worker.log()
     assert "set task_acks_late and task_reject_on_worker_lost" in worker.log()

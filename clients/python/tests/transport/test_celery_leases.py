@@ -2,11 +2,13 @@
 
 import time
 
+import celery
 import pytest
 from rig import POOLS, TTL, Site
 from servers import Daemon, Redis
 
 SHORT = {"lease_ttl": TTL}
+CANCEL = {"worker_cancel_long_running_tasks_on_connection_loss": True}
 
 
 @pytest.mark.parametrize("how", ["refuse", "lose", "entries"])
@@ -79,9 +81,12 @@ def test_task_whose_lease_is_lost_does_not_start(site, pool):
 
 
 @pytest.mark.slow
-def test_time_out_lets_celery_end_the_task(site, proxy):
+@pytest.mark.parametrize("pool", ["prefork", "gevent"])
+def test_time_out_lets_celery_end_the_task(site, proxy, pool):
+    if pool == "gevent" and celery.VERSION < (5, 5):
+        pytest.skip("this version can't end a greenlet")
     site.send("wait", "a")
-    worker = site.worker(via=[proxy.address], options=SHORT, worker_cancel_long_running_tasks_on_connection_loss=True)
+    worker = site.worker(pool=pool, via=[proxy.address], options=SHORT, **CANCEL)
     site.wait_for("start", "a")
     proxy.fault = lambda *_: "refuse"
     worker.wait_for_log("Terminating it instead")
@@ -93,10 +98,30 @@ def test_time_out_lets_celery_end_the_task(site, proxy):
 
 
 @pytest.mark.slow
+@pytest.mark.parametrize("pool", POOLS[:2])
+def test_next_task_waits_for_the_daemons(site, proxy, pool):
+    """Celery would ack the first part of a chain without the second, and make a task dead that can't retry."""
+    app = site.app()
+    (app.signature("wait", ["first"]) | app.signature("quick", ["second"], immutable=True)).delay()
+    site.send("wait_and_retry", "again")
+    worker = site.worker(pool=pool, concurrency=2, via=[proxy.address], options={"lease_ttl": 300})
+    site.wait_for("start", "first", "again")
+    proxy.fault = lambda *_: "refuse"
+    site.end()
+    site.wait(lambda: worker.log().count("a task waits for the daemons") >= 2)
+    time.sleep(25)
+    proxy.fail({})
+    site.wait_for_counts(done=4)
+    assert sorted(site.journal("done")) == ["again", "first", "second"]
+
+
+@pytest.mark.slow
 @pytest.mark.parametrize("pool", ["prefork", "threads", "gevent"])
 def test_task_keeps_its_lease_through_a_reconnect(site, proxy, pool):
+    """Celery can't end a thread, even if it should."""
     site.send("wait", "a")
-    worker = site.worker(pool=pool, concurrency=2, via=[proxy.address], options={"lease_ttl": 20})
+    more = CANCEL if pool == "threads" else {}
+    worker = site.worker(pool=pool, concurrency=2, via=[proxy.address], options={"lease_ttl": 20}, **more)
     site.wait_for("start", "a")
     proxy.fail({"Extend"})
     worker.wait_for_log("Connection to broker lost")
@@ -106,6 +131,21 @@ def test_task_keeps_its_lease_through_a_reconnect(site, proxy, pool):
     site.end()
     site.wait_for_counts(done=1)
     assert site.journal("start") == ["a"]
+    assert "Unrecoverable" not in worker.log()
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("pool", ["prefork", "threads", "gevent"])
+def test_tasks_with_one_id_keep_their_leases(site, pool):
+    """A retry may arrive before its first run has ended. The worker's table of requests then has only the second."""
+    site.queue("ConfigureQueue", maxAttempts=1)
+    for name in "abc":
+        site.send("wait", name, task_id="same")
+    site.worker(pool=pool, concurrency=2)
+    site.wait_for("start", *"ab")
+    time.sleep(1)
+    site.end()
+    site.wait_for_counts(done=3)
 
 
 @pytest.mark.slow
@@ -143,7 +183,8 @@ def test_task_outlasts_daemons_and_a_server(stack, nodes):
 @pytest.mark.slow
 def test_task_outlasts_a_restart_of_everything(stack):
     nodes = [Redis(stack, "--appendonly", "yes", "--appendfsync", "always") for _ in range(3)]
-    daemon = Daemon(stack, [node.address for node in nodes])
+    # In the first second of a cluster, a recovery waits for the longest possible lease.
+    daemon = Daemon(stack, [node.address for node in nodes], "locks.ttl_max=30s")
     daemon.wait_until_healthy()
     site = Site(stack, [daemon.address])
     site.send("wait", "long")

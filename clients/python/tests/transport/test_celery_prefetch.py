@@ -3,6 +3,7 @@
 import signal
 import time
 
+import celery
 import pytest
 from kombu import Consumer, Queue
 from rig import POOLS, TTL
@@ -91,6 +92,36 @@ def test_cold_shutdown_uses_no_attempt(site, number, env):
     worker.process.send_signal(number)
     worker.wait()
     assert site.counts() == {"ready": 2}
+
+
+@slow
+@pytest.mark.parametrize("pool", POOLS[1:])
+def test_cold_shutdown_acks_no_unfinished_task(site, pool):
+    """Celery takes a killed greenlet for a success. It can't end the tasks of the other pools."""
+    site.queue("ConfigureQueue", maxAttempts=1)
+    for name in "abc":
+        site.send("wait", name)
+    worker = site.worker(pool=pool, options=LONG)
+    site.wait_for("start", "a")
+    site.wait_for_counts(leased=3)
+    worker.process.send_signal(signal.SIGQUIT)
+    site.wait(lambda: site.counts().get("ready", 0) >= 2)
+    time.sleep(1)
+    site.end()
+    worker.wait()
+    assert site.counts() == ({"ready": 2, "done": 1} if site.journal("done") else {"ready": 3})
+
+
+@slow
+@pytest.mark.skipif(celery.VERSION < (5, 5), reason="it has no soft shutdown")
+def test_soft_shutdown_returns_unstarted_tasks_at_once(site):
+    for name in "ab":
+        site.send("wait", name)
+    worker = site.worker(options=LONG, worker_soft_shutdown_timeout=300)
+    site.wait_for("start", "a")
+    site.wait_for_counts(leased=2)
+    worker.process.send_signal(signal.SIGQUIT)
+    site.wait_for_counts(leased=1, ready=1)
 
 
 @slow

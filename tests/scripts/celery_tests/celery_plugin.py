@@ -13,6 +13,6 @@ def pytest_collection_modifyitems(items):
 
 @pytest.fixture(autouse=True)
 def hurry(request, monkeypatch):
-    """The wait for an idle worker takes seconds after each test. Only the tests of inspection depend on it."""
-    if request.path.name == "test_canvas.py":
+    """The wait for an idle worker takes seconds after each test. Tests of inspection and of stamps depend on it."""
+    if request.path.name == "test_canvas.py" and "stamp" not in request.node.name:
         monkeypatch.setattr(Manager, "wait_until_idle", lambda _: None)

@@ -14,6 +14,7 @@ FLAGS = ["--quiet", "--tb=short", "--show-capture=no", "--disable-warnings", "-p
 LEFT_OUT = {
     "test_scheduled": "a task with an ETA waits in its queue, and not in a worker",
     "nesting_level_0": "it resets its flag after `delay()`, but the worker may have the task before that returns",
+    "disabling_flag_allow_error_cb": "it waits for minutes to see that nothing happens",
     "rabbitmq_msg_duplication": "it is for RabbitMQ",
 }
 

@@ -10,7 +10,7 @@ from pathlib import Path
 
 from harness import ROOT, expect, tools
 
-TOOLS = ["pytest>=9", "pytest-timeout", "pytest-xdist", "gevent", "django", "flower", "pydantic"]
+TOOLS = ["pytest>=9", "pytest-subtests", "pytest-timeout", "pytest-xdist", "gevent", "django", "flower", "pydantic"]
 TIME_MAX = 3600
 
 

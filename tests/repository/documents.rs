@@ -331,9 +331,9 @@ fn install_lines_work_in_a_checkout() {
                     }
                     // tests/scripts/packages runs this page, which is for a folder outside of a checkout.
                     ["pip", "install", ..] if name.ends_with("guides/testing.md") => {}
-                    ["pip", "install", package, "pytest"] | ["pip", "install", .., package] => {
+                    ["pip", "install", package, "pytest" | "django"] | ["pip", "install", .., package] => {
                         // The reader of the tutorial is in target/tutorial.
-                        let package = package.trim_start_matches("../../");
+                        let package = package.trim_start_matches("../../").trim_end_matches("[celery]");
                         let is_there = top().join(package).join("pyproject.toml").is_file();
                         assert!(is_there, "{name}: {line}: {package} is no folder with a package");
                     }

@@ -126,7 +126,7 @@ def deploy(site: Site, cluster: Cluster, old: list[Process]) -> list[Process]:
     for name, worker, daemon in zip("cd", old, cluster.daemons, strict=True):
         workers.append(site.worker(name))
         worker.stop()
-        expect(worker.exit_code() == 0 and "ERROR" not in worker.log(), f"a worker has had trouble:\n{worker.log()}")
+        expect(worker.exit_code() == 0 and "ERROR" not in worker.log(), f"a worker has logged errors:\n{worker.log()}")
         daemon.restart()
         daemon.wait_until_healthy()
         site.go_on()

@@ -61,7 +61,7 @@ class Daemons:
             self.current = endpoints[(endpoints.index(failed) + 1) % len(endpoints)]
 
     def pause(self, failures: int) -> float:
-        """Seconds to wait after so many failures in a row. A connection may only have been too old."""
+        """Seconds to wait after this number of failures in a row. A connection may only have been too old."""
         return PAUSE if failures > len(self.settings.endpoints) else 0
 
 

@@ -183,14 +183,15 @@ def test_task_outlasts_daemons_and_a_server(stack, nodes):
 @pytest.mark.slow
 def test_task_outlasts_a_restart_of_everything(stack):
     nodes = [Redis(stack, "--appendonly", "yes", "--appendfsync", "always") for _ in range(3)]
-    # In the first second of a cluster, a recovery waits for the longest possible lease.
-    daemon = Daemon(stack, [node.address for node in nodes], "locks.ttl_max=30s")
+    daemon = Daemon(stack, [node.address for node in nodes])
     daemon.wait_until_healthy()
     site = Site(stack, [daemon.address])
     site.send("wait", "long")
     site.send("wait", "short")
     worker = site.worker(concurrency=3, options={"lease_ttl": 30})
     site.wait_for("start", "long", "short")
+    # Right after a change of the member list, a recovery can't trust it, and waits for `locks.ttl_max`.
+    time.sleep(5)
     for process in daemon, *nodes:
         process.kill()
     site.end("short")

@@ -4,7 +4,8 @@ import json
 import re
 
 import pytest
-from rig import POOLS
+from rig import POOLS, Site
+from servers import Daemon
 
 
 def errors(worker):
@@ -68,6 +69,22 @@ def test_task_does_not_wait_for_room_in_a_full_queue(site):
     worker = site.worker()
     site.wait_for_counts(done=1)
     assert "QUEUE_FULL" in worker.log()
+
+
+@pytest.mark.slow
+def test_task_does_not_wait_for_room_on_full_servers(stack, nodes):
+    daemon = Daemon(stack, [node.address for node in nodes])
+    daemon.wait_until_healthy()
+    site = Site(stack, [daemon.address])
+    app = site.app()
+    (app.signature("wait", ["first"]) | app.signature("quick", ["second"], immutable=True)).delay()
+    worker = site.worker()
+    site.wait_for("start", "first")
+    for node in nodes:
+        node.call("CONFIG", "SET", "maxmemory", "1")
+    site.end()
+    site.wait_for_counts(done=1)
+    assert "OUT_OF_MEMORY" in worker.log()
 
 
 @pytest.mark.slow

@@ -60,6 +60,7 @@ CASES = {
     "get": Case("get, a key for each caller", "get", "etcd"),
     "queue": Case("put + reserve + ack", "queue", "nats-3", names=1),
     "queue-session": Case("put + reserve + ack in sessions", "queue --session", "nats-3", names=1),
+    "queue-daemons": Case("put + reserve + ack, eight daemons", "queue", "nats-3", names=1, daemons=8),
     "skip-locked": Case("put + reserve + ack", "queue", "postgres", names=1),
     "queue-10k": Case("put + reserve + ack, 10 KB", "queue", "nats-3", names=1, payload_bytes=10_000),
     "queue-100k": Case("put + reserve + ack, 100 KB", "queue", "nats-3", names=1, payload_bytes=100_000),

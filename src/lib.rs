@@ -23,7 +23,9 @@ pub mod security;
 pub mod server;
 pub mod telemetry;
 
-pub use majorityd_engine::{backup, consensus, kv, lock, node, queue, runtime, session, types, workflow};
+pub use majorityd_engine::{
+    backup, consensus, hints, kv, lock, node, queue, runtime, session, types, workflow,
+};
 
 pub use majorityd_client as client;
 pub use majorityd_client::proto;

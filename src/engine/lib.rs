@@ -6,6 +6,7 @@
 //! A module imports only modules below it.
 //!
 //! * [`backup`]: exports and imports the data of all services.
+//! * [`hints`]: routes the notifications of the nodes to the services.
 //! * [`session`]: the leases that a session's heartbeats extend.
 //! * [`workflow`]: the effects of acks, and schedules.
 //! * [`lock`], [`queue`], [`kv`]: the rules of each service, and the service around them.
@@ -18,6 +19,7 @@ pub mod backup;
 pub mod consensus;
 pub mod counters;
 pub mod extension;
+pub mod hints;
 pub mod kv;
 pub mod lock;
 pub mod node;

@@ -7,13 +7,13 @@ use futures::FutureExt;
 use tokio::sync::watch;
 
 use super::connector::RedisConnector;
-use super::hints::HintRouter;
 use super::note_file::NoteFile;
 use super::settings::{key_settings, lock_settings, maintenance_settings, queue_settings};
 use crate::config::{FoundingPolicy, Settings};
 use crate::consensus::connections::Connections;
 use crate::consensus::maintenance::{self, Sweeps};
 use crate::consensus::{Cluster, DaemonFacts, KnownDaemon, Observer, Readiness, ReadinessCheck, Serving};
+use crate::hints::HintRouter;
 use crate::kv::Keys;
 use crate::lock::Locks;
 use crate::node::connector::Connector;

@@ -14,7 +14,6 @@ pub mod earlier;
 mod expiry;
 pub mod findings;
 mod forecast;
-mod hints;
 mod last_clients;
 pub mod log_filter;
 mod logins;

@@ -33,6 +33,7 @@ const ENGINE: Modules = &[
     ("workflow", &[REGISTERS, &["kv", "queue"]]),
     ("backup", &[REGISTERS, &["kv", "lock", "queue", "workflow"]]),
     ("session", &[&["runtime"]]),
+    ("hints", &[&["consensus", "kv", "lock", "node", "queue", "types"]]),
 ];
 
 /// For locks, queues and keys: registers, and of a node only the operations' types.
@@ -81,7 +82,10 @@ const DAEMON: Modules = &[
     ),
     (
         "server",
-        &[SERVICES, &["client", "config", "consensus", "console", "grpc", "node", "redis", "security"]],
+        &[
+            SERVICES,
+            &["client", "config", "consensus", "console", "grpc", "hints", "node", "redis", "security"],
+        ],
     ),
     (
         "cli",

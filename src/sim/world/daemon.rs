@@ -3,21 +3,20 @@
 
 use majorityd_engine::consensus::Cluster;
 use majorityd_engine::consensus::connections::Connections;
-use majorityd_engine::consensus::crowding::TURN_LETTER;
 use majorityd_engine::consensus::maintenance::anti_entropy::AntiEntropySettings;
 use majorityd_engine::consensus::maintenance::membership::MembershipSettings;
 use majorityd_engine::consensus::maintenance::recovery::RecoveryMode;
 use majorityd_engine::consensus::maintenance::{self, MaintenanceSettings, Sweeps, adoption, bootstrap};
 use majorityd_engine::consensus::members::{ClusterNote, View};
 use majorityd_engine::consensus::register::Registers;
+use majorityd_engine::hints::HintRouter;
 use majorityd_engine::kv::{KeySettings, Keys};
 use majorityd_engine::lock::{LockSettings, Locks};
+use majorityd_engine::node::DaemonIdentity;
 use majorityd_engine::node::proxy::as_node;
-use majorityd_engine::node::{DaemonIdentity, Hint, HintSink};
 use majorityd_engine::queue::{QueueServiceSettings, Queues};
 use majorityd_engine::runtime::Moment;
 use majorityd_engine::types::ids::{NodeIndex, ProposerId};
-use majorityd_engine::types::kind::{KIND_ITEM, KIND_KEY, KIND_LIMITER, KIND_LOCK};
 use majorityd_engine::types::quorum::ClusterSize;
 use majorityd_engine::workflow::Workflows;
 use parking_lot::Mutex;
@@ -78,7 +77,7 @@ pub struct SimDaemon {
     world: World,
     alive: Arc<AtomicBool>,
     is_stopping: AtomicBool,
-    room: Room,
+    router: Arc<HintRouter>,
 }
 
 /// The settings and the note of a starting daemon.
@@ -106,10 +105,6 @@ impl Setup {
         Self { is_manual: note.is_none(), note, ..Self::manual(configured) }
     }
 }
-
-/// Services that receive hints. Emptied when the daemon dies, because services, nodes and hints
-/// hold references to each other.
-type Room = Arc<Mutex<Option<(Arc<Cluster>, Locks, Keys, Queues)>>>;
 
 /// Cancels a call when it is dropped, as a gRPC call is cancelled when its client disconnects.
 pub struct Hangup(AbortHandle);
@@ -443,7 +438,7 @@ impl SimDaemons {
         self.had_violation.fetch_or(daemon.cluster.meter.violations.get() > 0, Ordering::Relaxed);
         daemon.alive.store(false, Ordering::Relaxed);
         self.world.kill(daemon.actor);
-        drop(daemon.room.lock().take());
+        daemon.router.disconnect();
     }
 
     /// Whether any daemon has refused a change because it would break an invariant.
@@ -457,7 +452,7 @@ impl SimDaemons {
     pub fn end(&self) {
         self.end_mistakes();
         for daemon in self.slots.lock().drain(..) {
-            drop(daemon.room.lock().take());
+            daemon.router.disconnect();
         }
     }
 
@@ -533,9 +528,9 @@ impl SimDaemons {
             daemon: proposer,
             known: Default::default(),
         };
-        let room = Room::default();
+        let router = Arc::new(HintRouter::default());
         let alive = Arc::new(AtomicBool::new(true));
-        let hints = hint_sink(room.clone(), alive.clone());
+        let hints = router.sink();
         let links: Vec<Arc<NetworkLink>> = self.hosts.iter().map(|_| Arc::default()).collect();
         let (world, hosts, network, to_hosts) =
             (self.world.clone(), self.hosts.clone(), self.network.clone(), links.clone());
@@ -567,7 +562,7 @@ impl SimDaemons {
         let workflows = Workflows::new(queues.clone(), keys.clone());
         workflows.start_chores();
         queues.start_reminders();
-        *room.lock() = Some((cluster.clone(), locks.clone(), keys.clone(), queues.clone()));
+        router.connect(cluster.clone(), locks.clone(), queues.clone(), keys.clone());
         let cells = Registers::new(cluster.clone(), LockSettings::default().patience);
         let membership = MembershipSettings {
             bootstrap,
@@ -600,35 +595,7 @@ impl SimDaemons {
             world,
             alive,
             is_stopping: AtomicBool::new(false),
-            room,
+            router,
         })
     }
-}
-
-fn hint_sink(room: Room, alive: Arc<AtomicBool>) -> HintSink {
-    Arc::new(move |node, hint| {
-        let facades = room.lock().clone().filter(|_| alive.load(Ordering::Relaxed));
-        let Some((cluster, locks, keys, queues)) = facades else { return };
-        let parse = |key: &[u8]| {
-            let (kind, name) = std::str::from_utf8(key).ok()?.split_once(':')?;
-            Some((kind.parse::<char>().ok()?, name.to_owned()))
-        };
-        match hint {
-            Hint::Wake(key) => match parse(&key) {
-                Some((KIND_LOCK, name)) => locks.on_wake(node, &name),
-                Some((TURN_LETTER, message)) => {
-                    cluster.crowding.on_wake(&message, cluster.runtime.clock.now())
-                }
-                Some(_) | None => {}
-            },
-            Hint::Changed(key) => match parse(&key) {
-                Some((KIND_LOCK, name)) => locks.on_changed(&name),
-                Some((KIND_KEY, name)) => keys.on_changed(&name),
-                Some((KIND_LIMITER, name)) => queues.on_room(&name),
-                Some((KIND_ITEM, name)) => queues.on_ready(node, &name),
-                Some(_) | None => {}
-            },
-            Hint::State => cluster.on_connection_change(),
-        }
-    })
 }

@@ -1,6 +1,9 @@
 //! Routes notifications from the nodes (Redis Pub/Sub) to locks, queues and keys.
 
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
+
+use arc_swap::ArcSwapOption;
+use event_listener::Event;
 
 use crate::consensus::Cluster;
 use crate::consensus::crowding::TURN_LETTER;
@@ -15,45 +18,63 @@ use crate::types::kind::{KIND_ITEM, KIND_KEY, KIND_LIMITER, KIND_LOCK};
 /// the router comes first and learns the services later. Hints that arrive earlier are dropped,
 /// which is safe: a hint may always get lost.
 #[derive(Default)]
-pub(super) struct HintRouter {
-    services: OnceLock<(Locks, Queues, Keys)>,
-    cluster: OnceLock<Arc<Cluster>>,
+pub struct HintRouter {
+    services: ArcSwapOption<Services>,
     /// Notified when the connection state of a node changes.
-    pub(super) node_changed: Arc<event_listener::Event>,
+    pub node_changed: Arc<Event>,
+}
+
+struct Services {
+    cluster: Arc<Cluster>,
+    locks: Locks,
+    queues: Queues,
+    keys: Keys,
 }
 
 impl HintRouter {
-    pub(super) fn connect(&self, cluster: Arc<Cluster>, locks: Locks, queues: Queues, keys: Keys) {
-        self.cluster.get_or_init(|| cluster);
-        self.services.get_or_init(|| (locks, queues, keys));
+    /// Routes all further hints to these services.
+    pub fn connect(&self, cluster: Arc<Cluster>, locks: Locks, queues: Queues, keys: Keys) {
+        self.services.store(Some(Arc::new(Services { cluster, locks, queues, keys })));
     }
 
-    pub(super) fn sink(self: &Arc<Self>) -> HintSink {
+    /// Drops the services. They refer to the nodes, and the nodes to the router, so nothing else frees them.
+    pub fn disconnect(&self) {
+        self.services.store(None);
+    }
+
+    /// The sink to give to the nodes.
+    pub fn sink(self: &Arc<Self>) -> HintSink {
         let router = self.clone();
-        Arc::new(move |node, hint| router.route(node, &hint))
-    }
-
-    fn route(&self, node: NodeIndex, hint: &Hint) {
-        match (hint, self.services.get()) {
-            (Hint::State, _) => {
-                self.cluster.get().into_iter().for_each(|cluster| cluster.on_connection_change());
-                self.node_changed.notify(usize::MAX);
+        Arc::new(move |node, hint| {
+            if let Some(services) = &*router.services.load() {
+                services.route(node, &hint);
             }
-            (Hint::Wake(key), Some((locks, ..))) => match (kind_and_name(key), self.cluster.get()) {
-                (Some((KIND_LOCK, name)), _) => locks.on_wake(node, name),
-                (Some((TURN_LETTER, message)), Some(cluster)) => {
+            if hint == Hint::State {
+                router.node_changed.notify(usize::MAX);
+            }
+        })
+    }
+}
+
+impl Services {
+    fn route(&self, node: NodeIndex, hint: &Hint) {
+        let Self { cluster, locks, queues, keys } = self;
+        match hint {
+            Hint::State => cluster.on_connection_change(),
+            Hint::Wake(key) => match kind_and_name(key) {
+                Some((KIND_LOCK, name)) => locks.on_wake(node, name),
+                Some((TURN_LETTER, message)) => {
                     cluster.crowding.on_wake(message, cluster.runtime.clock.now())
                 }
-                (Some(_) | None, _) => {}
+                Some(_) | None => {}
             },
-            (Hint::Changed(key), Some((locks, queues, keys))) => match kind_and_name(key) {
+            Hint::Changed(key) => match kind_and_name(key) {
                 Some((KIND_LOCK, name)) => locks.on_changed(name),
                 Some((KIND_LIMITER, name)) => queues.on_room(name),
                 Some((KIND_ITEM, name)) => queues.on_ready(node, name),
                 Some((KIND_KEY, name)) => keys.on_changed(name),
                 Some(_) | None => {}
             },
-            (Hint::Wake(_) | Hint::Changed(_), None) => {}
         }
     }
 }

@@ -19,10 +19,11 @@ use super::members::{ClusterHistory, ClusterNote, EventKind, MemberState, View, 
 use super::warm_cache::WarmCache;
 use crate::counters::Meter;
 use crate::node::admission::{MemoryNeed, Needs};
-use crate::node::batch::{OperationOutcome, incarnation_of};
+use crate::node::batch::OperationOutcome;
 use crate::node::data_size::DataSize;
 use crate::node::operation::{Answer, Backlog, DueRequest, Operation, RegisterKey};
 use crate::node::storage::Storage;
+use crate::node::tracker::incarnation_of;
 use crate::node::wire::Encoded;
 use crate::node::{KnownCluster, Node, NodeState};
 use crate::runtime::inbox::Inbox;

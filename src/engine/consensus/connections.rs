@@ -10,10 +10,11 @@ use parking_lot::Mutex;
 
 use super::members::lineage::Lineage;
 use super::members::{MemberList, Servers};
-use crate::node::batch::{Batcher, incarnation_of};
+use crate::node::batch::Batcher;
 use crate::node::clocks::NodeClocks;
 use crate::node::connector::Connector;
 use crate::node::handshake::ServerRefusal;
+use crate::node::tracker::incarnation_of;
 use crate::node::{DaemonIdentity, Node, NodeState};
 use crate::runtime::{Moment, Runtime};
 use crate::types::ids::{Incarnation, NodeIndex};

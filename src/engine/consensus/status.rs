@@ -10,10 +10,10 @@ use crate::consensus::members::{
     ClusterEvent, ClusterHistory, JoinProgress, MemberState, NodeNotes, View, wait_advice,
 };
 use crate::node::NodeState;
-use crate::node::batch::{LastReply, incarnation_of};
 use crate::node::persistence::STOPPED_SYNCING;
 use crate::node::stalls::Pace;
 use crate::node::storage::{MemoryUse, Storage};
+use crate::node::tracker::{LastReply, incarnation_of};
 use crate::types::ids::{NodeIndex, ProposerId};
 use crate::types::level::Level;
 use crate::types::quorum::ClusterSize;

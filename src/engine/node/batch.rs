@@ -4,31 +4,29 @@
 //! (`docs/internals/design/batches.md#one-script-call-for-many-operations`). While a batch is in flight, new
 //! operations collect for the next one; with little load, nothing waits. If the network is slow, up to three
 //! batches overlap. Operations with large values take turns (`Outbox`), so that others do not wait for all of
-//! them. Each node has one [`Batcher`]. [`super::wire`] encodes the batches.
+//! them. Each node has one [`Batcher`]. [`super::wire`] encodes the batches, and [`NodeTracker`] learns from the
+//! replies.
 
-use std::cell::LazyCell;
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::VecDeque;
+use std::ops::Deref;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
-use std::time::Duration;
 
 use futures::future::{self, Either};
 use futures::stream::FuturesUnordered;
 use futures::{FutureExt, StreamExt};
 use parking_lot::Mutex;
 
-use super::admission::{Excess, MemoryNeed};
 use super::clocks::NodeClocks;
-use super::handshake::{ServerRefusal, Welcome};
-use super::operation::{Answer, RegisterKey};
+use super::handshake::ServerRefusal;
+use super::operation::Answer;
 use super::plain_read::PlainRead;
-use super::stalls::{Pace, STALL, Stalls};
-use super::stopwatch::{ClockReading, LocalTime, Stopwatch};
-use super::storage::{Storage, StorageCell, StorageReports};
+use super::stalls::STALL;
+use super::stopwatch::LocalTime;
+use super::storage::Storage;
+use super::tracker::NodeTracker;
 use super::wire::{Batch, BatchReply, Encoded, Malformed, decode, decode_accepted, encode};
-use super::write_counts::WriteCounts;
 use super::{CallError, Node, NodeState};
-use crate::counters::NodeMeter;
 use crate::runtime::inbox::{Inbox, InboxSender};
 use crate::runtime::{Moment, Runtime, mutant};
 use crate::types::ids::{Incarnation, NodeIndex};
@@ -219,64 +217,6 @@ pub struct Batcher {
     sender: Arc<Sender>,
 }
 
-/// Information from a node's latest reply.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct LastReply {
-    /// The run of the server, as in [`Welcome::run`].
-    pub run: Arc<str>,
-    /// The node's incarnation id.
-    pub incarnation: Option<Incarnation>,
-    /// The node's clock, in microseconds of Unix time.
-    pub node_us: u64,
-    /// This machine's clock when the reply arrived, in milliseconds of Unix time.
-    pub here_ms: u64,
-    /// Time from sending the batch to its reply.
-    pub round_trip: Duration,
-    /// The highest count of writes that the node has reported with this incarnation id.
-    pub writes: u64,
-    /// The highest one of a [saved](crate::node::wire::Batch::is_saved) batch.
-    pub saved_writes: u64,
-}
-
-/// The incarnation id of a connected node. A node may get one after the handshake, so the latest reply
-/// counts if it is from the same run.
-pub fn incarnation_of(welcome: &Welcome, last: Option<&LastReply>) -> Option<Incarnation> {
-    last.filter(|last| last.run == welcome.run).map_or(welcome.incarnation, |last| last.incarnation)
-}
-
-/// Registers with an accept that a node has probably missed.
-#[derive(Debug, Default)]
-pub struct Misses {
-    keys: BTreeSet<RegisterKey>,
-    /// The node has refused the accept, because of a higher promise or another member list. It lacks nothing
-    /// any more when it takes a later one.
-    refused: BTreeSet<RegisterKey>,
-    /// The node was full. These stay with the daemon until it has memory again, because notes would fill the others.
-    unstored: BTreeSet<RegisterKey>,
-    /// Whether there were more than fit.
-    pub overflowed: bool,
-}
-
-impl Misses {
-    fn add(&mut self, key: &RegisterKey) {
-        if self.has_room() {
-            self.keys.insert(key.clone());
-        }
-    }
-
-    fn refuse(&mut self, key: &RegisterKey) {
-        if self.has_room() {
-            self.refused.insert(key.clone());
-        }
-    }
-
-    fn has_room(&mut self) -> bool {
-        let has_room = self.keys.len() + self.refused.len() < limits::MISSES_MAX;
-        self.overflowed |= !has_room;
-        has_room
-    }
-}
-
 impl Batcher {
     /// Creates the queue and starts its task, which ends when the batcher is dropped. All nodes of
     /// a daemon share `clocks`.
@@ -284,8 +224,13 @@ impl Batcher {
         let waiting = Inbox::with_capacity(limits::BATCH_OPERATIONS_MAX);
         let queue = waiting.sender();
         let shared = Arc::new(Shared::default());
-        let sender =
-            Arc::new(Sender { node: node.clone(), runtime: runtime.clone(), shared: shared.clone(), clocks });
+        let tracker = NodeTracker::new(node.clone(), runtime.clone(), clocks);
+        let sender = Arc::new(Sender {
+            node: node.clone(),
+            runtime: runtime.clone(),
+            shared: shared.clone(),
+            tracker,
+        });
         let task = sender.clone();
         runtime.spawner.spawn(async move { task.run(waiting).await }.boxed());
         Self { node, queue, shared, sender }
@@ -310,120 +255,9 @@ impl Batcher {
         std::mem::replace(&mut *self.shared.refusal.lock(), refusal.clone()) != refusal
     }
 
-    /// Notes that another daemon has seen the node with these counts of all and of saved writes.
-    pub fn expect_writes(&self, incarnation: Incarnation, writes: u64, saved_writes: u64) {
-        self.shared.counts.lock().raise(incarnation, writes);
-        self.shared.saved_counts.lock().raise(incarnation, saved_writes);
-    }
-
-    /// The highest count of writes that the daemon knows of an incarnation id.
-    #[cfg(debug_assertions)]
-    pub fn expected_writes(&self, incarnation: Incarnation) -> u64 {
-        self.shared.counts.lock().of(incarnation)
-    }
-
-    /// The count of the latest saved batch of an incarnation id that this daemon knows of.
-    pub fn saved_writes(&self, incarnation: Incarnation) -> u64 {
-        self.shared.saved_counts.lock().of(incarnation)
-    }
-
-    /// Information from the latest reply; `None` before the first.
-    pub fn last_reply(&self) -> Option<LastReply> {
-        self.shared.last.lock().clone()
-    }
-
-    /// About the median time of the latest batches.
-    pub fn usual_round_trip(&self) -> Duration {
-        self.shared.stalls.lock().usual
-    }
-
-    /// How the node has answered lately.
-    pub fn pace(&self) -> Pace {
-        self.shared.stalls.lock().pace(self.sender.runtime.clock.now())
-    }
-
-    /// Returns a step of the node's clock that operators should hear of now, in milliseconds.
-    pub fn take_clock_step(&self) -> Option<i64> {
-        self.shared.stopwatch.lock().take_step(self.sender.local_time())
-    }
-
-    /// Whether the node's clock has stepped forward a short while ago.
-    pub fn may_be_ahead(&self) -> bool {
-        self.shared.stopwatch.lock().may_be_ahead(self.sender.local_time())
-    }
-
-    /// How often the node's clock has stepped back.
-    pub fn steps_back(&self) -> u64 {
-        self.shared.stopwatch.lock().steps_back()
-    }
-
-    /// See [`Stopwatch::slack`].
-    pub fn clock_slack(&self) -> Duration {
-        self.shared.stopwatch.lock().slack()
-    }
-
-    /// See [`Stopwatch::overdue_for`].
-    pub fn overdue_for(&self) -> Duration {
-        self.shared.stopwatch.lock().overdue_for(self.sender.local_time())
-    }
-
-    /// See [`Stopwatch::inherit_soon`].
-    pub fn inherit_checkpoints_soon(&self) {
-        self.shared.stopwatch.lock().inherit_soon();
-    }
-
-    /// Whether the node can store new data, according to its latest answers.
-    pub fn storage(&self) -> Storage {
-        self.shared.storage.get()
-    }
-
-    /// Whether the node has memory for a write.
-    pub fn admits(&self, need: MemoryNeed) -> bool {
-        self.storage() != Storage::Full || self.shared.storage_reports.lock().admits_when_full(need)
-    }
-
-    /// Why the node can't store new data, if it can't.
-    pub fn storage_problem(&self) -> Option<String> {
-        self.storage().describe(self.refusal_cause().as_deref())
-    }
-
-    /// The server's error message, while it refuses writes.
-    pub fn refusal_cause(&self) -> Option<Arc<str>> {
-        self.shared.storage_reports.lock().cause()
-    }
-
-    /// The counters of this queue.
-    pub fn meter(&self) -> &NodeMeter {
-        &self.shared.meter
-    }
-
     /// Number of operations that wait to be sent.
     pub fn queued(&self) -> usize {
         self.shared.queued.load(Ordering::Relaxed)
-    }
-
-    /// Returns and clears the registers that the node has missed, and whether there were too many
-    /// to remember.
-    pub fn take_misses(&self) -> (Vec<RegisterKey>, bool) {
-        let mut misses = self.shared.misses.lock();
-        let Misses { mut keys, mut refused, mut unstored, mut overflowed } = std::mem::take(&mut *misses);
-        keys.append(&mut refused);
-        if self.storage() == Storage::Ready {
-            overflowed |= unstored.len() == limits::MISSES_MAX;
-            keys.append(&mut unstored);
-        }
-        misses.unstored = unstored;
-        (keys.into_iter().collect(), overflowed)
-    }
-
-    /// Logs that the node's record of a register is damaged, and has it repaired.
-    pub fn note_damage(&self, key: &RegisterKey) {
-        self.sender.note_damage(key, "it was found in a copy");
-    }
-
-    /// Notes that the node misses an operation, because it is not sent.
-    pub fn skip(&self, operation: &Encoded) {
-        self.shared.missed(operation);
     }
 
     /// Queues an operation that is valid under the member list `list`. Exactly one [`Reply`]
@@ -445,8 +279,8 @@ impl Batcher {
             self.shared.refusal.lock().is_some() && !item.operations().iter().all(Encoded::is_inquiry);
         if is_refused || queued >= limits::OPERATIONS_QUEUED_MAX {
             self.shared.queued.fetch_sub(count, Ordering::Relaxed);
-            item.operations().iter().for_each(|operation| self.shared.missed(operation));
-            self.shared.meter.unsent.add(count as u64);
+            item.operations().iter().for_each(|operation| self.skip(operation));
+            self.meter().unsent.add(count as u64);
             let reason = if is_refused { REFUSED } else { "too many operations wait for this node" };
             return item.answer_all(self.node.index(), OperationOutcome::Unsent(reason.into()));
         }
@@ -454,6 +288,14 @@ impl Batcher {
             let outcome = OperationOutcome::Unsent("the daemon is stopping".into());
             refused.answer_all(self.node.index(), outcome);
         }
+    }
+}
+
+impl Deref for Batcher {
+    type Target = NodeTracker;
+
+    fn deref(&self) -> &NodeTracker {
+        &self.sender.tracker
     }
 }
 
@@ -473,7 +315,7 @@ impl Batcher {
             let delivery = if in_flight < limits::PLAIN_READS_IN_FLIGHT_MAX {
                 sender.read_plain(list, &question).await
             } else {
-                sender.shared.meter.unsent.inc();
+                sender.tracker.meter().unsent.inc();
                 OperationOutcome::Unsent("too many reads wait for this node".into())
             };
             sender.shared.plain_reads.fetch_sub(1, Ordering::Relaxed);
@@ -492,35 +334,7 @@ struct Shared {
     plain_reads: AtomicUsize,
     /// Operations that the node has [postponed](Answer::Postponed).
     postponed: Mutex<Vec<Queued>>,
-    last: Mutex<Option<LastReply>>,
-    counts: Mutex<WriteCounts>,
-    /// The same for saved batches.
-    saved_counts: Mutex<WriteCounts>,
-    stopwatch: Mutex<Stopwatch>,
-    stalls: Mutex<Stalls>,
     refusal: Mutex<Option<ServerRefusal>>,
-    misses: Mutex<Misses>,
-    storage: StorageCell,
-    storage_reports: Mutex<StorageReports>,
-    meter: NodeMeter,
-}
-
-impl Shared {
-    /// Remembers that the node has probably missed this operation.
-    fn missed(&self, operation: &Encoded) {
-        if let Some(key) = operation.accepts() {
-            self.misses.lock().add(key);
-        }
-    }
-
-    /// Notes whether the node lacks the value of an accept.
-    fn answered(&self, operation: &Encoded, answer: &Answer) {
-        match (operation.accepts(), answer) {
-            (Some(key), Answer::Conflict { .. }) => self.misses.lock().refuse(key),
-            (Some(key), Answer::Accepted) => _ = self.misses.lock().refused.remove(key),
-            (Some(_) | None, _) => {}
-        }
-    }
 }
 
 /// The task that sends the batches.
@@ -528,7 +342,7 @@ struct Sender {
     node: Arc<dyn Node>,
     runtime: Runtime,
     shared: Arc<Shared>,
-    clocks: Arc<NodeClocks>,
+    tracker: NodeTracker,
 }
 
 impl Sender {
@@ -546,8 +360,8 @@ impl Sender {
             }
             for item in outbox.shed() {
                 self.shared.queued.fetch_sub(item.len(), Ordering::Relaxed);
-                self.shared.meter.unsent.add(item.len() as u64);
-                item.operations().iter().for_each(|operation| self.shared.missed(operation));
+                self.tracker.meter().unsent.add(item.len() as u64);
+                item.operations().iter().for_each(|operation| self.tracker.skip(operation));
             }
             if !open && in_flight.is_empty() && outbox.is_empty() {
                 return;
@@ -578,14 +392,14 @@ impl Sender {
     async fn send(&self, batch: Vec<Queued>) {
         let count: usize = batch.iter().map(Queued::len).sum();
         self.shared.queued.fetch_sub(count, Ordering::Relaxed);
-        let (index, meter) = (self.node.index(), &self.shared.meter);
+        let (index, meter) = (self.node.index(), self.tracker.meter());
         let batch = self.without_additions(batch);
         let count: usize = batch.iter().map(Queued::len).sum();
         if count == 0 {
             return;
         }
         meter.operations.observe(count);
-        let sent = self.local_time();
+        let sent = self.tracker.local_time();
         let encoded = match &batch[..] {
             [Queued { parcel: Parcel::Bundle { bundle, .. }, .. }] => bundle.batch(),
             batch => {
@@ -595,8 +409,7 @@ impl Sender {
         };
         let with_checkpoints =
             batch.iter().any(|item| item.operations().first().is_some_and(Encoded::needs_checkpoints));
-        let clock = self.shared.stopwatch.lock().expectation(sent, with_checkpoints);
-        let encoded = encoded.expecting(self.shared.counts.lock().all(), &clock);
+        let encoded = self.tracker.with_expectations(encoded, sent, with_checkpoints);
         let is_saved = encoded.is_saved;
         let reply = self.node.call(encoded).await;
         if let [Queued { parcel: Parcel::Bundle { bundle, reply: receiver }, .. }] = &batch[..]
@@ -639,17 +452,14 @@ impl Sender {
         let BatchReply::Done { incarnation, now_us, writes, memory, clock, .. } = done else {
             unreachable!("other replies have no answers")
         };
-        let meter = &self.shared.meter;
+        let meter = self.tracker.meter();
         let round_trip = self.runtime.clock.now().since(sent.moment());
         meter.batches.observe_duration(round_trip);
         meter.answered.add(bundle.accepts.len() as u64);
-        self.note(incarnation, now_us, writes, true, round_trip);
-        self.measure(now_us, clock, sent, &mut []);
-        self.update_storage(&[], memory, None);
-        let refused = &mut self.shared.misses.lock().refused;
-        if !refused.is_empty() {
-            bundle.accepts.iter().filter_map(Encoded::accepts).for_each(|key| _ = refused.remove(key));
-        }
+        self.tracker.note(incarnation, now_us, writes, true, round_trip);
+        self.tracker.measure(now_us, clock, sent, &mut []);
+        self.tracker.update_storage(&[], memory, None);
+        self.tracker.misses().note_accepted(bundle.accepts.iter().filter_map(Encoded::accepts));
         // If the receiver is gone, it already had its quorum.
         let reply =
             BundleReply { node: self.node.index(), outcomes: BundleOutcomes::Accepted { incarnation } };
@@ -658,32 +468,32 @@ impl Sender {
 
     /// Remembers what the node has missed, and reports damaged records.
     fn note_outcome(&self, operation: &Encoded, outcome: &OperationOutcome) {
+        let tracker = &self.tracker;
         match outcome {
-            OperationOutcome::Unsent(_) | OperationOutcome::Lost(_) => self.shared.missed(operation),
+            OperationOutcome::Unsent(_) | OperationOutcome::Lost(_) => tracker.skip(operation),
             OperationOutcome::Answered { answer: Answer::Damaged { detail }, .. } => {
-                operation.key().into_iter().for_each(|key| self.note_damage(key, detail));
+                operation.key().into_iter().for_each(|key| tracker.report_damage(key, detail));
             }
-            OperationOutcome::Answered { answer, .. } => self.shared.answered(operation, answer),
+            OperationOutcome::Answered { answer, .. } => {
+                operation.accepts().into_iter().for_each(|key| tracker.misses().note_answer(key, answer));
+            }
             // The round sends it again, unless the other nodes are a quorum.
             OperationOutcome::Gated { .. } => {
-                operation.accepts().into_iter().for_each(|key| self.shared.misses.lock().refuse(key));
+                operation.accepts().into_iter().for_each(|key| tracker.misses().refuse(key));
             }
         }
     }
 
     /// Refuses operations that need more memory if the node is full.
     fn without_additions(&self, mut batch: Vec<Queued>) -> Vec<Queued> {
-        if self.shared.storage.get() != Storage::Full {
+        if self.tracker.storage() != Storage::Full {
             return batch;
         }
         let adds =
             |item: &mut Queued| matches!(&item.parcel, Parcel::Single { operation, .. } if operation.adds());
         for item in batch.extract_if(.., adds) {
-            self.shared.meter.unsent.inc();
-            let mut misses = self.shared.misses.lock();
-            let room = limits::MISSES_MAX - misses.unstored.len();
-            misses.unstored.extend(item.operations().iter().filter_map(Encoded::accepts).take(room).cloned());
-            drop(misses);
+            self.tracker.meter().unsent.inc();
+            self.tracker.misses().add_unstored(item.operations().iter().filter_map(Encoded::accepts));
             item.answer_all(self.node.index(), OperationOutcome::Unsent("the node is out of memory".into()));
         }
         batch
@@ -691,12 +501,13 @@ impl Sender {
 
     async fn read_plain(&self, list: Ballot, question: &PlainRead) -> OperationOutcome {
         if self.shared.refusal.lock().is_some() {
-            self.shared.meter.unsent.inc();
+            self.tracker.meter().unsent.inc();
             return OperationOutcome::Unsent(REFUSED.into());
         }
-        self.shared.meter.operations.observe(1);
+        self.tracker.meter().operations.observe(1);
         // Counts that become known later may be of writes after the read.
-        let (sent, counts) = (self.local_time(), self.shared.counts.lock().all().to_vec());
+        let sent = self.tracker.local_time();
+        let counts = self.tracker.counts().all().to_vec();
         let reply = self.node.read_plain(question.clone()).await;
         let judged =
             reply.map(|reply| question.judge(self.node.identity(), self.node.index(), list, &counts, &reply));
@@ -711,7 +522,7 @@ impl Sender {
         sent: LocalTime,
         is_saved: bool,
     ) -> Vec<OperationOutcome> {
-        let meter = &self.shared.meter;
+        let meter = self.tracker.meter();
         let failed = match reply {
             Ok(Ok(BatchReply::Done {
                 incarnation,
@@ -725,9 +536,9 @@ impl Sender {
             })) if answers.len() == count => {
                 let round_trip = self.runtime.clock.now().since(sent.moment());
                 meter.batches.observe_duration(round_trip);
-                self.note(incarnation, now_us, writes, is_saved, round_trip);
-                self.measure(now_us, clock, sent, &mut answers);
-                self.update_storage(&answers, memory, trial);
+                self.tracker.note(incarnation, now_us, writes, is_saved, round_trip);
+                self.tracker.measure(now_us, clock, sent, &mut answers);
+                self.tracker.update_storage(&answers, memory, trial);
                 let delivery = move |answered| match answered {
                     Some(Answer::Failed { message }) if Storage::of_refusal(&message).is_some() => {
                         meter.unsent.inc();
@@ -770,7 +581,7 @@ impl Sender {
                 let now = self.runtime.clock.now();
                 if now.since(sent.moment()) >= STALL {
                     meter.batches.observe_duration(now.since(sent.moment()));
-                    self.note_pace(sent.moment(), now, None);
+                    self.tracker.note_pace(sent.moment(), now, None);
                 }
                 OperationOutcome::Lost(reason)
             }
@@ -779,161 +590,6 @@ impl Sender {
         counted.add(count as u64);
         vec![failed; count]
     }
-
-    fn note_pace(&self, sent: Moment, ended: Moment, run: Option<&Arc<str>>) {
-        if self.shared.stalls.lock().note(sent, ended, run) {
-            self.shared.meter.stalls.inc();
-        }
-        if self.shared.storage.get() == Storage::Full {
-            self.shared.stalls.lock().full_at = Some(ended);
-        }
-    }
-
-    fn local_time(&self) -> LocalTime {
-        LocalTime::new(self.runtime.clock.now(), self.runtime.clock.slow_now())
-    }
-
-    /// Notes what a reply says about the node's clock, and gives its records their measure.
-    fn measure(
-        &self,
-        node_us: u64,
-        clock: Option<ClockReading>,
-        sent: LocalTime,
-        answers: &mut [Option<Answer>],
-    ) {
-        let mut stopwatch = self.shared.stopwatch.lock();
-        let now = self.local_time();
-        if let Some(clock) = clock {
-            stopwatch.observe(node_us, &clock, sent, now);
-        }
-        let measure = LazyCell::new(|| stopwatch.measure(node_us, now));
-        for answer in answers.iter_mut().flatten() {
-            answer.each_measure(|own| own.clone_from(&measure));
-            if let Answer::Claimed(claimed) = answer
-                && let Some([age, length]) = claimed.overdue
-            {
-                measure.note_overdue(age, length);
-            }
-        }
-    }
-
-    /// Updates what is known about the node's storage, and logs failed operations.
-    fn update_storage(
-        &self,
-        answers: &[Option<Answer>],
-        memory: Option<Result<(), Excess>>,
-        trial: Option<Result<(), String>>,
-    ) {
-        let (now, reports) = (self.runtime.clock.now(), &self.shared.storage_reports);
-        if trial == Some(Ok(())) {
-            reports.lock().after_trial();
-        }
-        let mut storage = match (trial, memory) {
-            (Some(Err(message)), _) => Some(reports.lock().after_refusal(&message)),
-            (_, Some(memory)) if memory.is_err() || self.shared.storage.get() != Storage::Ready => {
-                Some(reports.lock().after_write(memory.err(), self.node.memory_use(), now))
-            }
-            _ => None,
-        };
-        for answer in answers {
-            let Some(Answer::Failed { message }) = answer else { continue };
-            // Other errors may concern one key alone. If they don't, `trial` has them.
-            if Storage::of_refusal(message).is_some() {
-                storage = Some(reports.lock().after_refusal(message));
-                continue;
-            }
-            let node = self.node.index().0;
-            if let Some(times) = self.shared.storage_reports.lock().is_due(message, now) {
-                tracing::warn!(node, message, times, "an operation failed on the node");
-            }
-            if is_unfit(message) {
-                self.node.reset("it refuses writes; reconnecting to find out why");
-            }
-        }
-        if let Some(storage) = storage {
-            self.set_storage(storage, now);
-        }
-    }
-
-    fn note_damage(&self, record: &RegisterKey, detail: &str) {
-        // It is repaired like a missed write.
-        let needs_repair = !record.is_members();
-        mutant!(DamageStays, let needs_repair = false);
-        if needs_repair {
-            self.shared.misses.lock().add(record);
-        }
-        let line = format!("{record:?} is damaged");
-        if self.shared.storage_reports.lock().is_due(&line, self.runtime.clock.now()).is_some() {
-            let (node, address) = (self.node.index().0, self.node.address());
-            tracing::error!(
-                node,
-                address,
-                ?record,
-                detail,
-                "a record on this node is damaged: the daemons repair it if a majority has it intact; check the server's disk and memory"
-            );
-        }
-    }
-
-    fn set_storage(&self, storage: Storage, now: Moment) {
-        if self.shared.storage.replace(storage) == storage {
-            return;
-        }
-        let (node, address) = (self.node.index().0, self.node.address());
-        let cause = self.shared.storage_reports.lock().cause();
-        let line = storage.describe(cause.as_deref()).unwrap_or("it can store new data again".to_owned());
-        if self.shared.storage_reports.lock().is_due(&line, now).is_none() {
-            return;
-        }
-        match storage {
-            Storage::Ready => tracing::info!(node, address, "{line}"),
-            Storage::Full | Storage::Failing | Storage::Unreplicated | Storage::Refusing => {
-                tracing::warn!(node, address, "{line}")
-            }
-        }
-    }
-
-    fn note(
-        &self,
-        incarnation: Option<Incarnation>,
-        node_us: u64,
-        writes: Option<u64>,
-        is_saved: bool,
-        round_trip: Duration,
-    ) {
-        let here_ms = self.runtime.clock.wall_unix_ms();
-        let now = self.runtime.clock.now();
-        self.clocks.answered(self.node.index(), node_us / 1_000, now - round_trip, now);
-        if let Some((incarnation, writes)) = incarnation.zip(writes) {
-            self.shared.counts.lock().raise(incarnation, writes);
-            if is_saved {
-                self.shared.saved_counts.lock().raise(incarnation, writes);
-            }
-        }
-        let NodeState::Ready(welcome) = self.node.state() else { return };
-        self.note_pace(now - round_trip, now, Some(&welcome.run));
-        let mut last = self.shared.last.lock();
-        let known = last.as_ref().filter(|last| last.incarnation == incarnation);
-        mutant!(ExpectsUnsavedWrites, let is_saved = true);
-        let saved_writes = writes.filter(|_| is_saved);
-        let saved_writes = saved_writes.max(known.map(|last| last.saved_writes)).unwrap_or(0);
-        let writes = writes.max(known.map(|last| last.writes)).unwrap_or(0);
-        *last = Some(LastReply {
-            run: welcome.run,
-            incarnation,
-            node_us,
-            here_ms,
-            round_trip,
-            writes,
-            saved_writes,
-        });
-    }
-}
-
-/// The server has become a replica, or the user has lost permissions. A new handshake reports the
-/// details.
-fn is_unfit(message: &str) -> bool {
-    ["READONLY", "NOPERM"].iter().any(|code| message.contains(code))
 }
 
 /// The operations that wait to be sent. Each batch takes small ones first, and then at least one large
@@ -1053,6 +709,8 @@ impl Outbox {
 
 #[cfg(test)]
 mod tests {
+    use std::time::Duration;
+
     use bytes::Bytes;
     use event_listener::Event;
     use futures::channel::oneshot;
@@ -1062,7 +720,7 @@ mod tests {
 
     use super::*;
     use crate::node::DaemonIdentity;
-    use crate::node::operation::{Accept, Operation};
+    use crate::node::operation::{Accept, Operation, RegisterKey};
     use crate::node::plain_read::PlainReadReply;
     use crate::node::wire::Batch;
     use crate::runtime::{Clock, Entropy, Spawn};

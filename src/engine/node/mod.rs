@@ -2,7 +2,7 @@
 //!
 //! * [`operation`]: what a node can do, as typed operations and answers. [`wire`] encodes them.
 //! * [`script`]: the Lua scripts that run them on the node.
-//! * [`batch`]: sends the operations of all callers together.
+//! * [`batch`]: sends the operations of all callers together. [`tracker`] learns from the replies.
 //! * [`handshake`]: checks which server is behind a new connection. [`earlier`] recognises data of
 //!   earlier formats.
 //! * [`connector`]: reaches servers that are not in the configuration.
@@ -23,6 +23,7 @@ pub mod embedded;
 pub mod handshake;
 pub mod key_loss;
 pub mod keyspace;
+mod misses;
 pub mod operation;
 pub mod persistence;
 pub mod plain_read;
@@ -31,6 +32,7 @@ pub mod script;
 pub mod stalls;
 pub mod stopwatch;
 pub mod storage;
+pub mod tracker;
 pub mod wire;
 mod write_counts;
 

@@ -158,6 +158,7 @@ const PURE: &[&str] = &[
     "engine/consensus/members/witnesses.rs",
     "engine/consensus/register/agreement.rs",
     "engine/consensus/register/proposer/",
+    "engine/consensus/register/turn_gate.rs",
     "engine/consensus/status.rs",
     "engine/lock/calls.rs",
     "engine/lock/change.rs",

@@ -38,6 +38,12 @@ struct State {
     deaf_until: Moment,
 }
 
+impl State {
+    fn loses_wake_ups(&self, now: Moment) -> bool {
+        now < self.deaf_until
+    }
+}
+
 /// News for a round that waits.
 pub(super) enum TurnEvent {
     /// Its turn has come. The daemon before it has used tokens up to this one.
@@ -74,7 +80,7 @@ impl Crowding {
 
     pub(super) fn is_crowded(&self, key: &RegisterKey, now: Moment) -> bool {
         let state = self.0.lock();
-        state.crowded_until.get(key).is_some_and(|until| (state.deaf_until..*until).contains(&now))
+        !state.loses_wake_ups(now) && state.crowded_until.get(key).is_some_and(|until| now < *until)
     }
 
     pub(super) fn set_crowded(&self, key: &RegisterKey, is_crowded: bool, now: Moment) {
@@ -109,7 +115,7 @@ impl Crowding {
 
     pub(super) fn may_ask(&self, node: NodeIndex, now: Moment) -> bool {
         let state = self.0.lock();
-        state.deaf_until <= now && state.silent_until.get(&node).is_none_or(|until| *until <= now)
+        !state.loses_wake_ups(now) && state.silent_until.get(&node).is_none_or(|until| *until <= now)
     }
 
     pub(super) fn note_silence(&self, node: NodeIndex, now: Moment) {

@@ -17,6 +17,7 @@ use futures::future::{self, BoxFuture, Either};
 use super::cluster::{Cluster, ROUND_TIMEOUT};
 use super::machine::{Action, Context, Machine, NodeReply};
 use super::members::{MemberState, View};
+use super::turn::Turn;
 use crate::node::batch::{OperationOutcome, Reply};
 use crate::node::operation::{Answer, Operation};
 use crate::node::plain_read::PlainRead;
@@ -54,17 +55,28 @@ pub(super) enum Resume<O> {
     Resend(Encoded),
 }
 
+/// When a machine has to give up.
+#[derive(Clone, Copy)]
+pub(super) struct Deadlines {
+    pub(super) usual: Moment,
+    /// For a machine that [needs more time](Machine::needs_more_time).
+    pub(super) longest: Moment,
+}
+
 /// Runs a machine on from a point that it has reached already. `view` is the member list that its last
-/// round relies on. The second deadline is for a machine that [needs more time](Machine::needs_more_time).
+/// round relies on. The `turn` lasts until an action [ends it](Action::ends_turn).
 pub(super) async fn drive_on<M: Machine>(
     cluster: &Cluster,
     machine: &mut M,
-    [deadline, deadline_max]: [Moment; 2],
+    deadlines: Deadlines,
     view: Option<Arc<View>>,
+    turn: Option<Turn>,
     resume: Resume<M::Outcome>,
 ) -> M::Outcome {
-    let mut drive = Drive::new(cluster, deadline);
-    (drive.round.view, drive.deadline_max) = (view, deadline_max);
+    let mut drive = Drive::new(cluster, deadlines.usual);
+    drive.deadline_max = deadlines.longest;
+    drive.round.view = view;
+    drive.turn = turn;
     let action = match resume {
         Resume::Action(action) => action,
         Resume::Resend(operation) => {
@@ -123,6 +135,7 @@ struct Drive<'a> {
     cluster: &'a Cluster,
     deadline: Moment,
     deadline_max: Moment,
+    turn: Option<Turn>,
     replies: Inbox<Reply>,
     round: Round,
     /// For tracing, a span for each node whose reply is outstanding.
@@ -188,6 +201,7 @@ impl<'a> Drive<'a> {
             cluster,
             deadline,
             deadline_max: deadline,
+            turn: None,
             replies,
             round,
             node_spans,
@@ -203,6 +217,7 @@ impl<'a> Drive<'a> {
 
     async fn run_from<M: Machine>(&mut self, machine: &mut M, mut action: Action<M::Outcome>) -> M::Outcome {
         loop {
+            let ends_turn = action.ends_turn();
             match action {
                 Action::Done(outcome) => return outcome,
                 Action::Send(operation) => {
@@ -230,6 +245,9 @@ impl<'a> Drive<'a> {
                     self.round.list_refreshed = None;
                     self.alarm = Some((self.now() + length, Alarm::Machine));
                 }
+            }
+            if ends_turn {
+                self.turn = None;
             }
             action = match self.next_input().await {
                 Input::Deadline if self.now() < self.deadline_max && machine.needs_more_time() => {
@@ -262,9 +280,6 @@ impl<'a> Drive<'a> {
         let is_unsaved = view.as_ref().is_some_and(|view| view.allows_unsaved_promises());
         self.round.request = Some(Request::Operation(if is_unsaved { encoded.unsaved() } else { encoded }));
         self.send(view, machine);
-        if matches!(operation, Operation::Accept(_)) {
-            machine.on_accept_sent();
-        }
         true
     }
 

@@ -47,6 +47,18 @@ pub enum Action<O> {
     Done(O),
 }
 
+impl<O> Action<O> {
+    /// Whether the driver passes the daemon's turn on with this action, if it has one. The next daemon's prepare
+    /// arrives a round trip after an accept, so it need not wait for the answers.
+    pub fn ends_turn(&self) -> bool {
+        match self {
+            Self::Send(operation) | Self::Add(operation) => matches!(operation, Operation::Accept(_)),
+            Self::Pause(_) | Self::Done(_) => true,
+            Self::BatchRead(_) | Self::Wait(_) => false,
+        }
+    }
+}
+
 /// Whether the members have memory left for new data.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum FreeMemory {
@@ -110,9 +122,6 @@ pub trait Machine: Send {
     /// The driver is about to send the latest operation to these nodes. If the cluster had others so far,
     /// the machine counts the replies by the new size.
     fn on_send(&mut self, size: ClusterSize);
-
-    /// The driver has handed an accept to all nodes.
-    fn on_accept_sent(&mut self) {}
 
     /// Whether the machine should go on after its usual time, if its callers can wait.
     fn needs_more_time(&self) -> bool {

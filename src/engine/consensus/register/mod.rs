@@ -36,6 +36,7 @@ mod shards;
 mod spans;
 pub mod stored;
 pub mod sweep;
+mod turn_gate;
 pub mod write_budget;
 
 #[cfg(test)]

@@ -14,11 +14,12 @@ use tracing::Instrument;
 
 use super::change_queue::{ChangeOptions, ChangeResult, Changeset, Committed};
 use super::error::RegisterError;
-use super::in_turns::{Followers, InTurns, RoundTime, is_crowded};
+use super::in_turns::{Followers, InTurns, RoundTime};
 use super::kind::{Kind, LeaseEvent};
 use super::proposer::{ChangeOutcome, Proposer, RoundResult};
 use super::shards::Shards;
 use super::spans::round_span;
+use super::turn_gate::is_crowded;
 use crate::consensus::cluster::{Cluster, Stall};
 use crate::consensus::driver::Resume;
 use crate::consensus::machine::{Action, Machine};
@@ -106,7 +107,7 @@ impl<K: Kind> RoundRunner<K> {
         let unknown_since = changeset.unknown_since();
         let Changeset { changes, warm, promises } = changeset;
         let (key, started) = (RegisterKey::new(K::LETTER, name), self.now());
-        let is_crowded = is_crowded::<K>(cluster, &key, started);
+        let is_crowded = is_crowded::<K>(&cluster.crowding, &key, started);
         // Other daemons have outbid the warm promise, or wait for their turn.
         let warm = warm.filter(|_| !is_crowded);
         // A try for a lock that is held must not take a turn.

@@ -47,6 +47,9 @@ pub use self::core::{MORE_ANSWERS_WAIT, Proposer};
 pub use super::cancellation::Cancellation;
 pub use round::{AgreedValue, ChangeOutcome, RoundChange, RoundResult, WarmPromise};
 
+/// From this many conflicts on, a round counts as contended. One is usual after a change of daemons.
+const CONFLICTS_OF_CONTENTION: u32 = 2;
+
 impl<K: Kind> Proposer<K> {
     /// A round for these changes. Without changes it reads the agreed value.
     pub fn new(
@@ -135,7 +138,8 @@ impl<K: Kind> Proposer<K> {
 
     /// The round's time has passed in the turns of other daemons, which counts as contention.
     pub fn note_missed_turn(&mut self) {
-        (self.was_outbid, self.conflicts) = (true, self.conflicts + 2);
+        self.was_outbid = true;
+        self.conflicts += CONFLICTS_OF_CONTENTION;
     }
 
     /// Whether the round has done more than read.
@@ -143,9 +147,9 @@ impl<K: Kind> Proposer<K> {
         self.has_ballot
     }
 
-    /// Whether other daemons keep this round from finishing. One conflict is usual after a change of daemons.
+    /// Whether other daemons keep this round from finishing.
     pub fn is_contended(&self) -> bool {
-        self.was_outbid && self.conflicts > 1
+        self.was_outbid && self.conflicts >= CONFLICTS_OF_CONTENTION
     }
 
     /// Drops the answers so far, because the latest operation is sent again.

@@ -3,7 +3,7 @@
 //! Everything that a daemon does on a node is a batch of operations, run by one call of the script
 //! (`docs/internals/design/batches.md#one-script-call-for-many-operations`). While a batch is in flight, new
 //! operations collect for the next one; with little load, nothing waits. If the network is slow, up to three
-//! batches overlap. Operations with large values take turns (`Outbox`), so that others do not wait for all of
+//! batches overlap. Operations with large values are rationed (`Outbox`), so that others do not wait for all of
 //! them. Each node has one [`Batcher`]. [`super::wire`] encodes the batches, and [`NodeTracker`] learns from the
 //! replies.
 
@@ -625,7 +625,7 @@ impl Outbox {
         }
     }
 
-    /// Operations that were postponed before have waited for their turn already, so they keep it.
+    /// Operations that were postponed before have waited already, so they stay in front.
     fn add_postponed(&mut self, mut items: Vec<Queued>) {
         items.iter_mut().for_each(|item| item.postponements += 1);
         let again: Vec<_> = items.extract_if(.., |item| item.postponements > 1).collect();
@@ -953,7 +953,7 @@ mod tests {
     }
 
     #[test]
-    fn large_operations_take_turns() {
+    fn large_operations_are_rationed() {
         let large = || accept('k', limits::BATCH_BYTES_MAX);
         let mut waiting = outbox([large(), large(), large(), accept('k', 1), accept('l', 1)]);
         assert_eq!(waiting.take_batch().len(), 3, "small ones do not wait for all large ones");

@@ -180,9 +180,9 @@ pub const WAITERS_MAX: usize = 65_536;
 pub const BATCH_OPERATIONS_MAX: usize = 128;
 /// Size of one batch, in bytes, unless a single operation is larger.
 pub const BATCH_BYTES_MAX: usize = 1 << 20;
-/// Operations above this size, in bytes, take turns: others do not wait for all of them.
+/// Operations above this size, in bytes, are rationed: others do not wait for all of them.
 pub const OPERATION_LARGE_BYTES: usize = 32 << 10;
-/// Number of operations in one batch that take turns.
+/// Number of such operations in one batch.
 pub const BATCH_LARGE_MAX: usize = 16;
 /// Number of unanswered batches per node: one on its way there, one running, one on its way back.
 pub const BATCHES_IN_FLIGHT_MAX: usize = 3;

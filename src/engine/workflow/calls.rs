@@ -77,7 +77,7 @@ impl Workflows {
             let deadline = deadline.max(this.queues.items.deadline());
             this.conclude_noting(commit, &plan, settled == Settled::Done, &noted, deadline).await;
             // If an effect has put the id again, only this call knows the group.
-            this.queues.turns.pass_on(&name, work, deadline).await;
+            this.queues.heads.pass_on(&name, work, deadline).await;
             this.queues.limiter.free(&name, &ended, &options, deadline).await;
         };
         queues.items.detached(rest, deadline).await;

@@ -140,7 +140,7 @@ impl Workflows {
             }
         }
         // Only now, so that the next item of the group sees the effects.
-        self.queues.turns.pass_on(queue, work, deadline).await;
+        self.queues.heads.pass_on(queue, work, deadline).await;
         Ok(left_out)
     }
 

@@ -64,7 +64,7 @@ impl Workflows {
             }
             Swept::Group(queue, group) => {
                 // Its item may have been lost with a majority's data, or never stored.
-                queues.turns.advance(&queue, &group, GroupNews::Overdue, deadline).await?;
+                queues.heads.advance(&queue, &group, GroupNews::Overdue, deadline).await?;
             }
             Swept::Key(key) => {
                 for ticket in self.effects.orphans(keys.tickets(key, deadline).await?, deadline).await? {

@@ -12,8 +12,8 @@ use crate::types::ids::NodeIndex;
 
 /// How many notes are read at a time.
 const NOTES_AT_ONCE: usize = 256;
-/// After this time the notes about other nodes have their turn. The next report has come by then, so there is no pause.
-const TURN: Duration = Duration::from_secs(2);
+/// After this time the notes about other nodes come next. The next report has come by then, so there is no pause.
+const TIME_SLICE: Duration = Duration::from_secs(2);
 
 /// The number of registers that a node has missed, by the notes of a member.
 pub(super) fn missed_by(node: NodeIndex, reported: &ReportAnswer) -> u64 {
@@ -36,7 +36,7 @@ pub(super) async fn repair_missed(cluster: &Cluster, view: &View, reports: &Repo
             // The others have the same notes as the node itself. A join uses those about its node.
             let are_needed = keeper != node && needs_notes(&view.list, node, entry);
             if !are_needed || is_reachable && entry.state == MemberState::Member {
-                let until = cluster.runtime.clock.now() + TURN;
+                let until = cluster.runtime.clock.now() + TIME_SLICE;
                 while is_current()
                     && notes.clear_some(keeper, are_needed).await > NOTES_AT_ONCE / 2
                     && cluster.runtime.clock.now() < until

@@ -55,7 +55,7 @@ impl Queues {
         if let Some(GroupWork { group, id, token, .. }) = work {
             let reminders = vec![Reminder { queue: queue.clone(), group: Some(group.clone()), id, token }];
             // No reminder makes a later item give up the turn, but a repeat of the import does.
-            let advance = self.turns.clone().advance_and_clear(
+            let advance = self.heads.clone().advance_and_clear(
                 queue.clone(),
                 group,
                 GroupNews::Imported(order),

@@ -240,7 +240,7 @@ impl Edit<'_> {
     async fn one(&self, id: &ItemId) -> Result<Option<Edited>, QueueError> {
         let (answer, work) =
             self.queues.items.change(self.queue, id, self.change.clone(), self.deadline).await?;
-        self.queues.turns.pass_on(self.queue, work, self.deadline).await;
+        self.queues.heads.pass_on(self.queue, work, self.deadline).await;
         let ItemAnswer::Edited(edited) = answer else { unreachable!("an edit does not answer {answer:?}") };
         Ok(edited)
     }

@@ -64,7 +64,7 @@ impl Tail {
 
 impl<'a> GroupPut<'a> {
     pub fn new(putting: &'a Putting<'a>, name: &'a GroupName) -> Self {
-        let group = putting.queues.turns.groups.get(putting.queue, name, putting.deadline);
+        let group = putting.queues.heads.groups.get(putting.queue, name, putting.deadline);
         Self { putting, group, began: putting.queues.items.cluster().next_ballot().token }
     }
 
@@ -130,7 +130,7 @@ impl<'a> GroupPut<'a> {
         let confirmed = self.confirm(&members, stored, results, &mut reminders).await;
         if is_urgent || !reminders.is_empty() {
             // The item with the turn may have finished meanwhile. That is rare, so the call does not wait for it.
-            let advance = queues.turns.clone().advance_and_clear(
+            let advance = queues.heads.clone().advance_and_clear(
                 queue.clone(),
                 self.group.group.clone(),
                 news,

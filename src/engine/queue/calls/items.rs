@@ -82,7 +82,7 @@ impl Queues {
         group: &GroupName,
         deadline: Moment,
     ) -> Result<Option<ItemId>, QueueError> {
-        Ok(self.turns.groups.get(queue, group, deadline).turn().await?.map(|turn| turn.id))
+        Ok(self.heads.groups.get(queue, group, deadline).turn().await?.map(|turn| turn.id))
     }
 
     /// Lists the items in one state. The list is not a snapshot: items that change their state

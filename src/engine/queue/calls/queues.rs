@@ -6,7 +6,7 @@ use std::time::Duration;
 use crate::consensus::Cluster;
 use crate::consensus::register::{Leases, Registers, WriteBudget};
 use crate::queue::delivery::{
-    Dispatchers, IdleQueues, ItemWaitQueues, Leaser, Limiter, Reminders, Returns, Turns,
+    Dispatchers, GroupHeads, IdleQueues, ItemWaitQueues, Leaser, Limiter, Reminders, Returns,
 };
 use crate::queue::group::Groups;
 use crate::queue::index::Index;
@@ -28,7 +28,7 @@ pub struct Queues {
     pub(crate) items: Items,
     pub(crate) options: Arc<OptionsCache>,
     pub(crate) index: Index,
-    pub(crate) turns: Arc<Turns>,
+    pub(crate) heads: Arc<GroupHeads>,
     pub(crate) limiter: Arc<Limiter>,
     pub(crate) shutdown: Arc<Shutdown>,
     pub(super) leases: Arc<Leases>,
@@ -51,7 +51,7 @@ impl Queues {
         let (leases, shutdown) = (Arc::new(Leases::new(cluster.clone())), Arc::<Shutdown>::default());
         let (index, writes) = (Index { items: items.clone() }, WriteBudget::new(settings.writes_bytes_max));
         let groups = Groups { registers: Registers::new(cluster.clone(), patience), index: index.clone() };
-        let turns = Arc::new(Turns {
+        let heads = Arc::new(GroupHeads {
             groups,
             items: items.clone(),
             reminders: Arc::new(Reminders::new(items.clone())),
@@ -68,7 +68,7 @@ impl Queues {
             items: items.clone(),
             leases: leases.clone(),
             wait_queues: wait_queues.clone(),
-            turns: turns.clone(),
+            heads: heads.clone(),
             limiter: limiter.clone(),
             returns: returns.clone(),
             shutdown: shutdown.clone(),
@@ -87,7 +87,7 @@ impl Queues {
             items,
             options,
             index,
-            turns,
+            heads,
             limiter,
             shutdown,
             leases,

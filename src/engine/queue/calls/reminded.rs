@@ -51,7 +51,7 @@ impl Queues {
     }
 
     async fn serve_reminders(&self, wait: Duration, until: Moment) {
-        while let Ok(due) = self.turns.reminders.take(wait, self.items.deadline()).await {
+        while let Ok(due) = self.heads.reminders.take(wait, self.items.deadline()).await {
             let (is_all, mut groups) = (due.len() < REMINDERS_MAX, BTreeMap::<_, Vec<_>>::new());
             for reminder in due {
                 groups.entry((reminder.queue.clone(), reminder.group.clone())).or_default().push(reminder);
@@ -74,28 +74,28 @@ impl Queues {
 
     async fn see_to_lease(&self, reminder: &Reminder) {
         if self.tidy(&reminder.queue, &reminder.id, self.items.deadline()).await.is_ok() {
-            self.turns.reminders.delete(reminder);
+            self.heads.reminders.delete(reminder);
         }
     }
 
     async fn see_to_group(&self, queue: QueueName, name: GroupName, reminders: Vec<Reminder>) {
-        let group = &self.turns.groups.get(&queue, &name, self.items.deadline());
+        let group = &self.heads.groups.get(&queue, &name, self.items.deadline());
         let checks = reminders.into_iter().map(|reminder| async move {
             // The accept that left the reminder may still be on its way to some nodes.
             let (value, work) =
-                self.turns.touch(group.queue, &reminder.id, reminder.token, group.deadline).await.ok()?;
+                self.heads.touch(group.queue, &reminder.id, reminder.token, group.deadline).await.ok()?;
             let again = work
                 .filter(|work| work.group == *group.group)
                 .map(|work| Reminder { token: work.token, ..reminder.clone() });
             let is_checked = match value.item.and_then(|item| group.as_blocked(reminder.id.clone(), item)) {
-                Some(item) => self.turns.confirm_before(group, item).await.is_ok(),
+                Some(item) => self.heads.confirm_before(group, item).await.is_ok(),
                 None => true,
             };
             // The touch has left a reminder of its own, and one is enough.
-            again.inspect(|again| self.turns.reminders.delete(again));
+            again.inspect(|again| self.heads.reminders.delete(again));
             is_checked.then_some(reminder)
         });
         let checked = future::join_all(checks).await.into_iter().flatten().collect();
-        self.turns.clone().advance_and_clear(queue.clone(), name.clone(), GroupNews::Overdue, checked).await;
+        self.heads.clone().advance_and_clear(queue.clone(), name.clone(), GroupNews::Overdue, checked).await;
     }
 }

@@ -166,18 +166,18 @@ impl Queues {
         let settle = self.settle(queue, lease, change, done, deadline);
         let Some(name) = group else {
             let (settled, work) = settle.await?;
-            self.turns.pass_on(queue, work, deadline).await;
+            self.heads.pass_on(queue, work, deadline).await;
             return Ok(settled);
         };
         // Boxed, so that the futures of calls without groups stay small.
         Box::pin(async {
-            let group = self.turns.groups.get(queue, &name, deadline);
+            let group = self.heads.groups.get(queue, &name, deadline);
             let (settled, next) = future::join(settle, group.peek()).await;
             let (settled, work) = settled?;
             if let Some(work) = work {
                 // An item may have been put after an empty answer, so only an item counts.
                 let next = next.ok().flatten().flatten().filter(|_| work.group == name);
-                self.turns.pass_to(queue, work, next, deadline).await;
+                self.heads.pass_to(queue, work, next, deadline).await;
             }
             Ok(settled)
         })

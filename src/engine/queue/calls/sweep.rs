@@ -30,7 +30,7 @@ impl Queues {
             )
             .await?;
         let (answer, work) = GroupWork::split(id, tidied.answer);
-        self.turns.pass_on(queue, work.filter(|_| tidied.first_sent.is_some()), deadline).await;
+        self.heads.pass_on(queue, work.filter(|_| tidied.first_sent.is_some()), deadline).await;
         let ItemAnswer::Edited(Some(Edited { is_changed: true, state })) = answer else { return Ok(false) };
         if state == ItemState::Dead { &self.items.meter().buried } else { &self.items.meter().expired }.inc();
         Ok(true)

@@ -54,7 +54,7 @@ impl Queues {
         let NewItem { content, delay, .. } = item;
         self.options.create_for_effect(queue, deadline).await?;
         let order = match &content.group {
-            Some(group) => self.turns.groups.get(queue, group, deadline).draw(None).await?.last,
+            Some(group) => self.heads.groups.get(queue, group, deadline).draw(None).await?.last,
             None => self.items.cluster().next_ballot().token,
         };
         let guard = self.wait_queues.wake_guard(queue);
@@ -66,7 +66,7 @@ impl Queues {
         if content.group.is_none() && answer == ItemAnswer::Put {
             self.wait_queues.note_ready(queue, id, content, order, *delay);
         }
-        self.turns.pass_on(queue, work, deadline).await;
+        self.heads.pass_on(queue, work, deadline).await;
         Ok((answer != ItemAnswer::NotReady).then_some(answer == ItemAnswer::Known))
     }
 
@@ -79,7 +79,7 @@ impl Queues {
         deadline: Moment,
     ) -> Result<(), RegisterError> {
         let (_, work) = self.items.change(queue, id, ItemChange::Discard(ticket), deadline).await?;
-        self.turns.pass_on(queue, work, deadline).await;
+        self.heads.pass_on(queue, work, deadline).await;
         Ok(())
     }
 

@@ -1,4 +1,4 @@
-//! [`Advance`]: the steps that give the turn of a group to its first blocked item. Pure; `turns` takes them.
+//! [`Advance`]: the steps that give the turn of a group to its first blocked item. Pure; `heads` takes them.
 //!
 //! ```text
 //! Read --> Check --> Pass --> Begin --> Done
@@ -9,7 +9,7 @@ use crate::queue::group::{Blocked, GroupTurn};
 use crate::types::ids::ItemId;
 use crate::types::token::Token;
 
-/// Facts that the caller of `Turns::advance` has about the group.
+/// Facts that the caller of `GroupHeads::advance` has about the group.
 #[derive(Debug, PartialEq)]
 pub enum GroupNews {
     None,
@@ -23,7 +23,7 @@ pub enum GroupNews {
     Overdue,
 }
 
-/// The state of a group after `Turns::advance`.
+/// The state of a group after `GroupHeads::advance`.
 #[derive(Debug, PartialEq)]
 pub enum GroupProgress {
     /// An item has the turn, or none is blocked.

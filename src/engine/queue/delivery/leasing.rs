@@ -7,7 +7,7 @@ use futures::future;
 
 use super::claim::{ChosenItem, order_time_ms};
 use super::limiter::keeper::LimitKeeper;
-use super::{ItemWaitQueues, Limiter, Returns, Turns};
+use super::{GroupHeads, ItemWaitQueues, Limiter, Returns};
 use crate::consensus::register::queue_claim::ClaimedItem;
 use crate::consensus::register::registers::ChangeOptions;
 use crate::consensus::register::{Leases, RegisterError};
@@ -24,7 +24,7 @@ pub struct Leaser {
     pub items: Items,
     pub leases: Arc<Leases>,
     pub wait_queues: Arc<ItemWaitQueues>,
-    pub turns: Arc<Turns>,
+    pub heads: Arc<GroupHeads>,
     pub limiter: Arc<Limiter>,
     pub returns: Arc<Returns>,
     pub shutdown: Arc<Shutdown>,
@@ -151,7 +151,7 @@ impl Leasing<'_> {
         options: ChangeOptions,
         limits: Option<&Arc<LimitKeeper>>,
     ) -> Result<Reserved, NotLeased> {
-        let Leaser { items, turns, returns, shutdown, .. } = self.leaser;
+        let Leaser { items, heads, returns, shutdown, .. } = self.leaser;
         if shutdown.has_begun() {
             return Err(NotLeased::Other);
         }
@@ -177,7 +177,7 @@ impl Leasing<'_> {
         };
         let (answer, work) = GroupWork::split(&id, committed.answer);
         // An item that is buried or has expired ends its turn.
-        turns.pass_on(self.queue, work, deadline).await;
+        heads.pass_on(self.queue, work, deadline).await;
         let item = match answer {
             ItemAnswer::Leased(item) => item,
             ItemAnswer::Buried => {

@@ -2,7 +2,7 @@
 //!
 //! * `own_items`, `wait_queue`, `wait_queues`: the waiters, and what this daemon knows of their queues.
 //! * `reminders` has the items that a daemon must see to.
-//! * `advance` and `turns` unblock the items of groups, `limiter` counts deliveries, and `returns` undoes leases.
+//! * `advance` and `heads` unblock the items of groups, `limiter` counts deliveries, and `returns` undoes leases.
 //! * `leasing` leases items, and `claim` finds them.
 //! * `dispatcher`: the task that does both for the waiters of a queue.
 //! * `handoff`: a shortcut for items that are just being put.
@@ -11,6 +11,7 @@ mod advance;
 mod claim;
 mod dispatcher;
 mod handoff;
+mod heads;
 mod hesitation;
 mod idle_queues;
 mod leasing;
@@ -18,19 +19,18 @@ mod limiter;
 mod own_items;
 mod reminders;
 mod returns;
-mod turns;
 mod wait_queue;
 mod wait_queues;
 
 pub use advance::GroupNews;
 pub use dispatcher::Dispatchers;
 pub use handoff::{Handoff, HandoffGuard};
+pub use heads::GroupHeads;
 pub use idle_queues::IdleQueues;
 pub use leasing::{Leaser, Leasing};
 pub use limiter::Limiter;
 pub use own_items::OwnItem;
 pub use reminders::{REMINDERS_MAX, Reminder, Reminders};
 pub use returns::Returns;
-pub use turns::Turns;
 pub use wait_queue::Wanted;
 pub use wait_queues::ItemWaitQueues;

@@ -27,7 +27,7 @@ pub struct Items {
 }
 
 /// After a change of one of its items, a group may need a new turn.
-#[must_use = "the group stands still for seconds unless this is passed to `Turns::pass_on`"]
+#[must_use = "the group stands still for seconds unless this is passed to `GroupHeads::pass_on`"]
 pub struct GroupWork {
     pub group: GroupName,
     pub id: ItemId,

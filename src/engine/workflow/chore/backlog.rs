@@ -1,4 +1,4 @@
-//! [`DueChores`]: chores that are due, in turns by their owners. Pure.
+//! [`DueChores`]: chores that are due, served round-robin by their owners. Pure.
 //!
 //! The nodes hand out chores in one order. If `ads/` has 1,000 schedules for midnight and `billing/` one, that one
 //! could wait for all others. Here it waits for one pass.
@@ -12,7 +12,7 @@ use super::value::Chore;
 pub struct DueChores {
     by_owner: BTreeMap<String, VecDeque<Chore>>,
     /// The owners, the next one first.
-    turns: VecDeque<String>,
+    rotation: VecDeque<String>,
     /// The names of all these chores.
     names: BTreeSet<String>,
 }
@@ -38,20 +38,20 @@ impl DueChores {
         let folder = name.split_once('/').map_or("", |(folder, _)| folder);
         let owner = granted.max_by_key(|prefix| prefix.len()).map_or(folder, String::as_str).to_owned();
         if !self.by_owner.contains_key(&owner) {
-            self.turns.push_back(owner.clone());
+            self.rotation.push_back(owner.clone());
         }
         self.by_owner.entry(owner).or_default().push_back(chore);
     }
 
-    /// Removes the first chore of the owner whose turn it is.
+    /// Removes the first chore of the next owner.
     pub fn take(&mut self) -> Option<Chore> {
-        let owner = self.turns.pop_front()?;
+        let owner = self.rotation.pop_front()?;
         let chores = self.by_owner.get_mut(&owner)?;
         let chore = chores.pop_front()?;
         if chores.is_empty() {
             self.by_owner.remove(&owner);
         } else {
-            self.turns.push_back(owner);
+            self.rotation.push_back(owner);
         }
         self.names.remove(&chore.name());
         Some(chore)
@@ -64,7 +64,7 @@ mod tests {
     use crate::types::ids::ScheduleName;
 
     #[test]
-    fn owners_take_turns() {
+    fn owners_are_served_round_robin() {
         for (prefixes, added, taken) in [
             ("", "a/1 a/2 a/1 a/3 b/1 c d", "a/1 b/1 c a/2 d a/3"),
             ("", "x/a1 x/a2 x/b1", "x/a1 x/a2 x/b1"),

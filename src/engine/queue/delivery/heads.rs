@@ -1,5 +1,5 @@
-//! [`Turns`]: begins and ends the turns of items, as their groups say. Any daemon may do each step here, at
-//! any time and more than once.
+//! [`GroupHeads`]: unblocks the first item of each group, and then the next one. Any daemon may do each step here,
+//! at any time and more than once.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -16,7 +16,7 @@ use crate::runtime::{Moment, mutant};
 use crate::types::ids::{GroupName, ItemId, QueueName};
 use crate::types::token::Token;
 
-pub struct Turns {
+pub struct GroupHeads {
     pub groups: Groups,
     pub items: Items,
     pub reminders: Arc<Reminders>,
@@ -28,7 +28,7 @@ enum TurnState {
     Ended,
 }
 
-impl Turns {
+impl GroupHeads {
     /// Does the work that a change has left, and waits for it until the deadline.
     pub async fn pass_on(self: &Arc<Self>, queue: &QueueName, work: Option<GroupWork>, deadline: Moment) {
         if let Some(work) = work {

@@ -2,7 +2,7 @@
 //! them.
 //!
 //! It claims as many items as all waiters want together, and assigns them to the waiters that came
-//! first. Then [`Leasing`] leases the items in the background, while the dispatcher
+//! first. Then [`Leasing`](super::Leasing) leases the items in the background, while the dispatcher
 //! goes on with the next waiters. It wakes up when a waiter comes, when an item is announced, when
 //! the next delay or lease expires, and every few seconds in case an announcement got lost.
 
@@ -15,22 +15,18 @@ use futures::FutureExt;
 use futures::future::{self, Either};
 
 use super::claim::{CLAIM_MAX, ChosenItem, Claim, MARK_TTL, choose, order_time_ms, place_of, share_of};
+use super::dispatchers::{Candidates, Dispatchers};
+use super::findings::{Coverage, Findings, FollowUp};
 use super::limiter::CHECK_INTERVAL;
 use super::limiter::keeper::LimitKeeper;
-use super::wait_queue::{EMPTY_FOR_POLLS, ItemWaitQueue, ItemWaiter};
-use super::{IdleQueues, ItemWaitQueues, Leaser, Leasing, OwnItem};
+use super::wait_queue::{EMPTY_FOR_POLLS, ItemWaitQueue};
 use crate::consensus::register::queue_claim::ClaimResult;
 use crate::consensus::register::{RegisterError, Turn};
-use crate::queue::item::{Items, parse_member};
-use crate::queue::settings::cache::OptionsCache;
-use crate::queue::{QueueOptions, Reserved};
+use crate::queue::QueueOptions;
+use crate::queue::item::parse_member;
 use crate::runtime::Moment;
-use crate::runtime::shutdown::Shutdown;
-use crate::types::ids::{NodeIndex, QueueName};
+use crate::types::ids::QueueName;
 
-/// When several daemons have claimed the same items, they ask a single node for this long. It gives
-/// each item to one daemon only.
-const SINGLE_NODE_FOR: Duration = Duration::from_secs(2);
 /// Waiters that come this soon after a claim that found nothing need no claim of their own.
 const RECENT: Duration = Duration::from_millis(250);
 /// How long the task stays when no call waits. Consumers often come back at once.
@@ -45,17 +41,6 @@ const AFTER_DUE: Duration = Duration::from_millis(10);
 const LEASING_PAUSE: Duration = Duration::from_millis(1);
 /// When to look whether the daemons that were claiming have left room.
 const ROOM_TAKEN_PAUSE: Duration = Duration::from_millis(50);
-
-/// Starts the tasks that serve waiters. A waiter that gets no item returns here.
-pub struct Dispatchers {
-    pub items: Items,
-    pub options: Arc<OptionsCache>,
-    pub wait_queues: Arc<ItemWaitQueues>,
-    pub idle_queues: Arc<IdleQueues>,
-    pub leaser: Leaser,
-    pub poll_interval: Duration,
-    pub shutdown: Arc<Shutdown>,
-}
 
 /// The task of one wait queue.
 struct Dispatcher {
@@ -85,87 +70,6 @@ impl Dispatchers {
         let limits = Arc::new(LimitKeeper::new(self.leaser.limiter.clone(), queue.clone()));
         let dispatcher = Dispatcher { all: self.clone(), queue: queue.clone(), limits };
         self.items.runtime().spawner.spawn(dispatcher.run().boxed());
-    }
-
-    /// A node passed on that an item may be ready. `author` is the daemon that changed it, as text.
-    pub fn on_ready(&self, node: NodeIndex, queue: &QueueName, author: &str) {
-        let cluster = self.items.cluster();
-        if let Some(waiting) = self.wait_queues.lock().get_mut(queue) {
-            let is_own = author == cluster.proposer.to_string();
-            if !is_own {
-                waiting.own.note_token(cluster.next_ballot().token);
-            }
-            waiting.note_news(is_own, self.items.now());
-            if !waiting.waiters.is_empty() {
-                let event = if is_own { &waiting.wake } else { &waiting.announced };
-                waiting.hints.add(node, cluster.size().quorum(), self.items.runtime(), event);
-            }
-        }
-    }
-
-    /// Leases the items that this daemon has put for the first waiters, unless others may come first.
-    pub fn lease_own(self: &Arc<Self>, queue: &QueueName) {
-        if self.leaser.leases.check_grants().is_err() {
-            return;
-        }
-        let take = |waiting: &mut ItemWaitQueue| {
-            waiting.take_own(if waiting.is_limited { 0 } else { usize::MAX }, self.items.now())
-        };
-        while let Some((waiter, items)) = self.wait_queues.with(queue, take).flatten() {
-            self.start_leasing_own(queue, waiter, items);
-        }
-    }
-
-    fn start_leasing_own(self: &Arc<Self>, queue: &QueueName, waiter: ItemWaiter, items: Vec<OwnItem>) {
-        let (all, queue) = (self.clone(), queue.clone());
-        let task = async move {
-            let options = match all.options.or_default(&queue, all.items.deadline()).await {
-                Ok(options) if options.allows_shortcuts() => options,
-                // The dispatcher knows what to do.
-                Ok(_) | Err(_) => return all.put_back(&queue, waiter),
-            };
-            let (leaser, lease_ttl, consumer) = (&all.leaser, waiter.lease_ttl, waiter.consumer.clone());
-            let leasing = Leasing { leaser, queue: &queue, lease_ttl, consumer, options: &options };
-            let leased =
-                leasing.lease_own(items.into_iter().map(|item| (item.id, leaser.new_lease_id()))).await;
-            if leased.is_empty() && !waiter.answer.is_canceled() {
-                all.requeue(&queue, waiter);
-                return all.lease_own(&queue);
-            }
-            all.deliver(&queue, waiter, leased);
-        };
-        self.shutdown.spawn(self.items.runtime(), task);
-    }
-
-    /// Sends leased items to a waiter. Items that it can no longer have are given back. If there is
-    /// none left and the call still waits, its waiter returns to the queue.
-    pub fn deliver(self: &Arc<Self>, queue: &QueueName, waiter: ItemWaiter, leased: Vec<Reserved>) {
-        let leased = self.leaser.grant(queue, leased);
-        if leased.is_empty() && !waiter.answer.is_canceled() {
-            return self.put_back(queue, waiter);
-        }
-        for item in waiter.answer.send(leased).err().into_iter().flatten() {
-            self.leaser.returns.give_back(queue, &item.id, item.lease_id);
-        }
-    }
-
-    /// Puts a waiter that got no items back to the front of its queue. An item may be ready for it.
-    pub fn put_back(self: &Arc<Self>, queue: &QueueName, waiter: ItemWaiter) {
-        self.requeue(queue, waiter);
-        self.wait_queues.note_change(queue);
-    }
-
-    /// The same, if no item has become ready.
-    fn requeue(self: &Arc<Self>, queue: &QueueName, waiter: ItemWaiter) {
-        let mut queues = self.wait_queues.lock();
-        let is_new = !queues.contains_key(queue);
-        let waiting = queues.entry(queue.clone()).or_default();
-        waiting.put_first(waiter, self.items.now());
-        waiting.wake.notify(1);
-        drop(queues);
-        if is_new {
-            self.start(queue);
-        }
     }
 }
 
@@ -277,7 +181,7 @@ impl Dispatcher {
         let can_wait = || all.wait_queues.with(&self.queue, |waiting| waiting.has_last_try()) == Some(false);
         let admitted =
             if options.is_limited() && can_wait() { self.limits.admit(room).await } else { Ok(None) };
-        let Ok(turn) = admitted.map(|turn| turn.map(Arc::new)) else {
+        let Ok(admission) = admitted.map(|turn| turn.map(Arc::new)) else {
             return Next::AtLimit(ROOM_TAKEN_PAUSE);
         };
         let asked = all.items.now();
@@ -287,7 +191,7 @@ impl Dispatcher {
         };
         match claim.send(&all.items, &self.queue, deadline).await {
             Ok((claimed, is_from_single_node)) => {
-                self.assign(claimed, is_from_single_node, &claim, asked, &options, turn)
+                self.assign(claimed, is_from_single_node, &claim, asked, &options, admission)
             }
             Err(error) => self.fail(Some(error)),
         }
@@ -299,7 +203,7 @@ impl Dispatcher {
         if !options.is_limited() {
             return Ok(CLAIM_MAX);
         }
-        if all.wait_queues.with(&self.queue, |waiting| waiting.is_leasing()) == Some(true) {
+        if all.wait_queues.with(&self.queue, |waiting| waiting.marks.is_leasing()) == Some(true) {
             return Err(Next::Sleep(LEASING_PAUSE));
         }
         let room = self.limits.room(options, all.leaser.limiter.wanted(&self.queue), deadline).await;
@@ -331,20 +235,11 @@ impl Dispatcher {
         {
             let lease_id = || self.limits.lease_id(self.all.leaser.new_lease_id());
             let leases: Vec<_> = items.into_iter().map(|item| (item.id, lease_id())).collect();
-            let (all, queue, options) = (self.all.clone(), self.queue.clone(), options.clone());
-            let (limits, number) = (self.limits.clone(), leases.len());
-            count += number;
-            limits.begin_own(number);
-            self.all.shutdown.spawn(self.all.items.runtime(), async move {
-                let (leaser, lease_ttl, consumer) = (&all.leaser, waiter.lease_ttl, waiter.consumer.clone());
-                let leasing = Leasing { leaser, queue: &queue, lease_ttl, consumer, options: &options };
-                let leased = leasing.lease_own_under(leases.into_iter(), Some(&limits)).await;
-                limits.end_own(number);
-                if leased.is_empty() && !waiter.answer.is_canceled() {
-                    return all.requeue(&queue, waiter);
-                }
-                all.deliver(&queue, waiter, leased);
-            });
+            count += leases.len();
+            self.limits.begin_own(leases.len());
+            let candidates =
+                Candidates::OwnInShare { leases, options: options.clone(), limits: self.limits.clone() };
+            self.all.start_delivery(&self.queue, waiter, candidates);
         }
         count
     }
@@ -371,9 +266,9 @@ impl Dispatcher {
         }
         Ok(Claim {
             wanted,
-            from_single_node: now < waiting.single_node_until,
+            from_single_node: waiting.marks.asks_single_node(now),
             changes: waiting.changes(),
-            oldest_claim: waiting.oldest_claim(now, MARK_TTL),
+            oldest_claim: waiting.marks.oldest_claim(now, MARK_TTL),
             before: waiting.begin_claim(now, unix_ms),
             first_own: waiting.own.first(),
         })
@@ -387,56 +282,57 @@ impl Dispatcher {
         claim: &Claim,
         asked: Moment,
         options: &QueueOptions,
-        turn: Option<Arc<Turn>>,
+        admission: Option<Arc<Turn>>,
     ) -> Next {
         let all = &self.all;
-        let (next_due, found, is_contended) = (claimed.next_due, claimed.items.len(), claimed.contended);
-        let (is_full, is_cut_short) = (found >= claim.wanted, claimed.is_cut_short);
-        let may_lack_items = is_from_single_node || is_cut_short;
-        let is_crowded = claimed.is_contested(all.items.cluster().size());
+        let size = all.items.cluster().size();
+        let found = claimed.items.len();
+        let next_due = claimed.next_due;
+        let is_contended = claimed.contended;
+        let is_contested = claimed.is_contested(size);
+        let coverage = Coverage::of(found, claim.wanted, is_from_single_node || claimed.is_cut_short);
         let places: Vec<_> = claimed.items.iter().map(|item| place_of(&item.member)).collect();
-        let mut chosen = choose(claimed, all.items.cluster().size().quorum());
+        let mut chosen = choose(claimed, size.quorum());
         if options.is_limited() {
             chosen.truncate(claim.wanted);
         }
-        // A single node may not know of all items, and items that are left to other daemons may
-        // stay. Own items don't wait for those.
-        let is_all = !is_full && !may_lack_items && (chosen.len() == found || claim.first_own.is_some());
+        let has_left_some = chosen.len() < found;
+
         let mut queues = all.wait_queues.lock();
         let Some(waiting) = queues.get_mut(&self.queue) else { return Next::Idle };
+        let now = all.items.now();
         waiting.last_error = None;
         places.into_iter().flatten().for_each(|place| waiting.own.remove(place));
         let in_use = Arc::new(());
-        waiting.add_claim(asked, &in_use, chosen.len() < found);
-        waiting.note_claimed(is_contended, found, all.items.now());
-        self.start_leasing(waiting, &mut chosen, options, &in_use, turn);
+        waiting.marks.add_claim(asked, &in_use, has_left_some);
+        waiting.marks.note_contest(is_contested, is_from_single_node && coverage == Coverage::Full, now);
+        waiting.sharing.note_claimed(is_contended, found, now);
+        self.start_leasing(waiting, &mut chosen, options, &in_use, admission);
         let is_outdated = waiting.changes() != claim.changes;
-        if is_all && chosen.is_empty() {
+        // Items that are left to other daemons may stay. Own items don't wait for those.
+        if coverage == Coverage::Whole && chosen.is_empty() && (!has_left_some || claim.first_own.is_some()) {
             self.note_empty(waiting, claim, asked, next_due, options);
         }
-        if is_crowded {
-            waiting.single_node_until = all.items.now() + SINGLE_NODE_FOR;
-        } else if !(is_from_single_node && is_full) {
-            waiting.single_node_until = Moment::ZERO;
+        let findings = Findings {
+            coverage,
+            may_hide_items: claim.before.is_some()
+                && (is_outdated || waiting.has_last_try() || !waiting.own.is_empty()),
+            news_in: waiting.sharing.news_due().map(|due| due.since(now)),
+            next_due,
+            may_rest: found == 0 && !options.is_limited() && !options.can_expire(),
+        };
+        let follow_up = findings.follow_up();
+        if follow_up != FollowUp::LookFurther {
+            waiting.finish_claim();
         }
-        let hides_items =
-            claim.before.is_some() && (is_outdated || waiting.has_last_try() || !waiting.own.is_empty());
-        if (may_lack_items && !is_full) || hides_items {
-            // The other nodes may know of more items, or there may be some behind the claim's limit.
-            return if waiting.waiters.is_empty() { Next::Idle } else { Next::Again };
-        }
-        waiting.finish_claim();
         if waiting.waiters.is_empty() {
             return Next::Idle;
         }
-        // If the claim was full, more items are probably ready.
-        match waiting.news_due() {
-            _ if is_full => Next::Again,
-            Some(due) => Next::Sleep(due.since(all.items.now())),
-            None if found == 0 && next_due.is_none() && !options.is_limited() && !options.can_expire() => {
-                Next::Empty
-            }
-            None => Next::Sleep(self.pause(next_due)),
+        match follow_up {
+            FollowUp::LookFurther | FollowUp::ClaimMore => Next::Again,
+            FollowUp::ClaimNews(pause) => Next::Sleep(pause),
+            FollowUp::ClaimLater(next_due) => Next::Sleep(self.pause(next_due)),
+            FollowUp::Rest => Next::Empty,
         }
     }
 
@@ -460,7 +356,7 @@ impl Dispatcher {
             self.lease_own_in_share(waiting, options);
         } else {
             while let Some((waiter, items)) = waiting.take_own(usize::MAX, all.items.now()) {
-                all.start_leasing_own(&self.queue, waiter, items);
+                all.start_delivery(&self.queue, waiter, Candidates::Own(items));
             }
         }
         if is_outdated {
@@ -477,7 +373,7 @@ impl Dispatcher {
         items: &mut VecDeque<ChosenItem>,
         options: &QueueOptions,
         claim: &Arc<()>,
-        turn: Option<Arc<Turn>>,
+        admission: Option<Arc<Turn>>,
     ) {
         while !items.is_empty() {
             let Some(waiter) = waiting.waiters.pop_front() else { break };
@@ -486,15 +382,14 @@ impl Dispatcher {
             {
                 waiting.own.note_leased(order, id);
             }
-            let (all, queue, options) = (self.all.clone(), self.queue.clone(), options.clone());
-            let (items, claim, turn) = (items.drain(..count).collect(), claim.clone(), turn.clone());
-            let limits = options.is_limited().then(|| self.limits.clone());
-            self.all.shutdown.spawn(self.all.items.runtime(), async move {
-                let (leaser, lease_ttl, consumer) = (&all.leaser, waiter.lease_ttl, waiter.consumer.clone());
-                let leasing = Leasing { leaser, queue: &queue, lease_ttl, consumer, options: &options };
-                all.deliver(&queue, waiter, leasing.lease_claimed(items, claim, limits.as_ref()).await);
-                drop(turn);
-            });
+            let candidates = Candidates::Claimed {
+                items: items.drain(..count).collect(),
+                options: options.clone(),
+                in_use: claim.clone(),
+                limits: options.is_limited().then(|| self.limits.clone()),
+                admission: admission.clone(),
+            };
+            self.all.start_delivery(&self.queue, waiter, candidates);
         }
     }
 

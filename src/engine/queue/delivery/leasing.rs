@@ -139,7 +139,7 @@ impl Leasing<'_> {
         if let (Err(NotLeased::Taken), false) = (&leased, chosen.is_contended)
             && let Some(waiting) = self.leaser.wait_queues.lock().get_mut(self.queue)
         {
-            waiting.keep_marks(claim);
+            waiting.marks.keep(claim);
         }
         leased.ok()
     }

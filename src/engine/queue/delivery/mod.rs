@@ -1,29 +1,35 @@
 //! Brings items to the calls that wait for them. Each file uses only those before it:
 //!
-//! * `own_items`, `wait_queue`, `wait_queues`: the waiters, and what this daemon knows of their queues.
+//! * `own_items`, `marks`, `sharing`, `wait_queue`, `wait_queues`: the waiters, and what this daemon knows of their
+//!   queues.
 //! * `reminders` has the items that a daemon must see to.
 //! * `advance` and `heads` unblock the items of groups, `limiter` counts deliveries, and `returns` undoes leases.
 //! * `leasing` leases items, and `claim` finds them.
-//! * `dispatcher`: the task that does both for the waiters of a queue.
+//! * `dispatchers` leases and delivers items for one waiter.
+//! * `dispatcher`: the task that claims items for the waiters of a queue. `findings` says when it claims again.
 //! * `handoff`: a shortcut for items that are just being put.
 
 mod advance;
 mod claim;
 mod dispatcher;
+mod dispatchers;
+mod findings;
 mod handoff;
 mod heads;
 mod hesitation;
 mod idle_queues;
 mod leasing;
 mod limiter;
+mod marks;
 mod own_items;
 mod reminders;
 mod returns;
+mod sharing;
 mod wait_queue;
 mod wait_queues;
 
 pub use advance::GroupNews;
-pub use dispatcher::Dispatchers;
+pub use dispatchers::Dispatchers;
 pub use handoff::{Handoff, HandoffGuard};
 pub use heads::GroupHeads;
 pub use idle_queues::IdleQueues;

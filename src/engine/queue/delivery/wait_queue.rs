@@ -2,7 +2,7 @@
 //! sends, sleeps or starts tasks.
 
 use std::collections::VecDeque;
-use std::sync::{Arc, Weak};
+use std::sync::Arc;
 use std::time::Duration;
 
 use event_listener::Event;
@@ -10,26 +10,18 @@ use futures::channel::oneshot;
 
 use super::OwnItem;
 use super::hesitation::Hesitation;
+use super::marks::Marks;
 use super::own_items::{OwnItems, token_of};
+use super::sharing::{Sharing, latest_from};
 use crate::consensus::register::RegisterError;
 use crate::consensus::register::hint_count::HintCount;
 use crate::node::operation::ItemOrder;
 use crate::queue::{ConsumerName, Reserved};
 use crate::runtime::{Moment, mutant};
-use crate::types::duration::millis;
-use crate::types::token::Token;
 
 /// For how many poll intervals the queue may be assumed to be empty. Bounded because announcements
 /// from other daemons can get lost.
 pub const EMPTY_FOR_POLLS: u32 = 2;
-/// For how long after a sign of them a queue counts as having consumers at other daemons.
-const SHARED_FOR: Duration = Duration::from_secs(1);
-/// In such a queue: how long items that another daemon has announced may be passed by items that this daemon
-/// has put. Most are leased by then, by a consumer at the other daemon.
-const OTHERS_WAIT: Duration = Duration::from_millis(50);
-/// A daemon that has put an item this recently leaves the latest items to others even if it has none of its
-/// own: the next put is near.
-const PUTS_FOR: Duration = Duration::from_millis(100);
 
 /// The calls of this daemon that wait for items of one queue, and what the daemon knows of that
 /// queue.
@@ -46,8 +38,6 @@ pub struct ItemWaitQueue {
     pub hints: HintCount,
     /// Why the last claim failed.
     pub last_error: Option<RegisterError>,
-    /// Until this moment only one node is asked, because daemons claimed the same items.
-    pub single_node_until: Moment,
     /// When the permits of the queue's limiter may be checked again.
     pub permits_check: Moment,
     /// The queue has limits, so only the dispatcher leases the items that this daemon has put.
@@ -55,18 +45,10 @@ pub struct ItemWaitQueue {
     stock: Stock,
     /// The ready items that this daemon has put.
     pub own: OwnItems,
-    /// When this daemon last put an item, and its place.
-    last_put: Option<(Moment, ItemOrder)>,
-    /// Until this moment the queue counts as having consumers at other daemons.
-    shared_until: Moment,
-    /// When other daemons first and last announced a ready item that no claim has looked for yet.
-    news: Option<(Moment, Moment)>,
-    /// Until this moment the announcements of this daemon count, too: it does not know the outcome of a put.
-    hears_itself_until: Moment,
+    pub sharing: Sharing,
     /// How often an item may have become ready.
     changes: u64,
-    /// Claims whose marks the nodes have to keep, the oldest first.
-    claims: VecDeque<ClaimInUse>,
+    pub marks: Marks,
 }
 
 /// What this daemon knows about the ready items of a queue that it has not put itself.
@@ -83,18 +65,6 @@ enum Stock {
         /// Waiters that come before this moment need no claim of their own.
         recent_until: Moment,
     },
-}
-
-/// A claim whose marks the nodes keep. All other marks of this daemon end with its next claim.
-/// Otherwise later items could overtake an item that a node has marked in an answer that came late
-/// or got lost.
-struct ClaimInUse {
-    /// Just before it was sent.
-    made: Moment,
-    /// Exists while the claimed items are being leased.
-    leasing: Weak<()>,
-    /// Some of its items were left to other daemons.
-    has_leftovers: bool,
 }
 
 /// A call that waits for items.
@@ -127,11 +97,6 @@ pub struct Wanted {
     pub until: Moment,
     /// The name of the consumer, for people.
     pub consumer: ConsumerName,
-}
-
-/// Items from this token on were put within [`OTHERS_WAIT`].
-fn latest_from(unix_ms: u64) -> Token {
-    Token::at_unix_ms(unix_ms.saturating_sub(millis(OTHERS_WAIT)))
 }
 
 impl ItemWaitQueue {
@@ -234,13 +199,13 @@ impl ItemWaitQueue {
     fn comes_first(&self, now: Moment) -> bool {
         mutant!(OwnItemsFirst, return true);
         let Stock::Empty { until, .. } = self.stock else { return false };
-        now < until && self.news_due().is_none_or(|due| now < due)
+        now < until && self.sharing.news_due().is_none_or(|due| now < due)
     }
 
     /// An item that this daemon had put is no longer ready. If the others have waited for long, that is
     /// probably true of them, too, so claims find out which ones are left.
     pub fn note_conflict(&mut self, now: Moment, unix_ms: u64) {
-        self.shared_until = now + SHARED_FOR;
+        self.sharing.note_rival(now);
         if self.own.has_before(latest_from(unix_ms)) {
             self.give_up_own();
         }
@@ -249,7 +214,8 @@ impl ItemWaitQueue {
     /// A claim is about to be made. Returns the place before which it has to look for items; `None` for all
     /// items.
     pub fn begin_claim(&mut self, now: Moment, unix_ms: u64) -> Option<ItemOrder> {
-        let (news, latest) = (self.news.take(), latest_from(unix_ms));
+        let news = self.sharing.take_news();
+        let latest = latest_from(unix_ms);
         self.stock = Stock::Unknown;
         if news.is_some() && self.own.has_before(latest) {
             self.own.give_up();
@@ -257,15 +223,8 @@ impl ItemWaitQueue {
         let first = self.own.first().or_else(|| self.next_put(now))?;
         // The consumers of the other daemons get the latest items. The next claim looks for those. The last
         // one has no limit in time, because the clocks of daemons differ.
-        self.news = news.filter(|(_, last)| now < *last + OTHERS_WAIT).map(|(_, last)| (now, last));
-        Some(if self.news.is_some() { first.min(first.with_token(latest)) } else { first })
-    }
-
-    /// Other daemons have consumers if they claim, too, or for as long as their items go without this one.
-    pub fn note_claimed(&mut self, is_contended: bool, found: usize, now: Moment) {
-        if is_contended || (found == 0 && self.news.is_some() && now < self.shared_until) {
-            self.shared_until = now + SHARED_FOR;
-        }
+        let spares_latest = news.is_some_and(|news| self.sharing.keep_if_fresh(news, now));
+        Some(if spares_latest { first.min(first.with_token(latest)) } else { first })
     }
 
     /// Another item may have come between those that this daemon has put.
@@ -276,20 +235,20 @@ impl ItemWaitQueue {
 
     /// This daemon does not know whether an item that it was putting is ready, or will be.
     pub fn note_unknown_outcome(&mut self, until: Moment) {
-        self.hears_itself_until = until;
+        self.sharing.hears_itself_until = until;
         self.give_up_own();
     }
 
     /// About the place of the next item that this daemon puts, if that is worth waiting for.
     fn next_put(&self, now: Moment) -> Option<ItemOrder> {
-        let can_wait = now < self.shared_until && !self.has_last_try();
-        let (at, place) = self.last_put.filter(|_| can_wait)?;
-        (now < at + PUTS_FOR).then(|| place.with_token(Token::MAX))
+        self.sharing.next_put(now).filter(|_| !self.has_last_try())
     }
 
     /// This daemon has put an item that is ready from a moment on.
     pub fn note_put(&mut self, place: ItemOrder, item: OwnItem, ready_at: Moment, now: Moment) {
-        self.last_put = (ready_at <= now).then_some((now, place)).or(self.last_put);
+        if ready_at <= now {
+            self.sharing.note_put(place, now);
+        }
         if now < ready_at {
             self.own.note_token(token_of(place));
             self.own.give_up();
@@ -299,27 +258,22 @@ impl ItemWaitQueue {
         self.note_change();
     }
 
-    /// When an item that another daemon has announced should have found a consumer there.
-    pub fn news_due(&self) -> Option<Moment> {
-        self.news.map(|(first, _)| first + OTHERS_WAIT)
-    }
-
     /// Until when the waiters need no claim, because only other daemons have announced items, and their
     /// consumers get those first.
     pub fn waits_for_put(&self, now: Moment) -> Option<Moment> {
-        let due = self.news_due().filter(|due| now < *due && self.comes_first(now))?;
+        let due = self.sharing.news_due().filter(|due| now < *due && self.comes_first(now))?;
         self.next_put(now).map(|_| due)
     }
 
     /// A daemon has announced a ready item.
     pub fn note_news(&mut self, is_own: bool, now: Moment) {
-        if is_own && now >= self.hears_itself_until {
+        if is_own && now >= self.sharing.hears_itself_until {
             return;
         }
-        if now >= self.shared_until {
+        if !self.sharing.is_shared(now) {
             return self.give_up_own();
         }
-        self.news = Some((self.news.map_or(now, |(first, _)| first), now));
+        self.sharing.add_news(now);
         // Waiting consumers get it, unless this daemon's own items are enough for them.
         if !self.waiters.is_empty() && self.next_put(now).is_none() {
             self.note_change();
@@ -366,7 +320,7 @@ impl ItemWaitQueue {
     /// Whether no item is ready, as far as this daemon knows.
     fn is_known_empty(&self, now: Moment) -> bool {
         let is_empty = matches!(self.stock, Stock::Empty { until, .. } if now < until);
-        is_empty && self.own.is_empty() && self.news.is_none()
+        is_empty && self.own.is_empty() && self.sharing.news_due().is_none()
     }
 
     /// If a claim has found nothing a moment ago: until when new waiters need no claim of their
@@ -374,36 +328,12 @@ impl ItemWaitQueue {
     pub fn recently_empty_until(&self, now: Moment) -> Option<Moment> {
         match self.stock {
             Stock::Empty { until, recent_until }
-                if now < until && now < recent_until && self.news.is_none() =>
+                if now < until && now < recent_until && self.sharing.news_due().is_none() =>
             {
                 Some(recent_until)
             }
             Stock::Empty { .. } | Stock::Unknown => None,
         }
-    }
-
-    /// Notes a claim whose items are being leased, for as long as `leasing` exists.
-    pub fn add_claim(&mut self, made: Moment, leasing: &Arc<()>, has_leftovers: bool) {
-        self.claims.push_back(ClaimInUse { made, leasing: Arc::downgrade(leasing), has_leftovers });
-    }
-
-    /// Lets the marks of a claim last until they expire.
-    pub fn keep_marks(&mut self, leasing: &Arc<()>) {
-        let is_it = |claim: &&mut ClaimInUse| claim.leasing.ptr_eq(&Arc::downgrade(leasing));
-        self.claims.iter_mut().filter(is_it).for_each(|claim| claim.has_leftovers = true);
-    }
-
-    /// Whether claimed items are being leased.
-    pub fn is_leasing(&self) -> bool {
-        self.claims.iter().any(|claim| claim.leasing.strong_count() > 0)
-    }
-
-    /// When the oldest claim was made that is in use. Nodes drop all marks after `mark_ttl`.
-    pub fn oldest_claim(&mut self, now: Moment, mark_ttl: Duration) -> Option<Moment> {
-        self.claims.retain(|claim| {
-            now < claim.made + mark_ttl && (claim.has_leftovers || claim.leasing.strong_count() > 0)
-        });
-        self.claims.front().map(|claim| claim.made)
     }
 }
 
@@ -488,18 +418,5 @@ mod tests {
         assert!(queue.has_tried_all());
         let _impatient = queue.add(2, wanted(1, 200), at(100));
         assert!(!queue.has_tried_all(), "its wait ends before the claim is out of date");
-    }
-
-    #[test]
-    fn oldest_claim_in_use_counts() {
-        let ttl = Duration::from_secs(1);
-        let mut queue = ItemWaitQueue::default();
-        let (first, second) = (Arc::new(()), Arc::new(()));
-        queue.add_claim(at(0), &first, false);
-        queue.add_claim(at(100), &second, true);
-        assert_eq!(queue.oldest_claim(at(200), ttl), Some(at(0)));
-        drop((first, second));
-        assert_eq!(queue.oldest_claim(at(200), ttl), Some(at(100)), "other daemons have its leftovers");
-        assert_eq!(queue.oldest_claim(at(1_100), ttl), None, "its marks have expired");
     }
 }

@@ -1,0 +1,175 @@
+//! [`Dispatchers`]: what the dispatchers of all queues share, and the task that leases items for one waiter and
+//! delivers them.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use super::claim::ChosenItem;
+use super::limiter::keeper::LimitKeeper;
+use super::wait_queue::{ItemWaitQueue, ItemWaiter};
+use super::{IdleQueues, ItemWaitQueues, Leaser, Leasing, OwnItem};
+use crate::consensus::register::Turn;
+use crate::queue::item::Items;
+use crate::queue::settings::cache::OptionsCache;
+use crate::queue::{QueueOptions, Reserved};
+use crate::runtime::shutdown::Shutdown;
+use crate::types::ids::{ItemId, LeaseId, NodeIndex, QueueName};
+
+/// Starts the tasks that serve waiters. A waiter that gets no item returns here.
+pub struct Dispatchers {
+    pub items: Items,
+    pub options: Arc<OptionsCache>,
+    pub wait_queues: Arc<ItemWaitQueues>,
+    pub idle_queues: Arc<IdleQueues>,
+    pub leaser: Leaser,
+    pub poll_interval: Duration,
+    pub shutdown: Arc<Shutdown>,
+}
+
+/// The items to lease for one waiter.
+pub(super) enum Candidates {
+    /// This daemon has put them.
+    Own(Vec<OwnItem>),
+    /// The same in a queue with limits, of which this daemon has a share.
+    OwnInShare { leases: Vec<(ItemId, LeaseId)>, options: QueueOptions, limits: Arc<LimitKeeper> },
+    Claimed {
+        items: Vec<ChosenItem>,
+        options: QueueOptions,
+        /// See [`Leasing::lease_claimed`].
+        in_use: Arc<()>,
+        limits: Option<Arc<LimitKeeper>>,
+        /// See [`LimitKeeper::admit`].
+        admission: Option<Arc<Turn>>,
+    },
+}
+
+impl Dispatchers {
+    /// A node passed on that an item may be ready. `author` is the daemon that changed it, as text.
+    pub fn on_ready(&self, node: NodeIndex, queue: &QueueName, author: &str) {
+        let cluster = self.items.cluster();
+        if let Some(waiting) = self.wait_queues.lock().get_mut(queue) {
+            let is_own = author == cluster.proposer.to_string();
+            if !is_own {
+                waiting.own.note_token(cluster.next_ballot().token);
+            }
+            waiting.note_news(is_own, self.items.now());
+            if !waiting.waiters.is_empty() {
+                let event = if is_own { &waiting.wake } else { &waiting.announced };
+                waiting.hints.add(node, cluster.size().quorum(), self.items.runtime(), event);
+            }
+        }
+    }
+
+    /// Leases the items that this daemon has put for the first waiters, unless others may come first.
+    pub fn lease_own(self: &Arc<Self>, queue: &QueueName) {
+        if self.leaser.leases.check_grants().is_err() {
+            return;
+        }
+        let take = |waiting: &mut ItemWaitQueue| {
+            waiting.take_own(if waiting.is_limited { 0 } else { usize::MAX }, self.items.now())
+        };
+        while let Some((waiter, items)) = self.wait_queues.with(queue, take).flatten() {
+            self.start_delivery(queue, waiter, Candidates::Own(items));
+        }
+    }
+
+    /// Leases items for a waiter and delivers them, in a task of its own.
+    pub(super) fn start_delivery(
+        self: &Arc<Self>,
+        queue: &QueueName,
+        waiter: ItemWaiter,
+        candidates: Candidates,
+    ) {
+        let all = self.clone();
+        let queue = queue.clone();
+        let task = async move { all.lease_and_deliver(&queue, waiter, candidates).await };
+        self.shutdown.spawn(self.items.runtime(), task);
+    }
+
+    async fn lease_and_deliver(
+        self: &Arc<Self>,
+        queue: &QueueName,
+        waiter: ItemWaiter,
+        candidates: Candidates,
+    ) {
+        match candidates {
+            Candidates::Own(items) => {
+                let options = match self.options.or_default(queue, self.items.deadline()).await {
+                    Ok(options) if options.allows_shortcuts() => options,
+                    // The dispatcher knows what to do.
+                    Ok(_) | Err(_) => return self.put_back(queue, waiter),
+                };
+                let leases = items.into_iter().map(|item| (item.id, self.leaser.new_lease_id()));
+                let leased = self.leasing(queue, &waiter, &options).lease_own(leases).await;
+                self.deliver_own(queue, waiter, leased);
+            }
+            Candidates::OwnInShare { leases, options, limits } => {
+                let count = leases.len();
+                let leasing = self.leasing(queue, &waiter, &options);
+                let leased = leasing.lease_own_under(leases.into_iter(), Some(&limits)).await;
+                limits.end_own(count);
+                self.deliver_own(queue, waiter, leased);
+            }
+            Candidates::Claimed { items, options, in_use, limits, admission: _admission } => {
+                let leasing = self.leasing(queue, &waiter, &options);
+                let leased = leasing.lease_claimed(items, in_use, limits.as_ref()).await;
+                self.deliver(queue, waiter, leased);
+            }
+        }
+    }
+
+    fn leasing<'a>(
+        &'a self,
+        queue: &'a QueueName,
+        waiter: &ItemWaiter,
+        options: &'a QueueOptions,
+    ) -> Leasing<'a> {
+        Leasing {
+            leaser: &self.leaser,
+            queue,
+            lease_ttl: waiter.lease_ttl,
+            consumer: waiter.consumer.clone(),
+            options,
+        }
+    }
+
+    /// If other daemons have taken all of the items, the waiter tries the next ones of this daemon.
+    fn deliver_own(self: &Arc<Self>, queue: &QueueName, waiter: ItemWaiter, leased: Vec<Reserved>) {
+        if leased.is_empty() && !waiter.answer.is_canceled() {
+            self.requeue(queue, waiter);
+            return self.lease_own(queue);
+        }
+        self.deliver(queue, waiter, leased);
+    }
+
+    /// Sends leased items to a waiter. Items that it can no longer have are given back. If there is
+    /// none left and the call still waits, its waiter returns to the queue.
+    pub fn deliver(self: &Arc<Self>, queue: &QueueName, waiter: ItemWaiter, leased: Vec<Reserved>) {
+        let leased = self.leaser.grant(queue, leased);
+        if leased.is_empty() && !waiter.answer.is_canceled() {
+            return self.put_back(queue, waiter);
+        }
+        for item in waiter.answer.send(leased).err().into_iter().flatten() {
+            self.leaser.returns.give_back(queue, &item.id, item.lease_id);
+        }
+    }
+
+    /// Puts a waiter that got no items back to the front of its queue. An item may be ready for it.
+    pub fn put_back(self: &Arc<Self>, queue: &QueueName, waiter: ItemWaiter) {
+        self.requeue(queue, waiter);
+        self.wait_queues.note_change(queue);
+    }
+
+    /// The same, if no item has become ready.
+    fn requeue(self: &Arc<Self>, queue: &QueueName, waiter: ItemWaiter) {
+        let mut queues = self.wait_queues.lock();
+        let is_new = !queues.contains_key(queue);
+        let waiting = queues.entry(queue.clone()).or_default();
+        waiting.put_first(waiter, self.items.now());
+        waiting.wake.notify(1);
+        drop(queues);
+        if is_new {
+            self.start(queue);
+        }
+    }
+}

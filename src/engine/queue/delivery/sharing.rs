@@ -1,0 +1,93 @@
+//! [`Sharing`]: what a daemon knows about the other daemons that put and consume on one queue
+//! (`docs/internals/design/queues.md#consumers-at-several-daemons`). Plain data.
+
+use std::time::Duration;
+
+use crate::node::operation::ItemOrder;
+use crate::runtime::Moment;
+use crate::types::duration::millis;
+use crate::types::token::Token;
+
+/// For how long after a sign of them a queue counts as having consumers at other daemons.
+const SHARED_FOR: Duration = Duration::from_secs(1);
+/// In such a queue: how long items that another daemon has announced may be passed by items that this daemon
+/// has put. Most are leased by then, by a consumer at the other daemon.
+const OTHERS_WAIT: Duration = Duration::from_millis(50);
+/// A daemon that has put an item this recently leaves the latest items to others even if it has none of its
+/// own: the next put is near.
+const PUTS_FOR: Duration = Duration::from_millis(100);
+
+#[derive(Default)]
+pub struct Sharing {
+    /// When this daemon last put an item, and its place.
+    last_put: Option<(Moment, ItemOrder)>,
+    /// Until this moment the queue counts as having consumers at other daemons.
+    shared_until: Moment,
+    news: Option<News>,
+    /// Until this moment the announcements of this daemon count, too: it does not know the outcome of a put.
+    pub hears_itself_until: Moment,
+}
+
+/// When other daemons first and last announced a ready item that no claim has looked for yet.
+#[derive(Clone, Copy)]
+pub struct News {
+    first: Moment,
+    last: Moment,
+}
+
+/// Items from this token on were put within [`OTHERS_WAIT`].
+pub fn latest_from(unix_ms: u64) -> Token {
+    Token::at_unix_ms(unix_ms.saturating_sub(millis(OTHERS_WAIT)))
+}
+
+impl Sharing {
+    /// Whether the queue has consumers at other daemons.
+    pub fn is_shared(&self, now: Moment) -> bool {
+        now < self.shared_until
+    }
+
+    /// Another daemon has taken an item, or is claiming one.
+    pub fn note_rival(&mut self, now: Moment) {
+        self.shared_until = now + SHARED_FOR;
+    }
+
+    /// Other daemons have consumers if they claim, too, or for as long as their items go without this one.
+    pub fn note_claimed(&mut self, is_contended: bool, found: usize, now: Moment) {
+        if is_contended || (found == 0 && self.news.is_some() && self.is_shared(now)) {
+            self.note_rival(now);
+        }
+    }
+
+    /// This daemon has put an item that is ready.
+    pub fn note_put(&mut self, place: ItemOrder, now: Moment) {
+        self.last_put = Some((now, place));
+    }
+
+    /// About the place of the next item that this daemon puts, if the queue is shared and that put is near.
+    pub fn next_put(&self, now: Moment) -> Option<ItemOrder> {
+        let (at, place) = self.last_put?;
+        (self.is_shared(now) && now < at + PUTS_FOR).then(|| place.with_token(Token::MAX))
+    }
+
+    /// Another daemon has announced a ready item.
+    pub fn add_news(&mut self, now: Moment) {
+        self.news = Some(News { first: self.news.map_or(now, |news| news.first), last: now });
+    }
+
+    /// When an item that another daemon has announced should have found a consumer there.
+    pub fn news_due(&self) -> Option<Moment> {
+        self.news.map(|news| news.first + OTHERS_WAIT)
+    }
+
+    /// A claim looks for the announced items now.
+    pub fn take_news(&mut self) -> Option<News> {
+        self.news.take()
+    }
+
+    /// Leaves the news to the next claim, if the latest item may still find a consumer at its own daemon. Returns
+    /// whether it does.
+    pub fn keep_if_fresh(&mut self, news: News, now: Moment) -> bool {
+        self.news = (now < news.last + OTHERS_WAIT).then_some(News { first: now, ..news });
+        self.news.is_some()
+    }
+}

@@ -9,8 +9,10 @@ use crate::consensus::Cluster;
 use crate::consensus::crowding::TURN_LETTER;
 use crate::kv::Keys;
 use crate::lock::Locks;
+use crate::node::topic::{Channel, PREFIX_LETTER};
 use crate::node::{Hint, HintSink};
 use crate::queue::Queues;
+use crate::runtime::mutant;
 use crate::types::ids::NodeIndex;
 use crate::types::kind::{KIND_ITEM, KIND_KEY, KIND_LIMITER, KIND_LOCK};
 
@@ -75,6 +77,24 @@ impl Services {
                 Some((KIND_KEY, name)) => keys.on_changed(name),
                 Some(_) | None => {}
             },
+            Hint::Subscribed(channel) => self.on_subscribed(node, channel),
+        }
+    }
+
+    /// What was read before a quorum had the subscription may have changed without an announcement.
+    fn on_subscribed(&self, node: NodeIndex, channel: &Channel) {
+        mutant!(NoReadAfterSubscribing, return);
+        let Self { cluster, locks, queues, keys } = self;
+        let Some(subject) = channel.subject() else { return };
+        if !cluster.connections.confirm(node, channel, cluster.size().quorum()) {
+            return;
+        }
+        match kind_and_name(subject.as_bytes()) {
+            Some((KIND_LOCK, name)) => locks.on_changed(name),
+            Some((KIND_KEY, name)) => keys.on_changed(name),
+            Some((PREFIX_LETTER, prefix)) => keys.on_subscribed(prefix),
+            Some((KIND_ITEM, queue)) => queues.on_subscribed(queue),
+            Some(_) | None => {}
         }
     }
 }

@@ -475,13 +475,17 @@ const NOSCRIPT: &str = "NOSCRIPT";
 /// command, or drops it if there is none yet. So a PING follows in the same pipeline, and nothing else
 /// may run on this connection. After a refusal the PING's own reply is left over: the next command has
 /// to wait until fred has dropped that.
-pub(super) async fn subscribe(client: &Client, channel: &str, on: bool) -> Result<Option<String>, Failure> {
+pub(super) async fn subscribe(
+    client: &Client,
+    channels: Vec<String>,
+    on: bool,
+) -> Result<Option<String>, Failure> {
     let answered = async {
         let both = client.pipeline();
         if on {
-            both.subscribe(channel).await?
+            both.subscribe(channels).await?
         } else {
-            both.unsubscribe(channel).await?
+            both.unsubscribe(channels).await?
         }
         both.ping::<()>(None).await?;
         both.last::<()>().await

@@ -21,6 +21,7 @@
 
 mod aof;
 mod certificate;
+mod channels;
 mod client;
 mod credentials;
 mod options;
@@ -39,17 +40,19 @@ use futures::channel::{mpsc, oneshot};
 use futures::future::{BoxFuture, Shared as SharedFuture};
 use futures::{FutureExt, StreamExt, TryFutureExt, select_biased};
 use parking_lot::{Mutex, MutexGuard};
-use tokio::sync::broadcast;
+use tokio::sync::broadcast::{self, error::RecvError};
 use tracing::{debug, info, warn};
 
 pub use self::credentials::{LiveCredentials, TlsFiles};
 pub use self::options::RedisOptions;
 
+use self::channels::Channels;
 use self::client::{Connected, Failure};
 use crate::node::handshake::{self, Inspection, Replicated, ServerRefusal, Welcome};
 use crate::node::keyspace::{MEMBERS_KEY, NODE_KEY, changes_channel, daemon_channel};
 use crate::node::plain_read::{PlainRead, PlainReadReply};
 use crate::node::storage::{DiskState, MemoryUse};
+use crate::node::topic::Channel;
 use crate::node::wire::Batch;
 use crate::node::{
     CallError, DaemonIdentity, Hint, HintSink, Node, NodeState, Persistence, TOO_SLOW, earlier, script, wire,
@@ -65,6 +68,8 @@ const RECONNECT_DELAY_MIN: Duration = Duration::from_millis(50);
 const SEEN_FOR: Duration = Duration::from_secs(60);
 /// The most round trips in one step of the handshake. On a new connection, TCP needs several to send a script.
 const STEP_ROUND_TRIPS: u32 = 4;
+/// The most channels in one command. The server needs about a millisecond for it.
+const CHANNELS_PER_COMMAND: usize = 1_000;
 /// Pause before a refused server is inspected again.
 const REFUSED_DELAY: Duration = Duration::from_secs(2);
 
@@ -118,8 +123,8 @@ pub struct RedisNode {
 enum Order {
     /// The connection with this number was given up.
     Reset(u64),
-    /// [`Link::watching`] has changed.
-    Watch,
+    /// [`Link::channels`] have changed.
+    Subscribe,
     /// The node was dropped.
     Stop,
 }
@@ -133,6 +138,9 @@ struct Shared {
     address: String,
     batch: String,
     hello: String,
+    daemon_channel: String,
+    /// All channels for changes begin with this.
+    changes_channel: String,
     runtime: Runtime,
     hints: HintSink,
     runs: Arc<ServerRuns>,
@@ -148,8 +156,7 @@ struct Link {
     end: Option<oneshot::Sender<Arc<str>>>,
     /// Number of the latest connection.
     generation: u64,
-    /// Whether to receive notifications about changes.
-    watching: bool,
+    channels: Channels,
     /// The state of the server at its last inspection.
     vitals: client::Vitals,
     /// Whether the latest attempt to inspect the server got an answer. A refused server may still give one.
@@ -182,13 +189,15 @@ struct Established {
     welcome: Welcome,
 }
 
-/// The subscriptions that the server has confirmed.
+/// How the server has answered the subscriptions of a connection.
 #[derive(Default)]
 struct Subscribed {
+    /// It has confirmed this daemon's own channel.
     daemon: bool,
-    changes: bool,
     /// The server refused the latest attempt. The next one follows the next inspection.
     is_refused: bool,
+    /// Too many hints have arrived while a subscription was under way.
+    has_dropped_hints: bool,
 }
 
 impl RedisNode {
@@ -209,6 +218,8 @@ impl RedisNode {
             address: options.address.to_string(),
             batch: script::batch(&identity, index),
             hello: script::hello(&identity, index),
+            daemon_channel: daemon_channel(&identity.cluster, identity.daemon),
+            changes_channel: changes_channel(&identity.cluster),
             identity,
             options,
             runtime: runtime.clone(),
@@ -219,7 +230,7 @@ impl RedisNode {
                 live: None,
                 end: None,
                 generation: 0,
-                watching: false,
+                channels: Channels::default(),
                 vitals: client::Vitals::default(),
                 has_answered: false,
                 seen: None,
@@ -326,10 +337,13 @@ impl Node for RedisNode {
         self.shared.link().generation
     }
 
-    fn watch_changes(&self, on: bool) {
-        let changed = std::mem::replace(&mut self.shared.link().watching, on) != on;
-        if changed {
-            self.shared.order(Order::Watch);
+    fn subscribe(&self, channels: &[Channel], on: bool) {
+        let mut link = self.shared.link();
+        let was_settled = link.channels.is_settled();
+        link.channels.want(channels, on);
+        // Otherwise an order is on its way, or the task subscribes when the server is back.
+        if was_settled {
+            self.shared.order(Order::Subscribe);
         }
     }
 }
@@ -590,8 +604,8 @@ impl Shared {
                     Order::Reset(given_up) if given_up == generation => return Some(self.reason()),
                     // For an earlier connection.
                     Order::Reset(_) => Ok(()),
-                    Order::Watch if established.subscribed.is_refused => Ok(()),
-                    Order::Watch => self.subscribe(&mut established).await,
+                    Order::Subscribe if established.subscribed.is_refused => Ok(()),
+                    Order::Subscribe => self.subscribe(&mut established).await,
                 },
                 ended = (&mut batches.task).fuse() => Err(end_of(ended)),
                 ended = (&mut subscriptions.task).fuse() => Err(end_of(ended)),
@@ -604,10 +618,18 @@ impl Shared {
                         self.hint(message);
                         Ok(())
                     }
-                    Err(_) => self.make_room_for_hints(&mut established).await,
+                    Err(_) => {
+                        established.subscribed.has_dropped_hints = true;
+                        Ok(())
+                    }
                 },
             };
             if let Err(failure) = step {
+                return Some(failure);
+            }
+            if std::mem::take(&mut established.subscribed.has_dropped_hints)
+                && let Err(failure) = self.make_room_for_hints(&mut established).await
+            {
                 return Some(failure);
             }
         }
@@ -634,50 +656,90 @@ impl Shared {
         clock.sleep_until(clock.now() + self.options.inspect_interval).fuse()
     }
 
-    /// Subscribes to this daemon's channel, and to changes while [`Link::watching`] is set, as far as
-    /// that is still to do.
+    /// Subscribes to this daemon's channel and to [`Link::channels`], as far as that is still to do.
     async fn subscribe(&self, established: &mut Established) -> Result<(), Failure> {
-        let Established { subscriptions, subscribed, .. } = established;
-        let (node, address) = (self.index.0, &self.address);
-        let watching = self.link().watching;
-        let channels = [
-            (self.daemon_channel(), &mut subscribed.daemon, true),
-            (self.changes_channel(), &mut subscribed.changes, watching),
-        ];
-        for (channel, is_on, wanted) in channels {
-            if *is_on == wanted {
-                continue;
+        let node = self.index.0;
+        let address = &self.address;
+        let refusal = self.send_subscriptions(established).await?;
+        let was_refused = std::mem::replace(&mut established.subscribed.is_refused, refusal.is_some());
+        match refusal {
+            Some(_) if was_refused => {}
+            Some(reason) => {
+                warn!(node, address, reason, "node refuses subscriptions: waiters may be served later")
             }
-            let refusal = self.in_time(client::subscribe(&subscriptions.client, &channel, wanted)).await?;
-            if let Some(reason) = refusal {
-                if !std::mem::replace(&mut subscribed.is_refused, true) {
-                    warn!(node, address, reason, "node refuses subscriptions: waiters may be served later");
+            None => {
+                if was_refused {
+                    info!(node, address, "node has all subscriptions again");
                 }
-                return Ok(());
+                if !self.link().channels.is_settled() {
+                    self.order(Order::Subscribe);
+                }
             }
-            *is_on = wanted;
-        }
-        if std::mem::take(&mut subscribed.is_refused) {
-            info!(node, address, "node has all subscriptions again");
         }
         Ok(())
     }
 
-    fn hint(&self, message: Message) {
-        let Ok(key) = message.value.convert::<Bytes>() else { return };
-        if *message.channel == *self.daemon_channel() {
-            (self.hints)(self.index, Hint::Wake(key));
-        } else if *message.channel == *self.changes_channel() {
-            (self.hints)(self.index, Hint::Changed(key));
+    /// Returns the reason if the server refuses.
+    async fn send_subscriptions(&self, established: &mut Established) -> Result<Option<String>, Failure> {
+        if !established.subscribed.daemon {
+            self.link().channels.reset();
+            let refusal =
+                self.send_subscription(established, vec![self.daemon_channel.clone()], true).await?;
+            if refusal.is_some() {
+                return Ok(refusal);
+            }
+            established.subscribed.daemon = true;
+        }
+        for on in [true, false] {
+            let due = self.link().channels.due(on);
+            for channels in due.chunks(CHANNELS_PER_COMMAND) {
+                self.link().channels.note_sent(channels, on);
+                let names =
+                    channels.iter().map(|channel| channel.full_name(&self.identity.cluster)).collect();
+                let refusal = self.send_subscription(established, names, on).await?;
+                if refusal.is_some() {
+                    self.link().channels.note_sent(channels, !on);
+                    return Ok(refusal);
+                }
+                if on {
+                    channels
+                        .iter()
+                        .for_each(|channel| (self.hints)(self.index, Hint::Subscribed(channel.clone())));
+                }
+            }
+        }
+        Ok(None)
+    }
+
+    /// Passes hints on while it waits. Otherwise watches that come and go would hold them up.
+    async fn send_subscription(
+        &self,
+        established: &mut Established,
+        names: Vec<String>,
+        on: bool,
+    ) -> Result<Option<String>, Failure> {
+        let Established { subscriptions, messages, subscribed, .. } = established;
+        let answer = self.in_time(client::subscribe(&subscriptions.client, names, on)).fuse();
+        futures::pin_mut!(answer);
+        loop {
+            select_biased! {
+                answer = answer => return answer,
+                message = messages.recv().fuse() => match message {
+                    Ok(message) => self.hint(message),
+                    Err(RecvError::Lagged(_)) => subscribed.has_dropped_hints = true,
+                    Err(RecvError::Closed) => return answer.await,
+                },
+            }
         }
     }
 
-    fn daemon_channel(&self) -> String {
-        daemon_channel(&self.identity.cluster, self.identity.daemon)
-    }
-
-    fn changes_channel(&self) -> String {
-        changes_channel(&self.identity.cluster)
+    fn hint(&self, message: Message) {
+        let Ok(key) = message.value.convert::<Bytes>() else { return };
+        if *message.channel == *self.daemon_channel {
+            (self.hints)(self.index, Hint::Wake(key));
+        } else if message.channel.starts_with(&self.changes_channel) {
+            (self.hints)(self.index, Hint::Changed(key));
+        }
     }
 
     /// Allows calls. Returns the number of the connection.

@@ -33,7 +33,7 @@ const ENGINE: Modules = &[
     ("workflow", &[REGISTERS, &["kv", "queue"]]),
     ("backup", &[REGISTERS, &["kv", "lock", "queue", "workflow"]]),
     ("session", &[&["runtime"]]),
-    ("hints", &[&["consensus", "kv", "lock", "node", "queue", "types"]]),
+    ("hints", &[&["consensus", "kv", "lock", "node", "queue", "runtime", "types"]]),
 ];
 
 /// For locks, queues and keys: registers, and of a node only the operations' types.

@@ -14,6 +14,7 @@ use majorityd::node::embedded::StoredValue;
 use majorityd::node::handshake::{ServerRefusal, Welcome};
 use majorityd::node::operation::{Answer, Operation};
 use majorityd::node::plain_read::PlainRead;
+use majorityd::node::topic::Channel;
 use majorityd::node::wire::BatchReply;
 use majorityd::node::{CallError, DaemonIdentity, Hint, NodeState, SCRIPT_MISSING};
 use majorityd::redis::{RedisNode, RedisOptions, ServerRuns};
@@ -474,7 +475,7 @@ async fn node_serves_without_subscriptions_and_subscribes_later() {
     // The first waiter comes while the server refuses again.
     misspells.store(true, Ordering::SeqCst);
     let before = errors(&server, "ERR");
-    connection.node.watch_changes(true);
+    connection.node.subscribe(&[Channel::shared()], true);
     eventually("several attempts", || (errors(&server, "ERR") >= before + 3).then_some(())).await;
     assert_serves(&connection).await;
     misspells.store(false, Ordering::SeqCst);
@@ -490,7 +491,7 @@ async fn full_server_is_used() {
     ok(&server, &["SCRIPT", "FLUSH"]);
     ok(&server, &["CONFIG", "SET", "maxmemory", "1"]);
     let connection = connect(options(&server.address()));
-    connection.node.watch_changes(true);
+    connection.node.subscribe(&[Channel::shared()], true);
     ready(&connection).await;
     assert_serves(&connection).await;
     ok(&server, &["CONFIG", "SET", "maxmemory", "0"]);

@@ -238,16 +238,6 @@ impl Cluster {
             self.views.request_refresh();
         }
     }
-
-    /// Subscribes to the changes that daemons announce. Every call needs one [`Cluster::unwatch`].
-    pub fn watch(&self) {
-        self.connections.watch(true);
-    }
-
-    /// Ends one subscription of [`Cluster::watch`].
-    pub fn unwatch(&self) {
-        self.connections.watch(false);
-    }
 }
 
 /// The state of the nodes, as this daemon last saw it.

@@ -2,6 +2,7 @@
 //!
 //! At first these are the configured ones. In a cluster that was resized they follow the member list.
 
+use std::collections::BTreeMap;
 use std::ops::Deref;
 use std::sync::Arc;
 
@@ -14,6 +15,7 @@ use crate::node::batch::Batcher;
 use crate::node::clocks::NodeClocks;
 use crate::node::connector::Connector;
 use crate::node::handshake::ServerRefusal;
+use crate::node::topic::Channel;
 use crate::node::tracker::incarnation_of;
 use crate::node::{DaemonIdentity, Node, NodeState};
 use crate::runtime::{Moment, Runtime};
@@ -82,10 +84,17 @@ pub(super) struct Search {
 }
 
 struct State {
-    /// The number of subscribers to changes.
-    watchers: usize,
+    channels: BTreeMap<Channel, Subscribers>,
     /// Size and lineage of the list that the links follow, if they do.
     listed: Option<(ClusterSize, Lineage)>,
+}
+
+/// The users of one channel in this daemon.
+#[derive(Default)]
+struct Subscribers {
+    count: usize,
+    /// The nodes that have confirmed the subscription since a quorum last had, one bit each.
+    confirmed: u8,
 }
 
 impl Connections {
@@ -104,7 +113,7 @@ impl Connections {
             batcher: Arc::new(Batcher::new(node, &runtime, clocks.clone())),
         });
         let links = ArcSwap::from_pointee(links.collect());
-        let state = Mutex::new(State { watchers: 0, listed: None });
+        let state = Mutex::new(State { channels: BTreeMap::new(), listed: None });
         Self {
             configured: size,
             connector,
@@ -162,7 +171,7 @@ impl Connections {
             links.retain(|link| !is_in_the_way(link));
             let identity = DaemonIdentity { nodes, ..self.identity.clone() };
             let Some(node) = connector.connect(location, node, identity) else { continue };
-            node.watch_changes(state.watchers > 0);
+            node.subscribe(&state.channels.keys().cloned().collect::<Vec<_>>(), true);
             let batcher = Arc::new(Batcher::new(node, &self.runtime, self.clocks.clone()));
             links.push(NodeLink { location: location.into(), batcher });
         }
@@ -187,12 +196,37 @@ impl Connections {
         Some(format!("Update nodes.addresses of this daemon: it {problem}"))
     }
 
-    /// Adds a subscriber to the changes that daemons announce, or removes one.
-    pub fn watch(&self, on: bool) {
+    /// Adds a subscriber to these channels, or removes one.
+    pub(super) fn subscribe(&self, channels: &[Channel], on: bool) {
         let mut state = self.state.lock();
-        state.watchers = if on { state.watchers + 1 } else { state.watchers - 1 };
-        if state.watchers == usize::from(on) {
-            self.links.load().iter().for_each(|link| link.node().watch_changes(on));
+        let mut changed = Vec::new();
+        for channel in channels {
+            let subscribers = state.channels.entry(channel.clone()).or_default();
+            let was_used = subscribers.count > 0;
+            subscribers.count = if on { subscribers.count + 1 } else { subscribers.count - 1 };
+            let is_used = subscribers.count > 0;
+            if !is_used {
+                state.channels.remove(channel);
+            }
+            if is_used != was_used {
+                changed.push(channel.clone());
+            }
         }
+        if !changed.is_empty() {
+            self.links.load().iter().for_each(|link| link.node().subscribe(&changed, on));
+        }
+    }
+
+    /// Counts a node that has confirmed a subscription. Returns `true` for every `quorum` nodes: until then, a change
+    /// may have reached only nodes that did not pass it on.
+    pub fn confirm(&self, node: NodeIndex, channel: &Channel, quorum: usize) -> bool {
+        let mut state = self.state.lock();
+        let Some(subscribers) = state.channels.get_mut(channel) else { return false };
+        subscribers.confirmed |= 1 << node.0;
+        let has_quorum = subscribers.confirmed.count_ones() as usize >= quorum;
+        if has_quorum {
+            subscribers.confirmed = 0;
+        }
+        has_quorum
     }
 }

@@ -61,6 +61,7 @@ pub mod readiness;
 pub mod register;
 mod scan;
 pub mod status;
+mod subscription;
 mod turn;
 pub mod warm_cache;
 

@@ -168,6 +168,11 @@ impl Keys {
         self.core.watchers.notify(name);
     }
 
+    /// The nodes have begun to announce the changes under a prefix.
+    pub fn on_subscribed(&self, prefix: &str) {
+        self.core.watchers.note_subscription(prefix);
+    }
+
     /// Removes what has expired from the record of a key. Returns whether there was anything to
     /// remove. Background work calls this, because expired keys may never be read again.
     ///

@@ -23,7 +23,7 @@ use super::core::{KeyCore, next_step};
 use super::keys::Keys;
 use super::watchers::{ChangedKeys, Changes, KnownKeys, Reported, ScannedPage, WatchedKey};
 use super::{KvError, WatchEvent, WatchRequest, WatchScope, rules};
-use crate::consensus::register::RegisterError;
+use crate::consensus::register::{RegisterError, Subscription, Topic};
 use crate::runtime::{Moment, mutant};
 use crate::types::ids::Key;
 use crate::types::limits;
@@ -99,6 +99,7 @@ struct Watch {
     request: WatchRequest,
     /// Announced changes, and the keys that the client knows about.
     changed: Arc<ChangedKeys>,
+    _subscription: Subscription,
     /// How many keys to read at a time.
     step: usize,
     /// The names of changed keys, to be read.
@@ -126,12 +127,17 @@ impl Watch {
     fn new(core: Arc<KeyCore>, request: WatchRequest, allowance: Allowance) -> Self {
         let changed = Arc::new(ChangedKeys::default());
         core.watchers.add(&request.scope, &changed);
-        core.registers.cluster().watch();
+        let topic = match &request.scope {
+            WatchScope::Key(key) => Topic::Key(key.as_str()),
+            WatchScope::Prefix(prefix) => Topic::Prefix(prefix),
+        };
+        let _subscription = Subscription::new(core.registers.cluster(), topic);
         let next_scan = core.now();
         Self {
             core,
             request,
             changed,
+            _subscription,
             step: FIRST_STEP,
             pending: VecDeque::new(),
             expiries: BTreeSet::new(),
@@ -195,13 +201,14 @@ impl Watch {
         // More changes are only taken when all earlier ones have been read. Until then
         // `ChangedKeys` limits them.
         if self.pending.is_empty() {
-            let Changes { names, has_overflowed } = self.changed.take();
+            let Changes { names, has_overflowed, was_deaf } = self.changed.take();
             self.pending.extend(names);
             let expired = self.take_expired();
             self.pending.extend(expired);
             // A running scan may have passed the keys whose names were dropped.
             self.scan_again |= has_overflowed && self.scan.is_some();
-            if self.scan.is_none() && (has_overflowed || self.is_scan_due()) {
+            // A subscription usually begins in the first step of the first scan, so a new start costs little.
+            if was_deaf || self.scan.is_none() && (has_overflowed || self.is_scan_due()) {
                 self.scan = Some(String::new());
                 self.scan_began = self.core.now();
             }
@@ -395,7 +402,6 @@ impl Watch {
 impl Drop for Watch {
     fn drop(&mut self) {
         self.core.watchers.remove(&self.request.scope, &self.changed);
-        self.core.registers.cluster().unwatch();
     }
 }
 

@@ -11,6 +11,7 @@ use std::sync::{Arc, Weak};
 use event_listener::Event;
 
 use super::WatchScope;
+use crate::consensus::register::Topic;
 use crate::runtime::Moment;
 use crate::types::limits;
 use crate::types::token::Token;
@@ -76,6 +77,8 @@ pub(super) struct Changes {
     pub names: BTreeSet<String>,
     /// More keys have changed than `names` may hold.
     pub has_overflowed: bool,
+    /// The daemon was not subscribed until now, so all keys that were read may have changed.
+    pub was_deaf: bool,
 }
 
 impl ChangedKeys {
@@ -167,6 +170,17 @@ impl KeyWatchers {
             let mut known = changed.known.lock();
             if known.synced.is_some_and(|synced| synced <= began) {
                 known.compared = known.compared.max(Some(began));
+            }
+        }
+    }
+
+    /// Lets the watches that hear the channel of this prefix read all keys again.
+    pub fn note_subscription(&self, channel_prefix: &str) {
+        let channels = Topic::Prefix(channel_prefix).channels();
+        for (prefix, changed) in self.within(channel_prefix) {
+            if Topic::Prefix(&String::from_utf8_lossy(&prefix)).channels() == channels {
+                changed.changes.lock().was_deaf = true;
+                changed.event.notify(usize::MAX);
             }
         }
     }

@@ -18,7 +18,7 @@ use futures::{FutureExt, Stream, StreamExt, select_biased};
 use super::change::LockChange;
 use super::core::{LockCore, lost_reason};
 use super::locks::Locks;
-use super::watchers::Subscription;
+use super::watchers::LockInterest;
 use super::{Acquisition, DisconnectPolicy, HoldEvent, HoldRequest, Lease, LockError, LostReason};
 use crate::consensus::register::StampKind;
 use crate::extension;
@@ -188,7 +188,7 @@ impl Hold {
 
     /// Reports the end of a lease that the client extends itself. Reads the lock when it has changed,
     /// and when the lease would expire as far as this daemon knows.
-    async fn follow(&mut self, mut lease: Lease, changes: &Subscription, mut changed: EventListener) {
+    async fn follow(&mut self, mut lease: Lease, changes: &LockInterest, mut changed: EventListener) {
         let core = self.core.clone();
         let mut read_at = lease.valid_until;
         loop {

@@ -13,10 +13,9 @@ use futures::stream::{self, BoxStream};
 
 use super::core::LockCore;
 use super::locks::Locks;
-use super::watchers::Subscription;
+use super::watchers::LockInterest;
 use super::{HolderChange, LockError};
-use crate::consensus::register::RegisterError;
-use crate::consensus::register::StampKind;
+use crate::consensus::register::{RegisterError, StampKind, Subscription, Topic};
 use crate::types::ids::LockName;
 use crate::types::token::Token;
 
@@ -39,7 +38,8 @@ impl Locks {
 /// One watch. Dropping it ends the watch.
 struct Watch {
     core: Arc<LockCore>,
-    lock: Subscription,
+    lock: LockInterest,
+    _subscription: Subscription,
     /// The fencing token reported last; `None` before the first event, and zero for a free lock.
     reported: Option<Token>,
     has_failed: bool,
@@ -48,8 +48,8 @@ struct Watch {
 impl Watch {
     fn new(core: Arc<LockCore>, name: LockName) -> Self {
         let lock = core.watchers.subscribe(name);
-        core.registers.cluster().watch();
-        Self { core, lock, reported: None, has_failed: false }
+        let _subscription = Subscription::new(core.registers.cluster(), Topic::Lock(lock.name.as_str()));
+        Self { core, lock, _subscription, reported: None, has_failed: false }
     }
 
     /// The next event. After the first event, a missing quorum does not end the watch: the holder
@@ -95,11 +95,5 @@ impl Watch {
     fn fail(&mut self, error: LockError) -> Option<Result<HolderChange, LockError>> {
         self.has_failed = true;
         Some(Err(error))
-    }
-}
-
-impl Drop for Watch {
-    fn drop(&mut self) {
-        self.core.registers.cluster().unwatch();
     }
 }

@@ -34,32 +34,32 @@ impl LockWatchers {
     }
 
     /// Subscribes to changes of a lock until the subscription is dropped.
-    pub fn subscribe(self: &Arc<Self>, name: LockName) -> Subscription {
+    pub fn subscribe(self: &Arc<Self>, name: LockName) -> LockInterest {
         let changed = {
             let mut locks = self.locks();
             let lock = locks.entry(name.as_str().to_owned()).or_default();
             lock.subscriptions += 1;
             lock.changed.clone()
         };
-        Subscription { watchers: self.clone(), name, changed }
+        LockInterest { watchers: self.clone(), name, changed }
     }
 }
 
 /// A stream's interest in one lock.
-pub(super) struct Subscription {
+pub(super) struct LockInterest {
     watchers: Arc<LockWatchers>,
     pub name: LockName,
     changed: Arc<Event>,
 }
 
-impl Subscription {
+impl LockInterest {
     /// Completes when the holder may have changed after this call.
     pub fn next(&self) -> EventListener {
         self.changed.listen()
     }
 }
 
-impl Drop for Subscription {
+impl Drop for LockInterest {
     fn drop(&mut self) {
         let mut locks = self.watchers.locks();
         if let Some(lock) = locks.get_mut(self.name.as_str()) {

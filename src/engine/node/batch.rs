@@ -770,7 +770,7 @@ mod tests {
             NodeState::Unreachable("not used".into())
         }
 
-        fn watch_changes(&self, _: bool) {}
+        fn subscribe(&self, _: &[crate::node::topic::Channel], _: bool) {}
     }
 
     impl Clock for Part {

@@ -57,6 +57,8 @@ constants! {
     LEAVE: u8 = super::operation::TurnRequest::Leave as u8;
 
     ONCE_PREFIX: &str = limits::ONCE_PREFIX;
+    PREFIX_ENDS: &str = super::topic::PREFIX_ENDS;
+    PREFIX_DEPTH_MAX: usize = super::topic::PREFIX_DEPTH_MAX;
 
     // Results of a whole batch.
     BATCH_DONE: u8 = 0;

@@ -3,6 +3,7 @@
 //! * [`operation`]: what a node can do, as typed operations and answers. [`wire`] encodes them.
 //! * [`script`]: the Lua scripts that run them on the node.
 //! * [`batch`]: sends the operations of all callers together. [`tracker`] learns from the replies.
+//! * [`topic`]: the channels on which a node announces changes.
 //! * [`handshake`]: checks which server is behind a new connection. [`earlier`] recognises data of
 //!   earlier formats.
 //! * [`connector`]: reaches servers that are not in the configuration.
@@ -32,6 +33,7 @@ pub mod script;
 pub mod stalls;
 pub mod stopwatch;
 pub mod storage;
+pub mod topic;
 pub mod tracker;
 pub mod wire;
 mod write_counts;
@@ -45,6 +47,7 @@ use bytes::Bytes;
 use futures::FutureExt;
 use futures::future::{self, BoxFuture};
 
+use self::topic::Channel;
 use crate::types::ids::{ClusterId, Incarnation, NodeIndex, ProposerId};
 pub use persistence::{Persistence, SyncPolicy};
 
@@ -109,9 +112,9 @@ pub trait Node: Send + Sync + 'static {
         0
     }
 
-    /// Starts or stops receiving notifications about changes ([`Hint::Changed`]). Reconnects keep
-    /// the setting.
-    fn watch_changes(&self, on: bool);
+    /// Starts or stops receiving the changes on these channels ([`Hint::Changed`]). Reconnects keep the
+    /// subscriptions.
+    fn subscribe(&self, channels: &[Channel], on: bool);
 }
 
 /// Why a batch has no reply. The two cases must never be confused: only the first one is certain.
@@ -163,6 +166,8 @@ pub enum Hint {
     Wake(Bytes),
     /// The value of a register has changed.
     Changed(Bytes),
+    /// The node has begun to send the changes on a channel. Earlier ones were not sent.
+    Subscribed(Channel),
     /// The state of the connection has changed.
     State,
 }

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use crate::node::embedded::EmbeddedNode;
 use crate::node::plain_read::{PlainRead, PlainReadReply};
 use crate::node::storage::MemoryUse;
+use crate::node::topic::Channel;
 use crate::node::wire::Batch;
 use crate::node::{CallError, DaemonIdentity, Node, NodeState, Persistence};
 use crate::types::ids::NodeIndex;
@@ -47,6 +48,11 @@ pub trait NodeProxy: Send + Sync + 'static {
     /// Ends the connection.
     fn reset_connection(&self, reason: &str) {
         self.inner().reset(reason);
+    }
+
+    /// See [`Node::subscribe`].
+    fn change_subscriptions(&self, channels: &[Channel], on: bool) {
+        self.inner().subscribe(channels, on);
     }
 
     /// How safe the latest writes are in a power cut, as the node reports it.
@@ -106,7 +112,7 @@ impl<P: NodeProxy> Node for ProxiedNode<P> {
         self.0.reported_memory()
     }
 
-    fn watch_changes(&self, on: bool) {
-        self.0.inner().watch_changes(on);
+    fn subscribe(&self, channels: &[Channel], on: bool) {
+        self.0.change_subscriptions(channels, on);
     }
 }

@@ -702,6 +702,11 @@ mutants! {
     /// See `docs/internals/design/full-servers.md#the-reserve`.
     FullNodesUnbounded = "full-nodes-unbounded",
 
+    /// A watch does not read again when its subscription has begun. It then misses a change until its next poll.
+    /// Liveness only.
+    /// See `docs/internals/design/hints.md#channels`.
+    NoReadAfterSubscribing = "no-read-after-subscribing",
+
     /// A daemon that wins every race never learns that others wait, and starves them. Liveness only.
     /// See `docs/internals/design/turns.md#taking-turns`.
     RivalIsNotAsked = "rival-is-not-asked",

@@ -13,6 +13,7 @@ use futures::future::{self, Either};
 use majorityd_engine::node::embedded::EmbeddedNode;
 use majorityd_engine::node::proxy::{NodeProxy, Pending, ProxiedRequest};
 use majorityd_engine::node::storage::MemoryUse;
+use majorityd_engine::node::topic::Channel;
 use majorityd_engine::node::{CallError, DaemonIdentity, HintSink, Node, NodeState, Persistence};
 use majorityd_engine::runtime::Moment;
 use majorityd_engine::types::ids::NodeIndex;
@@ -104,6 +105,8 @@ pub struct SimNode {
     network: Arc<NetworkFaults>,
     link: Arc<NetworkLink>,
     reconnecting: AtomicBool,
+    /// When the latest change of subscriptions reaches the server. One connection keeps their order.
+    subscribed_at: Mutex<Moment>,
     this: Weak<SimNode>,
 }
 
@@ -127,6 +130,7 @@ impl SimNode {
                 network,
                 link,
                 reconnecting: AtomicBool::new(false),
+                subscribed_at: Mutex::default(),
                 this: this.clone(),
             }
         });
@@ -208,6 +212,25 @@ impl NodeProxy for SimNode {
     /// The reconnect task makes the next connection.
     fn reset_connection(&self, reason: &str) {
         self.inner.disconnect(reason);
+    }
+
+    /// Takes a trip to the server. A lost request would end the connection, and the next one repeats it.
+    fn change_subscriptions(&self, channels: &[Channel], on: bool) {
+        let arrives = self.world.now() + self.network.travel(&self.world).unwrap_or(CALL_TIMEOUT);
+        let mut subscribed_at = self.subscribed_at.lock();
+        *subscribed_at = arrives.max(*subscribed_at + Duration::from_nanos(1));
+        let arrival = self.world.sleep_until(*subscribed_at);
+        let this = self.this.clone();
+        let channels = channels.to_vec();
+        let journey = async move {
+            arrival.await;
+            let Some(node) = this.upgrade() else { return };
+            node.inner.subscribe(&channels, on);
+            if on {
+                node.inner.confirm(&channels);
+            }
+        };
+        self.world.spawn(ENVIRONMENT, journey.boxed());
     }
 
     fn reported_persistence(&self) -> Persistence {

@@ -45,8 +45,10 @@ mod batch_read_tests;
 pub(crate) mod kind_tests;
 
 pub use super::ages::Ages;
+pub use super::subscription::Subscription;
 pub use super::turn::Turn;
 pub use crate::node::admission::{MemoryNeed, RECORD_BYTES, SMALL_RECORD_BYTES};
+pub use crate::node::topic::Topic;
 pub use crate::types::kind::StampKind;
 pub use cancellation::Cancellation;
 pub use error::RegisterError;

@@ -135,10 +135,12 @@ impl Store {
                 self.published.push((channel.clone(), message.clone()));
                 RespReply::Integer(self.listeners(channel))
             }
-            (b"PUBSUB", [what, channel]) if what.as_ref() == b"NUMSUB" => RespReply::Array(vec![
-                RespReply::Bytes(channel.clone()),
-                RespReply::Integer(self.listeners(channel)),
-            ]),
+            (b"PUBSUB", [what, channels @ ..]) if what.as_ref() == b"NUMSUB" => {
+                let row = |channel: &Bytes| {
+                    [RespReply::Bytes(channel.clone()), RespReply::Integer(self.listeners(channel))]
+                };
+                RespReply::Array(channels.iter().flat_map(row).collect())
+            }
             _ => self.keyspace.run(name, args)?,
         })
     }

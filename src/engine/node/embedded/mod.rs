@@ -29,8 +29,9 @@ pub use self::keyspace::{Keyspace, StoredValue};
 pub use self::sorted_set::SortedSet;
 use super::connector::ServerContent;
 use super::handshake::{self, Inspection, Welcome};
-use super::keyspace::{changes_channel, daemon_channel};
+use super::keyspace::daemon_channel;
 use super::plain_read::{PlainRead, PlainReadReply};
+use super::topic::Channel;
 use super::wire::Batch;
 use super::{CallError, DaemonIdentity, Hint, HintSink, Node, NodeState, SCRIPT_MISSING, script};
 use crate::types::ids::NodeIndex;
@@ -367,7 +368,7 @@ pub struct EmbeddedNode {
 struct Link {
     state: NodeState,
     connection: Option<u64>,
-    watching: bool,
+    channels: BTreeSet<Channel>,
 }
 
 impl EmbeddedNode {
@@ -389,7 +390,7 @@ impl EmbeddedNode {
             link: Mutex::new(Link {
                 state: NodeState::Unreachable("not connected yet".into()),
                 connection: None,
-                watching: false,
+                channels: BTreeSet::new(),
             }),
         });
         node.connect();
@@ -415,10 +416,19 @@ impl EmbeddedNode {
         }
         self.server.load(&self.batch);
         self.server.subscribe(connection, self.daemon_channel(), Subscription::Daemon);
-        if self.link().watching {
-            self.server.subscribe(connection, self.changes_channel(), Subscription::Changes);
+        let channels: Vec<_> = self.link().channels.iter().cloned().collect();
+        for channel in &channels {
+            self.server.subscribe(connection, self.full_name(channel), Subscription::Changes);
         }
         self.set_state(Some(connection), state);
+        self.confirm(&channels);
+    }
+
+    /// Sends [`Hint::Subscribed`], if the node is connected. [`Node::subscribe`] need not, because it takes no time.
+    pub fn confirm(&self, channels: &[Channel]) {
+        if self.link().connection.is_some() {
+            channels.iter().for_each(|channel| (self.hints)(self.index, Hint::Subscribed(channel.clone())));
+        }
     }
 
     /// Breaks the connection. Only [`EmbeddedNode::connect`] opens a new one.
@@ -489,8 +499,8 @@ impl EmbeddedNode {
         daemon_channel(&self.identity.cluster, self.identity.daemon).into()
     }
 
-    fn changes_channel(&self) -> Bytes {
-        changes_channel(&self.identity.cluster).into()
+    fn full_name(&self, channel: &Channel) -> Bytes {
+        channel.full_name(&self.identity.cluster).into()
     }
 
     /// Runs a command when the future is polled. If the server lacks the script, a new handshake follows.
@@ -550,18 +560,20 @@ impl Node for EmbeddedNode {
         self.link().state.clone()
     }
 
-    fn watch_changes(&self, on: bool) {
-        let connection = {
-            let mut link = self.link();
-            link.watching = on;
-            link.connection
-        };
-        match connection {
-            Some(connection) if on => {
-                self.server.subscribe(connection, self.changes_channel(), Subscription::Changes);
+    fn subscribe(&self, channels: &[Channel], on: bool) {
+        for channel in channels {
+            let connection = {
+                let mut link = self.link();
+                _ = if on { link.channels.insert(channel.clone()) } else { link.channels.remove(channel) };
+                link.connection
+            };
+            match connection {
+                Some(connection) if on => {
+                    self.server.subscribe(connection, self.full_name(channel), Subscription::Changes);
+                }
+                Some(connection) => self.server.unsubscribe(connection, &self.full_name(channel)),
+                None => {}
             }
-            Some(connection) => self.server.unsubscribe(connection, &self.changes_channel()),
-            None => {}
         }
     }
 }

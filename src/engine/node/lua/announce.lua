@@ -1,19 +1,47 @@
--- Notifies the daemons that watch for changes. These are hints: if they fail, the operation still succeeds.
+-- Publishes a change to the daemons that watch it (`docs/internals/design/hints.md#channels`). These are hints: if they
+-- fail, the operation still succeeds.
 --
--- Needs: byte, sub, find
+-- Needs: byte, sub, find, subscribers
 -- Offers: announce
 
-local announced = {}
+-- What the batch has announced, and the channels of prefixes that turned out to have no subscriber.
+local announced, unheard = {}, {}
+
+local function publish_to_prefixes(name, message)
+  local length = 0
+  for _ = 0, PREFIX_DEPTH_MAX do
+    local prefix = sub(name, 1, length)
+    if not unheard[prefix] then
+      unheard[prefix] = redis.pcall('PUBLISH', CHANGES_CHANNEL .. ':p:' .. prefix, message) == 0
+    end
+    length = find(name, '[' .. PREFIX_ENDS .. ']', length + 1)
+    if not length then
+      return
+    end
+  end
+end
 
 -- One notification per queue is enough, because a daemon then claims all ready items. In the place of the item's id
 -- it has the daemon that wrote `record`.
 function announce(key, record)
-  local what = sub(key, 1, (find(key, SEPARATOR, NAME_AT, true) or 0) - 1)
-  if not announced[what] then
-    announced[what] = true
-    if #what < #key then
-      what = what .. SEPARATOR .. string.format(string.rep('%02x', 8), byte(record, BALLOT + 8, BALLOT + 15))
-    end
-    redis.pcall('PUBLISH', CHANGES_CHANNEL, sub(what, KIND_AT))
+  local message = sub(key, KIND_AT, (find(key, SEPARATOR, NAME_AT, true) or 0) - 1)
+  if announced[message] then
+    return
+  end
+  announced[message] = true
+  local kind, name, heard = sub(message, 1, 1), sub(message, 3), subscribers()
+  if kind == 'q' then
+    message = message .. SEPARATOR .. string.format('%02x%02x%02x%02x%02x%02x%02x%02x', byte(record, BALLOT + 8, BALLOT + 15))
+  end
+  local topic = kind == 'f' and 'q' or kind
+  if heard[topic] then
+    redis.pcall('PUBLISH', CHANGES_CHANNEL .. ':' .. topic .. ':' .. name, message)
+  end
+  if kind == 'k' and heard.p then
+    publish_to_prefixes(name, message)
+  end
+  if heard.earlier then
+    -- Later daemons get this copy, too. The sign tells them to ignore it.
+    redis.pcall('PUBLISH', CHANGES_CHANNEL, kind == 'q' and message .. '+' or message)
   end
 end

@@ -24,6 +24,7 @@ if not is_done then
   include('jumps')
   include('index')
   include('registers')
+  include('announce')
   include('hints')
   include('bulk')
   if has_others then

@@ -1,6 +1,6 @@
 -- Runs the operations that quick.lua has left, and writes all changed records.
 --
--- Needs: find, codes, raws, wakes, write_index, on_register, announce_if_watched, wake
+-- Needs: find, codes, raws, wakes, write_index, on_register, announce, wake
 -- Changes: answers, changes, left, wrote, is_full, refusal
 -- Offers: try_write
 
@@ -57,7 +57,7 @@ if #changes > 0 then
     if problem then
       answers[i] = { FAILED, problem }
     elseif codes[i] % ACCEPT >= ANNOUNCED and answers[i] == ACCEPTED then
-      announce_if_watched(KEYS[i + 1], ARGV[i + 2])
+      announce(KEYS[i + 1], ARGV[i + 2])
     end
   end
   for j = 1, wakes and not problem and #wakes or 0, 2 do

@@ -1,21 +1,7 @@
--- Tells daemons of accepts. If that fails, the operation still succeeds.
+-- Tells the daemons that an accept names. If that fails, the operation still succeeds.
 --
--- Needs: sub, is_watched, announce
--- Offers: announce_if_watched, wake
-
-include('announce')
-
--- nil until the batch has asked.
-local is_heard
-
-function announce_if_watched(key, record)
-  if is_heard == nil then
-    is_heard = is_watched()
-  end
-  if is_heard then
-    announce(key, record)
-  end
-end
+-- Needs: sub
+-- Offers: wake
 
 -- Notifies these daemons, whose ids are separated by spaces.
 function wake(key, daemons)

@@ -2,7 +2,7 @@
 -- them reads and writes for itself. The files after this one define them, and run.lua runs them.
 --
 -- Needs: sub, pack, unpack_all, raw_node, shut, vid_in, spent, below, is_damaged, write_index, on_register
--- Needs: announce_if_watched, wake, try_write, load
+-- Needs: announce, wake, try_write, load
 -- Changes: cluster_id, incarnation, phase, own_list, floor, wrote
 -- Offers: operations, node, try_nothing, store_node, raise_floor, is_current, refused, on_late_register
 
@@ -73,7 +73,7 @@ function on_late_register(code, key, argument, daemons)
     wrote = true
     write_index()
     if code >= ACCEPT + ANNOUNCED then
-      announce_if_watched(RECORDS .. key, record)
+      announce(RECORDS .. key, record)
     end
     wake(RECORDS .. key, daemons)
   end

@@ -2,7 +2,7 @@
 -- server refuses a write, bulk.lua tries again.
 --
 -- Needs: is_saved, has_others, wakes, saves_stats, changes, left, additions, dues, news, announce
--- Offers: is_done, wrote, is_full, refusal, is_watched
+-- Offers: is_done, wrote, is_full, refusal, subscribers
 
 -- From here on, a batch of promises stays out of the append-only file, so it waits for no sync
 -- (`docs/internals/design/durability.md#unsaved-promises`). A server that forbids this call saves the batch.
@@ -19,10 +19,22 @@ is_full = nil
 -- false.
 refusal = false
 
--- Whether any daemon watches for changes.
-function is_watched()
-  local reply = redis.pcall('PUBSUB', 'NUMSUB', CHANGES_CHANNEL)
-  return type(reply) == 'table' and (tonumber(reply[2]) or 0) > 0
+-- nil until the batch has asked.
+local heard
+
+-- Which letters of topics have subscribers (topic.rs); `any` if one has; `earlier` if a daemon up to 1.1 listens.
+function subscribers()
+  if not heard then
+    local counts = redis.pcall(
+      'PUBSUB', 'NUMSUB', CHANGES_CHANNEL, CHANGES_CHANNEL .. ':known',
+      CHANGES_CHANNEL .. ':l', CHANGES_CHANNEL .. ':k', CHANGES_CHANNEL .. ':p', CHANGES_CHANNEL .. ':q'
+    )
+    heard = (counts[2] or 0) == 0 and {} or {
+      any = true, earlier = counts[2] > counts[4], l = counts[6] > 0, k = counts[8] > 0, p = counts[10] > 0,
+      q = counts[12] > 0,
+    }
+  end
+  return heard
 end
 
 is_done = not (left or has_others or wakes)
@@ -37,7 +49,7 @@ if is_done and #changes > 0 then
   if is_done then
     wrote, is_full = true, false
   end
-  if is_done and news and is_watched() then
+  if is_done and news and subscribers().any then
     include('announce')
     for _, i in ipairs(news) do
       announce(KEYS[i + 1], ARGV[i + 2])

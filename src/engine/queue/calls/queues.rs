@@ -113,10 +113,19 @@ impl Queues {
     /// A node passed on that an item may be ready. `hint` has the queue and the daemon that changed the item,
     /// or the item's id if that is an earlier version.
     pub fn on_ready(&self, node: NodeIndex, hint: &str) {
-        if let Some((queue, author)) = split(hint)
+        // With this sign, it is a copy for daemons up to 1.1.
+        if let Some((queue, author)) = split(hint).filter(|(_, author)| !author.ends_with('+'))
             && let Ok(queue) = QueueName::parse(queue)
         {
             self.dispatchers.on_ready(node, &queue, author);
+        }
+    }
+
+    /// The nodes have begun to announce the items of a queue to this daemon.
+    pub fn on_subscribed(&self, queue: &str) {
+        if let Ok(queue) = QueueName::parse(queue) {
+            self.wait_queues.with(&queue, |waiting| waiting.give_up_own());
+            self.wait_queues.wake_for_waiters(&queue);
         }
     }
 

@@ -21,7 +21,7 @@ use super::limiter::CHECK_INTERVAL;
 use super::limiter::keeper::LimitKeeper;
 use super::wait_queue::{EMPTY_FOR_POLLS, ItemWaitQueue};
 use crate::consensus::register::queue_claim::ClaimResult;
-use crate::consensus::register::{RegisterError, Turn};
+use crate::consensus::register::{RegisterError, Subscription, Topic, Turn};
 use crate::queue::QueueOptions;
 use crate::queue::item::parse_member;
 use crate::runtime::Moment;
@@ -75,7 +75,8 @@ impl Dispatchers {
 
 impl Dispatcher {
     async fn run(self) {
-        self.all.items.cluster().watch();
+        let _subscription =
+            Subscription::new(self.all.items.registers.cluster(), Topic::Queue(self.queue.as_str()));
         let (mut idle_since, mut has_slept) = (None, false);
         loop {
             // Listen before claiming, so that nothing that happens in between is missed.
@@ -143,7 +144,6 @@ impl Dispatcher {
             let ended = future::select(woken, timer).await;
             has_slept = matches!(ended, Either::Right(_));
         }
-        self.all.items.cluster().unwatch();
     }
 
     /// Leaves the first move to other daemons, if those have been faster lately.

@@ -37,6 +37,7 @@ use majorityd::node::operation::{
     Accept, Answer, DaemonReport, ForgetRequest, NameList, Operation, PageRequest, QueuePosition, Record,
     RecordPage, RegisterKey, ReportAnswer, Stamp,
 };
+use majorityd::node::topic::Topic;
 use majorityd::node::wire::{self, BatchReply};
 use majorityd::node::{CallError, DaemonIdentity, Hint, Node, NodeState};
 use majorityd::types::ids::{Incarnation, NodeIndex, ProposerId};
@@ -341,7 +342,7 @@ impl NodeConnection {
     async fn hint(&mut self) -> Hint {
         loop {
             match self.hints.next().await.expect("the node lives") {
-                Hint::State => {}
+                Hint::Subscribed(_) | Hint::State => {}
                 hint => return hint,
             }
         }
@@ -855,14 +856,14 @@ async fn hints_reach_subscribers(subject: &dyn Subject) {
     first.run(wake(1, "a", 2)).await;
     assert_eq!(second.hint().await, Hint::Wake("l:a".into()), "wake hints need no subscription to changes");
 
-    second.node.watch_changes(true);
+    second.node.subscribe(&Topic::Lock("loud").channels(), true);
     let mut token = 1;
     let heard = loop {
         token += 1;
         first.run(announce(token)).await;
         subject.pause().await;
         if let Ok(hint) = second.hints.try_recv()
-            && hint != Hint::State
+            && !matches!(hint, Hint::Subscribed(_) | Hint::State)
         {
             break hint;
         }
@@ -870,7 +871,7 @@ async fn hints_reach_subscribers(subject: &dyn Subject) {
     };
     assert_eq!(heard, Hint::Changed("l:loud".into()));
 
-    second.node.watch_changes(false);
+    second.node.subscribe(&Topic::Lock("loud").channels(), false);
     loop {
         token += 1;
         first.run(announce(token)).await;
@@ -882,7 +883,7 @@ async fn hints_reach_subscribers(subject: &dyn Subject) {
                 break;
             }
             Hint::Changed(_) => assert_eq!(second.hint().await, Hint::Wake("l:end".into())),
-            Hint::State => {}
+            Hint::Subscribed(_) | Hint::State => {}
         }
         subject.pause().await;
         assert!(token < 6_000, "changes are still announced after unsubscribing");

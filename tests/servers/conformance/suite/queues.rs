@@ -169,7 +169,7 @@ pub(super) async fn claim_prepares_first_ready_items_in_order(subject: &dyn Subj
 pub(super) async fn batch_announces_each_queue_once(subject: &dyn Subject) {
     let first = super::member(subject).await;
     let mut second = subject.connect(ProposerId(2)).await;
-    second.node.watch_changes(true);
+    second.node.subscribe(&[Topic::Queue("a").channels(), Topic::Queue("b").channels()].concat(), true);
     let put = |queue: &str, order: usize, token: u64| {
         let id = format!("{order}");
         let place = place('r', order, Duration::ZERO);
@@ -190,7 +190,7 @@ pub(super) async fn batch_announces_each_queue_once(subject: &dyn Subject) {
             match second.hint().await {
                 Hint::Wake(_) => break,
                 Hint::Changed(key) => heard.push(key),
-                Hint::State => {}
+                Hint::Subscribed(_) | Hint::State => {}
             }
         }
         if !heard.is_empty() {

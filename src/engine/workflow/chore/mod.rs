@@ -16,7 +16,7 @@ use parking_lot::Mutex;
 use self::backlog::DueChores;
 use self::value::{CHORES, ChoreKind, PendingChore};
 use crate::consensus::register::registers::ChangeOptions;
-use crate::consensus::register::{RegisterError, Registers};
+use crate::consensus::register::{RegisterError, Registers, StampKind};
 use crate::node::operation::ClaimRequest;
 use crate::queue::item::persist;
 use crate::runtime::{Moment, mutant};
@@ -81,6 +81,16 @@ impl Chores {
 
     pub async fn read(&self, chore: &Chore, deadline: Moment) -> Result<Option<PendingChore>, RegisterError> {
         Ok(self.registers.read(&chore.name(), deadline).await?.value)
+    }
+
+    /// About how long it takes until a chore is due; `None` if it does not exist.
+    pub async fn remaining(
+        &self,
+        chore: &Chore,
+        deadline: Moment,
+    ) -> Result<Option<Duration>, RegisterError> {
+        let read = self.registers.read(&chore.name(), deadline).await?;
+        Ok(read.value.map(|chore| chore.timer.remaining(StampKind::Delay, &read.ages)))
     }
 
     /// Adds the chores that seem due to the backlog. Returns the time until the next one is, if the nodes can tell.

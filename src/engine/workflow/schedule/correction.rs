@@ -82,7 +82,7 @@ impl Schedules {
         Ok(Correction::Made(next))
     }
 
-    /// Wakes all schedules whenever the clock of a node has gone back, because their chores would sleep until it
+    /// Checks all schedules whenever the clock of a node has gone back, because their chores might sleep until it
     /// has caught up. Also at the start: a clock may have gone back before, and this daemon may have new rules of
     /// time zones. A daemon that is not on duty does this when it goes on duty.
     pub(crate) async fn watch_clocks(&self) {
@@ -131,6 +131,7 @@ impl Schedules {
         asleep
     }
 
+    /// Writes nothing if the schedule is right, and its chore is due before its next occurrence.
     async fn wake_schedule(&self, name: &ScheduleName) -> Result<(), RegisterError> {
         let deadline = self.queues.items.now() + 2 * self.queues.items.patience;
         let value = self.read(name, deadline).await?;
@@ -138,7 +139,14 @@ impl Schedules {
             return Ok(());
         };
         // The chore does this too, unless a daemon of an earlier version takes it.
-        self.correct(name, &schedule, value.version, self.unix_ms()?, deadline).await?;
-        self.chores.add(&Chore::Schedule(name.clone()), deadline).await
+        let correction = self.correct(name, &schedule, value.version, self.unix_ms()?, deadline).await?;
+        let chore = Chore::Schedule(name.clone());
+        if let (Correction::Unneeded, Some(next)) = (correction, schedule.next_unix_ms)
+            && let Some(wait) = self.chores.remaining(&chore, deadline).await?
+            && wait <= Duration::from_millis(next.saturating_sub(self.unix_ms()?))
+        {
+            return Ok(());
+        }
+        self.chores.add(&chore, deadline).await
     }
 }

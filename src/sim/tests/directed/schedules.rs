@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use majorityd_engine::backup::BackupRecord;
+use majorityd_engine::node::keyspace::WRITES_KEY;
 use majorityd_engine::runtime::mutant::Mutant;
 use majorityd_engine::types::ids::{QueueName, ScheduleName};
 use majorityd_engine::workflow::{Schedule, ScheduleSpec, Timing};
@@ -333,6 +334,18 @@ fn sleeping_schedule_wakes_after_a_correction() {
     assert!(drain(&cluster, &a).is_empty(), "it is not due yet");
     cluster.advance(120_000);
     assert_eq!(drain(&cluster, &a), early);
+}
+
+#[test]
+fn new_daemon_writes_nothing_for_a_resting_schedule() {
+    let (cluster, a, _b) = before(3_600, &every(DAY));
+    put_with(&cluster, &a, every(DAY), false);
+    cluster.advance(10_000);
+    let writes = || cluster.nodes.snapshot(0).get(WRITES_KEY.as_bytes()).cloned();
+    let before = writes();
+    cluster.daemon(3, EXACT).workflows.start_chores();
+    cluster.advance(10_000);
+    assert_eq!(writes(), before, "the schedule's chore was written again");
 }
 
 #[test]

@@ -9,9 +9,10 @@ use crate::consensus::Cluster;
 use crate::consensus::crowding::TURN_LETTER;
 use crate::kv::Keys;
 use crate::lock::Locks;
+use crate::node::keyspace::{DEPUTY_LETTER, WAKE_LETTER};
 use crate::node::topic::{Channel, PREFIX_LETTER};
 use crate::node::{Hint, HintSink};
-use crate::queue::Queues;
+use crate::queue::{Queues, WakeUp};
 use crate::runtime::mutant;
 use crate::types::ids::NodeIndex;
 use crate::types::kind::{KIND_ITEM, KIND_KEY, KIND_LIMITER, KIND_LOCK};
@@ -65,6 +66,8 @@ impl Services {
             Hint::State => cluster.on_connection_change(),
             Hint::Wake(key) => match kind_and_name(key) {
                 Some((KIND_LOCK, name)) => locks.on_wake(node, name),
+                Some((WAKE_LETTER, message)) => queues.on_wake_up(node, WakeUp::Chosen, message),
+                Some((DEPUTY_LETTER, message)) => queues.on_wake_up(node, WakeUp::Deputy, message),
                 Some((TURN_LETTER, message)) => {
                     cluster.crowding.on_wake(message, cluster.runtime.clock.now())
                 }
@@ -72,7 +75,7 @@ impl Services {
             },
             Hint::Changed(key) => match kind_and_name(key) {
                 Some((KIND_LOCK, name)) => locks.on_changed(name),
-                Some((KIND_LIMITER, name)) => queues.on_room(name),
+                Some((KIND_LIMITER, name)) => queues.on_room(node, name),
                 Some((KIND_ITEM, name)) => queues.on_ready(node, name),
                 Some((KIND_KEY, name)) => keys.on_changed(name),
                 Some(_) | None => {}
@@ -81,7 +84,7 @@ impl Services {
         }
     }
 
-    /// What was read before a quorum had the subscription may have changed without an announcement.
+    /// Until a quorum had the subscription, values could change without an announcement.
     fn on_subscribed(&self, node: NodeIndex, channel: &Channel) {
         mutant!(NoReadAfterSubscribing, return);
         let Self { cluster, locks, queues, keys } = self;

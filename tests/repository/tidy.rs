@@ -176,6 +176,7 @@ const PURE: &[&str] = &[
     "engine/workflow/effects/plan.rs",
     "engine/queue/calls/group_follow_up.rs",
     "engine/queue/delivery/advance.rs",
+    "engine/queue/delivery/alarm.rs",
     "engine/queue/delivery/findings.rs",
     "engine/queue/group/value.rs",
     "engine/queue/delivery/limiter/own_share.rs",

@@ -502,6 +502,17 @@ impl Cluster {
         Some(counted)
     }
 
+    /// Sends an operation to one member, or to all, without waiting for answers. For hints, which may get lost.
+    pub fn tell(&self, only: Option<NodeIndex>, operation: &Operation) {
+        let Some(view) = self.views.current() else { return };
+        let encoded = operation.encode();
+        let replies = Inbox::with_capacity(1);
+        let nodes = view.members().filter(|node| only.is_none_or(|only| only == *node));
+        for link in nodes.filter_map(|node| self.batcher(node)) {
+            link.submit(view.vid, encoded.clone(), 0, &replies.sender());
+        }
+    }
+
     /// Sends operations under a member list and waits until all nodes have answered or failed.
     /// Leaves out nodes that failed, and nodes that use another list.
     pub async fn ask_under(
@@ -594,6 +605,7 @@ fn highest_token(answer: &Answer) -> Option<Token> {
         | Answer::Accepted
         | Answer::Names(_)
         | Answer::Turn { .. }
+        | Answer::Idle(_)
         | Answer::Lacking(_)
         | Answer::Listing(_)
         | Answer::Due(_)

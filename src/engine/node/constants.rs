@@ -3,6 +3,7 @@
 
 use super::key_loss::KeyLoss;
 use super::keyspace;
+use super::operation::{IdlePlace, IdleStanding};
 use crate::types::limits;
 
 macro_rules! constants {
@@ -96,6 +97,17 @@ constants! {
     PARTLY: u8 = 27;
     TURN_OF: u8 = 28;
     SIZES_OF: u8 = 29;
+    IDLE_AT: u8 = 30;
+
+    // The idle list.
+    ABSENT: u8 = IdlePlace::Absent as u8;
+    BEHIND: u8 = IdlePlace::Behind as u8;
+    AT_FRONT: u8 = IdlePlace::Front as u8;
+    STANDING_OF_LEASE: u64 = IdleStanding::OF_LEASE;
+    WAKE: char = keyspace::WAKE_LETTER;
+    DEPUTY: char = keyspace::DEPUTY_LETTER;
+    /// After this many milliseconds, the woken daemon and its deputy have evidently missed an item.
+    OVERDUE_AFTER: u64 = 250;
 
     // Positions in a record, from 1. `wire/record.rs` describes its bytes.
     BALLOT: usize = 17;
@@ -205,6 +217,8 @@ constants! {
     REMINDERS_KEY: &str = "{majorityd}:i:reminders";
     TURNS_KEY: &str = "{majorityd}:i:turns";
     TURNS_OF: &str = "{majorityd}:i:t:";
+    IDLE_KEY: &str = "{majorityd}:i:idle";
+    IDLE_OF: &str = "{majorityd}:i:w:";
     RESCORED_KEY: &str = "{majorityd}:i:rescored";
     /// It never exists. Redis refuses the first write of a script if it is out of memory, but no deletion, and no
     /// later write. So a script deletes this key to write on a full server.
@@ -224,6 +238,12 @@ constants! {
     // The indexes.
     /// The range of scores for each state of items.
     STATE_SIZE: u64 = 1 << 50;
+    TOKENS_PER_MS: u64 = 4_096;
+    TOKEN_EPOCH_MS: u64 = 1_704_067_200_000;
+    /// A mark that ends later than this, in milliseconds, was set by a clock that has gone back since.
+    MARK_MAX: u64 = 10_000;
+    /// How many marks, expired leases, and delayed items without an entry by priority one operation makes ready.
+    MOVED_MAX: usize = 1_000;
     PRIORITY_LENGTH: usize = 4;
     DUE_LENGTH: usize = 6;
     /// Seconds until a record that says nothing is due.
@@ -265,6 +285,12 @@ macro_rules! numbers {
 }
 
 numbers!(u8, u64, usize);
+
+impl Literal for char {
+    fn literal(self) -> String {
+        format!("'{self}'")
+    }
+}
 
 impl Literal for &str {
     fn literal(self) -> String {

@@ -26,6 +26,8 @@
 //! | `{majorityd}:i:rescored` | sorted set | for each queue, up to which score its index was corrected after the clock went back; under `QUEUE\x1f`, how many items with that score were right | `claim`, `census` | the same, `report`, a join |
 //! | `{majorityd}:i:t:REGISTER` | string | the daemons that take turns at a register (`lua/turns.lua`). Versions before 1.1 ignore it | `turn` | `turn`, `report`, a join |
 //! | `{majorityd}:i:turns` | sorted set | those registers, scored by the second of their last use | the same | the same |
+//! | `{majorityd}:i:w:QUEUE` | sorted set | the idle list: the daemons that wait for items, scored by their [standing](super::operation::IdleStanding). Versions before 1.2 ignore it | `claim`, `idle`, `occupied` | the same, `accept`, `report`, a join |
+//! | `{majorityd}:i:idle` | sorted set | those queues, scored by the minute of their last use | `claim`, `idle`, `occupied` | `report`, a join |
 //! | `{majorityd}:floor` | string | highest promise of any deleted record, 16 bytes | `forget`, `merge` | `begin_join` |
 //! | `{majorityd}:writes` | string | number of batches that changed a record, decimal | these batches | `begin_join` |
 //! | `{majorityd}:seen` | string | what daemons report about each node | `report` | – |
@@ -108,10 +110,12 @@
 //! | 14 `moved` | time of the join's last progress, in microseconds of the node's clock | joins |
 //! | 15 `stats` | an array from `INFO`: `run_id`, time, `evicted_keys`, calls of `MIGRATE` and `RESTORE-ASKING` (false outside cluster mode), calls of `CONFIG SET`, all commands, the first word of the policy, and calls of `CONFIG RESETSTAT`. Versions before 0.9 ignore it | a batch, about every second |
 //!
-//! There are two kinds of channels: `majorityd:CLUSTER:d:PROPOSER` notifies one daemon, and `majorityd:CLUSTER:changes` announces
-//! changes. Messages contain a register key. For an item, they name its queue and, instead of its id, the
-//! daemon that changed it. A daemon whose turn has come gets `t:NUMBER:TOKEN`, and one that should take turns
-//! `t::REGISTER`.
+//! There are two kinds of channels:
+//!
+//! * `majorityd:CLUSTER:d:PROPOSER` notifies one daemon. It gets the key of a lock; `t:NUMBER:TOKEN` when its turn has
+//!   come; `t::REGISTER` if it should take turns; and `w:TOKEN:QUEUE` or `d:TOKEN:QUEUE` from an idle list.
+//! * `majorityd:CLUSTER:changes` and the channels that begin with it announce changes ([`super::topic`]). Messages
+//!   contain a register key. For an item, they name its queue and, instead of its id, the daemon that changed it.
 
 use std::fmt::Display;
 
@@ -136,12 +140,17 @@ pub const INDEX_PREFIX: &str = "{majorityd}:i:";
 /// Version of the format of records and batches. Part of the node record.
 pub const FORMAT: u8 = 6;
 
+/// Begins the message to the daemon that an idle list has chosen.
+pub const WAKE_LETTER: char = 'w';
+/// Begins the message to its deputy.
+pub const DEPUTY_LETTER: char = 'd';
+
 /// The channel that notifies one daemon.
 pub fn daemon_channel(cluster: &str, daemon: impl Display) -> String {
     format!("majorityd:{cluster}:d:{daemon}")
 }
 
-/// The channel that announces changes.
+/// The start of all channels that announce changes.
 pub fn changes_channel(cluster: &str) -> String {
     format!("majorityd:{cluster}:changes")
 }

@@ -148,10 +148,27 @@ pub enum Operation {
         /// Whether to return the item's record, unless it is large.
         with_record: bool,
     },
-    /// Returns the queues that a waiting consumer has to ask about. Answer: [`Answer::Names`].
+    /// Enters or leaves the idle list of a queue without a claim. Answer: [`Answer::Idle`].
+    Idle {
+        /// Name of the queue.
+        queue: String,
+        /// The daemon, and the token that wake-ups get as their cause.
+        caller: Ballot,
+        /// What to do.
+        terms: IdleTerms,
+        /// The items that the daemon has marked are ready again, because it has leased all that it wants.
+        ends_marks: bool,
+    },
+    /// Keeps a daemon in idle lists, and returns the queues that it has to claim. Answer: [`Answer::Names`].
     Occupied {
         /// The registers with the settings of the queues.
         queues: Vec<RegisterKey>,
+        /// The daemon that waits for them.
+        daemon: ProposerId,
+        /// Its standing in their lists.
+        standing: IdleStanding,
+        /// As in [`IdleTerms`].
+        soon: Duration,
     },
     /// Returns reminders that are due, and postpones them. Answer: [`Answer::Names`].
     Reminders {
@@ -348,6 +365,54 @@ pub struct ClaimRequest {
     pub ballot: Ballot,
     /// Claim only items that come before this place, unless items of a later priority are ready.
     pub before: Option<ItemOrder>,
+    /// What the claim does to the idle list. If it is full, the daemon leaves the list in any case.
+    pub idle: IdleTerms,
+}
+
+/// A change of the idle list of a queue. By default the daemon leaves it, and tells no other one.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct IdleTerms {
+    /// `None` to leave the list.
+    pub standing: Option<IdleStanding>,
+    /// The most daemons to wake for items that are still ready.
+    pub wakes: usize,
+    /// The daemons at the front keep timers for the items that are due within this time.
+    pub soon: Duration,
+}
+
+/// Orders the daemons of an idle list. Those with the fewest leases are first, so that jobs spread. Among them, the
+/// one that has delivered last is first: it is not in standby, and knows the settings of the queue.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct IdleStanding(u64);
+
+impl IdleStanding {
+    /// The weight of one lease: more than any time in milliseconds before the year 2109.
+    pub const OF_LEASE: u64 = 1 << 42;
+    /// More leases count as this many. With those of a claim, the score is still exact in Redis.
+    const LEASES_MAX: usize = 1_000;
+
+    /// For a daemon with this many leases, and the time of its last delivery.
+    pub fn new(leases: usize, delivered_unix_ms: u64) -> Self {
+        let age = Self::OF_LEASE - delivered_unix_ms.min(Self::OF_LEASE - 1);
+        Self(leases.min(Self::LEASES_MAX) as u64 * Self::OF_LEASE + age)
+    }
+
+    /// The score in the list, above zero.
+    pub fn score(self) -> u64 {
+        self.0
+    }
+}
+
+/// Where a daemon is in an idle list.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub enum IdlePlace {
+    /// It gets no wake-ups.
+    #[default]
+    Absent,
+    /// Other daemons look after the items that become due.
+    Behind,
+    /// It is one of the first two, which keep timers.
+    Front,
 }
 
 /// The place of an item among the others of its queue: priority and time of its put. The order of the
@@ -657,6 +722,8 @@ pub struct ClaimAnswer {
     pub is_cut_short: bool,
     /// Age and length of the overdue lease of which most is left to measure.
     pub overdue: Option<[Duration; 2]>,
+    /// The daemon's place in the idle list after the claim.
+    pub place: IdlePlace,
 }
 
 /// Records of many registers, from a plain read.
@@ -853,6 +920,8 @@ pub enum Answer {
         /// The caller has not lost its position.
         was_queued: bool,
     },
+    /// The place of the caller in an idle list.
+    Idle(IdlePlace),
     /// The keys for which a joining node has no record.
     Lacking(Vec<RegisterKey>),
     /// Names from the index.

@@ -36,7 +36,8 @@ impl Topic<'_> {
     /// The channels to subscribe to. Those without a name get no messages: the script counts their subscribers, to
     /// learn with one command what is worth publishing.
     pub fn channels(self) -> Vec<Channel> {
-        let mut channels = vec![Channel::shared(), Channel(":known".into())];
+        // The script compares the counts of these two. They sort first, so one command always has both.
+        let mut channels = vec![Channel::shared(), Channel(":current".into())];
         let (letter, name) = match self {
             Self::Lock(name) => (KIND_LOCK, name),
             Self::Key(name) => (KIND_KEY, name),

@@ -37,6 +37,7 @@ use crate::types::token::Token;
 
 pub use calls::largest::LargestQueues;
 pub use calls::queues::Queues;
+pub use delivery::WakeUp;
 pub use error::QueueError;
 pub use group::value::GroupKind;
 pub use item::value::ItemBackup;

@@ -719,9 +719,29 @@ mutants! {
     /// See `docs/internals/design/turns.md#when-turns-fail`.
     TurnsAtSlowNode = "turns-at-slow-node",
 
-    /// All idle daemons react to each announcement at once. Liveness only.
-    /// See `docs/internals/design/turns.md#waking-fewer-daemons`.
-    NoHesitation = "no-hesitation",
+    /// No daemon covers for the one that was woken. If that is frozen, its item waits for a poll. Liveness only.
+    /// See `docs/internals/design/hints.md#the-idle-list`.
+    NoDeputy = "no-deputy",
+
+    /// A daemon without waiters keeps a wake-up to itself. Liveness only.
+    /// See `docs/internals/design/hints.md#the-idle-list`.
+    WakeUpsNotPassedOn = "wake-ups-not-passed-on",
+
+    /// A full claim wakes no further daemon, so most items of a burst wait. Liveness only.
+    /// See `docs/internals/design/hints.md#the-idle-list`.
+    ClaimsWakeNoDaemon = "claims-wake-no-daemon",
+
+    /// A daemon without waiters keeps the marks that it has not used. Their items wait for a second. Liveness only.
+    /// See `docs/internals/design/queues.md#marks`.
+    SpareMarksStay = "spare-marks-stay",
+
+    /// The daemon that has delivered last gets all items until it is full. Liveness only.
+    /// See `docs/internals/design/hints.md#the-order-of-the-list`.
+    IdleListIgnoresLoad = "idle-list-ignores-load",
+
+    /// A daemon that hears of no items still leases its own without a claim, and overtakes those of others.
+    /// See `docs/internals/design/hints.md#daemons-that-keep-putting`.
+    DeafDaemonsTakeShortcuts = "deaf-daemons-take-shortcuts",
 
     /// All daemons that see a free permit lease an item for it. Liveness only.
     /// See `docs/internals/design/turns.md#fewer-leases-in-vain`.

@@ -222,6 +222,9 @@ impl FaultInjector {
         store(&network.late, options.late);
         store(&network.late_bits, options.late_bits);
         store(&network.hints_lost, options.hints_lost);
+        // A network that loses some hints also repeats and delays them.
+        store(&network.hints_repeated, options.hints_lost / 2);
+        store(&network.hints_late_ms, options.hints_lost * 10);
         store(&network.left_behind, options.left_behind);
         self.world.set_stalls(options.stalls);
     }

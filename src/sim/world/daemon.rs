@@ -121,6 +121,12 @@ impl SimDaemon {
         self.alive.load(Ordering::Relaxed)
     }
 
+    /// After the daemon was killed: its machine tells the servers.
+    pub fn close_connections(&self) {
+        self.links.iter().for_each(|link| link.set(true, true));
+        self.cluster.batchers().iter().for_each(|link| link.node().reset("the daemon has died"));
+    }
+
     /// Current time by the daemon's clock.
     pub fn now(&self) -> Moment {
         self.clock.local(self.world.now())

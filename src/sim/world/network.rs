@@ -41,6 +41,12 @@ pub struct NetworkFaults {
     pub late_bits: AtomicU64,
     /// Lost hints, in percent.
     pub hints_lost: AtomicU64,
+    /// Hints that arrive twice, in percent.
+    pub hints_repeated: AtomicU64,
+    /// Hints and subscriptions take up to this many milliseconds more than other messages.
+    pub hints_late_ms: AtomicU64,
+    /// For measurements: the hints that the servers have sent.
+    pub hints_sent: AtomicU64,
     /// Calls before which a client has given up one like it, in percent.
     pub left_behind: AtomicU64,
 }
@@ -48,9 +54,23 @@ pub struct NetworkFaults {
 impl NetworkFaults {
     /// Ends all network faults. Messages that are already late stay late.
     pub fn clear(&self) {
-        [&self.loss, &self.late, &self.late_bits, &self.hints_lost, &self.left_behind]
-            .iter()
-            .for_each(|trouble| trouble.store(0, Ordering::Relaxed));
+        [
+            &self.loss,
+            &self.late,
+            &self.late_bits,
+            &self.hints_lost,
+            &self.hints_repeated,
+            &self.hints_late_ms,
+            &self.left_behind,
+        ]
+        .iter()
+        .for_each(|trouble| trouble.store(0, Ordering::Relaxed));
+    }
+
+    /// Like [`Self::travel`], on the connection for hints.
+    fn hint_travel(&self, world: &World) -> Option<Duration> {
+        let late_ms = self.hints_late_ms.load(Ordering::Relaxed);
+        Some(self.travel(world)? + Duration::from_millis(world.draw(|random| random.below(late_ms + 1))))
     }
 
     /// Draws how long a message travels; `None` if it is lost.
@@ -77,6 +97,8 @@ pub struct NetworkLink {
     pub to_server_cut: AtomicBool,
     /// Messages from the server don't reach the daemon.
     pub to_daemon_cut: AtomicBool,
+    /// Each message takes this many milliseconds more.
+    pub delay_ms: AtomicU64,
     /// When the daemon sent the latest request that has been answered.
     pub answered: Mutex<Moment>,
 }
@@ -86,6 +108,10 @@ impl NetworkLink {
     pub fn set(&self, to_server: bool, to_daemon: bool) {
         self.to_server_cut.store(to_server, Ordering::Relaxed);
         self.to_daemon_cut.store(to_daemon, Ordering::Relaxed);
+    }
+
+    fn delay(&self) -> Duration {
+        Duration::from_millis(self.delay_ms.load(Ordering::Relaxed))
     }
 
     fn is_whole(&self) -> bool {
@@ -165,7 +191,7 @@ impl SimNode {
     }
 }
 
-/// Delays and loses hints like other messages. A change of the connection's state is reported at
+/// Delays, repeats and loses hints. A change of the connection's state is reported at
 /// once.
 fn late(
     world: &World,
@@ -184,16 +210,26 @@ fn late(
             }
             return hints(index, hint);
         }
-        let lost = world.draw(|random| random.chance(network.hints_lost.load(Ordering::Relaxed)));
-        let Some(travel) = network.travel(&world).filter(|_| !lost) else { return };
-        let (world_then, hints, link) = (world.clone(), hints.clone(), link.clone());
-        let journey = async move {
-            world_then.sleep(travel).await;
-            if !link.to_daemon_cut.load(Ordering::Relaxed) {
-                hints(index, hint);
-            }
-        };
-        world.spawn(ENVIRONMENT, journey.boxed());
+        network.hints_sent.fetch_add(1, Ordering::Relaxed);
+        let happens =
+            |percent: &AtomicU64| world.draw(|random| random.chance(percent.load(Ordering::Relaxed)));
+        if happens(&network.hints_lost) {
+            return;
+        }
+        let copies = if happens(&network.hints_repeated) { 2 } else { 1 };
+        for travel in (0..copies).filter_map(|_| network.hint_travel(&world)) {
+            let arrival = world.sleep(travel + link.delay());
+            let hints = hints.clone();
+            let hint = hint.clone();
+            let link = link.clone();
+            let journey = async move {
+                arrival.await;
+                if !link.to_daemon_cut.load(Ordering::Relaxed) {
+                    hints(index, hint);
+                }
+            };
+            world.spawn(ENVIRONMENT, journey.boxed());
+        }
     })
 }
 
@@ -216,7 +252,9 @@ impl NodeProxy for SimNode {
 
     /// Takes a trip to the server. A lost request would end the connection, and the next one repeats it.
     fn change_subscriptions(&self, channels: &[Channel], on: bool) {
-        let arrives = self.world.now() + self.network.travel(&self.world).unwrap_or(CALL_TIMEOUT);
+        let arrives = self.world.now()
+            + self.link.delay()
+            + self.network.hint_travel(&self.world).unwrap_or(CALL_TIMEOUT);
         let mut subscribed_at = self.subscribed_at.lock();
         *subscribed_at = arrives.max(*subscribed_at + Duration::from_nanos(1));
         let arrival = self.world.sleep_until(*subscribed_at);
@@ -258,7 +296,7 @@ impl NodeProxy for SimNode {
         let sent = world.now();
         let journey = async move {
             let Some(there) = there else { return };
-            world.sleep(there).await;
+            world.sleep(there + link.delay()).await;
             if link.to_server_cut.load(Ordering::Relaxed) {
                 return;
             }
@@ -268,7 +306,7 @@ impl NodeProxy for SimNode {
             }
             let result = deliver().await;
             let Some(back) = back else { return };
-            world.sleep(back).await;
+            world.sleep(back + link.delay()).await;
             if !link.to_daemon_cut.load(Ordering::Relaxed) && sender.send(result).is_ok() {
                 let mut answered = link.answered.lock();
                 *answered = sent.max(*answered);

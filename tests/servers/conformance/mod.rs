@@ -15,8 +15,8 @@ use harness::waiting::eventually;
 use majorityd::config::NodeAddress;
 use majorityd::node::embedded::{Keyspace, StoredValue};
 use majorityd::node::operation::{
-    Accept, Answer, CensusRequest, ClaimRequest, DaemonReport, ForgetRequest, ItemOrder, NodeReport,
-    Operation, PageRequest, QueuePosition, RegisterKey, Stamp,
+    Accept, Answer, CensusRequest, ClaimRequest, DaemonReport, ForgetRequest, IdleStanding, IdleTerms,
+    ItemOrder, NodeReport, Operation, PageRequest, QueuePosition, RegisterKey, Stamp,
 };
 use majorityd::node::wire::{self, Batch, BatchReply};
 use majorityd::node::{Hint, Node, NodeState, script};
@@ -270,6 +270,7 @@ fn put_and_claim() -> impl Strategy<Value = Vec<Operation>> {
             used: Duration::ZERO,
             ballot: ballot(token + 1, proposer),
             before: None,
+            idle: Default::default(),
         };
         vec![Operation::Accept(Arc::new(put)), Operation::Claim(claim)]
     })
@@ -325,6 +326,11 @@ fn of_queue() -> impl Strategy<Value = Operation> {
         used,
         ballot,
         before: before.map(order),
+        idle: IdleTerms {
+            standing: (count > 1).then(|| IdleStanding::new(0, ballot.token.get())),
+            wakes: 0,
+            soon: used,
+        },
     });
     let set = prop_oneof![Just('r'), Just('w'), Just('l'), Just('d'), Just('x')];
     let moved = (1usize..4, at, stamps(), standing()).prop_map(|(number, at, stamps, (set, order, due))| {

@@ -144,6 +144,13 @@ impl Leases {
         self.known.lock().all.values().filter(|known| !known.is_lost && now < known.until).count()
     }
 
+    /// About the same, without a look at each lease: those that have expired count for a few more seconds.
+    pub fn held(&self) -> usize {
+        let mut known = self.known.lock();
+        known.prune_if_due(self.cluster.runtime.clock.now());
+        known.all.len()
+    }
+
     /// Checks whether leases may be granted under the current member list.
     ///
     /// Callers check this before they try to grant a lease, and again before they report one to a
@@ -188,12 +195,16 @@ impl Leases {
 }
 
 impl KnownLeases {
-    fn note(&mut self, lease_id: LeaseId, until: Moment, now: Moment) {
+    fn prune_if_due(&mut self, now: Moment) {
         if now >= self.prune_at {
             self.all.retain(|_, known| now < known.until);
             self.all.shrink_to(2 * self.all.len());
             self.prune_at = now + PRUNE_EVERY;
         }
+    }
+
+    fn note(&mut self, lease_id: LeaseId, until: Moment, now: Moment) {
+        self.prune_if_due(now);
         if self.all.len() < limits::RUNNING_MAX || self.all.contains_key(&lease_id) {
             self.all.insert(lease_id, Known { until, is_lost: false });
         }

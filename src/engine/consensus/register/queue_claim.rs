@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use crate::consensus::machine::{Action, Context, Machine, NodeReply};
 use crate::consensus::members::View;
-use crate::node::operation::{Answer, ClaimAnswer, ClaimRequest, Operation, Record};
+use crate::node::operation::{Answer, ClaimAnswer, ClaimRequest, IdlePlace, Operation, Record};
 use crate::runtime::mutant;
 use crate::types::ids::NodeIndex;
 use crate::types::quorum::{ClusterSize, QuorumStatus, Tally};
@@ -61,6 +61,8 @@ pub struct ClaimResult {
     pub is_cut_short: bool,
     /// The node with the lowest index among those that answered.
     pub first: NodeIndex,
+    /// The daemon's best place in the idle lists of the nodes.
+    pub place: IdlePlace,
 }
 
 /// The answers to a claim, before it is known under which member list they were given.
@@ -172,6 +174,7 @@ impl ClaimAnswers {
         let contended = answers.iter().any(|(_, claimed)| claimed.contended);
         let is_cut_short = answers.iter().any(|(_, claimed)| claimed.is_cut_short);
         let first = answers.iter().map(|(node, _)| *node).min().unwrap_or(NodeIndex(0));
+        let place = answers.iter().map(|(_, claimed)| claimed.place).max().unwrap_or_default();
         let floor = answers.iter().map(|(_, claimed)| claimed.floor).max().unwrap_or(Ballot::ZERO);
         // The q-th earliest, so that a single fast clock does not decide. If fewer nodes have such
         // an item, the latest.
@@ -201,7 +204,7 @@ impl ClaimAnswers {
                 }
             }
         }
-        ClaimResult { items: found.into_values().collect(), next_due, contended, is_cut_short, first }
+        ClaimResult { items: found.into_values().collect(), next_due, contended, is_cut_short, first, place }
     }
 }
 
@@ -247,6 +250,7 @@ mod tests {
             contended,
             is_cut_short: false,
             overdue: None,
+            place: IdlePlace::Absent,
         })
     }
 
@@ -279,6 +283,7 @@ mod tests {
             used,
             ballot: ballot(0),
             before: None,
+            idle: Default::default(),
         };
         Claimer::new(request, ClusterSize::new(3).unwrap())
     }

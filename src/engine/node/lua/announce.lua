@@ -1,7 +1,7 @@
 -- Publishes a change to the daemons that watch it (`docs/internals/design/hints.md#channels`). These are hints: if they
 -- fail, the operation still succeeds.
 --
--- Needs: byte, sub, find, subscribers
+-- Needs: sub, find, subscribers, daemon_of, call_idle
 -- Offers: announce
 
 -- What the batch has announced, and the channels of prefixes that turned out to have no subscriber.
@@ -21,8 +21,14 @@ local function publish_to_prefixes(name, message)
   end
 end
 
--- One notification per queue is enough, because a daemon then claims all ready items. In the place of the item's id
--- it has the daemon that wrote `record`.
+-- Whether a queue has items that are marked, ready or delayed.
+local function has_waiting_items(queue)
+  local count = redis.pcall('ZCOUNT', INDEX_OF .. 'q:' .. queue, '-inf', string.format('(%.0f', 2 * STATE_SIZE))
+  return count ~= 0
+end
+
+-- An item or a free permit also wakes a daemon from the idle list. Once for each queue is enough, because that daemon
+-- wakes more if it leaves items. In the place of the item's id, the message has the daemon that wrote `record`.
 function announce(key, record)
   local message = sub(key, KIND_AT, (find(key, SEPARATOR, NAME_AT, true) or 0) - 1)
   if announced[message] then
@@ -30,8 +36,12 @@ function announce(key, record)
   end
   announced[message] = true
   local kind, name, heard = sub(message, 1, 1), sub(message, 3), subscribers()
-  if kind == 'q' then
-    message = message .. SEPARATOR .. string.format('%02x%02x%02x%02x%02x%02x%02x%02x', byte(record, BALLOT + 8, BALLOT + 15))
+  if kind == 'q' or kind == 'f' and has_waiting_items(name) then
+    -- The record begins with its promise, which a claim has to outbid.
+    call_idle(name, 1, record)
+  end
+  if kind == 'q' and (heard.q or heard.earlier) then
+    message = message .. SEPARATOR .. daemon_of(record, BALLOT)
   end
   local topic = kind == 'f' and 'q' or kind
   if heard[topic] then

@@ -1,43 +1,13 @@
--- claim, census, first_blocked and occupied: operations on a whole queue
--- (`docs/internals/design/queues.md#claims`).
+-- claim, census and first_blocked: operations on a whole queue (`docs/internals/design/queues.md#claims`).
 --
--- Needs: byte, sub, now_us, floor, spent, additions, number_in, below, state_of, stamps_in, times_in, is_damaged
--- Needs: load_clock, times_now, measured_left, removals, append, due_bytes, timed, score_of, move, write_index, prepare
+-- Needs: sub, floor, spent, additions, number_in, below, state_of, times_in, is_damaged
+-- Needs: times_now, measured_left, removals, append, due_bytes, timed, score_of, move, write_index, prepare
 -- Needs: after_jump, checkpoints, load, range, column_of, visit_records
+-- Needs: now_ms, mark_score, mark_owner, scores_of, text, between, has_late_scores, update_idle
 -- Changes: put_back, has_new_time, wrote, operations
--- Offers: now_ms, text, between, scores_of
 
-now_ms = math.floor(now_us / 1000)
--- Number of marks, expired leases, and delayed items without an entry by priority that one operation
--- makes ready at most.
-local MOVED_MAX = 1000
 -- Number of requests that search for due items: one for each priority, and some for outdated entries.
 local SEARCHES_MAX = 32
-
--- A claimed item is marked for a moment, which hides it from other claims. The score of a marked
--- item is below 0: the time when the mark ends, in milliseconds since the token epoch, times 4,096,
--- plus 12 bits of the id of the daemon, minus 2^53. A clock before 2024 or after 2093 is out of this
--- range, and would give the score of a state. So the time wraps around.
-local TOKENS_PER_MS, TOKEN_EPOCH_MS = 4096, 1704067200000
-local function mark_score(ms)
-  return (ms - TOKEN_EPOCH_MS) % 2 ^ 41 * TOKENS_PER_MS - 2 ^ 53
-end
--- A mark that ends later than this, in milliseconds, was set by a clock that has gone back since.
-local MARK_MAX = 10000
-
--- The scores of a state: from the first up to the second, which does not belong to it.
-function scores_of(state)
-  return (state - READY) * STATE_SIZE, (state - READY + 1) * STATE_SIZE
-end
-
-function text(number, is_excluded)
-  return string.format(is_excluded and '(%.0f' or '%.0f', number)
-end
-
--- Returns members and scores between two scores, the second excluded.
-function between(set, from, to, most)
-  return range('ZRANGEBYSCORE', set, text(from), text(to, true), 'WITHSCORES', 'LIMIT', 0, most)
-end
 
 -- The score of a member, or false. Access rules that were written for earlier versions may lack ZSCORE.
 local function score_in(set, member)
@@ -138,8 +108,7 @@ end
 -- these, and notes the score up to which it has come, and how many items with that score were right.
 -- Returns whether some are left.
 local function rescore_some(queue, set)
-  local _, from, to, edge, _, ahead = unpack(load_clock())
-  if now_us > math.max(from > to and edge or 0, ahead or 0) then
+  if not has_late_scores() then
     return false
   end
   local last = select(2, scores_of(LEASED))
@@ -227,15 +196,16 @@ end
 -- when their records exceed `max_bytes`. Each item is marked for `mark_ms`. Of this daemon's own
 -- marks, only those of the last `used_ms` count. If `before` is not '', only items that come before this
 -- place in the order are claimed, unless the last ready item has another priority: the daemon may not
--- know of that one. Whether an item may really be leased is decided by quorum, not here.
+-- know of that one. Whether an item may really be leased is decided by quorum, not here. The last arguments are
+-- for update_idle: a claim that is full leaves the idle list.
 --
 -- Answers: {CLAIMED, [priority and order, record, …], floor, milliseconds until the next item is due
 -- or -1, 1 if other daemons have marks else 0, 1 if outdated entries have cut the search short else 0, age and length
--- of an overdue lease}. An item with a higher promise is not prepared, but is in the answer with that promise;
--- otherwise the daemon would take later items first.
-operations[CLAIM] = function(queue, count, max_bytes, mark_ms, used_ms, ballot, before)
+-- of an overdue lease, place in the idle list}. An item with a higher promise is not prepared, but is in the answer
+-- with that promise; otherwise the daemon would take later items first.
+operations[CLAIM] = function(queue, count, max_bytes, mark_ms, used_ms, ballot, before, standing, wakes, soon_ms)
   local set = INDEX_OF .. 'q:' .. queue
-  local owner = byte(ballot, 15) % 16 * 256 + byte(ballot, 16)
+  local owner = mark_owner(ballot)
   local next_due, is_contended = advance(queue, 2 * count, owner, mark_score(now_ms - used_ms + mark_ms + 1))
   local mark = text(mark_score(now_ms + mark_ms) + owner)
   local rows, size, changed, is_cut_short = {}, 0, {}, 0
@@ -294,12 +264,15 @@ operations[CLAIM] = function(queue, count, max_bytes, mark_ms, used_ms, ballot, 
     wrote = true
   end
   write_index()
+  local has_left_items = is_complete() or is_cut_short == 1
+  standing, wakes = #rows < 2 * count and standing, has_left_items and wakes or 0
+  local place = update_idle(queue, ballot, standing, #rows / 2, wakes, soon_ms)
   if #rows == 0 then
     local is_ready, age, length = review_put_back(queue, set)
-    return { CLAIMED, rows, floor, next_due, is_contended, math.max(is_cut_short, is_ready), age, length }
+    return { CLAIMED, rows, floor, next_due, is_contended, math.max(is_cut_short, is_ready), age, length, place }
   end
   next_due = math.min(next_due < 0 and mark_ms or next_due, mark_ms)
-  return { CLAIMED, rows, floor, next_due, is_contended, is_cut_short, 0, 0 }
+  return { CLAIMED, rows, floor, next_due, is_contended, is_cut_short, 0, 0, place }
 end
 
 local DUE_ERROR_MS = 1000
@@ -401,23 +374,4 @@ operations[FIRST_BLOCKED] = function(queue, digest, with_record)
   local member = range('ZRANGEBYSCORE', INDEX_OF .. 'q:' .. queue, score, score, 'LIMIT', 0, 1)[1]
   local raw = member and with_record == 1 and load('q:' .. queue .. SEPARATOR .. sub(member, 12))
   return { FIRST_OF, member or '', raw and #raw <= LARGE and raw or '' }
-end
-
--- occupied: returns those of the queues that have a ready, delayed or leased item, or that expire without use.
--- If records are large, the last queues count as such.
---
--- Answers: {NAMES, [queue, …]}.
-operations[OCCUPIED] = function(settings)
-  local found, dead = {}, text(scores_of(DEAD), true)
-  local visited = visit_records(settings, RECORDS, function(i, record)
-    local queue = sub(settings[i], 3)
-    if record and (is_damaged(record) or stamps_in(record) > 0)
-      or redis.call('ZCOUNT', INDEX_OF .. 'q:' .. queue, '-inf', dead) > 0 then
-      found[#found + 1] = queue
-    end
-  end)
-  for i = visited + 1, #settings do
-    found[#found + 1] = sub(settings[i], 3)
-  end
-  return { NAMES, found }
 end

@@ -1,7 +1,7 @@
 -- Writes the changes of a batch that has only usual operations and wakes no daemon. Then the batch `is_done`. If the
 -- server refuses a write, bulk.lua tries again.
 --
--- Needs: is_saved, has_others, wakes, saves_stats, changes, left, additions, dues, news, announce
+-- Needs: is_saved, has_others, wakes, places, saves_stats, changes, left, additions, dues, news, announce
 -- Offers: is_done, wrote, is_full, refusal, subscribers
 
 -- From here on, a batch of promises stays out of the append-only file, so it waits for no sync
@@ -26,7 +26,7 @@ local heard
 function subscribers()
   if not heard then
     local counts = redis.pcall(
-      'PUBSUB', 'NUMSUB', CHANGES_CHANNEL, CHANGES_CHANNEL .. ':known',
+      'PUBSUB', 'NUMSUB', CHANGES_CHANNEL, CHANGES_CHANNEL .. ':current',
       CHANGES_CHANNEL .. ':l', CHANGES_CHANNEL .. ':k', CHANGES_CHANNEL .. ':p', CHANGES_CHANNEL .. ':q'
     )
     heard = (counts[2] or 0) == 0 and {} or {
@@ -49,7 +49,8 @@ if is_done and #changes > 0 then
   if is_done then
     wrote, is_full = true, false
   end
-  if is_done and news and subscribers().any then
+  if is_done and news and (places or subscribers().any) then
+    include('wake_ups')
     include('announce')
     for _, i in ipairs(news) do
       announce(KEYS[i + 1], ARGV[i + 2])

@@ -5,7 +5,7 @@
 --
 -- Needs: pack, unpack_all, now_us, list_vid, checkpoints, incarnation, phase, own_list, shut, highest_in_run, key_loss
 -- Needs: line, setback, highest, load_clock, range, node, try_nothing, store_moved_node, listed_of
--- Needs: duty_in, enlist, ids_in, is_count, sweep_turns
+-- Needs: duty_in, enlist, ids_in, is_count, sweep_turns, sweep_idle
 -- Changes: measured, refusal, has_jumped, operations
 
 local DAEMONS_KEY, NOTES = '{majorityd}:daemons', '{majorityd}:n:'
@@ -189,6 +189,7 @@ operations[REPORT] = function(news, missed, daemon, sightings, token, offer)
     redis.call('SET', DUTY_KEY, pack(duty))
   end
   pcall(sweep_turns)
+  pcall(sweep_idle)
   if daemon ~= '' then
     note_daemon(daemon, stands_by)
   end

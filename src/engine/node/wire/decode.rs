@@ -11,8 +11,8 @@ use crate::node::incarnation_from_wire;
 use crate::node::key_loss::KeyLoss;
 use crate::node::keyspace::RECORD_PREFIX;
 use crate::node::operation::{
-    Answer, Backlog, Census, ClaimAnswer, DuePage, Inventory, JoinState, NameList, PeerReport, QueueSize,
-    Record, RecordPage, RecordSummary, RegisterKey, ReportAnswer, Sighting, member_to_text,
+    Answer, Backlog, Census, ClaimAnswer, DuePage, IdlePlace, Inventory, JoinState, NameList, PeerReport,
+    QueueSize, Record, RecordPage, RecordSummary, RegisterKey, ReportAnswer, Sighting, member_to_text,
 };
 use crate::node::stopwatch::{ClockReading, Measure};
 use crate::types::ids::{Incarnation, NodeIndex, ProposerId};
@@ -249,6 +249,7 @@ fn decode_answer(input: &mut Reader<'_>, now_us: u64) -> Result<Option<Answer>, 
         PARTLY => Answer::Partly(input.number()? as usize),
         FORGOTTEN => Answer::Forgotten(input.number()?),
         CLAIMED => Answer::Claimed(decode_claimed(input, now_us)?),
+        IDLE_AT => Answer::Idle(decode_place(input)?),
         CENSUS_OF => Answer::Census(decode_census(input)?),
         SIZES_OF => {
             Answer::Sizes((0..input.array()? / 3).map(|_| decode_size(input)).collect::<Result<_, _>>()?)
@@ -305,7 +306,13 @@ fn decode_claimed(input: &mut Reader<'_>, now_us: u64) -> Result<ClaimAnswer, Ma
     let (contended, is_cut_short) = (input.number()? != 0, input.number()? != 0);
     let (age, length) = (input.number()?, input.number()?);
     let overdue = (length > 0).then(|| [age, length].map(Duration::from_millis));
-    Ok(ClaimAnswer { items, floor, next_due, contended, is_cut_short, overdue })
+    Ok(ClaimAnswer { items, floor, next_due, contended, is_cut_short, overdue, place: decode_place(input)? })
+}
+
+fn decode_place(input: &mut Reader<'_>) -> Result<IdlePlace, Malformed> {
+    let number = input.number()?;
+    let places = [IdlePlace::Absent, IdlePlace::Behind, IdlePlace::Front];
+    places.into_iter().find(|place| *place as u64 == number).ok_or(Malformed("unknown place"))
 }
 
 fn decode_census(input: &mut Reader<'_>) -> Result<Census, Malformed> {

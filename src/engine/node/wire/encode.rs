@@ -173,7 +173,7 @@ impl Operation {
                 // A limit of zero would mean all.
                 out.number(claim.count.max(1) as u64).number(claim.bytes as u64);
                 out.millis(claim.mark).millis(claim.used).ballot(claim.ballot);
-                out.bytes(claim.before.as_ref().map_or(&[], |before| &before.0));
+                out.bytes(claim.before.as_ref().map_or(&[], |before| &before.0)).idle(claim.idle);
                 CLAIM
             }
             Operation::Census(census) => {
@@ -198,8 +198,17 @@ impl Operation {
                 out.number((*is_thorough).into());
                 SIZES
             }
-            Operation::Occupied { queues } => {
-                out.code(OCCUPIED).keys(queues);
+            Operation::Idle { queue, caller, terms, ends_marks } => {
+                out.code(IDLE)
+                    .bytes(queue.as_bytes())
+                    .ballot(*caller)
+                    .idle(*terms)
+                    .number((*ends_marks).into());
+                IDLE
+            }
+            Operation::Occupied { queues, daemon, standing, soon } => {
+                out.code(OCCUPIED).keys(queues).bytes(daemon.to_string().as_bytes());
+                out.number(standing.score()).millis(*soon);
                 OCCUPIED
             }
             Operation::Reminders { done, limit } => {

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use crate::node::keyspace::RECORD_PREFIX;
-use crate::node::operation::{RegisterKey, Sighting, StampAges};
+use crate::node::operation::{IdleStanding, IdleTerms, RegisterKey, Sighting, StampAges};
 use crate::types::duration::millis;
 use crate::types::ids::Incarnation;
 use crate::types::token::Ballot;
@@ -104,6 +104,12 @@ impl Writer {
             self.joined(&[&[node.0][..], &incarnation.0.to_be_bytes()].concat(), location.as_bytes());
         }
         self
+    }
+
+    pub fn idle(&mut self, terms: IdleTerms) -> &mut Self {
+        self.number(terms.standing.map_or(0, IdleStanding::score))
+            .number(terms.wakes as u64)
+            .millis(terms.soon)
     }
 
     pub fn ballot(&mut self, ballot: Ballot) -> &mut Self {

@@ -6,7 +6,7 @@ use std::time::Duration;
 use crate::consensus::Cluster;
 use crate::consensus::register::{Leases, Registers, WriteBudget};
 use crate::queue::delivery::{
-    Dispatchers, GroupHeads, IdleQueues, ItemWaitQueues, Leaser, Limiter, Reminders, Returns,
+    Dispatchers, GroupHeads, IdleQueues, ItemWaitQueues, Leaser, Limiter, Reminders, Returns, WakeUp,
 };
 use crate::queue::group::Groups;
 use crate::queue::index::Index;
@@ -16,6 +16,7 @@ use crate::queue::{QueueError, QueueServiceSettings};
 use crate::runtime::Moment;
 use crate::runtime::shutdown::Shutdown;
 use crate::types::ids::{NodeIndex, QueueName};
+use crate::types::token::Token;
 
 /// How often [`Queues::wait_until_idle`] checks whether all items have been given back.
 const IDLE_CHECK_INTERVAL: Duration = Duration::from_millis(10);
@@ -64,7 +65,9 @@ impl Queues {
         });
         let returns =
             Arc::new(Returns::new(items.clone(), leases.clone(), wait_queues.clone(), shutdown.clone()));
+        let idle_queues = IdleQueues::new(items.clone(), wait_queues.clone(), leases.clone(), poll_interval);
         let leaser = Leaser {
+            idle_queues: idle_queues.clone(),
             items: items.clone(),
             leases: leases.clone(),
             wait_queues: wait_queues.clone(),
@@ -78,7 +81,7 @@ impl Queues {
             items: items.clone(),
             options: options.clone(),
             wait_queues: wait_queues.clone(),
-            idle_queues: IdleQueues::new(items.clone(), wait_queues.clone(), poll_interval),
+            idle_queues,
             leaser,
             poll_interval,
             shutdown: shutdown.clone(),
@@ -104,9 +107,19 @@ impl Queues {
     }
 
     /// A node passed on that a queue with `max_in_flight` has room again.
-    pub fn on_room(&self, queue: &str) {
+    pub fn on_room(&self, node: NodeIndex, queue: &str) {
         if let Ok(queue) = QueueName::parse(queue) {
-            self.wait_queues.with(&queue, |waiting| waiting.announced.notify(waiting.waiters.len().min(1)));
+            self.dispatchers.on_room(node, &queue);
+        }
+    }
+
+    /// A node has chosen this daemon from an idle list. `hint` has the token of the cause, a colon and the queue.
+    pub fn on_wake_up(&self, node: NodeIndex, wake_up: WakeUp, hint: &str) {
+        if let Some((cause, queue)) = hint.split_once(':')
+            && let Some(cause) = cause.parse().ok().and_then(Token::new)
+            && let Ok(queue) = QueueName::parse(queue)
+        {
+            self.dispatchers.on_wake_up(node, &queue, wake_up, cause);
         }
     }
 

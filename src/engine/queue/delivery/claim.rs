@@ -7,7 +7,7 @@ use super::wait_queue::ItemWaiter;
 use crate::consensus::Cluster;
 use crate::consensus::register::RegisterError;
 use crate::consensus::register::queue_claim::{ClaimResult, ClaimedItem};
-use crate::node::operation::{ClaimRequest, ItemOrder, text_to_member};
+use crate::node::operation::{ClaimRequest, IdleTerms, ItemOrder, text_to_member};
 use crate::queue::item::Items;
 use crate::runtime::{Moment, mutant};
 use crate::types::ids::QueueName;
@@ -34,9 +34,11 @@ pub struct Claim {
     pub before: Option<ItemOrder>,
     /// The place of the first item that this daemon has put.
     pub first_own: Option<ItemOrder>,
+    pub idle: IdleTerms,
 }
 
 /// A claimed item that the dispatcher has chosen.
+#[derive(Clone)]
 pub struct ChosenItem {
     pub item: ClaimedItem,
     /// Another daemon may lease it at the same time.
@@ -64,6 +66,7 @@ impl Claim {
                 used: in_use_for,
                 ballot: items.cluster().next_ballot(),
                 before: self.before,
+                idle: self.idle,
             }
         };
         if self.from_single_node

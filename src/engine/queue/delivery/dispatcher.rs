@@ -3,34 +3,40 @@
 //!
 //! It claims as many items as all waiters want together, and assigns them to the waiters that came
 //! first. Then [`Leasing`](super::Leasing) leases the items in the background, while the dispatcher
-//! goes on with the next waiters. It wakes up when a waiter comes, when an item is announced, when
-//! the next delay or lease expires, and every few seconds in case an announcement got lost.
+//! goes on with the next waiters. It wakes up when a waiter comes, when a node has chosen this daemon for an item,
+//! when the next delay or lease expires, and every few seconds in case a wake-up got lost.
 
 use std::collections::VecDeque;
-use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures::FutureExt;
-use futures::future::{self, Either};
+use event_listener::EventListener;
+use futures::{FutureExt, select_biased};
 
 use super::claim::{CLAIM_MAX, ChosenItem, Claim, MARK_TTL, choose, order_time_ms, place_of, share_of};
 use super::dispatchers::{Candidates, Dispatchers};
 use super::findings::{Coverage, Findings, FollowUp};
 use super::limiter::CHECK_INTERVAL;
 use super::limiter::keeper::LimitKeeper;
-use super::wait_queue::{EMPTY_FOR_POLLS, ItemWaitQueue};
+use super::wait_queue::ItemWaitQueue;
 use crate::consensus::register::queue_claim::ClaimResult;
 use crate::consensus::register::{RegisterError, Subscription, Topic, Turn};
+use crate::node::operation::{IdlePlace, IdleTerms};
 use crate::queue::QueueOptions;
 use crate::queue::item::parse_member;
-use crate::runtime::Moment;
-use crate::types::ids::QueueName;
+use crate::runtime::{Moment, mutant};
+use crate::types::ids::{NodeIndex, QueueName};
 
 /// Waiters that come this soon after a claim that found nothing need no claim of their own.
 const RECENT: Duration = Duration::from_millis(250);
 /// How long the task stays when no call waits. Consumers often come back at once.
 const LINGER: Duration = Duration::from_secs(5);
+/// How long a daemon without waiters stays in the idle list, for the same reason.
+const LEAVE_AFTER: Duration = Duration::from_millis(50);
+/// A claim that leaves ready items wakes this many daemons. So their number doubles with each round trip of a burst.
+const WAKES_MAX: usize = 2;
+/// A claim for one item finds at most one for each node that has answered.
+const SUBSTITUTES_MAX: usize = 4;
 /// The longest pause after a failed claim, or while no item may be leased after a recovery.
 const FAILED_PAUSE: Duration = Duration::from_millis(250);
 /// When a delay or lease expires, the next claim follows within this time. The exact moment is
@@ -58,10 +64,8 @@ enum Next {
     Again,
     /// Wait this long, or until the queue's event wakes the dispatcher.
     Sleep(Duration),
-    /// The same, but other daemons wake up at that moment, too: a limit may allow more items then.
-    AtLimit(Duration),
-    /// The queue has no item, and none is due.
-    Empty,
+    /// The daemon is in the idle list, and needs no timer.
+    Rest,
 }
 
 impl Dispatchers {
@@ -75,85 +79,109 @@ impl Dispatchers {
 
 impl Dispatcher {
     async fn run(self) {
-        let _subscription =
-            Subscription::new(self.all.items.registers.cluster(), Topic::Queue(self.queue.as_str()));
-        let (mut idle_since, mut has_slept) = (None, false);
-        loop {
-            // Listen before claiming, so that nothing that happens in between is missed.
-            let woken = self
-                .all
-                .wait_queues
-                .lock()
-                .get(&self.queue)
-                .map(|waiting| (waiting.wake.listen(), waiting.announced.listen()));
-            let Some((woken, announced)) = woken else { break };
-            if self.all.shutdown.has_begun() {
-                self.all.wait_queues.lock().remove(&self.queue);
-                break;
+        let all = &self.all;
+        let _earlier = Subscription::new(all.items.registers.cluster(), Topic::Earlier);
+        let mut subscription = None;
+        let mut idle_since = None;
+        // Listen before claiming, so that nothing that happens in between is missed.
+        while let Some(woken) = self.begin_look() {
+            if all.shutdown.has_begun() {
+                self.leave_idle_list();
+                all.wait_queues.lock().remove(&self.queue);
+                return;
             }
+            self.update_subscription(&mut subscription);
             let next = self.claim_for_waiters().await;
-            let woken = future::select(woken, self.all.shutdown.wait());
-            let announced = pin!(async {
-                match next {
-                    Next::AtLimit(pause) => {
-                        drop(future::select(announced, self.all.items.runtime().sleep(pause)).await)
-                    }
-                    Next::Idle | Next::Again | Next::Sleep(_) | Next::Empty => announced.await,
-                }
-                self.hesitate().await;
-            });
-            let woken = future::select(woken, announced);
-            let pause = match next {
-                Next::AtLimit(_) => {
-                    idle_since = None;
-                    woken.await;
-                    continue;
-                }
-                Next::Again => {
-                    idle_since = None;
-                    continue;
-                }
-                Next::Sleep(pause) => {
-                    idle_since = None;
-                    pause
-                }
-                // A queue in use is woken before its first poll, and saves the trouble.
-                Next::Empty if std::mem::take(&mut has_slept) => {
-                    idle_since = None;
-                    self.all.idle_queues.poll_until(&self.queue, woken).await;
-                    continue;
-                }
-                Next::Empty => {
-                    idle_since = None;
-                    self.pause(None)
-                }
+            let now = all.items.now();
+            let was_idle_since = idle_since.take();
+            match next {
+                Next::Again => {}
+                Next::Sleep(pause) => self.sleep(now + pause, woken).await,
+                Next::Rest => all.idle_queues.poll_until(&self.queue, self.sleep(Moment::FAR, woken)).await,
                 Next::Idle => {
-                    let since = *idle_since.get_or_insert(self.all.items.now());
-                    if self.all.items.now().since(since) >= LINGER {
-                        let mut queues = self.all.wait_queues.lock();
-                        if queues.get(&self.queue).is_none_or(|waiting| waiting.waiters.is_empty()) {
-                            queues.remove(&self.queue);
-                            break;
-                        }
-                        continue;
-                    }
-                    LINGER
+                    let since = *idle_since.insert(was_idle_since.unwrap_or(now));
+                    let Some(until) = self.wind_down(since, now) else { return };
+                    self.sleep(until, woken).await;
                 }
-            };
-            let timer = self.all.items.runtime().sleep(pause);
-            let ended = future::select(woken, timer).await;
-            has_slept = matches!(ended, Either::Right(_));
+            }
         }
     }
 
-    /// Leaves the first move to other daemons, if those have been faster lately.
-    async fn hesitate(&self) {
-        let Dispatchers { items, wait_queues, .. } = &*self.all;
-        let window = wait_queues.with(&self.queue, |waiting| {
-            waiting.hesitation.window(items.now(), || items.cluster().round_trip())
+    /// Returns the event of the next change. `None` if the wait queue has ended.
+    fn begin_look(&self) -> Option<EventListener> {
+        self.all.wait_queues.with(&self.queue, |waiting| {
+            waiting.alarm.clear();
+            waiting.wake.listen()
+        })
+    }
+
+    /// Subscribes to the channel of the queue for as long as this daemon needs every announcement.
+    fn update_subscription(&self, subscription: &mut Option<Subscription>) {
+        let now = self.all.items.now();
+        let is_needed = self.all.wait_queues.with(&self.queue, |waiting| {
+            waiting.is_subscribed = now < waiting.sharing.listens_until();
+            if subscription.is_some() {
+                waiting.forget_if_deaf();
+            }
+            waiting.is_subscribed
         });
-        if let Some(window) = window.filter(|window| !window.is_zero()) {
-            items.runtime().sleep(items.runtime().entropy.jitter(window)).await;
+        if is_needed != Some(true) {
+            *subscription = None;
+        } else if subscription.is_none() {
+            let topic = Topic::Queue(self.queue.as_str());
+            *subscription = Some(Subscription::new(self.all.items.registers.cluster(), topic));
+        }
+    }
+
+    /// Sleeps until this moment, the alarm or the end of the subscription, or until it is `woken`.
+    async fn sleep(&self, until: Moment, woken: EventListener) {
+        let all = &self.all;
+        let mut woken = woken.fuse();
+        let next_reason = |waiting: &mut ItemWaitQueue| {
+            let unsubscribe = waiting.is_subscribed.then(|| waiting.sharing.listens_until());
+            let at = waiting.alarm.at().into_iter().chain(unsubscribe).fold(until, Moment::min);
+            (at, waiting.alarm_moved.listen())
+        };
+        while let Some((at, moved)) = all.wait_queues.with(&self.queue, next_reason)
+            && all.items.now() < at
+        {
+            select_biased! {
+                () = woken => return,
+                () = all.shutdown.wait().fuse() => return,
+                () = moved.fuse() => {}
+                () = all.items.runtime().clock.sleep_until(at).fuse() => {}
+            }
+        }
+    }
+
+    /// No call has waited `since` a moment. Leaves the idle list soon after it, and ends the wait queue later. Returns
+    /// when to look again; `None` if it has ended.
+    fn wind_down(&self, since: Moment, now: Moment) -> Option<Moment> {
+        if now < since + LEAVE_AFTER {
+            return Some(since + LEAVE_AFTER);
+        }
+        self.leave_idle_list();
+        let mut queues = self.all.wait_queues.lock();
+        if now >= since + LINGER && queues.get(&self.queue)?.waiters.is_empty() {
+            queues.remove(&self.queue);
+            return None;
+        }
+        Some(since + LINGER)
+    }
+
+    /// Also ends spare marks, which only this daemon's next claim would end in time.
+    fn leave_idle_list(&self) {
+        let leave = |waiting: &mut ItemWaitQueue| {
+            // A daemon that keeps putting claims again soon.
+            let ends_marks = !waiting.is_subscribed && waiting.marks.take_spare(self.all.items.now());
+            let was_listed = std::mem::take(&mut waiting.place) != IdlePlace::Absent;
+            if was_listed {
+                waiting.forget_if_deaf();
+            }
+            (was_listed || ends_marks).then_some(ends_marks)
+        };
+        if let Some(ends_marks) = self.all.wait_queues.with(&self.queue, leave).flatten() {
+            self.all.idle_queues.leave(&self.queue, ends_marks);
         }
     }
 
@@ -172,7 +200,7 @@ impl Dispatcher {
             Err(error) => return self.fail(Some(error)),
         };
         if options.is_paused {
-            return Next::Sleep(self.pause_waiters(None));
+            return self.wait_for_room(all.poll_interval).await;
         }
         let room = match self.room(&options, deadline).await {
             Ok(room) => room,
@@ -182,7 +210,7 @@ impl Dispatcher {
         let admitted =
             if options.is_limited() && can_wait() { self.limits.admit(room).await } else { Ok(None) };
         let Ok(admission) = admitted.map(|turn| turn.map(Arc::new)) else {
-            return Next::AtLimit(ROOM_TAKEN_PAUSE);
+            return self.wait_for_room(ROOM_TAKEN_PAUSE).await;
         };
         let asked = all.items.now();
         let claim = match self.prepare_claim(asked, room, &options) {
@@ -197,11 +225,11 @@ impl Dispatcher {
         }
     }
 
-    /// How many items may be claimed. The error says what to do instead, if the limits allow none.
+    /// How many items may be delivered. The error says what to do instead, if the limits allow none.
     async fn room(&self, options: &QueueOptions, deadline: Moment) -> Result<usize, Next> {
         let all = &self.all;
         if !options.is_limited() {
-            return Ok(CLAIM_MAX);
+            return Ok(usize::MAX);
         }
         if all.wait_queues.with(&self.queue, |waiting| waiting.marks.is_leasing()) == Some(true) {
             return Err(Next::Sleep(LEASING_PAUSE));
@@ -217,13 +245,40 @@ impl Dispatcher {
         });
         if room.items == 0 {
             all.items.meter().limited.inc();
-            let pause = self.pause_waiters(Some(room.wait.unwrap_or(CHECK_INTERVAL)));
-            let is_shared = room.wait.is_some() && !self.limits.uses_share();
-            return Err(if is_shared { Next::AtLimit(pause) } else { Next::Sleep(pause) });
+            return Err(self.wait_for_room(room.wait.unwrap_or(CHECK_INTERVAL)).await);
         }
         match (room.items as usize).saturating_sub(leased.unwrap_or(0)) {
             0 => Err(Next::Again),
-            left => Ok(CLAIM_MAX.min(left)),
+            left => Ok(left),
+        }
+    }
+
+    /// A pause or a limit allows no item, perhaps for the time `wait`. The idle list wakes one daemon for a
+    /// free permit, and only its front keeps timers. A daemon with a share looks after that by itself.
+    async fn wait_for_room(&self, wait: Duration) -> Next {
+        let all = &self.all;
+        let began = all.items.now();
+        let until = began + self.pause_waiters(wait);
+        let entry = |waiting: &mut ItemWaitQueue| {
+            let is_idle = !waiting.waiters.is_empty() && !waiting.is_subscribed;
+            is_idle.then_some((waiting.place, waiting.place_checked))
+        };
+        let entry = all.wait_queues.with(&self.queue, entry).flatten().filter(|_| !self.limits.holds_share());
+        let Some((before, checked)) = entry else { return Next::Sleep(until.since(began)) };
+        let mut place = before;
+        if before == IdlePlace::Absent || began.since(checked) >= all.poll_interval / 2 {
+            place = all.idle_queues.enter(&self.queue).await;
+            all.wait_queues.with(&self.queue, |waiting| {
+                waiting.place = place;
+                waiting.place_checked = began;
+                waiting.forget_if_deaf();
+            });
+        }
+        match (before, place) {
+            // A permit may have become free before the daemon was in the list.
+            (IdlePlace::Absent, IdlePlace::Front | IdlePlace::Behind) => Next::Again,
+            (_, IdlePlace::Behind) => Next::Sleep(self.pause(None)),
+            (_, IdlePlace::Front | IdlePlace::Absent) => Next::Sleep(until.since(all.items.now())),
         }
     }
 
@@ -249,9 +304,9 @@ impl Dispatcher {
         let unix_ms = order_time_ms(self.all.items.cluster());
         let mut queues = self.all.wait_queues.lock();
         let Some(waiting) = queues.get_mut(&self.queue) else { return Err(Next::Idle) };
-        waiting.hints.clear();
         waiting.is_limited = options.is_limited();
-        let wanted = waiting.wanted().min(room);
+        let wanted = waiting.wanted().min(room).min(CLAIM_MAX);
+        let spare_room = room - wanted;
         if wanted == 0 {
             return Err(Next::Idle);
         }
@@ -264,13 +319,23 @@ impl Dispatcher {
         if let Some(until) = waiting.waits_for_put(now) {
             return Err(Next::Sleep(until.since(now)));
         }
+        let before = waiting.begin_claim(now, unix_ms);
+        let is_idle = waiting.has_patient_waiter() && !waiting.is_subscribed;
+        let idle = IdleTerms {
+            standing: is_idle.then(|| self.all.idle_queues.standing()),
+            // Behind `before` are this daemon's own items, whose puts have woken others already.
+            wakes: if before.is_some() { 0 } else { WAKES_MAX.min(spare_room) },
+            soon: self.all.idle_queues.soon(),
+        };
+        mutant!(ClaimsWakeNoDaemon, let idle = IdleTerms { wakes: 0, ..idle });
         Ok(Claim {
             wanted,
             from_single_node: waiting.marks.asks_single_node(now),
             changes: waiting.changes(),
             oldest_claim: waiting.marks.oldest_claim(now, MARK_TTL),
-            before: waiting.begin_claim(now, unix_ms),
+            before,
             first_own: waiting.own.first(),
+            idle,
         })
     }
 
@@ -288,7 +353,10 @@ impl Dispatcher {
         let size = all.items.cluster().size();
         let found = claimed.items.len();
         let next_due = claimed.next_due;
+        let place = claimed.place;
         let is_contended = claimed.contended;
+        // The first node decides between competing claims. In a late answer it may have chosen another item.
+        let lacks_deciding_answer = is_contended && found > 0 && claimed.first != NodeIndex(0);
         let is_contested = claimed.is_contested(size);
         let coverage = Coverage::of(found, claim.wanted, is_from_single_node || claimed.is_cut_short);
         let places: Vec<_> = claimed.items.iter().map(|item| place_of(&item.member)).collect();
@@ -302,24 +370,32 @@ impl Dispatcher {
         let Some(waiting) = queues.get_mut(&self.queue) else { return Next::Idle };
         let now = all.items.now();
         waiting.last_error = None;
+        waiting.place = place;
         places.into_iter().flatten().for_each(|place| waiting.own.remove(place));
         let in_use = Arc::new(());
         waiting.marks.add_claim(asked, &in_use, has_left_some);
         waiting.marks.note_contest(is_contested, is_from_single_node && coverage == Coverage::Full, now);
         waiting.sharing.note_claimed(is_contended, found, now);
         self.start_leasing(waiting, &mut chosen, options, &in_use, admission);
+        if has_left_some || !chosen.is_empty() || lacks_deciding_answer {
+            waiting.marks.note_spare(asked + MARK_TTL);
+        }
         let is_outdated = waiting.changes() != claim.changes;
         // Items that are left to other daemons may stay. Own items don't wait for those.
         if coverage == Coverage::Whole && chosen.is_empty() && (!has_left_some || claim.first_own.is_some()) {
             self.note_empty(waiting, claim, asked, next_due, options);
         }
+        waiting.forget_if_deaf();
         let findings = Findings {
             coverage,
             may_hide_items: claim.before.is_some()
                 && (is_outdated || waiting.has_last_try() || !waiting.own.is_empty()),
             news_in: waiting.sharing.news_due().map(|due| due.since(now)),
             next_due,
-            may_rest: found == 0 && !options.is_limited() && !options.can_expire(),
+            soon: all.idle_queues.soon(),
+            has_found_items: found > 0,
+            place,
+            needs_claims: options.can_expire() || options.is_limited() && place != IdlePlace::Behind,
         };
         let follow_up = findings.follow_up();
         if follow_up != FollowUp::LookFurther {
@@ -332,7 +408,7 @@ impl Dispatcher {
             FollowUp::LookFurther | FollowUp::ClaimMore => Next::Again,
             FollowUp::ClaimNews(pause) => Next::Sleep(pause),
             FollowUp::ClaimLater(next_due) => Next::Sleep(self.pause(next_due)),
-            FollowUp::Rest => Next::Empty,
+            FollowUp::Rest => Next::Rest,
         }
     }
 
@@ -351,7 +427,7 @@ impl Dispatcher {
             return;
         }
         let until = |longest: Duration| asked + next_due.map_or(longest, |due| due.min(longest));
-        waiting.set_empty(until(all.poll_interval * EMPTY_FOR_POLLS), until(RECENT));
+        waiting.set_empty(until(all.idle_queues.soon()), until(RECENT));
         if options.is_limited() {
             self.lease_own_in_share(waiting, options);
         } else {
@@ -384,6 +460,11 @@ impl Dispatcher {
             }
             let candidates = Candidates::Claimed {
                 items: items.drain(..count).collect(),
+                substitutes: if waiting.waiters.is_empty() {
+                    items.iter().take(SUBSTITUTES_MAX).cloned().collect()
+                } else {
+                    VecDeque::new()
+                },
                 options: options.clone(),
                 in_use: claim.clone(),
                 limits: options.is_limited().then(|| self.limits.clone()),
@@ -394,12 +475,12 @@ impl Dispatcher {
     }
 
     /// The queue is paused, or at its limit: calls wait as if it were empty. Returns the time until the next try.
-    fn pause_waiters(&self, length: Option<Duration>) -> Duration {
+    fn pause_waiters(&self, length: Duration) -> Duration {
         if let Some(waiting) = self.all.wait_queues.lock().get_mut(&self.queue) {
             waiting.last_error = None;
             waiting.finish_claim();
         }
-        self.pause(length)
+        self.pause(Some(length))
     }
 
     /// No item can be leased now.

@@ -1,6 +1,7 @@
 //! [`Dispatchers`]: what the dispatchers of all queues share, and the task that leases items for one waiter and
 //! delivers them.
 
+use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -13,7 +14,7 @@ use crate::queue::item::Items;
 use crate::queue::settings::cache::OptionsCache;
 use crate::queue::{QueueOptions, Reserved};
 use crate::runtime::shutdown::Shutdown;
-use crate::types::ids::{ItemId, LeaseId, NodeIndex, QueueName};
+use crate::types::ids::{ItemId, LeaseId, QueueName};
 
 /// Starts the tasks that serve waiters. A waiter that gets no item returns here.
 pub struct Dispatchers {
@@ -34,6 +35,8 @@ pub(super) enum Candidates {
     OwnInShare { leases: Vec<(ItemId, LeaseId)>, options: QueueOptions, limits: Arc<LimitKeeper> },
     Claimed {
         items: Vec<ChosenItem>,
+        /// Tried one by one if none of the `items` is ready any more: a node that lags offers such items first.
+        substitutes: VecDeque<ChosenItem>,
         options: QueueOptions,
         /// See [`Leasing::lease_claimed`].
         in_use: Arc<()>,
@@ -44,22 +47,6 @@ pub(super) enum Candidates {
 }
 
 impl Dispatchers {
-    /// A node passed on that an item may be ready. `author` is the daemon that changed it, as text.
-    pub fn on_ready(&self, node: NodeIndex, queue: &QueueName, author: &str) {
-        let cluster = self.items.cluster();
-        if let Some(waiting) = self.wait_queues.lock().get_mut(queue) {
-            let is_own = author == cluster.proposer.to_string();
-            if !is_own {
-                waiting.own.note_token(cluster.next_ballot().token);
-            }
-            waiting.note_news(is_own, self.items.now());
-            if !waiting.waiters.is_empty() {
-                let event = if is_own { &waiting.wake } else { &waiting.announced };
-                waiting.hints.add(node, cluster.size().quorum(), self.items.runtime(), event);
-            }
-        }
-    }
-
     /// Leases the items that this daemon has put for the first waiters, unless others may come first.
     pub fn lease_own(self: &Arc<Self>, queue: &QueueName) {
         if self.leaser.leases.check_grants().is_err() {
@@ -110,9 +97,24 @@ impl Dispatchers {
                 limits.end_own(count);
                 self.deliver_own(queue, waiter, leased);
             }
-            Candidates::Claimed { items, options, in_use, limits, admission: _admission } => {
+            Candidates::Claimed {
+                items,
+                mut substitutes,
+                options,
+                in_use,
+                limits,
+                admission: _admission,
+            } => {
                 let leasing = self.leasing(queue, &waiter, &options);
-                let leased = leasing.lease_claimed(items, in_use, limits.as_ref()).await;
+                let mut leased = leasing.lease_claimed(items, &in_use, limits.as_ref()).await;
+                while leased.is_empty()
+                    && !waiter.answer.is_canceled()
+                    && let Some(item) = substitutes.pop_front()
+                {
+                    leased = leasing.lease_claimed(vec![item], &in_use, limits.as_ref()).await;
+                }
+                // Before the waiter has its answer, because it may ask for more items at once.
+                drop(in_use);
                 self.deliver(queue, waiter, leased);
             }
         }

@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use crate::node::operation::IdlePlace;
+
 /// How much of the queue a claim has seen.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Coverage {
@@ -34,8 +36,12 @@ pub struct Findings {
     pub news_in: Option<Duration>,
     /// When the next delay, lease or mark ends.
     pub next_due: Option<Duration>,
-    /// The claim found nothing, and the queue has neither limits nor an expiry that need a regular look.
-    pub may_rest: bool,
+    /// A poll comes within this time.
+    pub soon: Duration,
+    pub has_found_items: bool,
+    pub place: IdlePlace,
+    /// This daemon looks after the limits or the expiry of the queue, which needs a regular claim.
+    pub needs_claims: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -54,15 +60,20 @@ pub enum FollowUp {
 
 impl Findings {
     pub fn follow_up(self) -> FollowUp {
-        match self {
-            Self { may_hide_items: true, .. } | Self { coverage: Coverage::Partial, .. } => {
-                FollowUp::LookFurther
-            }
-            Self { coverage: Coverage::Full, .. } => FollowUp::ClaimMore,
-            Self { news_in: Some(pause), .. } => FollowUp::ClaimNews(pause),
-            Self { may_rest: true, next_due: None, .. } => FollowUp::Rest,
-            Self { next_due, .. } => FollowUp::ClaimLater(next_due),
+        if self.may_hide_items || self.coverage == Coverage::Partial {
+            return FollowUp::LookFurther;
         }
+        if self.coverage == Coverage::Full {
+            return FollowUp::ClaimMore;
+        }
+        if let Some(pause) = self.news_in {
+            return FollowUp::ClaimNews(pause);
+        }
+        // A daemon that has found items may have marked more than it has leased.
+        let keeps_timer = self.place != IdlePlace::Behind || self.has_found_items;
+        let timer = self.next_due.filter(|due| keeps_timer && *due < self.soon);
+        let may_rest = self.place != IdlePlace::Absent && !self.has_found_items && !self.needs_claims;
+        if may_rest && timer.is_none() { FollowUp::Rest } else { FollowUp::ClaimLater(timer) }
     }
 }
 
@@ -72,21 +83,33 @@ mod tests {
 
     #[test]
     fn findings_decide_the_next_claim() {
-        let soon = Duration::from_millis(50);
+        let second = Duration::from_secs(1);
         let empty = Findings {
             coverage: Coverage::Whole,
             may_hide_items: false,
             news_in: None,
             next_due: None,
-            may_rest: true,
+            soon: second * 4,
+            has_found_items: false,
+            place: IdlePlace::Front,
+            needs_claims: false,
         };
+        let due = Findings { next_due: Some(second), ..empty };
         for (findings, expected) in [
             (empty, FollowUp::Rest),
-            (Findings { may_rest: false, ..empty }, FollowUp::ClaimLater(None)),
-            (Findings { next_due: Some(soon), ..empty }, FollowUp::ClaimLater(Some(soon))),
-            (Findings { news_in: Some(soon), next_due: Some(soon * 2), ..empty }, FollowUp::ClaimNews(soon)),
+            (Findings { needs_claims: true, ..empty }, FollowUp::ClaimLater(None)),
+            (Findings { place: IdlePlace::Absent, ..empty }, FollowUp::ClaimLater(None)),
+            (due, FollowUp::ClaimLater(Some(second))),
+            (Findings { next_due: Some(second * 4), ..empty }, FollowUp::Rest),
+            (Findings { place: IdlePlace::Behind, ..due }, FollowUp::Rest),
+            (Findings { place: IdlePlace::Behind, needs_claims: true, ..due }, FollowUp::ClaimLater(None)),
             (
-                Findings { coverage: Coverage::of(2, 2, true), news_in: Some(soon), ..empty },
+                Findings { place: IdlePlace::Behind, has_found_items: true, ..due },
+                FollowUp::ClaimLater(Some(second)),
+            ),
+            (Findings { news_in: Some(second / 20), ..due }, FollowUp::ClaimNews(second / 20)),
+            (
+                Findings { coverage: Coverage::of(2, 2, true), news_in: Some(second), ..empty },
                 FollowUp::ClaimMore,
             ),
             (Findings { coverage: Coverage::of(1, 2, true), ..empty }, FollowUp::LookFurther),

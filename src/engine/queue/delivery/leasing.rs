@@ -7,7 +7,7 @@ use futures::future;
 
 use super::claim::{ChosenItem, order_time_ms};
 use super::limiter::keeper::LimitKeeper;
-use super::{GroupHeads, ItemWaitQueues, Limiter, Returns};
+use super::{GroupHeads, IdleQueues, ItemWaitQueues, Limiter, Returns};
 use crate::consensus::register::queue_claim::ClaimedItem;
 use crate::consensus::register::registers::ChangeOptions;
 use crate::consensus::register::{Leases, RegisterError};
@@ -24,6 +24,7 @@ pub struct Leaser {
     pub items: Items,
     pub leases: Arc<Leases>,
     pub wait_queues: Arc<ItemWaitQueues>,
+    pub idle_queues: Arc<IdleQueues>,
     pub heads: Arc<GroupHeads>,
     pub limiter: Arc<Limiter>,
     pub returns: Arc<Returns>,
@@ -71,26 +72,23 @@ impl Leaser {
         leased.iter().for_each(|item| self.leases.note(item.lease_id, item.valid_until));
         // Then the item may be ready again, before those that are leased without a claim.
         if let Some(first) = leased.iter().map(|item| item.valid_until).min() {
-            self.wait_queues.with(queue, |waiting| {
-                waiting.note_due(first);
-                waiting.hesitation = Default::default();
-            });
+            self.wait_queues.with(queue, |waiting| waiting.note_due(first));
+            self.idle_queues.note_delivery();
         }
         leased
     }
 }
 
 impl Leasing<'_> {
-    /// `claim` tells the wait queue that the claim which the items come from is in use. It is dropped before
-    /// the waiter has its answer, because the waiter may ask for more items at once. `limits` counts
-    /// the items if the queue has limits.
+    /// `claim` tells the wait queue that the claim which the items come from is in use. `limits` counts the items if
+    /// the queue has limits.
     pub async fn lease_claimed(
         &self,
         items: Vec<ChosenItem>,
-        claim: Arc<()>,
+        claim: &Arc<()>,
         limits: Option<&Arc<LimitKeeper>>,
     ) -> Vec<Reserved> {
-        let leases = items.into_iter().map(|chosen| self.lease_chosen(chosen, &claim, limits));
+        let leases = items.into_iter().map(|chosen| self.lease_chosen(chosen, claim, limits));
         future::join_all(leases).await.into_iter().flatten().collect()
     }
 

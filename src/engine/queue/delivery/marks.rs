@@ -5,7 +5,7 @@ use std::collections::VecDeque;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use crate::runtime::Moment;
+use crate::runtime::{Moment, mutant};
 
 /// When several daemons have claimed the same items, they ask a single node for this long. It gives
 /// each item to one daemon only.
@@ -16,6 +16,8 @@ pub struct Marks {
     /// The oldest first.
     claims: VecDeque<ClaimInUse>,
     single_node_until: Moment,
+    /// Until then the nodes may have marks of this daemon on items that it has not leased.
+    spare_until: Moment,
 }
 
 /// A claim whose marks the nodes keep. All other marks of this daemon end with its next claim.
@@ -54,6 +56,17 @@ impl Marks {
     pub fn keep(&mut self, leasing: &Arc<()>) {
         let is_it = |claim: &&mut ClaimInUse| claim.leasing.ptr_eq(&Arc::downgrade(leasing));
         self.claims.iter_mut().filter(is_it).for_each(|claim| claim.has_leftovers = true);
+    }
+
+    /// A claim may have marked more items than it has leased. The marks end at this moment.
+    pub fn note_spare(&mut self, until: Moment) {
+        self.spare_until = until;
+    }
+
+    /// Whether the daemon should end its marks now, because it has spare ones and needs no others. Says so once.
+    pub fn take_spare(&mut self, now: Moment) -> bool {
+        mutant!(SpareMarksStay, return false);
+        !self.is_leasing() && now < std::mem::take(&mut self.spare_until)
     }
 
     /// Whether claimed items are being leased.

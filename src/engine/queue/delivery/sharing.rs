@@ -16,6 +16,8 @@ const OTHERS_WAIT: Duration = Duration::from_millis(50);
 /// A daemon that has put an item this recently leaves the latest items to others even if it has none of its
 /// own: the next put is near.
 const PUTS_FOR: Duration = Duration::from_millis(100);
+/// After puts that follow each other within [`PUTS_FOR`], a daemon hears the queue's channel for this long.
+const BUSY_FOR: Duration = Duration::from_secs(1);
 
 #[derive(Default)]
 pub struct Sharing {
@@ -24,6 +26,7 @@ pub struct Sharing {
     /// Until this moment the queue counts as having consumers at other daemons.
     shared_until: Moment,
     news: Option<News>,
+    busy_until: Moment,
     /// Until this moment the announcements of this daemon count, too: it does not know the outcome of a put.
     pub hears_itself_until: Moment,
 }
@@ -60,7 +63,16 @@ impl Sharing {
 
     /// This daemon has put an item that is ready.
     pub fn note_put(&mut self, place: ItemOrder, now: Moment) {
+        if self.last_put.is_some_and(|(at, _)| now < at + PUTS_FOR) {
+            self.busy_until = now + BUSY_FOR;
+        }
         self.last_put = Some((now, place));
+    }
+
+    /// Until when this daemon needs every announcement: to keep the order of its own items, or because the idle list
+    /// would not wake it for a put of its own that lands late.
+    pub fn listens_until(&self) -> Moment {
+        self.busy_until.max(self.hears_itself_until)
     }
 
     /// About the place of the next item that this daemon puts, if the queue is shared and that put is near.

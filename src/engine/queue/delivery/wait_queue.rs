@@ -2,20 +2,18 @@
 //! sends, sleeps or starts tasks.
 
 use std::collections::VecDeque;
-use std::sync::Arc;
 use std::time::Duration;
 
 use event_listener::Event;
 use futures::channel::oneshot;
 
 use super::OwnItem;
-use super::hesitation::Hesitation;
+use super::alarm::Alarm;
 use super::marks::Marks;
 use super::own_items::{OwnItems, token_of};
 use super::sharing::{Sharing, latest_from};
 use crate::consensus::register::RegisterError;
-use crate::consensus::register::hint_count::HintCount;
-use crate::node::operation::ItemOrder;
+use crate::node::operation::{IdlePlace, ItemOrder};
 use crate::queue::{ConsumerName, Reserved};
 use crate::runtime::{Moment, mutant};
 
@@ -30,12 +28,16 @@ pub struct ItemWaitQueue {
     /// In the order in which they came.
     pub waiters: VecDeque<ItemWaiter>,
     /// Wakes the dispatcher.
-    pub wake: Arc<Event>,
-    /// The same for news that wakes the dispatchers of other daemons, too.
-    pub announced: Arc<Event>,
-    pub hesitation: Hesitation,
-    /// The nodes that announced a ready item since the last claim.
-    pub hints: HintCount,
+    pub wake: Event,
+    pub alarm: Alarm,
+    /// Tells the dispatcher that the alarm is earlier now.
+    pub alarm_moved: Event,
+    /// This daemon's place in the idle list, as far as it knows.
+    pub place: IdlePlace,
+    /// When the nodes last told it, in a queue at its limit.
+    pub place_checked: Moment,
+    /// The daemon is subscribed to the channel of the queue instead, because it keeps putting items.
+    pub is_subscribed: bool,
     /// Why the last claim failed.
     pub last_error: Option<RegisterError>,
     /// When the permits of the queue's limiter may be checked again.
@@ -157,6 +159,31 @@ impl ItemWaitQueue {
         self.waiters.iter().any(|waiter| waiter.is_last_try)
     }
 
+    /// Whether a waiter stays if the next claim finds nothing.
+    pub fn has_patient_waiter(&self) -> bool {
+        self.waiters.iter().any(|waiter| !waiter.is_last_try)
+    }
+
+    /// Asks for a claim at this moment at the latest.
+    pub fn set_alarm(&mut self, at: Moment) {
+        if self.alarm.set(at) {
+            self.alarm_moved.notify(1);
+        }
+    }
+
+    /// Whether the nodes tell this daemon of the items that others put. If not, it knows nothing about the order.
+    fn hears_of_items(&self) -> bool {
+        mutant!(DeafDaemonsTakeShortcuts, return true);
+        self.is_subscribed || self.place != IdlePlace::Absent
+    }
+
+    /// Call this when the daemon may have left the idle list or the channel.
+    pub fn forget_if_deaf(&mut self) {
+        if !self.hears_of_items() {
+            self.give_up_own();
+        }
+    }
+
     /// A claim has ended. Waiters that wait only for one claim leave without an item. So do those whose
     /// calls have ended while items were being leased for them, and that came back without any.
     pub fn finish_claim(&mut self) {
@@ -249,7 +276,7 @@ impl ItemWaitQueue {
         if ready_at <= now {
             self.sharing.note_put(place, now);
         }
-        if now < ready_at {
+        if now < ready_at || !self.hears_of_items() {
             self.own.note_token(token_of(place));
             self.own.give_up();
         } else if self.own.add(place, item) {
@@ -266,10 +293,7 @@ impl ItemWaitQueue {
     }
 
     /// A daemon has announced a ready item.
-    pub fn note_news(&mut self, is_own: bool, now: Moment) {
-        if is_own && now >= self.sharing.hears_itself_until {
-            return;
-        }
+    pub fn note_news(&mut self, now: Moment) {
         if !self.sharing.is_shared(now) {
             return self.give_up_own();
         }

@@ -17,7 +17,7 @@ use self::backlog::DueChores;
 use self::value::{CHORES, ChoreKind, PendingChore};
 use crate::consensus::register::registers::ChangeOptions;
 use crate::consensus::register::{RegisterError, Registers, StampKind};
-use crate::node::operation::ClaimRequest;
+use crate::node::operation::{ClaimRequest, IdleTerms};
 use crate::queue::item::persist;
 use crate::runtime::{Moment, mutant};
 use crate::types::level::Level;
@@ -120,6 +120,7 @@ impl Chores {
             used: mark,
             ballot: self.registers.cluster().next_ballot(),
             before: None,
+            idle: IdleTerms::default(),
         };
         let claimed = self.registers.claim(request, deadline).await.ok()?;
         Some((claimed.items.iter().filter_map(|item| Chore::parse(&item.member)).collect(), claimed.next_due))

@@ -7,7 +7,7 @@ use majorityd_engine::queue::{Leased, Nack};
 use majorityd_engine::runtime::mutant::Mutant;
 
 use super::cluster::{ACCEPT, CLAIM, ClockError, Daemon, EXACT, Link, TestCluster};
-use super::nodes::{fails_only_without, guarantee};
+use super::nodes::{each_is_enough, fails_only_without, guarantee};
 use super::queues::{Reserving, cluster, done, new_item, put, putting, queue, reserve, reserving};
 
 const NODES: [u8; 3] = [0, 1, 2];
@@ -103,7 +103,7 @@ fn late_claim_replies_hide_no_item() {
 
 #[test]
 fn items_of_a_cancelled_claim_keep_their_order() {
-    fails_only_without(Mutant::MarksOutlastUse, || {
+    each_is_enough(&[Mutant::MarksOutlastUse, Mutant::SpareMarksStay], || {
         let (cluster, producer) = with_queue();
         let daemon = cluster.daemon(2, EXACT);
         ["a", "b", "c"].iter().for_each(|id| drop(put(&cluster, &producer, id)));

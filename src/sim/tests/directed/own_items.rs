@@ -14,8 +14,16 @@ use super::cluster::{ACCEPT, CLAIM, ClockError, Daemon, EXACT, Link, TestCluster
 use super::nodes::{ScenarioResult, fails_only_without, guarantee};
 use super::queues::{ack, cluster, done, put, putting, queue, relies, reserve, reserving};
 
-/// A daemon whose consumer has just emptied the queue.
+/// A daemon that keeps putting items, and whose consumer has just emptied the queue.
 fn with_queue() -> (TestCluster, Daemon) {
+    let (cluster, daemon) = with_quiet_queue();
+    ["1", "2"].iter().for_each(|id| put_now(&cluster, &daemon, id));
+    assert_eq!([(); 3].map(|()| id(reserve_now(&cluster, &daemon))), ["1", "2", "nothing"]);
+    (cluster, daemon)
+}
+
+/// The same with a single put. The daemon is neither in the idle list, nor does it hear the queue's channel.
+fn with_quiet_queue() -> (TestCluster, Daemon) {
     let cluster = cluster();
     let daemon = cluster.daemon(1, EXACT);
     put(&cluster, &daemon, "0");
@@ -176,6 +184,19 @@ fn item_of_another_daemon_comes_between_own_ones() {
             comes_in_order(&cluster, &daemon)
         });
     }
+}
+
+#[test]
+fn daemon_that_hears_no_announcements_keeps_the_order() {
+    fails_only_without(Mutant::DeafDaemonsTakeShortcuts, || {
+        let (cluster, daemon) = with_quiet_queue();
+        let other = cluster.daemon(2, EXACT);
+        for (at, id) in [(&other, "a"), (&daemon, "b"), (&other, "c")] {
+            put_now(&cluster, at, id);
+            cluster.advance(2);
+        }
+        comes_in_order(&cluster, &daemon)
+    });
 }
 
 #[test]

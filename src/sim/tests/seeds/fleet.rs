@@ -28,7 +28,8 @@ pub(super) struct Fleet {
     pub world: World,
     pub hosts: Vec<Arc<Host>>,
     pub daemons: Arc<SimDaemons>,
-    random: Random,
+    pub network: Arc<NetworkFaults>,
+    pub random: Random,
 }
 
 impl Fleet {
@@ -45,7 +46,11 @@ impl Fleet {
 
     /// Starts all daemons at the same moment, on empty servers.
     pub fn on(network: NetworkFaults, count: usize, ttl_default: Option<Duration>) -> Self {
-        let world = World::new(super::number("SIM_SEED", 1));
+        Self::seeded(super::number("SIM_SEED", 1), network, count, ttl_default)
+    }
+
+    pub fn seeded(seed: u64, network: NetworkFaults, count: usize, ttl_default: Option<Duration>) -> Self {
+        let world = World::new(seed);
         let mut random = world.fork();
         let drawn = RunOptions::draw(&mut random);
         let options = RunOptions {
@@ -58,8 +63,9 @@ impl Fleet {
             ..drawn
         };
         let hosts: Vec<_> = (0..NODES as u64).map(|name| Host::new(&world, name, 0)).collect();
-        let daemons = SimDaemons::start(&world, &options, &hosts, &Arc::new(network), &mut random);
-        Self { world, hosts, daemons, random }
+        let network = Arc::new(network);
+        let daemons = SimDaemons::start(&world, &options, &hosts, &network, &mut random);
+        Self { world, hosts, daemons, network, random }
     }
 
     pub fn pass(&self, length: Duration) {
@@ -101,7 +107,7 @@ impl Fleet {
         self.awake() <= 2 * NODES * ROSTER_SIZE
     }
 
-    fn batches(&self) -> u64 {
+    pub fn batches(&self) -> u64 {
         self.sum(|daemon| daemon.cluster.batchers()[0].meter().operations.snapshot().count())
     }
 

@@ -21,8 +21,10 @@ mod fleet;
 mod histories;
 mod mutants;
 mod one_name;
+mod pods;
 mod queues;
 mod turns;
+mod wake_ups;
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, OnceLock};

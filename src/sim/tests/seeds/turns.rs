@@ -10,7 +10,7 @@ use super::one_name::{Case, Figures, Load};
 fn without_errors(case: &Case) -> Figures {
     let figures = case.measure();
     println!("{figures:?}");
-    assert!(figures.errors.is_empty());
+    assert!(figures.errors.is_empty(), "calls have failed on healthy nodes");
     figures
 }
 
@@ -24,45 +24,55 @@ fn with(mutant: Mutant, case: &Case) -> Figures {
 #[test]
 fn counter_serves_all_daemons_in_turn() {
     let figures = without_errors(&Case::of(Load::Counter));
-    assert!(figures.per_second >= 40.0 && figures.longest_call.as_millis() <= 1_000);
+    assert!(
+        figures.per_second >= 40.0 && figures.longest_call.as_millis() <= 1_000,
+        "turns are slow or unfair"
+    );
 }
 
 #[test]
 fn counter_starves_daemons_without_turns() {
     for mutant in [Mutant::NoTurns, Mutant::RivalIsNotAsked] {
-        assert!(with(mutant, &Case::of(Load::Counter)).longest_call.as_millis() > 1_000);
+        assert!(
+            with(mutant, &Case::of(Load::Counter)).longest_call.as_millis() > 1_000,
+            "{mutant} starves no daemon"
+        );
     }
 }
 
 #[test]
 fn lock_wastes_no_turns() {
     let rate = without_errors(&Case::of(Load::Lock)).per_second;
-    assert!(rate >= 15.0);
-    assert!(with(Mutant::LeavesAfterGrant, &Case::of(Load::Lock)).per_second < rate);
+    assert!(rate >= 15.0, "the lock is slow");
+    let leaving = with(Mutant::LeavesAfterGrant, &Case::of(Load::Lock)).per_second;
+    assert!(rate > 1.05 * leaving, "leaving without a round gains less than 5 %");
     // Waiters poll only if they wait for seconds.
     let many = Case { daemons: 100, ..Case::of(Load::Lock) };
-    assert!(without_errors(&many).per_second > 2.0 * with(Mutant::PollsPrepare, &many).per_second);
+    assert!(
+        without_errors(&many).per_second > 2.0 * with(Mutant::PollsPrepare, &many).per_second,
+        "polls that read first gain little"
+    );
 }
 
 #[test]
 fn extensions_go_first() {
     let case = Case::of(Load::Semaphore);
     let figures = without_errors(&case);
-    assert!(figures.per_second >= 15.0 && figures.longest_extension.as_millis() <= 250);
-    assert!(with(Mutant::NoUrgentTurns, &case).longest_extension.as_millis() > 250);
+    assert!(
+        figures.per_second >= 15.0 && figures.longest_extension.as_millis() <= 250,
+        "extensions wait long"
+    );
+    assert!(with(Mutant::NoUrgentTurns, &case).longest_extension.as_millis() > 250, "urgency gains nothing");
 }
 
 #[test]
 fn limits_of_queues_are_used() {
-    for (load, least, mutant) in
-        [(Load::InFlight, 8.0, Mutant::NoHesitation), (Load::Rate, 40.0, Mutant::LimiterPollWrites)]
-    {
-        let figures = without_errors(&Case::of(load));
-        assert!(
-            figures.per_second >= least && with(mutant, &Case::of(load)).operations > figures.operations,
-            "{load:?}"
-        );
-    }
+    let in_flight = without_errors(&Case::of(Load::InFlight));
+    assert!(in_flight.per_second >= 8.0, "permits stay unused");
+    let rate = without_errors(&Case::of(Load::Rate));
+    assert!(rate.per_second >= 40.0, "the rate stays unused");
+    let writing = with(Mutant::LimiterPollWrites, &Case::of(Load::Rate));
+    assert!(rate.per_second > 1.05 * writing.per_second, "polls that only read gain less than 5 %");
 }
 
 #[test]
@@ -77,7 +87,10 @@ fn slow_node_does_not_set_the_pace() {
         fault: |fleet| fleet.hosts[0].slow_ms.store(100, Ordering::Relaxed),
         ..Case::of(Load::Counter)
     };
-    assert!(case.measure().per_second > 1.3 * with(Mutant::TurnsAtSlowNode, &case).per_second);
+    assert!(
+        case.measure().per_second > 1.3 * with(Mutant::TurnsAtSlowNode, &case).per_second,
+        "the slow node sets the pace"
+    );
 }
 
 #[test]
@@ -88,11 +101,17 @@ fn turns_go_on_if_a_node_hangs_or_daemons_die() {
     };
     let die =
         Case { fault: |fleet| fleet.daemons.kill(&fleet.daemons.living()[0]), ..Case::of(Load::Counter) };
-    assert!([hangs, die].map(|case| without_errors(&case).per_second).iter().all(|rate| *rate >= 30.0));
+    assert!(
+        [hangs, die].map(|case| without_errors(&case).per_second).iter().all(|rate| *rate >= 30.0),
+        "turns stall"
+    );
 }
 
 #[test]
 fn daemons_without_wake_ups_return_to_pauses() {
     let case = Case { hints_lost: 100, daemons: 8, ..Case::of(Load::Counter) };
-    assert!(case.measure().per_second > 0.7 * with(Mutant::NoTurns, &case).per_second);
+    assert!(
+        case.measure().per_second > 0.7 * with(Mutant::NoTurns, &case).per_second,
+        "turns without wake-ups cost too much"
+    );
 }

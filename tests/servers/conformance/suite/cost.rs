@@ -92,7 +92,7 @@ async fn maintenance_reads_few_large_records() {
         Operation::Backdate { rows: locks().into_iter().map(|key| (key, Vec::new())).collect() },
         Operation::Due(DueRequest { bare: Vec::new(), limit: 100, late: Duration::ZERO, may_remove: true }),
         Operation::Forget { records: locks().into_iter().map(forget).collect() },
-        Operation::Occupied { queues: locks() },
+        hints::poll(locks(), 1),
         Operation::Discard { key: lock("00"), incarnation: Some(INCARNATION) },
     ] {
         costs_little(&subject, &connection, &many(&operation)).await;

@@ -16,6 +16,7 @@
 //! with [`without_run`] and [`same_answers`].
 
 mod cost;
+mod hints;
 mod identity;
 mod joining;
 mod plain_reads;
@@ -473,6 +474,11 @@ cases! {
     queues::blocked_items_are_found_by_group_and_by_age,
     queues::lists_have_marked_items_and_continue_after_one_that_has_moved,
     queues::reminders_come_until_they_are_deleted,
+    hints::changes_reach_only_their_topics,
+    hints::daemons_of_1_1_get_a_copy_of_each_change,
+    hints::put_wakes_the_first_idle_daemon_and_its_deputy,
+    hints::polls_leave_new_items_to_the_front,
+    hints::idle_lists_lose_dead_daemons_and_end,
     turns::turns_pass_in_order_and_end,
     turns::waiters_for_turns_have_a_limit_and_are_swept,
     queues::census_counts_all_and_lists_the_first,
@@ -862,9 +868,8 @@ async fn hints_reach_subscribers(subject: &dyn Subject) {
         token += 1;
         first.run(announce(token)).await;
         subject.pause().await;
-        if let Ok(hint) = second.hints.try_recv()
-            && !matches!(hint, Hint::Subscribed(_) | Hint::State)
-        {
+        let mut arrived = std::iter::from_fn(|| second.hints.try_recv().ok());
+        if let Some(hint) = arrived.find(|hint| !matches!(hint, Hint::Subscribed(_) | Hint::State)) {
             break hint;
         }
         assert!(token < 3_000, "no change was announced");

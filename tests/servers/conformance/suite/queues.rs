@@ -7,7 +7,7 @@ use majorityd::node::operation::{
 
 use super::*;
 
-const QUEUE: &str = "jobs";
+pub(super) const QUEUE: &str = "jobs";
 const MARK: Duration = Duration::from_secs(5);
 
 fn item_of(queue: &str, id: &str) -> RegisterKey {
@@ -53,6 +53,7 @@ fn claim_of(queue: &str, count: usize, ballot: Ballot) -> ClaimRequest {
         used: 2 * MARK,
         ballot,
         before: None,
+        idle: Default::default(),
     }
 }
 
@@ -790,7 +791,7 @@ pub(super) async fn occupied_queues_have_items_that_are_or_get_ready(subject: &d
     for (token, set) in (1..).zip("rwldx".chars()) {
         connection.stand(ballot(token, 1), set, 1, "a", Duration::from_secs(u64::from(set != 'r'))).await;
         let expected = "rwl".contains(set).then(|| QUEUE.to_owned());
-        let answer = connection.run(Operation::Occupied { queues: queues.clone() }).await;
+        let answer = connection.run(super::hints::poll(queues.clone(), 1)).await;
         assert_eq!(answer, Answer::Names(Vec::from_iter(expected)), "{set}");
     }
 }

@@ -110,6 +110,11 @@ impl LimitKeeper {
         self.own.lock().chosen.is_some()
     }
 
+    /// Whether this daemon has a share, or is asking for one.
+    pub fn holds_share(&self) -> bool {
+        self.own.lock().is_kept
+    }
+
     /// How many items may be leased without a claim. Only a share allows that: no other daemon takes its room.
     pub fn room_for_own(&self, options: &QueueOptions) -> usize {
         let own = self.own.lock();

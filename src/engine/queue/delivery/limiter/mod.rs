@@ -22,7 +22,7 @@ use self::value::{LimiterChange, LimiterKind, LimiterRoom};
 use super::ItemWaitQueues;
 use super::claim::CLAIM_MAX;
 use crate::consensus::register::{RegisterError, Registers};
-use crate::node::operation::QueuePosition;
+use crate::node::operation::{IdlePlace, QueuePosition};
 use crate::queue::index::{Index, census_request};
 use crate::queue::item::{ItemAnswer, ItemChange, name_of, parse_member, persist, split};
 use crate::queue::{Leased, QueueOptions};
@@ -32,6 +32,8 @@ use crate::types::level::Level;
 
 /// How often a daemon checks the permits while its consumers wait for one.
 pub const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+/// A daemon behind the front of the idle list checks this much later, in case those at the front are frozen.
+const CHECK_DELAY_BEHIND: Duration = Duration::from_secs(15);
 
 pub struct Limiter {
     pub registers: Registers<LimiterKind>,
@@ -88,9 +90,16 @@ impl Limiter {
     }
 
     fn is_check_due(&self, queue: &QueueName) -> bool {
-        let (mut queues, now) = (self.wait_queues.lock(), self.index.items.now());
-        let due = queues.get_mut(queue).filter(|waiting| waiting.permits_check <= now);
-        due.map(|waiting| waiting.permits_check = now + CHECK_INTERVAL).is_some()
+        let now = self.index.items.now();
+        let is_due = self.wait_queues.with(queue, |waiting| {
+            let delay = if waiting.place == IdlePlace::Behind { CHECK_DELAY_BEHIND } else { Duration::ZERO };
+            let is_due = waiting.permits_check + delay <= now;
+            if is_due {
+                waiting.permits_check = now + CHECK_INTERVAL;
+            }
+            is_due
+        });
+        is_due == Some(true)
     }
 
     /// Frees the permit of a lease that has ended. If that fails, the next check of the permits does.

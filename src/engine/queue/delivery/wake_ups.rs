@@ -1,0 +1,113 @@
+//! What a daemon does when a node tells it of a ready item or a free permit
+//! (`docs/internals/design/hints.md#the-idle-list`).
+
+use std::time::Duration;
+
+use super::alarm::WakeUp;
+use super::dispatchers::Dispatchers;
+use super::wait_queue::ItemWaitQueue;
+use crate::node::operation::IdlePlace;
+use crate::runtime::mutant;
+use crate::types::ids::{NodeIndex, QueueName};
+use crate::types::token::Token;
+
+/// After the first node's hint, a daemon waits for a quorum of them for this time and a round trip.
+const QUORUM_WAIT: Duration = Duration::from_millis(2);
+/// The deputy claims after this time and [`DEPUTY_ROUND_TRIPS`].
+const DEPUTY_WAIT: Duration = Duration::from_millis(20);
+/// By then the woken daemon has read the settings, and has claimed and leased the item.
+const DEPUTY_ROUND_TRIPS: u32 = 4;
+/// Daemons up to 1.1 announce each item to all daemons. Those behind the front react within this time, at random.
+const EARLIER_WAIT_MAX: Duration = Duration::from_millis(250);
+
+impl Dispatchers {
+    /// A node has chosen this daemon from the idle list. `cause` is the same at all nodes.
+    pub fn on_wake_up(&self, node: NodeIndex, queue: &QueueName, wake_up: WakeUp, cause: Token) {
+        let is_taken =
+            self.wait_queues.with(queue, |waiting| self.take_wake_up(waiting, node, wake_up, cause));
+        if is_taken != Some(true) {
+            mutant!(WakeUpsNotPassedOn, return);
+            self.idle_queues.pass_on(queue, node, cause);
+        }
+    }
+
+    /// Returns `false` if no call waits.
+    fn take_wake_up(
+        &self,
+        waiting: &mut ItemWaitQueue,
+        node: NodeIndex,
+        wake_up: WakeUp,
+        cause: Token,
+    ) -> bool {
+        let cluster = self.items.cluster();
+        if waiting.alarm.has_handled(wake_up, cause) {
+            return true;
+        }
+        // Otherwise the claim would be outbid by the promise that the put has left.
+        cluster.tokens.observe(cause);
+        waiting.own.note_token(cluster.next_ballot().token);
+        waiting.give_up_own();
+        if waiting.waiters.is_empty() || wake_up == WakeUp::Chosen {
+            waiting.place = IdlePlace::Absent;
+        }
+        if waiting.waiters.is_empty() {
+            return false;
+        }
+        match wake_up {
+            WakeUp::Chosen => {
+                if self.count_hint(waiting, node) {
+                    waiting.alarm.note_handled(wake_up, cause);
+                }
+            }
+            WakeUp::Deputy => {
+                mutant!(NoDeputy, return true);
+                waiting.place = IdlePlace::Front;
+                waiting.alarm.note_handled(wake_up, cause);
+                waiting.set_alarm(self.items.now() + DEPUTY_WAIT + cluster.round_trip() * DEPUTY_ROUND_TRIPS);
+            }
+        }
+        true
+    }
+
+    /// A node has announced an item on a channel. `author` is the daemon that changed it, as text.
+    pub fn on_ready(&self, node: NodeIndex, queue: &QueueName, author: &str) {
+        let cluster = self.items.cluster();
+        self.wait_queues.with(queue, |waiting| {
+            let is_own = author == cluster.proposer.to_string();
+            if is_own && self.items.now() >= waiting.sharing.hears_itself_until {
+                return;
+            }
+            if !is_own {
+                waiting.own.note_token(cluster.next_ballot().token);
+            }
+            waiting.note_news(self.items.now());
+            self.react_to_announcement(waiting, node);
+        });
+    }
+
+    /// A node has announced on a channel that a queue with `max_in_flight` has room again.
+    pub fn on_room(&self, node: NodeIndex, queue: &QueueName) {
+        self.wait_queues.with(queue, |waiting| self.react_to_announcement(waiting, node));
+    }
+
+    fn react_to_announcement(&self, waiting: &mut ItemWaitQueue, node: NodeIndex) {
+        if waiting.waiters.is_empty() {
+            return;
+        }
+        if waiting.place != IdlePlace::Behind {
+            self.count_hint(waiting, node);
+        } else if waiting.alarm.at().is_none() {
+            let pause = EARLIER_WAIT_MAX / 2 + self.items.runtime().entropy.jitter(EARLIER_WAIT_MAX / 2);
+            waiting.set_alarm(self.items.now() + pause);
+        }
+    }
+
+    /// Sets the alarm. Returns whether a quorum has passed the hint on.
+    fn count_hint(&self, waiting: &mut ItemWaitQueue, node: NodeIndex) -> bool {
+        let cluster = self.items.cluster();
+        let has_quorum = waiting.alarm.count(node, cluster.size().quorum());
+        let pause = if has_quorum { Duration::ZERO } else { QUORUM_WAIT + cluster.round_trip() };
+        waiting.set_alarm(self.items.now() + pause);
+        has_quorum
+    }
+}

@@ -7,7 +7,7 @@ use std::time::Duration;
 use futures::channel::mpsc;
 use parking_lot::Mutex;
 
-use crate::node::operation::RegisterKey;
+use crate::node::operation::{RegisterKey, Urgency};
 use crate::runtime::Moment;
 use crate::types::ids::NodeIndex;
 use crate::types::token::Token;
@@ -49,7 +49,7 @@ pub(super) enum TurnEvent {
     /// Its turn has come. The daemon before it has used tokens up to this one.
     Granted(Token),
     /// An urgent change waits behind the round.
-    Urgent,
+    Hurry(Urgency),
 }
 
 impl Crowding {
@@ -107,9 +107,9 @@ impl Crowding {
     }
 
     /// Makes the waits for this register urgent.
-    pub(super) fn hurry(&self, key: &RegisterKey) {
-        for (_, events) in self.0.lock().waits.values_mut().filter(|(of, _)| of == key) {
-            let _ = events.try_send(TurnEvent::Urgent);
+    pub(super) fn hurry(&self, key: &RegisterKey, urgency: Urgency) {
+        for (_, events) in self.0.lock().waits.values().filter(|(of, _)| of == key) {
+            let _ = events.clone().try_send(TurnEvent::Hurry(urgency));
         }
     }
 

@@ -12,7 +12,7 @@ use futures::{FutureExt as _, StreamExt as _, select_biased};
 use super::cluster::Cluster;
 use super::crowding::TurnEvent;
 use crate::node::batch::{OperationOutcome, Reply};
-use crate::node::operation::{Answer, Operation, RegisterKey, TurnRequest};
+use crate::node::operation::{Answer, Operation, RegisterKey, TurnRequest, Urgency};
 use crate::runtime::inbox::Inbox;
 use crate::runtime::mutant;
 use crate::types::ids::{NodeIndex, ProposerId};
@@ -24,6 +24,8 @@ const LENGTH_MIN: Duration = Duration::from_millis(50);
 const ASK_INTERVAL_MAX: Duration = Duration::from_millis(500);
 /// A node that is slower than twice the quorum by more than this would slow down every turn.
 const SLOW_MARGIN: Duration = Duration::from_millis(2);
+/// After this time an urgent waiter is [pressing](Urgency::Pressing).
+pub const URGENT_WAIT_MAX: Duration = Duration::from_secs(1);
 
 /// Dropping it passes the turn on, or ends the wait.
 pub struct Turn {
@@ -33,7 +35,7 @@ pub struct Turn {
     number: u64,
     round_trip: Duration,
     rounds: u32,
-    /// For the first request.
+    /// Set if the daemon only enters the queue, and waits for no turn.
     limit: Option<u64>,
     has_waited: bool,
     /// The daemon that has outbid this round, until the node has told it.
@@ -52,13 +54,13 @@ impl Turn {
         cluster: &Arc<Cluster>,
         key: &RegisterKey,
         rival: Option<ProposerId>,
-        is_urgent: impl Fn() -> bool,
+        urgency: impl Fn() -> Urgency,
         has_met_others: &mut bool,
     ) -> Option<Self> {
         // One node may hang. If a second one is silent, too, the fault is probably this daemon's.
         for _ in 0..2 {
             let (mut turn, events) = Self::new(cluster, key, rival)?;
-            if turn.wait(events, is_urgent(), has_met_others).await {
+            if turn.wait(events, urgency(), has_met_others).await {
                 return Some(turn);
             }
             cluster.crowding.note_silence(turn.node, cluster.runtime.clock.now());
@@ -76,7 +78,7 @@ impl Turn {
     ) -> Option<(Self, u64)> {
         let (mut turn, _) = Self::new(cluster, key, None)?;
         (turn.rounds, turn.limit) = (rounds, Some(limit));
-        let position = turn.ask(TurnRequest::Enter).await;
+        let position = turn.ask(TurnRequest::Enter(Urgency::Normal)).await;
         if position.is_none() {
             cluster.crowding.note_silence(turn.node, cluster.runtime.clock.now());
         }
@@ -102,22 +104,29 @@ impl Turn {
     async fn wait(
         &mut self,
         mut events: mpsc::Receiver<TurnEvent>,
-        mut is_urgent: bool,
+        mut urgency: Urgency,
         has_met_others: &mut bool,
     ) -> bool {
         let cluster = self.cluster.clone();
         loop {
-            let request = if is_urgent { TurnRequest::EnterUrgently } else { TurnRequest::Enter };
-            mutant!(NoUrgentTurns, let request = TurnRequest::Enter);
-            let mut is_news =
-                |event: &TurnEvent| future::ready(!is_urgent || matches!(event, TurnEvent::Granted(_)));
-            let mut news = events.by_ref().filter(&mut is_news);
+            let request = TurnRequest::Enter(urgency);
+            mutant!(NoUrgentTurns, let request = TurnRequest::Enter(Urgency::Normal));
+            let mut news = events.by_ref().filter(move |event| {
+                future::ready(!matches!(event, TurnEvent::Hurry(asked) if *asked <= urgency))
+            });
+            let is_pressing = async {
+                if urgency != Urgency::Urgent {
+                    future::pending::<()>().await;
+                }
+                cluster.runtime.sleep(URGENT_WAIT_MAX).await;
+            };
             let event = select_biased! {
                 event = news.select_next_some() => event,
                 is_first = self.ask_until_first(request, has_met_others).fuse() => return is_first,
+                () = is_pressing.fuse() => TurnEvent::Hurry(Urgency::Pressing),
             };
             match event {
-                TurnEvent::Urgent => is_urgent = true,
+                TurnEvent::Hurry(higher) => urgency = higher,
                 TurnEvent::Granted(token) => {
                     cluster.tokens.observe(token);
                     self.has_waited = true;
@@ -159,7 +168,7 @@ impl Turn {
             number: self.number,
             request,
             rival: self.rival.take(),
-            limit: self.limit.take(),
+            limit: self.limit,
             length: self.length() * self.rounds,
         };
         if let Some((view, link)) = cluster.views.current().zip(cluster.batcher(self.node)) {

@@ -17,7 +17,7 @@ use super::{Contention, Terms, audit, rules};
 use crate::consensus::register::{
     Attempt, Kind, LeaseEvent, Leases, MemoryNeed, Publish, RECORD_BYTES, SMALL_RECORD_BYTES, Verdict,
 };
-use crate::node::operation::{Record, Stamp};
+use crate::node::operation::{Record, Stamp, Urgency};
 use crate::runtime::mutant;
 use crate::types::duration::millis;
 use crate::types::ids::{Attributes, LeaseId, Owner, ProposerId};
@@ -50,6 +50,8 @@ pub enum LockChange {
         lease_id: LeaseId,
         /// The new length of the lease; `None` keeps the old one. It never ends earlier than before.
         ttl: Option<Duration>,
+        /// Which daemons it passes when they take turns.
+        urgency: Urgency,
     },
     /// End a lease at the request of its holder.
     Release {
@@ -193,7 +195,7 @@ impl Kind for LockKind {
         let verdict = match change {
             LockChange::Acquire(acquire) => self::acquire(acquire, old, attempt),
             LockChange::Read => Verdict::Unchanged(LockAnswer::Contended(contention(old, attempt))),
-            LockChange::Extend { lease_id, ttl } => extend(*lease_id, *ttl, old, attempt),
+            LockChange::Extend { lease_id, ttl, .. } => extend(*lease_id, *ttl, old, attempt),
             LockChange::Release { lease_id, grace } => {
                 release(rules::may_release, *lease_id, *grace, old, attempt)
             }
@@ -263,8 +265,8 @@ impl Kind for LockKind {
     }
 
     /// Not releases: a stream of them would starve the acquires.
-    fn is_urgent(change: &LockChange) -> bool {
-        matches!(change, LockChange::Extend { .. })
+    fn urgency(change: &LockChange) -> Urgency {
+        if let LockChange::Extend { urgency, .. } = change { *urgency } else { Urgency::Normal }
     }
 
     /// Holders may share a stamp. Then it is listed once, with the shortest length.

@@ -31,7 +31,7 @@ use super::value::{Holder, LockValue, MinHold, Offer, WaitRequest, WaitingDaemon
 use super::{Terms, rules};
 use crate::consensus::register::stored::record_of;
 use crate::consensus::register::{Ages, Attempt, Kind, Verdict};
-use crate::node::operation::{Record, Stamp};
+use crate::node::operation::{Record, Stamp, Urgency};
 use crate::types::ids::{LeaseId, Owner, ProposerId};
 use crate::types::limits;
 use crate::types::quorum::ClusterSize;
@@ -646,8 +646,11 @@ fn slot_stays_reserved_as_long_as_its_holder_asked() {
 
 #[test]
 fn extend_needs_a_lease_id_of_the_holder() {
-    let extend =
-        |ttl: Option<u64>| LockChange::Extend { lease_id: lease(1), ttl: ttl.map(Duration::from_secs) };
+    let extend = |ttl: Option<u64>| LockChange::Extend {
+        lease_id: lease(1),
+        ttl: ttl.map(Duration::from_secs),
+        urgency: Urgency::Urgent,
+    };
     table(
         &extend(None),
         &[
@@ -781,7 +784,7 @@ fn only_a_single_try_is_soft() {
     assert!(LockKind::is_soft(&LockChange::Acquire(once())));
     let others = [
         wait(first()),
-        LockChange::Extend { lease_id: lease(1), ttl: None },
+        LockChange::Extend { lease_id: lease(1), ttl: None, urgency: Urgency::Urgent },
         LockChange::Release { lease_id: lease(1), grace: GRACE },
         LockChange::Abandon { lease_id: lease(1), grace: GRACE },
         LockChange::Force { token: token(1), grace: GRACE },
@@ -1060,7 +1063,9 @@ fn change_of(step: &Step, value: &LockValue) -> LockChange {
                 WaitRequest { daemon, rank, first, next, next_exclusive, count, entry_ttl: ENTRY_TTL, renew };
             LockChange::Acquire(Acquire { waiting: Some(waiting), ..acquire(lease, terms) })
         }
-        StepKind::Extend { lease: id } => LockChange::Extend { lease_id: lease(id), ttl: None },
+        StepKind::Extend { lease: id } => {
+            LockChange::Extend { lease_id: lease(id), ttl: None, urgency: Urgency::Urgent }
+        }
         StepKind::Release { lease: id } => LockChange::Release { lease_id: lease(id), grace: GRACE },
         StepKind::Abandon { lease: id } => LockChange::Abandon { lease_id: lease(id), grace: GRACE },
         StepKind::Force { current: true, .. } => {

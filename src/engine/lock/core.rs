@@ -12,8 +12,9 @@ use super::{Lease, LockError, LostReason};
 use crate::consensus::Cluster;
 use crate::consensus::register::Cancellation;
 use crate::consensus::register::registers::{ChangeResult, PendingChange};
-use crate::consensus::register::{Committed, Leases, RegisterError, Registers};
+use crate::consensus::register::{Committed, Leases, RegisterError, Registers, URGENT_WAIT_MAX};
 use crate::counters::LockMeter;
+use crate::node::operation::Urgency;
 use crate::runtime::shutdown::Shutdown;
 use crate::runtime::{Moment, Runtime, mutant};
 use crate::types::ids::{LeaseId, LockName};
@@ -117,7 +118,11 @@ impl LockCore {
     ) -> Result<Result<Lease, LockAnswer>, LockError> {
         let until = self.leases.running_until(lease_id);
         self.leases.check_extends(until, recovery)?;
-        let change = LockChange::Extend { lease_id, ttl };
+        // An extension lets a slow daemon finish its turn only if the lease surely outlasts that wait.
+        let can_wait = until.is_some_and(|until| self.now() + URGENT_WAIT_MAX * 2 <= until);
+        mutant!(ExtensionsNeverPress, let can_wait = true);
+        let urgency = if can_wait { Urgency::Urgent } else { Urgency::Pressing };
+        let change = LockChange::Extend { lease_id, ttl, urgency };
         let committed = self.registers.change(name.as_str(), change, deadline).await?;
         match &committed.answer {
             // A recovery started in between. The lease was extended, but its holder must not rely

@@ -55,7 +55,9 @@ constants! {
     CHECK_INDEX: u8 = 62;
     TURN: u8 = 63;
     SIZES: u8 = 64;
-    LEAVE: u8 = super::operation::TurnRequest::Leave as u8;
+    IDLE: u8 = 65;
+    LEAVE: u8 = 0;
+    PRESSING: u8 = super::operation::Urgency::Pressing as u8;
 
     ONCE_PREFIX: &str = limits::ONCE_PREFIX;
     PREFIX_ENDS: &str = super::topic::PREFIX_ENDS;

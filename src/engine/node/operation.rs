@@ -316,10 +316,19 @@ pub enum Operation {
 pub enum TurnRequest {
     /// Ends the caller's turn or wait.
     Leave,
-    /// Waits behind all others. May be repeated.
-    Enter,
-    /// Waits behind the current turn and other urgent waiters only.
-    EnterUrgently,
+    /// Waits for a turn. May be repeated.
+    Enter(Urgency),
+}
+
+/// Which others a waiter for a turn passes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Urgency {
+    /// It waits behind all others, but for only one slow daemon.
+    Normal = 1,
+    /// It waits behind the current turn and other urgent waiters.
+    Urgent,
+    /// It also interrupts the turn of a slow daemon, because a lease is about to expire.
+    Pressing,
 }
 
 /// What to count and list of a queue.

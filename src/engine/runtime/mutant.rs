@@ -715,6 +715,18 @@ mutants! {
     /// See `docs/internals/design/turns.md#urgent-changes`.
     NoUrgentTurns = "no-urgent-turns",
 
+    /// Quick daemons wait behind all slow ones, so their calls take seconds. Liveness only.
+    /// See `docs/internals/design/turns.md#slow-daemons`.
+    SlowDaemonsKeepPlaces = "slow-daemons-keep-places",
+
+    /// An extension waits for the turn of a slow daemon even if its lease expires meanwhile. Liveness only.
+    /// See `docs/internals/design/turns.md#slow-daemons`.
+    ExtensionsNeverPress = "extensions-never-press",
+
+    /// One slow turn follows the next, so nearly each call at a quick daemon waits for one. Liveness only.
+    /// See `docs/internals/design/turns.md#slow-daemons`.
+    NoGaps = "no-gaps",
+
     /// Daemons queue at the first node even if it is slow, which slows down every turn. Liveness only.
     /// See `docs/internals/design/turns.md#when-turns-fail`.
     TurnsAtSlowNode = "turns-at-slow-node",
@@ -1465,6 +1477,8 @@ mod switched {
                 Mutant::CheckpointsReplaced => (Batch, "with_stored(stored[4])", "checkpoints"),
                 Mutant::ClaimsByWallClock => (Batch, "and score_measured(raw, state)", "and score_now(raw)"),
                 Mutant::JumpsByReports => (Batch, "if fell_from > reported + STEP_MAX then", "if false then"),
+                Mutant::SlowDaemonsKeepPlaces => (Batch, "local SLOWER = 4", "local SLOWER = math.huge"),
+                Mutant::NoGaps => (Batch, "if most == 0 and ended", "if false and ended"),
                 Mutant::GateOpen => (Batch, " or daemons_list ~= nodes_list", ""),
                 Mutant::ServesWithoutIncarnation => (Batch, "if id == '' then", "if false then"),
                 Mutant::PrepareByBallot => {

@@ -14,12 +14,13 @@ use crate::consensus::driver::{Deadlines, Resume, drive_on};
 use crate::consensus::machine::Machine;
 use crate::consensus::members::View;
 use crate::consensus::turn::Turn;
+use crate::node::operation::Urgency;
 use crate::runtime::Moment;
 
 /// The changes that wait in this daemon behind a round.
 pub(super) trait Followers<K: Kind>: Send + Sync {
-    /// Whether one of them [is urgent](Kind::is_urgent).
-    fn are_urgent(&self) -> bool;
+    /// The highest [urgency](Kind::urgency) among them.
+    fn urgency(&self) -> Urgency;
 
     /// Adds them to the round. Returns the latest of their deadlines.
     fn join(&mut self, proposer: &mut Proposer<K>) -> Moment;
@@ -27,8 +28,8 @@ pub(super) trait Followers<K: Kind>: Send + Sync {
 
 /// For a read, behind which no change waits.
 impl<K: Kind> Followers<K> for () {
-    fn are_urgent(&self) -> bool {
-        false
+    fn urgency(&self) -> Urgency {
+        Urgency::Normal
     }
 
     fn join(&mut self, _: &mut Proposer<K>) -> Moment {
@@ -103,12 +104,12 @@ impl<'a, K: Kind> InTurns<'a, K> {
         followers: &impl Followers<K>,
     ) -> Result<Option<Turn>, TimeIsUp> {
         let key = self.gate.proposer.key().clone();
-        let is_urgent = self.gate.proposer.is_urgent();
-        let is_urgent = || is_urgent || followers.are_urgent();
+        let own = self.gate.proposer.urgency();
+        let urgency = || own.max(followers.urgency());
         let rival = self.gate.take_rival();
         let mut has_met_others = false;
         select_biased! {
-            turn = Turn::take(self.cluster, &key, rival, is_urgent, &mut has_met_others).fuse() => return Ok(turn),
+            turn = Turn::take(self.cluster, &key, rival, urgency, &mut has_met_others).fuse() => return Ok(turn),
             () = self.cluster.runtime.clock.sleep_until(deadline).fuse() => {}
         }
         if has_met_others {

@@ -11,7 +11,7 @@ use bytes::Bytes;
 use super::Ages;
 use crate::consensus::comparison::Header;
 use crate::node::admission::MemoryNeed;
-use crate::node::operation::{QueuePosition, Record, Stamp};
+use crate::node::operation::{QueuePosition, Record, Stamp, Urgency};
 use crate::types::ids::{Owner, ProposerId};
 use crate::types::level::Level;
 use crate::types::token::{Ballot, Token};
@@ -74,8 +74,8 @@ pub trait Kind: Send + Sync + 'static {
     }
 
     /// Whether the change goes first when daemons take turns, because a delay would cost a lease or idle a permit.
-    fn is_urgent(_: &Self::Change) -> bool {
-        false
+    fn urgency(_: &Self::Change) -> Urgency {
+        Urgency::Normal
     }
 
     /// The stamps in the value, each with the age at which it ends what it stands for. If the value

@@ -46,7 +46,7 @@ pub(crate) mod kind_tests;
 
 pub use super::ages::Ages;
 pub use super::subscription::Subscription;
-pub use super::turn::Turn;
+pub use super::turn::{Turn, URGENT_WAIT_MAX};
 pub use crate::node::admission::{MemoryNeed, RECORD_BYTES, SMALL_RECORD_BYTES};
 pub use crate::node::topic::Topic;
 pub use crate::types::kind::StampKind;

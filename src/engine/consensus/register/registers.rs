@@ -26,7 +26,7 @@ use crate::consensus::driver::{Resume, drive_from};
 use crate::consensus::machine::Machine as _;
 use crate::consensus::turn::Turn;
 use crate::node::admission::MemoryNeed;
-use crate::node::operation::{Answer, ClaimRequest, Operation, RegisterKey};
+use crate::node::operation::{Answer, ClaimRequest, Operation, RegisterKey, Urgency};
 use crate::runtime::{Moment, mutant};
 use crate::types::ids::NodeIndex;
 use crate::types::level::Level;
@@ -215,7 +215,7 @@ impl<K: Kind> Registers<K> {
             return Err(RegisterError::Overloaded { waiting, max });
         }
         let is_next = !queue.is_running;
-        let must_hurry = !is_next && changes.iter().any(K::is_urgent);
+        let urgency = changes.iter().map(K::urgency).fold(Urgency::Normal, Urgency::max);
         let pending = changes.map(|change| {
             let (sender, result) = oneshot::channel();
             let cancellation = Arc::new(Cancellation::default());
@@ -230,8 +230,8 @@ impl<K: Kind> Registers<K> {
         });
         let was_running = std::mem::replace(&mut queue.is_running, true);
         drop(shard);
-        if must_hurry {
-            self.cluster().crowding.hurry(&RegisterKey::new(K::LETTER, &name));
+        if !is_next && urgency > Urgency::Normal {
+            self.cluster().crowding.hurry(&RegisterKey::new(K::LETTER, &name), urgency);
         }
         Ok((pending, (!was_running).then_some(name)))
     }

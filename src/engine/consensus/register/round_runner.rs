@@ -25,7 +25,7 @@ use crate::consensus::driver::Resume;
 use crate::consensus::machine::{Action, Machine};
 use crate::consensus::members::View;
 use crate::counters::KindMeter;
-use crate::node::operation::RegisterKey;
+use crate::node::operation::{RegisterKey, Urgency};
 use crate::runtime::{AUDIT, Moment};
 use crate::types::limits;
 use crate::types::token::Ballot;
@@ -71,9 +71,13 @@ struct Latecomers<'a, K: Kind> {
 }
 
 impl<K: Kind> Followers<K> for Latecomers<'_, K> {
-    fn are_urgent(&self) -> bool {
+    fn urgency(&self) -> Urgency {
         let shard = self.shards.lock(self.name);
-        shard.queues[self.name].waiting.iter().any(|change| K::is_urgent(&change.queued.change))
+        shard.queues[self.name]
+            .waiting
+            .iter()
+            .map(|change| K::urgency(&change.queued.change))
+            .fold(Urgency::Normal, Urgency::max)
     }
 
     fn join(&mut self, proposer: &mut Proposer<K>) -> Moment {

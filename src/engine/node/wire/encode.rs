@@ -9,7 +9,9 @@ use super::record::{encode_record, has_timer, number_of};
 use super::writer::Writer;
 use crate::node::constants::*;
 use crate::node::keyspace::RECORD_PREFIX;
-use crate::node::operation::{Accept, DaemonReport, ForgetRequest, Operation, RegisterKey, text_to_member};
+use crate::node::operation::{
+    Accept, DaemonReport, ForgetRequest, Operation, RegisterKey, TurnRequest, text_to_member,
+};
 use crate::node::stopwatch::ClockExpectation;
 use crate::runtime::mutant;
 use crate::types::ids::Incarnation;
@@ -220,7 +222,11 @@ impl Operation {
             }
             Operation::Turn { key, caller, number, request, rival, limit, length } => {
                 out.code(TURN).bytes(key.as_bytes()).bytes(format!("{}{number}", caller.proposer).as_bytes());
-                out.number(*request as u64).millis(*length).bytes(caller.token.get().to_string().as_bytes());
+                let step = match request {
+                    TurnRequest::Leave => LEAVE,
+                    TurnRequest::Enter(urgency) => *urgency as u8,
+                };
+                out.number(step.into()).millis(*length).bytes(caller.token.get().to_string().as_bytes());
                 out.bytes(rival.map(|rival| rival.to_string()).unwrap_or_default().as_bytes());
                 out.number(limit.unwrap_or(0));
                 TURN

@@ -28,7 +28,9 @@ use majorityd_engine::lock::Terms;
 use majorityd_engine::lock::change::{Acquire, LockAnswer, LockChange, LockKind};
 use majorityd_engine::lock::value::{LockValue, WaitRequest};
 use majorityd_engine::node::embedded::{After, EmbeddedNode, EmbeddedServer, Keyspace};
-use majorityd_engine::node::operation::{Accept, Answer, ForgetRequest, Operation, Record, RegisterKey};
+use majorityd_engine::node::operation::{
+    Accept, Answer, ForgetRequest, Operation, Record, RegisterKey, Urgency,
+};
 use majorityd_engine::node::wire::{self, BatchReply};
 use majorityd_engine::node::{DaemonIdentity, Node};
 use majorityd_engine::runtime::Moment;
@@ -462,7 +464,7 @@ pub fn abandon(lease_id: LeaseId) -> LockChange {
 }
 
 pub fn extend(lease_id: LeaseId) -> LockChange {
-    LockChange::Extend { lease_id, ttl: None }
+    LockChange::Extend { lease_id, ttl: None, urgency: Urgency::Urgent }
 }
 
 /// One round of a daemon. The scenario delivers its requests and replies.

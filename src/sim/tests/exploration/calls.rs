@@ -10,6 +10,7 @@ use majorityd_engine::kv::{Mutation, Precondition, Write, WriteResult};
 use majorityd_engine::lock::Terms;
 use majorityd_engine::lock::change::{Acquire, LockAnswer, LockChange, LockKind};
 use majorityd_engine::lock::value::WaitRequest;
+use majorityd_engine::node::operation::Urgency;
 use majorityd_engine::runtime::Moment;
 use majorityd_engine::types::ids::{LeaseId, Owner, ProposerId, RequestId};
 use majorityd_engine::types::token::Token;
@@ -130,7 +131,9 @@ impl Subject for LockKind {
                 extended_by: None,
             }),
             Call::Extend => extend(lease_id),
-            Call::ExtendBriefly => LockChange::Extend { lease_id, ttl: Some(Duration::from_secs(1)) },
+            Call::ExtendBriefly => {
+                LockChange::Extend { lease_id, ttl: Some(Duration::from_secs(1)), urgency: Urgency::Urgent }
+            }
             Call::Release => release(lease_id),
             Call::Set(_) | Call::SetWithTtl(_) | Call::Swap(_) | Call::Increment | Call::Delete => {
                 panic!("a lock has no {call:?}")

@@ -5,6 +5,7 @@
 
 use std::error::Error;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use futures::FutureExt as _;
@@ -22,7 +23,7 @@ use crate::world::network::NetworkFaults;
 
 /// Spread over the daemons. With more daemons, each has one.
 const CALLERS: usize = 32;
-/// The number of callers that hold the semaphore all the time, and extend it every second.
+/// The number of callers that hold the semaphore all the time, and extend it.
 const HOLDERS: usize = 4;
 const SECOND: Duration = Duration::from_secs(1);
 const TIMEOUT: Duration = Duration::from_secs(60);
@@ -40,6 +41,8 @@ pub enum Load {
     InFlight,
     /// `rate_limit` 100.
     Rate,
+    /// Each caller puts an item, reserves one and acks it.
+    Queue,
 }
 
 #[derive(Clone, Debug, Default)]
@@ -52,6 +55,9 @@ pub struct Figures {
     pub longest_extension: Duration,
     /// Also those of the warm-up.
     pub errors: Vec<String>,
+    pub median_call: Duration,
+    /// The calls that have succeeded at slow daemons. No other figure counts these daemons.
+    pub slow_calls: u32,
     /// Items that were leased and given back, also in the warm-up.
     pub returned: u64,
 }
@@ -61,6 +67,10 @@ pub struct Case {
     pub daemons: usize,
     pub round_trip_ms: u64,
     pub hints_lost: u64,
+    /// So many of the daemons are 300 ms from the nodes.
+    pub slow_daemons: usize,
+    /// For locks and semaphores. Holders extend it after a fifth of this time.
+    pub ttl: Duration,
     /// Runs ten times during the measurement.
     pub fault: fn(&Fleet),
 }
@@ -68,7 +78,15 @@ pub struct Case {
 impl Case {
     /// 32 daemons, 10 ms from their nodes.
     pub fn of(load: Load) -> Self {
-        Self { load, daemons: 32, round_trip_ms: 10, hints_lost: 0, fault: |_| {} }
+        Self {
+            load,
+            daemons: 32,
+            round_trip_ms: 10,
+            hints_lost: 0,
+            slow_daemons: 0,
+            ttl: SECOND * 5,
+            fault: |_| {},
+        }
     }
 
     pub fn measure(&self) -> Figures {
@@ -85,10 +103,15 @@ impl Case {
             fleet.is_healthy()
         }));
         let daemons = fleet.daemons.living();
+        let is_slow = |number: usize| number % self.daemons >= self.daemons - self.slow_daemons;
+        let slow_figures = Arc::<Mutex<Figures>>::default();
+        let times = Arc::<Mutex<Vec<Duration>>>::default();
         let caller = |number: usize| Caller {
             daemon: daemons[number % daemons.len()].clone(),
             load: self.load,
-            figures: figures.clone(),
+            ttl: self.ttl,
+            figures: if is_slow(number) { slow_figures.clone() } else { figures.clone() },
+            times: if is_slow(number) { Arc::default() } else { times.clone() },
         };
         fleet.world.spawn(
             daemons[0].actor,
@@ -98,13 +121,22 @@ impl Case {
         for number in 0..CALLERS.max(self.daemons) {
             fleet.world.spawn(caller(number).daemon.actor, caller(number).run(number).boxed());
         }
+        if self.slow_daemons > 0 {
+            let slow = daemons.iter().rev().take(self.slow_daemons).flat_map(|daemon| &daemon.links);
+            slow.for_each(|link| link.delay_ms.store(150, Ordering::Relaxed));
+        }
         let length = match self.load {
-            Load::Counter | Load::Lock | Load::Semaphore => (round_trip * 1_000).max(SECOND * 2),
+            _ if self.slow_daemons > 0 => SECOND * 60,
+            Load::Counter | Load::Lock | Load::Semaphore | Load::Queue => {
+                (round_trip * 1_000).max(SECOND * 2)
+            }
             Load::InFlight | Load::Rate => SECOND * 10,
         };
         fleet.pass(length / 2);
         let errors = std::mem::take(&mut *figures.lock()).errors;
         figures.lock().errors = errors;
+        slow_figures.lock().calls = 0;
+        times.lock().clear();
         let answered = |daemon: &Arc<SimDaemon>| {
             daemon.cluster.batchers().iter().map(|link| link.meter().answered.get()).sum::<u64>()
         };
@@ -117,7 +149,11 @@ impl Case {
         let (calls, per_node) =
             (f64::from(figures.calls), (after - before) as f64 / fleet.hosts.len() as f64);
         let returned = daemons.iter().map(|daemon| daemon.cluster.meter.queues.returned.get()).sum();
+        let mut times = std::mem::take(&mut *times.lock());
+        times.sort_unstable();
         Figures {
+            median_call: times.get(times.len() / 2).copied().unwrap_or(Duration::MAX),
+            slow_calls: slow_figures.lock().calls,
             returned,
             per_second: calls / length.as_secs_f64(),
             operations: per_node / calls,
@@ -129,7 +165,10 @@ impl Case {
 struct Caller {
     daemon: Arc<SimDaemon>,
     load: Load,
+    ttl: Duration,
     figures: Arc<Mutex<Figures>>,
+    /// How long each call has taken.
+    times: Arc<Mutex<Vec<Duration>>>,
 }
 
 fn queue() -> QueueName {
@@ -143,7 +182,7 @@ impl Caller {
 
     async fn prepare(self) -> CallResult {
         let (patch, hundreds) = match self.load {
-            Load::Counter | Load::Lock | Load::Semaphore => return Ok(()),
+            Load::Counter | Load::Lock | Load::Semaphore | Load::Queue => return Ok(()),
             Load::InFlight => (QueueOptionsPatch { max_in_flight: Some(10), ..Default::default() }, 3),
             Load::Rate => (QueueOptionsPatch { rate_limit: Some(100), ..Default::default() }, 17),
         };
@@ -160,6 +199,7 @@ impl Caller {
             let began = self.daemon.now();
             let is_holder = self.load == Load::Semaphore && number < HOLDERS;
             let result = if is_holder { self.hold().await } else { self.call().await };
+            self.times.lock().push(self.daemon.now().since(began));
             let mut figures = self.figures.lock();
             figures.calls += u32::from(result.is_ok());
             figures.errors.extend(result.err().map(|error| error.to_string()));
@@ -170,7 +210,7 @@ impl Caller {
     async fn call(&self) -> CallResult {
         let SimDaemon { keys, locks, queues, cluster, .. } = &*self.daemon;
         let work = match self.load {
-            Load::Counter | Load::Lock | Load::Rate => Duration::ZERO,
+            Load::Counter | Load::Lock | Load::Rate | Load::Queue => Duration::ZERO,
             Load::Semaphore => SECOND / 20,
             Load::InFlight => SECOND,
         };
@@ -190,7 +230,11 @@ impl Caller {
                     .then_some(())
                     .ok_or("a lease is lost")?;
             }
-            Load::InFlight | Load::Rate => {
+            Load::InFlight | Load::Rate | Load::Queue => {
+                if self.load == Load::Queue {
+                    let item = NewItem { id: None, content: ItemContent::default(), delay: Duration::ZERO };
+                    queues.put(&queue(), vec![item], self.deadline()).await?.remove(0)?;
+                }
                 let request = ReserveRequest {
                     queue: queue(),
                     max_items: 1,
@@ -211,7 +255,7 @@ impl Caller {
 
     async fn acquire(&self) -> CallResult<Lease> {
         let terms =
-            Terms { limit: if self.load == Load::Lock { 1 } else { 20 }, ..Terms::exclusive(SECOND * 5) };
+            Terms { limit: if self.load == Load::Lock { 1 } else { 20 }, ..Terms::exclusive(self.ttl) };
         let name = LockName::parse("one").expect("a good name");
         let request =
             AcquireRequest { name, owner: None, terms, wait: TIMEOUT, rank: None, attributes: vec![] };
@@ -224,7 +268,7 @@ impl Caller {
     async fn hold(&self) -> CallResult {
         let lease = self.acquire().await?;
         loop {
-            self.daemon.cluster.runtime.sleep(SECOND).await;
+            self.daemon.cluster.runtime.sleep(self.ttl / 5).await;
             let began = self.daemon.now();
             self.daemon.locks.extend(&lease.name, lease.lease_id, None, None, self.deadline()).await?;
             let mut figures = self.figures.lock();
@@ -242,7 +286,7 @@ fn one_name_table() {
     println!(
         "load      daemons  ms  calls/s  operations/call  longest call, ms  longest extension, ms  errors"
     );
-    for load in [Load::Counter, Load::Lock, Load::Semaphore, Load::InFlight, Load::Rate] {
+    for load in [Load::Counter, Load::Lock, Load::Semaphore, Load::InFlight, Load::Rate, Load::Queue] {
         for (round_trip_ms, daemons) in
             [1, 10].into_iter().flat_map(|ms| [1, 8, 32, 100].map(|count| (ms, count)))
         {

@@ -1,6 +1,7 @@
 //! Many daemons on one name (`docs/internals/design/turns.md`). All times are virtual.
 
 use std::sync::atomic::Ordering;
+use std::time::Duration;
 
 use majorityd_engine::runtime::mutant::{Mutant, switch_on};
 
@@ -78,7 +79,43 @@ fn limits_of_queues_are_used() {
 #[test]
 fn few_items_are_leased_in_vain() {
     let case = Case::of(Load::InFlight);
-    assert!(3 * without_errors(&case).returned < 2 * with(Mutant::AllDaemonsClaim, &case).returned);
+    assert!(
+        3 * without_errors(&case).returned < 2 * with(Mutant::AllDaemonsClaim, &case).returned,
+        "entering first saves few leases"
+    );
+}
+
+/// A slow turn takes 600 ms.
+#[test]
+fn quick_daemons_wait_for_one_slow_turn_at_most() {
+    let case = Case { daemons: 8, slow_daemons: 6, ..Case::of(Load::Counter) };
+    let figures = without_errors(&case);
+    assert!(figures.median_call.as_millis() < 100, "most calls wait for a slow turn");
+    assert!(figures.longest_call.as_millis() < 1_000, "a call has waited for two slow turns");
+    assert!(figures.slow_calls >= 60, "slow daemons starve");
+    assert!(
+        with(Mutant::SlowDaemonsKeepPlaces, &case).longest_call.as_millis() > 2_000,
+        "passing gains nothing"
+    );
+    assert!(with(Mutant::NoGaps, &case).median_call.as_millis() > 300, "gaps gain nothing");
+}
+
+#[test]
+fn slow_daemons_cost_no_holder_its_lease() {
+    // The four holders are at the quick daemons.
+    let case = Case { daemons: 10, slow_daemons: 6, ..Case::of(Load::Semaphore) };
+    let figures = without_errors(&case);
+    assert!(figures.longest_extension.as_millis() <= 1_100, "an extension has waited for two slow turns");
+    assert!(figures.slow_calls >= 10, "extensions starve the slow daemons");
+    let brief = Case { ttl: Duration::from_secs(1), ..case };
+    assert!(
+        without_errors(&brief).longest_extension.as_millis() <= 250,
+        "a short lease has waited for a slow turn"
+    );
+    assert!(
+        with(Mutant::ExtensionsNeverPress, &brief).longest_extension.as_millis() > 600,
+        "pressing gains nothing"
+    );
 }
 
 #[test]
@@ -96,7 +133,7 @@ fn slow_node_does_not_set_the_pace() {
 #[test]
 fn turns_go_on_if_a_node_hangs_or_daemons_die() {
     let hangs = Case {
-        fault: |fleet| fleet.hosts[0].freeze(fleet.world.now() + std::time::Duration::from_secs(5)),
+        fault: |fleet| fleet.hosts[0].freeze(fleet.world.now() + Duration::from_secs(5)),
         ..Case::of(Load::Counter)
     };
     let die =

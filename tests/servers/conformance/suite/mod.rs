@@ -479,6 +479,7 @@ cases! {
     hints::put_wakes_the_first_idle_daemon_and_its_deputy,
     hints::polls_leave_new_items_to_the_front,
     hints::idle_lists_lose_dead_daemons_and_end,
+    turns::quick_daemons_pass_slow_ones,
     turns::turns_pass_in_order_and_end,
     turns::waiters_for_turns_have_a_limit_and_are_swept,
     queues::census_counts_all_and_lists_the_first,

@@ -35,7 +35,7 @@ use std::time::Duration;
 use super::kind::Kind;
 use super::queue_claim::Promises;
 use crate::consensus::machine::{Action, Context, FreeMemory, Machine, NodeReply};
-use crate::node::operation::{Answer, RegisterKey};
+use crate::node::operation::{Answer, RegisterKey, Urgency};
 use crate::runtime::{Moment, mutant};
 use crate::types::ids::{NodeIndex, ProposerId};
 use crate::types::quorum::{ClusterSize, Tally};
@@ -112,8 +112,9 @@ impl<K: Kind> Proposer<K> {
     }
 
     /// Whether the round goes before others. An open accept must be looked for while the history still has it.
-    pub fn is_urgent(&self) -> bool {
-        self.has_open_accept() || self.changes.iter().any(|queued| K::is_urgent(&queued.change))
+    pub fn urgency(&self) -> Urgency {
+        let least = if self.has_open_accept() { Urgency::Urgent } else { Urgency::Normal };
+        self.changes.iter().map(|queued| K::urgency(&queued.change)).fold(least, Urgency::max)
     }
 
     /// Adds a change. [`Self::prepare_again`] must follow. `unknown_since` is as for [`Self::after_unknown`].

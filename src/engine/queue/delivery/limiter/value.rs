@@ -11,7 +11,7 @@ use super::shares::{
 };
 use crate::consensus::register::stored::{self, StoredForm};
 use crate::consensus::register::{Attempt, Kind, MemoryNeed, Publish, StampKind, Verdict};
-use crate::node::operation::{Record, Stamp};
+use crate::node::operation::{Record, Stamp, Urgency};
 use crate::queue::{Leased, QueueOptions};
 use crate::runtime::mutant;
 use crate::types::duration::millis;
@@ -250,8 +250,8 @@ impl Kind for LimiterKind {
         matches!(change, LimiterChange::Get(_) | LimiterChange::Poll(_))
     }
 
-    fn is_urgent(change: &LimiterChange) -> bool {
-        matches!(change, LimiterChange::Free(_))
+    fn urgency(change: &LimiterChange) -> Urgency {
+        if matches!(change, LimiterChange::Free(_)) { Urgency::Urgent } else { Urgency::Normal }
     }
 
     fn stamps(value: &LimiterValue) -> Vec<(Stamp, Duration)> {

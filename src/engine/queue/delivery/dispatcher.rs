@@ -15,7 +15,7 @@ use futures::{FutureExt, select_biased};
 
 use super::claim::{CLAIM_MAX, ChosenItem, Claim, MARK_TTL, choose, order_time_ms, place_of, share_of};
 use super::dispatchers::{Candidates, Dispatchers};
-use super::findings::{Coverage, Findings, FollowUp};
+use super::findings::{Coverage, Findings, NextClaim};
 use super::limiter::CHECK_INTERVAL;
 use super::limiter::keeper::LimitKeeper;
 use super::wait_queue::ItemWaitQueue;
@@ -397,18 +397,18 @@ impl Dispatcher {
             place,
             needs_claims: options.can_expire() || options.is_limited() && place != IdlePlace::Behind,
         };
-        let follow_up = findings.follow_up();
-        if follow_up != FollowUp::LookFurther {
+        let next_claim = findings.next_claim();
+        if next_claim != NextClaim::LookFurther {
             waiting.finish_claim();
         }
         if waiting.waiters.is_empty() {
             return Next::Idle;
         }
-        match follow_up {
-            FollowUp::LookFurther | FollowUp::ClaimMore => Next::Again,
-            FollowUp::ClaimNews(pause) => Next::Sleep(pause),
-            FollowUp::ClaimLater(next_due) => Next::Sleep(self.pause(next_due)),
-            FollowUp::Rest => Next::Rest,
+        match next_claim {
+            NextClaim::LookFurther | NextClaim::ClaimMore => Next::Again,
+            NextClaim::ClaimNews(pause) => Next::Sleep(pause),
+            NextClaim::ClaimLater(next_due) => Next::Sleep(self.pause(next_due)),
+            NextClaim::Rest => Next::Rest,
         }
     }
 

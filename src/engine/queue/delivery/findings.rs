@@ -45,7 +45,7 @@ pub struct Findings {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum FollowUp {
+pub enum NextClaim {
     /// Claim again at once. This claim does not count as a try for the waiters.
     LookFurther,
     /// Claim again at once.
@@ -59,21 +59,21 @@ pub enum FollowUp {
 }
 
 impl Findings {
-    pub fn follow_up(self) -> FollowUp {
+    pub fn next_claim(self) -> NextClaim {
         if self.may_hide_items || self.coverage == Coverage::Partial {
-            return FollowUp::LookFurther;
+            return NextClaim::LookFurther;
         }
         if self.coverage == Coverage::Full {
-            return FollowUp::ClaimMore;
+            return NextClaim::ClaimMore;
         }
         if let Some(pause) = self.news_in {
-            return FollowUp::ClaimNews(pause);
+            return NextClaim::ClaimNews(pause);
         }
         // A daemon that has found items may have marked more than it has leased.
         let keeps_timer = self.place != IdlePlace::Behind || self.has_found_items;
         let timer = self.next_due.filter(|due| keeps_timer && *due < self.soon);
         let may_rest = self.place != IdlePlace::Absent && !self.has_found_items && !self.needs_claims;
-        if may_rest && timer.is_none() { FollowUp::Rest } else { FollowUp::ClaimLater(timer) }
+        if may_rest && timer.is_none() { NextClaim::Rest } else { NextClaim::ClaimLater(timer) }
     }
 }
 
@@ -96,26 +96,26 @@ mod tests {
         };
         let due = Findings { next_due: Some(second), ..empty };
         for (findings, expected) in [
-            (empty, FollowUp::Rest),
-            (Findings { needs_claims: true, ..empty }, FollowUp::ClaimLater(None)),
-            (Findings { place: IdlePlace::Absent, ..empty }, FollowUp::ClaimLater(None)),
-            (due, FollowUp::ClaimLater(Some(second))),
-            (Findings { next_due: Some(second * 4), ..empty }, FollowUp::Rest),
-            (Findings { place: IdlePlace::Behind, ..due }, FollowUp::Rest),
-            (Findings { place: IdlePlace::Behind, needs_claims: true, ..due }, FollowUp::ClaimLater(None)),
+            (empty, NextClaim::Rest),
+            (Findings { needs_claims: true, ..empty }, NextClaim::ClaimLater(None)),
+            (Findings { place: IdlePlace::Absent, ..empty }, NextClaim::ClaimLater(None)),
+            (due, NextClaim::ClaimLater(Some(second))),
+            (Findings { next_due: Some(second * 4), ..empty }, NextClaim::Rest),
+            (Findings { place: IdlePlace::Behind, ..due }, NextClaim::Rest),
+            (Findings { place: IdlePlace::Behind, needs_claims: true, ..due }, NextClaim::ClaimLater(None)),
             (
                 Findings { place: IdlePlace::Behind, has_found_items: true, ..due },
-                FollowUp::ClaimLater(Some(second)),
+                NextClaim::ClaimLater(Some(second)),
             ),
-            (Findings { news_in: Some(second / 20), ..due }, FollowUp::ClaimNews(second / 20)),
+            (Findings { news_in: Some(second / 20), ..due }, NextClaim::ClaimNews(second / 20)),
             (
                 Findings { coverage: Coverage::of(2, 2, true), news_in: Some(second), ..empty },
-                FollowUp::ClaimMore,
+                NextClaim::ClaimMore,
             ),
-            (Findings { coverage: Coverage::of(1, 2, true), ..empty }, FollowUp::LookFurther),
-            (Findings { coverage: Coverage::Full, may_hide_items: true, ..empty }, FollowUp::LookFurther),
+            (Findings { coverage: Coverage::of(1, 2, true), ..empty }, NextClaim::LookFurther),
+            (Findings { coverage: Coverage::Full, may_hide_items: true, ..empty }, NextClaim::LookFurther),
         ] {
-            assert_eq!(findings.follow_up(), expected, "{findings:?}");
+            assert_eq!(findings.next_claim(), expected, "{findings:?}");
         }
     }
 }

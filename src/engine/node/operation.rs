@@ -374,7 +374,7 @@ pub struct ClaimRequest {
     pub ballot: Ballot,
     /// Claim only items that come before this place, unless items of a later priority are ready.
     pub before: Option<ItemOrder>,
-    /// What the claim does to the idle list. If it is full, the daemon leaves the list in any case.
+    /// The change to the idle list. After a full claim, the daemon always leaves the list.
     pub idle: IdleTerms,
 }
 

@@ -50,7 +50,7 @@ fn files_come_after_those_that_they_need() {
     fn check(name: &str, mut known: Vec<(usize, &'static str)>) {
         let text = file(name);
         let mut own = BTreeSet::new();
-        // What a file offers is declared before its block, so the files that it includes know it, too.
+        // The names that a file offers are declared before its block, so its included files see them.
         known.extend(declared(text, "Offers").map(|name| (0, name)));
         for line in text.lines() {
             let (code, depth) = (line.trim_start(), line.len() - line.trim_start().len());

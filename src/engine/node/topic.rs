@@ -1,4 +1,4 @@
-//! [`Topic`]: what a daemon wants to hear about, and the channels on which `lua/announce.lua` publishes it
+//! [`Topic`]: the subject of a subscription, and the channels on which `lua/announce.lua` publishes it
 //! (`docs/internals/design/hints.md#channels`).
 
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! [`NodeTracker`]: what a daemon has learned from the replies of one node: its clock and pace, its counts of writes,
+//! [`NodeTracker`]: the state of one node, according to its replies: its clock and pace, its counts of writes,
 //! the state of its storage, and the writes that it has missed.
 
 use std::cell::LazyCell;
@@ -22,7 +22,7 @@ use crate::counters::NodeMeter;
 use crate::runtime::{Moment, Runtime, mutant};
 use crate::types::ids::Incarnation;
 
-/// What a daemon knows about one node.
+/// Tracks the state of one node.
 pub struct NodeTracker {
     node: Arc<dyn Node>,
     runtime: Runtime,

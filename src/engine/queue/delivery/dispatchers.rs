@@ -1,4 +1,4 @@
-//! [`Dispatchers`]: what the dispatchers of all queues share, and the task that leases items for one waiter and
+//! [`Dispatchers`]: the shared state of all dispatchers, and the task that leases items for one waiter and
 //! delivers them.
 
 use std::collections::VecDeque;

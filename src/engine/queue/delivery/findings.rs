@@ -1,4 +1,4 @@
-//! [`Findings`]: what a claim says about a queue, and what its dispatcher does next. Pure.
+//! [`Findings`]: the result of a claim, which decides when the dispatcher claims again. Pure.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! [`Sharing`]: what a daemon knows about the other daemons that put and consume on one queue
+//! [`Sharing`]: tracks the other daemons that put and consume on one queue
 //! (`docs/internals/design/queues.md#consumers-at-several-daemons`). Plain data.
 
 use std::time::Duration;

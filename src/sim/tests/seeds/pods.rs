@@ -41,7 +41,7 @@ pub struct Delivery {
     pub pod: usize,
 }
 
-/// What the servers do for a job or a write, beyond their load at rest.
+/// The servers' work for one job or write, without their load at rest.
 #[derive(Clone, Copy, Debug)]
 pub struct Cost {
     pub batches: f64,

@@ -126,7 +126,7 @@ fn queue_at_its_limit_wakes_few_pods() {
             per_second
         });
         // Such a pod polls the settings and the limiter. If each job woke it, that would add ten batches a second.
-        assert!(many - few < 60.0 * 3.0, "jobs wake the pods that wait at the limit");
+        assert!(many - few < 60.0 * 2.5, "jobs wake the pods that wait at the limit");
     }
 }
 

@@ -755,6 +755,10 @@ mutants! {
     /// See `docs/internals/design/hints.md#daemons-that-keep-putting`.
     DeafDaemonsTakeShortcuts = "deaf-daemons-take-shortcuts",
 
+    /// Daemons with long round trips claim the items that others are about to lease. Liveness only.
+    /// See `docs/internals/design/queues.md#consumers-at-several-daemons`.
+    GraceIgnoresRoundTrips = "grace-ignores-round-trips",
+
     /// All daemons that see a free permit lease an item for it. Liveness only.
     /// See `docs/internals/design/turns.md#fewer-leases-in-vain`.
     AllDaemonsClaim = "all-daemons-claim",

@@ -302,9 +302,11 @@ impl Dispatcher {
     /// Decides what to claim. The error says what to do instead, if no claim is needed.
     fn prepare_claim(&self, now: Moment, room: usize, options: &QueueOptions) -> Result<Claim, Next> {
         let unix_ms = order_time_ms(self.all.items.cluster());
+        let round_trip = self.all.items.cluster().round_trip();
         let mut queues = self.all.wait_queues.lock();
         let Some(waiting) = queues.get_mut(&self.queue) else { return Err(Next::Idle) };
         waiting.is_limited = options.is_limited();
+        waiting.sharing.adapt_grace(round_trip, waiting.is_limited);
         let wanted = waiting.wanted().min(room).min(CLAIM_MAX);
         let spare_room = room - wanted;
         if wanted == 0 {

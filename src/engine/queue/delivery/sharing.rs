@@ -4,15 +4,17 @@
 use std::time::Duration;
 
 use crate::node::operation::ItemOrder;
-use crate::runtime::Moment;
+use crate::runtime::{Moment, mutant};
 use crate::types::duration::millis;
 use crate::types::token::Token;
 
 /// For how long after a sign of them a queue counts as having consumers at other daemons.
 const SHARED_FOR: Duration = Duration::from_secs(1);
-/// In such a queue: how long items that another daemon has announced may be passed by items that this daemon
-/// has put. Most are leased by then, by a consumer at the other daemon.
-const OTHERS_WAIT: Duration = Duration::from_millis(50);
+/// The bounds of [`Sharing::grace`].
+const GRACE_MIN: Duration = Duration::from_millis(50);
+const GRACE_MAX: Duration = Duration::from_millis(300);
+/// A put and a lease need two round trips. On saturated cores they need many more, and claims would add to the load.
+const GRACE_ROUND_TRIPS: u32 = 16;
 /// A daemon that has put an item this recently leaves the latest items to others even if it has none of its
 /// own: the next put is near.
 const PUTS_FOR: Duration = Duration::from_millis(100);
@@ -29,6 +31,8 @@ pub struct Sharing {
     busy_until: Moment,
     /// Until this moment the announcements of this daemon count, too: it does not know the outcome of a put.
     pub hears_itself_until: Moment,
+    /// The grace that the round trip called for at the last claim, before its bounds apply.
+    wanted_grace: Duration,
 }
 
 /// When other daemons first and last announced a ready item that no claim has looked for yet.
@@ -38,12 +42,25 @@ pub struct News {
     last: Moment,
 }
 
-/// Items from this token on were put within [`OTHERS_WAIT`].
-pub fn latest_from(unix_ms: u64) -> Token {
-    Token::at_unix_ms(unix_ms.saturating_sub(millis(OTHERS_WAIT)))
-}
-
 impl Sharing {
+    /// How long items that this daemon has put may pass those that another daemon has announced. Most are leased by
+    /// then, by a consumer at the other daemon.
+    fn grace(&self) -> Duration {
+        mutant!(GraceIgnoresRoundTrips, return GRACE_MIN);
+        self.wanted_grace.clamp(GRACE_MIN, GRACE_MAX)
+    }
+
+    /// A queue with limits keeps the shortest grace. With a long one, daemons would get their parts of a tight limit
+    /// only over seconds.
+    pub fn adapt_grace(&mut self, round_trip: Duration, is_limited: bool) {
+        self.wanted_grace = if is_limited { GRACE_MIN } else { round_trip * GRACE_ROUND_TRIPS };
+    }
+
+    /// Items from this token on were put within the [grace](Self::grace).
+    pub fn latest_from(&self, unix_ms: u64) -> Token {
+        Token::at_unix_ms(unix_ms.saturating_sub(millis(self.grace())))
+    }
+
     /// Whether the queue has consumers at other daemons.
     pub fn is_shared(&self, now: Moment) -> bool {
         now < self.shared_until
@@ -88,7 +105,7 @@ impl Sharing {
 
     /// When an item that another daemon has announced should have found a consumer there.
     pub fn news_due(&self) -> Option<Moment> {
-        self.news.map(|news| news.first + OTHERS_WAIT)
+        self.news.map(|news| news.first + self.grace())
     }
 
     /// A claim looks for the announced items now.
@@ -99,7 +116,7 @@ impl Sharing {
     /// Leaves the news to the next claim, if the latest item may still find a consumer at its own daemon. Returns
     /// whether it does.
     pub fn keep_if_fresh(&mut self, news: News, now: Moment) -> bool {
-        self.news = (now < news.last + OTHERS_WAIT).then_some(News { first: now, ..news });
+        self.news = (now < news.last + self.grace()).then_some(News { first: now, ..news });
         self.news.is_some()
     }
 }

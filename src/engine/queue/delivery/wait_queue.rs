@@ -11,7 +11,7 @@ use super::OwnItem;
 use super::alarm::Alarm;
 use super::marks::Marks;
 use super::own_items::{OwnItems, token_of};
-use super::sharing::{Sharing, latest_from};
+use super::sharing::Sharing;
 use crate::consensus::register::RegisterError;
 use crate::node::operation::{IdlePlace, ItemOrder};
 use crate::queue::{ConsumerName, Reserved};
@@ -233,7 +233,7 @@ impl ItemWaitQueue {
     /// probably true of them, too, so claims find out which ones are left.
     pub fn note_conflict(&mut self, now: Moment, unix_ms: u64) {
         self.sharing.note_rival(now);
-        if self.own.has_before(latest_from(unix_ms)) {
+        if self.own.has_before(self.sharing.latest_from(unix_ms)) {
             self.give_up_own();
         }
     }
@@ -242,7 +242,7 @@ impl ItemWaitQueue {
     /// items.
     pub fn begin_claim(&mut self, now: Moment, unix_ms: u64) -> Option<ItemOrder> {
         let news = self.sharing.take_news();
-        let latest = latest_from(unix_ms);
+        let latest = self.sharing.latest_from(unix_ms);
         self.stock = Stock::Unknown;
         if news.is_some() && self.own.has_before(latest) {
             self.own.give_up();

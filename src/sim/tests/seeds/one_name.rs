@@ -127,9 +127,8 @@ impl Case {
         }
         let length = match self.load {
             _ if self.slow_daemons > 0 => SECOND * 60,
-            Load::Counter | Load::Lock | Load::Semaphore | Load::Queue => {
-                (round_trip * 1_000).max(SECOND * 2)
-            }
+            Load::Counter | Load::Lock | Load::Semaphore => (round_trip * 1_000).max(SECOND * 2),
+            Load::Queue => (round_trip * 100).max(SECOND * 2),
             Load::InFlight | Load::Rate => SECOND * 10,
         };
         fleet.pass(length / 2);

@@ -152,3 +152,11 @@ fn daemons_without_wake_ups_return_to_pauses() {
         "turns without wake-ups cost too much"
     );
 }
+
+#[test]
+fn busy_daemons_leave_each_other_their_items() {
+    let case = Case { daemons: 8, round_trip_ms: 20, ..Case::of(Load::Queue) };
+    let rate = without_errors(&case).per_second;
+    let hasty = with(Mutant::GraceIgnoresRoundTrips, &case).per_second;
+    assert!(rate > 1.25 * hasty, "a grace that grows with the round trip gains little");
+}

@@ -78,6 +78,15 @@ mod tests {
     use super::*;
 
     #[test]
+    fn compared_channels_sort_before_all_others() {
+        let topics = [Topic::Key(""), Topic::Lock(""), Topic::Prefix(""), Topic::Queue("")];
+        let mut channels: Vec<_> = topics.into_iter().flat_map(Topic::channels).collect();
+        channels.sort();
+        channels.dedup();
+        assert_eq!(channels[..2], Topic::Earlier.channels(), "a command could have only one of them");
+    }
+
+    #[test]
     fn prefix_is_cut_after_punctuation() {
         for (prefix, channel) in [
             ("", ""),

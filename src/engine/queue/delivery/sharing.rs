@@ -120,3 +120,20 @@ impl Sharing {
         self.news.is_some()
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn grace_follows_the_round_trip_within_bounds() {
+        let mut sharing = Sharing::default();
+        assert_eq!(millis(sharing.grace()), 50, "before the first claim");
+        for (round_trip_ms, is_limited, grace_ms) in
+            [(1, false, 50), (10, false, 160), (5_000, false, 300), (10, true, 50)]
+        {
+            sharing.adapt_grace(Duration::from_millis(round_trip_ms), is_limited);
+            assert_eq!(millis(sharing.grace()), grace_ms, "{round_trip_ms} ms, limited: {is_limited}");
+        }
+    }
+}

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use futures::FutureExt;
 use majorityd_engine::lock::{AcquireRequest, Terms};
-use majorityd_engine::queue::{ItemContent, NewItem};
+use majorityd_engine::queue::{ItemContent, NewItem, ReserveRequest};
 use majorityd_engine::runtime::mutant::switch_on;
 use majorityd_engine::types::ids::{LockName, QueueName, ScheduleName};
 use majorityd_engine::types::limits::ROSTER_SIZE;
@@ -30,6 +30,11 @@ pub(super) struct Fleet {
     pub daemons: Arc<SimDaemons>,
     pub network: Arc<NetworkFaults>,
     pub random: Random,
+}
+
+/// The request of a worker that handles one item at a time.
+pub(super) fn one_item(queue: QueueName, wait: Duration) -> ReserveRequest {
+    ReserveRequest { queue, max_items: 1, lease_ttl: None, wait, consumer: None }
 }
 
 impl Fleet {

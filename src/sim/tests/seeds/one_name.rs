@@ -11,13 +11,13 @@ use std::time::Duration;
 use futures::FutureExt as _;
 use majorityd_engine::kv::{Mutation, Write};
 use majorityd_engine::lock::{AcquireRequest, Acquisition, Lease, Terms};
-use majorityd_engine::queue::{ItemContent, Leased, NewItem, QueueOptionsPatch, ReserveRequest};
+use majorityd_engine::queue::{ItemContent, Leased, NewItem, QueueOptionsPatch};
 use majorityd_engine::runtime::Moment;
 use majorityd_engine::runtime::mutant::switch_on;
 use majorityd_engine::types::ids::{Key, LockName, QueueName, RequestId};
 use parking_lot::Mutex;
 
-use super::fleet::Fleet;
+use super::fleet::{Fleet, one_item};
 use crate::world::daemon::{SimDaemon, TTL_MAX};
 use crate::world::network::NetworkFaults;
 
@@ -234,13 +234,7 @@ impl Caller {
                     let item = NewItem { id: None, content: ItemContent::default(), delay: Duration::ZERO };
                     queues.put(&queue(), vec![item], self.deadline()).await?.remove(0)?;
                 }
-                let request = ReserveRequest {
-                    queue: queue(),
-                    max_items: 1,
-                    lease_ttl: None,
-                    wait: TIMEOUT,
-                    consumer: None,
-                };
+                let request = one_item(queue(), TIMEOUT);
                 let item = queues.reserve(request, self.deadline()).await?.pop().ok_or("no item came")?;
                 cluster.runtime.sleep(work).await;
                 queues

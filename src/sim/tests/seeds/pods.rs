@@ -7,12 +7,12 @@ use std::time::Duration;
 
 use futures::FutureExt as _;
 use majorityd_engine::node::embedded::StoredValue;
-use majorityd_engine::queue::{ItemContent, Leased, NewItem, QueueOptionsPatch, ReserveRequest};
+use majorityd_engine::queue::{ItemContent, Leased, NewItem, QueueOptionsPatch};
 use majorityd_engine::runtime::Moment;
 use majorityd_engine::types::ids::{ItemId, QueueName};
 use parking_lot::Mutex;
 
-use super::fleet::Fleet;
+use super::fleet::{Fleet, one_item};
 use crate::world::daemon::{SimDaemon, TTL_MAX};
 use crate::world::network::NetworkFaults;
 
@@ -95,13 +95,7 @@ impl Pods {
         let jobs = self.jobs.clone();
         let work = async move {
             loop {
-                let request = ReserveRequest {
-                    queue: queue(),
-                    max_items: 1,
-                    lease_ttl: None,
-                    wait: TIMEOUT,
-                    consumer: None,
-                };
+                let request = one_item(queue(), TIMEOUT);
                 let reserved = daemon.queues.reserve(request, daemon.now() + TIMEOUT).await;
                 let Some(item) = reserved.ok().and_then(|mut items| items.pop()) else {
                     daemon.cluster.runtime.sleep(SECOND / 10).await;

@@ -4,6 +4,7 @@
 use super::key_loss::KeyLoss;
 use super::keyspace;
 use super::operation::{IdlePlace, IdleStanding};
+use crate::types::index_set::IndexSet;
 use crate::types::limits;
 
 macro_rules! constants {
@@ -137,14 +138,14 @@ constants! {
     ITEM_FLAG: u8 = 64;
     COPIED: u8 = 128;
     LISTED: u8 = 1;
-    READY: u8 = 1;
-    DELAYED: u8 = 2;
-    LEASED: u8 = 3;
-    DEAD: u8 = 4;
-    DONE: u8 = 5;
-    BLOCKED: u8 = 6;
+    READY: u8 = IndexSet::Ready as u8;
+    DELAYED: u8 = IndexSet::Delayed as u8;
+    LEASED: u8 = IndexSet::Leased as u8;
+    DEAD: u8 = IndexSet::Dead as u8;
+    DONE: u8 = IndexSet::Done as u8;
+    BLOCKED: u8 = IndexSet::Blocked as u8;
     /// No state: a census lists the done items whose ids are still remembered.
-    KEPT: u8 = 8;
+    KEPT: u8 = IndexSet::Kept as u8;
 
     // The rest is described in `keyspace.rs`. Fields of the node record, from 1:
     NODE_FORMAT: usize = 1;

@@ -81,13 +81,13 @@
 //! | score | state |
 //! | --- | --- |
 //! | below 0 | marked: a daemon claimed it a moment ago. The end of the mark in milliseconds since the token epoch, times 4,096, plus 12 bits of the daemon's id, minus 2^53 |
-//! | 0 | `r`, ready, in byte order of the members |
-//! | 2^50 on | `w`, delayed: plus the time when it is ready, in milliseconds of the node's clock |
-//! | 2 × 2^50 on | `l`, leased: plus the time when the lease ends |
-//! | 3 × 2^50 | `d`, dead |
-//! | 4 × 2^50 on | `x`, done: plus the time when its id is forgotten |
-//! | 5 × 2^50 on | `b`, blocked: plus 40 bits of the digest of its group. 32 more are in the place of the priority |
-//! | 6 × 2^50 | `h`, hidden: done or absent, but the record has tickets or a draft |
+//! | 0 | ready, in byte order of the members |
+//! | 2^50 on | delayed: plus the time when it is ready, in milliseconds of the node's clock |
+//! | 2 × 2^50 on | leased: plus the time when the lease ends |
+//! | 3 × 2^50 | dead |
+//! | 4 × 2^50 on | done: plus the time when its id is forgotten |
+//! | 5 × 2^50 on | blocked: plus 40 bits of the digest of its group. 32 more are in the place of the priority |
+//! | 6 × 2^50 | hidden: done or absent, but the record has tickets or a draft |
 //!
 //! Delayed items are in a second set. Its members begin with the priority (4 bytes) and the time when the
 //! item is ready (6 bytes, milliseconds); the rest is as in the first set. So an urgent item that is due is

@@ -10,6 +10,7 @@ use super::key_loss::KeyLoss;
 use super::stopwatch::Measure;
 use crate::runtime::mutant;
 use crate::types::ids::{Incarnation, NodeIndex, ProposerId};
+use crate::types::index_set::IndexSet;
 use crate::types::kind::KIND_LOCK;
 use crate::types::token::{Ballot, Token};
 
@@ -336,9 +337,8 @@ pub enum Urgency {
 pub struct CensusRequest {
     /// Name of the queue.
     pub queue: String,
-    /// Also list members of this set ([`super::keyspace`]). Of the done items, `k` has those whose ids are remembered, and
-    /// `x` the others.
-    pub set: char,
+    /// Also list members of this set.
+    pub set: IndexSet,
     /// Maximum number of members to list.
     pub limit: usize,
     /// List only members after this one.
@@ -432,8 +432,8 @@ pub struct ItemOrder(pub [u8; Self::BYTES]);
 /// The position of an item in the node's index of its queue.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct QueuePosition {
-    /// The letter of the state ([`super::keyspace`]).
-    pub set: char,
+    /// The set of its state.
+    pub set: IndexSet,
     /// Its place among the items in this state.
     pub order: ItemOrder,
     /// The item is ready again this long after its first stamp; zero means never. For a blocked item it is a

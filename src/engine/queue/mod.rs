@@ -30,6 +30,7 @@ use bytes::Bytes;
 
 use crate::runtime::Moment;
 use crate::types::ids::{Attributes, GroupName, ItemId, LeaseId, QueueName};
+use crate::types::index_set::IndexSet;
 use crate::types::level::Level;
 use crate::types::limits;
 use crate::types::memory::MemoryBudget;
@@ -320,6 +321,20 @@ pub enum ItemState {
     Dead,
     /// It was acked or removed. Its id is remembered for a while.
     Done,
+}
+
+impl ItemState {
+    /// The set of the nodes' indexes that has the items in this state. Ready ones may be marked instead.
+    pub(crate) fn index_set(self) -> IndexSet {
+        match self {
+            Self::Ready => IndexSet::Ready,
+            Self::Delayed => IndexSet::Delayed,
+            Self::Blocked => IndexSet::Blocked,
+            Self::Leased => IndexSet::Leased,
+            Self::Dead => IndexSet::Dead,
+            Self::Done => IndexSet::Done,
+        }
+    }
 }
 
 /// An item, to show to operators. It has everything but the lease id.

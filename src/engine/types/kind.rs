@@ -1,6 +1,7 @@
 //! The kinds of registers. Each has a letter, with which the keys of its registers start:
 //! `l:report` is the lock `report`. And the kinds of their stamps.
 
+use super::index_set::IndexSet;
 use crate::runtime::mutant;
 
 /// The member list.
@@ -46,11 +47,13 @@ impl StampKind {
     /// For maintenance, which may see a record without its value: the kind of the stamp at this position and with this
     /// ordinal, by the letter of the register and the state of an item. Locks and limiters also have short timeouts,
     /// which count as leases here.
-    pub fn of(letter: Option<char>, state: Option<char>, position: usize, ordinal: u8) -> Self {
+    pub fn of(letter: Option<char>, state: Option<IndexSet>, position: usize, ordinal: u8) -> Self {
         match (letter, position, state) {
-            (Some(KIND_LOCK | KIND_LIMITER | KIND_MEMBERS), ..) | (_, 0, Some('l')) => Self::Lease,
+            (Some(KIND_LOCK | KIND_LIMITER | KIND_MEMBERS), ..) | (_, 0, Some(IndexSet::Leased)) => {
+                Self::Lease
+            }
             (Some(KIND_KEY), ..) if KEY_HISTORY_STAMPS.contains(&ordinal) => Self::KeyHistory,
-            (_, 0, Some('x' | 'h')) => Self::DoneId,
+            (_, 0, Some(IndexSet::Done | IndexSet::Hidden)) => Self::DoneId,
             _ => Self::Ttl,
         }
     }

@@ -3,6 +3,7 @@
 
 pub mod duration;
 pub mod ids;
+pub mod index_set;
 pub mod kind;
 pub mod level;
 pub mod limits;

@@ -23,6 +23,7 @@ use majorityd::node::{Hint, Node, NodeState, script};
 use majorityd::redis::{RedisNode, RedisOptions, ServerRuns};
 use majorityd::runtime::system;
 use majorityd::types::ids::{Incarnation, NodeIndex, ProposerId};
+use majorityd::types::index_set::IndexSet;
 use majorityd::types::token::{Ballot, Token};
 use proptest::prelude::*;
 use suite::{
@@ -218,7 +219,23 @@ fn place(key: &RegisterKey, set: char, at: usize, due: u64, stamps: &[Stamp]) ->
     let timed = matches!(set, 'w' | 'l') && !stamps.is_empty();
     let due = Duration::from_millis(if timed { due * 2_500 } else { 0 });
     let is_item = key.parts().is_some_and(|(kind, _)| kind == 'q');
-    (is_item && at < 5).then(|| QueuePosition { set, order: order(at), due })
+    (is_item && at < 5).then(|| QueuePosition { set: set_named(set), order: order(at), due })
+}
+
+/// The tables of these tests name a set by one letter.
+fn set_named(letter: char) -> IndexSet {
+    match letter {
+        'm' => IndexSet::Marked,
+        'r' => IndexSet::Ready,
+        'w' => IndexSet::Delayed,
+        'l' => IndexSet::Leased,
+        'd' => IndexSet::Dead,
+        'x' => IndexSet::Done,
+        'b' => IndexSet::Blocked,
+        'h' => IndexSet::Hidden,
+        'k' => IndexSet::Kept,
+        _ => panic!("no set has the letter {letter}"),
+    }
 }
 
 fn standing() -> impl Strategy<Value = (char, usize, u64)> + Clone {
@@ -341,7 +358,7 @@ fn of_queue() -> impl Strategy<Value = Operation> {
         4 => claim.prop_map(Operation::Claim),
         4 => moved,
         1 => (queue, set, 0usize..5).prop_map(|(queue, set, limit)| {
-            Operation::Census(CensusRequest { queue, set, limit, after: None, kept_for: Duration::ZERO })
+            Operation::Census(CensusRequest { queue, set: set_named(set), limit, after: None, kept_for: Duration::ZERO })
         }),
     ]
 }

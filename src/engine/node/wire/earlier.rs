@@ -110,7 +110,7 @@ fn index_entry(accept: &Accept, since_us: Option<u64>) -> Option<(Bytes, String,
         0 => 0,
         due_ms => due_ms.saturating_add(since_us.unwrap_or(0) / 1000 + 1),
     };
-    let state = u64::from(record::number_of(place.set)).saturating_sub(1);
+    let state = (place.set as u64).saturating_sub(1);
     let score = (state * STATE_SIZE).saturating_add(due_ms).to_string();
     Some((set(&format!("q:{queue}")), score, [&place.order.0[..], id.as_bytes()].concat().into()))
 }

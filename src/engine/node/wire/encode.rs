@@ -5,7 +5,7 @@ use std::collections::HashSet;
 use bytes::Bytes;
 
 use super::places::Places;
-use super::record::{encode_record, has_timer, number_of};
+use super::record::{encode_record, has_timer};
 use super::writer::Writer;
 use crate::node::constants::*;
 use crate::node::keyspace::RECORD_PREFIX;
@@ -15,6 +15,7 @@ use crate::node::operation::{
 use crate::node::stopwatch::ClockExpectation;
 use crate::runtime::mutant;
 use crate::types::ids::Incarnation;
+use crate::types::index_set::IndexSet;
 use crate::types::kind::KIND_ITEM;
 use crate::types::token::Ballot;
 
@@ -183,8 +184,7 @@ impl Operation {
                     Some(after) => (text_to_member(&after.member), after.due_unix_ms),
                     None => (Vec::new(), 0),
                 };
-                let set = if census.set == 'k' { KEPT } else { number_of(census.set) };
-                out.code(CENSUS).bytes(census.queue.as_bytes()).number(set.into());
+                out.code(CENSUS).bytes(census.queue.as_bytes()).number(census.set as u64);
                 out.number(census.limit as u64).bytes(&after).number(due_unix_ms).millis(census.kept_for);
                 CENSUS
             }
@@ -351,7 +351,11 @@ impl Operation {
 fn code_of(accept: &Accept) -> u8 {
     let is_item = accept.key.as_bytes().first() == Some(&(KIND_ITEM as u8));
     // Delayed and blocked items are in a second index, and removed ones leave it.
-    let is_special = is_item && accept.place.as_ref().is_none_or(|place| matches!(place.set, 'w' | 'b'));
+    let is_special = is_item
+        && accept
+            .place
+            .as_ref()
+            .is_none_or(|place| matches!(place.set, IndexSet::Delayed | IndexSet::Blocked));
     let stamps = match accept.stamps[..] {
         // Without a higher promise, the script has to look whether this is a repetition.
         _ if is_special || accept.promise() == accept.ballot.token => OTHER_STAMPS,

@@ -31,6 +31,7 @@ use crate::node::operation::{Accept, ItemOrder, QueuePosition, Record, RecordSum
 use crate::node::stopwatch::Measure;
 use crate::runtime::mutant;
 use crate::types::duration;
+use crate::types::index_set::IndexSet;
 use crate::types::kind::KIND_ITEM;
 use crate::types::limits;
 use crate::types::token::{Ballot, Token};
@@ -43,9 +44,7 @@ pub(super) const BARE: usize = REST - 1;
 
 /// The state of a lock, key or queue that is not in use.
 const UNLISTED: u8 = 2;
-/// The letters of [`QueuePosition::set`], in the order of their numbers, from 1.
-const SETS: &[u8] = b"rwldxbh";
-const LAST_ITEM_STATE: u8 = ITEM_FLAG + SETS.len() as u8;
+const LAST_ITEM_STATE: u8 = ITEM_FLAG + IndexSet::Hidden as u8;
 
 /// A reply or a record has another format than expected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -66,11 +65,6 @@ const OTHER: u64 = 2;
 /// The vid of an absent value. No other vid has this flag without a distance.
 const ABSENT: u8 = HIGHER as u8;
 
-/// The number of a state in the index.
-pub(super) fn number_of(set: char) -> u8 {
-    SETS.iter().zip(1..).find(|(letter, _)| char::from(**letter) == set).map_or(0, |(_, number)| number)
-}
-
 /// The record that an accept stores, without the times of its stamps.
 pub(super) fn encode_record(accept: &Accept) -> Bytes {
     let Accept { ballot, stamps, .. } = accept;
@@ -83,7 +77,7 @@ pub(super) fn encode_record(accept: &Accept) -> Bytes {
     let is_list = accept.key.is_members();
     out.push(match &accept.place {
         _ if is_list => LIST_FLAG,
-        Some(place) => ITEM_FLAG + number_of(place.set),
+        Some(place) => ITEM_FLAG + place.set as u8,
         None if is_item => ITEM_FLAG,
         None if accept.listed => LISTED,
         None => UNLISTED,
@@ -222,16 +216,14 @@ impl Header {
         self.state & COPIED != 0
     }
 
-    /// The letter of the set, if the register is an item in one.
-    fn set(&self) -> Option<char> {
-        let number = usize::from(self.state % LIST_FLAG);
-        let letter = SETS.get(number.wrapping_sub(1)).filter(|_| self.state & ITEM_FLAG != 0)?;
-        Some(char::from(*letter))
+    /// The set, if the register is an item in one.
+    fn set(&self) -> Option<IndexSet> {
+        IndexSet::stored_as(self.state % LIST_FLAG).filter(|_| self.state & ITEM_FLAG != 0)
     }
 
     fn is_listed(&self) -> bool {
         match self.set() {
-            Some(set) => set != 'x',
+            Some(set) => set != IndexSet::Done,
             None => self.state % LIST_FLAG == LISTED,
         }
     }

@@ -12,6 +12,7 @@ use crate::queue::item::{ItemChange, parse_member};
 use crate::queue::{Ending, ItemState, QueueError, QueueOptions, QueuePage, QueueView, Queues};
 use crate::runtime::Moment;
 use crate::types::ids::QueueName;
+use crate::types::index_set::IndexSet;
 
 /// How many queues are read at the same time.
 const AT_ONCE: usize = 64;
@@ -116,7 +117,10 @@ impl Queues {
                 self.remove_items(queue, states, Duration::ZERO, deadline).await?
             }
         };
-        match (Edit { queues: self, queue, change: ItemChange::Forget, deadline }).all(&['k']).await {
+        match (Edit { queues: self, queue, change: ItemChange::Forget, deadline })
+            .all(&[IndexSet::Kept])
+            .await
+        {
             Ok(0) if !exists => Err(QueueError::NoSuchQueue { queue: queue.clone() }),
             Ok(forgotten) => Ok((removed, forgotten)),
             Err(_) => Err(QueueError::Unfinished { queue: queue.clone(), items: removed }),
@@ -183,12 +187,12 @@ impl Queues {
         // Items whose delay, lease or mark has expired move to the set of ready items, so that is read after them.
         let open = &[Ready, Delayed, ItemState::Leased][..];
         let sets = [
-            ('b', &[Blocked][..]),
-            ('w', &[Delayed]),
-            ('l', &[ItemState::Leased]),
-            ('m', open),
-            ('r', open),
-            ('d', &[Dead]),
+            (IndexSet::Blocked, &[Blocked][..]),
+            (IndexSet::Delayed, &[Delayed]),
+            (IndexSet::Leased, &[ItemState::Leased]),
+            (IndexSet::Marked, open),
+            (IndexSet::Ready, open),
+            (IndexSet::Dead, &[Dead]),
         ];
         let sets = sets.into_iter().filter(|(_, of)| of.iter().any(|state| states.contains(state)));
         Edit { queues: self, queue, change, deadline }

@@ -10,6 +10,7 @@ use crate::queue::item::{ItemAnswer, ItemChange, parse_member};
 use crate::queue::{Edited, ItemState, QueueError, Queues};
 use crate::runtime::{Moment, mutant};
 use crate::types::ids::{ItemId, QueueName};
+use crate::types::index_set::IndexSet;
 use crate::types::token::Token;
 
 /// How many items are changed at the same time.
@@ -59,7 +60,7 @@ impl Edit<'_> {
     /// Changes the items that are in these sets now. Returns their number.
     ///
     /// A page that is read at once is exact. On later ones, the order of an item has to show that it was put before.
-    pub async fn all(&self, sets: &[char]) -> Result<u64, QueueError> {
+    pub async fn all(&self, sets: &[IndexSet]) -> Result<u64, QueueError> {
         let put_after = self.queues.items.cluster().next_ballot().token;
         let mut spared = Spared { put_after, ids: BTreeSet::new(), is_partial: false };
         let firsts = self.first_pages(sets).await?;
@@ -90,17 +91,24 @@ impl Edit<'_> {
     }
 
     /// The sets of the states that a purge leaves out.
-    fn other_sets(&self) -> Vec<char> {
+    fn other_sets(&self) -> Vec<IndexSet> {
         use ItemState::{Blocked, Dead, Delayed, Leased, Ready};
         let ItemChange::Purge { states, .. } = &self.change else { return Vec::new() };
-        let all = [(Blocked, 'b'), (Delayed, 'w'), (Ready, 'r'), (Ready, 'm'), (Leased, 'l'), (Dead, 'd')];
+        let all = [
+            (Blocked, IndexSet::Blocked),
+            (Delayed, IndexSet::Delayed),
+            (Ready, IndexSet::Ready),
+            (Ready, IndexSet::Marked),
+            (Leased, IndexSet::Leased),
+            (Dead, IndexSet::Dead),
+        ];
         all.into_iter().filter(|(state, _)| !states.contains(state)).map(|(_, set)| set).collect()
     }
 
     /// Notes the first page of each state that a purge leaves out. Those items are the next to change their state.
     async fn spare_other_states(
         &self,
-        firsts: &[(char, Page)],
+        firsts: &[(IndexSet, Page)],
         spared: &mut Spared,
     ) -> Result<(), QueueError> {
         let others = self.other_sets();
@@ -129,7 +137,7 @@ impl Edit<'_> {
     /// Changes those of these items that a clock step has put into this set too early. Returns their number.
     ///
     /// They are in a chosen state. So is an item that has just changed, but that one has also left the set.
-    async fn misplaced(&self, set: char, ids: Vec<ItemId>) -> Result<u64, QueueError> {
+    async fn misplaced(&self, set: IndexSet, ids: Vec<ItemId>) -> Result<u64, QueueError> {
         let chosen = self.in_chosen_states(ids).await?;
         if chosen.is_empty() {
             return Ok(0);
@@ -152,7 +160,7 @@ impl Edit<'_> {
 
     async fn all_of(
         &self,
-        set: char,
+        set: IndexSet,
         first: Page,
         spared: &Spared,
         changed: &mut u64,
@@ -161,7 +169,7 @@ impl Edit<'_> {
         let (mut lists, mut after, mut passed) = (first.lists, None, BTreeSet::new());
         loop {
             // Other sets are sorted by scores, so a list of them continues only after a member that stays.
-            let is_by_order = matches!(set, 'r' | 'd');
+            let is_by_order = matches!(set, IndexSet::Ready | IndexSet::Dead);
             let full =
                 lists.iter().filter(|list| list.len() >= PAGE).filter_map(|list| list.last()).min().cloned();
             let members: BTreeSet<_> = lists.into_iter().flatten().collect();
@@ -193,12 +201,12 @@ impl Edit<'_> {
         }
     }
 
-    async fn first_pages(&self, sets: &[char]) -> Result<Vec<(char, Page)>, QueueError> {
+    async fn first_pages(&self, sets: &[IndexSet]) -> Result<Vec<(IndexSet, Page)>, QueueError> {
         let pages = future::try_join_all(sets.iter().map(|set| self.page(*set, None))).await?;
         Ok(sets.iter().copied().zip(pages).collect())
     }
 
-    async fn page(&self, set: char, after: Option<String>) -> Result<Page, QueueError> {
+    async fn page(&self, set: IndexSet, after: Option<String>) -> Result<Page, QueueError> {
         let after = after.map(|member| MemberPosition { member, due_unix_ms: 0 });
         let (index, question) = (&self.queues.index, census_request(self.queue, set, PAGE, after));
         let answers = index.ask(question.clone(), self.deadline).await?;

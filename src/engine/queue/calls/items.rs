@@ -13,6 +13,7 @@ use crate::queue::{
 };
 use crate::runtime::Moment;
 use crate::types::ids::{GroupName, ItemId, QueueName};
+use crate::types::index_set::IndexSet;
 
 /// How many items are read at the same time, and about how many bytes. A node answers nothing else
 /// while it sends them.
@@ -174,7 +175,8 @@ impl Queues {
         self.check_exists(queue, deadline).await?;
         self.current_census(queue, Duration::ZERO, deadline).await?;
         let edit = Edit { queues: self, queue, change: ItemChange::Redrive, deadline };
-        let redriven = if ids.is_empty() { edit.all(&['d']).await } else { edit.count(ids.to_vec()).await };
+        let redriven =
+            if ids.is_empty() { edit.all(&[IndexSet::Dead]).await } else { edit.count(ids.to_vec()).await };
         self.wait_queues.note_change(queue);
         redriven
     }

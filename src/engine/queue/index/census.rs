@@ -9,6 +9,7 @@ use crate::queue::QueueCounts;
 use crate::queue::item::{name_of, parse_member};
 use crate::runtime::{Moment, mutant};
 use crate::types::ids::{ItemId, QueueName};
+use crate::types::index_set::IndexSet;
 use crate::types::token::Token;
 
 /// The content of a queue according to the indexes of a quorum.
@@ -88,8 +89,9 @@ impl Index {
         kept_for: Duration,
         deadline: Moment,
     ) -> Result<QueueCensus, RegisterError> {
-        let censuses =
-            self.ask(CensusRequest { kept_for, ..census_request(queue, 'r', 0, None) }, deadline).await?;
+        let censuses = self
+            .ask(CensusRequest { kept_for, ..census_request(queue, IndexSet::Ready, 0, None) }, deadline)
+            .await?;
         let median = |pick: fn(&Census) -> u64| median(censuses.iter().map(pick));
         let counts = QueueCounts {
             ready: median(|census| census.ready),
@@ -117,7 +119,7 @@ impl Index {
         enough: u64,
         deadline: Moment,
     ) -> Result<u64, RegisterError> {
-        let question = Operation::Census(census_request(queue, 'r', 0, None));
+        let question = Operation::Census(census_request(queue, IndexSet::Ready, 0, None));
         let pick =
             |answer| census_in(answer).map(|of| of.ready + of.delayed + of.blocked + of.leased + of.dead);
         let wait = |counts: &[u64]| {
@@ -138,14 +140,14 @@ impl Index {
         few: usize,
         deadline: Moment,
     ) -> Result<bool, RegisterError> {
-        let censuses = self.ask(census_request(queue, 'x', few + 1, None), deadline).await?;
+        let censuses = self.ask(census_request(queue, IndexSet::Done, few + 1, None), deadline).await?;
         let with_few = censuses.iter().filter(|of| of.done + of.members.len() as u64 <= few as u64);
         Ok(2 * with_few.count() >= censuses.len())
     }
 
     /// Whether no index of a quorum has an item that is not done.
     pub async fn is_empty(&self, queue: &QueueName, deadline: Moment) -> Result<bool, RegisterError> {
-        let censuses = self.ask(census_request(queue, 'r', 0, None), deadline).await?;
+        let censuses = self.ask(census_request(queue, IndexSet::Ready, 0, None), deadline).await?;
         Ok(censuses.iter().all(|of| of.ready + of.delayed + of.blocked + of.leased + of.dead == 0))
     }
 }

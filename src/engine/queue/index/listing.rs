@@ -9,6 +9,7 @@ use crate::node::operation::{Census, CensusRequest, MemberPosition, NameList, Op
 use crate::queue::{ItemCursor, ItemListRequest, ItemState};
 use crate::runtime::Moment;
 use crate::types::ids::NodeIndex;
+use crate::types::index_set::IndexSet;
 use crate::types::limits;
 
 /// How long a page waits for the node that the list follows, before it changes to another one.
@@ -29,14 +30,14 @@ impl Index {
     ) -> Result<Members, RegisterError> {
         let ItemListRequest { queue, state, page_size, after, .. } = request;
         let after = after.as_ref().map(|after| after.member.as_str());
-        let set = match state {
-            ItemState::Ready => 'r',
-            ItemState::Dead => 'd',
-            ItemState::Blocked => return self.by_score('b', |of| of.blocked, request, deadline).await,
-            ItemState::Delayed => return self.by_score('w', |of| of.delayed, request, deadline).await,
-            ItemState::Leased => return self.by_score('l', |of| of.leased, request, deadline).await,
+        let set = state.index_set();
+        match state {
+            ItemState::Blocked => return self.by_score(set, |of| of.blocked, request, deadline).await,
+            ItemState::Delayed => return self.by_score(set, |of| of.delayed, request, deadline).await,
+            ItemState::Leased => return self.by_score(set, |of| of.leased, request, deadline).await,
             ItemState::Done => return Ok(Members { cursors: Vec::new(), more: false }),
-        };
+            ItemState::Ready | ItemState::Dead => {}
+        }
         let after_member = after.map(|member| MemberPosition { member: member.to_owned(), due_unix_ms: 0 });
         let question = census_request(queue, set, *page_size, after_member);
         let answers = self.ask(question.clone(), deadline).await?;
@@ -45,8 +46,9 @@ impl Index {
         };
         if *state == ItemState::Ready {
             // Items that a daemon has claimed a moment ago are in a set of their own, by time.
-            let marked =
-                self.ask(census_request(queue, 'm', limits::BATCH_ITEMS_MAX, None), deadline).await?;
+            let marked = self
+                .ask(census_request(queue, IndexSet::Marked, limits::BATCH_ITEMS_MAX, None), deadline)
+                .await?;
             let marked: BTreeSet<String> = marked.into_iter().flat_map(|census| census.members).collect();
             let is_next = |member: &String| after.is_none_or(|after| member.as_str() > after);
             indexes.push(marked.into_iter().filter(is_next).take(*page_size).collect());
@@ -82,7 +84,7 @@ impl Index {
     /// node. It takes the one with the median count: a node that has missed writes has too few items, or too many.
     async fn by_score(
         &self,
-        set: char,
+        set: IndexSet,
         count: fn(&Census) -> u64,
         request: &ItemListRequest,
         deadline: Moment,

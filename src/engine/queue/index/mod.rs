@@ -11,6 +11,7 @@ use crate::consensus::register::RegisterError;
 use crate::node::operation::{Answer, Census, CensusRequest, MemberPosition, Operation};
 use crate::runtime::Moment;
 use crate::types::ids::QueueName;
+use crate::types::index_set::IndexSet;
 
 pub use census::QueueCensus;
 
@@ -20,10 +21,10 @@ pub struct Index {
     pub items: Items,
 }
 
-/// Asks for the counts, and for members of a set. [`crate::node::keyspace`] has the letters of the sets.
+/// Asks for the counts, and for members of a set.
 pub fn census_request(
     queue: &QueueName,
-    set: char,
+    set: IndexSet,
     limit: usize,
     after: Option<MemberPosition>,
 ) -> CensusRequest {

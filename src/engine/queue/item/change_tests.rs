@@ -13,6 +13,7 @@ use crate::consensus::register::{Ages, Attempt, Kind, Verdict};
 use crate::node::operation::Stamp;
 use crate::queue::{Edited, Ending, ItemContent, ItemState, Settled};
 use crate::types::ids::{ItemId, LeaseId, ProposerId};
+use crate::types::index_set::IndexSet;
 use crate::types::quorum::ClusterSize;
 use crate::types::token::{Ballot, Token};
 
@@ -551,11 +552,11 @@ fn done_items_are_kept_without_payload() {
 #[test]
 fn index_position_follows_state() {
     for (value, set, due_s) in [
-        (ready(), 'r', 0),
-        (delayed(), 'w', LENGTH),
-        (leased(), 'l', LENGTH),
-        (dead(), 'd', 0),
-        (done(), 'x', LENGTH),
+        (ready(), IndexSet::Ready, 0),
+        (delayed(), IndexSet::Delayed, LENGTH),
+        (leased(), IndexSet::Leased, LENGTH),
+        (dead(), IndexSet::Dead, 0),
+        (done(), IndexSet::Done, LENGTH),
     ] {
         let position = ItemKind::place(&value).expect("an item");
         assert_eq!((position.set, position.due), (set, Duration::from_secs(due_s)));

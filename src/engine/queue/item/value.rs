@@ -9,6 +9,7 @@ use crate::consensus::register::{Ages, StampKind};
 use crate::node::operation::{ItemOrder, QueuePosition, Stamp};
 use crate::queue::{ConsumerName, EffectSet, Ending, ItemContent, ItemState, ItemView, Trail};
 use crate::types::ids::{GroupName, ItemId, LeaseId, ProposerId, QueueName};
+use crate::types::index_set::IndexSet;
 use crate::types::limits;
 use crate::types::ticket::Ticket;
 use crate::types::token::Token;
@@ -275,15 +276,17 @@ impl Item {
         }
     }
 
-    /// Its position in the queue's index on the nodes. The letters name the states there.
+    /// Its position in the queue's index on the nodes.
     fn position(&self) -> QueuePosition {
         let (set, due) = match &self.state {
-            StoredState::Ready => ('r', Duration::ZERO),
+            StoredState::Ready => (IndexSet::Ready, Duration::ZERO),
             // To the nodes a length of zero means that there is no timer.
-            StoredState::Delayed(timer) => ('w', timer.length().max(Duration::from_millis(1))),
-            StoredState::Leased(_, timer) => ('l', timer.length().max(Duration::from_millis(1))),
-            StoredState::Dead => ('d', Duration::ZERO),
-            StoredState::Done(timer) => ('x', timer.map_or(Duration::ZERO, |timer| timer.length())),
+            StoredState::Delayed(timer) => (IndexSet::Delayed, timer.length().max(Duration::from_millis(1))),
+            StoredState::Leased(_, timer) => (IndexSet::Leased, timer.length().max(Duration::from_millis(1))),
+            StoredState::Dead => (IndexSet::Dead, Duration::ZERO),
+            StoredState::Done(timer) => {
+                (IndexSet::Done, timer.map_or(Duration::ZERO, |timer| timer.length()))
+            }
         };
         let at = |token| QueuePosition { set, order: ItemOrder::new(self.content.priority, token), due };
         match (self.standing, &self.content.group) {
@@ -331,7 +334,7 @@ impl ItemValue {
         let position = self.item.as_ref().map(Item::position);
         let order = position.map(|position| position.order).unwrap_or_default();
         if self.alive().is_none() && self.waits() {
-            Some(QueuePosition { set: 'h', order, due: Duration::ZERO })
+            Some(QueuePosition { set: IndexSet::Hidden, order, due: Duration::ZERO })
         } else {
             position
         }
@@ -383,7 +386,7 @@ pub(crate) fn blocked_position(group: &GroupName, order: Token) -> QueuePosition
     let digest = digest::digest(&digest::SHA256, group.as_str().as_bytes());
     let bits = u128::from_be_bytes(*digest.as_ref().first_chunk().expect("SHA-256 has 32 bytes"));
     QueuePosition {
-        set: 'b',
+        set: IndexSet::Blocked,
         order: ItemOrder::new(bits as i32, order),
         due: Duration::from_millis((bits >> 88) as u64),
     }

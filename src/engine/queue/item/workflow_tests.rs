@@ -509,16 +509,16 @@ fn index_shows_what_an_item_waits_for() {
     let position = |[value]: [&str; 1]| {
         let position = ItemKind::place(&register(value).value).expect("it is in the index");
         let (member, due) = (position.order.member(""), position.due.as_millis());
-        format!("{} {} {} {due}", position.set, &member[..8], member[8..].trim_start_matches('0'))
+        format!("{:?} {} {} {due}", position.set, &member[..8], member[8..].trim_start_matches('0'))
     };
     let rows = "
-        blocked, by its group and order          | ready blocked=7   | b 7ee5da20 3 880647177569
-        also during a delay                      | delayed blocked=7 | b 7ee5da20 3 880647177569
-        with the turn, by priority and new place | ready turn=7@8    | r 80000007 8 0
-        no claim, count or list finds a draft    | - draft=7         | h 00000000  0
-        claims don't find it before its effects  | done turn=7@8 c1  | h 80000007 8 0
-        after its turn, by its order again       | dead left         | d 80000007 3 0
-        a ticket does not hide an item           | ready t1          | r 80000007 3 0
+        blocked, by its group and order          | ready blocked=7   | Blocked 7ee5da20 3 880647177569
+        also during a delay                      | delayed blocked=7 | Blocked 7ee5da20 3 880647177569
+        with the turn, by priority and new place | ready turn=7@8    | Ready 80000007 8 0
+        no claim, count or list finds a draft    | - draft=7         | Hidden 00000000  0
+        claims don't find it before its effects  | done turn=7@8 c1  | Hidden 80000007 8 0
+        after its turn, by its order again       | dead left         | Dead 80000007 3 0
+        a ticket does not hide an item           | ready t1          | Ready 80000007 3 0
     ";
     table(position, rows);
 }

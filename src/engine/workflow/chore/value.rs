@@ -11,6 +11,7 @@ use crate::node::operation::{ItemOrder, QueuePosition, Record, Stamp};
 use crate::queue::item::Timer;
 use crate::types::duration::millis;
 use crate::types::ids::{QueueName, ScheduleName};
+use crate::types::index_set::IndexSet;
 use crate::types::kind::KIND_ITEM;
 use crate::types::token::Ballot;
 
@@ -165,7 +166,7 @@ impl Kind for ChoreKind {
     fn place(value: &Self::Value) -> Option<QueuePosition> {
         let timer = value.as_ref()?.timer;
         Some(QueuePosition {
-            set: 'w',
+            set: IndexSet::Delayed,
             order: ItemOrder::new(0, timer.stamp.ballot.token),
             due: timer.length(),
         })

@@ -8,6 +8,7 @@ use majorityd_engine::node::operation::{Answer, CensusRequest, Operation, Regist
 use majorityd_engine::queue::{Ending, ItemState, ItemView, QueueError, QueueOptionsPatch, Settled};
 use majorityd_engine::runtime::mutant::Mutant;
 use majorityd_engine::types::ids::{ItemId, Key};
+use majorityd_engine::types::index_set::IndexSet;
 use majorityd_engine::workflow::{AckEffect, EffectOutcome, WorkflowError};
 
 use super::cluster::{ACCEPT, Call, Daemon, Link, PREPARE, TestCluster};
@@ -211,7 +212,7 @@ fn plan_ends_with_the_lease_although_no_consumer_asks() {
         cluster.advance(15_000);
         let request = CensusRequest {
             queue: "\u{1}".into(),
-            set: 'w',
+            set: IndexSet::Delayed,
             limit: 0,
             after: None,
             kept_for: Duration::ZERO,

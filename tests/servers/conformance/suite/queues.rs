@@ -6,6 +6,7 @@ use majorityd::node::operation::{
 };
 
 use super::*;
+use crate::conformance::set_named;
 
 pub(super) const QUEUE: &str = "jobs";
 const MARK: Duration = Duration::from_secs(5);
@@ -30,7 +31,7 @@ fn order(order: usize) -> ItemOrder {
 }
 
 fn place(set: char, at: usize, due: Duration) -> Option<QueuePosition> {
-    Some(QueuePosition { set, order: order(at), due })
+    Some(QueuePosition { set: set_named(set), order: order(at), due })
 }
 
 /// An accept of an item. An item that becomes due by itself has a stamp.
@@ -62,7 +63,7 @@ pub(super) fn claim(count: usize, ballot: Ballot) -> ClaimRequest {
 }
 
 fn census_request(set: char, limit: usize) -> CensusRequest {
-    CensusRequest { queue: QUEUE.into(), set, limit, after: None, kept_for: Duration::ZERO }
+    CensusRequest { queue: QUEUE.into(), set: set_named(set), limit, after: None, kept_for: Duration::ZERO }
 }
 
 pub(super) fn census_of(set: char, limit: usize) -> Operation {
@@ -238,7 +239,7 @@ fn urgent(priority: u8, at: usize) -> ItemOrder {
 async fn put_backlog(connection: &NodeConnection, count: usize) {
     let delayed = |order, id: &str| {
         let due = Duration::from_secs(1);
-        let place = Some(QueuePosition { set: 'w', order, due });
+        let place = Some(QueuePosition { set: set_named('w'), order, due });
         let accept = Accept { place, ..standing(ballot(1, 1), 'w', 0, id, due) };
         Operation::Accept(Arc::new(accept))
     };

@@ -28,6 +28,7 @@ use crate::queue::item::{ItemAnswer, ItemChange, name_of, parse_member, persist,
 use crate::queue::{Leased, QueueOptions};
 use crate::runtime::{Moment, mutant};
 use crate::types::ids::QueueName;
+use crate::types::index_set::IndexSet;
 use crate::types::level::Level;
 
 /// How often a daemon checks the permits while its consumers wait for one.
@@ -207,8 +208,10 @@ impl Limiter {
         mut permits: Vec<Leased>,
         deadline: Moment,
     ) -> Result<Vec<Leased>, RegisterError> {
-        let answers =
-            self.index.ask_fastest(census_request(queue, 'l', 2 * permits.len(), None), deadline).await?;
+        let answers = self
+            .index
+            .ask_fastest(census_request(queue, IndexSet::Leased, 2 * permits.len(), None), deadline)
+            .await?;
         // For each item, the confirmations that its permits still need.
         let mut needed = BTreeMap::new();
         for permit in &permits {

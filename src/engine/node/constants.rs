@@ -247,6 +247,8 @@ constants! {
     MARK_MAX: u64 = 10_000;
     /// How many marks, expired leases, and delayed items without an entry by priority one operation makes ready.
     MOVED_MAX: usize = 1_000;
+    /// How many requests search for due items: one for each priority, and some for outdated entries.
+    SEARCHES_MAX: usize = 32;
     PRIORITY_LENGTH: usize = 4;
     DUE_LENGTH: usize = 6;
     /// Seconds until a record that says nothing is due.

@@ -23,7 +23,7 @@
 //! | `{majorityd}:i:reminders` | sorted set | reminders, scored by the times when they are due. Earlier versions don't keep it | `accept`, `claim`, `census` | `reminders`, a join |
 //! | `{majorityd}:i:due` | sorted set | register keys for garbage collection, scored by the second when they are due (`lua/due.lua`). Versions before 0.9 don't keep it | `accept`, `merge`, `due` | `forget`, `due`, a join |
 //! | `{majorityd}:i:parked` | sorted set | those of them that wait until records can be removed again, scored by the second since when | `due` | `due`, a join |
-//! | `{majorityd}:i:rescored` | sorted set | for each queue, up to which score its index was corrected after the clock went back; under `QUEUE\x1f`, how many items with that score were right | `claim`, `census` | the same, `report`, a join |
+//! | `{majorityd}:i:rescored` | sorted set | for each queue, up to which score its index was corrected after the clock went back; under `QUEUE\x1f`, how many items with that score were right; under `QUEUE\x1f\x1f`, how far its ready items were checked (`lua/census.lua`) | `claim`, `census` | the same, `report`, a join |
 //! | `{majorityd}:i:t:REGISTER` | string | the daemons that take turns at a register (`lua/turns.lua`). Versions before 1.1 ignore it | `turn` | `turn`, `report`, a join |
 //! | `{majorityd}:i:turns` | sorted set | those registers, scored by the second of their last use | the same | the same |
 //! | `{majorityd}:i:w:QUEUE` | sorted set | the idle list: the daemons that wait for items, scored by their [standing](super::operation::IdleStanding). Versions before 1.2 ignore it | `claim`, `idle`, `occupied` | the same, `accept`, `report`, a join |

@@ -780,8 +780,9 @@ pub struct Census {
     pub oldest_blocked: Option<String>,
     /// Reminders that are due, of all queues. A census adds one for each lease that has expired.
     pub reminders: u64,
-    /// For a list of ready items: those whose delay or lease has ended, and that the node has yet to move to that set.
-    pub overdue: u64,
+    /// More than 0 if the node has yet to move members into the listed set: due items to the ready ones, or after a
+    /// setback of its clock, ready items back to the delayed ones. Each request moves some.
+    pub misplaced: u64,
     /// Members of the requested set.
     pub members: Vec<String>,
     /// For each delayed, leased or blocked member, its [`MemberPosition::due_unix_ms`].

@@ -23,9 +23,9 @@ macro_rules! files {
 }
 
 files! {
-    ages announce answers batch bulk clock due duty excess gate hello hints idle index join jumps key_loss lost_keys
-    maintenance open others queue queue_scores quick quick_write record records registers reminders report run scores
-    sizes statistics turns wake_ups
+    ages announce answers batch bulk census claim clock due duty excess gate hello hints idle index join jumps key_loss
+    lost_keys maintenance open others queue_scores queue_timers quick quick_write record records registers reminders
+    report run scores sizes statistics turns wake_ups
 }
 
 /// The script that runs batches.

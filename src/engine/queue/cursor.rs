@@ -17,11 +17,15 @@ pub struct ItemCursor {
 }
 
 impl ItemCursor {
-    /// The same place among the ready items. Clients give up if they get the same token twice, so this changes the
-    /// node, which that list ignores.
+    /// The same place among the ready items, or the start of another list. Clients give up if they get the same token
+    /// twice, so this changes the node, which is ignored there.
     pub(super) fn again(after: Option<&Self>) -> Self {
         let node = after.is_none_or(|after| after.node.is_none()).then_some(NodeIndex(0));
         Self { member: after.map_or(FIRST, |after| &after.member).to_owned(), due_unix_ms: 0, node }
+    }
+
+    pub(super) fn is_start(&self) -> bool {
+        self.member == FIRST
     }
 
     /// The time and the node as text. The next page may go to a daemon of 1.0, which expects one number. So the node is

@@ -331,7 +331,7 @@ fn decode_census(input: &mut Reader<'_>) -> Result<Census, Malformed> {
         kept,
         oldest_blocked,
         reminders: input.number()?,
-        overdue: input.number()?,
+        misplaced: input.number()?,
         dues: (0..input.array()?).map(|_| input.number()).collect::<Result<_, Malformed>>()?,
         members,
     })

@@ -75,7 +75,7 @@ impl Encoded {
 
     /// Whether the node uses the daemon's checkpoints for it.
     pub fn needs_checkpoints(&self) -> bool {
-        matches!(self.code, REPORT | CLAIM | BALLOTS)
+        matches!(self.code, REPORT | CLAIM | CENSUS | BALLOTS)
     }
 
     /// Marks the operation as one that needs more memory, so that full nodes do not get it.

@@ -8,8 +8,9 @@ use std::time::Duration;
 use futures::future;
 
 use super::edit::Edit;
+use super::purge::Purge;
 use crate::queue::item::{ItemChange, parse_member};
-use crate::queue::{Ending, ItemState, QueueError, QueueOptions, QueuePage, QueueView, Queues};
+use crate::queue::{ItemState, QueueError, QueueOptions, QueuePage, QueueView, Queues};
 use crate::runtime::Moment;
 use crate::types::ids::QueueName;
 use crate::types::index_set::IndexSet;
@@ -79,7 +80,7 @@ impl Queues {
     ) -> Result<u64, QueueError> {
         let options = self.check_exists(queue, deadline).await?;
         self.current_census(queue, Duration::ZERO, deadline).await?;
-        self.remove_items(queue, states, options.done_retention, deadline).await
+        Purge::new(self, queue, states, options.done_retention, deadline).run().await
     }
 
     /// Removes all items and the settings. Returns the number of items.
@@ -90,11 +91,11 @@ impl Queues {
     pub async fn delete(&self, queue: &QueueName, deadline: Moment) -> Result<u64, QueueError> {
         self.check_exists(queue, deadline).await?;
         let all = &[ItemState::Ready, ItemState::Delayed, ItemState::Leased, ItemState::Dead];
-        let removed = self.remove_items(queue, all, Duration::ZERO, deadline).await?;
+        let removed = Purge::new(self, queue, all, Duration::ZERO, deadline).run().await?;
         let after = |error: QueueError| error.after(queue, removed);
         self.options.remove(queue, deadline).await.map_err(|error| after(error.into()))?;
         // Other daemons may have put items before they learned that the queue was deleted.
-        Ok(removed + self.remove_items(queue, all, Duration::ZERO, deadline).await.map_err(after)?)
+        Ok(removed + Purge::new(self, queue, all, Duration::ZERO, deadline).run().await.map_err(after)?)
     }
 
     /// Purges the items in these states, or deletes the queue if there are none, and keeps the id of no done item.
@@ -114,13 +115,10 @@ impl Queues {
             None => self.delete(queue, deadline).await?,
             Some(states) => {
                 self.current_census(queue, Duration::ZERO, deadline).await?;
-                self.remove_items(queue, states, Duration::ZERO, deadline).await?
+                Purge::new(self, queue, states, Duration::ZERO, deadline).run().await?
             }
         };
-        match (Edit { queues: self, queue, change: ItemChange::Forget, deadline })
-            .all(&[IndexSet::Kept])
-            .await
-        {
+        match (Edit { queues: self, queue, change: ItemChange::Forget, deadline }).all(IndexSet::Kept).await {
             Ok(0) if !exists => Err(QueueError::NoSuchQueue { queue: queue.clone() }),
             Ok(forgotten) => Ok((removed, forgotten)),
             Err(_) => Err(QueueError::Unfinished { queue: queue.clone(), items: removed }),
@@ -169,34 +167,5 @@ impl Queues {
             oldest_blocked_age: age(census.oldest_blocked).await?,
             done_rate: (!window.is_zero()).then(|| census.kept as f64 / window.as_secs_f64()),
         }))
-    }
-
-    async fn remove_items(
-        &self,
-        queue: &QueueName,
-        states: &[ItemState],
-        retention: Duration,
-        deadline: Moment,
-    ) -> Result<u64, QueueError> {
-        use ItemState::{Blocked, Dead, Delayed, Ready};
-        let mut states = states.to_vec();
-        // Otherwise each would become ready during the purge, and be removed or not by chance.
-        states.extend(states.contains(&Ready).then_some(Blocked));
-        let change = ItemChange::Purge { states: states.clone(), retention, ending: Ending::Purged };
-        // The index has a set for each state, and one for items that were claimed a moment ago.
-        // Items whose delay, lease or mark has expired move to the set of ready items, so that is read after them.
-        let open = &[Ready, Delayed, ItemState::Leased][..];
-        let sets = [
-            (IndexSet::Blocked, &[Blocked][..]),
-            (IndexSet::Delayed, &[Delayed]),
-            (IndexSet::Leased, &[ItemState::Leased]),
-            (IndexSet::Marked, open),
-            (IndexSet::Ready, open),
-            (IndexSet::Dead, &[Dead]),
-        ];
-        let sets = sets.into_iter().filter(|(_, of)| of.iter().any(|state| states.contains(state)));
-        Edit { queues: self, queue, change, deadline }
-            .all(&sets.map(|(set, _)| set).collect::<Vec<_>>())
-            .await
     }
 }

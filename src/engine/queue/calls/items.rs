@@ -176,7 +176,7 @@ impl Queues {
         self.current_census(queue, Duration::ZERO, deadline).await?;
         let edit = Edit { queues: self, queue, change: ItemChange::Redrive, deadline };
         let redriven =
-            if ids.is_empty() { edit.all(&[IndexSet::Dead]).await } else { edit.count(ids.to_vec()).await };
+            if ids.is_empty() { edit.all(IndexSet::Dead).await } else { edit.apply_to(ids.to_vec()).await };
         self.wait_queues.note_change(queue);
         redriven
     }

@@ -8,6 +8,7 @@ mod group_follow_up;
 mod group_put;
 mod items;
 pub mod largest;
+mod purge;
 mod put;
 mod putting;
 pub mod queues;

@@ -21,6 +21,13 @@ pub struct Members {
     pub more: bool,
 }
 
+/// The members of a set by each index of a quorum.
+pub struct MemberLists {
+    pub lists: Vec<Vec<String>>,
+    /// They took several requests, so they may have items that were put meanwhile.
+    pub is_late: bool,
+}
+
 impl Index {
     /// The next members of the set that has the items in a state.
     pub async fn members(
@@ -40,8 +47,8 @@ impl Index {
         }
         let after_member = after.map(|member| MemberPosition { member: member.to_owned(), due_unix_ms: 0 });
         let question = census_request(queue, set, *page_size, after_member);
-        let answers = self.ask(question.clone(), deadline).await?;
-        let Some(mut indexes) = self.with_overdue(question, answers, deadline).await? else {
+        let Some(MemberLists { lists: mut indexes, .. }) = self.complete_members(question, deadline).await?
+        else {
             return Ok(Members { cursors: Vec::new(), more: true });
         };
         if *state == ItemState::Ready {
@@ -59,25 +66,31 @@ impl Index {
         Ok(Members { cursors: cursors.collect(), more: merged.more })
     }
 
-    /// The members in these answers, or in later ones.
-    ///
-    /// A census moves only as many due items to the ready ones as it lists. The others would later land before the end
-    /// of this page, so this asks again until all are moved. Returns `None` if that takes half of the time.
-    pub async fn with_overdue(
+    /// Asks for members of a set until no node has any left to move there. Otherwise those would later land before the
+    /// end of this page. Returns `None` if that takes half of the time; the nodes keep what they have moved.
+    pub async fn complete_members(
         &self,
         mut question: CensusRequest,
-        mut answers: Vec<Census>,
         deadline: Moment,
-    ) -> Result<Option<Vec<Vec<String>>>, RegisterError> {
-        let (began, limit) = (self.items.now(), question.limit);
+    ) -> Result<Option<MemberLists>, RegisterError> {
+        let began = self.items.now();
+        let limit = question.limit;
+        let mut answers = self.ask(question.clone(), deadline).await?;
+        let is_late = has_misplaced(&answers);
+        // A census moves only as many due items as it lists.
         question.limit = limit.max(limits::BATCH_ITEMS_MAX);
-        while answers.iter().any(|census| census.overdue > 0) {
-            if self.items.now().since(began) >= deadline.since(began) / 2 {
+        while has_misplaced(&answers) {
+            if self.is_half_over(began, deadline) {
                 return Ok(None);
             }
             answers = self.ask(question.clone(), deadline).await?;
         }
-        Ok(Some(answers.into_iter().map(|census| census.members.into_iter().take(limit).collect()).collect()))
+        let lists = answers.into_iter().map(|census| census.members.into_iter().take(limit).collect());
+        Ok(Some(MemberLists { lists: lists.collect(), is_late }))
+    }
+
+    fn is_half_over(&self, began: Moment, deadline: Moment) -> bool {
+        self.items.now().since(began) >= deadline.since(began) / 2
     }
 
     /// Nodes differ in the order of items that are due at nearly the same time, so a list of several pages follows one
@@ -89,9 +102,12 @@ impl Index {
         request: &ItemListRequest,
         deadline: Moment,
     ) -> Result<Members, RegisterError> {
-        let (limit, followed) = (request.page_size, request.after.as_ref().and_then(|after| after.node));
+        let began = self.items.now();
+        let limit = request.page_size;
+        let cursor = request.after.as_ref().filter(|after| !after.is_start());
+        let followed = cursor.and_then(|after| after.node);
         let after =
-            request.after.clone().map(|it| MemberPosition { member: it.member, due_unix_ms: it.due_unix_ms });
+            cursor.map(|it| MemberPosition { member: it.member.clone(), due_unix_ms: it.due_unix_ms });
         let question = Operation::Census(census_request(&request.queue, set, limit, after));
         let find = |answers: &[(NodeIndex, Census)]| answers.iter().position(|it| Some(it.0) == followed);
         let agree = |a: &Census, b: &Census| count(a) == count(b) && a.members == b.members;
@@ -101,12 +117,20 @@ impl Index {
             (None, None) => wait_unless(answers.windows(2).all(|pair| agree(&pair[0].1, &pair[1].1))),
         };
         let pick = |node, answer| Some((node, census_in(answer)?));
-        let mut answers = self.items.registers.ask_by_node(&question, pick, wait, deadline).await?;
+        let mut answers = loop {
+            let answers = self.items.registers.ask_by_node(&question, pick, wait, deadline).await?;
+            if !has_misplaced(answers.iter().map(|(_, census)| census)) {
+                break answers;
+            }
+            if self.is_half_over(began, deadline) {
+                return Ok(Members { cursors: Vec::new(), more: true });
+            }
+        };
         answers.sort_by_key(|(_, census)| count(census));
         let chosen = &answers[find(&answers).unwrap_or(answers.len() / 2)];
         let mut members =
             Members { cursors: cursors(chosen).collect(), more: chosen.1.members.len() >= limit };
-        if request.after.is_none() && !members.more {
+        if cursor.is_none() && !members.more {
             // A short list also gets what that node lacks. Its own members may all be outdated.
             let mut seen: BTreeSet<_> = chosen.1.members.iter().cloned().collect();
             members
@@ -115,6 +139,10 @@ impl Index {
         }
         Ok(members)
     }
+}
+
+fn has_misplaced<'a>(answers: impl IntoIterator<Item = &'a Census>) -> bool {
+    answers.into_iter().any(|census| census.misplaced > 0)
 }
 
 fn cursors((node, census): &(NodeIndex, Census)) -> impl Iterator<Item = ItemCursor> {

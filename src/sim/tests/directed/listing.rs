@@ -3,13 +3,17 @@
 use std::ops::Range;
 use std::time::Duration;
 
+use majorityd_engine::node::operation::{Answer, CensusRequest, Operation};
 use majorityd_engine::queue::{ItemCursor, ItemListRequest, ItemState, NewItem, Settled};
+use majorityd_engine::runtime::mutant::Mutant;
 use majorityd_engine::types::ids::ItemId;
+use majorityd_engine::types::index_set::IndexSet;
 
 use super::cluster::{ACCEPT, CENSUS, Daemon, EXACT, Link, TestCluster};
 use super::effects::drain;
 use super::failures::nack;
-use super::groups::two;
+use super::groups::{counts, two};
+use super::nodes::{fails_only_without, guarantee};
 use super::queues::{cluster, new_item, put, queue, reserve};
 use super::timers::{finish, maintained};
 
@@ -267,23 +271,6 @@ fn short_purge_spares_a_running_job_that_a_lagging_node_lists_as_ready() {
     assert_eq!(drain(&cluster, &a), ["running"]);
 }
 
-/// Otherwise their delays would end first, and the purge would remove nothing.
-#[test]
-fn purge_removes_delayed_items_before_it_reads_a_ready_backlog() {
-    for backlog in [2_000, BACKLOG] {
-        let (cluster, a, b) = two();
-        put_delayed(&cluster, &b, 0..1, |_| 60_000);
-        put_delayed(&cluster, &b, 1..backlog, |_| 0);
-        a.pause_after_calls(3 * 12);
-        let _purge = cluster.begin(&a, |queues, deadline| async move {
-            queues.purge(&queue(), &[ItemState::Delayed], deadline).await
-        });
-        cluster.advance(100);
-        assert!(a.is_paused(), "the backlog takes more round trips");
-        assert_eq!(list(&cluster, &b, ItemState::Delayed, AMPLE), [0; 0]);
-    }
-}
-
 #[test]
 fn purge_finds_a_leased_item_that_a_clock_step_has_listed_as_ready() {
     let (cluster, daemon) = maintained();
@@ -293,6 +280,94 @@ fn purge_finds_a_leased_item_that_a_clock_step_has_listed_as_ready() {
     let (queues, deadline) = (daemon.queues.clone(), daemon.deadline());
     let purge = finish(&cluster, async move { queues.purge(&queue(), &[ItemState::Leased], deadline).await });
     assert_eq!(purge.ok(), Some(1));
+}
+
+fn purge(cluster: &TestCluster, daemon: &Daemon, state: ItemState, time: Duration) -> Option<u64> {
+    let queues = daemon.queues.clone();
+    let deadline = daemon.cluster.runtime.clock.now() + time;
+    finish(cluster, async move { queues.purge(&queue(), &[state], deadline).await }).ok()
+}
+
+fn put_urgent(cluster: &TestCluster, daemon: &Daemon, count: usize) {
+    let mut item = new_item(None, "");
+    item.content.priority = -1;
+    for items in vec![item; count].chunks(500).map(<[_]>::to_vec) {
+        cluster
+            .ask(daemon, |queues, deadline| async move { queues.put(&queue(), items, deadline).await })
+            .expect("q nodes answer");
+    }
+}
+
+#[test]
+fn running_job_is_found_behind_a_backlog_after_a_clock_step() {
+    fails_only_without(Mutant::ClaimsByWallClock, || {
+        let (cluster, daemon) = maintained();
+        put(&cluster, &daemon, "0");
+        reserve(&cluster, &daemon, 60).expect("it is ready");
+        put_urgent(&cluster, &daemon, 100);
+        (0..3).for_each(|node| cluster.nodes.jump(node, 3_600));
+        reserve(&cluster, &daemon, 60).expect("an urgent item is ready");
+        guarantee(purge(&cluster, &daemon, ItemState::Leased, AMPLE) == Some(2), "a running job was left")
+    });
+}
+
+/// The clocks are ahead for a moment, so the nodes move item 0 to the ready items, behind all others.
+fn delayed_item_behind_a_backlog() -> (TestCluster, Daemon) {
+    let (cluster, daemon) = maintained();
+    put_delayed(&cluster, &daemon, 0..1, |_| 600_000);
+    put_urgent(&cluster, &daemon, BACKLOG as usize);
+    (0..3).for_each(|node| cluster.nodes.jump(node, 3_600));
+    assert_eq!(counts(&cluster, &daemon).ready, BACKLOG + 1);
+    cluster.advance(2_000);
+    (0..3).for_each(|node| cluster.nodes.jump(node, -3_600));
+    cluster.advance(2_000);
+    (cluster, daemon)
+}
+
+#[test]
+fn repeated_purge_gets_further_after_a_setback() {
+    let (cluster, daemon) = delayed_item_behind_a_backlog();
+    // Each call has time for one request, and a node checks 1,000 ready items in it.
+    let attempt = |_| purge(&cluster, &daemon, ItemState::Delayed, Duration::from_nanos(1)).is_some();
+    assert!(!attempt(1) && !attempt(2), "a purge has ended before it could know of all items");
+    let misplaced = |node| match cluster.nodes.run(node, &first_delayed()) {
+        Some(Answer::Census(census)) => census.misplaced,
+        other => panic!("node {node}: {other:?}"),
+    };
+    assert_eq!([0, 1, 2].map(misplaced), [0; 3], "the third request must check the last items");
+    assert_eq!(purge(&cluster, &daemon, ItemState::Delayed, AMPLE), Some(1));
+    assert_eq!(counts(&cluster, &daemon).ready, BACKLOG);
+}
+
+fn first_delayed() -> Operation {
+    let queue = queue().to_string();
+    Operation::Census(CensusRequest {
+        queue,
+        set: IndexSet::Delayed,
+        limit: 1,
+        after: None,
+        kept_for: Duration::ZERO,
+    })
+}
+
+#[test]
+fn delayed_item_is_listed_after_a_setback() {
+    for time in [AMPLE, Duration::from_nanos(1)] {
+        let (cluster, daemon) = delayed_item_behind_a_backlog();
+        assert_eq!(list(&cluster, &daemon, ItemState::Delayed, time), [0]);
+    }
+}
+
+#[test]
+fn nodes_forget_how_far_they_have_checked_a_deleted_queue() {
+    let (cluster, daemon) = delayed_item_behind_a_backlog();
+    let has_notes = || cluster.nodes.snapshot(0).iter().any(|(key, _)| key.ends_with(b":i:rescored"));
+    assert_eq!(purge(&cluster, &daemon, ItemState::Delayed, AMPLE), Some(1));
+    assert!(has_notes());
+    let deleted =
+        cluster.ask(&daemon, |queues, deadline| async move { queues.delete(&queue(), deadline).await });
+    assert_eq!(deleted.ok(), Some(BACKLOG));
+    assert!(!has_notes());
 }
 
 #[test]

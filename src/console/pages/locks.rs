@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use maud::{Markup, html};
 
-use super::{Action, Frame, link, search, span};
+use super::{Action, Frame, empty_page, link, search, span};
 use crate::consensus::ClusterInventory;
 use crate::lock::{HolderView, LockPage, LockView, WaitingClient};
 use crate::types::ids::ProposerId;
@@ -16,7 +16,9 @@ pub(in crate::console) fn list_top(prefix: &str) -> Markup {
 
 pub(in crate::console) fn list(frame: &Frame, page: &LockPage, prefix: &str) -> Markup {
     html! {
-        @if page.locks.is_empty() {
+        @if page.locks.is_empty() && page.next.is_some() {
+            (empty_page())
+        } @else if page.locks.is_empty() {
             p.empty { @if prefix.is_empty() { "No lock is in use." } @else { "No lock with this prefix is in use." } }
         } @else {
             div.scroll { table {

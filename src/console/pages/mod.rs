@@ -154,6 +154,11 @@ pub(super) fn unread() -> Markup {
     }
 }
 
+/// For a page of a list that has met only removed entries.
+fn empty_page() -> Markup {
+    html! { p.empty { "None on this page, but more may follow." } }
+}
+
 /// Explains the dialog that follows.
 pub(super) fn sign_in() -> Markup {
     html! {

@@ -3,7 +3,7 @@
 use maud::{Markup, html};
 
 use super::chart::{chart, short};
-use super::{Frame, link, memory, search, span};
+use super::{Frame, empty_page, link, memory, search, span};
 use crate::console::history::QueueSample;
 use crate::queue::{QueuePage, QueueView};
 
@@ -19,7 +19,9 @@ pub(in crate::console) fn list(
     history: impl Fn(&QueueView) -> Vec<QueueSample>,
 ) -> Markup {
     html! {
-        @if page.queues.is_empty() {
+        @if page.queues.is_empty() && page.next.is_some() {
+            (empty_page())
+        } @else if page.queues.is_empty() {
             p.empty { @if prefix.is_empty() { "There are no queues yet. The first put creates one." } @else { "No queue has this prefix." } }
         } @else {
             div.scroll { table {

@@ -2,7 +2,7 @@
 
 use maud::{Markup, html};
 
-use super::{Action, Frame, ago, link, search};
+use super::{Action, Frame, ago, empty_page, link, search};
 use crate::types::ids::ScheduleName;
 use crate::workflow::{Schedule, Timing};
 
@@ -26,7 +26,9 @@ pub(in crate::console) fn list(
     may_put: impl Fn(&str) -> bool,
 ) -> Markup {
     html! {
-        @if page.is_empty() {
+        @if page.is_empty() && next.is_some() {
+            (empty_page())
+        } @else if page.is_empty() {
             p.empty {
                 @if prefix.is_empty() { "There are no schedules yet. " code { "majorityd schedule put" } " creates one." }
                 @else { "No schedule has this prefix." }

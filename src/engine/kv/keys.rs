@@ -158,8 +158,8 @@ impl Keys {
             );
             last = chunk.last();
         }
-        let more = names.more || !rest.is_empty();
-        Ok(KeyPage { keys, next: last.filter(|_| more).cloned() })
+        let next = if rest.is_empty() { names.next } else { last.cloned() };
+        Ok(KeyPage { keys, next })
     }
 
     /// A node announced that a key changed.

@@ -278,17 +278,16 @@ impl Watch {
     /// Reads the next keys of the scan, those after this name.
     async fn scan_step(&mut self, after: String) -> Result<(), KvError> {
         let deadline = self.deadline();
-        let (names, has_more) = match &self.request.scope {
-            WatchScope::Key(key) => (vec![key.as_str().to_owned()], false),
+        let (names, next) = match &self.request.scope {
+            WatchScope::Key(key) => (vec![key.as_str().to_owned()], None),
             WatchScope::Prefix(prefix) => {
                 let page = self.core.registers.list(prefix, &after, self.step, deadline).await?;
-                (page.names, page.more)
+                (page.names, page.next)
             }
         };
-        let last = names.last().cloned();
         let mut all: BTreeSet<String> = names.into_iter().collect();
         // A key that the client knows about and that is no longer listed has been removed.
-        let is_in_page = |name: &&String| !has_more || last.as_ref().is_some_and(|last| *name <= last);
+        let is_in_page = |name: &&String| next.as_ref().is_none_or(|last| *name <= last);
         {
             let known = self.known();
             let known =
@@ -304,12 +303,12 @@ impl Watch {
             rest = others;
         }
         if let WatchScope::Prefix(prefix) = &self.request.scope {
-            let last = last.as_deref().filter(|_| has_more);
+            let last = next.as_deref();
             let found = found.iter().map(|(name, version)| (name.as_str(), *version)).collect();
             self.core.watchers.compare(prefix, &ScannedPage { after: &after, last, found });
         }
-        if has_more {
-            self.scan = last;
+        if next.is_some() {
+            self.scan = next;
             if self.is_synced {
                 self.pause_until(self.core.now() + STEP_PAUSE).await;
             }

@@ -99,8 +99,7 @@ impl Locks {
             Ok::<_, LockError>((!view.holders.is_empty() || !view.waiting.is_empty()).then_some(view))
         });
         let views = future::try_join_all(reads).await?;
-        let next =
-            names.more.then(|| names.names.last()).flatten().and_then(|name| LockName::parse(name).ok());
+        let next = names.next.and_then(|name| LockName::parse(&name).ok());
         Ok(LockPage { locks: views.into_iter().flatten().collect(), next })
     }
 

@@ -270,8 +270,7 @@ constants! {
     /// How many records are read at once: while they are small, and otherwise.
     CHUNK: usize = 16;
     FEW: usize = 2;
-    /// The number of names whose records one operation reads to find out which ones are listed.
-    EXAMINED_MAX: usize = 1_000;
+    EXAMINED_MAX: usize = limits::NAMES_EXAMINED_MAX;
 }
 
 /// A value that can be written in Lua.

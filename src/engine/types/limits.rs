@@ -205,6 +205,10 @@ pub const BATCH_READ_SMALL_BYTES: usize = BATCH_READ_BYTES_MAX / BATCH_OPERATION
 /// Total size of the records that one batch read fetches from each node, in bytes, unless a single
 /// record is larger. Locks use the same connection, so they wait for no more than this.
 pub const BATCH_READ_BYTES_MAX: usize = BATCH_BYTES_MAX;
+
+/// The number of names whose records one operation reads to find out which ones are listed. A node does nothing else
+/// meanwhile.
+pub const NAMES_EXAMINED_MAX: usize = 1_000;
 /// Number of changes of one register that one round applies together.
 pub const CHANGESET_MAX: usize = 128;
 /// Number of changes that may wait for one register in one daemon.

@@ -11,22 +11,28 @@ use crate::consensus::cluster::Cluster;
 use crate::node::operation::{Answer, NameList, Operation};
 use crate::runtime::Moment;
 use crate::types::ids::NodeIndex;
+use crate::types::limits;
 
 /// Pause before the nodes are asked again.
 const RETRY_PAUSE: Duration = Duration::from_millis(50);
+/// After a request that has found only unlisted names, the next one covers this many times as many.
+const STEP_GROWTH: usize = 4;
 
 /// A page of names, in byte order.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Names {
     /// The names. Some of these registers may have been removed since.
     pub names: Vec<String>,
-    /// Whether there may be more names after the last one.
-    pub more: bool,
+    /// There may be more names after this one, which itself need not be listed.
+    pub next: Option<String>,
 }
 
 impl<K: Kind> Registers<K> {
     /// Lists registers whose names begin with `prefix` and come after `after`, by the indexes of a
     /// quorum. A register that was listed all the time is certainly among them.
+    ///
+    /// Deleted keys and released locks stay in an index for a while. If skipping them takes half of the time, the
+    /// page is empty, and says where to continue.
     ///
     /// # Errors
     /// [`RegisterError::NoQuorum`].
@@ -37,21 +43,31 @@ impl<K: Kind> Registers<K> {
         limit: usize,
         deadline: Moment,
     ) -> Result<Names, RegisterError> {
+        let until = deadline - deadline.since(self.runner.now()) / 2;
         let mut after = after.to_owned();
+        let mut step = limit;
         loop {
-            let (index, prefix) = (K::LETTER.to_string(), prefix.to_owned());
-            let list = Operation::List { index, prefix, after: after.clone(), limit };
-            let names = |answer| match answer {
-                Answer::Listing(names) => Some(names),
-                _ => None,
-            };
-            let (page, last) = merge_names(self.ask_quorum(&list, names, deadline).await?, limit);
-            match last {
-                // The nodes have examined only names that are not listed.
-                Some(last) if page.names.is_empty() => after = last,
-                _ => return Ok(page),
+            let page = merge_names(self.ask_for_names(prefix, after, step, deadline).await?, limit);
+            match page.next {
+                Some(next) if page.names.is_empty() && self.runner.now() < until => after = next,
+                Some(_) | None => return Ok(page),
             }
+            step = (step * STEP_GROWTH).min(limits::NAMES_EXAMINED_MAX);
         }
+    }
+
+    /// Each node examines up to `step` names.
+    pub(super) async fn ask_for_names(
+        &self,
+        prefix: &str,
+        after: String,
+        step: usize,
+        deadline: Moment,
+    ) -> Result<Vec<NameList>, RegisterError> {
+        let list =
+            Operation::List { index: K::LETTER.to_string(), prefix: prefix.to_owned(), after, limit: step };
+        let pick = |answer| if let Answer::Listing(names) = answer { Some(names) } else { None };
+        self.ask_quorum(&list, pick, deadline).await
     }
 
     /// Asks all nodes a question that changes nothing, until at least q members have answered it.
@@ -124,16 +140,17 @@ pub(super) async fn pause(cluster: &Cluster, deadline: Moment) -> Result<(), Reg
     may_retry.then_some(()).ok_or_else(|| RegisterError::no_quorum(cluster))
 }
 
-/// Merges the lists of several indexes into one page. It ends where the first of them does. Also
-/// returns that name if there may be more.
-pub fn merge_names(lists: Vec<NameList>, limit: usize) -> (Names, Option<String>) {
+/// Merges the lists of several indexes into one page. It ends where the first of them does.
+pub fn merge_names(lists: Vec<NameList>, limit: usize) -> Names {
     let complete_to = lists.iter().filter_map(|list| list.last.clone()).min();
     let all: BTreeSet<String> = lists.into_iter().flat_map(|list| list.names).collect();
-    let count = all.len();
     let is_complete = |name: &String| complete_to.as_ref().is_none_or(|last| name <= last);
-    let names: Vec<String> = all.into_iter().filter(is_complete).take(limit).collect();
-    let more = complete_to.is_some() || names.len() < count;
-    (Names { names, more }, complete_to)
+    let mut names: Vec<String> = all.into_iter().filter(is_complete).collect();
+    if names.len() <= limit {
+        return Names { names, next: complete_to };
+    }
+    names.truncate(limit);
+    Names { next: names.last().cloned(), names }
 }
 
 #[cfg(test)]
@@ -155,8 +172,9 @@ mod tests {
             (&["a"], &["b", "c"], 2, &["a", "b"], true),
             (&[], &[], 2, &[], false),
         ] {
-            let (merged, _) = merge_names(vec![list(one, limit), list(two, limit)], limit);
-            assert_eq!(merged, Names { names: names(page), more }, "{one:?} {two:?} {limit}");
+            let merged = merge_names(vec![list(one, limit), list(two, limit)], limit);
+            let next = names(page).pop().filter(|_| more);
+            assert_eq!(merged, Names { names: names(page), next }, "{one:?} {two:?} {limit}");
         }
     }
 }

@@ -256,7 +256,7 @@ impl<K: Kind> Registers<K> {
         }
         if !self.has_level(needed) {
             // The level may just have been raised. A quorum answers only under the current member list.
-            Box::pin(self.list("", "", 1, deadline)).await?;
+            Box::pin(self.ask_for_names("", String::new(), 1, deadline)).await?;
         }
         self.check_known_level(needed)
     }

@@ -44,8 +44,7 @@ impl Queues {
         let names = self.options.names(prefix, after, page_size, deadline).await?;
         let known: Vec<_> = names.names.iter().filter_map(|name| QueueName::parse(name).ok()).collect();
         let queues = self.view_queues(&known, deadline).await?;
-        let next = names.names.last().filter(|_| names.more).cloned();
-        Ok(QueuePage { queues, next })
+        Ok(QueuePage { queues, next: names.next })
     }
 
     /// Keeps items in the queue, or delivers them again. Consumers keep what they have. Other daemons follow

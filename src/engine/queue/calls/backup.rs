@@ -24,13 +24,13 @@ impl Queues {
         deadline: Moment,
     ) -> Result<(Vec<(QueueName, QueueOptions)>, Option<String>), RegisterError> {
         let options = &self.options;
-        let mut page = options.names(prefix, after, PAGE, deadline).await?;
+        let page = options.names(prefix, after, PAGE, deadline).await?;
         let queues: Vec<_> = page.names.iter().filter_map(|name| QueueName::parse(name).ok()).collect();
         let settings =
             future::try_join_all(queues.iter().map(|queue| options.current(queue, deadline))).await?;
         let existing =
             queues.into_iter().zip(settings).filter_map(|(queue, settings)| Some((queue, settings?)));
-        Ok((existing.collect(), page.names.pop().filter(|_| page.more)))
+        Ok((existing.collect(), page.next))
     }
 
     pub(crate) async fn import_item(

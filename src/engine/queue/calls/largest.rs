@@ -28,11 +28,11 @@ impl Queues {
         let until = deadline - deadline.since(self.items.now()) / 2;
         let (mut chosen, mut compared, mut after) = (Vec::new(), 0, String::new());
         let is_complete = loop {
-            let mut page = self.options.names("", &after, limits::PAGE_SIZE_MAX, deadline).await?;
+            let page = self.options.names("", &after, limits::PAGE_SIZE_MAX, deadline).await?;
             let mut names: Vec<_> =
                 page.names.iter().filter_map(|name| QueueName::parse(name).ok()).collect();
             compared += names.len();
-            if compared <= most && !page.more {
+            if compared <= most && page.next.is_none() {
                 chosen.extend(names.drain(..).map(|name| (name, QueueSize::default())));
             }
             while !names.is_empty() {
@@ -40,9 +40,10 @@ impl Queues {
                 chosen.extend(names.drain(..sizes.len()).zip(sizes));
             }
             choose(&mut chosen, most);
-            match page.names.pop() {
-                Some(last) if page.more && self.items.now() < until => after = last,
-                Some(_) | None => break !page.more,
+            match page.next {
+                Some(next) if self.items.now() < until => after = next,
+                Some(_) => break false,
+                None => break true,
             }
         };
         let names: Vec<_> = chosen.into_iter().map(|(name, _)| name).collect();

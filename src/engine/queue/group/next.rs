@@ -97,7 +97,7 @@ impl Group<'_> {
         loop {
             let size = self.registers.cluster().size();
             let lists = self.page(after, limit).await?;
-            let (page, last) = merge_names(full_lists(lists.clone(), limit), usize::MAX);
+            let page = merge_names(full_lists(lists.clone(), limit), usize::MAX);
             // A member that a quorum lacks is out of date, or its put has not been acknowledged.
             let quorum = size.quorum().max(self.registers.cluster().size().quorum());
             for member in &page.names {
@@ -108,10 +108,10 @@ impl Group<'_> {
                     return Ok(Some((turn, missing == 0 && limit == FIRST_PAGE)));
                 }
             }
-            if last.is_none() {
+            if page.next.is_none() {
                 return Ok(None);
             }
-            (after, limit) = (last, PAGE);
+            (after, limit) = (page.next, PAGE);
         }
     }
 

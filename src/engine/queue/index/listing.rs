@@ -60,10 +60,10 @@ impl Index {
             let is_next = |member: &String| after.is_none_or(|after| member.as_str() > after);
             indexes.push(marked.into_iter().filter(is_next).take(*page_size).collect());
         }
-        let (merged, _) = merge_names(full_lists(indexes, *page_size), *page_size);
+        let merged = merge_names(full_lists(indexes, *page_size), *page_size);
         let cursors =
             merged.names.into_iter().map(|member| ItemCursor { member, due_unix_ms: 0, node: None });
-        Ok(Members { cursors: cursors.collect(), more: merged.more })
+        Ok(Members { cursors: cursors.collect(), more: merged.next.is_some() })
     }
 
     /// Asks for members of a set until no node has any left to move there. Otherwise those would later land before the

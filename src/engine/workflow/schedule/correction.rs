@@ -107,9 +107,9 @@ impl Schedules {
         let (mut names, mut after) = (Vec::new(), String::new());
         loop {
             let deadline = self.queues.items.deadline();
-            let mut page = self.registers.list("", &after, WAKE_AT_ONCE, deadline).await?;
+            let page = self.registers.list("", &after, WAKE_AT_ONCE, deadline).await?;
             names.extend(page.names.iter().filter_map(|name| ScheduleName::parse(name).ok()));
-            match page.names.pop().filter(|_| page.more) {
+            match page.next {
                 Some(last) => after = last,
                 None => return Ok(names),
             }

@@ -113,12 +113,12 @@ impl Schedules {
         after: &str,
         deadline: Moment,
     ) -> Result<(Vec<(ScheduleName, Schedule)>, Option<String>), WorkflowError> {
-        let mut page = self.registers.list(prefix, after, page_size, deadline).await?;
+        let page = self.registers.list(prefix, after, page_size, deadline).await?;
         let names: Vec<_> = page.names.iter().filter_map(|name| ScheduleName::parse(name).ok()).collect();
         let schedules = future::try_join_all(names.iter().map(|name| self.read(name, deadline))).await?;
         let existing =
             names.into_iter().zip(schedules).filter_map(|(name, value)| Some((name, value.schedule?)));
-        Ok((existing.collect(), page.names.pop().filter(|_| page.more)))
+        Ok((existing.collect(), page.next))
     }
 
     /// Puts the item of a schedule now, even if it is paused or its last item is unfinished. Its occurrences stay as they are.

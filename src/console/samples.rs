@@ -71,7 +71,7 @@ impl QueueSamples {
         let (queues, has_more, cut_after) = if selection.is_by_size {
             let found = self.queues.largest(selection.most, now + PATIENCE).await?;
             let cut_after = (!found.is_complete).then_some(found.compared);
-            (found.queues, found.compared > selection.most || !found.is_complete, cut_after)
+            (found.queues, found.has_more, cut_after)
         } else {
             let page = self.queues.list("", selection.most, "", now + PATIENCE).await?;
             (page.queues, page.next.is_some(), None)

@@ -43,7 +43,7 @@ pub(in crate::console) struct Overview<'a> {
 pub(in crate::console) enum CheckedQueues<'a> {
     /// The viewer may not read all queues.
     Denied(Denial),
-    /// Too few nodes have answered.
+    /// There is no quorum, or it took too long.
     Unread,
     /// These were read. There may be more.
     Read { queues: &'a [QueueView], has_more: bool, cut_after: Option<usize> },
@@ -54,7 +54,7 @@ pub(in crate::console) fn overview(frame: &Frame, shown: &Overview<'_>) -> Marku
         (cluster::health(&Health::of(shown.status, shown.is_stopping)))
         (figures(frame, shown))
         div.columns {
-            (attention(&shown.queues))
+            (attention(&shown.queues, shown.inventory.is_some()))
             @if let CheckedQueues::Read { queues, .. } = &shown.queues { (largest(queues)) }
             (errors(shown.errors))
         }
@@ -121,12 +121,13 @@ fn complaint(queue: &QueueView) -> Option<String> {
     (!all.is_empty()).then(|| all.join(", "))
 }
 
-fn attention(checked: &CheckedQueues<'_>) -> Markup {
+fn attention(checked: &CheckedQueues<'_>, has_quorum: bool) -> Markup {
     html! {
         section {
             h2 { "Queues that need attention" }
             @match checked {
                 CheckedQueues::Denied(denial) => (denied(denial)),
+                CheckedQueues::Unread if has_quorum => p.empty { "Unknown: reading the queues has taken too long." },
                 CheckedQueues::Unread => p.empty { "Unknown: too few nodes have answered." },
                 CheckedQueues::Read { queues, has_more, cut_after } => {
                     (complaints(queues))

@@ -16,7 +16,7 @@ use crate::types::ids::QueueName;
 use crate::types::index_set::IndexSet;
 
 /// How many queues are read at the same time.
-const AT_ONCE: usize = 64;
+pub(super) const AT_ONCE: usize = 64;
 /// Over how long the rate of done items is measured.
 const RATE_WINDOW: Duration = Duration::from_secs(60);
 

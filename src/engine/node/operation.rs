@@ -343,6 +343,8 @@ pub struct CensusRequest {
     pub limit: usize,
     /// List only members after this one.
     pub after: Option<MemberPosition>,
+    /// List the last members instead, up to and including `after`.
+    pub from_back: bool,
     /// Also count the done items whose ids are remembered for longer than this.
     pub kept_for: Duration,
 }

@@ -1212,6 +1212,9 @@ mutants! {
     /// A purge or redrive of all items also changes those that came after it began.
     /// See `docs/internals/design/queues.md#purge-and-redrive`.
     LaterItemsEdited = "later-items-edited",
+    /// A purge removes the first blocked items first. A consumer then gets items whose predecessors never ran.
+    /// See `docs/internals/design/groups.md#removing-a-group`.
+    GroupsPurgedFromFront = "groups-purged-from-front",
     /// An item that gets the turn keeps the place of its put. Breaks: groups take turns.
     /// See `docs/internals/design/groups.md#turns`.
     TurnKeepsPlace = "turn-keeps-place",

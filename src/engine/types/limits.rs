@@ -206,6 +206,9 @@ pub const BATCH_READ_SMALL_BYTES: usize = BATCH_READ_BYTES_MAX / BATCH_OPERATION
 /// record is larger. Locks use the same connection, so they wait for no more than this.
 pub const BATCH_READ_BYTES_MAX: usize = BATCH_BYTES_MAX;
 
+/// This many of a group's first blocked items are removed one by one, because a consumer may get to them meanwhile.
+pub const GROUP_REMOVAL_MARGIN: usize = 32;
+
 /// The number of names whose records one operation reads to find out which ones are listed. A node does nothing else
 /// meanwhile.
 pub const NAMES_EXAMINED_MAX: usize = 1_000;

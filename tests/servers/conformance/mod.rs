@@ -358,7 +358,7 @@ fn of_queue() -> impl Strategy<Value = Operation> {
         4 => claim.prop_map(Operation::Claim),
         4 => moved,
         1 => (queue, set, 0usize..5).prop_map(|(queue, set, limit)| {
-            Operation::Census(CensusRequest { queue, set: set_named(set), limit, after: None, kept_for: Duration::ZERO })
+            Operation::Census(CensusRequest { queue, set: set_named(set), limit, after: None, from_back: false, kept_for: Duration::ZERO })
         }),
     ]
 }

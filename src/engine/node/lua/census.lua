@@ -9,8 +9,9 @@ local DUE_ERROR_MS = 1000
 -- Returns up to `limit` members in one state in their order, after the member `after` ('' for the
 -- start). Done items are KEPT while their ids are remembered, and DONE afterwards. If `after` has left
 -- the state or is due later, the list continues where it would be if it were due at `due_ms`.
--- For delayed, leased and blocked members, also returns when each is due.
-local function members_after(set, state, limit, after, due_ms)
+-- For delayed, leased and blocked members, also returns when each is due. With `from_back`, returns the last
+-- members instead, up to and including `after`.
+local function members_after(set, state, limit, after, due_ms, from_back)
   local low, high = scores_of(state == KEPT and DONE or state)
   local from, to = low, high
   if state == DELAYED then
@@ -30,15 +31,24 @@ local function members_after(set, state, limit, after, due_ms)
     -- The time may come from another node, or from a daemon's estimate. A lower score is no move: all scores fall
     -- when the clock goes back.
     local has_moved = score and due_ms > 0 and score - low - due_ms >= DUE_ERROR_MS
+    local following
     if score and score >= math.min(from, low) and score < high and not has_moved then
-      first = redis.call('ZRANK', set, after) + 1
+      following = redis.call('ZRANK', set, after) + 1
     else
       -- No id has this byte, so the probe comes right after the member.
       local probe = after .. '\0'
       redis.call('ZADD', set, text(low + due_ms), probe)
-      first = redis.call('ZRANK', set, probe)
+      following = redis.call('ZRANK', set, probe)
       redis.call('ZREM', set, probe)
     end
+    if from_back then
+      last = following - 1
+    else
+      first = following
+    end
+  end
+  if from_back then
+    first = math.max(first, last - limit + 1)
   end
   last = math.min(last, first + limit - 1)
   if last < first then
@@ -112,7 +122,7 @@ end
 -- Answers: {CENSUS_OF, ready, delayed, leased, dead, done, done items that are remembered for more
 -- than `kept_ms`, [member, …], blocked, oldest blocked member or '', reminders that are due, more than 0 if
 -- the listed set may still lack members, [due time of a member, …]}.
-operations[CENSUS] = function(queue, state, limit, after, due_ms, kept_ms)
+operations[CENSUS] = function(queue, state, limit, after, due_ms, kept_ms, from_back)
   local set = INDEX_OF .. 'q:' .. queue
   advance(queue, state == READY and math.max(limit, 1) or 1)
   local function count(from, to)
@@ -127,7 +137,7 @@ operations[CENSUS] = function(queue, state, limit, after, due_ms, kept_ms)
   elseif state == DELAYED and limit > 0 and after == '' and find_delayed(queue, set) then
     misplaced = 1
   end
-  local members, dues = members_after(set, state, limit, after, due_ms)
+  local members, dues = members_after(set, state, limit, after, due_ms, from_back == 1)
   return {
     CENSUS_OF, count(-2 ^ 53, STATE_SIZE + now_ms) + expired, count(STATE_SIZE + now_ms, 2 * STATE_SIZE),
     count(leases_from + now_ms, leases_to), count(scores_of(DEAD)),

@@ -186,6 +186,7 @@ impl Operation {
                 };
                 out.code(CENSUS).bytes(census.queue.as_bytes()).number(census.set as u64);
                 out.number(census.limit as u64).bytes(&after).number(due_unix_ms).millis(census.kept_for);
+                out.number(census.from_back.into());
                 CENSUS
             }
             Operation::FirstBlocked { queue, due, with_record } => {

@@ -2,12 +2,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use futures::{StreamExt, stream};
+use futures::{StreamExt, TryStreamExt, future, stream};
 
-use crate::node::operation::MemberPosition;
+use crate::node::operation::{CensusRequest, MemberPosition};
 use crate::queue::index::census_request;
 use crate::queue::index::listing::MemberLists;
-use crate::queue::item::{ItemAnswer, ItemChange, parse_member};
+use crate::queue::item::{ItemAnswer, ItemChange, name_of, parse_member};
 use crate::queue::{Edited, QueueError, Queues};
 use crate::runtime::{Moment, mutant};
 use crate::types::ids::{ItemId, QueueName};
@@ -34,7 +34,7 @@ impl MemberLists {
     /// The items in any list, and for each whether it is in all lists.
     pub(super) fn items(&self) -> BTreeMap<ItemId, bool> {
         let mut votes = BTreeMap::<ItemId, usize>::new();
-        for (_, id) in self.lists.iter().flatten().filter_map(|member| parse_member(member)) {
+        for (_, id) in self.lists.iter().flatten().filter_map(|it| parse_member(&it.member)) {
             *votes.entry(id).or_default() += 1;
         }
         votes.into_iter().map(|(id, votes)| (id, votes >= self.lists.len())).collect()
@@ -44,6 +44,9 @@ impl MemberLists {
 /// The items that an edit leaves alone, because they come into its sets only while it runs.
 pub struct Spared {
     pub put_after: Token,
+    /// An item that gets the turn of its group gets a new order in the index. Up to this one, a later order may be that
+    /// of an earlier item.
+    pub turns_until: Token,
     /// These were in other states.
     pub ids: BTreeSet<ItemId>,
 }
@@ -59,7 +62,11 @@ impl Edit<'_> {
     }
 
     pub fn spare_later_puts(&self) -> Spared {
-        Spared { put_after: self.queues.items.cluster().next_ballot().token, ids: BTreeSet::new() }
+        Spared { put_after: self.token_now(), turns_until: Token::ZERO, ids: BTreeSet::new() }
+    }
+
+    pub fn token_now(&self) -> Token {
+        self.queues.items.cluster().next_ballot().token
     }
 
     /// Changes the items of a set, from its first page on, and adds their number to `changed`.
@@ -75,7 +82,8 @@ impl Edit<'_> {
         // Other sets are sorted by scores, so a list of them continues only after a member that stays.
         let is_by_order = matches!(set, IndexSet::Ready | IndexSet::Dead);
         let mut until = if first.is_late { spared.put_after } else { Token::MAX };
-        let mut lists = first.lists;
+        let mut lists = first.into_names();
+        let position = |member| MemberPosition { member, due_unix_ms: 0 };
         let mut after = None;
         let mut passed = BTreeSet::new();
         loop {
@@ -88,15 +96,15 @@ impl Edit<'_> {
             let items = members.filter_map(|member| parse_member(member));
             // Items that came after the change began stay as they are.
             mutant!(LaterItemsEdited, until = Token::MAX);
-            let items = items.filter(|(order, id)| *order <= until && !spared.ids.contains(id));
-            let some = self.apply_to(items.map(|(_, id)| id).collect()).await?;
+            let items = items.filter(|(_, id)| !spared.ids.contains(id));
+            let some = self.apply_to(self.put_before(items.collect(), until, spared).await?).await?;
             *changed += some;
             match full {
                 None => {
                     mutant!(
                         LaterItemsEdited,
                         if some > 0 {
-                            lists = self.page(set, after.clone()).await?.lists;
+                            lists = self.page(set, after.clone().map(position)).await?.into_names();
                             continue;
                         }
                     );
@@ -106,14 +114,36 @@ impl Edit<'_> {
                 Some(last) if passed.insert(last.clone()) => after = Some(last),
                 Some(_) => return Ok(()),
             }
-            lists = self.page(set, after.clone()).await?.lists;
+            lists = self.page(set, after.clone().map(position)).await?.into_names();
             until = spared.put_after;
         }
     }
 
-    pub async fn page(&self, set: IndexSet, after: Option<String>) -> Result<MemberLists, QueueError> {
-        let after = after.map(|member| MemberPosition { member, due_unix_ms: 0 });
-        let question = census_request(self.queue, set, PAGE, after);
+    /// Those of these items that were put before `until`, given their orders in the index.
+    async fn put_before(
+        &self,
+        items: Vec<(Token, ItemId)>,
+        until: Token,
+        spared: &Spared,
+    ) -> Result<Vec<ItemId>, QueueError> {
+        let checks = items.into_iter().map(|(mut order, id)| async move {
+            if order > until && order <= spared.turns_until {
+                let read = self.queues.items.registers.read(&name_of(self.queue, &id), self.deadline).await?;
+                order = read.value.item.map_or(order, |item| item.order);
+            }
+            Ok((order <= until).then_some(id))
+        });
+        stream::iter(checks).buffered(CHANGE_AT_ONCE).try_filter_map(future::ok).try_collect().await
+    }
+
+    /// The next members of a set. Blocked ones come from the back.
+    pub async fn page(
+        &self,
+        set: IndexSet,
+        after: Option<MemberPosition>,
+    ) -> Result<MemberLists, QueueError> {
+        let from_back = set == IndexSet::Blocked;
+        let question = CensusRequest { from_back, ..census_request(self.queue, set, PAGE, after) };
         let page = self.queues.index.complete_members(question, self.deadline).await?;
         page.ok_or_else(|| QueueError::Unfinished { queue: self.queue.clone(), items: 0 })
     }

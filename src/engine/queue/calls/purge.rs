@@ -70,15 +70,33 @@ impl<'a> Purge<'a> {
             self.spare_disputed(firsts.iter().flat_map(|(_, page)| page.items()), &mut spared).await?;
         }
         for (set, first) in firsts {
-            self.edit.walk(set, first, &spared, removed).await?;
+            let has_unseen_groups = set == IndexSet::Blocked && first.is_full();
+            self.walk(set, first, &spared, removed).await?;
+            if has_unseen_groups {
+                spared.turns_until = self.edit.token_now();
+            }
         }
         // During a long pass, items move to pages that it has already read, for example when their delay ends.
         if is_long && knows_others && self.states.contains(&ItemState::Ready) {
             for (set, first) in self.first_pages().await? {
-                self.edit.walk(set, MemberLists { is_late: true, ..first }, &spared, removed).await?;
+                self.walk(set, MemberLists { is_late: true, ..first }, &spared, removed).await?;
             }
         }
         Ok(())
+    }
+
+    async fn walk(
+        &self,
+        set: IndexSet,
+        first: MemberLists,
+        spared: &Spared,
+        removed: &mut u64,
+    ) -> Result<(), QueueError> {
+        if set == IndexSet::Blocked {
+            self.edit.walk_groups(first, spared, removed).await
+        } else {
+            self.edit.walk(set, first, spared, removed).await
+        }
     }
 
     async fn first_pages(&self) -> Result<Vec<(IndexSet, MemberLists)>, QueueError> {
@@ -93,10 +111,7 @@ impl<'a> Purge<'a> {
         let others = SETS.into_iter().filter(|(_, state)| !self.states.contains(state));
         let pages = others.map(|(set, _)| async move {
             let answers = queues.index.ask(census_request(queue, set, PAGE, None), deadline).await?;
-            Ok(MemberLists {
-                lists: answers.into_iter().map(|census| census.members).collect(),
-                is_late: false,
-            })
+            Ok(MemberLists::of(answers, PAGE, false))
         });
         future::try_join_all(pages).await
     }

@@ -16,7 +16,7 @@ use crate::runtime::{Moment, mutant};
 use crate::types::ids::{GroupName, QueueName};
 use crate::types::token::Token;
 
-pub use next::Blocked;
+pub use next::{Blocked, GROUP_DIGITS};
 pub use value::GroupTurn;
 
 /// The registers of all groups.

@@ -18,7 +18,7 @@ const FIRST_PAGE: usize = 4;
 /// Members on further pages, which are needed only if a node has missed changes.
 const PAGE: usize = 512;
 /// The digits at the start of a member that are the same in a whole group.
-const GROUP_DIGITS: usize = 8;
+pub const GROUP_DIGITS: usize = 8;
 
 /// The first member of a group on one node, perhaps with its record.
 type First = (String, Option<Box<Record>>);

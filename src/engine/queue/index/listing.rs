@@ -23,9 +23,24 @@ pub struct Members {
 
 /// The members of a set by each index of a quorum.
 pub struct MemberLists {
-    pub lists: Vec<Vec<String>>,
+    pub lists: Vec<Vec<MemberPosition>>,
     /// They took several requests, so they may have items that were put meanwhile.
     pub is_late: bool,
+}
+
+impl MemberLists {
+    pub fn of(answers: Vec<Census>, limit: usize, is_late: bool) -> Self {
+        let positions = |census: Census| {
+            let dues = census.dues.into_iter().chain(std::iter::repeat(0));
+            let members = census.members.into_iter().zip(dues).take(limit);
+            members.map(|(member, due_unix_ms)| MemberPosition { member, due_unix_ms }).collect()
+        };
+        Self { lists: answers.into_iter().map(positions).collect(), is_late }
+    }
+
+    pub fn into_names(self) -> Vec<Vec<String>> {
+        self.lists.into_iter().map(|list| list.into_iter().map(|it| it.member).collect()).collect()
+    }
 }
 
 impl Index {
@@ -47,10 +62,10 @@ impl Index {
         }
         let after_member = after.map(|member| MemberPosition { member: member.to_owned(), due_unix_ms: 0 });
         let question = census_request(queue, set, *page_size, after_member);
-        let Some(MemberLists { lists: mut indexes, .. }) = self.complete_members(question, deadline).await?
-        else {
+        let Some(lists) = self.complete_members(question, deadline).await? else {
             return Ok(Members { cursors: Vec::new(), more: true });
         };
+        let mut indexes = lists.into_names();
         if *state == ItemState::Ready {
             // Items that a daemon has claimed a moment ago are in a set of their own, by time.
             let marked = self
@@ -85,8 +100,7 @@ impl Index {
             }
             answers = self.ask(question.clone(), deadline).await?;
         }
-        let lists = answers.into_iter().map(|census| census.members.into_iter().take(limit).collect());
-        Ok(Some(MemberLists { lists: lists.collect(), is_late }))
+        Ok(Some(MemberLists::of(answers, limit, is_late)))
     }
 
     fn is_half_over(&self, began: Moment, deadline: Moment) -> bool {

@@ -28,7 +28,7 @@ pub fn census_request(
     limit: usize,
     after: Option<MemberPosition>,
 ) -> CensusRequest {
-    CensusRequest { queue: queue.to_string(), set, limit, after, kept_for: Duration::ZERO }
+    CensusRequest { queue: queue.to_string(), set, limit, after, from_back: false, kept_for: Duration::ZERO }
 }
 
 impl Index {

@@ -215,6 +215,7 @@ fn plan_ends_with_the_lease_although_no_consumer_asks() {
             set: IndexSet::Delayed,
             limit: 0,
             after: None,
+            from_back: false,
             kept_for: Duration::ZERO,
         };
         let Some(Answer::Census(chores)) = cluster.nodes.run(0, &Operation::Census(request)) else {

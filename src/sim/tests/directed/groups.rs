@@ -6,14 +6,16 @@ use futures::TryStreamExt;
 use majorityd_engine::backup::BackupRecord;
 use majorityd_engine::node::operation::{Answer, Operation};
 use majorityd_engine::queue::{
-    ItemListRequest, ItemState, Nack, NewItem, QueueCounts, QueueOptionsPatch, Reserved,
+    ItemListRequest, ItemState, Nack, NewItem, QueueCounts, QueueError, QueueOptionsPatch, Reserved,
 };
 use majorityd_engine::runtime::mutant::Mutant;
 use majorityd_engine::types::ids::{GroupName, ItemId};
 use majorityd_engine::workflow::AckEffect;
 
 use super::backup::{backups, everything};
-use super::cluster::{ACCEPT, CENSUS, ClockError, Daemon, EXACT, FIRST_BLOCKED, Link, TestCluster};
+use super::cluster::{
+    ACCEPT, CENSUS, Call, ClockError, Daemon, EXACT, FIRST_BLOCKED, Link, PREPARE, TestCluster,
+};
 use super::effects::{acking, at_every_message, count, count_up, drain, lease};
 use super::nodes::{fails_only_without, fails_without_any, guarantee};
 use super::queues::{Putting, ack, cluster, configure, new_item, queue, remember, reserve};
@@ -325,4 +327,74 @@ fn import_in_any_order_keeps_the_order() {
     }
     put(&new, &b, "a5");
     assert_eq!(drain(&new, &b), ["a1", "a2", "a3", "a4", "a5"]);
+}
+
+fn put_numbered(cluster: &TestCluster, daemon: &Daemon, group: char, count: usize) -> Vec<String> {
+    let ids: Vec<_> = (0..count).map(|number| format!("{group}{number}")).collect();
+    ids.chunks(500).for_each(|ids| put(cluster, daemon, &ids.join(" ")));
+    ids
+}
+
+fn purging(cluster: &TestCluster, daemon: &Daemon) -> Call<Result<u64, QueueError>> {
+    let states = [ItemState::Ready, ItemState::Leased];
+    cluster.begin(daemon, |queues, deadline| async move { queues.purge(&queue(), &states, deadline).await })
+}
+
+#[test]
+fn interrupted_purge_leaves_no_gap_in_a_group() {
+    fails_only_without(Mutant::GroupsPurgedFromFront, || {
+        [8, 12, 30].into_iter().try_for_each(|round_trips| {
+            let (cluster, a, b) = two();
+            let ids = put_numbered(&cluster, &b, 'a', 140);
+            a.pause_after_calls(3 * round_trips);
+            purging(&cluster, &a);
+            a.kill();
+            let ran = drain(&cluster, &b);
+            assert!(
+                a.is_paused() && ran.len() < ids.len(),
+                "{round_trips} round trips must remove some items"
+            );
+            guarantee(ids.starts_with(&ran), "an item ran although its predecessor was purged")
+        })
+    });
+}
+
+/// While the purge waits, a consumer finishes the first item of each group. With more blocked items than fit into a
+/// page, the purge has never listed one of the items that get the turn.
+#[test]
+fn purge_finds_items_that_get_their_turn_meanwhile() {
+    for count in [3, 2_100] {
+        let (cluster, a, b) = two();
+        put_numbered(&cluster, &b, 'a', count);
+        put_numbered(&cluster, &b, 'b', 3);
+        (0..3).for_each(|node| a.link_for(node, PREPARE, Link::HoldRequest));
+        let purge = purging(&cluster, &a);
+        for item in [take(&cluster, &b), take(&cluster, &b)] {
+            ack(&cluster, &b, &item);
+        }
+        put(&cluster, &b, "c0 c1");
+        (0..3).for_each(|node| a.link(node, Link::Open));
+        a.resume();
+        cluster.advance(5_000);
+        assert_eq!(purge.ended().and_then(Result::ok), Some(count as u64 + 1));
+        assert_eq!(drain(&cluster, &b), ["c0", "c1"]);
+    }
+}
+
+#[test]
+fn purge_passes_blocked_items_that_only_a_lagging_node_lists() {
+    let (cluster, a, b) = two();
+    put_numbered(&cluster, &b, 'a', 2_200);
+    b.link(2, Link::Cut);
+    let ids = (100..2_200).map(|number| ItemId::parse(&format!("a{number}")).expect("a good id")).collect();
+    cluster
+        .ask(&b, |queues, deadline| async move { queues.cancel(&queue(), ids, false, deadline).await })
+        .expect("q nodes answer");
+    // That node answers, but misses the repairs, too.
+    a.link_for(2, ACCEPT, Link::Cut);
+    a.link_for(2, PREPARE, Link::Cut);
+    a.link_for(0, CENSUS, Link::Cut);
+    let purge = purging(&cluster, &a);
+    cluster.advance(20_000);
+    assert_eq!(purge.ended().and_then(Result::ok), Some(100));
 }

@@ -346,6 +346,7 @@ fn first_delayed() -> Operation {
         set: IndexSet::Delayed,
         limit: 1,
         after: None,
+        from_back: false,
         kept_for: Duration::ZERO,
     })
 }

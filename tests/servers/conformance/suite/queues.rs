@@ -63,7 +63,14 @@ pub(super) fn claim(count: usize, ballot: Ballot) -> ClaimRequest {
 }
 
 fn census_request(set: char, limit: usize) -> CensusRequest {
-    CensusRequest { queue: QUEUE.into(), set: set_named(set), limit, after: None, kept_for: Duration::ZERO }
+    CensusRequest {
+        queue: QUEUE.into(),
+        set: set_named(set),
+        limit,
+        after: None,
+        from_back: false,
+        kept_for: Duration::ZERO,
+    }
 }
 
 pub(super) fn census_of(set: char, limit: usize) -> Operation {
@@ -628,6 +635,16 @@ pub(super) async fn census_continues_after_a_member(subject: &dyn Subject) {
         let after = Some(MemberPosition { member, due_unix_ms });
         connection.census_with(CensusRequest { after, ..census_request(set, 2) }).await.members
     };
+    let last = async |end: Option<String>| {
+        let after = end.map(|member| MemberPosition { member, due_unix_ms: 0 });
+        connection
+            .census_with(CensusRequest { after, from_back: true, ..census_request('d', 2) })
+            .await
+            .members
+    };
+    assert_eq!(last(None).await, [member(3, "d3"), member(4, "d4")]);
+    assert_eq!(last(Some(member(3, "d3"))).await, [member(2, "d2"), member(3, "d3")]);
+    assert_eq!(last(Some(member(1, "gone"))).await, [member(1, "d1")]);
     assert_eq!(after('d', member(1, "d1"), 0).await, [member(2, "d2"), member(3, "d3")]);
     assert_eq!(after('d', member(2, "gone"), 0).await, [member(3, "d3"), member(4, "d4")]);
     assert_eq!(after('w', member(3, "w3"), START * 1_000 + 96_500).await, [member(2, "w2"), member(1, "w1")]);

@@ -1,0 +1,111 @@
+//! Removes blocked items from the back of their groups, so that no consumer gets an item whose predecessor was removed
+//! (`docs/internals/design/groups.md#removing-a-group`).
+
+use std::collections::BTreeSet;
+
+use super::edit::{Edit, PAGE, Spared};
+use crate::node::operation::MemberPosition;
+use crate::queue::QueueError;
+use crate::queue::group::GROUP_DIGITS;
+use crate::queue::index::listing::MemberLists;
+use crate::queue::item::parse_member;
+use crate::runtime::mutant;
+use crate::types::ids::ItemId;
+use crate::types::index_set::IndexSet;
+use crate::types::limits;
+
+/// How many of a group's last blocked items may be removed at the same time, if it has this many. Enough stay before
+/// them that no consumer gets there meanwhile.
+pub fn removable_at_once(blocked: usize) -> usize {
+    let staying = limits::GROUP_REMOVAL_MARGIN.max(blocked / 2);
+    blocked.saturating_sub(staying).max(1).min(blocked)
+}
+
+/// A blocked member, in the order of the index: by two parts of its group's digest, and then by its put.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct BlockedMember<'a> {
+    digest: u64,
+    name: &'a str,
+}
+
+impl<'a> BlockedMember<'a> {
+    fn at(position: &'a MemberPosition) -> Self {
+        Self { digest: position.due_unix_ms, name: &position.member }
+    }
+
+    fn group(&self) -> (u64, Option<&'a str>) {
+        (self.digest, self.name.get(..GROUP_DIGITS))
+    }
+}
+
+impl Edit<'_> {
+    /// Like [`Edit::walk`], for the blocked items. It lists them again after each step, because consumers advance.
+    pub async fn walk_groups(
+        &self,
+        first: MemberLists,
+        spared: &Spared,
+        removed: &mut u64,
+    ) -> Result<(), QueueError> {
+        let listed_at_once = if first.is_late { Default::default() } else { first.items() };
+        let mut page = first;
+        let mut end = None;
+        // A node that lags still lists these.
+        let mut tried = BTreeSet::new();
+        let mut left = BTreeSet::new();
+        loop {
+            let listed = page.items();
+            tried.retain(|id| listed.contains_key(id));
+            let (start, members) = complete_part(&page);
+            let chosen = members.into_iter().filter_map(|member| {
+                let (order, id) = parse_member(member.name)?;
+                let is_earlier = order <= spared.put_after || listed_at_once.contains_key(&id);
+                (is_earlier && !spared.ids.contains(&id) && !tried.contains(&id)).then_some((member, id))
+            });
+            let chosen: Vec<_> = chosen.collect();
+            left.extend(chosen.iter().map(|(_, id)| id.clone()));
+            let ids = backs_of(&chosen);
+            match start {
+                None if ids.is_empty() => break,
+                Some(start) if ids.is_empty() => end = Some(start.clone()),
+                None | Some(_) => {}
+            }
+            for id in &ids {
+                left.remove(id);
+                tried.insert(id.clone());
+            }
+            *removed += self.apply_to(ids).await?;
+            page = self.page(IndexSet::Blocked, end.clone()).await?;
+        }
+        // These have got their turns meanwhile.
+        *removed += self.apply_to(left.into_iter().collect()).await?;
+        Ok(())
+    }
+}
+
+/// The members from which on no list lacks any, and the first of them if there may be more before it.
+fn complete_part(page: &MemberLists) -> (Option<&MemberPosition>, BTreeSet<BlockedMember<'_>>) {
+    let firsts = page.lists.iter().filter(|list| list.len() >= PAGE).filter_map(|list| list.first());
+    let start = firsts.max_by_key(|first| BlockedMember::at(first));
+    let members = page.lists.iter().flatten().map(BlockedMember::at);
+    (start, members.filter(|member| start.is_none_or(|start| *member >= BlockedMember::at(start))).collect())
+}
+
+/// The items that may be removed at the same time, the last first.
+fn backs_of(members: &[(BlockedMember<'_>, ItemId)]) -> Vec<ItemId> {
+    mutant!(GroupsPurgedFromFront, return members.iter().map(|(_, id)| id.clone()).collect());
+    let groups = members.chunk_by(|(one, _), (other, _)| one.group() == other.group());
+    let backs = groups.flat_map(|group| group.iter().rev().take(removable_at_once(group.len())));
+    backs.map(|(_, id)| id.clone()).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn first_items_of_a_group_are_removed_one_by_one() {
+        for (blocked, at_once) in [(0, 0), (1, 1), (33, 1), (34, 2), (64, 32), (2_048, 1_024)] {
+            assert_eq!(removable_at_once(blocked), at_once, "of {blocked}");
+        }
+    }
+}

@@ -12,7 +12,7 @@ use crate::types::token::Ballot;
 
 #[derive(Clone, PartialEq, Message)]
 struct StoredKey {
-    /// The value, if there is one.
+    /// The value, if there is one. It must come first, because `node/lua/maintenance.lua` skips keys without it.
     #[prost(bytes = "bytes", optional, tag = "1")]
     data: Option<Bytes>,
     #[prost(uint64, optional, tag = "2")]

@@ -122,6 +122,8 @@ constants! {
     ITEM_NAMES: usize = 58;
     LIST_NAMES: usize = 74;
     NAME_LENGTH: usize = super::operation::Stamp::BYTES;
+    /// The first byte of all values, except for the member list. Their length follows.
+    VALUE_VERSION: u8 = 3;
     TIME_LENGTH: usize = 8;
     FORMAT: u8 = keyspace::FORMAT;
     /// No ballot.

@@ -7,12 +7,40 @@
 -- Changes: incarnation, own_list, wrote, operations
 -- Offers: listed_of
 
--- Returns those of the names that are listed, and how many names were examined. If records are large,
--- these are only the first ones, because records are read as a whole.
+-- The varint at a position, and the position after it. A damaged one must not fail the batch.
+local function varint_at(record, at)
+  local number = 0
+  for shift = 0, 21, 7 do
+    local next_byte = byte(record, at) or 0
+    number, at = number + next_byte % 128 * 2 ^ shift, at + 1
+    if next_byte < 128 then
+      break
+    end
+  end
+  return number, at
+end
+
+-- Whether the record of a key is known to have only its history: request ids, fences or tickets. Otherwise its message
+-- begins with field 1, the data (kv/stored.rs), and so with a byte below 16.
+local function is_deleted_key(record)
+  if is_damaged(record) then
+    return false
+  end
+  local stamps, names_at = stamps_in(record)
+  local history_length, history_at = varint_at(record, names_at + NAME_LENGTH * stamps)
+  local value_at = history_at + history_length
+  local length, message_at = varint_at(record, value_at + 1)
+  return byte(record, value_at) == VALUE_VERSION and length > 0 and (byte(record, message_at) or 0) >= 16
+end
+
+-- Returns those of the names that are listed, without deleted keys, and how many names were examined. If records are
+-- large, these are only the first ones, because records are read as a whole.
 function listed_of(kind, names)
   local listed = {}
   return listed, visit_records(names, RECORDS .. kind .. ':', function(i, record)
-    listed[#listed + 1] = record and #record >= STATE and state_of(record) == LISTED and names[i] or nil
+    if record and #record >= STATE and state_of(record) == LISTED and not (kind == 'k' and is_deleted_key(record)) then
+      listed[#listed + 1] = names[i]
+    end
   end)
 end
 

@@ -16,7 +16,7 @@ use serde::Deserialize;
 use serde::de::IgnoredAny;
 use unsigned_varint::decode;
 
-use crate::node::constants::{COPIED, STATE};
+use crate::node::constants::{COPIED, STATE, VALUE_VERSION};
 use crate::node::operation::RegisterKey;
 use crate::runtime::mutant;
 use crate::types::token::Ballot;
@@ -30,9 +30,6 @@ type Seal = [u8; SEALED_TOKEN + 4];
 
 /// Position of the byte with the state in a record.
 pub(super) const STATE_AT: usize = STATE - 1;
-
-/// The first byte of all values, except for the member list. Their length follows.
-const VALUE_VERSION: u8 = 3;
 
 /// The part of the checksum for this register.
 pub(super) fn name_sum(key: &RegisterKey) -> NameSum {

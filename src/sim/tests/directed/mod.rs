@@ -29,6 +29,7 @@ mod client_events;
 mod clock_steps;
 pub mod cluster;
 mod contention;
+mod costs;
 mod daemons;
 mod damage;
 mod disk;

@@ -8,10 +8,13 @@
 //! * `lease.rs`: `reserve`, `ack`, `nack` and `extend`
 //! * `work.rs`: `work`, which runs a command for each item, or posts it to a server (`job_server/`)
 //! * `then.rs`: `then`, with which that command says what follows
-//! * `items.rs`: `items`, `item`, `redrive`, `reschedule` and `cancel`, with their filters in `search.rs`
+//! * `items.rs`: `items`, `dead`, `item` and `reschedule`
+//! * `redrive.rs` and `cancel.rs`, with their filters in `search.rs` and their results in `changes.rs`
 //! * `manage.rs`: everything for whole queues, with the flags in `settings.rs`
 //! * `schedule.rs`: `majorityd schedule`
 
+mod cancel;
+mod changes;
 mod core;
 mod item_command;
 mod items;
@@ -19,6 +22,7 @@ mod job_server;
 mod lease;
 mod manage;
 mod put;
+mod redrive;
 pub mod schedule;
 mod search;
 mod settings;
@@ -208,16 +212,17 @@ Example:
     Resume(manage::OneQueue),
     /// List the dead-letter queue: items that have used up their attempts
     #[command(after_help = "\
-Example:
-  majorityd queue dead mail --payloads")]
+Examples:
+  majorityd queue dead mail --payloads
+  majorityd queue dead mail --by-reason")]
     Dead(items::Dead),
     /// Move items from the dead-letter queue back into the queue
     #[command(after_help = "\
 Examples:
   majorityd queue redrive mail ITEM_ID
-  majorityd queue redrive mail --reason 'timed out'
+  majorityd queue redrive mail --reason 'timed out' --limit 10
   majorityd queue redrive mail --all")]
-    Redrive(items::Redrive),
+    Redrive(redrive::Redrive),
     /// Deliver items at another time, or now
     ///
     /// Works for ready, delayed and dead items, but not while a consumer has the item.
@@ -229,13 +234,13 @@ Examples:
     /// Remove items by their ids, or those that match a filter
     ///
     /// With a filter, the command lists items and then removes them. It also removes one that was
-    /// redriven in between.
+    /// redriven in between. A group is removed from its back, so `--limit` takes its last items.
     #[command(after_help = "\
 Examples:
   majorityd queue cancel mail ITEM_ID
-  majorityd queue cancel mail --group customer-7
+  majorityd queue cancel mail --group customer-7 --dry-run
   majorityd queue cancel mail --state dead --reason 'no such user'")]
-    Cancel(items::Cancel),
+    Cancel(cancel::Cancel),
     /// Delete items permanently
     #[command(after_help = "\
 Example:
@@ -295,7 +300,7 @@ async fn run(
         QueueCommand::Item(item) => item.run(daemons, output).await,
         QueueCommand::Configure(configure) => configure.run(daemons, output).await,
         QueueCommand::Items(items) => items.run(daemons, output).await,
-        QueueCommand::Dead(dead) => items::Items::from(dead).run(daemons, output).await,
+        QueueCommand::Dead(dead) => dead.run(daemons, output).await,
         QueueCommand::Pause(queue) => queue.pause(daemons, output).await,
         QueueCommand::Resume(queue) => queue.resume(daemons, output).await,
         QueueCommand::Redrive(redrive) => redrive.run(daemons, output).await,
@@ -346,6 +351,9 @@ mod tests {
             "cancel q i --even-if-leased",
             "redrive q i j",
             "redrive q --all",
+            "redrive q --all --limit 10 --dry-run",
+            "cancel q --group g --limit 10 --dry-run",
+            "dead q --by-reason --group g",
             "purge q --yes",
             "purge q --state dead,delayed --state ready --yes",
             "delete q --yes",
@@ -375,6 +383,10 @@ mod tests {
             "cancel q",
             "redrive q",
             "redrive q i --all",
+            "redrive q --limit 10",
+            "cancel q --dry-run",
+            "cancel q --group g --limit 0",
+            "dead q --by-reason --limit 1",
             "purge q",
             "purge q --state done --yes",
             "delete q",

@@ -30,6 +30,10 @@ impl ItemFilter {
         self.reason.is_some() || self.group.is_some()
     }
 
+    pub fn has_group(&self) -> bool {
+        self.group.is_some()
+    }
+
     fn matches(&self, item: &v1::Item) -> bool {
         self.reason.as_ref().is_none_or(|text| item.reason.contains(text))
             && (self.group.is_none() || self.group == item.group)
@@ -41,6 +45,8 @@ pub(super) struct ItemSearch<'a> {
     /// The request for the next page.
     pub request: v1::ListItemsRequest,
     pub has_more: bool,
+    /// The last page had items, and no consumer has had any of them.
+    pub has_only_new_items: bool,
     seen: usize,
     found: usize,
 }
@@ -48,7 +54,7 @@ pub(super) struct ItemSearch<'a> {
 impl<'a> ItemSearch<'a> {
     pub fn new(queue: &str, state: i32, filter: &'a ItemFilter) -> Self {
         let request = v1::ListItemsRequest { queue: queue.to_owned(), state, ..Default::default() };
-        Self { filter, request, has_more: true, seen: 0, found: 0 }
+        Self { filter, request, has_more: true, has_only_new_items: false, seen: 0, found: 0 }
     }
 
     /// The matches of the next page: perhaps none, and at most `most`, which must not be zero.
@@ -67,6 +73,7 @@ impl<'a> ItemSearch<'a> {
         // If a page returned the token that it was asked with, the search would never end.
         self.has_more = !page.next_page_token.is_empty() && page.next_page_token != self.request.page_token;
         self.request.page_token = page.next_page_token;
+        self.has_only_new_items = page.items.iter().map(|item| item.fencing_token).max() == Some(0);
         let reports = self.seen / PROGRESS_ITEMS;
         self.seen += page.items.len();
         page.items.retain(|item| self.filter.matches(item));
@@ -78,14 +85,12 @@ impl<'a> ItemSearch<'a> {
         Ok(page.items)
     }
 
-    /// The ids of some further matches, which the caller may move to another state. Never an empty list.
-    pub async fn next_ids(&mut self, daemons: &mut Daemons) -> Result<Option<Vec<String>>, Status> {
-        // A list by time continues exactly only after an item that stays.
-        let is_by_time = matches!(self.request.state(), v1::ItemState::Delayed | v1::ItemState::Leased);
-        let mut ids = Vec::new();
-        while self.has_more && (ids.is_empty() || is_by_time) {
-            ids.extend(self.next(daemons, usize::MAX).await?.into_iter().map(|item| item.id));
+    /// The next `most` matches, or all that are left.
+    pub async fn up_to(&mut self, daemons: &mut Daemons, most: usize) -> Result<Vec<v1::Item>, Status> {
+        let mut items = Vec::new();
+        while self.has_more && items.len() < most {
+            items.extend(self.next(daemons, most - items.len()).await?);
         }
-        Ok(Some(ids).filter(|ids| !ids.is_empty()))
+        Ok(items)
     }
 }

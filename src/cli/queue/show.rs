@@ -181,6 +181,14 @@ pub(super) fn items_table(items: &[v1::Item], with_payloads: bool) -> String {
     table(&titles, &rows)
 }
 
+/// The number of items for each reason.
+pub(super) fn reasons_table(counts: &[(String, u64)]) -> String {
+    let row = |(reason, count): &(String, u64)| {
+        vec![count.to_string(), if reason.is_empty() { "-".to_owned() } else { one_line(reason) }]
+    };
+    table(&["ITEMS", "REASON"], &Vec::from_iter(counts.iter().map(row)))
+}
+
 /// The result for one item of a reschedule or cancel. `done` says what happened to changed items.
 pub(super) fn item_result_text(done: &str, result: &v1::ItemResult) -> String {
     use v1::item_result::Result as Sent;

@@ -21,6 +21,8 @@ use tempfile::TempDir;
 use tokio::runtime::Runtime;
 use tonic::Code;
 use tonic::service::Routes;
+use tonic::transport::Endpoint;
+use tower::ServiceExt as _;
 
 use super::{daemon, expect, majorityd, printed, serve, signal};
 
@@ -239,6 +241,24 @@ fn worker_goes_on_and_takes_no_more_than_it_can_run() {
 pub fn scripted(answer: impl Fn(usize) -> Response + Clone + Send + Sync + 'static) -> (String, Runtime) {
     let calls = Arc::new(AtomicUsize::new(0));
     let handler = move || std::future::ready(answer(calls.fetch_add(1, Ordering::SeqCst)));
+    let (address, runtime) = serve(Routes::from(axum::Router::new().fallback(handler)));
+    (format!("--endpoint={address}"), runtime)
+}
+
+/// A proxy for a daemon. `before` gets the number of each call, from 0, and may answer in the daemon's place.
+pub fn watched(
+    daemon: &InProcess,
+    before: impl Fn(usize) -> Option<Response> + Clone + Send + Sync + 'static,
+) -> (String, Runtime) {
+    let calls = Arc::new(AtomicUsize::new(0));
+    let daemon = Endpoint::from_shared(format!("http://{}", daemon.address)).unwrap();
+    let handler = move |request: axum::extract::Request| async move {
+        if let Some(answer) = before(calls.fetch_add(1, Ordering::SeqCst)) {
+            return answer;
+        }
+        let channel = daemon.connect().await.unwrap();
+        channel.oneshot(request.map(tonic::body::Body::new)).await.unwrap().map(Body::new)
+    };
     let (address, runtime) = serve(Routes::from(axum::Router::new().fallback(handler)));
     (format!("--endpoint={address}"), runtime)
 }

@@ -1,0 +1,298 @@
+//! `majorityd queue cancel`. With a filter, it follows items that consumers move from one state to another
+//! (`docs/internals/design/queues.md#commands-with-a-filter`).
+
+use std::collections::{BTreeMap, HashSet};
+
+use clap::Args;
+use majorityd_command::failure::Failed;
+use majorityd_command::output::{Output, print_message};
+use tonic::{Code, Status};
+
+use super::changes::{
+    Trial, corrected, count_text, end_of, find_item, is_changed, print_dry_run, print_partial, print_results,
+};
+use super::core::{End, change_items};
+use super::items::State;
+use super::search::{ItemFilter, ItemSearch};
+use crate::client::{Daemons, Doubt, QueueStub};
+use crate::proto::v1;
+use crate::proto::v1::item_result::Result as Outcome;
+use crate::queue::removable_at_once;
+use crate::types::limits;
+
+/// How often the command searches for further matches.
+const PASSES_MAX: u32 = 10;
+/// Blocked items come first. Otherwise each would become ready when the one before it is gone.
+const FIRST_PASS: &[State] = &[
+    State::Blocked,
+    State::Leased,
+    State::Delayed,
+    State::Ready,
+    State::Leased,
+    State::Delayed,
+    State::Dead,
+];
+const LATER_PASS: &[State] = &[State::Blocked, State::Ready, State::Leased, State::Delayed, State::Dead];
+
+#[derive(Debug, Args)]
+pub(super) struct Cancel {
+    /// The queue
+    queue: String,
+    /// Ids of the items
+    #[arg(required_unless_present = "filter", conflicts_with_all = ["filter", "state"])]
+    ids: Vec<String>,
+    #[command(flatten)]
+    filter: ItemFilter,
+    /// With a filter: only items in this state [default: all states]
+    #[arg(long, value_enum)]
+    state: Option<State>,
+    /// Also remove items that a consumer is working on
+    #[arg(long)]
+    even_if_leased: bool,
+    #[command(flatten)]
+    trial: Trial,
+}
+
+impl Cancel {
+    pub(super) async fn run(self, daemons: &mut Daemons, output: Output) -> Result<End, Failed> {
+        let mut run = CancelRun::new(&self, daemons);
+        let ended = if self.filter.is_set() { run.cancel_matches().await } else { run.cancel_ids().await };
+        let CancelRun { mut results, running, would_cancel, .. } = run;
+        let cancelled = results.iter().filter(|result| is_changed(result)).count();
+        ended.inspect_err(|_| print_partial("cancelled", cancelled as u64))?;
+        if self.trial.dry_run {
+            running.keys().for_each(|id| eprintln!("majorityd: the item {id:?} is leased"));
+            return Ok(print_dry_run("cancelled", would_cancel, output));
+        }
+        results.extend(running.into_values());
+        match output {
+            Output::Json => print_message(&v1::CancelResponse { results: results.clone() }),
+            Output::Text => print_results("cancelled", &results),
+        }
+        match results.len() - cancelled {
+            0 if cancelled == 0 => eprintln!("majorityd: no item matches"),
+            0 => eprintln!("majorityd: {} cancelled", count_text(cancelled)),
+            others => eprintln!("majorityd: {} cancelled, and {others} not", count_text(cancelled)),
+        }
+        Ok(end_of(&results))
+    }
+
+    fn would_cancel(&self, state: v1::ItemState) -> bool {
+        state != v1::ItemState::Done && (state != v1::ItemState::Leased || self.even_if_leased)
+    }
+}
+
+/// One run of the command.
+struct CancelRun<'a> {
+    flags: &'a Cancel,
+    daemons: &'a mut Daemons,
+    results: Vec<v1::ItemResult>,
+    /// Takes the place of `results` in a dry run.
+    would_cancel: Vec<v1::Item>,
+    /// The ids in those two lists.
+    handled: HashSet<String>,
+    /// Matches that a consumer had at the last try.
+    running: BTreeMap<String, v1::ItemResult>,
+    /// An item of the group may be left, so those before it must stay, too.
+    is_stopped: bool,
+}
+
+impl<'a> CancelRun<'a> {
+    fn new(flags: &'a Cancel, daemons: &'a mut Daemons) -> Self {
+        Self {
+            flags,
+            daemons,
+            results: Vec::new(),
+            would_cancel: Vec::new(),
+            handled: HashSet::new(),
+            running: BTreeMap::new(),
+            is_stopped: false,
+        }
+    }
+
+    /// How many more items the run may cancel.
+    fn left(&self) -> usize {
+        if self.is_stopped { 0 } else { self.flags.trial.left_after(self.handled.len()) }
+    }
+
+    async fn cancel_ids(&mut self) -> Result<(), Status> {
+        let Cancel { queue, ids, trial, .. } = self.flags;
+        if trial.dry_run {
+            self.would_cancel =
+                trial.read(self.daemons, queue, ids, |state| self.flags.would_cancel(state)).await?;
+            return Ok(());
+        }
+        for ids in ids[..ids.len().min(self.left())].chunks(limits::BATCH_ITEMS_MAX) {
+            let (results, _) = self.call(ids.to_vec()).await?;
+            self.results.extend(results);
+        }
+        Ok(())
+    }
+
+    async fn cancel_matches(&mut self) -> Result<(), Status> {
+        for pass in 1..=PASSES_MAX {
+            let before = self.handled.len();
+            self.pass(pass == 1).await?;
+            if self.left() == 0 {
+                self.running.clear();
+                return Ok(());
+            }
+            let has_found = self.handled.len() > before;
+            let is_complete = match self.flags.state {
+                // These lists are sorted by puts, so they skip no item that stays.
+                Some(State::Ready | State::Dead) => true,
+                Some(State::Blocked | State::Delayed | State::Leased) => {
+                    !has_found || self.flags.trial.dry_run
+                }
+                None => pass > 1 && (!has_found || self.flags.trial.dry_run),
+            };
+            if is_complete {
+                return Ok(());
+            }
+        }
+        Err(Status::aborted("more and more items match; stop their producer, and repeat this command"))
+    }
+
+    async fn pass(&mut self, is_first: bool) -> Result<(), Status> {
+        if let Some(state) = self.flags.state {
+            return self.cancel_in(state, true).await;
+        }
+        for state in if is_first { FIRST_PASS } else { LATER_PASS } {
+            self.cancel_in(*state, is_first || *state != State::Ready).await?;
+        }
+        // Their jobs may have failed since.
+        if !self.flags.trial.dry_run {
+            let running = self.running.keys().map(|id| v1::Item { id: id.clone(), ..Default::default() });
+            self.cancel(running.collect()).await?;
+        }
+        Ok(())
+    }
+
+    /// Cancels the matches in one state. Unless it reads all, it stops at the first page of items that have never run:
+    /// those that come back from a consumer are at the front of the queue.
+    async fn cancel_in(&mut self, state: State, reads_all: bool) -> Result<(), Status> {
+        let mut search = ItemSearch::new(&self.flags.queue, state.proto(), &self.flags.filter);
+        if state == State::Blocked && self.flags.filter.has_group() {
+            let items = search.up_to(self.daemons, usize::MAX).await?;
+            return self.cancel_from_back(items).await;
+        }
+        while search.has_more && self.left() > 0 && (reads_all || !search.has_only_new_items) {
+            let items = match state {
+                // A list by time continues exactly only after an item that stays.
+                State::Delayed | State::Leased => search.up_to(self.daemons, self.left()).await?,
+                State::Ready | State::Blocked | State::Dead => search.next(self.daemons, usize::MAX).await?,
+            };
+            self.cancel(items).await?;
+        }
+        Ok(())
+    }
+
+    /// Cancels the blocked items of a group so that its consumer never gets one whose predecessor was cancelled.
+    async fn cancel_from_back(&mut self, mut items: Vec<v1::Item>) -> Result<(), Status> {
+        let mut front = 0;
+        while !items.is_empty() && self.left() > 0 {
+            if items.len() > front + limits::GROUP_REMOVAL_MARGIN && !self.flags.trial.dry_run {
+                front += self.count_unblocked(&items[front..]).await?;
+            }
+            let count = match items.len().saturating_sub(front) {
+                0 => items.len(),
+                blocked => removable_at_once(blocked),
+            };
+            let last: Vec<_> =
+                items.drain(items.len() - count.min(limits::BATCH_ITEMS_MAX)..).rev().collect();
+            let ids: Vec<_> = last.iter().map(|item| item.id.clone()).collect();
+            let before = self.results.len();
+            self.cancel(last).await?;
+            self.check_for_gaps(&ids, before);
+        }
+        Ok(())
+    }
+
+    /// Tells the user if one of these items may run without an earlier one. The last of the group comes first, and
+    /// their results begin at `before`.
+    fn check_for_gaps(&mut self, ids: &[String], before: usize) {
+        if self.results[before..].iter().any(may_be_left) {
+            eprintln!(
+                "majorityd: stopped at an error; repeat this command before the group gets to that item"
+            );
+            self.is_stopped = true;
+        }
+        let earliest_cancelled = ids.iter().rposition(|id| self.handled.contains(id)).unwrap_or(0);
+        if let Some(id) = ids[..earliest_cancelled].iter().find(|id| !self.handled.contains(*id)) {
+            eprintln!(
+                "majorityd: the item {id:?} had begun or ended when an earlier one of its group was cancelled"
+            );
+        }
+    }
+
+    /// How many of the first of these items have had their turn since they were listed.
+    async fn count_unblocked(&mut self, items: &[v1::Item]) -> Result<usize, Status> {
+        let mut unknown = 0..items.len();
+        while !unknown.is_empty() {
+            let middle = unknown.start.midpoint(unknown.end);
+            let item = find_item(self.daemons, &self.flags.queue, &items[middle].id).await?;
+            if item.is_some_and(|item| item.state() == v1::ItemState::Blocked) {
+                unknown.end = middle;
+            } else {
+                unknown.start = middle + 1;
+            }
+        }
+        Ok(unknown.start)
+    }
+
+    /// Cancels these matches, as far as the limit allows.
+    async fn cancel(&mut self, items: Vec<v1::Item>) -> Result<(), Status> {
+        let mut items = items.into_iter();
+        loop {
+            let new = items.by_ref().filter(|item| !self.handled.contains(&item.id));
+            let some: Vec<_> = new.take(self.left().min(limits::BATCH_ITEMS_MAX)).collect();
+            if some.is_empty() {
+                return Ok(());
+            } else if self.flags.trial.dry_run {
+                some.into_iter().for_each(|item| self.note_match(item));
+            } else {
+                let (results, doubt) = self.call(some.into_iter().map(|item| item.id).collect()).await?;
+                results.into_iter().for_each(|result| self.note_result(result, doubt));
+            }
+        }
+    }
+
+    fn note_match(&mut self, item: v1::Item) {
+        if !self.flags.would_cancel(item.state()) {
+            self.running.insert(item.id, v1::ItemResult::default());
+        } else if self.handled.insert(item.id.clone()) {
+            self.running.remove(&item.id);
+            self.would_cancel.push(item);
+        }
+    }
+
+    fn note_result(&mut self, result: v1::ItemResult, doubt: Doubt) {
+        self.running.remove(&result.id);
+        let (is_running, has_ended) = match &result.result {
+            Some(Outcome::Found(found)) if !found.changed => {
+                (found.state() == v1::ItemState::Leased, found.state() == v1::ItemState::Done)
+            }
+            Some(Outcome::Error(error)) => (false, error.code == Code::NotFound as i32),
+            Some(Outcome::Found(_)) | None => (false, false),
+        };
+        // An item that has ended by itself is no longer a match. After a repeated call, the first may have ended it.
+        let is_no_match = has_ended && !doubt.exists();
+        if is_running {
+            self.running.insert(result.id.clone(), result);
+        } else if !is_no_match && self.handled.insert(result.id.clone()) {
+            self.results.push(result);
+        }
+    }
+
+    async fn call(&mut self, ids: Vec<String>) -> Result<(Vec<v1::ItemResult>, Doubt), Status> {
+        let Cancel { queue, even_if_leased, .. } = self.flags;
+        let message = v1::CancelRequest { queue: queue.clone(), ids, even_if_leased: *even_if_leased };
+        let call = |mut client: QueueStub, message| async move { client.cancel(message).await };
+        let (answer, doubt) = change_items(self.daemons, message, call).await?;
+        Ok((answer.results.into_iter().map(|result| corrected(result, doubt)).collect(), doubt))
+    }
+}
+
+fn may_be_left(result: &v1::ItemResult) -> bool {
+    matches!(&result.result, Some(Outcome::Error(error)) if error.code != Code::NotFound as i32)
+}

@@ -17,7 +17,6 @@ use super::search::{ItemFilter, ItemSearch};
 use crate::client::{Daemons, Doubt, QueueStub};
 use crate::proto::v1;
 use crate::proto::v1::item_result::Result as Outcome;
-use crate::queue::removable_at_once;
 use crate::types::limits;
 
 /// How often the command searches for further matches.
@@ -196,7 +195,7 @@ impl<'a> CancelRun<'a> {
             }
             let count = match items.len().saturating_sub(front) {
                 0 => items.len(),
-                blocked => removable_at_once(blocked),
+                blocked => limits::removable_at_once(blocked),
             };
             let last: Vec<_> =
                 items.drain(items.len() - count.min(limits::BATCH_ITEMS_MAX)..).rev().collect();

@@ -36,7 +36,6 @@ use crate::types::limits;
 use crate::types::memory::MemoryBudget;
 use crate::types::token::Token;
 
-pub use calls::group_removal::removable_at_once;
 pub use calls::largest::LargestQueues;
 pub use calls::queues::Queues;
 pub use delivery::WakeUp;

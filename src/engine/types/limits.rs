@@ -209,6 +209,12 @@ pub const BATCH_READ_BYTES_MAX: usize = BATCH_BYTES_MAX;
 /// This many of a group's first blocked items are removed one by one, because a consumer may get to them meanwhile.
 pub const GROUP_REMOVAL_MARGIN: usize = 32;
 
+/// How many of a group's last blocked items may be removed at the same time, if it has this many. Enough stay before
+/// them that no consumer gets there meanwhile.
+pub fn removable_at_once(blocked: usize) -> usize {
+    blocked.saturating_sub(GROUP_REMOVAL_MARGIN.max(blocked / 2)).max(1)
+}
+
 /// The number of names whose records one operation reads to find out which ones are listed. A node does nothing else
 /// meanwhile.
 pub const NAMES_EXAMINED_MAX: usize = 1_000;

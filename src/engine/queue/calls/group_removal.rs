@@ -14,13 +14,6 @@ use crate::types::ids::ItemId;
 use crate::types::index_set::IndexSet;
 use crate::types::limits;
 
-/// How many of a group's last blocked items may be removed at the same time, if it has this many. Enough stay before
-/// them that no consumer gets there meanwhile.
-pub fn removable_at_once(blocked: usize) -> usize {
-    let staying = limits::GROUP_REMOVAL_MARGIN.max(blocked / 2);
-    blocked.saturating_sub(staying).max(1).min(blocked)
-}
-
 /// A blocked member, in the order of the index: by two parts of its group's digest, and then by its put.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 struct BlockedMember<'a> {
@@ -39,7 +32,8 @@ impl<'a> BlockedMember<'a> {
 }
 
 impl Edit<'_> {
-    /// Like [`Edit::walk`], for the blocked items. It lists them again after each step, because consumers advance.
+    /// Like [`Edit::walk`], for the blocked items. It lists a long group again after each half, because its
+    /// consumer advances.
     pub async fn walk_groups(
         &self,
         first: MemberLists,
@@ -63,17 +57,19 @@ impl Edit<'_> {
             });
             let chosen: Vec<_> = chosen.collect();
             left.extend(chosen.iter().map(|(_, id)| id.clone()));
-            let ids = backs_of(&chosen);
+            let steps = steps_for(&chosen);
             match start {
-                None if ids.is_empty() => break,
-                Some(start) if ids.is_empty() => end = Some(start.clone()),
+                None if steps.is_empty() => break,
+                Some(start) if steps.is_empty() => end = Some(start.clone()),
                 None | Some(_) => {}
             }
-            for id in &ids {
-                left.remove(id);
-                tried.insert(id.clone());
+            for ids in steps {
+                for id in &ids {
+                    left.remove(id);
+                    tried.insert(id.clone());
+                }
+                *removed += self.apply_to(ids).await?;
             }
-            *removed += self.apply_to(ids).await?;
             page = self.page(IndexSet::Blocked, end.clone()).await?;
         }
         // These have got their turns meanwhile.
@@ -90,12 +86,24 @@ fn complete_part(page: &MemberLists) -> (Option<&MemberPosition>, BTreeSet<Block
     (start, members.filter(|member| start.is_none_or(|start| *member >= BlockedMember::at(start))).collect())
 }
 
-/// The items that may be removed at the same time, the last first.
-fn backs_of(members: &[(BlockedMember<'_>, ItemId)]) -> Vec<ItemId> {
-    mutant!(GroupsPurgedFromFront, return members.iter().map(|(_, id)| id.clone()).collect());
-    let groups = members.chunk_by(|(one, _), (other, _)| one.group() == other.group());
-    let backs = groups.flat_map(|group| group.iter().rev().take(removable_at_once(group.len())));
-    backs.map(|(_, id)| id.clone()).collect()
+/// Lists of items that may be removed at the same time: the back of each long group, and all of a short one, an item in
+/// each step.
+fn steps_for(members: &[(BlockedMember<'_>, ItemId)]) -> Vec<Vec<ItemId>> {
+    mutant!(
+        GroupsPurgedFromFront,
+        return members.chunks(PAGE).map(|all| all.iter().map(|it| it.1.clone()).collect()).collect()
+    );
+    let mut steps = Vec::new();
+    for group in members.chunk_by(|(one, _), (other, _)| one.group() == other.group()) {
+        let ids: Vec<_> = group.iter().rev().map(|(_, id)| id.clone()).collect();
+        let at_once = limits::removable_at_once(ids.len());
+        let step_count = if at_once == 1 { ids.len() } else { 1 };
+        steps.resize(steps.len().max(step_count), Vec::new());
+        for (step, ids) in steps.iter_mut().zip(ids.chunks(at_once).take(step_count)) {
+            step.extend_from_slice(ids);
+        }
+    }
+    steps
 }
 
 #[cfg(test)]
@@ -104,8 +112,15 @@ mod tests {
 
     #[test]
     fn first_items_of_a_group_are_removed_one_by_one() {
-        for (blocked, at_once) in [(0, 0), (1, 1), (33, 1), (34, 2), (64, 32), (2_048, 1_024)] {
-            assert_eq!(removable_at_once(blocked), at_once, "of {blocked}");
-        }
+        let sizes_of_steps = |groups: &[usize]| {
+            let member = |digest| (BlockedMember { digest, name: "" }, ItemId::parse("a").unwrap());
+            let members =
+                groups.iter().zip(0..).flat_map(|(count, digest)| (0..*count).map(move |_| member(digest)));
+            Vec::from_iter(steps_for(&Vec::from_iter(members)).iter().map(Vec::len))
+        };
+        assert_eq!(sizes_of_steps(&[3, 1]), [2, 1, 1]);
+        assert_eq!(sizes_of_steps(&[33]), [1; 33]);
+        assert_eq!(sizes_of_steps(&[40]), [8]);
+        assert_eq!(sizes_of_steps(&[2, 2_000]), [1_001, 1]);
     }
 }

@@ -6,7 +6,7 @@ mod consume;
 mod edit;
 mod group_follow_up;
 mod group_put;
-pub mod group_removal;
+mod group_removal;
 mod items;
 pub mod largest;
 mod purge;

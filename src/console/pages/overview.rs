@@ -131,7 +131,7 @@ fn attention(checked: &CheckedQueues<'_>, has_quorum: bool) -> Markup {
                 CheckedQueues::Unread => p.empty { "Unknown: too few nodes have answered." },
                 CheckedQueues::Read { queues, has_more, cut_after } => {
                     (complaints(queues))
-                    @if let Some(compared) = cut_after { p.note { "Only the first " (compared) " queues were checked, by name." } }
+                    @if let Some(compared) = cut_after { p.note { "Only the first " (compared) " queues by name were compared. Of those, the largest and those with dead items were checked." } }
                     @else if *has_more { p.note { "Only the largest queues and those with dead items were checked." } }
                 }
             }

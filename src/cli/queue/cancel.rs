@@ -14,6 +14,7 @@ use super::changes::{
 use super::core::{End, change_items};
 use super::items::State;
 use super::search::{ItemFilter, ItemSearch};
+use super::show::removal_text;
 use crate::client::{Daemons, Doubt, QueueStub};
 use crate::proto::v1;
 use crate::proto::v1::item_result::Result as Outcome;
@@ -22,16 +23,12 @@ use crate::types::limits;
 /// How often the command searches for further matches.
 const PASSES_MAX: u32 = 10;
 /// Blocked items come first. Otherwise each would become ready when the one before it is gone.
-const FIRST_PASS: &[State] = &[
-    State::Blocked,
-    State::Leased,
-    State::Delayed,
-    State::Ready,
-    State::Leased,
-    State::Delayed,
-    State::Dead,
-];
-const LATER_PASS: &[State] = &[State::Blocked, State::Ready, State::Leased, State::Delayed, State::Dead];
+const PASS: [State; 7] =
+    [State::Blocked, State::Leased, State::Delayed, State::Ready, State::Leased, State::Delayed, State::Dead];
+/// The size of a page at the front of the queue. Items move on while a page is read, so it has to be quick.
+const FRONT_PAGE_SIZE: usize = 32;
+const REPEAT_ADVICE: &str =
+    "the group may have gaps near its end; repeat this command before a worker gets there";
 
 #[derive(Debug, Args)]
 pub(super) struct Cancel {
@@ -74,6 +71,11 @@ impl Cancel {
             others => eprintln!("majorityd: {} cancelled, and {others} not", count_text(cancelled)),
         }
         Ok(end_of(&results))
+    }
+
+    /// Whether only the item with its group's turn can match. Once that is cancelled, the next one would match.
+    fn is_for_group_head(&self) -> bool {
+        self.filter.has_group() && matches!(self.state, Some(State::Ready | State::Delayed | State::Leased))
     }
 
     fn would_cancel(&self, state: v1::ItemState) -> bool {
@@ -121,8 +123,12 @@ impl<'a> CancelRun<'a> {
                 trial.read(self.daemons, queue, ids, |state| self.flags.would_cancel(state)).await?;
             return Ok(());
         }
-        for ids in ids[..ids.len().min(self.left())].chunks(limits::BATCH_ITEMS_MAX) {
-            let (results, _) = self.call(ids.to_vec()).await?;
+        let mut rest = &ids[..];
+        let mut cancelled = 0;
+        while !rest.is_empty() && trial.left_after(cancelled) > 0 {
+            let (results, _) = self.call(trial.take_batch(&mut rest, cancelled)).await?;
+            // An error may hide a change.
+            cancelled += results.iter().filter(|result| is_changed(result) || may_be_left(result)).count();
             self.results.extend(results);
         }
         Ok(())
@@ -138,6 +144,7 @@ impl<'a> CancelRun<'a> {
             }
             let has_found = self.handled.len() > before;
             let is_complete = match self.flags.state {
+                Some(_) if self.flags.is_for_group_head() => true,
                 // These lists are sorted by puts, so they skip no item that stays.
                 Some(State::Ready | State::Dead) => true,
                 Some(State::Blocked | State::Delayed | State::Leased) => {
@@ -156,8 +163,8 @@ impl<'a> CancelRun<'a> {
         if let Some(state) = self.flags.state {
             return self.cancel_in(state, true).await;
         }
-        for state in if is_first { FIRST_PASS } else { LATER_PASS } {
-            self.cancel_in(*state, is_first || *state != State::Ready).await?;
+        for state in PASS {
+            self.cancel_in(state, is_first || state != State::Ready).await?;
         }
         // Their jobs may have failed since.
         if !self.flags.trial.dry_run {
@@ -171,9 +178,16 @@ impl<'a> CancelRun<'a> {
     /// those that come back from a consumer are at the front of the queue.
     async fn cancel_in(&mut self, state: State, reads_all: bool) -> Result<(), Status> {
         let mut search = ItemSearch::new(&self.flags.queue, state.proto(), &self.flags.filter);
-        if state == State::Blocked && self.flags.filter.has_group() {
+        if state == State::Blocked && self.flags.filter.has_group() && self.left() > 0 {
             let items = search.up_to(self.daemons, usize::MAX).await?;
             return self.cancel_from_back(items).await;
+        }
+        if self.flags.is_for_group_head() {
+            let items = search.up_to(self.daemons, usize::MAX).await?;
+            return self.cancel(items).await;
+        }
+        if !reads_all {
+            search.page_size_max = FRONT_PAGE_SIZE;
         }
         while search.has_more && self.left() > 0 && (reads_all || !search.has_only_new_items) {
             let items = match state {
@@ -201,27 +215,35 @@ impl<'a> CancelRun<'a> {
                 items.drain(items.len() - count.min(limits::BATCH_ITEMS_MAX)..).rev().collect();
             let ids: Vec<_> = last.iter().map(|item| item.id.clone()).collect();
             let before = self.results.len();
-            self.cancel(last).await?;
-            self.check_for_gaps(&ids, before);
+            self.cancel(last).await.inspect_err(|_| eprintln!("majorityd: {REPEAT_ADVICE}"))?;
+            self.check_for_gaps(&ids, before).await?;
         }
         Ok(())
     }
 
     /// Tells the user if one of these items may run without an earlier one. The last of the group comes first, and
     /// their results begin at `before`.
-    fn check_for_gaps(&mut self, ids: &[String], before: usize) {
+    async fn check_for_gaps(&mut self, ids: &[String], before: usize) -> Result<(), Status> {
         if self.results[before..].iter().any(may_be_left) {
-            eprintln!(
-                "majorityd: stopped at an error; repeat this command before the group gets to that item"
-            );
+            eprintln!("majorityd: {REPEAT_ADVICE}");
             self.is_stopped = true;
         }
         let earliest_cancelled = ids.iter().rposition(|id| self.handled.contains(id)).unwrap_or(0);
-        if let Some(id) = ids[..earliest_cancelled].iter().find(|id| !self.handled.contains(*id)) {
+        if let Some(id) = ids[..earliest_cancelled].iter().rfind(|id| !self.handled.contains(*id))
+            && self.has_had_turn(id).await?
+        {
             eprintln!(
-                "majorityd: the item {id:?} had begun or ended when an earlier one of its group was cancelled"
+                "majorityd: the item {id:?} has had its turn, although an earlier one of its group was cancelled"
             );
         }
+        Ok(())
+    }
+
+    /// An item that another command has removed says nothing about the group's consumer.
+    async fn has_had_turn(&mut self, id: &str) -> Result<bool, Status> {
+        let item = find_item(self.daemons, &self.flags.queue, id).await?;
+        Ok(item
+            .is_none_or(|item| item.state() != v1::ItemState::Blocked && removal_text(item.ending).is_none()))
     }
 
     /// How many of the first of these items have had their turn since they were listed.
@@ -229,11 +251,10 @@ impl<'a> CancelRun<'a> {
         let mut unknown = 0..items.len();
         while !unknown.is_empty() {
             let middle = unknown.start.midpoint(unknown.end);
-            let item = find_item(self.daemons, &self.flags.queue, &items[middle].id).await?;
-            if item.is_some_and(|item| item.state() == v1::ItemState::Blocked) {
-                unknown.end = middle;
-            } else {
+            if self.has_had_turn(&items[middle].id).await? {
                 unknown.start = middle + 1;
+            } else {
+                unknown.end = middle;
             }
         }
         Ok(unknown.start)

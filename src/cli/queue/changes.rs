@@ -11,6 +11,7 @@ use super::core::{End, ask};
 use super::show::{item_result_text, items_table, state_name};
 use crate::client::{Daemons, Doubt, QueueStub};
 use crate::proto::v1;
+use crate::types::limits;
 
 #[derive(Debug, Args)]
 pub(super) struct Trial {
@@ -32,6 +33,14 @@ impl Trial {
         self.limit.map_or(usize::MAX, |limit| limit.get().saturating_sub(changed))
     }
 
+    /// Removes and returns the ids for the next call.
+    pub fn take_batch(&self, ids: &mut &[String], changed: usize) -> Vec<String> {
+        let (batch, rest) =
+            ids.split_at(ids.len().min(self.left_after(changed)).min(limits::BATCH_ITEMS_MAX));
+        *ids = rest;
+        batch.to_vec()
+    }
+
     /// For a dry run: reads the items with these ids that are in a state which `would_change`.
     pub async fn read(
         &self,
@@ -41,7 +50,10 @@ impl Trial {
         would_change: impl Fn(v1::ItemState) -> bool,
     ) -> Result<Vec<v1::Item>, Status> {
         let mut items: Vec<v1::Item> = Vec::new();
-        for id in ids.iter().take(self.left_after(0)) {
+        for id in ids {
+            if self.left_after(items.len()) == 0 {
+                break;
+            }
             match find_item(daemons, queue, id).await? {
                 Some(item) if items.iter().any(|earlier| earlier.id == item.id) => {}
                 Some(item) if would_change(item.state()) => {

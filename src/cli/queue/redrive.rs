@@ -8,11 +8,10 @@ use majorityd_command::output::Output;
 use tonic::Status;
 
 use super::changes::{Trial, print_dry_run, print_partial};
-use super::core::{End, sweep};
+use super::core::{End, ask, sweep};
 use super::search::{ItemFilter, ItemSearch};
 use crate::client::{Daemons, QueueStub};
 use crate::proto::v1;
-use crate::types::limits;
 
 #[derive(Debug, Args)]
 pub(super) struct Redrive {
@@ -44,6 +43,9 @@ impl Redrive {
 
     async fn find(&self, daemons: &mut Daemons) -> Result<Vec<v1::Item>, Status> {
         if !self.ids.is_empty() {
+            // Like a redrive, this fails if there is no such queue.
+            let call = |mut client: QueueStub, message| async move { client.get_queue(message).await };
+            ask(daemons, v1::GetQueueRequest { queue: self.queue.clone() }, call).await?;
             return self
                 .trial
                 .read(daemons, &self.queue, &self.ids, |state| state == v1::ItemState::Dead)
@@ -58,9 +60,10 @@ impl Redrive {
 
     async fn redrive_all(&self, daemons: &mut Daemons, redriven: &mut u64) -> Result<(), Status> {
         if !self.ids.is_empty() {
-            let ids = &self.ids[..self.ids.len().min(self.trial.left_after(0))];
-            for ids in ids.chunks(limits::BATCH_ITEMS_MAX) {
-                *redriven += self.redrive(daemons, ids.to_vec()).await?;
+            let mut rest = &self.ids[..];
+            while !rest.is_empty() && self.trial.left_after(*redriven as usize) > 0 {
+                *redriven +=
+                    self.redrive(daemons, self.trial.take_batch(&mut rest, *redriven as usize)).await?;
             }
         } else if self.filter.is_set() || self.trial.is_set() {
             self.redrive_matches(daemons, redriven).await?;

@@ -44,8 +44,9 @@ pub(super) struct ItemSearch<'a> {
     filter: &'a ItemFilter,
     /// The request for the next page.
     pub request: v1::ListItemsRequest,
+    pub page_size_max: usize,
     pub has_more: bool,
-    /// The last page had items, and no consumer has had any of them.
+    /// The last page had items, and none of them has ever been leased.
     pub has_only_new_items: bool,
     seen: usize,
     found: usize,
@@ -54,12 +55,20 @@ pub(super) struct ItemSearch<'a> {
 impl<'a> ItemSearch<'a> {
     pub fn new(queue: &str, state: i32, filter: &'a ItemFilter) -> Self {
         let request = v1::ListItemsRequest { queue: queue.to_owned(), state, ..Default::default() };
-        Self { filter, request, has_more: true, has_only_new_items: false, seen: 0, found: 0 }
+        Self {
+            filter,
+            request,
+            page_size_max: limits::ITEMS_PAGE_SIZE_MAX,
+            has_more: true,
+            has_only_new_items: false,
+            seen: 0,
+            found: 0,
+        }
     }
 
     /// The matches of the next page: perhaps none, and at most `most`, which must not be zero.
     pub async fn next(&mut self, daemons: &mut Daemons, most: usize) -> Result<Vec<v1::Item>, Status> {
-        let mut size = limits::ITEMS_PAGE_SIZE_MAX.min(if self.filter.is_set() { usize::MAX } else { most });
+        let mut size = self.page_size_max.min(if self.filter.is_set() { usize::MAX } else { most });
         let mut page = loop {
             self.request.page_size = size as i32;
             let call = |mut client: QueueStub, message| async move { client.list_items(message).await };

@@ -245,15 +245,15 @@ pub fn scripted(answer: impl Fn(usize) -> Response + Clone + Send + Sync + 'stat
     (format!("--endpoint={address}"), runtime)
 }
 
-/// A proxy for a daemon. `before` gets the number of each call, from 0, and may answer in the daemon's place.
+/// A proxy for a daemon. `before` gets the number of each call, from 0, and its path. It may answer in the daemon's place.
 pub fn watched(
     daemon: &InProcess,
-    before: impl Fn(usize) -> Option<Response> + Clone + Send + Sync + 'static,
+    before: impl Fn(usize, &str) -> Option<Response> + Clone + Send + Sync + 'static,
 ) -> (String, Runtime) {
     let calls = Arc::new(AtomicUsize::new(0));
     let daemon = Endpoint::from_shared(format!("http://{}", daemon.address)).unwrap();
     let handler = move |request: axum::extract::Request| async move {
-        if let Some(answer) = before(calls.fetch_add(1, Ordering::SeqCst)) {
+        if let Some(answer) = before(calls.fetch_add(1, Ordering::SeqCst), request.uri().path()) {
             return answer;
         }
         let channel = daemon.connect().await.unwrap();

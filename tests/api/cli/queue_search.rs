@@ -1,6 +1,6 @@
 //! `--reason` and `--group` choose the items to list, redrive and cancel.
 
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 
 use harness::in_process::{InProcess, told};
@@ -105,14 +105,15 @@ fn redrive_and_cancel_can_be_tried_first() {
         ("redrive q c none c a", "ca"),
         ("cancel q --reason x", "acdef"),
         ("cancel q --reason x --limit 2", "ac"),
-        ("cancel q d c a --limit 2", "dc"),
+        ("cancel q none d c a --limit 2", "dc"),
     ] {
         assert_eq!(ids(&run(&daemon, &format!("{line} --dry-run"))["items"]), expected, "{line}");
     }
     assert_eq!(ids(&run(&daemon, "dead q")["items"]), "abcdef");
+    assert_eq!(run_as_text(&daemon, "redrive other a --dry-run").0, 1);
     run(&daemon, "redrive q --all --limit 1");
     run(&daemon, "redrive q --reason x --limit 1");
-    run(&daemon, "redrive q f b --limit 1");
+    run(&daemon, "redrive q none f b --limit 1");
     assert_eq!(ids(&run(&daemon, "dead q")["items"]), "bde");
 
     // A running item uses none of the limit.
@@ -120,6 +121,7 @@ fn redrive_and_cancel_can_be_tried_first() {
     reserve(&daemon, "q");
     let (code, out, err) = run_as_text(&daemon, "cancel q --reason x --limit 1");
     assert_eq!((code, out.as_str(), err.as_str()), (0, "d: cancelled\n", "majorityd: 1 item cancelled\n"));
+    assert!(run_as_text(&daemon, "cancel q none e b --limit 1").1.ends_with("e: cancelled\n"));
 }
 
 fn put_group(daemon: &InProcess, queue: &str, count: usize) -> Vec<String> {
@@ -151,7 +153,7 @@ fn group_has_no_gap_if_its_consumer_goes_on() {
     let all = put_group(&daemon, "q", 150);
     let (consumer, ran) = (daemon.clone(), Arc::new(Mutex::new(Vec::new())));
     let ran_so_far = ran.clone();
-    let (endpoint, _runtime) = watched(&daemon, move |_| {
+    let (endpoint, _runtime) = watched(&daemon, move |_, _| {
         let (code, out, _) = run_as_text(&consumer, "reserve q -o json");
         if code == 0 {
             let item = &serde_json::from_str::<Value>(&out).unwrap()["items"][0];
@@ -173,7 +175,7 @@ fn group_stays_whole_before_an_item_that_could_not_be_cancelled() {
     let daemon = daemon();
     let all = put_group(&daemon, "q", 3);
     let id = all[2].clone();
-    let (endpoint, _runtime) = watched(&daemon, move |call| {
+    let (endpoint, _runtime) = watched(&daemon, move |call, _| {
         let error = tonic_types::pb::Status { code: Code::Unavailable.into(), ..Default::default() };
         let results =
             vec![v1::ItemResult { id: id.clone(), result: Some(v1::item_result::Result::Error(error)) }];
@@ -184,18 +186,44 @@ fn group_stays_whole_before_an_item_that_could_not_be_cancelled() {
     assert_eq!(ids(&run(&daemon, "cancel q --group g --dry-run")["items"]).len(), all.concat().len());
 }
 
+/// The daemon finds the last item done when it cancels the one before it.
 #[test]
-fn cancel_tells_of_a_gap() {
-    let daemon = Arc::new(daemon());
-    let all = put_group(&daemon, "q", 36);
-    let (other, last) = (daemon.clone(), all[35].clone());
-    // The first call lists the items, and no search for the group's front gets to the last one.
-    let (endpoint, _runtime) = watched(&daemon, move |call| {
-        (call == 1).then(|| run(&other, &format!("cancel -- q {last}")));
-        None
-    });
-    let (_, _, err) = run_as_text(&daemon, &format!("cancel q --group g {endpoint}"));
-    assert!(err.contains(&format!("{:?} had begun or ended", all[35])), "{err}");
+fn cancel_tells_of_a_gap_but_not_of_another_removal() {
+    for has_run in [true, false] {
+        let daemon = Arc::new(daemon());
+        let all = put_group(&daemon, "q", 35);
+        let (other, ids, is_first) = (daemon.clone(), all.clone(), Arc::new(AtomicBool::new(true)));
+        let (endpoint, _runtime) = watched(&daemon, move |_, path| {
+            if !path.ends_with("/Cancel") || !is_first.swap(false, Ordering::SeqCst) {
+                return None;
+            }
+            if has_run {
+                run(&other, &format!("cancel -- q {}", ids[..34].join(" ")));
+                run(&other, &format!("ack {}", reserve(&other, "q")));
+            } else {
+                run(&other, &format!("cancel -- q {}", ids[33..].join(" ")));
+            }
+            let results = [(34, false), (33, true)].map(|(number, changed)| {
+                let found = v1::item_result::Found { changed, state: v1::ItemState::Done.into() };
+                v1::ItemResult {
+                    id: ids[number].clone(),
+                    result: Some(v1::item_result::Result::Found(found)),
+                }
+            });
+            Some(messages(&[v1::CancelResponse { results: results.into() }], Code::Ok))
+        });
+        let (_, _, err) = run_as_text(&daemon, &format!("cancel q --group g {endpoint}"));
+        assert_eq!(err.contains(&format!("{:?} has had its turn", all[34])), has_run, "{err}");
+    }
+}
+
+#[test]
+fn state_and_group_choose_only_the_item_with_the_turn() {
+    let daemon = daemon();
+    for id in ["a", "b", "c"] {
+        run(&daemon, &format!("put q x --id {id} --group g --delay 1h"));
+    }
+    assert_eq!(ids(&run(&daemon, "cancel q --group g --state delayed")["results"]), "a");
 }
 
 /// An item goes round from ready to leased to delayed, and takes one step before each of two calls of the command.
@@ -219,7 +247,7 @@ fn cancel_follows_an_item_that_changes_its_state() {
             }
         };
         (0..number % 3).for_each(|_| step());
-        let (endpoint, _runtime) = watched(&daemon, move |call| {
+        let (endpoint, _runtime) = watched(&daemon, move |call, _| {
             moments.contains(&call).then(&step);
             None
         });
@@ -232,10 +260,29 @@ fn cancel_follows_an_item_that_changes_its_state() {
 fn cancel_fails_if_it_finds_ever_more_items() {
     let daemon = Arc::new(daemon());
     let producer = daemon.clone();
-    let (endpoint, _runtime) = watched(&daemon, move |call| {
+    let (endpoint, _runtime) = watched(&daemon, move |call, _| {
         (call % 4 == 0).then(|| run(&producer, "put q x --group g"));
         None
     });
     let (code, _, err) = run_as_text(&daemon, &format!("cancel q --group g {endpoint}"));
     assert!(code == 75 && err.contains("more and more items match"), "{code} {err}");
+}
+
+/// The first pass looks in vain. In the second, the item is delayed at first, and ready a moment later.
+#[test]
+fn cancel_finds_an_item_that_escapes_its_first_pass() {
+    let daemon = Arc::new(daemon());
+    run(&daemon, "put q x --id a --group g");
+    let (consumer, lease) = (daemon.clone(), Arc::new(Mutex::new(String::new())));
+    let (endpoint, _runtime) = watched(&daemon, move |call, _| {
+        match call {
+            3 | 7 => *lease.lock().unwrap() = reserve(&consumer, "q"),
+            4 => _ = run(&consumer, &format!("nack --delay 0s {}", lease.lock().unwrap())),
+            8 => _ = run(&consumer, &format!("nack --delay 1h {}", lease.lock().unwrap())),
+            10 => _ = run_as_text(&consumer, "reschedule q a"),
+            _ => {}
+        }
+        None
+    });
+    assert_eq!(ids(&run(&daemon, &format!("cancel q --group g {endpoint}"))["results"]), "a");
 }

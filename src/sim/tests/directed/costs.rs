@@ -58,7 +58,7 @@ type CostedCall = Box<dyn Fn(Backups, Moment) -> BoxFuture<'static, usize>>;
 
 struct Row {
     name: String,
-    /// What the call must return.
+    /// The expected result of the call.
     count: usize,
     call: CostedCall,
 }

@@ -36,7 +36,8 @@ pub(super) fn write(page: &mut Page<'_>, sizes: &Sizes) -> fmt::Result {
     )?;
     let paused = queues.iter().map(|queue| (of(queue), f64::from(queue.options.is_paused)));
     page.gauges("majorityd_queue_paused", "1 while the queue is paused.", paused)?;
-    let help = "1 if there are more queues than http.queue_metrics_max. They have no metrics of their own.";
+    let help =
+        "1 if some queues have no metrics: there are more than http.queue_metrics_max, or time ran out.";
     page.gauges("majorityd_queues_left_out", help, [(Labels::new(), f64::from(sizes.has_more))])
 }
 

@@ -43,7 +43,7 @@ pub(in crate::console) struct Overview<'a> {
 pub(in crate::console) enum CheckedQueues<'a> {
     /// The viewer may not read all queues.
     Denied(Denial),
-    /// There is no quorum, or it took too long.
+    /// Not even the first ones could be read.
     Unread,
     /// These were read. There may be more.
     Read { queues: &'a [QueueView], has_more: bool, cut_after: Option<usize> },
@@ -127,7 +127,7 @@ fn attention(checked: &CheckedQueues<'_>, has_quorum: bool) -> Markup {
             h2 { "Queues that need attention" }
             @match checked {
                 CheckedQueues::Denied(denial) => (denied(denial)),
-                CheckedQueues::Unread if has_quorum => p.empty { "Unknown: reading the queues has taken too long." },
+                CheckedQueues::Unread if has_quorum => p.empty { "Unknown: the nodes answer, but the queues could not be read. That can take too long with many queues." },
                 CheckedQueues::Unread => p.empty { "Unknown: too few nodes have answered." },
                 CheckedQueues::Read { queues, has_more, cut_after } => {
                     (complaints(queues))
@@ -220,6 +220,14 @@ mod tests {
     use super::*;
     use crate::queue::{QueueCounts, QueueOptions};
     use crate::types::ids::QueueName;
+
+    #[test]
+    fn nodes_are_blamed_only_without_a_quorum() {
+        for has_quorum in [true, false] {
+            let text = attention(&CheckedQueues::Unread, has_quorum).into_string();
+            assert_eq!(text.contains("too few nodes"), !has_quorum, "{text}");
+        }
+    }
 
     #[test]
     fn overview_names_what_needs_attention() {

@@ -78,6 +78,13 @@ mod tests {
     use crate::types::ids::QueueName;
 
     #[test]
+    fn empty_page_does_not_deny_further_queues() {
+        let queues = QueuePage { queues: Vec::new(), next: Some("deleted".to_owned()) };
+        let text = list(&frame(Tab::Queues), &queues, "", |_| Vec::new()).into_string();
+        assert!(text.contains("more may follow") && !text.contains("no queues"), "{text}");
+    }
+
+    #[test]
     fn list_shows_counts_and_links_dead_items() {
         let frame = frame(Tab::Queues);
         let queue = QueueView {

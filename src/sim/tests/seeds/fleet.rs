@@ -40,33 +40,26 @@ pub(super) fn one_item(queue: QueueName, wait: Duration) -> ReserveRequest {
 impl Fleet {
     /// A round trip takes about 20 ms.
     fn start(count: usize) -> Self {
-        let fleet = Self::on(
-            NetworkFaults { late: 100.into(), late_bits: 5.into(), ..Default::default() },
-            count,
-            None,
-        );
+        let network = NetworkFaults { late: 100.into(), late_bits: 5.into(), ..Default::default() };
+        let fleet = Self::on(super::number("SIM_SEED", 1), network, count, |_| {});
         fleet.hosts.iter().for_each(|host| host.slow_ms.store(20, Ordering::Relaxed));
         fleet
     }
 
     /// Starts all daemons at the same moment, on empty servers.
-    pub fn on(network: NetworkFaults, count: usize, ttl_default: Option<Duration>) -> Self {
-        Self::seeded(super::number("SIM_SEED", 1), network, count, ttl_default)
-    }
-
-    pub fn seeded(seed: u64, network: NetworkFaults, count: usize, ttl_default: Option<Duration>) -> Self {
+    pub fn on(seed: u64, network: NetworkFaults, count: usize, adjust: impl FnOnce(&mut RunOptions)) -> Self {
         let world = World::new(seed);
         let mut random = world.fork();
         let drawn = RunOptions::draw(&mut random);
-        let options = RunOptions {
+        let mut options = RunOptions {
             nodes: NODES,
             daemons: count,
             roster_size: ROSTER_SIZE,
             bootstrap: true,
             has_slews: false,
-            ttl_default: ttl_default.unwrap_or(drawn.ttl_default),
             ..drawn
         };
+        adjust(&mut options);
         let hosts: Vec<_> = (0..NODES as u64).map(|name| Host::new(&world, name, 0)).collect();
         let network = Arc::new(network);
         let daemons = SimDaemons::start(&world, &options, &hosts, &network, &mut random);

@@ -62,11 +62,15 @@ pub struct Figures {
     pub returned: u64,
 }
 
+#[derive(Clone, Copy)]
 pub struct Case {
+    pub seed: u64,
     pub load: Load,
     pub daemons: usize,
     pub round_trip_ms: u64,
     pub hints_lost: u64,
+    /// How far the clocks of daemons are off. By default, that is up to 0.5 s or 10 s.
+    pub skew: Option<Duration>,
     /// So many of the daemons are 300 ms from the nodes.
     pub slow_daemons: usize,
     /// For locks and semaphores. Holders extend it after a fifth of this time.
@@ -79,14 +83,21 @@ impl Case {
     /// 32 daemons, 10 ms from their nodes.
     pub fn of(load: Load) -> Self {
         Self {
+            seed: super::number("SIM_SEED", 1),
             load,
             daemons: 32,
             round_trip_ms: 10,
             hints_lost: 0,
+            skew: None,
             slow_daemons: 0,
             ttl: SECOND * 5,
             fault: |_| {},
         }
+    }
+
+    /// This case with three seeds, for figures that depend much on chance.
+    pub fn thrice(self) -> [Self; 3] {
+        [0, 1, 2].map(|more| Self { seed: self.seed + more, ..self })
     }
 
     pub fn measure(&self) -> Figures {
@@ -96,8 +107,11 @@ impl Case {
             hints_lost: self.hints_lost.into(),
             ..Default::default()
         };
-        let (fleet, figures) =
-            (Fleet::on(network, self.daemons, Some(TTL_MAX)), Arc::<Mutex<Figures>>::default());
+        let fleet = Fleet::on(self.seed, network, self.daemons, |options| {
+            options.ttl_default = TTL_MAX;
+            options.skew = self.skew.unwrap_or(options.skew);
+        });
+        let figures = Arc::<Mutex<Figures>>::default();
         assert!((0..60).any(|_| {
             fleet.pass(SECOND);
             fleet.is_healthy()

@@ -56,7 +56,7 @@ impl Pods {
     /// The daemons serve, but have no workers yet.
     pub fn start(seed: u64, count: usize, patch: QueueOptionsPatch) -> Self {
         let network = NetworkFaults { one_way: Some(ROUND_TRIP / 2), ..Default::default() };
-        let fleet = Fleet::seeded(seed, network, count + 1, Some(TTL_MAX));
+        let fleet = Fleet::on(seed, network, count + 1, |options| options.ttl_default = TTL_MAX);
         let serves = (0..90).any(|_| {
             fleet.pass(SECOND);
             fleet.is_healthy()

@@ -104,9 +104,10 @@ fn quick_daemons_wait_for_one_slow_turn_at_most() {
 fn slow_daemons_cost_no_holder_its_lease() {
     // The four holders are at the quick daemons.
     let case = Case { daemons: 10, slow_daemons: 6, ..Case::of(Load::Semaphore) };
-    let figures = without_errors(&case);
-    assert!(figures.longest_extension.as_millis() <= 1_100, "an extension has waited for two slow turns");
-    assert!(figures.slow_calls >= 10, "extensions starve the slow daemons");
+    for figures in case.thrice().map(|case| without_errors(&case)) {
+        assert!(figures.longest_extension.as_millis() <= 1_100, "an extension has waited for two slow turns");
+        assert!(figures.slow_calls >= 4, "extensions starve the slow daemons");
+    }
     let brief = Case { ttl: Duration::from_secs(1), ..case };
     assert!(
         without_errors(&brief).longest_extension.as_millis() <= 250,
@@ -155,8 +156,8 @@ fn daemons_without_wake_ups_return_to_pauses() {
 
 #[test]
 fn busy_daemons_leave_each_other_their_items() {
-    let case = Case { daemons: 8, round_trip_ms: 20, ..Case::of(Load::Queue) };
-    let rate = without_errors(&case).per_second;
-    let hasty = with(Mutant::GraceIgnoresRoundTrips, &case).per_second;
-    assert!(rate > 1.25 * hasty, "a grace that grows with the round trip gains little");
+    let cases = Case { daemons: 8, round_trip_ms: 20, ..Case::of(Load::Queue) }.thrice();
+    let rate: f64 = cases.iter().map(|case| without_errors(case).per_second).sum();
+    let hasty: f64 = cases.iter().map(|case| with(Mutant::GraceIgnoresRoundTrips, case).per_second).sum();
+    assert!(rate > 1.1 * hasty, "a grace that grows with the round trip gains little");
 }

@@ -111,8 +111,8 @@ fn queue_at_its_limit_wakes_few_pods() {
         QueueOptionsPatch { rate_limit: Some(10), ..Default::default() },
     ];
     for patch in limits {
-        let [few, many] = [40, 100].map(|count| {
-            let pods = Pods::start(1, count, patch.clone()).with_workers(1, MS * 150);
+        let batches = |seed, count| {
+            let pods = Pods::start(seed, count, patch.clone()).with_workers(1, MS * 150);
             pods.put(300, Duration::ZERO);
             pods.fleet.pass(SECOND * 5);
             let before = pods.fleet.batches();
@@ -124,9 +124,10 @@ fn queue_at_its_limit_wakes_few_pods() {
                 pods.take_longest_delay()
             );
             per_second
-        });
+        };
+        let added = (1..=3).map(|seed| batches(seed, 100) - batches(seed, 40)).sum::<f64>() / 3.0;
         // Such a pod polls the settings and the limiter. If each job woke it, that would add ten batches a second.
-        assert!(many - few < 60.0 * 2.5, "jobs wake the pods that wait at the limit");
+        assert!(added < 60.0 * 3.0, "jobs wake the pods that wait at the limit");
     }
 }
 

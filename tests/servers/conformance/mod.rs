@@ -602,7 +602,14 @@ fn batch_equals_its_operations_one_by_one() {
                 now += later;
                 subjects.iter().for_each(|subject| subject.set_time(now));
                 operations.retain(stands_alone);
-                let operations = suited(operations, founding(), INCARNATION);
+                let mut operations = suited(operations, founding(), INCARNATION);
+                // A batch comes from one daemon, so the node takes one author for all its announcements.
+                for operation in &mut operations {
+                    if let Operation::Accept(accept) = operation {
+                        let is_own = accept.ballot.proposer == ProposerId(1);
+                        Arc::make_mut(accept).announce &= is_own;
+                    }
+                }
                 let batch = answers(&connections[0], &operations).await;
                 let mut one_by_one = Vec::new();
                 for operation in &operations {

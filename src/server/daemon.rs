@@ -83,7 +83,9 @@ impl Daemon {
         let (nodes, connector) = nodes(&identity, hints.sink());
         let connections = Connections::new(size, nodes, connector, runtime.clone());
         let cluster = Arc::new(Cluster::over(connections, proposer, runtime.clone()));
-        cluster.warm.set_bytes_max(super::memory::budget(settings).cache());
+        let budget = super::memory::budget(settings);
+        cluster.warm.set_bytes_max(budget.cache());
+        cluster.connections.garbage.set_bytes_max(budget.garbage_notes());
         if let Some(file) = note {
             let stored = file.load();
             cluster.note.lock().clone_from(&stored);

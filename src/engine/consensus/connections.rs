@@ -14,6 +14,7 @@ use super::members::{MemberList, Servers};
 use crate::node::batch::Batcher;
 use crate::node::clocks::NodeClocks;
 use crate::node::connector::Connector;
+use crate::node::garbage_notes::GarbageNotes;
 use crate::node::handshake::ServerRefusal;
 use crate::node::topic::Channel;
 use crate::node::tracker::incarnation_of;
@@ -71,6 +72,8 @@ pub struct Connections {
     state: Mutex<State>,
     /// The time at the nodes.
     pub clocks: Arc<NodeClocks>,
+    /// The records that this daemon has written and will remove.
+    pub garbage: Arc<GarbageNotes>,
     runtime: Runtime,
 }
 
@@ -107,10 +110,11 @@ impl Connections {
     ) -> Self {
         assert!(nodes.iter().map(|node| node.index()).eq(size.indexes()), "one node per index, in order");
         let (clocks, identity) = (Arc::new(NodeClocks::new(size)), nodes[0].identity().clone());
+        let garbage = Arc::<GarbageNotes>::default();
         let mut locations = connector.iter().flat_map(|connector| connector.configured());
         let links = nodes.into_iter().map(|node| NodeLink {
             location: locations.next().unwrap_or_default().into(),
-            batcher: Arc::new(Batcher::new(node, &runtime, clocks.clone())),
+            batcher: Arc::new(Batcher::new(node, &runtime, clocks.clone(), garbage.clone())),
         });
         let links = ArcSwap::from_pointee(links.collect());
         let state = Mutex::new(State { channels: BTreeMap::new(), listed: None });
@@ -122,6 +126,7 @@ impl Connections {
             links,
             state,
             clocks,
+            garbage,
             runtime,
         }
     }
@@ -172,7 +177,8 @@ impl Connections {
             let identity = DaemonIdentity { nodes, ..self.identity.clone() };
             let Some(node) = connector.connect(location, node, identity) else { continue };
             node.subscribe(&state.channels.keys().cloned().collect::<Vec<_>>(), true);
-            let batcher = Arc::new(Batcher::new(node, &self.runtime, self.clocks.clone()));
+            let batcher =
+                Arc::new(Batcher::new(node, &self.runtime, self.clocks.clone(), self.garbage.clone()));
             links.push(NodeLink { location: location.into(), batcher });
         }
         links.sort_by_key(NodeLink::index);

@@ -745,7 +745,16 @@ mod tests {
 
     fn reply(run: &str, node_us: u64) -> LastReply {
         let (run, incarnation) = (run.into(), Some(incarnation(0)));
-        LastReply { run, incarnation, node_us, here_ms: 1_000, round_trip: T, writes: 0, saved_writes: 0 }
+        LastReply {
+            run,
+            incarnation,
+            node_us,
+            here_ms: 1_000,
+            sent: crate::runtime::Moment::ZERO,
+            round_trip: T,
+            writes: 0,
+            saved_writes: 0,
+        }
     }
 
     #[test]

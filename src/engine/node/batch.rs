@@ -18,6 +18,7 @@ use futures::{FutureExt, StreamExt};
 use parking_lot::Mutex;
 
 use super::clocks::NodeClocks;
+use super::garbage_notes::GarbageNotes;
 use super::handshake::ServerRefusal;
 use super::operation::Answer;
 use super::plain_read::PlainRead;
@@ -219,8 +220,13 @@ pub struct Batcher {
 
 impl Batcher {
     /// Creates the queue and starts its task, which ends when the batcher is dropped. All nodes of
-    /// a daemon share `clocks`.
-    pub fn new(node: Arc<dyn Node>, runtime: &Runtime, clocks: Arc<NodeClocks>) -> Self {
+    /// a daemon share `clocks` and `garbage`.
+    pub fn new(
+        node: Arc<dyn Node>,
+        runtime: &Runtime,
+        clocks: Arc<NodeClocks>,
+        garbage: Arc<GarbageNotes>,
+    ) -> Self {
         let waiting = Inbox::with_capacity(limits::BATCH_OPERATIONS_MAX);
         let queue = waiting.sender();
         let shared = Arc::new(Shared::default());
@@ -230,6 +236,7 @@ impl Batcher {
             runtime: runtime.clone(),
             shared: shared.clone(),
             tracker,
+            garbage,
         });
         let task = sender.clone();
         runtime.spawner.spawn(async move { task.run(waiting).await }.boxed());
@@ -343,6 +350,7 @@ struct Sender {
     runtime: Runtime,
     shared: Arc<Shared>,
     tracker: NodeTracker,
+    garbage: Arc<GarbageNotes>,
 }
 
 impl Sender {
@@ -409,7 +417,8 @@ impl Sender {
         };
         let with_checkpoints =
             batch.iter().any(|item| item.operations().first().is_some_and(Encoded::needs_checkpoints));
-        let encoded = self.tracker.with_expectations(encoded, sent, with_checkpoints);
+        let notes_garbage = self.garbage.are_taken_under(batch[0].list);
+        let encoded = self.tracker.with_expectations(encoded, sent, with_checkpoints, notes_garbage);
         let is_saved = encoded.is_saved;
         let reply = self.node.call(encoded).await;
         if let [Queued { parcel: Parcel::Bundle { bundle, reply: receiver }, .. }] = &batch[..]
@@ -435,7 +444,7 @@ impl Sender {
             mutant!(LateMissesIgnored, let own = if item.has_ended() { &[] } else { own });
             // A missed accept is remembered, also if its round has ended.
             for (operation, outcome) in item.operations().iter().zip(own) {
-                self.note_outcome(operation, outcome);
+                self.note_outcome(item.list, operation, outcome);
             }
             item.answer(index, outcomes.by_ref());
         }
@@ -460,22 +469,31 @@ impl Sender {
         self.tracker.measure(now_us, clock, sent, &mut []);
         self.tracker.update_storage(&[], memory, None);
         self.tracker.misses().note_accepted(bundle.accepts.iter().filter_map(Encoded::accepts));
+        self.note_garbage(bundle.list, incarnation, &bundle.accepts);
         // If the receiver is gone, it already had its quorum.
         let reply =
             BundleReply { node: self.node.index(), outcomes: BundleOutcomes::Accepted { incarnation } };
         let _ = receiver.put(reply, false);
     }
 
-    /// Remembers what the node has missed, and reports damaged records.
-    fn note_outcome(&self, operation: &Encoded, outcome: &OperationOutcome) {
+    fn note_garbage(&self, list: Ballot, incarnation: Option<Incarnation>, accepted: &[Encoded]) {
+        let now = self.runtime.clock.slow_now();
+        self.garbage.on_accepted(list, (self.node.index(), incarnation), accepted.iter(), now);
+    }
+
+    /// Remembers what the node has missed or accepted, and reports damaged records.
+    fn note_outcome(&self, list: Ballot, operation: &Encoded, outcome: &OperationOutcome) {
         let tracker = &self.tracker;
         match outcome {
             OperationOutcome::Unsent(_) | OperationOutcome::Lost(_) => tracker.skip(operation),
             OperationOutcome::Answered { answer: Answer::Damaged { detail }, .. } => {
                 operation.key().into_iter().for_each(|key| tracker.report_damage(key, detail));
             }
-            OperationOutcome::Answered { answer, .. } => {
+            OperationOutcome::Answered { answer, incarnation } => {
                 operation.accepts().into_iter().for_each(|key| tracker.misses().note_answer(key, answer));
+                if *answer == Answer::Accepted && operation.tombstone().is_some() {
+                    self.note_garbage(list, *incarnation, std::slice::from_ref(operation));
+                }
             }
             // The round sends it again, unless the other nodes are a quorum.
             OperationOutcome::Gated { .. } => {
@@ -820,7 +838,7 @@ mod tests {
             let shared = Arc::new(part.clone());
             let runtime = Runtime { clock: shared.clone(), entropy: shared.clone(), spawner: shared.clone() };
             let clocks = Arc::new(NodeClocks::new(ClusterSize::new(1).unwrap()));
-            let batcher = Batcher::new(shared, &runtime, clocks);
+            let batcher = Batcher::new(shared, &runtime, clocks, Arc::default());
             let pool = LocalPool::new();
             for task in part.0.tasks.lock().drain(..) {
                 pool.spawner().spawn_local(task).unwrap();

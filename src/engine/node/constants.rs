@@ -255,6 +255,8 @@ constants! {
     DUE_LENGTH: usize = 6;
     /// Seconds until a record that says nothing is due.
     FORGET_LAG: u64 = 5;
+    /// Further seconds if its writer will remove it, which takes up to this much longer.
+    LEFT_TO_WRITER: u64 = 7;
     /// Milliseconds until a reminder is due.
     REMIND_AFTER: u64 = 1_500;
 

@@ -21,6 +21,7 @@ mod constants;
 pub mod data_size;
 pub mod earlier;
 pub mod embedded;
+pub mod garbage_notes;
 pub mod handshake;
 pub mod key_loss;
 pub mod keyspace;

@@ -140,6 +140,7 @@ pub struct Stopwatch {
     quiet_until: i64,
     ahead_until: i64,
     steps_back: u64,
+    timelines: u64,
     overdue: Overdue,
 }
 
@@ -187,6 +188,7 @@ impl Stopwatch {
         self.overdue.lock().retain(|length, stamp| self.age_of(*stamp, now) < *length + OVERDUE_KEPT);
         if self.timeline != reading.timeline {
             (self.timeline, self.setback, self.steady) = (reading.timeline, reading.setback, None);
+            self.timelines += 1;
             self.checkpoints.clear();
             let steady = wall.time + signed(reading.setback);
             self.overdue.lock().values_mut().for_each(|stamp| *stamp = steady.min(*stamp));
@@ -262,6 +264,11 @@ impl Stopwatch {
     /// How often the clock has stepped back.
     pub fn steps_back(&self) -> u64 {
         self.steps_back
+    }
+
+    /// How often measured timers were delayed by a step back, or have started again on a new timeline.
+    pub fn setbacks(&self) -> u64 {
+        self.steps_back + self.timelines
     }
 
     /// The measured age of a stamp with this steady time.

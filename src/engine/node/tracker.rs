@@ -50,6 +50,8 @@ pub struct LastReply {
     pub node_us: u64,
     /// This machine's clock when the reply arrived, in milliseconds of Unix time.
     pub here_ms: u64,
+    /// A moment before the batch was sent, by this daemon's slow clock.
+    pub sent: Moment,
     /// Time from sending the batch to its reply.
     pub round_trip: Duration,
     /// The highest count of writes that the node has reported with this incarnation id.
@@ -129,6 +131,11 @@ impl NodeTracker {
         self.stopwatch.lock().steps_back()
     }
 
+    /// See [`Stopwatch::setbacks`].
+    pub fn clock_setbacks(&self) -> u64 {
+        self.stopwatch.lock().setbacks()
+    }
+
     /// See [`Stopwatch::slack`].
     pub fn clock_slack(&self) -> Duration {
         self.stopwatch.lock().slack()
@@ -199,9 +206,15 @@ impl NodeTracker {
     }
 
     /// Adds to a batch what the daemon expects of the node's clock and count of writes.
-    pub(super) fn with_expectations(&self, batch: Batch, sent: LocalTime, with_checkpoints: bool) -> Batch {
+    pub(super) fn with_expectations(
+        &self,
+        batch: Batch,
+        sent: LocalTime,
+        with_checkpoints: bool,
+        notes_garbage: bool,
+    ) -> Batch {
         let clock = self.stopwatch.lock().expectation(sent, with_checkpoints);
-        batch.expecting(self.counts().all(), &clock)
+        batch.expecting(self.counts().all(), &clock, notes_garbage)
     }
 
     pub(super) fn note_pace(&self, sent: Moment, ended: Moment, run: Option<&Arc<str>>) {
@@ -348,6 +361,7 @@ impl NodeTracker {
             incarnation,
             node_us,
             here_ms,
+            sent: self.runtime.clock.slow_now() - round_trip,
             round_trip,
             writes,
             saved_writes,

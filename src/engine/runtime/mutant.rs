@@ -332,6 +332,16 @@ mutants! {
     /// then lost.
     /// See `docs/internals/protocol.md#garbage-collection`.
     ForgetsChanged = "forgets-changed",
+    /// A node deletes a done item whose retention has not passed. A repeated put then makes a new item.
+    /// See `docs/internals/design/maintenance.md#a-daemons-own-garbage`.
+    ForgetsGuarded = "forgets-guarded",
+    /// A record that its writer will remove gets no entry in the due index. If the writer dies, the record stays.
+    /// Liveness only.
+    /// See `docs/internals/design/maintenance.md#a-daemons-own-garbage`.
+    OwnGarbageNeverDue = "own-garbage-never-due",
+    /// The due index leaves a writer no time, so garbage is also collected the costly way. Liveness only.
+    /// See `docs/internals/design/maintenance.md#a-daemons-own-garbage`.
+    OwnGarbageDueEarly = "own-garbage-due-early",
     /// A daemon draws tokens by its own clock, however far ahead that is. One wrong clock then pushes
     /// the tokens of all daemons ahead for good.
     /// See `docs/internals/design/clocks.md#tokens-under-wrong-clocks`.
@@ -651,6 +661,31 @@ mutants! {
     /// back.
     /// See `docs/internals/protocol.md#garbage-collection`.
     ForgottenWhileJoining = "forgotten-while-joining",
+    /// A daemon removes a record that one member has not accepted. That member's older value comes back.
+    /// See `docs/internals/design/maintenance.md#a-daemons-own-garbage`.
+    NotedByQuorum = "noted-by-quorum",
+    /// The same if a server with another incarnation id has answered in that member's place.
+    /// See `docs/internals/design/maintenance.md#a-daemons-own-garbage`.
+    NotedWithoutIncarnation = "noted-without-incarnation",
+    /// A daemon removes a record under another list than it was written under. A node that has joined meanwhile may
+    /// have an older value.
+    /// See `docs/internals/design/maintenance.md#a-daemons-own-garbage`.
+    NotesOutliveList = "notes-outlive-list",
+    /// A daemon removes done items after one node's clock went back. That node keeps them, and their ids come back.
+    /// See `docs/internals/design/maintenance.md#a-daemons-own-garbage`.
+    NotesOutliveSetback = "notes-outlive-setback",
+    /// A daemon removes a record although a member may lack it on its disk. A recovery brings the older value back.
+    /// See `docs/internals/design/maintenance.md#a-daemons-own-garbage`.
+    ForgottenBeforeSync = "forgotten-before-sync",
+    /// A daemon removes its own garbage at once. A repeated put then makes a new item.
+    /// See `docs/internals/design/maintenance.md#a-daemons-own-garbage`.
+    OwnGarbageRemovedEarly = "own-garbage-removed-early",
+    /// Garbage is due late while a member is away or a server is full, so it fills the servers. Liveness only.
+    /// See `docs/internals/design/maintenance.md#a-daemons-own-garbage`.
+    NotedInAnOutage = "noted-in-an-outage",
+    /// The notes of a daemon's own garbage exceed their budget. Liveness only.
+    /// See `docs/internals/design/maintenance.md#a-daemons-own-garbage`.
+    GarbageNotesUnlimited = "garbage-notes-unlimited",
     /// Garbage collection trusts clocks that have just stepped forward. A short mistake of a time service then
     /// ends all TTLs.
     /// See `docs/internals/design/clocks.md#clock-jumps`.
@@ -1549,10 +1584,17 @@ mod switched {
                 ),
                 Mutant::ServesWhileJoining => (Batch, "if join_phase ~= SERVING then", "if false then"),
                 Mutant::ForgetsWithoutFloor => (Batch, "raise_floor(highest)", ""),
+                Mutant::ForgetsGuarded => (Batch, " and not is_kept(record) then", " then"),
+                Mutant::OwnGarbageNeverDue => (
+                    Batch,
+                    "return math.max(guard / 1000, FORGET_LAG) + LEFT_TO_WRITER, false, true",
+                    "return nil",
+                ),
+                Mutant::OwnGarbageDueEarly => (Batch, "if notes_garbage and (", "if false and ("),
                 Mutant::ForgetsChanged => (
                     Batch,
-                    "if is_same and key ~= MEMBERS and not below(token, record, 8) and",
-                    "if record and key ~= MEMBERS and",
+                    "if is_same and key ~= MEMBERS and not below(token, record, 8) and not is_gone[key] and not is_kept(record)",
+                    "if record and key ~= MEMBERS and not is_gone[key]",
                 ),
                 _ => return None,
             })

@@ -25,6 +25,11 @@ impl MemoryBudget {
         (self.0 / 8).min(128 << 20)
     }
 
+    /// The notes of the free locks and done items that the daemon will remove.
+    pub fn garbage_notes(self) -> usize {
+        self.0 / 32
+    }
+
     /// The values that are being written, and likewise the payloads. Each is in memory several times. Slow
     /// servers take 32 MiB in less than a second, the default of `nodes.call_timeout`.
     pub fn writes(self) -> usize {

@@ -8,6 +8,9 @@
 //! of them from a round and not from a copy. Then, under the same member list, each member removes the
 //! record if it has not changed since, and remembers its promise in the floor. Nothing is removed
 //! while a node joins. `docs/internals/protocol.md#garbage-collection` has the reasons.
+//!
+//! Most free locks and done items are gone before they are due, because their writer removes them
+//! (`own_garbage.rs`).
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -17,9 +20,11 @@ use futures::channel::mpsc;
 use futures::future::BoxFuture;
 use futures::{FutureExt, StreamExt, stream};
 
+use super::own_garbage::OwnGarbage;
+use super::removal::{PAGE, allows_removal, remove};
 use super::repair::repair_all;
 use crate::consensus::cluster::Cluster;
-use crate::consensus::members::{MemberState, View};
+use crate::consensus::members::View;
 use crate::consensus::register::Sweep;
 use crate::node::operation::{
     Answer, Backlog, DuePage, DueRequest, ForgetRequest, Operation, RecordSummary, RegisterKey,
@@ -36,8 +41,6 @@ const INTERVAL: Duration = Duration::from_secs(1);
 const LOOKS_PER_TOUR: u32 = 5;
 /// Longer than it takes to remove a register that the first node has handed out.
 const LEFT_FOR: Duration = Duration::from_secs(20);
-/// How many registers one operation covers. A node needs some milliseconds for it.
-const PAGE: usize = 500;
 /// How many pages are served at a time, so that a distant node does not set the pace.
 const PAGES_AT_ONCE: usize = 4;
 /// How many sweeps of a page are under way at a time. A second's entries are due together, and all their sweeps at
@@ -83,6 +86,7 @@ impl GarbageCollector {
     /// Runs until the daemon stops. A node hands each entry to one daemon, so all that are in use take part.
     pub async fn run(self) {
         let Cluster { runtime, views, duty, backlog, .. } = &*self.cluster;
+        runtime.spawner.spawn(OwnGarbage::new(self.cluster.clone()).run().boxed());
         let mut leases_from = Moment::ZERO;
         for look in (0..LOOKS_PER_TOUR).cycle() {
             runtime.sleep(INTERVAL / 2 + runtime.entropy.jitter(INTERVAL)).await;
@@ -239,28 +243,13 @@ impl GarbageCollector {
             let cluster = &this.cluster;
             cluster.runtime.sleep(FORGET_LAG).await;
             if let Some(view) = cluster.views.current().filter(|view| view.vid == list) {
-                let answers = cluster.ask_members(&view, &Operation::Forget { records }).await;
-                let removed = answers
-                    .iter()
-                    .map(|(_, answer)| if let Answer::Forgotten(count) = answer { *count } else { 0 });
-                // Each member returns how many records it has removed. The highest number is nearly the total.
-                cluster.meter.maintenance.forgotten.add(removed.max().unwrap_or(0));
+                remove(cluster, &view, records).await;
             }
             this.checked_bytes.fetch_sub(bytes, Ordering::Relaxed);
         };
         // It fails only while the daemon stops.
         let _ = self.removals.unbounded_send(task.boxed());
     }
-}
-
-/// Whether no node is joining or being drained.
-fn allows_removal(view: &View) -> bool {
-    let is_joining = view.list.entries.iter().any(|entry| entry.state == MemberState::Joining);
-    mutant!(ForgottenWhileJoining, return true);
-    // Until its drain has ended, a recovery may merge the records of a node that is out.
-    let awaits_drain = view.list.awaits_drain();
-    mutant!(ForgottenBeforeDrain, let awaits_drain = false);
-    !is_joining && !awaits_drain && view.list.servers.removing().is_none()
 }
 
 /// Whether something in a listed register has expired, by the clocks of q members.

@@ -10,7 +10,8 @@
 //! * [`reports`]: notes the changes that nodes have missed, and puts out nodes that are gone. With
 //!   `catch_up`, which brings them these changes, and `standby`, which lets an unused daemon pause.
 //! * [`anti_entropy`]: finds differences that no daemon has noted.
-//! * [`garbage_collection`]: removes expired data, and registers that say nothing.
+//! * [`garbage_collection`]: removes expired data, and registers that say nothing. With `own_garbage`, which
+//!   removes those that this daemon has written. Both end in `removal`.
 //! * [`linger()`]: keeps a daemon that stops until it has measured overdue leases.
 //!
 //! `walk` reads all data, `row` compares it, and `copy` stores the result. [`repair`], `damage`, `backdating`,
@@ -30,8 +31,10 @@ pub mod join;
 mod linger;
 pub mod membership;
 mod noted_cluster;
+mod own_garbage;
 pub mod persistence;
 pub mod recovery;
+mod removal;
 pub mod repair;
 pub mod reports;
 pub mod resize;

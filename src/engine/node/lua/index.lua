@@ -2,7 +2,7 @@
 -- its items. It is a hint: daemons read the records by quorum before they rely on it. Changes are
 -- collected, and written after the records.
 --
--- Needs: byte, sub, find, pack, head_of, now_us, score_at, wait_of, second_after, number_in, state_of
+-- Needs: byte, sub, find, pack, head_of, now_us, notes_garbage, score_at, wait_of, second_after, number_in, state_of
 -- Changes: additions, dues
 -- Offers: removals, append, due_bytes, timed, score_of, age_of, second_in, add_due, move, write_index
 -- Offers: drop_index_changes
@@ -94,8 +94,13 @@ end
 -- Notes the new position of any register, also in the due index.
 function move(key, was, record, times)
   local kind = sub(key, KIND_AT, KIND_AT)
-  local wait = record and kind ~= 'm' and wait_of(kind, record)
-  if wait then
+  local wait, _, is_exact
+  if record and kind ~= 'm' then
+    wait, _, is_exact = wait_of(kind, record, notes_garbage)
+  end
+  if is_exact then
+    append(additions, DUE_KEY, second_in(wait - age_of(times)), sub(key, KIND_AT))
+  elseif wait then
     add_due(sub(key, KIND_AT), wait - age_of(times))
   elseif not record then
     append(removals, DUE_KEY, sub(key, KIND_AT))

@@ -91,6 +91,11 @@ local function is_remembered(record)
     and (measured_left(times_in(record), guard) or 0) >= 0
 end
 
+-- Whether the guard of a record has not expired, by this node's clock or by the daemon's measure.
+local function is_kept(record)
+  return is_guarded(record) or is_remembered(record)
+end
+
 -- ballots: returns the state of records without their values: the first bytes of each, and whether
 -- it is guarded now. The answer may cover only the first keys.
 --
@@ -100,7 +105,7 @@ operations[BALLOTS] = function(keys)
   visit_records(keys, RECORDS, function(_, raw)
     local record = not is_damaged(raw) and raw
     rows[#rows + 1] = record and sub(record, 1, REST - 1)
-    rows[#rows + 1] = record and (is_guarded(record) or is_remembered(record)) and 1 or 0
+    rows[#rows + 1] = record and is_kept(record) and 1 or 0
   end, COMPARED_MAX)
   return { BALLOTS_OF, rows }
 end
@@ -120,8 +125,8 @@ end
 
 -- forget: deletes records without content (`docs/internals/protocol.md#garbage-collection`), given as key,
 -- ballot and promised token in turn. A record is deleted only if it still has this ballot and no promise
--- above the token; otherwise a daemon is about to write it. The floor rises to the highest deleted promise.
--- If records are large, the last ones stay, and come again.
+-- above the token; otherwise a daemon is about to write it. A done item stays until its retention has passed on
+-- this node. The floor rises to the highest deleted promise. If records are large, the last ones stay, and come again.
 --
 -- Answers: {FORGOTTEN, number of deleted records}.
 operations[FORGET] = function(rows)
@@ -129,7 +134,7 @@ operations[FORGET] = function(rows)
   visit_records(column_of(rows, 3), RECORDS, function(i, record, full_key)
     local key, ballot, token = rows[3 * i - 2], rows[3 * i - 1], rows[3 * i]
     local is_same = record and not is_damaged(record) and sub(record, BALLOT, VERSION - 1) == ballot
-    if is_same and key ~= MEMBERS and not below(token, record, 8) and not is_gone[key] then
+    if is_same and key ~= MEMBERS and not below(token, record, 8) and not is_gone[key] and not is_kept(record) then
       highest = below(highest, record, 16) and sub(record, 1, 16) or highest
       gone[#gone + 1], is_gone[key] = full_key, true
       move(full_key, record, false)

@@ -1,17 +1,17 @@
 -- Takes the arguments apart, and reads the time and the first keys.
 --
 -- KEYS: the node record, then the registers of the first part.
--- ARGV[1]: MessagePack values, which wire/encode.rs describes. Those from `seen_line` on may be missing.
+-- ARGV[1]: MessagePack values, which wire/encode.rs describes. Those from `notes_garbage` on may be missing.
 -- ARGV[2]: the codes of the operations on registers, one byte each. Their arguments follow, then one
 -- argument for each other operation.
 --
 -- Offers: byte, sub, find, pack, unpack_all, head_of, now_us, now, codes, has_others, raws
 -- Offers: list_vid, lowest_token, is_saved, wakes, places, reminders, known_id, known_writes, older_id, older_writes
--- Offers: seen_line, seen_era, lowest_time, inherits, is_vague, seen_doubt, seen_stored, checkpoints
+-- Offers: notes_garbage, seen_line, seen_era, lowest_time, inherits, is_vague, seen_doubt, seen_stored, checkpoints
 
 byte, sub, find, pack, unpack_all = string.byte, string.sub, string.find, cmsgpack.pack, cmsgpack.unpack
 
-list_vid, lowest_token, is_saved, wakes, places, reminders,
+list_vid, lowest_token, is_saved, wakes, places, reminders, notes_garbage,
   seen_line, seen_era, lowest_time, inherits, is_vague, seen_doubt, seen_stored, checkpoints,
   known_id, known_writes, older_id, older_writes = unpack_all(ARGV[1])
 if reminders == nil then

@@ -2,7 +2,7 @@
 -- the first accept of an item or first prepare of a register. The others are `left` to registers.lua, which decides
 -- the same for these. Nothing is written yet.
 --
--- Needs: byte, sub, head_of, now_us, now, codes, lowest_token, places, reminders, shut
+-- Needs: byte, sub, head_of, now_us, now, codes, lowest_token, places, reminders, notes_garbage, shut
 -- Needs: score_at, wait_of, second_after
 -- Changes: raws
 -- Offers: floor, spent, answers, changes, left, additions, dues, news
@@ -66,13 +66,21 @@ for i = 1, #codes do
     -- With the same state and guard as before, the record has its entries already.
     if not raw or sub(raw, STATE, STAMPS - 1) ~= sub(argument, STATE, STAMPS - 1) then
       local kind = sub(key, KIND_AT, KIND_AT)
-      local wait = wait_of(kind, argument)
+      local wait, _, is_exact = wait_of(kind, argument, notes_garbage)
       if wait then
         if wait ~= last_wait then
           last_wait, last_second = wait, tostring(second_after(now_us, wait))
         end
-        dues = dues or { 'LT' }
-        dues[#dues + 1], dues[#dues + 2] = last_second, sub(key, KIND_AT)
+        local rows
+        if is_exact then
+          additions = additions or {}
+          rows = additions[DUE_KEY] or {}
+          additions[DUE_KEY] = rows
+        else
+          dues = dues or { 'LT' }
+          rows = dues
+        end
+        rows[#rows + 1], rows[#rows + 2] = last_second, sub(key, KIND_AT)
       end
       if old_state == 0 and not is_item then
         additions = additions or {}

@@ -23,11 +23,17 @@ end
 --
 -- Returns for how many seconds after its first stamp a record is not due, or nil if it never is; and whether it is
 -- listed. Listed records of other kinds stay long after their guards, so they are left to the comparison.
-function wait_of(kind, record)
+--
+-- If the writer of a free lock or a done item `notes_garbage`, it gets time to remove the record first. The third
+-- result then says that the entry must also move to a later time.
+function wait_of(kind, record, notes_garbage)
   local state, a, b, c, d, e = byte(record, STATE, STAMPS - 1)
   local guard = (((a * 256 + b) * 256 + c) * 256 + d) * 256 + e
   state = state % LIST_FLAG
   if state == 0 or state == DONE or state ~= LISTED and kind ~= 'q' then
+    if notes_garbage and (kind == 'l' or kind == 'q') then
+      return math.max(guard / 1000, FORGET_LAG) + LEFT_TO_WRITER, false, true
+    end
     return guard > 0 and guard / 1000 or FORGET_LAG, false
   end
   return guard > 0 and (kind == 'q' or kind == 'l' or kind == 'k') and guard / 1000 or nil, true

@@ -5,7 +5,7 @@ use std::collections::HashSet;
 use bytes::Bytes;
 
 use super::places::Places;
-use super::record::{encode_record, has_timer};
+use super::record::{Tombstone, encode_record, has_timer, tombstone_in};
 use super::writer::Writer;
 use crate::node::constants::*;
 use crate::node::keyspace::RECORD_PREFIX;
@@ -16,7 +16,7 @@ use crate::node::stopwatch::ClockExpectation;
 use crate::runtime::mutant;
 use crate::types::ids::Incarnation;
 use crate::types::index_set::IndexSet;
-use crate::types::kind::KIND_ITEM;
+use crate::types::kind::{KIND_ITEM, KIND_LOCK};
 use crate::types::token::Ballot;
 
 /// An encoded operation. Cheap to clone.
@@ -53,10 +53,17 @@ pub struct Batch {
 
 impl Batch {
     /// Adds what the daemon knows of the node's clock, and the highest counts of writes that it knows of the node's
-    /// two latest incarnation ids. A node with a lower count does nothing.
-    pub fn expecting(mut self, counts: &[(Incarnation, u64)], clock: &ClockExpectation) -> Self {
+    /// two latest incarnation ids. A node with a lower count does nothing. If the daemon `notes_garbage`, the node
+    /// leaves it time to remove the batch's tombstones.
+    pub fn expecting(
+        mut self,
+        counts: &[(Incarnation, u64)],
+        clock: &ClockExpectation,
+        notes_garbage: bool,
+    ) -> Self {
         let mut out = Writer(Vec::with_capacity(self.args[0].len() + 96));
         out.0.extend_from_slice(&self.args[0]);
+        out.flag(notes_garbage);
         write_expectation(&mut out, clock);
         for (incarnation, writes) in counts {
             out.bytes(&incarnation.0.to_be_bytes()).number(*writes);
@@ -75,7 +82,7 @@ impl Encoded {
 
     /// Whether the node uses the daemon's checkpoints for it.
     pub fn needs_checkpoints(&self) -> bool {
-        matches!(self.code, REPORT | CLAIM | CENSUS | BALLOTS)
+        matches!(self.code, REPORT | CLAIM | CENSUS | BALLOTS | FORGET)
     }
 
     /// Marks the operation as one that needs more memory, so that full nodes do not get it.
@@ -124,6 +131,14 @@ impl Encoded {
     /// Whether this is the accept of a value with a timer.
     pub fn accepts_timer(&self) -> bool {
         self.accepts().is_some() && has_timer(&self.argument)
+    }
+
+    /// The register and its value, if this is the accept of a free lock or a done item.
+    pub fn tombstone(&self) -> Option<(&RegisterKey, Tombstone)> {
+        let key = self.accepts()?;
+        let kind = char::from(*key.as_bytes().first()?);
+        matches!(kind, KIND_LOCK | KIND_ITEM).then_some(())?;
+        Some((key, tombstone_in(&self.argument)?))
     }
 
     /// The token of an accept's ballot.

@@ -346,6 +346,23 @@ pub fn for_merge(
     out.into()
 }
 
+/// A value that garbage collection may remove.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Tombstone {
+    /// Its ballot.
+    pub ballot: Ballot,
+    /// The token that its accept promises.
+    pub promise: Token,
+    /// For how long it must be kept.
+    pub retention: Duration,
+}
+
+/// The tombstone in the record of an accept, unless the value is listed.
+pub(super) fn tombstone_in(raw: &[u8]) -> Option<Tombstone> {
+    let header = Header::read(&mut Reader(raw)).ok().filter(|header| !header.is_listed())?;
+    Some(Tombstone { ballot: header.ballot, promise: header.promise.token, retention: header.guard })
+}
+
 /// Whether a record has stamps.
 pub fn has_timer(raw: &[u8]) -> bool {
     Header::read(&mut Reader(raw)).is_ok_and(|header| header.stamps > 0)

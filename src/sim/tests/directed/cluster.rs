@@ -84,6 +84,7 @@ pub const BEGIN_JOIN: u8 = 42;
 pub const MERGE: u8 = 43;
 pub const END_JOIN: u8 = 44;
 pub const PAGE: u8 = 45;
+pub const BALLOTS: u8 = 46;
 pub const FORGET: u8 = 47;
 pub const CLAIM: u8 = 50;
 pub const CENSUS: u8 = 51;
@@ -103,6 +104,13 @@ pub struct Exchange {
     pub link: Link,
     /// `None` unless the batch has arrived at once.
     pub reply: Option<Bytes>,
+}
+
+impl Exchange {
+    /// The code of its first operation.
+    pub fn kind(&self) -> u8 {
+        kind_of(&self.batch)
+    }
 }
 
 /// Tasks of a daemon, and the number of calls that it makes before it pauses.

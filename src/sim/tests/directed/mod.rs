@@ -69,6 +69,7 @@ mod much_data;
 pub mod nodes;
 mod operators;
 mod order;
+mod own_garbage;
 mod own_items;
 mod proxies;
 mod queue_limits;

@@ -18,7 +18,7 @@ use majorityd_engine::types::ids::{GroupName, ItemId, ProposerId, QueueName};
 use majorityd_engine::types::token::Ballot;
 
 use super::cluster::{ACCEPT, CLAIM, Call, Daemon, EXACT, Link, TestCluster};
-use super::nodes::{ScenarioResult, TestNodes, fails_only_without, guarantee};
+use super::nodes::{ScenarioResult, TestNodes, each_is_enough, fails_only_without, guarantee};
 
 pub fn queue() -> QueueName {
     QueueName::parse("jobs").expect("a good name")
@@ -297,7 +297,7 @@ fn item_is_kept_until_it_expires() {
 
 #[test]
 fn done_item_id_is_remembered_for_its_retention() {
-    fails_only_without(Mutant::DoneForgottenEarly, || {
+    each_is_enough(&[Mutant::DoneForgottenEarly, Mutant::ForgetsGuarded], || {
         let cluster = cluster();
         let (a, b) = (cluster.daemon(1, EXACT), cluster.daemon(2, EXACT));
         cluster.start_garbage_collection(&a);

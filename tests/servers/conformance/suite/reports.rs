@@ -350,8 +350,11 @@ pub(super) async fn lower_count_of_writes_ends_the_incarnation(subject: &dyn Sub
     let writes = connection.writes(founding(), &[put("a", ballot(2, 1), "x")]).await.expect("it has written");
     let incarnation = connection.met().await.0.expect("it is a member");
     let has_gone_back = async |incarnation, writes| {
-        let batch = wire::encode(founding(), [read("a").encode()].iter())
-            .expecting(&[(incarnation, writes)], &Default::default());
+        let batch = wire::encode(founding(), [read("a").encode()].iter()).expecting(
+            &[(incarnation, writes)],
+            &Default::default(),
+            false,
+        );
         wire::decode(&connection.node.call(batch).await.expect("it answers")) == Ok(BatchReply::WentBack)
     };
     assert!(!has_gone_back(incarnation, writes).await);

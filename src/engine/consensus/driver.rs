@@ -1,8 +1,8 @@
 //! [`drive`]: the asynchronous loop that runs a protocol machine.
 //!
 //! It sends a [`Machine`]'s operations to the nodes, feeds it their replies, and keeps its
-//! deadline. The machines know nothing of futures, cancellation and late replies. Rounds that need only
-//! one accept on each node are driven together instead, by `register/accept_batcher.rs`.
+//! deadline. The machines know nothing of futures, cancellation and late replies. Rounds that meet no
+//! conflict are driven together instead, by `register/bundles.rs`.
 //!
 //! All answers of a round are given under one member list. If a node uses another list, the loop
 //! waits until the membership task has read or repaired the list. Then it sends the same operation,
@@ -47,7 +47,7 @@ pub async fn drive_from<M: Machine>(
     (outcome, drive.round.view)
 }
 
-/// Where a machine goes on that began in a round with others ([`super::register::accept_batcher`]).
+/// Where a machine goes on that began in a round with others ([`super::register::bundles`]).
 pub(super) enum Resume<O> {
     /// With this action, its first one or the one after some replies.
     Action(Action<O>),

@@ -95,27 +95,27 @@ pub enum BundleOutcomes {
     Each(Vec<OperationOutcome>),
 }
 
-/// Accepts of small values, each for another register, under one member list. All nodes share it.
-pub struct AcceptBundle {
+/// Prepares, and accepts of small values, each for another register, under one member list. All nodes share it.
+pub struct OperationBundle {
     list: Ballot,
-    accepts: Vec<Encoded>,
+    operations: Vec<Encoded>,
     /// Usually the bundle is a batch of its own.
     batch: OnceLock<Batch>,
 }
 
-impl AcceptBundle {
+impl OperationBundle {
     /// A bundle under the member list `list`.
-    pub fn new(list: Ballot, accepts: Vec<Encoded>) -> Self {
-        Self { list, accepts, batch: OnceLock::new() }
+    pub fn new(list: Ballot, operations: Vec<Encoded>) -> Self {
+        Self { list, operations, batch: OnceLock::new() }
     }
 
-    /// The accepts.
-    pub fn accepts(&self) -> &[Encoded] {
-        &self.accepts
+    /// The operations.
+    pub fn operations(&self) -> &[Encoded] {
+        &self.operations
     }
 
     fn batch(&self) -> Batch {
-        self.batch.get_or_init(|| encode(self.list, self.accepts.iter())).clone()
+        self.batch.get_or_init(|| encode(self.list, self.operations.iter())).clone()
     }
 }
 
@@ -130,7 +130,7 @@ struct Queued {
 /// Operations with one receiver. They are always sent in the same batch.
 enum Parcel {
     Single { operation: Encoded, round: u32, reply: ReplySender },
-    Bundle { bundle: Arc<AcceptBundle>, reply: InboxSender<BundleReply> },
+    Bundle { bundle: Arc<OperationBundle>, reply: InboxSender<BundleReply> },
 }
 
 impl Queued {
@@ -141,7 +141,7 @@ impl Queued {
     fn operations(&self) -> &[Encoded] {
         match &self.parcel {
             Parcel::Single { operation, .. } => std::slice::from_ref(operation),
-            Parcel::Bundle { bundle, .. } => &bundle.accepts,
+            Parcel::Bundle { bundle, .. } => &bundle.operations,
         }
     }
 
@@ -182,7 +182,7 @@ impl Queued {
                 let _ = reply.put(Reply { node, round, delivery }, is_urgent);
             }
             Parcel::Bundle { bundle, reply } => {
-                let outcomes: Vec<_> = outcomes.take(bundle.accepts.len()).collect();
+                let outcomes: Vec<_> = outcomes.take(bundle.operations.len()).collect();
                 let is_urgent = outcomes.iter().any(OperationOutcome::is_urgent);
                 let _ = reply.put(BundleReply { node, outcomes: BundleOutcomes::Each(outcomes) }, is_urgent);
             }
@@ -196,7 +196,8 @@ impl Queued {
 }
 
 impl OperationOutcome {
-    fn is_postponed(&self) -> bool {
+    /// Whether the node has left the operation out. Only the prepares of a bundle end that way.
+    pub fn is_postponed(&self) -> bool {
         matches!(self, Self::Answered { answer: Answer::Postponed, .. })
     }
 
@@ -204,7 +205,9 @@ impl OperationOutcome {
     /// arrive.
     fn is_urgent(&self) -> bool {
         match self {
-            Self::Answered { answer, .. } => matches!(answer, Answer::NotServing | Answer::Failed { .. }),
+            Self::Answered { answer, .. } => {
+                matches!(answer, Answer::NotServing | Answer::Failed { .. } | Answer::Postponed)
+            }
             Self::Gated { .. } | Self::Unsent(_) | Self::Lost(_) => true,
         }
     }
@@ -275,7 +278,7 @@ impl Batcher {
 
     /// Queues a bundle, which is sent in one batch. Exactly one [`BundleReply`] follows. Unlike
     /// [`Batcher::submit`], this also stores more on full nodes.
-    pub fn submit_bundle(&self, bundle: Arc<AcceptBundle>, reply: &InboxSender<BundleReply>) {
+    pub fn submit_bundle(&self, bundle: Arc<OperationBundle>, reply: &InboxSender<BundleReply>) {
         self.enqueue(Queued::new(bundle.list, Parcel::Bundle { bundle, reply: reply.clone() }));
     }
 
@@ -437,8 +440,10 @@ impl Sender {
                 continue;
             }
             // A bundle is not sent again, because the node has done a part of it. The other rounds try again.
-            for outcome in own.iter_mut().filter(|outcome| outcome.is_postponed()) {
-                *outcome = OperationOutcome::Unsent("the node is busy with large records".into());
+            for (operation, outcome) in item.operations().iter().zip(own.iter_mut()) {
+                if outcome.is_postponed() && operation.accepts().is_some() {
+                    *outcome = OperationOutcome::Unsent("the node is busy with large records".into());
+                }
             }
             let own = &*own;
             mutant!(LateMissesIgnored, let own = if item.has_ended() { &[] } else { own });
@@ -453,7 +458,7 @@ impl Sender {
     /// The node has accepted a whole bundle, as usual.
     fn finish_accepted(
         &self,
-        bundle: &AcceptBundle,
+        bundle: &OperationBundle,
         receiver: &InboxSender<BundleReply>,
         done: BatchReply,
         sent: LocalTime,
@@ -464,12 +469,12 @@ impl Sender {
         let meter = self.tracker.meter();
         let round_trip = self.runtime.clock.now().since(sent.moment());
         meter.batches.observe_duration(round_trip);
-        meter.answered.add(bundle.accepts.len() as u64);
+        meter.answered.add(bundle.operations.len() as u64);
         self.tracker.note(incarnation, now_us, writes, true, round_trip);
         self.tracker.measure(now_us, clock, sent, &mut []);
         self.tracker.update_storage(&[], memory, None);
-        self.tracker.misses().note_accepted(bundle.accepts.iter().filter_map(Encoded::accepts));
-        self.note_garbage(bundle.list, incarnation, &bundle.accepts);
+        self.tracker.misses().note_accepted(bundle.operations.iter().filter_map(Encoded::accepts));
+        self.note_garbage(bundle.list, incarnation, &bundle.operations);
         // If the receiver is gone, it already had its quorum.
         let reply =
             BundleReply { node: self.node.index(), outcomes: BundleOutcomes::Accepted { incarnation } };

@@ -349,6 +349,13 @@ mutants! {
 
     // Agreement on one register.
 
+    /// A round forgets the member list between its two bundles. Its accept then relies on promises from before a
+    /// recovery.
+    /// See `docs/internals/design/batches.md#one-script-call-for-many-operations`.
+    BundledPromisesForgetList = "bundled-promises-forget-list",
+    /// A round gets a whole timeout in each bundle, so a change may be applied long after its deadline.
+    /// See `docs/internals/design/batches.md#one-script-call-for-many-operations`.
+    BundlesIgnoreDeadline = "bundles-ignore-deadline",
     /// A quorum is N/2 nodes. Two quorums then need not share a node, and both can decide.
     /// See `docs/internals/protocol.md#assumptions`.
     SmallQuorum = "small-quorum",

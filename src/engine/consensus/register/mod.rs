@@ -10,14 +10,14 @@
 //! * [`batch_read`]: the state machine that reads many registers in one round trip. Pure.
 //! * [`leases`]: until when leases are valid, and whether any may be granted.
 //! * [`registers`]: the facade. `change_queue`, `shards` and `warm_cache` hold the waiting changes
-//!   and the warm promises, `round_runner` applies them, `accept_batcher` sends the accepts of many
+//!   and the warm promises, `round_runner` applies them, `bundles` sends the operations of many
 //!   registers together, and `read_batcher` collects reads. `in_turns` runs rounds that other daemons
 //!   compete with.
 
-mod accept_batcher;
 pub mod agreement;
 pub mod backup;
 pub mod batch_read;
+mod bundles;
 pub mod cancellation;
 mod change_queue;
 pub mod error;

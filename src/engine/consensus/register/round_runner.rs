@@ -1,7 +1,7 @@
 //! [`RoundRunner`]: runs the rounds of registers that have changes waiting.
 //!
-//! Each register has at most one round at a time. Most rounds begin with an accept, and travel with
-//! those of other registers ([`super::accept_batcher`]). All others have a task of their own. Rounds of
+//! Each register has at most one round at a time. The usual rounds travel with
+//! those of other registers ([`super::bundles`]). All others have a task of their own. Rounds of
 //! different registers never wait for each other. A caller that goes away stops nothing half way.
 
 use std::collections::VecDeque;
@@ -36,15 +36,23 @@ pub(super) struct RoundRunner<K: Kind> {
     /// How long a round is retried without a quorum.
     pub(super) patience: Duration,
     pub(super) shards: Arc<Shards<K>>,
-    pub(super) starts: Mutex<RoundStarts>,
+    pub(super) starts: Mutex<RoundStarts<K>>,
 }
 
-/// The registers whose next round can begin, in order.
-#[derive(Default)]
-pub(super) struct RoundStarts {
+/// The rounds that wait for the next bundle, in order.
+pub(super) struct RoundStarts<K: Kind> {
+    /// The registers whose next round can begin.
     pub(super) names: VecDeque<Arc<str>>,
+    /// Rounds that have got their promises in a bundle, with their accepts.
+    pub(super) prepared: VecDeque<BegunRound<K>>,
     /// A task begins the rounds, or is about to.
     pub(super) is_served: bool,
+}
+
+impl<K: Kind> Default for RoundStarts<K> {
+    fn default() -> Self {
+        Self { names: VecDeque::new(), prepared: VecDeque::new(), is_served: false }
+    }
 }
 
 /// A round of one register.
@@ -52,7 +60,7 @@ pub(super) struct Round<K: Kind> {
     pub(super) name: Arc<str>,
     pub(super) proposer: Proposer<K>,
     callers: Callers<K>,
-    time: RoundTime,
+    pub(super) time: RoundTime,
     /// The member list that its promises rely on: those of a claim, or a warm one.
     pub(super) view: Option<Arc<View>>,
     pub(super) span: tracing::Span,
@@ -94,8 +102,8 @@ impl<K: Kind> Followers<K> for Latecomers<'_, K> {
     }
 }
 
-/// A round and its first action.
-type BegunRound<K> = (Box<Round<K>>, Action<RoundResult<K>>);
+/// A round and its next action.
+pub(super) type BegunRound<K> = (Box<Round<K>>, Action<RoundResult<K>>);
 
 impl<K: Kind> RoundRunner<K> {
     /// Begins the next round of a register, for the changes that wait. `None` if there are none.

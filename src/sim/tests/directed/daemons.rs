@@ -47,8 +47,12 @@ fn late_reply_counts_only_in_its_own_round() {
         // The first accept of x is stored on node 0 only, and its reply is late.
         a.link(2, Link::Cut);
         a.link_for(0, ACCEPT, Link::HoldReply);
-        a.link_for(1, ACCEPT, Link::Cut);
+        // A failed prepare takes the round out of its bundle, so both accepts have the same receiver.
+        a.link(1, Link::Cut);
         let x = cluster.acquire(&a, "x", 60, 0);
+        a.link(1, Link::Open);
+        a.link_for(1, ACCEPT, Link::Cut);
+        cluster.until("node 0 has answered the accept", || a.has_held(0));
         // Meanwhile the others agree on another value: y got the lock and released it.
         a.link(0, Link::HoldRequest);
         a.link(1, Link::Cut);

@@ -17,6 +17,10 @@ fn keys() -> impl Iterator<Item = Key> {
 
 /// Gives all keys values of this length, at the same time.
 fn set_all(cluster: &TestCluster, daemon: &Daemon, length: usize) {
+    set_all_within(cluster, daemon, length, 1_000);
+}
+
+fn set_all_within(cluster: &TestCluster, daemon: &Daemon, length: usize, milliseconds: u64) {
     let (store, deadline) = (daemon.keys.clone(), daemon.deadline());
     let set = move |key: Key| {
         let write = Write::Set { data: vec![0; length].into(), ttl: None, precondition: Precondition::None };
@@ -24,7 +28,7 @@ fn set_all(cluster: &TestCluster, daemon: &Daemon, length: usize) {
         async move { store.write(&key, write.into(), deadline).await.map(drop) }
     };
     let call = cluster.call(futures::future::try_join_all(keys().map(set)));
-    cluster.advance(1_000);
+    cluster.advance(milliseconds);
     call.ended().expect("they are answered by now").expect("q nodes answer");
 }
 
@@ -50,6 +54,16 @@ fn small_values_replace_large_ones() {
     (0..2).for_each(|node| restart(&cluster, &a, node));
     a.link(2, Link::Cut);
     assert!(have_length(&cluster, &a, LARGE), "after two joins");
+}
+
+/// The prepares travel as a bundle, of which the nodes postpone most.
+#[test]
+fn postponed_prepares_are_repeated_without_a_pause() {
+    let (cluster, a) = maintained();
+    set_all(&cluster, &a, LARGE);
+    let b = cluster.daemon(2, EXACT);
+    cluster.contact(&b);
+    set_all_within(&cluster, &b, 1, 0);
 }
 
 /// The claim reads the large items, whose leases are overdue, only to put them back.

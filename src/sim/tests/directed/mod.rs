@@ -25,6 +25,7 @@
 mod absences;
 mod backup;
 mod batch_reads;
+mod bundles;
 mod client_events;
 mod clock_steps;
 pub mod cluster;

@@ -1,9 +1,9 @@
-//! Starts the rounds of registers, and sends those together that begin with an accept.
+//! Starts the rounds of registers, and sends their usual operations together.
 //!
-//! That is the warm path: the daemon has the promises already, so a round is one accept on each node.
-//! One task sends the accepts of many registers as one bundle and takes the answers for all of them. It
-//! only counts answers. A round that needs anything else, such as another ballot after a conflict, goes on
-//! in a task of its own ([`crate::consensus::driver`]).
+//! On the warm path the daemon has the promises already, so a round is one accept on each node. Otherwise one
+//! prepare comes first. One task sends these operations of many registers as one bundle, and takes the answers
+//! for all of them. A round that has got its promises joins the next bundle. One that needs anything else, such as
+//! another ballot after a conflict, goes on in a task of its own ([`crate::consensus::driver`]).
 //!
 //! While a bundle is under way, changes collect for the next one. If the nodes are far away, bundles
 //! overlap, as batches do ([`crate::node::batch`]).
@@ -13,28 +13,30 @@ use std::sync::Arc;
 use futures::FutureExt;
 use futures::future::{self, Either};
 
+use super::in_turns::RoundTime;
 use super::kind::Kind;
 use super::proposer::RoundResult;
-use super::round_runner::{Round, RoundRunner};
+use super::round_runner::{BegunRound, Round, RoundRunner};
+use super::turn_gate::is_crowded;
 use crate::consensus::cluster::{Cluster, ROUND_TIMEOUT};
 use crate::consensus::driver::{Judged, Resume, judge};
 use crate::consensus::machine::{Action, FreeMemory, Machine, NodeReply};
 use crate::consensus::members::{MemberState, View};
-use crate::node::batch::{AcceptBundle, BundleOutcomes, BundleReply, OperationOutcome};
+use crate::node::batch::{BundleOutcomes, BundleReply, OperationBundle, OperationOutcome};
 use crate::node::operation::{Answer, Operation};
 use crate::node::wire::Encoded;
 use crate::runtime::inbox::{Inbox, InboxSender};
-use crate::runtime::{self, Moment};
+use crate::runtime::{self, Moment, mutant};
 use crate::types::ids::NodeIndex;
 use crate::types::limits;
 use crate::types::quorum::ClusterSize;
 
-/// Rounds whose accepts are under way together.
+/// Rounds whose operations are under way together.
 struct Bundle<K: Kind> {
     view: Arc<View>,
     size: ClusterSize,
-    accepts: Arc<AcceptBundle>,
-    /// In the order of the accepts; `None` if the round has ended or runs apart.
+    operations: Arc<OperationBundle>,
+    /// In the order of the operations; `None` if the round has ended or runs apart.
     rounds: Vec<Option<BundledRound<K>>>,
     /// The number of other rounds.
     open: usize,
@@ -56,6 +58,8 @@ impl<K: Kind> Drop for PanicGuard<'_, K> {
 
 struct BundledRound<K: Kind> {
     round: Box<Round<K>>,
+    /// Its operation, if that is a prepare.
+    prepare: Option<Operation>,
     /// When to wake its machine, unless a reply comes before.
     wake_at: Option<Moment>,
     /// The number of nodes that use another member list.
@@ -67,7 +71,8 @@ impl<K: Kind> RoundRunner<K> {
     pub(super) fn start(self: &Arc<Self>, names: impl IntoIterator<Item = Arc<str>>) {
         let mut starts = self.starts.lock();
         starts.names.extend(names);
-        if !starts.names.is_empty() && !std::mem::replace(&mut starts.is_served, true) {
+        let has_work = !starts.names.is_empty() || !starts.prepared.is_empty();
+        if has_work && !std::mem::replace(&mut starts.is_served, true) {
             drop(starts);
             self.cluster.runtime.spawner.spawn(self.clone().serve().boxed());
         }
@@ -89,11 +94,12 @@ impl<K: Kind> RoundRunner<K> {
         loop {
             // Callers that have just got an answer often have another change.
             runtime::yield_once().await;
-            let names = self.next_names();
-            if names.is_empty() {
+            let (prepared, names) = self.take_waiting();
+            if prepared.is_empty() && names.is_empty() {
                 return;
             }
-            let Some(bundle) = self.begin_bundle(&names) else { continue };
+            let begun = names.iter().filter_map(|name| self.begin(name));
+            let Some(bundle) = self.bundle(prepared.into_iter().chain(begun)) else { continue };
             let overlap = clock.sleep_until(clock.now() + limits::BATCHES_OVERLAP_AFTER);
             let running = std::pin::pin!(self.run_bundle(bundle));
             if let Either::Right(((), running)) = future::select(running, overlap).await {
@@ -104,43 +110,63 @@ impl<K: Kind> RoundRunner<K> {
         }
     }
 
-    fn next_names(&self) -> Vec<Arc<str>> {
+    /// The rounds of the next bundle: those that have their promises, and the registers whose round can begin.
+    fn take_waiting(&self) -> (Vec<BegunRound<K>>, Vec<Arc<str>>) {
         let mut starts = self.starts.lock();
-        let count = starts.names.len().min(limits::BATCH_OPERATIONS_MAX);
-        starts.is_served = count > 0;
-        starts.names.drain(..count).collect()
+        let prepared = starts.prepared.len().min(limits::BATCH_OPERATIONS_MAX);
+        let names = starts.names.len().min(limits::BATCH_OPERATIONS_MAX - prepared);
+        starts.is_served = prepared + names > 0;
+        (starts.prepared.drain(..prepared).collect(), starts.names.drain(..names).collect())
     }
 
-    /// Begins the next round of each register. Returns those that can travel together, and starts a task
-    /// for each of the others.
-    fn begin_bundle(self: &Arc<Self>, names: &[Arc<str>]) -> Option<Bundle<K>> {
+    /// Returns the rounds that can travel together, and starts a task for each of the others.
+    fn bundle(self: &Arc<Self>, begun: impl Iterator<Item = BegunRound<K>>) -> Option<Bundle<K>> {
         let view = self.cluster.views.current();
         let size = view.as_ref().map_or_else(|| self.cluster.size(), |view| view.list.size());
-        let (mut rounds, mut accepts) = (Vec::with_capacity(names.len()), Vec::with_capacity(names.len()));
-        for name in names {
-            let Some((mut round, action)) = self.begin(name) else { continue };
-            match view.as_ref().and_then(|view| self.accept_of(&round, &action, view)) {
-                Some(accept) => {
-                    round.proposer.on_send(size);
-                    accepts.push(accept);
-                    rounds.push(Some(BundledRound { round, wake_at: None, gated: 0 }));
-                }
-                None => self.finish_apart(round, Resume::Action(action)),
-            }
+        let count = begun.size_hint().1.unwrap_or_default();
+        let mut rounds = Vec::with_capacity(count);
+        let mut operations = Vec::with_capacity(count);
+        let now = self.now();
+        for (mut round, action) in begun {
+            let Some(operation) = view.as_ref().and_then(|view| self.bundled(&round, &action, view, now))
+            else {
+                self.finish_apart(round, Resume::Action(action));
+                continue;
+            };
+            let prepare = match action {
+                Action::Send(prepare @ Operation::Prepare { .. }) => Some(prepare),
+                _ => None,
+            };
+            round.proposer.on_send(size);
+            operations.push(operation);
+            rounds.push(Some(BundledRound { round, prepare, wake_at: None, gated: 0 }));
         }
         let (open, silent) = (rounds.len(), size.indexes().collect());
         view.filter(|_| open > 0).map(|view| {
-            let accepts = Arc::new(AcceptBundle::new(view.vid, accepts));
-            Bundle { view, size, accepts, rounds, open, silent }
+            let operations = Arc::new(OperationBundle::new(view.vid, operations));
+            Bundle { view, size, operations, rounds, open, silent }
         })
     }
 
-    /// The accept that a round begins with, if it can travel with others.
-    fn accept_of(&self, round: &Round<K>, action: &Action<RoundResult<K>>, view: &View) -> Option<Encoded> {
+    /// The next operation of a round, if it can travel with others.
+    fn bundled(
+        &self,
+        round: &Round<K>,
+        action: &Action<RoundResult<K>>,
+        view: &View,
+        now: Moment,
+    ) -> Option<Encoded> {
+        let cluster = &*self.cluster;
         let operation = match action {
             Action::Send(operation @ Operation::Accept(_)) => operation,
             Action::Add(operation @ Operation::Accept(_))
-                if self.cluster.free_memory() == FreeMemory::Everywhere =>
+                if cluster.free_memory() == FreeMemory::Everywhere =>
+            {
+                operation
+            }
+            // At a crowded register, it waits for a turn.
+            Action::Send(operation @ Operation::Prepare { key, .. })
+                if !is_crowded::<K>(&cluster.crowding, key, now) =>
             {
                 operation
             }
@@ -152,6 +178,7 @@ impl<K: Kind> RoundRunner<K> {
             return None;
         }
         let operation = operation.encode();
+        let operation = if view.allows_unsaved_promises() { operation.unsaved() } else { operation };
         (operation.size() <= limits::OPERATION_LARGE_BYTES).then_some(operation)
     }
 
@@ -165,13 +192,14 @@ impl<K: Kind> RoundRunner<K> {
         self.cluster.runtime.spawner.spawn(task.boxed());
     }
 
-    /// Sends the accepts of a bundle, and takes the answers until each round has ended or runs apart.
+    /// Sends a bundle, and takes the answers until each round has left it.
     async fn run_bundle(self: &Arc<Self>, mut bundle: Bundle<K>) {
         let (cluster, clock) = (&*self.cluster, &*self.cluster.runtime.clock);
         let replies = Inbox::with_capacity(bundle.size.nodes());
         bundle.send(cluster, &replies.sender());
         let times_out_at = clock.now() + ROUND_TIMEOUT;
-        let mut timer = (times_out_at, clock.sleep_until(times_out_at));
+        let first = bundle.next_alarm(times_out_at);
+        let mut timer = (first, clock.sleep_until(first));
         // The other nodes' answers are not needed if these agree.
         let spare = bundle.size.nodes() - bundle.size.quorum();
         while bundle.open > 0 {
@@ -183,8 +211,7 @@ impl<K: Kind> RoundRunner<K> {
                 Either::Right(_) if clock.now() >= times_out_at => return self.on_timeout(bundle),
                 Either::Right(_) => self.on_wake(&mut bundle),
             }
-            let wake_at = bundle.rounds.iter().flatten().filter_map(|bundled| bundled.wake_at).min();
-            let next = wake_at.map_or(times_out_at, |wake_at| wake_at.min(times_out_at));
+            let next = bundle.next_alarm(times_out_at);
             if next != timer.0 {
                 timer = (next, clock.sleep_until(next));
             }
@@ -209,6 +236,10 @@ impl<K: Kind> RoundRunner<K> {
         self.cluster.with_context(|context| {
             for (at, outcome) in outcomes.into_iter().enumerate() {
                 let Some(bundled) = &mut bundle.rounds[at] else { continue };
+                if outcome.is_postponed() {
+                    self.prepare_apart(bundle, at);
+                    continue;
+                }
                 let action = match judge(&self.cluster, Some(&bundle.view), node, outcome) {
                     Judged::Gated => {
                         self.cluster.views.request_refresh();
@@ -220,6 +251,14 @@ impl<K: Kind> RoundRunner<K> {
                 self.advance(bundle, at, action);
             }
         });
+    }
+
+    /// The record is large, so a node has left out its prepare. Alone, that waits for its turn among the large ones.
+    fn prepare_apart(self: &Arc<Self>, bundle: &mut Bundle<K>, at: usize) {
+        let bundled = bundle.rounds[at].as_mut().expect("it is in the bundle");
+        let prepare = bundled.prepare.take().expect("the batcher passes on only postponed prepares");
+        bundled.round.proposer.on_resend();
+        self.advance(bundle, at, Action::Send(prepare));
     }
 
     /// A node has accepted the whole bundle.
@@ -234,12 +273,15 @@ impl<K: Kind> RoundRunner<K> {
         });
     }
 
-    /// Wakes the machines that asked for it.
+    /// Ends the rounds whose time is over, and wakes the machines that asked for it.
     fn on_wake(self: &Arc<Self>, bundle: &mut Bundle<K>) {
         let now = self.now();
         for at in 0..bundle.rounds.len() {
             let Some(bundled) = &mut bundle.rounds[at] else { continue };
-            if bundled.wake_at.take_if(|wake_at| *wake_at <= now).is_some() {
+            if bundled.deadline() <= now {
+                let result = bundled.round.proposer.give_up();
+                self.advance(bundle, at, Action::Done(result));
+            } else if bundled.wake_at.take_if(|wake_at| *wake_at <= now).is_some() {
                 let proposer = &mut bundled.round.proposer;
                 let action = self.cluster.with_context(|context| proposer.on_wake(context));
                 self.advance(bundle, at, action);
@@ -262,14 +304,14 @@ impl<K: Kind> RoundRunner<K> {
             }
             round.view = Some(bundle.view.clone());
             let resume = match action {
-                Action::Wait(_) if gated > 0 => Resume::Resend(bundle.accepts.accepts()[at].clone()),
+                Action::Wait(_) if gated > 0 => Resume::Resend(bundle.operations.operations()[at].clone()),
                 action => Resume::Action(action),
             };
             self.finish_apart(round, resume);
         }
     }
 
-    /// Follows a machine: it waits on in its bundle, has finished, or needs a task of its own.
+    /// Follows a machine: it waits on in its bundle, has finished, joins the next bundle, or needs a task of its own.
     fn advance(self: &Arc<Self>, bundle: &mut Bundle<K>, at: usize, action: Action<RoundResult<K>>) {
         let resume = match (action, &mut bundle.rounds[at]) {
             (Action::Wait(limit), Some(bundled)) => {
@@ -282,7 +324,7 @@ impl<K: Kind> RoundRunner<K> {
                 if bundled.gated == 0 || may_end {
                     return;
                 }
-                Resume::Resend(bundle.accepts.accepts()[at].clone())
+                Resume::Resend(bundle.operations.operations()[at].clone())
             }
             (action, _) => Resume::Action(action),
         };
@@ -293,6 +335,14 @@ impl<K: Kind> RoundRunner<K> {
                 let next = self.end(round, result);
                 self.start(next);
             }
+            Resume::Action(
+                accept @ (Action::Send(Operation::Accept(_)) | Action::Add(Operation::Accept(_))),
+            ) => {
+                round.view = Some(bundle.view.clone());
+                mutant!(BundledPromisesForgetList, round.view = None);
+                self.starts.lock().prepared.push_back((round, accept));
+                self.start([]);
+            }
             resume => {
                 round.view = Some(bundle.view.clone());
                 self.finish_apart(round, resume);
@@ -301,14 +351,29 @@ impl<K: Kind> RoundRunner<K> {
     }
 }
 
+impl<K: Kind> BundledRound<K> {
+    fn deadline(&self) -> Moment {
+        mutant!(BundlesIgnoreDeadline, return Moment::FAR);
+        let RoundTime { started, patience, latest } = self.round.time;
+        latest.min(started + patience)
+    }
+}
+
 impl<K: Kind> Bundle<K> {
+    /// When a round needs attention without a reply, or else `latest`.
+    fn next_alarm(&self, latest: Moment) -> Moment {
+        let alarm =
+            |bundled: &BundledRound<K>| bundled.deadline().min(bundled.wake_at.unwrap_or(Moment::FAR));
+        self.rounds.iter().flatten().map(alarm).fold(latest, Moment::min)
+    }
+
     fn send(&self, cluster: &Cluster, replies: &InboxSender<BundleReply>) {
-        cluster.note_skipped(&self.view, self.accepts.accepts());
+        cluster.note_skipped(&self.view, self.operations.operations());
         for node in self.size.indexes() {
             if self.view.list.entry(node).is_some_and(|entry| entry.state == MemberState::Member)
                 && let Some(batcher) = cluster.batcher(node)
             {
-                batcher.submit_bundle(self.accepts.clone(), replies);
+                batcher.submit_bundle(self.operations.clone(), replies);
             } else {
                 let outcomes = vec![OperationOutcome::Unsent("not a member".into()); self.rounds.len()];
                 let _ = replies.put(BundleReply { node, outcomes: BundleOutcomes::Each(outcomes) }, false);

@@ -17,6 +17,7 @@ use super::core::LockCore;
 use super::wait_queue::{LockWaitQueue, WaitUpdate};
 use super::{Contention, Lease};
 use crate::consensus::register::RegisterError;
+use crate::consensus::register::hint_count::{HINT_PATIENCE, HintEffect};
 use crate::consensus::register::registers::{ChangeOptions, ChangeResult};
 use crate::runtime::mutant;
 use crate::types::ids::{LeaseId, LockName, NodeIndex};
@@ -28,6 +29,9 @@ const RECOUNT_AFTER: Duration = Duration::from_millis(500);
 /// After the holder's lease has expired by the nodes' clocks, the next attempt follows within this
 /// time. The exact moment is random, so that daemons do not all try at once.
 const AFTER_EXPIRY: Duration = Duration::from_millis(50);
+/// Timers have a resolution of 1 ms, so a shorter head start would cost more than it saves.
+const HEAD_START_MIN: Duration = Duration::from_micros(500);
+const HEAD_START_MAX: Duration = Duration::from_millis(5);
 /// The most waiters for which the dispatcher tries in one round.
 const ATTEMPTS_MAX: usize = 64;
 
@@ -50,13 +54,37 @@ enum Next {
     Sleep(Duration),
 }
 
+/// How long a daemon with an offer lets the releasing one go first, whose client often asks again at once. A prepare
+/// would defeat that write, and both daemons would need more round trips.
+fn head_start(round_trip: Duration) -> Option<Duration> {
+    mutant!(NoHeadStart, return None);
+    Some((round_trip / 4).min(HEAD_START_MAX)).filter(|pause| *pause >= HEAD_START_MIN)
+}
+
 impl LockCore {
     /// A node passed on a wake-up: the lock may have been offered to this daemon.
-    pub fn on_wake(&self, node: NodeIndex, name: &str) {
+    pub fn on_wake(self: &Arc<Self>, node: NodeIndex, name: &str) {
         let quorum = self.registers.cluster().size().quorum();
-        if let Some(queue) = self.wait_queues.lock().get_mut(name) {
-            queue.hints.add(node, quorum, self.runtime(), &queue.wake);
-        }
+        let mut queues = self.wait_queues.lock();
+        let Some(queue) = queues.get_mut(name) else { return };
+        let (pause, timer) = match queue.hints.add(node, quorum) {
+            HintEffect::Wait => return,
+            HintEffect::StartTimer(timer) => (HINT_PATIENCE, Some(timer)),
+            HintEffect::Wake => match head_start(self.registers.cluster().round_trip()) {
+                Some(pause) => (pause, None),
+                None => return queue.note_offer(),
+            },
+        };
+        let (core, name) = (self.clone(), name.to_owned());
+        let wait = async move {
+            core.runtime().sleep(pause).await;
+            if let Some(queue) = core.wait_queues.lock().get_mut(name.as_str())
+                && timer.is_none_or(|timer| queue.hints.time_out(timer))
+            {
+                queue.note_offer();
+            }
+        };
+        self.runtime().spawner.spawn(wait.boxed());
     }
 
     /// Has the number of waiters in the daemon's entry corrected soon, if it is wrong.
@@ -123,7 +151,7 @@ impl Dispatcher {
         let name = name.as_str();
         let deadline = core.now() + core.settings.patience;
         let may_grant = core.check_grants().is_ok();
-        let (mut started, attempts) = {
+        let (mut started, attempts, is_offered) = {
             let mut queues = core.wait_queues.lock();
             let Some(queue) = queues.get_mut(name) else { return Next::Stop };
             let daemon = core.registers.cluster().proposer;
@@ -131,7 +159,7 @@ impl Dispatcher {
             if queue.attempts_after_release.is_empty() && may_grant {
                 queue.attempted.extend(attempts.iter().map(|attempt| attempt.lease_id));
             }
-            (std::mem::take(&mut queue.attempts_after_release), attempts)
+            (std::mem::take(&mut queue.attempts_after_release), attempts, queue.take_offer())
         };
         let mut next = Next::Again;
         if started.is_empty() {
@@ -143,7 +171,14 @@ impl Dispatcher {
             }
             for attempt in attempts {
                 let lease_id = attempt.lease_id;
-                let options = if is_poll { ChangeOptions::poll() } else { ChangeOptions::default() };
+                mutant!(OfferIsReadFirst, let is_offered = false);
+                let options = if is_offered {
+                    ChangeOptions::offered()
+                } else if is_poll {
+                    ChangeOptions::poll()
+                } else {
+                    ChangeOptions::default()
+                };
                 match core.registers.enqueue_with(name, LockChange::Acquire(attempt), options, deadline) {
                     Ok(pending) => started.push((lease_id, pending)),
                     Err(error) => next = self.on_result(lease_id, Err(error)),
@@ -192,7 +227,6 @@ impl Dispatcher {
         let core = self.core.clone();
         let mut queues = core.wait_queues.lock();
         let Some(queue) = queues.get_mut(self.name.as_str()) else { return Next::Stop };
-        queue.hints.clear();
         queue.attempted.retain(|attempted| *attempted != lease_id);
         match result {
             Ok(committed) => match &committed.answer {

@@ -49,8 +49,10 @@ pub(super) struct LockWaitQueue {
     /// without an entry.
     pub recorded: Option<u32>,
     recount: Recount,
-    /// The nodes that passed on a wake-up since the last attempt.
+    /// The nodes that passed on a wake-up.
     pub hints: HintCount,
+    /// A wake-up has come since the last attempt began.
+    may_have_offer: bool,
     /// The result of the last attempt.
     pub last_result: Option<Result<Contention, RegisterError>>,
     /// The number of waiters of other daemons that are ahead of our first, as of the last attempt.
@@ -301,16 +303,34 @@ impl LockWaitQueue {
     /// Whether the caller has to start a timer that calls [`LockWaitQueue::recount_is_due`]: the
     /// number of waiters in the daemon's entry is wrong, and no timer is running.
     pub fn must_schedule_recount(&mut self) -> bool {
-        let is_right = self.recorded.is_none_or(|count| count as usize == self.waiters.len());
-        if is_right || self.recount != Recount::No {
+        if self.is_counted() || self.recount != Recount::No {
             return false;
         }
         self.recount = Recount::Scheduled;
         true
     }
 
-    /// The next attempt writes the number of waiters.
+    fn is_counted(&self) -> bool {
+        self.recorded.is_none_or(|count| count as usize == self.waiters.len())
+    }
+
+    /// Wakes the dispatcher, because the lock has probably been offered to this daemon.
+    pub fn note_offer(&mut self) {
+        self.may_have_offer = true;
+        self.wake.notify(1);
+    }
+
+    /// Whether the attempt that starts now will probably find an offer.
+    pub fn take_offer(&mut self) -> bool {
+        std::mem::take(&mut self.may_have_offer)
+    }
+
+    /// The next attempt writes the number of waiters, unless another one has done that meanwhile.
     pub fn recount_is_due(&mut self) {
+        if self.is_counted() {
+            self.recount = Recount::No;
+            return;
+        }
         self.recount = Recount::Due;
         self.wake.notify(1);
     }
@@ -424,6 +444,18 @@ mod tests {
         queue.recount_is_due();
         assert!(queue.take_recount());
         assert!(!queue.take_recount());
+    }
+
+    #[test]
+    fn recount_is_dropped_if_an_attempt_has_counted() {
+        let mut queue = LockWaitQueue { recorded: Some(2), ..LockWaitQueue::default() };
+        let _updates = add(&mut queue, 1, Interest::Grant);
+        assert!(queue.must_schedule_recount());
+        queue.recorded = Some(1);
+        queue.recount_is_due();
+        assert!(!queue.take_recount());
+        queue.recorded = Some(2);
+        assert!(queue.must_schedule_recount());
     }
 
     #[test]

@@ -808,6 +808,18 @@ mutants! {
     /// A lock waiter's poll takes a turn, although it changes nothing. Liveness only.
     /// See `docs/internals/design/turns.md#rounds-that-are-left-out`.
     PollsPrepare = "polls-prepare",
+    /// The timer of a wake-up fires although the attempt has been made, which costs a read. Liveness only.
+    /// See `docs/internals/design/locks.md#offers`.
+    HintWakesTwice = "hint-wakes-twice",
+    /// A daemon with an offer tries its outdated warm promise first, which costs a round trip. Liveness only.
+    /// See `docs/internals/design/locks.md#offers`.
+    OfferIsReadFirst = "offer-is-read-first",
+    /// A daemon with an offer defeats the next write of the releasing one. Liveness only.
+    /// See `docs/internals/design/locks.md#offers`.
+    NoHeadStart = "no-head-start",
+    /// A daemon with an offer pauses after its first conflict. Liveness only.
+    /// See `docs/internals/design/locks.md#offers`.
+    OfferPauses = "offer-pauses",
 
     /// A daemon takes a turn to remove an entry that its grant has removed already. Liveness only.
     /// See `docs/internals/design/turns.md#rounds-that-are-left-out`.

@@ -68,6 +68,8 @@ pub struct ChangeOptions {
     pub(super) is_cold: bool,
     /// See [`ChangeOptions::poll`].
     pub(super) is_poll: bool,
+    /// See [`ChangeOptions::offered`].
+    pub(super) is_offered: bool,
 }
 
 /// A reason why a round needs no prepare.
@@ -112,6 +114,11 @@ impl ChangeOptions {
     /// For a change that probably changes nothing. Its round begins with a read.
     pub fn poll() -> Self {
         Self { is_poll: true, ..Self::default() }
+    }
+
+    /// For a change that another daemon's write has asked for. That write has outbid the warm promise.
+    pub fn offered() -> Self {
+        Self { is_offered: true, ..Self::default() }
     }
 
     /// The bytes that the change holds on to.
@@ -188,6 +195,7 @@ impl<K: Kind> ChangeQueue<K> {
         mutant!(RepeatableWriteStartsOld, let is_old = false);
         let has_short_history = view.as_ref().is_none_or(|view| view.list.level.number < Level::AT_MOST_ONCE);
         self.warm.take_if(|warm| is_old && (has_short_history || warm.has_full_history()));
+        self.warm.take_if(|_| self.waiting.iter().take(count).any(|change| change.options.is_offered));
         self.began_under = view;
         let warm = self.warm.take().filter(|_| is_valid).filter(|warm| {
             // Garbage collection may have removed an unlisted value, and the warm promise with it.

@@ -26,7 +26,7 @@ use crate::consensus::machine::{Action, Machine};
 use crate::consensus::members::View;
 use crate::counters::KindMeter;
 use crate::node::operation::{RegisterKey, Urgency};
-use crate::runtime::{AUDIT, Moment};
+use crate::runtime::{AUDIT, Moment, mutant};
 use crate::types::limits;
 use crate::types::token::Ballot;
 
@@ -126,6 +126,8 @@ impl<K: Kind> RoundRunner<K> {
         let reads_first = changes
             .iter()
             .all(|change| change.options.is_poll || (is_crowded && K::is_soft(&change.queued.change)));
+        let is_offered = changes.iter().any(|change| change.options.is_offered);
+        mutant!(OfferPauses, let is_offered = false);
         let meter = self.meter();
         meter.changes.observe(changes.len());
         if warm.is_some() || promises.is_some() {
@@ -139,8 +141,9 @@ impl<K: Kind> RoundRunner<K> {
         let view =
             promises.as_ref().map(|promises| promises.view.clone()).or(current.filter(|_| warm.is_some()));
         let replaces_large = warm.as_ref().is_some_and(|warm| warm.is_large());
-        let mut proposer =
-            Proposer::<K>::new(key, size, cluster.proposer, changes, warm).reading_first(reads_first);
+        let mut proposer = Proposer::<K>::new(key, size, cluster.proposer, changes, warm)
+            .reading_first(reads_first)
+            .with_right_of_way(is_offered);
         if let Some(first) = unknown_since {
             proposer = proposer.after_unknown(first);
         }

@@ -99,6 +99,8 @@ fn waiter_comes_back_with_its_rank_at_any_daemon() {
             cluster.advance(300);
             let first = wait(&cluster, daemons[comes_to], first);
             cluster.release(&a, &holder);
+            // Nodes send a wake-up only when they have the release, which may need a second ballot.
+            cluster.advance(100);
             daemons.into_iter().rev().for_each(|daemon| wake(&cluster, daemon));
             assert!(first.lease().is_some(), "the waiter has lost its turn at daemon {comes_to}");
             assert!(second.ended().is_none());

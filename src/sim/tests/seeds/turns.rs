@@ -56,6 +56,28 @@ fn lock_wastes_no_turns() {
 }
 
 #[test]
+fn lock_changes_hands_without_a_read() {
+    let case = Case { skew: Some(Duration::from_millis(1)), ..Case::of(Load::Lock) };
+    let rate = without_errors(&case).per_second;
+    assert!(rate > 100.0 / 3.5, "a handover takes more than three round trips and the head start");
+    for mutant in [Mutant::OfferIsReadFirst, Mutant::NoHeadStart] {
+        assert!(rate > 1.05 * with(mutant, &case).per_second, "{mutant} costs less than 5 %");
+    }
+    // Here the timer ends after the daemon has begun to wait again.
+    let near = Case { round_trip_ms: 1, ..case };
+    let twice = with(Mutant::HintWakesTwice, &near).operations;
+    assert!(twice > 1.05 * without_errors(&near).operations, "waking twice costs less than 5 %");
+}
+
+#[test]
+fn wrong_clocks_cost_a_handover_one_round_trip() {
+    let case = Case { skew: Some(Duration::from_secs(10)), ..Case::of(Load::Lock) };
+    let rate = without_errors(&case).per_second;
+    assert!(rate > 100.0 / 4.5, "a handover takes more than four round trips and the head start");
+    assert!(rate > 1.05 * with(Mutant::OfferPauses, &case).per_second, "a pause costs less than 5 %");
+}
+
+#[test]
 fn extensions_go_first() {
     let case = Case::of(Load::Semaphore);
     let figures = without_errors(&case);

@@ -55,6 +55,8 @@ pub struct Proposer<K: Kind> {
     pub(super) was_outbid: bool,
     /// See [`Proposer::reading_first`].
     pub(super) reads_first: bool,
+    /// See [`Proposer::with_right_of_way`].
+    pub(super) has_right_of_way: bool,
     pub(super) repeated_reads: u32,
     /// The round stores more than before, so full nodes do not take part.
     pub(super) adds: bool,
@@ -159,6 +161,7 @@ impl<K: Kind> Proposer<K> {
         let (shortest, longest) = CONFLICT_PAUSE;
         self.was_outbid = self.conflict_after.is_some();
         let most = match self.conflict_after.take() {
+            Some(_) if std::mem::take(&mut self.has_right_of_way) => Duration::ZERO,
             Some(round) => {
                 self.conflicts = (self.conflicts + 1).min(10);
                 (round.max(shortest / 2) * 2u32.pow(self.conflicts)).min(longest)

@@ -75,6 +75,7 @@ impl<K: Kind> Proposer<K> {
             conflicts: 0,
             was_outbid: false,
             reads_first: false,
+            has_right_of_way: false,
             repeated_reads: 0,
             adds: false,
             damaged: Vec::new(),
@@ -98,6 +99,13 @@ impl<K: Kind> Proposer<K> {
     /// Begins with a read, for changes that probably change nothing. A read disturbs no other daemon.
     pub fn reading_first(mut self, reads_first: bool) -> Self {
         self.reads_first = reads_first;
+        self
+    }
+
+    /// Makes no pause after the first conflict, because it is this daemon's turn. If its clock is behind, its first
+    /// ballot is lower than that of the daemon before it.
+    pub fn with_right_of_way(mut self, has_right_of_way: bool) -> Self {
+        self.has_right_of_way = has_right_of_way;
         self
     }
 

@@ -430,11 +430,17 @@ impl<'a> Fields<'a> {
     ) -> Option<Vec<P>> {
         let mut parsed = Vec::with_capacity(elements.len());
         for (at, element) in elements.into_iter().enumerate() {
-            self.element = Some((list, at));
-            parsed.push(parse(self, element));
+            parsed.push(self.at(list, at, |fields| parse(fields, element)));
         }
-        self.element = None;
         parsed.into_iter().collect()
+    }
+
+    /// Parses the element of a list that is at this position.
+    pub(super) fn at<T>(&mut self, list: &'static str, at: usize, parse: impl FnOnce(&mut Self) -> T) -> T {
+        self.element = Some((list, at));
+        let parsed = parse(self);
+        self.element = None;
+        parsed
     }
 }
 

@@ -89,7 +89,10 @@ impl Consumer {
             lease_ttl: seconds(lease_ttl),
             ..Default::default()
         };
-        commands.send(v1::ConsumeRequest { command: Some(Command::Open(open)) }).await.unwrap();
+        commands
+            .send(v1::ConsumeRequest { command: Some(Command::Open(open)), ..Default::default() })
+            .await
+            .unwrap();
         let events = QueueServiceClient::new(channel).consume(ReceiverStream::new(sent)).await.unwrap();
         Self { commands, events: events.into_inner() }
     }
@@ -221,7 +224,8 @@ async fn leases_survive_the_death_of_their_daemon() {
     let outcome = v1::settle_result::Result::Outcome(LeaseOutcome::Ok.into());
     assert_eq!(acked.results[0].result, Some(outcome));
     // The consumer at the other daemon still has its item.
-    let ack = v1::ConsumeRequest { command: Some(Command::Ack(lease_of(&others_item))) };
+    let ack =
+        v1::ConsumeRequest { command: Some(Command::Ack(lease_of(&others_item))), ..Default::default() };
     consumes.commands.send(ack).await.unwrap();
     let settled = loop {
         match in_time("the ack", consumes.events.message()).await.unwrap().unwrap().event {
@@ -286,7 +290,7 @@ async fn unread_stream_delays_shutdown_at_most_by_its_grace() {
     let nothing = v1::ItemLease { id: "nothing".into(), lease_id: "0123456789abcdef0123456789abcdef".into() };
     // As many as the daemon accepts: it stops reading when the answers are not read.
     for _ in 0..2_000 {
-        let ack = v1::ConsumeRequest { command: Some(Command::Ack(nothing.clone())) };
+        let ack = v1::ConsumeRequest { command: Some(Command::Ack(nothing.clone())), ..Default::default() };
         if consumer.commands.try_send(ack).is_err() {
             pause(Duration::from_millis(1)).await;
         }

@@ -277,6 +277,8 @@ pub enum ConsumeCommand {
     Ack(Leased),
     /// The consumer gives the item back.
     Nack(Nack),
+    /// Commands of one message. The stream takes all of them before it asks for more items, or ends.
+    Batch(Vec<ConsumeCommand>),
 }
 
 /// A message to the consumer on its stream.

@@ -166,6 +166,9 @@ pub const OPEN_CALLS_MAX: usize = 4_096;
 /// owners, attributes and reasons add up to, so that slightly too large ones get a precise error.
 /// This much memory is reserved before the message arrives.
 pub const STREAM_REQUEST_BYTES_MAX: usize = 64 << 10;
+/// Number of acks and nacks in one message of a `Consume`. Decoded, this many need less memory than
+/// the longest message, even if they are empty. The client libraries have the same number.
+pub const CONSUME_COMMANDS_MAX: usize = 128;
 /// Requests up to this size, in bytes, are not counted while they arrive. All calls together have
 /// at most 0.5 GiB of them.
 pub const ARRIVING_SMALL_BYTES: usize = 4 << 10;

@@ -3,9 +3,10 @@
 use futures::channel::mpsc;
 use futures::future::{self, Either};
 use futures::stream::{self, BoxStream};
-use futures::{SinkExt, Stream, StreamExt};
+use futures::{SinkExt, Stream, StreamExt, TryStreamExt};
 use tonic::{Status, Streaming};
 
+use super::consume_batch;
 use super::lease::{NACK_OF_STREAM, outcome, reserved};
 use crate::client::reason::Reason;
 use crate::grpc::call::{Api, StreamCall, failed, stopped};
@@ -45,18 +46,22 @@ async fn start(call: &StreamCall, messages: Messages) -> Result<Events<v1::Consu
     let caller = &call.origin.caller;
     caller.permit(&first)?;
     let request = call.api.parse(first.clone(), parse_open)?;
-    let interval = match &first.command {
-        Some(v1::consume_request::Command::Open(open)) => open.heartbeat_interval,
-        Some(_) | None => None,
+    let (interval, has_batches) = match &first.command {
+        Some(v1::consume_request::Command::Open(open)) => (open.heartbeat_interval, open.batches),
+        Some(_) | None => (None, false),
     };
     let interval = heartbeats::interval(&call.api, "open.heartbeat_interval", interval)?;
-    let (commands, refusals) = parse_commands(messages, call.api.limits.clone());
+    let (commands, refusals) = parse_commands(messages, call.api.limits.clone(), has_batches);
     let (client, clock) = (call.origin.connection.heartbeat.clone(), call.api.clock.clone());
-    let events = call.api.queues.consume(request, client, commands);
-    let events =
-        events.map(move |event| event.map(|event| consume_event(event, clock.now())).map_err(failed));
-    let events = until_error(stream::select(events, refusals)).boxed();
-    let heartbeat = || v1::ConsumeResponse { event: None, heartbeat: Some(v1::Heartbeat {}) };
+    let events = if has_batches {
+        let batches = call.api.queues.consume_in_batches(request, client, commands);
+        batches.map_ok(move |events| batch(events, clock.now())).left_stream()
+    } else {
+        let events = call.api.queues.consume(request, client, commands);
+        events.map_ok(move |event| consume_event(event, clock.now())).right_stream()
+    };
+    let events = until_error(stream::select(events.map_err(failed), refusals)).boxed();
+    let heartbeat = || v1::ConsumeResponse { heartbeat: Some(v1::Heartbeat {}), ..Default::default() };
     Ok(caller.until_revoked(first, heartbeats::add(&call.api, events, interval, heartbeat)))
 }
 
@@ -80,32 +85,59 @@ async fn first_message(
 fn parse_commands(
     messages: Messages,
     limits: ValidationLimits,
+    has_batches: bool,
 ) -> (BoxStream<'static, ConsumeCommand>, mpsc::Receiver<ConsumeResult>) {
     let (sender, refusals) = mpsc::channel(REFUSALS_MAX);
-    let next = |(mut messages, mut sender, limits): (
-        Messages,
-        mpsc::Sender<ConsumeResult>,
-        ValidationLimits,
-    )| async move {
-        loop {
-            let answer = match messages.next().await? {
-                Ok(message) => match parse_command(message, &limits) {
-                    Ok(command) => return Some((command, (messages, sender, limits))),
-                    Err(BadCommand::Settle { lease, invalid }) => {
-                        Ok(settled(lease, Err(status::invalid(&invalid))))
-                    }
-                    Err(BadCommand::Other(invalid)) => Err(status::invalid(&invalid)),
-                },
-                Err(status) => Err(status::unreadable(status)),
+    let parser = CommandParser { messages, refusals: sender, limits, has_batches };
+    let next = |mut parser: CommandParser| async move { Some((parser.next().await?, parser)) };
+    (stream::unfold(parser, next).boxed(), refusals)
+}
+
+struct CommandParser {
+    messages: Messages,
+    /// Sending fails if the stream has ended.
+    refusals: mpsc::Sender<ConsumeResult>,
+    limits: ValidationLimits,
+    has_batches: bool,
+}
+
+impl CommandParser {
+    async fn next(&mut self) -> Option<ConsumeCommand> {
+        let error = loop {
+            let message = match self.messages.next().await? {
+                Ok(message) => message,
+                Err(status) => break status::unreadable(status),
             };
-            let is_last = answer.is_err();
-            // Sending fails if the stream has ended.
-            if sender.send(answer).await.is_err() || is_last {
-                return None;
+            if consume_batch::list_in(&message).is_some() {
+                let mut fields = Fields::new(&self.limits);
+                let checked = consume_batch::check(&mut fields, &message, self.has_batches);
+                match fields.finish(checked) {
+                    Ok(()) => return self.parse_batch(message).await,
+                    Err(invalid) => break status::invalid(&invalid),
+                }
+            }
+            match parse_command(message, &self.limits) {
+                Ok(command) => return Some(command),
+                Err(BadCommand::Settle { lease, invalid }) => {
+                    self.refusals.send(Ok(refusal(lease, &invalid))).await.ok()?;
+                }
+                Err(BadCommand::Other(invalid)) => break status::invalid(&invalid),
+            }
+        };
+        self.refusals.send(Err(error)).await.ok()?;
+        None
+    }
+
+    async fn parse_batch(&mut self, message: v1::ConsumeRequest) -> Option<ConsumeCommand> {
+        let mut commands = Vec::new();
+        for entry in consume_batch::entries(message, &self.limits) {
+            match entry {
+                Ok(command) => commands.push(command),
+                Err((lease, invalid)) => self.refusals.send(Ok(refusal(lease, &invalid))).await.ok()?,
             }
         }
-    };
-    (stream::unfold((messages, sender, limits), next).boxed(), refusals)
+        Some(ConsumeCommand::Batch(commands))
+    }
 }
 
 /// The first message of a `Consume`.
@@ -116,6 +148,7 @@ fn parse_open(request: v1::ConsumeRequest, limits: &ValidationLimits) -> Result<
         let refused = misplaced(&mut fields, "open", "must be the first message of the stream");
         return fields.finish(refused);
     };
+    let alone = consume_batch::check(&mut fields, &request, false);
     let queue = fields.queue("open.queue", &open.queue);
     let max_in_flight = fields.items_max("open.max_in_flight", open.max_in_flight);
     let lease_ttl = fields.lease_ttl("open.lease_ttl", open.lease_ttl.as_ref());
@@ -129,7 +162,7 @@ fn parse_open(request: v1::ConsumeRequest, limits: &ValidationLimits) -> Result<
             consumer: consumer?,
         })
     };
-    fields.finish(parsed())
+    fields.finish(alone.and(parsed()))
 }
 
 fn misplaced<T>(fields: &mut Fields<'_>, field: &'static str, rule: &str) -> Option<T> {
@@ -171,7 +204,7 @@ fn parse_command(
         }
         Some(Command::Open(_)) | None => {
             let field = if request.command.is_some() { "open" } else { "command" };
-            let rule = "is not allowed here: after the first message, send only `ack` and `nack`";
+            let rule = "is not allowed here: after the first message, send only acks and nacks";
             let refused = misplaced::<()>(&mut fields, field, rule);
             return Err(BadCommand::Other(fields.finish(refused).expect_err("it was refused")));
         }
@@ -191,6 +224,11 @@ fn until_error(
     })
 }
 
+fn batch(events: Vec<ConsumeEvent>, now: Moment) -> v1::ConsumeResponse {
+    let batch = events.into_iter().map(|event| consume_event(event, now)).collect();
+    v1::ConsumeResponse { batch, ..Default::default() }
+}
+
 fn consume_event(event: ConsumeEvent, now: Moment) -> v1::ConsumeResponse {
     use v1::consume_response::{Event, Extended, Lost};
     let event = match event {
@@ -204,7 +242,12 @@ fn consume_event(event: ConsumeEvent, now: Moment) -> v1::ConsumeResponse {
         }),
         ConsumeEvent::Lost { lease } => Event::Lost(Lost { lease: Some(item_lease(&lease)) }),
     };
-    v1::ConsumeResponse { event: Some(event), heartbeat: None }
+    v1::ConsumeResponse { event: Some(event), ..Default::default() }
+}
+
+/// The answer to an invalid ack or nack.
+fn refusal(lease: v1::ItemLease, invalid: &Invalid) -> v1::ConsumeResponse {
+    settled(lease, Err(status::invalid(invalid)))
 }
 
 /// The result of an ack or a nack.
@@ -216,7 +259,7 @@ fn settled(lease: v1::ItemLease, result: Result<Settled, Status>) -> v1::Consume
         Err(status) => Sent::Error(status::as_message(&status)),
     };
     let settled = Settled { lease: Some(lease), result: Some(result), ending };
-    v1::ConsumeResponse { event: Some(Event::Settled(settled)), heartbeat: None }
+    v1::ConsumeResponse { event: Some(Event::Settled(settled)), ..Default::default() }
 }
 
 /// A lease that the client itself has named.
@@ -254,7 +297,7 @@ mod tests {
     }
 
     fn message(command: Command) -> v1::ConsumeRequest {
-        v1::ConsumeRequest { command: Some(command) }
+        v1::ConsumeRequest { command: Some(command), ..Default::default() }
     }
 
     #[test]
@@ -288,10 +331,10 @@ mod tests {
             ("open.lease_ttl", Reason::InvalidTtl),
         ];
         assert_eq!(refused(parse_open(opening(wrong), &limits)), expected);
-        for first in [v1::ConsumeRequest { command: None }, message(Command::Ack(lease_of("i")))] {
+        for first in [v1::ConsumeRequest::default(), message(Command::Ack(lease_of("i")))] {
             assert_eq!(refused(parse_open(first, &limits)), [("open", Reason::InvalidCommand)]);
         }
-        for (later, field) in [(opening(bare), "open"), (v1::ConsumeRequest { command: None }, "command")] {
+        for (later, field) in [(opening(bare), "open"), (v1::ConsumeRequest::default(), "command")] {
             let Err(BadCommand::Other(invalid)) = parse_command(later, &limits) else { panic!("{field}") };
             assert_eq!(refused::<()>(Err(invalid)), [(field, Reason::InvalidCommand)]);
         }
@@ -346,7 +389,7 @@ mod tests {
     }
 
     fn sent(command: Command) -> Result<v1::ConsumeRequest, Status> {
-        Ok(v1::ConsumeRequest { command: Some(command) })
+        Ok(v1::ConsumeRequest { command: Some(command), ..Default::default() })
     }
 
     fn ack(id: &str, lease_id: &str) -> Result<v1::ConsumeRequest, Status> {
@@ -365,7 +408,7 @@ mod tests {
     #[tokio::test]
     async fn invalid_commands_do_not_end_the_stream() {
         let messages = vec![ack("a", LEASE_ID), ack("b", "none"), ack("", LEASE_ID), ack("c", LEASE_ID)];
-        let (commands, refusals) = parse_commands(messages_of(messages), ValidationLimits::default());
+        let (commands, refusals) = parse_commands(messages_of(messages), ValidationLimits::default(), false);
         assert_eq!(commands.collect::<Vec<_>>().await, [acked("a"), acked("c")]);
         let refused: Vec<ConsumeResult> = refusals.collect().await;
         assert_eq!(refused.len(), 2);
@@ -378,7 +421,8 @@ mod tests {
         let gone = || Err(Status::cancelled("the client has gone away"));
         for (bad, code) in [(open(), Code::InvalidArgument), (gone(), Code::Cancelled)] {
             let messages = vec![ack("a", LEASE_ID), bad, ack("c", LEASE_ID)];
-            let (commands, mut refusals) = parse_commands(messages_of(messages), ValidationLimits::default());
+            let (commands, mut refusals) =
+                parse_commands(messages_of(messages), ValidationLimits::default(), false);
             assert_eq!(commands.collect::<Vec<_>>().await, [acked("a")]);
             assert_eq!(refusals.next().await.unwrap().unwrap_err().code(), code);
             assert!(refusals.next().await.is_none());
@@ -389,10 +433,20 @@ mod tests {
     #[tokio::test]
     async fn unread_refusals_block_further_commands() {
         let nonsense = stream::iter(std::iter::repeat_with(|| ack("", "")));
-        let (mut commands, mut refusals) = parse_commands(nonsense.boxed(), ValidationLimits::default());
+        let (mut commands, mut refusals) =
+            parse_commands(nonsense.boxed(), ValidationLimits::default(), false);
         assert!(futures::poll!(commands.next()).is_pending());
         assert!(refusals.next().await.is_some());
         assert!(futures::poll!(commands.next()).is_pending());
+    }
+
+    #[tokio::test]
+    async fn unread_refusals_block_the_rest_of_a_batch() {
+        let nonsense = v1::ConsumeRequest { acks: vec![v1::ItemLease::default(); 128], ..Default::default() };
+        let (mut commands, mut refusals) =
+            parse_commands(messages_of(vec![Ok(nonsense)]), ValidationLimits::default(), true);
+        assert!(futures::poll!(commands.next()).is_pending());
+        assert!(std::iter::from_fn(|| refusals.try_recv().ok()).count() <= REFUSALS_MAX + 1);
     }
 
     #[tokio::test]

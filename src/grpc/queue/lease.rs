@@ -143,7 +143,7 @@ pub(super) struct NackFields {
     reason: &'static str,
 }
 
-const NACK_IN_LIST: NackFields =
+pub(super) const NACK_IN_LIST: NackFields =
     NackFields { id: "id", lease_id: "lease_id", delay: "delay", reason: "reason" };
 
 pub(super) const NACK_OF_STREAM: NackFields =

@@ -2,6 +2,7 @@
 //! share.
 
 pub mod consume;
+mod consume_batch;
 mod content;
 pub mod effects;
 pub mod items;

@@ -337,7 +337,7 @@ impl Consumer {
     }
 
     fn send(commands: &mpsc::UnboundedSender<v1::ConsumeRequest>, command: Command) -> Result<(), String> {
-        let message = v1::ConsumeRequest { command: Some(command) };
+        let message = v1::ConsumeRequest { command: Some(command), ..Default::default() };
         commands.unbounded_send(message).map_err(|_| "the stream ended".to_owned())
     }
 

@@ -394,7 +394,7 @@ async fn consume_requires_a_grant() {
     let mut client = QueueServiceClient::new(known(&served, "worker").await);
     let open = |queue: &str| {
         let open = v1::consume_request::Open { queue: queue.to_owned(), ..Default::default() };
-        v1::ConsumeRequest { command: Some(v1::consume_request::Command::Open(open)) }
+        v1::ConsumeRequest { command: Some(v1::consume_request::Command::Open(open)), ..Default::default() }
     };
     let mut stream = within(client.consume(tokio_stream::iter([open("yours")]))).await.unwrap().into_inner();
     denied(within(stream.message()).await, "yours");
@@ -582,7 +582,8 @@ async fn streams_end_when_their_rights_are_revoked() {
     let mut status =
         within(cluster.watch_status(v1::WatchStatusRequest::default())).await.unwrap().into_inner();
     let open = v1::consume_request::Open { queue: "q".to_owned(), ..Default::default() };
-    let open = v1::ConsumeRequest { command: Some(v1::consume_request::Command::Open(open)) };
+    let open =
+        v1::ConsumeRequest { command: Some(v1::consume_request::Command::Open(open)), ..Default::default() };
     let commands = tokio_stream::iter([open]).chain(tokio_stream::pending());
     let mut items = within(QueueServiceClient::new(channel).consume(commands)).await.unwrap().into_inner();
 

@@ -235,7 +235,8 @@ async fn incomplete_stream_message_ends_the_stream() {
     let sender = by_hand(&served).await;
     let open =
         v1::consume_request::Open { queue: "jobs".into(), max_in_flight: Some(1), ..Default::default() };
-    let open = v1::ConsumeRequest { command: Some(v1::consume_request::Command::Open(open)) };
+    let open =
+        v1::ConsumeRequest { command: Some(v1::consume_request::Command::Open(open)), ..Default::default() };
     let (answer, mut body) = begin(&sender, CONSUME, &[], message(&open.encode_to_vec()), false).await;
     let answer = within(answer).await.unwrap();
     for _ in 0..50 {

@@ -32,6 +32,7 @@ mod neighbours;
 mod operators;
 mod proxies;
 mod queue;
+mod queue_batches;
 mod queue_consume;
 mod queue_operators;
 mod queue_refusals;

@@ -24,16 +24,17 @@ async fn silent_streams_send_heartbeats() {
     lease(&mut client, asking("orders", "holder")).await;
     let heartbeat_interval = millis(1);
     let hold = v1::HoldRequest { wait_timeout: seconds(600), heartbeat_interval, ..holding("orders", "") };
-    sends(client.hold(hold).await, v1::HoldResponse { event: None, heartbeat: HEARTBEAT }).await;
+    sends(client.hold(hold).await, v1::HoldResponse { heartbeat: HEARTBEAT, ..Default::default() }).await;
     let watch = v1::WatchLockRequest { name: "orders".into(), heartbeat_interval };
     sends(client.watch_lock(watch).await, v1::WatchLockResponse { holder: None, heartbeat: HEARTBEAT }).await;
     let watch = v1::WatchStatusRequest { min_interval: seconds(3_600), heartbeat_interval, events_max: None };
     let opened = ClusterServiceClient::new(served.channel().await).watch_status(watch).await;
     sends(opened, v1::WatchStatusResponse { status: None, heartbeat: HEARTBEAT }).await;
     let open = Command::Open(Open { queue: "jobs".into(), heartbeat_interval, ..Default::default() });
-    let commands = stream::iter([v1::ConsumeRequest { command: Some(open) }]).chain(stream::pending());
+    let commands = stream::iter([v1::ConsumeRequest { command: Some(open), ..Default::default() }])
+        .chain(stream::pending());
     let opened = served.queues().await.consume(commands).await;
-    sends(opened, v1::ConsumeResponse { event: None, heartbeat: HEARTBEAT }).await;
+    sends(opened, v1::ConsumeResponse { heartbeat: HEARTBEAT, ..Default::default() }).await;
 }
 
 #[tokio::test]

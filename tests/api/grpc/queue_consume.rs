@@ -46,7 +46,7 @@ impl Consumer {
     }
 
     async fn command(&self, command: Command) {
-        self.send(v1::ConsumeRequest { command: Some(command) }).await;
+        self.send(v1::ConsumeRequest { command: Some(command), ..Default::default() }).await;
     }
 
     async fn send(&self, request: v1::ConsumeRequest) {
@@ -345,13 +345,16 @@ async fn invalid_command_does_not_end_the_stream() {
 #[tokio::test]
 async fn invalid_open_ends_the_stream() {
     let (_cluster, _served, mut client) = queue_alone().await;
-    let open = |open| v1::ConsumeRequest { command: Some(Command::Open(open)) };
+    let open = |open| v1::ConsumeRequest { command: Some(Command::Open(open)), ..Default::default() };
     let ack = v1::ItemLease { id: "a".to_owned(), lease_id: "0".repeat(32) };
     let wrong =
         Open { queue: String::new(), max_in_flight: Some(0), lease_ttl: millis(1), ..Default::default() };
     let cases: Vec<(v1::ConsumeRequest, Vec<(&str, &str)>)> = vec![
-        (v1::ConsumeRequest { command: None }, vec![("open", "INVALID_COMMAND")]),
-        (v1::ConsumeRequest { command: Some(Command::Ack(ack)) }, vec![("open", "INVALID_COMMAND")]),
+        (v1::ConsumeRequest::default(), vec![("open", "INVALID_COMMAND")]),
+        (
+            v1::ConsumeRequest { command: Some(Command::Ack(ack)), ..Default::default() },
+            vec![("open", "INVALID_COMMAND")],
+        ),
         (
             open(wrong),
             vec![
@@ -460,7 +463,7 @@ async fn consumer_without_ping_replies_loses_its_items() {
     let mut client = served.queues().await;
     put(&mut client, "mail", vec![item("a", "a")]).await;
     let open = Open { lease_ttl: seconds(1), ..opening("mail", 2) };
-    let open = v1::ConsumeRequest { command: Some(Command::Open(open)) };
+    let open = v1::ConsumeRequest { command: Some(Command::Open(open)), ..Default::default() };
     let mut hung = Raw::open(served.address).await;
     hung.send(&frame(HEADERS, END_HEADERS, 1, &call_headers(&format!("/{QUEUE_SERVICE}/Consume")))).await;
     hung.send(&frame(DATA, 0, 1, &message(&open.encode_to_vec()))).await;

@@ -257,7 +257,7 @@ impl Shared {
         let mut changed = self.0.changed.subscribe();
         let mut broken = self.0.broken.subscribe();
         let tell = |event| {
-            say.unbounded_send(Ok(v1::ConsumeResponse { event: Some(event), heartbeat: None })).is_ok()
+            say.unbounded_send(Ok(v1::ConsumeResponse { event: Some(event), ..Default::default() })).is_ok()
         };
         loop {
             in_flight.retain(|lease| {

@@ -14,6 +14,7 @@
 mod backstop;
 mod builder;
 mod calls;
+mod commands;
 mod drain;
 mod job;
 mod options;

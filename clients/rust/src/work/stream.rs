@@ -1,13 +1,14 @@
 //! [`ItemStream`]: the `Consume` stream that delivers items, and the pauses before it is opened
 //! again.
 
+use std::collections::VecDeque;
 use std::future::pending;
 
 use futures::FutureExt as _;
-use futures::channel::mpsc;
 use futures::future::BoxFuture;
 use tonic::{Status, Streaming};
 
+use super::commands::Commands;
 use super::job::Job;
 use super::options::Settlement;
 use crate::call::{CALL_TIMEOUT, before};
@@ -32,8 +33,10 @@ pub(super) enum ItemStream {
 
 pub(super) struct OpenStream {
     /// `None` after this side has closed the stream. The daemon then delivers no more items.
-    commands: Option<mpsc::Sender<v1::ConsumeRequest>>,
+    commands: Option<Commands>,
     events: Streaming<v1::ConsumeResponse>,
+    /// The rest of the last batch.
+    unread: VecDeque<v1::ConsumeResponse>,
 }
 
 /// An event of the stream.
@@ -50,18 +53,14 @@ pub(super) enum StreamEvent {
 impl ItemStream {
     /// Opens a stream at the current daemon.
     pub(super) fn open(runtime: &Runtime, daemons: &Daemons, open: Open) -> Self {
-        // Space for one command per item in flight, and for the first message.
-        let capacity = usize::try_from(open.max_in_flight.unwrap_or(1)).unwrap_or(1) + 1;
-        let (mut commands, receiver) = mpsc::channel(capacity);
-        let first = v1::ConsumeRequest { command: Some(Command::Open(open)) };
-        commands.try_send(first).expect("a new channel has space");
+        let (commands, requests) = Commands::new(open);
         let mut queues = daemons.queues();
         let runtime = runtime.clone();
         let opening = async move {
             // The time limit is for the start of the answer. The stream itself has none.
             let limit = runtime.clock.now() + CALL_TIMEOUT;
             let (headers, mut events, _) =
-                before(&runtime, limit, queues.consume(receiver)).await?.into_parts();
+                before(&runtime, limit, queues.consume(requests)).await?.into_parts();
             // The transport reports the error page of a proxy only when it is read.
             if !headers
                 .get("content-type")
@@ -70,7 +69,7 @@ impl ItemStream {
                 before(&runtime, limit, events.message()).await?;
                 return Err(Status::unavailable("the answer is not from a daemon"));
             }
-            Ok(OpenStream { commands: Some(commands), events })
+            Ok(OpenStream { commands: Some(commands), events, unread: VecDeque::new() })
         };
         Self::Opening { opening: opening.boxed(), is_wanted: true }
     }
@@ -136,18 +135,25 @@ impl ItemStream {
             Settlement::Return(refused) => Command::Nack(job.nack(refused, true)),
             Settlement::Expire => return false,
         };
-        commands.try_send(v1::ConsumeRequest { command: Some(command) }).is_ok()
+        commands.send(command)
     }
 }
 
 impl OpenStream {
     async fn next(&mut self) -> Result<Event, Status> {
         loop {
-            match self.events.message().await? {
-                None => return Err(Status::unavailable("the daemon ended the stream")),
-                Some(v1::ConsumeResponse { event: Some(event), .. }) => return Ok(event),
-                // Heartbeats have no event, and a newer daemon may send events that this version does not know.
-                Some(v1::ConsumeResponse { event: None, .. }) => {}
+            let message = match self.unread.pop_front() {
+                Some(message) => Some(message),
+                None => self.events.message().await?,
+            };
+            let message = message.ok_or_else(|| Status::unavailable("the daemon ended the stream"))?;
+            if !message.batch.is_empty() {
+                self.commands.iter().for_each(Commands::allow_batches);
+                self.unread.extend(message.batch);
+            }
+            // Heartbeats have no event, and a newer daemon may send events that this version does not know.
+            if let Some(event) = message.event {
+                return Ok(event);
             }
         }
     }

@@ -708,6 +708,7 @@ where
             client_extends: true,
             consumer: super::consumer_name(),
             heartbeat_interval: Some(to_proto(HEARTBEAT_INTERVAL)),
+            batches: true,
         };
         (self.opened_at, self.is_cut) = (None, false);
         self.streams += 1;

@@ -9,16 +9,15 @@
 //! client may be working on them, and can ack them at another daemon.
 
 use std::collections::BTreeMap;
-use std::pin::Pin;
 use std::sync::Arc;
-use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use futures::channel::{mpsc, oneshot};
 use futures::future::{self, BoxFuture, FusedFuture, OptionFuture};
-use futures::stream::{BoxStream, FusedStream, FuturesUnordered};
-use futures::{FutureExt, Stream, StreamExt, select_biased};
+use futures::stream::{self, BoxStream, FusedStream, FuturesUnordered};
+use futures::{FutureExt, StreamExt, select_biased};
 
+use super::consume_events::{Event, Events};
 use crate::consensus::register::RegisterError;
 use crate::extension;
 use crate::queue::delivery::Wanted;
@@ -28,7 +27,8 @@ use crate::queue::{
 };
 use crate::runtime::liveness::{self, Liveness};
 use crate::runtime::{Moment, mutant};
-use crate::types::ids::{ItemId, LeaseId, QueueName};
+use crate::types::ids::{ItemId, LeaseId};
+use crate::types::limits::CONSUME_COMMANDS_MAX;
 use crate::types::token::Token;
 
 /// How long an ack or a nack is tried. After that the client gets the error.
@@ -38,8 +38,6 @@ const SUSPECT_DELAY_MIN: Duration = Duration::from_secs(1);
 /// How long a stopping daemon keeps a stream open behind an item, so that the client can read it. A client with a
 /// single daemon can't extend meanwhile, so this is also at most a tenth of the item's lease.
 const READ_WITHIN: Duration = Duration::from_secs(2);
-
-type Event = Result<ConsumeEvent, QueueError>;
 
 impl Queues {
     /// Sends items as they become ready, until the stream is dropped, and extends their leases for
@@ -52,13 +50,31 @@ impl Queues {
         liveness: Arc<dyn Liveness>,
         commands: BoxStream<'static, ConsumeCommand>,
     ) -> BoxStream<'static, Event> {
+        self.start_consumer(request, liveness, commands).boxed()
+    }
+
+    /// Like [`Queues::consume`], but events that wait at the same time come together.
+    pub fn consume_in_batches(
+        &self,
+        request: ConsumeRequest,
+        liveness: Arc<dyn Liveness>,
+        commands: BoxStream<'static, ConsumeCommand>,
+    ) -> BoxStream<'static, Result<Vec<ConsumeEvent>, QueueError>> {
+        self.start_consumer(request, liveness, commands).batches().boxed()
+    }
+
+    fn start_consumer(
+        &self,
+        request: ConsumeRequest,
+        liveness: Arc<dyn Liveness>,
+        commands: BoxStream<'static, ConsumeCommand>,
+    ) -> Events {
         let queues = Arc::new(self.clone());
         // Room for each item in flight and the answer to its ack. If this is full, the client does
         // not read.
         let (events, receiver) = mpsc::channel(2 * request.max_in_flight);
         let (client, client_gone) = oneshot::channel();
-        let stream =
-            Events { queues: queues.clone(), queue: request.queue.clone(), receiver, _client: client };
+        let stream = Events::new(queues.clone(), request.queue.clone(), receiver, client);
         let task = async move {
             let mut consumer = Consumer {
                 queues,
@@ -74,42 +90,7 @@ impl Queues {
             consumer.run(commands, client_gone).await;
         };
         self.shutdown.spawn(self.items.runtime(), task);
-        stream.boxed()
-    }
-}
-
-/// The stream that the client reads. Dropping it tells the task that the client is gone.
-struct Events {
-    queues: Arc<Queues>,
-    queue: QueueName,
-    receiver: mpsc::Receiver<Event>,
-    _client: oneshot::Sender<()>,
-}
-
-impl Stream for Events {
-    type Item = Event;
-
-    fn poll_next(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Event>> {
-        loop {
-            match ready!(self.receiver.poll_next_unpin(context)) {
-                // The stream is about to end, so the client could not ack the item here.
-                Some(Ok(ConsumeEvent::Item(item))) if self.queues.shutdown.has_begun() => {
-                    self.queues.returns.give_back(&self.queue, &item.id, item.lease_id);
-                }
-                event => return Poll::Ready(event),
-            }
-        }
-    }
-}
-
-impl Drop for Events {
-    fn drop(&mut self) {
-        self.receiver.close();
-        while let Ok(event) = self.receiver.try_recv() {
-            if let Ok(ConsumeEvent::Item(item)) = event {
-                self.queues.returns.give_back(&self.queue, &item.id, item.lease_id);
-            }
-        }
+        stream
     }
 }
 
@@ -203,7 +184,7 @@ impl Consumer {
                 reserving = Some(async { OptionFuture::from(answer).then(|_| items).await }.boxed());
             }
             self.report_expired();
-            let has_room = self.has_room();
+            let (has_room, takes_more) = (self.has_room(), self.takes_more());
             let next_timeout = self.next_timeout();
             if next_timeout < timer_at || timer.is_terminated() {
                 (timer_at, timer) =
@@ -214,7 +195,7 @@ impl Consumer {
                 _ = (&mut client_gone).fuse() => Next::End,
                 () = stopping => Next::Continue,
                 done = self.work.select_next_some() => self.on_done(done).await,
-                command = commands.next() => match command {
+                command = next_if(takes_more, &mut commands) => match command.flatten() {
                     Some(command) => self.on_command(command),
                     None => {
                         takes_commands = false;
@@ -245,10 +226,13 @@ impl Consumer {
             && !commands.is_terminated()
         {
             let mut is_read = self.queues.items.runtime().clock.sleep_until(*read_by).fuse();
+            let takes_more = self.takes_more();
             let step = select_biased! {
                 () = is_read => break,
                 done = self.work.select_next_some() => self.on_done(done).await,
-                command = commands.next() => command.map_or(Next::Continue, |command| self.on_command(command)),
+                command = next_if(takes_more, &mut commands) => {
+                    command.flatten().map_or(Next::Continue, |command| self.on_command(command))
+                }
             };
             if let Next::End = step {
                 return;
@@ -260,6 +244,12 @@ impl Consumer {
             }
         }
         self.send_last(Err(QueueError::ShuttingDown));
+    }
+
+    /// Whether to read further commands. An extension and an ack for each item always have room. A client that sends
+    /// more has to wait, or it could fill the daemon's memory.
+    fn takes_more(&self) -> bool {
+        self.work.len() < 2 * self.request.max_in_flight + CONSUME_COMMANDS_MAX
     }
 
     /// Whether there is room for another event. If not, the client has stopped reading.
@@ -376,23 +366,33 @@ impl Consumer {
     }
 
     fn on_command(&mut self, command: ConsumeCommand) -> Next {
+        match command {
+            ConsumeCommand::Ack(lease) => self.settle(lease, None),
+            ConsumeCommand::Nack(nack) => self.settle(nack.lease.clone(), Some(nack)),
+            ConsumeCommand::Batch(commands) => {
+                for command in commands {
+                    self.on_command(command);
+                }
+            }
+        }
+        Next::Continue
+    }
+
+    /// Starts the nack, or an ack if there is none.
+    fn settle(&mut self, lease: Leased, nack: Option<Nack>) {
         let (queues, queue) = (self.queues.clone(), self.request.queue.clone());
-        let lease = match &command {
-            ConsumeCommand::Ack(lease) | ConsumeCommand::Nack(Nack { lease, .. }) => lease.clone(),
-        };
         if self.in_flight.get(&lease.id).is_some_and(|item| item.lease_id == lease.lease_id) {
             self.in_flight.remove(&lease.id);
         }
         let deadline = self.queues.items.now() + SETTLE_FOR;
         let settle = async move {
-            let result = match command {
-                ConsumeCommand::Ack(lease) => queues.ack_one(&queue, &lease, deadline).await,
-                ConsumeCommand::Nack(nack) => queues.nack_one(&queue, nack, deadline).await,
+            let result = match nack {
+                None => queues.ack_one(&queue, &lease, deadline).await,
+                Some(nack) => queues.nack_one(&queue, nack, deadline).await,
             };
             Done::Settled(lease, result)
         };
         self.work.push(settle.boxed());
-        Next::Continue
     }
 
     async fn on_done(&mut self, done: Done) -> Next {
@@ -550,4 +550,9 @@ async fn wait_if_none<T>(value: Option<T>) -> T {
         Some(value) => value,
         None => future::pending().await,
     }
+}
+
+/// The next command. Unless it `is_wanted`, `select` leaves this branch out.
+fn next_if<S: FusedStream + Unpin>(is_wanted: bool, commands: &mut S) -> OptionFuture<stream::Next<'_, S>> {
+    is_wanted.then(|| commands.next()).into()
 }

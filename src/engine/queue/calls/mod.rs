@@ -3,6 +3,7 @@
 mod admin;
 mod backup;
 mod consume;
+mod consume_events;
 mod edit;
 mod group_follow_up;
 mod group_put;

@@ -29,6 +29,7 @@ mod bundles;
 mod client_events;
 mod clock_steps;
 pub mod cluster;
+mod consume_batches;
 mod contention;
 mod costs;
 mod daemons;

@@ -320,32 +320,38 @@ class ReserveResponse(_message.Message):
     def __init__(self, items: _Optional[_Iterable[_Union[ReservedItem, _Mapping]]] = ...) -> None: ...
 
 class ConsumeRequest(_message.Message):
-    __slots__ = ("open", "ack", "nack")
+    __slots__ = ("open", "ack", "nack", "acks", "nacks")
     class Open(_message.Message):
-        __slots__ = ("queue", "max_in_flight", "lease_ttl", "client_extends", "heartbeat_interval", "consumer")
+        __slots__ = ("queue", "max_in_flight", "lease_ttl", "client_extends", "heartbeat_interval", "consumer", "batches")
         QUEUE_FIELD_NUMBER: _ClassVar[int]
         MAX_IN_FLIGHT_FIELD_NUMBER: _ClassVar[int]
         LEASE_TTL_FIELD_NUMBER: _ClassVar[int]
         CLIENT_EXTENDS_FIELD_NUMBER: _ClassVar[int]
         HEARTBEAT_INTERVAL_FIELD_NUMBER: _ClassVar[int]
         CONSUMER_FIELD_NUMBER: _ClassVar[int]
+        BATCHES_FIELD_NUMBER: _ClassVar[int]
         queue: str
         max_in_flight: int
         lease_ttl: _duration_pb2.Duration
         client_extends: bool
         heartbeat_interval: _duration_pb2.Duration
         consumer: str
-        def __init__(self, queue: _Optional[str] = ..., max_in_flight: _Optional[int] = ..., lease_ttl: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., client_extends: bool = ..., heartbeat_interval: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., consumer: _Optional[str] = ...) -> None: ...
+        batches: bool
+        def __init__(self, queue: _Optional[str] = ..., max_in_flight: _Optional[int] = ..., lease_ttl: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., client_extends: bool = ..., heartbeat_interval: _Optional[_Union[_duration_pb2.Duration, _Mapping]] = ..., consumer: _Optional[str] = ..., batches: bool = ...) -> None: ...
     OPEN_FIELD_NUMBER: _ClassVar[int]
     ACK_FIELD_NUMBER: _ClassVar[int]
     NACK_FIELD_NUMBER: _ClassVar[int]
+    ACKS_FIELD_NUMBER: _ClassVar[int]
+    NACKS_FIELD_NUMBER: _ClassVar[int]
     open: ConsumeRequest.Open
     ack: ItemLease
     nack: ItemNack
-    def __init__(self, open: _Optional[_Union[ConsumeRequest.Open, _Mapping]] = ..., ack: _Optional[_Union[ItemLease, _Mapping]] = ..., nack: _Optional[_Union[ItemNack, _Mapping]] = ...) -> None: ...
+    acks: _containers.RepeatedCompositeFieldContainer[ItemLease]
+    nacks: _containers.RepeatedCompositeFieldContainer[ItemNack]
+    def __init__(self, open: _Optional[_Union[ConsumeRequest.Open, _Mapping]] = ..., ack: _Optional[_Union[ItemLease, _Mapping]] = ..., nack: _Optional[_Union[ItemNack, _Mapping]] = ..., acks: _Optional[_Iterable[_Union[ItemLease, _Mapping]]] = ..., nacks: _Optional[_Iterable[_Union[ItemNack, _Mapping]]] = ...) -> None: ...
 
 class ConsumeResponse(_message.Message):
-    __slots__ = ("item", "settled", "lost", "extended", "heartbeat")
+    __slots__ = ("item", "settled", "lost", "extended", "heartbeat", "batch")
     class Settled(_message.Message):
         __slots__ = ("lease", "outcome", "error", "ending")
         LEASE_FIELD_NUMBER: _ClassVar[int]
@@ -374,12 +380,14 @@ class ConsumeResponse(_message.Message):
     LOST_FIELD_NUMBER: _ClassVar[int]
     EXTENDED_FIELD_NUMBER: _ClassVar[int]
     HEARTBEAT_FIELD_NUMBER: _ClassVar[int]
+    BATCH_FIELD_NUMBER: _ClassVar[int]
     item: ReservedItem
     settled: ConsumeResponse.Settled
     lost: ConsumeResponse.Lost
     extended: ConsumeResponse.Extended
     heartbeat: _common_pb2.Heartbeat
-    def __init__(self, item: _Optional[_Union[ReservedItem, _Mapping]] = ..., settled: _Optional[_Union[ConsumeResponse.Settled, _Mapping]] = ..., lost: _Optional[_Union[ConsumeResponse.Lost, _Mapping]] = ..., extended: _Optional[_Union[ConsumeResponse.Extended, _Mapping]] = ..., heartbeat: _Optional[_Union[_common_pb2.Heartbeat, _Mapping]] = ...) -> None: ...
+    batch: _containers.RepeatedCompositeFieldContainer[ConsumeResponse]
+    def __init__(self, item: _Optional[_Union[ReservedItem, _Mapping]] = ..., settled: _Optional[_Union[ConsumeResponse.Settled, _Mapping]] = ..., lost: _Optional[_Union[ConsumeResponse.Lost, _Mapping]] = ..., extended: _Optional[_Union[ConsumeResponse.Extended, _Mapping]] = ..., heartbeat: _Optional[_Union[_common_pb2.Heartbeat, _Mapping]] = ..., batch: _Optional[_Iterable[_Union[ConsumeResponse, _Mapping]]] = ...) -> None: ...
 
 class QueueServiceExtendRequest(_message.Message):
     __slots__ = ("queue", "leases", "ttl")

@@ -330,3 +330,20 @@ def test_missing_heartbeats_end_a_stream(
     with cutter.holding_back():
         client.kv.set(name, 1)
         assert change.result(LIMIT).value == b"1"
+
+
+def test_missing_heartbeats_end_the_stream_of_a_worker(
+    cutter: Cutter,
+    daemon: Daemon,
+    stack: contextlib.ExitStack,
+    client: majorityd.Client,
+    name: str,
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    monkeypatch.setattr(_connection, "HEARTBEAT_INTERVAL", 0.5)
+    start(stack, worker := majorityd.connect(cutter.address, daemon.address).worker(name)(lambda item: None))
+    # More than may be missed.
+    until(lambda: cutter.answers["Consume"] > 4)
+    with cutter.holding_back():
+        until(lambda: (delivery := worker._work._delivery) and delivery.daemon.place == daemon.address)
+        assert client.queue(name).wait_for_item(client.queue(name).put(""), LIMIT).state == "done"

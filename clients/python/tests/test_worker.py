@@ -11,7 +11,7 @@ import pytest
 from servers import LIMIT, Daemon, start, until
 
 import majorityd
-from majorityd import _daemons, _delivery, _verdicts
+from majorityd import _connection, _daemons, _delivery, _verdicts
 from majorityd._proto import queue_pb2
 
 
@@ -205,3 +205,19 @@ def test_worker_warns_about_an_effect_that_was_left_out(
     client.queue(name).put("")
     start(stack, client.worker(name)(lambda item: item.then.increment(name)))
     until(lambda: f"the increment of {name!r} was left out" in caplog.text)
+
+
+def test_ack_without_an_answer_is_repeated_in_a_call(
+    client: majorityd.Client, stack: contextlib.ExitStack, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    write = _connection.Stream.write
+
+    async def drop_acks(stream: _connection.Stream[Any], message: Any) -> None:
+        if not (isinstance(message, queue_pb2.ConsumeRequest) and message.HasField("ack")):
+            await write(stream, message)
+
+    monkeypatch.setattr(_connection.Stream, "write", drop_acks)
+    monkeypatch.setattr(_delivery, "SETTLE_TIMEOUT", 0.1)
+    start(stack, client.worker("unanswered", ttl=300)(lambda item: None))
+    queue = client.queue("unanswered")
+    assert queue.wait_for_item(queue.put(""), LIMIT).state == "done"

@@ -255,7 +255,7 @@ class Worker(Generic[Result]):
     ):
         _functions.check(function, is_async=False)
         _functions.wrap(self, function)
-        self._function, self._concurrency = function, concurrency
+        self._function = function
         self._work = Work(
             daemons,
             queue,
@@ -304,7 +304,7 @@ def _run(workers: Sequence[Worker[Any]], drain: bool) -> None:
 
     with ExitStack() as stack:
         for worker in workers:
-            worker._threads = Threads(worker._concurrency, may_hang=worker._work.timeout is not None)
+            worker._threads = Threads(may_hang=worker._work.timeout is not None)
             stack.callback(worker._threads.close)
         stack.enter_context(handled(stop, SIGTERM, SIGINT))
         run(run_all([worker._work for worker in workers], drain))

@@ -9,7 +9,7 @@ import math
 import os
 import weakref
 from collections.abc import Callable, Coroutine, Iterator
-from typing import Any, Generic, TypeVar, cast
+from typing import Any, Generic, NoReturn, TypeVar, cast
 
 import grpc
 from google.protobuf.duration_pb2 import Duration
@@ -107,6 +107,7 @@ class Stream(Generic[Reply]):
         self.was_served = False
         # Older daemons send none.
         self._has_heartbeats = False
+        self._heard = -math.inf
 
     async def read(self, timeout: float | None = None) -> Reply:
         """The next event that is not a heartbeat. Raises an Error at the end of the stream."""
@@ -115,12 +116,45 @@ class Stream(Generic[Reply]):
             # A proxy answers pings also for a daemon that hangs.
             rest = min(until - now(), HEARTBEAT_INTERVAL * HEARTBEATS_MISSED if self._has_heartbeats else math.inf)
             event = await self._answer(self._next(), None if rest == math.inf else rest)
-            if event is grpc.aio.EOF:
-                raise ended(self._connection.place)
-            self._connection.heard, self.was_served = now(), True
-            if not ("heartbeat" in event.DESCRIPTOR.fields_by_name and event.HasField("heartbeat")):
+            if self._is_event(event):
                 return cast(Reply, event)
-            self._has_heartbeats = True
+
+    async def read_watched(self) -> Reply:
+        """Like `read`, but only inside `watch`. It needs no task and no timer for each event."""
+        while not self._is_event(event := await self._next()):
+            pass
+        return cast(Reply, event)
+
+    async def watch(self, reading: Coroutine[Any, Any, NoReturn]) -> NoReturn:
+        """Runs a loop of `read_watched` until the stream ends or misses its heartbeats. Then raises an Error."""
+        task = asyncio.create_task(reading)
+        heard, missed, pause = self._heard, 0, HEARTBEAT_INTERVAL
+        try:
+            # However long this process stands still, that counts as one missed heartbeat.
+            while not (await asyncio.wait({task}, timeout=pause))[0]:
+                if self._heard > heard:
+                    heard, missed, pause = self._heard, 0, max(self._heard + HEARTBEAT_INTERVAL - now(), 0)
+                else:
+                    missed, pause = missed + 1, HEARTBEAT_INTERVAL
+                if self._has_heartbeats and missed >= HEARTBEATS_MISSED:
+                    raise self._give_up()
+            if task.cancelled():
+                raise OutcomeUnknown("the call was cancelled")
+            task.result()
+        except grpc.aio.AioRpcError as error:
+            raise self._error_of(error) from None
+        finally:
+            task.cancel()
+
+    def _is_event(self, message: Any) -> bool:
+        """Notes what has come. Returns False for a heartbeat, and raises an Error at the end of the stream."""
+        if message is grpc.aio.EOF:
+            raise ended(self._connection.place)
+        self._heard = self._connection.heard = now()
+        self.was_served = True
+        is_heartbeat = "heartbeat" in message.DESCRIPTOR.fields_by_name and message.HasField("heartbeat")
+        self._has_heartbeats = self._has_heartbeats or is_heartbeat
+        return not is_heartbeat
 
     async def _next(self) -> Any:
         if isinstance(self._call, grpc.aio.StreamStreamCall):
@@ -133,14 +167,17 @@ class Stream(Generic[Reply]):
         await self._answer(self._call.wait_for_connection(), timeout)
 
     async def _answer(self, coroutine: Coroutine[Any, Any, Any], timeout: float | None) -> Any:
-        def late() -> Error:
-            self.was_served = False
-            return self.late()
-
         try:
-            return await _within(timeout, coroutine, late, steps=HEARTBEATS_MISSED)
+            return await _within(timeout, coroutine, self._give_up, steps=HEARTBEATS_MISSED)
         except grpc.aio.AioRpcError as error:
-            raise self._connection.unless_renewed(from_call(error, self._connection.place), self._pems) from None
+            raise self._error_of(error) from None
+
+    def _give_up(self) -> Error:
+        self.was_served = False
+        return self.late()
+
+    def _error_of(self, error: grpc.aio.AioRpcError) -> Error:
+        return self._connection.unless_renewed(from_call(error, self._connection.place), self._pems)
 
     async def write(self, message: Message | None) -> None:
         """Sends a message, or closes this side of the stream with None. Does nothing if the stream has ended."""

@@ -13,7 +13,7 @@ from typing import Any, SupportsIndex
 
 
 class NotRunError(TypeError):
-    """The function has returned something that still has to run. The worker can't do that."""
+    """The function has returned something that still has to run, or it has no thread. The worker can't go on."""
 
 
 def check(function: Callable[..., Any], *, is_async: bool) -> None:

@@ -156,6 +156,34 @@ class Lease(Generic[Event]):
                     await asyncio.sleep(timer_length(pause))
 
 
+class Extending(asyncio.Future[LockLost]):
+    """Extends a lease until this is cancelled. The result says why the lease has ended.
+
+    Most jobs end long before their first extension. So a timer, which costs less than a task, starts the task.
+    """
+
+    def __init__(self, lease: Lease[Any]) -> None:
+        super().__init__()
+        pause = timer_length(lease._time_to_extension())
+        self._step: asyncio.TimerHandle | asyncio.Task[LockLost] = self.get_loop().call_later(pause, self._start, lease)
+
+    def cancel(self, msg: Any = None) -> bool:
+        self._step.cancel()
+        return super().cancel(msg)
+
+    def _start(self, lease: Lease[Any]) -> None:
+        self._step = asyncio.create_task(lease._extend_until_lost())
+        self._step.add_done_callback(self._on_end)
+
+    def _on_end(self, task: asyncio.Task[LockLost]) -> None:
+        if task.cancelled() or self.done():
+            self.cancel()
+        elif (error := task.exception()) is not None:
+            self.set_exception(error)
+        else:
+            self.set_result(task.result())
+
+
 def describe(error: BaseException) -> str:
     try:
         return f"{type(error).__name__}: {error}"

@@ -3,12 +3,18 @@
 from __future__ import annotations
 
 import asyncio
+import atexit
+import collections
+import contextlib
 import contextvars
+import os
 import queue
 import threading
 from collections.abc import Callable
-from concurrent.futures import ThreadPoolExecutor
 from typing import Any
+
+from majorityd._functions import NotRunError
+from majorityd._lease import log
 
 NAME = "majorityd-worker"
 
@@ -22,41 +28,102 @@ class _Call(asyncio.Future[None]):
 class Threads:
     """They are used again, so functions can keep connections in them.
 
-    `close` and the end of the process wait for them, unless they `may_hang`. ThreadPoolExecutor always waits.
+    `close` and the end of the process wait for them, unless they `may_hang`. ThreadPoolExecutor always waits, and needs
+    more processor time for each call.
     """
 
-    def __init__(self, count: int, may_hang: bool) -> None:
-        self._pool, self._may_hang = ThreadPoolExecutor(count, thread_name_prefix=NAME), may_hang
-        self._calls: queue.SimpleQueue[Callable[[], None] | None] = queue.SimpleQueue()
-        self._idle = threading.Semaphore(0)
+    def __init__(self, may_hang: bool) -> None:
+        self._may_hang = may_hang
+        self._threads: list[threading.Thread] = []
+        self._calls: queue.SimpleQueue[tuple[_Call, contextvars.Context, Callable[[], None]] | None]
+        self._calls = queue.SimpleQueue()
+        # No call may follow the None that ends the threads.
+        self._closing, self._is_closed = threading.Lock(), False
+        # The calls that have ended, with their exceptions. One wake-up of the event loop is for all of them.
+        self._ended: collections.deque[tuple[_Call, BaseException | None]] = collections.deque()
+        self._is_woken = False
+        # The calls whose futures are not done.
+        self._busy = 0
+        self._has_warned = False
+        if not may_hang:
+            _awaited.add(self)
 
     def call(self, function: Callable[[], None]) -> asyncio.Future[None]:
-        """Calls it with a copy of the present context."""
-        result, context = _Call(), contextvars.copy_context()
-
-        def run() -> None:
-            ending: tuple[Any, ...] = (result.set_result, None)
-            try:
-                context.run(function)
-            except BaseException as error:
-                ending = (result.set_exception, error)
-            self._idle.release()
-            result.get_loop().call_soon_threadsafe(*ending)
-
-        has_thread = self._idle.acquire(blocking=False)
-        if not self._may_hang:
-            self._pool.submit(run)
-            return result
-        if not has_thread:
-            threading.Thread(target=self._serve, name=NAME, daemon=True).start()
-        self._calls.put(run)
+        """Calls it at once, with a copy of the present context. Only for one event loop."""
+        result = _Call()
+        with self._closing:
+            if self._is_closed:
+                result.set_exception(NotRunError("the worker's threads have ended, because the process is ending"))
+            elif self._busy >= len(self._threads) and (error := self._add_thread()) and not self._threads:
+                result.set_exception(NotRunError(f"the worker can't start a thread: {error}"))
+            else:
+                self._busy += 1
+                self._calls.put((result, contextvars.copy_context(), function))
         return result
 
+    def _add_thread(self) -> RuntimeError | None:
+        thread = threading.Thread(target=self._serve, name=f"{NAME}_{len(self._threads)}", daemon=True)
+        try:
+            thread.start()
+        except RuntimeError as error:
+            if self._threads and not self._has_warned:
+                self._has_warned = True
+                log.warning("%s, so items wait for one of the worker's %d threads", error, len(self._threads))
+            return error
+        self._threads.append(thread)
+        return None
+
     def close(self) -> None:
-        self._calls.put(None)
-        self._pool.shutdown()
+        with self._closing:
+            self._is_closed = True
+            self._calls.put(None)
+        if not self._may_hang:
+            for thread in self._threads:
+                thread.join()
+            _awaited.discard(self)
 
     def _serve(self) -> None:
         while call := self._calls.get():
-            call()
+            self._run(*call)
+            # An idle thread must not keep its last item.
+            del call
         self._calls.put(None)
+
+    def _run(self, result: _Call, context: contextvars.Context, function: Callable[[], None]) -> None:
+        try:
+            context.run(function)
+        except BaseException as error:
+            self._ended.append((result, error))
+        else:
+            self._ended.append((result, None))
+        if not self._is_woken:
+            self._is_woken = True
+            result.get_loop().call_soon_threadsafe(self._report)
+
+    def _report(self) -> None:
+        # First the flag: a thread that still finds it set has appended before, so the loop below sees its call.
+        self._is_woken = False
+        while self._ended:
+            result, error = self._ended.popleft()
+            self._busy -= 1
+            if error is None:
+                result.set_result(None)
+            else:
+                result.set_exception(error)
+
+
+# Those that the end of the process waits for.
+_awaited: set[Threads] = set()
+
+
+def _at_exit() -> None:
+    for threads in list(_awaited):
+        threads.close()
+
+
+# This is what ThreadPoolExecutor uses. It comes before the program's `atexit` handlers, which may close what the
+# functions need. It fails if the main thread has ended already.
+with contextlib.suppress(RuntimeError):
+    getattr(threading, "_register_atexit", atexit.register)(_at_exit)
+if hasattr(os, "register_at_fork"):
+    os.register_at_fork(after_in_child=_awaited.clear)

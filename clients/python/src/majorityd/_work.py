@@ -11,7 +11,7 @@ import asyncio
 import contextlib
 import weakref
 from collections.abc import AsyncIterator, Awaitable, Callable
-from typing import Any, Generic, TypeVar
+from typing import Any, Generic, NoReturn, TypeVar
 
 from majorityd import _verdicts
 from majorityd._arguments import UINT32, duration, integer, number, text
@@ -20,7 +20,7 @@ from majorityd._connection import heartbeat_interval
 from majorityd._daemons import Daemon, Daemons, Streams, back_off
 from majorityd._delivery import Delivery
 from majorityd._functions import NotRunError
-from majorityd._lease import TIMER_MAX, describe, end_in_spite_of_cancellation, log
+from majorityd._lease import TIMER_MAX, Extending, describe, end_in_spite_of_cancellation, log
 from majorityd._leased import BaseItem, Command, Settled, consumer_name, log_death, nack_of, settle_by_call
 from majorityd._proto import queue_pb2
 from majorityd._queue import Queue
@@ -63,6 +63,7 @@ class Work(Generic[AnyItem]):
             lease_ttl=duration("ttl", ttl),
             client_extends=True,
             heartbeat_interval=heartbeat_interval(),
+            batches=True,
         )
         self.timeout, self._sends_details = None if timeout is None else number("timeout", timeout), details
         if self.timeout is not None and not self.timeout > 0:
@@ -72,7 +73,7 @@ class Work(Generic[AnyItem]):
         self._misuse: NotRunError | None = None
         self._stopping = asyncio.Event()
         self._delivery: Delivery | None = None
-        self._extending: dict[str, tuple[AnyItem, asyncio.Task[LockLost]]] = {}
+        self._extending: dict[str, tuple[AnyItem, Extending]] = {}
         self._tasks: set[asyncio.Task[None]] = set()
         # Those of the tasks that have a slot, and how many of these wait for a function whose item is gone.
         self._begun: set[asyncio.Task[Any]] = set()
@@ -128,6 +129,8 @@ class Work(Generic[AnyItem]):
                 # Items may be on their way.
                 await asyncio.wait({consuming}, timeout=CLOSE_GRACE)
             consuming.cancel()
+            # Until it has ended, an item may still arrive and add a task.
+            await asyncio.wait({consuming})
             await asyncio.wait({consuming, *self._tasks})
 
         try:
@@ -164,6 +167,11 @@ class Work(Generic[AnyItem]):
                 raise
             return delivery
 
+        async def read(delivery: Delivery) -> NoReturn:
+            while True:
+                self._on_event(await delivery.read(), delivery)
+                streams.on_progress()
+
         streams = Streams(self._daemons)
         while not self._stopping.is_set():
             # A new stream does not count the items of earlier ones. Each cut would add items that wait for a slot.
@@ -173,9 +181,7 @@ class Work(Generic[AnyItem]):
                 continue
             delivery = await streams.open(attempt)
             try:
-                while True:
-                    self._on_event(await delivery.read(), delivery)
-                    streams.on_progress()
+                await delivery.stream.watch(read(delivery))
             except Error as error:
                 if not (is_temporary(error) or (error.retry_after and streams.count > 1)):
                     raise
@@ -209,7 +215,7 @@ class Work(Generic[AnyItem]):
         if item._time_to_extension() <= 0:
             # The stream was idle, or the event is late. In that case, another worker may have the item by now.
             await self._confirm(item)
-        extending = asyncio.create_task(item._extend_until_lost())
+        extending = Extending(item)
         self._extending[item._lease.lease_id] = item, extending
         try:
             if await self._take_slot(delivery):
@@ -248,7 +254,7 @@ class Work(Generic[AnyItem]):
         await delivery.ended.wait()
         await self._settle(item, _verdicts.stopped(item), delivery)
 
-    async def _handle(self, item: AnyItem, extending: asyncio.Task[LockLost], delivery: Delivery) -> None:
+    async def _handle(self, item: AnyItem, extending: Extending, delivery: Delivery) -> None:
         with contextlib.suppress(LockLost):
             item.check()
         if item._problem is not None or extending.done():
@@ -267,8 +273,9 @@ class Work(Generic[AnyItem]):
                 item, _verdicts.ended(item, working) if is_finished else _verdicts.stopped(item), delivery
             )
 
+        ends: set[asyncio.Future[Any]] = {working, extending}
         try:
-            await asyncio.wait({working, extending}, timeout=self.timeout, return_when=asyncio.FIRST_COMPLETED)
+            await asyncio.wait(ends, timeout=self.timeout, return_when=asyncio.FIRST_COMPLETED)
         except asyncio.CancelledError:
             await end_in_spite_of_cancellation(give_back)
             raise
@@ -324,9 +331,7 @@ class Work(Generic[AnyItem]):
         finally:
             self._stuck -= 1
 
-    async def _give_up(
-        self, item: AnyItem, extending: asyncio.Task[LockLost], delivery: Delivery, has_begun: bool = True
-    ) -> None:
+    async def _give_up(self, item: AnyItem, extending: Extending, delivery: Delivery, has_begun: bool = True) -> None:
         """Returns an item whose lease has ended.
 
         That is certain only if a daemon has said so. After a pause of this process, the item may still be in flight on

@@ -31,9 +31,13 @@ class Case:
     payload_bytes: int = 100
 
     @property
+    def is_on_queues(self) -> bool:
+        return self.operation.startswith(("queue", "consume"))
+
+    @property
     def leaves_garbage(self) -> bool:
         """Whether majorityd removes enough records, ten seconds later, to slow down the callers."""
-        return self.operation.startswith("locks") and self.names == NEW and self.callers > 1
+        return self.is_on_queues or (self.operation.startswith("locks") and self.names == NEW and self.callers > 1)
 
 
 CASES = {
@@ -53,6 +57,9 @@ CASES = {
     "one-name": Case("lock pair, one name for all", "locks", "etcd", names=1),
     "one-name-8": Case("lock pair, one name, 8 daemons", "locks", "etcd", names=1, daemons=8),
     "one-name-32": Case("lock pair, one name, 32 daemons", "locks", "etcd", names=1, daemons=32),
+    "one-name-far": Case(
+        "lock pair, one name, 32 sidecars, 10 ms apart", "locks", "etcd", 32, 1, 32, delay_ms=10, has_sidecar=True
+    ),
     "one-name-1000": Case("lock pair, one name for 1,000 callers", "locks", None, callers=1000, names=1),
     "redlock": Case("lock pair without a disk, a name for each caller", "locks", "rslock"),
     "advisory": Case("lock pair, a name for each caller", "locks", "postgres"),
@@ -61,12 +68,18 @@ CASES = {
     "queue": Case("put + reserve + ack", "queue", "nats-3", names=1),
     "queue-session": Case("put + reserve + ack in sessions", "queue --session", "nats-3", names=1),
     "queue-daemons": Case("put + reserve + ack, eight daemons", "queue", "nats-3", names=1, daemons=8),
+    "queue-apart": Case("put at four daemons, reserve + ack at four", "queue --apart", "nats-3", names=1, daemons=8),
     "skip-locked": Case("put + reserve + ack", "queue", "postgres", names=1),
+    "skip-locked-daemons": Case("put + reserve + ack, eight daemons", "queue", "postgres", names=1, daemons=8),
+    "skip-locked-apart": Case(
+        "put at four daemons, reserve + ack at four", "queue --apart", "postgres", names=1, daemons=8
+    ),
     "queue-10k": Case("put + reserve + ack, 10 KB", "queue", "nats-3", names=1, payload_bytes=10_000),
     "queue-100k": Case("put + reserve + ack, 100 KB", "queue", "nats-3", names=1, payload_bytes=100_000),
     "skip-locked-10k": Case("put + reserve + ack, 10 KB", "queue", "postgres", names=1, payload_bytes=10_000),
     "skip-locked-100k": Case("put + reserve + ack, 100 KB", "queue", "postgres", names=1, payload_bytes=100_000),
     "consume": Case("put, and take + ack on a stream", "consume", "rabbitmq-3", names=1),
+    "consume-daemons": Case("put, and take + ack on a stream, eight daemons", "consume", "rabbitmq-3", 64, 1, 8),
     "consume-session": Case("put in sessions, one stream per connection", "consume --session", "rabbitmq-3", names=1),
     "ping": Case("a call that does nothing", "ping", "echo"),
     "killed": Case("set, new keys, a server is killed", "set", "etcd", names=NEW, fault="kill"),

@@ -78,11 +78,18 @@ def _gaps(results: Results) -> Iterator[str]:
 
 
 def _changes(results: Results) -> Iterator[str]:
-    yield "| Case | Ratio to the earlier build |"
-    yield "| --- | --- |"
+    yield "| Against the earlier build | Rate | p99 | CPU time |"
+    yield "| --- | --- | --- | --- |"
     for case, systems in _at_full_speed(results).items():
         if "earlier" in systems:
-            yield f"| {case} | {_ratio(systems['majorityd'], systems['earlier'])} |"
+            rounds = list(zip(systems["majorityd"], systems["earlier"], strict=True))
+            p99 = _spread([new.p99_ms / old.p99_ms for new, old in rounds], 2)
+            cpu = _spread([_cpu_us(new) / _cpu_us(old) for new, old in rounds], 2)
+            yield f"| {case} | {_ratio(systems['majorityd'], systems['earlier'])} | {p99} | {cpu} |"
+
+
+def _cpu_us(measured: Measurement) -> float:
+    return measured.cpu_us["daemons"] + measured.cpu_us["Redis"]
 
 
 def _at_full_speed(results: Results) -> Results:

@@ -29,6 +29,8 @@ PROGRAMS = {
 }
 # Otherwise a call that went to a lost leader would wait for seven seconds, far longer than the election.
 ETCD_TIMEOUT_MS = 250
+# Done items are then removed after ten seconds, like free locks.
+DONE_RETENTION = "5s"
 
 
 @dataclass
@@ -97,6 +99,10 @@ class Starter:
         reached = [daemon.address if self.case.has_sidecar else self._far(daemon.address) for daemon in daemons]
         endpoints = [f"--endpoint=http://{address}" for address in reached]
         command = [self.generator, "bench", *self.case.operation.split(), "--output=json", *endpoints]
+        if self.case.is_on_queues:
+            # By default, the removal of done items would begin only after a minute.
+            daemons[0].command("queue", "configure", "compared0", f"--done-retention={DONE_RETENTION}")
+            command.append("--prefix=compared")
         return System(command, syncs, {"daemons": [*daemons], "Redis": [*nodes]}, nodes[0])
 
     def _etcd(self) -> System:
@@ -148,7 +154,7 @@ class Starter:
             servers[-1].wait_for_log("ready to accept")
         in_quorum = "SELECT count(*) FROM pg_stat_replication WHERE sync_state = 'quorum'"
         until(lambda: run("psql", "-Atc", in_quorum, primary).strip() == "2", lambda: "PostgreSQL lacks a standby")
-        command = [self.peers, "postgres", self.case.operation, primary]
+        command = [self.peers, "postgres", self.case.operation.split()[0], primary]
         return System([*command], "each write", {"PostgreSQL": servers})
 
     def _rslock(self) -> System:

@@ -71,6 +71,11 @@ pub struct BenchArgs {
     #[arg(long)]
     session: bool,
 
+    /// Put over half of the connections, and take the items over the others. With an even number of
+    /// endpoints, producers and consumers are then at different daemons. For `queue` and `consume`
+    #[arg(long, conflicts_with = "session")]
+    apart: bool,
+
     /// How long to measure
     #[arg(long, default_value = "10s", value_name = "DURATION", value_parser = parse_duration)]
     duration: Duration,
@@ -133,6 +138,10 @@ impl BenchArgs {
             );
             return EXIT_USAGE;
         }
+        if self.apart && !(self.operation.is_on_queues() && self.connections.is_multiple_of(2)) {
+            eprintln!("majorityd: --apart needs `queue` or `consume`, and an even number of --connections");
+            return EXIT_USAGE;
+        }
         let daemons = match self.client.connect() {
             Ok(client) => client.daemons(),
             Err(code) => return code,
@@ -164,13 +173,14 @@ impl BenchArgs {
         let mut consumers = BTreeMap::<_, SharedConsumer>::new();
         let callers = (0..u64::from(self.callers))
             .map(|number| {
-                let connection = number as usize % channels.len();
+                let (producer, connection) = self.connections_of(number);
                 let session = sessions.get(connection).cloned();
                 let consumer = match self.session {
                     true => consumers.entry((connection, number % target.names)).or_default().clone(),
                     false => SharedConsumer::default(),
                 };
                 Caller::new(self.operation, number, &target, channels[connection].clone(), session, consumer)
+                    .putting_over(channels[producer].clone())
             })
             .collect();
         // A stream counts its callers by its references.
@@ -186,6 +196,17 @@ impl BenchArgs {
         .await;
         operation::clean_up(self.operation, &target, &channels[0]).await;
         Ok(report)
+    }
+
+    /// The connections of a caller: for its puts, and for its other calls.
+    fn connections_of(&self, caller: u64) -> (usize, usize) {
+        let count = self.connections as usize;
+        if self.apart {
+            let even = caller as usize * 2 % count;
+            (even, even + 1)
+        } else {
+            (caller as usize % count, caller as usize % count)
+        }
     }
 
     fn names(&self) -> u64 {
@@ -304,6 +325,16 @@ mod tests {
         ] {
             assert!(bench(bad).is_err(), "{bad:?}");
         }
+    }
+
+    #[test]
+    fn producers_apart_share_no_connection_with_consumers() {
+        let pairs = |arguments: &[&str]| {
+            let bench = bench(arguments).expect("it parses");
+            [0, 1, 2].map(|caller| bench.connections_of(caller))
+        };
+        assert_eq!(pairs(&["queue"]), [(0, 0), (1, 1), (2, 2)]);
+        assert_eq!(pairs(&["queue", "--apart"]), [(0, 1), (2, 3), (0, 1)]);
     }
 
     #[test]

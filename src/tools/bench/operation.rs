@@ -121,6 +121,7 @@ pub(super) struct Caller {
     locks: LockServiceClient<Connection>,
     keys: KvServiceClient<Connection>,
     queues: QueueServiceClient<Connection>,
+    producer: QueueServiceClient<Connection>,
     health: HealthClient<Connection>,
     consumer: SharedConsumer,
     /// Carries the calls for locks and queues, if there is one.
@@ -143,10 +144,16 @@ impl Caller {
             locks: LockServiceClient::new(channel.clone()),
             keys: KvServiceClient::new(channel.clone()),
             queues: QueueServiceClient::new(channel.clone()),
+            producer: QueueServiceClient::new(channel.clone()),
             health: HealthClient::new(channel),
             consumer,
             session,
         }
+    }
+
+    /// Sends its puts over this connection, unless it has a session.
+    pub(super) fn putting_over(self, channel: Connection) -> Self {
+        Self { producer: QueueServiceClient::new(channel), ..self }
     }
 
     fn next_name(&mut self) -> String {
@@ -217,7 +224,7 @@ impl Caller {
         let message = v1::PutRequest { queue: queue.to_owned(), items };
         let put = match &self.session {
             Some(session) => session.put(message, CALL_TIMEOUT).await,
-            None => self.queues.put(request(message, CALL_TIMEOUT)).await.map(Response::into_inner),
+            None => self.producer.put(request(message, CALL_TIMEOUT)).await.map(Response::into_inner),
         };
         match put.map_err(why)?.results.into_iter().next().and_then(|result| result.outcome) {
             Some(Put::Error(error)) => Err(error.message),

@@ -222,6 +222,7 @@ impl LockCore {
                 ended
             })
         };
+        queue.offers_to_itself = true;
         queue.wake.notify(1);
         Some(enqueued)
     }

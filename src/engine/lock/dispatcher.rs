@@ -235,6 +235,7 @@ impl Dispatcher {
                     queue.recorded = Some(*recorded);
                     core.schedule_recount(queue, &self.name);
                     queue.ahead_elsewhere = *ahead;
+                    queue.offers_to_itself &= *ahead == 0;
                     queue.finish_attempt(Ok(contention.clone()));
                     Next::Sleep(self.pause(contention))
                 }

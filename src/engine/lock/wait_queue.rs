@@ -53,6 +53,9 @@ pub(super) struct LockWaitQueue {
     pub hints: HintCount,
     /// A wake-up has come since the last attempt began.
     may_have_offer: bool,
+    /// This daemon has released the lock, and no other one has been seen ahead of it since. So wake-ups probably
+    /// come from its own writes, which leave its warm promise valid.
+    pub offers_to_itself: bool,
     /// The result of the last attempt.
     pub last_result: Option<Result<Contention, RegisterError>>,
     /// The number of waiters of other daemons that are ahead of our first, as of the last attempt.
@@ -320,9 +323,9 @@ impl LockWaitQueue {
         self.wake.notify(1);
     }
 
-    /// Whether the attempt that starts now will probably find an offer.
+    /// Whether the attempt that starts now will probably find an offer that another daemon has made.
     pub fn take_offer(&mut self) -> bool {
-        std::mem::take(&mut self.may_have_offer)
+        std::mem::take(&mut self.may_have_offer) && !self.offers_to_itself
     }
 
     /// The next attempt writes the number of waiters, unless another one has done that meanwhile.

@@ -70,6 +70,13 @@ fn lock_changes_hands_without_a_read() {
 }
 
 #[test]
+fn own_offer_keeps_the_warm_promise() {
+    // 16 slots are free. Each is held for 50 ms, and passes on in three round trips, or in five with prepares.
+    let rate = without_errors(&Case { daemons: 1, ..Case::of(Load::Semaphore) }).per_second;
+    assert!(rate > 16.0 / 0.090, "one daemon grants only {rate} slots a second");
+}
+
+#[test]
 fn wrong_clocks_cost_a_handover_one_round_trip() {
     let case = Case { skew: Some(Duration::from_secs(10)), ..Case::of(Load::Lock) };
     let rate = without_errors(&case).per_second;

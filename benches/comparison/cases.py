@@ -29,6 +29,8 @@ class Case:
     # Operations per second of all callers together. Such a case compares latencies.
     rate: int | None = None
     payload_bytes: int = 100
+    # The minimum warm-up of both systems, in seconds, so that each caller has had its first turns.
+    warm_up: float = 0
 
     @property
     def is_on_queues(self) -> bool:
@@ -58,7 +60,7 @@ CASES = {
     "one-name-8": Case("lock pair, one name, 8 daemons", "locks", "etcd", names=1, daemons=8),
     "one-name-32": Case("lock pair, one name, 32 daemons", "locks", "etcd", names=1, daemons=32),
     "one-name-far": Case(
-        "lock pair, one name, 32 sidecars, 10 ms apart", "locks", "etcd", 32, 1, 32, delay_ms=10, has_sidecar=True
+        "lock pair, one name, 32 sidecars, 10 ms apart", "locks", "etcd", 32, 1, 32, 10, has_sidecar=True, warm_up=5
     ),
     "one-name-1000": Case("lock pair, one name for 1,000 callers", "locks", None, callers=1000, names=1),
     "redlock": Case("lock pair without a disk, a name for each caller", "locks", "rslock"),

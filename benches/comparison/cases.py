@@ -29,7 +29,7 @@ class Case:
     # Operations per second of all callers together. Such a case compares latencies.
     rate: int | None = None
     payload_bytes: int = 100
-    # The minimum warm-up of both systems, in seconds, so that each caller has had its first turns.
+    # The minimum warm-up of both systems, in seconds. One turn of all callers can take longer than the usual one.
     warm_up: float = 0
 
     @property

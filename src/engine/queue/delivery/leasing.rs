@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use futures::future;
 
-use super::claim::{ChosenItem, order_time_ms};
+use super::claim::{ChosenItem, MARK_TTL, order_time_ms};
 use super::limiter::keeper::LimitKeeper;
 use super::{GroupHeads, IdleQueues, ItemWaitQueues, Limiter, Returns};
 use crate::consensus::register::queue_claim::ClaimedItem;
@@ -137,7 +137,7 @@ impl Leasing<'_> {
         if let (Err(NotLeased::Taken), false) = (&leased, chosen.is_contended)
             && let Some(waiting) = self.leaser.wait_queues.lock().get_mut(self.queue)
         {
-            waiting.marks.keep(claim);
+            waiting.marks.keep(claim, MARK_TTL);
         }
         leased.ok()
     }

@@ -52,10 +52,13 @@ impl Marks {
         self.claims.push_back(ClaimInUse { made, leasing: Arc::downgrade(leasing), has_leftovers });
     }
 
-    /// Lets the marks of a claim last until they expire.
-    pub fn keep(&mut self, leasing: &Arc<()>) {
+    /// Lets the marks of a claim last until they expire, or until no call waits any more.
+    pub fn keep(&mut self, leasing: &Arc<()>, mark_ttl: Duration) {
         let is_it = |claim: &&mut ClaimInUse| claim.leasing.ptr_eq(&Arc::downgrade(leasing));
-        self.claims.iter_mut().filter(is_it).for_each(|claim| claim.has_leftovers = true);
+        for claim in self.claims.iter_mut().filter(is_it) {
+            claim.has_leftovers = true;
+            self.spare_until = self.spare_until.max(claim.made + mark_ttl);
+        }
     }
 
     /// A claim may have marked more items than it has leased. The marks end at this moment.
@@ -89,6 +92,16 @@ mod tests {
 
     fn at(ms: u64) -> Moment {
         Moment::from_start(Duration::from_millis(ms))
+    }
+
+    #[test]
+    fn kept_marks_are_spare_once_the_leasing_has_ended() {
+        let (mut marks, leasing) = (Marks::default(), Arc::new(()));
+        marks.add_claim(at(0), &leasing, false);
+        marks.keep(&leasing, Duration::from_secs(1));
+        assert!(!marks.take_spare(at(10)));
+        drop(leasing);
+        assert!(marks.take_spare(at(60)), "the item stays hidden from other daemons");
     }
 
     #[test]

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use majorityd_engine::queue::{Leased, Nack};
+use majorityd_engine::queue::{Leased, Nack, NewItem};
 use majorityd_engine::runtime::mutant::Mutant;
 
 use super::cluster::{ACCEPT, CLAIM, ClockError, Daemon, EXACT, Link, TestCluster};
@@ -127,6 +127,30 @@ fn items_of_a_cancelled_claim_keep_their_order() {
         assert!(nacked.ended().is_some());
         let got = take_all(&cluster, &daemon);
         guarantee(got == ["a", "b", "c"], &format!("items of one producer came as {got:?}"))
+    });
+}
+
+#[test]
+fn claim_that_came_too_early_hides_no_item() {
+    fails_only_without(Mutant::SpareMarksStay, || {
+        let (cluster, producer) = with_queue();
+        let [early, other] = [2, 3].map(|id| cluster.daemon(id, EXACT));
+        for daemon in [&early, &other] {
+            assert!(reserve(&cluster, daemon, 60).is_none());
+            daemon.link(2, Link::Cut);
+        }
+        let item = NewItem { delay: Duration::from_secs(1), ..new_item(Some("a"), "work") };
+        let (queues, deadline) = (producer.queues.clone(), producer.deadline());
+        let _putting = cluster.call(async move { queues.put(&queue(), vec![item], deadline).await });
+        cluster.advance(700);
+        // Node 0 alone offers the item, and marks it.
+        cluster.nodes.jump(0, 1);
+        let too_early = reserving(&cluster, &early, 60);
+        cluster.advance(400);
+        assert_eq!(taken(&too_early), None);
+        let in_time = reserving(&cluster, &other, 60);
+        cluster.advance(10);
+        guarantee(taken(&in_time).is_some(), "an item that is due stays hidden")
     });
 }
 

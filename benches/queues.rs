@@ -71,7 +71,7 @@ async fn fill(callers: &[Caller], queue: &QueueName, items: usize) -> Duration {
         let (caller, queue, left) = (callers[number % callers.len()].clone(), queue.clone(), left.clone());
         beside(async move {
             loop {
-                let taken = left.fetch_update(Ordering::Relaxed, Ordering::Relaxed, |left| {
+                let taken = left.try_update(Ordering::Relaxed, Ordering::Relaxed, |left| {
                     (left > 0).then(|| left - left.min(BATCH))
                 });
                 let Ok(before) = taken else { return };

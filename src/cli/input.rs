@@ -113,7 +113,7 @@ fn is_utf16(line: &[u8]) -> bool {
 /// In other scripts, only the line ends have zeros. An earlier end of the `first` line may be half of a letter.
 fn has_utf16_line_end(first: &[u8], rest: &[u8]) -> bool {
     let start = [first, b"\n", &rest[..rest.len().min(4_096)]].concat();
-    let count = |end: &[u8]| start.chunks_exact(2).filter(|unit| *unit == end).count();
+    let count = |end: &[u8; 2]| start.as_chunks().0.iter().filter(|unit| *unit == end).count();
     let ends = count(b"\n\0").max(count(b"\0\n"));
     // In binary lines, few ends are beside a zero.
     ends > 0 && 3 * ends >= start.iter().filter(|byte| **byte == b'\n').count()

@@ -109,7 +109,7 @@ pub(super) async fn report<T: Send + Sync>(
     mut stopping: watch::Receiver<bool>,
 ) -> Infallible {
     if std::env::var_os("NOTIFY_SOCKET").is_none() {
-        return future::pending().await;
+        future::pending::<()>().await;
     }
     let clock: Arc<dyn Clock> = runtime.clock;
     // Half the watchdog's time limit, as `sd_watchdog_enabled(3)` recommends.

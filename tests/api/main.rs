@@ -1,8 +1,6 @@
 //! What clients see: the gRPC API, the commands, clients of other projects, and what released
 //! versions offered. The daemons have embedded nodes, so these tests need no Redis.
 
-#![expect(clippy::unwrap_used, reason = "a test that can't go on fails")]
-
 mod cli;
 mod foreign;
 mod grpc;

@@ -12,8 +12,6 @@
 //! Tests wait for events, and fail if one does not come within a minute. Some also check that an event
 //! does not come too early, such as the end of a lease.
 
-#![expect(clippy::unwrap_used, reason = "a test that can't go on fails")]
-
 mod access;
 mod bootstrap;
 mod clocks;

@@ -6,7 +6,7 @@ runs:
     # The runner has the newest Rust. Its new lints would fail `-D warnings` without a change of ours.
     - shell: bash
       env:
-        VERSION: 1.95.0
+        VERSION: 1.100.1
       run: |
         rustup toolchain install "$VERSION" --profile minimal --component clippy,rustfmt --no-self-update
         rustup default "$VERSION"

@@ -66,7 +66,7 @@ impl<'a> Guard<'a> {
                 self.kill_due(Moment::FAR);
                 return Ok(());
             }
-            for (mark, order) in buffer[..read].chunks_exact(ORDER_BYTES).map(Order::decode) {
+            for (mark, order) in buffer[..read].as_chunks().0.iter().map(Order::decode) {
                 self.follow(mark, order);
             }
         }

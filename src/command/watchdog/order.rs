@@ -46,14 +46,16 @@ impl Order {
             Self::End => (WATCH, 0, [0, 0]),
         };
         let mut order = [0; ORDER_BYTES];
-        for (bytes, number) in order.chunks_exact_mut(8).zip([mark, kind << 32 | number(id), third, fourth]) {
-            bytes.copy_from_slice(&number.to_ne_bytes());
+        for (bytes, number) in
+            order.as_chunks_mut().0.iter_mut().zip([mark, kind << 32 | number(id), third, fourth])
+        {
+            *bytes = number.to_ne_bytes();
         }
         order
     }
 
     /// Also returns the mark.
-    pub(super) fn decode(order: &[u8]) -> (u64, Self) {
+    pub(super) fn decode(order: &[u8; ORDER_BYTES]) -> (u64, Self) {
         let [mark, second, third, fourth] = [0, 8, 16, 24].map(|at| {
             let mut number = [0; 8];
             number.copy_from_slice(&order[at..at + 8]);

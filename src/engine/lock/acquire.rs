@@ -188,6 +188,7 @@ impl LockCore {
 
     /// Tries once for a client that is willing to wait. If that fails, returns the arrival, to wait
     /// with the same rank and lease id.
+    #[expect(clippy::result_large_err, reason = "the caller gets its own arrival back")]
     async fn try_before_waiting(
         self: &Arc<Self>,
         name: &LockName,

@@ -54,8 +54,8 @@ impl RegisterKey {
     /// Kind and name; `None` if the key is invalid.
     pub fn parts(&self) -> Option<(char, &str)> {
         let (kind, name) = std::str::from_utf8(&self.0).ok()?.split_once(':')?;
-        let kind = Some(kind.chars().next()?).filter(|_| kind.len() == 1)?;
-        Some((kind, name))
+        let &[letter] = kind.as_bytes() else { return None };
+        Some((char::from(letter), name))
     }
 }
 

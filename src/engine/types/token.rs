@@ -148,7 +148,7 @@ impl TokenClock {
         let advance = |last: u64| (last + 1).max(floor).min(Token::MAX.0);
         let last = self
             .last
-            .fetch_update(Ordering::Relaxed, Ordering::Relaxed, |last| Some(advance(last)))
+            .try_update(Ordering::Relaxed, Ordering::Relaxed, |last| Some(advance(last)))
             .expect("the update never declines");
         Token(advance(last))
     }

@@ -10,7 +10,6 @@
 //! | connections that are cut, as by a proxy | [`relay`] |
 //! | a daemon with nothing replaced but its nodes | [`whole`] |
 
-#![expect(clippy::unwrap_used, reason = "a test that can't go on fails")]
 #![expect(missing_docs, reason = "a comment that repeats a name is noise")]
 
 pub mod certificates;

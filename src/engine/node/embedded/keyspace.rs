@@ -142,9 +142,9 @@ impl Keyspace {
 
     /// Stores keys, each followed by its value.
     fn set(&mut self, pairs: &[Bytes]) -> RespReply {
-        pairs
-            .chunks_exact(2)
-            .for_each(|pair| self.insert(pair[0].clone(), StoredValue::Bytes(pair[1].clone())));
+        for [key, value] in pairs.as_chunks().0 {
+            self.insert(key.clone(), StoredValue::Bytes(value.clone()));
+        }
         RespReply::Status("OK")
     }
 
@@ -175,7 +175,7 @@ impl Keyspace {
         if rows.is_empty() || !rows.len().is_multiple_of(2) {
             return Err("ERR syntax error");
         }
-        let rows = rows.chunks_exact(2).map(|row| Ok((row[1].clone(), integer(&row[0])?)));
+        let rows = rows.as_chunks().0.iter().map(|[score, member]| Ok((member.clone(), integer(score)?)));
         let rows: Vec<_> = rows.collect::<Resp<_>>()?;
         let entry =
             self.entries.entry(key.clone()).or_insert_with(|| StoredValue::Sorted(SortedSet::default()));

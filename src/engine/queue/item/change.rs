@@ -452,7 +452,7 @@ fn with_group(
     );
     let Some(group) = value.group_to_advance().filter(|_| !is_silent).cloned() else { return answer };
     let ended = match value.standing() {
-        Standing::First { entry, .. } => Some(entry).filter(|_| value.is_complete()),
+        Standing::First { entry, .. } => value.is_complete().then_some(entry),
         Standing::Blocked { .. } | Standing::Outside => None,
     };
     ItemAnswer::InGroup { answer: Box::new(answer), group, ended, token: attempt.ballot.token }

@@ -92,7 +92,7 @@ impl Client<'_> {
         let found = match &outcome {
             Outcome::Unknown => return false,
             Outcome::Done(Some(version)) => {
-                self.version = Some(*version).filter(|_| !is_delete);
+                self.version = (!is_delete).then_some(*version);
                 check.written(judge, number, *version, &call);
                 return true;
             }

@@ -27,7 +27,7 @@ pub(super) async fn expiry(options: &RedisOptions) -> Option<u64> {
     let (_, session) = stream.get_ref();
     let expiries = session.peer_certificates()?.iter().filter_map(|certificate| {
         let parsed = Certificate::from_der(certificate).ok()?;
-        Some(parsed.tbs_certificate.validity.not_after.to_unix_duration().as_secs())
+        Some(parsed.tbs_certificate().validity().not_after.to_unix_duration().as_secs())
     });
     expiries.min()
 }

@@ -12,7 +12,7 @@ use fred::prelude::{
     Builder, Client, ClientLike, Config, ConfigInterface, Error, ErrorKind, LuaInterface, PubsubInterface,
     Server, ServerConfig, TcpConfig, TlsConnector,
 };
-use fred::rustls::{ClientConfig, RootCertStore, crypto};
+use fred::rustls::{ClientConfig, RootCertStore};
 use fred::rustls_native_certs::load_native_certs;
 use fred::types::{ConnectHandle, CustomCommand, RespVersion, Value};
 use futures::{FutureExt, TryFutureExt, future};
@@ -195,8 +195,7 @@ pub(super) fn tls_config(options: &RedisOptions) -> Result<ClientConfig, Failure
         roots.add_parsable_certificates(load_native_certs().certs);
         roots
     });
-    let provider = Arc::new(crypto::ring::default_provider());
-    let config = ClientConfig::builder_with_provider(provider)
+    let config = ClientConfig::builder_with_provider(majorityd_client::tls::provider())
         .with_safe_default_protocol_versions()
         .map_err(|error| unreachable(&error.to_string()))?
         .with_root_certificates(roots);

@@ -92,7 +92,7 @@ impl Revocations {
     }
 
     fn has_list_of(&self, authority: &Certificate) -> bool {
-        let key = authority.tbs_certificate.get::<SubjectKeyIdentifier>().ok().flatten();
+        let key = authority.tbs_certificate().get_extension::<SubjectKeyIdentifier>().ok().flatten();
         let is_own = |list: &List| {
             let named = list
                 .key
@@ -101,7 +101,7 @@ impl Revocations {
             named.zip(key.as_ref()).is_none_or(|(named, (_, key))| named == key.0)
         };
         self.0
-            .get(&authority.tbs_certificate.subject.to_string())
+            .get(&authority.tbs_certificate().subject().to_string())
             .is_some_and(|lists| lists.iter().any(is_own))
     }
 }
@@ -127,7 +127,7 @@ pub fn warnings(authorities: &[u8], revoked: Option<&[u8]>) -> Vec<String> {
     let mut warnings = Vec::from_iter(lacking.map(|authority| {
         format!(
             "grpc.tls.client_crl_file has no list of the CA {:?}, so its clients are refused: add its list",
-            authority.tbs_certificate.subject.to_string()
+            authority.tbs_certificate().subject().to_string()
         )
     }));
     if revoked != Some(authorities) && Revocations::parse(authorities).is_ok() {
@@ -143,9 +143,10 @@ pub fn warnings(authorities: &[u8], revoked: Option<&[u8]>) -> Vec<String> {
 /// The rule that a file of CAs breaks if it has only certificates of servers or clients.
 pub fn lacks_authority(pem: &[u8]) -> Option<&'static str> {
     let is_leaf = |der: &CertificateDer<'_>| {
-        Certificate::from_der(der).is_ok_and(|Certificate { tbs_certificate: own, .. }| {
-            own.issuer != own.subject
-                && !matches!(own.get(), Ok(Some((_, BasicConstraints { ca: true, .. }))))
+        Certificate::from_der(der).is_ok_and(|certificate| {
+            let own = certificate.tbs_certificate();
+            own.issuer() != own.subject()
+                && !matches!(own.get_extension(), Ok(Some((_, BasicConstraints { ca: true, .. }))))
         })
     };
     certificates(pem).ok()?.iter().all(is_leaf).then_some("has no certificate of a CA")
@@ -154,7 +155,7 @@ pub fn lacks_authority(pem: &[u8]) -> Option<&'static str> {
 impl List {
     /// Also returns the name of its issuer.
     fn parse(der: Der) -> Result<(String, Self), String> {
-        let parsed = CertificateList::from_der(&der).map_err(|error| match error.kind() {
+        let parsed: CertificateList = CertificateList::from_der(&der).map_err(|error| match error.kind() {
             ErrorKind::TagUnexpected { expected: Some(Tag::Integer), actual: Tag::Sequence } => {
                 "has a list of version 1: set crlnumber and crl_extensions in the CA's configuration, and make it again"
                     .to_owned()
@@ -202,8 +203,9 @@ impl ClientCertVerifier for EveryList {
         now: UnixTime,
     ) -> Result<ClientCertVerified, Error> {
         let verify = |verifier: &Arc<dyn ClientCertVerifier>| verifier.verify_client_cert(shown, others, now);
-        let serial =
-            |der: &CertificateDer<'_>| Some(Certificate::from_der(der).ok()?.tbs_certificate.serial_number);
+        let serial = |der: &CertificateDer<'_>| {
+            Some(Certificate::from_der(der).ok()?.tbs_certificate().serial_number().clone())
+        };
         let serials: Vec<_> = others.iter().map(serial).chain([serial(shown)]).collect();
         let may_revoke = |listed: &Serials| {
             serials.iter().any(|own| own.as_ref().is_none_or(|own| listed.contains(own.as_bytes())))

@@ -185,7 +185,7 @@ fn expiry(chain: &[CertificateDer<'_>]) -> Result<u64, String> {
     for certificate in chain {
         let parsed =
             parse(certificate).map_err(|error| format!("has an invalid X.509 certificate: {error}"))?;
-        first = first.min(parsed.tbs_certificate.validity.not_after.to_unix_duration().as_secs());
+        first = first.min(parsed.tbs_certificate().validity().not_after.to_unix_duration().as_secs());
     }
     Ok(first)
 }
@@ -201,8 +201,9 @@ pub enum Purpose {
 
 /// Why peers would refuse this chain (PEM) now, apart from its expiry. Completes the sentence "the file …".
 pub fn misfit(pem: &[u8], purpose: Purpose, now_unix_s: u64) -> Option<&'static str> {
-    let own = parse(majorityd_client::tls::certificates(pem).ok()?.first()?).ok()?.tbs_certificate;
-    if own.validity.not_before.to_unix_duration().as_secs() > now_unix_s {
+    let certificate = parse(majorityd_client::tls::certificates(pem).ok()?.first()?).ok()?;
+    let own = certificate.tbs_certificate();
+    if own.validity().not_before.to_unix_duration().as_secs() > now_unix_s {
         return Some("has a certificate that is not valid yet");
     }
     let (usage, rule) = match purpose {
@@ -213,11 +214,11 @@ pub fn misfit(pem: &[u8], purpose: Purpose, now_unix_s: u64) -> Option<&'static 
             (rfc5280::ID_KP_CLIENT_AUTH, "has a certificate without the extendedKeyUsage clientAuth")
         }
     };
-    if matches!(own.get(), Ok(Some((_, ExtendedKeyUsage(usages)))) if !usages.contains(&usage)) {
+    if matches!(own.get_extension(), Ok(Some((_, ExtendedKeyUsage(usages)))) if !usages.contains(&usage)) {
         return Some(rule);
     }
     // OpenSSL accepts these, and therefore Redis does. rustls does not.
-    let is_ca = matches!(own.get(), Ok(Some((_, BasicConstraints { ca: true, .. }))));
+    let is_ca = matches!(own.get_extension(), Ok(Some((_, BasicConstraints { ca: true, .. }))));
     (is_ca && matches!(purpose, Purpose::Server)).then_some(
         "has the certificate of a CA, which our commands and the Rust client refuse from a daemon \
          (add `-addext basicConstraints=CA:FALSE` to `openssl req -x509`)",
@@ -249,7 +250,8 @@ fn parse(certificate: &CertificateDer<'_>) -> Result<Certificate, x509_cert::der
 /// Empty if they can't be parsed.
 pub fn names(certificate: &CertificateDer<'_>) -> Vec<CertificateName> {
     let Ok(parsed) = parse(certificate) else { return Vec::new() };
-    let Ok(Some((_, SubjectAltName(names)))) = parsed.tbs_certificate.get::<SubjectAltName>() else {
+    let Ok(Some((_, SubjectAltName(names)))) = parsed.tbs_certificate().get_extension::<SubjectAltName>()
+    else {
         return Vec::new();
     };
     let name = |name: GeneralName| match name {

@@ -167,6 +167,7 @@ const SKIPPED: [&str; 3] = ["TRUSTED CERTIFICATE", "X509 CERTIFICATE", "PKCS7"];
 const ENCRYPTED: &[u8] = b"ENCRYPTED";
 
 /// The cryptography that majorityd uses.
+#[allow(deprecated, reason = "ring has no post-quantum key exchange, but is quick to build for any target")]
 pub fn provider() -> Arc<CryptoProvider> {
     Arc::new(rustls::crypto::ring::default_provider())
 }

@@ -40,13 +40,13 @@ pub struct Mistakes {
     nodes: usize,
     /// The daemon that has founded the foreign cluster.
     foreign: Arc<SimDaemon>,
-    copy: Option<Copy>,
+    copy: Option<CopiedCluster>,
     /// Servers of the cluster that daemons of the copy have. They become the copy's if they are emptied.
     lent: Vec<usize>,
 }
 
 /// Servers with the files of the cluster.
-struct Copy {
+struct CopiedCluster {
     hosts: Vec<usize>,
     /// The daemon of the trial, if there is one.
     daemon: Option<Arc<SimDaemon>>,
@@ -98,8 +98,8 @@ impl Mistakes {
             (1, _) if has_run(&self.foreign) => {
                 ((self.first + self.nodes..).take(self.nodes).collect(), count / 2, false)
             }
-            (2 | 3, Some(Copy { hosts, daemon: None })) => (hosts.clone(), count - 1, true),
-            (2 | 3, Some(Copy { hosts, daemon: Some(daemon) })) if has_run(daemon) => {
+            (2 | 3, Some(CopiedCluster { hosts, daemon: None })) => (hosts.clone(), count - 1, true),
+            (2 | 3, Some(CopiedCluster { hosts, daemon: Some(daemon) })) if has_run(daemon) => {
                 (hosts.clone(), count / 2, false)
             }
             _ => ((self.first..).take(self.nodes).collect(), count, true),
@@ -124,7 +124,7 @@ impl Mistakes {
     /// Takes the next step of a trial restore: loads the files, or meddles with the trial's daemon.
     pub fn try_backup(&mut self, random: &mut Random) {
         let ours: Vec<usize> = self.daemons.listed_hosts().into_iter().map(|(_, host)| host).collect();
-        let Some(Copy { hosts, daemon }) = &self.copy else { return self.load_copy(&ours, random) };
+        let Some(CopiedCluster { hosts, daemon }) = &self.copy else { return self.load_copy(&ours, random) };
         let Some(daemon) = daemon else { return };
         if daemon.cluster.views.current().is_none() {
             let (cluster, judge) = (daemon.cluster.clone(), self.judge.clone());
@@ -173,7 +173,7 @@ impl Mistakes {
             "MISTAKE   {hosts:?} get the files of {ours:?}; with a daemon: {}",
             daemon.is_some()
         ));
-        self.copy = Some(Copy { hosts, daemon });
+        self.copy = Some(CopiedCluster { hosts, daemon });
         self.keep_checking();
     }
 

@@ -1,4 +1,4 @@
-//! [`struct@Copy`]: gives nodes the merged records of some sources, in a join or a recovery.
+//! [`Transfer`]: gives nodes the merged records of some sources, in a join or a recovery.
 //!
 //! A damaged record is never copied. If no intact one makes up for it, a joining node gets a stub, which counts as
 //! damaged. Each step queues with the calls of clients, so the copy slows down when the servers are busy.
@@ -21,7 +21,7 @@ use crate::types::token::Ballot;
 /// How often a page's ages are read if the nodes are slow. The quickest attempt counts.
 const AGE_ATTEMPTS: u32 = 5;
 
-pub(super) struct Copy<'a> {
+pub(super) struct Transfer<'a> {
     pub sources: Sources<'a>,
     /// The nodes that get the records. Those that are no sources are emptied first.
     pub targets: &'a [Peer],
@@ -37,7 +37,7 @@ enum Visit {
     Again,
 }
 
-impl Copy<'_> {
+impl Transfer<'_> {
     /// Copies all records, at most `rate` each second unless that is zero.
     ///
     /// The first target is the walk's reference. In a join, that must be no source: a source can get a promise for a

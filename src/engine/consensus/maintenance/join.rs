@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use super::copy::Copy;
+use super::copy::Transfer;
 use super::walk::{NodeFailed, Sources};
 use super::{damage, rounds};
 use crate::consensus::cluster::Cluster;
@@ -99,7 +99,7 @@ impl Join {
         let goes_on = &|| self.current_view().is_some() && !self.cluster.is_too_small(self.node);
         let patience = SILENCE_MAX;
         mutant!(JoinGivesUp, let patience = super::walk::PATIENCE);
-        let copy = Copy {
+        let copy = Transfer {
             sources: Sources { cluster: &self.cluster, nodes, recovery: None, patience, goes_on },
             targets: &[(self.node, self.incarnation)],
             size: view.list.size(),
@@ -140,7 +140,7 @@ impl Join {
 
     /// Copies the timers that were set meanwhile, by the notes of the daemons. A repair would bring them
     /// later, but once the node is a member, the operator may restart a node that knows their age.
-    async fn catch_up(&self, copy: &Copy<'_>) -> Result<(), NodeFailed> {
+    async fn catch_up(&self, copy: &Transfer<'_>) -> Result<(), NodeFailed> {
         let Some(&source) = copy.sources.nodes.last() else { return Ok(()) };
         let notes = |done| Operation::Missed { node: self.node, done, limit: NOTES_AT_ONCE, from: 0 };
         for _ in 0..NOTE_PAGES_MAX {

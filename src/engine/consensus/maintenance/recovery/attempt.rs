@@ -13,7 +13,7 @@ use super::inquiry::Inquiry;
 use super::progress::MergeProgress;
 use super::report::LOSS_REPORTED_FOR;
 use crate::consensus::cluster::Cluster;
-use crate::consensus::maintenance::copy::Copy;
+use crate::consensus::maintenance::copy::Transfer;
 use crate::consensus::maintenance::rounds;
 use crate::consensus::maintenance::walk::{self, Sources};
 use crate::consensus::members::change::MemberChange;
@@ -234,7 +234,7 @@ impl Attempt<'_> {
         }
         let (cluster, nodes) = (self.cluster, &all[..sources.len()]);
         mutant!(RecoversUnmerged, let nodes = &nodes[..0]);
-        let copy = Copy {
+        let copy = Transfer {
             sources: Sources {
                 cluster,
                 nodes,

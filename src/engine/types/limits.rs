@@ -59,7 +59,7 @@ pub const LIST_BYTES_MAX: usize = 3 << 20;
 /// Default maximum size of an item's payload, in bytes. The reasons are those of
 /// [`VALUE_BYTES_MAX`].
 pub const PAYLOAD_BYTES_MAX: usize = VALUE_BYTES_MAX;
-/// Longest delay of an item. Queues are not calendars.
+/// Longest delay of a nack, and longest time after which an item expires. Queues are not calendars.
 pub const DELAY_MAX: Duration = Duration::from_secs(7 * 86_400);
 /// Longest delay of a new or rescheduled item: a reminder for the same day next year.
 pub const ITEM_DELAY_MAX: Duration = Duration::from_secs(366 * 86_400);
@@ -178,7 +178,7 @@ pub const LEAVING_SMALL_BYTES: usize = 4 << 10;
 pub const WAITERS_PER_NAME_MAX: usize = 4_096;
 /// Default maximum number of waiters for locks in one daemon.
 pub const WAITERS_MAX: usize = 65_536;
-/// Number of operations in one batch. A node runs one batch at a time and needs about 0.25 ms for
+/// Number of operations in one batch. A node runs one batch at a time and needs about 1.8 ms for
 /// this many.
 pub const BATCH_OPERATIONS_MAX: usize = 128;
 /// Size of one batch, in bytes, unless a single operation is larger.

@@ -237,7 +237,10 @@ impl Server {
     /// Refuses a server that shows a quorum in use which can serve, or which is not all among the `servers`.
     fn check_unused(&self, servers: &[Server]) -> Result<(), AdoptionError> {
         let Some((witness, own @ (_, list))) = self.witness().zip(self.list.as_ref()) else { return Ok(()) };
-        // Without a quorum, no daemon updates this list. They go by the highest one of the servers that they use.
+        // This server's member list may be out of date, because daemons can't update it without a quorum. They follow
+        // the list with the highest ballot among the servers that they use, so we do the same. Say this server lists
+        // nodes 1, 2 and 3 as members, but a later list on node 2 has node 3 out. Daemons that reach only nodes 2 and 3
+        // then can't serve, although the older list counts two members.
         let in_use =
             servers.iter().filter(|it| it.witness().is_some_and(|it| witness.shows_server_in_use(list, &it)));
         let lists =

@@ -30,7 +30,11 @@ pub(super) struct Transfer<'a> {
     pub on_page: &'a (dyn Fn(usize) + Sync),
 }
 
-/// Whether emptied targets may have a page's registers already. They then ignore the ages in a merge.
+/// Whether emptied targets may have a page's registers already. A node takes the ages in a merge only for a register
+/// that is new to it.
+///
+/// Say a joining node gets the lock `report` in the first pass, with the age of its lease. The holder extends the
+/// lease, so the join copies the lock again. This time the node ignores the age, which must follow in a second step.
 #[derive(Clone, Copy, PartialEq)]
 enum Visit {
     First,

@@ -23,11 +23,13 @@ impl<K: Kind> Proposer<K> {
         self.damaged.clear();
         let ballot = Ballot { token: (context.tokens)(Token::ZERO), proposer: self.proposer };
         self.has_ballot = true;
-        // After an accept was sent the changeset must be finished: with real promises, and on full
-        // nodes too.
+        // Once an accept was sent, a node may have it, and the caller's outcome is unknown until a round finishes.
+        // That round needs real promises, and must ask full nodes too.
         let was_sent = !self.sent.is_empty();
         let soft = may_be_soft && !was_sent && self.changes.iter().all(|queued| K::is_soft(&queued.change));
-        // So must a round whose quorum has filled up meanwhile.
+        // A round that adds data leaves out full nodes, but only while the others are a quorum. Say node 3 is full, so
+        // a put asks nodes 1 and 2. If node 2 fills up before the next attempt, node 1 alone can never answer for a
+        // quorum. So that attempt asks all three, and the put can be refused for lack of memory.
         self.adds = self.adds && !was_sent && (context.free_memory)() == FreeMemory::Quorum;
         self.phase = Phase::Preparing(Preparing::new(ballot, self.size));
         self.send(Operation::Prepare { key: self.key.clone(), ballot, soft })

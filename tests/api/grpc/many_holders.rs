@@ -113,6 +113,17 @@ async fn forced_lock_stays_reserved_for_lost_delay() {
     assert_eq!(reason(&extend(&mut one, &held).await.unwrap_err()), "LEASE_LOST");
 }
 
+#[tokio::test]
+async fn release_after_expiry_ends_lost_delay() {
+    let (_cluster, _served, [mut one, mut two]) = pair().await;
+    let request = v1::AcquireRequest { ttl: seconds(1), lost_delay: seconds(3_600), ..asking("disk", "ann") };
+    let held = lease(&mut one, request).await;
+    until(&two, "disk", |lock| lock.holders.iter().any(|holder| holder.released)).await;
+    contention(&mut two, asking("disk", "bob")).await;
+    assert!(release(&mut one, &held).await, "the release found nothing to end");
+    lease(&mut two, asking("disk", "bob")).await;
+}
+
 // ---- Several locks at once
 
 fn names(names: &[&str]) -> Vec<String> {

@@ -35,12 +35,12 @@ Examples, for the crontab of every host:
   30 1 * * *  majorityd once nightly --every 24h -- ./report.sh
   0 3 1 * *   majorityd once invoices --every 30d -- ./send-invoices.sh
 
-When a run is due:
-  If calls come about once per period, as from cron, each of them is due, also after a night of 23
-  hours, a short month or a late run: 60 % of the period since the last run are enough.
-  If calls come more often, the first one in each period is due. Periods are counted from 1970 in
-  UTC, so 24h means a calendar day in UTC.
-  Calls within 25 % of the period after a run are skipped as duplicates from other hosts.
+When a run is due, with --every 24h as an example:
+  - Never within 6 hours of the last run (25 % of the period). Such a call counts as the same job,
+    started a little later on another host.
+  - If cron calls once a day: 14.4 hours after the last run (60 %). So the job also runs after a
+    night of 23 hours, or after a late run.
+  - If cron calls more often: at the first call of each day in UTC. Periods are counted from 1970.
 
 Exit codes:
   0   COMMAND succeeded here or on another host, or another host still runs it

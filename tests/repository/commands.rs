@@ -1,12 +1,15 @@
 //! The reference of commands is made from their help. `SETTINGS=rewrite tests/run commands:: repository` rewrites it.
 
-use clap::{Command, CommandFactory as _};
+use clap::{Arg, Command, CommandFactory as _};
 use majorityd::cli::Cli;
 
 use crate::settings::compare;
 
-/// The flags under this heading are the same for all commands, so only the first one shows them.
-const SHARED: &str = "Connection";
+/// Whether a flag means the same in all commands that have it. The page shows such flags once.
+fn is_common(flag: &Arg) -> bool {
+    let help = flag.get_long_help().or(flag.get_help()).map(ToString::to_string);
+    flag.get_help_heading() == Some("Connection") || help.as_deref() == Some("Output format")
+}
 
 fn visible(command: &Command) -> impl Iterator<Item = &Command> {
     command.get_subcommands().filter(|below| !below.is_hide_set() && below.get_name() != "help")
@@ -25,22 +28,42 @@ fn wrapped(line: &str) -> String {
     }
 }
 
-/// The help of a command and of those below it.
-fn sections(command: &Command, name: &str, has_shown_shared: &mut bool) -> String {
-    let is_shared = |flag: &clap::Arg| flag.get_help_heading() == Some(SHARED);
-    let mut shown = command.clone().mut_args(|flag| {
-        let is_hidden =
-            flag.is_hide_set() || flag.get_id() == "help" || (is_shared(&flag) && *has_shown_shared);
+/// The help of a command as a block of code, with only some of its flags.
+fn help(command: Command, is_shown: impl Fn(&Arg) -> bool) -> String {
+    let mut shown = command.mut_args(|flag| {
+        let is_hidden = flag.is_hide_set() || flag.get_id() == "help" || !is_shown(&flag);
         flag.hide(is_hidden).hide_env_values(true)
     });
-    *has_shown_shared |= command.get_arguments().any(is_shared);
     let help = shown.render_long_help().to_string();
     let lines: Vec<_> = help.trim().lines().map(wrapped).collect();
+    format!("```text\n{}\n```\n", lines.join("\n").replace("\n\n  ", "\n  "))
+}
+
+/// The section on the common flags, taken from a command that has them all.
+fn common_flags(cli: &Command) -> String {
+    let get = cli.find_subcommand("kv").and_then(|kv| kv.find_subcommand("get")).unwrap().clone();
+    format!("\n## Common flags\n\n{}", help(get.help_template("{all-args}"), is_common))
+}
+
+/// Names the common flags that a command takes.
+fn note_on_common_flags(command: &Command) -> &'static str {
+    let common = || command.get_arguments().filter(|flag| is_common(flag) && !flag.is_hide_set());
+    let has_output = common().any(|flag| flag.get_long() == Some("output"));
+    let has_connection = common().any(|flag| flag.get_long() == Some("endpoint"));
+    match (has_output, has_connection) {
+        (true, true) => "\n[Common flags](#common-flags): all.\n",
+        (true, false) => "\n[Common flags](#common-flags): output.\n",
+        (false, true) => "\n[Common flags](#common-flags): connection.\n",
+        (false, false) => "",
+    }
+}
+
+/// The help of a command and of those below it.
+fn sections(command: &Command, name: &str) -> String {
     let level = if name.contains(' ') { "###" } else { "##" };
-    let own = format!("\n{level} {name}\n\n```text\n{}\n```\n", lines.join("\n").replace("\n\n  ", "\n  "));
-    visible(command).fold(own, |text, below| {
-        text + &sections(below, &format!("{name} {}", below.get_name()), has_shown_shared)
-    })
+    let help = help(command.clone(), |flag| !is_common(flag));
+    let own = format!("\n{level} {name}\n\n{help}{}", note_on_common_flags(command));
+    visible(command).fold(own, |text, below| text + &sections(below, &format!("{name} {}", below.get_name())))
 }
 
 /// The text above the table is written by hand.
@@ -54,8 +77,7 @@ fn reference_shows_the_help() {
         for command in visible(&cli) {
             text += &format!("| [`{0}`](#{0}) | {1} |\n", command.get_name(), command.get_about().unwrap());
         }
-        let mut has_shown_shared = false;
-        visible(&cli)
-            .fold(text, |text, command| text + &sections(command, command.get_name(), &mut has_shown_shared))
+        text += &common_flags(&cli);
+        visible(&cli).fold(text, |text, command| text + &sections(command, command.get_name()))
     });
 }

@@ -7,12 +7,14 @@ import os
 import socket
 import struct
 import threading
+from collections.abc import Collection
 from pathlib import Path
 from typing import Any
 
 import harness
 from harness import Redis as Redis
 from harness import until as until
+from harness.wire import Direction, Wire
 
 import majorityd
 from majorityd._hold import Hold
@@ -57,46 +59,18 @@ def force_release(client: majorityd.Client, lock: Hold[Any]) -> None:
     run(client._daemons.call("LockService/ForceRelease", request, lock_pb2.ForceReleaseResponse))
 
 
-class Relay:
-    """Passes connections on to a daemon, like a firewall."""
+class Firewall(Wire):
+    """Passes connections on to a daemon, and can forget them."""
 
-    def __init__(self, stack: contextlib.ExitStack, daemon: Daemon, host: str = "127.0.0.1", port: int = 0) -> None:
-        self._host, _, self._port = daemon.address.rpartition(":")
-        self._listener = stack.enter_context(socket.create_server((host, port)))
-        self.address = f"{host}:{self._listener.getsockname()[1]}"
-        self._sockets = [self._listener]
-        self.connections: list[threading.Event] = []
-        #: Whether one side has closed a connection.
-        self.ended = False
-        threading.Thread(target=self._accept, daemon=True).start()
+    _forgotten: Collection[socket.socket] = ()
 
     def forget(self) -> None:
         """Drops what comes over the present connections, in both directions, without closing them."""
-        for forgotten in self.connections:
-            forgotten.set()
+        self._forgotten = {end for ends in self.connections for end in ends}
 
-    def close(self) -> None:
-        for end in self._sockets:
-            with contextlib.suppress(OSError):
-                end.shutdown(socket.SHUT_RDWR)
-
-    def _accept(self) -> None:
-        with contextlib.suppress(OSError):
-            while True:
-                client, _ = self._listener.accept()
-                daemon = socket.create_connection((self._host, int(self._port)))
-                self._sockets.append(client)
-                self.connections.append(threading.Event())
-                for ends in ((client, daemon), (daemon, client)):
-                    threading.Thread(target=self._pass_on, args=(*ends, self.connections[-1]), daemon=True).start()
-
-    def _pass_on(self, source: socket.socket, target: socket.socket, forgotten: threading.Event) -> None:
-        with contextlib.suppress(OSError):
-            while data := source.recv(65536):
-                if not forgotten.is_set():
-                    target.sendall(data)
-            target.shutdown(socket.SHUT_WR)
-        self.ended = True
+    def forward(self, data: bytes, direction: Direction) -> None:
+        if direction.source not in self._forgotten:
+            super().forward(data, direction)
 
 
 class NameServer:

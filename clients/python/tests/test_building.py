@@ -12,7 +12,8 @@ from concurrent.futures import ThreadPoolExecutor
 from typing import Any
 
 import pytest
-from servers import LIMIT, Daemon, Relay, force_release, until, waiters
+from harness.wire import Wire
+from servers import LIMIT, Daemon, force_release, until, waiters
 
 import majorityd
 from majorityd import _connection, _daemons, _kv, _reserved
@@ -192,7 +193,7 @@ def test_many_keys_are_read(client: majorityd.Client, monkeypatch: pytest.Monkey
 
 @pytest.mark.parametrize("session", [False, True])
 def test_closed_client_has_no_connection(stack: contextlib.ExitStack, session: bool) -> None:
-    relay = Relay(stack, Daemon(stack))
+    relay = Wire(stack, Daemon(stack).address)
     client = majorityd.connect(relay.address, session=session)
     client.queue("mail").put("x")
     changes = client.kv.watch("a")

@@ -13,7 +13,8 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from servers import LIMIT, Daemon, NameServer, Relay, start, until
+from harness.wire import Wire
+from servers import LIMIT, Daemon, Firewall, NameServer, start, until
 
 import majorityd
 from majorityd import _connection, aio
@@ -120,7 +121,7 @@ def test_proxy_is_not_asked_for_this_machine(monkeypatch: pytest.MonkeyPatch, da
 
 @pytest.mark.parametrize("session", [False, True])
 def test_forgotten_connection_loses_no_lock(session: bool, stack: contextlib.ExitStack, daemon: Daemon) -> None:
-    relay = Relay(stack, daemon)
+    relay = Firewall(stack, daemon.address)
     client = majorityd.connect(relay.address, session=session)
     with client.lock("forgotten connection", ttl=3) as lock:
         relay.forget()
@@ -136,7 +137,7 @@ def test_watch_leaves_a_forgotten_connection(
     """Only pings notice it, because the client sends nothing else. Here they are faster."""
     options = [(name, value // 10 if name.endswith("_ms") else value) for name, value in _connection.CHANNEL_OPTIONS]
     monkeypatch.setattr(_connection, "CHANNEL_OPTIONS", options)
-    relay = Relay(stack, daemon)
+    relay = Firewall(stack, daemon.address)
     events = iter(majorityd.connect(relay.address).kv.watch("forgotten watch"))
     assert next(events).value is None
     relay.forget()
@@ -168,14 +169,14 @@ def test_invalid_rank_and_unknown_method_are_final(client: majorityd.Client) -> 
 
 def test_lock_survives_new_daemons_behind_a_name(stack: contextlib.ExitStack, daemon: Daemon) -> None:
     """Relays at other addresses stand for the daemons. Before the last, the name has no address for some lookups."""
-    names, relay = NameServer(stack), Relay(stack, daemon)
+    names, relay = NameServer(stack), Wire(stack, daemon.address)
     names.address, port = "127.0.0.1", int(relay.address.rpartition(":")[2])
     client = majorityd.connect(daemon.address, timeout=LIMIT)
     target = f"dns://127.0.0.1:{names.port}/daemons.majorityd.test.:{port}"
     client._daemons._endpoints = [Endpoint("the name", target, "daemons.localhost", has_tls=False)]
     with client.lock("name", ttl=25) as lock:
         for host, refusals in (("127.0.0.2", 0), ("127.0.0.3", 0), ("127.0.0.4", 8)):
-            relay, old = Relay(stack, daemon, host, port), relay
+            relay, old = Wire(stack, daemon.address, host, port), relay
             names.address = None if refusals else host
             old.close()
             while names.refusals < refusals:

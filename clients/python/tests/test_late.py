@@ -1,50 +1,46 @@
 """A worker can't see how long an item was on its way."""
 
 import asyncio
-import contextlib
 import threading
 import time
 
 import pytest
-from servers import LIMIT, Relay, start, until
+from harness.wire import Wire
+from servers import LIMIT, start, until
 
 import majorityd
 
 
-class LateRelay(Relay):
+class LateRelay(Wire):
     """Holds back an item with the payload `overdue`, and all that follows in both directions."""
 
     def __init__(self, stack, daemon):
         self.has_item, self.may_go = threading.Event(), threading.Event()
         stack.callback(self.may_go.set)
-        super().__init__(stack, daemon)
+        super().__init__(stack, daemon.address)
 
-    def _pass_on(self, source, target, forgotten):
-        with contextlib.suppress(OSError):
-            while data := source.recv(65536):
-                if b"overdue" in data:
-                    self.has_item.set()
-                if self.has_item.is_set():
-                    self.may_go.wait()
-                target.sendall(data)
-                if b"overdue" in data:
-                    # The news of the lost lease is later still.
-                    time.sleep(0.3)
+    def forward(self, data, direction):
+        if b"overdue" in data:
+            self.has_item.set()
+        if self.has_item.is_set():
+            self.may_go.wait()
+        super().forward(data, direction)
+        if b"overdue" in data:
+            # The news of the lost lease is later still.
+            time.sleep(0.3)
 
 
-class SlowRelay(Relay):
+class SlowRelay(Wire):
     """Delays each answer about the item `tardy` by over a third of a lease of 4 s."""
 
-    def _pass_on(self, source, target, forgotten):
-        with contextlib.suppress(OSError):
-            while data := source.recv(65536):
-                if b"tardy" in data and source.getpeername()[1] == int(self._port):
-                    time.sleep(1.4)
-                target.sendall(data)
+    def forward(self, data, direction):
+        if b"tardy" in data and not direction.is_request:
+            time.sleep(1.4)
+        super().forward(data, direction)
 
 
 def test_item_starts_on_a_slow_network(client, daemon, stack):
-    relay, begun = SlowRelay(stack, daemon), []
+    relay, begun = SlowRelay(stack, daemon.address), []
     client.queue("slow").put("x", id="tardy")
     start(stack, majorityd.connect(relay.address).worker("slow", ttl=4)(lambda item: begun.append(item.id)))
     until(lambda: begun)

@@ -8,14 +8,14 @@ import re
 import subprocess
 import sys
 import time
-import types
 import uuid
 
 import grpc
 import pytest
 from grpc import StatusCode
+from harness.wire import Wire
 from proxies import refusal, script
-from servers import LIMIT, Relay
+from servers import LIMIT
 
 import majorityd
 from majorityd import OutcomeUnknown, Unavailable, _callers, _daemons, _kv
@@ -140,7 +140,7 @@ def test_grpc_sends_no_copy_without_the_header(is_cut, stack):
     address = f"127.0.0.1:{server.add_insecure_port('127.0.0.1:0')}"
     server.start()
     stack.callback(server.stop, None)
-    relay = Relay(stack, types.SimpleNamespace(address=address))
+    relay = Wire(stack, address)
     majorityd.connect(relay.address, address, timeout=LIMIT).kv.set("a", 1)
     assert seen == [False, True]
 

@@ -10,6 +10,7 @@ A script puts tests/harness/python on `sys.path`, and imports from here. These m
     checklist   a cluster for production, as the manual sets it up
     verify      `majorityd verify`, as the clients and the judge of a script
     relay       the program that delays the replies of a server
+    wire        connections that a test can hold back, drop or cut
 
 `workload` stores data that must not change. Call `tools.use_client()` before you import it.
 """

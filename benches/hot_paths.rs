@@ -88,7 +88,8 @@ struct Done {
 
 /// Runs one change to its end, with the answers of the first two of three nodes.
 fn round(change: LockChange, warm: Option<Box<WarmPromise<<LockKind as Kind>::Value>>>, number: u64) -> Done {
-    let (tokens, jitter) = (|above: Token| Token::new(above.get().max(number) + 1).unwrap(), |most| most);
+    let tokens = |above: Token| Token::new(above.get().max(number) + 1).unwrap();
+    let jitter = |most| most;
     let space = || FreeMemory::Everywhere;
     let context = Context {
         now: Moment::ZERO,

@@ -42,7 +42,8 @@ fn new_item() -> NewItem {
 }
 
 async fn put(caller: &Caller, queue: &QueueName, count: usize) {
-    let (queue, deadline) = (queue.clone(), caller.now() + CALL);
+    let queue = queue.clone();
+    let deadline = caller.now() + CALL;
     let items = vec![new_item(); count];
     let put = caller.call(|queues| async move { queues.put(&queue, items, deadline).await }).await;
     put.unwrap().unwrap().into_iter().for_each(|put| drop(put.unwrap()));
@@ -57,7 +58,8 @@ async fn reserve(caller: &Caller, queue: &QueueName, max_items: usize) -> Vec<Re
 }
 
 async fn ack(caller: &Caller, queue: &QueueName, items: Vec<Reserved>) {
-    let (queue, deadline) = (queue.clone(), caller.now() + CALL);
+    let queue = queue.clone();
+    let deadline = caller.now() + CALL;
     let leases = items.into_iter().map(|item| Leased { id: item.id, lease_id: item.lease_id }).collect();
     let acked =
         caller.call(|queues| async move { queues.ack(&queue, leases, deadline).await }).await.unwrap();
@@ -66,9 +68,12 @@ async fn ack(caller: &Caller, queue: &QueueName, items: Vec<Reserved>) {
 
 /// Puts this many items and returns the duration.
 async fn fill(callers: &[Caller], queue: &QueueName, items: usize) -> Duration {
-    let (began, left) = (now(), Arc::new(AtomicUsize::new(items)));
+    let began = now();
+    let left = Arc::new(AtomicUsize::new(items));
     let tasks = (0..PRODUCERS).map(|number| {
-        let (caller, queue, left) = (callers[number % callers.len()].clone(), queue.clone(), left.clone());
+        let caller = callers[number % callers.len()].clone();
+        let queue = queue.clone();
+        let left = left.clone();
         beside(async move {
             loop {
                 let taken = left.try_update(Ordering::Relaxed, Ordering::Relaxed, |left| {
@@ -88,7 +93,8 @@ async fn empty(stage: &Stage, all: usize) -> Duration {
     let began = now();
     let tasks = (0..CONSUMERS).map(|number| {
         let caller = stage.callers[number % stage.callers.len()].clone();
-        let (queue, done) = (stage.queue.clone(), stage.done.clone());
+        let queue = stage.queue.clone();
+        let done = stage.done.clone();
         beside(async move {
             while done.load(Ordering::Relaxed) < all {
                 let got = reserve(&caller, &queue, AT_A_TIME).await;
@@ -189,7 +195,8 @@ async fn waiting(many: usize) {
     let mut micros = [Vec::new(), Vec::new()];
     for round in 0..ROUNDS + ROUNDS / 10 {
         for (stage, micros) in stages.iter().zip(&mut micros) {
-            let (caller, queue) = (&stage.callers[0], &stage.queue);
+            let caller = &stage.callers[0];
+            let queue = &stage.queue;
             let began = now();
             let got = loop {
                 let got = reserve(caller, queue, 1).await;

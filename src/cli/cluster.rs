@@ -194,7 +194,8 @@ impl UpgradeArgs {
             Ok(answer) => answer,
             Err(code) => return code,
         };
-        let (level, before) = (answer.level, answer.previous_level);
+        let level = answer.level;
+        let before = answer.previous_level;
         match self.output {
             Output::Json => print_json(&json_of(&answer)),
             Output::Text if level == before => {

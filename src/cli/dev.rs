@@ -55,7 +55,8 @@ impl DevArgs {
 }
 
 fn greeting(nodes: usize, settings: &Settings) -> String {
-    let (grpc, http) = (&settings.grpc, settings.http.listen);
+    let grpc = &settings.grpc;
+    let http = settings.http.listen;
     let (encryption, plaintext, scheme) = match grpc.listen.and(grpc.tls.cert_file.as_ref()) {
         Some(_) => ("with TLS", "", "https://"),
         None => ("without encryption", "-plaintext ", if grpc.listen.is_some() { "http://" } else { "" }),

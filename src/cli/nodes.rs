@@ -142,7 +142,8 @@ impl ResizeFlags {
             }
             status = status::ask(daemons, 0).await.inspect_err(goes_on)?;
         }
-        let (nodes, is_resizing) = (status.node_count, status.nodes.iter().any(|node| node.change.is_some()));
+        let nodes = status.node_count;
+        let is_resizing = status.nodes.iter().any(|node| node.change.is_some());
         match self.list.output {
             Output::Json => print_message(&v1::GetStatusResponse { status: Some(status) }),
             Output::Text => print_line(&status::nodes_table(&status)),
@@ -160,7 +161,8 @@ impl ResizeFlags {
 /// Waits until a resize has ended. Returns `false` if it was canceled.
 async fn wait(daemons: &mut Daemons, started: v1::ResizeClusterResponse) -> Result<bool, tonic::Status> {
     let clock = system::runtime().clock;
-    let (mut planned_at, mut printed_at) = (clock.now(), clock.now());
+    let mut planned_at = clock.now();
+    let mut printed_at = clock.now();
     loop {
         let status = status::ask(daemons, 0).await?;
         let [added, removed] = [started.added, started.removed]

@@ -11,7 +11,8 @@ pub const PAGE_SIZE: i32 = limits::PAGE_SIZE_MAX as i32;
 pub async fn all_pages<T>(
     mut read: impl AsyncFnMut(String) -> Result<(Vec<T>, String), Status>,
 ) -> Result<Vec<T>, Status> {
-    let (mut all, mut token) = (Vec::new(), String::new());
+    let mut all = Vec::new();
+    let mut token = String::new();
     loop {
         let (entries, next) = read(token.clone()).await?;
         all.extend(entries);

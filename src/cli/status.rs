@@ -99,7 +99,8 @@ impl StatusArgs {
 
     /// Prints the status after each change, from one stream after the other.
     async fn watch(&self, daemons: &mut Daemons) -> u8 {
-        let (mut attempts, mut shown) = (Attempts::of_stream(), Shown::default());
+        let mut attempts = Attempts::of_stream();
+        let mut shown = Shown::default();
         loop {
             let status = match self.follow(daemons, &mut attempts, &mut shown).await {
                 Ok(code) => return code,
@@ -121,7 +122,8 @@ impl StatusArgs {
     async fn show(&self, daemons: &mut Daemons) -> u8 {
         let clock = system::runtime().clock;
         let mut end = clock.now() + self.wait.unwrap_or_default();
-        let (mut first, mut most_merged) = (None::<v1::ClusterStatus>, 0);
+        let mut first = None::<v1::ClusterStatus>;
+        let mut most_merged = 0;
         let mut catching_up = CatchingUp::default();
         loop {
             let answer = ask(daemons, self.events).await;
@@ -534,8 +536,8 @@ mod tests {
     fn wait_ends_although_a_busy_node_always_lacks_a_few_writes() {
         for (missed_records, lags) in [(FEW, false), (FEW + 1, true)] {
             let nodes = vec![v1::NodeStatus { missed_records, ..node(true) }];
-            let (status, mut catching_up) =
-                (v1::ClusterStatus { nodes, ..status(&[]) }, CatchingUp::default());
+            let status = v1::ClusterStatus { nodes, ..status(&[]) };
+            let mut catching_up = CatchingUp::default();
             for _ in 0..FEW_LOOKS {
                 catching_up.advances(&status);
             }

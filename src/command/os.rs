@@ -134,7 +134,8 @@ mod tests {
     fn stopped_child_has_not_ended() {
         let mut child = Command::new("cat").stdin(Stdio::piped()).spawn().unwrap();
         // Asked in this way, Linux answers as macOS does.
-        let (id, both) = (Pid::from_child(&child), WaitIdOptions::EXITED | WaitIdOptions::STOPPED);
+        let id = Pid::from_child(&child);
+        let both = WaitIdOptions::EXITED | WaitIdOptions::STOPPED;
         let ends = [(Signal::STOP, both), (Signal::KILL, WaitIdOptions::EXITED)].map(|(signal, events)| {
             kill_process(id, signal).unwrap();
             while signal == Signal::KILL && !has_ended(id) {}

@@ -83,8 +83,9 @@ impl Signals {
 
     /// Cleans up after the signal `first`, unless a second request to end comes.
     pub async fn unless_urged(&mut self, first: Signal, clean_up: impl Future<Output = ()>) {
-        let (mut requests, clock, mut clean_up) =
-            (Requests::default(), system::clock(), std::pin::pin!(clean_up));
+        let mut requests = Requests::default();
+        let clock = system::clock();
+        let mut clean_up = std::pin::pin!(clean_up);
         requests.count(first, clock.now());
         while self.unless(&mut clean_up).await.is_err_and(|next| requests.count(next, clock.now()).is_none())
         {

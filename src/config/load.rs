@@ -131,7 +131,8 @@ fn misread_durations(leaves: &[Leaf]) -> Vec<Problem> {
         let default = defaults.pointer(&format!("/{}", leaf.setting.replace('.', "/")))?;
         humantime::parse_duration(default.as_str()?).ok()?;
         let text = leaf.value.clone().into_string().ok()?;
-        let (setting, origin) = (leaf.setting.clone(), Some(leaf.origin.clone()));
+        let setting = leaf.setting.clone();
+        let origin = Some(leaf.origin.clone());
         Some(Problem { setting, value: Some(format!("{text:?}")), rule: misreading(&text)?, origin })
     };
     latest.into_values().filter_map(misread).collect()
@@ -741,7 +742,8 @@ mod tests {
             let certificate = write(&format!("{name}.crt"), &made.cert.pem());
             (certificate, write(&format!("{name}.key"), &made.signing_key.serialize_pem()))
         };
-        let ((certificate, key), (_, other)) = (made("a"), made("b"));
+        let (certificate, key) = made("a");
+        let (_, other) = made("b");
         let rules = write("access.toml", "[[identity]]\nname = \"a b\"\n");
         let empty = write("empty", "");
         let problems = load_all(

@@ -54,7 +54,9 @@ struct Found(Vec<Problem>);
 
 impl Found {
     fn push(&mut self, setting: &str, value: impl Into<Option<String>>, rule: impl Into<String>) {
-        let (setting, value, rule) = (setting.to_owned(), value.into(), rule.into());
+        let setting = setting.to_owned();
+        let value = value.into();
+        let rule = rule.into();
         self.0.push(Problem { setting, value, rule, origin: None });
     }
 

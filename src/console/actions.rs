@@ -151,8 +151,8 @@ impl Action {
 
     /// The start of its line in the audit log, in the words of the call that does the same.
     fn audit_line(self, form: &ActionForm) -> AuditLine {
-        let (item, dead) =
-            (Some(audit::items(std::slice::from_ref(&form.id))), Some("all dead items".to_owned()));
+        let item = Some(audit::items(std::slice::from_ref(&form.id)));
+        let dead = Some("all dead items".to_owned());
         let (method, what) = match self {
             Action::Release => ("ForceRelease", Some(audit::holder(form.token))),
             Action::Pause => ("PauseQueue", None),
@@ -189,7 +189,8 @@ impl Action {
             let allowed = viewer.may(PUT_ITEMS, AccessScope::Name(queue.as_str()));
             allowed.map_err(|(Denial::SignIn(text) | Denial::Forbidden(text))| Failure::Denied(text))
         };
-        let (queues, schedules) = (&console.queues, &console.workflows.schedules);
+        let queues = &console.queues;
+        let schedules = &console.workflows.schedules;
         Ok(match self {
             Action::Release => unreachable!("handled above"),
             Action::Pause => queues.set_paused(&queue, true, deadline).await.map(|()| 1)?,

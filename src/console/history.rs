@@ -73,7 +73,9 @@ pub(super) struct History {
 impl History {
     /// Adds a sample of the call counters.
     pub fn note_calls(&self, calls: &CallMeter, now: Moment) {
-        let (mut bounds, mut buckets, mut count) = (Vec::new(), Vec::new(), 0);
+        let mut bounds = Vec::new();
+        let mut buckets = Vec::new();
+        let mut count = 0;
         for method in calls.all().filter(|method| !method.streams) {
             let shown = method.times.snapshot();
             count += shown.buckets.iter().map(|(_, count)| count).sum::<u64>();
@@ -171,7 +173,8 @@ fn figures(first: &CallSample, last: &CallSample) -> CallFigures {
 fn quantile(counts: &[u64], bounds: &[f64], share: f64) -> Option<f64> {
     let total: u64 = counts.iter().sum();
     let wanted = total as f64 * share;
-    let (mut below, mut lower) = (0.0, 0.0);
+    let mut below = 0.0;
+    let mut lower = 0.0;
     for (count, upper) in counts.iter().zip(bounds) {
         let within = *count as f64;
         if within > 0.0 && below + within >= wanted {

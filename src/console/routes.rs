@@ -207,7 +207,8 @@ async fn show_overview(State(console): State<Arc<Console>>, headers: HeaderMap) 
 }
 
 async fn list_locks(State(console): State<Arc<Console>>, headers: HeaderMap, query: AskedQuery) -> Response {
-    let (asked, viewer) = (asked(query), console.access.viewer(&headers));
+    let asked = asked(query);
+    let viewer = console.access.viewer(&headers);
     let frame = console.frame(Tab::Locks, &viewer, &asked.did);
     let live = match viewer.may(READ_LOCKS, AccessScope::Prefix(&asked.prefix)) {
         Err(denial) => denied_list(&denial),
@@ -222,7 +223,8 @@ async fn list_locks(State(console): State<Arc<Console>>, headers: HeaderMap, que
 }
 
 async fn show_lock(State(console): State<Arc<Console>>, headers: HeaderMap, query: AskedQuery) -> Response {
-    let (asked, viewer) = (asked(query), console.access.viewer(&headers));
+    let asked = asked(query);
+    let viewer = console.access.viewer(&headers);
     let frame = console.frame(Tab::Locks, &viewer, &asked.did);
     let live = match (viewer.may(READ_LOCKS, AccessScope::Name(&asked.name)), LockName::parse(&asked.name)) {
         (Err(denial), _) => denied(&denial),
@@ -247,7 +249,8 @@ async fn one_lock(console: &Console, viewer: &Viewer, frame: &Frame, name: &Lock
 }
 
 async fn list_queues(State(console): State<Arc<Console>>, headers: HeaderMap, query: AskedQuery) -> Response {
-    let (asked, viewer) = (asked(query), console.access.viewer(&headers));
+    let asked = asked(query);
+    let viewer = console.access.viewer(&headers);
     let frame = console.frame(Tab::Queues, &viewer, &asked.did);
     let live = match viewer.may(READ_QUEUES, AccessScope::Prefix(&asked.prefix)) {
         Err(denial) => denied_list(&denial),
@@ -269,7 +272,8 @@ async fn list_schedules(
     headers: HeaderMap,
     query: AskedQuery,
 ) -> Response {
-    let (asked, viewer) = (asked(query), console.access.viewer(&headers));
+    let asked = asked(query);
+    let viewer = console.access.viewer(&headers);
     let frame = console.frame(Tab::Schedules, &viewer, &asked.did);
     let may_manage = |name: &str| console.access.offers(&viewer, Action::RunSchedule.need(), name);
     let may_put = |queue: &str| console.access.offers(&viewer, actions::PUT_ITEMS, queue);
@@ -291,7 +295,8 @@ async fn list_schedules(
 }
 
 async fn show_queue(State(console): State<Arc<Console>>, headers: HeaderMap, query: AskedQuery) -> Response {
-    let (asked, viewer) = (asked(query), console.access.viewer(&headers));
+    let asked = asked(query);
+    let viewer = console.access.viewer(&headers);
     let frame = console.frame(Tab::Queues, &viewer, &asked.did);
     let live = match (viewer.may(READ_QUEUES, AccessScope::Name(&asked.name)), QueueName::parse(&asked.name))
     {

@@ -119,7 +119,8 @@ impl Backups {
         // Each step ends before its records are sent, so no round waits for a slow client.
         let steps = stream::try_unfold(export, |mut export| async move {
             let records = export.next().await?;
-            let (backups, read) = (export.backups.clone(), export.backups.now());
+            let backups = export.backups.clone();
+            let read = export.backups.now();
             let aged = move |record: BackupRecord| Ok(record.after(backups.now().since(read)));
             Ok::<_, RegisterError>(records.map(|records| (stream::iter(records).map(aged), export)))
         });

@@ -162,7 +162,8 @@ mod tests {
 
     #[test]
     fn refused_lease_is_kept_for_its_time() {
-        let (lock, held) = (LeasedResource::Lock("a".to_owned()), lease("1", 1, true));
+        let lock = LeasedResource::Lock("a".to_owned());
+        let held = lease("1", 1, true);
         let second = |count| Moment::from_start(Duration::from_secs(count));
         let mut leases = SessionLeases::default();
         leases.remember(lock.clone(), held.clone());

@@ -151,7 +151,8 @@ mod tests {
     #[test]
     fn stream_start_ignores_late_client_deadlines() {
         let now = Moment::from_start(Duration::from_secs(1000));
-        let (default, wait) = (Duration::from_secs(10), Duration::from_secs(60));
+        let default = Duration::from_secs(10);
+        let wait = Duration::from_secs(60);
         let cases = [("1H", 70_000), ("1M", 59_900)];
         for (timeout, milliseconds) in cases {
             let time = CallTime::of(&headers(timeout), now);

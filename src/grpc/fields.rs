@@ -268,7 +268,8 @@ impl<'a> Fields<'a> {
     }
 
     pub(super) fn attributes(&mut self, given: BTreeMap<String, String>) -> Option<Attributes> {
-        let (count, max) = (given.len(), self.limits.attributes_max);
+        let count = given.len();
+        let max = self.limits.attributes_max;
         if count > max {
             return self.refuse(
                 "attributes",

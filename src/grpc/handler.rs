@@ -66,7 +66,8 @@ pub(super) fn run<'a, M: UnaryRequest>(
     call: Call<'a>,
     request: M,
 ) -> BoxFuture<'a, Result<M::Response, Status>> {
-    let (caller, method) = (call.caller, &M::METHOD);
+    let caller = call.caller;
+    let method = &M::METHOD;
     let audit = method.is_audited().then(|| {
         AuditEntry::of(
             method,

@@ -109,7 +109,8 @@ impl Middleware {
                 self.calls.connections.refused.inc();
             }
             if meter.may_warn(self.clock.now()) {
-                let (identity, connections) = (caller.identity(), meter.connections.get());
+                let identity = caller.identity();
+                let connections = meter.connections.get();
                 tracing::warn!(identity, connections, "refusing further connections (grpc.max_connections)");
             }
         })
@@ -189,7 +190,8 @@ where
 
     fn call(&mut self, mut request: Request<Body>) -> Self::Future {
         let Some(leftover) = Leftover::of(&mut request) else { return self.answer(request) };
-        let (answer, clock) = (self.answer(request), self.middleware.clock.clone());
+        let answer = self.answer(request);
+        let clock = self.middleware.clock.clone();
         async move {
             let answer = answer.await;
             leftover.discard(&*clock).await;
@@ -209,7 +211,8 @@ where
         let middleware = &*self.middleware;
         let connection = request.extensions().get::<Arc<ConnectionInfo>>().cloned();
         let connection = connection.expect("the transport gives every call its connection");
-        let (path, peer) = (request.uri().path(), connection.address);
+        let path = request.uri().path();
+        let peer = connection.address;
         let method = methods::at(path);
         connection.is_waiting.store(false, Ordering::Relaxed);
         let mut call = CallRecord::start(path, request.headers(), peer, &middleware.clock, &middleware.calls);

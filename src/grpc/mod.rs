@@ -346,7 +346,8 @@ impl Services {
     /// `None` if TCP is not encrypted.
     fn handshakes(&self) -> Option<Arc<Handshakes>> {
         let Settings { handshakes_max, handshake_timeout, operators, .. } = self.settings;
-        let (runtime, calls) = (self.runtime.clone(), self.calls.clone());
+        let runtime = self.runtime.clone();
+        let calls = self.calls.clone();
         let tls = self.tls.clone()?;
         Some(Handshakes::new(tls, handshakes_max, handshake_timeout, operators, runtime, calls))
     }
@@ -408,7 +409,8 @@ impl ApiServer {
         IO: AsyncRead + AsyncWrite + Unpin + Send + 'static,
     {
         let calls = self.middleware.layer(self.routes.clone());
-        let (clock, stopping) = (self.runtime.clock.clone(), self.stopping.clone());
+        let clock = self.runtime.clock.clone();
+        let stopping = self.stopping.clone();
         let task = async move {
             serve_http1(connection, calls, &*clock, stopped(stopping)).await;
             drop(open);

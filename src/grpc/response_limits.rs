@@ -212,7 +212,8 @@ mod tests {
     #[tokio::test]
     async fn stream_waits_until_its_connection_has_space() {
         let (mut body, budgets) = streamed(3, [MEMORY_FACTOR * LARGE + 1, usize::MAX, usize::MAX]);
-        let (first, second) = (next(&mut body).await.unwrap(), next(&mut body).await.unwrap());
+        let first = next(&mut body).await.unwrap();
+        let second = next(&mut body).await.unwrap();
         assert_eq!(first.len(), LARGE);
         let mut third = Box::pin(next(&mut body));
         assert!(futures::poll!(&mut third).is_pending());

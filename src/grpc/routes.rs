@@ -42,7 +42,8 @@ impl Routes {
         bytes_max: usize,
     ) -> Result<Self, tonic_reflection::server::Error> {
         // Older clients and many tools know only the reflection service v1alpha.
-        let (v1, v1alpha) = (reflection().build_v1()?, reflection().build_v1alpha()?);
+        let v1 = reflection().build_v1()?;
+        let v1alpha = reflection().build_v1alpha()?;
         let max = STREAM_REQUEST_BYTES_MAX;
         let others = tonic::service::Routes::new(health.max_decoding_message_size(max))
             .add_service(v1.max_decoding_message_size(max))

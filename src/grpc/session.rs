@@ -71,7 +71,8 @@ pub fn session(call: StreamCall, requests: Streaming<EncodedCalls>) -> Events<v1
     // The stream ends at a message that can't be read. Its error comes after the answers to all calls
     // before it, because it says that the calls without an answer were not applied.
     let unreadable = Arc::new(Mutex::new(None));
-    let (problem, refusal) = (unreadable.clone(), unreadable.clone());
+    let problem = unreadable.clone();
+    let refusal = unreadable.clone();
     // The same if the token is removed. Otherwise the client would never open a session with its new one.
     let forgotten = session.origin.caller.forgotten().map(move |status| *refusal.lock() = Some(status));
     let answers = requests
@@ -143,7 +144,8 @@ impl Session {
                 let is_alone = !request.shared && request.limit.unwrap_or(1) == 1;
                 let answer = self.call(request, time).await?;
                 if let Some(v1::acquire_response::Outcome::Lease(lease)) = &answer.outcome {
-                    let (id, token) = (lease.lease_id.clone(), lease.fencing_token);
+                    let id = lease.lease_id.clone();
+                    let token = lease.fencing_token;
                     let lock = LeasedResource::Lock(lease.name.clone());
                     self.leases.lock().remember(lock, SessionLease { id, token, is_alone });
                 }
@@ -161,7 +163,8 @@ impl Session {
                 let queue = request.queue.clone();
                 let answer = self.call(request, time).await?;
                 for item in &answer.items {
-                    let (id, token) = (item.lease_id.clone(), item.fencing_token);
+                    let id = item.lease_id.clone();
+                    let token = item.fencing_token;
                     let item = LeasedResource::Item { queue: queue.clone(), id: item.id.clone() };
                     self.leases.lock().remember(item, SessionLease { id, token, is_alone: true });
                 }
@@ -240,8 +243,10 @@ impl Session {
 
     /// Makes a call as if it had come by itself: the steps of [`middleware`](super::middleware).
     async fn call<M: UnaryRequest>(&self, request: M, time: CallTime) -> Result<M::Response, Status> {
-        let (api, Origin { caller, budgets, connection, .. }) = (&*self.api, &self.origin);
-        let (method, headers) = (&M::METHOD, HeaderMap::new());
+        let api = &*self.api;
+        let Origin { caller, budgets, connection, .. } = &self.origin;
+        let method = &M::METHOD;
+        let headers = HeaderMap::new();
         let mut record = CallRecord::start(method.path, &headers, connection.address, &api.clock, &api.calls);
         let admitted = caller.for_method(method);
         if let Some(identity) = admitted.as_ref().unwrap_or(caller).identity() {
@@ -275,7 +280,8 @@ impl Session {
 
     /// Extends all leases.
     async fn beat(&self, time: CallTime) -> Beat {
-        let (mut locks, mut items) = (Vec::new(), BTreeMap::<String, Vec<_>>::new());
+        let mut locks = Vec::new();
+        let mut items = BTreeMap::<String, Vec<_>>::new();
         self.leases.lock().forget_given_up(time.arrived);
         for (of, lease) in self.leases.lock().all() {
             match of {
@@ -326,7 +332,8 @@ impl Session {
             LeasedResource::Lock(name) => failure::Lease::Lock(name),
             LeasedResource::Item { queue, id } => failure::Lease::Item(Item { queue, id }),
         };
-        let (error, lease_id) = (Some(status::as_message(status)), lease.id.clone());
+        let error = Some(status::as_message(status));
+        let lease_id = lease.id.clone();
         let failure = Failure { lease: Some(of), error, lease_id };
         let bytes = failure.encoded_len();
         failures.push(failure);
@@ -383,7 +390,8 @@ fn is_not_applied(status: &Status) -> bool {
 
 /// The answer to a call that the client has withdrawn.
 fn withdrawn(id: u64) -> Status {
-    let (reason, metadata) = (Reason::Withdrawn, HashMap::from([("id".to_owned(), id.to_string())]));
+    let reason = Reason::Withdrawn;
+    let metadata = HashMap::from([("id".to_owned(), id.to_string())]);
     let details = ErrorDetails::with_error_info(reason.as_str(), "majorityd", metadata);
     Status::with_error_details(
         reason.code(Retry::Safe),

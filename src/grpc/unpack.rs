@@ -161,7 +161,9 @@ impl Unpacker {
 
     /// Stops one byte past the limit.
     fn decompress(&mut self, mut compressed: &[u8]) -> Result<Bytes, Status> {
-        let (mut message, max, mut members) = (Vec::new(), self.packed_bytes_max(), 0);
+        let mut message = Vec::new();
+        let max = self.packed_bytes_max();
+        let mut members = 0;
         while !compressed.is_empty() {
             members += 1;
             if members > MEMBERS_FREE + message.len() / BYTES_PER_MEMBER {

@@ -260,7 +260,8 @@ impl RedisNode {
         let shared = self.shared.clone();
         async move {
             let live = live?;
-            let (ended, generation) = (live.ended.clone(), live.generation);
+            let ended = live.ended.clone();
+            let generation = live.generation;
             let (result, reset) = shared.reply(question(live), ended).await;
             if let (true, Err(CallError::Unsent(reason) | CallError::Lost(reason))) = (reset, &result)
                 && shared.give_up_generation(generation, reason)
@@ -520,7 +521,8 @@ impl Shared {
                 CallError::Lost(reason) => Failure::Unreachable(reason),
             });
         }
-        let (incarnation, cluster) = (record.incarnation, record.cluster);
+        let incarnation = record.incarnation;
+        let cluster = record.cluster;
         Ok((digest.into(), Welcome { version: found.version().into(), run, incarnation, cluster }))
     }
 
@@ -543,7 +545,8 @@ impl Shared {
         run_id: &str,
         replicated: Option<Replicated>,
     ) -> Result<Option<Arc<str>>, Failure> {
-        let (seen, now) = (self.link().seen.clone(), self.runtime.clock.now());
+        let seen = self.link().seen.clone();
+        let now = self.runtime.clock.now();
         let Some((run, _, before)) =
             seen.filter(|(run, at, _)| run.starts_with(run_id) && now.since(*at) < SEEN_FOR)
         else {
@@ -813,7 +816,8 @@ impl Shared {
         let first = !std::mem::replace(&mut link.logged, true);
         let before = std::mem::replace(&mut link.state, state.clone());
         drop(link);
-        let (node, address) = (self.index.0, &self.address);
+        let node = self.index.0;
+        let address = &self.address;
         match (&before, &state) {
             (NodeState::Unreachable(_), NodeState::Unreachable(reason)) if !first => {
                 debug!(node, address, reason = reason.as_ref(), "node is still unreachable");

@@ -144,8 +144,8 @@ pub async fn content(options: &RedisOptions, runtime: &Runtime) -> Result<Server
         handshake::inspect(&found).map_err(Failure::Refused)?;
         let now_us = client::time_us(client).await?;
         let values = client::get_all(client, ServerContent::KEYS).await?;
-        let (run_id, replication_id) =
-            (found.run_id.unwrap_or_default(), found.replication_id.unwrap_or_default());
+        let run_id = found.run_id.unwrap_or_default();
+        let replication_id = found.replication_id.unwrap_or_default();
         let content = ServerContent::of(run_id, &replication_id, now_us, values);
         if let Some(record) = client::earlier_node(client).await? {
             earlier::judge(&record, content.members.is_some()).map_err(Failure::Refused)?;

@@ -92,7 +92,9 @@ impl<K: KernelClocks> SlewGuard<K> {
     fn compare(&self, lost: u64, gained: u64) -> Reading {
         // When the boot clock was read, the raw clock was between `before` and `after`. Only a difference
         // beyond that range counts. Otherwise the time between the reads would add up in both sums.
-        let (before, boot, after) = (self.kernel.raw(), self.kernel.boot(), self.kernel.raw());
+        let before = self.kernel.raw();
+        let boot = self.kernel.boot();
+        let after = self.kernel.raw();
         let reading = Reading {
             boot,
             lost: lost.max((before + gained).saturating_sub(boot)),
@@ -136,7 +138,8 @@ pub(crate) mod tests {
 
     impl Machine {
         pub(crate) fn new(speed: u64) -> Self {
-            let (boot, raw) = (Cell::new(900 * SECOND), Cell::new(700 * SECOND));
+            let boot = Cell::new(900 * SECOND);
+            let raw = Cell::new(700 * SECOND);
             Self { boot, raw, speed: Cell::new(speed), delays: RefCell::default() }
         }
 

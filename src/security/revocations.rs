@@ -167,8 +167,8 @@ impl List {
             let found = list.crl_extensions.iter().flatten().find(|it| it.extn_id.to_string() == id);
             found.map(|it| it.extn_value.as_bytes().to_vec())
         };
-        let (key, scope) =
-            (extension(&AuthorityKeyIdentifier::OID.to_string()), extension(DISTRIBUTION_POINT));
+        let key = extension(&AuthorityKeyIdentifier::OID.to_string());
+        let scope = extension(DISTRIBUTION_POINT);
         let serials =
             list.revoked_certificates.iter().flatten().map(|it| it.serial_number.as_bytes().to_vec());
         let until_unix_s = list.next_update.map_or(u64::MAX, |next| next.to_unix_duration().as_secs());

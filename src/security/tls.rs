@@ -141,7 +141,8 @@ fn verifier(clients: ClientVerification<'_>) -> Result<Verifier, Vec<Unfit>> {
         (Ok(roots), Ok(revoked)) => (roots, revoked),
         (roots, revoked) => return Err(roots.err().into_iter().chain(revoked.err()).collect()),
     };
-    let (roots, until) = (Arc::new(roots), revoked.as_ref().map(Revocations::until_unix_s));
+    let roots = Arc::new(roots);
+    let until = revoked.as_ref().map(Revocations::until_unix_s);
     let builder = |lists| {
         let verifier =
             WebPkiClientVerifier::builder_with_provider(roots.clone(), provider()).with_crls(lists);
@@ -305,7 +306,9 @@ mod tests {
             asked.not_after = rcgen::date_time_ymd(year, 1, 1);
             asked.self_signed(&rcgen::KeyPair::generate().unwrap()).unwrap().pem()
         };
-        let (bundle, first, second) = (until(2030) + &until(2020), 1_577_836_800, 1_893_456_000);
+        let bundle = until(2030) + &until(2020);
+        let first = 1_577_836_800;
+        let second = 1_893_456_000;
         let found = [0, first, second].map(|now| authorities_expiry(bundle.as_bytes(), now));
         assert_eq!(found, [first, second, second].map(Some));
         assert_eq!(chain_expiry(bundle.as_bytes()), Some(first));
@@ -359,8 +362,8 @@ mod tests {
 
     impl Authority {
         fn new() -> Self {
-            let (mut asked, key) =
-                (rcgen::CertificateParams::default(), || rcgen::KeyPair::generate().unwrap());
+            let mut asked = rcgen::CertificateParams::default();
+            let key = || rcgen::KeyPair::generate().unwrap();
             asked.is_ca = rcgen::IsCa::Ca(rcgen::BasicConstraints::Unconstrained);
             let issuer = rcgen::CertifiedIssuer::self_signed(asked, key()).unwrap();
             let mut asked = rcgen::CertificateParams::new(["client.example".to_owned()]).unwrap();
@@ -391,7 +394,8 @@ mod tests {
 
     #[test]
     fn any_number_of_parts_counts() {
-        let ((certificate, key), authorities) = (made(&["a.example"]), [(); 5].map(|()| Authority::new()));
+        let (certificate, key) = made(&["a.example"]);
+        let authorities = [(); 5].map(|()| Authority::new());
         let trusted: String = authorities.iter().map(|ca| ca.issuer.pem()).collect();
         let parts = authorities.iter().flat_map(|ca| (2..20).map(|serial| ca.list(&[serial])));
         let lists: String = parts.chain([authorities[3].list(&[1])]).collect();
@@ -403,7 +407,8 @@ mod tests {
 
     #[test]
     fn every_list_and_authority_counts_however_the_files_are_joined() {
-        let ((certificate, key), [old, new]) = (made(&["a.example"]), [(); 2].map(|()| Authority::new()));
+        let (certificate, key) = made(&["a.example"]);
+        let [old, new] = [(); 2].map(|()| Authority::new());
         let joints: [fn(&[String]) -> String; 3] = [
             |parts| parts.concat(),
             |parts| parts.iter().map(|part| part.trim_end()).collect(),
@@ -417,7 +422,8 @@ mod tests {
             (daily, [true, false], 1),
         ] {
             for join in joints {
-                let (authorities, lists) = (join(&[old.issuer.pem(), new.issuer.pem()]), join(&lists));
+                let authorities = join(&[old.issuer.pem(), new.issuer.pem()]);
+                let lists = join(&lists);
                 let verification = Some(clients(&authorities, Some(&lists)));
                 let server = server(certificate.as_bytes(), key.as_bytes(), verification).unwrap();
                 let is_served = |ca: &Authority| {
@@ -433,7 +439,8 @@ mod tests {
 
     #[test]
     fn refusal_names_the_cause() {
-        let ((certificate, key), (other, _)) = (made(&["a.example"]), made(&["b.example"]));
+        let (certificate, key) = made(&["a.example"]);
+        let (other, _) = made(&["b.example"]);
         let utf16 = other.chars().flat_map(|c| [c, '\0']).collect::<String>();
         for (second, cause) in [
             (utf16, "UTF-16"),

@@ -83,7 +83,8 @@ pub async fn check(settings: &Settings) -> CheckReport {
             }
         };
     let probes = size.indexes().zip(&servers).map(|(index, options)| {
-        let (identity, runtime) = (identity.clone(), runtime.clone());
+        let identity = identity.clone();
+        let runtime = runtime.clone();
         async move { (options.address.to_string(), probe(options, &identity, index, &runtime).await) }
     });
     let mut probes = futures::future::join_all(probes).await;
@@ -223,7 +224,8 @@ fn of_certificate_files(settings: &Settings, now_s: u64) -> Vec<Finding> {
 fn of_access_files(settings: &Settings) -> Vec<Finding> {
     let read = |file: &Option<PathBuf>| text::read_bytes(file.as_ref()?).ok();
     let rules = read(&settings.access.file).and_then(|text| Rules::parse(&text::decode(&text).ok()?).ok());
-    let (tls, mut warnings) = (&settings.grpc.tls, rules.map(|rules| rules.warnings).unwrap_or_default());
+    let tls = &settings.grpc.tls;
+    let mut warnings = rules.map(|rules| rules.warnings).unwrap_or_default();
     if let Some(authorities) = read(&tls.client_ca_file) {
         warnings.extend(revocations::warnings(&authorities, read(&tls.client_crl_file).as_deref()));
     }

@@ -105,7 +105,8 @@ impl Connector for RedisConnector {
     }
 
     fn inspect(&self, location: &str) -> BoxFuture<'static, Result<ServerContent, String>> {
-        let (options, runtime) = (self.options(location), self.runtime.clone());
+        let options = self.options(location);
+        let runtime = self.runtime.clone();
         async move { probe::content(&options.ok_or("its address is invalid")?, &runtime).await }.boxed()
     }
 
@@ -114,7 +115,8 @@ impl Connector for RedisConnector {
         location: &str,
         values: Vec<(&'static str, Bytes)>,
     ) -> BoxFuture<'static, Result<(), String>> {
-        let (options, runtime) = (self.options(location), self.runtime.clone());
+        let options = self.options(location);
+        let runtime = self.runtime.clone();
         let write = async move {
             let server = RawServer::connect(&options.ok_or("its address is invalid")?, &runtime).await?;
             let arguments = values.into_iter().flat_map(|(key, value)| [key.into(), value]).collect();

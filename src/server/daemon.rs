@@ -187,7 +187,8 @@ fn facts(settings: &Settings, cluster: &Cluster) -> DaemonFacts {
 /// Updates `sender` and the log whenever the set of calls that the cluster can serve changes. Its timer also
 /// shows whether the daemon gets enough processor time.
 async fn watch_quorum(cluster: Arc<Cluster>, hints: Arc<HintRouter>, sender: watch::Sender<Serving>) {
-    let (clock, mut is_starved) = (cluster.runtime.clock.clone(), false);
+    let clock = cluster.runtime.clock.clone();
+    let mut is_starved = false;
     while !sender.is_closed() {
         let changed = futures::future::select(hints.node_changed.listen(), cluster.views.refreshed());
         if cluster.views.current().is_none() {
@@ -224,7 +225,8 @@ async fn watch_readiness(cluster: Arc<Cluster>, sender: watch::Sender<Readiness>
 }
 
 fn log_serving(cluster: &Cluster, serving: Serving, available: usize) {
-    let (nodes, needed) = (cluster.size().nodes(), cluster.size().quorum());
+    let nodes = cluster.size().nodes();
+    let needed = cluster.size().quorum();
     match serving {
         Serving::All => tracing::info!(available, nodes, needed, "quorum available"),
         Serving::NothingNew => tracing::error!(

@@ -29,7 +29,8 @@ impl ExpiryWarnings {
 }
 
 fn warn(certificate: Certificate, left_s: u64) {
-    let (what, days) = (certificate.to_string(), left_s / DAY_S);
+    let what = certificate.to_string();
+    let days = left_s / DAY_S;
     match (certificate == Certificate::Server, left_s) {
         (true, 0) => tracing::error!(
             "the server certificate has expired (grpc.tls.cert_file): clients will refuse to connect"
@@ -46,7 +47,8 @@ mod tests {
 
     #[test]
     fn running_daemon_warns_daily_from_two_weeks_before() {
-        let (mut warnings, expiry) = (ExpiryWarnings::default(), 100 * DAY_S);
+        let mut warnings = ExpiryWarnings::default();
+        let expiry = 100 * DAY_S;
         let hours = (0..102 * 24).filter(|hour| warnings.is_due(Certificate::Server, expiry, hour * 3_600));
         let days: Vec<u64> = hours.map(|hour| hour / 24).collect();
         assert_eq!(days, (86..=101).collect::<Vec<_>>());

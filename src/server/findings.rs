@@ -448,7 +448,8 @@ pub(super) fn too_small(servers: &BTreeMap<u8, (MemoryUse, DataSize)>) -> Vec<Fi
     let own = |(memory, data): &(MemoryUse, DataSize)| memory.used.min(data.bytes.unwrap_or(u64::MAX));
     let needed = |node: u8| servers.iter().filter(|(other, _)| **other != node).map(|(_, it)| own(it)).min();
     let finding = |(node, (memory, _)): (&u8, &(MemoryUse, DataSize))| {
-        let (max, needed) = (memory.max?, needed(*node)?);
+        let max = memory.max?;
+        let needed = needed(*node)?;
         if memory.has_space_for(needed) || !servers.values().any(|(other, _)| memory.is_smaller_than(*other))
         {
             return None;
@@ -526,7 +527,8 @@ fn clock(node: NodeIndex, survey: &Survey) -> Option<Finding> {
 fn latency(node: NodeIndex, survey: &Survey, call_timeout: Duration) -> Option<Finding> {
     let mut times = survey.round_trips.clone();
     times.sort_unstable();
-    let (median, worst) = (*times.get(times.len() / 2)?, *times.last()?);
+    let median = *times.get(times.len() / 2)?;
+    let worst = *times.last()?;
     if median * MEDIAN_PART <= call_timeout && worst * WORST_PART <= call_timeout {
         return None;
     }
@@ -567,7 +569,8 @@ pub(super) fn versions(versions: &BTreeMap<u8, String>) -> Option<Finding> {
 /// Compares the limit of open files with `grpc.max_connections`.
 pub(super) fn open_files(may: Option<u64>, settings: &Settings) -> Option<Finding> {
     let connections = u64::from(settings.grpc.max_connections);
-    let (may, needed) = (may?, connections + OPEN_FILES_SPARE);
+    let may = may?;
+    let needed = connections + OPEN_FILES_SPARE;
     if may >= needed {
         return None;
     }

@@ -83,7 +83,8 @@ fn record(
     meter: &AccessMeter,
     now: Moment,
 ) -> Trial {
-    let (node, address) = (status.index.0, status.address.clone());
+    let node = status.index.0;
+    let address = status.address.clone();
     let has_failed = login.failure.is_some();
     let is_news = last.map_or(has_failed, |last| last.next.is_none() || last.has_failed != has_failed);
     match login.failure {

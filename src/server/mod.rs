@@ -166,8 +166,12 @@ pub async fn run(
     );
     let console = Arc::new(console(&daemon, &settings, calls.clone(), live_files.access.clone(), stopping));
     let grace = settings.grpc.wait_for_clients.then_some(settings.grpc.shutdown_grace);
-    let (locks, queues, meter) = (daemon.locks.clone(), daemon.queues.clone(), calls.clone());
-    let (mut second_signal, mut linger_max, mut grace_ends) = (None, Duration::ZERO, runtime.clock.now());
+    let locks = daemon.locks.clone();
+    let queues = daemon.queues.clone();
+    let meter = calls.clone();
+    let mut second_signal = None;
+    let mut linger_max = Duration::ZERO;
+    let mut grace_ends = runtime.clock.now();
     let shutdown = async {
         if shutdown.await == Stop::Lingering {
             linger_max = settings.healing.linger_max;
@@ -183,7 +187,8 @@ pub async fn run(
     };
 
     listening(&settings);
-    let (tls, rules) = (live_files.tls.is_some(), live_files.access.is_some());
+    let tls = live_files.tls.is_some();
+    let rules = live_files.access.is_some();
     let nodes = daemon.cluster.size().nodes();
     let listen = settings.grpc.listen.map_or("off".to_owned(), |listen| listen.to_string());
     tracing::info!(%listen, tls, rules, cluster = settings.cluster.name, nodes, "serving gRPC");
@@ -244,7 +249,8 @@ async fn follow_rules(mut rules: watch::Receiver<Arc<Rules>>, workflows: Workflo
 
 /// Completes at the first SIGTERM or SIGINT after this call.
 fn next_signal() -> std::io::Result<impl Future<Output = ()>> {
-    let (mut terminate, mut interrupt) = (signal(SignalKind::terminate())?, signal(SignalKind::interrupt())?);
+    let mut terminate = signal(SignalKind::terminate())?;
+    let mut interrupt = signal(SignalKind::interrupt())?;
     Ok(async move {
         tokio::select! {
             _ = terminate.recv() => {}
@@ -301,7 +307,8 @@ pub fn console(
     rules: Option<watch::Receiver<Arc<Rules>>>,
     stopping: watch::Receiver<bool>,
 ) -> Console {
-    let (grpc, http) = (grpc_settings(settings), &settings.http);
+    let grpc = grpc_settings(settings);
+    let http = &settings.http;
     let runtime = daemon.cluster.runtime.clone();
     let samples = Arc::new(QueueSamples::new(
         daemon.queues.clone(),

@@ -106,7 +106,8 @@ mod tests {
 
     #[test]
     fn addresses_select_the_file_only_in_a_shared_folder() {
-        let (own, home) = (("STATE_DIRECTORY", "/var/lib/a:/var/lib/b"), ("HOME", "/home/me"));
+        let own = ("STATE_DIRECTORY", "/var/lib/a:/var/lib/b");
+        let home = ("HOME", "/home/me");
         assert_eq!(file(&["a"], &[home, own]), Some("/var/lib/a/majorityd.json".into()));
         let shared = file(&["a", "b"], &[home, ("XDG_STATE_HOME", "relative")]).unwrap();
         assert!(shared.starts_with("/home/me/.local/state/majorityd"), "{shared:?}");

@@ -198,7 +198,8 @@ fn certificate(
             old == certificate || (misfit(old) == misfit(certificate) && !has_expired(certificate, now_s))
         });
         check_fit(paths.path(tls::Part::Certificate), certificate, tls::Purpose::Server, now_s, may_misfit)?;
-        let (authorities, revoked) = (texts.authorities.as_deref(), texts.revoked.as_deref());
+        let authorities = texts.authorities.as_deref();
+        let revoked = texts.revoked.as_deref();
         let clients =
             authorities.map(|authorities| tls::ClientVerification { authorities, revoked, required });
         let made = tls::server(certificate, key, clients).map_err(|unfit| paths.problems(&unfit))?;
@@ -226,9 +227,11 @@ fn in_parts<T>(
     + Sync
     + 'static,
 ) -> Option<(Vec<PathBuf>, Parse<T>)> {
-    let (list, used) = (paths.list(), Mutex::new(TlsTexts::default()));
+    let list = paths.list();
+    let used = Mutex::new(TlsTexts::default());
     let parse: Parse<T> = Box::new(move |texts, occasion| {
-        let (texts, mut used) = (paths.with_texts(texts), used.lock());
+        let texts = paths.with_texts(texts);
+        let mut used = used.lock();
         if let (Some(old), Some(new)) = (&used.authorities, &texts.authorities)
             && revocations::lacks_authority(old).is_none()
             && let Some(rule) = revocations::lacks_authority(new)
@@ -274,7 +277,8 @@ fn check_fit<T>(
 
 fn access(path: &Path, clock: Arc<dyn Clock>) -> Parse<Rules> {
     let shown = path.display().to_string();
-    let (changed_at, used) = (Mutex::new(clock.now()), Mutex::new(None::<Arc<Rules>>));
+    let changed_at = Mutex::new(clock.now());
+    let used = Mutex::new(None::<Arc<Rules>>);
     Box::new(move |texts, occasion| {
         let text = text::decode(&texts[0]).map_err(|rule| format!("{shown} {rule}"))?;
         if occasion == Occasion::Change {
@@ -290,7 +294,8 @@ fn access(path: &Path, clock: Arc<dyn Clock>) -> Parse<Rules> {
         tracing::info!(identities = rules.count(), file = shown, "loaded access rules");
         rules.warnings.iter().for_each(|warning| tracing::warn!(file = shown, "{warning}"));
         if let Some(changes) = used.lock().replace(rules.clone()).map(|earlier| rules.changes(&earlier)) {
-            let (what, changed) = (changes.join(", "), changes.len());
+            let what = changes.join(", ");
+            let changed = changes.len();
             tracing::info!(target: AUDIT, name = shown, what, changed, outcome = "OK", "access rules");
         }
         Ok(rules)
@@ -325,7 +330,8 @@ fn nodes_tls(
     let (certificate, key) = tls.cert_file.clone().zip(tls.key_file.clone()).unzip();
     let paths = TlsParts { certificate, key, authorities: tls.ca_file.clone(), revoked: None };
     in_parts(paths, move |paths, texts, used| {
-        let (now_s, authorities) = (clock.wall_unix_ms() / 1_000, texts.authorities.as_deref());
+        let now_s = clock.wall_unix_ms() / 1_000;
+        let authorities = texts.authorities.as_deref();
         let roots = authorities.map(tls::roots).transpose().map_err(|unfit| paths.problems(&[unfit]))?;
         let mut pair = None;
         if let (Some(certificate), Some(key)) = (&texts.certificate, &texts.key) {
@@ -470,7 +476,8 @@ impl<T: Send + Sync + 'static> Files<T> {
         content: Arc<T>,
         fingerprint: Vec<u8>,
     ) -> Self {
-        let (sender, used) = (watch::Sender::new(content), Ok(fingerprint));
+        let sender = watch::Sender::new(content);
+        let used = Ok(fingerprint);
         Self { kind, paths, calls, parse, sender, seen: used.clone(), used, refused: None, may_pass: false }
     }
 
@@ -653,15 +660,14 @@ mod tests {
 
     #[tokio::test]
     async fn empty_rules_count_only_after_a_minute() {
-        let (folder, clock) = (
-            tempfile::tempdir().unwrap(),
-            Arc::new(ManualClock(Mutex::new(crate::runtime::system::clock().now()))),
-        );
+        let folder = tempfile::tempdir().unwrap();
+        let clock = Arc::new(ManualClock(Mutex::new(crate::runtime::system::clock().now())));
         let path = folder.path().join("access.toml");
         let rules =
             format!("[[identity]]\nname = \"a\"\ntoken_sha256 = [\"{}\"]\ngrants = []", "1".repeat(64));
         std::fs::write(&path, "").unwrap();
-        let (calls, parse) = (Arc::new(CallMeter::of([], [])), access(&path, clock.clone()));
+        let calls = Arc::new(CallMeter::of([], []));
+        let parse = access(&path, clock.clone());
         let (mut files, now) = Files::open(Kind::Access, vec![path.clone()], calls, parse).await.unwrap();
         for (text, seconds, identities) in [
             (&*rules, 1, 1),
@@ -704,7 +710,8 @@ mod tests {
 
     #[test]
     fn unfit_certificate_stays_out_and_holds_up_no_revocation() {
-        let (ca, file) = (harness::certificates::Authority::new("ca"), Some(PathBuf::from("file")));
+        let ca = harness::certificates::Authority::new("ca");
+        let file = Some(PathBuf::from("file"));
         let [cert_file, key_file, client_ca_file, client_crl_file] = [(); 4].map(|()| file.clone());
         let settings =
             GrpcTlsConfig { cert_file, key_file, client_ca_file, client_crl_file, ..Default::default() };

@@ -35,7 +35,8 @@ const LOCKS: usize = 3;
 pub fn run(seed: u64) -> RunReport {
     let world = World::new(seed);
     let mut random = world.fork();
-    let (options, judge) = (draw_options(&mut random), Arc::new(Judge::new(&world)));
+    let options = draw_options(&mut random);
+    let judge = Arc::new(Judge::new(&world));
     judge.log(format_args!("{options}; recovery {:?}", options.recovery));
     let host = |name| Host::new(&world, name, [-1_000, 0, 1_000][random.index(3)]);
     let hosts: Vec<_> = (0..options.nodes as u64).map(host).collect();
@@ -51,7 +52,8 @@ pub fn run(seed: u64) -> RunReport {
     let mut faults = FaultInjector::new((&world, &judge), options, &hosts, network, &daemons, world.fork());
     world.spawn(ENVIRONMENT, async move { faults.run().await }.boxed());
 
-    let (files, end) = (Mutex::new(Files::new(hosts)), world.now() + LENGTH);
+    let files = Mutex::new(Files::new(hosts));
+    let end = world.now() + LENGTH;
     let is_over = || {
         files.lock().record(world.now());
         judge.is_violated() || world.now() >= end
@@ -149,13 +151,16 @@ struct Clients {
 impl Clients {
     /// A client also tries to extend leases that have expired, and relies on each answer.
     async fn live(self, client: usize) {
-        let (mut random, mut lease, mut recovery) = (self.world.fork(), None::<Lease>, None);
+        let mut random = self.world.fork();
+        let mut lease = None::<Lease>;
+        let mut recovery = None;
         loop {
             let pause_ms =
                 if lease.is_some() { [3_000, 3_000, 3_000, 20_000][random.index(4)] } else { 1_000 };
             self.world.sleep(Duration::from_millis(random.below(pause_ms))).await;
             let Some(daemon) = self.daemons.pick(&mut random) else { continue };
-            let (locks, deadline) = (daemon.locks.clone(), daemon.now() + Duration::from_secs(3));
+            let locks = daemon.locks.clone();
+            let deadline = daemon.now() + Duration::from_secs(3);
             let answer = match lease.clone() {
                 None => Self::acquire(&daemon, client, deadline, &mut random).await,
                 Some(lease) if random.chance(70) => {
@@ -187,8 +192,11 @@ impl Clients {
 
     /// The copy reaches a daemon that runs then, perhaps during a later recovery.
     fn send_late_copy(&self, lease: &Lease, recovery: &Option<String>, delay_ms: u64) {
-        let (daemons, lease, recovery) = (self.daemons.clone(), lease.clone(), recovery.clone());
-        let (delay, mut random) = (self.world.sleep(Duration::from_millis(delay_ms)), self.world.fork());
+        let daemons = self.daemons.clone();
+        let lease = lease.clone();
+        let recovery = recovery.clone();
+        let delay = self.world.sleep(Duration::from_millis(delay_ms));
+        let mut random = self.world.fork();
         self.daemons.leave_behind(&mut self.world.fork(), async move {
             delay.await;
             extend(daemons.pick(&mut random)?, lease, recovery).await
@@ -219,7 +227,8 @@ impl Clients {
 
     /// Tells holders apart by their numbers, because a loss may repeat a fencing token.
     fn rely(&self, client: usize, name: &LockName, until: Moment) {
-        let (mut held, rival) = (self.held.lock(), client ^ 1);
+        let mut held = self.held.lock();
+        let rival = client ^ 1;
         self.judge.log(format_args!("client {client} holds {name} until {until:?}"));
         if until.min(held.until[rival]) > self.world.now() {
             self.judge.violated(format!("clients {client} and {rival} both hold {name}"));
@@ -234,7 +243,8 @@ async fn extend(
     lease: Lease,
     recovery: Option<String>,
 ) -> Option<Result<Lease, LockError>> {
-    let (locks, deadline) = (at.locks.clone(), at.now() + Duration::from_secs(3));
+    let locks = at.locks.clone();
+    let deadline = at.now() + Duration::from_secs(3);
     at.call(
         async move { locks.extend(&lease.name, lease.lease_id, None, recovery.as_deref(), deadline).await },
     )

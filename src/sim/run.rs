@@ -215,7 +215,9 @@ fn run_with(world: &World, options: RunOptions, mut random: Random) -> RunReport
         let settings =
             CellWorkload { keys: options.cells, new_names: options.new_names, ..CellWorkload::default() };
         let client = CellClient::new(world, number, settings, judge.cells.clone());
-        let (at_end, name, ended) = (clients.clone(), CELL_CLIENTS + number, judge.clone());
+        let at_end = clients.clone();
+        let name = CELL_CLIENTS + number;
+        let ended = judge.clone();
         judge.progress(|progress| progress.begin(name));
         let life =
             run_cell_client(client, daemons.clone(), move || at_end.faults_over.load(Ordering::Relaxed));
@@ -268,7 +270,9 @@ fn run_with(world: &World, options: RunOptions, mut random: Random) -> RunReport
     mistakes.iter().for_each(Mistakes::keep_checking);
     let mut rage = FaultInjector::new((world, &judge), options, &hosts, network, &daemons, random);
     rage.mistakes = mistakes;
-    let (at_end, end_judge, end_world) = (clients.clone(), judge.clone(), world.clone());
+    let at_end = clients.clone();
+    let end_judge = judge.clone();
+    let end_world = world.clone();
     let scenario = async move {
         rage.run().await;
         end_world.sleep(SETTLING - CORRECTING).await;
@@ -430,7 +434,8 @@ fn start_keys(
     clients: &Arc<LockClients>,
 ) -> Arc<AtomicBool> {
     let KeyOptions { keys, requests, fenced, listed, .. } = *options;
-    let (judge, unwatched) = (&clients.judge, Arc::new(AtomicBool::new(false)));
+    let judge = &clients.judge;
+    let unwatched = Arc::new(AtomicBool::new(false));
     let faults_over = || {
         let clients = clients.clone();
         move || clients.faults_over.load(Ordering::Relaxed)
@@ -454,7 +459,9 @@ fn start_keys(
 
 /// Configures the queues and then starts their clients.
 fn start_queues(world: &World, clients: &Arc<LockClients>) {
-    let (judge, daemons, work) = (&clients.judge, &clients.daemons, &clients.options.queues);
+    let judge = &clients.judge;
+    let daemons = &clients.daemons;
+    let work = &clients.options.queues;
     if work.producers == 0 {
         return;
     }
@@ -550,10 +557,14 @@ fn remove_keys(world: &World, clients: &Arc<LockClients>) {
     if options.keys.clients == 0 {
         return;
     }
-    let (daemon, message, keys) = (daemons.living()[0].clone(), judge.clone(), options.keys.keys);
+    let daemon = daemons.living()[0].clone();
+    let message = judge.clone();
+    let keys = options.keys.keys;
     let removed = run_task(world, VISITING, async move {
         for key in (0..keys).map(keys::name) {
-            let (keys, name, deadline) = (daemon.keys.clone(), key.clone(), daemon.now() + VISITING / 3);
+            let keys = daemon.keys.clone();
+            let name = key.clone();
+            let deadline = daemon.now() + VISITING / 3;
             let delete = Write::Delete { version: None };
             let call = async move { keys.write(&name, delete.into(), deadline).await };
             if let Some(Err(error)) = daemon.call(call).await {
@@ -635,7 +646,8 @@ fn check_leftovers(
         judge.violated(format!("locks without clients are still stored on nodes: {:?}", locks()));
     }
     let (sender, receiver) = std::sync::mpsc::channel();
-    let (visited, message) = (living.clone(), judge.clone());
+    let visited = living.clone();
+    let message = judge.clone();
     let visit = async move {
         let first = visited[0].clone();
         for name in 0..names {
@@ -645,7 +657,8 @@ fn check_leftovers(
             }
         }
         for daemon in visited {
-            let (locks, deadline) = (daemon.locks.clone(), daemon.now() + Duration::from_secs(5));
+            let locks = daemon.locks.clone();
+            let deadline = daemon.now() + Duration::from_secs(5);
             let page = daemon.call(async move { locks.list("", 100, "", deadline).await }).await;
             let listed = match page {
                 Some(Ok(page)) => page.locks.iter().map(|lock| lock.name.to_string()).collect(),
@@ -673,7 +686,8 @@ fn check_leftovers(
 }
 
 async fn touch(daemon: &SimDaemon, name: LockName) -> Result<(), String> {
-    let (locks, deadline) = (daemon.locks.clone(), daemon.now() + Duration::from_secs(20));
+    let locks = daemon.locks.clone();
+    let deadline = daemon.now() + Duration::from_secs(20);
     let request = AcquireRequest {
         name: name.clone(),
         owner: None,

@@ -166,7 +166,8 @@ impl CallMeter {
 impl MethodMeter {
     fn new(service: &'static str, method: &'static str, streams: bool) -> Self {
         let codes = std::array::from_fn(|_| Counter::default());
-        let (in_flight, times) = (Gauge::default(), DurationHistogram::default());
+        let in_flight = Gauge::default();
+        let times = DurationHistogram::default();
         Self { service, method, streams, waits: false, in_flight, times, codes }
     }
 

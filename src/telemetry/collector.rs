@@ -140,7 +140,8 @@ struct Exporter {
 
 impl SpanExporter for Exporter {
     async fn export(&self, spans: Vec<SpanData>) -> OTelSdkResult {
-        let (collector, count) = (self.collector, spans.len());
+        let collector = self.collector;
+        let count = spans.len();
         collector.waiting.fetch_sub(count, Ordering::Relaxed);
         let client = collector.client.lock().clone();
         let exported = client.export(spans).await;

@@ -151,7 +151,8 @@ pub fn init(log: &LogConfig, traces: &TracingConfig, instance: &str) -> Result<T
 /// # Errors
 /// The filter is invalid.
 pub fn set_filter(filter: &str) -> Result<(), ParseError> {
-    let (text, filter) = (filter, filter_of(filter)?);
+    let text = filter;
+    let filter = filter_of(filter)?;
     let is_audited = audit_level(&with_audit(with_level(text))).1 >= LevelFilter::INFO;
     let end = if is_audited { "" } else { "; this turns the audit log off" };
     tracing::info!(target: AUDIT, what = text, outcome = "OK", "log.filter{end}");

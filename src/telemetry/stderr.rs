@@ -54,7 +54,8 @@ pub fn dropped_lines() -> u64 {
 /// the standard hook would block the thread on a full stderr.
 pub fn buffer_panics() {
     std::panic::set_hook(Box::new(|panic| {
-        let (thread, backtrace) = (std::thread::current(), std::backtrace::Backtrace::capture());
+        let thread = std::thread::current();
+        let backtrace = std::backtrace::Backtrace::capture();
         let mut text = format!("thread '{}' {panic}\n", thread.name().unwrap_or("<unnamed>"));
         if backtrace.status() == std::backtrace::BacktraceStatus::Captured {
             text += &format!("stack backtrace:\n{backtrace}");
@@ -201,7 +202,8 @@ mod tests {
 
     #[test]
     fn lines_beyond_the_limit_are_dropped_and_reported_once() {
-        let (buffer, mut output) = (Buffer::default(), disk(usize::MAX));
+        let buffer = Buffer::default();
+        let mut output = disk(usize::MAX);
         (0..11).for_each(|_| buffer.push(vec![b'x'; WAITING_BYTES_MAX / 8]));
         assert_eq!((drain(&buffer, &mut output), buffer.dropped.get()), (vec![3], 3));
         assert_eq!(output.file.content.len(), WAITING_BYTES_MAX);
@@ -209,7 +211,8 @@ mod tests {
 
     #[test]
     fn log_goes_on_in_a_new_line_after_a_full_disk() {
-        let (buffer, mut output) = (Buffer::default(), disk(6));
+        let buffer = Buffer::default();
+        let mut output = disk(6);
         ["one\n", "two\n", "three\n"].into_iter().for_each(|line| buffer.push(line.into()));
         assert!(drain(&buffer, &mut output).is_empty(), "a report could not be written either");
         output.file.free = 100;

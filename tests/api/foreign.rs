@@ -374,7 +374,8 @@ fn python(script: &str, place: &str) {
     let dev = Dev::start();
     let root = PathBuf::from(env!("CARGO_MANIFEST_DIR"));
     let generated = tempfile::tempdir().unwrap();
-    let (script, place) = (root.join("tests/foreign").join(script), root.join(place));
+    let script = root.join("tests/foreign").join(script);
+    let place = root.join(place);
     let arguments =
         [script.as_os_str(), place.as_os_str(), generated.path().as_os_str(), dev.address.as_ref()];
     let output = Command::new(tool("python3")).args(arguments).output().unwrap();
@@ -388,7 +389,8 @@ fn clients_move_on_from_a_full_daemon() {
     if !has_tools() {
         return;
     }
-    let (full, free) = (Dev::start_with(&["--set", "grpc.max_connections=1"]), Dev::start());
+    let full = Dev::start_with(&["--set", "grpc.max_connections=1"]);
+    let free = Dev::start();
     // This watch uses the connection.
     let mut watcher = full
         .grpcurl_command(&["-plaintext", &full.address, "grpc.health.v1.Health/Watch"])

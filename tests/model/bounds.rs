@@ -70,7 +70,8 @@ pub fn joining(keeps: Keeps) -> Vec<Action> {
 
 /// The same for any node and list ballot.
 pub fn joining_as(ballot: u8, node: usize, keeps: Keeps) -> Vec<Action> {
-    let (change, quorum) = (ListChange::Join(node), 0b111 ^ with(0, node));
+    let change = ListChange::Join(node);
+    let quorum = 0b111 ^ with(0, node);
     let start = [Action::Restart { node, keeps }, Action::ProposeList { ballot, quorum, change }];
     let accepts = (0..N).map(|node| Action::AcceptList { ballot, node });
     start.into_iter().chain(accepts).chain([Action::BeginJoin { join: ballot, node }]).collect()
@@ -79,7 +80,9 @@ pub fn joining_as(ballot: u8, node: usize, keeps: Keeps) -> Vec<Action> {
 /// Node 2 has copied the current data of these nodes.
 pub fn copied(sources: &[usize]) -> Vec<Action> {
     let copy = |source: &usize| {
-        let (join, node, source) = (1, 2, *source);
+        let join = 1;
+        let node = 2;
+        let source = *source;
         [Action::CopyFrom { join, node, source, list: 1 }, Action::Merge { join, node, source }]
     };
     sources.iter().flat_map(copy).collect()

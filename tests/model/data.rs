@@ -157,7 +157,8 @@ impl Register {
                 // The daemon may have started a retry and ignore this, but another one could learn
                 // of the commit.
                 round.committed = true;
-                let (vid, began) = (round.vid, round.began);
+                let vid = round.vid;
+                let began = round.began;
                 state.stale |= !properties::shows_all(self, state, vid, began);
             }
         }

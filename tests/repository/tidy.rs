@@ -416,7 +416,8 @@ fn import_circles(sources: &[Source]) -> Vec<String> {
 
 /// All entries that `start` imports, directly or through others.
 fn reachable<'a>(imports: &BTreeMap<&'a str, BTreeSet<&'a str>>, start: &'a str) -> BTreeSet<&'a str> {
-    let (mut found, mut open) = (BTreeSet::new(), vec![start]);
+    let mut found = BTreeSet::new();
+    let mut open = vec![start];
     while let Some(file) = open.pop() {
         open.extend(imports[file].iter().filter(|next| **next != file && found.insert(**next)));
     }

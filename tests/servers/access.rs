@@ -25,7 +25,8 @@ async fn code(daemon: &DaemonProcess, token: &str) -> Code {
 
 #[tokio::test]
 async fn sighup_reloads_access_rules_without_ending_calls() {
-    let (servers, folder) = (servers(1), tempfile::tempdir().unwrap());
+    let servers = servers(1);
+    let folder = tempfile::tempdir().unwrap();
     let file = folder.path().join("access.toml");
     std::fs::write(&file, rules("old")).unwrap();
     let settings = [("access.file", file.to_str().unwrap())];

@@ -430,7 +430,8 @@ fn errors(server: &RedisServer, code: &str) -> u64 {
 async fn misspelling_proxy(server: &RedisServer) -> (String, Arc<AtomicBool>) {
     let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
     let address = listener.local_addr().expect("bound").to_string();
-    let (port, misspells) = (server.port(), Arc::new(AtomicBool::new(true)));
+    let port = server.port();
+    let misspells = Arc::new(AtomicBool::new(true));
     let flag = misspells.clone();
     beside(async move {
         while let Ok((daemon, _)) = listener.accept().await {

@@ -53,7 +53,8 @@ async fn many_clients_get_the_lock_in_arrival_order() {
     let mut tasks = Vec::new();
     for number in 0..CLIENTS {
         let client = clients[number % 3].clone();
-        let (guarded, asked) = (guarded.clone(), client.clone());
+        let guarded = guarded.clone();
+        let asked = client.clone();
         tasks.push(beside(async move {
             let held = client.must_acquire("x", &format!("c{number}"), MINUTE, MINUTE).await;
             guarded.work(number, &held).await;
@@ -79,7 +80,8 @@ async fn many_clients_get_the_lock_in_arrival_order() {
     // Now all clients at once, repeatedly.
     let tasks: Vec<_> = (0..CLIENTS)
         .map(|number| {
-            let (client, guarded) = (clients[number % 3].clone(), guarded.clone());
+            let client = clients[number % 3].clone();
+            let guarded = guarded.clone();
             beside(async move {
                 for _ in 0..2 {
                     let owner = format!("d{number}");

@@ -43,7 +43,8 @@ impl Checked {
             command.args(["check", "--output", output, "--config"]).arg(&file).args(flags);
             command.output().unwrap()
         };
-        let (json, text) = (run("json"), run("text"));
+        let json = run("json");
+        let text = run("text");
         let printed = String::from_utf8(json.stdout).unwrap();
         Self {
             code: json.status.code().unwrap(),
@@ -68,7 +69,8 @@ impl Checked {
         let fits = |finding: &&Value| finding["severity"] == severity && finding["node"].as_u64() == node;
         let found: Vec<&Value> = of_kind.filter(fits).collect();
         let [finding] = &found[..] else { panic!("{severity} {kind} {node:?}: {}", self.text) };
-        let (found, advice) = (finding["found"].as_str().unwrap(), finding["advice"].as_str().unwrap());
+        let found = finding["found"].as_str().unwrap();
+        let advice = finding["advice"].as_str().unwrap();
         for word in words {
             assert!(format!("{found} {advice}").contains(word), "{word}: {finding}");
         }
@@ -302,7 +304,8 @@ async fn check_finds_wrong_clock() {
 async fn check_finds_server_with_pauses() {
     let servers = Arc::new(good_servers());
     let stop = Arc::new(AtomicBool::new(false));
-    let (frozen, stopped) = (servers.clone(), stop.clone());
+    let frozen = servers.clone();
+    let stopped = stop.clone();
     let stutter = std::thread::spawn(move || {
         while !stopped.load(Ordering::SeqCst) {
             frozen[1].freeze();
@@ -370,7 +373,8 @@ async fn check_changes_nothing_on_servers() {
 fn secure_server(days: u32) -> (RedisServer, String, tempfile::TempDir) {
     let dir = tempfile::tempdir().unwrap();
     let path = |name: &str| dir.path().join(name).to_str().unwrap().to_owned();
-    let (certificate, key) = (path("cert.pem"), path("key.pem"));
+    let certificate = path("cert.pem");
+    let key = path("key.pem");
     let made = std::process::Command::new("openssl")
         .args(["req", "-x509", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:prime256v1", "-nodes"])
         .args(["-subj", "/CN=redis", "-addext", "subjectAltName=IP:127.0.0.1,DNS:localhost"])

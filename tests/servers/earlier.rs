@@ -41,7 +41,8 @@ fn restored(saved: &str) -> (Vec<RedisServer>, u64, String) {
 fn restore(saved: &str, servers: &[RedisServer]) -> (u64, String) {
     let mut sections = saved.split("# run ");
     let mut expected = sections.next().unwrap().rsplit(' ').map(str::trim);
-    let (version, token) = (expected.next().unwrap().to_owned(), expected.next().unwrap().parse().unwrap());
+    let version = expected.next().unwrap().to_owned();
+    let token = expected.next().unwrap().parse().unwrap();
     for (section, server) in sections.zip(servers) {
         let (run, commands) = section.split_once('\n').unwrap();
         let run: Vec<&str> = run.split(' ').collect();
@@ -98,7 +99,8 @@ fn shift(words: &mut [Vec<u8>], later_us: u64) {
     if key.starts_with(b"majorityd:r:") {
         // Stamps have their time as 16 digits.
         for (_, since) in Record4::decode(second).unwrap().times {
-            let (old, new) = (since.to_string().into_bytes(), (since + later_us).to_string().into_bytes());
+            let old = since.to_string().into_bytes();
+            let new = (since + later_us).to_string().into_bytes();
             let at = second.windows(old.len()).position(|bytes| bytes == old).unwrap();
             second[at..at + old.len()].copy_from_slice(&new);
         }
@@ -326,7 +328,8 @@ fn json(daemon: &DaemonProcess, words: &[&str]) -> Value {
 
 fn keeps_limits(daemon: &DaemonProcess, flying: &str) {
     let stats = |queue| json(daemon, &["queue", "stats", queue])["queue"].clone();
-    let (narrow, slow) = (stats("narrow"), stats("slow"));
+    let narrow = stats("narrow");
+    let slow = stats("slow");
     assert_eq!(narrow["settings"]["idleExpiry"], "25920000s", "{narrow}");
     assert_eq!(slow["settings"]["ratePeriod"], "86400s", "{slow}");
     for (queue, stats) in [("narrow", narrow), ("slow", slow)] {

@@ -75,7 +75,8 @@ async fn full_servers_permit_removals() {
     let max = MAX.to_string();
     let mut servers: Vec<_> = (0..3).map(|_| RedisServer::start_with(&["--maxmemory", &max])).collect();
     let daemon = DaemonProcess::serving(&servers).await;
-    let (locks, keys) = (daemon.client().await, keys_of(&daemon).await);
+    let locks = daemon.client().await;
+    let keys = keys_of(&daemon).await;
     let held = locks.must_acquire("held", "a", LONG, NO_WAIT).await;
     let count = fill(&keys).await;
     assert!(count > 50, "{count}");
@@ -200,8 +201,8 @@ async fn missing_server_is_put_out_before_garbage_fills_the_others() {
         let message = v1::BatchSetRequest { items: (first..first + 20).map(item).collect() };
         keys.batch_set(request(message, CALL)).await.unwrap();
         let delete = |number: u32| {
-            let (mut keys, message) =
-                (keys.clone(), v1::DeleteRequest { key: number.to_string(), ..Default::default() });
+            let mut keys = keys.clone();
+            let message = v1::DeleteRequest { key: number.to_string(), ..Default::default() };
             async move { keys.delete(request(message, CALL)).await.unwrap() }
         };
         futures::future::join_all((first..first + 20).map(delete)).await;

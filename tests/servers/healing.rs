@@ -37,7 +37,8 @@ struct GrantLog {
 
 impl GrantLog {
     fn granted(&self, held: &Held) {
-        let (at, token) = (now(), held.lease.fencing_token);
+        let at = now();
+        let token = held.lease.fencing_token;
         if held.valid_until <= at {
             // The answer came so late that the lease has expired.
             return;
@@ -51,7 +52,8 @@ impl GrantLog {
     }
 
     fn extended(&self, held: &Held) {
-        let (at, token) = (now(), held.lease.fencing_token);
+        let at = now();
+        let token = held.lease.fencing_token;
         let mut claims = self.claims.lock().unwrap();
         let Some(claim) = claims.get_mut(&held.lease.name).filter(|claim| claim.0 >= token) else {
             // The grant came too late to count, so its holder relies on the lease only from now on.
@@ -94,11 +96,13 @@ struct Traffic {
 impl Traffic {
     /// Two clients for each daemon, and three locks.
     async fn start(daemons: &[&DaemonProcess]) -> Self {
-        let (log, stop) = (Arc::<GrantLog>::default(), Arc::<AtomicBool>::default());
+        let log = Arc::<GrantLog>::default();
+        let stop = Arc::<AtomicBool>::default();
         let mut tasks = Vec::new();
         for worker in 0..2 * daemons.len() {
             let client = daemons[worker % daemons.len()].client().await;
-            let (log, stop) = (log.clone(), stop.clone());
+            let log = log.clone();
+            let stop = stop.clone();
             tasks.push(beside(async move {
                 for round in 0.. {
                     if stop.load(Ordering::Relaxed) {
@@ -172,7 +176,8 @@ impl Kept {
         for daemon in daemons {
             clients.push(daemon.client().await);
         }
-        let (stop, mut last) = (Arc::<AtomicBool>::default(), held);
+        let stop = Arc::<AtomicBool>::default();
+        let mut last = held;
         let stopped = stop.clone();
         let task = beside(async move {
             for client in clients.iter().cycle() {
@@ -275,7 +280,8 @@ async fn node_joins_again_after_restart_and_flushall() {
     let mut servers = durable_servers(3);
     let daemon = DaemonProcess::serving(&servers).await;
     let other = DaemonProcess::serving(&servers).await;
-    let (client, stranger) = (daemon.client().await, other.client().await);
+    let client = daemon.client().await;
+    let stranger = other.client().await;
     let held = client.must_acquire("x", "a", LONG, NO_WAIT).await;
     servers[0].kill();
     let during = client.must_acquire("during", "a", LONG, NO_WAIT).await;
@@ -334,7 +340,8 @@ async fn extend_at_last(client: &Client, held: &Held) -> Held {
 /// A waiter for a lock whose holder disappears with the servers. It must not get the lock before
 /// locks are granted again.
 async fn in_line(daemons: [&DaemonProcess; 2]) -> JoinHandle<(Held, Instant)> {
-    let (client, waiter) = (daemons[0].client().await, daemons[1].client().await);
+    let client = daemons[0].client().await;
+    let waiter = daemons[1].client().await;
     client.must_acquire("short", "a", Duration::from_secs(3), NO_WAIT).await;
     let waits = beside(async move {
         let held = waiter.must_acquire("short", "w", SHORT, Duration::from_secs(50)).await;
@@ -353,7 +360,8 @@ async fn recovers(
     cut: Instant,
     loss: &str,
 ) {
-    let (client, stranger) = (daemons[0].client().await, daemons[1].client().await);
+    let client = daemons[0].client().await;
+    let stranger = daemons[1].client().await;
     let waits = {
         let fresh = stranger.clone();
         beside(async move {

@@ -53,8 +53,10 @@ impl Bystander {
     async fn of(daemon: &DaemonProcess) -> Self {
         let client = daemon.client().await;
         turn(&client).await;
-        let (stop, turns) = (Arc::new(AtomicBool::new(false)), Arc::new(AtomicUsize::new(0)));
-        let (stopped, counted) = (stop.clone(), turns.clone());
+        let stop = Arc::new(AtomicBool::new(false));
+        let turns = Arc::new(AtomicUsize::new(0));
+        let stopped = stop.clone();
+        let counted = turns.clone();
         let task = beside(async move {
             while !stopped.load(Ordering::SeqCst) {
                 turn(&client).await;
@@ -114,7 +116,8 @@ async fn flood(daemon: &DaemonProcess, bytes: &[u8], times: usize, reads: bool) 
     });
     let bystander = Bystander::of(daemon).await;
     let sent = Arc::new(AtomicUsize::new(0));
-    let (counted, bytes) = (sent.clone(), bytes.to_vec());
+    let counted = sent.clone();
+    let bytes = bytes.to_vec();
     let writing = beside(async move {
         use tokio::io::AsyncWriteExt;
         for _ in 0..times {
@@ -385,7 +388,8 @@ async fn many_names_use_limited_memory() {
     for _ in 0..CONNECTIONS {
         let client = daemon.client().await;
         for _ in 0..AT_A_TIME {
-            let (client, next) = (client.clone(), next.clone());
+            let client = client.clone();
+            let next = next.clone();
             workers.push(beside(async move {
                 loop {
                     let number = next.fetch_add(1, Ordering::SeqCst);
@@ -394,7 +398,7 @@ async fn many_names_use_limited_memory() {
                     }
                     // The longest name.
                     let name = format!("{number:0>512}");
-                    if number % 4 > 0 {
+                    if !number.is_multiple_of(4) {
                         client.get(&name).await.unwrap();
                         continue;
                     }

@@ -85,12 +85,16 @@ async fn concurrent_increments_are_exact_during_failures() {
     let over = Arc::new(AtomicBool::new(false));
     // Writes without request ids: the number of acknowledged ones, and of those with an unknown
     // outcome.
-    let (acknowledged, open) = (Arc::new(AtomicU64::new(0)), Arc::new(AtomicU64::new(0)));
+    let acknowledged = Arc::new(AtomicU64::new(0));
+    let open = Arc::new(AtomicU64::new(0));
     let counting = (0..64).map(|number| {
-        let (clients, over) = (clients.clone(), over.clone());
-        let (acknowledged, open) = (acknowledged.clone(), open.clone());
+        let clients = clients.clone();
+        let over = over.clone();
+        let acknowledged = acknowledged.clone();
+        let open = open.clone();
         beside(async move {
-            let (mut done, mut turn) = (0, number);
+            let mut done = 0;
+            let mut turn = number;
             while !over.load(Ordering::Relaxed) {
                 let message = increment("exact", Some(request_id(number as u64, done)));
                 // Sends each request until it is answered, each time to another daemon, and
@@ -130,7 +134,8 @@ async fn concurrent_increments_are_exact_during_failures() {
     let sum = |found: Option<v1::KeyValue>| text(&found.unwrap()).parse::<u64>().unwrap();
     assert_eq!(sum(value(&clients[1], "exact").await), done);
     let plain = sum(value(&clients[2], "plain").await);
-    let (least, open) = (acknowledged.load(Ordering::Relaxed), open.load(Ordering::Relaxed));
+    let least = acknowledged.load(Ordering::Relaxed);
+    let open = open.load(Ordering::Relaxed);
     assert!(
         (least..=least + open).contains(&plain),
         "{plain}, and {least} to {} were expected",
@@ -150,7 +155,8 @@ async fn compare_and_set_never_forks_during_failures() {
     clients[0].clone().set(request(set("chain", "1"), CALL)).await.unwrap();
     let over = Arc::new(AtomicBool::new(false));
     let writers = (0..4usize).map(|number| {
-        let (client, over) = (clients[number % 2].clone(), over.clone());
+        let client = clients[number % 2].clone();
+        let over = over.clone();
         beside(async move {
             let mut links = Vec::new();
             while !over.load(Ordering::Relaxed) {
@@ -173,7 +179,8 @@ async fn compare_and_set_never_forks_during_failures() {
     });
     let writers: Vec<_> = writers.collect();
     let readers = clients.iter().map(|client| {
-        let (client, over) = (client.clone(), over.clone());
+        let client = client.clone();
+        let over = over.clone();
         beside(async move {
             let mut last = (0, 0);
             while !over.load(Ordering::Relaxed) {
@@ -217,7 +224,8 @@ async fn many_keys_are_listed_in_stable_pages() {
         }
     }
     client.clone().set(request(set("other", "x"), CALL)).await.unwrap();
-    let (mut listed, mut page_token) = (Vec::with_capacity(keys), String::new());
+    let mut listed = Vec::with_capacity(keys);
+    let mut page_token = String::new();
     loop {
         let prefix = "many/".to_owned();
         let message = v1::ListKeysRequest { prefix, page_size: 1_000, page_token, with_values: true };
@@ -248,7 +256,8 @@ async fn watch_reports_last_values_during_failures() {
         daemon
     }))
     .await;
-    let (writer, watcher) = (client(&daemons[0]).await, client(&daemons[1]).await);
+    let writer = client(&daemons[0]).await;
+    let watcher = client(&daemons[1]).await;
     let message = v1::WatchRequest {
         target: Some(Target::Prefix("w/".into())),
         start_version: 0,
@@ -304,7 +313,8 @@ async fn watch_reports_last_values_during_failures() {
 async fn former_holder_is_fenced_off_at_every_daemon() {
     let servers = servers(3);
     let daemons = join_all((0..2).map(|_| DaemonProcess::serving(&servers))).await;
-    let (locks, ttl) = (daemons[0].client().await, Duration::from_secs(30));
+    let locks = daemons[0].client().await;
+    let ttl = Duration::from_secs(30);
     let old = locks.must_acquire("job", "old", ttl, Duration::ZERO).await;
     assert!(locks.release(&old).await.unwrap());
     let new = locks.must_acquire("job", "new", ttl, Duration::ZERO).await;

@@ -121,7 +121,8 @@ async fn stopping_daemon_finishes_accepted_calls() {
     let acknowledged: Arc<AtomicU64> = Arc::default();
     let mut callers = Vec::new();
     for number in 0..CALLERS {
-        let (channel, locks) = (stopping.channel().await, stopping.client().await);
+        let channel = stopping.channel().await;
+        let locks = stopping.client().await;
         let acknowledged = acknowledged.clone();
         callers.push(beside(async move {
             let mut kv = KvServiceClient::new(channel);
@@ -246,12 +247,15 @@ async fn killed_daemon_loses_no_acknowledged_write() {
     let servers = servers(3);
     let mut doomed = DaemonProcess::serving(&servers).await;
     let other = DaemonProcess::serving(&servers).await;
-    let (acknowledged, open) = (Arc::<AtomicU64>::default(), Arc::<AtomicU64>::default());
+    let acknowledged = Arc::<AtomicU64>::default();
+    let open = Arc::<AtomicU64>::default();
     let elsewhere = Arc::<AtomicBool>::default();
     let mut callers = Vec::new();
     for _ in 0..CALLERS {
         let (first, second) = (doomed.channel().await, other.channel().await);
-        let (acknowledged, open, elsewhere) = (acknowledged.clone(), open.clone(), elsewhere.clone());
+        let acknowledged = acknowledged.clone();
+        let open = open.clone();
+        let elsewhere = elsewhere.clone();
         callers.push(beside(async move {
             let mut kv = KvServiceClient::new(first);
             while count(&mut kv, "count").await.is_ok() {
@@ -273,7 +277,8 @@ async fn killed_daemon_loses_no_acknowledged_write() {
         in_time("the caller's end", caller).await.unwrap();
     }
     assert!(elsewhere.load(Ordering::SeqCst));
-    let (acknowledged, open) = (acknowledged.load(Ordering::SeqCst), open.load(Ordering::SeqCst));
+    let acknowledged = acknowledged.load(Ordering::SeqCst);
+    let open = open.load(Ordering::SeqCst);
     let found = counted(&other, "count").await;
     assert!((acknowledged..=acknowledged + open).contains(&found), "{acknowledged}, {open} open, {found}");
 }

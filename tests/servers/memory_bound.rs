@@ -23,7 +23,8 @@ struct Clients {
 impl Clients {
     /// `None` if the call has failed.
     async fn post(&self, method: &str, body: Value) -> Option<Value> {
-        let (mut stream, body) = (TcpStream::connect(&self.address).await.unwrap(), body.to_string());
+        let mut stream = TcpStream::connect(&self.address).await.unwrap();
+        let body = body.to_string();
         let headers =
             format!("content-type: application/json\r\nconnection: close\r\ncontent-length: {}", body.len());
         let request = format!("POST /majority.v1.{method} HTTP/1.1\r\n{headers}\r\n\r\n{body}");
@@ -75,7 +76,8 @@ impl Clients {
             ),
             6 => ("QueueService/ConfigureQueue", json!({"queue": name.repeat(100), "maxAttempts": 3})),
             7 => {
-                let (name, text) = (self.random.u32(..100), self.text(60_000));
+                let name = self.random.u32(..100);
+                let text = self.text(60_000);
                 return drop(self.schedule(name, text).await);
             }
             _ => return self.work(&name).await,
@@ -90,7 +92,8 @@ impl Clients {
         let reserved = self.post("QueueService/Reserve", json!({"queue": queue, "consumer": consumer})).await;
         let Some(item) = reserved.as_ref().and_then(|answer| answer["items"].get(0)) else { return };
         let mut lease = json!({"id": item["id"], "leaseId": item["leaseId"]});
-        let (count, mut puts) = (self.random.u64(1..=8), 0);
+        let count = self.random.u64(1..=8);
+        let mut puts = 0;
         let (method, mut body) = match self.random.u8(..7) {
             0 => ("Ack", json!({"leases": [lease]})),
             1 => ("Extend", json!({"leases": [lease]})),

@@ -135,7 +135,9 @@ async fn daemon_in(folder: &Path, servers: &[RedisServer]) -> DaemonProcess {
 
 #[tokio::test]
 async fn rebooted_daemon_founds_no_second_cluster() {
-    let (folder, mut old, new) = (tempfile::tempdir().unwrap(), servers(1), RedisServer::start());
+    let folder = tempfile::tempdir().unwrap();
+    let mut old = servers(1);
+    let new = RedisServer::start();
     let mut daemon = daemon_in(folder.path(), &old).await;
     must(&daemon, "cluster bootstrap");
     let printed = must(&daemon, &format!("cluster replace {} {}", old[0].address(), new.address()));

@@ -24,7 +24,8 @@ async fn five_nodes_serve_with_one_dead_and_one_frozen() {
     let mut servers = servers(5);
     let daemon = DaemonProcess::serving(&servers).await;
     let other = DaemonProcess::serving(&servers).await;
-    let (client, stranger) = (daemon.client().await, other.client().await);
+    let client = daemon.client().await;
+    let stranger = other.client().await;
     let before = client.must_acquire("before", "a", LONG, NO_WAIT).await;
 
     servers[0].kill();

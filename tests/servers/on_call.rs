@@ -46,7 +46,8 @@ async fn audit_log_has_forced_calls_and_on_request_all_leases() {
     daemon.until_health(ServingStatus::Serving).await;
     let acquire = async |name: &str, owner: &str, seconds| {
         let duration = |seconds| Some(prost_types::Duration { seconds, nanos: 0 });
-        let (name, owner) = (name.to_owned(), Some(owner.to_owned()));
+        let name = name.to_owned();
+        let owner = Some(owner.to_owned());
         let request = v1::AcquireRequest {
             name,
             owner,
@@ -91,7 +92,8 @@ async fn audit_log_has_forced_calls_and_on_request_all_leases() {
     );
     std::fs::write(daemon.dir().join("majorityd.toml"), filter).unwrap();
     daemon.until_logged(&["log.filter has changed"]).await;
-    let (bob, cy) = (acquire("payroll", "bob", 1).await, acquire("payroll", "cy", 30).await);
+    let bob = acquire("payroll", "bob", 1).await;
+    let cy = acquire("payroll", "cy", 30).await;
     force(&cy);
     let dee = acquire("payroll", "dee", 30).await;
     LockServiceClient::new(daemon.channel().await)
@@ -109,7 +111,8 @@ async fn audit_log_has_forced_calls_and_on_request_all_leases() {
 
 #[tokio::test]
 async fn commands_keep_their_leases_through_a_change_of_token() {
-    let (servers, folder) = (servers(1), tempfile::tempdir().unwrap());
+    let servers = servers(1);
+    let folder = tempfile::tempdir().unwrap();
     let at = |name: &str| folder.path().join(name);
     let allow = |tokens: &[&str]| {
         let hashes = Vec::from_iter(tokens.iter().map(|token| bearer::hash_text(&bearer::hash(token))));
@@ -142,7 +145,8 @@ async fn commands_keep_their_leases_through_a_change_of_token() {
     };
     let runs = |job: &str| std::fs::read(at(job)).map_or(0, |lines| lines.len());
     assert!(start("queue put mail first", "").wait().await.unwrap().success());
-    let (mut holder, _worker) = (start("lock a", "holder"), start("queue work mail", "worker"));
+    let mut holder = start("lock a", "holder");
+    let _worker = start("queue work mail", "worker");
     seen("both commands", || async { (runs("holder") + runs("worker") == 2).then_some(()) }).await;
     let mut waiter = start("lock a --wait 10m", "waiter");
     daemon.until_metric("majorityd_waiters{kind=\"lock\"}", 1.0).await;

@@ -46,7 +46,8 @@ async fn one_consumer_gets_items_by_priority_and_put_order() {
     const ITEMS: usize = 3_000;
     let servers = servers(3);
     let daemons = daemons(&servers, 2).await;
-    let (producer, consumer) = (daemons[0].caller(), daemons[1].caller());
+    let producer = daemons[0].caller();
+    let consumer = daemons[1].caller();
     let queue = queue("order");
     let mut expected = Vec::with_capacity(ITEMS);
     let mut number = 0;
@@ -134,8 +135,10 @@ async fn no_item_is_overtaken_for_long() {
     let journeys = Arc::new(Mutex::new(vec![Journey::default(); ALL]));
     let got = Arc::new(AtomicUsize::new(0));
     let producers = (0..PRODUCERS).map(|number| {
-        let (caller, queue) = (callers[number % callers.len()].clone(), queue.clone());
-        let (clock, journeys) = (clock.clone(), journeys.clone());
+        let caller = callers[number % callers.len()].clone();
+        let queue = queue.clone();
+        let clock = clock.clone();
+        let journeys = journeys.clone();
         beside(async move {
             for at in number * EACH..(number + 1) * EACH {
                 let put_begun = tick(&clock);
@@ -146,8 +149,11 @@ async fn no_item_is_overtaken_for_long() {
         })
     });
     let consumers = (0..CONSUMERS).map(|number| {
-        let (caller, queue) = (callers[number % callers.len()].clone(), queue.clone());
-        let (clock, journeys, got) = (clock.clone(), journeys.clone(), got.clone());
+        let caller = callers[number % callers.len()].clone();
+        let queue = queue.clone();
+        let clock = clock.clone();
+        let journeys = journeys.clone();
+        let got = got.clone();
         beside(async move {
             while got.load(Ordering::Relaxed) < ALL {
                 let wait = Duration::from_millis(500);
@@ -169,7 +175,8 @@ async fn no_item_is_overtaken_for_long() {
     }
     let journeys = journeys.lock().unwrap();
     let passed = passed(&journeys);
-    let (most, usual) = (passed[ALL - 1], passed[ALL * 99 / 100]);
+    let most = passed[ALL - 1];
+    let usual = passed[ALL * 99 / 100];
     println!("{ALL} items; at most {most} later items overtook one, and at most {usual} for 99 %");
     assert!(most <= ALL / 2, "an item was passed by {most} of {ALL}");
 }
@@ -179,7 +186,8 @@ async fn no_item_is_overtaken_for_long() {
 async fn consumer_that_slept_past_its_lease_loses_the_item() {
     let servers = servers(3);
     let daemons = daemons(&servers, 2).await;
-    let (sleeper, other) = (daemons[0].caller(), daemons[1].caller());
+    let sleeper = daemons[0].caller();
+    let other = daemons[1].caller();
     let queue = queue("sleep");
     sleeper.must_put(&queue, item(None, "x")).await;
     let slept = sleeper.must_get(&queue, Duration::from_secs(1)).await;
@@ -206,7 +214,8 @@ async fn full_queue_accepts_items_after_an_ack() {
     const MAX: u64 = 5;
     let servers = servers(3);
     let daemons = daemons(&servers, 2).await;
-    let (caller, other) = (daemons[0].caller(), daemons[1].caller());
+    let caller = daemons[0].caller();
+    let other = daemons[1].caller();
     let queue = queue("full");
     caller.configure(&queue, QueueOptionsPatch { max_items: Some(MAX), ..Default::default() }).await;
     let items = (0..MAX + 2).map(|number| item(Some(id(&number.to_string())), "x")).collect();
@@ -308,7 +317,8 @@ async fn items_can_die_be_redriven_purged_and_deleted() {
     const ITEMS: usize = 200;
     let servers = servers(3);
     let daemons = daemons(&servers, 2).await;
-    let (caller, other) = (daemons[0].caller(), daemons[1].caller());
+    let caller = daemons[0].caller();
+    let other = daemons[1].caller();
     let queue = queue("dead");
     let deadline = caller.now() + LONG;
     caller.configure(&queue, QueueOptionsPatch { max_attempts: Some(1), ..Default::default() }).await;
@@ -346,7 +356,8 @@ async fn items_can_die_be_redriven_purged_and_deleted() {
         (counts(&other).await.dead == ITEMS as u64).then_some(())
     })
     .await;
-    let (mut listed, mut after) = (Vec::new(), None);
+    let mut listed = Vec::new();
+    let mut after = None;
     loop {
         let request = ItemListRequest {
             queue: queue.clone(),
@@ -414,11 +425,13 @@ async fn put_wakes_consumer_at_another_daemon() {
         settings
     };
     let (putting, waiting) = futures::join!(LocalDaemon::start(&seldom, 1), LocalDaemon::start(&seldom, 1));
-    let (producer, consumer) = (putting.caller(), waiting.caller());
+    let producer = putting.caller();
+    let consumer = waiting.caller();
     let queue = queue("wake");
     producer.configure(&queue, QueueOptionsPatch::default()).await;
     let waits = |lease_ttl| {
-        let (consumer, queue) = (consumer.clone(), queue.clone());
+        let consumer = consumer.clone();
+        let queue = queue.clone();
         beside(async move { consumer.must_get(&queue, lease_ttl).await })
     };
     let came = async |wait: tokio::task::JoinHandle<Reserved>, what: &str| {
@@ -459,8 +472,8 @@ async fn put_wakes_consumer_at_another_daemon() {
     // Many consumers wait at both daemons, and each item wakes one of them.
     let all: Vec<_> = (0..20)
         .map(|number| {
-            let (caller, queue) =
-                (if number % 2 == 0 { &consumer } else { &producer }.clone(), queue.clone());
+            let caller = if number % 2 == 0 { &consumer } else { &producer }.clone();
+            let queue = queue.clone();
             beside(async move {
                 let got = caller.must_get(&queue, LONG).await;
                 caller.must_ack(&queue, &got).await;

@@ -115,7 +115,8 @@ async fn failover_of_a_majority_may_have_lost_writes() {
     if RedisServer::are_managed() {
         return println!("SKIPPED: managed servers have no REPLICAOF");
     }
-    let (mut servers, copies) = (durable_servers(), durable_servers());
+    let mut servers = durable_servers();
+    let copies = durable_servers();
     serve_for_a_while(&servers).await;
     let copy = async |from: &RedisServer, to: &RedisServer| {
         from.command(&["CONFIG", "SET", "repl-diskless-sync-delay", "0"]);

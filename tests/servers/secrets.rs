@@ -44,7 +44,8 @@ async fn logs_contain_no_lease_ids_or_passwords() {
     let settings = [("log.filter", "trace"), ("nodes.password", PASSWORDS[0])];
     let daemon = DaemonProcess::start(&addresses, &settings).await;
     let other = DaemonProcess::start(&addresses, &settings).await;
-    let (client, stranger) = (daemon.client().await, other.client().await);
+    let client = daemon.client().await;
+    let stranger = other.client().await;
     let mut secrets = Vec::new();
 
     let held = client.must_acquire("x", "a", SHORT, WAIT).await;
@@ -86,7 +87,8 @@ async fn logs_contain_no_lease_ids_or_passwords() {
 async fn bearer_tokens_are_never_shown() {
     const RIGHT: &str = "mjd_hunter2-right-token";
     const WRONG: &str = "mjd_hunter2-wrong-token";
-    let (servers, folder) = (servers(1), tempfile::tempdir().unwrap());
+    let servers = servers(1);
+    let folder = tempfile::tempdir().unwrap();
     let set = servers[0].command(&["CONFIG", "SET", "requirepass", PASSWORDS[0]]);
     assert_eq!(set, Reply::Status("OK".into()));
     let rules = |grants: &str| {

@@ -46,7 +46,8 @@ pub async fn calls(daemon: &DaemonProcess) -> Result<(), Status> {
 /// Samples the status until it has said the same for a while, and returns the last one. Panics if calls
 /// fail although it says HEALTHY.
 async fn truthful_status(daemon: &DaemonProcess) -> v1::ClusterStatus {
-    let (mut healthy_since, mut unhealthy) = (None, 0);
+    let mut healthy_since = None;
+    let mut unhealthy = 0;
     loop {
         let shown = status(daemon).await;
         if !is_healthy(&shown) {

@@ -124,7 +124,8 @@ async fn missing_systemd_socket_is_harmless() {
 
 #[tokio::test]
 async fn manager_that_does_not_read_stops_no_call() {
-    let (servers, mut manager) = (servers(1), Manager::new());
+    let servers = servers(1);
+    let mut manager = Manager::new();
     let fill = || {
         let socket = UnixDatagram::unbound().unwrap();
         socket.set_nonblocking(true).unwrap();

@@ -389,7 +389,8 @@ async fn dropped_spans_are_counted_and_reported() {
 
 #[tokio::test]
 async fn collector_ca_changes_without_a_restart() {
-    let (folder, new) = (tempfile::tempdir().unwrap(), Authority::new("new"));
+    let folder = tempfile::tempdir().unwrap();
+    let new = Authority::new("new");
     let file = folder.path().join("ca.crt");
     std::fs::write(&file, Authority::new("old").pem).unwrap();
     let collector = Collector::default();

@@ -101,7 +101,9 @@ impl Client {
         on_wait: impl FnOnce(&Status),
     ) -> Result<v1::AckThenResponse, Status> {
         let clock = &self.runtime.clock;
-        let (mut on_wait, mut failures, mut give_up_at) = (Some(on_wait), 0_u32, None);
+        let mut on_wait = Some(on_wait);
+        let mut failures = 0_u32;
+        let mut give_up_at = None;
         loop {
             let status = match send(daemons, request, doubt).await {
                 Ok(answer) => return Ok(answer),

@@ -275,7 +275,9 @@ impl Daemons {
         F: Future<Output = Result<Response<A>, Status>>,
     {
         let clock = system::clock();
-        let (limit, mut calls, mut doubt) = (clock.now() + timeout, 0, Doubt::default());
+        let limit = clock.now() + timeout;
+        let mut calls = 0;
+        let mut doubt = Doubt::default();
         loop {
             let status = match call(service(self), request(message.clone(), timeout)).await {
                 Ok(answer) => return (Ok(answer.into_inner()), doubt),

@@ -61,7 +61,8 @@ fn describe(contention: &v1::Contention) -> String {
     let Some(holder) = &contention.holder else {
         return "is reserved for a client that has waited longer".to_owned();
     };
-    let (owner, seconds) = (&holder.owner, from_proto(holder.remaining).as_millis().div_ceil(1_000));
+    let owner = &holder.owner;
+    let seconds = from_proto(holder.remaining).as_millis().div_ceil(1_000);
     match contention.holders {
         0 | 1 if holder.released => format!("stays reserved for another {seconds} s; {owner:?} held it last"),
         0 | 1 => format!("is held by {owner:?} for another {seconds} s"),

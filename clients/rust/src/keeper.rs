@@ -192,7 +192,8 @@ impl Keeper {
         let (Some(token), [name]) = (self.exclusive_token, self.names.as_slice()) else {
             return pending().boxed();
         };
-        let (mut daemons, name) = (self.daemons.clone(), name.clone());
+        let mut daemons = self.daemons.clone();
+        let name = name.clone();
         async move {
             let mut attempts = Attempts::of_stream();
             while let Err(status) = watch_holder(daemons.locks(), name.clone(), token, &mut attempts).await {
@@ -207,8 +208,12 @@ impl Keeper {
     /// Extends the lease once, at the current daemon.
     fn extend_after(&self, pause: Duration) -> BoxFuture<'static, Extended> {
         let timeout = if self.confirm_by.is_some() { confirmation_timeout } else { extension_timeout };
-        let (runtime, daemons, timeout) = (self.runtime.clone(), self.daemons.clone(), timeout(self.ttl));
-        let (names, lease_id, reclaim) = (self.names.clone(), self.lease_id.clone(), self.reclaim.clone());
+        let runtime = self.runtime.clone();
+        let daemons = self.daemons.clone();
+        let timeout = timeout(self.ttl);
+        let names = self.names.clone();
+        let lease_id = self.lease_id.clone();
+        let reclaim = self.reclaim.clone();
         async move {
             runtime.clock.sleep_until(runtime.clock.now() + pause).await;
             let sent = runtime.clock.now();
@@ -356,7 +361,8 @@ mod tests {
 
     #[tokio::test]
     async fn slow_answer_does_not_put_off_the_next_extension() {
-        let (runtime, ttl) = (system::runtime(), Duration::from_millis(3));
+        let runtime = system::runtime();
+        let ttl = Duration::from_millis(3);
         let sent = runtime.clock.now();
         runtime.sleep(ttl / 2).await;
         let mut keeper = Keeper {

@@ -141,7 +141,10 @@ impl Daemons {
     where
         F: Future<Output = Result<Response<A>, Status>>,
     {
-        let (limit, mut calls, mut repeats, mut doubt) = (now() + REPEATS_FOR, 0, 0, Doubt::default());
+        let limit = now() + REPEATS_FOR;
+        let mut calls = 0;
+        let mut repeats = 0;
+        let mut doubt = Doubt::default();
         loop {
             let mut attempt = request(message.clone(), CALL_TIMEOUT);
             if doubt.exists() {

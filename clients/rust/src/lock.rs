@@ -254,7 +254,8 @@ impl Client {
         // Call each daemon at least once, and a single one twice. After that, continue only while
         // there is time to wait.
         let mut untried = daemons.count().max(2);
-        let (mut has_failed, mut doubt) = (false, Doubt::default());
+        let mut has_failed = false;
+        let mut doubt = Doubt::default();
         let is_exclusive = !message.shared && message.limit.is_none_or(|limit| limit <= 1);
         let on_event = Arc::new(on_event);
         loop {
@@ -294,7 +295,8 @@ impl Client {
             }
             // Other daemons may be able to serve it at once. So report only that none was.
             if untried == 0 && !std::mem::replace(&mut has_failed, true) {
-                let (address, status) = (daemons.address().to_owned(), (*status).clone());
+                let address = daemons.address().to_owned();
+                let status = (*status).clone();
                 on_event(LockEvent::DaemonFailed { address, status });
             }
             daemons.advance(&status);
@@ -316,7 +318,8 @@ impl Client {
         is_owner_unique: bool,
         on_event: EventHandler,
     ) -> Result<Lock, Loss> {
-        let (ttl, clock) = (from_proto(lease.ttl), &self.runtime.clock);
+        let ttl = from_proto(lease.ttl);
+        let clock = &self.runtime.clock;
         let granted = LeaseState::granted(ttl, from_proto(lease.remaining), sent);
         let confirm_by = granted.confirm_by(clock.now());
         let (state, mut watched) = watch::channel(granted);
@@ -377,7 +380,9 @@ struct UnansweredCall<'a> {
 impl Drop for UnansweredCall<'_> {
     fn drop(&mut self) {
         let Some(options) = self.options.take() else { return };
-        let (client, mut daemons, names) = (self.client.clone(), self.daemons.clone(), self.names.to_vec());
+        let client = self.client.clone();
+        let mut daemons = self.daemons.clone();
+        let names = self.names.to_vec();
         self.client
             .runtime
             .spawner
@@ -457,7 +462,8 @@ impl Waiter<'_> {
     /// The request with a wait, and its time limit. The daemon ends the wait. The additional time is for
     /// a daemon that does not answer.
     fn waiting(&self, message: v1::AcquireAllRequest, wait: Duration) -> (v1::AcquireAllRequest, Moment) {
-        let (wait_timeout, rank) = (Some(to_proto(wait)), self.rank.unwrap_or(0));
+        let wait_timeout = Some(to_proto(wait));
+        let rank = self.rank.unwrap_or(0);
         (
             v1::AcquireAllRequest { wait_timeout, rank, ..message },
             self.runtime.clock.now() + wait + CALL_TIMEOUT,

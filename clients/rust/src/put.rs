@@ -43,7 +43,8 @@ impl Daemons {
             item.id = Some(format!("{:032x}", runtime.entropy.next_u128()));
         }
         let mut results: Vec<Option<Result<_, Status>>> = vec![None; items.len()];
-        let (mut doubts, mut of_calls) = (vec![Doubt::default(); items.len()], Doubt::default());
+        let mut doubts = vec![Doubt::default(); items.len()];
+        let mut of_calls = Doubt::default();
         for attempt in 1..=ATTEMPTS {
             let again = |result: &Option<Result<_, Status>>| match result {
                 None => true,

@@ -118,16 +118,19 @@ impl Client {
         files.check(&used).map_err(unfit)?;
         let client = Self::secured(endpoints, &used)?;
         let Some(files) = files.regular() else { return Ok(client) };
-        let (runtime, if_in_use) = (client.runtime.clone(), client.daemons().downgrade());
+        let runtime = client.runtime.clone();
+        let if_in_use = client.daemons().downgrade();
         // The latest content that has been accepted, or refused often enough to be reported.
-        let ((judged, latest), own) = (watch::channel(used.clone()), files.clone());
+        let (judged, latest) = watch::channel(used.clone());
+        let own = files.clone();
         client.daemons().follow_files(move || matches!(own.changed(&latest.borrow()), Ok(Some(_))));
         let follow = async move {
             let mut failures = 0_u32;
             loop {
                 runtime.sleep(READ_INTERVAL).await;
                 let Some(daemons) = if_in_use() else { return };
-                let (own, base) = (files.clone(), used.clone());
+                let own = files.clone();
+                let base = used.clone();
                 let Ok(found) = tokio::task::spawn_blocking(move || own.changed(&base)).await else { return };
                 let result = match &found {
                     Ok(Some(found)) => files.renew(&daemons, found).await.map(|()| used = found.clone()),

@@ -158,7 +158,8 @@ impl Session {
         let requests = grouped(sent, Message::encoded_len).map(|calls| v1::SessionRequest { calls });
         let mut client = SessionServiceClient::new(connection).max_decoding_message_size(ANSWER_BYTES_MAX);
         let answers = client.session(requests).await?.into_inner();
-        let (waiting, calls) = (Arc::new(Mutex::new(Waiting::default())), Arc::new(calls));
+        let waiting = Arc::new(Mutex::new(Waiting::default()));
+        let calls = Arc::new(calls);
         runtime.spawner.spawn(receive(answers, waiting.clone(), Arc::downgrade(&calls)).boxed());
         runtime.spawner.spawn(keep_alive(runtime.clone(), Arc::downgrade(&calls)).boxed());
         Ok(Self { calls, waiting })

@@ -39,7 +39,8 @@ pub fn read(path: &Path) -> io::Result<String> {
 pub fn read_bytes(path: &Path) -> io::Result<Vec<u8>> {
     const BYTES_MAX: usize = 16 << 20;
     const LIST: &[u8] = b"-----BEGIN X509 CRL-----";
-    let (mut file, mut bytes) = (std::fs::File::open(path)?, Vec::new());
+    let mut file = std::fs::File::open(path)?;
+    let mut bytes = Vec::new();
     if (&file).take(BYTES_MAX as u64 + 1).read_to_end(&mut bytes)? > BYTES_MAX {
         if !bytes.windows(LIST.len()).any(|text| text == LIST) {
             return Err(io::Error::new(io::ErrorKind::FileTooLarge, "it has more than 16 MiB"));

@@ -113,7 +113,8 @@ pub fn sections(pem: &[u8]) -> Result<Vec<u8>, String> {
     if text.trim_end_matches(['\0', '\n']).contains(|c| c < '\t') {
         return Err("must be PEM in UTF-8, but has binary data such as UTF-16 or DER".to_owned());
     }
-    let (mut normal, mut is_open) = (String::new(), false);
+    let mut normal = String::new();
+    let mut is_open = false;
     for line in text.lines().map(str::trim).filter(|line| !line.starts_with('#')) {
         let (before, start) = line
             .find("-----BEGIN ")

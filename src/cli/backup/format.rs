@@ -182,7 +182,8 @@ impl<R: BufRead> BackupReader<R> {
     /// The next line that is not empty, without white space around it.
     fn next_line(&mut self) -> Result<Option<Vec<u8>>, FileError> {
         loop {
-            let (mut line, number) = (Vec::new(), self.line + 1);
+            let mut line = Vec::new();
+            let number = self.line + 1;
             let read = self.input.by_ref().take(LINE_BYTES_MAX).read_until(b'\n', &mut line);
             if read.map_err(|error| FileError::Read(number, error))? == 0 {
                 return Ok(None);

@@ -184,7 +184,8 @@ impl Import {
     }
 
     async fn all(&mut self, mut reader: BackupReader<impl BufRead>) -> Result<(), Failure> {
-        let (mut batch, mut bytes) = (Vec::new(), 0);
+        let mut batch = Vec::new();
+        let mut bytes = 0;
         loop {
             let text = match reader.next() {
                 Ok(Some(text)) => text,
@@ -247,7 +248,8 @@ impl Import {
     /// For an error of the daemon that ends the import.
     fn stopped(&self, line: u64, status: &Status) -> Failure {
         let code = if is_refusal(status) { EXIT_FAILURE } else { exit_code(status) };
-        let (explained, progress) = (explain(status, self.daemons.address()), self.progress());
+        let explained = explain(status, self.daemons.address());
+        let progress = self.progress();
         let message = format!("some records from line {line} on are not imported: {explained}\n  {progress}");
         (code, format!("{message} It is safe to run the command again."))
     }
@@ -288,7 +290,8 @@ impl Import {
                 && status.code() != Code::Unimplemented
                 && !is_refusal(status)
         };
-        let (clock, mut retries) = (system::runtime().clock, 0);
+        let clock = system::runtime().clock;
+        let mut retries = 0;
         let answer = loop {
             match self.daemons.ask(Daemons::backup, message.clone(), BATCH_TIMEOUT, call).await {
                 Err(status) if retries < RETRIES && may_pass(&status) => retries += 1,

@@ -103,7 +103,8 @@ fn problem_in(message: &MessageDescriptor, fields: &Map<String, Value>, path: &s
         let Some(field) = message.get_field_by_json_name(name).or_else(|| message.get_field_by_name(name))
         else {
             let known: Vec<_> = message.fields().map(|field| field.json_name().to_owned()).collect();
-            let (name, known) = (quoted(&format!("{path}{name}")), known.join(", "));
+            let name = quoted(&format!("{path}{name}"));
+            let known = known.join(", ");
             return Some(format!(
                 "the field {name} is unknown; use one of {known}, or a later version of majorityd"
             ));

@@ -26,8 +26,8 @@ pub(super) async fn run(
         start_version: if start_version > Token::MAX.get() { start_version } else { 0 },
         heartbeat_interval: Some(to_proto(HEARTBEAT_INTERVAL)),
     };
-    let (mut known, mut attempts) =
-        (KnownKeys { start_version, ..KnownKeys::default() }, Attempts::of_stream());
+    let mut known = KnownKeys { start_version, ..KnownKeys::default() };
+    let mut attempts = Attempts::of_stream();
     loop {
         let Err(status) = follow(daemons, message.clone(), &mut known, &mut attempts, output).await;
         if attempts.on_error(daemons, &status).await == AttemptEnd::Final {
@@ -123,11 +123,13 @@ fn event_text(event: &Event) -> String {
     match event {
         Event::Value(changed) => {
             let key = changed.key_value.clone().unwrap_or_default();
-            let (name, value) = (printable(&key.key), text_of(&key.value));
+            let name = printable(&key.key);
+            let value = text_of(&key.value);
             format!("{name} = {value} (version {}){}", key.version, missed(changed.missed))
         }
         Event::Removed(removed) => {
-            let (name, version) = (printable(&removed.key), removed.version);
+            let name = printable(&removed.key);
+            let version = removed.version;
             format!("{name} was removed (version {version}){}", missed(removed.missed))
         }
         Event::Synced(_) => "-- end of current values, changes follow".to_owned(),

@@ -122,7 +122,8 @@ mod tests {
 
     #[test]
     fn each_signal_is_sent_once() {
-        let (mut deadline, lease) = (Deadline::default(), lease(30_000));
+        let mut deadline = Deadline::default();
+        let lease = lease(30_000);
         assert_eq!(deadline.signal_due(&lease, at(93_999)), None);
         assert_eq!(deadline.next_check(&lease, at(93_999)), at(94_000));
         assert_eq!(deadline.signal_due(&lease, at(94_000)), Some(Signal::TERM));

@@ -33,7 +33,8 @@ impl SharedGroupLease {
     /// its time, for its other work.
     pub async fn next_signal(&mut self, clock: &dyn Clock) -> Signal {
         loop {
-            let (state, now) = (LeaseState { loss: None, ..*self.lease.borrow_and_update() }, clock.now());
+            let state = LeaseState { loss: None, ..*self.lease.borrow_and_update() };
+            let now = clock.now();
             self.watched.set(self.group.as_raw_pid(), watchdog_at(&state));
             if let Some(signal) = self.deadline.signal_due(&state, now) {
                 return signal;

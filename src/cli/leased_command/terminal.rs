@@ -70,7 +70,8 @@ pub fn suspend() {
 /// Whether a shell with job control has started the job of this process: an ancestor in another
 /// process group of this session. It can continue a suspended process.
 pub fn has_shell() -> bool {
-    let (session, group) = (getsid(None), getpgrp());
+    let session = getsid(None);
+    let group = getpgrp();
     let mut ancestor = getppid();
     while let Some(process) = ancestor.filter(|&process| getsid(Some(process)) == session) {
         if getpgid(Some(process)) != Ok(group) {

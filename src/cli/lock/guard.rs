@@ -96,7 +96,8 @@ impl Guard {
     /// Why that failed.
     pub async fn acquire(&mut self, names: &[String], options: LockOptions) -> Result<Lock, NotHeld> {
         let runtime = system::runtime();
-        let (give_up_at, mut attempt) = (runtime.clock.now() + options.wait, options.clone());
+        let give_up_at = runtime.clock.now() + options.wait;
+        let mut attempt = options.clone();
         attempt.owner.get_or_insert_with(|| unique_owner(&runtime));
         loop {
             let result = self.acquire_once(names, attempt.clone(), options.owner.is_none()).await;
@@ -114,7 +115,8 @@ impl Guard {
         options: LockOptions,
         is_owner_unique: bool,
     ) -> Result<Lock, NotHeld> {
-        let (name, reports_waits) = (names[0].clone(), self.reports_waits);
+        let name = names[0].clone();
+        let reports_waits = self.reports_waits;
         let has_advised = Arc::new(AtomicBool::new(false));
         let advised = has_advised.clone();
         // The client keeps `report` until it has released the lock, also one that it has not returned yet.

@@ -81,8 +81,9 @@ async fn show_progress(mut daemons: Daemons, queue: &str) -> Infallible {
     loop {
         clock.sleep_until(clock.now() + PROGRESS_INTERVAL).await;
         if let Some(state) = state_of(&mut daemons, queue).await {
-            let (open, dead, done) =
-                (state.ready + state.delayed + state.leased + state.blocked(), state.dead, state.done);
+            let open = state.ready + state.delayed + state.leased + state.blocked();
+            let dead = state.dead;
+            let done = state.done;
             eprintln!(
                 "majorityd: still working; the queue has {open} unfinished, {dead} dead and {done} done items"
             );

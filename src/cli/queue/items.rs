@@ -166,7 +166,8 @@ impl OneItem {
             Output::Json => print_message(&answer),
             Output::Text => print_line(&item_text(item)),
         }
-        let (id, state) = (&item.id, state_name(item.state()));
+        let id = &item.id;
+        let state = state_name(item.state());
         if !self.result && self.wait.is_none() {
             return Ok(End::Done);
         }

@@ -44,7 +44,8 @@ impl StderrTail {
             closed,
             is_closed: false,
         };
-        let (pipe, state) = (tail.pipe.clone(), tail.state.clone());
+        let pipe = tail.pipe.clone();
+        let state = tail.state.clone();
         std::thread::Builder::new().spawn(move || {
             copy(&pipe, &state);
             drop(open);
@@ -66,7 +67,8 @@ impl StderrTail {
                 }
                 () = runtime.sleep(POLL) => {}
             }
-            let (unread, state) = (unread(), self.state.lock());
+            let unread = unread();
+            let state = self.state.lock();
             if state.written >= last.min(unread + state.read) || (polls >= POLLS_MAX && is_urgent()) {
                 break;
             }

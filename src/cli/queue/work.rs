@@ -105,8 +105,8 @@ impl Work {
                 None => work.await,
             }
         };
-        let (mut working, mut reporting_pauses) =
-            (pin!(working), pin!(report_pauses(&queue, client.daemons(), &*commands.runtime.clock)));
+        let mut working = pin!(working);
+        let mut reporting_pauses = pin!(report_pauses(&queue, client.daemons(), &*commands.runtime.clock));
         let mut requests = Requests::default();
         loop {
             let signal = tokio::select! {

@@ -41,7 +41,9 @@ fn write_daemon(page: &mut Page<'_>, status: &ClusterStatus) -> fmt::Result {
 }
 
 fn write_quorum(page: &mut Page<'_>, status: &ClusterStatus) -> fmt::Result {
-    let (nodes, quorum, counting) = (status.size.nodes(), status.size.quorum(), status.counting);
+    let nodes = status.size.nodes();
+    let quorum = status.size.quorum();
+    let counting = status.counting;
     page.gauge("majorityd_cluster_nodes", "Number of nodes in the cluster.", nodes as f64)?;
     page.gauge("majorityd_cluster_quorum", "Number of nodes needed for a quorum.", quorum as f64)?;
     page.gauge(

@@ -123,7 +123,8 @@ impl fmt::Debug for MetricsCollector {
 
 impl Collector for MetricsCollector {
     fn encode(&self, encoder: DescriptorEncoder<'_>) -> fmt::Result {
-        let (mut page, sources) = (Page::new(encoder), &self.sources);
+        let mut page = Page::new(encoder);
+        let sources = &self.sources;
         cluster::write(&mut page, sources)?;
         work::write(&mut page, sources)?;
         queues::write_withheld(&mut page, !self.with_queues && sources.samples.metrics.most > 0)?;

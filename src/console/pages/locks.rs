@@ -112,7 +112,8 @@ fn holders(frame: &Frame, lock: &LockView, may_release: bool) -> Markup {
 }
 
 fn release_button(lock: &LockView, holder: &HolderView) -> Markup {
-    let (name, owner) = (lock.name.as_str(), holder.owner.as_str());
+    let name = lock.name.as_str();
+    let owner = holder.owner.as_str();
     let confirm = format!(
         "End the lease of {owner} on {name}? Make sure that this client has stopped: another one gets the lock at once."
     );

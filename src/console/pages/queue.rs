@@ -47,7 +47,8 @@ pub(in crate::console) struct QueueRights {
 
 pub(in crate::console) fn queue(frame: &Frame, shown: &OneQueue<'_>) -> Markup {
     let OneQueue { queue, history, .. } = shown;
-    let (name, counts) = (queue.queue.as_str(), queue.counts);
+    let name = queue.queue.as_str();
+    let counts = queue.counts;
     let drawn = |label, value: fn(&QueueSample) -> f64| {
         Some(chart(label, frame.now, history.iter().map(|sample| (sample.at, value(sample)))))
     };
@@ -102,7 +103,8 @@ fn state_name(state: ItemState) -> &'static str {
 }
 
 fn queue_actions(shown: &OneQueue<'_>) -> Markup {
-    let (queue, rights) = (shown.queue, shown.rights);
+    let queue = shown.queue;
+    let rights = shown.rights;
     let name = queue.queue.as_str();
     let action = |path, title, confirm: String| {
         let fields = vec![("name", name.to_owned()), ("state", state_name(shown.state).to_owned())];

@@ -52,7 +52,8 @@ fn row(
     may_manage: bool,
     may_put: impl Fn(&str) -> bool,
 ) -> Markup {
-    let (queue, timing) = (schedule.spec.queue.as_str(), &schedule.spec.timing);
+    let queue = schedule.spec.queue.as_str();
+    let timing = &schedule.spec.timing;
     let action = |path, title, confirm| {
         Action { path, name: title, of: name, confirm, fields: vec![("name", name.to_owned())] }.button()
     };

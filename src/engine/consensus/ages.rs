@@ -122,7 +122,8 @@ impl Ages {
     /// The age of a stamp in each answer that has it.
     fn ages(&self, stamp: Stamp, is_measured: bool) -> impl Iterator<Item = Duration> {
         self.answers.iter().enumerate().filter_map(move |(at, ages)| {
-            let (age, measure) = (age_in(ages, stamp)?, self.measures.get(at).filter(|_| is_measured));
+            let age = age_in(ages, stamp)?;
+            let measure = self.measures.get(at).filter(|_| is_measured);
             Some(measure.map_or(age, |measure| measure.at_least(age)))
         })
     }
@@ -215,7 +216,8 @@ mod tests {
 
     #[test]
     fn estimates_decide_nothing() {
-        let (size, d) = (ClusterSize::new(3).unwrap(), Duration::from_secs(10));
+        let size = ClusterSize::new(3).unwrap();
+        let d = Duration::from_secs(10);
         let ages = Ages::estimated(size, vec![(stamp(1), Duration::from_secs(7)), (stamp(2), 2 * d)]);
         assert!(!ages.has_expired(StampKind::Ttl, stamp(2), d));
         let remaining = |token| ages.remaining(StampKind::Ttl, stamp(token), d).as_secs();

@@ -324,7 +324,8 @@ impl Cluster {
 
     /// Whether a node's `maxmemory` is far too small for the cluster's data.
     pub fn is_too_small(&self, node: NodeIndex) -> bool {
-        let (view, size) = (self.views.current(), *self.data_size.lock());
+        let view = self.views.current();
+        let size = *self.data_size.lock();
         view.zip(size)
             .is_some_and(|(view, size)| self.lacks_space(&view, node, size.bytes.unwrap_or(u64::MAX)))
     }
@@ -391,7 +392,8 @@ impl Cluster {
 
     fn problems_of_nodes(&self, stall: Stall) -> String {
         let view = self.views.current();
-        let (batchers, size) = (self.batchers(), self.size());
+        let batchers = self.batchers();
+        let size = self.size();
         let problems =
             batchers.iter().filter(|batcher| size.contains(batcher.index())).filter_map(|batcher| {
                 let node = batcher.node();
@@ -487,7 +489,8 @@ impl Cluster {
         pick: impl Fn(NodeIndex, Answer) -> Option<T>,
         wait: impl Fn(&[T]) -> Duration,
     ) -> Option<Vec<T>> {
-        let (encoded, quorum) = (question.encode(), view.list.size().quorum());
+        let encoded = question.encode();
+        let quorum = view.list.size().quorum();
         let ask = |node| self.ask_under(view.vid, std::iter::once((node, encoded.clone())));
         let replies: FuturesUnordered<_> = view.members().map(ask).collect();
         let mut answers = replies.filter_map(|mut reply| {

@@ -109,7 +109,8 @@ impl Connections {
         runtime: Runtime,
     ) -> Self {
         assert!(nodes.iter().map(|node| node.index()).eq(size.indexes()), "one node per index, in order");
-        let (clocks, identity) = (Arc::new(NodeClocks::new(size)), nodes[0].identity().clone());
+        let clocks = Arc::new(NodeClocks::new(size));
+        let identity = nodes[0].identity().clone();
         let garbage = Arc::<GarbageNotes>::default();
         let mut locations = connector.iter().flat_map(|connector| connector.configured());
         let links = nodes.into_iter().map(|node| NodeLink {
@@ -155,7 +156,8 @@ impl Connections {
     /// link to another server is replaced only if `may_replace` is set.
     pub fn follow(&self, list: &MemberList, may_replace: bool) {
         let Some(connector) = &self.connector else { return };
-        let (mut servers, mut nodes) = (list.servers.clone(), DaemonIdentity::ANY_SIZE);
+        let mut servers = list.servers.clone();
+        let mut nodes = DaemonIdentity::ANY_SIZE;
         if servers.are_configured() {
             if list.size() != self.configured {
                 return;

@@ -96,7 +96,8 @@ impl Crowding {
 
     /// Returns the number of a new wait, and its events. [`Self::end_wait`] must follow.
     pub(super) fn begin_wait(&self, key: &RegisterKey) -> (u64, mpsc::Receiver<TurnEvent>) {
-        let (state, (sender, events)) = (&mut *self.0.lock(), mpsc::channel(1));
+        let state = &mut *self.0.lock();
+        let (sender, events) = mpsc::channel(1);
         state.last_number += 1;
         state.waits.insert(state.last_number, (key.clone(), sender));
         (state.last_number, events)
@@ -137,8 +138,8 @@ mod tests {
 
     #[test]
     fn crowded_registers_have_a_limit_and_an_end() {
-        let (crowding, key) =
-            (Crowding::default(), |number: usize| RegisterKey::new('k', &number.to_string()));
+        let crowding = Crowding::default();
+        let key = |number: usize| RegisterKey::new('k', &number.to_string());
         (0..=CROWDED_MAX).for_each(|number| crowding.set_crowded(&key(number), true, Moment::ZERO));
         assert_eq!(
             [0, CROWDED_MAX].map(|number| crowding.is_crowded(&key(number), Moment::ZERO)),

@@ -341,7 +341,8 @@ impl<'a> Drive<'a> {
         let request = self.round.request.as_ref().expect("it is set before it is sent");
         let is_traced = !tracing::Span::current().is_none();
         let sender = self.replies.sender();
-        let (size, batchers) = (self.size(), self.cluster.batchers());
+        let size = self.size();
+        let batchers = self.cluster.batchers();
         machine.on_send(size);
         if let (Some(view), Request::Operation(operation)) = (&self.round.view, request) {
             self.cluster.note_skipped(view, std::slice::from_ref(operation));

@@ -45,8 +45,8 @@ impl Observer {
     pub fn status(&self) -> ClusterStatus {
         let cluster = &*self.cluster;
         let view = cluster.views.current();
-        let (size, batchers) =
-            (view.as_ref().map_or_else(|| cluster.size(), |view| view.list.size()), cluster.batchers());
+        let size = view.as_ref().map_or_else(|| cluster.size(), |view| view.list.size());
+        let batchers = cluster.batchers();
         let starvation = cluster.starvation();
         let is_listed = |node| view.as_ref().is_none_or(|view| view.list.entry(node).is_some());
         let nodes = batchers.iter().filter(|batcher| is_listed(batcher.index())).map(|batcher| {

@@ -59,7 +59,8 @@ impl Walk {
     where
         F: Future<Output = Option<RecordPage>>,
     {
-        let (cursor, now) = (self.cursor.clone()?, runtime.clock.now());
+        let cursor = self.cursor.clone()?;
+        let now = runtime.clock.now();
         if now < self.due {
             runtime.clock.sleep_until(self.due).await;
         }

@@ -224,13 +224,15 @@ impl ClusterStatus {
         let serving = Serving::of(size, counting, with_memory);
         let serves = serving == Serving::All;
         let grants = serves && view.is_some_and(|view| view.grants);
-        let (mut tolerates, damaged) = (Tolerance::of(size, &nodes, view), history.damaged());
+        let mut tolerates = Tolerance::of(size, &nodes, view);
+        let damaged = history.damaged();
         if damaged > 0 {
             tolerates.data_losses = 0;
         }
         let level =
             view.map(|view| LevelStatus { level: view.list.level.number, outdated: history.outdated() });
-        let (summary, events) = (String::new(), history.events());
+        let summary = String::new();
+        let events = history.events();
         let mut status = Self {
             size,
             counting,
@@ -270,7 +272,9 @@ impl ClusterStatus {
 
     /// The summary without a quorum. `advice` is set if a recovery is needed.
     fn down(&self, view: Option<&View>, advice: Option<String>) -> String {
-        let (available, nodes, quorum) = (self.counting, self.size.nodes(), self.size.quorum());
+        let available = self.counting;
+        let nodes = self.size.nodes();
+        let quorum = self.size.quorum();
         let ready = self.nodes.iter().filter(|node| node.connection == NodeConnection::Ready).count();
         let counts = format!("{available} of {nodes} nodes available, {quorum} needed.");
         match (view, advice) {
@@ -289,7 +293,8 @@ impl ClusterStatus {
     }
 
     fn summarize(&self, view: Option<&View>, wait: Duration, serving: Serving, with_memory: usize) -> String {
-        let (nodes, quorum) = (self.size.nodes(), self.size.quorum());
+        let nodes = self.size.nodes();
+        let quorum = self.size.quorum();
         if serving == Serving::NothingNew {
             return format!(
                 "OUT OF MEMORY: {with_memory} of {nodes} nodes can store new data, {quorum} needed. Raise `maxmemory`, \
@@ -348,7 +353,9 @@ impl ClusterStatus {
     /// Describes what is missing in a cluster that serves, and what may still fail. `None` if
     /// nothing is missing.
     fn degraded(&self, with_memory: usize) -> Option<String> {
-        let (available, nodes, quorum) = (self.counting, self.size.nodes(), self.size.quorum());
+        let available = self.counting;
+        let nodes = self.size.nodes();
+        let quorum = self.size.quorum();
         if available == nodes && with_memory == nodes {
             if let Some(slow) = self.nodes.iter().find(|node| node.pace == Pace::Slow) {
                 return Some(format!(
@@ -567,7 +574,10 @@ mod tests {
         };
         let counts = letter == '+' && view.is_some_and(|view| view.counts(index, Some(incarnation(index.0))));
         let address = format!("redis://n{index}:6379");
-        let (storage, refusal_cause, memory, is_too_small) = (Storage::Ready, None, None, false);
+        let storage = Storage::Ready;
+        let refusal_cause = None;
+        let memory = None;
+        let is_too_small = false;
         let notes = NodeNotes::default();
         NodeFacts {
             index,
@@ -698,8 +708,8 @@ mod tests {
     fn slow_node_degrades_the_cluster() {
         let view = view(&[MemberState::Member]);
         let with = |pace| {
-            let (size, facts) =
-                (ClusterSize::new(1).unwrap(), NodeFacts { pace, ..facts_of(0, '+', Some(&view)) });
+            let size = ClusterSize::new(1).unwrap();
+            let facts = NodeFacts { pace, ..facts_of(0, '+', Some(&view)) };
             ClusterStatus::new(
                 size,
                 Some(&view),
@@ -744,7 +754,8 @@ mod tests {
     }
 
     fn reply(run: &str, node_us: u64) -> LastReply {
-        let (run, incarnation) = (run.into(), Some(incarnation(0)));
+        let run = run.into();
+        let incarnation = Some(incarnation(0));
         LastReply {
             run,
             incarnation,
@@ -773,7 +784,8 @@ mod tests {
             let facts = NodeFacts { last: Some(last), ..facts_of(0, '?', Some(&view)) };
             NodeStatus::new(facts, Some(&view))
         };
-        let (earlier, same) = (of(reply("q", 0)), of(reply("r", 0)));
+        let earlier = of(reply("q", 0));
+        let same = of(reply("r", 0));
         assert_eq!((earlier.figures, earlier.has_listed_incarnation), (None, Some(false)));
         assert!(same.figures.is_some());
         assert_eq!(

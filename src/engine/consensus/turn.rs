@@ -93,7 +93,8 @@ impl Turn {
         let round_trip = cluster.round_trip();
         let node = first_quick_node(cluster, round_trip)?;
         let (number, events) = cluster.crowding.begin_wait(key);
-        let (cluster, key) = (cluster.clone(), key.clone());
+        let cluster = cluster.clone();
+        let key = key.clone();
         Some((
             Self { cluster, key, node, number, round_trip, rounds: 1, limit: None, has_waited: false, rival },
             events,
@@ -160,7 +161,8 @@ impl Turn {
 
     /// Sends the request at once, so that it can share a batch with an accept.
     fn ask(&mut self, request: TurnRequest) -> impl Future<Output = Option<Position>> + use<> {
-        let (cluster, replies) = (&self.cluster, Inbox::with_capacity(1));
+        let cluster = &self.cluster;
+        let replies = Inbox::with_capacity(1);
         let caller = Ballot { token: cluster.tokens.last(), proposer: cluster.proposer };
         let operation = Operation::Turn {
             key: self.key.clone(),
@@ -174,7 +176,8 @@ impl Turn {
         if let Some((view, link)) = cluster.views.current().zip(cluster.batcher(self.node)) {
             link.submit(view.vid, operation.encode().unsaved(), 0, &replies.sender());
         }
-        let (runtime, patience) = (cluster.runtime.clone(), self.length() * 4);
+        let runtime = cluster.runtime.clone();
+        let patience = self.length() * 4;
         async move {
             let timer = runtime.sleep(patience);
             let Either::Left((Some(Reply { delivery, .. }), _)) =
@@ -194,8 +197,10 @@ impl Turn {
 impl Drop for Turn {
     fn drop(&mut self) {
         self.cluster.crowding.end_wait(self.number);
-        let (cluster, key, has_waited, left) =
-            (self.cluster.clone(), self.key.clone(), self.has_waited, self.ask(TurnRequest::Leave));
+        let cluster = self.cluster.clone();
+        let key = self.key.clone();
+        let has_waited = self.has_waited;
+        let left = self.ask(TurnRequest::Leave);
         self.cluster.runtime.spawner.spawn(Box::pin(async move {
             let is_crowded = left.await.is_some_and(|position| position.others > 0) || has_waited;
             cluster.crowding.set_crowded(&key, is_crowded, cluster.runtime.clock.now());
@@ -205,7 +210,8 @@ impl Drop for Turn {
 
 /// All daemons should choose the same node.
 fn first_quick_node(cluster: &Cluster, round_trip: Duration) -> Option<NodeIndex> {
-    let (view, now) = (cluster.views.current()?, cluster.runtime.clock.now());
+    let view = cluster.views.current()?;
+    let now = cluster.runtime.clock.now();
     let slowest = round_trip * 2 + SLOW_MARGIN;
     mutant!(TurnsAtSlowNode, let slowest = Duration::MAX);
     view.members().find(|node| {

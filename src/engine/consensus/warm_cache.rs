@@ -43,7 +43,8 @@ impl WarmCache {
     pub(super) fn new(runtime: Runtime) -> Arc<Self> {
         let bytes_max = MemoryBudget::MAX.cache().into();
         let cache = Arc::new(Self { entries: Mutex::default(), bytes: AtomicUsize::new(0), bytes_max });
-        let (weak, spawner) = (Arc::downgrade(&cache), runtime.spawner.clone());
+        let weak = Arc::downgrade(&cache);
+        let spawner = runtime.spawner.clone();
         let task = async move {
             while let Some(next) = weak.upgrade().map(|cache| cache.drop_old(runtime.clock.now())) {
                 runtime.clock.sleep_until(next).await;

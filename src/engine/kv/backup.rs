@@ -39,7 +39,8 @@ impl Keys {
         if backup.entry.remaining == Some(Duration::ZERO) {
             return Ok(Restored::Expired);
         }
-        let (version, change) = (backup.entry.version, KeyChange::Restore { backup, overwrite });
+        let version = backup.entry.version;
+        let change = KeyChange::Restore { backup, overwrite };
         match self.core.registers.change_above(key.as_str(), change, version, deadline).await?.answer {
             KeyAnswer::Written(_) => Ok(Restored::Stored),
             KeyAnswer::Refused(_) => Ok(Restored::Existing),

@@ -335,7 +335,8 @@ fn write(
     let request = mutation.request;
     mutant!(NoOpUnremembered, let request = match result { WriteResult::Deleted { version: None } | WriteResult::Touched { version: None, .. } => None, _ => request });
     if let Some(id) = request {
-        let (fingerprint, result) = (fingerprint(mutation), StoredResult::from(&result));
+        let fingerprint = fingerprint(mutation);
+        let result = StoredResult::from(&result);
         requests::remember(&mut new, CompletedRequest { id, fingerprint, result }, attempt);
     }
     let previous = mutation.previous.then(|| old.entry(attempt.ages)).flatten();

@@ -217,7 +217,8 @@ fn any_change_removes_an_expired_value() {
 #[test]
 fn ttl_is_kept_or_replaced_as_each_write_says() {
     let ttl = Some(Duration::from_secs(20));
-    let (old_ttl, new_ttl) = (Some((stamp(5, 0), 10_000)), Some((stamp(NOW, 0), 20_000)));
+    let old_ttl = Some((stamp(5, 0), 10_000));
+    let new_ttl = Some((stamp(NOW, 0), 20_000));
     for (write, expected) in [
         (Write::Set { data: Bytes::new(), ttl, precondition: Precondition::None }, new_ttl),
         (set("x"), None),

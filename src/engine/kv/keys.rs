@@ -143,8 +143,11 @@ impl Keys {
     ) -> Result<KeyPage, KvError> {
         self.core.check_open()?;
         let names = self.core.registers.list(prefix, after, page_size, deadline).await?;
-        let (mut keys, mut bytes, mut last) = (Vec::new(), 0, None);
-        let (mut rest, mut step) = (&names.names[..], READ_FIRST);
+        let mut keys = Vec::new();
+        let mut bytes = 0;
+        let mut last = None;
+        let mut rest = &names.names[..];
+        let mut step = READ_FIRST;
         while !rest.is_empty() && bytes < limits::LIST_BYTES_MAX {
             let (chunk, others) = rest.split_at(rest.len().min(step));
             rest = others;
@@ -249,16 +252,19 @@ mod tests {
 
     #[tokio::test]
     async fn limits_bytes_that_are_being_written() {
-        let (size, daemon) = (ClusterSize::new(1).unwrap(), ProposerId(1));
+        let size = ClusterSize::new(1).unwrap();
+        let daemon = ProposerId(1);
         let identity = DaemonIdentity { cluster: "blue".into(), nodes: 1, daemon, known: Default::default() };
         let server = EmbeddedServer::new(0, Arc::new(|| 0));
         let node = EmbeddedNode::new(server, identity, NodeIndex(0), Arc::new(|_, _| {})) as Arc<dyn Node>;
         // The cluster was never created, so all writes wait.
         let cluster = Arc::new(Cluster::new(size, vec![node], daemon, system::runtime()));
         let keys = Keys::new(cluster, KeySettings { writes_bytes_max: 10, ..KeySettings::default() });
-        let (key, deadline) = (Key::parse("a").unwrap(), keys.core.now() + Duration::from_secs(60));
+        let key = Key::parse("a").unwrap();
+        let deadline = keys.core.now() + Duration::from_secs(60);
         let set = |bytes: usize| {
-            let (data, ttl) = (Bytes::from(vec![0; bytes]), None);
+            let data = Bytes::from(vec![0; bytes]);
+            let ttl = None;
             let mutation = Write::Set { data, ttl, precondition: Precondition::None }.into();
             Box::pin(keys.write(&key, mutation, deadline))
         };

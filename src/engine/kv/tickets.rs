@@ -51,7 +51,8 @@ impl Keys {
         write: &Write,
         deadline: Moment,
     ) -> Result<usize, RegisterError> {
-        let (registers, change) = (&self.core.registers, KeyChange::Write(write.clone().into()));
+        let registers = &self.core.registers;
+        let change = KeyChange::Write(write.clone().into());
         let read = registers.read(key.as_str(), deadline).await?;
         let bytes = |value| length(value).map_or(0, |length| RECORD_BYTES + 2 * key.as_str().len() + length);
         let new = registers.preview(&change, read.value.clone(), &read.ages);

@@ -150,7 +150,8 @@ impl KeyWatchers {
 
     /// The watches of prefixes whose keys all begin with this one.
     fn within(&self, prefix: &str) -> Vec<(Vec<u8>, Arc<ChangedKeys>)> {
-        let (prefixes, prefix) = (self.prefixes.lock(), prefix.as_bytes());
+        let prefixes = self.prefixes.lock();
+        let prefix = prefix.as_bytes();
         let from = prefixes.range::<[u8], _>((Bound::Included(prefix), Bound::Unbounded));
         from.take_while(|(other, _)| other.starts_with(prefix))
             .flat_map(|(other, watches)| {
@@ -195,7 +196,8 @@ impl KeyWatchers {
 
 /// The watches of all prefixes of a name. Each step finds one, or skips all that share less with the name.
 fn covering(prefixes: &Watches, name: &[u8]) -> Vec<Weak<ChangedKeys>> {
-    let (mut found, mut end) = (Vec::new(), Bound::Included(name));
+    let mut found = Vec::new();
+    let mut end = Bound::Included(name);
     while let Some((prefix, watches)) = prefixes.range::<[u8], _>((Bound::Unbounded, end)).next_back() {
         let shared = &name[..prefix.iter().zip(name).take_while(|(one, other)| one == other).count()];
         end = if shared == prefix {
@@ -217,8 +219,8 @@ mod tests {
 
     #[test]
     fn scan_notifies_watches_with_outdated_keys() {
-        let (watchers, at) =
-            (KeyWatchers::default(), |seconds| Moment::from_start(Duration::from_secs(seconds)));
+        let watchers = KeyWatchers::default();
+        let at = |seconds| Moment::from_start(Duration::from_secs(seconds));
         let token = |number| Token::new(number).unwrap();
         let known = |version, has_value| WatchedKey {
             reported: Reported { version: token(version), writes: 1, has_value },
@@ -236,7 +238,9 @@ mod tests {
             };
             changed
         };
-        let (same, unsynced, other) = (watch("a/", Some(at(1))), watch("a/", None), watch("", Some(at(1))));
+        let same = watch("a/", Some(at(1)));
+        let unsynced = watch("a/", None);
+        let other = watch("", Some(at(1)));
         let found = [("a/1", token(5)), ("a/2", token(6)), ("a/3", token(7))].into();
         watchers.compare("a/", &ScannedPage { after: "a/0", last: Some("a/h"), found });
         let names: Vec<String> = same.take().names.into_iter().collect();

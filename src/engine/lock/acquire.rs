@@ -141,7 +141,8 @@ impl LockCore {
         acquire: Acquire,
         deadline: Moment,
     ) -> Result<Acquisition, LockError> {
-        let (lease_id, requested) = (acquire.lease_id, acquire.terms.limit);
+        let lease_id = acquire.lease_id;
+        let requested = acquire.terms.limit;
         let [pending] = self.registers.enqueue(name.as_str(), [LockChange::Acquire(acquire)], deadline)?;
         // If the client goes away or the outcome is unknown, no client will use the lease.
         let mut guard = AbandonGuard::new(self.clone(), name.clone(), lease_id, pending.cancellation());

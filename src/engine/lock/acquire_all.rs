@@ -260,7 +260,8 @@ impl HeldLocks {
         let core = &self.core;
         let Some((_, earlier)) = self.leases.split_last_mut() else { return Ok(true) };
         let again = earlier.iter().map(|lease| {
-            let (owner, attributes) = (Some(lease.owner.clone()), request.attributes.clone());
+            let owner = Some(lease.owner.clone());
+            let attributes = request.attributes.clone();
             core.try_once(
                 &lease.name,
                 core.change_of(lease.lease_id, owner, request.terms, attributes),

@@ -679,7 +679,8 @@ fn extend(lease_id: LeaseId, ttl: Option<Duration>, old: &LockValue, attempt: &A
     let ttl = ttl.unwrap_or(holder.asked_ttl());
     let length = Leases::extended_length((holder.stamp, holder.ttl()), ttl, attempt.ages);
     holder.set_ttl(millis(length), millis(ttl));
-    let (token, owner) = (holder.token, holder.owner.clone());
+    let token = holder.token;
+    let owner = holder.owner.clone();
     if holder.calls.has_former_id(lease_id) {
         holder.calls.extend(
             lease_id,

@@ -1178,7 +1178,8 @@ proptest! {
         steps in prop::collection::vec(step(), 1..60),
     ) {
         let mut value = LockValue::default();
-        let (mut current, mut place) = (ballot(NOW, 1), 0);
+        let mut current = ballot(NOW, 1);
+        let mut place = 0;
         for (index, step) in steps.iter().enumerate() {
             // All changes of a round come from one daemon.
             let mut step = step.clone();

@@ -75,7 +75,8 @@ impl LockCore {
                 None => return queue.note_offer(),
             },
         };
-        let (core, name) = (self.clone(), name.to_owned());
+        let core = self.clone();
+        let name = name.to_owned();
         let wait = async move {
             core.runtime().sleep(pause).await;
             if let Some(queue) = core.wait_queues.lock().get_mut(name.as_str())
@@ -92,7 +93,8 @@ impl LockCore {
         if !queue.must_schedule_recount() {
             return;
         }
-        let (core, name) = (self.clone(), name.clone());
+        let core = self.clone();
+        let name = name.clone();
         let timer = async move {
             core.runtime().sleep(RECOUNT_AFTER).await;
             if let Some(queue) = core.wait_queues.lock().get_mut(name.as_str()) {
@@ -111,7 +113,8 @@ impl Dispatcher {
     }
 
     async fn run(mut self) {
-        let (mut renewed, mut has_slept) = (self.core.now(), false);
+        let mut renewed = self.core.now();
+        let mut has_slept = false;
         loop {
             // Listen before trying, so that nothing that happens in between is missed.
             let state = self

@@ -17,7 +17,8 @@ use crate::types::token::{Ballot, Token};
 /// Whether the lock has room for one more client next to these holders. Clients that share the lock
 /// hold it together. Others keep to the limit, which is 1 for a lock that is shared.
 pub fn has_room<'a>(is_shared: bool, limit: u32, holders: impl Iterator<Item = &'a Holder>) -> bool {
-    let (mut count, mut is_held_alone) = (0, false);
+    let mut count = 0;
+    let mut is_held_alone = false;
     for holder in holders {
         count += 1;
         is_held_alone |= !holder.is_shared;
@@ -64,7 +65,8 @@ pub fn is_next(is_shared: bool, client: Option<WaitRequest>, value: &LockValue) 
 /// Whether the first waiter of this daemon can have the lock now. Then the lock is offered to the
 /// daemon, which passes it on to that waiter (`first_attempt` in `wait_queue.rs`).
 pub fn is_next_daemon(entry: &WaitingDaemon, value: &LockValue) -> bool {
-    let (is_shared, place) = (entry.is_shared(), Some((entry.rank, entry.daemon)));
+    let is_shared = entry.is_shared();
+    let place = Some((entry.rank, entry.daemon));
     has_room(is_shared, value.limit, value.holders.iter())
         && !value
             .wait_queue

@@ -249,7 +249,8 @@ impl StoredLock {
         };
         let pair = |pair: &[String]| Some((pair.first()?.clone(), pair.get(1)?.clone()));
         let former_ids = stored.former_ids.iter().map(|bytes| id(bytes)).collect::<Option<_>>()?;
-        let (is_original, asked_ttl_ms) = (!stored.is_taken_over, stored.asked_ttl_ms);
+        let is_original = !stored.is_taken_over;
+        let asked_ttl_ms = stored.asked_ttl_ms;
         Some(Holder {
             lease_id,
             calls: Calls { is_original, replaced, former_ids, asked_ttl_ms },

@@ -227,7 +227,8 @@ impl LockCore {
                 }
                 Either::Left((Some(WaitUpdate::Attempted), _)) => {}
                 Either::Left((Some(WaitUpdate::OtherLimit(current)), _)) => {
-                    let (name, requested) = (waiter.name.clone(), waiter.limit);
+                    let name = waiter.name.clone();
+                    let requested = waiter.limit;
                     return Err(LockError::OtherLimit { name, current, requested });
                 }
                 // The dispatcher was dropped because the runtime is stopping.

@@ -81,8 +81,10 @@ mod tests {
     fn subscription_hears_of_its_lock_only() {
         let watchers = Arc::new(LockWatchers::default());
         let name = |name| LockName::parse(name).unwrap();
-        let (one, other) = (watchers.subscribe(name("a")), watchers.subscribe(name("b")));
-        let (heard_by_one, heard_by_other) = (one.next(), other.next());
+        let one = watchers.subscribe(name("a"));
+        let other = watchers.subscribe(name("b"));
+        let heard_by_one = one.next();
+        let heard_by_other = other.next();
         watchers.notify("a");
         assert!(heard_by_one.now_or_never().is_some());
         assert!(heard_by_other.now_or_never().is_none());

@@ -319,7 +319,8 @@ impl Batcher {
     /// Sends a plain read, which does not wait in the queue. Exactly one [`Reply`] follows, with
     /// [`Answer::Records`] if the gate is open.
     pub fn read_plain(&self, list: Ballot, question: PlainRead, round: u32, reply: &ReplySender) {
-        let (sender, reply) = (self.sender.clone(), reply.clone());
+        let sender = self.sender.clone();
+        let reply = reply.clone();
         let in_flight = self.shared.plain_reads.fetch_add(1, Ordering::Relaxed);
         let reading = async move {
             let delivery = if in_flight < limits::PLAIN_READS_IN_FLIGHT_MAX {
@@ -359,7 +360,8 @@ struct Sender {
 impl Sender {
     async fn run(&self, waiting: Inbox<Queued>) {
         let mut in_flight = FuturesUnordered::new();
-        let (mut next, mut outbox) = (VecDeque::new(), Outbox::default());
+        let mut next = VecDeque::new();
+        let mut outbox = Outbox::default();
         let mut overlaps_from = Moment::ZERO;
         loop {
             let open = waiting.take_all(&mut next);
@@ -403,7 +405,8 @@ impl Sender {
     async fn send(&self, batch: Vec<Queued>) {
         let count: usize = batch.iter().map(Queued::len).sum();
         self.shared.queued.fetch_sub(count, Ordering::Relaxed);
-        let (index, meter) = (self.node.index(), self.tracker.meter());
+        let index = self.node.index();
+        let meter = self.tracker.meter();
         let batch = self.without_additions(batch);
         let count: usize = batch.iter().map(Queued::len).sum();
         if count == 0 {
@@ -696,7 +699,8 @@ impl Outbox {
     /// Operations that run alone are moved to the end.
     fn take_batch(&mut self) -> Vec<Queued> {
         let mut batch: Vec<Queued> = Vec::new();
-        let (mut bytes, mut count) = (0, 0);
+        let mut bytes = 0;
+        let mut count = 0;
         let lists = (self.small.front().map(|item| item.list), self.large.front().map(|item| item.list));
         // Operations under an earlier list are not held up until no others come.
         let has_other_list = matches!(lists, (Some(small), Some(large)) if small != large);
@@ -1010,7 +1014,8 @@ mod tests {
             play.comes(1);
             play.passes(limits::BATCHES_OVERLAP_AFTER);
         }
-        let (ended, running) = (Inbox::with_capacity(0).sender(), play.replies.sender());
+        let ended = Inbox::with_capacity(0).sender();
+        let running = play.replies.sender();
         let megabyte = accept('k', 1 << 20).operations()[0].clone();
         for reply in [&running; 20].into_iter().chain([&ended; 100]) {
             play.batcher.submit(Ballot::ZERO, megabyte.clone(), 0, reply);

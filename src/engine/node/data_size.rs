@@ -26,8 +26,8 @@ impl DataSize {
         let Some(share) = share_before(cursor) else { return Self::default() };
         // The name is in the key and in the index.
         let sizes: Vec<_> = lengths.map(|(key, value)| 2 * key + value + RECORD_OVERHEAD).collect();
-        let (records, each) =
-            ((found as f64 / share) as u64, sizes.iter().sum::<usize>() / sizes.len().max(1));
+        let records = (found as f64 / share) as u64;
+        let each = sizes.iter().sum::<usize>() / sizes.len().max(1);
         Self { records: Some(records), bytes: Some(records.saturating_mul(each as u64)) }
     }
 }

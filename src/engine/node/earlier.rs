@@ -43,7 +43,8 @@ pub fn format_of(mut record: &[u8]) -> Option<u8> {
 /// The first field that differs, and what to do.
 pub fn check_place(record: &[u8], cluster: &str, nodes: usize, index: NodeIndex) -> Result<(), String> {
     let mut fields = Fields(record);
-    let (_, _) = (fields.array(), fields.number());
+    let _ = fields.array();
+    let _ = fields.number();
     let found = fields.text().map(String::from_utf8_lossy).unwrap_or_default();
     if found != cluster {
         return Err(format!(

@@ -348,11 +348,17 @@ pub fn recorded(
     }
     let run = fields.text().map(|run| String::from_utf8_lossy(run).into_owned());
     let incarnation = fields.incarnation();
-    let (_aside, _begun, phase) = (fields.text(), fields.text(), fields.number());
-    let (_cursor, _recovery, merged, _moved) =
-        (fields.text(), fields.text(), fields.number(), fields.number());
+    let _aside = fields.text();
+    let _begun = fields.text();
+    let phase = fields.number();
+    let _cursor = fields.text();
+    let _recovery = fields.text();
+    let merged = fields.number();
+    let _moved = fields.number();
     fields.array();
-    let (_run_id, _at, evicted) = (fields.text(), fields.number(), fields.number());
+    let _run_id = fields.text();
+    let _at = fields.number();
+    let evicted = fields.number();
     let checked = evicted.map(|evicted| KeysChecked { evicted, is_clustered: fields.number().is_some() });
     Ok(NodeRecord {
         cluster: id,
@@ -368,8 +374,11 @@ pub fn recorded(
 pub fn incarnation_of(record: &[u8], run: &str) -> Option<Incarnation> {
     let mut fields = Fields(record);
     fields.array();
-    let (_format, _cluster, _nodes, _index, _id) =
-        (fields.number(), fields.text(), fields.number(), fields.number(), fields.text());
+    let _format = fields.number();
+    let _cluster = fields.text();
+    let _nodes = fields.number();
+    let _index = fields.number();
+    let _id = fields.text();
     let of_this_run = fields.text() == Some(run.as_bytes());
     fields.incarnation().filter(|_| of_this_run)
 }
@@ -378,8 +387,11 @@ pub fn incarnation_of(record: &[u8], run: &str) -> Option<Incarnation> {
 pub fn is_blank(record: &[u8]) -> bool {
     let mut fields = Fields(record);
     fields.array();
-    let (_format, _cluster, _nodes, _index, _id) =
-        (fields.number(), fields.text(), fields.number(), fields.number(), fields.text());
+    let _format = fields.number();
+    let _cluster = fields.text();
+    let _nodes = fields.number();
+    let _index = fields.number();
+    let _id = fields.text();
     let _run = fields.text();
     fields.text() == Some(&[]) && fields.text() == Some(&[])
 }

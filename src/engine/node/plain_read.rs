@@ -123,7 +123,9 @@ impl PlainRead {
                 rows: rows.collect(),
             }))
         };
-        let (incarnation, now_us, answers) = (record.incarnation, *now_us, vec![answer]);
+        let incarnation = record.incarnation;
+        let now_us = *now_us;
+        let answers = vec![answer];
         let (writes, memory, trial, clock) = Default::default();
         Ok(BatchReply::Done { incarnation, list: own, now_us, answers, writes, memory, trial, clock })
     }

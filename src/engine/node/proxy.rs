@@ -83,12 +83,14 @@ impl<P: NodeProxy> Node for ProxiedNode<P> {
     }
 
     fn call(&self, batch: Batch) -> Pending<Bytes> {
-        let (inner, sent) = (self.0.inner().clone(), batch.clone());
+        let inner = self.0.inner().clone();
+        let sent = batch.clone();
         self.0.send(ProxiedRequest::Batch(&batch), move || inner.call(sent))
     }
 
     fn read_plain(&self, question: PlainRead) -> Pending<PlainReadReply> {
-        let (inner, sent) = (self.0.inner().clone(), question.clone());
+        let inner = self.0.inner().clone();
+        let sent = question.clone();
         self.0.send(ProxiedRequest::PlainRead(&question), move || inner.read_plain(sent))
     }
 

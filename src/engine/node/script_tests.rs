@@ -53,7 +53,8 @@ fn files_come_after_those_that_they_need() {
         // The names that a file offers are declared before its block, so its included files see them.
         known.extend(declared(text, "Offers").map(|name| (0, name)));
         for line in text.lines() {
-            let (code, depth) = (line.trim_start(), line.len() - line.trim_start().len());
+            let code = line.trim_start();
+            let depth = line.len() - line.trim_start().len();
             known.retain(|(from, _)| code.is_empty() || *from <= depth);
             if let Some(name) = code.strip_prefix("include('").and_then(|rest| rest.strip_suffix("')")) {
                 check(name, known.iter().map(|(_, name)| (0, *name)).collect());
@@ -81,7 +82,8 @@ fn statistics_show_lost_keys() {
     let of = |policy, counts| ("first", policy, counts, None);
     let restarted = |policy, counts| ("second", policy, counts, None);
     let clustered = |run, migrated| (run, "noeviction", [0; 4], Some(migrated));
-    let (evicted, reset) = (Some(KeyLoss::Evicted), Some(KeyLoss::StatisticsReset));
+    let evicted = Some(KeyLoss::Evicted);
+    let reset = Some(KeyLoss::StatisticsReset);
     for (was, new, loss) in [
         (of("noeviction", [0, 0, 5, 0]), of("noeviction", [0, 9, 9, 0]), None),
         (of("allkeys", [3, 0, 5, 0]), of("allkeys", [3, 0, 9, 0]), None),

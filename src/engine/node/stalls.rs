@@ -92,7 +92,9 @@ mod tests {
     /// Each letter takes a second: `.` a quick answer, `s` a slow one, `x` a timeout, `-` a broken connection, and
     /// `r` a quick answer after a restart.
     fn pace_after(batches: &str) -> Pace {
-        let (mut stalls, mut run, mut now) = (Stalls::default(), Arc::from("first"), Moment::ZERO);
+        let mut stalls = Stalls::default();
+        let mut run = Arc::from("first");
+        let mut now = Moment::ZERO;
         stalls.note(now, now, Some(&run));
         for letter in batches.chars() {
             if letter == 'r' {
@@ -125,7 +127,8 @@ mod tests {
 
     #[test]
     fn batches_behind_a_stall_do_not_count() {
-        let (mut stalls, end) = (Stalls::default(), Moment::ZERO + 2 * STALL);
+        let mut stalls = Stalls::default();
+        let end = Moment::ZERO + 2 * STALL;
         assert_eq!([(); 2].map(|()| stalls.note(Moment::ZERO, end, None)), [true, false]);
     }
 }

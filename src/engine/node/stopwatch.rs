@@ -115,7 +115,8 @@ struct Reading {
 impl Reading {
     /// The lowest and the highest time that the node's clock can show now if it has not stepped.
     fn range(&self, now: LocalTime) -> (i64, i64) {
-        let (least, most) = (now.slow - self.arrived.slow, now.fast - self.sent.fast);
+        let least = now.slow - self.arrived.slow;
+        let most = now.fast - self.sent.fast;
         (self.time + least - least.max(0) / DRIFT_PARTS, self.time + most + most.max(0) / DRIFT_PARTS)
     }
 }
@@ -278,8 +279,10 @@ impl Stopwatch {
     }
 
     fn note_step(&mut self, new: Reading) {
-        let (old, now) = (*self.wall.get_or_insert(new), new.arrived);
-        let ((was_lowest, was_highest), (lowest, highest)) = (old.range(now), new.range(now));
+        let old = *self.wall.get_or_insert(new);
+        let now = new.arrived;
+        let (was_lowest, was_highest) = old.range(now);
+        let (lowest, highest) = new.range(now);
         let step = (lowest - was_highest).max(0) + (highest - was_lowest).min(0);
         if new.sent.slow < old.arrived.slow {
             return;

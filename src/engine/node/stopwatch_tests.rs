@@ -26,7 +26,8 @@ fn seconds(measure: &Measure, ages: [u64; 3]) -> [u64; 3] {
 
 #[test]
 fn step_forward_does_not_count() {
-    let (mut watch, reading) = (Stopwatch::default(), ClockReading::default());
+    let mut watch = Stopwatch::default();
+    let reading = ClockReading::default();
     observe(&mut watch, 10, 0, &reading);
     assert_eq!(seconds(&observe(&mut watch, 50, 0, &reading), [5, 40, 90]), [5, 40, 40]);
     observe(&mut watch, 51, 22, &reading);
@@ -43,7 +44,8 @@ fn setback_between_two_replies_counts_as_a_gain() {
 
 #[test]
 fn slow_reply_costs_only_the_allowance_for_drift() {
-    let (mut watch, reading) = (Stopwatch::default(), ClockReading::default());
+    let mut watch = Stopwatch::default();
+    let reading = ClockReading::default();
     observe(&mut watch, 10, 0, &reading);
     watch.observe(NOON + 11 * SECOND, &reading, at(11), at(20));
     assert_eq!(seconds(&observe(&mut watch, 50, 0, &reading), [5, 35, 90]), [4, 34, 40]);
@@ -51,7 +53,8 @@ fn slow_reply_costs_only_the_allowance_for_drift() {
 
 #[test]
 fn setback_prolongs_the_wait_for_an_overdue_stamp() {
-    let (mut watch, reading) = (Stopwatch::default(), ClockReading::default());
+    let mut watch = Stopwatch::default();
+    let reading = ClockReading::default();
     observe(&mut watch, 10, 0, &reading);
     observe(&mut watch, 26, 5, &reading).note_overdue(Duration::from_secs(11), Duration::from_secs(10));
     // The node's clock stands still for a second.
@@ -62,7 +65,8 @@ fn setback_prolongs_the_wait_for_an_overdue_stamp() {
 
 #[test]
 fn doubt_prolongs_the_wait_for_an_overdue_stamp() {
-    let (mut watch, reading) = (Stopwatch::default(), ClockReading::default());
+    let mut watch = Stopwatch::default();
+    let reading = ClockReading::default();
     let doubt = |number, second| ClockReading { doubt: [number, NOON + second * SECOND], ..reading.clone() };
     observe(&mut watch, 10, 0, &doubt(0, 10));
     // The stamp is from second 20, and the clock has stepped by 5 s since.
@@ -91,7 +95,8 @@ fn new_daemon_goes_on_from_the_last_report() {
     let mut first = Stopwatch::default();
     observe(&mut first, 10, 0, &ClockReading::default());
     let inherited = Some((NOON + 50 * SECOND, first.expectation(at(50), true).checkpoints));
-    let (mut next, reading) = (Stopwatch::default(), ClockReading { inherited, ..ClockReading::default() });
+    let mut next = Stopwatch::default();
+    let reading = ClockReading { inherited, ..ClockReading::default() };
     // The node can't tell a pause of all daemons from a step.
     assert_eq!(seconds(&observe(&mut next, 150, 0, &reading), [50, 120, 900]), [0, 20, 40]);
     assert_eq!(seconds(&observe(&mut next, 157, 0, &reading), [57, 127, 907]), [7, 27, 47]);
@@ -157,7 +162,8 @@ fn clock_that_counts_milliseconds_has_no_setbacks() {
 
 #[test]
 fn fast_clock_delays_no_lease_by_much() {
-    let (mut watch, reading) = (Stopwatch::default(), ClockReading::default());
+    let mut watch = Stopwatch::default();
+    let reading = ClockReading::default();
     let node_us = |second| NOON + second * (SECOND + 1_000);
     (0..=100_000).for_each(|second| watch.observe(node_us(second), &reading, at(second), at(second)));
     assert_eq!(watch.checkpoints.len(), CHECKPOINTS_MAX);
@@ -188,7 +194,8 @@ fn steps_are_reported_and_drift_is_not() {
 
 #[test]
 fn late_reply_is_no_step_back() {
-    let (mut watch, reading) = (Stopwatch::default(), ClockReading::default());
+    let mut watch = Stopwatch::default();
+    let reading = ClockReading::default();
     watch.observe(NOON, &reading, at(5), at(5));
     watch.observe(NOON + SECOND, &reading, at(6), at(64));
     assert_eq!(watch.steps_back(), 0);
@@ -203,8 +210,11 @@ proptest::proptest! {
     fn no_age_is_too_high(
         replies in proptest::collection::vec((1..5_000_000u64, 0..50_000u64, 0..3_000_000u64, proptest::bool::ANY), 1..60)
     ) {
-        let (mut watch, mut stamps) = (Stopwatch::default(), Vec::new());
-        let (mut now, mut ahead, mut doubt) = (0, 0, 0);
+        let mut watch = Stopwatch::default();
+        let mut stamps = Vec::new();
+        let mut now = 0;
+        let mut ahead = 0;
+        let mut doubt = 0;
         for (pause, delay, step, has_newcomer) in replies {
             stamps.push((now + if has_newcomer { pause } else { 0 }, NOON + now + ahead));
             (now, ahead, doubt) = (now + pause + delay, ahead + step, doubt + u64::from(has_newcomer));

@@ -261,7 +261,8 @@ impl NodeTracker {
         memory: Option<Result<(), Excess>>,
         trial: Option<Result<(), String>>,
     ) {
-        let (now, reports) = (self.runtime.clock.now(), &self.storage_reports);
+        let now = self.runtime.clock.now();
+        let reports = &self.storage_reports;
         if trial == Some(Ok(())) {
             reports.lock().after_trial();
         }
@@ -301,7 +302,8 @@ impl NodeTracker {
         }
         let line = format!("{record:?} is damaged");
         if self.storage_reports.lock().is_due(&line, self.runtime.clock.now()).is_some() {
-            let (node, address) = (self.node.index().0, self.node.address());
+            let node = self.node.index().0;
+            let address = self.node.address();
             tracing::error!(
                 node,
                 address,
@@ -316,7 +318,8 @@ impl NodeTracker {
         if self.storage.replace(storage) == storage {
             return;
         }
-        let (node, address) = (self.node.index().0, self.node.address());
+        let node = self.node.index().0;
+        let address = self.node.address();
         let cause = self.storage_reports.lock().cause();
         let line = storage.describe(cause.as_deref()).unwrap_or("it can store new data again".to_owned());
         if self.storage_reports.lock().is_due(&line, now).is_none() {

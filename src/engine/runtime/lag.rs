@@ -59,7 +59,8 @@ mod tests {
         for (late_ms, count, is_starved) in
             [(15, 100, false), (60, 10, false), (60, 30, true), (1_500, 1, true)]
         {
-            let (mut lag, mut now) = (TimerLag::default(), Moment::ZERO);
+            let mut lag = TimerLag::default();
+            let mut now = Moment::ZERO;
             for _ in 0..count {
                 let due = now + Duration::from_millis(250);
                 now = due + Duration::from_millis(late_ms);

@@ -72,7 +72,10 @@ impl Workflows {
         let (settled, work) =
             queues.settle(queue, &lease, ack, &queues.items.meter().acked, deadline).await?;
         let outcomes = Arc::new(pending(&plan));
-        let (this, noted, name, ended) = (self.clone(), outcomes.clone(), queue.clone(), lease.clone());
+        let this = self.clone();
+        let noted = outcomes.clone();
+        let name = queue.clone();
+        let ended = lease.clone();
         let rest = async move {
             let deadline = deadline.max(this.queues.items.deadline());
             this.conclude_noting(commit, &plan, settled == Settled::Done, &noted, deadline).await;

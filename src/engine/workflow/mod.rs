@@ -47,9 +47,10 @@ pub struct Workflows {
 impl Workflows {
     /// The workflows over these queues and keys. They stop when the queues shut down.
     pub fn new(queues: Queues, keys: Keys) -> Self {
-        let (cluster, patience) = (queues.items.registers.cluster().clone(), queues.items.patience);
-        let (queues, chores) =
-            (Arc::new(queues), Arc::new(Chores::new(Registers::new(cluster.clone(), patience))));
+        let cluster = queues.items.registers.cluster().clone();
+        let patience = queues.items.patience;
+        let queues = Arc::new(queues);
+        let chores = Arc::new(Chores::new(Registers::new(cluster.clone(), patience)));
         let effects = Effects { queues: queues.clone(), keys, chores: chores.clone() };
         let schedules = Schedules::new(Registers::new(cluster, patience), queues.clone(), chores.clone());
         Self { schedules, queues, chores, effects }

@@ -53,7 +53,9 @@ impl<'a> Swept<'a> {
 impl Workflows {
     /// Returns whether an item was removed.
     async fn sweep_one(&self, register: Swept<'_>) -> Result<bool, QueueError> {
-        let (queues, keys, deadline) = (&self.queues, &self.effects.keys, self.queues.items.deadline());
+        let queues = &self.queues;
+        let keys = &self.effects.keys;
+        let deadline = self.queues.items.deadline();
         match register {
             Swept::Item(queue, id) => {
                 let value = queues.items.inspect(&queue, &id, deadline).await?;

@@ -35,8 +35,10 @@ impl Workflows {
     }
 
     async fn do_chores(&self) {
-        let (clock, entropy) = (&self.queues.items.runtime().clock, &self.queues.items.runtime().entropy);
-        let (duty, mut helps_until) = (&self.queues.items.registers.cluster().duty, Moment::ZERO);
+        let clock = &self.queues.items.runtime().clock;
+        let entropy = &self.queues.items.runtime().entropy;
+        let duty = &self.queues.items.registers.cluster().duty;
+        let mut helps_until = Moment::ZERO;
         let mut backlog = DueChores::default();
         mutant!(NoChores, return);
         while !self.queues.shutdown.has_begun() {

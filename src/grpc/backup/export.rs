@@ -24,8 +24,8 @@ use crate::types::ids::LockName;
 
 /// Sends all records. If the daemon stops before the last one, the stream ends with an error.
 pub fn export(call: &StreamCall, request: v1::ExportRequest) -> Result<Events<v1::ExportResponse>, Status> {
-    let (records, clock) =
-        (call.api.backups().export(call.api.parse(request, parse)?), call.api.clock.clone());
+    let records = call.api.backups().export(call.api.parse(request, parse)?);
+    let clock = call.api.clock.clone();
     let records = records.map(move |next| next.map(|next| record(next, clock.wall_unix_ms()))).peekable();
     let state = (records, stopped(call.api.stopping.clone()).boxed());
     let responses = stream::try_unfold(state, |(mut records, stopping)| async move {

@@ -118,7 +118,8 @@ fn events_as_json(body: Body, message: MessageDescriptor) -> Body {
         };
         let mut translated = BytesMut::new();
         while messages.has_remaining() {
-            let (flags, length) = (messages.get_u8(), messages.get_u32());
+            let flags = messages.get_u8();
+            let length = messages.get_u32();
             let text = json::encode(&message, messages.split_to(length as usize))?;
             translated.put_slice(&prefix(flags, text.len()));
             translated.put_slice(&text);

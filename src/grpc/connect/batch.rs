@@ -64,8 +64,8 @@ mod tests {
 
     #[test]
     fn batch_never_claims_that_nothing_was_applied_if_that_is_unknown() {
-        let (lost, unknown) =
-            (status::item_lost("q", "i"), RegisterError::OutcomeUnknown.status(Retry::Safe));
+        let lost = status::item_lost("q", "i");
+        let unknown = RegisterError::OutcomeUnknown.status(Retry::Safe);
         let of_all = |errors: &[Option<&Status>]| {
             let errors = errors.iter().map(|error| error.cloned()).collect();
             BatchErrors { list: String::new(), errors }.of_all().map(|error| error.code())

@@ -29,7 +29,8 @@ pub(in crate::grpc) fn decode(message: &MessageDescriptor, text: &[u8]) -> Resul
     if has_too_many_values(text) {
         return Err(status::too_many_values(VALUES_MAX));
     }
-    let (mut parser, mut track) = (serde_json::Deserializer::from_slice(text), Track::new());
+    let mut parser = serde_json::Deserializer::from_slice(text);
+    let mut track = Track::new();
     let tracked = serde_path_to_error::Deserializer::new(&mut parser, &mut track);
     let parsed = DynamicMessage::deserialize(message.clone(), tracked);
     match parsed.and_then(|parsed| parser.end().map(|()| parsed)) {
@@ -53,7 +54,8 @@ fn has_bytes(message: &DynamicMessage) -> bool {
 
 /// Each value but the first follows a comma or a bracket.
 fn has_too_many_values(text: &[u8]) -> bool {
-    let (mut is_in_string, mut is_escaped) = (false, false);
+    let mut is_in_string = false;
+    let mut is_escaped = false;
     let mut separators = text.iter().filter(|byte| {
         let was_escaped = std::mem::take(&mut is_escaped);
         match byte {

@@ -39,7 +39,8 @@ impl Protocol {
         method: Option<&Method>,
         operators: Option<SocketAddr>,
     ) -> Result<Self, NoCall> {
-        let (path, content_type) = (request.uri().path(), content_type(request.headers()));
+        let path = request.uri().path();
+        let content_type = content_type(request.headers());
         if is_grpc(content_type) {
             return match request.version() {
                 Version::HTTP_2 => Ok(Self::Grpc),

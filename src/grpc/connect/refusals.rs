@@ -116,7 +116,8 @@ fn names(fields: impl Iterator<Item = FieldDescriptor>) -> String {
 
 /// The type at a path, and the list or map that it has to be in.
 fn kind_at(request: &MessageDescriptor, path: &Path) -> (Kind, Option<&'static str>) {
-    let (mut kind, mut container) = (Kind::Message(request.clone()), None);
+    let mut kind = Kind::Message(request.clone());
+    let mut container = None;
     for segment in path.iter() {
         let (Segment::Map { key }, None, Some(message)) = (segment, container.take(), kind.as_message())
         else {

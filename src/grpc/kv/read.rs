@@ -29,7 +29,8 @@ pub async fn get(call: Call<'_>, request: v1::GetRequest) -> Result<v1::GetRespo
 /// The values of several keys.
 pub async fn batch_get(call: Call<'_>, request: v1::BatchGetRequest) -> Result<v1::BatchGetResponse, Status> {
     let keys = call.parse(request, parse_batch_get)?;
-    let (count, deadline) = (keys.len(), call.deadline());
+    let count = keys.len();
+    let deadline = call.deadline();
     // The sizes of the values are not known before.
     let concurrent = READ_AHEAD_BYTES / call.api.limits.value_bytes_max.max(1);
     let mut reads = stream::iter(keys)

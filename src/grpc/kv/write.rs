@@ -123,7 +123,8 @@ fn parse_increment(
     let id = fields.request_id(request.request_id.as_deref());
     let fence = fields.fence(request.fence.as_ref());
     let parsed = || {
-        let (delta, initial) = (request.delta.unwrap_or(1), request.initial);
+        let delta = request.delta.unwrap_or(1);
+        let initial = request.initial;
         let write = Write::Increment { delta, initial, ttl: ttl? };
         Some((key?, Mutation { request: id?, fence: fence?, ..write.into() }))
     };

@@ -30,7 +30,8 @@ pub fn hold(call: &StreamCall, request: v1::HoldRequest) -> Result<Events<v1::Ho
     let deadline = call.origin.time.deadline_of_start(call.api.deadline_default, asked.acquire.wait);
     asked.acquire.wait = asked.acquire.wait.min(deadline.since(call.api.clock.now()));
     let failed = failed_with(retry_of(asked.acquire.owner.as_ref()));
-    let (client, clock) = (call.origin.connection.heartbeat.clone(), call.api.clock.clone());
+    let client = call.origin.connection.heartbeat.clone();
+    let clock = call.api.clock.clone();
     let waits = !asked.acquire.wait.is_zero();
     let mut waiter = waits.then(|| call.call().take_share(Resource::Waiters, 1)).transpose()?;
     let events = call.api.locks.hold(asked, client, deadline);
@@ -46,7 +47,8 @@ fn parse_hold(request: v1::HoldRequest, limits: &ValidationLimits) -> Result<Hol
     let owner = fields.owner(request.owner.as_deref());
     let terms = terms!(fields, request);
     let wait = fields.wait(request.wait_timeout.as_ref());
-    let (rank, client_extends) = (fields.rank(request.rank), request.client_extends);
+    let rank = fields.rank(request.rank);
+    let client_extends = request.client_extends;
     let hold_limit = fields.hold_limit(request.hold_limit.as_ref(), client_extends);
     let attributes = fields.attributes(request.attributes);
     let disconnect = fields.disconnect(request.disconnect_policy);

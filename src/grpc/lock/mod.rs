@@ -104,7 +104,9 @@ impl Fields<'_> {
         terms: Option<Terms>,
         attributes: Option<Attributes>,
     ) -> Option<(Option<Owner>, Terms, Attributes)> {
-        let (owner, terms, attributes) = (owner?, terms?, attributes?);
+        let owner = owner?;
+        let terms = terms?;
+        let attributes = attributes?;
         let pairs = attributes.iter().map(|(key, value)| key.len() + value.len());
         let bytes = owner.as_ref().map_or(0, |owner| owner.as_str().len()) + pairs.sum::<usize>();
         let max = limits::CO_HOLDER_BYTES_MAX;
@@ -118,7 +120,8 @@ impl Fields<'_> {
 
     /// The names of several locks.
     fn names(&mut self, texts: &[String]) -> Option<Vec<LockName>> {
-        let (count, max) = (texts.len(), limits::LOCKS_TOGETHER_MAX);
+        let count = texts.len();
+        let max = limits::LOCKS_TOGETHER_MAX;
         if !(1..=max).contains(&count) {
             return self.refuse(
                 "names",

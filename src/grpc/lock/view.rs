@@ -123,7 +123,8 @@ mod tests {
         let token = lock_page(&page).next_page_token;
         assert!(token.bytes().all(|b| b.is_ascii_alphanumeric() || b == b'-' || b == b'_'), "{token}");
         let with = |prefix: &str, page_size, page_token: &str| {
-            let (prefix, page_token) = (prefix.to_owned(), page_token.to_owned());
+            let prefix = prefix.to_owned();
+            let page_token = page_token.to_owned();
             parse_list(v1::ListLocksRequest { prefix, page_size, page_token }, &ValidationLimits::default())
         };
         let parsed = with("a/", 0, &token).unwrap();

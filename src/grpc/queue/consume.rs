@@ -52,7 +52,8 @@ async fn start(call: &StreamCall, messages: Messages) -> Result<Events<v1::Consu
     };
     let interval = heartbeats::interval(&call.api, "open.heartbeat_interval", interval)?;
     let (commands, refusals) = parse_commands(messages, call.api.limits.clone(), has_batches);
-    let (client, clock) = (call.origin.connection.heartbeat.clone(), call.api.clock.clone());
+    let client = call.origin.connection.heartbeat.clone();
+    let clock = call.api.clock.clone();
     let events = if has_batches {
         let batches = call.api.queues.consume_in_batches(request, client, commands);
         batches.map_ok(move |events| batch(events, clock.now())).left_stream()

@@ -119,8 +119,8 @@ impl Fields<'_> {
                 Some(AckEffect::Set(key?, data?, ttl?))
             }),
             Some(Effect::Increment(increment)) => self.inside("increment.", |fields| {
-                let (key, ttl) =
-                    (fields.other_key(&increment.key, keys), fields.key_ttl(increment.ttl.as_ref()));
+                let key = fields.other_key(&increment.key, keys);
+                let ttl = fields.key_ttl(increment.ttl.as_ref());
                 Some(AckEffect::Increment(key?, increment.delta.unwrap_or(1), ttl?))
             }),
             Some(Effect::Delete(delete)) => {

@@ -86,7 +86,8 @@ pub async fn redrive(call: Call<'_>, request: v1::RedriveRequest) -> Result<v1::
 
 /// Removes all items in some states.
 pub async fn purge(call: Call<'_>, request: v1::PurgeRequest) -> Result<v1::PurgeResponse, Status> {
-    let (queues, forget_ids) = (&call.api.queues, request.forget_ids);
+    let queues = &call.api.queues;
+    let forget_ids = request.forget_ids;
     let (queue, states) = call.parse(request, parse_purge)?;
     if forget_ids {
         let (purged, forgotten) =
@@ -123,7 +124,10 @@ fn parse_list_items(
     };
     let with_payloads = request.with_payloads;
     let parsed = || {
-        let (queue, state, page_size, after) = (queue?, state?, page_size?, after?);
+        let queue = queue?;
+        let state = state?;
+        let page_size = page_size?;
+        let after = after?;
         Some(ItemListRequest {
             queue,
             state,
@@ -362,7 +366,8 @@ mod tests {
     #[test]
     fn list_of_items_can_be_continued() {
         let request = |queue: &str, state: v1::ItemState, page_size, page_token: &str| {
-            let (queue, page_token) = (queue.to_owned(), page_token.to_owned());
+            let queue = queue.to_owned();
+            let page_token = page_token.to_owned();
             let request = v1::ListItemsRequest {
                 queue,
                 state: state.into(),

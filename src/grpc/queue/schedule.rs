@@ -114,7 +114,8 @@ impl Fields<'_> {
         let queue = self.queue("queue", &request.queue);
         let timing = self.timing(&request);
         let item = self.scheduled_item(request.item.unwrap_or_default());
-        let (skips_missed, skips_overlapping) = (request.skip_missed, request.skip_overlapping);
+        let skips_missed = request.skip_missed;
+        let skips_overlapping = request.skip_overlapping;
         Some((
             name?,
             ScheduleSpec { queue: queue?, item: item?, timing: timing?, skips_missed, skips_overlapping },

@@ -100,7 +100,8 @@ mod tests {
             let shown = shown(&options);
             (shown.max_in_flight, shown.rate_limit, shown.rate_period, shown.idle_expiry)
         };
-        let (second, minute) = (Duration::from_secs(1), Duration::from_secs(60));
+        let second = Duration::from_secs(1);
+        let minute = Duration::from_secs(60);
         assert_eq!(later(QueueOptions::default()), (None, None, None, None));
         let limited = QueueOptions { rate_limit: 5, ..QueueOptions::default() };
         assert_eq!(later(limited), (None, Some(5), Some(duration(second)), None));

@@ -145,7 +145,8 @@ impl ServiceError for ResizeError {
         let refused = |metadata: &[_]| build(Reason::ResizeRefused, retry, &self.to_string(), metadata, None);
         match self {
             ResizeError::Address { field, rule } => {
-                let (reason, description) = (Reason::InvalidAddress, rule.clone());
+                let reason = Reason::InvalidAddress;
+                let description = rule.clone();
                 invalid(&Invalid::new(vec![Violation {
                     element: None,
                     field,
@@ -306,7 +307,8 @@ impl ServiceError for RegisterError {
 /// Only the nodes know when the recovery has ended, so clients should ask again every few seconds.
 fn recovering(wait: Recovering, retry: Retry, text: &str) -> Status {
     let retry_after = Duration::from_secs(5).min(Duration::from_millis(wait.wait_ms()));
-    let (wait_ms, id) = (wait.wait_ms().to_string(), wait.id());
+    let wait_ms = wait.wait_ms().to_string();
+    let id = wait.id();
     let mut metadata = vec![("wait_ms", wait_ms.as_str())];
     metadata.extend(id.as_deref().map(|id| ("recovery", id)));
     with_headers(build(Reason::Recovering, retry, text, &metadata, Some(retry_after)))
@@ -472,7 +474,8 @@ fn over_limit(exceeded: &Exceeded, reason: Reason, retry: Retry, text: &str) -> 
         BudgetScope::Client => "_per_client",
         BudgetScope::Daemon => "",
     };
-    let (limit, unit_max) = (format!("{limit}{per}_max"), format!("{unit}_max"));
+    let limit = format!("{limit}{per}_max");
+    let unit_max = format!("{unit}_max");
     let metadata = [("limit", limit.as_str()), (unit, &amount.to_string()), (&unit_max, &max.to_string())];
     build(reason, retry, text, &metadata, None)
 }
@@ -611,7 +614,8 @@ pub fn refused(refusal: &Refusal) -> Status {
         }
         Refusal::CertificateLapsed { why } => with(Reason::CertificateLapsed, &[("why", why)]),
         Refusal::Denied { identity, need: Need { service, right }, asked } => {
-            let (service, right) = (service.to_string(), right.to_string());
+            let service = service.to_string();
+            let right = right.to_string();
             let mut metadata =
                 vec![("identity", identity.as_str()), ("service", &service), ("right", &right)];
             if let Some(Asked { name, prefix }) = asked {

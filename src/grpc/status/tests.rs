@@ -265,7 +265,8 @@ fn status_as_message_keeps_its_details() {
     let status = KvError::ShuttingDown.status(Retry::Safe);
     let message = as_message(&status);
     assert_eq!((message.code, message.message.as_str()), (status.code().into(), status.message()));
-    let (inside, outside) = (message.get_error_details(), status.get_error_details());
+    let inside = message.get_error_details();
+    let outside = status.get_error_details();
     assert_eq!(format!("{inside:?}"), format!("{outside:?}"));
     assert_eq!(inside.error_info().expect("ErrorInfo").reason, "SHUTTING_DOWN");
     let bare = as_message(&Status::not_found("gone"));

@@ -139,7 +139,8 @@ impl Acceptor {
             while let Some(accepted) = sockets.next().await {
                 match accepted {
                     Ok(socket) => {
-                        let (opening, mut sender) = (open(socket), sender.clone());
+                        let opening = open(socket);
+                        let mut sender = sender.clone();
                         let task = async move {
                             if let Some(connection) = opening.await {
                                 // This fails if the server is stopping.
@@ -274,8 +275,11 @@ impl Acceptor {
 
     /// Completes when the connection has to be closed because the rules have changed.
     fn revoked(&self, info: &ConnectionInfo) -> Option<BoxFuture<'static, ()>> {
-        let (rules, permit, budget) = (self.rules.clone()?, info.permit.clone(), info.budget.clone());
-        let (clock, calls) = (self.runtime.clock.clone(), self.calls.clone());
+        let rules = self.rules.clone()?;
+        let permit = info.permit.clone();
+        let budget = info.budget.clone();
+        let clock = self.runtime.clock.clone();
+        let calls = self.calls.clone();
         let revoked = async move {
             permit.revoked(rules, || budget.used(Resource::Calls) == 0, &*clock).await;
             calls.connections.no_credentials.inc();

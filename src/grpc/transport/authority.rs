@@ -204,7 +204,8 @@ mod tests {
     }
 
     fn erased(bytes: &[u8], size: usize) -> Vec<u8> {
-        let (mut eraser, mut bytes) = (AuthorityEraser::default(), bytes.to_vec());
+        let mut eraser = AuthorityEraser::default();
+        let mut bytes = bytes.to_vec();
         bytes.chunks_mut(size).for_each(|piece| eraser.erase(piece));
         bytes
     }
@@ -230,7 +231,8 @@ mod tests {
 
     #[test]
     fn only_authorities_change() {
-        let (sent, expected) = (frames(b"/a,b", b"\x60\x7f\x51\xff"), frames(b"xxxx", b"\xff\xcf\xfb\xfc"));
+        let sent = frames(b"/a,b", b"\x60\x7f\x51\xff");
+        let expected = frames(b"xxxx", b"\xff\xcf\xfb\xfc");
         for size in (1..40).chain([sent.len()]) {
             assert_eq!(erased(&sent, size), expected, "{size} bytes at a time");
         }

@@ -39,8 +39,10 @@ pub async fn serve_http1<S, C>(
     S: AsyncRead + AsyncWrite + Unpin,
     C: Service<Request<Body>, Response = Response<Body>, Error = Infallible> + Clone,
 {
-    let (info, mut stopped) = (connection.connect_info(), pin!(stopped));
-    let (connection, watched) = (Lookahead::new(connection), info.clone());
+    let info = connection.connect_info();
+    let mut stopped = pin!(stopped);
+    let connection = Lookahead::new(connection);
+    let watched = info.clone();
     let has_left = future::poll_fn(|context| match watched.is_waiting.load(Ordering::Relaxed) {
         true => connection.poll_end(context),
         false => Poll::Pending,
@@ -73,7 +75,8 @@ pub async fn serve_http1<S, C>(
     }
     // If the daemon closed the connection while the client still sends, TCP would reset it, and the client
     // might never see why its request was refused.
-    let (mut rest, mut sink) = (&connection, tokio::io::sink());
+    let mut rest = &connection;
+    let mut sink = tokio::io::sink();
     let discard = pin!(tokio::io::copy(&mut rest, &mut sink));
     future::select(discard, future::select(clock.sleep_until(clock.now() + LINGER), stopped)).await;
 }

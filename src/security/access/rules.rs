@@ -239,7 +239,8 @@ struct Reading {
 
 impl Reading {
     fn identity(&mut self, entry: Entry) {
-        let (name, at) = (entry.name, self.identities.len());
+        let name = entry.name;
+        let at = self.identities.len();
         let word = |b: u8| b.is_ascii_alphanumeric() || b"-_./@:".contains(&b);
         if name.is_empty() || name.len() > NAME_BYTES_MAX || !name.bytes().all(word) {
             let shown = name.escape_debug();

@@ -226,7 +226,8 @@ async fn cluster_id(servers: &[Server], runtime: &Runtime) -> Result<ClusterId, 
 impl Server {
     /// Converts every record. With `store`, replaces the earlier records, except for the member list.
     async fn convert_all(&self, cluster: ClusterId, store: bool) -> Result<RegisterCounts, String> {
-        let (mut cursor, mut counts) = (Bytes::from_static(b"0"), RegisterCounts::default());
+        let mut cursor = Bytes::from_static(b"0");
+        let mut counts = RegisterCounts::default();
         loop {
             let (next, mut keys) = self.scan(cursor, &format!("{EARLIER_PREFIX}r:")).await?;
             keys.retain(|key| !store || *key != earlier_members_key());
@@ -255,7 +256,8 @@ impl Server {
         let records: Vec<Option<Bytes>> = self.connection.run("EVAL", arguments).await?;
         let rest = keys.split_off(records.len().clamp(1, keys.len()));
         let now_us = self.connection.time_us().await?;
-        let (mut stored, mut index) = (Vec::new(), BTreeMap::<Bytes, Vec<Bytes>>::new());
+        let mut stored = Vec::new();
+        let mut index = BTreeMap::<Bytes, Vec<Bytes>>::new();
         for (key, record) in keys.iter().zip(records) {
             let register = RegisterKey::from_bytes(&key[EARLIER_PREFIX.len() + 2..]);
             // SCAN may return a key twice, and an earlier page has moved it.

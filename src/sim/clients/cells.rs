@@ -55,7 +55,8 @@ pub async fn run_cell_client(
     daemons: Arc<SimDaemons>,
     faults_over: impl Fn() -> bool,
 ) {
-    let (mut changed, mut read) = (false, false);
+    let mut changed = false;
+    let mut read = false;
     while !(changed && read) {
         let were_over = faults_over();
         match client.call(&daemons).await {
@@ -146,7 +147,8 @@ async fn make(
     asked: CellRequest,
     deadline: Moment,
 ) -> Outcome<CellReply> {
-    let (registers, is_read) = (daemon.cells.clone(), asked == CellRequest::Read);
+    let registers = daemon.cells.clone();
+    let is_read = asked == CellRequest::Read;
     let call = async move { ask(&registers, &key, asked, deadline).await };
     match daemon.call(call).await {
         Some(outcome) => outcome,

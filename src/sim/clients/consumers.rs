@@ -116,7 +116,8 @@ impl Consumer {
             self.base.world.sleep_until(until).await;
             self.pass().await;
         }
-        let (mut done, mut back) = (Vec::new(), Vec::new());
+        let mut done = Vec::new();
+        let mut back = Vec::new();
         for held in held {
             match self.base.random.below(100) {
                 0..65 => done.push(held),
@@ -166,10 +167,13 @@ impl Consumer {
             consumer: Some(self.base.client.to_string().into()),
         };
         let (commands, receiver) = mpsc::unbounded();
-        let (queues, start) = (daemon.queues.clone(), self.base.world.now());
+        let queues = daemon.queues.clone();
+        let start = self.base.world.now();
         let (events, _hangup) =
             daemon.stream(move || queues.consume(request, Arc::new(AlwaysAlive), receiver.boxed()));
-        let (commands, items, settling) = (Some(commands), VecDeque::new(), Vec::new());
+        let commands = Some(commands);
+        let items = VecDeque::new();
+        let settling = Vec::new();
         let mut stream = Stream { queue, most, events, commands, items, settling, _hangup };
         let leaves = start + Duration::from_millis(self.base.random.below(12_000));
         // Half of the clients close their side and wait for the last answers. The others
@@ -312,7 +316,8 @@ impl SimQueueClient {
             wait,
             consumer: Some(self.client.to_string().into()),
         };
-        let (start, deadline) = (self.world.now(), self.deadline(&daemon) + wait);
+        let start = self.world.now();
+        let deadline = self.deadline(&daemon) + wait;
         let answer =
             self.call(&daemon, |queues| async move { queues.reserve(request, deadline).await }).await;
         let items = answer?.ok()?;

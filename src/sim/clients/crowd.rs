@@ -75,7 +75,8 @@ impl Crowd {
                 |daemon, deadline| async move { daemon.keys.get(&counter(), deadline).await },
             );
         let total = entry.await.and_then(|entry| str::from_utf8(&entry.data).ok()?.parse().ok());
-        let (judge, notes) = (&self.clients.judge, self.notes.lock());
+        let judge = &self.clients.judge;
+        let notes = self.notes.lock();
         judge.log(format_args!("crowd: {notes}"));
         judge.expect(notes.judge(total.unwrap_or(0)));
     }
@@ -109,7 +110,8 @@ impl Crowd {
     async fn increment(self: &Arc<Self>, client: &mut LockClient) {
         let call = self.notes.lock().begin();
         let write = Write::Increment { delta: CounterNotes::delta(call), initial: 0, ttl: None };
-        let (daemons, random) = (&self.clients.daemons, &mut client.random);
+        let daemons = &self.clients.daemons;
+        let random = &mut client.random;
         if client.number.is_multiple_of(2) {
             // Other ids are safe only if the client sends them once.
             let request = random.chance(90).then_some(RequestId(0, call as u64));
@@ -119,7 +121,9 @@ impl Crowd {
         let id = NumberedId { caller: client.number.into(), number: call as u64 + 1 };
         let mut mutation = Mutation { request: Some(id.into()), ..write.into() };
         if random.chance(5) {
-            let (crowd, late, mut own) = (self.clone(), mutation.clone(), Random::new(random.bits()));
+            let crowd = self.clone();
+            let late = mutation.clone();
+            let mut own = Random::new(random.bits());
             daemons.leave_behind(random, async move { crowd.send(call, late, &mut own).await });
             mutation.is_repeat = true;
         }

@@ -84,7 +84,9 @@ impl DeadHolders {
     pub fn new(all: &Arc<LockClients>, number: u32, name: Leasable) -> Self {
         let mut random = all.world.fork();
         let ttl = Duration::from_millis(1_000 + random.below(7_000));
-        let (all, until, hidden_until) = (all.clone(), Moment::ZERO, Moment::ZERO);
+        let all = all.clone();
+        let until = Moment::ZERO;
+        let hidden_until = Moment::ZERO;
         Self { all, number, random, name, ttl, last: None, until, hidden_until }
     }
 
@@ -116,7 +118,8 @@ impl DeadHolders {
             }
             Some(Answer::Taken(token)) => self.is_taken(daemon, token, asked).await,
             None if !daemon.is_alive() && matches!(self.name, Leasable::Item(..)) => {
-                let (client, number) = (self.number, daemon.actor.0);
+                let client = self.number;
+                let number = daemon.actor.0;
                 self.all
                     .judge
                     .log(format_args!("client {client}  loses daemon {number} in a call since {asked:?}"));
@@ -128,10 +131,12 @@ impl DeadHolders {
     }
 
     async fn ask(&self, daemon: &SimDaemon) -> Option<Answer> {
-        let (deadline, wait) = (daemon.now() + PATIENCE, Duration::ZERO);
+        let deadline = daemon.now() + PATIENCE;
+        let wait = Duration::ZERO;
         match self.name.clone() {
             Leasable::Lock(name) => {
-                let (locks, terms) = (daemon.locks.clone(), Terms::exclusive(self.ttl));
+                let locks = daemon.locks.clone();
+                let terms = Terms::exclusive(self.ttl);
                 let request =
                     AcquireRequest { name, owner: None, terms, wait, rank: None, attributes: vec![] };
                 match daemon.call(async move { locks.acquire(request, deadline).await }).await?.ok()? {
@@ -154,7 +159,8 @@ impl DeadHolders {
     }
 
     fn holds(&mut self, daemon: &SimDaemon, lease: LeaseId, token: Token, until: Moment) {
-        let (client, name) = (self.number, self.name.clone());
+        let client = self.number;
+        let name = self.name.clone();
         self.all.judge.log(format_args!(
             "client {client}  gets {name} at daemon {} with token {token} until {until:?}, and dies",
             daemon.actor.0
@@ -200,7 +206,9 @@ impl DeadHolders {
         let Some((_, lease)) = self.last.as_mut().filter(|_| !daemon.is_stopping()) else { return };
         lease.met.push((daemon.actor.0, asked));
         if asked > lease.granted + lease.ttl {
-            let (client, name, rest) = (self.number, &self.name, daemon.cluster.overdue_for());
+            let client = self.number;
+            let name = &self.name;
+            let rest = daemon.cluster.overdue_for();
             self.all.judge.log(format_args!(
                 "client {client}  finds {name} overdue at daemon {}, which would linger for {rest:?}",
                 daemon.actor.0
@@ -217,7 +225,8 @@ impl DeadHolders {
     }
 
     async fn read_token(&self, daemon: &SimDaemon) -> Option<Token> {
-        let (queues, deadline) = (daemon.queues.clone(), daemon.now() + PATIENCE);
+        let queues = daemon.queues.clone();
+        let deadline = daemon.now() + PATIENCE;
         let view = daemon.call(async move { queues.get_item(&queue(), &item(), deadline).await }).await;
         Some(view?.ok()?.token)
     }

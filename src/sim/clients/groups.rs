@@ -54,7 +54,8 @@ fn number(id: &ItemId) -> usize {
 }
 
 async fn list(queues: Queues, state: ItemState, deadline: Moment) -> Result<Vec<ItemView>, QueueError> {
-    let (queue, bytes_max) = (queue(), usize::MAX);
+    let queue = queue();
+    let bytes_max = usize::MAX;
     let request =
         ItemListRequest { queue, state, page_size: 500, after: None, bytes_max, with_payloads: false };
     Ok(queues.list_items(&request, deadline).await?.items)
@@ -63,7 +64,9 @@ async fn list(queues: Queues, state: ItemState, deadline: Moment) -> Result<Vec<
 impl Groups {
     /// No client runs yet.
     pub fn new(clients: &Arc<LockClients>) -> Arc<Self> {
-        let (notes, producing, is_over) = (Mutex::default(), PRODUCERS.into(), false.into());
+        let notes = Mutex::default();
+        let producing = PRODUCERS.into();
+        let is_over = false.into();
         Arc::new(Self { clients: clients.clone(), notes, producing, is_over })
     }
 
@@ -130,7 +133,8 @@ impl Groups {
             while call >= CALLS[0] && !self.is_calm() {
                 client.world.sleep(SECOND).await;
             }
-            let (first, group) = (self.notes.lock().items.len(), 2 * producer + client.random.below(2));
+            let first = self.notes.lock().items.len();
+            let group = 2 * producer + client.random.below(2);
             let mut left = first..first + [1, 1, 2, 4, 10][client.random.index(5)];
             self.notes
                 .lock()
@@ -166,7 +170,8 @@ impl Groups {
                 delay: Duration::ZERO,
             }
         };
-        let (items, deadline) = (numbers.clone().map(item).collect(), client.deadline(&daemon));
+        let items = numbers.clone().map(item).collect();
+        let deadline = client.deadline(&daemon);
         let answer =
             client.call(&daemon, |queues| async move { queues.put(&queue(), items, deadline).await }).await;
         client.log(format_args!("puts {numbers:?} into a group: {answer:?}"));
@@ -186,7 +191,8 @@ impl Groups {
     async fn consume(self: Arc<Self>, mut client: SimQueueClient) {
         while self.goes_on() {
             let Some((item, until)) = client.reserve_one(queue()).await else { continue };
-            let (number, now) = (number(&item.id), client.world.now());
+            let number = number(&item.id);
+            let now = client.world.now();
             if until <= now {
                 continue;
             }
@@ -195,8 +201,8 @@ impl Groups {
             client.rest(Duration::from_millis(200)).await;
             let Some(daemon) = client.daemon().await else { continue };
             self.notes.lock().items[number].held_until = Moment::ZERO;
-            let (lease, deadline) =
-                (Leased { id: item.id, lease_id: item.lease_id }, client.deadline(&daemon));
+            let lease = Leased { id: item.id, lease_id: item.lease_id };
+            let deadline = client.deadline(&daemon);
             match client.random.below(20) {
                 0 => {}
                 1..=4 => {
@@ -231,7 +237,8 @@ impl Groups {
         while self.goes_on() {
             client.rest(6 * SECOND).await;
             let Some(daemon) = client.daemon().await else { continue };
-            let (deadline, count) = (client.deadline(&daemon), self.notes.lock().items.len());
+            let deadline = client.deadline(&daemon);
+            let count = self.notes.lock().items.len();
             match client.random.below(20) {
                 0..=2 if count > 0 => {
                     let number = count - 1 - client.random.index(count.min(10));
@@ -282,7 +289,8 @@ impl Groups {
         while self.goes_on() {
             client.world.sleep(SECOND).await;
             let Some(daemon) = client.daemon().await.filter(|_| self.is_calm()) else { continue };
-            let (queues, deadline) = (daemon.queues.clone(), daemon.now() + SECOND);
+            let queues = daemon.queues.clone();
+            let deadline = daemon.now() + SECOND;
             let lists = daemon.call(async move {
                 let blocked = list(queues.clone(), ItemState::Blocked, deadline)
                     .await

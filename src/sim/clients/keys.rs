@@ -71,7 +71,8 @@ pub fn name(number: u64) -> Key {
 /// Calls daemons until the faults are over, and then until one write and one read have been
 /// answered.
 pub async fn run_key_client(mut client: KeyClient, daemons: Arc<SimDaemons>, faults_over: impl Fn() -> bool) {
-    let (mut wrote, mut read) = (false, false);
+    let mut wrote = false;
+    let mut read = false;
     while !(wrote && read || client.judge.is_violated()) {
         let were_over = faults_over();
         match client.round(&daemons).await {
@@ -106,7 +107,10 @@ impl KeyClient {
             return self.list(daemons).await;
         }
         if asked != KeyRequest::Get && daemons.pick_hanging(&mut self.random).is_some() {
-            let (mut other, all, key, late) = (self.another(), daemons.clone(), key.clone(), asked.clone());
+            let mut other = self.another();
+            let all = daemons.clone();
+            let key = key.clone();
+            let late = asked.clone();
             asked = repeat_of(&asked);
             daemons.leave_behind(&mut self.random, async move { other.send(&all, &key, &late).await });
         }
@@ -139,8 +143,10 @@ impl KeyClient {
     /// A copy of the client that makes a second call at the same time.
     fn another(&mut self) -> Self {
         let random = Random::new(self.random.bits());
-        let (world, judge) = (self.world.clone(), self.judge.clone());
-        let (settings, seen) = (self.settings.clone(), BTreeMap::new());
+        let world = self.world.clone();
+        let judge = self.judge.clone();
+        let settings = self.settings.clone();
+        let seen = BTreeMap::new();
         Self { world, judge, client: self.client, random, settings, requests: 0, seen }
     }
 
@@ -239,7 +245,8 @@ impl KeyClient {
 
     fn ask(&mut self, key: &Key) -> KeyRequest {
         let seen = self.seen.get(key.as_str()).copied().flatten();
-        let (random, has_ttls) = (&mut self.random, self.settings.has_ttls);
+        let random = &mut self.random;
+        let has_ttls = self.settings.has_ttls;
         let version = seen.unwrap_or(Token::ZERO);
         let ttl = |random: &mut Random, percent| {
             (has_ttls && random.chance(percent)).then(|| Duration::from_millis(200 + random.below(2_800)))
@@ -267,7 +274,8 @@ impl KeyClient {
         let request = random.chance(self.settings.requests).then(|| {
             self.requests += 1;
             // The numbers of different clients drift apart, as with wrong clocks.
-            let (caller, number) = (self.client.into(), self.requests);
+            let caller = self.client.into();
+            let number = self.requests;
             if random.chance(70) { NumberedId { caller, number }.into() } else { RequestId(caller, number) }
         });
         let fence = random.chance(self.settings.fenced).then(|| {

@@ -154,7 +154,9 @@ impl LockClient {
     }
 
     pub(super) fn wants(&self, name: &LockName) {
-        let (client, name, is_shared) = (self.number, name.clone(), self.request.terms.is_shared);
+        let client = self.number;
+        let name = name.clone();
+        let is_shared = self.request.terms.is_shared;
         self.all.judge.observe(&ClientEvent::StartsWaiting { client, name, is_shared });
     }
 
@@ -206,7 +208,9 @@ impl LockClient {
             Reason::Expired(at) => min_hold_until.max(at + without_drift(terms.lost_delay)),
             Reason::Lost => Moment::ZERO,
         };
-        let (client, name, token) = (self.number, (&lease.name).into(), lease.token);
+        let client = self.number;
+        let name = (&lease.name).into();
+        let token = lease.token;
         self.all.judge.observe(&ClientEvent::StopsRelying { client, name, token, reserved_until });
     }
 
@@ -225,7 +229,8 @@ impl LockClient {
         // Half of the clients name an owner, which lets them get the same lease again.
         let named = self.random.chance(50);
         let owner = named.then(|| Owner::parse(&format!("c{}", self.number)).expect("a good name"));
-        let (asked, min_hold_until) = (self.all.world.now(), Moment::ZERO);
+        let asked = self.all.world.now();
+        let min_hold_until = Moment::ZERO;
         self.request = LastRequest { terms, asked, is_named: named, min_hold_until };
         // Some clients come back to a wait that began a few seconds ago, several with the same rank.
         let second = START_UNIX_MS / 1_000 + asked.since(Moment::ZERO).as_secs();
@@ -247,7 +252,8 @@ impl LockClient {
         let is_other = self.random.chance(locks.other_limit) && !is_shared;
         let is_delayed = self.random.chance(locks.delayed);
         let mut delay = || Duration::from_millis(if is_delayed { self.random.below(6_000) } else { 0 });
-        let (min_hold, lost_delay) = (delay(), delay());
+        let min_hold = delay();
+        let lost_delay = delay();
         Terms { limit: locks.limit + u32::from(is_other), is_shared, min_hold, lost_delay, ..terms }
     }
 
@@ -344,7 +350,8 @@ impl LockClient {
                     }
                     Some(Err(LockError::LeaseLost { .. })) => {
                         self.log(format_args!("has lost {} ({})", lease.name, lease.token));
-                        let (name, token) = ((&lease.name).into(), lease.token);
+                        let name = (&lease.name).into();
+                        let token = lease.token;
                         self.all.judge.observe(&ClientEvent::CannotExtend { name, token });
                         self.lets_go(&lease, Reason::Lost);
                         self.over(&lease);
@@ -367,10 +374,12 @@ impl LockClient {
 
     fn leave_extension_behind(&mut self, lease: &Lease, recovery: Option<String>) {
         let Some(at) = self.all.daemons.pick_hanging(&mut self.random) else { return };
-        let (ttl, Lease { name, lease_id, .. }) = (self.ttl(), lease.clone());
+        let ttl = self.ttl();
+        let Lease { name, lease_id, .. } = lease.clone();
         self.log(format_args!("leaves an extension of {name} to {ttl:?} at daemon {}", at.actor.0));
         self.all.daemons.leave_behind(&mut self.random, async move {
-            let (locks, deadline) = (at.locks.clone(), at.now() + Duration::from_secs(2));
+            let locks = at.locks.clone();
+            let deadline = at.now() + Duration::from_secs(2);
             at.call(
                 async move { locks.extend(&name, lease_id, Some(ttl), recovery.as_deref(), deadline).await },
             )
@@ -384,7 +393,8 @@ impl LockClient {
         let request = AcquireRequest { wait: request.wait.min(Duration::from_secs(2)), ..request };
         self.log(format_args!("leaves a request for {} at daemon {}", request.name, at.actor.0));
         self.all.daemons.leave_behind(&mut self.random, async move {
-            let (locks, deadline) = (at.locks.clone(), at.now() + Duration::from_secs(3));
+            let locks = at.locks.clone();
+            let deadline = at.now() + Duration::from_secs(3);
             at.call(async move { locks.acquire(request, deadline).await }).await
         });
     }
@@ -396,7 +406,9 @@ impl LockClient {
         ttl: Option<Duration>,
         recovery: Option<String>,
     ) -> Option<Result<Lease, LockError>> {
-        let (locks, name, lease_id) = (at.locks.clone(), lease.name.clone(), lease.lease_id);
+        let locks = at.locks.clone();
+        let name = lease.name.clone();
+        let lease_id = lease.lease_id;
         let deadline = at.now() + Duration::from_secs(2);
         self.log(format_args!("extends {name} at daemon {} to {ttl:?}", at.actor.0));
         at.call(async move { locks.extend(&name, lease_id, ttl, recovery.as_deref(), deadline).await }).await
@@ -405,7 +417,9 @@ impl LockClient {
     pub(super) async fn release(&mut self, lease: &Lease) {
         self.lets_go(lease, Reason::Released);
         let Some(at) = self.another_daemon() else { return };
-        let (locks, name, lease_id) = (at.locks.clone(), lease.name.clone(), lease.lease_id);
+        let locks = at.locks.clone();
+        let name = lease.name.clone();
+        let lease_id = lease.lease_id;
         let deadline = at.now() + Duration::from_secs(3);
         let released = at.call(async move { locks.release(&name, lease_id, deadline).await }).await;
         self.log(format_args!(
@@ -437,7 +451,8 @@ impl LockClient {
         }
         let client_extends = self.random.chance(25);
         let request = HoldRequest { acquire, hold_limit: None, client_extends, disconnect };
-        let (locks, deadline) = (daemon.locks.clone(), daemon.now() + wait + Duration::from_secs(5));
+        let locks = daemon.locks.clone();
+        let deadline = daemon.now() + wait + Duration::from_secs(5);
         let (mut events, hangup) =
             daemon.stream(move || locks.hold(request, Arc::new(AlwaysAlive), deadline));
         let patience = self.all.world.now() + self.patience();
@@ -512,7 +527,8 @@ impl LockClient {
 
     async fn operate(&mut self, daemon: &Arc<SimDaemon>, name: &LockName) -> Served {
         self.set_activity(format!("looks at {name}"));
-        let (locks, deadline) = (daemon.locks.clone(), daemon.now() + Duration::from_secs(3));
+        let locks = daemon.locks.clone();
+        let deadline = daemon.now() + Duration::from_secs(3);
         let asked = name.clone();
         let view = daemon.call(async move { locks.get(&asked, deadline).await }).await;
         let Some(Ok(view)) = view else {
@@ -527,7 +543,8 @@ impl LockClient {
         self.log(format_args!("reads {name}: holder {holder:?}, {} waiters", view.waiters));
         let Some(token) = holder.filter(|_| self.random.chance(30)) else { return Served::Yes };
         self.all.judge.observe(&ClientEvent::ForceReleases { name: name.into(), token });
-        let (locks, deadline) = (daemon.locks.clone(), daemon.now() + Duration::from_secs(3));
+        let locks = daemon.locks.clone();
+        let deadline = daemon.now() + Duration::from_secs(3);
         let asked = name.clone();
         let forced = daemon.call(async move { locks.force_release(&asked, token, deadline).await }).await;
         self.log(format_args!("force-releases {name} ({token}): {}", outcome(&forced)));

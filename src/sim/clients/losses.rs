@@ -118,7 +118,8 @@ impl Client {
             keys: keys.clone(),
             workflows: workflows.clone(),
         };
-        let (records, deadline) = (vec![BackupRecord::HighestToken(highest)], importer.now() + PATIENCE);
+        let records = vec![BackupRecord::HighestToken(highest)];
+        let deadline = importer.now() + PATIENCE;
         while self.acquire(HOLDER, 0).await.is_none() {}
         link.set(true, true);
         let imported = importer.call(async move { backups.import(records, false, deadline).await }).await;
@@ -134,9 +135,11 @@ impl Client {
     /// Tries once to get a lock. Returns its token.
     async fn acquire(&self, client: u32, number: u32) -> Option<Token> {
         let name = LockName::parse(&format!("lost/{number}")).expect("a good name");
-        let (terms, wait) = (Terms::exclusive(TTL), Duration::ZERO);
+        let terms = Terms::exclusive(TTL);
+        let wait = Duration::ZERO;
         let request = AcquireRequest { name, owner: None, terms, wait, rank: None, attributes: vec![] };
-        let (locks, deadline) = (self.daemon.locks.clone(), self.daemon.now() + PATIENCE);
+        let locks = self.daemon.locks.clone();
+        let deadline = self.daemon.now() + PATIENCE;
         let answer = self.daemon.call(async move { locks.acquire(request, deadline).await }).await;
         let Some(Ok(Acquisition::Acquired(lease))) = answer else {
             self.all.world.sleep(PAUSE).await;
@@ -158,7 +161,8 @@ impl Client {
 
     /// Adds 1 to the counter. Returns the sum; -1 if the call fails.
     async fn add(&self) -> i64 {
-        let (keys, deadline) = (self.daemon.keys.clone(), self.daemon.now() + PATIENCE);
+        let keys = self.daemon.keys.clone();
+        let deadline = self.daemon.now() + PATIENCE;
         let add = Write::Increment { delta: 1, initial: INITIAL, ttl: None };
         let written =
             self.daemon.call(async move { keys.write(&counter(), add.into(), deadline).await }).await;
@@ -169,7 +173,8 @@ impl Client {
     }
 
     async fn read(&self) -> Result<i64, String> {
-        let (keys, deadline) = (self.daemon.keys.clone(), self.daemon.now() + PATIENCE);
+        let keys = self.daemon.keys.clone();
+        let deadline = self.daemon.now() + PATIENCE;
         let read = self.daemon.call(async move { keys.get(&counter(), deadline).await }).await;
         let entry =
             read.ok_or("the daemon died")?.map_err(|error| format!("the counter can't be read: {error}"))?;

@@ -181,7 +181,8 @@ impl Operator {
     pub async fn delete(&mut self) {
         for queue in (0..self.base.work.queues).map(name) {
             let Some(daemon) = self.base.daemon().await else { return };
-            let (queues, deadline) = (daemon.queues.clone(), daemon.now() + Duration::from_secs(20));
+            let queues = daemon.queues.clone();
+            let deadline = daemon.now() + Duration::from_secs(20);
             let asked = queue.clone();
             let deleted = daemon.call(async move { queues.delete(&asked, deadline).await }).await;
             if !matches!(deleted, Some(Ok(_))) {

@@ -113,7 +113,8 @@ impl Producer {
         let calls: Vec<_> =
             requests.iter().map(|request| self.base.begin(&request.item(), asked(request))).collect();
         let items: Vec<NewItem> = requests.iter().map(ItemToPut::new_item).collect();
-        let (queue, deadline) = (queue.clone(), self.base.deadline(&daemon));
+        let queue = queue.clone();
+        let deadline = self.base.deadline(&daemon);
         let answer =
             self.base.call(&daemon, |queues| async move { queues.put(&queue, items, deadline).await }).await;
         let results = match answer {

@@ -113,7 +113,8 @@ impl SimQueueClient {
         daemons: &Arc<SimDaemons>,
         work: &QueueWorkload,
     ) -> Self {
-        let (judge, daemons) = (judge.clone(), daemons.clone());
+        let judge = judge.clone();
+        let daemons = daemons.clone();
         Self { world: world.clone(), judge, daemons, client, random: world.fork(), work: work.clone() }
     }
 
@@ -297,7 +298,8 @@ impl SimQueueClient {
         };
         let calls: Vec<CallId> = all.iter().map(|held| self.begin(&held.item, asked(held))).collect();
         all.iter().for_each(|held| self.lets_go(held));
-        let (queue, deadline) = (first.queue.clone(), self.deadline(&daemon));
+        let queue = first.queue.clone();
+        let deadline = self.deadline(&daemon);
         let leases: Vec<Leased> = all.iter().map(HeldItem::lease).collect();
         let answer = self
             .call(&daemon, |queues| async move {
@@ -328,7 +330,8 @@ impl SimQueueClient {
         self.leave_extension_behind(&all[0]);
         let asked = |held: &HeldItem| ItemRequest::Extend(held.token(), ttl);
         let calls: Vec<CallId> = all.iter().map(|held| self.begin(&held.item, asked(held))).collect();
-        let (leases, deadline) = (all.iter().map(HeldItem::lease).collect(), self.deadline(&daemon));
+        let leases = all.iter().map(HeldItem::lease).collect();
+        let deadline = self.deadline(&daemon);
         let answer = self
             .call(&daemon, |queues| async move { queues.extend(&queue, leases, ttl, None, deadline).await })
             .await;
@@ -361,11 +364,14 @@ impl SimQueueClient {
 
     fn leave_extension_behind(&mut self, held: &HeldItem) {
         let Some(at) = self.daemons.pick_hanging(&mut self.random) else { return };
-        let (queue, leases, ttl) = (held.queue.clone(), vec![held.lease()], Some(self.ttl()));
+        let queue = held.queue.clone();
+        let leases = vec![held.lease()];
+        let ttl = Some(self.ttl());
         let call = self.begin(&held.item, ItemRequest::Extend(held.token(), ttl));
         self.end(call, Outcome::Unknown("left behind".into()));
         self.daemons.leave_behind(&mut self.random, async move {
-            let (queues, deadline) = (at.queues.clone(), at.now() + Duration::from_secs(2));
+            let queues = at.queues.clone();
+            let deadline = at.now() + Duration::from_secs(2);
             at.call(async move { queues.extend(&queue, leases, ttl, None, deadline).await }).await
         });
     }
@@ -404,7 +410,8 @@ pub async fn configure(daemon: Arc<SimDaemon>, judge: Arc<Judge>, work: QueueWor
             done_retention: Some(done_retention),
             ..QueueOptionsPatch::default()
         };
-        let (workflows, deadline) = (daemon.workflows.clone(), daemon.now() + PATIENCE);
+        let workflows = daemon.workflows.clone();
+        let deadline = daemon.now() + PATIENCE;
         let call = async move { workflows.configure_queue(&queue, patch, deadline).await };
         match daemon.call(call).await {
             Some(Ok(options)) if options == work.options => {}

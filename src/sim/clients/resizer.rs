@@ -16,7 +16,8 @@ const TIMEOUT: Duration = Duration::from_secs(3);
 pub async fn operate(clients: Arc<LockClients>, mut random: Random) {
     let LockClients { world, daemons, judge, options, .. } = &*clients;
     let end = world.now() + options.faults_for;
-    let (mut spare, mut removals) = (options.nodes, 0);
+    let mut spare = options.nodes;
+    let mut removals = 0;
     while world.now() < end {
         world.sleep(Duration::from_millis(random.below(PAUSE_MS_MAX))).await;
         let (Some(daemon), Some(view)) = (daemons.pick(&mut random), daemons.latest_view()) else { continue };
@@ -38,7 +39,8 @@ pub async fn operate(clients: Arc<LockClients>, mut random: Random) {
         if add.or(remove).is_none() {
             continue;
         }
-        let (cluster, deadline) = (daemon.cluster.clone(), daemon.now() + TIMEOUT);
+        let cluster = daemon.cluster.clone();
+        let deadline = daemon.now() + TIMEOUT;
         let [new, old] = [add, remove].map(|host| host.map(|host| host.to_string()));
         let begun = daemon
             .call(async move { resize::begin(&cluster, new.as_deref(), old.as_deref(), deadline).await })

@@ -45,7 +45,8 @@ impl LockSession {
         let is_alone = !request.terms.is_shared && request.terms.limit == 1;
         let acquired = self.locks.acquire(request, deadline).await?;
         if let Acquisition::Acquired(lease) = &acquired {
-            let (of, id) = (LeasedResource::Lock(lease.name.to_string()), lease.lease_id.expose());
+            let of = LeasedResource::Lock(lease.name.to_string());
+            let id = lease.lease_id.expose();
             self.leases.lock().remember(of, SessionLease { id, token: lease.token.get(), is_alone });
         }
         Ok(acquired)
@@ -177,7 +178,8 @@ impl LockClient {
 
     /// Extends all leases. Returns whether the session still answers.
     async fn beat(&mut self, session: &mut Session, held: &mut Vec<HeldLease>) -> bool {
-        let (calls, deadline) = (session.calls.clone(), session.daemon.now() + TIMEOUT);
+        let calls = session.calls.clone();
+        let deadline = session.daemon.now() + TIMEOUT;
         let beat = self.ask(session, async move { calls.heartbeat(deadline).await }).await;
         let Some(Heartbeat { valid_until, failures }) = beat else { return false };
         let until = valid_until.map_or(Moment::ZERO, |until| session.daemon.clock.global(until));

@@ -23,12 +23,14 @@ impl LockClient {
             picked.map(|name| LockName::parse(&format!("n{name}")).expect("a good name")).collect();
         let AcquireRequest { owner, terms, wait, .. } = self.request(&names[0]);
         let unused = owner.is_none().then(|| self.unused_owner());
-        let (owner, asked) = (owner.or_else(|| unused.clone()), names.clone());
+        let owner = owner.or_else(|| unused.clone());
+        let asked = names.clone();
         let listed: Vec<_> = names.iter().map(LockName::as_str).collect();
         self.log(format_args!("asks daemon {} for {listed:?}, {terms:?}, wait {wait:?}", daemon.actor.0));
         self.set_activity(format!("waits for {listed:?} at daemon {}", daemon.actor.0));
         let request = AcquireAllRequest { names, owner, terms, wait, rank: None, attributes: vec![] };
-        let (locks, deadline) = (daemon.locks.clone(), daemon.now() + wait + Duration::from_secs(5));
+        let locks = daemon.locks.clone();
+        let deadline = daemon.now() + wait + Duration::from_secs(5);
         let call = daemon.call(async move { locks.acquire_all(request, deadline).await });
         let patience = self.patience();
         let patience = self.all.world.sleep(patience);
@@ -61,8 +63,9 @@ impl LockClient {
     async fn expect_none_held(&mut self, owner: &Owner, names: &[LockName]) {
         for name in names {
             let Some(at) = self.another_daemon() else { return };
-            let (locks, asked, deadline) =
-                (at.locks.clone(), name.clone(), at.now() + Duration::from_secs(3));
+            let locks = at.locks.clone();
+            let asked = name.clone();
+            let deadline = at.now() + Duration::from_secs(3);
             let view = at.call(async move { locks.get(&asked, deadline).await }).await;
             let Some(Ok(view)) = view else { continue };
             if view.holders.iter().any(|holder| holder.owner == *owner && !holder.is_released) {
@@ -91,7 +94,8 @@ impl LockClient {
                 rank: None,
                 attributes: vec![],
             };
-            let (locks, deadline) = (first.locks.clone(), first.now() + Duration::from_secs(5));
+            let locks = first.locks.clone();
+            let deadline = first.now() + Duration::from_secs(5);
             if let Some(Ok(Acquisition::Acquired(lease))) =
                 first.call(async move { locks.acquire(request, deadline).await }).await
             {
@@ -110,7 +114,8 @@ impl LockClient {
                 rank: None,
                 attributes: vec![],
             };
-            let (locks, deadline) = (at.locks.clone(), at.now() + Duration::from_secs(5));
+            let locks = at.locks.clone();
+            let deadline = at.now() + Duration::from_secs(5);
             self.log(format_args!("asks daemon {} as {owner:?} for {names:?}, wait {wait:?}", at.actor.0));
             let call = at.call(async move { locks.acquire_all(request, deadline).await });
             let patience = if wait.is_zero() { 5_000 } else { self.random.below(30) };
@@ -123,7 +128,8 @@ impl LockClient {
             was_refused = matches!(answer, Some(Ok(JointAcquisition::Contended(..))));
         }
         for lease in blocked {
-            let (locks, deadline) = (first.locks.clone(), first.now() + Duration::from_secs(5));
+            let locks = first.locks.clone();
+            let deadline = first.now() + Duration::from_secs(5);
             first.call(async move { locks.release(&lease.name, lease.lease_id, deadline).await }).await;
         }
         if was_refused {
@@ -140,8 +146,9 @@ impl LockClient {
         if self.random.chance(50)
             && let Some(at) = self.another_daemon()
         {
-            let (locks, names, deadline) =
-                (at.locks.clone(), names.clone(), at.now() + Duration::from_secs(2));
+            let locks = at.locks.clone();
+            let names = names.clone();
+            let deadline = at.now() + Duration::from_secs(2);
             let lease_id = lease.lease_id;
             let extended =
                 at.call(async move { locks.extend_all(&names, lease_id, None, None, deadline).await }).await;
@@ -161,8 +168,9 @@ impl LockClient {
         }
         self.let_all_go(&lease, Reason::Released);
         let Some(at) = self.another_daemon() else { return };
-        let (locks, lease_id, deadline) =
-            (at.locks.clone(), lease.lease_id, at.now() + Duration::from_secs(3));
+        let locks = at.locks.clone();
+        let lease_id = lease.lease_id;
+        let deadline = at.now() + Duration::from_secs(3);
         let released = at.call(async move { locks.release_all(&names, lease_id, deadline).await }).await;
         self.log(format_args!("releases all locks: {}", outcome(&released)));
         if matches!(released, Some(Ok(_))) {

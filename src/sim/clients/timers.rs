@@ -44,8 +44,11 @@ fn queue() -> QueueName {
 impl Timers {
     /// Starts the timers. All nodes must work at this time.
     pub async fn start(clients: Arc<LockClients>, length: Duration) -> Self {
-        let (daemon, began) = (clients.daemons.living()[0].clone(), clients.world.now());
-        let (keys, queues, deadline) = (daemon.keys.clone(), daemon.queues.clone(), daemon.now() + PATIENCE);
+        let daemon = clients.daemons.living()[0].clone();
+        let began = clients.world.now();
+        let keys = daemon.keys.clone();
+        let queues = daemon.queues.clone();
+        let deadline = daemon.now() + PATIENCE;
         let workflows = daemon.workflows.clone();
         let call = async move {
             let set = Write::Set { data: "x".into(), ttl: Some(length), precondition: Precondition::None };
@@ -92,7 +95,9 @@ impl Timers {
     /// Removes key and queue. Returns whether that has succeeded.
     pub async fn remove(&self) -> bool {
         let daemon = self.daemon();
-        let (keys, queues, deadline) = (daemon.keys.clone(), daemon.queues.clone(), daemon.now() + PATIENCE);
+        let keys = daemon.keys.clone();
+        let queues = daemon.queues.clone();
+        let deadline = daemon.now() + PATIENCE;
         let call = async move {
             keys.write(&key(), Write::Delete { version: None }.into(), deadline).await.is_ok()
                 && queues.delete(&queue(), deadline).await.is_ok()
@@ -107,7 +112,9 @@ impl Timers {
     /// Whether the TTL and the delay have ended; `None` if the cluster does not serve.
     async fn ended(&self) -> [Option<bool>; 2] {
         let daemon = self.daemon();
-        let (keys, queues, deadline) = (daemon.keys.clone(), daemon.queues.clone(), daemon.now() + PATIENCE);
+        let keys = daemon.keys.clone();
+        let queues = daemon.queues.clone();
+        let deadline = daemon.now() + PATIENCE;
         let call = async move {
             let is_absent = keys.get(&key(), deadline).await.ok().map(|entry| entry.is_none());
             let request = ReserveRequest {
@@ -131,7 +138,8 @@ impl Timers {
 /// Sets the clocks of all nodes, of all daemons, or both wrong for a while, by up to eight years. Timers
 /// that start meanwhile must end on time after the correction.
 pub async fn outlast_wrong_clocks(clients: Arc<LockClients>, hosts: Vec<Arc<Host>>) {
-    let (world, mut random) = (clients.world.clone(), clients.world.fork());
+    let world = clients.world.clone();
+    let mut random = clients.world.fork();
     let off = (WRONG_MS_MIN + random.magnitude(38) as i64) * if random.chance(50) { 1 } else { -1 };
     let (of_nodes, of_daemons) = [(off, off), (off, 0), (0, off)][random.index(3)];
     let set = |of_nodes, of_daemons| {

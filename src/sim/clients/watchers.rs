@@ -66,7 +66,8 @@ impl Watcher {
         let of_key = matches!(scope, WatchScope::Key(_));
         self.judge.watches(|watches| watches.open(self.client, of_key));
         let slow = if self.random.chance(40) { self.random.below(SLOW_MS) } else { 0 };
-        let (world, keys) = (self.world.clone(), daemon.keys.clone());
+        let world = self.world.clone();
+        let keys = daemon.keys.clone();
         let (mut events, _hangup) = daemon.stream(move || {
             // The daemon is asked for the next event only when the client has processed the last
             // one.

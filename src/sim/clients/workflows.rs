@@ -199,7 +199,8 @@ impl Workflows {
                 return;
             }
             let Some(daemon) = client.daemon().await else { continue };
-            let (first, mut items) = (self.notes.lock().jobs.len(), Vec::new());
+            let first = self.notes.lock().jobs.len();
+            let mut items = Vec::new();
             for job in first..=first + client.random.index(if self.is_busy { 20 } else { 3 }) {
                 let group = client
                     .random
@@ -211,7 +212,8 @@ impl Workflows {
                 item.delay = Duration::from_millis(if client.random.chance(10) { 700 } else { 0 });
                 items.push(item);
             }
-            let (count, deadline) = (items.len(), client.deadline(&daemon));
+            let count = items.len();
+            let deadline = client.deadline(&daemon);
             let answer = client
                 .call(&daemon, |queues| async move { queues.put(&flow(), items, deadline).await })
                 .await;
@@ -228,8 +230,8 @@ impl Workflows {
         while !self.is_over.load(Ordering::Relaxed) {
             let asked = client.world.now();
             let Some((reserved, until)) = client.reserve_one(flow()).await else { continue };
-            let (job, lease) =
-                (number(&reserved.content.payload).expect("a producer put it"), lease_of(&reserved));
+            let job = number(&reserved.content.payload).expect("a producer put it");
+            let lease = lease_of(&reserved);
             let delivery = self.notes.lock().deliveries.len();
             let share = if lease.lease_id.expose().starts_with(SHARE_MARK) { ", in a share" } else { "" };
             client.log(format_args!("has item {job} as delivery {delivery} until {until:?}{share}"));
@@ -286,11 +288,9 @@ impl Workflows {
     async fn ack(&self, client: &mut SimQueueClient, delivery: usize, lease: Leased) {
         while let Some(daemon) = client.daemon().await {
             let put = AckEffect::Put(out(), item(delivery, client.random.chance(30).then_some(0)));
-            let (lease, effects, deadline) = (
-                lease.clone(),
-                vec![AckEffect::Increment(counter(), 1, None), put],
-                client.deadline(&daemon),
-            );
+            let lease = lease.clone();
+            let effects = vec![AckEffect::Increment(counter(), 1, None), put];
+            let deadline = client.deadline(&daemon);
             self.notes.lock().deliveries[delivery].open_acks += 1;
             let workflows = daemon.workflows.clone();
             let answer = client
@@ -319,7 +319,8 @@ impl Workflows {
     async fn collect(self: Arc<Self>, mut client: SimQueueClient) {
         while !self.is_over.load(Ordering::Relaxed) {
             let Some((item, _)) = client.reserve_one(out()).await else { continue };
-            let (id, put) = (item.id.to_string(), item.put_unix_ms);
+            let id = item.id.to_string();
+            let put = item.put_unix_ms;
             if let Some(delivery) = number(&item.content.payload) {
                 self.notes.lock().effects.entry(delivery).or_default().insert((id, put));
             } else {
@@ -356,8 +357,8 @@ fn gone<T>(result: Result<T, impl Into<WorkflowError>>) -> Result<(), WorkflowEr
 
 async fn nack(client: &mut SimQueueClient, lease: Leased) {
     let Some(daemon) = client.daemon().await else { return };
-    let (delay, deadline) =
-        (Some(Duration::from_millis(300 * client.random.below(3))), client.deadline(&daemon));
+    let delay = Some(Duration::from_millis(300 * client.random.below(3)));
+    let deadline = client.deadline(&daemon);
     let nack = Nack {
         lease,
         delay,

@@ -74,11 +74,15 @@ impl Mistakes {
         daemons: &Arc<SimDaemons>,
         random: &mut Random,
     ) -> Self {
-        let (first, nodes) = (options.nodes + options.spares, options.nodes);
+        let first = options.nodes + options.spares;
+        let nodes = options.nodes;
         hosts[nodes..first].iter().for_each(|spare| spare.was_empty.store(true, Ordering::Relaxed));
         let theirs = Setup { bootstrap: true, ..Setup::manual((first + nodes..first + 2 * nodes).collect()) };
         let foreign = daemons.start_stranger(theirs, random);
-        let (world, hosts, daemons, judge) = (world.clone(), hosts.to_vec(), daemons.clone(), judge.clone());
+        let world = world.clone();
+        let hosts = hosts.to_vec();
+        let daemons = daemons.clone();
+        let judge = judge.clone();
         Self { world, hosts, daemons, judge, first, nodes, foreign, copy: None, lent: Vec::new() }
     }
 
@@ -86,7 +90,8 @@ impl Mistakes {
     /// places already.
     pub fn wrong_addresses(&self, displaced: &[usize], random: &mut Random) -> Option<WrongAddresses> {
         let right = self.daemons.configuration(random);
-        let (count, mut configured) = (right.len(), right.clone());
+        let count = right.len();
+        let mut configured = right.clone();
         let copy = self.copy.as_ref().filter(|copy| copy.hosts.len() >= count);
         let has_run = |daemon: &SimDaemon| daemon.cluster.views.current().is_some();
         // A daemon whose servers are mostly another cluster's serves that one, and rightly so.
@@ -127,7 +132,8 @@ impl Mistakes {
         let Some(CopiedCluster { hosts, daemon }) = &self.copy else { return self.load_copy(&ours, random) };
         let Some(daemon) = daemon else { return };
         if daemon.cluster.views.current().is_none() {
-            let (cluster, judge) = (daemon.cluster.clone(), self.judge.clone());
+            let cluster = daemon.cluster.clone();
+            let judge = self.judge.clone();
             let adopt = async move {
                 let connector = cluster.connections.connector.as_deref().expect("simulated daemons have one");
                 let adopted = adoption::adopt(connector, "sim", &cluster.runtime, false).await;
@@ -138,7 +144,8 @@ impl Mistakes {
             self.judge.log(format_args!("MISTAKE   the daemon of the copy stops"));
             self.daemons.kill(daemon);
         } else if hosts.len() > 1 {
-            let (mut configured, place) = (hosts.clone(), random.index(hosts.len().min(ours.len())));
+            let mut configured = hosts.clone();
+            let place = random.index(hosts.len().min(ours.len()));
             configured[place] = ours[place];
             let changes_sides = |daemon: &Arc<SimDaemon>| {
                 let locations = daemon.cluster.connections.configured_locations();
@@ -267,8 +274,10 @@ impl Mistakes {
         let running =
             self.copy.iter().filter(|copy| copy.daemon.is_some()).flat_map(|copy| copy.hosts.clone());
         let theirs: Vec<usize> = running.chain(foreign).collect();
-        let (world, daemons, judge, ours) =
-            (self.world.clone(), self.daemons.clone(), self.judge.clone(), self.first);
+        let world = self.world.clone();
+        let daemons = self.daemons.clone();
+        let judge = self.judge.clone();
+        let ours = self.first;
         let hosts = self.hosts.clone();
         let is_ours = move |host: usize| host < ours && !hosts[host].was_empty.load(Ordering::Relaxed);
         let check = async move {

@@ -169,7 +169,8 @@ impl FaultInjector {
     /// Whether another node is no member, or may be put out. If this one loses its data then, fewer than q nodes may be
     /// left to confirm the age of a timer.
     fn may_be_out_besides(&self, host: usize) -> bool {
-        let (view, unreached) = (self.daemons.latest_view(), self.unreached.lock());
+        let view = self.daemons.latest_view();
+        let unreached = self.unreached.lock();
         self.daemons.listed_hosts().into_iter().filter(|(_, other)| *other != host).any(|(node, other)| {
             unreached.get(&other) == Some(&self.hosts[other].incarnation())
                 || view.iter().flat_map(|view| &view.list.absences).any(|absence| absence.node == node)
@@ -179,7 +180,9 @@ impl FaultInjector {
     /// Records nodes that were unreachable for so long that they may be put `out`. The change of
     /// the member list that does so may take long to arrive, even if daemons reach the node again meanwhile.
     fn note_unreached(&self) {
-        let (world, hosts, unreached) = (self.world.clone(), self.hosts.clone(), self.unreached.clone());
+        let world = self.world.clone();
+        let hosts = self.hosts.clone();
+        let unreached = self.unreached.clone();
         let daemons = self.daemons.clone();
         let looks = self.options.faults_for.as_millis() / UNREACHED_LOOK.as_millis();
         let task = async move {
@@ -202,7 +205,8 @@ impl FaultInjector {
     }
 
     fn keep_snapshots(&self) {
-        let (world, hosts) = (self.world.clone(), self.hosts.clone());
+        let world = self.world.clone();
+        let hosts = self.hosts.clone();
         let rounds = self.options.faults_for.as_secs() / SNAPSHOT_EVERY.as_secs();
         let task = async move {
             for _ in 0..rounds {
@@ -214,7 +218,8 @@ impl FaultInjector {
     }
 
     fn bad_weather(&self) {
-        let (network, options) = (&self.network, &self.options);
+        let network = &self.network;
+        let options = &self.options;
         let store = |trouble: &std::sync::atomic::AtomicU64, value| {
             trouble.store(value, std::sync::atomic::Ordering::Relaxed);
         };
@@ -265,7 +270,8 @@ impl FaultInjector {
                     .for_each(|daemon| self.cut_for(daemon, &[node], (true, true), length));
             }
             FaultKind::Rewrite => {
-                let (length, are_all) = (self.length(CUT_MS_MAX), self.random.chance(70));
+                let length = self.length(CUT_MS_MAX);
+                let are_all = self.random.chance(70);
                 self.log(format_args!("node {node} rewrites its file for {length:?}; all do: {are_all}"));
                 let hosts = if are_all { &self.hosts[..] } else { &self.hosts[node..=node] };
                 hosts.iter().for_each(|host| host.disk.lock().rewrites_until = self.world.now() + length);
@@ -334,7 +340,8 @@ impl FaultInjector {
             } as i64;
             if random.chance(65) { length } else { -length }
         };
-        let (common, is_same) = (draw(&mut self.random), self.random.chance(70));
+        let common = draw(&mut self.random);
+        let is_same = self.random.chance(70);
         let steps: Vec<_> =
             self.hosts.iter().map(|_| if is_same { common } else { draw(&mut self.random) }).collect();
         self.log(format_args!("the clocks of the nodes step by {steps:?} ms"));
@@ -345,7 +352,8 @@ impl FaultInjector {
     /// it. A new daemon usually starts before that.
     fn pause_machines(&mut self) {
         let listed: Vec<_> = self.daemons.listed_hosts().into_iter().map(|(_, host)| host).collect();
-        let (older, quorum) = (self.daemons.living(), listed.len() / 2 + 1);
+        let older = self.daemons.living();
+        let quorum = listed.len() / 2 + 1;
         // A pause is two steps, and no more may come between two batches of a daemon (assumption 4).
         let has_seen_last = |daemon: &Arc<SimDaemon>| {
             let seen = listed.iter().filter(|host| *daemon.links[**host].answered.lock() >= self.corrected);
@@ -357,7 +365,8 @@ impl FaultInjector {
         let count = if self.random.chance(60) { listed.len() } else { quorum };
         let paused: Vec<_> = self.random.pick(listed.len(), count).into_iter().map(|at| listed[at]).collect();
         let most = if self.random.chance(25) { 500 } else { MACHINE_PAUSE_MS_MAX };
-        let (length, behind_for) = (self.length(most), self.length(CORRECTION_MS_MAX));
+        let length = self.length(most);
+        let behind_for = self.length(CORRECTION_MS_MAX);
         self.log(format_args!(
             "machines {paused:?} pause for {length:?}, and step forward {behind_for:?} later"
         ));
@@ -376,7 +385,9 @@ impl FaultInjector {
         if self.random.chance(85) {
             let start = until + self.length(1_500) - Duration::from_secs(1);
             let start = self.world.sleep_until(start);
-            let (daemons, judge, mut random) = (self.daemons.clone(), self.judge.clone(), self.world.fork());
+            let daemons = self.daemons.clone();
+            let judge = self.judge.clone();
+            let mut random = self.world.fork();
             let task = start.map(move |()| {
                 judge.log(format_args!("FAULT     daemon {} starts", daemons.add(&mut random).actor.0));
             });
@@ -451,7 +462,8 @@ impl FaultInjector {
         let Some(daemon) = self.a_daemon() else { return };
         self.log(format_args!("daemon {} dies", daemon.actor.0));
         self.daemons.kill(&daemon);
-        let (world, daemons) = (self.world.clone(), self.daemons.clone());
+        let world = self.world.clone();
+        let daemons = self.daemons.clone();
         // Plain clones would repeat each other's numbers, and give two daemons the same id.
         let mut random = Random::new(self.random.clone().bits());
         let later = self.length(PAUSE_MS_MAX);
@@ -515,7 +527,8 @@ impl FaultInjector {
             host.restart(remains, &mut self.random);
         }
         host.server.stop();
-        let (world, mut random) = (self.world.clone(), self.random.clone());
+        let world = self.world.clone();
+        let mut random = self.random.clone();
         let start = async move {
             world.sleep(down).await;
             if !host.server.is_up() {

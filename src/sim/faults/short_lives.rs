@@ -30,11 +30,14 @@ struct Jobs {
 
 /// Ends each running daemon soon, and lets others follow it.
 pub fn start(world: &World, daemons: &Arc<SimDaemons>, judge: &Arc<Judge>, random: &mut Random) {
-    let (life_ms, gap_ms) = ([1_500, 4_000][random.index(2)], [200, 3_000, 10_000][random.index(3)]);
+    let life_ms = [1_500, 4_000][random.index(2)];
+    let gap_ms = [200, 3_000, 10_000][random.index(3)];
     // If daemons were always killed before their first report, nothing could end a lease.
     let killed = [0, 30, 60][random.index(3)];
     for first in daemons.living() {
-        let (daemons, judge, random) = (daemons.clone(), judge.clone(), world.fork());
+        let daemons = daemons.clone();
+        let judge = judge.clone();
+        let random = world.fork();
         let jobs = Jobs { world: world.clone(), daemons, judge, random, life_ms, gap_ms, killed };
         world.spawn(ENVIRONMENT, jobs.run(first).boxed());
     }

@@ -12,7 +12,9 @@ const DEATHS_MAX: u32 = 3;
 
 /// Disturbs the daemons that wait for turns, for this long.
 pub async fn disturb(world: World, daemons: Arc<SimDaemons>, length: Duration, mut random: Random) {
-    let (until, percent, mut deaths) = (world.now() + length, random.below(100), 0);
+    let until = world.now() + length;
+    let percent = random.below(100);
+    let mut deaths = 0;
     while world.now() < until {
         world.sleep(Duration::from_millis(1 + random.below(20))).await;
         let Some(daemon) = daemons.pick(&mut random).filter(|_| random.chance(percent)) else { continue };

@@ -347,8 +347,10 @@ mod tests {
     #[test]
     fn change_removes_an_expired_number_first() {
         use CellChange::{Add, CompareAndSet, Query, Remove, Write, WriteFor};
-        let (nothing, stays) = (CellValue(None), held(5, None));
-        let (fresh, aged) = (held(5, Some((1, 9_000))), held(5, Some((1, 1_000))));
+        let nothing = CellValue(None);
+        let stays = held(5, None);
+        let fresh = held(5, Some((1, 9_000)));
+        let aged = held(5, Some((1, 1_000)));
         let swap = |expected, new| CompareAndSet { expected, new };
         let for_2_s = WriteFor { number: 7, ttl_ms: 2_000 };
         // The nodes have held the stamp of token 1 for two seconds; the attempt has token 2. Old

@@ -106,7 +106,8 @@ impl KeyState {
 
     /// An answer reports the version of the value; `None` for no value.
     fn shows_version(mut self, reply: Option<Token>) -> Option<Self> {
-        let (known, held) = (self.known, self.held.as_mut());
+        let known = self.known;
+        let held = self.held.as_mut();
         match (held, reply) {
             (None, None) => Some(self),
             (Some(held), Some(reply)) => match held.version {

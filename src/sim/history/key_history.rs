@@ -147,7 +147,9 @@ fn together(
     sends: &[usize],
     operations: &mut Vec<TimedOperation>,
 ) -> Result<(), String> {
-    let (mut refused, mut written, mut open) = (Vec::new(), Vec::new(), Vec::new());
+    let mut refused = Vec::new();
+    let mut written = Vec::new();
+    let mut open = Vec::new();
     for number in sends {
         match &calls.0[*number].outcome {
             Outcome::Answered(KeyReply::Written(reply)) => written.push((*number, reply)),

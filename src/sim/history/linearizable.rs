@@ -212,11 +212,13 @@ impl<'a, M: Model> Search<'a, M> {
     }
 
     fn pass(&mut self, open_in_a_row_max: usize) -> PassResult {
-        let (mut done, mut used) = (BitSet::new(self.closed.len()), BitSet::new(self.open.len()));
+        let mut done = BitSet::new(self.closed.len());
+        let mut used = BitSet::new(self.open.len());
         // For the closed calls done and the state, the sets of open calls used on the way. Only
         // used for lookups, so the order of the map has no influence.
         let mut seen: HashMap<(BitSet, M::State), Vec<BitSet>> = HashMap::new();
-        let (mut count, mut best_count) = (0, 0);
+        let mut count = 0;
+        let mut best_count = 0;
         let root = self.frame(self.model.initial(), None, 0, 0, open_in_a_row_max, (&done, &used));
         let mut stack = vec![root];
         while let Some(frame) = stack.last_mut() {
@@ -238,7 +240,8 @@ impl<'a, M: Model> Search<'a, M> {
                 stack.pop();
                 continue;
             };
-            let (mut first, mut open_in_a_row) = (frame.first, 0);
+            let mut first = frame.first;
+            let mut open_in_a_row = 0;
             match choice {
                 Choice::Closed(number) => {
                     done.flip(number);

@@ -186,7 +186,8 @@ proptest! {
 /// The history that `clients` clients of a correct number would record: `count` calls, `open` of
 /// them open. In a spoilt history one answer is changed.
 fn lived(random: &mut Random, count: usize, clients: usize, open: usize, spoilt: bool) -> Vec<Placed> {
-    let (mut state, mut place) = (0, 0);
+    let mut state = 0;
+    let mut place = 0;
     let mut calls: Vec<Placed> = Vec::new();
     // For each client its current call, and whether that has taken effect.
     let mut under_way: Vec<Option<(usize, bool)>> = vec![None; clients];

@@ -162,7 +162,8 @@ impl<Q: fmt::Display, A: fmt::Display> RecordedCalls<Q, A> {
         let seconds = |moment: Moment| format!("{:.6}", moment.since(Moment::ZERO).as_secs_f64());
         let rows = self.0.iter().enumerate().map(|(number, call)| {
             let end = call.end.map_or_else(|| "-".to_owned(), seconds);
-            let (client, asked) = (format!("c{}", call.client), call.asked.to_string());
+            let client = format!("c{}", call.client);
+            let asked = call.asked.to_string();
             [
                 mark(number),
                 number.to_string(),

@@ -115,8 +115,12 @@ impl<'a> ItemTimeline<'a> {
             operation.end.is_some() && item.starts_with(&format!("{}/", operation.queue))
         };
         let operations = notes.operations.iter().filter(of_queue).collect();
-        let (puts, leases, uses, reads) = (Vec::new(), Vec::new(), Vec::new(), Vec::new());
-        let (retention, has_wrong_clocks) = (at_least(retention), notes.has_wrong_clocks);
+        let puts = Vec::new();
+        let leases = Vec::new();
+        let uses = Vec::new();
+        let reads = Vec::new();
+        let retention = at_least(retention);
+        let has_wrong_clocks = notes.has_wrong_clocks;
         let mut timeline = Self { puts, leases, uses, reads, operations, retention, has_wrong_clocks };
         calls.0.iter().for_each(|call| timeline.add(call));
         timeline.puts.sort_by_key(|put| put.span.start);
@@ -268,7 +272,8 @@ pub(crate) mod tests {
 
     /// A request for the test's item.
     fn request(number: u64) -> ItemToPut {
-        let (queue, id) = (QueueName::parse("q").unwrap(), Some(ItemId::parse("i").unwrap()));
+        let queue = QueueName::parse("q").unwrap();
+        let id = Some(ItemId::parse("i").unwrap());
         ItemToPut { number, queue, id, priority: 0, delay: Duration::ZERO, expires_after: None }
     }
 

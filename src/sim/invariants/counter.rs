@@ -55,7 +55,8 @@ impl CounterNotes {
         let mut steps: Vec<_> = calls.filter_map(|(call, it)| Some((it.sum?, Self::delta(call)))).collect();
         steps.sort_unstable();
         let mut unknown = self.unknown();
-        let (mut before, mut spare) = (0, unknown.len() as i64);
+        let mut before = 0;
+        let mut spare = unknown.len() as i64;
         for (sum, delta) in steps.into_iter().chain([(total, 0)]) {
             let gap = sum - delta - before;
             if gap != 0 && gap < UNIT {

@@ -63,7 +63,8 @@ fn judge_pair(timeline: &ItemTimeline<'_>, one: &LeaseCall<'_>, next: &LeaseCall
     if timeline.may_differ(one, next) {
         return Ok(());
     }
-    let (first, later) = (one.delivery, next.delivery);
+    let first = one.delivery;
+    let later = next.delivery;
     if (first.request, &first.id) != (later.request, &later.id) {
         return Err(format!(
             "the item was delivered as put by #{}, and then as put by #{}",

@@ -221,7 +221,8 @@ pub(super) mod tests {
 
     /// The client no longer relies on its lease of the test's lock.
     pub(crate) fn lets_go(client: u32, token: u64) -> ClientEvent {
-        let (name, token) = (Leasable::Lock(name()), Token::new(token).unwrap());
+        let name = Leasable::Lock(name());
+        let token = Token::new(token).unwrap();
         ClientEvent::StopsRelying { client, name, token, reserved_until: Moment::ZERO }
     }
 }

@@ -119,7 +119,8 @@ impl WorkflowNotes {
     pub fn judge(&self, counter: usize, runs: u64) -> Result<(), String> {
         let mut of_jobs = BTreeMap::new();
         for (at, delivery) in self.deliveries.iter().enumerate() {
-            let (job, is_acked) = (&delivery.job, delivery.is_acked());
+            let job = &delivery.job;
+            let is_acked = delivery.is_acked();
             expect(delivery.acks <= 1, || format!("two acks of delivery {at} have succeeded"))?;
             let effects = self.effects.get(&at).map_or(0, BTreeSet::len);
             expect(is_acked.is_none_or(|is_acked| effects == usize::from(is_acked)), || {

@@ -188,7 +188,8 @@ impl Run {
         let stage = |host: &Arc<Host>| {
             let content = host.server.content()?;
             let (record, node) = content.members.zip(content.node)?;
-            let (promise, ballot) = (record.promise, record.ballot);
+            let promise = record.promise;
+            let ballot = record.ballot;
             Some(Stage { promise, ballot, incarnation: node.incarnation, aside: node.aside })
         };
         self.hosts.iter().filter_map(stage).collect()
@@ -213,7 +214,8 @@ impl Run {
     fn judge_recovery(&self) -> Result<(), String> {
         let seen = self.seen.lock();
         self.outage.judge(seen.confirmed.as_ref().expect("the recovery is confirmed"))?;
-        let (attempts, interruptions) = (seen.attempts.len(), self.outage.interruptions);
+        let attempts = seen.attempts.len();
+        let interruptions = self.outage.interruptions;
         if attempts > 1 + interruptions + COLLISIONS_MAX && !self.outage.is_noisy {
             return Err(format!(
                 "daemons interrupt each other: {attempts} attempts after {interruptions} faults"

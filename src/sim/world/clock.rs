@@ -75,7 +75,8 @@ impl Slews {
     /// When a clock with the fast slews shows `shown`, rounded up.
     fn without_gains(&self, mut shown: Moment) -> Moment {
         for slew in self.fast() {
-            let (since, gained) = (shown.since(slew.from), slew.moved(Moment::FAR));
+            let since = shown.since(slew.from);
+            let gained = slew.moved(Moment::FAR);
             if since.is_zero() {
                 break;
             }

@@ -143,7 +143,9 @@ impl SimDaemon {
         self.locks.shut_down();
         self.queues.shut_down();
         self.keys.shut_down();
-        let (locks, cluster, until) = (self.locks.clone(), self.cluster.clone(), self.now() + GRACE);
+        let locks = self.locks.clone();
+        let cluster = self.cluster.clone();
+        let until = self.now() + GRACE;
         let queues = self.queues.clone();
         self.call(async move {
             locks.wait_until_idle(until).await;
@@ -244,7 +246,8 @@ impl SimDaemons {
             had_violation: AtomicBool::new(false),
         };
         for _ in 0..options.daemons {
-            let (configured, bootstrap) = ((0..options.nodes).collect(), options.bootstrap);
+            let configured = (0..options.nodes).collect();
+            let bootstrap = options.bootstrap;
             let daemon =
                 daemons.launch(Setup { configured, bootstrap, is_manual: false, note: None }, random);
             daemons.slots.lock().push(daemon);
@@ -259,7 +262,8 @@ impl SimDaemons {
 
     /// Daemons that are running.
     pub fn living(&self) -> Vec<Arc<SimDaemon>> {
-        let (slots, mistaken) = (self.slots.lock(), self.mistaken.lock());
+        let slots = self.slots.lock();
+        let mistaken = self.mistaken.lock();
         slots.iter().chain(&*mistaken).filter(|daemon| daemon.is_alive()).cloned().collect()
     }
 
@@ -538,8 +542,10 @@ impl SimDaemons {
         let alive = Arc::new(AtomicBool::new(true));
         let hints = router.sink();
         let links: Vec<Arc<NetworkLink>> = self.hosts.iter().map(|_| Arc::default()).collect();
-        let (world, hosts, network, to_hosts) =
-            (self.world.clone(), self.hosts.clone(), self.network.clone(), links.clone());
+        let world = self.world.clone();
+        let hosts = self.hosts.clone();
+        let network = self.network.clone();
+        let to_hosts = links.clone();
         let connect = move |host: usize, index, identity| {
             as_node(SimNode::new(
                 &world,

@@ -93,7 +93,9 @@ impl Host {
     pub fn new(world: &World, name: u64, fast_ppm: i64) -> Arc<Self> {
         let skew_us = Arc::new(AtomicI64::new(0));
         let clock_plan = Arc::new(Mutex::new(ClockPlan::default()));
-        let (clock_world, skew, plan) = (world.clone(), skew_us.clone(), clock_plan.clone());
+        let clock_world = world.clone();
+        let skew = skew_us.clone();
+        let plan = clock_plan.clone();
         let started = world.now();
         let clock = move || {
             let now = clock_world.now();
@@ -281,7 +283,9 @@ impl Host {
 
     /// Restarts the server with the given part of its data.
     pub fn restart(&self, remains: KeptData, random: &mut Random) {
-        let (snapshots, synced, mut disk) = (self.snapshots.lock(), self.synced.lock(), self.disk.lock());
+        let snapshots = self.snapshots.lock();
+        let synced = self.synced.lock();
+        let mut disk = self.disk.lock();
         *disk = Disk::new(disk.configured);
         let kept = match remains {
             KeptData::Everything => None,

@@ -396,7 +396,8 @@ mod tests {
         let world = World::new(1);
         let seen = Arc::new(Mutex::new(Vec::new()));
         for (actor, seconds) in [(1, 3), (2, 1), (3, 2)] {
-            let (inner, seen) = (world.clone(), seen.clone());
+            let inner = world.clone();
+            let seen = seen.clone();
             let task = async move {
                 inner.sleep(Duration::from_secs(seconds)).await;
                 seen.lock().push((actor, inner.now().since(Moment::ZERO).as_secs()));
@@ -414,7 +415,8 @@ mod tests {
     fn killed_actors_stop_running() {
         let world = World::new(1);
         let seen = Arc::new(Mutex::new(0));
-        let (inner, counter) = (world.clone(), seen.clone());
+        let inner = world.clone();
+        let counter = seen.clone();
         let task = async move {
             loop {
                 inner.sleep(Duration::from_secs(1)).await;
@@ -453,7 +455,8 @@ mod tests {
         world.set_stalls(Stalls { per_100_000: 50_000, longest_ms: 10_000 });
         let finished = Arc::new(Mutex::new(BTreeMap::new()));
         for actor in [ENVIRONMENT, Actor(1)] {
-            let (inner, finished) = (world.clone(), finished.clone());
+            let inner = world.clone();
+            let finished = finished.clone();
             let task = async move {
                 for _ in 0..20 {
                     inner.sleep(Duration::from_millis(1)).await;

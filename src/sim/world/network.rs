@@ -172,7 +172,8 @@ impl SimNode {
         if self.reconnecting.swap(true, Ordering::Relaxed) {
             return;
         }
-        let (this, world) = (self.this.clone(), self.world.clone());
+        let this = self.this.clone();
+        let world = self.world.clone();
         let task = async move {
             loop {
                 world.sleep(RECONNECT_PAUSE).await;
@@ -289,9 +290,11 @@ impl NodeProxy for SimNode {
             return future::ready(Err(CallError::Unsent("cut off".into()))).boxed();
         }
         let (sender, reply) = oneshot::channel();
-        let (there, back) = (self.network.travel(&self.world), self.network.travel(&self.world));
+        let there = self.network.travel(&self.world);
+        let back = self.network.travel(&self.world);
         let world = self.world.clone();
-        let (host, link) = (self.host.clone(), self.link.clone());
+        let host = self.host.clone();
+        let link = self.link.clone();
         let restores = host.restores.load(Ordering::Relaxed);
         let sent = world.now();
         let journey = async move {
@@ -313,7 +316,8 @@ impl NodeProxy for SimNode {
             }
         };
         self.world.spawn(ENVIRONMENT, journey.boxed());
-        let (world, inner) = (self.world.clone(), self.inner.clone());
+        let world = self.world.clone();
+        let inner = self.inner.clone();
         async move {
             let timer = world.sleep(CALL_TIMEOUT);
             // A lost reply looks to the daemon like a late one: it waits for the timeout.

@@ -88,8 +88,9 @@ impl<'a> Caller<'a> {
 
     /// Makes one attempt. After a failure, the next one goes to the next daemon.
     pub async fn call<Q: Question>(&mut self, question: Q) -> Seen<Q::Answer> {
-        let (text, wait, daemon) =
-            (question.text(), question.wait(), format!("daemon {}", self.run.short(self.daemons.address())));
+        let text = question.text();
+        let wait = question.wait();
+        let daemon = format!("daemon {}", self.run.short(self.daemons.address()));
         let sent = self.run.now();
         let result = {
             let sending = pin!(Q::send(request(question, TIMEOUT + wait), &self.daemons));

@@ -318,7 +318,8 @@ async fn show_time(run: &Run) {
         if run.now() >= run.plan.duration {
             return;
         }
-        let (calls, findings) = (run.timeline.borrow().total(), run.judge.findings());
+        let calls = run.timeline.borrow().total();
+        let findings = run.judge.findings();
         let (checks, violations) =
             findings.iter().fold((0, 0), |sum, finding| (sum.0 + finding.checks, sum.1 + finding.violations));
         if !had_enough && run.judge.has_enough_checks() {

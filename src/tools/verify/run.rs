@@ -111,7 +111,8 @@ impl Run {
 
     /// Notes and shows something that has happened to the cluster.
     pub fn event(&self, text: &str, is_fault: bool) {
-        let (now, text) = (self.now(), printable(text));
+        let now = self.now();
+        let text = printable(text);
         show(&format!("{:>8}  {}{text}", clock_time(now), if is_fault { "FAULT: " } else { "" }));
         self.timeline.borrow_mut().add_event(now, text, is_fault);
         self.events.update(|count| count + 1);

@@ -41,7 +41,8 @@ impl Space {
     /// # Errors
     /// A message for the user.
     pub async fn prepare(run: &Run, daemons: &Daemons) -> Result<Self, String> {
-        let (mut daemons, give_up) = (daemons.clone(), run.now() + START_WITHIN);
+        let mut daemons = daemons.clone();
+        let give_up = run.now() + START_WITHIN;
         loop {
             let status = match Self::try_to_prepare(run, &daemons).await {
                 Ok(space) => return Ok(space),
@@ -188,7 +189,8 @@ async fn leftovers(
     run: &Run,
     daemons: &Daemons,
 ) -> Result<(Vec<(String, u64)>, Vec<String>, Vec<String>), Status> {
-    let (prefix, page_size) = (|| run.plan.prefix.clone(), 1_000);
+    let prefix = || run.plan.prefix.clone();
+    let page_size = 1_000;
     let locks = v1::ListLocksRequest { prefix: prefix(), page_size, ..Default::default() };
     let locks = inner(daemons.locks().list_locks(request(locks, TIMEOUT))).await?.locks;
     let queues = v1::ListQueuesRequest { prefix: prefix(), page_size, ..Default::default() };

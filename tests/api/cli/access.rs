@@ -24,8 +24,9 @@ impl Stage {
     fn new() -> Self {
         let folder = tempfile::tempdir().unwrap();
         let at = |name: &str| folder.path().join(name);
-        let (ours, clients, others) =
-            (Authority::new("ours"), Authority::new("clients"), Authority::new("others"));
+        let ours = Authority::new("ours");
+        let clients = Authority::new("clients");
+        let others = Authority::new("others");
         let mut settings = Settings::default();
         let (certificate, key) = ours.server().write(folder.path(), "server");
         (settings.grpc.tls.cert_file, settings.grpc.tls.key_file) = (Some(certificate), Some(key));

@@ -142,7 +142,8 @@ fn endings_survive() {
 
 #[test]
 fn items_are_delivered_in_their_order_unless_they_have_expired() {
-    let (daemon, past) = (daemon(), "2025-01-01T00:00:00Z");
+    let daemon = daemon();
+    let past = "2025-01-01T00:00:00Z";
     let records = [
         item("x", "READY", json!({"text": "3", "order": "3"})),
         item("y", "LEASED", json!({"text": "1", "order": "1"})),
@@ -319,7 +320,9 @@ fn changed_file_is_imported_only_on_request() {
 
 #[test]
 fn pipe_is_checked_afterwards_if_there_is_no_folder_for_its_copy() {
-    let (daemon, backup, folder) = (daemon(), backup_of_two_keys(), tempfile::tempdir().unwrap());
+    let daemon = daemon();
+    let backup = backup_of_two_keys();
+    let folder = tempfile::tempdir().unwrap();
     for (text, expected) in [(backup.clone(), 0), (backup.replace(r#""19""#, r#""91""#), 1)] {
         let mut command = daemon.command(&["import", "-"]);
         command.env("TMPDIR", folder.path().join("missing"));
@@ -331,7 +334,8 @@ fn pipe_is_checked_afterwards_if_there_is_no_folder_for_its_copy() {
 
 #[test]
 fn removed_line_of_a_file_without_a_checksum_needs_no_new_count() {
-    let (daemon, records) = (daemon(), [key("a", ""), key("b", "")]);
+    let daemon = daemon();
+    let records = [key("a", ""), key("b", "")];
     let text = file_of(&records).replace(&records[0].to_string(), "");
     assert!(matches!(import(&daemon, &text, &[]), (1, said) if said.contains("add --edited")));
     assert_eq!(import(&daemon, &text, &["--edited"]).0, 0);

@@ -256,8 +256,8 @@ fn watchdog_and_nohup_work_without_proc() {
     }
     let daemon = daemon();
     let script = "trap 'kill -HUP $$; echo alive' USR1; echo $$; while :; do sleep 0.05; done";
-    let (lock, mut nohup) =
-        (daemon.command(&["lock", "a", "--", "sh", "-c", script]), hidden(r#"exec nohup "$@""#));
+    let lock = daemon.command(&["lock", "a", "--", "sh", "-c", script]);
+    let mut nohup = hidden(r#"exec nohup "$@""#);
     nohup.arg("sh").arg(lock.get_program()).args(lock.get_args());
     let (mut child, command, mut lines) =
         start(nohup.env("MAJORITYD_ENDPOINT", format!("http://{}", daemon.address)));

@@ -323,7 +323,8 @@ fn export_that_is_cut_begins_again_or_fails() {
         }
     };
     let folder = tempfile::tempdir().unwrap();
-    let (file, (endpoint, _runtime)) = (folder.path().join("backup"), scripted(answer));
+    let file = folder.path().join("backup");
+    let (endpoint, _runtime) = scripted(answer);
     expect(majorityd(&["export", file.to_str().unwrap(), &endpoint]), 0, "Exported 2 records");
     let (endpoint, _runtime) = scripted(answer);
     expect(majorityd(&["export", &endpoint]), 69, "no new backup");

@@ -151,7 +151,8 @@ fn limit_takes_the_last_items_of_a_group() {
 fn group_has_no_gap_if_its_consumer_goes_on() {
     let daemon = Arc::new(daemon());
     let all = put_group(&daemon, "q", 150);
-    let (consumer, ran) = (daemon.clone(), Arc::new(Mutex::new(Vec::new())));
+    let consumer = daemon.clone();
+    let ran = Arc::new(Mutex::new(Vec::new()));
     let ran_so_far = ran.clone();
     let (endpoint, _runtime) = watched(&daemon, move |_, _| {
         let (code, out, _) = run_as_text(&consumer, "reserve q -o json");
@@ -192,7 +193,9 @@ fn cancel_tells_of_a_gap_but_not_of_another_removal() {
     for has_run in [true, false] {
         let daemon = Arc::new(daemon());
         let all = put_group(&daemon, "q", 35);
-        let (other, ids, is_first) = (daemon.clone(), all.clone(), Arc::new(AtomicBool::new(true)));
+        let other = daemon.clone();
+        let ids = all.clone();
+        let is_first = Arc::new(AtomicBool::new(true));
         let (endpoint, _runtime) = watched(&daemon, move |_, path| {
             if !path.ends_with("/Cancel") || !is_first.swap(false, Ordering::SeqCst) {
                 return None;
@@ -235,8 +238,10 @@ fn cancel_follows_an_item_that_changes_its_state() {
     for (number, moments) in moments.enumerate() {
         let queue = format!("q{number}");
         run(&daemon, &format!("put {queue} x --id a --group g"));
-        let (steps, lease) = (Arc::new(AtomicUsize::new(0)), Arc::new(Mutex::new(String::new())));
-        let (consumer, name) = (daemon.clone(), queue.clone());
+        let steps = Arc::new(AtomicUsize::new(0));
+        let lease = Arc::new(Mutex::new(String::new()));
+        let consumer = daemon.clone();
+        let name = queue.clone();
         let step = move || {
             let is_done = run(&consumer, &format!("item {name} a"))["item"]["state"] == "ITEM_STATE_DONE";
             match steps.fetch_add(1, Ordering::SeqCst) % 3 {
@@ -273,7 +278,8 @@ fn cancel_fails_if_it_finds_ever_more_items() {
 fn cancel_finds_an_item_that_escapes_its_first_pass() {
     let daemon = Arc::new(daemon());
     run(&daemon, "put q x --id a --group g");
-    let (consumer, lease) = (daemon.clone(), Arc::new(Mutex::new(String::new())));
+    let consumer = daemon.clone();
+    let lease = Arc::new(Mutex::new(String::new()));
     let (endpoint, _runtime) = watched(&daemon, move |call, _| {
         match call {
             3 | 7 => *lease.lock().unwrap() = reserve(&consumer, "q"),

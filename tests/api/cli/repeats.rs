@@ -110,7 +110,8 @@ const OTHER_WRITES: i64 = 140;
 /// A proxy that loses the answer to the first write. Meanwhile, others increment the key `visits`: one caller, or a
 /// new one each time. Returns its URL.
 fn losing_proxy(daemon: &InProcess, is_one_caller: bool) -> (String, Runtime) {
-    let (url, has_lost) = (format!("http://{}", daemon.address), Arc::new(AtomicBool::new(false)));
+    let url = format!("http://{}", daemon.address);
+    let has_lost = Arc::new(AtomicBool::new(false));
     let relay = move |call: axum::extract::Request| async move {
         let is_read = call.uri().path().ends_with("/Get");
         let channel = Endpoint::from_shared(url.clone()).unwrap().connect_lazy();

@@ -36,7 +36,8 @@ pub struct Guarded {
 
 impl Guarded {
     pub fn new(rules: &str) -> Self {
-        let (mut cluster, folder) = (Cluster::new(), tempfile::tempdir().unwrap());
+        let mut cluster = Cluster::new();
+        let folder = tempfile::tempdir().unwrap();
         cluster.settings.access.file = Some(folder.path().join("access.toml"));
         let guarded = Self { cluster, folder };
         guarded.write(rules);
@@ -192,7 +193,8 @@ fn all_identities() -> (String, Vec<Need>) {
 async fn every_method_requires_its_right_on_the_name() {
     let (rules, needs) = all_identities();
     let served = Guarded::new(&rules).cluster.daemon().await;
-    let (anonymous, stranger) = (known(&served, "").await, known(&served, "unknown").await);
+    let anonymous = known(&served, "").await;
+    let stranger = known(&served, "unknown").await;
     let mut clients = Vec::new();
     for need in needs {
         clients.push((need, known(&served, &name_of(need)).await));
@@ -413,7 +415,8 @@ async fn only_health_checks_need_no_credential() {
     let rules = identity("unprivileged", &[]);
     let guarded = Guarded::new(&rules);
     let served = guarded.cluster.daemon().await;
-    let (anonymous, unprivileged) = (known(&served, "").await, known(&served, "unprivileged").await);
+    let anonymous = known(&served, "").await;
+    let unprivileged = known(&served, "unprivileged").await;
     within(HealthClient::new(anonymous.clone()).check(HealthCheckRequest::default())).await.unwrap();
     let reflection = "/grpc.reflection.v1.ServerReflection/ServerReflectionInfo";
     let status = call(&anonymous, reflection, "", false).await.unwrap_err();
@@ -454,7 +457,8 @@ async fn anonymous_callers_have_their_own_grants() {
 
 #[tokio::test]
 async fn token_takes_precedence_over_certificate() {
-    let (ours, clients) = (Authority::new("ours"), Authority::new("clients"));
+    let ours = Authority::new("ours");
+    let clients = Authority::new("clients");
     let own = grant("\"locks\"", "\"billing/\"", "\"use\", \"read\"");
     let billing = format!(
         "[[identity]]\nname = \"billing\"\ncertificates = [\"spiffe://x/billing\", \"billing.example\"]\ngrants = [{own}]\n"
@@ -514,7 +518,8 @@ async fn token_rotation_under_load_fails_no_call() {
     let (tell, reported) = tokio::sync::watch::channel("old");
     let mut callers = Vec::new();
     for number in 0..8 {
-        let (channel, reported) = (served.channel().await, reported.clone());
+        let channel = served.channel().await;
+        let reported = reported.clone();
         callers.push(start(async move {
             let client = |token: &str| {
                 LockServiceClient::new(InterceptedService::new(channel.clone(), Bearer(token.to_owned())))
@@ -524,7 +529,8 @@ async fn token_rotation_under_load_fails_no_call() {
                 Some(v1::acquire_response::Outcome::Lease(lease)) => lease,
                 other => panic!("{other:?}"),
             };
-            let (mut seen, mut calls) = ("old", 0);
+            let mut seen = "old";
+            let mut calls = 0;
             while seen != "stop" {
                 seen = *reported.borrow();
                 let token = if seen == "old" { "old" } else { "new" };
@@ -625,7 +631,8 @@ async fn waiting_calls_end_when_their_rights_are_revoked() {
     let all = grant("\"locks\", \"queues\"", "\"\"", "\"read\", \"use\"");
     let narrow = grant("\"locks\", \"queues\"", "\"other\"", "\"read\", \"use\"");
     let stays = identity("stays", &[&all]);
-    let (token_goes, name_goes) = (identity("token", &[&all]), identity("name", &[&all]));
+    let token_goes = identity("token", &[&all]);
+    let name_goes = identity("name", &[&all]);
     let guarded = Guarded::new(&format!("{stays}{token_goes}{name_goes}"));
     let served = guarded.cluster.daemon().await;
     let staying = known(&served, "stays").await;
@@ -671,7 +678,8 @@ async fn waiting_calls_end_when_their_rights_are_revoked() {
     }
     // The waiter that keeps its rights is next, and gets both.
     in_line(1).await;
-    let (name, lease_id) = (held.name, held.lease_id);
+    let name = held.name;
+    let lease_id = held.lease_id;
     within(holder.release(v1::ReleaseRequest { name, lease_id })).await.unwrap();
     let (acquired, reserved) = waiting.remove(0);
     let acquired = within(acquired).await.unwrap().unwrap().into_inner().outcome;

@@ -146,7 +146,8 @@ async fn release_wakes_waiter_at_another_daemon() {
     let mut cluster = Cluster::new();
     cluster.settings.locks.look_interval = Duration::from_secs(3600);
     let served = [cluster.daemon().await, cluster.daemon().await];
-    let (mut one, mut two) = (served[0].client().await, served[1].client().await);
+    let mut one = served[0].client().await;
+    let mut two = served[1].client().await;
     for round in 0..10 {
         let held = lease(&mut one, asking("orders", "ann")).await;
         let waiter = acquiring(&two, waiting("orders", "bob"));
@@ -206,7 +207,8 @@ async fn timed_out_acquire_reports_the_holder() {
 async fn long_wait_is_answered_before_the_deadline() {
     let cluster = Cluster::in_virtual_time();
     let served = [cluster.daemon().await, cluster.daemon().await];
-    let (mut one, mut two) = (served[0].client().await, served[1].client().await);
+    let mut one = served[0].client().await;
+    let mut two = served[1].client().await;
     let held = lease(&mut one, asking("orders", "ann")).await;
     let call = cluster
         .before_deadline(Duration::from_secs(3), waiting("orders", "bob"), async |it| two.acquire(it).await);
@@ -288,7 +290,8 @@ async fn daemon_answers_before_the_clients_deadline() {
                     .unwrap_err()
             };
         }
-        let (name, lease_id) = (held.name.clone(), held.lease_id.clone());
+        let name = held.name.clone();
+        let lease_id = held.lease_id.clone();
         let extending = v1::ExtendRequest { name: name.clone(), lease_id, ttl: None };
         let statuses = [
             refused!(get_lock, v1::GetLockRequest { name }),
@@ -338,7 +341,8 @@ async fn unknown_acquire_is_reported_and_undone() {
     let cluster = Cluster::new();
     let served = cluster.daemon_behind_network().await;
     let other = cluster.daemon().await;
-    let (mut client, mut elsewhere) = (served.client().await, other.client().await);
+    let mut client = served.client().await;
+    let mut elsewhere = other.client().await;
     // Warm promises, so that the next changes are sent without a prepare.
     for name in ["named", "anonymous"] {
         let warm = lease(&mut client, asking(name, "ann")).await;
@@ -371,7 +375,8 @@ async fn unknown_acquire_of_a_cancelled_waiter_is_undone() {
         cluster.settings.locks.look_interval = Duration::from_millis(100);
         let served = cluster.daemon_behind_network().await;
         let other = cluster.daemon().await;
-        let (mut client, elsewhere) = (served.client().await, other.client().await);
+        let mut client = served.client().await;
+        let elsewhere = other.client().await;
         let warm = lease(&mut client, asking("orders", "ann")).await;
         assert!(release(&mut client, &warm).await);
         cluster.set_network(&[0, 1, 2], Network::Mute);

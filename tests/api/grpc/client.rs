@@ -65,7 +65,8 @@ async fn guard_outlasts_a_late_call_of_its_own() {
 async fn late_grant_gives_no_lock_that_another_client_holds() {
     let (_cluster, served, _) = alone().await;
     let relay = Relay::to(served.address);
-    let (late, other) = (Client::new([relay.url.clone()]).unwrap(), client_of(&[&served]));
+    let late = Client::new([relay.url.clone()]).unwrap();
+    let other = client_of(&[&served]);
     let short = LockOptions { ttl: Some(Duration::from_secs(2)), ..Default::default() };
     let patient = LockOptions { wait: LIMIT, ..Default::default() };
     let both = async { tokio::join!(late.lock(OVERDUE, short), relay.delay(other.lock(OVERDUE, patient))) };
@@ -77,7 +78,8 @@ async fn late_grant_gives_no_lock_that_another_client_holds() {
 async fn cancelled_call_releases_a_grant_that_was_on_its_way() {
     let (_cluster, served, _) = alone().await;
     let relay = Relay::to(served.address);
-    let (client, other) = (Client::new([relay.url.clone()]).unwrap(), client_of(&[&served]));
+    let client = Client::new([relay.url.clone()]).unwrap();
+    let other = client_of(&[&served]);
     tokio::select! {
         biased;
         () = relay.delay(async {}) => {}
@@ -192,7 +194,8 @@ async fn worker_continues_at_another_daemon() {
     put(&mut queues, "mail", ["a", "b"].map(|id| item(id, id)).into()).await;
     let done = Arc::new(Mutex::new(Vec::new()));
     let (stop, stopped) = tokio::sync::oneshot::channel::<()>();
-    let (worker, seen) = (client.clone(), done.clone());
+    let worker = client.clone();
+    let seen = done.clone();
     let task = start(async move {
         let handler = |item: v1::ReservedItem| {
             let seen = seen.clone();

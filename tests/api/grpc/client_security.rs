@@ -24,7 +24,8 @@ struct SecureDaemon {
 
 impl SecureDaemon {
     async fn new(rules: &str) -> Self {
-        let (ours, clients) = (Authority::new("ours"), Authority::new("clients"));
+        let ours = Authority::new("ours");
+        let clients = Authority::new("clients");
         let mut secured = Secured::new(&ours.server()).asking(&clients, ClientAuth::Required);
         let file = secured.folder.path().join("access.toml");
         std::fs::write(&file, rules).unwrap();
@@ -154,7 +155,8 @@ async fn security_that_does_not_fit_the_endpoint_is_refused() {
     assert!(matches!(late.set_token("secret"), Err(ClientError::Unfit { .. })));
     assert!(matches!(made("http://127.0.0.1:1", &authorities), Err(ClientError::Unfit { .. })));
     made("https://a.example:1", &authorities).unwrap();
-    let (shown, other) = (ours.client(&["a.example"]), ours.client(&["a.example"]));
+    let shown = ours.client(&["a.example"]);
+    let other = ours.client(&["a.example"]);
     let misfit = ClientCertificate { chain: shown.certificate.into(), key: other.key.clone().into() };
     let Err(error) =
         made("https://a.example:1", &Security { certificate: Some(misfit), ..Security::default() })

@@ -128,8 +128,10 @@ fn no_event(event: WorkEvent) {
 async fn late_item_does_not_start_after_its_ack() {
     let (_cluster, served, mut queues) = queue_alone().await;
     put(&mut queues, "mail", vec![item("a", OVERDUE)]).await;
-    let (relay, runs) = (Relay::to(served.address), AtomicU32::new(0));
-    let (late, other) = (Client::new([relay.url.clone()]).unwrap(), client(served.address));
+    let relay = Relay::to(served.address);
+    let runs = AtomicU32::new(0);
+    let late = Client::new([relay.url.clone()]).unwrap();
+    let other = client(served.address);
     let handler = |_, _| {
         runs.fetch_add(1, Ordering::SeqCst);
         async { Settlement::Ack }
@@ -146,7 +148,8 @@ async fn late_item_does_not_start_after_its_ack() {
 fn handler_does_not_start_on_an_expired_lease() {
     let runtime = Runtime::new().unwrap();
     let (fake, address) = FakeQueue::serve(TTL, &runtime);
-    let (runs, client) = (AtomicU32::new(0), runtime.block_on(async { client(address) }));
+    let runs = AtomicU32::new(0);
+    let client = runtime.block_on(async { client(address) });
     let stop = tokio::sync::Notify::new();
     let handler = async |_, _| {
         if runs.fetch_add(1, Ordering::SeqCst) == 0 {
@@ -231,7 +234,9 @@ async fn delay_that_daemons_refuse_is_shortened() {
 async fn handler_runs_once_while_its_effects_have_no_room() {
     let (cluster, served, mut queues) = queue_alone().await;
     put(&mut queues, "charge", vec![item("a", "x")]).await;
-    let (client, runs, waits) = (&client(served.address), &AtomicU32::new(0), &AtomicU32::new(0));
+    let client = &client(served.address);
+    let runs = &AtomicU32::new(0);
+    let waits = &AtomicU32::new(0);
     let full = v1::ConfigureQueueRequest { queue: "ship".into(), max_items: Some(1), ..Default::default() };
     within(queues.configure_queue(full)).await.unwrap();
     put(&mut queues, "ship", vec![item("earlier", "x")]).await;
@@ -274,7 +279,8 @@ async fn handler_runs_once_while_its_effects_have_no_room() {
 #[tokio::test]
 async fn worker_does_not_wait_for_room_in_its_own_queue() {
     let (_cluster, served, mut queues) = queue_alone().await;
-    let (max_items, max_attempts) = (Some(2), Some(1));
+    let max_items = Some(2);
+    let max_attempts = Some(1);
     let full = v1::ConfigureQueueRequest { queue: "q".into(), max_items, max_attempts, ..Default::default() };
     within(queues.configure_queue(v1::ConfigureQueueRequest { backoff_min: seconds(60), ..full }))
         .await
@@ -336,7 +342,8 @@ async fn handlers_fail_for_good_time_out_and_learn_of_a_stop() {
     within(queues.configure_queue(slow)).await.unwrap();
     put(&mut queues, "q", vec![item("declined", "x"), item("hangs", "x")]).await;
     put(&mut queues, "deployed", vec![item("long", "x")]).await;
-    let (client, stop) = (client(served.address), tokio::sync::Notify::new());
+    let client = client(served.address);
+    let stop = tokio::sync::Notify::new();
     let handler = async |item: v1::ReservedItem, mut context: WorkContext| match &*item.id {
         "declined" => Verdict::dead("no money").with_details("line 7"),
         "hangs" => std::future::pending().await,
@@ -352,7 +359,8 @@ async fn handlers_fail_for_good_time_out_and_learn_of_a_stop() {
         .await
         .unwrap();
     let stored = async |queue, id| client.wait_for_item(queue, id, Duration::ZERO).await.unwrap();
-    let (declined, hung) = (stored("q", "declined").await, stored("q", "hangs").await);
+    let declined = stored("q", "declined").await;
+    let hung = stored("q", "hangs").await;
     assert_eq!((declined.state(), declined.details()), (v1::ItemState::Dead, "line 7"));
     assert_eq!((hung.attempts, &*hung.reason), (1, "timed out after 0.1 s"));
     assert_eq!(stored("deployed", "long").await.attempts, 0);

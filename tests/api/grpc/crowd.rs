@@ -28,7 +28,8 @@ async fn waiters_per_lock_are_limited_and_cleaned_up() {
     let (refused, mut refusals) = mpsc::unbounded_channel::<Status>();
     let crowd: Vec<_> = (0..CROWD)
         .map(|number| {
-            let (mut client, refused) = (clients[number % CONNECTIONS].clone(), refused.clone());
+            let mut client = clients[number % CONNECTIONS].clone();
+            let refused = refused.clone();
             start(async move {
                 let status = client.acquire(waiting("orders", "")).await.expect_err("ann holds it");
                 refused.send(status).expect("the test counts");

@@ -55,7 +55,8 @@ async fn record_damaged_on_one_node_is_read_from_others() {
     let (cluster, served, mut locks) = alone().await;
     let mut keys = served.kv().await;
     for kind in 0..5 {
-        let (key, lock) = (format!("key/{kind}"), format!("lock/{kind}"));
+        let key = format!("key/{kind}");
+        let lock = format!("lock/{kind}");
         set(&mut keys, setting(&key, "1")).await;
         let held = lease(&mut locks, asking(&lock, "a")).await;
         until_stored(&cluster, &[format!("k:{key}"), format!("l:{lock}")]).await;
@@ -63,7 +64,8 @@ async fn record_damaged_on_one_node_is_read_from_others() {
         damage(&cluster, &[kind % 3], &format!("l:{lock}"), kind);
         // Another daemon, which has no cached promises and must ask the nodes.
         let other = cluster.daemon().await;
-        let (mut keys, mut locks) = (other.kv().await, other.client().await);
+        let mut keys = other.kv().await;
+        let mut locks = other.client().await;
         assert_eq!(text(&mut keys, &key).await.as_deref(), Some("1"), "{kind}");
         set(&mut keys, setting(&key, "2")).await;
         assert_eq!(text(&mut keys, &key).await.as_deref(), Some("2"), "{kind}");
@@ -79,7 +81,8 @@ async fn record_damaged_on_a_majority_is_reported() {
     let mut keys = served.kv().await;
     // A Redis key that is not a string counts as absent, like one that was deleted.
     for kind in 0..4 {
-        let (key, lock) = (format!("key/{kind}"), format!("lock/{kind}"));
+        let key = format!("key/{kind}");
+        let lock = format!("lock/{kind}");
         set(&mut keys, setting(&key, "1")).await;
         lease(&mut locks, asking(&lock, "a")).await;
         let nodes: &[usize] = if kind % 2 == 0 { &[0, 1, 2] } else { &[0, 1] };
@@ -87,7 +90,8 @@ async fn record_damaged_on_a_majority_is_reported() {
         damage(&cluster, nodes, &format!("k:{key}"), kind);
         damage(&cluster, nodes, &format!("l:{lock}"), kind);
         let other = cluster.daemon().await;
-        let (mut keys, mut locks) = (other.kv().await, other.client().await);
+        let mut keys = other.kv().await;
+        let mut locks = other.client().await;
         is_unreadable(&within(keys.get(v1::GetRequest { key: key.clone() })).await.unwrap_err());
         is_unreadable(&within(locks.get_lock(v1::GetLockRequest { name: lock.clone() })).await.unwrap_err());
         is_unreadable(&try_set(&mut keys, setting(&key, "2")).await.unwrap_err());

@@ -64,7 +64,8 @@ fn is_out_of_memory(status: &Status) {
 #[tokio::test]
 async fn full_cluster_accepts_only_writes_that_need_no_memory() {
     let (cluster, served, mut locks) = alone().await;
-    let (mut queues, mut keys) = (served.queues().await, served.kv().await);
+    let mut queues = served.queues().await;
+    let mut keys = served.kv().await;
     let [held, forced] =
         [lease(&mut locks, asking("held", "a")).await, lease(&mut locks, asking("forced", "a")).await];
     for (key, value) in [("kept", "12345"), ("gone", "1"), ("number", "99999999999999999999")] {

@@ -138,7 +138,8 @@ async fn disconnect_policy_keeps_or_releases_the_lease() {
     let (_cluster, _served, [mut one, mut two]) = pair().await;
     let mut kept = hold(&mut one, v1::HoldRequest { ttl: seconds(1), ..holding("kept", "ann") }).await;
     let mut released = hold(&mut one, releasing(holding("released", "ann"))).await;
-    let (kept_lease, released_lease) = (held(&mut kept).await, held(&mut released).await);
+    let kept_lease = held(&mut kept).await;
+    let released_lease = held(&mut released).await;
     drop((kept, released));
     // The TTL of five minutes has not passed, so the lock was released.
     let next = lease(&mut two, waiting("released", "bob")).await;

@@ -259,7 +259,8 @@ async fn browser_requests_are_refused() {
     let (_cluster, served, _client) = alone().await;
     let set = message(&super::kv::setting("k", "x").encode_to_vec());
     let origin = ("origin", "https://evil.example");
-    let (plain, grpc) = (("content-type", "text/plain"), ("content-type", "application/grpc"));
+    let plain = ("content-type", "text/plain");
+    let grpc = ("content-type", "application/grpc");
     for (headers, http_code, reason_then) in [
         (&[plain, origin][..], 403, "ACCESS_DENIED"),
         (&[grpc, origin], 200, "ACCESS_DENIED"),

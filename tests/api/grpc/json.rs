@@ -77,7 +77,8 @@ impl Http {
             END_OF_STREAM => None,
             _ => Some(usize::from_str_radix(self.line().await.trim(), 16).unwrap() + "\r\n".len()),
         };
-        let (flags, length) = (self.0.read_u8().await.unwrap(), self.0.read_u32().await.unwrap() as usize);
+        let flags = self.0.read_u8().await.unwrap();
+        let length = self.0.read_u32().await.unwrap() as usize;
         let mut rest = vec![0; chunk.map_or(length, |chunk| chunk - 5)];
         within(self.0.read_exact(&mut rest)).await.unwrap();
         (flags, serde_json::from_slice(&rest[..length]).unwrap())
@@ -124,9 +125,11 @@ async fn lock_from_json_is_the_same_as_from_grpc() {
 #[tokio::test]
 async fn every_method_is_served_and_needs_its_right() {
     let guarded = Guarded::new(&identity("a", &[]));
-    let (open, (_cluster, served, _)) = (guarded.cluster.daemon().await, alone().await);
+    let open = guarded.cluster.daemon().await;
+    let (_cluster, served, _) = alone().await;
     for method in methods::all() {
-        let (mut http, mut stranger) = (Http::to(&served).await, Http::to(&open).await);
+        let mut http = Http::to(&served).await;
+        let mut stranger = Http::to(&open).await;
         if method.client_streams {
             assert_eq!(http.call(method.path, json!({})).await.refusal(), (501, "NOT_SUPPORTED"));
         } else if method.server_streams {
@@ -160,7 +163,8 @@ async fn errors_inside_an_answer_have_their_details() {
 #[tokio::test]
 async fn batch_has_an_error_status_if_every_entry_has_failed() {
     let (_cluster, served, _client) = alone().await;
-    let (mut http, path) = (Http::to(&served).await, "/majority.v1.QueueService/Put");
+    let mut http = Http::to(&served).await;
+    let path = "/majority.v1.QueueService/Put";
     http.call("/majority.v1.QueueService/ConfigureQueue", json!({"queue": "q", "maxItems": 1})).await;
     let put = |ids: [&str; 2]| json!({"queue": "q", "items": ids.map(|id| json!({"id": id, "text": ""}))});
     let some = http.call(path, put(["a", "b"])).await;
@@ -349,7 +353,8 @@ async fn wait_ends_with_its_deadline_its_connection_or_the_daemon() {
     drop(http);
     until(&client, "report", |lock| lock.waiters == 0).await;
 
-    let (mut http, _idle) = (Http::to(&served).await, Http::to(&served).await);
+    let mut http = Http::to(&served).await;
+    let _idle = Http::to(&served).await;
     http.send(ACQUIRE, JSON, wait.as_bytes()).await;
     until(&client, "report", |lock| lock.waiters == 1).await;
     served.stop.send(()).unwrap();
@@ -360,7 +365,8 @@ async fn wait_ends_with_its_deadline_its_connection_or_the_daemon() {
 #[tokio::test]
 async fn stream_has_events_heartbeats_and_an_end() {
     let (_cluster, served, _client) = alone().await;
-    let (mut watch, mut http) = (Http::to(&served).await, Http::to(&served).await);
+    let mut watch = Http::to(&served).await;
+    let mut http = Http::to(&served).await;
     watch.open("/majority.v1.KvService/Watch", json!({"prefix": "", "heartbeatInterval": "0.1s"})).await;
     while watch.event().await != (0, json!({"heartbeat": {}})) {}
     http.call(SET, json!({"key": "k", "text": "grüß"})).await;
@@ -380,7 +386,8 @@ async fn stream_has_events_heartbeats_and_an_end() {
 #[tokio::test]
 async fn hold_needs_a_client_that_extends() {
     let (_cluster, served, mut client) = alone().await;
-    let (mut refused, mut held) = (Http::to(&served).await, Http::to(&served).await);
+    let mut refused = Http::to(&served).await;
+    let mut held = Http::to(&served).await;
     refused.open("/majority.v1.LockService/Hold", json!({"name": "report"})).await;
     assert_eq!(refused.event().await.1["error"]["reason"], "NOT_SUPPORTED");
     held.open("/majority.v1.LockService/Hold", json!({"name": "report", "clientExtends": true})).await;

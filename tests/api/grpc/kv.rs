@@ -452,7 +452,8 @@ async fn repeat_that_the_key_has_forgotten_is_finally_unknown() {
     client.increment(original.clone()).await.unwrap();
     assert!(client.increment(repeat()).await.unwrap().into_inner().repeated);
     let other = |number| {
-        let (mut client, request_id) = (client.clone(), request_id(number));
+        let mut client = client.clone();
+        let request_id = request_id(number);
         async move { client.increment(v1::IncrementRequest { request_id, ..counting("visits") }).await }
     };
     futures::future::try_join_all((0..128).map(other)).await.unwrap();

@@ -83,7 +83,8 @@ async fn batch_without_quorum_fails_for_every_key() {
 
 /// All pages of a list. Each must fit into the limit of a client.
 async fn list(client: &mut KvClient, prefix: &str, page_size: i32, with_values: bool) -> Vec<v1::KeyValue> {
-    let (mut listed, mut page_token) = (Vec::new(), String::new());
+    let mut listed = Vec::new();
+    let mut page_token = String::new();
     loop {
         let prefix = prefix.to_owned();
         let request = v1::ListKeysRequest { prefix, page_size, page_token, with_values };

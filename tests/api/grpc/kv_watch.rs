@@ -71,7 +71,8 @@ async fn key_watch_reports_value_and_changes() {
         assert_eq!(next(events).await, Event::Synced(v1::watch_response::Synced {}));
     }
     for round in 0..4 {
-        let (client, text) = (if round % 2 == 0 { &mut one } else { &mut two }, round.to_string());
+        let client = if round % 2 == 0 { &mut one } else { &mut two };
+        let text = round.to_string();
         let version = set(client, setting("a", &text)).await;
         for events in &mut watches {
             assert_eq!(reported(events).await, ("a".to_owned(), Some(text.clone()), version, 0));
@@ -178,7 +179,9 @@ async fn slow_watch_reports_missed_writes() {
         let found = value.key_value.unwrap();
         assert_eq!((found.version, found.value[0], value.missed), (last, number as u8, 0));
     }
-    let (mut seen, mut reported, mut missed) = (0, 0, 0);
+    let mut seen = 0;
+    let mut reported = 0;
+    let mut missed = 0;
     while seen != last {
         let Event::Value(value) = next(&mut slow).await else { panic!("a value") };
         let version = value.key_value.unwrap().version;
@@ -232,7 +235,8 @@ async fn watch_syncs_during_constant_writes() {
     }
     let over = Arc::new(AtomicBool::new(false));
     let writers = (0..100_usize).map(|writer| {
-        let (mut client, over) = (clients[writer % 2].clone(), over.clone());
+        let mut client = clients[writer % 2].clone();
+        let over = over.clone();
         start(async move {
             while !over.load(Ordering::Relaxed) {
                 within(client.increment(counting(&key(writer)))).await.unwrap();
@@ -304,7 +308,8 @@ async fn shutdown_ends_watches_with_a_reason() {
 async fn watch_survives_a_missing_quorum() {
     let cluster = Cluster::new();
     let served = [cluster.daemon_behind_network().await, cluster.daemon().await];
-    let (mut client, mut other) = (served[0].kv().await, served[1].kv().await);
+    let mut client = served[0].kv().await;
+    let mut other = served[1].kv().await;
     let mut events = watch(&mut client, of_key("a")).await;
     assert_eq!(reported(&mut events).await.1, None);
     assert!(matches!(next(&mut events).await, Event::Synced(_)));

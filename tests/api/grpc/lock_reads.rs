@@ -42,7 +42,8 @@ async fn lease_id_is_shown_only_to_the_holder() {
 }
 
 async fn page(client: &mut Client, prefix: &str, page_size: i32, token: &str) -> v1::ListLocksResponse {
-    let (prefix, page_token) = (prefix.to_owned(), token.to_owned());
+    let prefix = prefix.to_owned();
+    let page_token = token.to_owned();
     within(client.list_locks(v1::ListLocksRequest { prefix, page_size, page_token }))
         .await
         .unwrap()
@@ -85,7 +86,8 @@ async fn lock_pages_list_every_lock_once_in_order() {
 
     // A page token belongs to its prefix.
     let first = page(&mut two, "job/", 7, "").await;
-    let (prefix, page_token) = ("other/".to_owned(), first.next_page_token);
+    let prefix = "other/".to_owned();
+    let page_token = first.next_page_token;
     let status = two.list_locks(v1::ListLocksRequest { prefix, page_size: 7, page_token }).await.unwrap_err();
     assert_eq!((status.code(), reason(&status).as_str()), (Code::InvalidArgument, "INVALID_PAGE_TOKEN"));
 }

@@ -80,8 +80,8 @@ async fn readers_share_and_a_writer_comes_next() {
 async fn hold_stream_takes_the_same_terms() {
     let (_cluster, _served, [mut one, mut two]) = pair().await;
     let request = |owner| v1::HoldRequest { limit: Some(2), ..holding("gpu", owner) };
-    let (mut first, mut second) =
-        (hold(&mut one, request("ann")).await, hold(&mut two, request("bob")).await);
+    let mut first = hold(&mut one, request("ann")).await;
+    let mut second = hold(&mut two, request("bob")).await;
     let tokens = [held(&mut first).await.fencing_token, held(&mut second).await.fencing_token];
     assert_ne!(tokens[0], tokens[1]);
     assert_eq!(contention(&mut one, limited("gpu", "cy", 2)).await.limit, 2);
@@ -155,7 +155,8 @@ async fn several_locks_are_held_under_one_lease() {
         let holder = get(&mut two, &lock.name).await.holders.pop().unwrap();
         assert_eq!((holder.owner.as_str(), holder.fencing_token), ("ann", lock.fencing_token));
     }
-    let (names, lease_id) = (names(&["a", "b", "c"]), lease.lease_id.clone());
+    let names = names(&["a", "b", "c"]);
+    let lease_id = lease.lease_id.clone();
     let extend = v1::ExtendAllRequest { names: names.clone(), lease_id: lease_id.clone(), ttl: seconds(60) };
     let extended = within(two.extend_all(extend.clone())).await.unwrap().into_inner().lease.unwrap();
     assert_eq!((extended.ttl, &extended.locks), (seconds(60), &lease.locks));
@@ -202,7 +203,8 @@ async fn invalid_list_of_locks_is_refused() {
         (&["a", "b", "a"], "names[2]", "DUPLICATE_LOCK"),
         (&["a", ""], "names[1]", "INVALID_NAME"),
     ] {
-        let (lease_id, ttl) = ("0".repeat(32), None);
+        let lease_id = "0".repeat(32);
+        let ttl = None;
         let extend = v1::ExtendAllRequest { names: names(list), lease_id: lease_id.clone(), ttl };
         let release = v1::ReleaseAllRequest { names: names(list), lease_id };
         refused(within(client.acquire_all(all(list, "ann"))).await, &[(field, reason)]);

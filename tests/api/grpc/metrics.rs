@@ -151,7 +151,8 @@ async fn open_holds_are_a_gauge() {
 async fn queue_and_key_metrics_count_operations() {
     let cluster = Cluster::new();
     let served = cluster.daemon().await;
-    let (mut queues, mut kv) = (served.queues().await, served.kv().await);
+    let mut queues = served.queues().await;
+    let mut kv = served.kv().await;
     let before = Scrape::of(&served).await;
     for ids in [&["a", "b"][..], &["a"]] {
         let items = ids.iter().map(|id| item(id, "x")).collect();
@@ -250,7 +251,9 @@ async fn metrics_contain_no_secrets_and_only_names_of_queues() {
     let address = NodeAddress::parse("redis://me:hunter2-for-one@a:1").unwrap();
     cluster.settings.nodes.addresses = vec![address];
     let served = cluster.daemon().await;
-    let (mut client, mut queues, mut kv) = (served.client().await, served.queues().await, served.kv().await);
+    let mut client = served.client().await;
+    let mut queues = served.queues().await;
+    let mut kv = served.kv().await;
     let held = lease(&mut client, asking("planted-lock", "planted-owner")).await;
     extend(&mut client, &held).await.unwrap();
     let items = vec![item("planted-item", "planted-payload")];
@@ -346,7 +349,8 @@ async fn every_metric_is_documented() {
     let (_cluster, served, mut client) = alone().await;
     lease(&mut client, asking("x", "a")).await;
     let scrape = Scrape::of(&served).await;
-    let (shown, documented) = (scrape.families(), documented());
+    let shown = scrape.families();
+    let documented = documented();
     let types = documented.iter().map(|(name, (kind, _))| (name.clone(), kind.clone())).collect();
     assert_eq!(shown, types, "docs/reference/metrics.md");
     for sample in scrape.samples.keys() {

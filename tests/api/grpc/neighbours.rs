@@ -44,7 +44,8 @@ async fn leaked_connections_leave_room_and_end_with_their_identity() {
     let extend = v1::ExtendRequest { name: lease.name, lease_id: lease.lease_id, ttl: None };
     within(LockServiceClient::new(refused).extend(extend)).await.expect("a holder can extend");
 
-    let (now, greedy) = (Scrape::of(&served).await, ("identity", "greedy"));
+    let now = Scrape::of(&served).await;
+    let greedy = ("identity", "greedy");
     assert_eq!(now.sum("majorityd_identity_connections", &[greedy]), 28.0);
     assert_eq!(now.sum("majorityd_identity_calls_total", &[greedy]), 30.0);
     assert_eq!(now.sum("majorityd_identity_refusals_total", &[greedy, ("reason", "limited")]), 1.0);
@@ -80,14 +81,13 @@ async fn writes_to_silent_nodes_leave_room() {
     guarded.cluster.settings.quorum.patience = LIMIT;
     guarded.cluster.settings.grpc.default_timeout = LIMIT;
     let served = guarded.cluster.daemon_behind_network().await;
-    let (greedy, modest) = (known(&served, "greedy").await, known(&served, "modest").await);
+    let greedy = known(&served, "greedy").await;
+    let modest = known(&served, "modest").await;
     guarded.cluster.set_network(&[0, 1, 2], Network::Mute);
     let set = |channel: &Known, key: usize| {
         let content = Some(v1::set_request::Content::Value(vec![0; 1_000_000].into()));
-        let (mut keys, request) = (
-            KvServiceClient::new(channel.clone()),
-            v1::SetRequest { key: key.to_string(), content, ..Default::default() },
-        );
+        let mut keys = KvServiceClient::new(channel.clone());
+        let request = v1::SetRequest { key: key.to_string(), content, ..Default::default() };
         start(async move { keys.set(request).await })
     };
     let written = |megabytes: f64| {

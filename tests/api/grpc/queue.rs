@@ -114,7 +114,8 @@ pub async fn next(client: &mut QueueClient, queue: &str) -> v1::ReservedItem {
 
 /// Waits for an item in the background.
 pub fn waiting_for_one(client: &QueueClient, queue: &str) -> JoinHandle<v1::ReservedItem> {
-    let (mut client, queue) = (client.clone(), queue.to_owned());
+    let mut client = client.clone();
+    let queue = queue.to_owned();
     start(async move { next(&mut client, &queue).await })
 }
 

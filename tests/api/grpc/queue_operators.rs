@@ -22,7 +22,8 @@ pub fn until_counts(
     queue: &str,
     counts: [u64; 5],
 ) -> impl Future<Output = v1::Queue> + use<> {
-    let (mut client, queue) = (client.clone(), queue.to_owned());
+    let mut client = client.clone();
+    let queue = queue.to_owned();
     within(async move {
         loop {
             let shown = get(&mut client, &queue).await.unwrap();

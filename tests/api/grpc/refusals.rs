@@ -229,7 +229,8 @@ async fn invalid_lease_id_is_refused_and_not_echoed() {
         &"ü".repeat(16),
         "0x00000000000000000000000000000",
     ] {
-        let (name, lease_id) = ("orders".to_owned(), bad.to_owned());
+        let name = "orders".to_owned();
+        let lease_id = bad.to_owned();
         let extending = v1::ExtendRequest { name: name.clone(), lease_id: lease_id.clone(), ttl: None };
         let extended = refused(within(client.extend(extending)).await, &wrong);
         let released = refused(within(client.release(v1::ReleaseRequest { name, lease_id })).await, &wrong);
@@ -240,7 +241,8 @@ async fn invalid_lease_id_is_refused_and_not_echoed() {
     // Upper case is the same number. An invalid TTL is reported as such.
     let upper = v1::Lease { lease_id: held.lease_id.to_uppercase(), ..held.clone() };
     assert!(extend(&mut client, &upper).await.is_ok());
-    let (name, lease_id) = (held.name.clone(), held.lease_id.clone());
+    let name = held.name.clone();
+    let lease_id = held.lease_id.clone();
     let extending = v1::ExtendRequest { name, lease_id, ttl: wire(TEN_YEARS, 0) };
     refused(within(client.extend(extending)).await, &[("ttl", "INVALID_TTL")]);
     assert_eq!(get(&mut client, "orders").await.holders.pop().unwrap().ttl, held.ttl);

@@ -38,7 +38,8 @@ fn releasing(lease: &v1::Lease) -> v1::ReleaseRequest {
 #[tokio::test]
 async fn calls_do_the_same_as_outside_of_a_session() {
     let (_cluster, served, [mut queues, _]) = queue_pair().await;
-    let (here, mut elsewhere) = (session(&served[0]).await, served[1].client().await);
+    let here = session(&served[0]).await;
+    let mut elsewhere = served[1].client().await;
     let held = acquired(&here, "orders").await;
     assert_eq!(get(&mut elsewhere, "orders").await.holders[0].fencing_token, held.fencing_token);
     let refused = within(here.acquire(asking("orders", "bob"), CALL_TIMEOUT)).await.unwrap();
@@ -96,7 +97,8 @@ async fn call_ends_with_its_client() {
 #[tokio::test]
 async fn heartbeat_extends_all_leases_and_names_the_lost_ones() {
     let (cluster, served, _) = queue_pair().await;
-    let (here, mut elsewhere) = (session(&served[0]).await, served[1].client().await);
+    let here = session(&served[0]).await;
+    let mut elsewhere = served[1].client().await;
     let beat = async || within(here.heartbeat(CALL_TIMEOUT)).await.unwrap();
     assert_eq!(beat().await, Default::default(), "there is nothing to extend");
     let held = [acquired(&here, "a").await, acquired(&here, "b").await, acquired(&here, "c").await];

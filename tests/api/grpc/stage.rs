@@ -69,7 +69,8 @@ pub fn until(
     name: &str,
     wish: impl Fn(&v1::Lock) -> bool,
 ) -> impl Future<Output = v1::Lock> {
-    let (mut client, name) = (client.clone(), name.to_owned());
+    let mut client = client.clone();
+    let name = name.to_owned();
     within(async move {
         loop {
             let lock = get(&mut client, &name).await;
@@ -141,13 +142,15 @@ pub async fn extend_for(
     lease: &v1::Lease,
     ttl: Option<prost_types::Duration>,
 ) -> Result<v1::Lease, Status> {
-    let (name, lease_id) = (lease.name.clone(), lease.lease_id.clone());
+    let name = lease.name.clone();
+    let lease_id = lease.lease_id.clone();
     let extended = within(client.extend(v1::ExtendRequest { name, lease_id, ttl })).await?;
     Ok(extended.into_inner().lease.expect("a lease"))
 }
 
 pub async fn release(client: &mut Client, lease: &v1::Lease) -> bool {
-    let (name, lease_id) = (lease.name.clone(), lease.lease_id.clone());
+    let name = lease.name.clone();
+    let lease_id = lease.lease_id.clone();
     within(client.release(v1::ReleaseRequest { name, lease_id })).await.unwrap().into_inner().released()
 }
 

@@ -24,7 +24,8 @@ pub struct Secured {
 
 impl Secured {
     pub fn new(shown: &Signed) -> Self {
-        let (mut cluster, folder) = (Cluster::new(), tempfile::tempdir().unwrap());
+        let mut cluster = Cluster::new();
+        let folder = tempfile::tempdir().unwrap();
         let (certificate, key) = shown.write(folder.path(), "server");
         (cluster.settings.grpc.tls.cert_file, cluster.settings.grpc.tls.key_file) =
             (Some(certificate), Some(key));
@@ -80,7 +81,8 @@ async fn handshakes(served: &Served, outcome: &str, count: f64) {
 
 #[tokio::test]
 async fn client_needs_to_trust_the_server_certificate() {
-    let (ours, others) = (Authority::new("ours"), Authority::new("others"));
+    let ours = Authority::new("ours");
+    let others = Authority::new("others");
     let secured = Secured::new(&ours.server());
     let served = secured.cluster.daemon().await;
     gets_in(&served, &ours, None).await.unwrap();
@@ -143,8 +145,9 @@ async fn http1_client_gets_an_explanation_over_tls() {
 
 #[tokio::test]
 async fn required_client_certificate_is_checked() {
-    let (ours, clients, others) =
-        (Authority::new("ours"), Authority::new("clients"), Authority::new("others"));
+    let ours = Authority::new("ours");
+    let clients = Authority::new("clients");
+    let others = Authority::new("others");
     let secured = Secured::new(&ours.server()).asking(&clients, ClientAuth::Required);
     let served = secured.cluster.daemon().await;
     let names = &["billing.example"];
@@ -160,8 +163,9 @@ async fn required_client_certificate_is_checked() {
 
 #[tokio::test]
 async fn optional_client_certificate_must_be_valid() {
-    let (ours, clients, others) =
-        (Authority::new("ours"), Authority::new("clients"), Authority::new("others"));
+    let ours = Authority::new("ours");
+    let clients = Authority::new("clients");
+    let others = Authority::new("others");
     let secured = Secured::new(&ours.server()).asking(&clients, ClientAuth::Optional);
     let served = secured.cluster.daemon().await;
     gets_in(&served, &ours, None).await.unwrap();
@@ -220,7 +224,8 @@ async fn certificate_rotation_under_load_fails_no_call() {
     let mut callers = Vec::new();
     for number in 0..8 {
         let channel = within(endpoint(&served, &[&old], None).connect()).await.unwrap();
-        let (mut client, stopped) = (LockServiceClient::new(channel), stopped.clone());
+        let mut client = LockServiceClient::new(channel);
+        let stopped = stopped.clone();
         callers.push(start(async move {
             let name = format!("lock {number}");
             let mut held = lease(&mut client, asking(&name, "holder")).await;
@@ -282,7 +287,9 @@ async fn invalid_new_certificate_is_reported_and_not_used() {
 /// The authority of client certificates can be replaced like everything else.
 #[tokio::test]
 async fn client_ca_can_be_rotated() {
-    let (ours, before, after) = (Authority::new("ours"), Authority::new("before"), Authority::new("after"));
+    let ours = Authority::new("ours");
+    let before = Authority::new("before");
+    let after = Authority::new("after");
     let secured = Secured::new(&ours.server()).asking(&before, ClientAuth::Required);
     let served = secured.cluster.daemon().await;
     let names = &["a.example"];

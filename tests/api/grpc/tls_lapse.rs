@@ -94,7 +94,8 @@ async fn is_left(other: &mut Client) {
 
 #[tokio::test]
 async fn calls_end_when_their_certificate_expires() {
-    let (ours, clients) = (Authority::new("ours"), Authority::new("clients"));
+    let ours = Authority::new("ours");
+    let clients = Authority::new("clients");
     let secured = Secured::new(&ours.server()).asking(&clients, ClientAuth::Required);
     let served = secured.cluster.daemon().await;
     let mut other =
@@ -115,7 +116,9 @@ async fn calls_end_when_their_certificate_expires() {
 
 #[tokio::test]
 async fn calls_end_when_their_ca_is_removed() {
-    let (ours, before, after) = (Authority::new("ours"), Authority::new("before"), Authority::new("after"));
+    let ours = Authority::new("ours");
+    let before = Authority::new("before");
+    let after = Authority::new("after");
     let secured = Secured::new(&ours.server()).asking(&before, ClientAuth::Required);
     let served = secured.cluster.daemon().await;
     let change = async |authorities: &[&Authority]| {
@@ -143,8 +146,9 @@ async fn calls_end_when_their_ca_is_removed() {
 /// authority without one is not trusted.
 #[tokio::test]
 async fn calls_end_when_their_certificate_is_revoked() {
-    let (ours, clients, others) =
-        (Authority::new("ours"), Authority::new("clients"), Authority::new("others"));
+    let ours = Authority::new("ours");
+    let clients = Authority::new("clients");
+    let others = Authority::new("others");
     let mut secured = Secured::new(&ours.server()).asking(&clients, ClientAuth::Required);
     let pem = [&*clients.pem, &others.pem].concat();
     std::fs::write(secured.folder.path().join("clients.crt"), pem).unwrap();

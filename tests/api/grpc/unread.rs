@@ -30,7 +30,9 @@ async fn without_window(served: &Served) -> SendRequest<Bytes> {
 /// others.
 async fn gets(sender: &SendRequest<Bytes>, count: usize) -> (Vec<h2::RecvStream>, Vec<Status>) {
     let request = message(&v1::GetRequest { key: "large".into() }.encode_to_vec());
-    let (mut waiting, mut refused, mut begun) = (Vec::new(), Vec::new(), Vec::new());
+    let mut waiting = Vec::new();
+    let mut refused = Vec::new();
+    let mut begun = Vec::new();
     for _ in 0..count {
         begun.push(begin(sender, GET, &[], request.clone(), true).await);
     }

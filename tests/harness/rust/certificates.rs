@@ -137,7 +137,8 @@ fn valid_for(mut asked: CertificateParams, seconds: u64) -> CertificateParams {
 impl Signed {
     /// Writes both files into a folder. Returns their paths.
     pub fn write(&self, folder: &Path, name: &str) -> (PathBuf, PathBuf) {
-        let (certificate, key) = (folder.join(format!("{name}.crt")), folder.join(format!("{name}.key")));
+        let certificate = folder.join(format!("{name}.crt"));
+        let key = folder.join(format!("{name}.key"));
         std::fs::write(&certificate, &self.certificate).expect("writes");
         std::fs::write(&key, &self.key).expect("writes");
         (certificate, key)

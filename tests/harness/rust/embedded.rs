@@ -78,7 +78,8 @@ impl Cluster {
         settings.cluster.bootstrap = true;
         let ahead = Arc::new(AtomicU64::new(0));
         let server = |name| {
-            let (clock, ahead) = (runtime.clock.clone(), ahead.clone());
+            let clock = runtime.clock.clone();
+            let ahead = ahead.clone();
             let now = move || clock.wall_unix_ms() * 1_000 + ahead.load(Ordering::SeqCst);
             EmbeddedServer::new(name, Arc::new(now))
         };
@@ -103,7 +104,8 @@ impl Cluster {
     pub async fn daemon_behind_network(&self) -> Served {
         let daemon = Daemon::start(&self.settings, &self.runtime, 3, |identity, hints| {
             let nodes = self.servers.iter().zip(&self.networks).zip(0..).map(|((server, network), index)| {
-                let (server, hints) = (server.clone(), hints.clone());
+                let server = server.clone();
+                let hints = hints.clone();
                 let node = EmbeddedNode::new(server, identity.clone(), NodeIndex(index), hints);
                 as_node(Arc::new(Connection { node, network: network.clone() }))
             });
@@ -175,7 +177,8 @@ impl Cluster {
         message: M,
         call: impl AsyncFnOnce(Request<M>) -> A,
     ) -> A {
-        let (mut request, clock) = (Request::new(message), &self.runtime.clock);
+        let mut request = Request::new(message);
+        let clock = &self.runtime.clock;
         set_daemon_timeout(&mut request, timeout);
         tokio::select! {
             biased;
@@ -232,7 +235,8 @@ impl NodeProxy for Connection {
         if self.is(Network::Cut) {
             return std::future::ready(Err(CallError::Unsent("the network is cut".into()))).boxed();
         }
-        let (mute, call) = (self.is(Network::Mute), deliver());
+        let mute = self.is(Network::Mute);
+        let call = deliver();
         async move {
             let answer = call.await;
             if mute { Err(CallError::Lost("the reply is lost".into())) } else { answer }

@@ -340,7 +340,8 @@ impl QueueService for Shared {
                 Some(Content::Text(text)) => text.into_bytes(),
                 None => Vec::new(),
             };
-            let (attributes, priority) = (new.attributes, new.priority);
+            let attributes = new.attributes;
+            let priority = new.priority;
             let id = new.id.expect("the command line makes ids");
             let error = |code: tonic::Code, reason: &str| {
                 let details = ErrorDetails::with_error_info(reason, "majorityd", HashMap::new());
@@ -383,7 +384,8 @@ impl QueueService for Shared {
         }
         self.0.extensions.fetch_add(1, Ordering::SeqCst);
         let extend = |lease: v1::ItemLease| {
-            let (ttl, remaining) = (self.0.ttl.try_into().ok(), (self.0.ttl - delay).try_into().ok());
+            let ttl = self.0.ttl.try_into().ok();
+            let remaining = (self.0.ttl - delay).try_into().ok();
             let outcome = match self.0.is_held(&lease) {
                 true => Extended::Extended(v1::queue_service_extend_response::Extended { ttl, remaining }),
                 false => Extended::Ended(v1::LeaseOutcome::LeaseLost.into()),
@@ -410,7 +412,8 @@ impl QueueService for Shared {
         self.0.refuse()?;
         self.0.calls.fetch_add(1, Ordering::SeqCst);
         let nack = |nack: v1::ItemNack| {
-            let (id, lease_id) = (nack.id.clone(), nack.lease_id.clone());
+            let id = nack.id.clone();
+            let lease_id = nack.lease_id.clone();
             let outcome = self.0.settle(&id, &lease_id, Some(nack));
             v1::SettleResult { id, result: Some(Settle::Outcome(outcome.into())), ending: None }
         };

@@ -122,7 +122,8 @@ impl Caller {
         queue: &QueueName,
         items: Vec<NewItem>,
     ) -> CallResult<Vec<Result<Put, QueueError>>> {
-        let (queue, deadline) = (queue.clone(), self.deadline());
+        let queue = queue.clone();
+        let deadline = self.deadline();
         self.call(|queues| async move { queues.put(&queue, items, deadline).await }).await
     }
 
@@ -145,19 +146,22 @@ impl Caller {
     }
 
     pub async fn ack(&self, queue: &QueueName, lease: Leased) -> CallResult<Settled> {
-        let (queue, deadline) = (queue.clone(), self.deadline());
+        let queue = queue.clone();
+        let deadline = self.deadline();
         let acked = self.call(|queues| async move { queues.ack(&queue, vec![lease], deadline).await });
         acked.await.map(|mut results| results.pop().unwrap())
     }
 
     pub async fn nack(&self, queue: &QueueName, nack: Nack) -> CallResult<Settled> {
-        let (queue, deadline) = (queue.clone(), self.deadline());
+        let queue = queue.clone();
+        let deadline = self.deadline();
         let nacked = self.call(|queues| async move { queues.nack(&queue, vec![nack], deadline).await });
         nacked.await.map(|mut results| results.pop().unwrap())
     }
 
     pub async fn configure(&self, queue: &QueueName, patch: QueueOptionsPatch) -> QueueOptions {
-        let (queue, deadline) = (queue.clone(), self.deadline());
+        let queue = queue.clone();
+        let deadline = self.deadline();
         let workflows = self.workflows.clone();
         self.call(|_| async move { workflows.configure_queue(&queue, patch, deadline).await })
             .await
@@ -189,7 +193,8 @@ impl Caller {
 
     /// Acks all items in one call.
     pub async fn must_ack_all(&self, queue: &QueueName, items: &[Reserved]) {
-        let (queue, deadline) = (queue.clone(), self.deadline());
+        let queue = queue.clone();
+        let deadline = self.deadline();
         let leases = items.iter().map(lease_of).collect();
         let acked = self.call(|queues| async move { queues.ack(&queue, leases, deadline).await }).await;
         acked.unwrap().into_iter().for_each(|acked| assert_eq!(acked.unwrap(), Settled::Done));

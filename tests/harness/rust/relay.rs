@@ -84,7 +84,8 @@ impl Relay {
 }
 
 fn forward(from: &TcpStream, to: &TcpStream, delay: Option<Arc<Delay>>) {
-    let (mut from, mut to) = (from.try_clone().unwrap(), to.try_clone().unwrap());
+    let mut from = from.try_clone().unwrap();
+    let mut to = to.try_clone().unwrap();
     to.set_nodelay(true).unwrap();
     thread::spawn(move || {
         let mut buffer = [0; 8_192];

@@ -23,7 +23,8 @@ impl Terminal {
         command.env("MAJORITYD", crate::binary());
         command.env("MAJORITYD_ENDPOINT", format!("http://{}", daemon.address));
         let mut script = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();
-        let (mut output, (shown, screen)) = (script.stdout.take().unwrap(), channel());
+        let mut output = script.stdout.take().unwrap();
+        let (shown, screen) = channel();
         std::thread::spawn(move || {
             let mut buffer = [0; 1_024];
             while let Ok(count @ 1..) = output.read(&mut buffer) {

@@ -41,7 +41,8 @@ impl Clock for TickingClock {
     }
 
     fn sleep_until(&self, moment: Moment) -> BoxFuture<'static, ()> {
-        let (mut elapsed, end) = (self.elapsed.clone(), moment.since(self.start));
+        let mut elapsed = self.elapsed.clone();
+        let end = moment.since(self.start);
         async move { _ = elapsed.wait_for(|elapsed| *elapsed >= end).await }.boxed()
     }
 }

@@ -88,7 +88,9 @@ impl Resizing {
     }
 
     fn deliver(&self, state: &mut State, at: usize, node: usize) -> Option<()> {
-        let (write, record, ballot) = (&mut state.writes[at], &mut state.records[node], at as u8 + 1);
+        let write = &mut state.writes[at];
+        let record = &mut state.records[node];
+        let ballot = at as u8 + 1;
         if state.gates[node] > write.list || record.promise > ballot || has(write.votes, node) {
             return None;
         }
@@ -186,7 +188,8 @@ impl Model for Resizing {
             }
             Step::PrepareLate(node) => state.records[node].promise = WRITES as u8,
             Step::ReadSource(node) => {
-                let (read, record) = (state.read, state.records[node]);
+                let read = state.read;
+                let record = state.records[node];
                 let copied =
                     read.copied || record.copied || state.sources != 0 && read.ballot != record.ballot;
                 (state.gates[node], state.sources) = (state.list, with(state.sources, node));

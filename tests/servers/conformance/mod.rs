@@ -299,7 +299,10 @@ fn next_of(ballot: Ballot) -> Token {
 }
 
 fn change() -> impl Strategy<Value = Operation> {
-    let (key, at, stamps, value) = (key(), at(), stamps(), value_length());
+    let key = key();
+    let at = at();
+    let stamps = stamps();
+    let value = value_length();
     let parts = (key.clone(), at.clone(), value, stamps, 0u64..3, any::<(bool, bool)>(), standing());
     let accept = parts.prop_map(|(key, at, length, stamps, guard, (listed, announce), (set, order, due))| {
         Operation::Accept(Arc::new(Accept {
@@ -526,7 +529,9 @@ async fn compare(redis: &RedisSubject, script: Vec<Step>, floor: bool) -> usize 
     for connection in &connections {
         connection.send(Ballot::ZERO, &found()).await.expect("the founding");
     }
-    let (mut list, mut incarnation, mut claimed) = (founding(), Some(INCARNATION), 0);
+    let mut list = founding();
+    let mut incarnation = Some(INCARNATION);
+    let mut claimed = 0;
     for Step { restart, by_the_list, later, operations } in script {
         now += later;
         subjects.iter().for_each(|subject| subject.set_time(now));
@@ -586,7 +591,8 @@ fn batch_equals_its_operations_one_by_one() {
         failure_persistence: None,
         ..ProptestConfig::default()
     });
-    let (together, met) = (AtomicUsize::new(0), AtomicUsize::new(0));
+    let together = AtomicUsize::new(0);
+    let met = AtomicUsize::new(0);
     let result = runner.run(&script(), |script| {
         let subjects = [EmbeddedSubject::default(), EmbeddedSubject::default()];
         let tokio = tokio::runtime::Builder::new_current_thread().build().expect("a runtime");
@@ -637,7 +643,8 @@ fn batch_equals_its_operations_one_by_one() {
         Ok(())
     });
     result.unwrap_or_else(|failure| panic!("{failure}"));
-    let (together, met) = (together.into_inner(), met.into_inner());
+    let together = together.into_inner();
+    let met = met.into_inner();
     assert!(together > 100 && met > 20, "hardly any met: {together}, {met}");
 }
 
@@ -691,7 +698,8 @@ fn quick_path_equals_the_general_one() {
                 connection.send(Ballot::ZERO, &found()).await.expect("the founding");
                 connections.push(connection);
             }
-            let (mut now, mut promised) = (START, [1; 5]);
+            let mut now = START;
+            let mut promised = [1; 5];
             for (accepts, later) in batches {
                 now += later;
                 subjects.iter().for_each(|subject| subject.set_time(now));
@@ -699,7 +707,8 @@ fn quick_path_equals_the_general_one() {
                     let ItemAccept { number, standing: (set, order, due), stamps, announce, unpromised } =
                         item_accept;
                     let token = unpromised.unwrap_or(promised[number]);
-                    let (at, next) = (ballot(token, 1), ballot(token + 7, 1).token);
+                    let at = ballot(token, 1);
+                    let next = ballot(token + 7, 1).token;
                     promised[number] = promised[number].max(token + 7);
                     let stamps: Vec<_> = (0..stamps).map(|ordinal| Stamp { ballot: at, ordinal }).collect();
                     let place = place(&item(number), set, order, due, &stamps);

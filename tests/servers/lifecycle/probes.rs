@@ -53,7 +53,8 @@ async fn daemon_stays_ready_while_the_servers_are_full_or_down() {
 /// Otherwise an update with wrong settings would replace all daemons that work.
 #[tokio::test]
 async fn daemon_with_wrong_settings_is_not_ready() {
-    let (servers, mut gone) = (servers(3), servers(3));
+    let mut gone = servers(3);
+    let servers = servers(3);
     gone.iter_mut().for_each(RedisServer::kill);
     let _serving = DaemonProcess::serving(&servers).await;
     let mistyped = [&servers[0], &gone[1], &gone[2]].map(RedisServer::address);

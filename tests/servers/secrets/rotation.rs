@@ -101,14 +101,17 @@ fn users_of_the_guide_let_a_server_load_its_append_only_file() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn password_changes_under_load_as_the_guide_says() {
-    let (servers, folder) = (protected_servers(3), tempfile::tempdir().unwrap());
+    let servers = protected_servers(3);
+    let folder = tempfile::tempdir().unwrap();
     let file = folder.path().join("password");
     std::fs::write(&file, "OLD_PASSWORD\n").unwrap();
     let daemon = with_password(&servers, &file).await;
-    let (client, ends, done) =
-        (daemon.client().await, Arc::<AtomicBool>::default(), Arc::<AtomicU64>::default());
+    let client = daemon.client().await;
+    let ends = Arc::<AtomicBool>::default();
+    let done = Arc::<AtomicU64>::default();
     let held = client.must_acquire("held", "a", 2 * WAIT, WAIT).await;
-    let (load_ends, load_done) = (ends.clone(), done.clone());
+    let load_ends = ends.clone();
+    let load_done = done.clone();
     let load = beside(async move {
         while !load_ends.load(Ordering::SeqCst) {
             let lease = client.must_acquire("x", "a", WAIT, NO_WAIT).await;
@@ -137,7 +140,8 @@ async fn password_changes_under_load_as_the_guide_says() {
 
 #[tokio::test]
 async fn missing_or_empty_password_file_keeps_the_password() {
-    let (servers, folder) = (protected_servers(1), tempfile::tempdir().unwrap());
+    let servers = protected_servers(1);
+    let folder = tempfile::tempdir().unwrap();
     let file = folder.path().join("password");
     std::fs::write(&file, "OLD_PASSWORD").unwrap();
     let daemon = with_password(&servers, &file).await;
@@ -153,7 +157,8 @@ async fn missing_or_empty_password_file_keeps_the_password() {
 
 #[tokio::test]
 async fn failed_login_is_not_reported_for_a_stopped_server() {
-    let (mut servers, folder) = (protected_servers(1), tempfile::tempdir().unwrap());
+    let mut servers = protected_servers(1);
+    let folder = tempfile::tempdir().unwrap();
     let file = folder.path().join("password");
     std::fs::write(&file, "OLD_PASSWORD").unwrap();
     let daemon = with_password(&servers, &file).await;
@@ -167,7 +172,8 @@ async fn failed_login_is_not_reported_for_a_stopped_server() {
 /// The file changes as in a Kubernetes volume, and before the server knows the password.
 #[tokio::test]
 async fn refused_password_is_reported_while_connections_are_open() {
-    let (servers, folder) = (protected_servers(1), tempfile::tempdir().unwrap());
+    let servers = protected_servers(1);
+    let folder = tempfile::tempdir().unwrap();
     let at = |name: &str| folder.path().join(name);
     let mount = |password: &str| {
         let version = tempfile::tempdir_in(folder.path()).unwrap().keep();
@@ -191,8 +197,10 @@ async fn refused_password_is_reported_while_connections_are_open() {
 
 #[tokio::test]
 async fn password_from_a_pipe_is_read_once() {
-    let (servers, folder) = (protected_servers(1), tempfile::tempdir().unwrap());
-    let (file, pipe) = (folder.path().join("password"), folder.path().join("password"));
+    let servers = protected_servers(1);
+    let folder = tempfile::tempdir().unwrap();
+    let file = folder.path().join("password");
+    let pipe = folder.path().join("password");
     assert!(std::process::Command::new("mkfifo").arg(&file).status().unwrap().success());
     std::thread::spawn(move || std::fs::write(pipe, "OLD_PASSWORD"));
     let mut daemon = with_password(&servers, &file).await;

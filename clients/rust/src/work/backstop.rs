@@ -42,7 +42,8 @@ impl Backstop {
     }
 
     pub(super) fn add(&self, job: &Job) {
-        let (lease, item) = (job.item_lease(), job.handled.item.clone());
+        let lease = job.item_lease();
+        let item = job.handled.item.clone();
         self.0.lock().push(WatchedLease { lease, item, until: Moment::ZERO });
     }
 }
@@ -73,7 +74,8 @@ async fn run(queue: String, runtime: Runtime, mut daemons: Daemons, added: Weak<
         let leases: Vec<_> = missed.iter().map(|one| one.lease.clone()).collect();
         let keys = leases.iter().map(|lease| (lease.id.clone(), lease.lease_id.clone())).collect();
         let message = v1::QueueServiceExtendRequest { queue: queue.clone(), leases, ttl: None };
-        let (timeout, mut queues) = (extension_timeout(ttl), daemons.queues());
+        let timeout = extension_timeout(ttl);
+        let mut queues = daemons.queues();
         let answer = before(&runtime, now + timeout, queues.extend(reclaim.request(message, timeout))).await;
         let results = extensions(keys, answer.map(tonic::Response::into_inner), now);
         let mut failure = None;

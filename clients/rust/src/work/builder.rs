@@ -61,7 +61,8 @@ impl WorkerBuilder<'_> {
         on_event: impl Fn(WorkEvent),
         stop: impl Future<Output = ()>,
     ) -> Result<(), ClientError> {
-        let (Self { client, queue, options, timeout }, stopping) = (self, &watch::Sender::new(false));
+        let Self { client, queue, options, timeout } = self;
+        let stopping = &watch::Sender::new(false);
         let limited = move |item: v1::ReservedItem, lease| {
             let handled = client.handled.get(&item.lease_id);
             let work = handler(item, WorkContext { lease, stopping: stopping.subscribe() });

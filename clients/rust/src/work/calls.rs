@@ -140,13 +140,15 @@ impl Calls {
         let timeout = if has_no_work { confirmation_timeout(shortest) } else { extension_timeout(shortest) };
         let leases = jobs.iter().map(|job| job.item_lease()).collect();
         let message = v1::QueueServiceExtendRequest { queue: self.queue.clone(), leases, ttl: None };
-        let (runtime, queues) = (self.runtime.clone(), self.daemons.queues());
+        let runtime = self.runtime.clone();
+        let queues = self.daemons.queues();
         let sent = runtime.clock.now();
         self.is_extending = true;
         self.in_flight.push(
             async move {
                 let call = || {
-                    let (mut queues, message) = (queues.clone(), reclaim.request(message.clone(), timeout));
+                    let mut queues = queues.clone();
+                    let message = reclaim.request(message.clone(), timeout);
                     async move { queues.extend(message).await }
                 };
                 let answer = before(&runtime, sent + timeout, repeat_if_broken(call)).await;
@@ -158,8 +160,10 @@ impl Calls {
 
     /// Sends the acks and nacks of these jobs, at least one.
     pub(super) fn settle<'a>(&mut self, jobs: impl Iterator<Item = (&'a Job, &'a Settlement)>) {
-        let (mut acked, mut leases) = (Vec::new(), Vec::new());
-        let (mut nacked, mut items) = (Vec::new(), Vec::new());
+        let mut acked = Vec::new();
+        let mut leases = Vec::new();
+        let mut nacked = Vec::new();
+        let mut items = Vec::new();
         for (job, settlement) in jobs {
             match settlement {
                 Settlement::Ack => {
@@ -179,7 +183,8 @@ impl Calls {
         }
         let ack = v1::AckRequest { queue: self.queue.clone(), leases };
         let nack = v1::NackRequest { queue: self.queue.clone(), items };
-        let (runtime, mut queues) = (self.runtime.clone(), self.daemons.queues());
+        let runtime = self.runtime.clone();
+        let mut queues = self.daemons.queues();
         self.is_settling = true;
         self.in_flight.push(
             async move {
@@ -201,7 +206,8 @@ impl Calls {
 
     /// Asks whether more items can come, when the worker has taken this many.
     pub(super) fn count(&mut self, taken: u64) {
-        let (runtime, queue) = (self.runtime.clone(), self.queue.clone());
+        let runtime = self.runtime.clone();
+        let queue = self.queue.clone();
         let check = DrainCheck { runtime, queues: self.daemons.queues(), queue };
         self.is_counting = true;
         self.in_flight.push(check.can_more_come().map(move |more| Answer::Counted { taken, more }).boxed());

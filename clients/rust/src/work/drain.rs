@@ -42,7 +42,9 @@ impl DrainCheck {
         if queue.ready > 0 || queue.delayed == 0 {
             return Ok(queue.ready + queue.blocked() > 0);
         }
-        let (mut delayed, mut has_suspect, mut count) = (BTreeSet::new(), false, 0);
+        let mut delayed = BTreeSet::new();
+        let mut has_suspect = false;
+        let mut count = 0;
         self.any(v1::ItemState::Delayed, |item| {
             let is_near = crate::call::from_proto(item.remaining) <= POSTPONED_MAX;
             (has_suspect, count) = (is_near && item.expired_leases() >= 2, count + 1);
@@ -65,7 +67,8 @@ impl DrainCheck {
         state: v1::ItemState,
         mut matches: impl FnMut(v1::Item) -> bool,
     ) -> Result<bool, Status> {
-        let (queue, state) = (self.queue.clone(), state.into());
+        let queue = self.queue.clone();
+        let state = state.into();
         let mut message = v1::ListItemsRequest { queue, state, page_size: PAGE_SIZE, ..Default::default() };
         loop {
             let call = self.queues.list_items(request(message.clone(), CALL_TIMEOUT));

@@ -131,7 +131,8 @@ impl Client {
         on_event: impl Fn(WorkEvent),
         stop: impl Future<Output = ()>,
     ) -> Result<(), ClientError> {
-        let (runtime, daemons) = (self.runtime.clone(), self.daemons());
+        let runtime = self.runtime.clone();
+        let daemons = self.daemons();
         let now = runtime.clock.now();
         let worker = Worker {
             queue: queue.to_owned(),
@@ -543,9 +544,11 @@ where
         if is_temporary(&status) && !(is_expired && settling.failures >= SETTLE_ATTEMPTS) {
             return;
         }
-        let (was_done, is_silent) = (settling.settlement == Settlement::Ack, settling.is_silent);
+        let was_done = settling.settlement == Settlement::Ack;
+        let is_silent = settling.is_silent;
         if !is_silent {
-            let (id, address) = (key.0.clone(), address.to_owned());
+            let id = key.0.clone();
+            let address = address.to_owned();
             (self.on_event)(WorkEvent::NotSettled {
                 id,
                 address,

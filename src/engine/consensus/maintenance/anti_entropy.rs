@@ -91,7 +91,8 @@ impl AntiEntropy {
     }
 
     async fn walk(&self, nodes: &[Peer], result: &mut AntiEntropyResult) -> Result<(), NodeFailed> {
-        let (cluster, rate) = (&*self.collector.cluster, self.settings.rate.max(1));
+        let cluster = &*self.collector.cluster;
+        let rate = self.settings.rate.max(1);
         let sources = Sources { cluster, nodes, recovery: None, patience: PATIENCE, goes_on: &|| true };
         let mut walk = DataWalk::new(sources, nodes[0], rate);
         while let Some(mut page) = walk.next().await? {
@@ -108,7 +109,8 @@ impl AntiEntropy {
 
     async fn compare(&self, rows: Vec<RegisterRow>, result: &mut AntiEntropyResult) {
         let cluster = &self.collector.cluster;
-        let (mut wrong, mut due) = (Vec::new(), Vec::new());
+        let mut wrong = Vec::new();
+        let mut due = Vec::new();
         for row in rows {
             let has_damage = row.has_damage();
             mutant!(ContentsUncompared, let has_damage = false);

@@ -53,7 +53,8 @@ pub enum BootstrapError {
 pub async fn end_wait(cluster: &Cluster) -> Result<bool, BootstrapError> {
     let clock = &cluster.runtime.clock;
     let give_up = clock.now() + PATIENCE;
-    let (mut has_ended_wait, mut has_requested) = (false, false);
+    let mut has_ended_wait = false;
+    let mut has_requested = false;
     loop {
         if !has_requested && cluster.history.awaits_bootstrap() {
             let servers = noted_cluster::found_elsewhere(cluster).await;

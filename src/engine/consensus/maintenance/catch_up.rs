@@ -70,7 +70,8 @@ impl Notes<'_> {
                 done.extend((result != RepairResult::NotNow).then_some(key));
             }
         }
-        let (count, keepers) = (done.len(), if are_needed { self.keepers.clone() } else { vec![keeper] });
+        let count = done.len();
+        let keepers = if are_needed { self.keepers.clone() } else { vec![keeper] };
         let removal = Operation::Missed { node, done, limit: 0, from };
         let is_removed =
             count > 0 && cluster.ask_each(keepers, &removal).await.iter().any(|(of, ..)| *of == keeper);

@@ -171,7 +171,8 @@ impl Transfer<'_> {
     /// Has damaged records repaired later, and returns their stand-ins. A recovery has none, because they would
     /// overwrite the intact records of its sources.
     async fn note_damage(&self, rows: &[RegisterRow]) -> Result<Vec<(RegisterKey, Bytes)>, NodeFailed> {
-        let (Sources { cluster, nodes, recovery, .. }, mut stand_ins) = (self.sources, Vec::new());
+        let Sources { cluster, nodes, recovery, .. } = self.sources;
+        let mut stand_ins = Vec::new();
         for row in rows {
             for (source, damage) in row.damaged() {
                 cluster.batcher(nodes[source].0).inspect(|link| link.note_damage(&row.key));
@@ -206,7 +207,8 @@ impl Transfer<'_> {
     /// Sends an operation until the node accepts it. Repeating a merge is harmless.
     pub async fn send(&self, node: NodeIndex, operation: &Operation) -> Result<(), NodeFailed> {
         let Sources { cluster, patience, goes_on, .. } = self.sources;
-        let (mut operation, mut deadline) = (Cow::Borrowed(operation), self.now() + patience);
+        let mut operation = Cow::Borrowed(operation);
+        let mut deadline = self.now() + patience;
         while goes_on() {
             match rounds::ask_one(cluster, node, &operation).await {
                 Some((_, Answer::Accepted)) => return Ok(()),

@@ -21,7 +21,8 @@ const KNOWN_AFTER: Duration = Duration::from_secs(2);
 
 /// Stores notes on these nodes. Returns whether any has taken them.
 pub(super) async fn note(cluster: &Cluster, keepers: Vec<NodeIndex>, keys: Vec<RegisterKey>) -> bool {
-    let (known, records) = (cluster.history.damaged(), keys.clone());
+    let known = cluster.history.damaged();
+    let records = keys.clone();
     let report = DaemonReport { missed: vec![(NOTES, keys)], ..DaemonReport::default() };
     let reports = rounds::reports(cluster, keepers, report).await;
     learn(cluster, reports.iter().map(|(.., reported)| reported));

@@ -135,7 +135,8 @@ fn connect(cluster: &Cluster, ballot: Ballot, list: &MemberList) -> bool {
 /// Looks for a list on the configured servers, without a handshake. With `has_list`, the daemon follows
 /// a list, and its links show no later one.
 async fn search(cluster: &Cluster, has_list: bool) {
-    let (connections, clock) = (&cluster.connections, &cluster.runtime.clock);
+    let connections = &cluster.connections;
+    let clock = &cluster.runtime.clock;
     let Some(connector) = &connections.connector else { return };
     let links = connections.links();
     let mut locations = connector.configured();
@@ -174,7 +175,8 @@ pub async fn find(
     let Some(resized) = seeds.iter().find(|seed| !seed.list.servers.are_configured()) else {
         return Ok(None);
     };
-    let (mut leads, mut copies) = (Vec::new(), Vec::new());
+    let mut leads = Vec::new();
+    let mut copies = Vec::new();
     for seed in &seeds {
         let is_member = servers.is_member_itself(seed).await;
         mutant!(FollowsCopies, let is_member = true);
@@ -252,7 +254,8 @@ impl Servers<'_> {
             };
             let server = content.ok().filter(is_named).and_then(|content| {
                 let record = content.members.as_ref()?;
-                let (ballot, list) = (record.ballot, MemberList::decode(&record.value).ok()?);
+                let ballot = record.ballot;
+                let list = MemberList::decode(&record.value).ok()?;
                 Some(Server { location: location.clone(), content, ballot, list })
             });
             self.read.insert(location.clone(), server);

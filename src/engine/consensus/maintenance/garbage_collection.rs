@@ -161,7 +161,8 @@ impl GarbageCollector {
             && let Some(view) = self.cluster.views.current()
             && let Some(rows) = self.summaries(&view, &keys).await
         {
-            let (quorum, members) = (view.list.size().quorum(), view.members().count());
+            let quorum = view.list.size().quorum();
+            let members = view.members().count();
             mutant!(ForgottenByQuorum, let members = members.min(quorum));
             let mut rows: Vec<_> = keys.drain(..rows.len()).zip(rows).collect();
             if self.doubts_clocks(quorum) {
@@ -235,7 +236,8 @@ impl GarbageCollector {
         if records.is_empty() || !allows_removal(checked_under) {
             return;
         }
-        let (this, list) = (self.clone(), checked_under.vid);
+        let this = self.clone();
+        let list = checked_under.vid;
         let bytes =
             records.iter().map(|record| size_of::<ForgetRequest>() + 2 * record.key.as_bytes().len()).sum();
         self.checked_bytes.fetch_add(bytes, Ordering::Relaxed);
@@ -309,7 +311,10 @@ mod tests {
             token => Ballot { token: Token::new(token).unwrap(), proposer: ProposerId(1) },
         };
         let has = |flag| flags.contains(flag);
-        let (copied, listed, guarded, guard_expired) = (has('c'), has('l'), has('g'), has('e'));
+        let copied = has('c');
+        let listed = has('l');
+        let guarded = has('g');
+        let guard_expired = has('e');
         Some(RecordSummary { ballot, promise: ballot, copied, listed, guard_expired, guarded })
     }
 
@@ -357,7 +362,8 @@ mod tests {
 
     #[test]
     fn removal_names_the_highest_promise() {
-        let (plain, later) = (summary("5").unwrap(), summary("9").unwrap().ballot);
+        let plain = summary("5").unwrap();
+        let later = summary("9").unwrap().ballot;
         let row = [plain, RecordSummary { promise: later, ..plain }, plain].map(Some);
         assert_eq!(removable(row.into_iter(), 2), Some((plain.ballot, later.token)));
     }

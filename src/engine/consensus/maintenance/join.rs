@@ -54,7 +54,8 @@ impl Join {
         // It is sent once: a late repeat would empty a node that has got data since.
         let begun = rounds::ask_one(&self.cluster, self.node, &begin).await;
         mutant!(BegunTwice, {
-            let (cluster, node) = (self.cluster.clone(), self.node);
+            let cluster = self.cluster.clone();
+            let node = self.node;
             self.cluster.runtime.spawner.spawn(Box::pin(async move {
                 cluster.runtime.sleep(Duration::from_secs(2)).await;
                 rounds::ask_one(&cluster, node, &begin).await;
@@ -207,7 +208,8 @@ impl Join {
     async fn promote(&self) -> bool {
         let runtime = &self.cluster.runtime;
         let deadline = runtime.clock.now() + PROMOTE_FOR;
-        let (node, incarnation) = (self.node, self.incarnation);
+        let node = self.node;
+        let incarnation = self.incarnation;
         let mut has_ended_absence = false;
         while let Some(view) = self.current_view() {
             has_ended_absence = has_ended_absence || !view.list.is_drained(node);

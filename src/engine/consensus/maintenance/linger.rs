@@ -25,7 +25,8 @@ const REPORT_TIMEOUT: Duration = Duration::from_millis(250);
 pub async fn linger(cluster: &Arc<Cluster>, max: Duration) {
     let runtime = &cluster.runtime;
     let until = runtime.clock.slow_now() + max;
-    let (mut has_logged, mut margin) = (false, Duration::ZERO);
+    let mut has_logged = false;
+    let mut margin = Duration::ZERO;
     loop {
         inherit(cluster).await;
         // The rest grows if another daemon starts meanwhile.

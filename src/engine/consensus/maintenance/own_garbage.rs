@@ -62,7 +62,8 @@ impl OwnGarbage {
         mutant!(NotedInAnOutage, let is_ordinary = true);
         notes.set_members(is_ordinary.then(|| members_of(&view)));
         let records = notes.take_due(cluster.runtime.clock.slow_now());
-        let (began, pages) = (cluster.runtime.clock.now(), records.len().div_ceil(PAGE) as u32);
+        let began = cluster.runtime.clock.now();
+        let pages = records.len().div_ceil(PAGE) as u32;
         for (number, page) in (0..).zip(records.chunks(PAGE)) {
             cluster.runtime.clock.sleep_until(began + SPREAD * number / pages).await;
             if !self.may_remove(&view) || !self.have_synced(&view) {

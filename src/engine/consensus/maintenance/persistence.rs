@@ -67,14 +67,16 @@ impl PersistenceCheck {
         if self.mark != list.leases.mark {
             (self.mark, self.idle) = (list.leases.mark, BTreeMap::new());
         }
-        let (size, clock) = (list.size(), &cluster.runtime.clock);
+        let size = list.size();
+        let clock = &cluster.runtime.clock;
         let nodes: Vec<_> =
             answers.iter().map(|answer| answer.node).filter(|node| size.contains(*node)).collect();
         // A report is also a write. Up to Redis 7.0.10, the end of a rewrite leaves the file unsynced until the next one.
         let witnesses = rounds::witnesses(cluster, nodes.clone()).await;
         let asked = clock.now();
         let disks = self.look(cluster, nodes).await;
-        let (mut saved, mut at_once) = (0, 0);
+        let mut saved = 0;
+        let mut at_once = 0;
         for (node, disk) in disks {
             let Some(witness) = witnesses.of(node) else { continue };
             let has_list = answers.iter().any(|answer| {

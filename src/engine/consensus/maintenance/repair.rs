@@ -89,7 +89,8 @@ pub async fn repair_all(
         let repairs = intact.into_iter().map(|row| {
             row.records().flatten().for_each(|record| cluster.observe_token(record.promise.token));
             let records: Vec<_> = nodes.iter().copied().zip(row.records().map(|it| it.cloned())).collect();
-            let (key, view) = (row.key, &view);
+            let key = row.key;
+            let view = &view;
             async move { (key.clone(), repair_intact(cluster, view, &key, &records).await) }
         });
         results.extend(future::join_all(repairs).await);
@@ -268,7 +269,8 @@ fn must_wait(cluster: &Cluster, node: NodeIndex, record: Option<&Record>, highes
 
 /// Writes the current value again, under a new ballot.
 pub(super) async fn write_again(cluster: &Cluster, view: &View, key: &RegisterKey) -> RepairResult {
-    let (ballot, quorum) = (cluster.next_ballot(), view.list.size().quorum());
+    let ballot = cluster.next_ballot();
+    let quorum = view.list.size().quorum();
     let prepare = Operation::Prepare { key: key.clone(), ballot, soft: false };
     let answers = cluster.ask_members(view, &prepare).await;
     let damaged = damaged_in(&answers);

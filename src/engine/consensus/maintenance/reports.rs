@@ -81,7 +81,8 @@ impl Reporter {
     /// Runs until the daemon stops.
     pub async fn run(self) {
         // Repairs use the latest answers, and run concurrently so that they don't delay reports.
-        let (latest, (mut news, mut has_news)) = (Mutex::new(None), mpsc::channel(0));
+        let latest = Mutex::new(None);
+        let (mut news, mut has_news) = mpsc::channel(0);
         let reporting = self.keep_reporting(|view, reports| {
             *latest.lock() = Some((view, reports));
             let _ = news.try_send(());
@@ -98,7 +99,8 @@ impl Reporter {
 
     async fn keep_reporting(&self, mut repair: impl FnMut(Arc<View>, Reports)) {
         let runtime = self.cluster.runtime.clone();
-        let (mut standby, mut whole_at) = (Standby::new(self.roster_size), runtime.clock.now());
+        let mut standby = Standby::new(self.roster_size);
+        let mut whole_at = runtime.clock.now();
         self.cluster.duty.set(Role::Undecided, runtime.clock.now());
         loop {
             let pause = INTERVAL / 2 + runtime.entropy.jitter(INTERVAL);
@@ -145,7 +147,8 @@ impl Reporter {
     fn tell_of_clock_steps(&self) {
         for link in self.cluster.batchers().iter() {
             let Some(step_ms) = link.take_clock_step() else { continue };
-            let (node, address) = (link.index(), link.node().address());
+            let node = link.index();
+            let address = link.node().address();
             let length = Duration::from_millis((step_ms.unsigned_abs() + 50) / 100 * 100);
             let text = format!(
                 "its clock has jumped {} by about {}. No lease ends early by that, but TTLs and delays may: check its \

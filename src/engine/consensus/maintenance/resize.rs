@@ -168,7 +168,8 @@ fn check_remaining(cluster: &Cluster, view: &View, resize: Resize) -> Result<(),
 
 /// The first resize stores the configured addresses, so each must be that of its member.
 async fn check_configured(cluster: &Cluster, view: &View) -> Result<(), ResizeError> {
-    let (list, links) = (&view.list, cluster.batchers());
+    let list = &view.list;
+    let links = cluster.batchers();
     let has_incarnation = |link: &&NodeLink| {
         list.entry(link.index()).is_some_and(|entry| link.incarnation() == Some(entry.incarnation))
     };
@@ -181,7 +182,8 @@ async fn check_configured(cluster: &Cluster, view: &View) -> Result<(), ResizeEr
         return Err(RegisterError::no_quorum(cluster).into());
     }
     for link in missing {
-        let (node, location) = (link.index(), &*link.location);
+        let node = link.index();
+        let location = &*link.location;
         // A server that has been down since an earlier version can't be checked, and must be replaceable.
         let is_long_gone = witnesses.locations(list, node).is_empty() && !witnesses.is_in_use(list, node);
         mutant!(StoresUnchecked, continue);

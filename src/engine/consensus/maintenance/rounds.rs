@@ -30,7 +30,8 @@ pub type Strangers = BTreeMap<NodeIndex, ServerRefusal>;
 /// quorum belongs to one cluster, also leaves out the nodes of others. Returns no answers if the
 /// latest list names other servers than were asked; the next round asks those.
 async fn ask(cluster: &Cluster, operation: &Operation) -> (Vec<ListAnswer>, Strangers) {
-    let (links, encoded) = (cluster.batchers(), operation.encode());
+    let links = cluster.batchers();
+    let encoded = operation.encode();
     let list = cluster.views.current().map_or(Ballot::ZERO, |view| view.vid);
     let operations: Vec<_> = links.iter().map(|link| (link.index(), encoded.clone())).collect();
     let answers = cluster.ask_over(&links, list, operations.into_iter()).await;
@@ -43,7 +44,8 @@ async fn ask(cluster: &Cluster, operation: &Operation) -> (Vec<ListAnswer>, Stra
             _ => None,
         })
         .collect();
-    let (mut strangers, mut copies) = (drop_other_clusters(cluster, &mut answers), Vec::new());
+    let mut strangers = drop_other_clusters(cluster, &mut answers);
+    let mut copies = Vec::new();
     if let Some(fork) = Fork::of(&answers) {
         let witnesses = witnesses(cluster, nodes_of(&answers)).await;
         copies = fork.resolve(&mut answers, &witnesses);
@@ -73,7 +75,8 @@ async fn discard_damaged_lists(cluster: &Cluster, answers: &[(NodeIndex, Option<
 
 /// Returns those of the dropped nodes that no handshake will refuse.
 fn drop_other_clusters(cluster: &Cluster, answers: &mut Vec<ListAnswer>) -> Strangers {
-    let (clusters, mut strangers) = (clusters(answers), Strangers::new());
+    let clusters = clusters(answers);
+    let mut strangers = Strangers::new();
     let Some(ours) = cluster_of_quorum(&clusters, cluster.size()) else { return strangers };
     cluster.known().set(Some(ours));
     for (node, found) in clusters.into_iter().filter(|(_, id)| *id != ours) {

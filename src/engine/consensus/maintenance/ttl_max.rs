@@ -59,14 +59,17 @@ pub enum LowerError {
 /// A [`LowerError`].
 pub async fn lower(cluster: &Cluster) -> Result<Lowered, LowerError> {
     let runtime = &cluster.runtime;
-    let (give_up, mut before, mut is_lowered) = (runtime.clock.now() + PATIENCE, None, false);
+    let give_up = runtime.clock.now() + PATIENCE;
+    let mut before = None;
+    let mut is_lowered = false;
     loop {
         let (answers, _) = rounds::read(cluster).await;
         if let ListState::Committed { list, wait, .. } =
             ListState::of(&answers, cluster.connections.configured)
             && let Some(own) = cluster.own_ttls.get().filter(|_| !list.founding)
         {
-            let (found, ttl_max_ms) = (Duration::from_millis(list.ttl_max_ms), millis(own.max));
+            let found = Duration::from_millis(list.ttl_max_ms);
+            let ttl_max_ms = millis(own.max);
             if found <= own.max {
                 return Ok(Lowered { from: before.unwrap_or(found), to: found });
             }

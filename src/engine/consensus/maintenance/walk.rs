@@ -90,7 +90,9 @@ impl<'a> DataWalk<'a> {
             self.scan.begin_again();
         }
         let Some(&source) = sources.nodes.get(self.position) else { return Ok(None) };
-        let (is_first, count, mut began) = (self.position == 0, self.scan.count(), sources.begin());
+        let is_first = self.position == 0;
+        let count = self.scan.count();
+        let mut began = sources.begin();
         let read = |cursor| {
             began = sources.begin();
             let request =
@@ -121,7 +123,8 @@ impl Sources<'_> {
     }
 
     fn begin(&self) -> RowPage {
-        let (asked, view) = (self.cluster.runtime.clock.now(), self.cluster.views.current());
+        let asked = self.cluster.runtime.clock.now();
+        let view = self.cluster.views.current();
         RowPage { rows: Vec::new(), skipped: 0, floor: Ballot::ZERO, asked, view }
     }
 

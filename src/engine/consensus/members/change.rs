@@ -285,7 +285,8 @@ impl MemberChange {
                 }
             }
             MemberChange::ProlongWait { recovery, running_ms } => {
-                let (wait, running) = (list.wait(), Duration::from_millis(*running_ms));
+                let wait = list.wait();
+                let running = Duration::from_millis(*running_ms);
                 if list.recovery == Some(*recovery) && !wait.is_zero() && wait < running && !list.founding {
                     list.ttl_max_ms = list.ttl_max_ms.max(*running_ms);
                     list.wait_ms = list.wait_ms.map(|_| *running_ms);
@@ -384,7 +385,8 @@ mod tests {
 
     #[test]
     fn member_that_is_put_out_is_needed_until_its_drain_ends() {
-        let (node, was) = (NodeIndex(2), list().entries[2]);
+        let node = NodeIndex(2);
+        let was = list().entries[2];
         let put_out = MemberChange::PutOut { node, was, drain: DRAIN };
         assert_eq!(
             put_out.apply(&list()).unwrap().absences,
@@ -435,7 +437,8 @@ mod tests {
     #[test]
     fn wait_after_a_recovery_changes_only_under_its_stamp() {
         let stamp = |token| Stamp { ballot: Ballot { token, proposer: ProposerId(1) }, ordinal: 0 };
-        let (recovery, other) = (stamp(Token::ZERO.plus(7)), stamp(Token::ZERO));
+        let recovery = stamp(Token::ZERO.plus(7));
+        let other = stamp(Token::ZERO);
         let leases = LeaseLimits { mark: LeaseLimits::first_mark(recovery.ballot), ..list().leases };
         let waiting = MemberList { recovery: Some(recovery), wait_ms: Some(1_000), leases, ..list() };
         let prolong = |recovery, running_ms| MemberChange::ProlongWait { recovery, running_ms };
@@ -508,7 +511,8 @@ mod tests {
     #[test]
     fn only_the_wait_of_a_founding_can_be_ended() {
         let stamp = |token| Stamp { ballot: Ballot { token, proposer: ProposerId(1) }, ordinal: 0 };
-        let (waiting, other) = (stamp(Token::ZERO), stamp(Token::ZERO.plus(1)));
+        let waiting = stamp(Token::ZERO);
+        let other = stamp(Token::ZERO.plus(1));
         let end = MemberChange::EndWait { waiting };
         let new = MemberList { recovery: Some(waiting), ..list() };
         assert_eq!(end.apply(&new), Some(list()));

@@ -141,7 +141,8 @@ impl Servers {
     pub fn problem_of(&self, configured: Vec<String>) -> Option<String> {
         let (listed, left): (Vec<_>, Vec<_>) =
             configured.into_iter().partition(|location| self.iter().any(|(_, listed)| listed == location));
-        let (listed, all) = (listed.len(), self.iter().count());
+        let listed = listed.len();
+        let all = self.iter().count();
         if !self.are_configured() && !left.is_empty() {
             return Some(format!("names servers that have left the cluster: {}", left.join(", ")));
         }
@@ -417,7 +418,8 @@ impl MemberList {
             *header = FIELDS_HEADER;
         }
         let list: Self = rmp_serde::from_slice(&bytes).map_err(|error| error.to_string())?;
-        let (entries, servers) = (list.entries.len(), &list.servers);
+        let entries = list.entries.len();
+        let servers = &list.servers;
         let mut resized = servers.adding().into_iter().chain(servers.removing());
         let is_consistent = entries <= NODE_INDEXES
             && list.absences.iter().all(|absence| list.entry(absence.node).is_some())

@@ -57,7 +57,8 @@ pub enum ListLoss {
 impl ClusterNote {
     /// The note for a view.
     pub fn of(view: &View, configured: Vec<String>, before: Option<&Self>) -> Self {
-        let (id, servers) = (view.list.id, servers_of(&view.list, configured.clone()));
+        let id = view.list.id;
+        let servers = servers_of(&view.list, configured.clone());
         let since = before
             .filter(|before| before.id == id && before.servers == servers && before.configured == configured)
             .map_or(view.vid, |before| before.since);

@@ -62,7 +62,8 @@ impl ResizeRequest {
         if list.servers.are_configured() {
             list.servers.locations = self.configured.iter().cloned().map(Some).collect();
         }
-        let (known, removing) = (self.index_of(&self.add, old), self.index_of(&self.remove, old));
+        let known = self.index_of(&self.add, old);
+        let removing = self.index_of(&self.remove, old);
         let under_way = (list.servers.adding(), list.servers.removing());
         match (&self.add, &self.remove) {
             (Some(_), None) if known.is_some() && known == under_way.1 => list.cancel_resize(),
@@ -151,7 +152,8 @@ mod tests {
     #[test]
     fn impossible_requests_are_refused() {
         let of_size = |nodes| MemberList { entries: vec![list().entries[0]; nodes], ..list() };
-        let (adding, removing) = (apply(&list(), "x", "").unwrap(), apply(&list(), "", "a").unwrap());
+        let adding = apply(&list(), "x", "").unwrap();
+        let removing = apply(&list(), "", "a").unwrap();
         assert_eq!(apply(&adding, "", "b"), Err(ResizeRefusal::StillAdding("x".into())));
         assert_eq!(apply(&removing, "x", ""), Err(ResizeRefusal::StillRemoving("a".into())));
         assert_eq!(apply(&list(), "x", "y"), Err(ResizeRefusal::NoSuchNode("y".into())));

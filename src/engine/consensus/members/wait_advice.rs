@@ -37,7 +37,8 @@ pub fn forecast(
 
 /// Says in a sentence why the running wait has its length.
 pub fn reason(list: &MemberList) -> String {
-    let (size, wait) = (list.size(), duration_as_text(list.wait()));
+    let size = list.size();
+    let wait = duration_as_text(list.wait());
     let syncing = size.indexes().filter(|node| list.noted_policy(*node) > SyncPolicy::Never).count();
     let cause = match list.loss {
         _ if list.wait_ms.is_some() => return format!("The wait is {wait}, the longest lease in use."),

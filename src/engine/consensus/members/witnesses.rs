@@ -370,7 +370,8 @@ mod tests {
         for state in [MemberState::Out, MemberState::Joining] {
             let in_use = Err(RecoveryDoubt::InUse("a".into()));
             for (servers, expected) in [("a! b+ c-", Ok(())), ("a! b- c-", in_use)] {
-                let (mut witnesses, mut list) = (witnesses(servers), list());
+                let mut witnesses = witnesses(servers);
+                let mut list = list();
                 witnesses.0[0].reported.nodes[2].unreached = IN_USE_WITHIN;
                 list.entries[1].state = state;
                 assert_eq!(witnesses.allow_recovery(&list), expected, "{servers}, {state:?}");

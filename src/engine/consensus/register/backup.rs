@@ -156,7 +156,8 @@ impl<K: Kind> Registers<K> {
         token: Token,
         deadline: Moment,
     ) -> Result<(), RegisterError> {
-        let (cluster, key) = (self.cluster(), RegisterKey::new(K::LETTER, name));
+        let cluster = self.cluster();
+        let key = RegisterKey::new(K::LETTER, name);
         mutant!(ImportIgnoresTokens, let token = Token::ZERO);
         cluster.tokens.observe(token);
         cluster.note_bare(key.clone());

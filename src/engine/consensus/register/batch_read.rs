@@ -68,7 +68,8 @@ impl BatchRead {
     }
 
     fn result(&mut self) -> Option<BatchReadResult> {
-        let (answers, outstanding) = (std::mem::take(&mut self.answers), self.tally.outstanding());
+        let answers = std::mem::take(&mut self.answers);
+        let outstanding = self.tally.outstanding();
         let has_quorum = read_status(&self.tally) == QuorumStatus::Reached;
         has_quorum.then_some(BatchReadResult { size: self.size, answers, outstanding })
     }

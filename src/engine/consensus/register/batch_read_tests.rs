@@ -75,7 +75,8 @@ fn read_is_answered_if_the_value_is_committed() {
 #[test]
 fn changes_need_a_round_of_their_own() {
     let stamped = || numbers(5, 2, true);
-    let (read, change) = (Append::Read, Append::IfAged(9));
+    let read = Append::Read;
+    let change = Append::IfAged(9);
     assert_eq!(
         answer(&change, [stamped(), stamped()], 10),
         Some(2),

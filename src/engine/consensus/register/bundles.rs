@@ -141,7 +141,8 @@ impl<K: Kind> RoundRunner<K> {
             operations.push(operation);
             rounds.push(Some(BundledRound { round, prepare, wake_at: None, gated: 0 }));
         }
-        let (open, silent) = (rounds.len(), size.indexes().collect());
+        let open = rounds.len();
+        let silent = size.indexes().collect();
         view.filter(|_| open > 0).map(|view| {
             let operations = Arc::new(OperationBundle::new(view.vid, operations));
             Bundle { view, size, operations, rounds, open, silent }
@@ -194,7 +195,8 @@ impl<K: Kind> RoundRunner<K> {
 
     /// Sends a bundle, and takes the answers until each round has left it.
     async fn run_bundle(self: &Arc<Self>, mut bundle: Bundle<K>) {
-        let (cluster, clock) = (&*self.cluster, &*self.cluster.runtime.clock);
+        let cluster = &*self.cluster;
+        let clock = &*self.cluster.runtime.clock;
         let replies = Inbox::with_capacity(bundle.size.nodes());
         bundle.send(cluster, &replies.sender());
         let times_out_at = clock.now() + ROUND_TIMEOUT;

@@ -40,7 +40,8 @@ pub fn table<const N: usize>(run: impl Fn([&str; N]) -> String, rows: &str) {
         let cells: Vec<_> = row.split('|').map(str::trim).collect();
         let (inputs, expected) = cells[1..].split_first_chunk().expect("a row has all inputs");
         let found = catch_unwind(AssertUnwindSafe(|| run(*inputs))).unwrap_or("the panic above".to_owned());
-        let (name, expected) = (cells[0], expected.join(" | "));
+        let name = cells[0];
+        let expected = expected.join(" | ");
         if found != expected {
             failures.push(format!("{name}: {inputs:?}\n  expected: {expected}\n  found:    {found}"));
         }

@@ -115,7 +115,8 @@ impl<K: Kind> Registers<K> {
         wait: impl Fn(&[T]) -> Duration,
         deadline: Moment,
     ) -> Result<Vec<T>, RegisterError> {
-        let (runner, cluster) = (&self.runner, self.cluster());
+        let runner = &self.runner;
+        let cluster = self.cluster();
         let deadline = deadline.min(runner.now() + runner.patience);
         loop {
             if let Some(view) = cluster.views.current()

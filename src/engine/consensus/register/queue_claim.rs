@@ -274,7 +274,8 @@ mod tests {
     }
 
     fn claimer() -> Claimer {
-        let (mark, used) = (Duration::from_secs(1), Duration::ZERO);
+        let mark = Duration::from_secs(1);
+        let used = Duration::ZERO;
         let request = ClaimRequest {
             queue: "q".into(),
             count: 2,
@@ -291,8 +292,10 @@ mod tests {
     /// Feeds replies to a claim and returns its actions, one letter each: `s`end, `w`ait, `t`imed
     /// wait, `d`one, `n`o quorum.
     fn run(replies: &[(u8, NodeReply)]) -> (String, Option<ClaimAnswers>) {
-        let (tokens, jitter) = (|_| Token::new(5).unwrap(), |most| most);
-        let (now, free_memory) = (Moment::ZERO, || FreeMemory::Everywhere);
+        let tokens = |_| Token::new(5).unwrap();
+        let jitter = |most| most;
+        let now = Moment::ZERO;
+        let free_memory = || FreeMemory::Everywhere;
         let context = Context {
             now,
             tokens: &tokens,

@@ -202,8 +202,10 @@ impl<K: Kind> ReadBatcher<K> {
         queue.reads.retain(|read| !read.answer.is_canceled());
         let count = queue.reads.len().min(limits::BATCH_OPERATIONS_MAX);
         let mut positions = HashMap::with_capacity(count);
-        let (mut reads, mut keys) = (Vec::with_capacity(count), Vec::with_capacity(count));
-        let (mut bytes, mut unknown) = (0, 0);
+        let mut reads = Vec::with_capacity(count);
+        let mut keys = Vec::with_capacity(count);
+        let mut bytes = 0;
+        let mut unknown = 0;
         while reads.len() < count {
             let name = &queue.reads.front().expect("at least `count` reads are waiting").name;
             let position = match positions.get(name) {

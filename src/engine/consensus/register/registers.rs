@@ -210,7 +210,8 @@ impl<K: Kind> Registers<K> {
         let enqueued = self.runner.now();
         let mut shard = self.runner.shards.lock(name);
         let (name, queue) = shard.queue(name);
-        let (waiting, max) = (queue.waiting.len(), limits::CHANGES_QUEUED_MAX);
+        let waiting = queue.waiting.len();
+        let max = limits::CHANGES_QUEUED_MAX;
         if waiting + N > max {
             return Err(RegisterError::Overloaded { waiting, max });
         }
@@ -354,7 +355,8 @@ impl<K: Kind> Registers<K> {
     /// # Errors
     /// A [`RegisterError`]. At most the read has finished a write of another daemon.
     pub async fn read(&self, name: &str, deadline: Moment) -> Result<Observed<K::Value>, RegisterError> {
-        let (runner, cluster) = (&self.runner, &**self.cluster());
+        let runner = &self.runner;
+        let cluster = &**self.cluster();
         let key = RegisterKey::new(K::LETTER, name);
         let mut reader = Proposer::<K>::new(key, cluster.size(), cluster.proposer, Vec::new(), None);
         let started = runner.now();
@@ -402,7 +404,8 @@ impl<K: Kind> Registers<K> {
     /// [`RegisterError::NoQuorum`]. At most the claim has got promises, and has hidden some items
     /// from other claims for the time that the request says.
     pub async fn claim(&self, request: ClaimRequest, deadline: Moment) -> Result<ClaimResult, RegisterError> {
-        let (runner, cluster) = (&self.runner, &**self.cluster());
+        let runner = &self.runner;
+        let cluster = &**self.cluster();
         let deadline = deadline.min(runner.now() + runner.patience);
         let mut claimer = Claimer::new(request, cluster.size());
         let (answers, view) = drive_from(cluster, &mut claimer, deadline, None).await;
@@ -422,7 +425,8 @@ impl<K: Kind> Registers<K> {
     pub async fn claim_at_first(&self, request: ClaimRequest) -> Option<ClaimResult> {
         let cluster = self.cluster();
         let view = cluster.views.current()?;
-        let (size, ballot) = (view.list.size(), request.ballot);
+        let size = view.list.size();
+        let ballot = request.ballot;
         let first = size.indexes().find(|node| cluster.is_reachable(&view, *node))?;
         let operation = Operation::Claim(request).encode();
         let answers = cluster.ask_under(view.vid, std::iter::once((first, operation))).await;

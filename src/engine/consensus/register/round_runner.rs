@@ -89,7 +89,8 @@ impl<K: Kind> Followers<K> for Latecomers<'_, K> {
     }
 
     fn join(&mut self, proposer: &mut Proposer<K>) -> Moment {
-        let (mut shard, mut latest) = (self.shards.lock(self.name), Moment::ZERO);
+        let mut shard = self.shards.lock(self.name);
+        let mut latest = Moment::ZERO;
         let queue = shard.queues.get_mut(self.name).expect("its queue stays while a round runs");
         queue.waiting.retain(|change| !change.queued.cancellation.is_withdrawn());
         let count = queue.waiting.len().min(limits::CHANGESET_MAX - self.callers.len());
@@ -118,7 +119,8 @@ impl<K: Kind> RoundRunner<K> {
         let cluster = &*self.cluster;
         let unknown_since = changeset.unknown_since();
         let Changeset { changes, warm, promises } = changeset;
-        let (key, started) = (RegisterKey::new(K::LETTER, name), self.now());
+        let key = RegisterKey::new(K::LETTER, name);
+        let started = self.now();
         let is_crowded = is_crowded::<K>(&cluster.crowding, &key, started);
         // Other daemons have outbid the warm promise, or wait for their turn.
         let warm = warm.filter(|_| !is_crowded);
@@ -214,7 +216,8 @@ impl<K: Kind> RoundRunner<K> {
         let (counter, result) = match outcome {
             ChangeOutcome::Done { answer, ballot, first_sent, events } => {
                 for LeaseEvent { what, owner, token } in events {
-                    let (owner, fencing_token) = (owner.as_str(), token.get());
+                    let owner = owner.as_str();
+                    let fencing_token = token.get();
                     tracing::debug!(target: AUDIT, parent: None, name, owner, fencing_token, outcome = what, "lease");
                 }
                 let slack = || self.cluster.batchers().iter().map(|link| link.clock_slack()).max();

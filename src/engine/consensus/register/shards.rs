@@ -46,8 +46,8 @@ impl<K: Kind> Shards<K> {
         }
         // The buffer of waiting changes is larger than all the rest.
         queue.waiting.shrink_to_fit();
-        let (bytes, ended) =
-            (QUEUE_BYTES + name.len() + queue.warm.as_deref().map_or(0, WarmPromise::memory), queue.ended);
+        let bytes = QUEUE_BYTES + name.len() + queue.warm.as_deref().map_or(0, WarmPromise::memory);
+        let ended = queue.ended;
         self.cache.recount(std::mem::replace(&mut queue.cached, bytes), bytes);
         drop(shard);
         if is_new {

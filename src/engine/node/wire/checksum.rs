@@ -48,7 +48,8 @@ fn sum(vid: Ballot, named_value: &[u8]) -> [u8; 4] {
 /// decode them.
 pub(super) fn append(out: &mut Vec<u8>, key: &RegisterKey, vid: Ballot, value: &[u8]) {
     if !value.is_empty() {
-        let (start, seal) = (out.len(), seal_of(out));
+        let start = out.len();
+        let seal = seal_of(out);
         out.extend_from_slice(value);
         out.extend(seal);
         out.extend(name_sum(key));
@@ -115,7 +116,8 @@ fn is_whole_without_sum(mut stored: &[u8], is_list: bool) -> bool {
 #[cfg(debug_assertions)]
 pub fn without_seal(raw: &[u8], vid: Ballot, times: usize, has_checksum: bool) -> Vec<u8> {
     let (rest, times) = raw.split_at(raw.len() - times);
-    let (named_end, found) = (rest.len() - 4, &rest[rest.len() - 4..]);
+    let named_end = rest.len() - 4;
+    let found = &rest[rest.len() - 4..];
     let name = &rest[named_end - size_of::<NameSum>()..named_end];
     let rest = &rest[..named_end - name.len() - size_of::<Seal>()];
     let start = (0..rest.len()).find(|start| sum(vid, &raw[*start..named_end]) == found);
@@ -140,8 +142,8 @@ mod tests {
     #[test]
     fn each_flipped_bit_is_found() {
         let key = RegisterKey::new('k', "balance");
-        let (message, list) =
-            (b"\x03\x091000777xy".to_vec(), rmp_serde::to_vec(&("id", [1, 2, 3], 9)).unwrap());
+        let message = b"\x03\x091000777xy".to_vec();
+        let list = rmp_serde::to_vec(&("id", [1, 2, 3], 9)).unwrap();
         for (value, is_list) in [(message, false), (list, true)] {
             assert_eq!(check(vid(5), &value, is_list), Some((&value[..], None)), "of an earlier version");
             let mut header = vec![0; 43];

@@ -194,8 +194,10 @@ fn decode_with(
         (input.number()? != 0).then_some(Ok(()))
     } else {
         input.array()?;
-        let (used, max, locks, once_keys) =
-            (input.number()?, input.number()?, input.number()?, input.number()?);
+        let used = input.number()?;
+        let max = input.number()?;
+        let locks = input.number()?;
+        let once_keys = input.number()?;
         Some(Err(Excess { used, max, locks, once_keys }))
     };
     let refusal = if input.is_false() { None } else { Some(input.text()?) };
@@ -220,7 +222,8 @@ fn decode_answer(input: &mut Reader<'_>, now_us: u64) -> Result<Option<Answer>, 
         RECORD if input.is_false() => Answer::Record(None),
         RECORD => stored(input.bytes()?, now_us, |record| Answer::Record(Some(record))),
         PROMISED => {
-            let (raw, floor) = (input.bytes()?, input.ballot()?);
+            let raw = input.bytes()?;
+            let floor = input.ballot()?;
             stored(raw, now_us, |record| Answer::Promised { record, floor })
         }
         HELD => stored(input.bytes()?, now_us, |record| Answer::Held { record }),
@@ -255,7 +258,8 @@ fn decode_answer(input: &mut Reader<'_>, now_us: u64) -> Result<Option<Answer>, 
             Answer::Sizes((0..input.array()? / 3).map(|_| decode_size(input)).collect::<Result<_, _>>()?)
         }
         FIRST_OF => {
-            let (member, raw) = (input.member()?, input.bytes()?);
+            let member = input.member()?;
+            let raw = input.bytes()?;
             Answer::FirstBlocked(
                 (!member.is_empty()).then(|| (member, decode_record(raw, now_us).ok().map(Box::new))),
             )
@@ -279,7 +283,8 @@ fn stored(raw: &[u8], now_us: u64, answer: impl FnOnce(Record) -> Answer) -> Ans
 }
 
 fn decode_page(input: &mut Reader<'_>, now_us: u64) -> Result<RecordPage, Malformed> {
-    let (cursor, floor) = (Bytes::copy_from_slice(input.bytes()?), input.ballot()?);
+    let cursor = Bytes::copy_from_slice(input.bytes()?);
+    let floor = input.ballot()?;
     let mut rows: Vec<_> = input.full_keys()?.into_iter().map(|key| (key, None)).collect();
     let examined = input.array()?;
     for (_, raw) in rows.get_mut(..examined).ok_or(Malformed("more records than keys"))? {
@@ -301,10 +306,13 @@ fn decode_claimed(input: &mut Reader<'_>, now_us: u64) -> Result<ClaimAnswer, Ma
     let items = items.collect::<Result<Vec<_>, Malformed>>()?;
     // Leave out damaged items; other nodes have them.
     let items = items.into_iter().filter_map(|(member, record)| Some((member, record?))).collect();
-    let (floor, next_due) = (input.ballot()?, input.signed()?);
+    let floor = input.ballot()?;
+    let next_due = input.signed()?;
     let next_due = u64::try_from(next_due).ok().map(Duration::from_millis);
-    let (contended, is_cut_short) = (input.number()? != 0, input.number()? != 0);
-    let (age, length) = (input.number()?, input.number()?);
+    let contended = input.number()? != 0;
+    let is_cut_short = input.number()? != 0;
+    let age = input.number()?;
+    let length = input.number()?;
     let overdue = (length > 0).then(|| [age, length].map(Duration::from_millis));
     Ok(ClaimAnswer { items, floor, next_due, contended, is_cut_short, overdue, place: decode_place(input)? })
 }
@@ -316,11 +324,15 @@ fn decode_place(input: &mut Reader<'_>) -> Result<IdlePlace, Malformed> {
 }
 
 fn decode_census(input: &mut Reader<'_>) -> Result<Census, Malformed> {
-    let (ready, delayed, leased) = (input.number()?, input.number()?, input.number()?);
-    let (dead, done, kept) = (input.number()?, input.number()?, input.number()?);
+    let ready = input.number()?;
+    let delayed = input.number()?;
+    let leased = input.number()?;
+    let dead = input.number()?;
+    let done = input.number()?;
+    let kept = input.number()?;
     let members = (0..input.array()?).map(|_| input.member()).collect::<Result<_, Malformed>>()?;
-    let (blocked, oldest_blocked) =
-        (input.number()?, Some(input.member()?).filter(|oldest| !oldest.is_empty()));
+    let blocked = input.number()?;
+    let oldest_blocked = Some(input.member()?).filter(|oldest| !oldest.is_empty());
     Ok(Census {
         ready,
         delayed,
@@ -338,13 +350,16 @@ fn decode_census(input: &mut Reader<'_>) -> Result<Census, Malformed> {
 }
 
 fn decode_size(input: &mut Reader<'_>) -> Result<QueueSize, Malformed> {
-    let (bytes, dead) = (input.number()?, input.number()?);
+    let bytes = input.number()?;
+    let dead = input.number()?;
     Ok(QueueSize { bytes, dead, oldest_ready: Some(input.member()?).filter(|oldest| !oldest.is_empty()) })
 }
 
 fn decode_inventory(input: &mut Reader<'_>) -> Result<Inventory, Malformed> {
-    let (locks, keys) = (input.number()?, input.number()?);
-    let (queues, daemons) = (input.number()?, input.number()?);
+    let locks = input.number()?;
+    let keys = input.number()?;
+    let queues = input.number()?;
+    let daemons = input.number()?;
     let reported =
         (0..input.array()? / 2).map(|_| Ok((input.text()?, Duration::from_millis(input.number()?))));
     Ok(Inventory { locks, keys, queues, daemons, reported: reported.collect::<Result<_, Malformed>>()? })
@@ -352,12 +367,16 @@ fn decode_inventory(input: &mut Reader<'_>) -> Result<Inventory, Malformed> {
 
 fn decode_reported(input: &mut Reader<'_>) -> Result<ReportAnswer, Malformed> {
     let told = (0..input.array()? / 5).map(|_| {
-        let (unreached, incarnation) = (Duration::from_micros(input.number()?), input.incarnation()?);
-        let (writes, saved_writes) = (input.number()?, input.number()?);
+        let unreached = Duration::from_micros(input.number()?);
+        let incarnation = input.incarnation()?;
+        let writes = input.number()?;
+        let saved_writes = input.number()?;
         Ok(PeerReport { unreached, incarnation, writes, saved_writes, notes: input.number()? })
     });
     let nodes = told.collect::<Result<_, Malformed>>()?;
-    let (aside, writes, phase) = (input.incarnation()?, input.number()?, input.number()?);
+    let aside = input.incarnation()?;
+    let writes = input.number()?;
+    let phase = input.number()?;
     let join = JoinState {
         wiping: phase == WIPING,
         merged: input.number()?,
@@ -386,8 +405,11 @@ fn decode_daemon(input: &mut Reader<'_>) -> Result<ProposerId, Malformed> {
 
 /// Reads the end of a reply. Stored checkpoints that are damaged or of another line are left out.
 fn read_clock(input: &mut Reader<'_>) -> Result<ClockReading, Malformed> {
-    let (line, era, setback) = (input.number()?, input.number()?, input.number()?);
-    let (old_doubt, doubt) = (input.number()?, [input.number()?, input.number()?]);
+    let line = input.number()?;
+    let era = input.number()?;
+    let setback = input.number()?;
+    let old_doubt = input.number()?;
+    let doubt = [input.number()?, input.number()?];
     let inherited = read_stored(&mut Reader(input.bytes()?), line);
     Ok(ClockReading { timeline: [line, era], setback, old_doubt, doubt, inherited })
 }

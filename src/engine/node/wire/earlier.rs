@@ -41,9 +41,13 @@ impl Record4 {
     /// [`Malformed`] if it is damaged.
     pub fn decode(raw: &[u8]) -> Result<Self, Malformed> {
         let mut input = Reader(raw);
-        let (promise, ballot) = (ballot(&mut input)?, ballot(&mut input)?);
-        let (is_copied, _listed) = (input.number()? != 0, input.number()?);
-        let (_place, _due, _guard) = (input.bytes()?, input.number()?, input.number()?);
+        let promise = ballot(&mut input)?;
+        let ballot = ballot(&mut input)?;
+        let is_copied = input.number()? != 0;
+        let _listed = input.number()?;
+        let _place = input.bytes()?;
+        let _due = input.number()?;
+        let _guard = input.number()?;
         let times = input.bytes()?.chunks(Stamp::BYTES + TIME_DIGITS).map(time).collect::<Result<_, _>>()?;
         let vid = input.vid()?;
         let recent = decode_vids(vid, input.bytes()?)?;
@@ -123,8 +127,14 @@ fn index_entry(accept: &Accept, since_us: Option<u64>) -> Option<(Bytes, String,
 pub fn node_record(raw: &[u8], replication_id: &str, cluster: &str) -> Result<Vec<u8>, Malformed> {
     let mut input = Reader(raw);
     input.array()?;
-    let (_format, name, nodes, index) = (input.number()?, input.bytes()?, input.number()?, input.number()?);
-    let (run, incarnation, aside, begun) = (input.bytes()?, input.bytes()?, input.bytes()?, input.bytes()?);
+    let _format = input.number()?;
+    let name = input.bytes()?;
+    let nodes = input.number()?;
+    let index = input.number()?;
+    let run = input.bytes()?;
+    let incarnation = input.bytes()?;
+    let aside = input.bytes()?;
+    let begun = input.bytes()?;
     // A join that was under way begins again.
     let incarnation = if input.number()? == 0 { incarnation } else { b"" };
     let run = [run, replication_id.as_bytes()].concat();

@@ -168,7 +168,8 @@ impl Operation {
     /// Encodes the operation. The Lua files that define the operations describe their arguments.
     pub fn encode(&self) -> Encoded {
         let mut out = Writer(Vec::with_capacity(64));
-        let (mut wake, mut reminder) = (Bytes::new(), None);
+        let mut wake = Bytes::new();
+        let mut reminder = None;
         let code = match self {
             Operation::Read { .. } => READ,
             Operation::Prepare { ballot, soft, .. } => {
@@ -434,8 +435,11 @@ pub fn encode<'a>(list: Ballot, operations: impl ExactSizeIterator<Item = &'a En
     args.extend([Bytes::new(), Bytes::new()]);
     let mut codes = Vec::with_capacity(count);
     let mut seen = HashSet::with_capacity(count);
-    let (mut late, mut wakes, mut reminders) = (Vec::new(), Vec::new(), Vec::new());
-    let (mut lowest, mut places) = (None, Places::default());
+    let mut late = Vec::new();
+    let mut wakes = Vec::new();
+    let mut reminders = Vec::new();
+    let mut lowest = None;
+    let mut places = Places::default();
     let mut is_saved = false;
     for operation in operations {
         is_saved |= operation.is_saved;

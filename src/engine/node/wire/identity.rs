@@ -45,10 +45,14 @@ impl StoredNode {
             return Err(Malformed("another format"));
         }
         let cluster = String::from_utf8_lossy(input.bytes()?).into_owned();
-        let (_nodes, index, _id) = (input.number()?, input.number()?, input.bytes()?);
+        let _nodes = input.number()?;
+        let index = input.number()?;
+        let _id = input.bytes()?;
         let index = NodeIndex(index.try_into().map_err(|_| Malformed("index expected"))?);
         let is_same_run = input.bytes()? == run.as_bytes();
-        let (incarnation, aside, _begun) = (input.incarnation()?, input.incarnation()?, input.bytes()?);
+        let incarnation = input.incarnation()?;
+        let aside = input.incarnation()?;
+        let _begun = input.bytes()?;
         let is_serving = input.number()? == 0;
         let (incarnation, aside) = match is_same_run {
             true => (incarnation, aside),
@@ -100,7 +104,8 @@ pub fn decode_seen(raw: &[u8], now_us: u64) -> Result<Vec<PeerReport>, Malformed
     let peers = (0..input.array()?).map(|_| {
         input.array()?;
         let unreached = Duration::from_micros(now_us.saturating_sub(input.number()?));
-        let (incarnation, writes) = (input.incarnation()?, input.number()?);
+        let incarnation = input.incarnation()?;
+        let writes = input.number()?;
         Ok(PeerReport { unreached, incarnation, writes, saved_writes: writes, notes: 0 })
     });
     let mut peers = peers.collect::<Result<Vec<_>, Malformed>>()?;

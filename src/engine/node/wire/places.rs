@@ -39,7 +39,8 @@ impl<'a> Places<'a> {
         else {
             return;
         };
-        let (queue, id) = (&name[..separator], &name[separator + 1..]);
+        let queue = &name[..separator];
+        let id = &name[separator + 1..];
         let found = self.0.iter().position(|places| places.queue == queue);
         let at = found.unwrap_or_else(|| {
             self.0.push(QueuePlaces { queue, classes: Vec::new(), items: Vec::new() });

@@ -129,7 +129,8 @@ fn vids_after<'a>(ballot: Ballot, vids: impl Iterator<Item = &'a Ballot>) -> Vec
             before = *vid;
             continue;
         }
-        let (token, last) = (vid.token.get(), before.token.get());
+        let token = vid.token.get();
+        let last = before.token.get();
         let is_other = vid.proposer != before.proposer;
         let marks = u64::from(token > last) * HIGHER + u64::from(is_other) * OTHER;
         let marked = (token.abs_diff(last) << 2) | marks;
@@ -154,7 +155,8 @@ pub(super) fn decode_vids(ballot: Ballot, mut input: &[u8]) -> Result<Vec<Ballot
             vids.push(before);
             continue;
         }
-        let (last, distance) = (before.token.get(), marked >> 2);
+        let last = before.token.get();
+        let distance = marked >> 2;
         let is_higher = marked & HIGHER != 0;
         let token = if is_higher { last.checked_add(distance) } else { last.checked_sub(distance) };
         let token = token.and_then(Token::new).ok_or(Malformed("token out of range"))?;
@@ -203,12 +205,14 @@ struct Header {
 
 impl Header {
     fn read(input: &mut Reader<'_>) -> Result<Self, Malformed> {
-        let (promise, ballot) = (input.ballot()?, input.ballot()?);
+        let promise = input.ballot()?;
+        let ballot = input.ballot()?;
         if input.number(1)? != u64::from(FORMAT) {
             return Err(Malformed("its format is unknown"));
         }
         let state = input.take(1)?[0];
-        let (guard, stamps) = (input.millis()?, input.number(2)? as usize);
+        let guard = input.millis()?;
+        let stamps = input.number(2)? as usize;
         Ok(Self { promise, ballot, state, guard, stamps })
     }
 
@@ -276,7 +280,8 @@ pub(super) fn decode_named(raw: &[u8], now_us: u64) -> Result<(Record, Option<Na
 fn decode_without_value(raw: &[u8], now_us: u64) -> Result<(Record, Option<Ballot>, &[u8]), Malformed> {
     let mut input = Reader(raw);
     let header = Header::read(&mut input)?;
-    let (mut place, mut list_vid) = (None, None);
+    let mut place = None;
+    let mut list_vid = None;
     if header.state & ITEM_FLAG != 0 {
         let order = ItemOrder(input.take(11)?.try_into().expect("11 bytes"));
         let due = input.millis()?;

@@ -42,9 +42,11 @@ impl Queues {
         if has_expired(&backup.view) {
             return Ok(Restored::Expired);
         }
-        let (id, order) = (backup.view.id.clone(), backup.order);
+        let id = backup.view.id.clone();
+        let order = backup.order;
         self.options.of_created(queue, deadline).await?;
-        let (name, token) = (name_of(queue, &backup.view.id), backup.order.max(backup.view.token));
+        let name = name_of(queue, &backup.view.id);
+        let token = backup.order.max(backup.view.token);
         let changed = self
             .items
             .registers

@@ -145,7 +145,8 @@ impl Consumer {
         commands: BoxStream<'static, ConsumeCommand>,
         mut client_gone: oneshot::Receiver<()>,
     ) {
-        let (queues, request) = (self.queues.clone(), self.request.clone());
+        let queues = self.queues.clone();
+        let request = self.request.clone();
         let mut commands = commands.fuse();
         let mut reserving: Option<BoxFuture<'_, Result<Vec<Reserved>, QueueError>>> = None;
         let mut takes_commands = true;
@@ -184,7 +185,8 @@ impl Consumer {
                 reserving = Some(async { OptionFuture::from(answer).then(|_| items).await }.boxed());
             }
             self.report_expired();
-            let (has_room, takes_more) = (self.has_room(), self.takes_more());
+            let has_room = self.has_room();
+            let takes_more = self.takes_more();
             let next_timeout = self.next_timeout();
             if next_timeout < timer_at || timer.is_terminated() {
                 (timer_at, timer) =
@@ -352,7 +354,8 @@ impl Consumer {
     }
 
     fn postpone(&self, Reserved { id, lease_id, ttl, .. }: Reserved) {
-        let (queues, queue) = (self.queues.clone(), self.request.queue.clone());
+        let queues = self.queues.clone();
+        let queue = self.request.queue.clone();
         let delay =
             SUSPECT_DELAY_MIN + queues.items.runtime().entropy.jitter(ttl.saturating_sub(SUSPECT_DELAY_MIN));
         let lease = Leased { id: id.clone(), lease_id };
@@ -380,7 +383,8 @@ impl Consumer {
 
     /// Starts the nack, or an ack if there is none.
     fn settle(&mut self, lease: Leased, nack: Option<Nack>) {
-        let (queues, queue) = (self.queues.clone(), self.request.queue.clone());
+        let queues = self.queues.clone();
+        let queue = self.request.queue.clone();
         if self.in_flight.get(&lease.id).is_some_and(|item| item.lease_id == lease.lease_id) {
             self.in_flight.remove(&lease.id);
         }
@@ -431,7 +435,8 @@ impl Consumer {
     }
 
     async fn on_read(&mut self, lease: Leased, left: Result<Option<Duration>, QueueError>) -> Next {
-        let (runtime, now) = (self.queues.items.runtime(), self.queues.items.now());
+        let runtime = self.queues.items.runtime();
+        let now = self.queues.items.now();
         let item = self.in_flight.get_mut(&lease.id).filter(|item| item.lease_id == lease.lease_id);
         let Some(item) = item else { return Next::Continue };
         match left {
@@ -466,7 +471,9 @@ impl Consumer {
                 continue;
             }
             item.next_extension = Moment::FAR;
-            let (queues, queue, token) = (self.queues.clone(), self.request.queue.clone(), item.token);
+            let queues = self.queues.clone();
+            let queue = self.request.queue.clone();
+            let token = item.token;
             let lease = Leased { id: id.clone(), lease_id: item.lease_id };
             let deadline = now + extension::interval(item.ttl);
             let read = async move {
@@ -516,7 +523,8 @@ impl Consumer {
                 continue;
             }
             item.next_extension = Moment::FAR;
-            let (queues, queue) = (self.queues.clone(), self.request.queue.clone());
+            let queues = self.queues.clone();
+            let queue = self.request.queue.clone();
             let lease = Leased { id: id.clone(), lease_id: item.lease_id };
             let deadline = item.valid_until;
             let ttl = self.request.lease_ttl;

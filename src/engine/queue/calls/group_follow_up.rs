@@ -67,10 +67,13 @@ mod tests {
 
     #[test]
     fn group_is_advanced_unless_an_item_has_the_turn() {
-        let (entry, place) = (Token::ZERO.plus(5), Token::ZERO.plus(9));
+        let entry = Token::ZERO.plus(5);
+        let place = Token::ZERO.plus(9);
         let turn = || GroupTurn { id: ItemId::unique(1), entry };
-        let (ours, other) = (|| DrawnTurn::Ours(turn()), || DrawnTurn::Other(turn()));
-        let (seen, ended) = (|| GroupNews::Seen(turn()), || GroupNews::Ended(turn(), None));
+        let ours = || DrawnTurn::Ours(turn());
+        let other = || DrawnTurn::Other(turn());
+        let seen = || GroupNews::Seen(turn());
+        let ended = || GroupNews::Ended(turn(), None);
         let alive =
             FirstItem { standing: Standing::First { entry, place }, is_alive: true, has_commit: false };
         let done = FirstItem { is_alive: false, ..alive };

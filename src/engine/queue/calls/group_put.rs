@@ -71,7 +71,8 @@ impl<'a> GroupPut<'a> {
     /// Returns one result for each item, in order. After an error the rest fails, too, so that a retry keeps
     /// the order.
     pub async fn put(&self, items: Vec<NewItem>) -> Vec<Result<Put, QueueError>> {
-        let (count, mut results) = (items.len(), Vec::with_capacity(items.len()));
+        let count = items.len();
+        let mut results = Vec::with_capacity(items.len());
         let members: Vec<_> = items.into_iter().map(|item| self.member(item)).collect();
         // Version 0.4 knows no drafts.
         let at_once = if self.has_drafts() { count } else { 1 };
@@ -90,7 +91,8 @@ impl<'a> GroupPut<'a> {
 
     fn member(&self, NewItem { id, content, delay }: NewItem) -> Member {
         let items = &self.putting.queues.items;
-        let (put_by, now_unix_ms) = (items.cluster().proposer, items.runtime().clock.wall_unix_ms());
+        let put_by = items.cluster().proposer;
+        let now_unix_ms = items.runtime().clock.wall_unix_ms();
         Member {
             is_fresh: id.is_none(),
             id: id.unwrap_or_else(|| ItemId::unique(items.runtime().entropy.next_u128())),
@@ -104,7 +106,8 @@ impl<'a> GroupPut<'a> {
         mut members: Vec<Member>,
         results: &mut Vec<Result<Put, QueueError>>,
     ) -> Result<(), QueueError> {
-        let (queues, queue) = (self.putting.queues, self.putting.queue);
+        let queues = self.putting.queues;
+        let queue = self.putting.queue;
         self.admit(&members[0]).await?;
         let (turn, last_order, is_empty) = self.draw(&members[0].id).await?;
         // The first item may take a turn that it got in advance, but not past blocked items.
@@ -182,7 +185,9 @@ impl<'a> GroupPut<'a> {
         results: &mut Vec<Result<Put, QueueError>>,
         reminders: &mut Vec<Reminder>,
     ) -> Result<(), QueueError> {
-        let (mut tail, mut steps, mut failure) = (Tail::default(), Vec::new(), Ok(()));
+        let mut tail = Tail::default();
+        let mut steps = Vec::new();
+        let mut failure = Ok(());
         for (member, stored) in members.iter().zip(stored) {
             let stored = match stored {
                 Ok(stored) => stored,
@@ -197,7 +202,8 @@ impl<'a> GroupPut<'a> {
                 steps.push(future::ready(Ok(stored)).left_future());
                 continue;
             };
-            let (entry, order) = (draft.entry, draft.put.order.max(tail.order.plus(1)));
+            let entry = draft.entry;
+            let order = draft.put.order.max(tail.order.plus(1));
             let link = Some(Link { id: member.id.clone(), entry: Some(entry) });
             let after = std::mem::replace(&mut tail, Tail { link, order }).link;
             steps.push(self.confirm_one(member, order, entry, after).right_future());
@@ -231,7 +237,8 @@ impl<'a> GroupPut<'a> {
             Member { id: member.id.clone(), is_fresh: false, put: PutItem { order, ..member.put.clone() } };
         let mut entered =
             self.send(&member, GroupStep::Confirm { entry, after }, ChangeOptions::default()).await?;
-        let (is_alive, group) = (entered.value.alive().is_some(), &member.put.content.group);
+        let is_alive = entered.value.alive().is_some();
+        let group = &member.put.content.group;
         let item = entered.value.item.as_ref().filter(|_| entered.value.draft.is_none());
         mutant!(EarlierItemConfirms, let is_alive = true);
         // If a draft was removed, a done item from an earlier use of its id may be left. That is no duplicate.
@@ -261,8 +268,8 @@ impl<'a> GroupPut<'a> {
         options: ChangeOptions,
     ) -> Result<Entered, QueueError> {
         let Putting { queues, queue, deadline, .. } = *self.putting;
-        let (registers, change) =
-            (&queues.items.registers, ItemChange::Enter(Box::new((member.put.clone(), step))));
+        let registers = &queues.items.registers;
+        let change = ItemChange::Enter(Box::new((member.put.clone(), step)));
         let pending =
             registers.enqueue_with(&name_of(queue, &member.id), change.clone(), options, deadline)?;
         let committed = match registers.wait(pending, deadline).await {
@@ -272,7 +279,8 @@ impl<'a> GroupPut<'a> {
         let ItemAnswer::Entered(is_own, value) = committed.answer else {
             unreachable!("a put into a group answers with Entered")
         };
-        let (group, token) = (Some(self.group.group.clone()), committed.ballot.token);
+        let group = Some(self.group.group.clone());
+        let token = committed.ballot.token;
         Ok(Entered {
             is_own,
             value: *value,

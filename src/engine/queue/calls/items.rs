@@ -52,7 +52,8 @@ impl Queues {
         wait: Duration,
         deadline: Moment,
     ) -> Result<ItemView, QueueError> {
-        let (started, mut was_there) = (self.items.now(), false);
+        let started = self.items.now();
+        let mut was_there = false;
         let (shortest, longest) = RESULT_PAUSES;
         // The last read needs time, too.
         let until = (started + wait).min(deadline - (wait / 8).min(longest));
@@ -105,8 +106,10 @@ impl Queues {
             return Ok(ItemPage { items: Vec::new(), next: Some(ItemCursor::again(request.after.as_ref())) });
         }
         let mut page = ItemPage { items: Vec::new(), next: None };
-        let (mut rest, mut last) = (members.cursors.as_slice(), request.after.clone());
-        let (mut bytes, mut largest) = (0, READ_BYTES / 2);
+        let mut rest = members.cursors.as_slice();
+        let mut last = request.after.clone();
+        let mut bytes = 0;
+        let mut largest = READ_BYTES / 2;
         while !rest.is_empty() {
             let (some, others) = rest.split_at(rest.len().min((READ_BYTES / largest).clamp(1, READ_AT_ONCE)));
             let ids = some.iter().map(|cursor| parse_member(&cursor.member).map(|(_, id)| id));

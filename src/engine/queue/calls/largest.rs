@@ -33,7 +33,9 @@ impl Queues {
     /// [`QueueError::Register`] without a quorum.
     pub async fn largest(&self, most: usize, deadline: Moment) -> Result<LargestQueues, QueueError> {
         let until = deadline - deadline.since(self.items.now()) / 2;
-        let (mut chosen, mut compared, mut after) = (Vec::new(), 0, String::new());
+        let mut chosen = Vec::new();
+        let mut compared = 0;
+        let mut after = String::new();
         let is_complete = loop {
             let page = self.options.names("", &after, limits::PAGE_SIZE_MAX, deadline).await?;
             let mut names: Vec<_> =

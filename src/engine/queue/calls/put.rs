@@ -32,7 +32,8 @@ impl Queues {
         self.items.registers.require(level, deadline).await?;
         let options = self.options.of_created(queue, deadline).await?;
         let max = options.max_items;
-        let (mut alive, mut room) = (0, items.len());
+        let mut alive = 0;
+        let mut room = items.len();
         if max > 0 {
             alive = self.index.alive(queue, max.saturating_sub(room as u64), deadline).await?;
             room = max.saturating_sub(alive).min(room as u64) as usize;

@@ -174,7 +174,8 @@ impl Putting<'_> {
     /// Tells the wait queue of the items that are ready, all at once: their order counts.
     fn note_put(&self, finished: Vec<Result<FinishedPut, QueueError>>) -> Vec<Result<Put, QueueError>> {
         let Self { queues: Queues { items, dispatchers, wait_queues, .. }, queue, .. } = *self;
-        let (mut ready, now) = (Vec::new(), items.now());
+        let mut ready = Vec::new();
+        let now = items.now();
         let results = finished.into_iter().map(|result| {
             let FinishedPut { put, ready: item } = result?;
             ready.extend(item);

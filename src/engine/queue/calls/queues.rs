@@ -49,8 +49,10 @@ impl Queues {
         let items = Items { registers: Registers::new(cluster.clone(), patience), patience };
         let options = Arc::new(OptionsCache::new(Registers::new(cluster.clone(), patience)));
         let wait_queues = Arc::new(ItemWaitQueues::new(cluster.runtime.clone()));
-        let (leases, shutdown) = (Arc::new(Leases::new(cluster.clone())), Arc::<Shutdown>::default());
-        let (index, writes) = (Index { items: items.clone() }, WriteBudget::new(settings.writes_bytes_max));
+        let leases = Arc::new(Leases::new(cluster.clone()));
+        let shutdown = Arc::<Shutdown>::default();
+        let index = Index { items: items.clone() };
+        let writes = WriteBudget::new(settings.writes_bytes_max);
         let groups = Groups { registers: Registers::new(cluster.clone(), patience), index: index.clone() };
         let heads = Arc::new(GroupHeads {
             groups,

@@ -43,7 +43,8 @@ impl Queues {
             return Ok(census);
         }
         let now = self.items.now();
-        let (this, until) = (self.clone(), now + (deadline.since(now) / 4).min(POLL_INTERVAL));
+        let this = self.clone();
+        let until = now + (deadline.since(now) / 4).min(POLL_INTERVAL);
         self.items
             .detached(async move { this.serve_reminders(wait_unless(false), until).await }, until)
             .await;
@@ -52,7 +53,8 @@ impl Queues {
 
     async fn serve_reminders(&self, wait: Duration, until: Moment) {
         while let Ok(due) = self.heads.reminders.take(wait, self.items.deadline()).await {
-            let (is_all, mut groups) = (due.len() < REMINDERS_MAX, BTreeMap::<_, Vec<_>>::new());
+            let is_all = due.len() < REMINDERS_MAX;
+            let mut groups = BTreeMap::<_, Vec<_>>::new();
             for reminder in due {
                 groups.entry((reminder.queue.clone(), reminder.group.clone())).or_default().push(reminder);
             }

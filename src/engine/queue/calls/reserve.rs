@@ -80,7 +80,8 @@ impl Queues {
         let Some(options) = options.ok().filter(|options| options.allows_shortcuts()) else {
             return Vec::new();
         };
-        let (leaser, now) = (&self.dispatchers.leaser, self.items.now());
+        let leaser = &self.dispatchers.leaser;
+        let now = self.items.now();
         let items = self.wait_queues.with(queue, |waiting| waiting.take_own_at_once(wanted.items, now));
         let leases =
             items.unwrap_or_default().into_iter().map(|item| (item.id, leaser.new_lease_id())).collect();

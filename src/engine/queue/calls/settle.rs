@@ -127,7 +127,8 @@ impl Queues {
             }
         };
         let now_unix_ms = runtime.clock.wall_unix_ms();
-        let (lease_id, max_attempts) = (lease.lease_id, options.max_attempts);
+        let lease_id = lease.lease_id;
+        let max_attempts = options.max_attempts;
         let change =
             ItemChange::Nack { lease_id, delay, max_attempts, reason, without_attempt, details, now_unix_ms };
         let settled = self.end_lease(queue, &lease, change, &self.items.meter().nacked, deadline).await;

@@ -23,7 +23,8 @@ impl Queues {
         deadline: Moment,
     ) -> Result<(), QueueError> {
         let options = self.options.or_default(queue, deadline).await?;
-        let (max, mut named) = (options.max_items, ids.iter().flatten().copied().collect::<BTreeSet<_>>());
+        let max = options.max_items;
+        let mut named = ids.iter().flatten().copied().collect::<BTreeSet<_>>();
         let count = named.len() + ids.iter().filter(|id| id.is_none()).count();
         let mut added = (count as u64).saturating_sub(leaving.is_some().into());
         if max == 0 || added == 0 {

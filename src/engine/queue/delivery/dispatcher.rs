@@ -424,7 +424,8 @@ impl Dispatcher {
         next_due: Option<Duration>,
         options: &QueueOptions,
     ) {
-        let (all, is_outdated) = (&self.all, waiting.changes() != claim.changes);
+        let all = &self.all;
+        let is_outdated = waiting.changes() != claim.changes;
         if is_outdated && waiting.own.first() != claim.first_own {
             return;
         }

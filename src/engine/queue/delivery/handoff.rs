@@ -93,7 +93,9 @@ impl Dispatchers {
         pending: PendingChange<ItemAnswer>,
         deadline: Moment,
     ) -> oneshot::Receiver<ChangeResult<ItemAnswer>> {
-        let (all, queue, id) = (self.clone(), queue.clone(), id.clone());
+        let all = self.clone();
+        let queue = queue.clone();
+        let id = id.clone();
         let (sender, receiver) = oneshot::channel();
         let task = async move {
             let result = all.items.registers.wait(pending, deadline).await;

@@ -253,7 +253,8 @@ impl GroupHeads {
 
     /// Returns whether the item has the turn afterwards.
     async fn step(&self, group: &Group<'_>, turn: &GroupTurn, step: TurnStep) -> Result<bool, RegisterError> {
-        let (guard, change) = (self.wait_queues.wake_guard(group.queue), ItemChange::Turn(step, turn.entry));
+        let guard = self.wait_queues.wake_guard(group.queue);
+        let change = ItemChange::Turn(step, turn.entry);
         let (answer, _) = self.items.change(group.queue, &turn.id, change, group.deadline).await?;
         guard.disarm();
         let ItemAnswer::Value(value) = answer else { unreachable!("a step answers with the value") };

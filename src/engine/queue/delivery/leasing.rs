@@ -65,7 +65,8 @@ impl Leaser {
     /// over, or a recovery has started.
     pub fn grant(&self, queue: &QueueName, leased: Vec<Reserved>) -> Vec<Reserved> {
         // The items were leased one by one. The slowest may have taken longer than the lease of the first.
-        let (now, may_grant) = (self.items.now(), self.leases.check_grants().is_ok());
+        let now = self.items.now();
+        let may_grant = self.leases.check_grants().is_ok();
         let (leased, lost): (Vec<_>, Vec<_>) =
             leased.into_iter().partition(|item| may_grant && now < item.valid_until);
         lost.iter().for_each(|item| self.returns.give_back(queue, &item.id, item.lease_id));
@@ -107,7 +108,8 @@ impl Leasing<'_> {
         let results = future::join_all(leases).await;
         let Leaser { items, wait_queues, .. } = self.leaser;
         if results.iter().any(|result| matches!(result, Err(NotLeased::Taken))) {
-            let (unix_ms, now) = (order_time_ms(items.cluster()), items.now());
+            let unix_ms = order_time_ms(items.cluster());
+            let now = items.now();
             wait_queues.with(self.queue, |waiting| waiting.note_conflict(now, unix_ms));
         }
         if results.iter().any(|result| matches!(result, Err(NotLeased::Other))) {

@@ -96,7 +96,8 @@ mod tests {
 
     #[test]
     fn kept_marks_are_spare_once_the_leasing_has_ended() {
-        let (mut marks, leasing) = (Marks::default(), Arc::new(()));
+        let mut marks = Marks::default();
+        let leasing = Arc::new(());
         marks.add_claim(at(0), &leasing, false);
         marks.keep(&leasing, Duration::from_secs(1));
         assert!(!marks.take_spare(at(10)));

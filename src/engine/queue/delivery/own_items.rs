@@ -112,7 +112,8 @@ impl OwnItems {
     /// Removes the first items: as many as are wanted and as fit into one answer, but at least one if
     /// there are any.
     pub fn take(&mut self, wanted: usize) -> Vec<OwnItem> {
-        let (mut taken, mut bytes) = (Vec::new(), 0);
+        let mut taken = Vec::new();
+        let mut bytes = 0;
         while taken.len() < wanted
             && let Some(first) = self.items.first_entry()
         {

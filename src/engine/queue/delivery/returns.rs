@@ -46,7 +46,9 @@ impl Returns {
         delay: Duration,
         then: impl Future<Output = ()> + Send + 'static,
     ) {
-        let (returns, queue, name) = (self.clone(), queue.clone(), name_of(queue, id));
+        let returns = self.clone();
+        let name = name_of(queue, id);
+        let queue = queue.clone();
         let task = async move {
             returns.return_lease(&queue, &name, lease_id, delay).await;
             then.await;

@@ -61,7 +61,8 @@ impl ItemWaitQueues {
         place: Token,
         delay: Duration,
     ) {
-        let (order, now) = (ItemOrder::new(content.priority, place), self.runtime.clock.now());
+        let order = ItemOrder::new(content.priority, place);
+        let now = self.runtime.clock.now();
         self.with(queue, |waiting| waiting.note_put(order, OwnItem::new(id, content), now + delay, now));
         self.wake_for_waiters(queue);
     }

@@ -47,7 +47,8 @@ impl Group<'_> {
     /// Draws an order above those of all items that were put so far. An idle group gives this `turn` in advance.
     pub async fn draw(&self, turn: Option<GroupTurn>) -> Result<GroupValue, RegisterError> {
         let items = &self.index.items;
-        let (own, began) = (items.cluster().next_ballot().token, items.now());
+        let own = items.cluster().next_ballot().token;
+        let began = items.now();
         let draw = || self.registers.change(&self.name, GroupChange::Draw(turn.clone()), self.deadline);
         let mut drawn = persist(items.runtime(), self.deadline, draw)
             .await

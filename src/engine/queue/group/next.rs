@@ -61,7 +61,8 @@ impl Group<'_> {
     }
 
     async fn firsts(&self, with_record: bool) -> Result<Vec<Option<First>>, RegisterError> {
-        let (queue, due) = (self.queue.to_string(), blocked_position(self.group, Token::ZERO).due);
+        let queue = self.queue.to_string();
+        let due = blocked_position(self.group, Token::ZERO).due;
         let pick = |answer| if let Answer::FirstBlocked(first) = answer { Some(first) } else { None };
         self.registers
             .ask(
@@ -93,7 +94,8 @@ impl Group<'_> {
     /// The first blocked item, and whether a quorum has it on the first page. One of these nodes has each
     /// earlier item, too.
     async fn scan(&self) -> Result<Option<(Blocked, bool)>, RegisterError> {
-        let (mut after, mut limit) = (None, FIRST_PAGE);
+        let mut after = None;
+        let mut limit = FIRST_PAGE;
         loop {
             let size = self.registers.cluster().size();
             let lists = self.page(after, limit).await?;

@@ -134,7 +134,8 @@ fn put_leased(order: u64) -> ItemChange {
 }
 
 fn lease_as(number: u8, max_attempts: u32) -> ItemChange {
-    let (ttl, retention) = (Duration::from_secs(30), Duration::from_secs(60));
+    let ttl = Duration::from_secs(30);
+    let retention = Duration::from_secs(60);
     ItemChange::Lease {
         lease_id: lease(number),
         ttl,
@@ -216,7 +217,8 @@ fn only_ready_and_expired_items_are_leased() {
             assert_eq!(answer, ItemAnswer::NotReady);
             continue;
         }
-        let (item, before) = (new.item.expect("leased"), old.item.expect("there"));
+        let item = new.item.expect("leased");
+        let before = old.item.expect("there");
         assert_eq!(item.token, ballot(NOW).token, "the token is that of the ballot");
         assert_eq!(item.attempts, before.attempts + 1);
         assert_eq!(answer, ItemAnswer::Leased(Box::new(item)));
@@ -367,8 +369,8 @@ fn returned_lease_is_not_an_attempt() {
 #[test]
 fn restore_replaces_only_items_that_were_discarded_or_forgotten() {
     let restore = |value: ItemValue| {
-        let (item, ages) =
-            (value.item.expect("an item"), Ages::unknown(ClusterSize::new(3).expect("a size")));
+        let item = value.item.expect("an item");
+        let ages = Ages::unknown(ClusterSize::new(3).expect("a size"));
         let view = item.view(ItemId::parse("i").expect("a good id"), &ages);
         ItemChange::Restore(Box::new(ItemBackup { view, order: item.order }))
     };
@@ -407,7 +409,8 @@ fn redrive_makes_ready_and_purge_removes() {
         retention: Duration::ZERO,
         ending: Ending::Purged,
     };
-    let (none, open) = (&[][..], &[ItemState::Ready][..]);
+    let none = &[][..];
+    let open = &[ItemState::Ready][..];
     let all =
         &[ItemState::Ready, ItemState::Delayed, ItemState::Leased, ItemState::Dead, ItemState::Blocked][..];
     assert_eq!(apply(&purge(all), &ItemValue::default(), 0).1, ItemAnswer::Edited(None));
@@ -437,7 +440,8 @@ fn edited(is_changed: bool, state: ItemState) -> ItemAnswer {
 
 #[test]
 fn reschedule_sets_the_delay_unless_a_consumer_has_the_item() {
-    let (now, later) = (Duration::ZERO, Duration::from_secs(60));
+    let now = Duration::ZERO;
+    let later = Duration::from_secs(60);
     for (old, held_s, delay, answer) in [
         (ready(), 0, later, edited(true, ItemState::Delayed)),
         (delayed(), 0, now, edited(true, ItemState::Ready)),

@@ -223,8 +223,8 @@ impl ItemValue {
     /// The stored bytes, for a value that is made under this ballot.
     pub(super) fn encode(&self, vid: Ballot) -> Bytes {
         let form = StoredForm::new(vid, self.stamps().into_iter().map(|(stamp, _)| stamp));
-        let (tickets, waits_since) =
-            (Ticket::encode_all(&self.tickets), self.waits_since.map(|stamp| form.position(stamp)));
+        let tickets = Ticket::encode_all(&self.tickets);
+        let waits_since = self.waits_since.map(|stamp| form.position(stamp));
         let draft = self.draft.as_deref().map(StoredDraft::of);
         let item = match &self.item {
             Some(item) => item,

@@ -63,7 +63,9 @@ fn group(name: &str) -> Option<GroupName> {
 }
 
 fn register(text: &str) -> Register<ItemKind> {
-    let (mut item, mut tickets, mut draft) = (item(), Vec::new(), None);
+    let mut item = item();
+    let mut tickets = Vec::new();
+    let mut draft = None;
     let timer = Timer { stamp: stamp(5), length_ms: 10_000 };
     for word in text.split(' ') {
         let mut stand = |standing| (item.content.group, item.standing) = (group("g"), standing);
@@ -169,7 +171,8 @@ fn put(options: &[&str]) -> PutItem {
 }
 
 fn change(words: &[&str]) -> ItemChange {
-    let (ttl, retention) = (Duration::from_secs(30), Duration::from_secs(60));
+    let ttl = Duration::from_secs(30);
+    let retention = Duration::from_secs(60);
     let nack = |max_attempts| ItemChange::Nack {
         lease_id: lease("1"),
         delay: Delay::Length(Duration::from_secs(5)),
@@ -181,8 +184,8 @@ fn change(words: &[&str]) -> ItemChange {
     };
     let all =
         vec![ItemState::Ready, ItemState::Blocked, ItemState::Delayed, ItemState::Leased, ItemState::Dead];
-    let (enter, before) =
-        (|step| ItemChange::Enter(Box::new((put(&["group"]), step))), ItemId::parse("p").expect("an id"));
+    let enter = |step| ItemChange::Enter(Box::new((put(&["group"]), step)));
+    let before = ItemId::parse("p").expect("an id");
     match *words {
         ["put", ref options @ ..] => ItemChange::Put(put(options)),
         ["stage", word] => ItemChange::Stage(ticket(word)),
@@ -508,7 +511,8 @@ fn imported_item_has_its_content_order_attempts_and_expiry() {
 fn index_shows_what_an_item_waits_for() {
     let position = |[value]: [&str; 1]| {
         let position = ItemKind::place(&register(value).value).expect("it is in the index");
-        let (member, due) = (position.order.member(""), position.due.as_millis());
+        let member = position.order.member("");
+        let due = position.due.as_millis();
         format!("{:?} {} {} {due}", position.set, &member[..8], member[8..].trim_start_matches('0'))
     };
     let rows = "

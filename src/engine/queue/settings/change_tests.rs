@@ -101,7 +101,8 @@ fn queue_expires_only_if_it_was_not_used_since() {
 
 #[test]
 fn later_settings_need_their_level_unless_they_have_their_default() {
-    let (none, minute) = (QueueOptionsPatch::default, Some(Duration::from_secs(60)));
+    let none = QueueOptionsPatch::default;
+    let minute = Some(Duration::from_secs(60));
     for (patch, level) in [
         (QueueOptionsPatch { max_items: Some(9), lease_ttl: minute, ..none() }, Level::FIRST),
         (

@@ -25,7 +25,8 @@ macro_rules! stored_form {
 
         impl StoredOptions {
             fn of(options: &QueueOptions) -> Self {
-                let (mut stored, in_use) = (Self { is_paused: options.is_paused, ..Self::default() }, options.in_use());
+                let mut stored = Self { is_paused: options.is_paused, ..Self::default() };
+                let in_use = options.in_use();
                 $(
                     let number = in_use.$name.map(time_or_count!($type, millis, u64::from));
                     stored.$name = number.filter(|number| *number > 0 || Level::$level > Level::FIRST);

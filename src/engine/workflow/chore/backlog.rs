@@ -70,8 +70,8 @@ mod tests {
             ("", "x/a1 x/a2 x/b1", "x/a1 x/a2 x/b1"),
             ("x/ x/a", "x/a1 x/a2 x/b1", "x/a1 x/b1 x/a2"),
         ] {
-            let (prefixes, mut backlog) =
-                (Vec::from_iter(prefixes.split(' ').map(str::to_owned)), DueChores::default());
+            let prefixes = Vec::from_iter(prefixes.split(' ').map(str::to_owned));
+            let mut backlog = DueChores::default();
             for name in added.split(' ') {
                 backlog.add(Chore::Schedule(ScheduleName::parse(name).unwrap()), &prefixes);
             }

@@ -98,7 +98,8 @@ impl Chores {
         for _ in 0..BACKLOG_MAX.saturating_sub(backlog.count()).div_ceil(PASS) {
             let mark = if backlog.count() == 0 { MARK_TTL } else { BACKLOG_MARK_TTL };
             let (chores, next_due) = self.claim(mark, deadline).await?;
-            let (is_all, prefixes) = (chores.len() < PASS, self.prefixes.lock());
+            let is_all = chores.len() < PASS;
+            let prefixes = self.prefixes.lock();
             chores.into_iter().for_each(|chore| backlog.add(chore, &prefixes));
             mutant!(ChoresInOneOrder, return next_due);
             if is_all {

@@ -35,7 +35,10 @@ impl Effects {
         let PlanCause::Ack(queue, lease) = &plan.cause else { return Ok(false) };
         let value = self.queues.items.inspect(queue, &lease.id, deadline).await?;
         let freed = value.alive().map_or(0, |item| item.content.bytes());
-        let (mut targets, mut puts, mut contents, mut keys) = (Vec::new(), 0, 0, 0);
+        let mut targets = Vec::new();
+        let mut puts = 0;
+        let mut contents = 0;
+        let mut keys = 0;
         for (_, step) in steps(0, plan) {
             match step {
                 EffectStep::Put(target, id, item) => {
@@ -55,7 +58,8 @@ impl Effects {
         if !replaces_item || plan.encode().len() > freed + SPARE_BYTES {
             return Ok(false);
         }
-        let (index, few) = (&self.queues.index, ALLOWANCE_BYTES / (excess + RECORD_BYTES));
+        let index = &self.queues.index;
+        let few = ALLOWANCE_BYTES / (excess + RECORD_BYTES);
         if let [target] = targets[..]
             && result + contents <= freed
             && index.alive(target, few as u64, deadline).await? <= few as u64

@@ -143,7 +143,8 @@ impl StoredStep {
 
     /// `None` if it is damaged.
     pub fn load(self) -> Option<AckEffect> {
-        let (key, ttl) = (Key::parse(&self.name).ok(), self.ttl_ms.map(Duration::from_millis));
+        let key = Key::parse(&self.name).ok();
+        let ttl = self.ttl_ms.map(Duration::from_millis);
         Some(match EffectKind::try_from(self.kind).ok()? {
             EffectKind::Put => {
                 let pair = |pair: &[String]| Some((pair.first()?.clone(), pair.get(1)?.clone()));

@@ -46,8 +46,10 @@ impl Effects {
             return Ok(None);
         }
         self.check_room(plan, deadline).await?;
-        let (items, began) = (&self.queues.items, self.queues.items.now());
-        let (cluster, conflicts) = (items.cluster(), items.cluster().meter.conflicts.get());
+        let items = &self.queues.items;
+        let began = self.queues.items.now();
+        let cluster = items.cluster();
+        let conflicts = items.cluster().meter.conflicts.get();
         let is_contended =
             || cluster.meter.conflicts.get() > conflicts && cluster.reachable() >= cluster.size().quorum();
         // Each try has a new id, so no ticket is ever added twice.
@@ -70,7 +72,8 @@ impl Effects {
     ) -> Result<Result<Ticket, KvError>, RegisterError> {
         let is_admitted = matches!(plan.cause, PlanCause::Ack(..));
         self.chores.add_plan(id, plan.encode(), is_admitted, deadline).await?;
-        let (items, mut tickets) = (&self.queues.items, Vec::new());
+        let items = &self.queues.items;
+        let mut tickets = Vec::new();
         for (ticket, step) in steps(id, plan) {
             tickets.push(async move {
                 match step {

@@ -98,7 +98,9 @@ impl Field {
     fn entry_problem(&self, entry: &str) -> (String, Option<String>) {
         let (range, step) = entry.split_once('/').map_or((entry, None), |(range, step)| (range, Some(step)));
         let (start, end) = range.split_once('-').map_or((range, None), |(start, end)| (start, Some(end)));
-        let (name, first, last) = (self.name, self.first, self.last);
+        let name = self.name;
+        let first = self.first;
+        let last = self.last;
         let is_number = |text: &str| !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_digit());
         let bounds = || [start].into_iter().chain(end);
         let is_long_name = |text: &&str| {
@@ -176,7 +178,8 @@ impl Field {
     /// People take `*/N` for an interval, but it starts again with each cycle of its field.
     fn step_warning(&self, text: &str) -> Option<String> {
         let (range, step) = text.split_once('/')?;
-        let (step, size) = (step.parse::<u32>().ok()?, self.last - self.first + 1);
+        let step = step.parse::<u32>().ok()?;
+        let size = self.last - self.first + 1;
         let Self { name, cycle, first, last, .. } = *self;
         // Months differ in length, so no step fits them.
         let is_even = step == 1 || (size.is_multiple_of(step) && name != "day");
@@ -186,7 +189,8 @@ impl Field {
         let start = self.value(range.split('-').next()?).unwrap_or(first);
         let values: Vec<_> =
             (start..=last.max(start)).step_by(step as usize).map(|value| value.to_string()).collect();
-        let (values, unit) = (values.join(","), if name == "weekday" { "day" } else { name });
+        let values = values.join(",");
+        let unit = if name == "weekday" { "day" } else { name };
         let instead = if name == "month" { "" } else { "; for an interval, set `every` instead" };
         Some(format!(
             "{text:?} does not mean every {step} {unit}s: the step starts again each {cycle}, so it matches \

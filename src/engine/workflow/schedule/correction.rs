@@ -41,7 +41,8 @@ impl Schedules {
     /// A time that the clocks of a quorum have not passed. [`Self::unix_ms`] may be far too early: after a
     /// late reply, or if one clock is behind and another node is silent.
     async fn unix_ms_at_most(&self) -> Option<u64> {
-        let (cluster, asked) = (self.registers.cluster(), self.queues.items.now());
+        let cluster = self.registers.cluster();
+        let asked = self.queues.items.now();
         // Any reply has the node's time, and no schedule has this name.
         let read = Operation::Read { key: RegisterKey::new(KIND_SCHEDULE, "") };
         let view = cluster.views.current()?;
@@ -86,7 +87,8 @@ impl Schedules {
     /// has caught up. Also at the start: a clock may have gone back before, and this daemon may have new rules of
     /// time zones. A daemon that is not on duty does this when it goes on duty.
     pub(crate) async fn watch_clocks(&self) {
-        let (mut handled, mut asleep) = (None, Vec::new());
+        let mut handled = None;
+        let mut asleep = Vec::new();
         mutant!(NoChores, return);
         while !self.queues.shutdown.has_begun() {
             self.queues.items.runtime().sleep(CHECK_INTERVAL).await;
@@ -104,7 +106,8 @@ impl Schedules {
     }
 
     async fn schedule_names(&self) -> Result<Vec<ScheduleName>, RegisterError> {
-        let (mut names, mut after) = (Vec::new(), String::new());
+        let mut names = Vec::new();
+        let mut after = String::new();
         loop {
             let deadline = self.queues.items.deadline();
             let page = self.registers.list("", &after, WAKE_AT_ONCE, deadline).await?;

@@ -51,14 +51,16 @@ impl CronTimes {
         };
         // croner would read this range as the whole week.
         let cron = parser(needs_both_days).parse(&expression.to_ascii_uppercase().replace("0-SUN", "0-0"))?;
-        let (hours, minutes) = (cron.pattern.hours.values(), cron.pattern.minutes.values());
+        let hours = cron.pattern.hours.values();
+        let minutes = cron.pattern.minutes.values();
         Ok(Self { cron, hours, minutes, is_fixed })
     }
 
     /// The first occurrence after this time. Searches from one change of the zone's offset to the next.
     pub fn after(&self, time: Timestamp, zone: &TimeZone) -> Option<Timestamp> {
         let give_up = time.checked_add(SEARCH_MAX).unwrap_or(Timestamp::MAX);
-        let (mut from, mut offset) = (time.checked_add(SECOND).ok()?, zone.to_offset(time));
+        let mut from = time.checked_add(SECOND).ok()?;
+        let mut offset = zone.to_offset(time);
         for change in zone.following(time).map(Some).chain([None]) {
             let end = change.as_ref().map_or(give_up, |change| change.timestamp().min(give_up));
             let next_offset = change.map_or(offset, |change| change.offset());

@@ -41,7 +41,8 @@ fn occurrences_are_those_of_cronsim() {
         if let Some((found, expected)) =
             found.map(Some).chain([None]).zip(expected).find(|(a, b)| *a != Some(*b))
         {
-            let (from, expected) = (timing.local_time(from), timing.local_time(expected));
+            let from = timing.local_time(from);
+            let expected = timing.local_time(expected);
             let found = found.map_or("nothing".to_owned(), |time| timing.local_time(time));
             differences.push(format!("{expression:?} in {zone} after {from}: {found}, not {expected}"));
         }

@@ -97,7 +97,8 @@ impl Timing {
         match self {
             Self::Every(interval) => unix_ms.checked_add(1)?.checked_next_multiple_of(millis(*interval)),
             Self::Cron { expression, zone } => {
-                let (times, zone) = (CronTimes::parse(expression).ok()?, TimeZone::get(zone).ok()?);
+                let times = CronTimes::parse(expression).ok()?;
+                let zone = TimeZone::get(zone).ok()?;
                 times.after(timestamp(unix_ms)?, &zone)?.as_millisecond().try_into().ok()
             }
         }

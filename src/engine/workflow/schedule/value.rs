@@ -89,7 +89,8 @@ impl Schedule {
     /// The next occurrence by today's rules of the time zone, and without those that have run already.
     /// `None` if the stored one is right.
     pub(super) fn recomputed(&self, now: u64) -> Option<u64> {
-        let (timing, stored) = (&self.spec.timing, self.next_unix_ms?);
+        let timing = &self.spec.timing;
+        let stored = self.next_unix_ms?;
         let due = timing.meant_by(stored)?;
         let has_run = |last: &u64| {
             // Clocks that were behind have led back to it, and are right again.
@@ -106,7 +107,8 @@ impl Schedule {
     /// The next occurrence if the stored one is from clocks that were ahead, and would leave out others. After a
     /// small correction it stays, so the occurrences that ran a little early do not come again.
     pub(super) fn rewound(&self, now: u64) -> Option<u64> {
-        let (timing, due) = (&self.spec.timing, self.next_unix_ms?);
+        let timing = &self.spec.timing;
+        let due = self.next_unix_ms?;
         let mut first = timing.after(now).filter(|first| *first < due)?;
         // New rules of the time zone may have moved the last occurrence from the past into the future.
         if self.last_unix_ms.is_some_and(|last| last <= now && timing.meant_by(last) == Some(first)) {
@@ -324,7 +326,8 @@ impl Kind for ScheduleKind {
         old: &ScheduleValue,
         attempt: &Attempt<'_>,
     ) -> Verdict<ScheduleValue, Option<Schedule>> {
-        let (answer, mut new) = (changed(change, old), old.clone());
+        let answer = changed(change, old);
+        let mut new = old.clone();
         new.schedule = answer.clone().or(new.schedule);
         match change {
             ScheduleChange::Delete => new.schedule = None,

@@ -43,8 +43,10 @@ fn schedule(words: &[&str]) -> Schedule {
     let (last, runs) = past.split_once('x').unzip();
     let runs = runs.map_or(0, number);
     let after = |prefix| words.iter().find_map(|word| word.strip_prefix(prefix));
-    let (overlaps, manual_id) = (after('o').map_or(0, number), after('@').map(id));
-    let (next_unix_ms, last_unix_ms) = (next.map(time), last.map(time));
+    let overlaps = after('o').map_or(0, number);
+    let manual_id = after('@').map(id);
+    let next_unix_ms = next.map(time);
+    let last_unix_ms = last.map(time);
     Schedule { spec: spec(words), next_unix_ms, last_unix_ms, runs, overlaps, manual_id }
 }
 
@@ -108,7 +110,8 @@ fn change(words: &[&str]) -> ScheduleChange {
 }
 
 fn changing([old, changes]: [&str; 2]) -> String {
-    let (mut register, old) = (register(old), register(old).value);
+    let mut register = register(old);
+    let old = register.value.clone();
     let (text, answer) = register.run(changes, change, words);
     let new = &register.value;
     let is_running = new.schedule.as_ref().is_some_and(|schedule| schedule.next_unix_ms.is_some());

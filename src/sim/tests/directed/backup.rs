@@ -44,7 +44,8 @@ fn export(cluster: &TestCluster, daemon: &Daemon) -> Vec<BackupRecord> {
 fn restored(records: Vec<BackupRecord>) -> (TestCluster, Daemon) {
     let cluster = cluster();
     let daemon = cluster.daemon(9, EXACT);
-    let (backups, deadline) = (backups(&daemon), daemon.deadline());
+    let backups = backups(&daemon);
+    let deadline = daemon.deadline();
     finish(&cluster, async move { backups.import(records, false, deadline).await }).expect("q nodes answer");
     (cluster, daemon)
 }
@@ -103,8 +104,9 @@ fn tokens_continue_above_those_of_the_backup() {
                 old.release(&daemon, &before);
                 old.nodes.forget_everywhere("l:lock");
             }
-            let (records, backups, deadline) =
-                (export(&old, &daemon), backups(&importer), importer.deadline());
+            let records = export(&old, &daemon);
+            let backups = backups(&importer);
+            let deadline = importer.deadline();
             finish(&new, async move { backups.import(records, false, deadline).await })
                 .expect("q nodes answer");
             let after = new.acquire(&other, "y", 30, 0);
@@ -126,7 +128,9 @@ fn imported_tokens_outlast_a_power_cut() {
     new.advance(1_000);
     let rival = new.daemon(4, EXACT);
     prepare_only(&new, &rival, || drop(new.acquire(&rival, "z", 30, 0)));
-    let (records, backups, deadline) = (export(&old, &daemon), backups(&importer), importer.deadline());
+    let records = export(&old, &daemon);
+    let backups = backups(&importer);
+    let deadline = importer.deadline();
     rival.kill();
     finish(&new, async move { backups.import(records, false, deadline).await }).expect("q nodes answer");
     importer.kill();
@@ -198,7 +202,8 @@ fn export_has_the_item_of_each_counted_occurrence() {
     let result = at_every_message(|calls| {
         let cluster = cluster();
         let (a, b) = (cluster.daemon(1, EXACT), cluster.daemon(2, EXACT));
-        let (item, timing) = (new_item(None, ""), Timing::Every(Duration::from_secs(60)));
+        let item = new_item(None, "");
+        let timing = Timing::Every(Duration::from_secs(60));
         let spec =
             ScheduleSpec { queue: queue(), item, timing, skips_missed: false, skips_overlapping: false };
         let name = ScheduleName::parse("tick").expect("a good name");

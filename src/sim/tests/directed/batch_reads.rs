@@ -22,7 +22,9 @@ fn key(name: &str) -> Key {
 
 fn set(cluster: &TestCluster, daemon: &Daemon, name: &str, data: &str, ttl: Option<Duration>) -> bool {
     let write = Write::Set { data: Bytes::from(data.to_owned()), ttl, precondition: Precondition::None };
-    let (keys, deadline, key) = (daemon.keys.clone(), daemon.deadline(), key(name));
+    let keys = daemon.keys.clone();
+    let deadline = daemon.deadline();
+    let key = key(name);
     cluster
         .call(async move { keys.write(&key, write.into(), deadline).await.is_ok() })
         .ended()
@@ -34,7 +36,8 @@ type Got = Result<Option<Bytes>, String>;
 
 /// Reads all keys at once. Returns the results if all reads end within the time.
 fn get(cluster: &TestCluster, daemon: &Daemon, names: &[&str], milliseconds: u64) -> Option<Vec<Got>> {
-    let (keys, deadline) = (daemon.keys.clone(), daemon.deadline());
+    let keys = daemon.keys.clone();
+    let deadline = daemon.deadline();
     let all: Vec<_> = names.iter().map(|name| key(name)).collect();
     let call = cluster.call(async move {
         let gets = all.iter().map(|key| async {
@@ -184,7 +187,8 @@ fn read_waits_for_a_running_write_of_its_daemon() {
         a.link_for(node, ACCEPT, Link::HoldReply);
     }
     assert!(!set(&cluster, &a, "k", "new", None));
-    let (keys, deadline) = (a.keys.clone(), a.deadline());
+    let keys = a.keys.clone();
+    let deadline = a.deadline();
     let get = cluster.call(async move { keys.get(&key("k"), deadline).await });
     assert!(get.ended().is_none() && a.plain_reads(0).is_empty(), "the read waits for the write");
     for node in 0..3 {
@@ -248,7 +252,8 @@ fn few_batch_reads_run_at_a_time() {
     }
     let mut calls = Vec::new();
     let mut ask = |milliseconds: u64| {
-        let (keys, deadline) = (a.keys.clone(), a.deadline());
+        let keys = a.keys.clone();
+        let deadline = a.deadline();
         calls.push(cluster.call(async move { keys.get(&key("k"), deadline).await }));
         cluster.advance(milliseconds);
     };
@@ -290,7 +295,8 @@ fn waiting_read_ends_at_its_deadline() {
         a.link_for(node, READ, Link::HoldReply);
     }
     let ask = |milliseconds: u64| {
-        let (keys, deadline) = (a.keys.clone(), cluster.nodes.now() + Duration::from_millis(milliseconds));
+        let keys = a.keys.clone();
+        let deadline = cluster.nodes.now() + Duration::from_millis(milliseconds);
         cluster.call(async move { keys.get(&key("k"), deadline).await.map_err(|error| format!("{error:?}")) })
     };
     let under_way: Vec<_> = (0..limits::BATCH_READS_IN_FLIGHT_MAX)
@@ -318,7 +324,8 @@ fn batch_read_notices_a_server_that_went_back() {
         assert!(set(&cluster, &a, "a", "old", None));
         // From now on, `a` knows the size of the record and reads it without the script.
         assert_eq!(get(&cluster, &a, &["a"], 0), Some(vec![found("old")]));
-        let (before, b) = (cluster.nodes.snapshot(0), cluster.daemon(2, EXACT));
+        let before = cluster.nodes.snapshot(0);
+        let b = cluster.daemon(2, EXACT);
         b.link(2, Link::Cut);
         assert!(set(&cluster, &b, "a", "new", None) && set(&cluster, &a, "other", "", None));
         cluster.nodes.servers[0].edit(|keyspace| *keyspace = before);

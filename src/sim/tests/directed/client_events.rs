@@ -74,7 +74,8 @@ fn hold(
 }
 
 fn lock_at(cluster: &TestCluster, daemon: &Daemon) -> LockView {
-    let (locks, deadline) = (daemon.locks.clone(), daemon.deadline());
+    let locks = daemon.locks.clone();
+    let deadline = daemon.deadline();
     let name = LockName::parse("lock").expect("a good name");
     let read = cluster.call(async move { locks.get(&name, deadline).await });
     read.ended().expect("it is read at once").expect("a quorum answers")
@@ -109,7 +110,8 @@ fn hanging_client_that_has_extended_its_lease_loses_it_in_time() {
     let held = hold(&cluster, &a, &client, 6);
     cluster.advance(100);
     let lease = client.acquired.lock().clone().expect("it was free");
-    let (locks, deadline) = (a.locks.clone(), a.deadline());
+    let locks = a.locks.clone();
+    let deadline = a.deadline();
     let extend = async move { locks.extend(&lease.name, lease.lease_id, None, None, deadline).await };
     assert!(matches!(cluster.call(extend).ended(), Some(Ok(_))));
     client.stop();

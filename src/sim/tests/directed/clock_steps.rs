@@ -44,7 +44,8 @@ fn started(cluster: &TestCluster, id: u64) -> Daemon {
 }
 
 fn report(cluster: &TestCluster, daemon: &Daemon) {
-    let (own, nodes) = (daemon.cluster.clone(), daemon.cluster.size().indexes().collect());
+    let own = daemon.cluster.clone();
+    let nodes = daemon.cluster.size().indexes().collect();
     finish(cluster, async move { rounds::reports(&own, nodes, DaemonReport::default()).await });
 }
 
@@ -112,11 +113,13 @@ fn step_ends_no_lease_of_an_item() {
 fn step_does_not_end_the_delay_after_a_forced_release() {
     fails_only_without(Mutant::ForcedDelayByWallClock, || {
         let (cluster, a) = maintained();
-        let (name, length) = (LockName::parse("lock").expect("a good name"), Duration::from_secs(TTL));
+        let name = LockName::parse("lock").expect("a good name");
+        let length = Duration::from_secs(TTL);
         let terms = Terms { lost_delay: length, ..Terms::exclusive(length) };
         let request =
             AcquireRequest { name, owner: None, terms, wait: Duration::ZERO, rank: None, attributes: vec![] };
-        let (locks, deadline) = (a.locks.clone(), a.deadline());
+        let locks = a.locks.clone();
+        let deadline = a.deadline();
         finish(&cluster, async move {
             let Ok(Acquisition::Acquired(x)) = locks.acquire(request, deadline).await else {
                 panic!("it was free")
@@ -334,7 +337,8 @@ fn short_lives_of_sidecars_add_up() {
 
 /// Stops a daemon gracefully. Returns for how long it has stayed.
 fn stop(cluster: &TestCluster, daemon: &Daemon) -> Duration {
-    let (own, began) = (daemon.cluster.clone(), cluster.nodes.now());
+    let own = daemon.cluster.clone();
+    let began = cluster.nodes.now();
     let lingering = cluster.call(async move { maintenance::linger(&own, Duration::from_secs(600)).await });
     while lingering.ended().is_none() {
         cluster.advance(100);
@@ -471,7 +475,9 @@ fn step_ahead_and_further_back_between_two_reports_ends_no_ttl() {
     for seconds in [5, 20] {
         let (cluster, a) = maintained();
         let key = Key::parse("session").expect("a good name");
-        let (keys, name, deadline) = (a.keys.clone(), key.clone(), a.deadline());
+        let keys = a.keys.clone();
+        let name = key.clone();
+        let deadline = a.deadline();
         let ttl = Some(Duration::from_secs(600));
         let set = Write::Set { data: "1".into(), ttl, precondition: Precondition::None };
         finish(&cluster, async move { keys.write(&name, set.into(), deadline).await })
@@ -484,7 +490,8 @@ fn step_ahead_and_further_back_between_two_reports_ends_no_ttl() {
         b.kill();
         step(&cluster, -3_600 - seconds);
         let c = started(&cluster, 3);
-        let (keys, deadline) = (c.keys.clone(), c.deadline());
+        let keys = c.keys.clone();
+        let deadline = c.deadline();
         let entry = finish(&cluster, async move { keys.get(&key, deadline).await }).expect("q nodes answer");
         assert!(entry.is_some(), "{seconds}");
     }
@@ -502,12 +509,15 @@ fn earlier_jump_does_not_age_a_ttl_from_a_step_ahead() {
     cluster.contact_in_turn([&b, &c]);
     a.kill();
     step(&cluster, 3_600);
-    let (keys, key, deadline) = (b.keys.clone(), Key::parse("k").expect("a good name"), b.deadline());
+    let keys = b.keys.clone();
+    let key = Key::parse("k").expect("a good name");
+    let deadline = b.deadline();
     let ttl = Some(Duration::from_secs(600));
     let set = Write::Set { data: "1".into(), ttl, precondition: Precondition::None };
     finish(&cluster, async move { keys.write(&key, set.into(), deadline).await }).expect("q nodes answer");
     step(&cluster, -3_600);
-    let (nodes, read) = (c.cluster.clone(), Operation::Read { key: RegisterKey::new(KIND_KEY, "k") });
+    let nodes = c.cluster.clone();
+    let read = Operation::Read { key: RegisterKey::new(KIND_KEY, "k") };
     let answers = finish(&cluster, async move { nodes.ask_all(&read).await });
     assert_eq!(answers.len(), 3);
     for (.., answer) in answers {
@@ -628,7 +638,8 @@ fn onlookers_and_garbage_collection_keep_no_daemon() {
     cluster.advance(3_600_000);
     let sidecar = cluster.full_daemon(2);
     cluster.advance(TTL * 500);
-    let (locks, deadline) = (sidecar.locks.clone(), sidecar.deadline());
+    let locks = sidecar.locks.clone();
+    let deadline = sidecar.deadline();
     let name = LockName::parse("lock").expect("a good name");
     let view = finish(&cluster, async move { locks.get(&name, deadline).await }).expect("q nodes answer");
     assert_eq!(view.holders.len(), 1, "the lease is overdue");
@@ -667,7 +678,9 @@ fn step_forgets_no_request_id_and_no_fence() {
     fails_without_any(&[Mutant::RepeatsByWallClock, Mutant::BackdatesByWallClock], || {
         let (cluster, a) = maintained();
         let write = |key: &str, mutation: Mutation| {
-            let (keys, key, deadline) = (a.keys.clone(), Key::parse(key).expect("a good name"), a.deadline());
+            let keys = a.keys.clone();
+            let key = Key::parse(key).expect("a good name");
+            let deadline = a.deadline();
             finish(&cluster, async move { keys.write(&key, mutation, deadline).await })
         };
         write("counter", requested(add(1))).expect("q nodes answer");
@@ -686,11 +699,13 @@ fn step_forgets_no_request_id_and_no_fence() {
 fn step_does_not_end_min_hold() {
     fails_only_without(Mutant::RepeatsByWallClock, || {
         let (cluster, a) = maintained();
-        let (name, length) = (LockName::parse("lock").expect("a good name"), Duration::from_secs(TTL));
+        let name = LockName::parse("lock").expect("a good name");
+        let length = Duration::from_secs(TTL);
         let terms = Terms { min_hold: length, ..Terms::exclusive(length) };
         let request =
             AcquireRequest { name, owner: None, terms, wait: Duration::ZERO, rank: None, attributes: vec![] };
-        let (locks, deadline) = (a.locks.clone(), a.deadline());
+        let locks = a.locks.clone();
+        let deadline = a.deadline();
         let acquired = finish(&cluster, async move { locks.acquire(request, deadline).await });
         let Ok(Acquisition::Acquired(x)) = acquired else { panic!("it was free") };
         cluster.release(&a, &x);

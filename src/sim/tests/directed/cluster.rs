@@ -170,7 +170,8 @@ impl TestConnection {
         if let (ProxiedRequest::Batch(batch), Some(log)) = (request, &mut *lock(&self.shared.exchanges)) {
             let reply = (&result as &dyn Any).downcast_ref::<Result<Bytes, CallError>>();
             let reply = reply.and_then(|reply| reply.clone().ok());
-            let (daemon, node) = (self.inner.identity().daemon, self.inner.index().0);
+            let daemon = self.inner.identity().daemon;
+            let node = self.inner.index().0;
             log.push(Exchange { daemon, node, batch: batch.clone(), link, reply });
         }
         result
@@ -405,7 +406,9 @@ impl TestCluster {
             daemon: proposer,
             known: Default::default(),
         };
-        let (all, of_daemon, shared) = (self.nodes.servers.clone(), tasks.clone(), self.shared.clone());
+        let all = self.nodes.servers.clone();
+        let of_daemon = tasks.clone();
+        let shared = self.shared.clone();
         let woken = Arc::<OnceLock<Weak<Cluster>>>::default();
         let hints = turns_only(woken.clone());
         let connection = move |server: usize, index, identity| {
@@ -446,7 +449,8 @@ impl TestCluster {
 
     /// Lets a daemon read the member list on all nodes, so that it learns their clocks.
     pub fn contact(&self, daemon: &Daemon) {
-        let (cluster, read) = (daemon.cluster.clone(), Operation::Read { key: RegisterKey::members() });
+        let cluster = daemon.cluster.clone();
+        let read = Operation::Read { key: RegisterKey::members() };
         self.call(async move { cluster.ask_all(&read).await });
     }
 
@@ -492,7 +496,8 @@ impl TestCluster {
     /// Starts the task that reports to each node how the others are. It puts nodes `out` that no
     /// daemon has reached for five seconds.
     pub fn start_reports(&self, daemon: &Daemon) {
-        let (out_after, roster_size) = (Duration::from_secs(5), limits::ROSTER_SIZE);
+        let out_after = Duration::from_secs(5);
+        let roster_size = limits::ROSTER_SIZE;
         let task = Reporter { cluster: daemon.cluster.clone(), out_after, roster_size }.run();
         daemon.cluster.runtime.spawner.spawn(task.boxed());
     }
@@ -552,7 +557,8 @@ impl TestCluster {
     pub fn appender(&self, daemon: &Daemon) -> impl Fn(u8) -> Numbered {
         let registers = Registers::<Numbers>::new(daemon.cluster.clone(), Duration::from_secs(60));
         move |number| {
-            let (registers, deadline) = (registers.clone(), daemon.deadline());
+            let registers = registers.clone();
+            let deadline = daemon.deadline();
             self.call(async move {
                 registers.change("lock", Append(number), deadline).await.map(|done| done.answer)
             })
@@ -695,19 +701,24 @@ impl TestCluster {
             rank: None,
             attributes: Vec::new(),
         };
-        let (locks, deadline) = (daemon.locks.clone(), daemon.deadline());
+        let locks = daemon.locks.clone();
+        let deadline = daemon.deadline();
         self.call(async move { locks.acquire(request, deadline).await })
     }
 
     /// A client extends its lease.
     pub fn extend(&self, daemon: &Daemon, lease: &Lease) -> Call<Result<Lease, LockError>> {
-        let (locks, deadline, lease) = (daemon.locks.clone(), daemon.deadline(), lease.clone());
+        let locks = daemon.locks.clone();
+        let deadline = daemon.deadline();
+        let lease = lease.clone();
         self.call(async move { locks.extend(&lease.name, lease.lease_id, None, None, deadline).await })
     }
 
     /// A client releases its lease.
     pub fn release(&self, daemon: &Daemon, lease: &Lease) {
-        let (locks, deadline, lease) = (daemon.locks.clone(), daemon.deadline(), lease.clone());
+        let locks = daemon.locks.clone();
+        let deadline = daemon.deadline();
+        let lease = lease.clone();
         self.call(async move { locks.release(&lease.name, lease.lease_id, deadline).await });
     }
 }

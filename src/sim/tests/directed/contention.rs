@@ -12,8 +12,8 @@ use super::keys::add;
 use super::nodes::{TestNodes, fails_only_without, guarantee};
 
 fn increment(cluster: &TestCluster, daemon: &Daemon) -> Call<Result<Written, KvError>> {
-    let (keys, deadline) =
-        (daemon.keys.clone(), daemon.cluster.runtime.clock.now() + Duration::from_secs(10));
+    let keys = daemon.keys.clone();
+    let deadline = daemon.cluster.runtime.clock.now() + Duration::from_secs(10);
     cluster.call(
         async move { keys.write(&Key::parse("k").expect("a good name"), add(1).into(), deadline).await },
     )

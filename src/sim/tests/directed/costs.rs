@@ -147,7 +147,8 @@ async fn write_keys(all: &Backups, names: impl Iterator<Item = String>, write: M
 fn filled(unrelated: usize) -> (TestCluster, Daemon) {
     let cluster = cluster();
     let daemon = cluster.daemon(1, EXACT);
-    let (all, deadline) = (backups(&daemon), daemon.deadline());
+    let all = backups(&daemon);
+    let deadline = daemon.deadline();
     let all_names: Vec<_> = names("other", unrelated).chain(names("own", FEW)).collect();
     for name in &all_names {
         assert!(cluster.acquire_one(&daemon, name, "owner", 30, 0).lease().is_some());
@@ -171,7 +172,8 @@ fn filled(unrelated: usize) -> (TestCluster, Daemon) {
         put_items(&all.queues, &queue("retried"), ItemState::Ready, unrelated, deadline).await;
         for name in &all_names {
             put_items(&all.queues, &queue(name), ItemState::Ready, 1, deadline).await;
-            let (item, timing) = (new_item(None, ""), Timing::Every(HOUR));
+            let item = new_item(None, "");
+            let timing = Timing::Every(HOUR);
             let spec = ScheduleSpec {
                 queue: queue(name),
                 item,
@@ -222,7 +224,8 @@ fn reads() -> Vec<Row> {
     for state in STATES.into_iter().filter(|state| *state != ItemState::Done) {
         for queue in [queue_with_few(state), queue_with_few(ItemState::Done)] {
             rows.push(row(&format!("ListItems of {state:?} in {queue}"), FEW, move |all, deadline| {
-                let (queue, bytes_max) = (queue.clone(), 1 << 20);
+                let queue = queue.clone();
+                let bytes_max = 1 << 20;
                 let request = ItemListRequest { queue, state, page_size: FEW, after: None, bytes_max, with_payloads: true };
                 async move { all.queues.list_items(&request, deadline).await.expect("q nodes answer").items.len() }
             }));
@@ -356,12 +359,14 @@ fn calls_cost_the_same_beside_ten_times_as_much_data() {
 fn list_of_keys_gets_further_if_it_has_no_time_for_all_deleted_ones() {
     let cluster = cluster();
     let daemon = cluster.daemon(1, EXACT);
-    let (all, deadline) = (backups(&daemon), daemon.deadline());
+    let all = backups(&daemon);
+    let deadline = daemon.deadline();
     finish(&cluster, async move {
         write_keys(&all, names("a", 25), fenced(set("value"), 1), deadline).await;
         write_keys(&all, names("a", 20), fenced(DELETE, 1), deadline).await;
     });
-    let (keys, deadline) = (daemon.keys.clone(), daemon.cluster.runtime.clock.now());
+    let keys = daemon.keys.clone();
+    let deadline = daemon.cluster.runtime.clock.now();
     let page =
         finish(&cluster, async move { keys.list("", 10, "a0002", deadline).await }).expect("q nodes answer");
     assert_eq!((page.keys.len(), page.next.as_deref()), (0, Some("a0012")));
@@ -371,7 +376,8 @@ fn list_of_keys_gets_further_if_it_has_no_time_for_all_deleted_ones() {
 fn keys_with_a_history_are_listed_if_they_have_a_value() {
     let cluster = cluster();
     let daemon = cluster.daemon(1, EXACT);
-    let (all, deadline) = (backups(&daemon), daemon.deadline());
+    let all = backups(&daemon);
+    let deadline = daemon.deadline();
     let page = finish(&cluster, async move {
         for (name, bytes) in [("deleted", 5), ("empty", 0), ("large", 100_000), ("small", 5)] {
             let set =
@@ -392,12 +398,13 @@ fn keys_with_a_history_are_listed_if_they_have_a_value() {
 #[test]
 fn largest_queues_are_shown_if_there_is_no_time_for_all() {
     let (cluster, daemon) = filled(UNRELATED);
-    let (mut shown, mut round_trips) = (Vec::new(), 0);
+    let mut shown = Vec::new();
+    let mut round_trips = 0;
     while shown.is_empty() {
         round_trips += 1;
         daemon.pause_after_calls(3 * round_trips);
-        let (queues, deadline) =
-            (daemon.queues.clone(), daemon.cluster.runtime.clock.now() + Duration::from_secs(3));
+        let queues = daemon.queues.clone();
+        let deadline = daemon.cluster.runtime.clock.now() + Duration::from_secs(3);
         let found = finish(&cluster, async move { queues.largest(40, deadline).await });
         daemon.resume();
         cluster.advance(1_000);

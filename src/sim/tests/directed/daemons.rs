@@ -41,7 +41,9 @@ fn lease_ends_first_for_its_holder_despite_drift() {
 fn late_reply_counts_only_in_its_own_round() {
     fails_only_without(Mutant::LateAnswersCount, || {
         let cluster = TestCluster::on(TestNodes::founded(3));
-        let (a, b, c) = (cluster.daemon(1, EXACT), cluster.daemon(2, EXACT), cluster.daemon(3, EXACT));
+        let a = cluster.daemon(1, EXACT);
+        let b = cluster.daemon(2, EXACT);
+        let c = cluster.daemon(3, EXACT);
         b.link(0, Link::Cut);
         c.link(1, Link::Cut);
         // The first accept of x is stored on node 0 only, and its reply is late.
@@ -149,7 +151,8 @@ fn replies_under_two_lists_make_no_quorum() {
 fn daemon_with_slow_clock_gets_locks() {
     fails_only_without(Mutant::TokensUnobserved, || {
         let cluster = TestCluster::on(TestNodes::founded(3));
-        let (a, b) = (cluster.daemon(1, EXACT), cluster.daemon(2, ClockError { behind_ms: 60_000, ..EXACT }));
+        let a = cluster.daemon(1, EXACT);
+        let b = cluster.daemon(2, ClockError { behind_ms: 60_000, ..EXACT });
         let x = cluster.acquire(&a, "x", 60, 0).lease().expect("it was free");
         cluster.release(&a, &x);
         let y = cluster.acquire(&b, "y", 60, 0);

@@ -180,14 +180,17 @@ impl Swept {
 
     fn create(self, cluster: &TestCluster, daemon: &Daemon, numbers: Range<usize>) {
         let names = numbers.map(|number| format!("n{number:04}"));
-        let (keys, queues, deadline) = (daemon.keys.clone(), daemon.queues.clone(), daemon.deadline());
+        let keys = daemon.keys.clone();
+        let queues = daemon.queues.clone();
+        let deadline = daemon.deadline();
         match self {
             Self::Keys => {
                 let ttl = Some(Duration::from_secs(3_600));
                 let set = Write::Set { data: "100".into(), ttl, precondition: Precondition::None };
                 let writes = names.map(|name| {
-                    let (keys, set, key) =
-                        (keys.clone(), set.clone(), Key::parse(&name).expect("a good name"));
+                    let keys = keys.clone();
+                    let set = set.clone();
+                    let key = Key::parse(&name).expect("a good name");
                     async move { keys.write(&key, set.into(), deadline).await.expect("q nodes answer") }
                 });
                 finish(cluster, future::join_all(writes));
@@ -212,7 +215,8 @@ impl Swept {
         match self {
             Self::Keys => {
                 let reads = names.map(|name| {
-                    let (keys, deadline) = (daemon.keys.clone(), daemon.deadline());
+                    let keys = daemon.keys.clone();
+                    let deadline = daemon.deadline();
                     async move { keys.get(&Key::parse(&name).expect("a good name"), deadline).await }
                 });
                 let entries = finish(cluster, future::join_all(reads)).into_iter().flatten().flatten();
@@ -220,10 +224,12 @@ impl Swept {
             }
             Self::Items => {
                 let reserve = || {
-                    let (lease_ttl, wait) = (Some(Duration::from_secs(60)), Duration::ZERO);
+                    let lease_ttl = Some(Duration::from_secs(60));
+                    let wait = Duration::ZERO;
                     let request =
                         ReserveRequest { queue: queue(), max_items: 100, lease_ttl, wait, consumer: None };
-                    let (queues, deadline) = (daemon.queues.clone(), daemon.deadline());
+                    let queues = daemon.queues.clone();
+                    let deadline = daemon.deadline();
                     finish(cluster, async move { queues.reserve(request, deadline).await })
                         .unwrap_or_default()
                 };
@@ -258,7 +264,8 @@ fn sweep(swept: Swept, writer: Writer) -> ScenarioResult {
     cluster.advance(100);
     let mut before = Vec::new();
     for bit in 0..count {
-        let (key, damaged) = (swept.key(bit), 1 + u8::from((bit % 2 == 0) == (writer == Writer::Current)));
+        let key = swept.key(bit);
+        let damaged = 1 + u8::from((bit % 2 == 0) == (writer == Writer::Current));
         rewrite_as(&cluster, &key, writer);
         let raw = record(&cluster, damaged, &key);
         let names_at = if matches!(swept, Swept::Items) { 57 } else { 41 };
@@ -357,7 +364,8 @@ fn seal_shows_which_source_is_right() {
 fn disputed_record_stops_a_rolling_restart() {
     fails_without_any(&[Mutant::JoinsUncompared, Mutant::DamageUnreported], || {
         let (cluster, a, name) = with_lock();
-        let (key, b) = (Swept::Locks.key(0), cluster.maintainer(2, false));
+        let key = Swept::Locks.key(0);
+        let b = cluster.maintainer(2, false);
         cluster.start_reports(&b);
         cluster.advance(2_000);
         rewrite_as(&cluster, &key, Writer::Version9);
@@ -453,7 +461,8 @@ fn lowered_ballot_does_not_lose_against_an_older_value() {
 #[test]
 fn any_flipped_bit_in_a_record_without_a_value_is_gone_after_restarts() {
     let (cluster, a) = maintained();
-    let (ballot, list) = (a.cluster.next_ballot(), a.view().vid);
+    let ballot = a.cluster.next_ballot();
+    let list = a.view().vid;
     let mut keys = Vec::new();
     for (is_bare, bit) in
         [true, false].into_iter().flat_map(|is_bare| (128..8 * 43).map(move |bit| (is_bare, bit)))

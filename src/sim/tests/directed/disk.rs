@@ -36,7 +36,8 @@ fn promises_are_not_saved() {
 fn earlier_daemons_never_meet_an_unsaved_count() {
     fails_only_without(Mutant::UnsavedBelowLevel, || {
         let cluster = TestCluster::on(TestNodes::founded(3));
-        let (a, mut list) = (cluster.daemon(1, EXACT), first_list(3));
+        let a = cluster.daemon(1, EXACT);
+        let mut list = first_list(3);
         list.level = ClusterLevel { number: Level::DRAFTS, ..list.level };
         a.use_list(founding(), list);
         prepare_only(&cluster, &a, || drop(cluster.append(&a, 1)));
@@ -51,8 +52,8 @@ fn power_cut_loses_only_promises() {
         &[Mutant::AcceptsUnsaved, Mutant::SavedCountLags, Mutant::ExpectsUnsavedWrites],
         || {
             let cluster = TestCluster::on(TestNodes::founded(3));
-            let (maintainer, others) =
-                (cluster.maintainer(1, false), [2, 3, 4].map(|id| cluster.daemon(id, EXACT)));
+            let maintainer = cluster.maintainer(1, false);
+            let others = [2, 3, 4].map(|id| cluster.daemon(id, EXACT));
             cluster.start_reports(&maintainer);
             cluster.advance(1_000);
             (1..=3).for_each(|number| assert!(cluster.append(&maintainer, number).done().is_some()));

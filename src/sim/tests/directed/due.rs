@@ -19,14 +19,16 @@ use super::queues::{cluster, new_item, put, queue};
 /// A cluster with one daemon for clients, and another one that collects.
 fn collected() -> (TestCluster, Daemon, Daemon) {
     let cluster = cluster();
-    let (writer, collector) = (cluster.daemon(1, EXACT), cluster.daemon(2, EXACT));
+    let writer = cluster.daemon(1, EXACT);
+    let collector = cluster.daemon(2, EXACT);
     cluster.start_garbage_collection(&collector);
     (cluster, writer, collector)
 }
 
 /// Writes `count` keys.
 fn write(cluster: &TestCluster, daemon: &Daemon, count: usize, write: Write) {
-    let (keys, deadline) = (daemon.keys.clone(), daemon.deadline());
+    let keys = daemon.keys.clone();
+    let deadline = daemon.deadline();
     let call = cluster.call(async move {
         let names: Vec<_> =
             (0..count).map(|number| Key::parse(&number.to_string()).expect("a good name")).collect();

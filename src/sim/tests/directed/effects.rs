@@ -42,7 +42,8 @@ pub fn acking(
     item: &Reserved,
     effects: Vec<AckEffect>,
 ) -> Call<Result<Settled, WorkflowError>> {
-    let (lease, workflows) = (lease(item), daemon.workflows.clone());
+    let lease = lease(item);
+    let workflows = daemon.workflows.clone();
     cluster.begin(daemon, |_, deadline| async move {
         workflows
             .ack_then(&queue(), lease, effects, Some("42".into()), deadline)
@@ -123,10 +124,8 @@ fn late_ack(is_key_new: bool) -> ScenarioResult {
         let cluster = cluster();
         let (a, b) = (cluster.daemon(1, EXACT), cluster.daemon(2, EXACT));
         if !is_key_new {
-            let (keys, zero) = (
-                b.keys.clone(),
-                Write::Set { data: "0".into(), ttl: None, precondition: Precondition::None },
-            );
+            let keys = b.keys.clone();
+            let zero = Write::Set { data: "0".into(), ttl: None, precondition: Precondition::None };
             let written =
                 cluster.ask(&b, |_, deadline| async move { keys.write(&key(), zero.into(), deadline).await });
             written.expect("q nodes answer");

@@ -18,14 +18,16 @@ use super::nodes::{fails_only_without, guarantee};
 use super::queues::{configure, new_item, put, queue, remember, reserve};
 
 fn waiting(cluster: &TestCluster, daemon: &Daemon, id: &str) -> Call<Result<ItemView, QueueError>> {
-    let (id, wait) = (ItemId::parse(id).expect("a good id"), Duration::from_secs(60));
+    let id = ItemId::parse(id).expect("a good id");
+    let wait = Duration::from_secs(60);
     cluster.begin(daemon, |queues, deadline| async move {
         queues.wait_for_item(&queue(), &id, wait, deadline).await
     })
 }
 
 fn set_count(cluster: &TestCluster, daemon: &Daemon, text: &'static str) {
-    let (keys, key) = (daemon.keys.clone(), Key::parse("count").expect("a good name"));
+    let keys = daemon.keys.clone();
+    let key = Key::parse("count").expect("a good name");
     let write = Write::Set { data: text.into(), ttl: None, precondition: Precondition::None };
     cluster
         .ask(daemon, |_, deadline| async move { keys.write(&key, write.into(), deadline).await })
@@ -108,13 +110,15 @@ fn answer_and_item_tell_of_an_increment_that_is_left_out() {
     let result = at_every_message(|calls| {
         let (cluster, a, b) = two();
         put(&cluster, &a, "job");
-        let (lease, workflows) = (lease(&take(&cluster, &a)), a.workflows.clone());
+        let lease = lease(&take(&cluster, &a));
+        let workflows = a.workflows.clone();
         a.pause_after_calls(3 * calls);
         let effects = vec![AckEffect::Put(queue(), new_item(Some("job"), "")), count_up()];
         let ack = cluster.begin(&a, |_, deadline| async move {
             workflows.ack_then(&queue(), lease, effects, None, deadline).await
         });
-        let (was_stopped, was_counted) = (a.is_paused(), count(&cluster, &b) == "1");
+        let was_stopped = a.is_paused();
+        let was_counted = count(&cluster, &b) == "1";
         set_count(&cluster, &b, "text");
         b.workflows.start_chores();
         cluster.advance(6_000);
@@ -141,7 +145,8 @@ fn answer_tells_of_effects_that_are_still_to_come() {
     let result = at_every_message(|calls| {
         let (cluster, a, b) = two();
         put(&cluster, &a, "job");
-        let (lease, workflows) = (lease(&take(&cluster, &a)), a.workflows.clone());
+        let lease = lease(&take(&cluster, &a));
+        let workflows = a.workflows.clone();
         a.pause_after_calls(3 * calls);
         let ack = cluster.begin(&a, |_, deadline| async move {
             workflows

@@ -39,7 +39,8 @@ fn acquire(cluster: &TestCluster, daemon: &Daemon, owner: &str, terms: Terms, wa
         rank: None,
         attributes: Vec::new(),
     };
-    let (locks, deadline) = (daemon.locks.clone(), daemon.deadline());
+    let locks = daemon.locks.clone();
+    let deadline = daemon.deadline();
     cluster.call(async move { locks.acquire(request, deadline).await })
 }
 
@@ -73,7 +74,8 @@ fn waiter_gets_the_lock_when_the_lease_expires() {
 /// The tokens of the holders that a watch has reported; zero for a free lock.
 fn watch(cluster: &TestCluster, daemon: &Daemon) -> impl Fn() -> Vec<u64> + use<> {
     let events = std::sync::Arc::new(parking_lot::Mutex::new(Vec::new()));
-    let (mut stream, seen) = (daemon.locks.watch(name()), events.clone());
+    let mut stream = daemon.locks.watch(name());
+    let seen = events.clone();
     cluster.call(async move {
         while let Some(event) = stream.next().await {
             let event: Result<HolderChange, LockError> = event;
@@ -120,7 +122,8 @@ fn expired_lease_is_not_shown_as_held() {
     let cluster = TestCluster::on(TestNodes::founded(3));
     let a = cluster.daemon(1, EXACT);
     let holders = || {
-        let (locks, deadline) = (a.locks.clone(), a.deadline());
+        let locks = a.locks.clone();
+        let deadline = a.deadline();
         let read = cluster.call(async move {
             let view = locks.get(&name(), deadline).await.expect("the nodes answer");
             let page = locks.list("", 10, "", deadline).await.expect("the nodes answer");
@@ -162,7 +165,8 @@ fn consumer_gets_an_item_when_its_lease_expires() {
             consumer: None,
         };
         let other = if is_same_daemon { &a } else { &b };
-        let (queues, deadline) = (other.queues.clone(), other.deadline());
+        let queues = other.queues.clone();
+        let deadline = other.deadline();
         let second = cluster.call(async move { queues.reserve(request, deadline).await });
         cluster.advance(TTL - arrival - 10);
         assert!(second.ended().is_none(), "the first consumer still relies on its lease: {case}");

@@ -30,7 +30,8 @@ pub fn nack(
     item: &Reserved,
     change: impl FnOnce(&mut Nack),
 ) -> Settled {
-    let (lease, delay) = (Leased { id: item.id.clone(), lease_id: item.lease_id }, Some(Duration::ZERO));
+    let lease = Leased { id: item.id.clone(), lease_id: item.lease_id };
+    let delay = Some(Duration::ZERO);
     let mut nack =
         Nack { lease, delay, reason: String::new(), without_attempt: false, is_dead: false, details: None };
     change(&mut nack);
@@ -58,8 +59,9 @@ fn crashing_item_leaves_its_neighbours_alive() {
         fails_only_without(Mutant::SuspectsMeet, || {
             let cluster = cluster();
             let daemon = cluster.daemon(1, EXACT);
-            let (max_attempts, max_in_flight, done_retention) =
-                (Some(3), Some(max_in_flight), Some(Duration::from_secs(600)));
+            let max_attempts = Some(3);
+            let max_in_flight = Some(max_in_flight);
+            let done_retention = Some(Duration::from_secs(600));
             configure(
                 &cluster,
                 &daemon,
@@ -122,8 +124,10 @@ fn dead_nack_frees_the_turn_and_the_permit() {
 fn trail_follows_leases_and_failures() {
     let cluster = cluster();
     let (a, b) = (cluster.daemon(1, EXACT), cluster.daemon(2, EXACT));
-    let (trail, now) = (|| view(&cluster, &b, "job").trail, || a.cluster.runtime.clock.wall_unix_ms());
-    let (wait, consumer) = (Duration::from_secs(9), Some("ann".into()));
+    let trail = || view(&cluster, &b, "job").trail;
+    let now = || a.cluster.runtime.clock.wall_unix_ms();
+    let wait = Duration::from_secs(9);
+    let consumer = Some("ann".into());
     let request = ReserveRequest { queue: queue(), max_items: 1, lease_ttl: None, wait, consumer };
     let waiting =
         cluster.begin(&a, |queues, deadline| async move { queues.reserve(request, deadline).await });
@@ -135,7 +139,8 @@ fn trail_follows_leases_and_failures() {
     });
     let failed = trail().failure_unix_ms.unwrap();
     cluster.advance(20_000);
-    let (asked, item) = (now(), reserve(&cluster, &a, 30).unwrap());
+    let asked = now();
+    let item = reserve(&cluster, &a, 30).unwrap();
     nack(&cluster, &a, &item, |nack| nack.without_attempt = true);
     assert!(trail().lease_unix_ms >= Some(asked));
     assert_eq!(

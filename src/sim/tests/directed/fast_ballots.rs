@@ -108,7 +108,8 @@ fn created_lock_outlasts_every_failure() {
         create_lock(&cluster.nodes, view.vid, &[0, 1, 2]);
         inflict(&cluster, &daemon);
         cluster.advance(RECOVERED);
-        let (locks, deadline) = (daemon.locks.clone(), daemon.deadline());
+        let locks = daemon.locks.clone();
+        let deadline = daemon.deadline();
         let name = LockName::parse("lock").expect("a good name");
         let state = finish(&cluster, async move { locks.get(&name, deadline).await }).expect(failure);
         let tokens = Vec::from_iter(state.holders.iter().map(|holder| holder.token));

@@ -53,7 +53,8 @@ fn failed_first_try_keeps_its_arrival_order() {
     let y = taken(&cluster, &b);
     keep_replies(&a);
     // x tries first. z arrives later and is the first in the wait queue.
-    let (x, z) = (cluster.acquire(&a, "x", 60, 90), cluster.acquire(&a, "z", 60, 90));
+    let x = cluster.acquire(&a, "x", 60, 90);
+    let z = cluster.acquire(&a, "z", 60, 90);
     assert_eq!(a.locks.waiters(), 1);
     open(&cluster, &a);
     assert_eq!(a.locks.waiters(), 2);

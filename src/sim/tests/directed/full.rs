@@ -33,8 +33,9 @@ fn is_acquired(cluster: &TestCluster, daemon: &Daemon, name: &str) -> bool {
 }
 
 fn is_set(cluster: &TestCluster, daemon: &Daemon, key: &str) -> bool {
-    let (keys, key, deadline) =
-        (daemon.keys.clone(), Key::parse(key).expect("a good name"), daemon.deadline());
+    let keys = daemon.keys.clone();
+    let key = Key::parse(key).expect("a good name");
+    let deadline = daemon.deadline();
     let set =
         Write::Set { data: "2027-03-28T00:30:00.000Z".into(), ttl: None, precondition: Precondition::None };
     finish(cluster, async move { keys.write(&key, set.into(), deadline).await }).is_ok()
@@ -47,7 +48,9 @@ fn is_put(cluster: &TestCluster, daemon: &Daemon, item: NewItem) -> bool {
 }
 
 fn is_acked_with_result(cluster: &TestCluster, daemon: &Daemon, item: &Reserved) -> bool {
-    let (lease, workflows, deadline) = (lease(item), daemon.workflows.clone(), daemon.deadline());
+    let lease = lease(item);
+    let workflows = daemon.workflows.clone();
+    let deadline = daemon.deadline();
     let result = Some(vec![0; 60_000].into());
     finish(cluster, async move { workflows.ack_then(&queue(), lease, Vec::new(), result, deadline).await })
         .is_ok()

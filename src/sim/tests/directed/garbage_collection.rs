@@ -70,7 +70,9 @@ fn retry_on_absent_record_checks_the_floor() {
 fn changed_records_are_not_removed() {
     fails_only_without(Mutant::ForgetsChanged, || {
         let cluster = TestNodes::founded(3);
-        let (a, b, c) = (cluster.daemon(1, 100), cluster.daemon(2, 200), cluster.daemon(3, 300));
+        let a = cluster.daemon(1, 100);
+        let b = cluster.daemon(2, 200);
+        let c = cluster.daemon(3, 300);
         let first = cluster.acquire("x");
         cluster.take(&a, &first);
         cluster.round(&a, &[release(first.lease_id)]).run(&cluster.all());
@@ -97,7 +99,8 @@ fn is_free(cluster: &TestCluster, daemon: &super::cluster::Daemon) -> ScenarioRe
 fn only_records_equal_on_all_members_are_removed() {
     fails_only_without(Mutant::ForgottenByQuorum, || {
         let cluster = TestCluster::on(TestNodes::founded(3));
-        let (a, c) = (cluster.daemon(1, EXACT), cluster.daemon(3, EXACT));
+        let a = cluster.daemon(1, EXACT);
+        let c = cluster.daemon(3, EXACT);
         cluster.start_garbage_collection(&a);
         let x = cluster.acquire(&a, "x", 60, 0).lease().expect("it was free");
         // Node 2 misses the release.
@@ -112,7 +115,8 @@ fn only_records_equal_on_all_members_are_removed() {
 fn no_record_is_removed_during_a_join() {
     fails_only_without(Mutant::ForgottenWhileJoining, || {
         let cluster = TestCluster::on(TestNodes::founded(3));
-        let (a, maintainer) = (cluster.daemon(1, EXACT), cluster.maintainer(2, false));
+        let a = cluster.daemon(1, EXACT);
+        let maintainer = cluster.maintainer(2, false);
         cluster.start_garbage_collection(&maintainer);
         cluster.advance(1_000);
         let x = cluster.acquire(&a, "x", 60, 0).lease().expect("it was free");
@@ -152,7 +156,9 @@ fn no_record_is_removed_during_a_join() {
 fn anti_entropy_removes_an_abandoned_lock() {
     fails_only_without(Mutant::NeverSwept, || {
         let cluster = TestCluster::on(TestNodes::founded(3));
-        let (a, b, c) = (cluster.daemon(1, EXACT), cluster.daemon(2, EXACT), cluster.daemon(3, EXACT));
+        let a = cluster.daemon(1, EXACT);
+        let b = cluster.daemon(2, EXACT);
+        let c = cluster.daemon(3, EXACT);
         cluster.start_anti_entropy(&c);
         cluster.start_garbage_collection(&c);
         assert!(cluster.acquire(&a, "x", 20, 0).lease().is_some(), "it was free");

@@ -115,7 +115,8 @@ fn done_item_does_not_stand_in_for_a_removed_draft() {
             put(&cluster, &a, "a2");
             drain(&cluster, &a);
             cluster.advance(2_000);
-            let (queues, deadline) = (a.queues.clone(), a.deadline());
+            let queues = a.queues.clone();
+            let deadline = a.deadline();
             let putting = async move { queues.put(&queue(), members("a1 a2"), deadline).await };
             let mut putting = Box::pin(future::maybe_done(putting));
             for _ in 0..steps {
@@ -235,6 +236,7 @@ fn round_trips_do_not_depend_on_the_number_of_items() {
     let plain = of_put(vec![new_item(Some("plain"), "")]);
     let many: Vec<_> = (0..100).map(|number| format!("c{number}")).collect();
     let puts = ["a1", "a2", "b1 b2", &many.join(" ")].map(|ids| of_put(members(ids)) - plain);
-    let (plain, in_group) = (of_ack(), of_ack());
+    let plain = of_ack();
+    let in_group = of_ack();
     assert_eq!((puts, in_group - plain), ([2, 1, 3, 3], 2), "a plain ack takes {plain}");
 }

@@ -253,7 +253,8 @@ fn scan_does_not_skip_an_item() {
         put(&cluster, &b, "a2");
         put(&cluster, &b, "a3");
         // This read brings the second item to node 1.
-        let (c, id) = (cluster.daemon(3, EXACT), ItemId::parse("a3").expect("a good id"));
+        let c = cluster.daemon(3, EXACT);
+        let id = ItemId::parse("a3").expect("a good id");
         c.link(2, Link::Cut);
         cluster
             .ask(&c, |queues, deadline| async move { queues.get_item(&queue(), &id, deadline).await })
@@ -312,7 +313,8 @@ fn blocked_items_are_counted_listed_and_removed() {
 
 #[test]
 fn import_in_any_order_keeps_the_order() {
-    let ((old, a, _), (new, b, _)) = (two(), two());
+    let (old, a, _) = two();
+    let (new, b, _) = two();
     put(&old, &a, "a1 a2 a3 a4");
     let mut records: Vec<_> =
         old.ask(&a, |_, _| backups(&a).export(everything()).try_collect()).expect("q nodes answer");

@@ -27,7 +27,8 @@ fn waiting(cluster: &TestCluster, daemon: &Daemon) -> Reserving {
 fn waiting_for(cluster: &TestCluster, daemon: &Daemon, wait: Duration) -> Reserving {
     let lease_ttl = Some(Duration::from_secs(30));
     let request = ReserveRequest { queue: queue(), max_items: 1, lease_ttl, wait, consumer: None };
-    let (queues, deadline) = (daemon.queues.clone(), daemon.deadline());
+    let queues = daemon.queues.clone();
+    let deadline = daemon.deadline();
     let waiting = cluster.call(async move { queues.reserve(request, deadline).await });
     cluster.advance(10);
     waiting
@@ -53,7 +54,8 @@ fn nack(cluster: &TestCluster, daemon: &Daemon, item: &Reserved) {
         is_dead: false,
         details: None,
     };
-    let (queues, deadline) = (daemon.queues.clone(), daemon.deadline());
+    let queues = daemon.queues.clone();
+    let deadline = daemon.deadline();
     cluster.call(async move { queues.nack(&queue(), vec![nack], deadline).await });
 }
 
@@ -101,7 +103,8 @@ fn handoff_takes_the_first_item_in_order() {
         delay: Duration::ZERO,
     };
     let items: Vec<_> = [(&b"late"[..], 5), (&b"first"[..], 1), (&b"second"[..], 1)].map(item).into();
-    let (queues, deadline) = (daemon.queues.clone(), daemon.deadline());
+    let queues = daemon.queues.clone();
+    let deadline = daemon.deadline();
     let putting = cluster.call(async move { queues.put(&queue(), items, deadline).await });
     let put = putting.ended().expect("without time passing").expect("q nodes answer");
     assert!(put.iter().all(Result::is_ok), "{put:?}");

@@ -119,7 +119,8 @@ fn fast_ballot_in_the_history_proves_nothing() {
         let round = interrupted(&cluster, &a, &ALL);
         // As if the record had been removed, created again by version 0.6, and changed.
         let Operation::Accept(sent) = round.message() else { panic!("an accept was sent") };
-        let (vid, recent) = (ballot(200, 2), vec![ballot(0, 3)]);
+        let vid = ballot(200, 2);
+        let recent = vec![ballot(0, 3)];
         let later = Accept { ballot: vid, vid, recent, next: vid.token.plus(1), ..(*sent).clone() };
         let later = Operation::Accept(Arc::new(later));
         ALL.into_iter().for_each(|node| drop(cluster.run(node, &later)));

@@ -45,7 +45,8 @@ fn new_cluster() -> MembershipSettings {
 fn wrong_address_takes_no_foreign_server() {
     each_is_enough(&[Mutant::OtherClustersJoin, Mutant::RecoversAnywhere], || {
         let cluster = TestCluster::on(TestNodes::unused(7));
-        let (ours, theirs) = (founder(&cluster, 1, OURS), founder(&cluster, 2, THEIRS));
+        let ours = founder(&cluster, 1, OURS);
+        let theirs = founder(&cluster, 2, THEIRS);
         let _mistaken = cluster.maintainer_of(3, new_cluster(), &[0, 1, 5]);
         cluster.advance(30_000);
         cluster.stop(2);
@@ -64,7 +65,8 @@ fn wrong_address_takes_no_foreign_server() {
 fn server_with_only_the_list_of_another_cluster_is_reported() {
     fails_only_without(Mutant::ForeignListUnnamed, || {
         let cluster = TestCluster::on(TestNodes::unused(7));
-        let (ours, _theirs) = (founder(&cluster, 1, OURS), founder(&cluster, 2, THEIRS));
+        let ours = founder(&cluster, 1, OURS);
+        let _theirs = founder(&cluster, 2, THEIRS);
         let list = cluster.nodes.snapshot(5).get(MEMBERS_KEY.as_bytes()).expect("it is a member").clone();
         cluster.restart(2, After::Wiped, &[&ours]);
         cluster.nodes.servers[2].edit(|data| data.insert(MEMBERS_KEY, list));
@@ -84,7 +86,8 @@ fn server_with_only_the_list_of_another_cluster_is_reported() {
 #[test]
 fn server_of_another_cluster_is_reported() {
     let cluster = TestCluster::on(TestNodes::unused(7));
-    let (_ours, _theirs) = (founder(&cluster, 1, OURS), founder(&cluster, 2, THEIRS));
+    let _ours = founder(&cluster, 1, OURS);
+    let _theirs = founder(&cluster, 2, THEIRS);
     let mistaken = cluster.maintainer_of(3, new_cluster(), &[0, 1, 5]);
     cluster.advance(5_000);
     let state = mistaken.cluster.batchers()[2].node().state();

@@ -49,7 +49,8 @@ fn is_whole(list: &MemberList) -> bool {
 /// has ended before.
 fn joining(calls: u32) -> Option<Joining> {
     let cluster = TestCluster::on(TestNodes::founded(3));
-    let (copier, holder) = (maintainer(&cluster, 1), cluster.daemon(2, EXACT));
+    let copier = maintainer(&cluster, 1);
+    let holder = cluster.daemon(2, EXACT);
     cluster.advance(1_000);
     let acquire = |number: usize| {
         let acquired = cluster.acquire_one(&holder, &format!("held-{number}"), "x", 1_000, 0);

@@ -73,7 +73,8 @@ impl Outage {
     fn of(signs: &str, disks: Persistence) -> Self {
         let cluster = TestCluster::on(TestNodes::founded(signs.len()));
         let outage = Self { cluster, disks: Cell::new(disks), started: Cell::new(0) };
-        let (cluster, daemon) = (&outage.cluster, outage.start());
+        let cluster = &outage.cluster;
+        let daemon = outage.start();
         cluster.start_reports(&daemon);
         cluster.start_garbage_collection(&daemon);
         cluster.advance(2_000);
@@ -131,7 +132,8 @@ impl Outage {
 
     /// Lets a daemon's attempt get this far.
     fn hold(&self, daemon: &Daemon, stop: Stop) {
-        let (cluster, nodes) = (&self.cluster, self.cluster.nodes.all());
+        let cluster = &self.cluster;
+        let nodes = self.cluster.nodes.all();
         let hold = |kind| nodes.iter().for_each(|node| daemon.link_for(*node, kind, Link::HoldRequest));
         let is_held = || daemon.is_paused() || nodes.iter().any(|node| daemon.has_held(*node));
         match stop {
@@ -165,7 +167,8 @@ impl Outage {
                 return None;
             }
         }
-        let (cluster, daemon) = (&self.cluster, self.start());
+        let cluster = &self.cluster;
+        let daemon = self.start();
         let sources = plan(cluster, &daemon).nodes.iter().map(|node| node.is_source).collect();
         cluster.until("the recovery ends", || daemon.cluster.views.current().is_some());
         let list = daemon.view().list;
@@ -280,7 +283,8 @@ fn lost_list_is_reported_after_many_attempts() {
 
 /// Each attempt ends at another step, in an order that mixes early and late ones.
 fn outlasts_a_hundred_interruptions(signs: &str) {
-    let (outage, steps) = (Outage::of(signs, ALWAYS), steps_of(signs, &[Stop::Merged]));
+    let outage = Outage::of(signs, ALWAYS);
+    let steps = steps_of(signs, &[Stop::Merged]);
     let list_bytes = || outage.highest_list().encode().len();
     // The ids of a test cluster's first list are shorter than random ones.
     (0..2).for_each(|_| outage.interrupt(Stop::Merged));
@@ -316,7 +320,8 @@ fn recovery_outlasts_a_hundred_interruptions() {
 /// Interrupts the first attempt at each step, and the second one at each of the stops for that step.
 fn interrupt_two_attempts(seconds: impl Fn(Stop) -> Vec<Stop>) {
     for signs in OUTAGES {
-        let (expected, steps) = (uninterrupted(signs, ALWAYS), steps_of(signs, &[]));
+        let expected = uninterrupted(signs, ALWAYS);
+        let steps = steps_of(signs, &[]);
         assert!(steps > 20, "{signs}: an attempt has only {steps} steps");
         for first in (1..=steps).map(Stop::After) {
             for second in seconds(first) {
@@ -387,7 +392,8 @@ fn slow_attempt_is_left_alone() {
     for kind in [ACCEPT, BEGIN_JOIN] {
         fails_only_without(Mutant::AttemptsOutbid, || {
             let outage = Outage::of("+++", ALWAYS);
-            let (cluster, a) = (&outage.cluster, outage.start());
+            let cluster = &outage.cluster;
+            let a = outage.start();
             let b = outage.start_with(RecoveryMode::Automatic);
             b.freeze();
             outage.hold(&a, Stop::Before(kind));
@@ -425,7 +431,8 @@ fn daemon_looks_again_after_its_pause() {
 fn failing_attempts_keep_no_daemon_out() {
     fails_only_without(Mutant::FailuresCountAsProgress, || {
         let outage = Outage::of("+++", ALWAYS);
-        let (cluster, daemon) = (&outage.cluster, outage.start());
+        let cluster = &outage.cluster;
+        let daemon = outage.start();
         let failing = cluster.stranger(9, EXACT, &cluster.nodes.all());
         cluster.contact(&failing);
         for _ in 0..10 {
@@ -443,7 +450,8 @@ fn failing_attempts_keep_no_daemon_out() {
 fn plan_outlasts_failed_attempts() {
     fails_only_without(Mutant::AttemptOutdatesPlan, || {
         let outage = Outage::of("+s+", ALWAYS);
-        let (cluster, daemon) = (&outage.cluster, outage.start_with(RecoveryMode::Manual));
+        let cluster = &outage.cluster;
+        let daemon = outage.start_with(RecoveryMode::Manual);
         let id = plan(cluster, &daemon).id;
         (0..3).for_each(|node| daemon.link_for(node, END_JOIN, Link::HoldRequest));
         assert_eq!(begin(cluster, &daemon, &id), Ok(true));

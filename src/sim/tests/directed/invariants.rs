@@ -59,7 +59,8 @@ fn lock_with_too_many_holders_can_be_released() {
 #[test]
 fn faulty_change_of_the_member_list_is_refused_and_counted() {
     let (cluster, a) = super::lease_limits::founded(super::cluster::ALWAYS);
-    let (before, of_daemon) = (a.view().list.leases, a.cluster.clone());
+    let before = a.view().list.leases;
+    let of_daemon = a.cluster.clone();
     let new = LeaseLimits { granted_ms: before.running_ms + 1, ..before };
     let change = MemberChange::LimitLeases { was: before.mark, new };
     assert!(!cluster.ask(&a, |_, _| async move { rounds::change(&of_daemon, Some(change)).await }));

@@ -26,7 +26,8 @@ fn copied_to_node_2(missed: u8) -> ScenarioResult {
 /// If the node misses the prepare, it has no record at all.
 fn copied_after_missing(missed: u8, first_missed: u8) -> ScenarioResult {
     let cluster = TestCluster::on(TestNodes::founded(3));
-    let (a, maintainer) = (cluster.daemon(1, EXACT), cluster.maintainer(2, false));
+    let a = cluster.daemon(1, EXACT);
+    let maintainer = cluster.maintainer(2, false);
     cluster.advance(1_000);
     [first_missed, ACCEPT].into_iter().for_each(|kind| a.link_for(missed, kind, Link::Cut));
     let x = cluster.acquire(&a, "x", 60, 0).lease();
@@ -184,7 +185,8 @@ fn node_that_lost_data_after_its_join_does_not_vote() {
         let cluster = TestNodes::founded(3);
         let (a, b) = (cluster.daemon(1, 100), cluster.daemon(2, 200));
         let join = Join::begun(&cluster, After::Wiped, &[&a, &b]);
-        let (view, older) = (join.completed(), cluster.snapshot(2));
+        let view = join.completed();
+        let older = cluster.snapshot(2);
         a.use_list(&view);
         b.use_list(&view);
         let x = cluster.round(&a, &[LockChange::Acquire(cluster.acquire("x"))]).run(&[0, 2]);
@@ -310,7 +312,9 @@ fn merged_record_does_not_count_as_accepted() {
 fn copied_record_does_not_count_for_reads() {
     fails_only_without(Mutant::CopiedCounts, || {
         let cluster = TestNodes::founded(3);
-        let (a, b, c) = (cluster.daemon(1, 100), cluster.daemon(2, 200), cluster.daemon(3, 300));
+        let a = cluster.daemon(1, 100);
+        let b = cluster.daemon(2, 200);
+        let c = cluster.daemon(3, 300);
         let mut x = cluster.round(&a, &[LockChange::Acquire(cluster.acquire("x"))]);
         x.to(&[0, 1]);
         x.to(&[0]);

@@ -187,7 +187,8 @@ fn partial_write_stays_visible_once_read() {
         let cluster = TestNodes::founded(3);
         let (a, b) = (cluster.daemon(1, 100), cluster.daemon(2, 200));
         half_written(&cluster, &a);
-        let (earlier, later) = (get(&cluster, &b, &[0, 1]), get(&cluster, &b, &[1, 2]));
+        let earlier = get(&cluster, &b, &[0, 1]);
+        let later = get(&cluster, &b, &[1, 2]);
         guarantee(earlier == later, "a read returned a write, but a later read did not")
     });
 }
@@ -212,7 +213,9 @@ fn partial_write_is_hidden_by_a_later_write() {
 fn expired_value_is_removed_before_absent_is_reported() {
     fails_only_without(Mutant::AbsentUnagreed, || {
         let cluster = TestNodes::founded(3);
-        let (a, b, c) = (cluster.daemon(1, 100), cluster.daemon(2, 200), cluster.daemon(3, 300));
+        let a = cluster.daemon(1, 100);
+        let b = cluster.daemon(2, 200);
+        let c = cluster.daemon(3, 300);
         write(&cluster, &a, set_for_10_s("1"));
         cluster.advance_secs(11);
         let earlier = get(&cluster, &b, &[0, 1]);
@@ -233,7 +236,9 @@ fn expired_value_is_removed_before_absent_is_reported() {
 fn late_removal_keeps_the_next_value() {
     fails_only_without(Mutant::AcceptIgnoresPromise, || {
         let cluster = TestNodes::founded(3);
-        let (a, b, c) = (cluster.daemon(1, 100), cluster.daemon(2, 200), cluster.daemon(3, 300));
+        let a = cluster.daemon(1, 100);
+        let b = cluster.daemon(2, 200);
+        let c = cluster.daemon(3, 300);
         write(&cluster, &a, set_for_10_s("1"));
         cluster.advance_secs(11);
         let mut slow = getting(&cluster, &b);
@@ -336,14 +341,16 @@ fn retry_keeps_an_unknown_outcome() {
         let (a, b) = (cluster.daemon(1, EXACT), cluster.daemon(2, EXACT));
         let key = || Key::parse("k").expect("a good name");
         (0..3).for_each(|node| a.link_for(node, ACCEPT, Link::HoldReply));
-        let (keys, deadline) = (a.keys.clone(), a.cluster.runtime.clock.now() + Duration::from_secs(5));
+        let keys = a.keys.clone();
+        let deadline = a.cluster.runtime.clock.now() + Duration::from_secs(5);
         let call = cluster.call(async move { keys.write(&key(), requested(set("1")), deadline).await });
         // After three seconds the daemon tries again, and reaches no node.
         cluster.advance(1_000);
         (0..3).for_each(|node| a.link(node, Link::Cut));
         cluster.advance(9_000);
         let reported = call.ended().expect("its deadline has passed").expect_err("no node was reached");
-        let (keys, deadline) = (b.keys.clone(), b.deadline());
+        let keys = b.keys.clone();
+        let deadline = b.deadline();
         let seen = cluster.call(async move { keys.get(&key(), deadline).await }).ended();
         let seen = seen.expect("all nodes are there").expect("all nodes are there");
         let in_doubt = matches!(reported, KvError::Register(RegisterError::OutcomeUnknown));
@@ -407,7 +414,8 @@ fn watching(cluster: &TestCluster, daemon: &Daemon, events: usize) -> Call<Vec<R
 }
 
 fn write_at(cluster: &TestCluster, daemon: &Daemon, write: Write) {
-    let (keys, deadline) = (daemon.keys.clone(), daemon.deadline());
+    let keys = daemon.keys.clone();
+    let deadline = daemon.deadline();
     let key = Key::parse("lock").expect("a good name");
     let done = cluster.call(async move { keys.write(&key, write.into(), deadline).await });
     assert!(matches!(done.ended(), Some(Ok(_))), "all nodes answer");

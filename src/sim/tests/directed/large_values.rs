@@ -21,7 +21,8 @@ fn set_all(cluster: &TestCluster, daemon: &Daemon, length: usize) {
 }
 
 fn set_all_within(cluster: &TestCluster, daemon: &Daemon, length: usize, milliseconds: u64) {
-    let (store, deadline) = (daemon.keys.clone(), daemon.deadline());
+    let store = daemon.keys.clone();
+    let deadline = daemon.deadline();
     let set = move |key: Key| {
         let write = Write::Set { data: vec![0; length].into(), ttl: None, precondition: Precondition::None };
         let store = store.clone();
@@ -34,7 +35,8 @@ fn set_all_within(cluster: &TestCluster, daemon: &Daemon, length: usize, millise
 
 fn have_length(cluster: &TestCluster, daemon: &Daemon, length: usize) -> bool {
     keys().all(|key| {
-        let (store, deadline) = (daemon.keys.clone(), daemon.deadline());
+        let store = daemon.keys.clone();
+        let deadline = daemon.deadline();
         let seen = finish(cluster, async move { store.get(&key, deadline).await }).expect("q nodes answer");
         seen.is_some_and(|entry| entry.data.len() == length)
     })
@@ -72,7 +74,8 @@ fn large_items_hide_no_ready_one() {
     let (cluster, a) = maintained();
     for number in 0..6 {
         let item = new_item(Some(&format!("large{number}")), &"x".repeat(900_000));
-        let (queues, deadline) = (a.queues.clone(), a.deadline());
+        let queues = a.queues.clone();
+        let deadline = a.deadline();
         finish(&cluster, async move { queues.put(&queue(), vec![item], deadline).await })
             .expect("q nodes answer");
         reserve(&cluster, &a, 30).expect("it is ready");

@@ -17,7 +17,9 @@ use super::nodes::{self, TestNodes, fails_only_without, guarantee};
 use super::queues::{cluster, put, queue, reserve};
 
 fn extend(cluster: &TestCluster, daemon: &Daemon, lease: &Lease, ttl: Option<u64>) -> Lease {
-    let (locks, deadline, lease) = (daemon.locks.clone(), daemon.deadline(), lease.clone());
+    let locks = daemon.locks.clone();
+    let deadline = daemon.deadline();
+    let lease = lease.clone();
     let ttl = ttl.map(Duration::from_secs);
     let call =
         cluster.call(async move { locks.extend(&lease.name, lease.lease_id, ttl, None, deadline).await });
@@ -142,7 +144,9 @@ fn lease_that_was_forced_out_does_not_come_back() {
         cluster.release(&a, &x);
         cluster.advance(100);
         cluster.release(&a, &x);
-        let (locks, name, deadline) = (b.locks.clone(), x.name.clone(), b.deadline());
+        let locks = b.locks.clone();
+        let name = x.name.clone();
+        let deadline = b.deadline();
         let forced = cluster.call(async move {
             let token = locks.get(&name, deadline).await.ok()?.holders.first()?.token;
             locks.force_release(&name, token, deadline).await.ok().map(|_| token)

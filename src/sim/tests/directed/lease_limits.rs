@@ -86,7 +86,8 @@ fn longer_lease_is_granted_after_the_disk_sync() {
 fn recovery_waits_for_leases_under_the_old_limit() {
     fails_only_without(Mutant::LowersTooSoon, || {
         let cluster = TestCluster::on(TestNodes::founded(3));
-        let (maintainer, a) = (cluster.maintainer_with(1, settings()), cluster.daemon(2, EXACT));
+        let maintainer = cluster.maintainer_with(1, settings());
+        let a = cluster.daemon(2, EXACT);
         maintainer.persists(ALWAYS);
         // Only the first reports arrive, so the nodes don't show each other's later writes.
         let reporter = cluster.daemon(3, EXACT);

@@ -27,7 +27,8 @@ fn put_delayed(cluster: &TestCluster, daemon: &Daemon, numbers: Range<u64>, dela
         ..new_item(Some(&number.to_string()), "")
     };
     for items in Vec::from_iter(numbers.map(item)).chunks(500).map(<[_]>::to_vec) {
-        let (queues, deadline) = (daemon.queues.clone(), daemon.deadline());
+        let queues = daemon.queues.clone();
+        let deadline = daemon.deadline();
         let put = finish(cluster, async move { queues.put(&queue(), items, deadline).await });
         assert!(put.expect("q nodes answer").iter().all(Result::is_ok));
     }
@@ -72,7 +73,8 @@ fn page(
     time: Duration,
     cursor: &mut Option<ItemCursor>,
 ) -> Vec<u64> {
-    let (queues, deadline) = (daemon.queues.clone(), daemon.cluster.runtime.clock.now() + time);
+    let queues = daemon.queues.clone();
+    let deadline = daemon.cluster.runtime.clock.now() + time;
     let request = request(state, cursor.clone());
     let page =
         finish(cluster, async move { queues.list_items(&request, deadline).await }).expect("q nodes answer");
@@ -95,7 +97,8 @@ fn ids(numbers: Range<u64>) -> Vec<ItemId> {
 }
 
 fn reschedule(cluster: &TestCluster, daemon: &Daemon, numbers: Range<u64>, delay: Duration) {
-    let (queues, deadline) = (daemon.queues.clone(), daemon.deadline());
+    let queues = daemon.queues.clone();
+    let deadline = daemon.deadline();
     finish(cluster, async move { queues.reschedule(&queue(), ids(numbers), delay, deadline).await });
 }
 
@@ -119,7 +122,8 @@ fn purge_finds_items_whose_delay_ends_before_or_meanwhile() {
         put_delayed(&cluster, &daemon, 0..BACKLOG, |number| 3_200 - number / 5);
         cluster.advance(before);
         (0..3).for_each(|node| daemon.link_for(node, ACCEPT, Link::HoldReply));
-        let (queues, deadline) = (daemon.queues.clone(), daemon.deadline());
+        let queues = daemon.queues.clone();
+        let deadline = daemon.deadline();
         let states = [ItemState::Ready, ItemState::Delayed];
         let purge = cluster.call(async move { queues.purge(&queue(), &states, deadline).await });
         cluster.advance(meanwhile);
@@ -277,7 +281,8 @@ fn purge_finds_a_leased_item_that_a_clock_step_has_listed_as_ready() {
     put(&cluster, &daemon, "0");
     reserve(&cluster, &daemon, 60).expect("it is ready");
     (0..3).for_each(|node| cluster.nodes.jump(node, 3_600));
-    let (queues, deadline) = (daemon.queues.clone(), daemon.deadline());
+    let queues = daemon.queues.clone();
+    let deadline = daemon.deadline();
     let purge = finish(&cluster, async move { queues.purge(&queue(), &[ItemState::Leased], deadline).await });
     assert_eq!(purge.ok(), Some(1));
 }
@@ -394,7 +399,8 @@ fn outdated_members_leave_room_in_a_short_list() {
     let daemon = cluster.daemon(1, EXACT);
     put_delayed(&cluster, &daemon, 0..6, |_| 60_000);
     daemon.link(2, Link::Cut);
-    let (queues, deadline) = (daemon.queues.clone(), daemon.deadline());
+    let queues = daemon.queues.clone();
+    let deadline = daemon.deadline();
     finish(&cluster, async move { queues.cancel(&queue(), ids(0..6), false, deadline).await })
         .expect("q nodes answer");
     put_delayed(&cluster, &daemon, 6..10, |_| 60_000);

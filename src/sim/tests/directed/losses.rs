@@ -23,7 +23,8 @@ fn key() -> Key {
 
 /// Adds to the balance, and returns the sum.
 pub fn add(cluster: &TestCluster, daemon: &Daemon, delta: i64) -> i64 {
-    let (keys, deadline) = (daemon.keys.clone(), daemon.deadline());
+    let keys = daemon.keys.clone();
+    let deadline = daemon.deadline();
     let add = Write::Increment { delta, initial: 0, ttl: None };
     match finish(cluster, async move { keys.write(&key(), add.into(), deadline).await })
         .map(|done| done.result)
@@ -35,7 +36,8 @@ pub fn add(cluster: &TestCluster, daemon: &Daemon, delta: i64) -> i64 {
 
 /// Reads the balance; the empty text if there is none.
 pub fn balance(cluster: &TestCluster, daemon: &Daemon) -> Result<String, KvError> {
-    let (keys, deadline) = (daemon.keys.clone(), daemon.deadline());
+    let keys = daemon.keys.clone();
+    let deadline = daemon.deadline();
     let entry = finish(cluster, async move { keys.get(&key(), deadline).await })?;
     Ok(entry.map(|entry| String::from_utf8_lossy(&entry.data).into_owned()).unwrap_or_default())
 }
@@ -212,7 +214,8 @@ fn evicted_key_is_not_read_as_absent() {
         let a = cluster.daemon(1, EXACT);
         add(&cluster, &a, 100);
         evict(&cluster, "k:balance", |stats| stats.evicted = 1);
-        let (keys, deadline) = (a.keys.clone(), a.deadline());
+        let keys = a.keys.clone();
+        let deadline = a.deadline();
         let read = cluster.call(async move { keys.get(&key(), deadline).await });
         cluster.advance(1_000);
         guarantee(!matches!(read.ended(), Some(Ok(None))), "a key is gone without a word")
@@ -296,7 +299,8 @@ fn recovery_does_not_deny_a_loss_that_its_daemon_knows_of() {
     fails_only_without(Mutant::LossDenied, || {
         let (cluster, a) = maintained();
         a.persists(ALWAYS);
-        let (before, writer) = (snapshots(&cluster), cluster.daemon(2, EXACT));
+        let before = snapshots(&cluster);
+        let writer = cluster.daemon(2, EXACT);
         cluster.start_reports(&writer);
         add(&cluster, &writer, 100);
         cluster.advance(4_000);

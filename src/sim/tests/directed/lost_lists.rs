@@ -268,7 +268,8 @@ fn paused_attempt_does_not_go_on_after_a_restart() {
             }
             let stamp = pause_at_unconfirmed_list(&cluster, &a).recovery;
             a.freeze();
-            let (files, b) = (snapshots(&cluster), started(&cluster, 2, settings(5), NEVER));
+            let files = snapshots(&cluster);
+            let b = started(&cluster, 2, settings(5), NEVER);
             cluster.advance(40_000);
             let x = cluster.acquire(&b, "x", 5, 0).lease().expect("the wait has ended");
             b.kill();
@@ -317,7 +318,8 @@ fn default_lease(cluster: &TestCluster, daemon: &Daemon, is_handoff: bool) -> Re
         wait: Duration::from_secs(9),
         consumer: None,
     };
-    let (queues, deadline) = (daemon.queues.clone(), daemon.deadline());
+    let queues = daemon.queues.clone();
+    let deadline = daemon.deadline();
     let reserving = cluster.call(async move { queues.reserve(request, deadline).await });
     cluster.advance(10);
     if is_handoff {

@@ -157,7 +157,8 @@ fn repeated_call_keeps_the_min_hold_of_an_earlier_one() {
     let cluster = TestNodes::founded(3);
     let (a, b) = (cluster.daemon(1, 100), cluster.daemon(2, 200));
     let terms = Terms { min_hold: Duration::from_secs(3_600), ..Terms::exclusive(Duration::from_secs(10)) };
-    let (first, second) = (Acquire { terms, ..cluster.acquire("x") }, cluster.acquire("x"));
+    let first = Acquire { terms, ..cluster.acquire("x") };
+    let second = cluster.acquire("x");
     cluster.take(&a, &first);
     cluster.take(&a, &second);
     cluster.round(&a, &[release(first.lease_id)]).run(&[0, 1, 2]);
@@ -174,7 +175,8 @@ fn abandoned_call_keeps_the_min_hold_of_another_one() {
             let (a, b) = (cluster.daemon(1, 100), cluster.daemon(2, 200));
             let terms =
                 Terms { min_hold: Duration::from_secs(3_600), ..Terms::exclusive(Duration::from_secs(10)) };
-            let (answered, late) = (Acquire { terms, ..cluster.acquire("x") }, cluster.acquire("x"));
+            let answered = Acquire { terms, ..cluster.acquire("x") };
+            let late = cluster.acquire("x");
             for acquire in if is_answered_first { [&answered, &late] } else { [&late, &answered] } {
                 cluster.take(&a, acquire);
             }
@@ -325,7 +327,8 @@ fn acquire_all_on(
         rank: None,
         attributes: Vec::new(),
     };
-    let (locks, deadline) = (daemon.locks.clone(), daemon.deadline());
+    let locks = daemon.locks.clone();
+    let deadline = daemon.deadline();
     cluster.call(async move { locks.acquire_all(request, deadline).await })
 }
 
@@ -379,7 +382,8 @@ fn min_hold_of_several_locks_counts_from_the_end_of_the_wait() {
         let all = acquire_all_on(terms, &cluster, &a, "second", &["left", "right"], 60);
         cluster.advance(7_000);
         let Some(Ok(JointAcquisition::Acquired(lease))) = all.ended() else { panic!("both are free") };
-        let (locks, deadline) = (a.locks.clone(), a.deadline());
+        let locks = a.locks.clone();
+        let deadline = a.deadline();
         let names = Vec::from_iter(lease.locks.into_iter().map(|(name, _)| name));
         let released =
             cluster.call(async move { locks.release_all(&names, lease.lease_id, deadline).await.is_ok() });
@@ -403,7 +407,8 @@ fn is_refused(acquiring: &AcquiringAll) -> bool {
 }
 
 fn force_release(cluster: &TestCluster, daemon: &Daemon, name: &str) {
-    let (locks, deadline) = (daemon.locks.clone(), daemon.deadline());
+    let locks = daemon.locks.clone();
+    let deadline = daemon.deadline();
     let name = LockName::parse(name).expect("a good name");
     let forced = cluster.call(async move {
         let token = locks.get(&name, deadline).await?.holders[0].token;
@@ -532,7 +537,8 @@ fn second_answer_does_not_end_the_lease_of_a_waiter() {
                 rank: None,
                 attributes: Vec::new(),
             };
-            let (locks, deadline) = (daemon.locks.clone(), daemon.deadline());
+            let locks = daemon.locks.clone();
+            let deadline = daemon.deadline();
             cluster.call(async move { locks.acquire(request, deadline).await })
         };
         let held = ["e", "f", "g", "h"].map(|owner| acquire(&b, owner, 0).lease().expect("there is room"));
@@ -577,19 +583,23 @@ fn heartbeat_extends_each_lease_of_a_lock() {
             attributes: Vec::new(),
         };
         for owner in ["x", "y"] {
-            let (session, request, deadline) = (session.clone(), request(Some(owner)), a.deadline());
+            let session = session.clone();
+            let request = request(Some(owner));
+            let deadline = a.deadline();
             let acquired = cluster.call(async move { session.acquire(request, deadline).await });
             cluster.advance(100);
             assert!(acquired.lease().is_some());
         }
         for _ in 0..5 {
             cluster.advance(3_000);
-            let (session, deadline) = (session.clone(), a.deadline());
+            let session = session.clone();
+            let deadline = a.deadline();
             let beat = cluster.call(async move { session.heartbeat(deadline).await });
             cluster.advance(100);
             assert_eq!(beat.ended().expect("it is answered by now").failures, []);
         }
-        let (locks, deadline) = (b.locks.clone(), b.deadline());
+        let locks = b.locks.clone();
+        let deadline = b.deadline();
         let third = cluster.call(async move { locks.acquire(request(None), deadline).await });
         guarantee(third.lease().is_none(), "three clients hold a semaphore for two")
     });

@@ -77,7 +77,8 @@ fn member_list_needs_a_quorum() {
     fails_only_without(Mutant::ListUncommitted, || {
         let cluster = TestNodes::founded(3);
         cluster.put_list(0, ballot(50, 1), &next_list());
-        let (earlier, later) = (agreed(&cluster, &[0, 1]), agreed(&cluster, &[1, 2]));
+        let earlier = agreed(&cluster, &[0, 1]);
+        let later = agreed(&cluster, &[1, 2]);
         guarantee(earlier <= later, "a daemon uses an older list than another daemon did before")
     });
 }

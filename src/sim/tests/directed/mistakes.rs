@@ -240,7 +240,8 @@ fn repair_gives_the_original_no_list_of_its_copy() {
         let (cluster, original) = founded(&ORIGINAL);
         load(&cluster, &ORIGINAL, &COPY);
         let trial = started(&cluster, 2, &COPY);
-        let (View { vid, list, .. }, before) = (trial.view(), Some(original.view().list));
+        let View { vid, list, .. } = trial.view();
+        let before = Some(original.view().list);
         [&original, &trial].into_iter().for_each(Daemon::kill);
         let mixed = cluster.stranger(3, EXACT, &[4, 5, 2]);
         mixed.use_list(vid, list.clone());
@@ -248,7 +249,8 @@ fn repair_gives_the_original_no_list_of_its_copy() {
         // A round of the list reaches one node, and leaves a note about the other.
         mixed.link(1, Link::Cut);
         let accept = Accept { vid, ..list_accept(mixed.cluster.next_ballot(), &list) };
-        let (nodes, accept) = (mixed.cluster.clone(), Operation::Accept(accept.into()).encode());
+        let nodes = mixed.cluster.clone();
+        let accept = Operation::Accept(accept.into()).encode();
         let sent = [0, 1].map(|node| (NodeIndex(node), accept.clone()));
         let _round = cluster.call(async move { nodes.ask_under(vid, sent.into_iter()).await.len() });
         mixed.link(1, Link::Open);

@@ -23,7 +23,8 @@ fn key(number: usize) -> Key {
 
 fn set_keys(cluster: &TestCluster, daemon: &Daemon, numbers: impl Iterator<Item = usize>, bytes: usize) {
     let sets = numbers.map(|number| {
-        let (keys, deadline) = (daemon.keys.clone(), daemon.deadline());
+        let keys = daemon.keys.clone();
+        let deadline = daemon.deadline();
         let set = Write::Set { data: vec![0; bytes].into(), ttl: None, precondition: Precondition::None };
         async move { keys.write(&key(number), set.into(), deadline).await }
     });
@@ -32,7 +33,8 @@ fn set_keys(cluster: &TestCluster, daemon: &Daemon, numbers: impl Iterator<Item 
 
 /// The ballot of each record of this kind, and its flag "copied".
 fn records(cluster: &TestCluster, node: u8, kind: char) -> BTreeMap<Vec<u8>, (Ballot, bool)> {
-    let (snapshot, prefix) = (cluster.nodes.snapshot(node), format!("{{majorityd}}:r:{kind}:"));
+    let snapshot = cluster.nodes.snapshot(node);
+    let prefix = format!("{{majorityd}}:r:{kind}:");
     let records = snapshot.iter().filter_map(|(key, stored)| match stored {
         StoredValue::Bytes(raw) if key.starts_with(prefix.as_bytes()) => {
             Some((key.to_vec(), (show(raw).ballot, show(raw).copied)))
@@ -59,7 +61,8 @@ fn copies_of_a_copy_prove_no_commit() {
     for mutant in [Mutant::EqualBallotsSuffice, Mutant::MergeUnmarked] {
         fails_only_without(mutant, || {
             let cluster = cluster();
-            let (a, maintainer) = (cluster.daemon(1, EXACT), cluster.maintainer(2, false));
+            let a = cluster.daemon(1, EXACT);
+            let maintainer = cluster.maintainer(2, false);
             cluster.advance(1_000);
             [1, 2].into_iter().for_each(|node| a.link_for(node, ACCEPT, Link::HoldRequest));
             cluster.acquire(&a, "x", 60, 0);

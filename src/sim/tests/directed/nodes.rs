@@ -216,7 +216,8 @@ impl TestNodes {
         let clock_ms = Arc::new(AtomicU64::new(0));
         let skews_ms: Vec<Arc<AtomicI64>> = (0..nodes).map(|_| Arc::default()).collect();
         let server = |(name, skew): (u64, &Arc<AtomicI64>)| {
-            let (clock, skew) = (clock_ms.clone(), skew.clone());
+            let clock = clock_ms.clone();
+            let skew = skew.clone();
             let now = move || TestNodes::START_UNIX_MS + clock.load(Ordering::Relaxed);
             let skewed = move || now().saturating_add_signed(skew.load(Ordering::Relaxed)) * 1000;
             EmbeddedServer::new(name, Arc::new(skewed))

@@ -45,12 +45,14 @@ fn wait_id(cluster: &TestCluster, daemon: &Daemon) -> Option<String> {
 }
 
 pub fn begin(cluster: &TestCluster, daemon: &Daemon, id: &str) -> Result<bool, RecoveryError> {
-    let (nodes, id) = (daemon.cluster.clone(), id.to_owned());
+    let nodes = daemon.cluster.clone();
+    let id = id.to_owned();
     finish(cluster, async move { command::begin(&nodes, &id).await })
 }
 
 fn end(cluster: &TestCluster, daemon: &Daemon, id: &str) -> Result<bool, RecoveryError> {
-    let (nodes, id) = (daemon.cluster.clone(), id.to_owned());
+    let nodes = daemon.cluster.clone();
+    let id = id.to_owned();
     finish(cluster, async move { command::end_wait(&nodes, &id).await })
 }
 

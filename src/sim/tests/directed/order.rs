@@ -122,7 +122,8 @@ fn items_of_a_cancelled_claim_keep_their_order() {
             is_dead: false,
             details: None,
         };
-        let (queues, deadline) = (daemon.queues.clone(), daemon.deadline());
+        let queues = daemon.queues.clone();
+        let deadline = daemon.deadline();
         let nacked = cluster.call(async move { queues.nack(&queue(), vec![nack], deadline).await });
         assert!(nacked.ended().is_some());
         let got = take_all(&cluster, &daemon);
@@ -140,7 +141,8 @@ fn claim_that_came_too_early_hides_no_item() {
             daemon.link(2, Link::Cut);
         }
         let item = NewItem { delay: Duration::from_secs(1), ..new_item(Some("a"), "work") };
-        let (queues, deadline) = (producer.queues.clone(), producer.deadline());
+        let queues = producer.queues.clone();
+        let deadline = producer.deadline();
         let _putting = cluster.call(async move { queues.put(&queue(), vec![item], deadline).await });
         cluster.advance(700);
         // Node 0 alone offers the item, and marks it.
@@ -165,7 +167,8 @@ fn items_of_one_put_arrive_in_order() {
         // The items need more than one batch, and the second batch is sent a moment later.
         NODES.iter().for_each(|node| producer.link_for(*node, ACCEPT, Link::HoldReply));
         let items = (1..200).map(|number| new_item(None, &number.to_string())).collect();
-        let (queues, deadline) = (producer.queues.clone(), producer.deadline());
+        let queues = producer.queues.clone();
+        let deadline = producer.deadline();
         let _putting = cluster.call(async move { queues.put(&queue(), items, deadline).await });
         let next = reserve(&cluster, &consumer, 60).expect("the first batch has arrived").content.payload;
         guarantee(next == "1", &format!("the first item of a call is passed by {next:?}"))

@@ -111,7 +111,8 @@ fn answer_of_another_incarnation_completes_no_note() {
         let cluster = cluster();
         let a = writer(&cluster);
         let x = cluster.acquire(&a, "x", 60, 0).lease().expect("it was free");
-        let (member, id) = (cluster.nodes.snapshot(2), a.view().list.entries[2].incarnation.0.to_be_bytes());
+        let member = cluster.nodes.snapshot(2);
+        let id = a.view().list.entries[2].incarnation.0.to_be_bytes();
         cluster.nodes.servers[2].edit(|keys| {
             let key = b"{majorityd}:node";
             let Some(StoredValue::Bytes(node)) = keys.get(key) else { panic!("a member has a node record") };
@@ -251,7 +252,8 @@ fn garbage_is_due_as_usual_while_a_member_is_away_or_a_server_is_full() {
 fn garbage_of_a_dead_writer_is_gone_within_twenty_seconds() {
     fails_only_without(Mutant::OwnGarbageNeverDue, || {
         let cluster = cluster();
-        let (a, other) = (writer(&cluster), cluster.daemon(2, EXACT));
+        let a = writer(&cluster);
+        let other = cluster.daemon(2, EXACT);
         cluster.start_garbage_collection(&other);
         use_lock(&cluster, &a, "lock");
         assert!(due_in(&cluster, 0) >= 13, "it is left to its writer");

@@ -56,7 +56,8 @@ fn nack(cluster: &TestCluster, daemon: &Daemon, item: Reserved) {
         is_dead: false,
         details: None,
     };
-    let (queues, deadline) = (daemon.queues.clone(), daemon.deadline());
+    let queues = daemon.queues.clone();
+    let deadline = daemon.deadline();
     let nacked = cluster.call(async move { queues.nack(&queue(), vec![nack], deadline).await });
     assert!(nacked.ended().is_some());
 }
@@ -112,7 +113,8 @@ fn own_items_come_in_order() {
         delay: Duration::ZERO,
     };
     let items = [("c", 5), ("a", 1), ("b", 1)].map(item).into();
-    let (queues, deadline) = (daemon.queues.clone(), daemon.deadline());
+    let queues = daemon.queues.clone();
+    let deadline = daemon.deadline();
     let putting = cluster.call(async move { queues.put(&queue(), items, deadline).await });
     assert!(putting.ended().is_some());
     put_now(&cluster, &daemon, "last of its priority");
@@ -124,7 +126,8 @@ fn own_items_come_in_order() {
 fn put_with(cluster: &TestCluster, daemon: &Daemon, id: &str, priority: i32, delay_ms: u64) {
     let content = ItemContent { priority, ..ItemContent::default() };
     let item = NewItem { id: ItemId::parse(id).ok(), content, delay: Duration::from_millis(delay_ms) };
-    let (queues, deadline) = (daemon.queues.clone(), daemon.deadline());
+    let queues = daemon.queues.clone();
+    let deadline = daemon.deadline();
     assert!(cluster.call(async move { queues.put(&queue(), vec![item], deadline).await }).ended().is_some());
 }
 
@@ -224,7 +227,8 @@ fn single_consumer_gets_the_first_ready_item() {
     for seed in 1..=20 {
         let (cluster, daemon) = with_queue();
         let other = cluster.daemon(2, EXACT);
-        let (mut random, mut waiting) = (Random::new(seed), BTreeSet::new());
+        let mut random = Random::new(seed);
+        let mut waiting = BTreeSet::new();
         for step in 0..60 {
             if random.chance(55) {
                 let priority = if random.chance(20) { random.below(3) as i32 } else { 1 };
@@ -282,7 +286,8 @@ fn waiter_gets_own_item_at_once_after_conflicts() {
         wait: Duration::from_secs(60),
         consumer: None,
     };
-    let (queues, deadline) = (daemon.queues.clone(), daemon.deadline());
+    let queues = daemon.queues.clone();
+    let deadline = daemon.deadline();
     let waiting = cluster.call(async move { queues.reserve(request, deadline).await });
     assert_eq!(id(waiting.ended().expect("without time passing").expect("q nodes answer").pop()), "a");
 }
@@ -326,7 +331,8 @@ fn item_of_a_daemon_with_another_clock_is_found() {
         wait: Duration::from_secs(60),
         consumer: None,
     };
-    let (queues, deadline) = (daemon.queues.clone(), daemon.deadline());
+    let queues = daemon.queues.clone();
+    let deadline = daemon.deadline();
     let waiting = cluster.call(async move { queues.reserve(request, deadline).await });
     cluster.advance(200);
     let item = waiting.ended().expect("it is answered by now").expect("q nodes answer").pop();

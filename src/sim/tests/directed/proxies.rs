@@ -31,7 +31,8 @@ fn request(owner: &str, rank: Option<Token>) -> AcquireRequest {
 }
 
 fn wait(cluster: &TestCluster, daemon: &Daemon, request: AcquireRequest) -> Acquiring {
-    let (locks, deadline) = (daemon.locks.clone(), daemon.deadline());
+    let locks = daemon.locks.clone();
+    let deadline = daemon.deadline();
     let waiting = cluster.call(async move { locks.acquire(request, deadline).await });
     cluster.advance(100);
     waiting
@@ -75,7 +76,8 @@ fn hanging_client_that_extends_itself_loses_its_lock() {
 fn client_that_extends_itself_learns_of_a_forced_release() {
     let (cluster, a, b) = two();
     let (lease, last) = hold(&cluster, &a);
-    let (locks, deadline) = (b.locks.clone(), b.deadline());
+    let locks = b.locks.clone();
+    let deadline = b.deadline();
     cluster.call(async move { locks.force_release(&lease.name, lease.token, deadline).await });
     wake(&cluster, &a);
     assert!(matches!(last.ended(), Some(HoldEvent::Lost(LostReason::Forced))));
@@ -127,7 +129,8 @@ fn call_that_ends_late_removes_no_other_waiter() {
     let (cluster, a, _) = two();
     let holder = cluster.acquire(&a, "holder", 60, 0).lease().expect("it was free");
     let rank = a.locks.next_rank();
-    let (locks, deadline) = (a.locks.clone(), a.deadline());
+    let locks = a.locks.clone();
+    let deadline = a.deadline();
     let mut late = Box::pin(async move { locks.acquire(request("late", Some(rank)), deadline).await });
     assert!(futures::FutureExt::now_or_never(&mut late).is_none());
     cluster.advance(100);
@@ -237,7 +240,8 @@ fn stream_reads_an_item_only_if_another_daemon_extends_it() {
         put(&cluster, &a, "job");
         let (items, _stream) = consume(&cluster, &a);
         cluster.advance(100);
-        let (lease, reads) = (super::effects::lease(&items.lock()[0]), a.plain_reads(0).len());
+        let lease = super::effects::lease(&items.lock()[0]);
+        let reads = a.plain_reads(0).len();
         cluster.take_exchanges();
         for _ in 0..5 {
             cluster.advance(1_900);

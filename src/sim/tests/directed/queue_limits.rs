@@ -191,7 +191,8 @@ fn shares_need_their_level() {
 #[test]
 fn ack_at_another_daemon_frees_the_permit_of_a_share() {
     let (cluster, a, b) = with_share();
-    let (_, of_a) = (take(&cluster, &b, 50), take(&cluster, &a, 50));
+    let _ = take(&cluster, &b, 50);
+    let of_a = take(&cluster, &a, 50);
     let next = waiting(&cluster, &a, 5, 5);
     finish(&cluster, &b, &of_a[..1]);
     cluster.advance(50);
@@ -248,7 +249,8 @@ fn share_shrinks_only_when_its_items_are_done() {
     fails_only_without(Mutant::ShareShrinksAtOnce, || {
         let (cluster, a, b) = with_share();
         let (of_b, of_a) = (take(&cluster, &b, 50), take(&cluster, &a, 50));
-        let (at_a, at_b) = (waiting(&cluster, &a, 20, 10), waiting(&cluster, &b, 20, 10));
+        let at_a = waiting(&cluster, &a, 20, 10);
+        let at_b = waiting(&cluster, &b, 20, 10);
         cluster.advance(1_300);
         at_most(40, of_a.len() + of_b.len() + received(&at_a) + received(&at_b))
     });

@@ -44,7 +44,8 @@ pub fn new_item(id: Option<&str>, payload: &str) -> NewItem {
 /// Starts a put of one item with this id.
 pub fn putting(cluster: &TestCluster, daemon: &Daemon, id: &str) -> Putting {
     let item = new_item(Some(id), "work");
-    let (queues, deadline) = (daemon.queues.clone(), daemon.deadline());
+    let queues = daemon.queues.clone();
+    let deadline = daemon.deadline();
     cluster.call(async move { queues.put(&queue(), vec![item], deadline).await })
 }
 
@@ -67,7 +68,8 @@ pub fn reserving(cluster: &TestCluster, daemon: &Daemon, ttl: u64) -> Reserving 
         wait: Duration::ZERO,
         consumer: None,
     };
-    let (queues, deadline) = (daemon.queues.clone(), daemon.deadline());
+    let queues = daemon.queues.clone();
+    let deadline = daemon.deadline();
     cluster.call(async move { queues.reserve(request, deadline).await })
 }
 
@@ -87,7 +89,8 @@ fn reserving_ended(cluster: &TestCluster, daemon: &Daemon) -> Result<Vec<Reserve
 
 pub fn ack(cluster: &TestCluster, daemon: &Daemon, item: &Reserved) -> Settled {
     let lease = Leased { id: item.id.clone(), lease_id: item.lease_id };
-    let (queues, deadline) = (daemon.queues.clone(), daemon.deadline());
+    let queues = daemon.queues.clone();
+    let deadline = daemon.deadline();
     let ack = cluster.call(async move { queues.ack(&queue(), vec![lease], deadline).await });
     cluster.advance(500);
     ack.ended().expect("it is answered by now").remove(0).expect("q nodes answer")
@@ -106,7 +109,8 @@ pub fn remember(cluster: &TestCluster, daemon: &Daemon, seconds: u64) {
 }
 
 pub fn configure(cluster: &TestCluster, daemon: &Daemon, patch: QueueOptionsPatch) {
-    let (workflows, deadline) = (daemon.workflows.clone(), daemon.deadline());
+    let workflows = daemon.workflows.clone();
+    let deadline = daemon.deadline();
     let call = cluster.call(async move { workflows.configure_queue(&queue(), patch, deadline).await });
     cluster.advance(500);
     call.ended().expect("it is answered by now").expect("q nodes answer");
@@ -287,7 +291,8 @@ fn item_is_kept_until_it_expires() {
         let a = cluster.daemon(1, EXACT);
         let mut item = new_item(Some("i"), "work");
         item.content.expires_after = Some(Duration::from_secs(60));
-        let (queues, deadline) = (a.queues.clone(), a.deadline());
+        let queues = a.queues.clone();
+        let deadline = a.deadline();
         let putting = cluster.call(async move { queues.put(&queue(), vec![item], deadline).await });
         cluster.advance(500);
         putting.ended().expect("it is answered by now").expect("q nodes answer");
@@ -503,7 +508,8 @@ fn node_that_refused_an_ack_gets_it_soon() {
     let ballot = Ballot { token: promise.token.plus(1), proposer: ProposerId(9) };
     let prepared = Operation::Prepare { key: key.clone(), ballot, soft: false };
     assert!(matches!(cluster.nodes.run_by(list, 2, &prepared), Some(Answer::Promised { .. })));
-    let (queues, deadline) = (a.queues.clone(), a.deadline());
+    let queues = a.queues.clone();
+    let deadline = a.deadline();
     let lease = Leased { id: item.id, lease_id: item.lease_id };
     let acked = cluster.call(async move { queues.ack(&queue(), vec![lease], deadline).await });
     assert!(matches!(acked.ended().as_deref(), Some([Ok(Settled::Done)])));

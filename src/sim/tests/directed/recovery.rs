@@ -40,7 +40,8 @@ pub fn waits(maintainer: &Daemon) {
 fn reports_of_a_node_that_is_out_do_not_prevent_a_recovery() {
     fails_only_without(Mutant::OwnReportsBlockRecovery, || {
         let cluster = TestCluster::on(TestNodes::founded(3));
-        let (stale, other) = (cluster.maintainer(1, false), cluster.daemon(2, EXACT));
+        let stale = cluster.maintainer(1, false);
+        let other = cluster.daemon(2, EXACT);
         cluster.start_reports(&stale);
         cluster.advance(3_000);
         (1..3).for_each(|node| stale.link(node, Link::Cut));
@@ -143,7 +144,9 @@ fn reclaim(
     lease: &Lease,
     id: Option<&str>,
 ) -> Result<Lease, LockError> {
-    let (locks, lease, id) = (daemon.locks.clone(), lease.clone(), id.map(str::to_owned));
+    let locks = daemon.locks.clone();
+    let lease = lease.clone();
+    let id = id.map(str::to_owned);
     cluster.ask(daemon, |_, deadline| async move {
         locks.extend(&lease.name, lease.lease_id, None, id.as_deref(), deadline).await
     })
@@ -200,8 +203,8 @@ fn rounds_end_with_a_recovery() {
             let cluster = TestCluster::on(TestNodes::founded(3));
             // The clock of a hardly moves during its pause. The clock of b is behind, so its ballots
             // are lower than a's.
-            let (maintainer, a) =
-                (cluster.maintainer(1, false), cluster.daemon(2, ClockError { rate: 1, ..EXACT }));
+            let maintainer = cluster.maintainer(1, false);
+            let a = cluster.daemon(2, ClockError { rate: 1, ..EXACT });
             let b = cluster.daemon(3, ClockError { behind_ms: 60_000, ..EXACT });
             cluster.advance(1_000);
             let before = [0, 1, 2].map(|node| After::Replaced(cluster.nodes.snapshot(node)));
@@ -281,7 +284,8 @@ fn power_cut_without_data_loss_keeps_everything() {
 fn recovery_copies_data_of_a_single_node() {
     fails_only_without(Mutant::RecoversUnmerged, || {
         let cluster = TestCluster::on(TestNodes::founded(3));
-        let (maintainer, a) = (cluster.maintainer(1, false), cluster.daemon(2, EXACT));
+        let maintainer = cluster.maintainer(1, false);
+        let a = cluster.daemon(2, EXACT);
         cluster.advance(1_000);
         let before = cluster.nodes.snapshot(0);
         a.link(2, Link::Cut);
@@ -345,7 +349,8 @@ fn recovery_merges_all_data_and_reports_loss() {
 /// stays down for a minute.
 fn one_comes_late(mode: RecoveryMode) -> (TestCluster, Daemon) {
     let cluster = TestCluster::on(TestNodes::founded(3));
-    let (maintainer, a) = (cluster.maintainer_with_recovery(1, mode), cluster.daemon(2, EXACT));
+    let maintainer = cluster.maintainer_with_recovery(1, mode);
+    let a = cluster.daemon(2, EXACT);
     cluster.advance(1_000);
     let before = cluster.nodes.snapshot(1);
     a.link(0, Link::Cut);

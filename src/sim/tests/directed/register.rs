@@ -59,7 +59,9 @@ fn warm_change_needs_an_unchanged_value() {
 /// releases, and z gets the lock with a lower token than that of the soft prepare.
 fn what_was_shown_is_no_promise() -> super::nodes::ScenarioResult {
     let cluster = TestNodes::founded(3);
-    let (a, b, c) = (cluster.daemon(1, 100), cluster.daemon(2, 200), cluster.daemon(3, 110));
+    let a = cluster.daemon(1, 100);
+    let b = cluster.daemon(2, 200);
+    let c = cluster.daemon(3, 110);
     let first = cluster.acquire("x");
     let mut x = cluster.take(&a, &first);
     let mut again = cluster.round(&b, &[LockChange::Acquire(cluster.acquire("x"))]);
@@ -111,7 +113,9 @@ fn quorums_overlap() {
 fn proposer_uses_the_highest_accepted_value() {
     fails_only_without(Mutant::NotTheHighest, || {
         let cluster = TestNodes::founded(3);
-        let (a, b, c) = (cluster.daemon(1, 100), cluster.daemon(2, 200), cluster.daemon(3, 300));
+        let a = cluster.daemon(1, 100);
+        let b = cluster.daemon(2, 200);
+        let c = cluster.daemon(3, 300);
         let first = cluster.acquire("x");
         cluster.take(&a, &first);
         cluster.round(&a, &[release(first.lease_id)]).run(&cluster.all());
@@ -130,7 +134,8 @@ fn partial_write_is_finished_before_an_answer() {
         let mut x = cluster.round(&a, &[LockChange::Acquire(cluster.acquire("x"))]);
         x.to(&[0, 1]);
         x.to(&[0]);
-        let (earlier, later) = (cluster.holder(&b, &[0, 1]), cluster.holder(&b, &[1, 2]));
+        let earlier = cluster.holder(&b, &[0, 1]);
+        let later = cluster.holder(&b, &[1, 2]);
         guarantee(earlier == later, "two reads returned different holders without a change between them")
     });
 }
@@ -153,7 +158,9 @@ fn retry_does_not_apply_a_change_twice() {
 fn answer_after_an_accept_needs_another_accept() {
     fails_only_without(Mutant::AnswersWithoutAccept, || {
         let cluster = TestNodes::founded(3);
-        let (a, b, c) = (cluster.daemon(1, 100), cluster.daemon(2, 200), cluster.daemon(3, 300));
+        let a = cluster.daemon(1, 100);
+        let b = cluster.daemon(2, 200);
+        let c = cluster.daemon(3, 300);
         cluster.take(&a, &cluster.acquire("x"));
         cluster.advance_secs(11);
         // By the clock of node 2 the lease has not expired. z asks the other two nodes first.

@@ -44,8 +44,8 @@ impl Scene {
     }
 
     fn begin(&self, daemon: &Daemon, mutation: Mutation) -> Call<Answer> {
-        let (keys, deadline) =
-            (daemon.keys.clone(), daemon.cluster.runtime.clock.now() + Duration::from_secs(20));
+        let keys = daemon.keys.clone();
+        let deadline = daemon.cluster.runtime.clock.now() + Duration::from_secs(20);
         self.cluster.call(async move { keys.write(&key(), mutation, deadline).await })
     }
 
@@ -62,7 +62,8 @@ impl Scene {
     }
 
     fn value(&self) -> String {
-        let (keys, deadline) = (self.b.keys.clone(), self.b.deadline());
+        let keys = self.b.keys.clone();
+        let deadline = self.b.deadline();
         let entry = self.end(&self.cluster.call(async move { keys.get(&key(), deadline).await }));
         String::from_utf8_lossy(&entry.expect("a quorum answers").expect("it was set").data).into_owned()
     }
@@ -126,7 +127,9 @@ fn refused_repeat() -> ScenarioResult {
     a.link_for(0, ACCEPT, Link::HoldReply);
     (1..3).for_each(|node| a.link_for(node, ACCEPT, Link::Cut));
     let create = Write::Set { data: "new".into(), ttl: None, precondition: Precondition::Absent };
-    let (keys, key, deadline) = (a.keys.clone(), key(), a.deadline() + Duration::from_secs(10));
+    let keys = a.keys.clone();
+    let key = key();
+    let deadline = a.deadline() + Duration::from_secs(10);
     let call = cluster.call(async move {
         let writes = [DELETE.into(), requested(create)].map(|mutation| keys.write(&key, mutation, deadline));
         futures::future::join_all(writes).await.remove(1)
@@ -149,7 +152,8 @@ fn refused_repeat_never_surfaces() {
 fn repeat_is_pinned_by_a_daemon_that_has_missed_the_upgrade() {
     fails_only_without(Mutant::RepeatTrustsStaleLevel, || {
         let scene = Scene::new();
-        let (upgraded, mut before) = (scene.b.view(), scene.b.view().list);
+        let upgraded = scene.b.view();
+        let mut before = scene.b.view().list;
         before.level.number = Level::RECOVERIES;
         scene.b.use_list(ballot(1, 1), before);
         let original =
@@ -192,7 +196,8 @@ fn old_warm_promise_does_not_stop_a_write_to_a_removed_key() {
 fn old_warm_promise_does_not_stop_a_write_before_the_upgrade() {
     fails_only_without(Mutant::RepeatableWriteStartsOld, || {
         let scene = Scene::new();
-        let (c, mut view) = (scene.cluster.daemon(3, EXACT), scene.a.view());
+        let c = scene.cluster.daemon(3, EXACT);
+        let mut view = scene.a.view();
         view.list.level.number = Level::RECOVERIES;
         [&scene.a, &scene.b, &c].iter().for_each(|daemon| daemon.use_list(view.vid, view.list.clone()));
         increments_after(&scene, || {

@@ -35,7 +35,8 @@ pub fn begin(
     add: Option<u8>,
     remove: Option<u8>,
 ) -> Call<Result<ResizeStart, ResizeError>> {
-    let (nodes, deadline) = (daemon.cluster.clone(), daemon.deadline());
+    let nodes = daemon.cluster.clone();
+    let deadline = daemon.deadline();
     let [add, remove] = [add, remove].map(|server| server.map(|server| server.to_string()));
     cluster.begin(daemon, |_, _| async move {
         resize::begin(&nodes, add.as_deref(), remove.as_deref(), deadline).await
@@ -108,7 +109,9 @@ fn smaller_quorum_commits_no_half_written_value() {
         let [first, later] = [(); 2].map(|()| daemon.cluster.next_ballot());
         let run = |node, operation| cluster.nodes.run_by(daemon.view().vid, node, &operation);
         let accepts = |node, ballot| {
-            let (key, value, stamps) = (key.clone(), Default::default(), Vec::new());
+            let key = key.clone();
+            let value = Default::default();
+            let stamps = Vec::new();
             let accept = Accept { key, value, stamps, ..list_accept(ballot, &daemon.view().list) };
             run(node, Operation::Accept(accept.into())) == Some(Answer::Accepted)
         };
@@ -146,7 +149,8 @@ fn repair_leaves_the_list_alone() {
     for noted in [1, 255] {
         fails_only_without(Mutant::ListRepaired, || {
             let (cluster, daemon) = founded(&[0, 1, 2]);
-            let (late, view) = (cluster.stranger(2, EXACT, &[0, 1, 2]), daemon.view());
+            let late = cluster.stranger(2, EXACT, &[0, 1, 2]);
+            let view = daemon.view();
             daemon.kill();
             late.use_list(view.vid, view.list.clone());
             cluster.contact(&late);
@@ -250,7 +254,8 @@ fn undone(resizes: &[(Option<u8>, Option<u8>)], count: usize) -> (TestCluster, D
     cluster.append(&daemon, 1);
     let (kept, lost) = resizes.split_at(resizes.len() - count);
     kept.iter().for_each(|(add, remove)| resize(&cluster, &daemon, *add, *remove));
-    let (before, files) = (servers(&daemon), Vec::from_iter((0..5).map(|node| cluster.nodes.snapshot(node))));
+    let before = servers(&daemon);
+    let files = Vec::from_iter((0..5).map(|node| cluster.nodes.snapshot(node)));
     lost.iter().for_each(|(add, remove)| resize(&cluster, &daemon, *add, *remove));
     (0..).zip(files).for_each(|(server, files)| cluster.restart(server, After::Replaced(files), &[]));
     daemon.cluster.batchers().iter().for_each(|link| link.node().reset("it has restarted"));
@@ -267,7 +272,8 @@ fn undo(resizes: &[(Option<u8>, Option<u8>)], count: usize) -> ScenarioResult {
 
 #[test]
 fn recovery_follows_a_resize_that_was_undone() {
-    let (add, replace) = (|new| (Some(new), None), |new, old| (Some(new), Some(old)));
+    let add = |new| (Some(new), None);
+    let replace = |new, old| (Some(new), Some(old));
     fails_only_without(Mutant::UndoneResizeIgnored, || undo(&[(None, Some(2))], 1));
     fails_only_without(Mutant::UndoneResizeIgnored, || undo(&[replace(3, 2)], 1));
     assert_eq!(undo(&[add(3)], 1), Ok(()));

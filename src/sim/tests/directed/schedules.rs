@@ -166,8 +166,8 @@ fn resume_never_starts_a_queue_that_was_not_allowed() {
         };
         let other = ScheduleSpec { queue: QueueName::parse("other").expect("a good name"), ..pause().spec };
         a.pause_after_calls(calls);
-        let (schedules, deadline) =
-            (a.workflows.schedules.clone(), a.cluster.runtime.clock.now() + Duration::from_secs(9));
+        let schedules = a.workflows.schedules.clone();
+        let deadline = a.cluster.runtime.clock.now() + Duration::from_secs(9);
         a.cluster.runtime.spawner.spawn(Box::pin(async move {
             let may_put = |found: &QueueName| if *found == queue() { Ok(()) } else { Err(()) };
             let _ = schedules.resume(&name(), may_put, deadline).await;
@@ -462,7 +462,8 @@ fn occurrence_by_old_zone_rules_runs_once_at_the_new_time() {
         let right = put_with(&cluster, &c, timing, false);
         let due = right.next_unix_ms.expect("it is not paused");
         let stored = Schedule { next_unix_ms: due.checked_add_signed(off_ms), ..right };
-        let (backups, records) = (backups(&c), vec![BackupRecord::Schedule(name(), stored)]);
+        let backups = backups(&c);
+        let records = vec![BackupRecord::Schedule(name(), stored)];
         cluster
             .ask(&c, |_, deadline| async move { backups.import(records, true, deadline).await })
             .expect("q nodes answer");
@@ -488,7 +489,8 @@ fn stored_occurrence_takes_the_meaning_of_cron() {
         let next_unix_ms = past.or(daily.after(now(&a)));
         let stored =
             Schedule { spec: ScheduleSpec { timing: timing.clone(), ..old.spec }, next_unix_ms, ..old };
-        let (backups, records) = (backups(&a), vec![BackupRecord::Schedule(name(), stored)]);
+        let backups = backups(&a);
+        let records = vec![BackupRecord::Schedule(name(), stored)];
         cluster
             .ask(&a, |_, deadline| async move { backups.import(records, true, deadline).await })
             .expect("q nodes answer");
@@ -506,7 +508,8 @@ fn many_schedules_do_not_delay_another_prefix() {
         let cluster = cluster();
         let daemon = cluster.daemon(1, EXACT);
         for name in (0..140).map(|number| format!("ads/{number}")).chain(["billing/report".to_owned()]) {
-            let (name, item) = (ScheduleName::parse(&name).expect("a good name"), new_item(None, ""));
+            let name = ScheduleName::parse(&name).expect("a good name");
+            let item = new_item(None, "");
             let spec = ScheduleSpec {
                 queue: queue(),
                 item,

@@ -19,7 +19,8 @@ fn counts_and_lists_do_not_wait_for_a_silent_node() {
         cluster.advance(60);
         assert_eq!(putting.ended().expect("two nodes have answered").unwrap()[0].is_ok(), has_room);
     }
-    let (keys, deadline) = (daemon.keys.clone(), daemon.deadline());
+    let keys = daemon.keys.clone();
+    let deadline = daemon.deadline();
     let listing = cluster.call(async move { keys.list("", 10, "", deadline).await.is_ok() });
     cluster.advance(1);
     assert_eq!(listing.ended(), Some(true));
@@ -32,7 +33,8 @@ fn counts_and_lists_do_not_wait_for_a_silent_node() {
 /// Starts a consumer that waits for ten minutes.
 fn waiting(cluster: &TestCluster, daemon: &Daemon, queue: QueueName) -> Reserving {
     let wait = Duration::from_secs(600);
-    let (queues, deadline) = (daemon.queues.clone(), daemon.deadline() + wait);
+    let queues = daemon.queues.clone();
+    let deadline = daemon.deadline() + wait;
     let request = ReserveRequest { queue, max_items: 1, lease_ttl: None, wait, consumer: None };
     cluster.call(async move { queues.reserve(request, deadline).await })
 }

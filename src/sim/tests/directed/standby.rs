@@ -52,7 +52,8 @@ fn daemon_in_standby_asks_rarely() {
     }
     let before = (batches(&on_duty[0]), batches(&idle));
     cluster.advance(600_000);
-    let (of_duty, of_standby) = (batches(&on_duty[0]) - before.0, batches(&idle) - before.1);
+    let of_duty = batches(&on_duty[0]) - before.0;
+    let of_standby = batches(&idle) - before.1;
     assert!(of_standby * 12 < of_duty, "{of_standby} batches in standby, {of_duty} on duty");
 }
 
@@ -185,7 +186,8 @@ fn idle_daemon_follows_a_join_and_a_recovery() {
 /// Follows the readiness of a daemon. The returned function takes all states since its last call.
 fn watch(daemon: &Daemon) -> impl Fn() -> Vec<Readiness> + use<> {
     let states = Arc::new(Mutex::new(Vec::new()));
-    let (mut check, runtime) = (ReadinessCheck::new(daemon.cluster.clone()), daemon.cluster.runtime.clone());
+    let mut check = ReadinessCheck::new(daemon.cluster.clone());
+    let runtime = daemon.cluster.runtime.clone();
     let seen = states.clone();
     let task = async move {
         loop {

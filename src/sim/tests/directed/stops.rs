@@ -21,7 +21,9 @@ fn hold_accepts(daemon: &Daemon) {
 
 /// Stops the daemon while its nodes are slow. Its process ends as soon as it counts itself idle.
 fn stop(cluster: &TestCluster, daemon: &Daemon) {
-    let (locks, queues, until) = (daemon.locks.clone(), daemon.queues.clone(), daemon.deadline());
+    let locks = daemon.locks.clone();
+    let queues = daemon.queues.clone();
+    let until = daemon.deadline();
     locks.shut_down();
     queues.shut_down();
     cluster.run_ready();
@@ -40,7 +42,8 @@ fn stop_returns_an_item_that_is_being_leased() {
     for is_handoff in [false, true] {
         fails_only_without(Mutant::StopLeavesLeases, || {
             let cluster = cluster();
-            let (leaves, stays) = (cluster.daemon(1, EXACT), cluster.daemon(2, EXACT));
+            let leaves = cluster.daemon(1, EXACT);
+            let stays = cluster.daemon(2, EXACT);
             put(&cluster, &stays, "first");
             if is_handoff {
                 assert!(reserve(&cluster, &leaves, 60).is_some());
@@ -49,7 +52,8 @@ fn stop_returns_an_item_that_is_being_leased() {
             let wait = Duration::from_secs(3);
             let request =
                 ReserveRequest { queue: queue(), max_items: 1, lease_ttl: None, wait, consumer: None };
-            let (queues, deadline) = (leaves.queues.clone(), leaves.deadline());
+            let queues = leaves.queues.clone();
+            let deadline = leaves.deadline();
             let waiting = cluster.call(async move { queues.reserve(request, deadline).await });
             cluster.advance(50);
             let _put = is_handoff.then(|| putting(&cluster, &leaves, "second"));
@@ -67,7 +71,8 @@ fn stop_returns_an_item_that_is_being_leased() {
 fn stop_releases_the_lock_of_a_cancelled_call() {
     fails_only_without(Mutant::StopLeavesLeases, || {
         let cluster = cluster();
-        let (leaves, stays) = (cluster.daemon(1, EXACT), cluster.daemon(2, EXACT));
+        let leaves = cluster.daemon(1, EXACT);
+        let stays = cluster.daemon(2, EXACT);
         hold_accepts(&leaves);
         cluster.acquire(&leaves, "x", 60, 0).cancel(&cluster);
         stop(&cluster, &leaves);

@@ -116,7 +116,9 @@ fn lease_counts_from_before_the_accept() {
 fn stamps_of_two_attempts_differ() {
     fails_only_without(Mutant::StampsWithoutBallot, || {
         let cluster = TestNodes::founded(3);
-        let (a, b, c) = (cluster.daemon(1, 100), cluster.daemon(2, 200), cluster.daemon(3, 300));
+        let a = cluster.daemon(1, 100);
+        let b = cluster.daemon(2, 200);
+        let c = cluster.daemon(3, 300);
         let first = cluster.acquire("x");
         let mut x = cluster.take(&a, &first);
         cluster.advance_secs(1);

@@ -33,7 +33,8 @@ fn key() -> Key {
 }
 
 fn write(cluster: &TestCluster, daemon: &Daemon, write: Write) {
-    let (keys, deadline) = (daemon.keys.clone(), daemon.deadline());
+    let keys = daemon.keys.clone();
+    let deadline = daemon.deadline();
     finish(cluster, async move { keys.write(&key(), write.into(), deadline).await }).expect("q nodes answer");
 }
 
@@ -43,7 +44,8 @@ fn set_key(cluster: &TestCluster, daemon: &Daemon) {
 }
 
 fn has_key(cluster: &TestCluster, daemon: &Daemon) -> bool {
-    let (keys, deadline) = (daemon.keys.clone(), daemon.deadline());
+    let keys = daemon.keys.clone();
+    let deadline = daemon.deadline();
     finish(cluster, async move { keys.get(&key(), deadline).await }).expect("q nodes answer").is_some()
 }
 
@@ -60,7 +62,8 @@ impl Timers {
         let due_ms = cluster.nodes.unix_ms() + LENGTH * 1_000;
         set_key(cluster, daemon);
         let item = NewItem { delay: Duration::from_secs(LENGTH), ..new_item(Some("later"), "x") };
-        let (queues, deadline) = (daemon.queues.clone(), daemon.deadline());
+        let queues = daemon.queues.clone();
+        let deadline = daemon.deadline();
         let put = finish(cluster, async move { queues.put(&queue(), vec![item], deadline).await });
         put.expect("q nodes answer").remove(0).expect("q nodes answer");
         Self { due_ms }
@@ -70,7 +73,8 @@ impl Timers {
     fn ended(&self, cluster: &TestCluster, daemon: &Daemon, after_ms: i64) -> [bool; 3] {
         cluster.advance(self.due_ms.saturating_add_signed(after_ms) - cluster.nodes.unix_ms());
         let is_absent = !has_key(cluster, daemon);
-        let (lock, items) = (cluster.acquire(daemon, "next", 1, 0), reserving(cluster, daemon, 1));
+        let lock = cluster.acquire(daemon, "next", 1, 0);
+        let items = reserving(cluster, daemon, 1);
         cluster.advance(300);
         let has_item = items.ended().is_some_and(|items| !items.expect("q nodes answer").is_empty());
         [is_absent, lock.lease().is_some(), has_item]
@@ -239,7 +243,8 @@ fn timers_that_are_set_during_a_join_keep_their_age() {
 
 /// Adds a node to these servers, of which the first ones are `running`. The timers are set after its copy.
 fn add_node(servers: &[u8], running: u8) -> ScenarioResult {
-    let ((cluster, copier), new) = (resizing::founded(servers), servers.len() as u8);
+    let (cluster, copier) = resizing::founded(servers);
+    let new = servers.len() as u8;
     (running..new).for_each(|node| cluster.stop(node));
     (0..running).for_each(|node| copier.link_for(node, PAGE, Link::HoldReply));
     let _begun = resizing::begin(&cluster, &copier, Some(new), None);
@@ -327,7 +332,8 @@ fn timers_run_on_while_an_export_waits_for_its_client() {
     let ttl = Some(Duration::from_secs(LENGTH));
     // The second step of an export reads two records.
     for name in ["a", "b", "c"].map(|name| Key::parse(name).expect("a good name")) {
-        let (keys, deadline) = (daemon.keys.clone(), daemon.deadline());
+        let keys = daemon.keys.clone();
+        let deadline = daemon.deadline();
         let set = Write::Set { data: "1".into(), ttl, precondition: Precondition::None };
         finish(&cluster, async move { keys.write(&name, set.into(), deadline).await })
             .expect("q nodes answer");

@@ -9,8 +9,10 @@ use super::queues::{cluster, put};
 /// Returns whether the write had a warm promise.
 fn set(cluster: &TestCluster, daemon: &Daemon, name: &str, bytes: usize) -> bool {
     let warm = || daemon.cluster.meter.kinds.of('k').warm.get();
-    let (keys, key, deadline, before) =
-        (daemon.keys.clone(), Key::parse(name).expect("a good name"), daemon.deadline(), warm());
+    let keys = daemon.keys.clone();
+    let key = Key::parse(name).expect("a good name");
+    let deadline = daemon.deadline();
+    let before = warm();
     let write = Write::Set { data: vec![0; bytes].into(), ttl: None, precondition: Precondition::None };
     let call = cluster.call(async move { keys.write(&key, write.into(), deadline).await.is_ok() });
     cluster.advance(10);

@@ -121,7 +121,8 @@ fn queues_keep_order_and_age_while_tokens_are_ahead() {
         cluster.advance(4_000);
         put(&cluster, daemon, id);
     }
-    let (queues, deadline) = (idle.queues.clone(), idle.deadline());
+    let queues = idle.queues.clone();
+    let deadline = idle.deadline();
     let view = finish(&cluster, async move { queues.get(&queue(), deadline).await }).expect("it exists");
     assert!(view.oldest_ready_age >= Some(Duration::from_secs(15)), "{view:?}");
     let ids = std::iter::from_fn(|| reserve(&cluster, &idle, 50)).map(|item| item.id.to_string());

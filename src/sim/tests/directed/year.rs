@@ -26,8 +26,8 @@ fn use_locks_and_keys(cluster: &TestCluster, daemon: &Daemon, day: u64) {
     });
     cluster.release(daemon, &released);
     let set = |ttl| Write::Set { data: "x".into(), ttl, precondition: Precondition::None };
-    let (delete, fence) =
-        (Write::Delete { version: None }, Fence { lock: abandoned.name, token: abandoned.token });
+    let delete = Write::Delete { version: None };
+    let fence = Fence { lock: abandoned.name, token: abandoned.token };
     let writes = [
         ("expires", set(Some(SECOND)).into()),
         ("deleted", Mutation { fence: Some(fence), ..set(None).into() }),
@@ -35,8 +35,8 @@ fn use_locks_and_keys(cluster: &TestCluster, daemon: &Daemon, day: u64) {
         ("absent", delete.into()),
     ];
     for (name, mutation) in writes {
-        let (keys, key) =
-            (daemon.keys.clone(), Key::parse(&format!("{name}/{day:03}")).expect("a good name"));
+        let keys = daemon.keys.clone();
+        let key = Key::parse(&format!("{name}/{day:03}")).expect("a good name");
         cluster
             .ask(daemon, |_, deadline| async move { keys.write(&key, mutation, deadline).await })
             .expect("q nodes answer");
@@ -45,10 +45,12 @@ fn use_locks_and_keys(cluster: &TestCluster, daemon: &Daemon, day: u64) {
 
 /// A new queue with limits gets items of every kind, and then expires.
 fn use_a_queue(cluster: &TestCluster, daemon: &Daemon, day: u64) {
-    let (workflows, queue) =
-        (daemon.workflows.clone(), QueueName::parse(&format!("{day:03}")).expect("a good name"));
+    let workflows = daemon.workflows.clone();
+    let queue = QueueName::parse(&format!("{day:03}")).expect("a good name");
     cluster.ask(daemon, |queues, deadline| async move {
-        let (max_in_flight, rate_limit, idle_expiry) = (Some(9), Some(99), Some(3_600 * SECOND));
+        let max_in_flight = Some(9);
+        let rate_limit = Some(99);
+        let idle_expiry = Some(3_600 * SECOND);
         let patch = QueueOptionsPatch { max_in_flight, rate_limit, idle_expiry, ..Default::default() };
         workflows.configure_queue(&queue, patch, deadline).await.expect("q nodes answer");
         let item = |group: Option<u64>, expires_after, delay| {
@@ -58,7 +60,8 @@ fn use_a_queue(cluster: &TestCluster, daemon: &Daemon, day: u64) {
             item.content.expires_after = expires_after;
             item
         };
-        let (grouped, plain) = (item(Some(day), None, Duration::ZERO), item(None, None, Duration::ZERO));
+        let grouped = item(Some(day), None, Duration::ZERO);
+        let plain = item(None, None, Duration::ZERO);
         let items = vec![grouped.clone(), grouped, plain, item(None, Some(SECOND), 30 * SECOND)];
         assert!(queues.put(&queue, items, deadline).await.expect("q nodes answer").iter().all(Result::is_ok));
         for _ in 0..3 {
@@ -75,8 +78,8 @@ fn use_a_queue(cluster: &TestCluster, daemon: &Daemon, day: u64) {
                 .await
                 .expect("q nodes answer");
         }
-        let (name, timing) =
-            (ScheduleName::parse(&format!("{day:03}")).expect("a good name"), Timing::Every(3_600 * SECOND));
+        let name = ScheduleName::parse(&format!("{day:03}")).expect("a good name");
+        let timing = Timing::Every(3_600 * SECOND);
         let item = item(None, Some(SECOND), Duration::ZERO);
         let spec = ScheduleSpec { queue, item, timing, skips_missed: true, skips_overlapping: false };
         workflows.schedules.put(&name, spec, deadline).await.expect("q nodes answer");
@@ -105,7 +108,8 @@ fn nothing_piles_up_in_a_year() {
     let mut daemons = [1, 2].map(|id| cluster.full_daemon(id));
     let mut peaks = vec![BTreeMap::new(); 12];
     for day in 0..12 * DAYS_PER_MONTH {
-        let (month, date) = (day / DAYS_PER_MONTH, day % DAYS_PER_MONTH);
+        let month = day / DAYS_PER_MONTH;
+        let date = day % DAYS_PER_MONTH;
         if date < 3 {
             cluster.restart(date as u8, After::Kept, &[&daemons[0], &daemons[1]]);
         }

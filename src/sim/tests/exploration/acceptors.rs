@@ -154,7 +154,8 @@ impl Acceptors {
         if let Some(known) = self.variants.get(&(node, now)) {
             return known.clone();
         }
-        let (mut found, mut done) = (vec![(node, Vec::new())], 0);
+        let mut found = vec![(node, Vec::new())];
+        let mut done = 0;
         while let Some((from, path)) = found.get(done).cloned() {
             for request in self.late[node.late].clone() {
                 let (next, _) = self.run(from, request, now);
@@ -190,8 +191,11 @@ impl Acceptors {
     }
 
     fn run_script(&mut self, state: Id, request: Id, now: Time) -> (Id, Option<Id>) {
-        let (state, Request { list, operation }) = (&self.states[state], &self.requests[request]);
-        let (cluster, view, server) = (self.load(state, now), &self.views[*list as usize], state.server);
+        let state = &self.states[state];
+        let Request { list, operation } = &self.requests[request];
+        let cluster = self.load(state, now);
+        let view = &self.views[*list as usize];
+        let server = state.server;
         let reply = match cluster.send_by(view.vid, server, operation) {
             Some((_, None)) => None,
             None | Some((_, Some(Answer::NotServing))) => Some(NodeReply::Refused),

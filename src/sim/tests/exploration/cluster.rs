@@ -139,7 +139,8 @@ pub struct Cluster<K> {
 
 impl<K: Subject> Cluster<K> {
     pub fn new(scene: Scene) -> Self {
-        let (mut nodes, mut proposers) = (Acceptors::new(), Proposers::new());
+        let mut nodes = Acceptors::new();
+        let mut proposers = Proposers::new();
         let setup = Setup { client: PROBE, calls: &[Call::Read], first_token: 1_000, has_ids: false };
         let probe = proposers.start::<K>(&mut nodes, setup);
         let (histories, begun, ended, probed) = Default::default();
@@ -166,7 +167,8 @@ impl<K: Subject> Cluster<K> {
         for column in &mut state.columns[..nodes] {
             column.node = self.nodes.store_creation(column.node, &creation);
         }
-        let (id, token) = ((0, u8::MAX), Some(fast_ballots::TOKEN));
+        let id = (0, u8::MAX);
+        let token = Some(fast_ballots::TOKEN);
         let told =
             if nodes == 3 { Told::Answer { outcome: Outcome::Done, token, until: 0 } } else { Told::Unknown };
         state.history = state.history.and_then(|history| {
@@ -215,7 +217,8 @@ impl<K: Subject> Cluster<K> {
     }
 
     fn steps_of_clocks(&mut self, state: &State, steps: &mut Steps) {
-        let (may_tick, may_step) = (state.now < self.scene.ticks * TICK, state.clock_step != 0);
+        let may_tick = state.now < self.scene.ticks * TICK;
+        let may_step = state.clock_step != 0;
         steps.extend(may_tick.then_some((Event::Ticks, State { now: state.now + TICK, ..*state })));
         for node in (0..3).filter(|_| may_step) {
             let mut next = State { clock_step: 0, ..*state };
@@ -271,9 +274,12 @@ impl<K: Subject> Cluster<K> {
 
     fn steps_of_bystander(&mut self, state: &State, steps: &mut Steps) {
         let Some(call) = self.daemon(state, BYSTANDER).call else { return };
-        let (now, mut next, mut inputs) = (state.now, *state, VecDeque::from([Input::Begin]));
+        let now = state.now;
+        let mut next = *state;
+        let mut inputs = VecDeque::from([Input::Begin]);
         let told = loop {
-            let (before, input) = (next.daemons[BYSTANDER], inputs.pop_front().unwrap_or(Input::Wake));
+            let before = next.daemons[BYSTANDER];
+            let input = inputs.pop_front().unwrap_or(Input::Wake);
             let (after, output) = self.proposers.step::<K>(&mut self.nodes, before, input, now);
             next.daemons[BYSTANDER] = after;
             match output {
@@ -298,7 +304,8 @@ impl<K: Subject> Cluster<K> {
     /// The daemon has no connection to the nodes that have not replied. That differs from lost messages only if it
     /// proves that no node has an accept.
     fn fail_to_send(&mut self, state: &State, daemon: usize, request: Id, steps: &mut Steps) {
-        let (mut next, refused) = (*state, self.nodes.reply(NodeReply::Refused));
+        let mut next = *state;
+        let refused = self.nodes.reply(NodeReply::Refused);
         let mut replies = next.columns[self.members(request)]
             .iter_mut()
             .map(|column| &self.nodes.replies[*column.replies[daemon].get_or_insert(refused)]);
@@ -323,7 +330,8 @@ impl<K: Subject> Cluster<K> {
         if !self.scene.joins {
             replies.sort_unstable();
         }
-        let (id, list) = (state.daemons[daemon], state.committed_list());
+        let id = state.daemons[daemon];
+        let list = state.committed_list();
         self.proposers.reactions::<K>(&mut self.nodes, id, replies, list, state.now)
     }
 
@@ -335,7 +343,8 @@ impl<K: Subject> Cluster<K> {
     pub fn deliveries(&mut self, state: &State, sender: usize, request: Id, steps: &mut Steps) {
         for node in self.members(request).filter(|node| state.columns[*node].replies[sender].is_none()) {
             for (variant, (before, _)) in self.variants(state, node).iter().enumerate() {
-                let (mut next, (after, reply)) = (*state, self.nodes.run(*before, request, state.now));
+                let mut next = *state;
+                let (after, reply) = self.nodes.run(*before, request, state.now);
                 (next.columns[node].node, next.columns[node].replies[sender]) = (after, reply);
                 steps.extend(reply.map(|_| (Event::Reaches { node, variant, request }, next)));
             }

@@ -119,7 +119,8 @@ impl Order {
             let tokens = [&self.tokens[..], &[None]].concat();
             Self { value, expires, tokens, ..self.clone() }
         };
-        let (owner, end) = (Some(open.call.owner(open.id.0).into()), Some(open.began + TTL));
+        let owner = Some(open.call.owner(open.id.0).into());
+        let end = Some(open.began + TTL);
         let has_waiter = self.has_waiter || open.call == Call::Wait;
         let refused = answer(Outcome::Refused, Self { has_waiter, ..self.clone() });
         let read = |value| answer(Outcome::Value(value), self.clone());

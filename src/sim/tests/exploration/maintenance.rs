@@ -90,7 +90,8 @@ impl<K: Subject> Cluster<K> {
 
     pub fn steps_of_join(&mut self, state: &State, steps: &mut Steps) {
         let Some(step) = JOIN.get(usize::from(state.join)).filter(|_| self.scene.joins) else { return };
-        let (joiner, incarnation) = (usize::from(JOINER.0.0), JOINER.1);
+        let joiner = usize::from(JOINER.0.0);
+        let incarnation = JOINER.1;
         let mut next = State { join: state.join + 1, page: None, ..*state };
         let (node, operation) = match *step {
             JoinStep::Restart => {

@@ -138,7 +138,8 @@ impl Proposers {
         }
         let lost = nodes.reply(NodeReply::Lost);
         let mut found: Vec<Reaction> = Vec::new();
-        let (mut open, mut done) = (vec![(id, replies.map(Some), Vec::new())], 0);
+        let mut open = vec![(id, replies.map(Some), Vec::new())];
+        let mut done = 0;
         while let Some((at, left, path)) = open.get(done).cloned() {
             done += 1;
             let mut inputs = vec![(Input::Deadline, left)];
@@ -282,7 +283,8 @@ impl<K: Subject> Daemon<K> {
         let change = if has_ids { K::with_id(change, request, self.first) } else { change };
         let cancellation = Arc::<Cancellation>::default();
         let changes = vec![RoundChange { change, cancellation: cancellation.clone() }];
-        let (size, id) = (ClusterSize::new(3).expect("an odd number"), ProposerId(u64::from(client) + 1));
+        let size = ClusterSize::new(3).expect("an odd number");
+        let id = ProposerId(u64::from(client) + 1);
         let mut proposer = Proposer::new(register::<K>(), size, id, changes, self.warm.take());
         if let Some(token) = self.first {
             proposer = proposer.after_unknown(Ballot { token, proposer: id });

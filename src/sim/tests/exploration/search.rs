@@ -36,7 +36,8 @@ fn trace<K: Subject>(cluster: &mut Cluster<K>, parents: &HashMap<u64, u64>, last
     let mut state = cluster.first_states().into_iter().find(|state| Some(state.fingerprint()) == first);
     let mut lines = String::new();
     for (number, wanted) in (1..).zip(path.into_iter().rev()) {
-        let (before, mut steps) = (state.expect("the search began there"), Vec::new());
+        let before = state.expect("the search began there");
+        let mut steps = Vec::new();
         cluster.steps(&before, &mut steps);
         let (event, after) =
             steps.into_iter().find(|(_, next)| next.fingerprint() == wanted).expect("as before");

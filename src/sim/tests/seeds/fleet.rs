@@ -116,7 +116,8 @@ impl Fleet {
     /// The last daemon stores a schedule, and dies.
     fn put_schedule(&self) {
         let daemon = self.daemons.living().pop().expect("there are many");
-        let (workflows, deadline) = (daemon.workflows.clone(), daemon.now() + PERIOD);
+        let workflows = daemon.workflows.clone();
+        let deadline = daemon.now() + PERIOD;
         let spec = ScheduleSpec {
             queue: QueueName::parse("ticks").expect("a good name"),
             item: NewItem { id: None, content: ItemContent::default(), delay: Duration::ZERO },
@@ -154,7 +155,8 @@ impl Fleet {
                 rank: None,
                 attributes: vec![],
             };
-            let (done, actor) = (done.clone(), daemon.actor);
+            let done = done.clone();
+            let actor = daemon.actor;
             let call = async move {
                 while daemon.locks.acquire(request.clone(), daemon.now() + PERIOD).await.is_err() {
                     daemon.cluster.runtime.sleep(STEP).await;
@@ -170,7 +172,9 @@ impl Fleet {
         self.within(60, "all daemons serve a new cluster", || self.is_healthy())?;
         self.put_schedule();
         self.within(15, "most daemons stand by", || self.is_idle())?;
-        let (count, batches, began) = (self.daemons.living().len(), self.batches(), self.world.now());
+        let count = self.daemons.living().len();
+        let batches = self.batches();
+        let began = self.world.now();
         (0..6).try_for_each(|_| self.next_occurrence())?;
         let rate = (self.batches() - batches) as f64 / self.world.now().since(began).as_secs_f64();
         println!("{rate:.0} batches a second from {count} idle daemons");
@@ -187,7 +191,8 @@ impl Fleet {
         self.pass(Duration::from_secs(3));
         self.next_occurrence()?;
 
-        let (count, done) = (self.daemons.living().len(), self.call_all(Duration::from_secs(2)));
+        let count = self.daemons.living().len();
+        let done = self.call_all(Duration::from_secs(2));
         self.within(1, "each daemon serves its first call", || done.load(Ordering::Relaxed) == count)?;
         self.within(15, "most daemons stand by", || self.is_idle())?;
 

@@ -21,7 +21,10 @@ const WGL_OPEN: usize = 6;
 
 #[test]
 fn cell_histories_are_decided_and_cover_all_outcomes() {
-    let (mut answered, mut unknown, mut not_applied, mut undecided) = (0, 0, 0, 0);
+    let mut answered = 0;
+    let mut unknown = 0;
+    let mut not_applied = 0;
+    let mut undecided = 0;
     for seed in 1..=10 {
         let judged = judge(&plain_run(seed).cells, STEPS_MAX).expect("an order");
         answered += judged.answered;
@@ -37,10 +40,14 @@ fn cell_histories_are_decided_and_cover_all_outcomes() {
 
 #[test]
 fn key_histories_are_decided_and_include_repeats() {
-    let (mut all, mut undecided, mut repeated, mut refused) = (JudgedCalls::default(), 0, 0, 0);
+    let mut all = JudgedCalls::default();
+    let mut undecided = 0;
+    let mut repeated = 0;
+    let mut refused = 0;
     for seed in 1..=20 {
         let report = plain_run(seed);
-        let (history, _limits) = (&report.keys, TinyLimits::new(report.entries_max));
+        let history = &report.keys;
+        let _limits = TinyLimits::new(report.entries_max);
         let judged = key_history::judge(history, STEPS_MAX).expect("an order");
         all.answered += judged.answered;
         all.unknown += judged.unknown;
@@ -107,7 +114,8 @@ fn has_order_by_wgl_checker(calls: &[Timed<'_, CellCall>]) -> bool {
 
 #[test]
 fn checker_agrees_with_wgl_checker() {
-    let (mut compared, mut refused) = (0, 0);
+    let mut compared = 0;
+    let mut refused = 0;
     let mut random = Random::new(1);
     // Only about half of the runs have cells.
     for seed in 1..=40 {

@@ -132,7 +132,8 @@ impl Drop for RunningSeed {
 
 /// Runs seeds on all cores, each run on one thread.
 fn run_many(from: u64, seeds: u64) -> Found {
-    let (next, found) = (AtomicU64::new(from), Mutex::new(Found::default()));
+    let next = AtomicU64::new(from);
+    let found = Mutex::new(Found::default());
     let work = || {
         loop {
             let seed = next.fetch_add(1, Ordering::Relaxed);
@@ -165,7 +166,8 @@ fn run_many(from: u64, seeds: u64) -> Found {
 
 #[test]
 fn seeds_keep_all_invariants() {
-    let (from, seeds) = (number("SIM_FROM", 1), number("SIM_SEEDS", 20));
+    let from = number("SIM_FROM", 1);
+    let seeds = number("SIM_SEEDS", 20);
     let Found { runs, grants, violations } = run_many(from, seeds);
     println!("{runs} seeds, {grants} grants, {} violations", violations.len());
     assert_eq!(violations, []);

@@ -158,9 +158,10 @@ impl Case {
             (self.fault)(&fleet);
             fleet.pass(length / 10);
         }
-        let (figures, after) = (figures.lock().clone(), daemons.iter().map(answered).sum::<u64>());
-        let (calls, per_node) =
-            (f64::from(figures.calls), (after - before) as f64 / fleet.hosts.len() as f64);
+        let figures = figures.lock().clone();
+        let after = daemons.iter().map(answered).sum::<u64>();
+        let calls = f64::from(figures.calls);
+        let per_node = (after - before) as f64 / fleet.hosts.len() as f64;
         let returned = daemons.iter().map(|daemon| daemon.cluster.meter.queues.returned.get()).sum();
         let mut times = std::mem::take(&mut *times.lock());
         times.sort_unstable();

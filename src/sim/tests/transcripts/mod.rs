@@ -60,12 +60,11 @@ fn answer(text: &mut Transcript<'_>, owner: &str, call: &Acquiring) -> Option<Le
 }
 
 fn increment(cluster: &TestCluster, daemon: &Daemon) -> Call<i64> {
-    let (keys, deadline) = (daemon.keys.clone(), daemon.deadline());
+    let keys = daemon.keys.clone();
+    let deadline = daemon.deadline();
     cluster.call(async move {
-        let (key, add) = (
-            Key::parse("visits").expect("a good name"),
-            Write::Increment { delta: 1, initial: 5, ttl: None },
-        );
+        let key = Key::parse("visits").expect("a good name");
+        let add = Write::Increment { delta: 1, initial: 5, ttl: None };
         match keys.write(&key, add.into(), deadline).await.map(|written| written.result) {
             Ok(WriteResult::Counted { number, .. }) => number,
             other => panic!("{other:?}"),

@@ -35,7 +35,8 @@ impl<'a> Transcript<'a> {
     fn write_messages(&mut self) {
         let mut messages: Vec<Message> = Vec::new();
         for exchange in self.cluster.take_exchanges() {
-            let (daemon, node) = (words::daemon(exchange.daemon), exchange.node + 1);
+            let daemon = words::daemon(exchange.daemon);
+            let node = exchange.node + 1;
             for (request, answer) in words::operations(&exchange) {
                 let last = messages.iter_mut().rfind(|last| last.daemon == daemon && last.request == request);
                 match last.filter(|last| !last.answers.contains_key(&node)) {
@@ -69,14 +70,15 @@ impl<'a> Transcript<'a> {
 
     /// Compares with the file `name`, and with the block of this name in a page.
     pub fn compare(self, name: &str, page: &str) {
-        let (text, folder) = (self.finish(), Path::new(env!("CARGO_MANIFEST_DIR")));
-        let (file, page) =
-            (folder.join(format!("tests/transcripts/{name}.txt")), folder.join("../..").join(page));
+        let text = self.finish();
+        let folder = Path::new(env!("CARGO_MANIFEST_DIR"));
+        let file = folder.join(format!("tests/transcripts/{name}.txt"));
+        let page = folder.join("../..").join(page);
         // The tests share pages.
         static PAGES: parking_lot::Mutex<()> = parking_lot::Mutex::new(());
         let _alone = PAGES.lock();
-        let (whole, fence) =
-            (fs::read_to_string(&page).expect("the page exists"), format!("```text {name}\n"));
+        let whole = fs::read_to_string(&page).expect("the page exists");
+        let fence = format!("```text {name}\n");
         let (before, rest) =
             whole.split_once(&fence).unwrap_or_else(|| panic!("{} lacks {fence}", page.display()));
         let (shown, after) = rest.split_once("```\n").expect("the block ends");

@@ -55,14 +55,16 @@ pub fn operations(exchange: &Exchange) -> Vec<(String, String)> {
 /// Undoes `wire::encode`.
 fn requests(batch: &Batch) -> Vec<Request> {
     let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
-    let (codes, arguments) = (&batch.args[1], &batch.args[2..]);
+    let codes = &batch.args[1];
+    let arguments = &batch.args[2..];
     let first = codes.iter().zip(&batch.keys[1..]).zip(arguments).map(|((code, key), argument)| Request {
         code: *code,
         key: text(&key[RECORD_PREFIX.len()..]),
         argument: argument.to_vec(),
     });
     let others = arguments[codes.len()..].iter().map(|packed| {
-        let (code, mut rest) = (packed[0], &packed[1..]);
+        let code = packed[0];
+        let mut rest = &packed[1..];
         let mut next = || {
             let length = rmp::decode::read_str_len(&mut rest).expect("a string") as usize;
             rest.split_off(..length).expect("it is that long")

@@ -102,7 +102,8 @@ mod tests {
             (vec![refused()], Some(2), "at most 1"),
             (vec![Unknown], Some(3), "at most 2"),
         ] {
-            let (mut check, judge) = (CounterCheck::default(), Judge::new(|_, _| {}));
+            let mut check = CounterCheck::default();
+            let judge = Judge::new(|_, _| {});
             check.incremented(&judge, &check.floor(), (Done(1), Rc::default()));
             assert!(check.end_round(&judge, None));
             let floor = check.floor();
@@ -120,8 +121,10 @@ mod tests {
     fn correct_counter_is_never_blamed() {
         for seed in 0..100 {
             let mut random = fastrand::Rng::with_seed(seed);
-            let (mut check, judge) = (CounterCheck::default(), Judge::new(|_, _| {}));
-            let (mut value, mut late) = (0, 0);
+            let mut check = CounterCheck::default();
+            let judge = Judge::new(|_, _| {});
+            let mut value = 0;
+            let mut late = 0;
             for _ in 0..10 {
                 let mut answers = Vec::new();
                 for left in (0..40).rev() {

@@ -53,7 +53,8 @@ impl ItemsCheck {
     /// Call this before the first put of an item. Returns its number.
     pub fn begin_put(&mut self, group: Option<usize>, has_effect: bool, now: Time) -> u64 {
         self.next += 1;
-        let (leases, is_unsure) = (LeasesCheck::new(format!("item \"{}\"", self.next), 1), false);
+        let leases = LeasesCheck::new(format!("item \"{}\"", self.next), 1);
+        let is_unsure = false;
         let item = Item {
             group,
             has_effect,

@@ -290,10 +290,14 @@ mod tests {
     #[test]
     fn correct_key_is_never_blamed() {
         for seed in 0..30 {
-            let (mut random, mut scene) = (fastrand::Rng::with_seed(seed), Scene::new());
+            let mut random = fastrand::Rng::with_seed(seed);
+            let mut scene = Scene::new();
             let Scene(check, judge, call) = &mut scene;
-            let (mut value, mut version, mut known) = (Some(1), 10, 10);
-            let (mut sent, mut applied) = (Vec::new(), Vec::new());
+            let mut value = Some(1);
+            let mut version = 10;
+            let mut known = 10;
+            let mut sent = Vec::new();
+            let mut applied = Vec::new();
             for _ in 0..12_000 {
                 match random.u8(..3) {
                     0 if sent.len() < 8 => {

@@ -107,7 +107,8 @@ mod tests {
 
     /// Grants as (sent, answered, token, valid until), in the order of their answers.
     fn violated(limit: usize, grants: &[(u64, u64, u64, u64)]) -> Vec<Guarantee> {
-        let (judge, mut leases) = (Judge::new(|_, _| {}), LeasesCheck::new("lock".into(), limit));
+        let judge = Judge::new(|_, _| {});
+        let mut leases = LeasesCheck::new("lock".into(), limit);
         for &(sent, answered, token, until) in grants {
             let [sent, answered, until] = [sent, answered, until].map(Time::from_secs);
             let call = Rc::new(SeenCall { sent, answered, ..Default::default() });

@@ -53,8 +53,10 @@ pub async fn share(run: &Run, daemons: &Daemons, space: &Space) {
 
 /// One round of one client.
 async fn add(caller: &mut Caller<'_>, key: &str, space: &Space, check: &RefCell<CounterCheck>) {
-    let (run, runtime) = (caller.run, system::runtime());
-    let (end, mut numbered) = (run.now() + ROUND, NumberedIds::default());
+    let run = caller.run;
+    let runtime = system::runtime();
+    let end = run.now() + ROUND;
+    let mut numbered = NumberedIds::default();
     for _ in (0..ROUND_CALLS).take_while(|_| run.now() < end && !run.is_ending()) {
         caller.pace().await;
         // A key keeps the two kinds of ids by different rules.

@@ -41,7 +41,8 @@ pub async fn flow(
     mut auditors: Vec<Caller<'_>>,
 ) {
     let [auditor] = &mut auditors[..] else { unreachable!("there is one auditor") };
-    let (queue, counter) = (auditor.run.name(ITEMS), auditor.run.name("effects"));
+    let queue = auditor.run.name(ITEMS);
+    let counter = auditor.run.name("effects");
     let flow = Flow {
         space,
         queue,
@@ -107,8 +108,8 @@ impl Flow<'_> {
             };
             let (Outcome::Done(items), call) = caller.paced(request).await else { continue };
             let note = |item: v1::ReservedItem| {
-                let (number, until) =
-                    (item.id.parse().unwrap_or_default(), call.sent + from_proto(item.remaining));
+                let number = item.id.parse().unwrap_or_default();
+                let until = call.sent + from_proto(item.remaining);
                 if item.payload != payload_of(&item.id).as_bytes() {
                     let text = format!("item {:?} was delivered with another payload", item.id);
                     run.judge.fail(
@@ -142,11 +143,13 @@ impl Flow<'_> {
 
     /// Repeats the ack until it is answered.
     async fn ack(&self, caller: &mut Caller<'_>, number: u64, item: v1::ReservedItem, has_effect: bool) {
-        let (run, token) = (caller.run, item.fencing_token);
+        let run = caller.run;
+        let token = item.fencing_token;
         let lease = v1::ItemLease { id: item.id, lease_id: item.lease_id };
         run.take_turn();
         loop {
-            let (queue, lease) = (self.queue.clone(), lease.clone());
+            let queue = self.queue.clone();
+            let lease = lease.clone();
             self.check.borrow_mut().begin_ack(number, token);
             let (outcome, call) = match has_effect {
                 true => {
@@ -183,7 +186,8 @@ impl Flow<'_> {
             caller.end_gap(run.now());
             run.sleep(PAUSE).await;
         }
-        let (give_up, mut left) = (run.now() + LAST_AUDIT, self.check.borrow().overdue(Time::MAX));
+        let give_up = run.now() + LAST_AUDIT;
+        let mut left = self.check.borrow().overdue(Time::MAX);
         while let Some(&number) = left.last().filter(|_| run.now() < give_up) {
             match self.is_there(caller, number).await {
                 true => left.truncate(left.len() - 1),

@@ -54,7 +54,8 @@ pub async fn share(key: String, space: &Space, callers: Vec<Caller<'_>>) {
 
 impl Client<'_> {
     async fn read(&mut self) {
-        let (judge, floor) = (&self.caller.run.judge, self.check.borrow().floor());
+        let judge = &self.caller.run.judge;
+        let floor = self.check.borrow().floor();
         match self.caller.call(v1::GetRequest { key: self.key.to_owned() }).await {
             (Outcome::Done(Some(found)), call) => {
                 self.check.borrow_mut().read(judge, &floor, &found.value, found.version, &call);
@@ -70,10 +71,12 @@ impl Client<'_> {
 
     /// Returns whether it has succeeded.
     async fn write(&mut self, replaces: Option<u64>, is_delete: bool) -> bool {
-        let (judge, floor) = (&self.caller.run.judge, self.check.borrow().floor());
+        let judge = &self.caller.run.judge;
+        let floor = self.check.borrow().floor();
         let number = self.check.borrow_mut().begin_write(replaces, is_delete);
         // With an id, the daemon repeats a write by itself. Both ways are checked.
-        let (key, request_id) = (self.key.to_owned(), self.caller.random.bool().then(new_id));
+        let key = self.key.to_owned();
+        let request_id = self.caller.random.bool().then(new_id);
         let (outcome, call) = match is_delete {
             true => {
                 let request = v1::DeleteRequest { key, version: replaces, request_id, ..Default::default() };
@@ -125,7 +128,8 @@ pub async fn count(key: String, space: &Space, mut callers: Vec<Caller<'_>>) {
         request_id: Some(new_id()),
         ..Default::default()
     };
-    let (mut request, mut since) = (new_request(), run.now());
+    let mut request = new_request();
+    let mut since = run.now();
     // The number that the next answer must have, and the call that says so.
     let mut expected: Option<(i64, Rc<SeenCall>)> = None;
     while !run.is_ending() {

@@ -37,7 +37,8 @@ async fn take_turn(
     space: &Space,
     leases: &RefCell<LeasesCheck>,
 ) {
-    let (run, extends) = (caller.run, caller.random.u8(..4) == 0);
+    let run = caller.run;
+    let extends = caller.random.u8(..4) == 0;
     let request = v1::AcquireRequest {
         name: name.to_owned(),
         owner: Some(format!("verify {}", new_id())),
@@ -52,7 +53,8 @@ async fn take_turn(
     let Outcome::Done(Some(lease)) = outcome else {
         return confirm_acquire(caller, &request, &outcome, &call).await;
     };
-    let (token, until) = (lease.fencing_token, call.sent + from_proto(lease.remaining));
+    let token = lease.fencing_token;
+    let until = call.sent + from_proto(lease.remaining);
     leases.borrow_mut().granted(&run.judge, &floor, token, until, &call);
     let work = run.sleep(Duration::from_millis(caller.random.u64(..WORK_MS)));
     future::join(work, confirm_lease(caller, &lease, &call)).await;
@@ -115,7 +117,8 @@ pub async fn confirm_acquire(
 
 /// Checks that the lock shows the lease that this call has granted or extended.
 pub async fn confirm_lease(caller: &mut Caller<'_>, lease: &v1::Lease, call: &Rc<SeenCall>) {
-    let (judge, name) = (&caller.run.judge, &lease.name);
+    let judge = &caller.run.judge;
+    let name = &lease.name;
     let Some((holder, read)) = find_holder(caller, name, &lease.owner).await else { return };
     let (guarantee, text) = match holder {
         _ if read.answered >= call.sent + from_proto(lease.remaining) => return,

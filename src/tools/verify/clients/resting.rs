@@ -54,7 +54,8 @@ async fn keep_records(space: &Space, caller: &mut Caller<'_>) {
     };
     let mut records: Vec<_> = (0..COUNT).flat_map(pair).collect();
     while !run.is_ending() {
-        let (mut events, renewal) = (run.events(), run.now() + RENEW_AFTER);
+        let mut events = run.events();
+        let renewal = run.now() + RENEW_AFTER;
         for record in &mut records {
             record.store(space, caller).await;
         }
@@ -69,8 +70,10 @@ async fn keep_records(space: &Space, caller: &mut Caller<'_>) {
 async fn keep_lock(caller: &mut Caller<'_>) {
     let run = caller.run;
     for number in (0_u64..).take_while(|_| !run.is_ending()) {
-        let (name, owner) = (run.name(&format!("resting/{number}")), Some("verify sleeper".to_owned()));
-        let (request, mut events) = (v1::AcquireRequest { name, owner, ..Default::default() }, run.events());
+        let name = run.name(&format!("resting/{number}"));
+        let owner = Some("verify sleeper".to_owned());
+        let request = v1::AcquireRequest { name, owner, ..Default::default() };
+        let mut events = run.events();
         let (outcome, call) = caller.paced(request.clone()).await;
         locks::confirm_acquire(caller, &request, &outcome, &call).await;
         let Outcome::Done(Some(lease)) = outcome else { continue };
@@ -95,7 +98,8 @@ async fn wait_for_event(caller: &Caller<'_>, seen: &mut u64, until: Time) -> boo
 }
 
 async fn check_all(caller: &mut Caller<'_>, records: &mut [Record]) {
-    let (run, mut give_up) = (caller.run, None);
+    let run = caller.run;
+    let mut give_up = None;
     for record in records {
         while !record.check(caller).await {
             if run.is_ending() && run.now() > *give_up.get_or_insert(run.now() + LAST_CHECKS) {
@@ -125,8 +129,8 @@ impl Record {
                 }
                 Kind::Item => {
                     // A ready item that no consumer takes would trigger alerts.
-                    let (content, delay) =
-                        (Some(v1::new_item::Content::Text(name())), Some(to_proto(LEFT_FOR)));
+                    let content = Some(v1::new_item::Content::Text(name()));
+                    let delay = Some(to_proto(LEFT_FOR));
                     let items = vec![v1::NewItem { id: Some(name()), content, delay, ..Default::default() }];
                     let (outcome, call) =
                         caller.paced(v1::PutRequest { queue: caller.run.name(DELAYS), items }).await;
@@ -142,7 +146,8 @@ impl Record {
 
     /// Returns `false` if there is no answer.
     async fn check(&mut self, caller: &mut Caller<'_>) -> bool {
-        let (run, name) = (caller.run, &self.name);
+        let run = caller.run;
+        let name = &self.name;
         let Some(stored) = &self.stored else { return true };
         run.take_turn();
         let (what, found, call) = match self.kind {

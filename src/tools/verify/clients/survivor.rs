@@ -39,9 +39,11 @@ impl<'a> Survivor<'a> {
 
     /// Call this after the restart. Returns what has become of the lease, for people.
     pub async fn reclaim(mut self) -> &'static str {
-        let (run, v1::Lease { name, lease_id, ttl, .. }) = (self.caller.run, self.lease);
+        let run = self.caller.run;
+        let v1::Lease { name, lease_id, ttl, .. } = self.lease;
         let extend = v1::ExtendRequest { name: name.clone(), lease_id, ttl: None };
-        let (mut recovery, give_up) = (None, run.now() + from_proto(ttl) * LEASES_MAX);
+        let mut recovery = None;
+        let give_up = run.now() + from_proto(ttl) * LEASES_MAX;
         while run.now() < self.promise.0.min(give_up) {
             match self.caller.call(Reclaim(extend.clone(), recovery.clone())).await {
                 (Outcome::Done(lease), call) => {

@@ -89,7 +89,8 @@ pub async fn watch(space: &Space, callers: Vec<Caller<'_>>) {
 impl Timer<'_> {
     /// The answer says whether the timer has started.
     async fn start(&self, caller: &mut Caller<'_>) -> Seen<bool> {
-        let (name, length) = (self.name.clone(), Some(to_proto(self.length)));
+        let name = self.name.clone();
+        let length = Some(to_proto(self.length));
         match self.kind {
             Kind::Key => {
                 let (outcome, call) =
@@ -127,7 +128,9 @@ impl Timer<'_> {
     }
 
     async fn acquire(&self, caller: &mut Caller<'_>, owner: &str) -> Seen<bool> {
-        let (name, owner, ttl) = (self.name.clone(), Some(owner.to_owned()), Some(to_proto(self.length)));
+        let name = self.name.clone();
+        let owner = Some(owner.to_owned());
+        let ttl = Some(to_proto(self.length));
         let request = v1::AcquireRequest { name, owner, ttl, ..Default::default() };
         let (outcome, call) = caller.paced(request.clone()).await;
         self.is_unsure.update(|is_unsure| is_unsure || !locks::is_final(&request, &outcome, &call));
@@ -145,7 +148,8 @@ impl Timer<'_> {
             Kind::Lease => "the lease of lock",
         };
         let what = format!("{what} {:?} is {}", self.name, length(self.length));
-        let (mut seen_running, mut latest) = (Duration::ZERO, start.answered);
+        let mut seen_running = Duration::ZERO;
+        let mut latest = start.answered;
         while !run.is_ending() {
             let (Outcome::Done(has_ended), call) = self.ask(caller).await else { continue };
             // Only leases are independent of the servers' clocks.

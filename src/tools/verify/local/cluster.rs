@@ -81,8 +81,8 @@ impl LocalCluster {
         }
         cluster.write_settings()?;
         for (number, socket) in sockets.iter().enumerate() {
-            let (socket, settings) =
-                (format!("--set=grpc.unix_socket={socket}"), cluster.folder.path().join(SETTINGS));
+            let socket = format!("--set=grpc.unix_socket={socket}");
+            let settings = cluster.folder.path().join(SETTINGS);
             let words =
                 vec![majorityd.into(), "serve".into(), socket.into(), "--config".into(), settings.into()];
             let folder = cluster.folder.path().join(format!("daemon-{number}"));
@@ -176,7 +176,8 @@ impl LocalCluster {
         what: &str,
         is_wanted: impl Fn(&v1::ClusterStatus) -> bool,
     ) -> Result<(), String> {
-        let (clock, mut last) = (system::clock(), String::new());
+        let clock = system::clock();
+        let mut last = String::new();
         for _ in 0..POLLS_MAX {
             if let Some(process) = self.processes().find_map(|process| process.has_ended().then_some(process))
             {

@@ -99,7 +99,8 @@ pub async fn inflict(
         }
         let Some(fault) = round.pop().filter(|_| !run.is_ending()) else { return Ok(()) };
         let length = Duration::from_millis(random.u64(FAULT_MS));
-        let (server, daemon) = (random.usize(..cluster.servers.len()), random.usize(..cluster.daemons.len()));
+        let server = random.usize(..cluster.servers.len());
+        let daemon = random.usize(..cluster.daemons.len());
         let mut scene = Scene { run, cluster, length, server, daemon };
         match (fault, random.u8(..6)) {
             (Fault::Kill, ..3) => scene.kill_server(false).await?,
@@ -375,7 +376,8 @@ impl Scene<'_> {
         let mut replica = self.cluster.new_server()?;
         let master = &self.cluster.servers[self.server];
         self.announce(&format!("{} gets a replica, and fails over to it", master.process.name));
-        let (port, mut polls) = (master.open_port().await?, 0..SYNC_POLLS);
+        let port = master.open_port().await?;
+        let mut polls = 0..SYNC_POLLS;
         while !replica.replicate(port).await {
             polls.next().ok_or_else(|| format!("{} does not become a replica", replica.process.name))?;
             self.run.sleep(PAUSE).await;

@@ -36,9 +36,11 @@ impl ServerLink {
     /// # Errors
     /// It can't listen.
     pub fn open(address: &Path, server: PathBuf) -> io::Result<Self> {
-        let (listener, spawner) = (UnixListener::bind(address)?, system::runtime().spawner);
+        let listener = UnixListener::bind(address)?;
+        let spawner = system::runtime().spawner;
         let (cut, mut dropped) = watch::channel(Cut::None);
-        let (cuts, tasks) = (dropped.clone(), spawner.clone());
+        let cuts = dropped.clone();
+        let tasks = spawner.clone();
         let accept = async move {
             while let Ok((daemon, _)) = listener.accept().await {
                 tasks.spawn(relay(daemon, server.clone(), cuts.clone()).map(drop).boxed());
@@ -60,7 +62,8 @@ impl ServerLink {
 async fn relay(mut daemon: UnixStream, server: PathBuf, cuts: watch::Receiver<Cut>) -> io::Result<()> {
     let id = daemon.peer_cred()?.pid().unwrap_or_default();
     let mut server = UnixStream::connect(server).await?;
-    let ((requests, to_daemon), (replies, to_server)) = (daemon.split(), server.split());
+    let (requests, to_daemon) = daemon.split();
+    let (replies, to_server) = server.split();
     let is_open = |is_reply: bool| {
         move |cut: &Cut| match cut {
             Cut::None => true,

@@ -33,7 +33,8 @@ impl LocalServer {
     /// # Errors
     /// A message for the user.
     pub async fn evict(&self) -> Result<(), String> {
-        let (before, mut limit) = (self.info("evicted_keys").await?, self.info("used_memory").await?);
+        let before = self.info("evicted_keys").await?;
+        let mut limit = self.info("used_memory").await?;
         while self.info("evicted_keys").await? == before {
             limit -= EVICTION_STEP_BYTES;
             if limit <= 0 {
@@ -157,7 +158,8 @@ impl LocalServer {
     /// Sends inline commands in one piece. Returns all replies.
     async fn ask(&self, commands: &str) -> Result<String, String> {
         let exchange = async {
-            let (mut stream, mut replies) = (UnixStream::connect(&self.socket).await?, Vec::new());
+            let mut stream = UnixStream::connect(&self.socket).await?;
+            let mut replies = Vec::new();
             // QUIT would not do: the child of a rewrite inherits the connection, and keeps it open.
             stream.write_all(format!("{commands}\r\nECHO {LAST_REPLY}\r\n").as_bytes()).await?;
             while !replies.trim_ascii_end().ends_with(LAST_REPLY.as_bytes()) {

@@ -93,7 +93,8 @@ fn proofs(finding: &GuaranteeReport) -> Markup {
 
 /// Calls and gaps over time, with a line at each event.
 fn timeline(report: &Report) -> Markup {
-    let (slices, slice) = (&report.timeline.slices, report.timeline.slice);
+    let slices = &report.timeline.slices;
+    let slice = report.timeline.slice;
     let whole = slice * slices.len().max(1) as u32;
     let x = |time: Duration| format!("{:.1}", WIDTH * time.div_duration_f64(whole));
     let calls_max = slices.iter().map(|slice| slice.answered + slice.failed).max().unwrap_or(0).max(1) as f64;
@@ -111,7 +112,8 @@ fn timeline(report: &Report) -> Markup {
         };
         (0..).zip(slices).map(bar).collect()
     };
-    let (height, rate) = (2.0 * (ROW + LABEL), calls_max / slice.as_secs_f64());
+    let height = 2.0 * (ROW + LABEL);
+    let rate = calls_max / slice.as_secs_f64();
     let has_faults = report.timeline.events.iter().any(|event| event.is_fault);
     html! {
         svg viewBox=(format!("0 0 {WIDTH} {}", height + LABEL)) role="img" aria-label="Calls and gaps over time" {

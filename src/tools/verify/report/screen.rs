@@ -56,7 +56,8 @@ fn proof(finding: &GuaranteeReport) -> Option<String> {
     let violation = finding.proofs.first()?;
     let mut lines = vec![format!("{}: {}", finding.text, violation.text)];
     for call in &violation.calls {
-        let (sent, answered) = (call.sent.as_secs_f64(), call.answered.as_secs_f64());
+        let sent = call.sent.as_secs_f64();
+        let answered = call.answered.as_secs_f64();
         lines.push(format!("  {sent:.3} s  {}: {}", call.daemon, call.request));
         lines.push(format!("  {answered:.3} s    {}", call.answer));
     }

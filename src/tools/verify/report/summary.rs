@@ -31,8 +31,10 @@ pub struct Report {
 
 impl Report {
     pub fn of(run: &Run, endpoints: Vec<String>, duration: Duration) -> Self {
-        let (guarantees, problems) = (run.judge.findings(), run.problems.borrow().clone());
-        let (timeline, total) = (run.timeline.borrow().clone(), run.timeline.borrow().total());
+        let guarantees = run.judge.findings();
+        let problems = run.problems.borrow().clone();
+        let timeline = run.timeline.borrow().clone();
+        let total = run.timeline.borrow().total();
         let at_best = if problems.is_empty() { Conclusion::Held } else { Conclusion::NotShown };
         Self {
             verdict: guarantees.iter().map(|finding| finding.verdict).fold(at_best, Conclusion::max),
@@ -51,10 +53,8 @@ impl Report {
 
     /// The verdict as a sentence.
     pub fn headline(&self) -> String {
-        let (all, same) = (
-            self.guarantees.len(),
-            self.guarantees.iter().filter(|finding| finding.verdict == self.verdict).count(),
-        );
+        let all = self.guarantees.len();
+        let same = self.guarantees.iter().filter(|finding| finding.verdict == self.verdict).count();
         match self.verdict {
             Conclusion::Held => format!("HELD: all {all} guarantees held."),
             Conclusion::NotShown if same == 0 => {
@@ -69,7 +69,8 @@ impl Report {
 
     /// The calls as a sentence.
     pub fn calls(&self) -> String {
-        let (calls, duration) = (self.answered + self.failed, clock_time(self.duration));
+        let calls = self.answered + self.failed;
+        let duration = clock_time(self.duration);
         format!(
             "{calls} calls in {duration}, of which {} failed. Longest time without an answer: {}.",
             self.failed,

@@ -21,7 +21,8 @@ pub fn verify_behind(
     lie: impl Fn(&mut Exchange) + Clone + Send + Sync + 'static,
     flags: &[&str],
 ) -> (Verify, Box<dyn Any>) {
-    let (daemon, threads) = (daemon(), runtime());
+    let daemon = daemon();
+    let threads = runtime();
     let channel = threads.block_on(async { Endpoint::from_shared(url_of(&daemon)).unwrap().connect_lazy() });
     let relay = tower::service_fn(move |call| relay(call, channel.clone(), lie.clone()));
     let (address, relay) = serve(axum::Router::new().fallback_service(relay).into());

@@ -32,7 +32,8 @@ async fn main() -> Result<(), Box<dyn Error>> {
     }
 
     let wait = Duration::from_secs(var("WAIT")?.parse()?);
-    let (options, has_begun) = (LockOptions { ttl, wait, ..LockOptions::default() }, Cell::new(false));
+    let options = LockOptions { ttl, wait, ..LockOptions::default() };
+    let has_begun = Cell::new(false);
     let begin = |token| {
         has_begun.set(true);
         work(token)

@@ -26,7 +26,8 @@ fn many(operation: &Operation) -> Vec<Operation> {
 
 /// A member with locks and items of the largest size. The items are in this state.
 async fn filled(subject: &EmbeddedSubject, set: char, due: Duration) -> NodeConnection {
-    let (connection, at) = (member(subject).await, ballot(1, 1));
+    let connection = member(subject).await;
+    let at = ballot(1, 1);
     let value = Bytes::from(vec![b'x'; VALUE_BYTES_MAX]);
     for (order, name) in names().enumerate() {
         let lock =
@@ -47,7 +48,8 @@ async fn costs_little(
 ) -> Vec<Answer> {
     subject.server.edit_stats(|stats| stats.bytes_read = 0);
     let answers: Vec<_> = connection.done(founding(), batch).await.2.into_iter().flatten().collect();
-    let (mut read, name) = (0, format!("{:.80}", format!("{:?}", batch[batch.len() - 1])));
+    let mut read = 0;
+    let name = format!("{:.80}", format!("{:?}", batch[batch.len() - 1]));
     subject.server.edit_stats(|stats| read = stats.bytes_read);
     assert!((VALUE_BYTES_MAX..READ_MAX).contains(&read), "{name} has read {read} bytes");
     assert!(!matches!(answers[0], Answer::Postponed | Answer::Failed { .. }), "{name}: {:?}", answers[0]);
@@ -79,7 +81,8 @@ async fn maintenance_reads_few_large_records() {
     let connection = filled(&subject, 'r', Duration::ZERO).await;
     subject.set_time(START + 3_600);
     let page = |keys| {
-        let (cursor, bytes) = (PageRequest::START, BATCH_BYTES_MAX);
+        let cursor = PageRequest::START;
+        let bytes = BATCH_BYTES_MAX;
         Operation::Page(PageRequest { cursor, count: 100, bytes, recovery: None, with_values: true, keys })
     };
     let forget = |key| ForgetRequest { key, ballot: ballot(9, 1), promise: Token::ZERO };
@@ -103,7 +106,8 @@ async fn maintenance_reads_few_large_records() {
 async fn merge_over_large_records_is_done_in_parts() {
     let subject = EmbeddedSubject::default();
     let connection = filled(&subject, 'r', Duration::ZERO).await;
-    let (recovery, incarnation) = (ballot(50, 1), Incarnation(0xbeef));
+    let recovery = ballot(50, 1);
+    let incarnation = Incarnation(0xbeef);
     connection
         .ungated(Operation::Prepare { key: RegisterKey::members(), ballot: recovery, soft: false })
         .await;

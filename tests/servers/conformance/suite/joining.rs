@@ -592,7 +592,8 @@ pub(super) async fn restart_keeps_incarnation_set_aside_by_recovery(subject: &dy
     assert_eq!(aside(&connection).await, Some(INCARNATION), "and another restart");
 
     // After the end of the recovery only the new incarnation id is left.
-    let (last, incarnation) = (ballot(14, 9), Incarnation(0xd00d));
+    let last = ballot(14, 9);
+    let incarnation = Incarnation(0xd00d);
     connection.ungated(list(last)).await;
     assert_eq!(connection.ungated(begin(last, incarnation, Some(last))).await, Answer::Accepted);
     assert_eq!(connection.ungated(end(incarnation)).await, Answer::Accepted);
@@ -600,7 +601,8 @@ pub(super) async fn restart_keeps_incarnation_set_aside_by_recovery(subject: &dy
     let connection = restarted(subject).await;
     assert_eq!((connection.met().await.0, aside(&connection).await), (None, Some(incarnation)));
     // A join without a recovery does not need the old incarnation id.
-    let (next, incarnation) = (ballot(16, 9), Incarnation(0xf00d));
+    let next = ballot(16, 9);
+    let incarnation = Incarnation(0xf00d);
     connection.ungated(list(next)).await;
     assert_eq!(connection.ungated(begin(next, incarnation, None)).await, Answer::Accepted);
     assert_eq!(aside(&connection).await, None);

@@ -97,7 +97,8 @@ pub(super) async fn plain_reads_check_the_member_list(subject: &dyn Subject) {
         assert_eq!(connection.gate(list).await, (Some(INCARNATION), founding(), open));
     }
     // During a join and after it.
-    let (next, incarnation) = (ballot(10, 9), Incarnation(0xbeef));
+    let next = ballot(10, 9);
+    let incarnation = Incarnation(0xbeef);
     let list = accept(RegisterKey::members(), next, "list");
     connection.ungated(Operation::Accept(Arc::new(list))).await;
     connection.ungated(Operation::BeginJoin { list: next, incarnation, recovery: None }).await;

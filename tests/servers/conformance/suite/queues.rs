@@ -525,7 +525,8 @@ pub(super) async fn claim_returns_the_floor(subject: &dyn Subject) {
 
 pub(super) async fn blocked_items_are_found_by_group_and_by_age(subject: &dyn Subject) {
     let connection = super::member(subject).await;
-    let (one, two) = (Duration::from_millis(1), Duration::from_millis((1 << 40) - 1));
+    let one = Duration::from_millis(1);
+    let two = Duration::from_millis((1 << 40) - 1);
     for (order, id, group) in [(3, "c", one), (2, "b", one), (1, "a", two)] {
         connection.stand(ballot(1, 1), 'b', order, id, group).await;
     }
@@ -683,7 +684,8 @@ pub(super) async fn claims_and_censuses_check_the_member_list(subject: &dyn Subj
     }
     assert_eq!(subject.dump(), before);
     // A joining node refuses both.
-    let (next, incarnation) = (ballot(10, 9), Incarnation(0xbeef));
+    let next = ballot(10, 9);
+    let incarnation = Incarnation(0xbeef);
     connection.ungated(list(next)).await;
     connection.ungated(Operation::BeginJoin { list: next, incarnation, recovery: None }).await;
     for operation in [Operation::Claim(claim(1, ballot(2, 1))), census_of('r', 1)] {
@@ -696,7 +698,8 @@ pub(super) async fn merge_moves_items_and_restarts_their_times(subject: &dyn Sub
     let seconds = Duration::from_secs;
     connection.stand(ballot(1, 1), 'r', 8, "old", Duration::ZERO).await;
     subject.set_time(START + 100);
-    let (next, incarnation) = (ballot(10, 9), Incarnation(0xbeef));
+    let next = ballot(10, 9);
+    let incarnation = Incarnation(0xbeef);
     connection.ungated(list(next)).await;
     connection.ungated(Operation::BeginJoin { list: next, incarnation, recovery: None }).await;
     let source = |set, order, id: &str, token, due: Duration| {
@@ -719,7 +722,8 @@ pub(super) async fn merge_moves_items_and_restarts_their_times(subject: &dyn Sub
         source('x', 4, "done", 2, Duration::ZERO),
     ])
     .await;
-    let (delayed, leased) = (milliseconds(105) + 1, milliseconds(109) + 1);
+    let delayed = milliseconds(105) + 1;
+    let leased = milliseconds(109) + 1;
     let first = [
         ('r', member(1, "ready"), 0),
         ('w', member(2, "delayed"), delayed),

@@ -362,7 +362,8 @@ pub(super) async fn member_list_is_never_removed(subject: &dyn Subject) {
 
 pub(super) async fn due_registers_are_handed_out_until_they_are_removed(subject: &dyn Subject) {
     let connection = member(subject).await;
-    let (stamps, guard) = (vec![stamp(ballot(1, 1))], Duration::from_secs(10));
+    let stamps = vec![stamp(ballot(1, 1))];
+    let guard = Duration::from_secs(10);
     connection
         .run(Operation::Accept(Arc::new(Accept {
             stamps,

@@ -247,7 +247,8 @@ pub(super) async fn notes_of_missed_writes_are_limited(subject: &dyn Subject) {
 
 pub(super) async fn node_reports_progress_of_its_join(subject: &dyn Subject) {
     let connection = member(subject).await;
-    let (next, incarnation) = (ballot(10, 9), Incarnation(0xbeef));
+    let next = ballot(10, 9);
+    let incarnation = Incarnation(0xbeef);
     let report = async || connection.report(nothing_new()).await;
     let reported = report().await;
     assert_eq!((reported.join, reported.aside, reported.nodes.len()), (None, None, NODES));
@@ -317,7 +318,8 @@ pub(super) async fn batches_with_changes_are_counted(subject: &dyn Subject) {
     assert_eq!(connection.writes(by, &[Operation::Forget { records: vec![record] }]).await, Some(6));
 
     // A recovery continues the counter. A join restarts it.
-    let (next, incarnation) = (ballot(10, 9), Incarnation(0xbeef));
+    let next = ballot(10, 9);
+    let incarnation = Incarnation(0xbeef);
     assert_eq!(connection.writes(by, &[list(next)]).await, Some(7));
     let begin = |incarnation, recovery| Operation::BeginJoin { list: next, incarnation, recovery };
     connection.ungated(begin(incarnation, Some(next))).await;
@@ -341,7 +343,10 @@ pub(super) async fn batches_with_changes_are_counted(subject: &dyn Subject) {
 /// A page with one key, for a recovery.
 fn keys_of(recovery: Ballot, name: &str) -> PageRequest {
     let cursor = PageRequest::START;
-    let (count, bytes, recovery, with_values) = (1, 1 << 20, Some(recovery), true);
+    let count = 1;
+    let bytes = 1 << 20;
+    let recovery = Some(recovery);
+    let with_values = true;
     PageRequest { cursor, count, bytes, recovery, with_values, keys: vec![lock(name)] }
 }
 

@@ -25,7 +25,8 @@ async fn ask(connection: &NodeConnection, daemon: u64, request: TurnRequest) -> 
 }
 
 pub(super) async fn turns_pass_in_order_and_end(subject: &dyn Subject) {
-    let (connection, mut woken) = (member(subject).await, subject.connect(ProposerId(4)).await);
+    let connection = member(subject).await;
+    let mut woken = subject.connect(ProposerId(4)).await;
     subject.set_full(true);
     for (second, daemon, request, others) in [
         (0, 1, ENTER, 0),
@@ -53,7 +54,9 @@ pub(super) async fn waiters_for_turns_have_a_limit_and_are_swept(subject: &dyn S
         assert_eq!(ask(&connection, daemon, ENTER).await, daemon % 256);
     }
     ask(&connection, 255, Leave).await;
-    let (key, caller, length) = (lock("a"), ballot(77, 999), Duration::ZERO);
+    let key = lock("a");
+    let caller = ballot(77, 999);
+    let length = Duration::ZERO;
     connection
         .run(Operation::Turn {
             key,

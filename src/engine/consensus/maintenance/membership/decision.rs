@@ -97,7 +97,8 @@ pub(super) fn next_step(state: ListState, answers: &[ListAnswer], facts: Facts) 
 }
 
 fn without_list(are_empty: bool, answers: &[ListAnswer], facts: Facts) -> Step {
-    let (nodes, answered) = (facts.size.nodes(), answers.len());
+    let nodes = facts.size.nodes();
+    let answered = answers.len();
     // A node that is being added may answer, too.
     let have_all = facts.size.indexes().all(|node| answers.iter().any(|answer| answer.node == node));
     match facts.refusal.or(facts.doubt.filter(|_| !are_empty)) {

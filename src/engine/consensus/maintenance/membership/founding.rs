@@ -48,8 +48,8 @@ impl Founder {
         if self.cluster.runtime.clock.now() < *self.cluster.founding_requested.lock() {
             return None;
         }
-        let (note, configured) =
-            (noted_cluster::note_of(&self.cluster), self.cluster.connections.configured_locations());
+        let note = noted_cluster::note_of(&self.cluster);
+        let configured = self.cluster.connections.configured_locations();
         let command = "run majorityd cluster bootstrap";
         if let Some(note) = note.as_ref().filter(|note| !note.has_only(&configured)) {
             return Some(format!(
@@ -150,7 +150,8 @@ impl Founder {
         let without_incarnation =
             promised.iter().zip(runs).filter(|(answer, _)| !list.counts(answer.node, answer.incarnation));
         let found = without_incarnation.filter_map(|(answer, run)| {
-            let (entry, run) = (list.entry(answer.node)?, run?.to_string());
+            let entry = list.entry(answer.node)?;
+            let run = run?.to_string();
             mutant!(AttemptOutlastsRestart, let run = String::new());
             let found = Operation::Found { founding: ballot, incarnation: entry.incarnation.0, run };
             Some((answer.node, found.encode()))

@@ -189,7 +189,8 @@ impl Membership {
     }
 
     async fn execute(&mut self, step: Step, answers: &[ListAnswer]) -> NextRead {
-        let (cluster, now) = (self.cluster.clone(), self.cluster.runtime.clock.now());
+        let cluster = self.cluster.clone();
+        let now = self.cluster.runtime.clock.now();
         let needs_event = matches!(step, Step::AwaitQuorum | Step::AwaitOperator(_) | Step::Stop(_));
         if !matches!(step, Step::Recover(_)) {
             cluster.history.set_recovery_advice(None);
@@ -210,8 +211,11 @@ impl Membership {
                 None => {}
             },
             Step::AwaitQuorum => {
-                let (answered, size, problems) = (answers.len(), cluster.size(), cluster.describe_nodes());
-                let (nodes, quorum) = (size.nodes(), size.quorum());
+                let answered = answers.len();
+                let size = cluster.size();
+                let problems = cluster.describe_nodes();
+                let nodes = size.nodes();
+                let quorum = size.quorum();
                 self.warn(format!("{answered} of {nodes} nodes answer, and {quorum} are needed: {problems}"));
             }
             Step::Retry(reason) => self.warn(format!("{reason}: {}", cluster.describe_nodes())),
@@ -315,7 +319,8 @@ impl Membership {
         answers: &[ListAnswer],
         waited: Option<MemberChange>,
     ) -> Option<MemberChange> {
-        let (cluster, list) = (self.cluster.clone(), &view.list);
+        let cluster = self.cluster.clone();
+        let list = &view.list;
         let rejoin = self.joins.next_change(&cluster, view, answers).await;
         let mut without_incarnation =
             answers.iter().filter(|answer| !view.counts(answer.node, answer.incarnation));
@@ -333,8 +338,8 @@ impl Membership {
 
     async fn finish(&mut self, list: &MemberList) {
         self.warn("the latest member list is not agreed on yet".to_owned());
-        let (length, now) =
-            (if list.founding { PATIENCE } else { PATIENCE / 10 }, self.cluster.runtime.clock.now());
+        let length = if list.founding { PATIENCE } else { PATIENCE / 10 };
+        let now = self.cluster.runtime.clock.now();
         if self.patience.has_turn(&self.cluster) && self.patience.has_waited(length, now) {
             match list.founding {
                 true => self.founder.found(Some(list)).await,

@@ -19,7 +19,8 @@ pub(super) struct UnstableNodes(VecDeque<(NodeIndex, Moment)>);
 impl UnstableNodes {
     /// Counts the joins between the daemon's view and a later list, and updates the notes of the nodes.
     pub(super) fn update(&mut self, cluster: &Cluster, list: &MemberList) {
-        let (now, before) = (cluster.runtime.clock.now(), cluster.views.current());
+        let now = cluster.runtime.clock.now();
+        let before = cluster.views.current();
         self.0.retain(|(_, at)| now.since(*at) < WINDOW);
         for (node, entry) in list.nodes() {
             let was = before.as_ref().and_then(|before| before.list.entry(node));

@@ -138,7 +138,8 @@ impl ViewKeeper {
     }
 
     fn record_recovery(&self, cluster: &Cluster, view: &View, history: &[Ballot], answers: &[ListAnswer]) {
-        let (before, recovery) = (cluster.views.current(), view.list.recovery);
+        let before = cluster.views.current();
+        let recovery = view.list.recovery;
         if view.list.loss == RecoveryLoss::None
             || before.as_ref().is_some_and(|it| it.list.recovery == recovery)
         {
@@ -212,7 +213,8 @@ fn record_events(cluster: &Cluster, view: &View) {
 
 /// Records which nodes a new list adds or removes, and warns if the configuration is out of date now.
 fn record_resize(cluster: &Cluster, view: &View) {
-    let (before, size) = (cluster.views.current().map(|before| before.list.size()), view.list.size());
+    let before = cluster.views.current().map(|before| before.list.size());
+    let size = view.list.size();
     if before == Some(size) {
         return;
     }

@@ -44,7 +44,8 @@ pub(super) struct Attempt<'a> {
 impl Attempt<'_> {
     /// Recovers the cluster. Sets `joins` to the ids that it makes for joining nodes.
     pub(super) async fn run(&self, joins: &mut Vec<Incarnation>) -> Result<(), &'static str> {
-        let (cluster, size) = (self.cluster, self.size);
+        let cluster = self.cluster;
+        let size = self.size;
         let ballot = cluster.next_ballot();
         let mut promised = rounds::promises(cluster, ballot).await;
         let state = ListState::of(&promised, cluster.connections.configured);
@@ -132,7 +133,8 @@ impl Attempt<'_> {
     /// The list of the recovery. The nodes that get all data are members with a new incarnation, and the others must
     /// join.
     fn new_list(&self, inquiry: &Inquiry, verdict: &RecoveryVerdict, ballot: Ballot) -> MemberList {
-        let (old, outcome) = (&inquiry.list, verdict.outcome);
+        let old = &inquiry.list;
+        let outcome = verdict.outcome;
         let mark = LeaseLimits::first_mark(ballot);
         let leases = match outcome.wait {
             Wait::Recorded => LeaseLimits { mark, ..old.leases },
@@ -232,7 +234,8 @@ impl Attempt<'_> {
                 return Err("a node refused to begin");
             }
         }
-        let (cluster, nodes) = (self.cluster, &all[..sources.len()]);
+        let cluster = self.cluster;
+        let nodes = &all[..sources.len()];
         mutant!(RecoversUnmerged, let nodes = &nodes[..0]);
         let copy = Transfer {
             sources: Sources {

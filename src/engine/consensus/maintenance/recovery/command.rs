@@ -150,7 +150,8 @@ pub async fn begin(cluster: &Cluster, plan_id: &str) -> Result<bool, RecoveryErr
 /// A [`RecoveryError`].
 pub async fn end_wait(cluster: &Cluster, wait_id: &str) -> Result<bool, RecoveryError> {
     let runtime = &cluster.runtime;
-    let (give_up, mut has_tried) = (runtime.clock.now() + PATIENCE, false);
+    let give_up = runtime.clock.now() + PATIENCE;
+    let mut has_tried = false;
     loop {
         let (answers, _) = rounds::read(cluster).await;
         if let ListState::Committed { list, wait, .. } =
@@ -216,10 +217,14 @@ async fn read_state(cluster: &Cluster, is_last: bool) -> Option<RecoveryState> {
 }
 
 fn plan_of(cluster: &Cluster, inquiry: &Inquiry, doubt: Option<&RecoveryDoubt>) -> RecoveryPlan {
-    let (list, verdict, id) = (&inquiry.list, inquiry.evidence.verdict(), inquiry.plan_id());
-    let (size, answered) = (list.size(), inquiry.witnesses.0.len());
+    let list = &inquiry.list;
+    let verdict = inquiry.evidence.verdict();
+    let id = inquiry.plan_id();
+    let size = list.size();
+    let answered = inquiry.witnesses.0.len();
     let too_few = (answered < size.quorum()).then(|| {
-        let (nodes, quorum) = (size.nodes(), size.quorum());
+        let nodes = size.nodes();
+        let quorum = size.quorum();
         format!(
             "only {answered} of {nodes} nodes answer, and a recovery needs {quorum}: {}",
             cluster.describe_nodes()

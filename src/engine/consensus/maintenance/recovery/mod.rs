@@ -93,7 +93,9 @@ impl Recovery {
 
     /// Takes the next step. Returns a message for operators if the recovery can't go on yet.
     pub async fn step(&mut self, list: &MemberList, answers: &[ListAnswer]) -> Option<Obstacle> {
-        let (cluster, now, size) = (self.cluster.clone(), self.now(), list.size());
+        let cluster = self.cluster.clone();
+        let now = self.now();
+        let size = list.size();
         let waited = now.since(*self.since.get_or_insert(now));
         self.attempts.observe(answers, now);
         let answers: Vec<_> = answers.iter().filter(|answer| size.contains(answer.node)).cloned().collect();
@@ -103,7 +105,8 @@ impl Recovery {
         let needs_recovery = answers.iter().any(|answer| !list.counts(answer.node, answer.incarnation));
         cluster.history.set_recovery_advice((needs_recovery || list.is_recovering()).then(|| advice.clone()));
         if answers.len() < size.quorum() || answers.len() < size.nodes() && awaited.is_some() {
-            let (answered, problems) = (answers.len(), cluster.describe_nodes());
+            let answered = answers.len();
+            let problems = cluster.describe_nodes();
             let advice = if needs_recovery { &advice } else { "" };
             return Some(Obstacle::Waiting(format!(
                 "{answered} of {} nodes answer: {problems}. {advice}",

@@ -35,7 +35,8 @@ impl<K: Kind> Proposer<K> {
             mutant!(
                 WarmAnswers,
                 if !changeset.is_changed {
-                    let (outcomes, warm) = (changeset.into_unchanged(Ballot::ZERO), self.warm.take());
+                    let outcomes = changeset.into_unchanged(Ballot::ZERO);
+                    let warm = self.warm.take();
                     return Some(Action::Done(RoundResult {
                         outcomes,
                         warm,
@@ -231,7 +232,8 @@ impl<K: Kind> Proposer<K> {
                 };
                 // Callers that change something need only their answers.
                 let agreed = self.changes.is_empty().then(|| {
-                    let (ages, nodes) = (Ages::unknown(self.size), Vec::new());
+                    let ages = Ages::unknown(self.size);
+                    let nodes = Vec::new();
                     Box::new(AgreedValue { value: warm.value.clone(), vid: warm.vid, ages, nodes })
                 });
                 mutant!(LeaseFromAnswer, let outcomes = ChangeOutcome::as_if_sent_at(outcomes, context.now));

@@ -194,7 +194,8 @@ impl<K: Kind> Proposer<K> {
     /// Ends the round if the record is damaged on so many nodes that no quorum can tell the agreed
     /// value. Not after an accept was sent, because then the outcome is unknown.
     pub(super) fn end_if_damaged(&mut self) -> Option<Step<K>> {
-        let (nodes, quorum) = (self.size.nodes(), self.size.quorum());
+        let nodes = self.size.nodes();
+        let quorum = self.size.quorum();
         if self.damaged.len() <= nodes - quorum || !self.sent.is_empty() {
             return None;
         }
@@ -216,7 +217,8 @@ impl<K: Kind> Proposer<K> {
         let Some(highest) = highest else {
             let value = K::Value::default();
             let raw = K::encode(&value, Ballot::ZERO);
-            let (recent, aged_from) = (Vec::new(), Vec::new());
+            let recent = Vec::new();
+            let aged_from = Vec::new();
             return Ok(BaseValue { value, raw, vid: Ballot::ZERO, recent, aged_from });
         };
         if !is_disputed(records.clone()) {

@@ -88,7 +88,9 @@ impl<K: Kind> Proposer<K> {
             at: context.now + ages.remaining(StampKind::Ttl, stamp, length),
         };
         base.aged_from = K::stamps(&base.value).into_iter().map(age_left).collect();
-        let (ballot, only_shown, floor) = (preparing.ballot, preparing.only_shown, preparing.floor);
+        let ballot = preparing.ballot;
+        let only_shown = preparing.only_shown;
+        let floor = preparing.floor;
         let is_committed = agreement.committed;
         mutant!(AnswersUnfinished, let is_committed = true);
         let highest = agreement.highest.map_or(Ballot::ZERO, |record| record.ballot);

@@ -139,7 +139,8 @@ impl LimitKeeper {
         if let Some(number) = share_of_lease(lease.lease_id) {
             return self.take_in_share(number, lease, options, deadline).await;
         }
-        let (take, began) = (LimiterChange::Take(options.clone(), lease), self.now());
+        let take = LimiterChange::Take(options.clone(), lease);
+        let began = self.now();
         let Ok(taken) = self.limiter.registers.change(self.queue.as_str(), take, deadline).await else {
             return false;
         };
@@ -167,9 +168,11 @@ impl LimitKeeper {
             held.map(HeldShare::limits)
         };
         let Some(limits) = limits else { return false };
-        let (name, take) = (limiter_name(&self.queue, Some(number)), LimiterChange::Take(limits, lease));
+        let name = limiter_name(&self.queue, Some(number));
+        let take = LimiterChange::Take(limits, lease);
         let Ok(taken) = self.limiter.registers.change(&name, take, deadline).await else { return false };
-        let (LimiterRoom { items, used, .. }, now) = (taken.answer, self.now());
+        let LimiterRoom { items, used, .. } = taken.answer;
+        let now = self.now();
         let mut own = self.own.lock();
         own.note_delivery(None, now);
         own.note_used(used.map(|count| count + 1), 0);
@@ -201,7 +204,8 @@ impl LimitKeeper {
     }
 
     async fn keep(self: Arc<Self>, holder: u64) {
-        let (limiter, queue) = (&self.limiter, &self.queue);
+        let limiter = &self.limiter;
+        let queue = &self.queue;
         let mut others_are_busy = true;
         loop {
             match self.renew(holder, others_are_busy).await {
@@ -220,7 +224,8 @@ impl LimitKeeper {
             future::join(self.runtime().sleep(pause), check).await;
         }
         self.own.lock().hold(None);
-        let (close, deadline) = (LimiterChange::Close { holder }, limiter.index.items.deadline());
+        let close = LimiterChange::Close { holder };
+        let deadline = limiter.index.items.deadline();
         // If this fails, the share expires.
         if limiter.registers.change(queue.as_str(), close, deadline).await.is_ok() {
             self.check().await;
@@ -230,7 +235,9 @@ impl LimitKeeper {
 
     /// `None` if the daemon needs no share any more.
     async fn renew(&self, holder: u64, others_are_busy: bool) -> Result<Option<LimiterRoom>, RegisterError> {
-        let (limiter, queue, deadline) = (&self.limiter, &self.queue, self.limiter.index.items.deadline());
+        let limiter = &self.limiter;
+        let queue = &self.queue;
+        let deadline = self.limiter.index.items.deadline();
         let (number, options) = self.number_and_options();
         let used = match number {
             Some(_) => limiter.get(queue, number, &options, deadline).await?.used,

@@ -133,7 +133,8 @@ impl OwnShare {
         others_are_busy: bool,
         now: Moment,
     ) -> Option<ShareRequest> {
-        let (demand, recent) = (std::mem::take(&mut self.demand), self.recent(now));
+        let demand = std::mem::take(&mut self.demand);
+        let recent = self.recent(now);
         let is_busy = recent >= BUSY_UNTIL;
         self.used = used;
         let kept = self.held.as_ref().map(|HeldShare { allowance, .. }| {

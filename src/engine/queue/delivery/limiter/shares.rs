@@ -162,7 +162,9 @@ impl Shares {
         let kept = kept.filter(|(version, _)| *version == old.version).map_or(old.size, |(_, kept)| kept);
         mutant!(ShareShrinksAtOnce, let kept = [0, 0]);
         let size = array::from_fn(|at| amount[at].max(kept[at].min(old.size[at])));
-        let (number, version, renewed) = (old.number, attempt.token(), Some(attempt.stamp()));
+        let number = old.number;
+        let version = attempt.token();
+        let renewed = Some(attempt.stamp());
         self.0.push(Share { number, holder, version, renewed, size, need, limits, is_busy });
         let is_short = (0..2).any(|at| limits[at] > 0 && amount[at] < need[at]);
         Some(Allowance { number, version, amount, is_short })

@@ -60,7 +60,8 @@ impl Run {
     }
 
     fn apply(&mut self, change: LimiterChange) -> LimiterRoom {
-        let (old, answer) = (self.limiter.value.clone(), self.limiter.apply(&change));
+        let old = self.limiter.value.clone();
+        let answer = self.limiter.apply(&change);
         self.is_announced = LimiterKind::publish(&old, &self.limiter.value).announce;
         answer
     }
@@ -102,7 +103,8 @@ impl Run {
                 return Some((0..number(count)).filter(|_| self.take()).count().to_string());
             }
             (name, used) if step.contains('>') => {
-                let (version, used) = (self.held[&holder(name)].version, [number(used) as u32; 2]);
+                let version = self.held[&holder(name)].version;
+                let used = [number(used) as u32; 2];
                 self.apply(LimiterChange::Trim { version, used });
             }
             (_, _) => {
@@ -191,7 +193,8 @@ fn room_from_a_share_is_announced() {
     ";
     table(|[steps]: [&str; 1]| Run::of(steps).0.is_announced.to_string(), rows);
 
-    let (mut run, in_share) = (Run::of("flight=1").0, lease(mark_lease(random(), 7)));
+    let mut run = Run::of("flight=1").0;
+    let in_share = lease(mark_lease(random(), 7));
     assert_eq!([share_of_lease(random()), share_of_lease(in_share.lease_id)], [None, Some(7)]);
     run.apply(LimiterChange::Take(run.options.clone(), in_share.clone()));
     run.apply(LimiterChange::Free(vec![in_share]));
@@ -226,7 +229,8 @@ fn stored_shares_stay_the_same() {
 /// use=3       may it deliver an item if the share has counted 3 before?
 /// ```
 fn own_answers([steps]: [&str; 1]) -> String {
-    let (mut own, mut now) = (OwnShare::default(), Moment::ZERO);
+    let mut own = OwnShare::default();
+    let mut now = Moment::ZERO;
     let mut options = QueueOptions { max_in_flight: 8, ..QueueOptions::default() };
     let yes = |is_true| Some(if is_true { "yes" } else { "no" }.to_owned());
     let answers = steps.split(' ').filter_map(|step| {
@@ -238,7 +242,8 @@ fn own_answers([steps]: [&str; 1]) -> String {
             ("hold", permits) => {
                 let amount = [number(permits) as u32, 0];
                 let allowance = Allowance { number: 0, version: token(1), amount, is_short: false };
-                let (options, until) = (options.clone(), now + Duration::from_secs(2));
+                let options = options.clone();
+                let until = now + Duration::from_secs(2);
                 own.hold(Some(HeldShare { allowance, options, until }));
             }
             ("use", used) => return yes(own.covers(0, [number(used) as u32, 0], &options, now)),
@@ -296,7 +301,8 @@ proptest! {
         limit in 1..30u32,
         steps in prop::collection::vec((0..5u64, 1..20u32, 0..8u8), 1..60),
     ) {
-        let (mut run, mut taken) = (Run::of(&format!("flight={limit}")).0, 0);
+        let mut run = Run::of(&format!("flight={limit}")).0;
+        let mut taken = 0;
         for (holder, need, luck) in steps {
             match luck {
                 0 => taken += u32::from(run.take()),

@@ -82,7 +82,8 @@ impl LimiterValue {
             .retain(|(stamp, _)| !attempt.ages.has_expired(StampKind::Delay, *stamp, options.rate_period));
         self.shares.close_expired(attempt.ages);
         let deliveries = self.parts.iter().fold(0, |sum, (_, count)| count.saturating_add(sum));
-        let (used, shared) = ([self.permits.len() as u32, deliveries], self.shares.size());
+        let used = [self.permits.len() as u32, deliveries];
+        let shared = self.shares.size();
         mutant!(SharesUncounted, let shared = [0, 0]);
         let limits = self.shares.lowest(limits_of(options));
         let [by_permits, by_rate] = [0, 1].map(|at| match limits[at] {

@@ -33,10 +33,12 @@ fn deliver(limiter: &mut Register<LimiterKind>, options: &QueueOptions, item: &s
 }
 
 fn run(steps: &str) -> (Register<LimiterKind>, Vec<String>) {
-    let (mut limiter, mut answers) = (Register::<LimiterKind>::new(Default::default()), Vec::new());
+    let mut limiter = Register::<LimiterKind>::new(Default::default());
+    let mut answers = Vec::new();
     let mut options = QueueOptions { rate_period: PERIOD, ..QueueOptions::default() };
     for step in steps.split(' ') {
-        let (old, get) = (limiter.value.clone(), LimiterChange::Get(options.clone()));
+        let old = limiter.value.clone();
+        let get = LimiterChange::Get(options.clone());
         match step.split_once(['=', '+', '-', 'x']).unwrap_or((step, "")) {
             ("flight", limit) => options.max_in_flight = number(limit) as u32,
             ("rate", limit) => options.rate_limit = number(limit) as u32,
@@ -177,7 +179,9 @@ proptest! {
         bursts in prop::collection::vec((0..40u64, 1..60), 1..20),
     ) {
         let limits = QueueOptions { rate_limit: rate as u32, rate_period: PERIOD, ..QueueOptions::default() };
-        let (mut limiter, mut now, mut delivered) = (Register::new(Default::default()), 0, Vec::new());
+        let mut limiter = Register::new(Default::default());
+        let mut now = 0;
+        let mut delivered = Vec::new();
         for (pause, count) in bursts {
             limiter.wait(Duration::from_secs(pause));
             now += pause;

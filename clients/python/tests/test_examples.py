@@ -140,7 +140,7 @@ def test_everyday_tasks(stack: contextlib.ExitStack, monkeypatch: pytest.MonkeyP
     daemon = Daemon(stack)
     monkeypatch.setenv("MAJORITYD_ENDPOINT", daemon.address)
     client = majorityd.connect(daemon.address)
-    guide = (EXAMPLES.parents[1] / "docs" / "guides" / "tasks.md").read_text()
+    guide = (EXAMPLES.parents[1] / "docs" / "guides" / "clients.md").read_text().split("## Everyday tasks")[1]
     nightly, order, pipeline = re.findall(r"```python\n(.*?)```", guide, re.S)
 
     def run(program: str, is_done: Callable[[], object]) -> str:

@@ -1,4 +1,4 @@
-//! Numbered request ids: see docs/guides/keys.md#numbered-ids.
+//! Numbered request ids: see docs/reference/keys.md#numbered-ids.
 
 use parking_lot::Mutex;
 

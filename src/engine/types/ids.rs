@@ -241,7 +241,7 @@ pub type Attributes = Vec<(String, String)>;
 pub struct RequestId(pub u64, pub u64);
 
 /// The parts of a request id of the form `NNNNNNNN-NNNN-8N6d-a10c-e1CCCCCCCCCC`
-/// (`docs/guides/keys.md#numbered-ids`).
+/// (`docs/reference/keys.md#numbered-ids`).
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct NumberedId {
     /// 40 random bits. A caller makes one call at a time.

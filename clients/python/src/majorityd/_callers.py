@@ -1,4 +1,4 @@
-"""Numbered request ids: see docs/guides/keys.md in the repository.
+"""Numbered request ids: see docs/reference/keys.md in the repository.
 
 A key remembers the latest request of each of 128 callers. So the fewer callers a process uses, the longer a key can
 repeat a lost answer. All clients and threads of the process share them, and a pickled client takes none along.

@@ -1,5 +1,5 @@
-//! Keeps the documents true: runs every command of the README, the tutorial and the guides to JSON,
-//! grpcurl, backups and resizing, parses the commands in the other guides, and checks links and settings.
+//! Keeps the documents true: runs every command of the README, the tutorial and the guides to curl,
+//! backups and resizing, parses the commands in the other guides, and checks links and settings.
 //!
 //! In the documents that are run, a block that starts with ```` ```sh ```` is for the reader's
 //! main terminal. A block that starts with ```` ```sh daemon ```` is for another terminal and runs
@@ -196,22 +196,16 @@ fn tutorial_commands_run() {
 }
 
 #[test]
-fn grpcurl_commands_run() {
-    let guide = include_str!("../../docs/guides/grpcurl.md");
-    let Some(output) = run("docs/guides/grpcurl.md", guide, &["grpcurl"]) else { return };
-    assert_shows(&output, &[r#""contention""#, r#""acquired""#, "LEASE_LOST"]);
-    assert_shows(&output, &[r#""repeated": true"#, "LEASE_OUTCOME_OK"]);
-}
-
-#[test]
 fn http_commands_run() {
     let guide = include_str!("../../docs/guides/http.md");
-    let Some(output) = run("docs/guides/http.md", guide, &["curl", "jq"]) else { return };
+    let Some(output) = run("docs/guides/http.md", guide, &["curl", "grpcurl", "jq"]) else { return };
     assert_shows(&output, &[r#""text":"hello""#, "ttl must be a duration in seconds", r#"{"synced":{}}"#]);
     assert_shows(&output, &[r#"{"contention":{"holder":{"owner":"alice-7f3a""#, r#"{"released":true}"#]);
     assert_shows(&output, &[r#""duplicate":false"#, "QUEUE_FULL", "\n429\n", r#""attempt":2"#]);
     assert_shows(&output, &[r#""extended":{"#, r#""ended":"LEASE_OUTCOME_ALREADY_DONE""#, "stop the work"]);
     assert_eq!(output.matches(r#"{"results":[{"id":"a","outcome":"LEASE_OUTCOME_OK"}]}"#).count(), 2);
+    assert_shows(&output, &[r#""contention""#, r#""acquired""#, "LEASE_LOST"]);
+    assert_shows(&output, &[r#""repeated": true"#, "LEASE_OUTCOME_OK"]);
 }
 
 #[test]

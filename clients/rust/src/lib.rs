@@ -30,7 +30,7 @@
 //! work      the worker: a Consume stream, calls beside it, and the jobs in flight
 //! ```
 //!
-//! The client does what `docs/guides/recipes.md` asks of every client. It counts the length of a
+//! The client does what `docs/reference/writing-a-client.md` asks of every client. It counts the length of a
 //! lease from the moment at which it sent the request, not from the answer. It repeats calls only
 //! if a repetition is harmless. One case is left that no client can detect: a process that is
 //! suspended between checking its lease and writing to the protected resource. So pass on

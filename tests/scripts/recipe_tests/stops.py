@@ -21,7 +21,7 @@ from recipe_tests.trial import LONG_TTL, Trial, let_react
 SHORT_TTL = 18
 TRIALS_AT_ONCE = 8
 
-# By scene, the tracks that can't pass it and are left out. docs/guides/recipes.md names these moments.
+# By scene, the tracks that can't pass it and are left out. docs/reference/writing-a-client.md names these moments.
 LOCK_RECIPES = [f"{language}-lock" for language in ("go", "java", "ruby", "node", "shell")]
 GAPS = {
     # A waiter ends at once, so it misses a grant that is on its way.

@@ -1,4 +1,4 @@
-"""The lease of one item. docs/guides/recipes.md has the rules."""
+"""The lease of one item. docs/reference/writing-a-client.md has the rules."""
 
 from __future__ import annotations
 

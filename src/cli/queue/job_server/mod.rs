@@ -1,7 +1,7 @@
 //! [`JobServer`]: `queue work --url`, which posts each item to a server that the worker has started.
 //!
 //! Closing a connection ends no handler. So a request without an answer keeps its lease until the server has ended,
-//! and the server ends before any such lease expires. `docs/guides/http-workers.md` has the rules.
+//! and the server ends before any such lease expires. `docs/reference/http-workers.md` has the rules.
 //!
 //! ```text
 //! flags, address   what the user has chosen

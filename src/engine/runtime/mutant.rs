@@ -97,7 +97,7 @@ mutants! {
     /// See `docs/internals/design/identity.md#two-clusters-of-one-name`.
     OtherClustersJoin = "other-clusters-join",
     /// A server that has only the member list of another cluster is connected again and again, without advice.
-    /// See `docs/guides/mistakes.md#what-the-status-says`.
+    /// See `docs/reference/split-brain.md#what-the-status-says`.
     ForeignListUnnamed = "foreign-list-unnamed",
     /// Nodes accept the member list of another cluster. A daemon with one wrong address then takes
     /// a node away from its cluster.

@@ -330,7 +330,7 @@ fn shared(node: NodeIndex, survey: &Survey) -> Option<Finding> {
     let found = "other programs have keys in the same database. Joins, exports and anti-entropy have to scan them, and \
                  their FLUSHDB would empty this node";
     let advice = "give a new cluster a database of its own, as in redis://HOST:6379/1. Don't change the addresses of a \
-                  running one: move it with majorityd cluster replace (docs/guides/servers.md)";
+                  running one: move it with majorityd cluster replace (docs/reference/servers.md)";
     survey.is_shared.then(|| Finding::of(node, Severity::Note, FindingKind::Shared, found, advice))
 }
 

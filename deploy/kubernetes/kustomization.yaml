@@ -4,7 +4,7 @@
 #   kubectl apply --kustomize deploy/kubernetes   install them
 #
 # Needs Kubernetes 1.33 or later and a network plugin that enforces NetworkPolicies: the servers have
-# a password, but the daemons do not authenticate clients. See docs/guides/kubernetes.md.
+# a password, but the daemons do not authenticate clients. See docs/reference/kubernetes.md.
 apiVersion: kustomize.config.k8s.io/v1beta1
 kind: Kustomization
 namespace: majorityd

@@ -170,7 +170,7 @@ def run_example(trial: Trial) -> None:
 
 
 def run_plain_example(trial: Trial) -> None:
-    """As docs/guides/kubernetes.md describes it."""
+    """As docs/reference/kubernetes.md describes it."""
     text = (ROOT / "deploy/kubernetes/sidecar/example.yaml").read_text()
     text = text.replace("image: majorityd", f"image: {trial.images.majorityd}")
     patch = trial.get("configmap/majorityd-sidecar")["data"]["patch.yaml"]

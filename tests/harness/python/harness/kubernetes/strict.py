@@ -55,7 +55,7 @@ def install(trial: Trial) -> None:
 
 
 def create_cronjob(trial: Trial) -> None:
-    """As docs/guides/kubernetes.md describes it, but for every minute."""
+    """As docs/reference/kubernetes.md describes it, but for every minute."""
     text = (ROOT / "deploy/kubernetes/sidecar/cronjob.yaml").read_text()
     patch = trial.get("configmap/majorityd-sidecar")["data"]["cronjob-patch.yaml"]
     words = ["patch", "--local", "--filename=-", f"--patch={patch}", "--output=json"]

@@ -163,7 +163,7 @@ class Trial(Client):
             expect("NOAUTH" in answer, f"{pod} answers without a password: {answer}")
 
     def change_password(self, servers: str, key: str, daemons: Sequence[str]) -> None:
-        """As docs/guides/kubernetes.md describes it."""
+        """As docs/reference/kubernetes.md describes it."""
 
         def patch(data: Mapping[str, str | None]) -> None:
             words = ["patch", "secret", "majorityd-password", "--patch-file=/dev/stdin"]

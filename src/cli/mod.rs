@@ -136,7 +136,7 @@ pub enum Command {
     /// Write keys, queues, items, schedules and the tokens of locks to a backup file
     ///
     /// The cluster keeps serving. The file has every record that exists during the whole export, each as
-    /// of the moment when it was read. docs/guides/backup.md describes the file.
+    /// of the moment when it was read. docs/reference/backup.md describes the file.
     Export(backup::ExportArgs),
     /// Read a backup file into a cluster
     ///

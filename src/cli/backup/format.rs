@@ -1,5 +1,5 @@
 //! The lines of a backup file: a header, the records, and an end with their number and a checksum.
-//! `docs/guides/backup.md` describes them for users.
+//! `docs/reference/backup.md` describes them for users.
 
 use std::io::{self, BufRead, Read as _, Write};
 

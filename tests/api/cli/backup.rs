@@ -357,7 +357,7 @@ fn failed_export_leaves_the_old_file() {
 /// Later versions must read this file, too.
 #[test]
 fn file_in_the_guide_is_imported() {
-    let guide = include_str!("../../../docs/guides/backup.md");
+    let guide = include_str!("../../../docs/reference/backup.md");
     let file = guide.split_once("```json\n").unwrap().1.split_once("```").unwrap().0;
     assert_eq!(
         import(&daemon(), file, &[]),

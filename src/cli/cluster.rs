@@ -28,8 +28,8 @@ Examples:
   majorityd cluster upgrade
 
 docs/guides/deploying.md describes `bootstrap`, docs/guides/operations.md `recover` and
-`lower-ttl-max`, docs/guides/backup.md `adopt`, docs/guides/upgrading.md `migrate` and `upgrade`,
-and docs/guides/resizing.md the other commands.")]
+`lower-ttl-max`, docs/guides/backup.md `adopt`, docs/guides/upgrading.md `upgrade`,
+docs/reference/earlier-upgrades.md `migrate`, and docs/guides/resizing.md the other commands.")]
 pub struct ClusterArgs {
     /// The command to run.
     #[command(subcommand)]

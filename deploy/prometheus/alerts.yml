@@ -1,4 +1,4 @@
-# Prometheus alerts for majorityd. docs/guides/operations.md has a section for each alert, and
+# Prometheus alerts for majorityd. docs/reference/alerts.md has a section for each alert, and
 # docs/reference/metrics.md explains the metrics; a test checks both. Every daemon reports the
 # cluster as it sees it, so alerts about the cluster may come from several daemons.
 #
@@ -16,7 +16,7 @@ groups:
           severity: critical
         annotations:
           summary: No majorityd daemon reports metrics
-          runbook_url: docs/guides/operations.md#majoritydabsent
+          runbook_url: docs/reference/alerts.md#majoritydabsent
 
       - alert: MajoritydNoQuorum
         expr: majorityd_cluster_serves == 0
@@ -25,7 +25,7 @@ groups:
           severity: critical
         annotations:
           summary: "The cluster can't serve all calls: too few nodes are available or have free memory (seen by {{ $labels.instance }})"
-          runbook_url: docs/guides/operations.md#majoritydnoquorum
+          runbook_url: docs/reference/alerts.md#majoritydnoquorum
 
       - alert: MajoritydNotGranting
         expr: majorityd_cluster_serves == 1 and majorityd_cluster_grants == 0
@@ -35,7 +35,7 @@ groups:
           severity: critical
         annotations:
           summary: "The cluster has granted no leases for 2 minutes after its creation or a recovery (seen by {{ $labels.instance }})"
-          runbook_url: docs/guides/operations.md#majoritydnotgranting
+          runbook_url: docs/reference/alerts.md#majoritydnotgranting
 
       - alert: MajoritydQuorumMarginZero
         expr: majorityd_cluster_quorum_margin == 0 and majorityd_cluster_nodes > 1
@@ -44,7 +44,7 @@ groups:
           severity: warning
         annotations:
           summary: "One more node failure stops the service (seen by {{ $labels.instance }})"
-          runbook_url: docs/guides/operations.md#majoritydquorummarginzero
+          runbook_url: docs/reference/alerts.md#majoritydquorummarginzero
 
       - alert: MajoritydMemoryMarginZero
         expr: |
@@ -55,7 +55,7 @@ groups:
           severity: warning
         annotations:
           summary: "If one more node loses its data, acknowledged changes may be lost (seen by {{ $labels.instance }})"
-          runbook_url: docs/guides/operations.md#majoritydmemorymarginzero
+          runbook_url: docs/reference/alerts.md#majoritydmemorymarginzero
 
       - alert: MajoritydGarbagePilesUp
         expr: |
@@ -66,7 +66,7 @@ groups:
           severity: warning
         annotations:
           summary: "Garbage collection is {{ $value }} s behind, so the servers fill up (seen by {{ $labels.instance }})"
-          runbook_url: docs/guides/operations.md#majoritydgarbagepilesup
+          runbook_url: docs/reference/alerts.md#majoritydgarbagepilesup
 
       - alert: MajoritydNodeDown
         expr: majorityd_node_connection{state="unreachable"} == 1
@@ -75,7 +75,7 @@ groups:
           severity: warning
         annotations:
           summary: "{{ $labels.instance }} can't reach node {{ $labels.node }}"
-          runbook_url: docs/guides/operations.md#majoritydnodedown
+          runbook_url: docs/reference/alerts.md#majoritydnodedown
 
       - alert: MajoritydNodeRefused
         expr: majorityd_node_connection{state="refused"} == 1
@@ -84,7 +84,7 @@ groups:
           severity: critical
         annotations:
           summary: "{{ $labels.instance }} refuses node {{ $labels.node }} because of its configuration"
-          runbook_url: docs/guides/operations.md#majoritydnoderefused
+          runbook_url: docs/reference/alerts.md#majoritydnoderefused
 
       - alert: MajoritydNodeUnavailable
         expr: |
@@ -96,7 +96,7 @@ groups:
           severity: warning
         annotations:
           summary: "{{ $labels.instance }} reaches node {{ $labels.node }}, but can't write to it"
-          runbook_url: docs/guides/operations.md#majoritydnodeunavailable
+          runbook_url: docs/reference/alerts.md#majoritydnodeunavailable
 
       - alert: MajoritydLoginFails
         expr: |
@@ -107,7 +107,7 @@ groups:
           severity: warning
         annotations:
           summary: "{{ $labels.instance }} could not connect to node {{ $labels.node }} again"
-          runbook_url: docs/guides/operations.md#majoritydloginfails
+          runbook_url: docs/reference/alerts.md#majoritydloginfails
 
       - alert: MajoritydNodeNotMember
         expr: |
@@ -118,7 +118,7 @@ groups:
           severity: warning
         annotations:
           summary: "Node {{ $labels.node }} has been {{ $labels.state }} for 30 minutes and is not available"
-          runbook_url: docs/guides/operations.md#majoritydnodenotmember
+          runbook_url: docs/reference/alerts.md#majoritydnodenotmember
 
       - alert: MajoritydJoinsFail
         expr: sum(increase(majorityd_joins_total{outcome="failed"}[30m])) > 3
@@ -126,7 +126,7 @@ groups:
           severity: warning
         annotations:
           summary: Nodes repeatedly fail to join the cluster
-          runbook_url: docs/guides/operations.md#majoritydjoinsfail
+          runbook_url: docs/reference/alerts.md#majoritydjoinsfail
 
       - alert: MajoritydNodeJoinsRepeatedly
         expr: max by (node) (increase(majorityd_node_joins_total[30m])) > 4
@@ -134,7 +134,7 @@ groups:
           severity: warning
         annotations:
           summary: "Node {{ $labels.node }} joins the cluster again and again"
-          runbook_url: docs/guides/operations.md#majoritydnodejoinsrepeatedly
+          runbook_url: docs/reference/alerts.md#majoritydnodejoinsrepeatedly
 
       - alert: MajoritydClockOffset
         expr: abs(majorityd_node_clock_offset_seconds) > 1
@@ -143,7 +143,7 @@ groups:
           severity: warning
         annotations:
           summary: "The clocks of {{ $labels.instance }} and node {{ $labels.node }} differ by {{ $value | humanizeDuration }}"
-          runbook_url: docs/guides/operations.md#majoritydclockoffset
+          runbook_url: docs/reference/alerts.md#majoritydclockoffset
 
       - alert: MajoritydRecovered
         # `increase` misses events before the first scrape of a new daemon, hence the second
@@ -155,7 +155,7 @@ groups:
           severity: warning
         annotations:
           summary: The cluster was recovered after too many nodes had lost their data
-          runbook_url: docs/guides/operations.md#majoritydrecovered
+          runbook_url: docs/reference/alerts.md#majoritydrecovered
 
       - alert: MajoritydLastSecondMayBeLost
         expr: |
@@ -165,7 +165,7 @@ groups:
           severity: warning
         annotations:
           summary: Servers with appendfsync everysec have restarted together, so their last second may be lost
-          runbook_url: docs/guides/operations.md#majoritydlastsecondmaybelost
+          runbook_url: docs/reference/alerts.md#majoritydlastsecondmaybelost
 
       - alert: MajoritydPossibleLoss
         # `increase` misses events before the first scrape of a new daemon, hence the second
@@ -185,7 +185,7 @@ groups:
           severity: critical
         annotations:
           summary: Acknowledged changes may have been lost
-          runbook_url: docs/guides/operations.md#majoritydpossibleloss
+          runbook_url: docs/reference/alerts.md#majoritydpossibleloss
 
       - alert: MajoritydInvariantViolated
         expr: majorityd_invariant_violations_total > 0
@@ -193,7 +193,7 @@ groups:
           severity: critical
         annotations:
           summary: "{{ $labels.instance }} has refused a change that would break a guarantee"
-          runbook_url: docs/guides/operations.md#majoritydinvariantviolated
+          runbook_url: docs/reference/alerts.md#majoritydinvariantviolated
 
       - alert: MajoritydErrorRate
         expr: |
@@ -204,7 +204,7 @@ groups:
           severity: warning
         annotations:
           summary: "{{ $labels.instance }} fails more than 2 % of its calls"
-          runbook_url: docs/guides/operations.md#majorityderrorrate
+          runbook_url: docs/reference/alerts.md#majorityderrorrate
 
       - alert: MajoritydUnknownOutcomes
         expr: sum without (kind, outcome) (rate(majorityd_register_changes_total{outcome="unknown"}[10m])) > 0.01
@@ -213,7 +213,7 @@ groups:
           severity: warning
         annotations:
           summary: "{{ $labels.instance }} keeps returning changes with unknown outcome"
-          runbook_url: docs/guides/operations.md#majoritydunknownoutcomes
+          runbook_url: docs/reference/alerts.md#majoritydunknownoutcomes
 
       - alert: MajoritydLeasesExpire
         expr: sum without (kind, reason) (increase(majorityd_leases_lost_total{reason="expired"}[10m])) > 0
@@ -221,7 +221,7 @@ groups:
           severity: warning
         annotations:
           summary: "{{ $labels.instance }} failed to extend leases of connected clients in time"
-          runbook_url: docs/guides/operations.md#majoritydleasesexpire
+          runbook_url: docs/reference/alerts.md#majoritydleasesexpire
 
       # All daemons report the same numbers of a queue, so these rules take the maximum. A daemon
       # leaves the queues out while it can't read them. Only if all do, the rules use the last value of
@@ -237,7 +237,7 @@ groups:
           severity: warning
         annotations:
           summary: "Dead items in queue {{ $labels.queue }}: {{ $value }}"
-          runbook_url: docs/guides/operations.md#majoritydqueuedeaditems
+          runbook_url: docs/reference/alerts.md#majoritydqueuedeaditems
 
       # Reports new dead items while the alert above is firing or silenced because of earlier ones.
       - alert: MajoritydQueueMoreDeadItems
@@ -256,7 +256,7 @@ groups:
           severity: warning
         annotations:
           summary: "Queue {{ $labels.queue }} has more dead items than an hour ago: {{ $value }}"
-          runbook_url: docs/guides/operations.md#majoritydqueuemoredeaditems
+          runbook_url: docs/reference/alerts.md#majoritydqueuemoredeaditems
 
       # The limit is 600 seconds. The counts end the alert at once when the queue is empty:
       # then there is no new age, and the last one would count for another five minutes.
@@ -287,7 +287,7 @@ groups:
           severity: warning
         annotations:
           summary: "A waiting item of queue {{ $labels.queue }} was put {{ $value | humanizeDuration }} ago"
-          runbook_url: docs/guides/operations.md#majoritydqueueolditem
+          runbook_url: docs/reference/alerts.md#majoritydqueueolditem
 
       - alert: MajoritydQueuePaused
         expr: |
@@ -300,7 +300,7 @@ groups:
           severity: warning
         annotations:
           summary: "Queue {{ $labels.queue }} has been paused for an hour"
-          runbook_url: docs/guides/operations.md#majoritydqueuepaused
+          runbook_url: docs/reference/alerts.md#majoritydqueuepaused
 
       - alert: MajoritydQueuesLeftOut
         expr: max by (job) (majorityd_queues_left_out) == 1
@@ -309,7 +309,7 @@ groups:
           severity: warning
         annotations:
           summary: "Some queues have no metrics, so no alert covers them"
-          runbook_url: docs/guides/operations.md#majoritydqueuesleftout
+          runbook_url: docs/reference/alerts.md#majoritydqueuesleftout
 
       - alert: MajoritydQueuesWithheld
         # One daemon that reports the queues is enough.
@@ -319,7 +319,7 @@ groups:
           severity: warning
         annotations:
           summary: "Prometheus may not read the queues, so no alert covers them"
-          runbook_url: docs/guides/operations.md#majoritydqueueswithheld
+          runbook_url: docs/reference/alerts.md#majoritydqueueswithheld
 
       - alert: MajoritydScheduleMissed
         # A daemon that starts after an outage counts before its first scrape, so `increase` alone would miss that.
@@ -331,7 +331,7 @@ groups:
           severity: warning
         annotations:
           summary: "{{ $labels.instance }} found that a schedule has missed occurrences"
-          runbook_url: docs/guides/operations.md#majoritydschedulemissed
+          runbook_url: docs/reference/alerts.md#majoritydschedulemissed
 
       # The daemons take turns at a chore that fails.
       - alert: MajoritydChoresFailing
@@ -341,7 +341,7 @@ groups:
           severity: warning
         annotations:
           summary: "Effects of an ack, or a schedule, have been waiting for 5 minutes"
-          runbook_url: docs/guides/operations.md#majoritydchoresfailing
+          runbook_url: docs/reference/alerts.md#majoritydchoresfailing
 
       - alert: MajoritydEffectLeftOut
         expr: increase(majorityd_queue_effects_total{outcome="refused"}[15m]) > 0
@@ -349,7 +349,7 @@ groups:
           severity: warning
         annotations:
           summary: "{{ $labels.instance }} had to leave out an increment of an ack"
-          runbook_url: docs/guides/operations.md#majoritydeffectleftout
+          runbook_url: docs/reference/alerts.md#majoritydeffectleftout
 
       - alert: MajoritydNodeSlow
         expr: histogram_quantile(0.99, rate(majorityd_node_batch_seconds_bucket[5m])) > 0.25
@@ -358,7 +358,7 @@ groups:
           severity: warning
         annotations:
           summary: "Node {{ $labels.node }} is slow: the 99th percentile of batches is {{ $value | humanizeDuration }} (seen by {{ $labels.instance }})"
-          runbook_url: docs/guides/operations.md#majoritydnodeslow
+          runbook_url: docs/reference/alerts.md#majoritydnodeslow
 
       # To a starved daemon, all nodes seem to stall and to flap.
       - alert: MajoritydNodeStalls
@@ -370,7 +370,7 @@ groups:
           severity: warning
         annotations:
           summary: "Node {{ $labels.node }} stalls again and again (seen by {{ $labels.instance }})"
-          runbook_url: docs/guides/operations.md#majoritydnodestalls
+          runbook_url: docs/reference/alerts.md#majoritydnodestalls
 
       - alert: MajoritydNodeFlaps
         expr: |
@@ -381,7 +381,7 @@ groups:
           severity: warning
         annotations:
           summary: "{{ $labels.instance }} loses its connection to node {{ $labels.node }} again and again"
-          runbook_url: docs/guides/operations.md#majoritydnodeflaps
+          runbook_url: docs/reference/alerts.md#majoritydnodeflaps
 
       - alert: MajoritydStarved
         expr: rate(majorityd_timer_lag_seconds_total[5m]) > 0.1
@@ -390,7 +390,7 @@ groups:
           severity: warning
         annotations:
           summary: "{{ $labels.instance }} lacks processor time"
-          runbook_url: docs/guides/operations.md#majoritydstarved
+          runbook_url: docs/reference/alerts.md#majoritydstarved
 
       - alert: MajoritydNodeMemoryFillsUp
         expr: |
@@ -403,7 +403,7 @@ groups:
           severity: warning
         annotations:
           summary: "Node {{ $labels.node }} uses {{ $value | humanizePercentage }} of its maxmemory"
-          runbook_url: docs/guides/operations.md#majoritydnodememoryfillsup
+          runbook_url: docs/reference/alerts.md#majoritydnodememoryfillsup
 
       # One server grows when it joins, and all grow for a moment after a burst. Neither is a reason.
       # Unavailable servers don't grow with the others, so they are left out. A slope outlasts its
@@ -427,7 +427,7 @@ groups:
           severity: warning
         annotations:
           summary: "At this rate, the servers will be full within an hour"
-          runbook_url: docs/guides/operations.md#majoritydmemoryfullsoon
+          runbook_url: docs/reference/alerts.md#majoritydmemoryfullsoon
 
       - alert: MajoritydNodeDiskFails
         expr: |
@@ -440,7 +440,7 @@ groups:
           severity: warning
         annotations:
           summary: "Node {{ $labels.node }} can't write its files"
-          runbook_url: docs/guides/operations.md#majoritydnodediskfails
+          runbook_url: docs/reference/alerts.md#majoritydnodediskfails
 
       - alert: MajoritydIdentityLimited
         expr: rate(majorityd_identity_refusals_total{reason="limited"}[5m]) > 0.1
@@ -449,7 +449,7 @@ groups:
           severity: warning
         annotations:
           summary: "{{ $labels.identity }} keeps meeting a limit at {{ $labels.instance }}"
-          runbook_url: docs/guides/operations.md#majoritydidentitylimited
+          runbook_url: docs/reference/alerts.md#majoritydidentitylimited
 
       - alert: MajoritydCallsSaturated
         expr: sum without (service, method) (majorityd_grpc_calls_in_flight) > 0.4 * majorityd_grpc_calls_in_flight_max
@@ -458,7 +458,7 @@ groups:
           severity: warning
         annotations:
           summary: "{{ $labels.instance }} has almost reached the limit of calls in progress for one client"
-          runbook_url: docs/guides/operations.md#majoritydcallssaturated
+          runbook_url: docs/reference/alerts.md#majoritydcallssaturated
 
       - alert: MajoritydConnectionsSaturated
         expr: majorityd_grpc_connections > 0.8 * majorityd_grpc_connections_max
@@ -467,7 +467,7 @@ groups:
           severity: warning
         annotations:
           summary: "{{ $labels.instance }} has almost reached its limit of client connections"
-          runbook_url: docs/guides/operations.md#majoritydconnectionssaturated
+          runbook_url: docs/reference/alerts.md#majoritydconnectionssaturated
 
       - alert: MajoritydWaitersSaturated
         expr: sum without (kind) (majorityd_waiters{kind="lock"}) > 0.8 * majorityd_lock_waiters_max
@@ -476,7 +476,7 @@ groups:
           severity: warning
         annotations:
           summary: "{{ $labels.instance }} has almost reached its limit of calls waiting for locks"
-          runbook_url: docs/guides/operations.md#majoritydwaiterssaturated
+          runbook_url: docs/reference/alerts.md#majoritydwaiterssaturated
 
       - alert: MajoritydWritesSaturated
         expr: majorityd_writes_bytes > 0.8 * majorityd_writes_max_bytes
@@ -485,7 +485,7 @@ groups:
           severity: warning
         annotations:
           summary: "{{ $labels.instance }} has almost reached its limit of bytes being written"
-          runbook_url: docs/guides/operations.md#majoritydwritessaturated
+          runbook_url: docs/reference/alerts.md#majoritydwritessaturated
 
       - alert: MajoritydNodeQueueSaturated
         expr: majorityd_node_operations_queued > on (instance, job) group_left () (0.5 * majorityd_node_operations_queued_max)
@@ -494,7 +494,7 @@ groups:
           severity: warning
         annotations:
           summary: "Operations from {{ $labels.instance }} pile up for node {{ $labels.node }}"
-          runbook_url: docs/guides/operations.md#majoritydnodequeuesaturated
+          runbook_url: docs/reference/alerts.md#majoritydnodequeuesaturated
 
       - alert: MajoritydCertificateExpires
         # Daemons of earlier versions have only the second metric. A daemon that can't use a node
@@ -510,7 +510,7 @@ groups:
           severity: warning
         annotations:
           summary: "A certificate of {{ $labels.instance }} {{ $labels.what }} expires in {{ $value | humanizeDuration }}"
-          runbook_url: docs/guides/operations.md#majoritydcertificateexpires
+          runbook_url: docs/reference/alerts.md#majoritydcertificateexpires
 
       - alert: MajoritydReloadFails
         expr: majorityd_reload_stale == 1
@@ -519,4 +519,4 @@ groups:
           severity: warning
         annotations:
           summary: "{{ $labels.instance }} can't load the changed {{ $labels.what }} files and still uses the earlier ones"
-          runbook_url: docs/guides/operations.md#majoritydreloadfails
+          runbook_url: docs/reference/alerts.md#majoritydreloadfails

@@ -1,4 +1,4 @@
-//! Full servers stay within the bound of `docs/guides/sizing.md#full-servers`, whatever clients write.
+//! Full servers stay within the bound of `docs/reference/sizing.md#full-servers`, whatever clients write.
 
 use harness::process::DaemonProcess;
 use harness::redis_server::RedisServer;

@@ -79,13 +79,14 @@ impl AdoptArgs {
                 "Too few servers have all their data: acknowledged writes may be lost, and deleted data may be back.",
             );
         }
-        print_line(&match self.check {
-            true => "These servers can become a cluster of their own. Nothing was changed.".to_owned(),
-            false => format!(
+        print_line(&if self.check {
+            "These servers can become a cluster of their own. Nothing was changed.".to_owned()
+        } else {
+            format!(
                 "These servers are now the cluster {}. A daemon with these addresses recovers it, and grants locks when \
-                 earlier leases have expired.",
+             earlier leases have expired.",
                 adoption.id
-            ),
+            )
         });
     }
 }

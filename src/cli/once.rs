@@ -75,12 +75,11 @@ pub struct OnceArgs {
 
 fn parse_period(text: &str) -> Result<Duration, String> {
     let length = humantime::parse_duration(text).map_err(|error| error.to_string())?;
-    match (Duration::from_secs(1)..=EVERY_MAX).contains(&length) {
-        true => Ok(length),
-        false => {
-            let read = misreading(text).map(|read| format!(", and {read}"));
-            Err(format!("must be from 1s to 180days{}", read.unwrap_or_default()))
-        }
+    if (Duration::from_secs(1)..=EVERY_MAX).contains(&length) {
+        Ok(length)
+    } else {
+        let read = misreading(text).map(|read| format!(", and {read}"));
+        Err(format!("must be from 1s to 180days{}", read.unwrap_or_default()))
     }
 }
 
@@ -132,11 +131,14 @@ impl LastRun {
         let period = |time: Duration| time.as_millis() / every.as_millis();
         let is_other_host = passed < every / 4;
         let is_next_of_cron = self.is_single && passed >= every * 3 / 5;
-        match () {
-            () if is_other_host => Turn::Done,
-            () if is_next_of_cron || period(now) > period(self.called_at) => Turn::Run,
-            () if self.is_single => Turn::DoneOften,
-            () => Turn::Done,
+        if is_other_host {
+            Turn::Done
+        } else if is_next_of_cron || period(now) > period(self.called_at) {
+            Turn::Run
+        } else if self.is_single {
+            Turn::DoneOften
+        } else {
+            Turn::Done
         }
     }
 }

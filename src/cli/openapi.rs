@@ -115,13 +115,14 @@ fn definition(kind: &Kind, is_in_request: bool) -> Value {
     match kind {
         Kind::Message(message) => {
             let file = message.parent_file();
-            let is_required = |field: &FieldDescriptor| match is_in_request {
-                true => {
+            let is_required = |field: &FieldDescriptor| {
+                if is_in_request {
                     field.containing_oneof().is_none()
                         && !field.is_list()
                         && comment(&file, field.path()).starts_with("Required.")
+                } else {
+                    !field.supports_presence()
                 }
-                false => !field.supports_presence(),
             };
             let name = |field: &FieldDescriptor| field.json_name().to_owned();
             json!({

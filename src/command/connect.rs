@@ -96,19 +96,24 @@ const DEFAULT_PORT: u16 = 7480;
 fn parse_endpoint(text: &str) -> Result<String, String> {
     let usage = "use HOST:PORT, https://HOST:PORT or unix:///PATH";
     let text = text.trim();
-    let address = match text.contains("://") {
-        true => text.to_owned(),
-        false if text.contains(':') => format!("http://{text}"),
-        false => format!("http://{text}:{DEFAULT_PORT}"),
+    let address = if text.contains("://") {
+        text.to_owned()
+    } else if text.contains(':') {
+        format!("http://{text}")
+    } else {
+        format!("http://{text}:{DEFAULT_PORT}")
     };
     parse_address(&address).map(|_| address).map_err(|_| usage.to_owned())
 }
 
 /// Parses the name of a file. For an empty variable, clap would ask for the value of a flag that the user never typed.
 fn file_name() -> impl TypedValueParser<Value = PathBuf> {
-    OsStringValueParser::new().try_map(|name| match name.is_empty() {
-        true => Err("it is empty: name a file, or unset the environment variable of this flag"),
-        false => Ok(PathBuf::from(name)),
+    OsStringValueParser::new().try_map(|name| {
+        if name.is_empty() {
+            Err("it is empty: name a file, or unset the environment variable of this flag")
+        } else {
+            Ok(PathBuf::from(name))
+        }
     })
 }
 

@@ -74,10 +74,7 @@ pub fn advises_retry(status: &Status) -> bool {
 
 /// For an error after which the command tries again. Leaves out the advice to do just that.
 pub fn explain_retry(status: &Status, address: &str) -> String {
-    match advises_retry(status) {
-        true => describe(status, address),
-        false => explain(status, address),
-    }
+    if advises_retry(status) { describe(status, address) } else { explain(status, address) }
 }
 
 /// The message with the causes that the transport adds.

@@ -40,9 +40,12 @@ pub fn print_json(value: &impl Serialize) {
 
 /// The same JSON, without characters that could control the terminal or reverse the text next to them.
 pub fn escaped(json: &str) -> String {
-    let escape = |c| match c != '\n' && (is_control(c) || is_bidi_control(c)) {
-        true => format!("\\u{:04x}", c as u32),
-        false => c.into(),
+    let escape = |c| {
+        if c != '\n' && (is_control(c) || is_bidi_control(c)) {
+            format!("\\u{:04x}", c as u32)
+        } else {
+            c.into()
+        }
     };
     json.chars().map(escape).collect()
 }
@@ -54,10 +57,7 @@ pub fn print_message<M: prost::Message + prost::Name>(message: &M) {
 
 /// The same for an answer that the earlier form shows together with parts of the request.
 pub fn print_answer<M: prost::Message + prost::Name>(answer: &M, request: Value) {
-    match earlier::is_wanted() {
-        true => print_earlier(answer, request),
-        false => print_message(answer),
-    }
+    if earlier::is_wanted() { print_earlier(answer, request) } else { print_message(answer) }
 }
 
 /// The same in the earlier form, whatever the environment asks for.

@@ -121,13 +121,14 @@ impl Failure {
             Self::Queue(error) => error.is_outcome_unknown(),
             Self::Workflow(error) => error.is_outcome_unknown(),
         };
-        let (title, text) = match is_unknown {
-            true => (
+        let (title, text) = if is_unknown {
+            (
                 "This may be done, wholly or in part",
                 "Too few nodes have answered. Go back and look, and repeat the action if necessary."
                     .to_owned(),
-            ),
-            false => (NOT_DONE, format!("The reason: {self}.")),
+            )
+        } else {
+            (NOT_DONE, format!("The reason: {self}."))
         };
         (StatusCode::SERVICE_UNAVAILABLE, title, text)
     }

@@ -101,9 +101,10 @@ async fn metrics(State(console): State<Arc<Console>>, request: Request) -> Respo
 /// which everything can read.
 fn wanted_format(headers: &HeaderMap) -> Format {
     let accepts = headers.get_all(ACCEPT).iter().filter_map(|value| value.to_str().ok());
-    match accepts.into_iter().any(|value| value.contains("application/openmetrics-text")) {
-        true => Format::OpenMetrics,
-        false => Format::Text,
+    if accepts.into_iter().any(|value| value.contains("application/openmetrics-text")) {
+        Format::OpenMetrics
+    } else {
+        Format::Text
     }
 }
 

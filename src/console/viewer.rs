@@ -127,12 +127,13 @@ impl Viewer {
     pub fn may(&self, need: Need, scope: AccessScope<'_>) -> Result<(), Denial> {
         match self {
             Viewer::Anyone => Ok(()),
-            Viewer::Known(identity) => {
-                identity.may(need, scope).map_err(|refusal| match identity.anonymous {
-                    true => Denial::SignIn(format!("{refusal}. Sign in with an access token.")),
-                    false => Denial::Forbidden(format!("{refusal}.")),
-                })
-            }
+            Viewer::Known(identity) => identity.may(need, scope).map_err(|refusal| {
+                if identity.anonymous {
+                    Denial::SignIn(format!("{refusal}. Sign in with an access token."))
+                } else {
+                    Denial::Forbidden(format!("{refusal}."))
+                }
+            }),
             Viewer::Unknown(Refusal::NoCredentials) => {
                 Err(Denial::SignIn("Sign in with an access token to see this.".to_owned()))
             }

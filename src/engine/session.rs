@@ -140,9 +140,10 @@ impl SessionLeases {
         if !self.forget(of, &lease.id) {
             return None;
         }
-        match lease.is_alone && self.tokens(of).any(|token| token > lease.token) {
-            true => Some(NotExtended::Replaced),
-            false => Some(NotExtended::Failed),
+        if lease.is_alone && self.tokens(of).any(|token| token > lease.token) {
+            Some(NotExtended::Replaced)
+        } else {
+            Some(NotExtended::Failed)
         }
     }
 

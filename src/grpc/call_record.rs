@@ -41,14 +41,15 @@ impl CallRecord {
         calls: &CallMeter,
     ) -> Self {
         let method = calls.at(path).clone();
-        let span = match log::is_traced() {
-            true => trace_span(headers, &method, peer),
-            false => tracing::debug_span!(
+        let span = if log::is_traced() {
+            trace_span(headers, &method, peer)
+        } else {
+            tracing::debug_span!(
                 "call",
                 method = path,
                 peer = peer.map(tracing::field::display),
                 identity = tracing::field::Empty,
-            ),
+            )
         };
         method.began();
         Self {
@@ -72,9 +73,10 @@ impl CallRecord {
             Some(Entrance::Open | Entrance::Reflection) => Resource::OpenCalls,
             Some(Entrance::Needs(_) | Entrance::Session) | None => Resource::Calls,
         };
-        let taken = match method.is_some_and(|method| method.unlimited) {
-            true => Ok(budgets.take_anyway(resource, 1)),
-            false => budgets.take(resource, 1),
+        let taken = if method.is_some_and(|method| method.unlimited) {
+            Ok(budgets.take_anyway(resource, 1))
+        } else {
+            budgets.take(resource, 1)
         };
         self.in_flight = Some(taken.map_err(|exceeded| status::exceeded(&exceeded))?);
         Ok(())

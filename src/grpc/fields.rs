@@ -390,10 +390,7 @@ impl<'a> Fields<'a> {
         max: usize,
         names: [&'static str; 2],
     ) -> Option<()> {
-        match bytes <= max {
-            true => Some(()),
-            false => self.too_large(field, "bytes", bytes, max, names),
-        }
+        if bytes <= max { Some(()) } else { self.too_large(field, "bytes", bytes, max, names) }
     }
 
     /// Checks the number of elements of a batch.
@@ -447,10 +444,7 @@ impl<'a> Fields<'a> {
 
 /// Checks the configured maximum, which may be below that of the type.
 pub(super) fn within(text: &str, max: usize) -> Result<&str, InvalidName> {
-    match text.len() > max {
-        true => Err(InvalidName::TooLong { bytes: text.len(), max }),
-        false => Ok(text),
-    }
+    if text.len() > max { Err(InvalidName::TooLong { bytes: text.len(), max }) } else { Ok(text) }
 }
 
 /// A duration of zero or more. The error is the broken rule.

@@ -256,9 +256,10 @@ where
             call.read_result(response.headers());
             connection.is_waiting.store(waits, Ordering::Relaxed);
             let limits = ResponseLimits { budgets, connection, writes, call };
-            Ok(protocol.wrap(match is_stream {
-                true => limits.apply_to_stream(response),
-                false => limits.apply_to_answer(response),
+            Ok(protocol.wrap(if is_stream {
+                limits.apply_to_stream(response)
+            } else {
+                limits.apply_to_answer(response)
             }))
         }
         .boxed()

@@ -377,12 +377,11 @@ impl ApiServer {
         // Each connection of HTTP/1 has a receiver.
         let (http1, _) = watch::channel(());
         let connections = connections.filter_map(|Ok(connection)| {
-            future::ready(match connection.connect_info().is_http1 {
-                true => {
-                    self.spawn_http1(connection, http1.subscribe());
-                    None
-                }
-                false => Some(Ok::<_, Infallible>(connection)),
+            future::ready(if connection.connect_info().is_http1 {
+                self.spawn_http1(connection, http1.subscribe());
+                None
+            } else {
+                Some(Ok::<_, Infallible>(connection))
             })
         });
         // Clients may ping as often as they like, with or without a call. hyper has no limit for

@@ -54,9 +54,10 @@ impl ResponseLimits {
             Poll::Ready(Some(Ok(frame))) => match self.count(frame, MessageKind::Answer) {
                 Ok(frame) => Some(Ok(frame)),
                 Err(exceeded) => {
-                    let refusal = match self.writes {
-                        true => status::answer_dropped(&exceeded),
-                        false => status::exceeded(&exceeded),
+                    let refusal = if self.writes {
+                        status::answer_dropped(&exceeded)
+                    } else {
+                        status::exceeded(&exceeded)
                     };
                     self.call.set_error(&refusal);
                     return refusal.into_http();

@@ -98,9 +98,10 @@ fn check_length(bytes: &[u8], bytes_max: usize) -> Result<(), Status> {
     if length > bytes_max {
         return Err(status::too_long("request", length, bytes_max));
     }
-    match bytes.len() > PREFIX_BYTES + length {
-        true => Err(Status::internal("there is more than one message")),
-        false => Ok(()),
+    if bytes.len() > PREFIX_BYTES + length {
+        Err(Status::internal("there is more than one message"))
+    } else {
+        Ok(())
     }
 }
 

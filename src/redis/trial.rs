@@ -66,9 +66,10 @@ pub(super) async fn run(client: &Client, identity: &DaemonIdentity) -> Result<Tr
         return Ok(Trial { denied, lacks_hints, write_refusal: None });
     }
     if !problem.is_empty() {
-        return Err(Failure::Refused(match problem.contains("not allowed from script") {
-            true => ServerRefusal::RestrictedScripts,
-            false => ServerRefusal::Denied { command: "a script", message: problem },
+        return Err(Failure::Refused(if problem.contains("not allowed from script") {
+            ServerRefusal::RestrictedScripts
+        } else {
+            ServerRefusal::Denied { command: "a script", message: problem }
         }));
     }
     // A proxy may refuse commands that the server behind it knows.

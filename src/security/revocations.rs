@@ -56,9 +56,10 @@ impl Revocations {
                 lists.push(list);
             }
         }
-        match by_issuer.is_empty() {
-            true => Err(of("must have a list in PEM (-----BEGIN X509 CRL-----)".to_owned())),
-            false => Ok(Self(by_issuer)),
+        if by_issuer.is_empty() {
+            Err(of("must have a list in PEM (-----BEGIN X509 CRL-----)".to_owned()))
+        } else {
+            Ok(Self(by_issuer))
         }
     }
 

@@ -308,14 +308,10 @@ fn unsaved(node: NodeIndex, survey: &Survey) -> Option<Finding> {
 
 fn refuses_writes(node: NodeIndex, survey: &Survey) -> Option<Finding> {
     let answer = survey.trial.write_refusal.as_ref()?;
-    let (kind, advice) = match answer.starts_with("NOREPLICAS") {
-        true => {
-            (FindingKind::Replicas, "set its min-replicas-to-write to 0, because majorityd needs no replicas")
-        }
-        false => (
-            FindingKind::Hidden,
-            "a daemon needs to write; the server's documentation may explain its answer",
-        ),
+    let (kind, advice) = if answer.starts_with("NOREPLICAS") {
+        (FindingKind::Replicas, "set its min-replicas-to-write to 0, because majorityd needs no replicas")
+    } else {
+        (FindingKind::Hidden, "a daemon needs to write; the server's documentation may explain its answer")
     };
     Some(Finding::of(node, Severity::Error, kind, format!("it refuses writes (UNLINK): {answer}"), advice))
 }

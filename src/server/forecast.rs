@@ -29,9 +29,10 @@ pub(super) fn merge(data: DataSize, ttl: Duration) -> Option<String> {
     let seconds =
         (records as f64 / MERGED_RECORDS_PER_SECOND + bytes as f64 / MERGED_BYTES_PER_SECOND) as u64;
     // A holder extends after a third of its lease, and stops its job after four fifths.
-    let jobs = match Duration::from_secs(seconds) + RECOVERY_BEGINS_AFTER >= ttl * 7 / 15 {
-        true => format!(", so running jobs with leases of {} could be lost", duration_as_text(ttl)),
-        false => String::new(),
+    let jobs = if Duration::from_secs(seconds) + RECOVERY_BEGINS_AFTER >= ttl * 7 / 15 {
+        format!(", so running jobs with leases of {} could be lost", duration_as_text(ttl))
+    } else {
+        String::new()
     };
     (seconds > 0).then(|| {
         format!(

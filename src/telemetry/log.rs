@@ -182,10 +182,12 @@ fn with_level(filter: &str) -> String {
             "notice" | "information" => "info",
             _ => directive,
         }));
-    match directives.iter().any(|directive| directive.parse::<LevelFilter>().is_ok()) {
-        _ if directives.is_empty() => LogConfig::default().filter,
-        true => directives.join(","),
-        false => format!("error,{}", directives.join(",")),
+    if directives.is_empty() {
+        LogConfig::default().filter
+    } else if directives.iter().any(|directive| directive.parse::<LevelFilter>().is_ok()) {
+        directives.join(",")
+    } else {
+        format!("error,{}", directives.join(","))
     }
 }
 
@@ -231,9 +233,10 @@ fn provider(
 /// a `tracing.service_name` other than the default has precedence over them.
 fn resource(traces: &TracingConfig, instance: &str) -> Resource {
     let setting = &traces.service_name;
-    let name = match *setting == TracingConfig::default().service_name {
-        true => std::env::var("OTEL_SERVICE_NAME").ok().filter(|name| !name.is_empty()),
-        false => Some(setting.clone()),
+    let name = if *setting == TracingConfig::default().service_name {
+        std::env::var("OTEL_SERVICE_NAME").ok().filter(|name| !name.is_empty())
+    } else {
+        Some(setting.clone())
     };
     Resource::builder_empty()
         .with_service_name(setting.clone())

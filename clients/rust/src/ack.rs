@@ -191,10 +191,12 @@ impl Obstacle {
                 let is_put_there = |effect: &&v1::Effect| matches!(&effect.effect, Some(Effect::Put(put)) if full == Some(&put.queue));
                 let puts = request.effects.iter().filter(is_put_there).count().saturating_sub(is_own.into());
                 let max = info.metadata.get("items_max").and_then(|max| max.parse().ok());
-                match is_own {
-                    _ if max.is_some_and(|max: usize| puts > max) => Self::Lasting,
-                    true => Self::OwnQueueFull,
-                    false => Self::NoRoom,
+                if max.is_some_and(|max: usize| puts > max) {
+                    Self::Lasting
+                } else if is_own {
+                    Self::OwnQueueFull
+                } else {
+                    Self::NoRoom
                 }
             }
             _ if is_temporary(status) => Self::Outage,

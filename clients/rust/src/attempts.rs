@@ -162,9 +162,10 @@ impl Attempts {
         }
         let is_under_way = self.heard_at.is_some_and(|heard_at| now < self.until.min(heard_at + PATIENCE));
         let may_be_chance = self.failures == 1 && is_in_time && is_broken(status);
-        match self.failures < daemons || is_under_way || may_be_chance {
-            true => AttemptEnd::Failed,
-            false => AttemptEnd::Final,
+        if self.failures < daemons || is_under_way || may_be_chance {
+            AttemptEnd::Failed
+        } else {
+            AttemptEnd::Final
         }
     }
 }

@@ -354,9 +354,10 @@ impl Daemons {
             self.pool.is_renewing.get().is_some_and(|is_renewing| is_renewing())
                 || self.pool.renewals.load(Ordering::SeqCst) != self.renewals
         };
-        match has_lapsed(&status) && is_renewed() {
-            true => Status::unavailable("the connection had the earlier client certificate"),
-            false => status,
+        if has_lapsed(&status) && is_renewed() {
+            Status::unavailable("the connection had the earlier client certificate")
+        } else {
+            status
         }
     }
 }

@@ -392,9 +392,10 @@ impl Drop for UnansweredCall<'_> {
 
 /// Neither RECOVERING nor an error without a reason says that no lease was granted: see docs/reference/errors.md.
 fn acquire_error(last: Status, doubt: Doubt) -> ClientError {
-    match lacks_answer(&last) || has_reason(&last, &["RECOVERING"]) {
-        true => last.into(),
-        false => doubt.error(last).into(),
+    if lacks_answer(&last) || has_reason(&last, &["RECOVERING"]) {
+        last.into()
+    } else {
+        doubt.error(last).into()
     }
 }
 

@@ -84,9 +84,10 @@ pub fn shown_path(path: &Path) -> String {
         || path.parent().is_some_and(|folder| folder.parent().is_some() && folder.is_dir())
         || path.extension().is_some_and(|ending| ENDINGS.iter().any(|known| ending == *known))
         || text.starts_with('/') && text.chars().all(is_plain);
-    match is_path && !text.contains(char::is_control) {
-        true => text.into_owned(),
-        false => "(not shown: it may be a secret instead of the name of a file)".to_owned(),
+    if is_path && !text.contains(char::is_control) {
+        text.into_owned()
+    } else {
+        "(not shown: it may be a secret instead of the name of a file)".to_owned()
     }
 }
 

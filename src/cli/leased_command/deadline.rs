@@ -37,10 +37,12 @@ impl Deadline {
             self.lost_at.get_or_insert(now);
         }
         let (terminate_at, kill_at) = self.ends(lease);
-        let (stage, signal) = match () {
-            () if now >= kill_at => (Stage::Killed, Signal::KILL),
-            () if now >= terminate_at => (Stage::Terminated, Signal::TERM),
-            () => return None,
+        let (stage, signal) = if now >= kill_at {
+            (Stage::Killed, Signal::KILL)
+        } else if now >= terminate_at {
+            (Stage::Terminated, Signal::TERM)
+        } else {
+            return None;
         };
         let is_new = stage > self.stage;
         self.stage = self.stage.max(stage);

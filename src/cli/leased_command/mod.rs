@@ -325,11 +325,14 @@ impl LeasedCommand {
             self.was_stopped = true;
         }
         self.leave_terminal(status);
-        let lag = match () {
-            () if is_cause(&Signal::TERM) => LAG_AFTER_SIGTERM,
-            () if self.processes.group_runs() => LAG_WITH_CHILDREN,
-            () if status.success() => Duration::ZERO,
-            () => LAG_AFTER_FAILURE,
+        let lag = if is_cause(&Signal::TERM) {
+            LAG_AFTER_SIGTERM
+        } else if self.processes.group_runs() {
+            LAG_WITH_CHILDREN
+        } else if status.success() {
+            Duration::ZERO
+        } else {
+            LAG_AFTER_FAILURE
         };
         Stage::Ended { has_failed: !status.success(), until: now + lag }
     }

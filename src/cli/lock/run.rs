@@ -67,9 +67,12 @@ impl RunArgs {
     /// `path` are the folders that may have programs with this name.
     fn forgotten_command(&self, path: &[PathBuf]) -> Option<usize> {
         let is_path = |word: &str| ["/", "./", "../", "~/"].iter().any(|start| word.starts_with(start));
-        let is_program = |word: &str| match word.contains('/') {
-            true => is_executable(Path::new(word)),
-            false => path.iter().any(|folder| is_executable(&folder.join(word))),
+        let is_program = |word: &str| {
+            if word.contains('/') {
+                is_executable(Path::new(word))
+            } else {
+                path.iter().any(|folder| is_executable(&folder.join(word)))
+            }
         };
         let is_command = |(at, word): (usize, &String)| match at {
             0 => is_path(word) && is_program(word),

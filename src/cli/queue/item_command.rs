@@ -216,12 +216,12 @@ impl Commands {
             (Ok(End::Exited(status)), None) => {
                 self.last.set(status_code(status));
                 is_dead = status.code().is_some_and(|code| self.rules.dead_exit_code.contains(&code));
-                match status.success() {
-                    true => self.finish(&item, &then).await,
-                    false if was_interrupted && !is_dead => {
-                        Settlement::Return(Refused { reason: describe(status), delay: Some(Duration::ZERO) })
-                    }
-                    false => failed(&item.id, describe(status)),
+                if status.success() {
+                    self.finish(&item, &then).await
+                } else if was_interrupted && !is_dead {
+                    Settlement::Return(Refused { reason: describe(status), delay: Some(Duration::ZERO) })
+                } else {
+                    failed(&item.id, describe(status))
                 }
             }
             (Err(error), None) => failed(&item.id, format!("unknown exit status: {error}")),

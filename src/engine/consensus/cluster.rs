@@ -427,9 +427,10 @@ impl Cluster {
         if stall == Stall::Contention || view.list.leases.allow(self.views.lease_refused()) {
             return stall.as_str().to_owned();
         }
-        let cause = match view.members().any(|node| self.history.notes(node).is_rewriting) {
-            true => "they are rewriting their append-only files",
-            false => "their disks have not confirmed it yet",
+        let cause = if view.members().any(|node| self.history.notes(node).is_rewriting) {
+            "they are rewriting their append-only files"
+        } else {
+            "their disks have not confirmed it yet"
         };
         let allowed = duration_as_text(Duration::from_millis(view.list.leases.granted_ms));
         format!(

@@ -129,16 +129,13 @@ impl Kind for KeyKind {
             KeyChange::Tidy => with_reading(current, attempt),
             KeyChange::Restore { backup, overwrite } => {
                 let is_wanted = *overwrite || current.stored.is_none();
-                match is_wanted {
-                    true => {
-                        let new = restored(backup, current, attempt);
-                        let result = WriteResult::Set { version: new.version, ttl: backup.entry.remaining };
-                        (new, KeyAnswer::Written(Written { result, previous: None, repeated: false }))
-                    }
-                    false => {
-                        let refused = WriteRefusal::Precondition(Some(current.version));
-                        (current, KeyAnswer::Refused(refused))
-                    }
+                if is_wanted {
+                    let new = restored(backup, current, attempt);
+                    let result = WriteResult::Set { version: new.version, ttl: backup.entry.remaining };
+                    (new, KeyAnswer::Written(Written { result, previous: None, repeated: false }))
+                } else {
+                    let refused = WriteRefusal::Precondition(Some(current.version));
+                    (current, KeyAnswer::Refused(refused))
                 }
             }
             KeyChange::Write(mutation) => with_write(mutation, None, current, attempt),
@@ -347,9 +344,10 @@ fn write(
 fn first_answer(mutation: &Mutation, old: &KeyValue) -> Option<KeyAnswer> {
     let request = rules::find_request(old, mutation.request?)?;
     // Fingerprints are short, so a malicious client can find two requests with the same one.
-    Some(match request.fingerprint == fingerprint(mutation) && answers(request.result, &mutation.write) {
-        true => KeyAnswer::Written(Written { result: request.result.into(), previous: None, repeated: true }),
-        false => KeyAnswer::Refused(WriteRefusal::RequestIdReused),
+    Some(if request.fingerprint == fingerprint(mutation) && answers(request.result, &mutation.write) {
+        KeyAnswer::Written(Written { result: request.result.into(), previous: None, repeated: true })
+    } else {
+        KeyAnswer::Refused(WriteRefusal::RequestIdReused)
     })
 }
 

@@ -271,11 +271,10 @@ fn equal_fingerprints_do_not_mix_up_kinds_of_writes() {
             let mut forged = once.clone();
             forged.requests[0].fingerprint = like.requests[0].fingerprint;
             let (after, answer, _) = apply(mutation(other.clone()), &forged, 0);
-            match at == other_at {
-                true => assert!(result(answer).is_ok(), "{write:?}"),
-                false => {
-                    assert_eq!(result(answer), Err(WriteRefusal::RequestIdReused), "{write:?} {other:?}")
-                }
+            if at == other_at {
+                assert!(result(answer).is_ok(), "{write:?}")
+            } else {
+                assert_eq!(result(answer), Err(WriteRefusal::RequestIdReused), "{write:?} {other:?}")
             }
             assert_eq!(after, forged);
         }

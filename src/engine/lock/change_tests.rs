@@ -178,10 +178,14 @@ fn entry(text: &str) -> WaitingDaemon {
 /// Writes a value as text, with a `*` where this ballot set the stamp.
 fn text_of(value: &LockValue, attempt: Ballot) -> String {
     let mut words = Vec::new();
-    let mark = |stamp: Stamp, ordinal: u8| match stamp.ballot == attempt {
-        true if stamp.ordinal == ordinal => "*",
-        true => "?",
-        false => "",
+    let mark = |stamp: Stamp, ordinal: u8| {
+        if stamp.ballot != attempt {
+            ""
+        } else if stamp.ordinal == ordinal {
+            "*"
+        } else {
+            "?"
+        }
     };
     if value.is_used() && value.limit > 1 {
         words.push(format!("L={}", value.limit));
@@ -1183,9 +1187,10 @@ proptest! {
         for (index, step) in steps.iter().enumerate() {
             // All changes of a round come from one daemon.
             let mut step = step.clone();
-            match step.same_round {
-                true => step.daemon = current.proposer.0,
-                false => current = ballot(NOW + 100 * (1 + index as u64), step.daemon),
+            if step.same_round {
+                step.daemon = current.proposer.0;
+            } else {
+                current = ballot(NOW + 100 * (1 + index as u64), step.daemon);
             }
             // A stamp can't expire in the round that set it.
             let stamps = LockKind::stamps(&value).into_iter().map(|(stamp, _)| stamp).enumerate();

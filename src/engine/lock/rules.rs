@@ -25,10 +25,7 @@ pub fn has_room<'a>(is_shared: bool, limit: u32, holders: impl Iterator<Item = &
     }
     mutant!(ReaderBesideWriter, is_held_alone = false);
     mutant!(LimitIgnored, let limit = limits::HOLDERS_MAX);
-    match is_shared {
-        true => !is_held_alone && count < limits::HOLDERS_MAX,
-        false => count < limit,
-    }
+    if is_shared { !is_held_alone && count < limits::HOLDERS_MAX } else { count < limit }
 }
 
 /// Whether a client can probably have the lock at once on these terms.

@@ -247,10 +247,12 @@ fn advice_for(message: &str) -> &'static str {
         message.contains(&format!("access a {what}"))
             || message.contains(&format!("access one of the {what}s"))
     };
-    match () {
-        () if is_about("key") => " (ACL SETUSER must give this user the keys ~{majorityd}:*)",
-        () if is_about("channel") => " (ACL SETUSER must give this user the channels &majorityd:*)",
-        () => "",
+    if is_about("key") {
+        " (ACL SETUSER must give this user the keys ~{majorityd}:*)"
+    } else if is_about("channel") {
+        " (ACL SETUSER must give this user the channels &majorityd:*)"
+    } else {
+        ""
     }
 }
 
@@ -423,13 +425,10 @@ fn identify(
     }
     let nodes = fields.number();
     if identity.nodes != DaemonIdentity::ANY_SIZE && nodes != Some(identity.nodes as u64) {
-        let advice = match nodes == Some(DaemonIdentity::ANY_SIZE as u64) {
-            true => {
-                "it belongs to a cluster that was resized, so list other servers of that cluster in nodes.addresses, too"
-            }
-            false => {
-                "list as many addresses as before, the same in every daemon, and change the number of nodes with majorityd cluster add or remove"
-            }
+        let advice = if nodes == Some(DaemonIdentity::ANY_SIZE as u64) {
+            "it belongs to a cluster that was resized, so list other servers of that cluster in nodes.addresses, too"
+        } else {
+            "list as many addresses as before, the same in every daemon, and change the number of nodes with majorityd cluster add or remove"
         };
         let found = nodes.map(|nodes| nodes.to_string());
         return Err(mismatch("number of nodes", found, identity.nodes.to_string(), advice));

@@ -18,9 +18,10 @@ pub(crate) use self::mutant::point as mutant;
 /// Lets all tasks run that are ready now.
 pub async fn yield_once() {
     let mut has_yielded = false;
-    std::future::poll_fn(|context| match std::mem::replace(&mut has_yielded, true) {
-        true => std::task::Poll::Ready(()),
-        false => {
+    std::future::poll_fn(|context| {
+        if std::mem::replace(&mut has_yielded, true) {
+            std::task::Poll::Ready(())
+        } else {
             context.waker().wake_by_ref();
             std::task::Poll::Pending
         }

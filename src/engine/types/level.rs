@@ -70,9 +70,10 @@ impl Level {
 
     /// The level that a name or an owner needs.
     pub fn of_name(name: &str) -> Self {
-        match name.is_ascii() || !name.chars().any(ids::is_invisible) {
-            true => Self::FIRST,
-            false => Self::INVISIBLE_CHARACTERS,
+        if name.is_ascii() || !name.chars().any(ids::is_invisible) {
+            Self::FIRST
+        } else {
+            Self::INVISIBLE_CHARACTERS
         }
     }
 }

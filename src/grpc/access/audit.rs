@@ -30,9 +30,10 @@ impl AuditEntry {
         what: Option<String>,
     ) -> Option<Self> {
         let mut needs = method.need().into_iter().chain(resources.iter().filter_map(|named| named.need));
-        let skipped = match needs.any(|need| need.right.is_audited()) {
-            true => 0,
-            false => method.may_force.then(|| CANCELS.admit(system::clock().now()))??,
+        let skipped = if needs.any(|need| need.right.is_audited()) {
+            0
+        } else {
+            method.may_force.then(|| CANCELS.admit(system::clock().now()))??
         };
         let mut names = resources.iter().map(|named| {
             let (AccessScope::Name(name) | AccessScope::Prefix(name)) = named.scope;

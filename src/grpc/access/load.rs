@@ -35,8 +35,9 @@ pub fn page(size: i32) -> Load {
 
 /// A call for this many locks. It waits for one at a time.
 pub fn locks(count: usize, wait: Option<prost_types::Duration>) -> Load {
-    match wait.is_some_and(|wait| wait != prost_types::Duration::default()) {
-        true => Load { waiters: 1, ..Load::default() },
-        false => records(count),
+    if wait.is_some_and(|wait| wait != prost_types::Duration::default()) {
+        Load { waiters: 1, ..Load::default() }
+    } else {
+        records(count)
     }
 }

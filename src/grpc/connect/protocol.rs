@@ -101,9 +101,10 @@ impl Connect {
 
 /// For JSON and for protobuf.
 fn content_types(streams: bool) -> [&'static str; 2] {
-    match streams {
-        true => ["application/connect+json", "application/connect+proto"],
-        false => ["application/json", "application/proto"],
+    if streams {
+        ["application/connect+json", "application/connect+proto"]
+    } else {
+        ["application/json", "application/proto"]
     }
 }
 

@@ -82,10 +82,7 @@ fn retry_of(mutation: &Mutation) -> Retry {
         Write::Delete { version } => version.is_some(),
         Write::Increment { .. } | Write::Touch { .. } => false,
     };
-    match has_version || mutation.request.is_some() {
-        true => Retry::Safe,
-        false => Retry::Unsafe,
-    }
+    if has_version || mutation.request.is_some() { Retry::Safe } else { Retry::Unsafe }
 }
 
 fn parse_set(request: v1::SetRequest, limits: &ValidationLimits) -> Result<(Key, Mutation), Invalid> {

@@ -157,9 +157,10 @@ mod tests {
         ];
         for (ttl, good) in cases {
             let result = parse_acquire(v1::AcquireRequest { ttl, ..valid() }, &ValidationLimits::default());
-            match good {
-                true => assert!(result.is_ok(), "{ttl:?}"),
-                false => assert_eq!(refused(result), [("ttl", Reason::InvalidTtl)], "{ttl:?}"),
+            if good {
+                assert!(result.is_ok(), "{ttl:?}")
+            } else {
+                assert_eq!(refused(result), [("ttl", Reason::InvalidTtl)], "{ttl:?}")
             }
         }
     }

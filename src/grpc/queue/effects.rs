@@ -138,14 +138,15 @@ impl Fields<'_> {
     /// Each effect is checked against the key as it is before the ack, so a key may have only one.
     fn other_key(&mut self, text: &str, keys: &mut BTreeSet<Key>) -> Option<Key> {
         let key = self.key(text)?;
-        match keys.insert(key.clone()) {
-            true => Some(key),
-            false => self.refuse(
+        if keys.insert(key.clone()) {
+            Some(key)
+        } else {
+            self.refuse(
                 "key",
                 Reason::DuplicateKey,
                 format!("is {key}, which an earlier effect has, too; combine the two"),
                 vec![("key", key.to_string())],
-            ),
+            )
         }
     }
 }

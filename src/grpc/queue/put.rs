@@ -18,10 +18,7 @@ use crate::types::ids::QueueName;
 pub async fn put(call: Call<'_>, request: v1::PutRequest) -> Result<v1::PutResponse, Status> {
     let (queue, items) = call.parse(request, parse_put)?;
     let retries: Vec<Retry> = items.iter().map(retry_of).collect();
-    let batch_retry = match retries.contains(&Retry::Unsafe) {
-        true => Retry::Unsafe,
-        false => Retry::Safe,
-    };
+    let batch_retry = if retries.contains(&Retry::Unsafe) { Retry::Unsafe } else { Retry::Safe };
     let results =
         call.api.queues.put(&queue, items, call.deadline()).await.map_err(failed_with(batch_retry))?;
     let results = results.into_iter().zip(retries);

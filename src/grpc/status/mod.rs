@@ -502,12 +502,11 @@ pub fn web_page(origin: &str) -> Status {
 
 /// A request whose content type is not one for its method. `streams` says whether that answers with a stream.
 pub fn wrong_content_type(content_type: &str, streams: bool) -> Status {
-    let expected = match streams {
-        true => {
-            "application/connect+json (this method answers with a stream, so each message needs a prefix of \
-                 five bytes), application/connect+proto"
-        }
-        false => "application/json (curl: --json), application/proto",
+    let expected = if streams {
+        "application/connect+json (this method answers with a stream, so each message needs a prefix of \
+             five bytes), application/connect+proto"
+    } else {
+        "application/json (curl: --json), application/proto"
     };
     let text = format!(
         "the content type must be {expected} or application/grpc, but is \"{}\"; nothing happened",

@@ -134,9 +134,10 @@ impl AuthorityEraser {
                 FieldPart::LongLength { text, is_coded, length, shift } => {
                     // h2 closes the connection if a number has more than four further bytes.
                     let length = length.saturating_add(usize::from(bytes[0] & 0x7f) << shift);
-                    match bytes[0] >= 0x80 {
-                        true => FieldPart::LongLength { text, is_coded, length, shift: (shift + 7).min(21) },
-                        false => content(text, is_coded, length, 0),
+                    if bytes[0] >= 0x80 {
+                        FieldPart::LongLength { text, is_coded, length, shift: (shift + 7).min(21) }
+                    } else {
+                        content(text, is_coded, length, 0)
                     }
                 }
                 FieldPart::Content { text, is_coded, length, at } => {

@@ -43,9 +43,8 @@ pub async fn serve_http1<S, C>(
     let mut stopped = pin!(stopped);
     let connection = Lookahead::new(connection);
     let watched = info.clone();
-    let has_left = future::poll_fn(|context| match watched.is_waiting.load(Ordering::Relaxed) {
-        true => connection.poll_end(context),
-        false => Poll::Pending,
+    let has_left = future::poll_fn(|context| {
+        if watched.is_waiting.load(Ordering::Relaxed) { connection.poll_end(context) } else { Poll::Pending }
     });
     let calls = service_fn(move |mut request: Request<Incoming>| {
         request.extensions_mut().insert(info.clone());

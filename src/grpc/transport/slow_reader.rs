@@ -130,9 +130,8 @@ mod tests {
 
         fn sleep_until(&self, moment: Moment) -> BoxFuture<'static, ()> {
             let clock = self.clone();
-            let passed = move |_: &mut Context<'_>| match clock.now() >= moment {
-                true => Poll::Ready(()),
-                false => Poll::Pending,
+            let passed = move |_: &mut Context<'_>| {
+                if clock.now() >= moment { Poll::Ready(()) } else { Poll::Pending }
             };
             futures::future::poll_fn(passed).boxed()
         }

@@ -140,10 +140,7 @@ impl Identity {
     /// # Errors
     /// [`Refusal::Denied`] if it does not.
     pub fn has(&self, need: Need) -> Result<(), Refusal> {
-        match self.grants.iter().any(|grant| grant.has(need)) {
-            true => Ok(()),
-            false => Err(self.denied(need, None)),
-        }
+        if self.grants.iter().any(|grant| grant.has(need)) { Ok(()) } else { Err(self.denied(need, None)) }
     }
 
     /// Checks that a single grant allows the right and covers the whole scope.
@@ -151,9 +148,10 @@ impl Identity {
     /// # Errors
     /// [`Refusal::Denied`] if it does not.
     pub fn may(&self, need: Need, scope: AccessScope<'_>) -> Result<(), Refusal> {
-        match self.grants.iter().any(|grant| grant.has(need) && grant.covers(scope)) {
-            true => Ok(()),
-            false => Err(self.denied(need, Some(scope))),
+        if self.grants.iter().any(|grant| grant.has(need) && grant.covers(scope)) {
+            Ok(())
+        } else {
+            Err(self.denied(need, Some(scope)))
         }
     }
 

@@ -49,9 +49,8 @@ impl TokensGrow {
     fn holds(&mut self, now: Moment, grant: &ClientLease) -> Result<(), String> {
         let seen = self.seen.entry(grant.name.clone()).or_default();
         let mut not_lower = seen.range(grant.token..);
-        let conflict = not_lower.find(|(token, seen)| match **token == grant.token {
-            true => !is_again(seen, grant),
-            false => seen.at < grant.above_all_since,
+        let conflict = not_lower.find(|(token, seen)| {
+            if **token == grant.token { !is_again(seen, grant) } else { seen.at < grant.above_all_since }
         });
         if let Some((token, before)) = conflict
             && !self.forced.contains(&(grant.name.clone(), grant.token))

@@ -319,9 +319,10 @@ impl SimDaemons {
         let slots = self.slots.lock().len();
         for slot in 0..slots {
             let daemon = self.slots.lock()[slot].clone();
-            let right = match self.is_first_resize_undone() {
-                true => (0..self.size.nodes()).collect(),
-                false => self.current_servers(self.adding()),
+            let right = if self.is_first_resize_undone() {
+                (0..self.size.nodes()).collect()
+            } else {
+                self.current_servers(self.adding())
             };
             let configured = daemon.cluster.connections.configured_locations();
             // With the right addresses, a refusal would be the daemon's fault.

@@ -116,9 +116,10 @@ fn parse_duration(text: &str) -> Result<Duration, String> {
 
 fn parse_rate(text: &str) -> Result<f64, String> {
     let rate: f64 = text.parse().map_err(|_| "must be a number".to_owned())?;
-    match (0.001..=10_000_000.0).contains(&rate) {
-        true => Ok(rate),
-        false => Err("must be between 0.001 and 10000000".to_owned()),
+    if (0.001..=10_000_000.0).contains(&rate) {
+        Ok(rate)
+    } else {
+        Err("must be between 0.001 and 10000000".to_owned())
     }
 }
 
@@ -175,9 +176,10 @@ impl BenchArgs {
             .map(|number| {
                 let (producer, connection) = self.connections_of(number);
                 let session = sessions.get(connection).cloned();
-                let consumer = match self.session {
-                    true => consumers.entry((connection, number % target.names)).or_default().clone(),
-                    false => SharedConsumer::default(),
+                let consumer = if self.session {
+                    consumers.entry((connection, number % target.names)).or_default().clone()
+                } else {
+                    SharedConsumer::default()
                 };
                 Caller::new(self.operation, number, &target, channels[connection].clone(), session, consumer)
                     .putting_over(channels[producer].clone())

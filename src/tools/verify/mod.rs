@@ -162,15 +162,16 @@ impl VerifyArgs {
                 .map_err(|error| (EXIT_USAGE, format!("can't write {}: {error}", path.display())))
         });
         let page = page.transpose()?;
-        let mut cluster = match self.local {
-            true => Some(
+        let mut cluster = if self.local {
+            Some(
                 interrupts
                     .unless(self.start_cluster())
                     .await
                     .ok_or((EXIT_NOT_SHOWN, String::new()))?
                     .map_err(unavailable)?,
-            ),
-            false => None,
+            )
+        } else {
+            None
         };
         let daemons = match &cluster {
             Some(cluster) => cluster.endpoints.clone(),

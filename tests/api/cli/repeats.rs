@@ -158,14 +158,16 @@ fn client_counts_once_on_a_busy_key() {
         let sum = runtime.block_on(async {
             let client = Client::new([url]).unwrap();
             let add = |value: Option<&[u8]>| (value.map_or(0, number) + 1).to_string().into_bytes();
-            match is_update {
-                true => client.update("visits", add).await.map(|value| number(&value)),
-                false => client.increment("visits", 1).await,
+            if is_update {
+                client.update("visits", add).await.map(|value| number(&value))
+            } else {
+                client.increment("visits", 1).await
             }
         });
-        match is_one_caller {
-            true => assert_eq!(sum.unwrap(), 1),
-            false => expect_unknown(&sum.unwrap_err()),
+        if is_one_caller {
+            assert_eq!(sum.unwrap(), 1)
+        } else {
+            expect_unknown(&sum.unwrap_err())
         }
         expect_counted_once(&daemon);
     }

@@ -101,9 +101,10 @@ async fn invalid_write_names_its_fields() {
         // Delete has no TTL.
         let wrong: Vec<_> = wrong.iter().copied().filter(|(field, _)| *field != "ttl").collect();
         let request = v1::DeleteRequest { key, request_id, fence, ..Default::default() };
-        match wrong.is_empty() {
-            true => continue,
-            false => refused(within(client.delete(request)).await, &wrong),
+        if wrong.is_empty() {
+            continue;
+        } else {
+            refused(within(client.delete(request)).await, &wrong)
         };
     }
     nothing_happened(&mut client).await;

@@ -221,9 +221,10 @@ impl NodeProxy for Connection {
     }
 
     fn connection_state(&self) -> NodeState {
-        match self.is(Network::Cut) {
-            true => NodeState::Unreachable("the network is cut".into()),
-            false => self.node.state(),
+        if self.is(Network::Cut) {
+            NodeState::Unreachable("the network is cut".into())
+        } else {
+            self.node.state()
         }
     }
 

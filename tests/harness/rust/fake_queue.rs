@@ -195,10 +195,7 @@ impl FakeQueue {
     }
 
     fn refuse(&self) -> Result<(), Status> {
-        match self.refusing.load(Ordering::SeqCst) {
-            true => Err(Status::unavailable("told to refuse")),
-            false => Ok(()),
-        }
+        if self.refusing.load(Ordering::SeqCst) { Err(Status::unavailable("told to refuse")) } else { Ok(()) }
     }
 
     fn queue(&self) -> v1::Queue {
@@ -288,15 +285,14 @@ impl Shared {
                             }
                             Command::Open(_) => return,
                         };
-                        let result = match self.0.not_settling.load(Ordering::SeqCst) {
-                            true => settled::Result::Error(tonic_types::pb::Status {
+                        let result = if self.0.not_settling.load(Ordering::SeqCst) {
+                            settled::Result::Error(tonic_types::pb::Status {
                                 code: tonic::Code::Unavailable.into(),
                                 ..Default::default()
-                            }),
-                            false => {
-                                in_flight.retain(|held| *held != lease);
-                                settled::Result::Outcome(self.0.settle(&lease.id, &lease.lease_id, nack).into())
-                            }
+                            })
+                        } else {
+                            in_flight.retain(|held| *held != lease);
+                            settled::Result::Outcome(self.0.settle(&lease.id, &lease.lease_id, nack).into())
                         };
                         tell(Event::Settled(Settled { lease: Some(lease), result: Some(result), ending: None }));
                     }
@@ -386,9 +382,10 @@ impl QueueService for Shared {
         let extend = |lease: v1::ItemLease| {
             let ttl = self.0.ttl.try_into().ok();
             let remaining = (self.0.ttl - delay).try_into().ok();
-            let outcome = match self.0.is_held(&lease) {
-                true => Extended::Extended(v1::queue_service_extend_response::Extended { ttl, remaining }),
-                false => Extended::Ended(v1::LeaseOutcome::LeaseLost.into()),
+            let outcome = if self.0.is_held(&lease) {
+                Extended::Extended(v1::queue_service_extend_response::Extended { ttl, remaining })
+            } else {
+                Extended::Ended(v1::LeaseOutcome::LeaseLost.into())
             };
             v1::queue_service_extend_response::Result { id: lease.id, outcome: Some(outcome) }
         };

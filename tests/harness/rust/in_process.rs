@@ -41,9 +41,10 @@ impl InProcess {
         let (served, servers) = runtime.block_on(async {
             let mut cluster = Cluster::new();
             cluster.settings = settings.clone();
-            let daemon = match embedded {
-                true => Daemon::on_embedded(settings, &cluster.runtime, &cluster.servers).unwrap(),
-                false => Daemon::on_redis(settings, &cluster.runtime).unwrap(),
+            let daemon = if embedded {
+                Daemon::on_embedded(settings, &cluster.runtime, &cluster.servers).unwrap()
+            } else {
+                Daemon::on_redis(settings, &cluster.runtime).unwrap()
             };
             let is_ready = || !embedded || daemon.observer.status().counting == 3;
             eventually("all nodes to count", || is_ready().then_some(())).await;

@@ -247,9 +247,10 @@ impl<W: Future<Output = Verdict>> Future for Handler<W> {
                 item.start();
             }
         }
-        let ended = match is_late && !self.work.is_aborted() {
-            true => Ok(Settlement::Expire.into()),
-            false => ready!(self.work.poll_unpin(context)),
+        let ended = if is_late && !self.work.is_aborted() {
+            Ok(Settlement::Expire.into())
+        } else {
+            ready!(self.work.poll_unpin(context))
         };
         Poll::Ready((std::mem::take(&mut self.key), ended))
     }

@@ -315,9 +315,10 @@ async fn check_left_behind(
         others.extend(found.map(|(location, _)| (*location).to_owned()));
     }
     mutant!(AdoptsMembers, return Ok(()));
-    match others.len() >= list.size().quorum() {
-        true => Err(AdoptionError::LeavesQuorum { member: member.location.clone(), others }),
-        false => Ok(()),
+    if others.len() >= list.size().quorum() {
+        Err(AdoptionError::LeavesQuorum { member: member.location.clone(), others })
+    } else {
+        Ok(())
     }
 }
 

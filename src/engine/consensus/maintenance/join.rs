@@ -106,10 +106,12 @@ impl Join {
             size: view.list.size(),
             on_page: &on_page,
         };
-        let explain = |failed: NodeFailed| match goes_on() {
-            true => failed.to_string(),
-            false if self.cluster.is_too_small(self.node) => "the node is too small".to_owned(),
-            false => {
+        let explain = |failed: NodeFailed| {
+            if goes_on() {
+                failed.to_string()
+            } else if self.cluster.is_too_small(self.node) {
+                "the node is too small".to_owned()
+            } else {
                 format!("the member list no longer has this join, whose next step was for node {}", failed.0)
             }
         };

@@ -297,9 +297,10 @@ pub(super) async fn write_again(cluster: &Cluster, view: &View, key: &RegisterKe
     let accept = Operation::Accept(Arc::new(accept));
     let answers = cluster.ask_members(view, &accept).await;
     let is_accepted = answers.iter().filter(|(_, answer)| *answer == Answer::Accepted).count() >= quorum;
-    match is_accepted && backdate(cluster, view.list.size(), key, &promised).await {
-        true => RepairResult::Repaired,
-        false => RepairResult::NotNow,
+    if is_accepted && backdate(cluster, view.list.size(), key, &promised).await {
+        RepairResult::Repaired
+    } else {
+        RepairResult::NotNow
     }
 }
 

@@ -207,9 +207,10 @@ async fn outdated_daemons(cluster: &Cluster, view: &View, next: MemberList) -> V
         return vec!["all daemons: the nodes did not list them, so check nodes.addresses of each".to_owned()];
     };
     let outdated = daemons.into_iter().filter_map(|daemon| {
-        let problem = match daemon.servers.is_empty() {
-            true => "is not known, because this version of the daemon does not report it".to_owned(),
-            false => servers.problem_of(daemon.servers)?,
+        let problem = if daemon.servers.is_empty() {
+            "is not known, because this version of the daemon does not report it".to_owned()
+        } else {
+            servers.problem_of(daemon.servers)?
         };
         Some(format!("daemon {} on {}: nodes.addresses {problem}", daemon.proposer, daemon.host))
     });

@@ -51,9 +51,10 @@ async fn ask(cluster: &Cluster, operation: &Operation) -> (Vec<ListAnswer>, Stra
         copies = fork.resolve(&mut answers, &witnesses);
     }
     strangers.extend(copies.iter().map(|node| (*node, ServerRefusal::OtherLineage)));
-    match discovery::follow(cluster, &links, &answers, !copies.is_empty()).await {
-        true => (answers, strangers),
-        false => (Vec::new(), strangers),
+    if discovery::follow(cluster, &links, &answers, !copies.is_empty()).await {
+        (answers, strangers)
+    } else {
+        (Vec::new(), strangers)
     }
 }
 

@@ -396,13 +396,14 @@ impl MemberList {
     pub fn encode(&self) -> Vec<u8> {
         let Self { id, entries, founding, ttl_max_ms, leases, recovery, wait_ms, loss, before, .. } = self;
         let Self { level, servers, absences, weak_disks, .. } = self;
-        let encoded = match absences.is_empty() && weak_disks.is_empty() {
-            true => rmp_serde::to_vec(self),
+        let encoded = if absences.is_empty() && weak_disks.is_empty() {
+            rmp_serde::to_vec(self)
+        } else {
             // Fields have no names, so none can be left out before another.
-            false => rmp_serde::to_vec(&(
+            rmp_serde::to_vec(&(
                 id, entries, founding, ttl_max_ms, leases, recovery, wait_ms, loss, before, level, servers,
                 absences, weak_disks,
-            )),
+            ))
         };
         encoded.expect("a member list has nothing that MessagePack can't hold")
     }

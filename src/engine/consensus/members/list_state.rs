@@ -147,10 +147,11 @@ impl ListState {
             let ages = Ages::in_records(size, counting.iter().filter_map(|answer| answer.record.as_ref()), 0);
             let has_expired = ages.has_expired(StampKind::Lease, stamp, list.wait());
             ages.note_wait();
-            match has_expired {
-                true => Duration::ZERO,
+            if has_expired {
+                Duration::ZERO
+            } else {
                 // One millisecond more: the stamp must be older than the wait, and not just as old.
-                false => ages.lease_left_at_most(stamp, list.wait() + Duration::from_millis(1)),
+                ages.lease_left_at_most(stamp, list.wait() + Duration::from_millis(1))
             }
         });
         Self::Committed { record, list, behind, wait }

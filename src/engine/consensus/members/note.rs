@@ -104,9 +104,10 @@ impl ClusterNote {
 }
 
 fn servers_of(list: &MemberList, configured: Vec<String>) -> Vec<String> {
-    match list.servers.are_configured() {
-        true => configured,
-        false => list.servers.iter().map(|(_, location)| location.to_owned()).collect(),
+    if list.servers.are_configured() {
+        configured
+    } else {
+        list.servers.iter().map(|(_, location)| location.to_owned()).collect()
     }
 }
 

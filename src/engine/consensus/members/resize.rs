@@ -83,9 +83,10 @@ impl ResizeRequest {
     /// The index that a server has in a list.
     pub fn index_of(&self, location: &Option<String>, list: &MemberList) -> Option<NodeIndex> {
         let wanted = location.as_ref()?;
-        let index = match list.servers.are_configured() {
-            true => self.configured.iter().position(|other| other == wanted),
-            false => list.servers.locations.iter().position(|other| other == location),
+        let index = if list.servers.are_configured() {
+            self.configured.iter().position(|other| other == wanted)
+        } else {
+            list.servers.locations.iter().position(|other| other == location)
         };
         index.map(|index| NodeIndex(index as u8))
     }

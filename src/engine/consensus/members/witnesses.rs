@@ -93,10 +93,7 @@ impl Witness {
 
     fn in_use_within(&self) -> Duration {
         mutant!(StandbyOverlooked, return IN_USE_WITHIN);
-        match self.reported.has_standby {
-            true => IN_USE_WITHIN + STANDBY_CHECK_WITHIN,
-            false => IN_USE_WITHIN,
-        }
+        if self.reported.has_standby { IN_USE_WITHIN + STANDBY_CHECK_WITHIN } else { IN_USE_WITHIN }
     }
 
     /// Whether it has data of its node, of any age.

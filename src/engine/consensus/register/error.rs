@@ -94,10 +94,9 @@ impl RegisterError {
 }
 
 fn shortage(reachable: usize, nodes: usize, quorum: usize, detail: &str) -> String {
-    match reachable < quorum {
-        true => format!(
-            "no quorum: {reachable} of {nodes} nodes are available and {quorum} are needed ({detail})"
-        ),
-        false => detail.to_owned(),
+    if reachable < quorum {
+        format!("no quorum: {reachable} of {nodes} nodes are available and {quorum} are needed ({detail})")
+    } else {
+        detail.to_owned()
     }
 }

@@ -106,10 +106,7 @@ impl Leases {
     /// have, because this may be an old call, and the holder may rely on the answer to a later one.
     pub fn extended_length((stamp, length): (Stamp, Duration), ttl: Duration, ages: &Ages) -> Duration {
         mutant!(ExtendShortens, return ttl);
-        match length > ttl {
-            true => ttl.max(ages.lease_left_at_most(stamp, length)),
-            false => ttl,
-        }
+        if length > ttl { ttl.max(ages.lease_left_at_most(stamp, length)) } else { ttl }
     }
 
     /// Remembers a lease that was granted or extended.

@@ -267,9 +267,10 @@ impl<K: Kind> Registers<K> {
     /// # Errors
     /// [`RegisterError::OutOfMemory`].
     pub fn admit(&self, need: MemoryNeed) -> Result<(), RegisterError> {
-        match self.cluster().free_memory().admits(need) {
-            true => Ok(()),
-            false => Err(RegisterError::OutOfMemory { nodes: self.cluster().full_nodes() }),
+        if self.cluster().free_memory().admits(need) {
+            Ok(())
+        } else {
+            Err(RegisterError::OutOfMemory { nodes: self.cluster().full_nodes() })
         }
     }
 

@@ -123,9 +123,10 @@ pub fn without_seal(raw: &[u8], vid: Ballot, times: usize, has_checksum: bool) -
     let start = (0..rest.len()).find(|start| sum(vid, &raw[*start..named_end]) == found);
     let start = start.expect("the record is intact");
     let named = [&rest[start..], name].concat();
-    match has_checksum {
-        true => [&rest[..start], &named, &sum(vid, &named), times].concat(),
-        false => [rest, times].concat(),
+    if has_checksum {
+        [&rest[..start], &named, &sum(vid, &named), times].concat()
+    } else {
+        [rest, times].concat()
     }
 }
 

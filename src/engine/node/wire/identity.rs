@@ -54,9 +54,10 @@ impl StoredNode {
         let aside = input.incarnation()?;
         let _begun = input.bytes()?;
         let is_serving = input.number()? == 0;
-        let (incarnation, aside) = match is_same_run {
-            true => (incarnation, aside),
-            false => (None, incarnation.filter(|_| is_serving).or(aside)),
+        let (incarnation, aside) = if is_same_run {
+            (incarnation, aside)
+        } else {
+            (None, incarnation.filter(|_| is_serving).or(aside))
         };
         Ok(Self {
             cluster,

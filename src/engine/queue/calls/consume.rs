@@ -288,9 +288,12 @@ impl Consumer {
 
     /// When the next lease has to be extended, or expires.
     fn next_timeout(&self) -> Moment {
-        let moments = self.in_flight.values().map(|item| match self.request.client_extends {
-            true => item.next_extension,
-            false => item.next_extension.min(item.valid_until),
+        let moments = self.in_flight.values().map(|item| {
+            if self.request.client_extends {
+                item.next_extension
+            } else {
+                item.next_extension.min(item.valid_until)
+            }
         });
         moments.min().unwrap_or(Moment::FAR)
     }
@@ -530,10 +533,10 @@ impl Consumer {
             let ttl = self.request.lease_ttl;
             let client = self.liveness.clone();
             let extend = async move {
-                let result = match extension::is_wanted(queues.items.runtime(), now, &*client, deadline).await
-                {
-                    true => queues.extend_one(&queue, &lease, ttl, None, deadline).await,
-                    false => Err(RegisterError::DeadlineExceeded { waited: deadline.since(now) }.into()),
+                let result = if extension::is_wanted(queues.items.runtime(), now, &*client, deadline).await {
+                    queues.extend_one(&queue, &lease, ttl, None, deadline).await
+                } else {
+                    Err(RegisterError::DeadlineExceeded { waited: deadline.since(now) }.into())
                 };
                 Done::Extended(lease, result)
             };
@@ -545,10 +548,11 @@ impl Consumer {
 
 /// Completes when there is room for another event, if the caller waits for that.
 async fn room(events: &mut mpsc::Sender<Event>, waits: bool) {
-    match waits {
+    if waits {
         // An error means that the client is gone, which the caller learns otherwise.
-        true => drop(future::poll_fn(|context| events.poll_ready(context)).await),
-        false => future::pending().await,
+        drop(future::poll_fn(|context| events.poll_ready(context)).await);
+    } else {
+        future::pending().await
     }
 }
 

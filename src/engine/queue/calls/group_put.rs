@@ -139,9 +139,10 @@ impl<'a> GroupPut<'a> {
                 news,
                 reminders,
             );
-            match is_urgent {
-                true => _ = queues.items.detached(advance, self.putting.deadline).await,
-                false => queues.items.runtime().spawner.spawn(advance.map(drop).boxed()),
+            if is_urgent {
+                _ = queues.items.detached(advance, self.putting.deadline).await;
+            } else {
+                queues.items.runtime().spawner.spawn(advance.map(drop).boxed())
             }
         }
         confirmed
@@ -254,9 +255,10 @@ impl<'a> GroupPut<'a> {
     }
 
     async fn store(&self, member: &Member, step: GroupStep) -> Result<Entered, QueueError> {
-        let options = match member.is_fresh {
-            true => ChangeOptions::fresh(self.putting.queues.items.cluster().next_ballot()),
-            false => ChangeOptions::default(),
+        let options = if member.is_fresh {
+            ChangeOptions::fresh(self.putting.queues.items.cluster().next_ballot())
+        } else {
+            ChangeOptions::default()
         };
         self.send(member, step, options.with_budget(self.putting.take_budget(&member.put.content)?)).await
     }

@@ -114,10 +114,13 @@ impl GroupHeads {
                     };
                     advance.on_pass(to.clone(), group.pass(from, to).await?)
                 }
-                AdvanceStep::Begin(turn) => match self.begin(group, &turn).await? {
-                    true => AdvanceStep::Done(GroupProgress::Complete),
-                    false => advance.on_turn(Some(turn)),
-                },
+                AdvanceStep::Begin(turn) => {
+                    if self.begin(group, &turn).await? {
+                        AdvanceStep::Done(GroupProgress::Complete)
+                    } else {
+                        advance.on_turn(Some(turn))
+                    }
+                }
                 AdvanceStep::Done(progress) => return Ok(progress),
             };
         }

@@ -728,9 +728,10 @@ impl Delay {
                 let doubled = 2u32.saturating_pow(attempts.saturating_sub(1).min(31));
                 let usual = first.saturating_mul(doubled).min(longest);
                 let part = |spread: Duration| spread * random.into() / u16::MAX.into();
-                Some(match usual + usual / 4 <= longest {
-                    true => usual + part(usual / 4),
-                    false => longest - part((longest / 5).min(longest.saturating_sub(first))),
+                Some(if usual + usual / 4 <= longest {
+                    usual + part(usual / 4)
+                } else {
+                    longest - part((longest / 5).min(longest.saturating_sub(first)))
                 })
             }
         }

@@ -8,12 +8,13 @@ use crate::types::token::Token;
 pub(super) fn check(old: &ItemValue, new: &ItemValue) -> Result<(), &'static str> {
     let Some((lease_id, token)) = lease_of(new) else { return Ok(()) };
     let last_token = old.item.as_ref().map_or(Token::ZERO, |item| item.token);
-    match lease_of(old).is_some_and(|(before, _)| before == lease_id) {
-        true if token < last_token => Err("lower the fencing token of the item's lease"),
-        false if token <= last_token => {
-            Err("lease the item with a fencing token that is not above the last one")
-        }
-        true | false => Ok(()),
+    let is_same_lease = lease_of(old).is_some_and(|(before, _)| before == lease_id);
+    if is_same_lease && token < last_token {
+        Err("lower the fencing token of the item's lease")
+    } else if !is_same_lease && token <= last_token {
+        Err("lease the item with a fencing token that is not above the last one")
+    } else {
+        Ok(())
     }
 }
 

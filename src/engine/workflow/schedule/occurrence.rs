@@ -69,9 +69,10 @@ impl Schedules {
         let (next, is_missed) = schedule.following(due, now).ok_or_else(unreadable)?;
         let (time, id) = timestamp(due).zip(occurrence_id(name, due)).ok_or_else(unreadable)?;
         let is_dropped = is_missed && schedule.spec.skips_missed;
-        let overlapped = match is_dropped {
-            true => None,
-            false => self.unfinished_item(name, &schedule, !value.tickets.is_empty(), deadline).await?,
+        let overlapped = if is_dropped {
+            None
+        } else {
+            self.unfinished_item(name, &schedule, !value.tickets.is_empty(), deadline).await?
         };
         let ScheduleSpec { queue, item, .. } = schedule.spec;
         let effects = if is_dropped || overlapped.is_some() {

@@ -78,11 +78,13 @@ impl Schedule {
     /// For an occurrence that is due: the next one, and whether this one was missed.
     pub(super) fn following(&self, due: u64, now: u64) -> Option<(u64, bool)> {
         let next = self.spec.timing.after(due)?;
-        match now > due + tolerance(due, next) {
+        if now <= due + tolerance(due, next) {
+            Some((next, false))
+        } else if self.spec.skips_missed {
             // An occurrence of the last seconds is on time, so it is not skipped.
-            true if self.spec.skips_missed => Some((self.spec.timing.after(now - LATE_MS.0)?, true)),
-            true => Some((self.spec.timing.after(now)?, true)),
-            false => Some((next, false)),
+            Some((self.spec.timing.after(now - LATE_MS.0)?, true))
+        } else {
+            Some((self.spec.timing.after(now)?, true))
         }
     }
 

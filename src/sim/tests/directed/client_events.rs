@@ -39,9 +39,10 @@ impl Stoppable {
 
 impl Liveness for Stoppable {
     fn answer(&self) -> BoxFuture<'static, ()> {
-        match self.is_stopped.load(Ordering::Relaxed) {
-            true => self.continued.listen().boxed(),
-            false => future::ready(()).boxed(),
+        if self.is_stopped.load(Ordering::Relaxed) {
+            self.continued.listen().boxed()
+        } else {
+            future::ready(()).boxed()
         }
     }
 }

@@ -469,17 +469,12 @@ fn any_flipped_bit_in_a_record_without_a_value_is_gone_after_restarts() {
     {
         let name = format!("{is_bare}{bit}");
         let key = RegisterKey::new('k', &name);
-        let operation = match is_bare {
-            true => Operation::Prepare { key, ballot, soft: false },
-            false => {
-                let empty = Accept {
-                    key,
-                    value: "".into(),
-                    recent: Vec::new(),
-                    ..list_accept(ballot, &a.view().list)
-                };
-                Operation::Accept(empty.into())
-            }
+        let operation = if is_bare {
+            Operation::Prepare { key, ballot, soft: false }
+        } else {
+            let empty =
+                Accept { key, value: "".into(), recent: Vec::new(), ..list_accept(ballot, &a.view().list) };
+            Operation::Accept(empty.into())
         };
         (0..3).for_each(|node| _ = cluster.nodes.run_by(list, node, &operation));
         keys.push(format!("{{majorityd}}:r:k:{name}"));

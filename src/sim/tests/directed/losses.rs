@@ -230,13 +230,10 @@ fn lost_write_does_not_come_back_from_a_daemon() {
             add(&cluster, &a, 100);
             let before = snapshots(&cluster);
             add(&cluster, &a, 50);
-            match has_new_id {
-                false => power_cut(&cluster, before, &[&a]),
-                true => cluster
-                    .nodes
-                    .servers
-                    .iter()
-                    .for_each(|server| server.edit(|all| *all = Keyspace::default())),
+            if !has_new_id {
+                power_cut(&cluster, before, &[&a])
+            } else {
+                cluster.nodes.servers.iter().for_each(|server| server.edit(|all| *all = Keyspace::default()))
             }
             cluster.advance(RECOVERED);
             let read = balance(&cluster, &a).expect("it has recovered").parse().unwrap_or(0);

@@ -206,9 +206,10 @@ impl<K: Subject> Cluster<K> {
 
     pub fn steps(&mut self, state: &State, steps: &mut Steps) {
         for daemon in 0..self.scene.clients.len() {
-            match self.scene.has_bystander && daemon == BYSTANDER {
-                true => self.steps_of_bystander(state, steps),
-                false => self.steps_of_daemon(state, daemon, steps),
+            if self.scene.has_bystander && daemon == BYSTANDER {
+                self.steps_of_bystander(state, steps)
+            } else {
+                self.steps_of_daemon(state, daemon, steps)
             }
         }
         self.steps_of_collector(state, steps);

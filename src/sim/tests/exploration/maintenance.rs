@@ -80,9 +80,10 @@ impl<K: Subject> Cluster<K> {
         for column in &mut next.columns {
             column.replies[COLLECTOR] = None;
             // The bystander meets no late requests.
-            column.node = match self.scene.has_bystander {
-                true => self.nodes.run(column.node, forget, state.now).0,
-                false => self.nodes.leave_behind(column.node, forget),
+            column.node = if self.scene.has_bystander {
+                self.nodes.run(column.node, forget, state.now).0
+            } else {
+                self.nodes.leave_behind(column.node, forget)
             };
         }
         steps.push((Event::Removes, next));

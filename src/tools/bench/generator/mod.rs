@@ -93,9 +93,10 @@ pub async fn run<W: Work>(
             });
             let caller = Caller { runtime: runtime.clone(), tally: tally.clone(), window, schedule };
             let (sender, ended) = oneshot::channel::<()>();
-            let given_up = match work.needs_others() {
-                true => runtime.clock.sleep_until(window.until + GIVE_UP_AFTER).boxed(),
-                false => future::pending().boxed(),
+            let given_up = if work.needs_others() {
+                runtime.clock.sleep_until(window.until + GIVE_UP_AFTER).boxed()
+            } else {
+                future::pending().boxed()
             };
             let task = async move {
                 future::select(pin!(caller.run(work)), given_up).await;

@@ -128,9 +128,10 @@ impl KeyCheck {
         version: u64,
         call: &Rc<SeenCall>,
     ) {
-        let result = match version == wanted {
-            true => Err(("refused a write for the version that it has", vec![])),
-            false => is_not_before(floor, (version, false)),
+        let result = if version == wanted {
+            Err(("refused a write for the version that it has", vec![]))
+        } else {
+            is_not_before(floor, (version, false))
         };
         self.conclude(judge, result, (version, false), call);
     }
@@ -140,9 +141,10 @@ impl KeyCheck {
         let deletes = self.writes.values().filter(|write| write.is_delete && write.refusal.is_none());
         let mut versions = deletes.filter_map(|write| write.replaces).chain([self.forgotten_delete]);
         let KeyFloor((version, is_deleted), _) = *floor;
-        let result = match is_deleted || versions.any(|deleted| deleted >= version) {
-            true => Ok(()),
-            false => Err(("has lost its value", floor.1.iter().cloned().collect())),
+        let result = if is_deleted || versions.any(|deleted| deleted >= version) {
+            Ok(())
+        } else {
+            Err(("has lost its value", floor.1.iter().cloned().collect()))
         };
         self.conclude(judge, result, floor.0, call);
     }

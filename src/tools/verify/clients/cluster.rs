@@ -63,14 +63,11 @@ async fn pass_on(
     let (Outcome::Done(found), again) = at(caller, starting_at(daemons, writer), get.clone()).await else {
         return None;
     };
-    match has_it(found) {
-        true => {
-            let text = format!("{} has key {:?}, and {} does not", write.daemon, get.key, read.daemon);
-            run.judge.fail(Guarantee::OneCluster, text, [&write, &read, &again]);
-        }
-        false => {
-            run.judge.fail(Guarantee::Keys, format!("key {:?} has lost its value", get.key), [&write, &again])
-        }
+    if has_it(found) {
+        let text = format!("{} has key {:?}, and {} does not", write.daemon, get.key, read.daemon);
+        run.judge.fail(Guarantee::OneCluster, text, [&write, &read, &again]);
+    } else {
+        run.judge.fail(Guarantee::Keys, format!("key {:?} has lost its value", get.key), [&write, &again])
     }
     Some(())
 }

@@ -60,9 +60,10 @@ async fn add(caller: &mut Caller<'_>, key: &str, space: &Space, check: &RefCell<
     for _ in (0..ROUND_CALLS).take_while(|_| run.now() < end && !run.is_ending()) {
         caller.pace().await;
         // A key keeps the two kinds of ids by different rules.
-        let request_id = Some(match caller.random.bool() {
-            true => numbered.draw(runtime.clock.wall_unix_ms(), &*runtime.entropy),
-            false => new_id(),
+        let request_id = Some(if caller.random.bool() {
+            numbered.draw(runtime.clock.wall_unix_ms(), &*runtime.entropy)
+        } else {
+            new_id()
         });
         let request = v1::IncrementRequest {
             key: key.to_owned(),

@@ -151,19 +151,15 @@ impl Flow<'_> {
             let queue = self.queue.clone();
             let lease = lease.clone();
             self.check.borrow_mut().begin_ack(number, token);
-            let (outcome, call) = match has_effect {
-                true => {
-                    let increment = v1::effect::Increment {
-                        key: self.counter.clone(),
-                        delta: None,
-                        ttl: self.space.key_ttl,
-                    };
-                    let effects = vec![v1::Effect { effect: Some(v1::effect::Effect::Increment(increment)) }];
-                    caller
-                        .call(v1::AckThenRequest { queue, lease: Some(lease), effects, ..Default::default() })
-                        .await
-                }
-                false => caller.call(v1::AckRequest { queue, leases: vec![lease] }).await,
+            let (outcome, call) = if has_effect {
+                let increment =
+                    v1::effect::Increment { key: self.counter.clone(), delta: None, ttl: self.space.key_ttl };
+                let effects = vec![v1::Effect { effect: Some(v1::effect::Effect::Increment(increment)) }];
+                caller
+                    .call(v1::AckThenRequest { queue, lease: Some(lease), effects, ..Default::default() })
+                    .await
+            } else {
+                caller.call(v1::AckRequest { queue, leases: vec![lease] }).await
             };
             self.check.borrow_mut().acked(&run.judge, number, token, &outcome, &call);
             if matches!(outcome, Outcome::Done(_)) || run.is_ending() {
@@ -189,9 +185,10 @@ impl Flow<'_> {
         let give_up = run.now() + LAST_AUDIT;
         let mut left = self.check.borrow().overdue(Time::MAX);
         while let Some(&number) = left.last().filter(|_| run.now() < give_up) {
-            match self.is_there(caller, number).await {
-                true => left.truncate(left.len() - 1),
-                false => run.sleep(PAUSE).await,
+            if self.is_there(caller, number).await {
+                left.truncate(left.len() - 1)
+            } else {
+                run.sleep(PAUSE).await
             }
         }
         if !left.is_empty() {

@@ -77,19 +77,16 @@ impl Client<'_> {
         // With an id, the daemon repeats a write by itself. Both ways are checked.
         let key = self.key.to_owned();
         let request_id = self.caller.random.bool().then(new_id);
-        let (outcome, call) = match is_delete {
-            true => {
-                let request = v1::DeleteRequest { key, version: replaces, request_id, ..Default::default() };
-                let (outcome, call) = self.caller.call(request).await;
-                (outcome.map(|is_deleted| replaces.filter(|_| is_deleted)), call)
-            }
-            false => {
-                let precondition = replaces.map(v1::set_request::Precondition::Version);
-                let request =
-                    v1::SetRequest { precondition, request_id, ..self.space.set(key, number.to_string()) };
-                let (outcome, call) = self.caller.call(request).await;
-                (outcome.map(Some), call)
-            }
+        let (outcome, call) = if is_delete {
+            let request = v1::DeleteRequest { key, version: replaces, request_id, ..Default::default() };
+            let (outcome, call) = self.caller.call(request).await;
+            (outcome.map(|is_deleted| replaces.filter(|_| is_deleted)), call)
+        } else {
+            let precondition = replaces.map(v1::set_request::Precondition::Version);
+            let request =
+                v1::SetRequest { precondition, request_id, ..self.space.set(key, number.to_string()) };
+            let (outcome, call) = self.caller.call(request).await;
+            (outcome.map(Some), call)
         };
         let mut check = self.check.borrow_mut();
         let found = match &outcome {

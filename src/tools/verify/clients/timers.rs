@@ -159,16 +159,16 @@ impl Timer<'_> {
             let took = call.answered - start.sent;
             seen_running += call.sent.saturating_sub(latest).min(STEP_MAX);
             latest = call.sent;
-            let text = match has_ended {
-                true if took >= self.length.mul_f64(EARLY_MAX) => return run.judge.pass(Guarantee::Timers),
-                true => format!("{what}, but ended within {}", length(took)),
-                false if seen_running > self.length * LATE_FACTOR + LATE_MARGIN => {
-                    format!("{what}, but had not ended after {}", length(call.sent - start.answered))
+            let text = if has_ended {
+                if took >= self.length.mul_f64(EARLY_MAX) {
+                    return run.judge.pass(Guarantee::Timers);
                 }
-                false => {
-                    run.sleep(POLL_PAUSE.max(self.length / 30)).await;
-                    continue;
-                }
+                format!("{what}, but ended within {}", length(took))
+            } else if seen_running > self.length * LATE_FACTOR + LATE_MARGIN {
+                format!("{what}, but had not ended after {}", length(call.sent - start.answered))
+            } else {
+                run.sleep(POLL_PAUSE.max(self.length / 30)).await;
+                continue;
             };
             return run.judge.fail(Guarantee::Timers, text, [start, &call]);
         }

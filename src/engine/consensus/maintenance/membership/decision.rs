@@ -69,10 +69,12 @@ pub(super) fn next_step(state: ListState, answers: &[ListAnswer], facts: Facts) 
             let is_unconfirmed = list.founding;
             mutant!(FoundingServed, let is_unconfirmed = false);
             let all_count = answers.iter().all(|answer| list.counts(answer.node, answer.incarnation));
-            match is_unconfirmed {
-                false => Step::Serve(Box::new(Committed { record, list, behind, wait })),
-                true if all_count || answers.len() < facts.size.nodes() => Step::ConfirmFounding,
-                true => Step::FoundAgain(list),
+            if !is_unconfirmed {
+                Step::Serve(Box::new(Committed { record, list, behind, wait }))
+            } else if all_count || answers.len() < facts.size.nodes() {
+                Step::ConfirmFounding
+            } else {
+                Step::FoundAgain(list)
             }
         }
         ListState::Unfinished { list, .. } => Step::Finish(list),

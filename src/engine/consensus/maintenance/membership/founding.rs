@@ -65,15 +65,18 @@ impl Founder {
             "all servers are empty, but they have had a cluster. If it has moved to other servers, correct \
              nodes.addresses; if its data is lost, stop all holders or wait for locks.ttl_max, and then {command}"
         );
-        match self.has_lost_everything() {
-            true if has_served && !is_manual && self.settings.recovery != RecoveryMode::Manual => None,
-            true => Some(lost),
-            false if self.settings.bootstrap => None,
-            false if note.is_some() && !has_served => Some(lost),
-            false => is_manual.then(|| {
+        if self.has_lost_everything() {
+            let founds_again = has_served && !is_manual && self.settings.recovery != RecoveryMode::Manual;
+            (!founds_again).then_some(lost)
+        } else if self.settings.bootstrap {
+            None
+        } else if note.is_some() && !has_served {
+            Some(lost)
+        } else {
+            is_manual.then(|| {
                 format!("all servers are empty, and cluster.founding is \"manual\": if the cluster is new, {command}. If it \
                      has lost its data, first stop all holders, or wait for locks.ttl_max")
-            }),
+            })
         }
     }
 

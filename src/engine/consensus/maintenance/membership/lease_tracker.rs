@@ -60,9 +60,10 @@ impl LeaseTracker {
         if self.limits.0 != was {
             self.limits = (was, now);
         }
-        let saved = match list.leases.allow(wanted.max(settings.ttl_default)) {
-            true => Saved::default(),
-            false => self.persistence.check(cluster, list, record, answers).await,
+        let saved = if list.leases.allow(wanted.max(settings.ttl_default)) {
+            Saved::default()
+        } else {
+            self.persistence.check(cluster, list, record, answers).await
         };
         if let Some(note) = self.persistence.note_policies(cluster, list, answers).await {
             return Some(note);

@@ -341,9 +341,10 @@ impl Membership {
         let length = if list.founding { PATIENCE } else { PATIENCE / 10 };
         let now = self.cluster.runtime.clock.now();
         if self.patience.has_turn(&self.cluster) && self.patience.has_waited(length, now) {
-            match list.founding {
-                true => self.founder.found(Some(list)).await,
-                false => _ = rounds::change(&self.cluster, None).await,
+            if list.founding {
+                self.founder.found(Some(list)).await
+            } else {
+                rounds::change(&self.cluster, None).await;
             }
         }
     }

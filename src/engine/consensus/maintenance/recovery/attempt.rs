@@ -99,9 +99,10 @@ impl Attempt<'_> {
         let joining = new.entries.iter().filter(|entry| entry.state == MemberState::Joining);
         *joins = joining.map(|entry| entry.incarnation).collect();
         let confirm = MemberChange::ConfirmRecovery { entries: new.entries.clone() };
-        match rounds::change(cluster, Some(confirm)).await {
-            true => Ok(()),
-            false => Err("the member list could not be confirmed"),
+        if rounds::change(cluster, Some(confirm)).await {
+            Ok(())
+        } else {
+            Err("the member list could not be confirmed")
         }
     }
 
@@ -202,9 +203,10 @@ impl Attempt<'_> {
         let kept = old.nodes().flat_map(|(node, entry)| witnesses.sighted_before(node, entry.incarnation));
         let report = DaemonReport { sightings: kept.chain(sighted).collect(), ..DaemonReport::default() };
         let nodes = witnesses.0.iter().map(|witness| witness.node).collect();
-        match rounds::reports(self.cluster, nodes, report).await.len() == witnesses.0.len() {
-            true => Ok(()),
-            false => Err("not all nodes stored the locations"),
+        if rounds::reports(self.cluster, nodes, report).await.len() == witnesses.0.len() {
+            Ok(())
+        } else {
+            Err("not all nodes stored the locations")
         }
     }
 

@@ -177,9 +177,8 @@ impl<K: Kind> Proposer<K> {
     }
 
     pub(super) fn result(&mut self, outcome: ChangeOutcome<K::Answer>) -> RoundResult<K> {
-        let of = |change: &RoundChange<K>| match change.cancellation.is_withdrawn() {
-            true => ChangeOutcome::Withdrawn,
-            false => outcome.clone(),
+        let of = |change: &RoundChange<K>| {
+            if change.cancellation.is_withdrawn() { ChangeOutcome::Withdrawn } else { outcome.clone() }
         };
         let outcomes = self.changes.iter().map(of).collect();
         let unreadable = match outcome {

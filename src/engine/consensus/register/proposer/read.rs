@@ -39,11 +39,14 @@ impl<K: Kind> Proposer<K> {
         if !agreement.may_answer_read() {
             // The slow nodes may show that the write has been finished.
             let needs_all = agreement.highest.is_some_and(|record| record.ballot.is_fast());
-            return match tally.outstanding() > 0 {
-                true if needs_all => Action::Wait(Some(wait_for_all(context.now.since(self.sent_at)))),
-                true => Action::Wait(Some(MORE_ANSWERS_WAIT)),
-                false if needs_all && answers.len() < self.size.nodes() => self.prepare(false, context),
-                false => self.read_again(context),
+            return if tally.outstanding() > 0 {
+                let wait =
+                    if needs_all { wait_for_all(context.now.since(self.sent_at)) } else { MORE_ANSWERS_WAIT };
+                Action::Wait(Some(wait))
+            } else if needs_all && answers.len() < self.size.nodes() {
+                self.prepare(false, context)
+            } else {
+                self.read_again(context)
             };
         }
         let records = || answers.iter().filter_map(|(_, record)| record.as_ref());

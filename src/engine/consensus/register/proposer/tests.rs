@@ -741,9 +741,10 @@ fn unknown_change_on_absent_needs_a_low_floor() {
         let mut bench = Bench { proposer: bench.proposer.after_unknown(ballot(90, ME)), ..bench };
         prepare_of(&bench.start());
         let step = bench.two_reply(&reply);
-        match applied {
-            true => drop(accept_of(&step)),
-            false => assert_eq!(result_of(step).outcomes, [ChangeOutcome::Unknown], "{reply:?}"),
+        if applied {
+            drop(accept_of(&step))
+        } else {
+            assert_eq!(result_of(step).outcomes, [ChangeOutcome::Unknown], "{reply:?}")
         }
     }
 }

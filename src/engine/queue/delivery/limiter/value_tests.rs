@@ -187,9 +187,10 @@ proptest! {
             now += pause;
             delivered.retain(|time| now - time <= PERIOD.as_secs());
             for _ in 0..count {
-                match deliver(&mut limiter, &limits, "a") {
-                    true => delivered.push(now),
-                    false => prop_assert!(delivered.len() + rate.div_ceil(32) > rate, "refused too early"),
+                if deliver(&mut limiter, &limits, "a") {
+                    delivered.push(now);
+                } else {
+                    prop_assert!(delivered.len() + rate.div_ceil(32) > rate, "refused too early");
                 }
                 prop_assert!(delivered.len() <= rate, "{} deliveries in one period", delivered.len());
                 prop_assert!(LimiterKind::stamps(&limiter.value).len() <= 32, "more than 32 parts");

@@ -88,7 +88,7 @@ servers:
   onePerHost: true
   # Half of the memory limit, because a backlog can take a server above it, and rewriting the
   # append-only file copies data. Take a third for items below 500 bytes
-  # (docs/guides/sizing.md#full-servers). The chart refuses more than the limit.
+  # (docs/guides/sizing.md#memory). The chart refuses more than the limit.
   maxmemory: 512mb
   # If all servers stop at once, `everysec` may lose a second of changes. `always` loses nothing,
   # but every write waits for the disk.

@@ -578,9 +578,15 @@ fn words_of_tls(details: &str) -> Option<String> {
 /// A timeout, or a name server that does not answer, may concern this machine alone. The texts are those of
 /// glibc and musl.
 pub(super) fn is_down(reason: &str) -> bool {
-    ["Connection refused", "Name or service not known", "Name does not resolve", "No address associated"]
-        .iter()
-        .any(|words| reason.contains(words))
+    [
+        "Connection refused",
+        "Name or service not known",
+        "No address associated",
+        "Name does not resolve",
+        "Name has no usable address",
+    ]
+    .iter()
+    .any(|words| reason.contains(words))
 }
 
 /// The code of an error reply, such as `NOSCRIPT`; `None` if the error did not come from the
@@ -670,6 +676,20 @@ pub(super) fn call_error(error: &Error) -> (CallError, bool) {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn name_without_an_address_is_down_with_either_c_library() {
+        let is_down = |text: &str| is_down(&format!("failed to lookup address information: {text}"));
+        // EAI_NONAME, EAI_NODATA and EAI_AGAIN.
+        let glibc = [
+            "Name or service not known",
+            "No address associated with hostname",
+            "Temporary failure in name resolution",
+        ];
+        let musl = ["Name does not resolve", "Name has no usable address", "Try again"];
+        assert_eq!(glibc.map(is_down), [true, true, false]);
+        assert_eq!(musl.map(is_down), [true, true, false]);
+    }
 
     #[test]
     fn errors_of_the_system_and_of_tls_are_in_words() {

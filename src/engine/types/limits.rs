@@ -129,7 +129,7 @@ pub const LOCKS_TOGETHER_MAX: usize = 64;
 pub const TTL_FLOOR: Duration = Duration::from_millis(100);
 /// Longest TTL that may be configured. With a day, all sums of milliseconds stay far below 2^53.
 pub const TTL_CEILING: Duration = Duration::from_secs(86_400);
-/// Default maximum number of client connections. Each needs a file descriptor, and about 42 KB
+/// Default maximum number of client connections. Each needs a file descriptor, and about 30 KB
 /// when idle (`benches/memory`).
 pub const CONNECTIONS_MAX: usize = 10_000;
 /// Number of files that a daemon needs besides client connections: connections to nodes and

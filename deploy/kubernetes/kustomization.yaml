@@ -33,7 +33,7 @@ configMapGenerator:
 images:
   - name: majorityd
     newName: majorityd
-    newTag: 1.1.0
+    newTag: 1.2.0
   - name: redis
     newName: redis
     newTag: 7-bookworm

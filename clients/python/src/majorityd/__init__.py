@@ -33,7 +33,7 @@ from majorityd.errors import (
     Unavailable,
 )
 
-__version__ = "1.1.0"
+__version__ = "1.2.0"
 
 connect = Client
 

@@ -10,7 +10,7 @@ use axum::response::Response;
 use axum::routing::{get, post};
 use http::header::ACCEPT;
 use http::{HeaderMap, StatusCode};
-use maud::{Markup, html};
+use maud::{Html, html};
 use serde::Deserialize;
 
 use super::actions::{self, Action};
@@ -235,7 +235,7 @@ async fn show_lock(State(console): State<Arc<Console>>, headers: HeaderMap, quer
     answer(&frame, &asked.name, &html! { h1 { "Lock " (asked.name) } }, &live)
 }
 
-async fn one_lock(console: &Console, viewer: &Viewer, frame: &Frame, name: &LockName) -> Markup {
+async fn one_lock(console: &Console, viewer: &Viewer, frame: &Frame, name: &LockName) -> Html {
     let (lock, inventory) =
         futures::join!(console.locks.get(name, console.deadline()), console.inventory(DAEMONS_SHOWN));
     let Ok(lock) = lock else { return unread() };
@@ -319,7 +319,7 @@ async fn one_queue(
     frame: &Frame,
     name: &QueueName,
     asked: &Asked,
-) -> Result<Markup, QueueError> {
+) -> Result<Html, QueueError> {
     let view = console.queues.get(name, console.deadline()).await?;
     // Dead items are the reason why most people come.
     let default = if view.counts.dead > 0 { ItemState::Dead } else { ItemState::Ready };
@@ -391,12 +391,12 @@ async fn show_cluster(State(console): State<Arc<Console>>, headers: HeaderMap) -
     answer(&frame, "Cluster", &html! {}, &live)
 }
 
-fn answer(frame: &Frame, title: &str, top: &Markup, live: &Markup) -> Response {
+fn answer(frame: &Frame, title: &str, top: &Html, live: &Html) -> Response {
     respond(StatusCode::OK, HTML, pages::page(frame, title, top, Some(live)))
 }
 
 /// The viewer may have the right to some names.
-fn denied_list(denial: &Denial) -> Markup {
+fn denied_list(denial: &Denial) -> Html {
     let may_search = matches!(denial, Denial::Forbidden(_));
     html! {
         (denied(denial))
@@ -405,7 +405,7 @@ fn denied_list(denial: &Denial) -> Markup {
 }
 
 /// The errors of names complete the sentence.
-fn bad_name(error: &dyn std::error::Error) -> Markup {
+fn bad_name(error: &dyn std::error::Error) -> Html {
     html! { p.empty { "A name " (error) "." } }
 }
 

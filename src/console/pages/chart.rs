@@ -1,6 +1,6 @@
 //! Small charts of the last hour, as SVG.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use crate::console::history::SPAN;
 use crate::runtime::Moment;
@@ -12,7 +12,7 @@ const HEIGHT: f64 = 40.0;
 const GAP: f64 = 8.0;
 
 /// Draws values over the last hour, up to `now`. `label` describes the chart for screen readers.
-pub(super) fn chart(label: &str, now: Moment, values: impl Iterator<Item = (Moment, f64)>) -> Markup {
+pub(super) fn chart(label: &str, now: Moment, values: impl Iterator<Item = (Moment, f64)>) -> Html {
     let values: Vec<(f64, f64)> = values
         .filter(|(at, _)| now.since(*at) <= SPAN)
         .map(|(at, value)| (WIDTH * (1.0 - now.since(at).as_secs_f64() / SPAN.as_secs_f64()), value))

@@ -1,6 +1,6 @@
 //! The cluster: nodes, daemons, events and the settings of this daemon.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::{Frame, ago, span};
 use crate::consensus::{
@@ -16,7 +16,7 @@ pub(in crate::console) fn cluster(
     status: &ClusterStatus,
     is_stopping: bool,
     inventory: Option<&ClusterInventory>,
-) -> Markup {
+) -> Html {
     let daemon = &status.daemon;
     html! {
         (health(&Health::of(status, is_stopping)))
@@ -46,7 +46,7 @@ pub(in crate::console) fn cluster(
     }
 }
 
-pub(super) fn health(health: &Health) -> Markup {
+pub(super) fn health(health: &Health) -> Html {
     let (class, title) = match health.level {
         Level::Good => ("good", "The cluster is healthy"),
         Level::Warning => ("warning", "The cluster needs attention"),
@@ -65,7 +65,7 @@ pub(super) fn health(health: &Health) -> Markup {
     }
 }
 
-fn nodes(nodes: &[NodeStatus]) -> Markup {
+fn nodes(nodes: &[NodeStatus]) -> Html {
     html! {
         div.scroll { table {
             thead { tr {
@@ -114,7 +114,7 @@ fn member_state(node: &NodeStatus) -> String {
     }
 }
 
-fn daemons(frame: &Frame, status: &ClusterStatus, inventory: &ClusterInventory) -> Markup {
+fn daemons(frame: &Frame, status: &ClusterStatus, inventory: &ClusterInventory) -> Html {
     let more = inventory.daemon_count.saturating_sub(inventory.daemons.len() as u64);
     html! {
         div.scroll { table {
@@ -133,7 +133,7 @@ fn daemons(frame: &Frame, status: &ClusterStatus, inventory: &ClusterInventory) 
 }
 
 /// The latest events, the latest first.
-pub(super) fn events(events: &[ClusterEvent], most: usize, now_unix_ms: u64) -> Markup {
+pub(super) fn events(events: &[ClusterEvent], most: usize, now_unix_ms: u64) -> Html {
     html! {
         @if events.is_empty() { p.empty { "This daemon has seen no events yet." } }
         @else {

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::{Action, Frame, empty_page, link, search, span};
 use crate::consensus::ClusterInventory;
@@ -10,11 +10,11 @@ use crate::lock::{HolderView, LockPage, LockView, WaitingClient};
 use crate::types::ids::ProposerId;
 use crate::types::token::Token;
 
-pub(in crate::console) fn list_top(prefix: &str) -> Markup {
+pub(in crate::console) fn list_top(prefix: &str) -> Html {
     html! { h1 { "Locks" } (search("locks", prefix, "Locks")) }
 }
 
-pub(in crate::console) fn list(frame: &Frame, page: &LockPage, prefix: &str) -> Markup {
+pub(in crate::console) fn list(frame: &Frame, page: &LockPage, prefix: &str) -> Html {
     html! {
         @if page.locks.is_empty() && page.next.is_some() {
             (empty_page())
@@ -34,7 +34,7 @@ pub(in crate::console) fn list(frame: &Frame, page: &LockPage, prefix: &str) -> 
     }
 }
 
-fn row(frame: &Frame, lock: &LockView) -> Markup {
+fn row(frame: &Frame, lock: &LockView) -> Html {
     html! {
         tr {
             td { a href=(link("lock", &[("name", lock.name.as_str())])) { (lock.name) } }
@@ -75,7 +75,7 @@ pub(in crate::console) struct OneLock<'a> {
     pub may_release: bool,
 }
 
-pub(in crate::console) fn lock(frame: &Frame, shown: &OneLock<'_>) -> Markup {
+pub(in crate::console) fn lock(frame: &Frame, shown: &OneLock<'_>) -> Html {
     let OneLock { lock, .. } = shown;
     let is_shared = lock.holders.iter().any(|holder| holder.is_shared);
     html! {
@@ -95,7 +95,7 @@ pub(in crate::console) fn lock(frame: &Frame, shown: &OneLock<'_>) -> Markup {
     }
 }
 
-fn holders(frame: &Frame, lock: &LockView, may_release: bool) -> Markup {
+fn holders(frame: &Frame, lock: &LockView, may_release: bool) -> Html {
     html! {
         div.scroll { table {
             thead { tr { th { "Holder" } th { "Held for" } th { "Time left" } @if may_release { th {} } th.number { "Fencing token" } th { "Attributes" } } }
@@ -111,7 +111,7 @@ fn holders(frame: &Frame, lock: &LockView, may_release: bool) -> Markup {
     }
 }
 
-fn release_button(lock: &LockView, holder: &HolderView) -> Markup {
+fn release_button(lock: &LockView, holder: &HolderView) -> Html {
     let name = lock.name.as_str();
     let owner = holder.owner.as_str();
     let confirm = format!(
@@ -121,7 +121,7 @@ fn release_button(lock: &LockView, holder: &HolderView) -> Markup {
     Action { path: "actions/release", name: "Release", of: owner, confirm, fields }.button()
 }
 
-fn waiters(shown: &OneLock<'_>) -> Markup {
+fn waiters(shown: &OneLock<'_>) -> Html {
     let elsewhere = shown.lock.waiting.iter().filter(|(daemon, _)| *daemon != shown.this_daemon);
     let host = |daemon: ProposerId| {
         let known = shown.inventory.and_then(|inventory| inventory.daemon(daemon));

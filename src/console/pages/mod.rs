@@ -14,7 +14,7 @@ pub(super) mod schedules;
 
 use std::time::Duration;
 
-use maud::{DOCTYPE, Markup, html};
+use maud::{DOCTYPE, Html, html};
 
 use super::viewer::Denial;
 use crate::runtime::Moment;
@@ -70,7 +70,7 @@ pub(super) enum Visitor {
 }
 
 /// A whole page. `top` stays, and the script updates `live`, if there is one.
-pub(super) fn page(frame: &Frame, title: &str, top: &Markup, live: Option<&Markup>) -> String {
+pub(super) fn page(frame: &Frame, title: &str, top: &Html, live: Option<&Html>) -> String {
     let root = frame.root;
     let named = Some(&frame.cluster).filter(|cluster| *cluster != DEFAULT_NAME);
     let page = html! {
@@ -135,7 +135,7 @@ pub(super) fn link(path: &str, query: &[(&str, &str)]) -> String {
 }
 
 /// Says why a part of a page is missing.
-pub(super) fn denied(denial: &Denial) -> Markup {
+pub(super) fn denied(denial: &Denial) -> Html {
     html! {
         @match denial {
             Denial::SignIn(text) => p.empty { (text) " " a href="sign-in" { "Sign in" } },
@@ -145,7 +145,7 @@ pub(super) fn denied(denial: &Denial) -> Markup {
 }
 
 /// Says that the data of a page is missing.
-pub(super) fn unread() -> Markup {
+pub(super) fn unread() -> Html {
     html! {
         p.notice.bad {
             "This can't be shown now, because too few nodes have answered. "
@@ -155,12 +155,12 @@ pub(super) fn unread() -> Markup {
 }
 
 /// For a page of a list that has met only removed entries.
-fn empty_page() -> Markup {
+fn empty_page() -> Html {
     html! { p.empty { "None on this page, but more may follow." } }
 }
 
 /// Explains the dialog that follows.
-pub(super) fn sign_in() -> Markup {
+pub(super) fn sign_in() -> Html {
     html! {
         h1 { "Sign in" }
         p { "Your browser will ask for a name and a password. Enter your access token as the password. The name does not matter." }
@@ -185,7 +185,7 @@ pub(super) fn count(number: u64, one: &str, many: &str) -> String {
 }
 
 /// A search for names with a prefix.
-fn search(path: &str, prefix: &str, what: &str) -> Markup {
+fn search(path: &str, prefix: &str, what: &str) -> Html {
     html! {
         form.search action=(path) role="search" {
             input type="search" name="prefix" value=(prefix) placeholder=(format!("{what} that start with …"))
@@ -207,7 +207,7 @@ struct Action<'a> {
 }
 
 impl Action<'_> {
-    fn button(&self) -> Markup {
+    fn button(&self) -> Html {
         html! {
             form method="post" action=(self.path) data-confirm=[Some(displayed(&self.confirm)).filter(|text| !text.is_empty())] {
                 @for (name, value) in &self.fields { input type="hidden" name=(name) value=(value); }

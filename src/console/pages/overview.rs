@@ -4,7 +4,7 @@ use std::cmp::Reverse;
 use std::sync::Arc;
 use std::time::Duration;
 
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::chart::{chart, short};
 use super::{Frame, cluster, count, denied, link, memory, span};
@@ -49,7 +49,7 @@ pub(in crate::console) enum CheckedQueues<'a> {
     Read { queues: &'a [QueueView], has_more: bool, cut_after: Option<usize> },
 }
 
-pub(in crate::console) fn overview(frame: &Frame, shown: &Overview<'_>) -> Markup {
+pub(in crate::console) fn overview(frame: &Frame, shown: &Overview<'_>) -> Html {
     html! {
         (cluster::health(&Health::of(shown.status, shown.is_stopping)))
         (figures(frame, shown))
@@ -66,7 +66,7 @@ pub(in crate::console) fn overview(frame: &Frame, shown: &Overview<'_>) -> Marku
     }
 }
 
-fn figures(frame: &Frame, shown: &Overview<'_>) -> Markup {
+fn figures(frame: &Frame, shown: &Overview<'_>) -> Html {
     let recent = shown.recent;
     let rates = shown.calls.iter().map(|figures| (figures.at, figures.per_second));
     let medians = shown.calls.iter().filter_map(|figures| Some((figures.at, figures.median?)));
@@ -95,11 +95,11 @@ fn figures(frame: &Frame, shown: &Overview<'_>) -> Markup {
     }
 }
 
-pub(super) fn tile(title: &str, value: &str, chart: Option<Markup>) -> Markup {
+pub(super) fn tile(title: &str, value: &str, chart: Option<Html>) -> Html {
     html! { div.tile { (tile_text(title, value)) @if let Some(chart) = chart { (chart) } } }
 }
 
-fn tile_text(title: &str, value: &str) -> Markup {
+fn tile_text(title: &str, value: &str) -> Html {
     html! { span.title { (title) } strong { (value) } }
 }
 
@@ -121,7 +121,7 @@ fn complaint(queue: &QueueView) -> Option<String> {
     (!all.is_empty()).then(|| all.join(", "))
 }
 
-fn attention(checked: &CheckedQueues<'_>, has_quorum: bool) -> Markup {
+fn attention(checked: &CheckedQueues<'_>, has_quorum: bool) -> Html {
     html! {
         section {
             h2 { "Queues that need attention" }
@@ -139,7 +139,7 @@ fn attention(checked: &CheckedQueues<'_>, has_quorum: bool) -> Markup {
     }
 }
 
-fn complaints(queues: &[QueueView]) -> Markup {
+fn complaints(queues: &[QueueView]) -> Html {
     let mut found: Vec<_> = queues.iter().filter_map(|queue| Some((queue, complaint(queue)?))).collect();
     found.sort_by_key(|(queue, _)| std::cmp::Reverse(queue.counts.dead));
     let more = found.len().saturating_sub(QUEUES_SHOWN);
@@ -158,7 +158,7 @@ fn complaints(queues: &[QueueView]) -> Markup {
     }
 }
 
-fn largest(queues: &[QueueView]) -> Markup {
+fn largest(queues: &[QueueView]) -> Html {
     let mut queues: Vec<_> = queues.iter().filter(|queue| queue.bytes > 0).collect();
     queues.sort_by_key(|queue| Reverse(queue.bytes));
     html! { @if !queues.is_empty() {
@@ -176,7 +176,7 @@ fn largest(queues: &[QueueView]) -> Markup {
 }
 
 /// The busiest first.
-fn identities(all: &[(String, Arc<IdentityMeter>)]) -> Markup {
+fn identities(all: &[(String, Arc<IdentityMeter>)]) -> Html {
     let figures = |it: &IdentityMeter| {
         [it.connections.get(), it.in_flight.get(), it.calls.get(), it.limited.get(), it.denied.get()]
     };
@@ -198,7 +198,7 @@ fn identities(all: &[(String, Arc<IdentityMeter>)]) -> Markup {
     }
 }
 
-fn errors(errors: &[(&'static str, u64)]) -> Markup {
+fn errors(errors: &[(&'static str, u64)]) -> Html {
     html! {
         section {
             h2 { "Errors in the last hour" }

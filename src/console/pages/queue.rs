@@ -1,6 +1,6 @@
 //! One queue: its counts over the last hour, and its items by state.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::chart::{chart, short};
 use super::overview::tile;
@@ -45,7 +45,7 @@ pub(in crate::console) struct QueueRights {
     pub edit: bool,
 }
 
-pub(in crate::console) fn queue(frame: &Frame, shown: &OneQueue<'_>) -> Markup {
+pub(in crate::console) fn queue(frame: &Frame, shown: &OneQueue<'_>) -> Html {
     let OneQueue { queue, history, .. } = shown;
     let name = queue.queue.as_str();
     let counts = queue.counts;
@@ -88,7 +88,7 @@ pub(in crate::console) fn queue(frame: &Frame, shown: &OneQueue<'_>) -> Markup {
 }
 
 /// Finds one item by its id.
-pub(in crate::console) fn search(queue: &str, id: &str) -> Markup {
+pub(in crate::console) fn search(queue: &str, id: &str) -> Html {
     html! {
         form.search action="queue" role="search" {
             input type="hidden" name="name" value=(queue);
@@ -102,7 +102,7 @@ fn state_name(state: ItemState) -> &'static str {
     STATES.iter().find(|(known, ..)| *known == state).map_or("ready", |(_, name, _)| name)
 }
 
-fn queue_actions(shown: &OneQueue<'_>) -> Markup {
+fn queue_actions(shown: &OneQueue<'_>) -> Html {
     let queue = shown.queue;
     let rights = shown.rights;
     let name = queue.queue.as_str();
@@ -124,7 +124,7 @@ fn queue_actions(shown: &OneQueue<'_>) -> Markup {
     }
 }
 
-fn items(frame: &Frame, shown: &OneQueue<'_>) -> Markup {
+fn items(frame: &Frame, shown: &OneQueue<'_>) -> Html {
     let name = shown.queue.queue.as_str();
     let state = state_name(shown.state);
     html! {
@@ -148,7 +148,7 @@ fn item_details(
     item: &ItemView,
     blocker: Option<&ItemId>,
     rights: QueueRights,
-) -> Markup {
+) -> Html {
     let id = item.id.as_str();
     let is_removed = !matches!(item.ending, Ending::Acked | Ending::Unknown);
     let trail = &item.trail;

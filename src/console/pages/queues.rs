@@ -1,13 +1,13 @@
 //! The list of queues.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::chart::{chart, short};
 use super::{Frame, empty_page, link, memory, search, span};
 use crate::console::history::QueueSample;
 use crate::queue::{QueuePage, QueueView};
 
-pub(in crate::console) fn list_top(prefix: &str) -> Markup {
+pub(in crate::console) fn list_top(prefix: &str) -> Html {
     html! { h1 { "Queues" } (search("queues", prefix, "Queues")) }
 }
 
@@ -17,7 +17,7 @@ pub(in crate::console) fn list(
     page: &QueuePage,
     prefix: &str,
     history: impl Fn(&QueueView) -> Vec<QueueSample>,
-) -> Markup {
+) -> Html {
     html! {
         @if page.queues.is_empty() && page.next.is_some() {
             (empty_page())
@@ -39,7 +39,7 @@ pub(in crate::console) fn list(
     }
 }
 
-fn row(frame: &Frame, queue: &QueueView, history: &[QueueSample]) -> Markup {
+fn row(frame: &Frame, queue: &QueueView, history: &[QueueSample]) -> Html {
     let name = queue.queue.as_str();
     let to = |state| link("queue", &[("name", name), ("state", state)]);
     let ready = history.iter().map(|sample| (sample.at, sample.ready as f64));

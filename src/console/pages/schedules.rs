@@ -1,6 +1,6 @@
 //! The list of schedules.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::{Action, Frame, ago, empty_page, link, search};
 use crate::types::ids::ScheduleName;
@@ -11,7 +11,7 @@ const OVERDUE_MS: u64 = 60_000;
 /// Where the offset begins in a time like `2027-01-31T03:00:00+01:00`.
 const LOCAL_TIME_LENGTH: usize = 19;
 
-pub(in crate::console) fn list_top(prefix: &str) -> Markup {
+pub(in crate::console) fn list_top(prefix: &str) -> Html {
     html! { h1 { "Schedules" } (search("schedules", prefix, "Schedules")) }
 }
 
@@ -24,7 +24,7 @@ pub(in crate::console) fn list(
     next: Option<&str>,
     may_manage: impl Fn(&str) -> bool,
     may_put: impl Fn(&str) -> bool,
-) -> Markup {
+) -> Html {
     html! {
         @if page.is_empty() && next.is_some() {
             (empty_page())
@@ -51,7 +51,7 @@ fn row(
     schedule: &Schedule,
     may_manage: bool,
     may_put: impl Fn(&str) -> bool,
-) -> Markup {
+) -> Html {
     let queue = schedule.spec.queue.as_str();
     let timing = &schedule.spec.timing;
     let action = |path, title, confirm| {

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use majorityd_command::output::printable;
-use maud::{DOCTYPE, Markup, PreEscaped, html};
+use maud::{DOCTYPE, Html, html};
 
 use super::summary::{Report, verdict_text};
 use crate::verify::call::{clock_time, length};
@@ -26,7 +26,7 @@ pub fn page(report: &Report) -> String {
                 meta name="viewport" content="width=device-width, initial-scale=1";
                 meta http-equiv="Content-Security-Policy" content="default-src 'none'; style-src 'unsafe-inline'";
                 title { "majorityd verify: " (report.headline()) }
-                style { (PreEscaped(STYLE)) }
+                style { (Html::from_already_escaped_const(STYLE)) }
             }
             body {
                 h1 class=(class(report.verdict)) { (report.headline()) }
@@ -56,7 +56,7 @@ fn class(verdict: Conclusion) -> &'static str {
     }
 }
 
-fn guarantees(report: &Report) -> Markup {
+fn guarantees(report: &Report) -> Html {
     html! {
         table {
             tr { th { "Guarantee" } th.number { "Checks" } th { "Result" } }
@@ -71,7 +71,7 @@ fn guarantees(report: &Report) -> Markup {
     }
 }
 
-fn proofs(finding: &GuaranteeReport) -> Markup {
+fn proofs(finding: &GuaranteeReport) -> Html {
     let exact = |time: Duration| format!("{:.3} s", time.as_secs_f64());
     html! {
         @if !finding.proofs.is_empty() { h2.violated { "Violated: " (finding.text) } }
@@ -92,7 +92,7 @@ fn proofs(finding: &GuaranteeReport) -> Markup {
 }
 
 /// Calls and gaps over time, with a line at each event.
-fn timeline(report: &Report) -> Markup {
+fn timeline(report: &Report) -> Html {
     let slices = &report.timeline.slices;
     let slice = report.timeline.slice;
     let whole = slice * slices.len().max(1) as u32;
@@ -137,7 +137,7 @@ fn timeline(report: &Report) -> Markup {
     }
 }
 
-fn events(report: &Report) -> Markup {
+fn events(report: &Report) -> Html {
     let timeline = &report.timeline;
     html! {
         @if timeline.events.is_empty() {

@@ -25,6 +25,7 @@ const LEVEL_5_CHECKSUMS: &str = include_str!("../released/data/level-5-checksums
 const LEVEL_7: &str = include_str!("../released/data/level-7.txt");
 const LEVEL_8: &str = include_str!("../released/data/level-8.txt");
 const LEVEL_9: &str = include_str!("../released/data/level-9.txt");
+const LEVEL_9_IDLE_LISTS: &str = include_str!("../released/data/level-9-idle-lists.txt");
 /// The scores of two states of items differ by this.
 const STATE_SIZE: u64 = 1 << 50;
 /// The data belongs to a cluster with the default name.
@@ -121,6 +122,9 @@ fn shift(words: &mut [Vec<u8>], later_us: u64) {
     } else if key == b"{majorityd}:i:due" {
         let due: u64 = std::str::from_utf8(second).unwrap().parse().unwrap();
         *second = (due + later_us / 1_000_000).to_string().into_bytes();
+    } else if key == b"{majorityd}:i:idle" {
+        let minute: u64 = std::str::from_utf8(second).unwrap().parse().unwrap();
+        *second = (minute + later_us / 60_000_000).to_string().into_bytes();
     } else if key == b"{majorityd}:time" || key == b"{majorityd}:measured" {
         // In MessagePack, the microseconds of the years 2024 to 2031 begin with these bytes.
         let starts: Vec<_> =
@@ -260,6 +264,22 @@ async fn data_of_level_8_opens() {
 #[tokio::test]
 async fn data_of_level_9_opens() {
     finds_workflows(LEVEL_9).await;
+}
+
+#[tokio::test]
+async fn data_of_level_9_with_idle_lists_opens() {
+    finds_workflows(LEVEL_9_IDLE_LISTS).await;
+}
+
+/// The idle list of the queue has only a daemon that has died.
+#[tokio::test]
+async fn data_of_an_idle_list_opens() {
+    let (servers, ..) = restored(LEVEL_9_IDLE_LISTS);
+    assert!(servers.iter().all(|server| !server.keys("{majorityd}:i:w:awaited").is_empty()));
+    let daemon = DaemonProcess::start(&addresses(&servers), NAME).await;
+    assert_eq!(ask(&daemon, &["status", "--wait", "60s"]).0, Some(0));
+    assert_eq!(ask(&daemon, &["queue", "put", "awaited", "first"]).0, Some(0));
+    assert_eq!(drain(&daemon, "awaited"), "first ");
 }
 
 /// The counter has applied calls 1 to 130, and lists the last 128. Call 1 arrived as a repeat, so it is pinned.

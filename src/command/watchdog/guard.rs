@@ -63,6 +63,7 @@ impl<'a> Guard<'a> {
             }
             let read = rustix::io::read(&orders, &mut buffer)?;
             if read == 0 {
+                self.remember_descendants();
                 self.kill_due(Moment::FAR);
                 return Ok(());
             }
@@ -93,6 +94,16 @@ impl<'a> Guard<'a> {
                 }
             }
             Order::End => _ = self.commands.remove(&mark),
+        }
+    }
+
+    /// A dying process closes its pipe before its commands become orphans. If we have stopped a command's group by
+    /// then, the kernel sends it SIGHUP: see _exit(2). Its shell ends, and no parent leads to its jobs any more.
+    fn remember_descendants(&mut self) {
+        let Some(scope) = self.commands.values().map(|it| it.descendants.scope).max() else { return };
+        let table = ProcessTable::read(self.origin, scope);
+        for command in self.commands.values_mut() {
+            command.descendants.find(&table);
         }
     }
 
@@ -138,7 +149,12 @@ impl<'a> Guard<'a> {
 
     /// The process groups whose leaders have this mark. The command may be about to start.
     fn marked_groups(&self, mark: u64) -> Vec<Pid> {
-        let is_leader = |id: &Pid| rustix::process::getpgid(Some(*id)) == Ok(*id);
+        // A descendant that has called `setsid` leads a group, too. The command itself never leads a session.
+        let leads_session = |id| nix::unistd::getsid(Some(id)) == Ok(id);
+        let is_leader = |id: &Pid| {
+            rustix::process::getpgid(Some(*id)) == Ok(*id)
+                && !leads_session(nix::unistd::Pid::from_raw(id.as_raw_pid()))
+        };
         let give_up = self.clock.now() + APPEARS_WITHIN;
         loop {
             let marked = os::processes_with(&format!("{}={mark}", mark::VARIABLE));
@@ -160,6 +176,28 @@ mod tests {
     use crate::descendants::Known;
     use crate::process_table::ProcessId;
     use crate::watchdog::order::Group;
+
+    #[cfg(target_os = "linux")]
+    #[test]
+    fn announced_command_does_not_include_what_it_has_detached() {
+        use std::io::Read as _;
+        use std::os::unix::process::CommandExt as _;
+        use std::process::{Command, Stdio};
+
+        let mark = u64::from(std::process::id());
+        let mut child = Command::new("sh")
+            .args(["-c", "setsid sh -c 'echo; read end'; :"])
+            .env(mark::VARIABLE, mark.to_string())
+            .stdin(Stdio::piped())
+            .stdout(Stdio::piped())
+            .process_group(0)
+            .spawn()
+            .unwrap();
+        child.stdout.take().unwrap().read_exact(&mut [0]).unwrap();
+        let groups = Guard::new(&*system::clock(), Process::own()).marked_groups(mark);
+        child.wait().unwrap();
+        assert_eq!(groups, [Pid::from_child(&child)]);
+    }
 
     #[test]
     fn descendants_that_have_ended_are_forgotten() {

@@ -126,6 +126,21 @@ fn watchdog_kills_a_job_that_only_majorityd_has_seen() {
     wait_for_end(job);
 }
 
+/// The watchdog races with the end of `majorityd`, so this takes many rounds.
+#[test]
+fn watchdog_kills_a_job_that_only_its_parent_leads_to() {
+    let daemon = daemon();
+    let script = format!("{UNMARK} timeout 120 {JOB}; :");
+    for round in 0..40 {
+        let name = round.to_string();
+        let (mut child, job, _printed) =
+            start(&mut daemon.command(&["lock", &name, "--", "sh", "-c", &script]));
+        child.kill().unwrap();
+        child.wait().unwrap();
+        wait_for_end(job);
+    }
+}
+
 #[test]
 fn worker_ends_only_the_job_of_the_item_that_times_out() {
     let daemon = daemon();

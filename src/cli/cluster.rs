@@ -87,8 +87,8 @@ enum ClusterCommand {
     /// Finalize a rolling upgrade (no rollback afterwards)
     ///
     /// Run this once after an upgrade, when all daemons have the new version. Until then, daemons of the
-    /// version before can serve the same servers, and you can go back to it. Afterwards older daemons
-    /// refuse to serve. `majorityd status` says when the command is possible.
+    /// version before can serve the same servers, and you can go back to it. If it raises the cluster's
+    /// level, older daemons then refuse to serve. `majorityd status` says when the command is possible.
     Upgrade(UpgradeArgs),
 }
 

@@ -387,7 +387,12 @@ impl LeasedCommand {
     /// Lends the terminal to a command that was stopped because it wants to use it, and suspends this
     /// process together with the command.
     fn follow_terminal(&mut self, lease: &LeaseState, subject: &str) {
-        match self.stopped() {
+        let stopped = self.stopped();
+        if stopped.is_some() {
+            // If this process is killed now, the kernel ends the stopped group with SIGHUP before the watchdog looks.
+            self.processes.remember_others();
+        }
+        match stopped {
             Some(Signal::TTIN | Signal::TTOU) => {
                 self.pause = Pause::NeedsTerminal;
                 if !self.resume() {

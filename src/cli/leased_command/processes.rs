@@ -102,6 +102,12 @@ impl Processes {
             && self.reading().table.group_runs(self.group)
     }
 
+    /// Searches for the other groups while their parents still run, and tells the watchdog.
+    pub(super) fn remember_others(&self) {
+        LAST_READING.set(None);
+        self.others();
+    }
+
     /// Whether a process of another group is known to run.
     pub(super) fn others_run(&self) -> bool {
         !self.others().is_empty()

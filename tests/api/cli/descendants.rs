@@ -3,6 +3,7 @@
 use std::io::Write as _;
 use std::process::Stdio;
 
+use harness::terminal::Terminal;
 use rustix::process::{Pid, Signal, kill_process};
 
 use super::commands::{Printed, has_ended, start, wait_for_end};
@@ -138,6 +139,26 @@ fn watchdog_kills_a_job_that_only_its_parent_leads_to() {
         child.kill().unwrap();
         child.wait().unwrap();
         wait_for_end(job);
+    }
+}
+
+/// The kernel then ends the suspended shell, which races with the watchdog's search.
+#[test]
+fn watchdog_kills_the_job_of_a_suspended_command() {
+    let daemon = daemon();
+    let folder = tempfile::tempdir().unwrap();
+    let script = folder.path().join("script");
+    let job = r#"sh -c 'echo $$ >"$0"; echo up; exec sleep 120' "$0.job""#;
+    let text = format!("{UNMARK} timeout 120 {job} &\nread x; echo reads; read x\n");
+    std::fs::write(&script, text).unwrap();
+    for round in 0..8 {
+        let mut terminal = Terminal::shell(&daemon);
+        terminal.type_until(&format!("$MAJORITYD lock {round} -- sh {}\n", script.display()), "\nup");
+        terminal.type_until("\n", "reads");
+        terminal.type_until("\x1a", "Stopped");
+        terminal.type_until("kill -9 %1; echo $((6 * 7))\n", "42");
+        let job = std::fs::read_to_string(script.with_extension("job")).unwrap();
+        wait_for_end(Pid::from_raw(job.trim().parse().unwrap()).unwrap());
     }
 }
 

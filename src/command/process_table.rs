@@ -34,6 +34,21 @@ impl Process {
         Self::read("self").filter(|own| own.id.number.unsigned_abs() == std::process::id())
     }
 
+    /// Its id, group and session as text, for another process.
+    pub(crate) fn encode(self) -> String {
+        format!("{} {} {} {}", self.id.number, self.id.start, self.group, self.session)
+    }
+
+    pub(crate) fn decode(text: &str) -> Option<Self> {
+        let [number, start, group, session] = Vec::from_iter(text.split(' ')).try_into().ok()?;
+        Some(Self {
+            id: ProcessId { number: number.parse().ok()?, start: start.parse().ok()? },
+            group: group.parse().ok()?,
+            session: session.parse().ok()?,
+            ..Self::default()
+        })
+    }
+
     fn read(name: &str) -> Option<Self> {
         Self::parse(&String::from_utf8_lossy(&std::fs::read(format!("/proc/{name}/stat")).ok()?))
     }

@@ -6,9 +6,9 @@
 //! expires.
 //!
 //! The two are connected by a pipe. When this process ends, however that happens, the kernel closes
-//! the pipe. The watchdog has its own session, so it survives signals to this job, and its name does
-//! not contain "majorityd", so `pkill -f majorityd` does not end both. Its parent is not this
-//! process, whose only children are the commands.
+//! the pipe. The watchdog starts outside this job and takes its own session, so it survives signals to
+//! this job. Its name does not contain "majorityd", so `pkill -f majorityd` does not end both. Its
+//! parent is not this process, whose only children are the commands.
 
 mod guard;
 mod order;
@@ -40,6 +40,8 @@ const START: &str = "start";
 
 /// The environment variable with the path of this binary, which the name [`WATCHDOG`] does not tell.
 const PROGRAM: &str = "LEASE_WATCHDOG_PROGRAM";
+/// The environment variable that describes this process, which may have ended before the watchdog can look at it.
+const ORIGIN: &str = "LEASE_WATCHDOG_ORIGIN";
 
 /// Hints leave the rest of the pipe to orders that must not be lost. It holds 64 KiB.
 const HINT_BYTES_MAX: u64 = 16 << 10;
@@ -156,8 +158,10 @@ impl Watchdog {
 
 /// Starts a watchdog. Returns the end of the pipe that it reads from.
 fn start() -> io::Result<OwnedFd> {
+    let origin = Process::own().map(Process::encode).unwrap_or_default();
     let orders = reaper::hold_off(|_| {
-        let mut starter = itself(START).stdin(Stdio::piped()).spawn()?;
+        // The command does not wait for the watchdog's `setsid`. So `kill -9 %1` may come before that.
+        let mut starter = itself(START).env(ORIGIN, origin).process_group(0).stdin(Stdio::piped()).spawn()?;
         let orders = starter.stdin.take();
         starter.wait()?;
         orders.ok_or_else(|| io::Error::from(io::ErrorKind::BrokenPipe))
@@ -180,15 +184,16 @@ fn itself(argument: &str) -> Command {
 
 /// Runs the process with the name [`WATCHDOG`]. Returns the exit code.
 pub fn run(argument: Option<&OsStr>) -> u8 {
-    let ran = if argument == Some(OsStr::new(START)) {
-        itself("run").spawn().map(|_| ())
-    } else {
-        let origin = Process::own();
-        // Signals to this job or service are for its commands.
-        rustix::process::setsid().map_err(io::Error::from).and_then(|_| {
-            SigSet::all().thread_block()?;
-            Guard::new(&*system::clock(), origin).run()
-        })
-    };
-    if ran.is_ok() { EXIT_OK } else { EXIT_FAILURE }
+    if start_or_guard(argument).is_ok() { EXIT_OK } else { EXIT_FAILURE }
+}
+
+fn start_or_guard(argument: Option<&OsStr>) -> io::Result<()> {
+    // Signals to this service are for its commands. The watchdog inherits this mask, so it has it from its start.
+    SigSet::all().thread_block()?;
+    if argument == Some(OsStr::new(START)) {
+        return itself("run").spawn().map(|_| ());
+    }
+    rustix::process::setsid()?;
+    let origin = std::env::var(ORIGIN).ok().and_then(|origin| Process::decode(&origin));
+    Guard::new(&*system::clock(), origin).run()
 }

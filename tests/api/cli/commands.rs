@@ -1,6 +1,7 @@
 //! Commands under a lease at a terminal, with signals, and when `majorityd` itself is killed.
 
 use std::io::{BufRead as _, BufReader, Lines};
+use std::os::unix::process::CommandExt as _;
 use std::process::{Child, ChildStdout, Command, Stdio};
 
 use harness::terminal::Terminal;
@@ -202,6 +203,19 @@ fn stopped_command_can_be_ended() {
     kill_process(command, Signal::STOP).unwrap();
     signal(&child, Signal::TERM);
     assert_eq!(child.wait().unwrap().code(), Some(143));
+}
+
+/// As `kill -9 %1` does. The command races with the start of the watchdog, so this takes several rounds.
+#[test]
+fn watchdog_outlives_a_job_that_is_killed_at_its_start() {
+    let daemon = daemon();
+    let script = "echo $$; kill -s KILL -- -$PPID; exec sleep 120";
+    for round in 0..10 {
+        let mut lock = daemon.command(&["lock", &round.to_string(), "--", "sh", "-c", script]);
+        let (mut child, command, _printed) = start(lock.process_group(0));
+        assert_eq!(child.wait().unwrap().code(), None);
+        wait_for_end(command);
+    }
 }
 
 #[test]

@@ -121,13 +121,10 @@ impl<'a> Guard<'a> {
         self.commands = later;
         let (started, announced): (Vec<_>, _) = due.into_values().partition(|command| command.group != 0);
         self.kill(started.into_iter().map(|command| command.descendants).collect());
-        for Command { mark, .. } in announced {
-            self.kill(
-                self.marked_groups(mark)
-                    .into_iter()
-                    .map(|group| Descendants::new(mark, Some(group)))
-                    .collect(),
-            );
+        for Command { mark, descendants, .. } in announced {
+            let groups = self.marked_groups(mark).into_iter().map(|it| Descendants::new(mark, Some(it)));
+            // `env -i` clears the variable, but not the limit that a search looks at.
+            self.kill(groups.chain([descendants]).collect());
         }
     }
 
@@ -197,6 +194,24 @@ mod tests {
         let groups = Guard::new(&*system::clock(), Process::own()).marked_groups(mark);
         child.wait().unwrap();
         assert_eq!(groups, [Pid::from_child(&child)]);
+    }
+
+    #[cfg(target_os = "linux")]
+    #[test]
+    fn announced_command_is_found_without_its_environment() {
+        use std::os::unix::process::{CommandExt as _, ExitStatusExt as _};
+
+        use rustix::process::{Resource, Rlimit, prlimit};
+
+        let mark = 1 << 62 | u64::from(std::process::id());
+        let mut child = std::process::Command::new("sleep").arg("30").process_group(0).spawn().unwrap();
+        let limit = Rlimit { current: Some(mark), maximum: Some(mark) };
+        prlimit(Some(Pid::from_child(&child)), Resource::Locks, limit).unwrap();
+        let clock = system::clock();
+        let mut guard = Guard::new(&*clock, Process::own());
+        guard.follow(mark, Order::Watch { group: Group::default(), kill_at: SharedMoment([1, 1]) });
+        guard.kill_due(Moment::FAR);
+        assert_eq!(child.wait().unwrap().signal(), Some(Signal::KILL.as_raw()));
     }
 
     #[test]

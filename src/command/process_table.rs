@@ -34,6 +34,11 @@ impl Process {
         Self::read("self").filter(|own| own.id.number.unsigned_abs() == std::process::id())
     }
 
+    /// False only after its children have got another parent.
+    pub(crate) fn still_runs(self) -> bool {
+        Self::read(&self.id.number.to_string()).is_some_and(|now| now.id == self.id && !now.is_zombie)
+    }
+
     /// Its id, group and session as text, for another process.
     pub(crate) fn encode(self) -> String {
         format!("{} {} {} {}", self.id.number, self.id.start, self.group, self.session)

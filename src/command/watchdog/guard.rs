@@ -19,6 +19,9 @@ use crate::{mark, os};
 /// How long a command may take to appear after it was announced.
 const APPEARS_WITHIN: Duration = Duration::from_secs(1);
 const LOOK_INTERVAL: Duration = Duration::from_millis(10);
+/// How long a process may take to end after its pipe was closed, and how often to look.
+const ENDS_WITHIN: Duration = Duration::from_secs(1);
+const END_INTERVAL: Duration = Duration::from_millis(1);
 /// Timers stand still while the machine sleeps, but leases expire.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// When a command has this many known descendants, the watchdog forgets those that have ended.
@@ -36,7 +39,7 @@ struct Command {
 
 pub(super) struct Guard<'a> {
     clock: &'a dyn Clock,
-    /// Has the session and the group of the process that starts the commands.
+    /// The process that starts the commands.
     origin: Option<Process>,
     commands: BTreeMap<u64, Command>,
 }
@@ -63,7 +66,7 @@ impl<'a> Guard<'a> {
             }
             let read = rustix::io::read(&orders, &mut buffer)?;
             if read == 0 {
-                self.remember_descendants();
+                self.wait_for_origin_to_end();
                 self.kill_due(Moment::FAR);
                 return Ok(());
             }
@@ -99,11 +102,11 @@ impl<'a> Guard<'a> {
 
     /// A dying process closes its pipe before its commands become orphans. If we have stopped a command's group by
     /// then, the kernel sends it SIGHUP: see _exit(2). Its shell ends, and no parent leads to its jobs any more.
-    fn remember_descendants(&mut self) {
-        let Some(scope) = self.commands.values().map(|it| it.descendants.scope).max() else { return };
-        let table = ProcessTable::read(self.origin, scope);
-        for command in self.commands.values_mut() {
-            command.descendants.find(&table);
+    fn wait_for_origin_to_end(&self) {
+        let Some(first) = self.commands.values().map(|command| command.kill_at).min() else { return };
+        let give_up = first.min(self.clock.now() + ENDS_WITHIN);
+        while self.origin.is_some_and(Process::still_runs) && self.clock.now() < give_up {
+            pause(END_INTERVAL);
         }
     }
 
@@ -159,10 +162,13 @@ impl<'a> Guard<'a> {
             if !leaders.is_empty() || self.clock.now() >= give_up {
                 return leaders;
             }
-            let pause = Timespec::try_from(LOOK_INTERVAL).unwrap_or_default();
-            let _ = poll(&mut [], Some(&pause));
+            pause(LOOK_INTERVAL);
         }
     }
+}
+
+fn pause(length: Duration) {
+    let _ = poll(&mut [], Some(&Timespec::try_from(length).unwrap_or_default()));
 }
 
 #[cfg(test)]

@@ -12,7 +12,7 @@ use rustix::process::{Pid, Signal};
 
 use super::order::{ORDER_BYTES, Order};
 use crate::descendants::Descendants;
-use crate::process_table::{Process, ProcessTable, Scope};
+use crate::process_table::{Process, ProcessTable};
 use crate::signals::send_signal;
 use crate::{mark, os};
 
@@ -34,6 +34,8 @@ struct Command {
     /// Zero until the command has started.
     group: i32,
     kill_at: Moment,
+    /// When the search for a command without a group ends.
+    appears_by: Option<Moment>,
     descendants: Descendants,
 }
 
@@ -68,6 +70,10 @@ impl<'a> Guard<'a> {
             if read == 0 {
                 self.wait_for_origin_to_end();
                 self.kill_due(Moment::FAR);
+                while !self.commands.is_empty() {
+                    pause(LOOK_INTERVAL);
+                    self.kill_due(Moment::FAR);
+                }
                 return Ok(());
             }
             for (mark, order) in buffer[..read].as_chunks().0.iter().map(Order::decode) {
@@ -84,10 +90,9 @@ impl<'a> Guard<'a> {
                     .remove(&mark)
                     .map_or_else(|| Descendants::new(mark, None), |it| it.descendants);
                 descendants.group = Pid::from_raw(group.number).filter(|_| !group.has_ended);
-                self.commands.insert(
-                    mark,
-                    Command { mark, group: group.number, kill_at: kill_at.to_local(), descendants },
-                );
+                let kill_at = kill_at.to_local();
+                let command = Command { mark, group: group.number, kill_at, appears_by: None, descendants };
+                self.commands.insert(mark, command);
             }
             Order::Add(known) => {
                 let Some(Command { descendants, .. }) = self.commands.get_mut(&mark) else { return };
@@ -124,46 +129,58 @@ impl<'a> Guard<'a> {
         self.commands = later;
         let (started, announced): (Vec<_>, _) = due.into_values().partition(|command| command.group != 0);
         self.kill(started.into_iter().map(|command| command.descendants).collect());
-        for Command { mark, descendants, .. } in announced {
-            let groups = self.marked_groups(mark).into_iter().map(|it| Descendants::new(mark, Some(it)));
-            // `env -i` clears the variable, but not the limit that a search looks at.
-            self.kill(groups.chain([descendants]).collect());
+        announced.into_iter().for_each(|command| self.kill_announced(command));
+    }
+
+    /// The command may be about to start. Then it is due again a little later, so that others need not wait for it.
+    fn kill_announced(&mut self, mut command: Command) {
+        let mark = command.mark;
+        let groups = self.marked_groups(mark).into_iter().map(Some);
+        // `env -i` clears the variable, but not the limit that a search looks at.
+        let was_found = self.kill(groups.chain([None]).map(|group| Descendants::new(mark, group)).collect());
+        let now = self.clock.now();
+        if !was_found && now < *command.appears_by.get_or_insert(now + APPEARS_WITHIN) {
+            self.commands.insert(mark, Command { kill_at: now + LOOK_INTERVAL, ..command });
         }
     }
 
-    fn kill(&self, mut commands: Vec<Descendants>) {
+    /// Returns whether there was a group to kill.
+    fn kill(&self, mut commands: Vec<Descendants>) -> bool {
         // Stopped processes do no more work, but keep their children for the search.
         commands
             .iter()
             .filter_map(|command| command.group)
             .for_each(|group| send_signal(group, Signal::STOP));
-        let scope = commands.iter().map(|command| command.scope).max().unwrap_or(Scope::Session);
+        let Some(scope) = commands.iter().map(|command| command.scope).max() else { return false };
+        let mut was_found = false;
         for _ in 0..SEARCHES {
             let table = ProcessTable::read(self.origin, scope);
             for command in &mut commands {
                 let others = command.find(&table).into_iter().map(|other| other.id);
-                others.chain(command.group.take()).for_each(|group| send_signal(group, Signal::KILL));
+                for group in others.chain(command.group.take()) {
+                    send_signal(group, Signal::KILL);
+                    was_found = true;
+                }
             }
         }
+        was_found
     }
 
-    /// The process groups whose leaders have this mark. The command may be about to start.
+    /// The process groups whose leaders have this mark in their environment.
     fn marked_groups(&self, mark: u64) -> Vec<Pid> {
-        // A descendant that has called `setsid` leads a group, too. The command itself never leads a session.
-        let leads_session = |id| nix::unistd::getsid(Some(id)) == Ok(id);
-        let is_leader = |id: &Pid| {
-            rustix::process::getpgid(Some(*id)) == Ok(*id)
-                && !leads_session(nix::unistd::Pid::from_raw(id.as_raw_pid()))
+        // Descendants that have called `setsid` have the mark, too. The command itself never leads a session.
+        let is_detached = |id: i32| {
+            let session = nix::unistd::getsid(Some(nix::unistd::Pid::from_raw(id))).map(|it| it.as_raw());
+            self.origin.map_or(session == Ok(id), |origin| session != Ok(origin.session))
         };
-        let give_up = self.clock.now() + APPEARS_WITHIN;
-        loop {
-            let marked = os::processes_with(&format!("{}={mark}", mark::VARIABLE));
-            let leaders: Vec<_> = marked.into_iter().filter_map(Pid::from_raw).filter(is_leader).collect();
-            if !leaders.is_empty() || self.clock.now() >= give_up {
-                return leaders;
-            }
-            pause(LOOK_INTERVAL);
-        }
+        let is_leader = |id: &Pid| rustix::process::getpgid(Some(*id)) == Ok(*id);
+        let marked = os::processes_with(&format!("{}={mark}", mark::VARIABLE));
+        marked
+            .into_iter()
+            .filter(|id| !is_detached(*id))
+            .filter_map(Pid::from_raw)
+            .filter(is_leader)
+            .collect()
     }
 }
 
@@ -189,7 +206,7 @@ mod tests {
 
         let mark = u64::from(std::process::id());
         let mut child = Command::new("sh")
-            .args(["-c", "setsid sh -c 'echo; read end'; :"])
+            .args(["-c", r#"setsid sh -c 'timeout 60 sh -c "echo; read end"; :'; :"#])
             .env(mark::VARIABLE, mark.to_string())
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())
@@ -204,20 +221,24 @@ mod tests {
 
     #[cfg(target_os = "linux")]
     #[test]
-    fn announced_command_is_found_without_its_environment() {
+    fn announced_command_is_found_late_and_without_its_environment() {
         use std::os::unix::process::{CommandExt as _, ExitStatusExt as _};
 
         use rustix::process::{Resource, Rlimit, prlimit};
 
         let mark = 1 << 62 | u64::from(std::process::id());
-        let mut child = std::process::Command::new("sleep").arg("30").process_group(0).spawn().unwrap();
-        let limit = Rlimit { current: Some(mark), maximum: Some(mark) };
-        prlimit(Some(Pid::from_child(&child)), Resource::Locks, limit).unwrap();
         let clock = system::clock();
         let mut guard = Guard::new(&*clock, Process::own());
         guard.follow(mark, Order::Watch { group: Group::default(), kill_at: SharedMoment([1, 1]) });
         guard.kill_due(Moment::FAR);
+        assert!(guard.commands.contains_key(&mark), "other commands must not wait until this one appears");
+
+        let mut child = std::process::Command::new("sleep").arg("30").process_group(0).spawn().unwrap();
+        let limit = Rlimit { current: Some(mark), maximum: Some(mark) };
+        prlimit(Some(Pid::from_child(&child)), Resource::Locks, limit).unwrap();
+        guard.kill_due(Moment::FAR);
         assert_eq!(child.wait().unwrap().signal(), Some(Signal::KILL.as_raw()));
+        assert!(guard.commands.is_empty());
     }
 
     #[test]

@@ -6,9 +6,9 @@
 //! expires.
 //!
 //! The two are connected by a pipe. When this process ends, however that happens, the kernel closes
-//! the pipe. The watchdog starts outside this job and takes its own session, so it survives signals to
-//! this job. Its name does not contain "majorityd", so `pkill -f majorityd` does not end both. Its
-//! parent is not this process, whose only children are the commands.
+//! the pipe. The watchdog starts in its own session, so it survives signals to this job. Its name does
+//! not contain "majorityd", so `pkill -f majorityd` does not end both. Its parent is not this
+//! process, whose only children are the commands.
 
 mod guard;
 mod order;
@@ -22,7 +22,7 @@ use std::process::{Command, Stdio};
 
 use majorityd_runtime::Moment;
 use majorityd_runtime::system::{self, SharedMoment};
-use nix::sys::signal::SigSet;
+use nix::sys::signal::{SigSet, SigmaskHow};
 use parking_lot::Mutex;
 
 use self::guard::Guard;
@@ -35,7 +35,7 @@ use crate::{mark, os, reaper};
 
 /// The name of the process. The binary becomes a watchdog if it is started with this name.
 pub const WATCHDOG: &str = "lease-watchdog";
-/// The argument of the process that only starts the watchdog, so that it gets another parent.
+/// The argument of the process that only starts the watchdog, so that it gets another parent and session.
 const START: &str = "start";
 
 /// The environment variable with the path of this binary, which the name [`WATCHDOG`] does not tell.
@@ -160,8 +160,11 @@ impl Watchdog {
 fn start() -> io::Result<OwnedFd> {
     let origin = Process::own().map(Process::encode).unwrap_or_default();
     let orders = reaper::hold_off(|_| {
-        // The command does not wait for the watchdog's `setsid`. So `kill -9 %1` may come before that.
-        let mut starter = itself(START).env(ORIGIN, origin).process_group(0).stdin(Stdio::piped()).spawn()?;
+        // Signals to this job or service are for its commands. The starter and the watchdog inherit this mask.
+        let mask = SigSet::all().thread_swap_mask(SigmaskHow::SIG_BLOCK)?;
+        let starter = itself(START).env(ORIGIN, origin).stdin(Stdio::piped()).spawn();
+        mask.thread_set_mask()?;
+        let mut starter = starter?;
         let orders = starter.stdin.take();
         starter.wait()?;
         orders.ok_or_else(|| io::Error::from(io::ErrorKind::BrokenPipe))
@@ -188,12 +191,13 @@ pub fn run(argument: Option<&OsStr>) -> u8 {
 }
 
 fn start_or_guard(argument: Option<&OsStr>) -> io::Result<()> {
-    // Signals to this service are for its commands. The watchdog inherits this mask, so it has it from its start.
-    SigSet::all().thread_block()?;
     if argument == Some(OsStr::new(START)) {
+        // Commands start when this process has ended. By then, a kill of their job or session must miss the watchdog.
+        rustix::process::setsid()?;
         return itself("run").spawn().map(|_| ());
     }
-    rustix::process::setsid()?;
+    // An earlier version has not blocked them.
+    SigSet::all().thread_block()?;
     let origin = std::env::var(ORIGIN).ok().and_then(|origin| Process::decode(&origin));
     Guard::new(&*system::clock(), origin).run()
 }

@@ -21,6 +21,8 @@ mod repeats;
 mod schedule;
 mod status;
 mod verify;
+#[cfg(target_os = "linux")]
+mod watchdog;
 mod words;
 
 use std::net::SocketAddr;

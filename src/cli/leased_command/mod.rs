@@ -390,7 +390,8 @@ impl LeasedCommand {
         let stopped = self.stopped();
         if stopped.is_some() {
             // If this process is killed now, the kernel ends the stopped group with SIGHUP before the watchdog looks.
-            self.processes.remember_others();
+            // Only one command has the terminal, but all commands of a worker may be stopped together.
+            self.processes.remember_others(self.terminal.is_none());
         }
         match stopped {
             Some(Signal::TTIN | Signal::TTOU) => {

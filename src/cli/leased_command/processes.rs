@@ -103,8 +103,11 @@ impl Processes {
     }
 
     /// Searches for the other groups while their parents still run, and tells the watchdog.
-    pub(super) fn remember_others(&self) {
-        LAST_READING.set(None);
+    /// A shared table may lack a job that has just started, but many commands can't each read their own.
+    pub(super) fn remember_others(&self, may_share_table: bool) {
+        if !may_share_table {
+            LAST_READING.set(None);
+        }
         self.others();
     }
 

@@ -1,7 +1,7 @@
 //! Jobs that a wrapper such as `timeout` has moved out of their command's process group.
 
-use std::io::Write as _;
-use std::process::Stdio;
+use std::io::{BufRead as _, BufReader, Write as _};
+use std::process::{Command, Stdio};
 
 use harness::terminal::Terminal;
 use rustix::process::{Pid, Signal, kill_process};
@@ -160,6 +160,42 @@ fn watchdog_kills_the_job_of_a_suspended_command() {
         let job = std::fs::read_to_string(script.with_extension("job")).unwrap();
         wait_for_end(Pid::from_raw(job.trim().parse().unwrap()).unwrap());
     }
+}
+
+/// A table for each would take so long that all leases expire.
+#[test]
+fn commands_that_are_suspended_together_share_the_process_table() {
+    const JOBS: usize = 100;
+    let daemon = daemon();
+    let mut put = daemon.command(&["queue", "put", "q", "--lines"]);
+    let mut put = put.stdin(Stdio::piped()).stdout(Stdio::null()).spawn().unwrap();
+    put.stdin.take().unwrap().write_all(&[b'\n'; JOBS]).unwrap();
+    assert!(put.wait().unwrap().success());
+    // Without a shell in its session, the worker continues each command, and says so.
+    let work = daemon.command(&["queue", "work", "q", "--concurrency=100", "--ttl=5m", "--", "sh", "-c"]);
+    let mut worker = Command::new("setsid");
+    worker.arg(work.get_program()).args(work.get_args()).arg("echo $$; exec sleep 120");
+    worker.env("MAJORITYD_ENDPOINT", format!("http://{}", daemon.address)).stderr(Stdio::piped());
+    let (mut child, first, mut printed) = start(&mut worker);
+    let jobs = Vec::from_iter((1..JOBS).map(|_| next_process(&mut printed)).chain([first]));
+    let counters = format!("/proc/{}/io", child.id());
+    let reads = || -> usize {
+        let text = std::fs::read_to_string(&counters).unwrap();
+        text.lines().find_map(|line| line.strip_prefix("syscr: ")).unwrap().parse().unwrap()
+    };
+    signal(&child, Signal::STOP);
+    let before = reads();
+    for job in jobs {
+        kill_process(job, Signal::TSTP).unwrap();
+    }
+    signal(&child, Signal::CONT);
+    let said = BufReader::new(child.stderr.take().unwrap()).lines().map(Result::unwrap);
+    assert_eq!(said.filter(|line| line.contains("not suspended")).take(JOBS).count(), JOBS);
+    let reads = reads() - before;
+    child.kill().unwrap();
+    child.wait().unwrap();
+    // Half of what a table for each command takes, with about 14 reads for each process.
+    assert!(reads < 7 * JOBS * JOBS, "{reads} reads");
 }
 
 #[test]

@@ -23,7 +23,6 @@ use majorityd::node::operation::{Accept, Answer, Operation, Record, RegisterKey}
 use majorityd::node::wire::{self, BatchReply};
 use majorityd::runtime::Moment;
 use majorityd::types::ids::{Attributes, LeaseId, NodeIndex, Owner, ProposerId};
-use majorityd::types::level::Level;
 use majorityd::types::quorum::ClusterSize;
 use majorityd::types::token::{Ballot, Token};
 
@@ -91,13 +90,7 @@ fn round(change: LockChange, warm: Option<Box<WarmPromise<<LockKind as Kind>::Va
     let tokens = |above: Token| Token::new(above.get().max(number) + 1).unwrap();
     let jitter = |most| most;
     let space = || FreeMemory::Everywhere;
-    let context = Context {
-        now: Moment::ZERO,
-        tokens: &tokens,
-        jitter: &jitter,
-        free_memory: &space,
-        level: &|| Level::LATEST,
-    };
+    let context = Context { now: Moment::ZERO, tokens: &tokens, jitter: &jitter, free_memory: &space };
     let entries = vec![RoundChange { change, cancellation: Arc::default() }];
     let size = ClusterSize::new(3).unwrap();
     let mut proposer = Proposer::<LockKind>::new(key(), size, DAEMON, entries, warm);

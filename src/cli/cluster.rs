@@ -84,11 +84,11 @@ enum ClusterCommand {
     ///
     /// Back up the servers first: earlier versions can't read the new format.
     Migrate(MigrateArgs),
-    /// Finalize a rolling upgrade (no rollback afterwards)
+    /// Finalize a rolling upgrade
     ///
-    /// Run this once after an upgrade, when all daemons have the new version. Until then, daemons of the
-    /// version before can serve the same servers, and you can go back to it. If it raises the cluster's
-    /// level, older daemons then refuse to serve. `majorityd status` says when the command is possible.
+    /// Succeeds if the cluster has the highest level that the daemon supports. Daemons of version 2.0
+    /// raise a lower level by themselves, as soon as no daemon runs that is too old for it. A daemon
+    /// of version 1.2 raises it when you run this command.
     Upgrade(UpgradeArgs),
 }
 

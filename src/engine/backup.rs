@@ -17,7 +17,6 @@ use crate::queue::{ItemBackup, QueueOptions, Queues};
 use crate::runtime::Moment;
 use crate::types::ids::{Key, LockName, QueueName, ScheduleName};
 use crate::types::kind::{KIND_ITEM, KIND_KEY, KIND_LOCK, KIND_SCHEDULE};
-use crate::types::level::Level;
 use crate::types::token::Token;
 use crate::workflow::{Schedule, StuckPlans, Workflows};
 
@@ -130,15 +129,13 @@ impl Backups {
     /// Stores the records that the cluster lacks; with `overwrite`, all keys and settings.
     ///
     /// # Errors
-    /// The first [`RegisterError`]. Other records may be stored, unless the level is too low for one. It is safe to repeat the call.
+    /// The first [`RegisterError`]. Other records may be stored. It is safe to repeat the call.
     pub async fn import(
         &self,
         records: Vec<BackupRecord>,
         overwrite: bool,
         deadline: Moment,
     ) -> Result<Vec<Restored>, RegisterError> {
-        let level = records.iter().map(BackupRecord::level).fold(Level::FIRST, Level::max);
-        self.locks.registers().require(level, deadline).await?;
         // An item would create its queue with default settings.
         let (items, others): (Vec<_>, Vec<_>) = records
             .into_iter()
@@ -282,15 +279,6 @@ impl Export {
 }
 
 impl BackupRecord {
-    fn level(&self) -> Level {
-        match self {
-            Self::HighestToken(_) | Self::Lock(..) | Self::Key(..) => Level::FIRST,
-            Self::Queue(_, options) => options.level(),
-            Self::Item(_, item) => item.view.level(),
-            Self::Schedule(_, schedule) => schedule.spec.level(),
-        }
-    }
-
     /// The record after it has waited for a slow client.
     fn after(mut self, waited: Duration) -> Self {
         let timers = match &mut self {

@@ -62,14 +62,13 @@ pub async fn bootstrap_cluster(
     Ok(v1::BootstrapClusterResponse { ended_wait })
 }
 
-/// Allows what only daemons of the latest version support.
+/// Succeeds if the cluster has the latest level. This version serves no other, so the call has nothing to raise.
 pub async fn upgrade_cluster(
     call: Call<'_>,
     _: v1::UpgradeClusterRequest,
 ) -> Result<v1::UpgradeClusterResponse, Status> {
-    let before = call.api.observer.upgrade().await.map_err(|error| error.status(Retry::Safe))?;
-    let level = before.max(Level::LATEST);
-    Ok(v1::UpgradeClusterResponse { level: level.0, previous_level: before.0 })
+    let Level(level) = call.api.observer.served_level().map_err(|error| error.status(Retry::Safe))?;
+    Ok(v1::UpgradeClusterResponse { level, previous_level: level })
 }
 
 /// Begins to add, remove or replace a server.
@@ -135,14 +134,8 @@ fn cluster_level(level: &LevelStatus) -> v1::ClusterLevel {
     v1::ClusterLevel {
         level: level.level.0,
         supported: Level::LATEST.0,
-        outdated_daemons: level
-            .outdated
-            .iter()
-            .flatten()
-            .take(OUTDATED_MAX)
-            .map(|daemon| bounded(daemon))
-            .collect(),
-        daemons_unknown: level.outdated.is_none().then_some(true),
+        outdated_daemons: level.outdated.iter().take(OUTDATED_MAX).map(|daemon| bounded(daemon)).collect(),
+        daemons_unknown: None,
     }
 }
 
@@ -318,10 +311,7 @@ mod tests {
             summary: "not serving".into(),
             nodes: vec![node],
             events: vec![event(1), event(2), event(3)],
-            level: Some(LevelStatus {
-                level: Level::FIRST,
-                outdated: Some(vec!["web-2 (version 0.1.0)".into()]),
-            }),
+            level: Some(LevelStatus { level: Level(0), outdated: vec!["web-2 (version 0.1.0)".into()] }),
             daemon: std::sync::Arc::new(daemon),
         };
         let sent = cluster_status(&status, 2);

@@ -1,14 +1,22 @@
 //! Servers with data of released versions. `tests/released/data` has such data as text, and
 //! `tests/released/save-data` wrote it.
 
+use std::io::{Read as _, Write as _};
+use std::net::{TcpListener, TcpStream};
+use std::ops::Range;
 use std::process::Output;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::thread;
 use std::time::Duration;
 
 use harness::majorityd;
 use harness::process::{DaemonProcess, config};
 use harness::redis_server::{Data, RedisServer, Reply, addresses, servers};
 use harness::waiting::seen;
+use majorityd::consensus::members::ClusterLevel;
 use majorityd::node::earlier;
+use majorityd::node::keyspace::MEMBERS_KEY;
 use majorityd::node::wire::earlier::Record4;
 use majorityd::proto::v1;
 use majorityd::proto::v1::kv_service_client::KvServiceClient;
@@ -175,9 +183,13 @@ async fn finds_everything(servers: &[RedisServer], token: u64, version: &str) {
     let lock = daemon.client().await.check_token("released", token).await;
     assert_eq!((lock.highest_fencing_token, lock.highest), (token, true));
     servers[0].thaw();
+    finds_values(&daemon, token, version).await;
+}
 
-    seen("a healthy cluster", || async { (ask(&daemon, &["status"]).0 == Some(0)).then_some(()) }).await;
-    let ask = |words: &[&str]| ask(&daemon, words);
+/// The same without the record of the released lock.
+async fn finds_values(daemon: &DaemonProcess, token: u64, version: &str) {
+    seen("a healthy cluster", || async { (ask(daemon, &["status"]).0 == Some(0)).then_some(()) }).await;
+    let ask = |words: &[&str]| ask(daemon, words);
     for (key, value) in
         [("text", "hello"), ("empty", ""), ("counter", "42"), ("expires", "much later"), ("grüße/1", "ü")]
     {
@@ -317,10 +329,14 @@ async fn data_of_a_failure_opens() {
 /// Checks the data of a release that has workflows.
 async fn finds_workflows(saved: &str) {
     let (servers, token, version) = restored(saved);
-    let leases: Vec<&str> = saved.lines().next().unwrap().split(' ').collect();
-    let ["#", "leases", flying, open] = leases[..] else { panic!("{leases:?}") };
     finds_everything(&servers, token, &version).await;
-    let daemon = DaemonProcess::start(&addresses(&servers), NAME).await;
+    finds_workflows_on(saved, &servers).await;
+}
+
+async fn finds_workflows_on(saved: &str, servers: &[RedisServer]) {
+    let leases: Vec<&str> = saved.lines().next().unwrap().split(' ').collect();
+    let ["#", "leases", flying, open] = leases[..] else { return assert_eq!(saved, FORMAT_6, "{leases:?}") };
+    let daemon = DaemonProcess::start(&addresses(servers), NAME).await;
     assert_eq!(ask(&daemon, &["status", "--wait", "60s"]).0, Some(0));
 
     let events = drain(&daemon, "events");
@@ -381,37 +397,138 @@ fn finishes_plans(daemon: &DaemonProcess, open: &str) {
     assert_eq!(next["items"][0]["id"], "behind", "the turn was not passed on");
 }
 
+/// Where a member list, or a message with one, has the latest level.
+fn latest_level_in(bytes: &[u8]) -> Option<Range<usize>> {
+    let level = rmp_serde::to_vec(&ClusterLevel::latest()).unwrap();
+    bytes.windows(level.len()).position(|window| window == level).map(|at| at..at + level.len())
+}
+
+fn has_latest_level(server: &RedisServer) -> bool {
+    matches!(server.command(&["GET", MEMBERS_KEY]), Reply::Bytes(list) if latest_level_in(&list).is_some())
+}
+
+fn add_outdated_daemon(servers: &[RedisServer]) {
+    let report = r#"{"proposer":"00000000000000aa","host":"old-host","version":"0.1.0","started_unix_ms":1}"#;
+    for server in servers {
+        // A report from the future stays fresh, however long the daemon takes to start.
+        let at = (time_us(server) / 1_000 + 3_600_000).to_string();
+        server.command(&["ZADD", "{majorityd}:daemons", &at, report]);
+    }
+}
+
+fn forget_daemons(servers: &[RedisServer]) {
+    for server in servers {
+        server.command(&["DEL", "{majorityd}:daemons"]);
+    }
+}
+
+/// A relay to a server for one daemon. Once the daemon sends the list with the latest level, its connection is
+/// silent in both directions. That list reaches the server only if it `is_delivered`.
+fn cutting_relay(server: &RedisServer, is_delivered: bool, has_cut: Arc<AtomicBool>) -> String {
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let address = format!("redis://{}", listener.local_addr().unwrap());
+    let port = server.port();
+    let forward = move |mut from: TcpStream, mut to: TcpStream, has_cut: Arc<AtomicBool>| {
+        let mut buffer = vec![0; 1 << 16];
+        while let Ok(count @ 1..) = from.read(&mut buffer)
+            && !has_cut.load(Ordering::SeqCst)
+        {
+            let is_raise = latest_level_in(&buffer[..count]).is_some();
+            has_cut.fetch_or(is_raise, Ordering::SeqCst);
+            if is_delivered || !is_raise {
+                _ = to.write_all(&buffer[..count]);
+            }
+        }
+    };
+    thread::spawn(move || {
+        for daemon in listener.incoming().flatten() {
+            let server = TcpStream::connect(("127.0.0.1", port)).unwrap();
+            for (from, to) in [(&daemon, &server), (&server, &daemon)] {
+                let (from, to) = (from.try_clone().unwrap(), to.try_clone().unwrap());
+                let has_cut = has_cut.clone();
+                thread::spawn(move || forward(from, to, has_cut));
+            }
+        }
+    });
+    address
+}
+
+/// Kills a daemon in the middle of the raise: the servers have promised, and this many have the new list.
+async fn interrupt_raise(servers: &[RedisServer], reached: usize) {
+    let cuts = [(); 3].map(|()| Arc::new(AtomicBool::new(false)));
+    let relay = |index: usize| cutting_relay(&servers[index], index < reached, cuts[index].clone());
+    // It holds back the raise until the daemon has all three connections.
+    add_outdated_daemon(servers);
+    let mut daemon = DaemonProcess::start(&[0, 1, 2].map(relay), NAME).await;
+    let connected = || ask(&daemon, &["status", "-o", "json"]).1.matches("CONNECTION_STATE_READY").count();
+    seen("three connections", || async { (connected() == 3).then_some(()) }).await;
+    forget_daemons(servers);
+    let has_arrived = |index: usize| index >= reached || has_latest_level(&servers[index]);
+    let is_sent = || (0..3).all(|index| cuts[index].load(Ordering::SeqCst) && has_arrived(index));
+    seen("the write that raises the level", || async { is_sent().then_some(()) }).await;
+    daemon.kill();
+    assert!(!servers[reached..].iter().any(has_latest_level), "the relay has let the list pass");
+}
+
+/// Checks all that a release has stored, after a raise that has reached this many servers.
+async fn opens_after_interrupted_raise(saved: &str, reached: usize) {
+    let (servers, token, version) = restored(saved);
+    interrupt_raise(&servers, reached).await;
+    finds_everything(&servers, token, &version).await;
+    finds_workflows_on(saved, &servers).await;
+    assert!(servers.iter().all(has_latest_level));
+}
+
 #[tokio::test]
-async fn level_is_raised_after_an_upgrade() {
+async fn data_of_a_half_raised_cluster_opens() {
+    opens_after_interrupted_raise(FORMAT_6, 1).await;
+}
+
+#[tokio::test]
+async fn raise_may_be_interrupted_at_each_step() {
+    for saved in [FORMAT_6, LEVEL_3, LEVEL_5, LEVEL_5_CHECKSUMS, LEVEL_7, LEVEL_8] {
+        for reached in 0..=3 {
+            opens_after_interrupted_raise(saved, reached).await;
+        }
+    }
+}
+
+/// The servers have restarted with the saved files, so the cluster needs a recovery.
+#[tokio::test]
+async fn restored_files_of_each_level_open() {
+    for saved in [FORMAT_6, LEVEL_3, LEVEL_5, LEVEL_5_CHECKSUMS, LEVEL_7, LEVEL_8, LEVEL_9] {
+        let (mut servers, token, version) = restored(saved);
+        servers.iter_mut().for_each(|server| server.restart(Data::Kept));
+        let daemon = DaemonProcess::start(&addresses(&servers), NAME).await;
+        seen("a recovered cluster", || async { (ask(&daemon, &["status"]).0 == Some(5)).then_some(()) })
+            .await;
+        assert_eq!(ask(&daemon, &["cluster", "recover", "--end-wait", "--yes"]).0, Some(0));
+        assert_eq!(ask(&daemon, &["status", "--wait", "60s"]).0, Some(0));
+        assert!(servers.iter().all(has_latest_level));
+        drop(daemon);
+        finds_values(&DaemonProcess::start(&addresses(&servers), NAME).await, token, &version).await;
+    }
+}
+
+#[tokio::test]
+async fn higher_level_stops_the_daemon() {
     let (servers, ..) = restored(FORMAT_6);
     let daemon = DaemonProcess::start(&addresses(&servers), NAME).await;
-    let possible = "run majorityd cluster upgrade";
-    seen("the advice", || async { ask(&daemon, &["status"]).1.contains(possible).then_some(()) }).await;
-    // Version 6917baf can't read such names.
-    let persian = |command: &[&str]| ask(&daemon, &[command, &["کتاب‌خانه", "--", "true"]].concat()).0;
-    let owned = ["lock", "a", "--owner", "نمی‌دانم", "--", "true"];
-    assert_eq!((persian(&["lock"]), ask(&daemon, &owned).0), (Some(1), Some(1)));
-    assert_eq!(ask(&daemon, &["cluster", "upgrade"]).0, Some(0));
-    seen("the new level", || async { (persian(&["lock"]) == Some(0)).then_some(()) }).await;
-    assert_eq!(ask(&daemon, &owned).0, Some(0));
-    assert_eq!(
-        ask(&daemon, &["cluster", "upgrade"]),
-        (Some(0), format!("The cluster already has level {}.\n", Level::LATEST.0))
-    );
-    seen("no advice", || async { (!ask(&daemon, &["status"]).1.contains(possible)).then_some(()) }).await;
+    assert_eq!(ask(&daemon, &["status", "--wait", "60s"]).0, Some(0));
+    let has_level = format!("The cluster already has level {}.\n", Level::LATEST);
+    assert_eq!(ask(&daemon, &["cluster", "upgrade"]), (Some(0), has_level));
 
     // A later version raises the level again.
-    let members = b"{majorityd}:r:m:";
     for server in &servers {
-        let Reply::Bytes(mut list) = server.command_bytes(&[b"GET", members]) else { panic!("a list") };
-        let since = Level::LATEST_SINCE.as_bytes();
-        let level = [&[0x92, Level::LATEST.0 as u8, 0xa0 + since.len() as u8][..], since].concat();
-        let at = list.windows(level.len()).position(|bytes| bytes == level).expect("the level");
-        list.splice(at..at + level.len(), *b"\x92\x63\xa699.0.0");
+        let Reply::Bytes(mut list) = server.command_bytes(&[b"GET", MEMBERS_KEY.as_bytes()]) else {
+            panic!("a list")
+        };
+        let level = latest_level_in(&list).expect("the level");
+        list.splice(level, *b"\x92\x63\xa699.0.0");
         // The checksums of 17 bytes before the stamps no longer fit. Records without them are read, too.
         let end = list.len() - 8 * usize::from(u16::from_be_bytes([list[39], list[40]]));
         list.drain(end - 17..end);
-        server.command_bytes(&[b"SET", members, &list]);
+        server.command_bytes(&[b"SET", MEMBERS_KEY.as_bytes(), &list]);
     }
     daemon.until_logged(&["too old", "upgrade it to version 99.0.0 or later"]).await;
     assert_eq!(ask(&daemon, &["kv", "get", "text"]).0, Some(69));
@@ -420,38 +537,23 @@ async fn level_is_raised_after_an_upgrade() {
 }
 
 #[tokio::test]
-async fn import_leaves_out_only_what_the_level_forbids() {
+async fn outdated_daemon_is_named_and_keeps_the_level() {
     let (servers, ..) = restored(FORMAT_6);
-    let daemon = DaemonProcess::start(&addresses(&servers), NAME).await;
-    assert_eq!(ask(&daemon, &["status", "--wait", "60s"]).0, Some(0));
-    let file = tempfile::NamedTempFile::new().unwrap();
-    let lines = [
-        json!({"backup": {"format": 1}}),
-        json!({"key": {"name": "before", "text": ""}}),
-        json!({"item": {"queue": "q", "id": "i", "state": "ITEM_STATE_READY", "text": "", "group": "g"}}),
-        json!({"key": {"name": "after", "text": ""}}),
-        json!({"end": {"records": 3}}),
-    ];
-    std::fs::write(&file, lines.map(|line| line.to_string()).join("\n")).unwrap();
-    let summary = "Records: 2 stored, 0 existed already, 0 expired, 1 left out.\n";
-    assert_eq!(ask(&daemon, &["import", file.path().to_str().unwrap()]), (Some(1), summary.to_owned()));
-}
-
-#[tokio::test]
-async fn first_status_names_outdated_daemons() {
-    let (servers, ..) = restored(FORMAT_6);
-    let earlier =
-        r#"{"proposer":"00000000000000aa","host":"old-host","version":"0.1.0","started_unix_ms":1}"#;
-    for server in &servers {
-        // A report from the future stays fresh, however long the daemon takes to start.
-        let at = (time_us(server) / 1_000 + 3_600_000).to_string();
-        server.command(&["ZADD", "{majorityd}:daemons", &at, earlier]);
-    }
+    add_outdated_daemon(&servers);
     let daemon = DaemonProcess::start(&addresses(&servers), NAME).await;
     let with_level =
         || async { Some(ask(&daemon, &["status"]).1).filter(|status| status.contains("supports level")) };
     let status = seen("a status with the level", with_level).await;
     assert!(status.contains("Upgrade these daemons first: old-host"), "{status}");
+    assert!(
+        status.starts_with("DOWN: the cluster has level 0") && !has_latest_level(&servers[0]),
+        "{status}"
+    );
+    assert_eq!(ask(&daemon, &["cluster", "upgrade"]).0, Some(1));
+    assert_eq!(ask(&daemon, &["kv", "get", "text"]).0, Some(69));
+    forget_daemons(&servers);
+    assert_eq!(ask(&daemon, &["status", "--wait", "60s"]).0, Some(0));
+    assert_eq!(ask(&daemon, &["kv", "get", "text"]), (Some(0), "hello\n".to_owned()));
 }
 
 #[tokio::test]

@@ -9,7 +9,7 @@ use crate::proto::v1;
 use crate::queue::settings::table::{time_or_count, with_queue_settings};
 
 macro_rules! flags {
-    ($($(#[$help:meta])* $name:ident: $type:ident = $default:expr, $check:ident $bounds:tt, $tag:tt, $level:ident;)*) => {
+    ($($(#[$help:meta])* $name:ident: $type:ident = $default:expr, $check:ident $bounds:tt, $tag:tt, $if_absent:ident;)*) => {
         #[derive(Debug, Args)]
         #[group(required = true, multiple = true)]
         pub(super) struct Settings {

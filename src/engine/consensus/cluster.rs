@@ -216,7 +216,6 @@ impl Cluster {
             },
             jitter: &|most| self.runtime.entropy.jitter(most),
             free_memory: &|| self.free_memory(),
-            level: &|| self.views.level(),
         })
     }
 

@@ -277,8 +277,7 @@ impl<'a> Drive<'a> {
         if matches!(operation, Operation::Accept(_)) && self.has_recovered(view.as_deref()) {
             return false;
         }
-        let is_unsaved = view.as_ref().is_some_and(|view| view.allows_unsaved_promises());
-        self.round.request = Some(Request::Operation(if is_unsaved { encoded.unsaved() } else { encoded }));
+        self.round.request = Some(Request::Operation(encoded.unsaved()));
         self.send(view, machine);
         true
     }
@@ -532,7 +531,7 @@ mod tests {
             wait_ms: None,
             loss: RecoveryLoss::None,
             before: Vec::new(),
-            level: Default::default(),
+            level: crate::consensus::members::ClusterLevel::latest(),
             servers: Default::default(),
             absences: Vec::new(),
             weak_disks: Vec::new(),

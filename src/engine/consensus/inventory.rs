@@ -27,10 +27,10 @@ pub struct KnownDaemon {
     pub version: String,
     /// When it started, in milliseconds of Unix time by its clock.
     pub started_unix_ms: u64,
-    /// The highest level that it supports. Version `6917baf` does not tell.
+    /// The highest level that it supports. May be absent.
     #[serde(default)]
     pub level: Level,
-    /// The locations in its `nodes.addresses`. Empty if its version does not tell.
+    /// The locations in its `nodes.addresses`. May be absent.
     #[serde(default)]
     pub servers: Vec<String>,
 }

@@ -11,7 +11,6 @@ use crate::node::admission::{MemoryNeed, Needs};
 use crate::node::operation::{Answer, Operation, RegisterKey};
 use crate::runtime::Moment;
 use crate::types::ids::NodeIndex;
-use crate::types::level::Level;
 use crate::types::quorum::ClusterSize;
 use crate::types::token::Token;
 
@@ -90,8 +89,6 @@ pub struct Context<'a> {
     pub jitter: &'a dyn Fn(Duration) -> Duration,
     /// Returns whether the members have memory left.
     pub free_memory: &'a dyn Fn() -> FreeMemory,
-    /// Returns the level of the cluster, as far as this daemon knows.
-    pub level: &'a dyn Fn() -> Level,
 }
 
 /// A protocol state machine. The driver calls one method after another and follows the actions.

@@ -72,12 +72,13 @@ pub use maintenance::recovery::command::{RecoveryError, RecoveryPlan, RecoverySt
 pub use maintenance::resize::{ResizeError, ResizeStart};
 pub use maintenance::ttl_max::LowerError;
 pub use maintenance::upgrade::UpgradeError;
-pub use members::{ClusterEvent, ClusterNote, EventKind, JoinProgress, MemberState, RecoveryLoss};
+pub use members::{
+    ClusterEvent, ClusterNote, EventKind, JoinProgress, LevelStatus, MemberState, RecoveryLoss,
+};
 pub use observer::Observer;
 pub use readiness::{Readiness, ReadinessCheck};
 pub use status::{
-    ClusterStatus, DaemonFacts, Figures, LevelStatus, NodeChange, NodeConnection, NodeStatus, Serving,
-    Tolerance,
+    ClusterStatus, DaemonFacts, Figures, NodeChange, NodeConnection, NodeStatus, Serving, Tolerance,
 };
 
 pub use crate::node::stalls::Pace;

@@ -136,12 +136,12 @@ impl Observer {
         ttl_max::lower(&self.cluster).await
     }
 
-    /// Raises the cluster's level to the latest one. Returns the level before.
+    /// The cluster's level, once the daemon has raised it to the latest one.
     ///
     /// # Errors
     /// An [`UpgradeError`].
-    pub async fn upgrade(&self) -> Result<Level, UpgradeError> {
-        upgrade::raise_level(&self.cluster).await
+    pub fn served_level(&self) -> Result<Level, UpgradeError> {
+        upgrade::served_level(&self.cluster)
     }
 
     /// A stream of the current status, and of a new one whenever it has changed, but not more often

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::consensus::members::{
-    ClusterEvent, ClusterHistory, JoinProgress, MemberState, NodeNotes, View, wait_advice,
+    ClusterEvent, ClusterHistory, JoinProgress, LevelStatus, MemberState, NodeNotes, View, wait_advice,
 };
 use crate::node::NodeState;
 use crate::node::persistence::STOPPED_SYNCING;
@@ -15,7 +15,6 @@ use crate::node::stalls::Pace;
 use crate::node::storage::{MemoryUse, Storage};
 use crate::node::tracker::{LastReply, incarnation_of};
 use crate::types::ids::{NodeIndex, ProposerId};
-use crate::types::level::Level;
 use crate::types::quorum::ClusterSize;
 
 /// Which calls the cluster can serve.
@@ -62,7 +61,7 @@ pub struct ClusterStatus {
     pub nodes: Vec<NodeStatus>,
     /// The latest events, the oldest first.
     pub events: Vec<ClusterEvent>,
-    /// What daemons may store; `None` until this daemon has read the member list.
+    /// Which daemons may serve; `None` until this daemon has read the member list.
     pub level: Option<LevelStatus>,
     /// Why the addresses in this daemon's configuration should be updated, if they should.
     pub outdated_addresses: Option<String>,
@@ -72,16 +71,6 @@ pub struct ClusterStatus {
     pub awaits_bootstrap: bool,
     /// The daemon that reports this status.
     pub daemon: Arc<DaemonFacts>,
-}
-
-/// The level of the cluster, and whether it can be raised.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct LevelStatus {
-    /// The level.
-    pub level: Level,
-    /// Running daemons that don't support the latest level, with their versions; `None` until the
-    /// nodes have listed the daemons.
-    pub outdated: Option<Vec<String>>,
 }
 
 /// How many more failures the cluster survives.
@@ -229,8 +218,8 @@ impl ClusterStatus {
         if damaged > 0 {
             tolerates.data_losses = 0;
         }
-        let level =
-            view.map(|view| LevelStatus { level: view.list.level.number, outdated: history.outdated() });
+        let served = view.map(|view| LevelStatus { level: view.list.level.number, outdated: Vec::new() });
+        let level = served.or_else(|| history.lower_level());
         let summary = String::new();
         let events = history.events();
         let mut status = Self {
@@ -550,7 +539,7 @@ mod tests {
             wait_ms: None,
             loss: RecoveryLoss::None,
             before: Vec::new(),
-            level: Default::default(),
+            level: crate::consensus::members::ClusterLevel::latest(),
             servers: Default::default(),
             absences: Vec::new(),
             weak_disks: Vec::new(),

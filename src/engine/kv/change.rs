@@ -257,7 +257,7 @@ fn with_write(
             return (value, KeyAnswer::Refused(refused));
         }
     );
-    if !requests::admit(&mut value, mutation, first, attempt) {
+    if !requests::admit(&mut value, mutation, first) {
         return (value, KeyAnswer::Forgotten);
     }
     match write(mutation, &value, attempt) {

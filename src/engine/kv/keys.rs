@@ -16,7 +16,6 @@ use crate::consensus::register::{RegisterError, Sweep};
 use crate::runtime::{Moment, mutant};
 use crate::types::ids::Key;
 use crate::types::kind::KIND_KEY;
-use crate::types::level::Level;
 use crate::types::limits;
 use crate::types::token::{Ballot, Token};
 
@@ -57,15 +56,6 @@ impl Keys {
     pub async fn write(&self, key: &Key, mutation: Mutation, deadline: Moment) -> Result<Written, KvError> {
         self.core.check_open()?;
         let deadline = deadline.min(self.core.now() + limits::REPEATS_FOR);
-        let needs_level = mutation.is_repeat;
-        mutant!(RepeatTrustsStaleLevel, let needs_level = false);
-        if needs_level {
-            // A daemon that has not heard of an upgrade would pin nothing on the warm path.
-            match self.core.registers.require(Level::AT_MOST_ONCE, deadline).await {
-                Ok(()) | Err(RegisterError::LevelTooLow { .. }) => {}
-                Err(error) => return Err(error.into()),
-            }
-        }
         let mut first = None;
         loop {
             let is_in_doubt = first.is_some();

@@ -9,7 +9,6 @@ use crate::runtime::mutant;
 use crate::runtime::tiny_limits::capacity;
 use crate::types::ids::{NumberedId, RequestId};
 use crate::types::kind::KEY_HISTORY_STAMPS;
-use crate::types::level::Level;
 use crate::types::limits;
 use crate::types::token::Token;
 
@@ -18,11 +17,11 @@ const CLOSED_STAMP: u8 = KEY_HISTORY_STAMPS[2];
 
 /// Whether a request that is not listed may go on to its fence and precondition. If so, pins a client's repeat.
 /// `first` is the token of the first accept, if the daemon itself repeats the write.
-pub fn admit(value: &mut KeyValue, mutation: &Mutation, first: Option<Token>, attempt: &Attempt<'_>) -> bool {
+pub fn admit(value: &mut KeyValue, mutation: &Mutation, first: Option<Token>) -> bool {
     if first.is_some_and(|first| !are_complete_since(value, first)) {
         return false;
     }
-    let Some(id) = mutation.request.and_then(|id| numbered(id, attempt)) else { return true };
+    let Some(id) = mutation.request.and_then(RequestId::numbered) else { return true };
     if is_pinned(value, id) || is_superseded(value, id) {
         return false;
     }
@@ -33,7 +32,7 @@ pub fn admit(value: &mut KeyValue, mutation: &Mutation, first: Option<Token>, at
 /// Adds a request to the list. It replaces one entry at most, because [`are_complete_since`] relies on a list that
 /// never shrinks.
 pub fn remember(value: &mut KeyValue, request: CompletedRequest, attempt: &Attempt<'_>) {
-    if let Some(id) = numbered(request.id, attempt) {
+    if let Some(id) = request.id.numbered() {
         let is_own =
             |other: &CompletedRequest| other.id.numbered().is_some_and(|other| other.caller == id.caller);
         mutant!(RequestsShrink, value.requests.retain(|other| !is_own(other)));
@@ -43,7 +42,7 @@ pub fn remember(value: &mut KeyValue, request: CompletedRequest, attempt: &Attem
     }
     value.requests.push(request);
     let surplus = value.requests.len().saturating_sub(capacity(limits::REQUESTS_MAX));
-    for pushed_out in value.requests.drain(..surplus).filter_map(|request| numbered(request.id, attempt)) {
+    for pushed_out in value.requests.drain(..surplus).filter_map(|request| request.id.numbered()) {
         mutant!(MarkFalls, value.open.mark = 0);
         value.open.mark = value.open.mark.max(pushed_out.number);
     }
@@ -63,12 +62,6 @@ pub fn rotate(value: &mut KeyValue, attempt: &Attempt<'_>) {
         let stamp = Stamp { ballot: attempt.ballot, ordinal: CLOSED_STAMP };
         value.closed = Some((std::mem::take(&mut value.open), stamp));
     }
-}
-
-/// Below its level, a numbered id is one like any other.
-fn numbered(id: RequestId, attempt: &Attempt<'_>) -> Option<NumberedId> {
-    mutant!(NumberedIdsIgnoreLevel, return id.numbered());
-    id.numbered().filter(|_| attempt.level >= Level::AT_MOST_ONCE)
 }
 
 fn generations(value: &KeyValue) -> impl Iterator<Item = &Generation> {

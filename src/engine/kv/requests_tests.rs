@@ -12,7 +12,6 @@ use crate::node::operation::Stamp;
 use crate::runtime::mutant::{Mutant, switch_on};
 use crate::runtime::tiny_limits::TinyLimits;
 use crate::types::ids::{NumberedId, ProposerId, RequestId};
-use crate::types::level::Level;
 use crate::types::limits::{PINS_MAX, REQUESTS_KEPT, REQUESTS_MAX};
 use crate::types::quorum::ClusterSize;
 use crate::types::token::{Ballot, Token};
@@ -30,23 +29,18 @@ enum Fate {
 #[derive(Clone, Default)]
 struct TestKey {
     value: KeyValue,
-    level: Level,
     token: Token,
     now: Duration,
     stamped: BTreeMap<Stamp, Duration>,
 }
 
 impl TestKey {
-    fn at(level: Level) -> Self {
-        Self { level, ..Self::default() }
-    }
-
     fn apply(&mut self, change: &KeyChange) -> Fate {
         let age: Vec<_> =
             self.value.stamps().iter().map(|(stamp, _)| (*stamp, self.now - self.stamped[stamp])).collect();
         let ages = Ages::of(ClusterSize::new(1).unwrap(), vec![age], 0);
         self.token = self.token.plus(1);
-        let attempt = Attempt { level: self.level, ..Attempt::new(self.ballot(), &ages) };
+        let attempt = Attempt::new(self.ballot(), &ages);
         let answer = match KeyKind::apply(change, &self.value, &attempt) {
             Verdict::Changed(new, answer) => {
                 self.value = new;
@@ -112,7 +106,7 @@ fn numbered_ids_have_the_documented_form() {
 
 #[test]
 fn repeat_gets_its_answer_until_128_other_callers_have_written() {
-    let mut key = TestKey::at(Level::LATEST);
+    let mut key = TestKey::default();
     key.send(original(1_000, 1));
     for number in 2..500 {
         assert_eq!(key.send(original(number % (REQUESTS_MAX as u64 - 1), number)), Fate::Applied);
@@ -126,7 +120,7 @@ fn repeat_gets_its_answer_until_128_other_callers_have_written() {
 #[test]
 fn pins_have_a_limit_and_an_end() {
     holds_only_without(Mutant::GenerationsNeverExpire, || {
-        let mut key = TestKey::at(Level::LATEST);
+        let mut key = TestKey::default();
         let refused = |caller| Mutation { write: set(Precondition::Present), ..repeat(caller, 1) };
         (0..PINS_MAX as u64).for_each(|caller| assert_eq!(key.send(refused(caller)), Fate::Refused));
         assert_eq!(key.send(refused(1_000)), Fate::Unknown);
@@ -140,7 +134,7 @@ fn pins_have_a_limit_and_an_end() {
 #[test]
 fn id_from_the_future_spoils_a_busy_key_for_a_limited_time() {
     let _limits = TinyLimits::new(2);
-    let mut key = TestKey::at(Level::LATEST);
+    let mut key = TestKey::default();
     key.send(original(0, 1 << 51));
     for minute in 1..=25 {
         (1..=3).for_each(|caller| assert_eq!(key.send(original(caller, minute)), Fate::Applied));
@@ -151,26 +145,16 @@ fn id_from_the_future_spoils_a_busy_key_for_a_limited_time() {
     }
 }
 
+/// A stored list may have several entries of one caller.
 #[test]
-fn lower_levels_store_only_the_list() {
-    holds_only_without(Mutant::NumberedIdsIgnoreLevel, || {
-        let _limits = TinyLimits::new(2);
-        let mut key = TestKey::at(Level::RECOVERIES);
-        (1..=4).all(|number| key.send(repeat(1, number)) == Fate::Applied)
-            && key.value.requests.len() == 2
-            && key.value.closed.is_none()
-    });
-}
-
-#[test]
-fn list_that_has_overflowed_stays_full_after_an_upgrade() {
+fn list_that_has_overflowed_stays_full() {
     holds_only_without(Mutant::RequestsShrink, || {
         let _limits = TinyLimits::new(2);
-        let mut key = TestKey::at(Level::RECOVERIES);
+        let mut key = TestKey::default();
         key.send(plain(1));
         let first = key.token;
-        (1..=2).for_each(|number| _ = key.send(original(1, number)));
-        key.level = Level::LATEST;
+        (1..=2).for_each(|caller| _ = key.send(original(caller, caller)));
+        key.value.requests[1].id = NumberedId { caller: 1, number: 2 }.into();
         key.send(original(1, 3));
         key.apply(&KeyChange::WriteAgain(plain(1), first)) == Fate::Unknown
     });
@@ -190,7 +174,7 @@ struct TestCall {
 fn deliver_at_random(seed: u64) -> Result<(), String> {
     let mut random = fastrand::Rng::with_seed(seed);
     let _limits = TinyLimits::new(random.usize(1..=3));
-    let mut key = TestKey::at(Level::LATEST);
+    let mut key = TestKey::default();
     // A generation that expires during the calls.
     key.send(repeat(9, 1));
     key.wait(random.u32(..600) * SECOND);

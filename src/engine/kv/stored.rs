@@ -34,7 +34,7 @@ struct StoredKey {
     /// Their stamp is the first.
     #[prost(bytes = "bytes", tag = "10")]
     tickets: Bytes,
-    /// The open generation and the closed one. Both or none, from level 9 on.
+    /// The open generation and the closed one. Both or none.
     #[prost(message, repeated, tag = "11")]
     generations: Vec<StoredGeneration>,
     #[prost(uint32, tag = "12")]

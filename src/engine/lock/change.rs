@@ -22,7 +22,6 @@ use crate::runtime::mutant;
 use crate::types::duration::millis;
 use crate::types::ids::{Attributes, LeaseId, Owner, ProposerId};
 use crate::types::kind::KIND_LOCK;
-use crate::types::level::Level;
 use crate::types::token::{Ballot, Token};
 
 /// Ordinals that tell the stamps of one attempt apart.
@@ -219,14 +218,6 @@ impl Kind for LockKind {
 
     fn check(old: &LockValue, new: &LockValue) -> Result<(), &'static str> {
         super::invariants::check(old, new)
-    }
-
-    /// The value has the owner's name.
-    fn level(change: &LockChange) -> Level {
-        match change {
-            LockChange::Acquire(acquire) => Level::of_name(acquire.owner.as_str()),
-            _ => Level::FIRST,
-        }
     }
 
     /// A lock with several holders often has room, so the change would need real promises.

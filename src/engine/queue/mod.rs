@@ -31,7 +31,6 @@ use bytes::Bytes;
 use crate::runtime::Moment;
 use crate::types::ids::{Attributes, GroupName, ItemId, LeaseId, QueueName};
 use crate::types::index_set::IndexSet;
-use crate::types::level::Level;
 use crate::types::limits;
 use crate::types::memory::MemoryBudget;
 use crate::types::token::Token;
@@ -94,11 +93,6 @@ impl ItemContent {
     /// The length of payload and attributes, which an item loses when it is done.
     pub(crate) fn bytes(&self) -> usize {
         self.payload.len() + self.attributes.iter().map(|(key, value)| key.len() + value.len()).sum::<usize>()
-    }
-
-    /// The level that a cluster needs to store this content.
-    pub(crate) fn level(&self) -> Level {
-        if self.group.is_some() { Level::WORKFLOWS } else { Level::FIRST }
     }
 }
 
@@ -377,13 +371,6 @@ impl Reserved {
     /// consumer expire with it.
     pub fn is_suspect(&self) -> bool {
         self.expired_leases >= 2
-    }
-}
-
-impl ItemView {
-    /// The level that a cluster needs to import this item.
-    pub(crate) fn level(&self) -> Level {
-        self.content.level().max(if self.result.is_some() { Level::WORKFLOWS } else { Level::FIRST })
     }
 }
 

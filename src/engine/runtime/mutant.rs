@@ -415,10 +415,6 @@ mutants! {
     /// ends as unknown.
     /// See `docs/internals/protocol.md#the-history`.
     HistoryDropsOldest = "history-drops-oldest",
-    /// Histories are long also below level 9. Version 1.0 cuts them in its repairs, so that copies
-    /// differ.
-    /// See `docs/internals/protocol.md#the-history`.
-    HistoryIgnoresLevel = "history-ignores-level",
     /// A round that has sent an accept and lost to other daemons gets no more time. Its outcome is
     /// unknown on healthy nodes.
     /// See `docs/internals/protocol.md#contention`.
@@ -568,9 +564,6 @@ mutants! {
     /// The count of writes on a disk leaves out unsaved batches for ever, with the same result.
     /// See `docs/internals/design/durability.md#unsaved-promises`.
     SavedCountLags = "saved-count-lags",
-    /// Promises are unsaved although daemons of earlier levels may serve, with the same result.
-    /// See `docs/internals/design/earlier-versions.md#lower-levels`.
-    UnsavedBelowLevel = "unsaved-below-level",
     /// Unsaved batches are not counted. A server that is restored with its RAM then forgets promises
     /// unnoticed.
     /// See `docs/internals/design/durability.md#unsaved-promises`.
@@ -872,6 +865,18 @@ mutants! {
     /// A recovery that loses nothing erases the report of an earlier loss.
     /// See `docs/internals/design/recovery.md#earlier-losses`.
     EarlierLossForgotten = "earlier-loss-forgotten",
+    /// A daemon serves a lower level, and stores values that the other daemons misread.
+    /// See `docs/internals/design/membership.md#the-level`.
+    LowerLevelServed = "lower-level-served",
+    /// A daemon raises the level while an outdated one runs, which then stops serving.
+    /// See `docs/internals/design/membership.md#the-level`.
+    RaiseIgnoresDaemons = "raise-ignores-daemons",
+    /// A daemon raises the level of a list that it must not serve. The new list hides a rollback of the servers.
+    /// See `docs/internals/design/membership.md#the-level`.
+    AnyListRaised = "any-list-raised",
+    /// A recovery keeps a lower level. Daemons that misread its absences can then serve.
+    /// See `docs/internals/design/membership.md#the-level`.
+    RecoveryKeepsLevel = "recovery-keeps-level",
     /// A daemon accepts a wait that is too short for the leases of its last list.
     /// See `docs/internals/design/recovery.md#a-daemon-that-knows-a-later-list`.
     WaitNotProlonged = "wait-not-prolonged",
@@ -1399,12 +1404,6 @@ mutants! {
     /// The open generation expires with the closed one. A recent request is applied twice.
     /// See `docs/internals/design/keys.md#numbered-ids`.
     GenerationsExpireTogether = "generations-expire-together",
-    /// Marks and pins are stored below level 9, where version 1.0 would drop them and their stamp.
-    /// See `docs/internals/design/keys.md#numbered-ids`.
-    NumberedIdsIgnoreLevel = "numbered-ids-ignore-level",
-    /// A daemon that has not heard of an upgrade pins no repeat. The late original is applied, too.
-    /// See `docs/internals/design/keys.md#numbered-ids`.
-    RepeatTrustsStaleLevel = "repeat-trusts-stale-level",
     /// Versions are counted instead of taken from ballots. After a key was deleted, its versions
     /// then start again.
     /// See `docs/internals/design/keys.md#versions`.

@@ -10,8 +10,6 @@ use std::sync::Arc;
 
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
-use icu_properties::CodePointMapData;
-use icu_properties::props::GeneralCategory;
 use ring::digest;
 use serde::{Deserialize, Serialize};
 
@@ -138,12 +136,6 @@ pub fn is_bidi_control(character: char) -> bool {
 /// unchanged.
 pub fn displayed(text: &str) -> String {
     text.chars().map(|c| if is_bidi_control(c) { char::REPLACEMENT_CHARACTER } else { c }).collect()
-}
-
-/// Whether a character has no width of its own: joiners, marks of direction and the like (Unicode
-/// category Cf).
-pub fn is_invisible(character: char) -> bool {
-    CodePointMapData::<GeneralCategory>::new().get(character) == GeneralCategory::Format
 }
 
 /// The rules for names of all kinds.

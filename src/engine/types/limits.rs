@@ -229,7 +229,7 @@ pub const CHANGES_QUEUED_MAX: usize = 16_384;
 /// (`docs/internals/protocol.md#the-retry-rule`) needs them. Each daemon takes about one place of
 /// 11 bytes, so this many can write at the same time.
 pub const RECENT_MAX: usize = 32;
-/// The same for the member list, and for all registers below level 9. Version 1.0 reads no more.
+/// The same for the member list.
 pub const RECENT_SHORT_MAX: usize = 16;
 /// Maximum number of entries on a list page.
 pub const PAGE_SIZE_MAX: usize = 1_000;

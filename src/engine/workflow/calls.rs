@@ -12,7 +12,6 @@ use crate::queue::item::{ItemChange, persist};
 use crate::queue::{Ending, Leased, QueueError, QueueOptions, QueueOptionsPatch, Settled};
 use crate::runtime::Moment;
 use crate::types::ids::QueueName;
-use crate::types::level::Level;
 
 /// The result of [`Workflows::ack_then`].
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -42,8 +41,6 @@ impl Workflows {
         let queues = &self.queues;
         queues.check_open()?;
         let options = queues.options.or_default(queue, deadline).await?;
-        let level = effects.iter().map(AckEffect::level).fold(Level::WORKFLOWS, Level::max);
-        queues.items.registers.require(level, deadline).await?;
         let plan = EffectPlan { cause: PlanCause::Ack(queue.clone(), lease.clone()), effects };
         let stage = async {
             self.effects.admit(&plan, result.as_ref().map_or(0, Bytes::len), deadline).await?;

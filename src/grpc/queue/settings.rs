@@ -9,7 +9,7 @@ use crate::queue::settings::table::{DAY, SECOND, time_or_count, with_queue_setti
 use crate::queue::{QueueOptions, QueueOptionsPatch};
 
 macro_rules! conversions {
-    ($($(#[$help:meta])* $name:ident: $type:ident = $default:expr, $check:ident($($bound:expr),*), $tag:tt, $level:ident;)*) => {
+    ($($(#[$help:meta])* $name:ident: $type:ident = $default:expr, $check:ident($($bound:expr),*), $tag:tt, $if_absent:ident;)*) => {
         /// The settings in a request.
         pub(super) fn patch(fields: &mut Fields<'_>, request: &v1::ConfigureQueueRequest) -> Option<QueueOptionsPatch> {
             $(let $name = fields.$check(stringify!($name), request.$name.as_ref(), $($bound),*);)*
@@ -23,7 +23,7 @@ macro_rules! conversions {
             Some(patch(fields, &request)?.applied_to(defaults))
         }
 
-        /// All settings of a queue. One that came after the first level is absent while it has its default.
+        /// All settings of a queue. The limits of delivery and the expiry are absent while they have their default.
         pub(in crate::grpc) fn shown(options: &QueueOptions) -> v1::QueueSettings {
             let mut in_use = options.in_use();
             if options.rate_limit > 0 {
@@ -81,7 +81,7 @@ mod tests {
     #[test]
     fn guide_and_python_client_have_every_setting() {
         macro_rules! names {
-            ($($(#[$help:meta])* $name:ident: $type:ident = $default:expr, $check:ident $bounds:tt, $tag:tt, $level:ident;)*) => {
+            ($($(#[$help:meta])* $name:ident: $type:ident = $default:expr, $check:ident $bounds:tt, $tag:tt, $if_absent:ident;)*) => {
                 [$(stringify!($name)),*]
             };
         }

@@ -292,10 +292,6 @@ impl ServiceError for RegisterError {
                 &[("waiting", &waiting.to_string()), ("waiting_max", &max.to_string())],
             ),
             RegisterError::OutOfMemory { nodes } => with(Reason::OutOfMemory, &[("full_nodes", nodes)]),
-            RegisterError::LevelTooLow { level, needed } => with(
-                Reason::LevelTooLow,
-                &[("level", &level.to_string()), ("level_needed", &needed.to_string())],
-            ),
             RegisterError::Unreadable { detail } => with(Reason::UnreadableRecord, &[("detail", detail)]),
             RegisterError::Violation { violation } => {
                 with(Reason::InvariantViolated, &[("detail", violation)])

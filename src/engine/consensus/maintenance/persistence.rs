@@ -163,7 +163,7 @@ fn saves_at_once(list: &MemberList, node: NodeIndex, disk: Persistence) -> bool 
     match disk.settled_policy() {
         Some(SyncPolicy::Always) => true,
         // A restart may bring back other settings. Then only the list tells the recovery about these.
-        Some(SyncPolicy::Never) => !list.has_evidence() || list.noted_policy(node) == SyncPolicy::Never,
+        Some(SyncPolicy::Never) => list.noted_policy(node) == SyncPolicy::Never,
         Some(SyncPolicy::EverySecond) | None => false,
     }
 }

@@ -16,7 +16,7 @@ use parking_lot::Mutex;
 use super::catch_up::{missed_by, needs_notes, repair_missed};
 use super::repair::repair_noted_damage;
 use super::standby::{Reports, Standby, read_reports};
-use super::{damage, rounds, upgrade};
+use super::{damage, rounds};
 use crate::consensus::cluster::Cluster;
 use crate::consensus::duty::Role;
 use crate::consensus::members::change::MemberChange;
@@ -133,7 +133,6 @@ impl Reporter {
                 .collect();
             standby.update_role(&self.cluster, &view, offer, &reports);
             self.learn(&view, &reports);
-            upgrade::note_outdated(&self.cluster, &view).await;
             if !self.cluster.duty.stands_by() {
                 self.put_out(&view, &reports, runtime.clock.now().since(whole_at)).await;
             }

@@ -16,7 +16,6 @@ use crate::node::NodeState;
 use crate::node::connector::Connector;
 use crate::runtime::{Moment, mutant};
 use crate::types::ids::NodeIndex;
-use crate::types::level::Level;
 use crate::types::quorum::ClusterSize;
 
 /// Time between two attempts to change the list.
@@ -79,7 +78,7 @@ pub enum ResizeError {
         /// The quorum after the resize.
         needed: usize,
     },
-    /// The level is too low, or the nodes could not agree.
+    /// The nodes could not agree.
     #[error(transparent)]
     Register(#[from] RegisterError),
 }
@@ -111,11 +110,6 @@ pub async fn begin(
     };
     let view = cluster.views.current().filter(|view| cluster.reachable() >= view.list.size().quorum());
     let view = view.ok_or_else(|| RegisterError::no_quorum(cluster))?;
-    if view.list.level.number < Level::RESIZING {
-        return Err(
-            RegisterError::LevelTooLow { level: view.list.level.number, needed: Level::RESIZING }.into()
-        );
-    }
     let next = request.apply(&view.list)?;
     let new = next.servers.resize.filter(|resize| resize.mark == request.mark);
     request.may_begin = new.is_some();
@@ -184,7 +178,7 @@ async fn check_configured(cluster: &Cluster, view: &View) -> Result<(), ResizeEr
     for link in missing {
         let node = link.index();
         let location = &*link.location;
-        // A server that has been down since an earlier version can't be checked, and must be replaceable.
+        // A server without a sighting that is not in use can't be checked, and must be replaceable.
         let is_long_gone = witnesses.locations(list, node).is_empty() && !witnesses.is_in_use(list, node);
         mutant!(StoresUnchecked, continue);
         if !witnesses.is_known_at(list, node, location) && !is_long_gone {
@@ -207,11 +201,7 @@ async fn outdated_daemons(cluster: &Cluster, view: &View, next: MemberList) -> V
         return vec!["all daemons: the nodes did not list them, so check nodes.addresses of each".to_owned()];
     };
     let outdated = daemons.into_iter().filter_map(|daemon| {
-        let problem = if daemon.servers.is_empty() {
-            "is not known, because this version of the daemon does not report it".to_owned()
-        } else {
-            servers.problem_of(daemon.servers)?
-        };
+        let problem = servers.problem_of(daemon.servers)?;
         Some(format!("daemon {} on {}: nodes.addresses {problem}", daemon.proposer, daemon.host))
     });
     outdated.collect()

@@ -1,12 +1,10 @@
-//! Raises the [level](crate::types::level) of the cluster after all daemons were upgraded.
+//! Finds the daemons that keep the [level](crate::types::level) of the cluster from being raised.
 
 use std::time::Duration;
 
-use super::rounds;
 use crate::consensus::cluster::Cluster;
 use crate::consensus::inventory::KnownDaemon;
-use crate::consensus::members::change::MemberChange;
-use crate::consensus::members::{ClusterLevel, View};
+use crate::consensus::members::{LevelStatus, View};
 use crate::types::level::Level;
 
 /// A daemon that has reported within this time is considered running. Daemons report every second, or
@@ -14,6 +12,8 @@ use crate::types::level::Level;
 const RUNNING: Duration = Duration::from_secs(15);
 /// How many daemons are looked at.
 const DAEMONS_MAX: usize = 10_000;
+/// How many outdated daemons the status's summary and the log name.
+const NAMED_MAX: usize = 3;
 
 /// Why the level was not raised.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -24,9 +24,8 @@ pub enum UpgradeError {
         /// Their hosts and versions.
         outdated: Vec<String>,
     },
-    /// No quorum has confirmed the new level. Another daemon may have changed the member list at the
-    /// same time.
-    #[error("no quorum confirmed the new level: {detail}; run the command again")]
+    /// The daemon has not read a member list with the latest level.
+    #[error("no quorum confirmed the level: {detail}; run the command again")]
     Unconfirmed {
         /// The problems of the nodes.
         detail: String,
@@ -39,41 +38,34 @@ pub(super) async fn running_daemons(cluster: &Cluster, view: &View) -> Option<Ve
     Some(daemons.into_iter().filter(|(_, ago)| *ago < RUNNING).map(|(daemon, _)| daemon).collect())
 }
 
-/// Running daemons that don't support the latest level. `None` without a quorum.
-async fn outdated_daemons(cluster: &Cluster, view: &View) -> Option<Vec<String>> {
+/// Running daemons that don't support the latest level, with their versions. `None` without a quorum.
+pub(super) async fn outdated_daemons(cluster: &Cluster, view: &View) -> Option<Vec<String>> {
     let outdated =
         running_daemons(cluster, view).await?.into_iter().filter(|daemon| daemon.level < Level::LATEST);
     Some(outdated.map(|daemon| format!("{} (version {})", daemon.host, daemon.version)).collect())
 }
 
-/// Updates which daemons the status names as outdated.
-pub(super) async fn note_outdated(cluster: &Cluster, view: &View) {
-    if view.list.level.number >= Level::LATEST {
-        cluster.history.set_outdated(Vec::new());
-    } else if let Some(outdated) = outdated_daemons(cluster, view).await {
-        cluster.history.set_outdated(outdated);
+/// Describes what a daemon waits for, in one line of limited length.
+pub(super) fn describe(LevelStatus { level, outdated }: &LevelStatus) -> String {
+    let mut names = outdated[..outdated.len().min(NAMED_MAX)].join(", ");
+    if outdated.len() > NAMED_MAX {
+        names += &format!(" and {} more", outdated.len() - NAMED_MAX);
     }
+    format!(
+        "the cluster has level {level}, and this daemon serves only level {}. It raises the level when these daemons \
+         have stopped: {names}. Stop them, or upgrade them to version 1.2.0 first",
+        Level::LATEST
+    )
 }
 
-/// Raises the level to the latest one. Returns the level before.
+/// The level of a cluster that this daemon serves.
 ///
 /// # Errors
-/// An [`UpgradeError`].
-pub async fn raise_level(cluster: &Cluster) -> Result<Level, UpgradeError> {
-    let unconfirmed = || UpgradeError::Unconfirmed { detail: cluster.describe_problems() };
-    let view = cluster.views.current().ok_or_else(unconfirmed)?;
-    let before = view.list.level.number;
-    if before >= Level::LATEST {
-        return Ok(before);
+/// An [`UpgradeError`], if the daemon does not serve yet.
+pub fn served_level(cluster: &Cluster) -> Result<Level, UpgradeError> {
+    match (cluster.views.current(), cluster.history.lower_level()) {
+        (Some(view), _) => Ok(view.list.level.number),
+        (None, Some(LevelStatus { outdated, .. })) => Err(UpgradeError::Outdated { outdated }),
+        (None, None) => Err(UpgradeError::Unconfirmed { detail: cluster.describe_problems() }),
     }
-    let outdated = outdated_daemons(cluster, &view).await.ok_or_else(unconfirmed)?;
-    if !outdated.is_empty() {
-        return Err(UpgradeError::Outdated { outdated });
-    }
-    if !rounds::change(cluster, Some(MemberChange::RaiseLevel(ClusterLevel::latest()))).await {
-        return Err(unconfirmed());
-    }
-    cluster.views.request_refresh();
-    cluster.history.set_outdated(Vec::new());
-    Ok(before)
 }

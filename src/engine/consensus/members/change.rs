@@ -121,7 +121,7 @@ pub enum MemberChange {
     },
     /// Gives the same list a new vid, so that rounds under way count their answers again.
     Renew,
-    /// Allows daemons to store more.
+    /// Shuts out the daemons that don't support this level.
     RaiseLevel(ClusterLevel),
     /// Records that the settings of a daemon allow longer leases.
     RaiseTtl {
@@ -220,7 +220,7 @@ impl MemberChange {
                 let entry = list.entries.get_mut(usize::from(node.0))?;
                 if entry == was && leaves_quorum {
                     entry.state = MemberState::Out;
-                    if was.state == MemberState::Member && list.has_evidence() {
+                    if was.state == MemberState::Member {
                         list.absences.push(Absence { node: *node, drain: Some(*drain) });
                     }
                 }
@@ -260,8 +260,7 @@ impl MemberChange {
                     list.founding = false;
                     list.before = Vec::new();
                     // Each member has got all data that was kept.
-                    let others =
-                        old.nodes().filter(|(_, it)| it.state != MemberState::Member && old.has_evidence());
+                    let others = old.nodes().filter(|(_, it)| it.state != MemberState::Member);
                     list.absences = others.map(|(node, _)| Absence { node, drain: None }).collect();
                 }
             }
@@ -322,7 +321,7 @@ impl MemberChange {
             MemberChange::LimitLeases { was, new } => {
                 if list.leases.mark == *was {
                     list.leases = *new;
-                    // Before 0.14, leases of queue items could be longer than any daemon's limit.
+                    // A stored lease of an item may be longer than any daemon's limit.
                     list.ttl_max_ms = list.ttl_max_ms.max(new.running_ms);
                 }
             }
@@ -388,12 +387,7 @@ mod tests {
         let node = NodeIndex(2);
         let was = list().entries[2];
         let put_out = MemberChange::PutOut { node, was, drain: DRAIN };
-        assert_eq!(
-            put_out.apply(&list()).unwrap().absences,
-            [],
-            "earlier daemons would not wait for a drain"
-        );
-        let whole = MemberList { level: ClusterLevel::latest(), ..list() };
+        let whole = list();
         let out = put_out.apply(&whole).unwrap();
         assert_eq!((out.drain_of(node), out.is_drained(node)), (Some(DRAIN), false));
         assert_eq!(MemberChange::Readmit { node, mark: 7 }.apply(&out), Some(whole));
@@ -426,7 +420,7 @@ mod tests {
             was: list.leases.mark,
             policies: vec![(NodeIndex(0), policy)],
         };
-        let strong = MemberList { level: ClusterLevel::latest(), ..list() };
+        let strong = list();
         let late = note(&strong, SyncPolicy::Never);
         let weak = late.apply(&strong).unwrap();
         assert_eq!(note(&weak, SyncPolicy::Never).apply(&weak), None, "nothing has changed");
@@ -491,7 +485,8 @@ mod tests {
         assert_eq!(limits(0, 6, 1).apply(&longer), None, "another daemon has changed the limits since");
         assert_eq!(limits(5, 6, 1).apply(&longer).unwrap().ttl_max_ms, 60_000);
         assert_eq!(MemberChange::ConfirmFounding.apply(&list()), None);
-        let raised = MemberChange::RaiseLevel(ClusterLevel::latest()).apply(&list()).unwrap();
+        let low = MemberList { level: ClusterLevel::default(), ..list() };
+        let raised = MemberChange::RaiseLevel(ClusterLevel::latest()).apply(&low).unwrap();
         assert_eq!(MemberChange::RaiseLevel(ClusterLevel::default()).apply(&raised), None, "it never falls");
     }
 

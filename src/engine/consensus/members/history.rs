@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use event_listener::{Event as Changed, EventListener};
 
+use super::LevelStatus;
 use crate::node::key_loss::KeyLoss;
 use crate::types::ids::NodeIndex;
 
@@ -139,7 +140,7 @@ struct Inner {
     problem: Option<String>,
     recovery_advice: Option<String>,
     awaits_bootstrap: bool,
-    outdated: Option<Vec<String>>,
+    lower_level: Option<LevelStatus>,
     damaged: u64,
 }
 
@@ -171,20 +172,16 @@ impl ClusterHistory {
         self.changed.notify(usize::MAX);
     }
 
-    /// Sets which running daemons don't support the latest level.
-    pub fn set_outdated(&self, outdated: Vec<String>) {
-        let mut inner = self.inner.lock();
-        let is_new = inner.outdated.as_ref() != Some(&outdated);
-        inner.outdated = Some(outdated);
-        drop(inner);
-        if is_new {
+    /// Sets or clears what [`Self::lower_level`] returns.
+    pub fn set_lower_level(&self, level: Option<LevelStatus>) {
+        if std::mem::replace(&mut self.inner.lock().lower_level, level.clone()) != level {
             self.changed.notify(usize::MAX);
         }
     }
 
-    /// Running daemons that don't support the latest level; `None` until the nodes have said that.
-    pub fn outdated(&self) -> Option<Vec<String>> {
-        self.inner.lock().outdated.clone()
+    /// The cluster's level, while running daemons keep this one from raising it.
+    pub fn lower_level(&self) -> Option<LevelStatus> {
+        self.inner.lock().lower_level.clone()
     }
 
     /// Sets how many registers have damage that is not repaired yet.

@@ -73,19 +73,18 @@ pub struct MemberList {
     /// While a recovery is not confirmed, the entries from before this attempt. A node that it trusts is a member here,
     /// with the id under which it has its data. A node that it has found wanting is joining.
     pub before: Vec<Member>,
-    /// What daemons may store. Version `6917baf` can't read a list with this field, so the first level
-    /// is left out.
-    #[serde(default, skip_serializing_if = "ClusterLevel::is_first")]
+    /// Which daemons may serve. This field and the following ones may be absent.
+    #[serde(default)]
     pub level: ClusterLevel,
-    /// Where the nodes are. Left out until the first resize, which needs [`Level::RESIZING`].
+    /// Where the nodes are. Left out until the first resize.
     #[serde(default, skip_serializing_if = "Servers::are_configured")]
     pub servers: Servers,
-    /// The nodes that were put out although they had their data, or that no member needs any more. Empty below
-    /// [`Level::EVIDENCE`]. While a recovery is not confirmed, this belongs to `before`.
+    /// The nodes that were put out although they had their data, or that no member needs any more. While a
+    /// recovery is not confirmed, this belongs to `before`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub absences: Vec<Absence>,
     /// The nodes that daemons last saw with a policy below [`SyncPolicy::Always`]. A restart may bring back a stronger
-    /// one from the configuration file. Empty below [`Level::EVIDENCE`].
+    /// one from the configuration file.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub weak_disks: Vec<(NodeIndex, SyncPolicy)>,
 }
@@ -185,14 +184,19 @@ pub struct ClusterLevel {
 }
 
 impl ClusterLevel {
-    /// The highest level that this version supports.
+    /// The level that this version serves.
     pub fn latest() -> Self {
         Self { number: Level::LATEST, since: Level::LATEST_SINCE.to_owned() }
     }
+}
 
-    fn is_first(&self) -> bool {
-        self.number == Level::FIRST
-    }
+/// The level of the cluster, and the running daemons that keep it from being raised.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct LevelStatus {
+    /// The level.
+    pub level: Level,
+    /// Their hosts and versions.
+    pub outdated: Vec<String>,
 }
 
 /// The possible data loss of a recovery.
@@ -264,11 +268,6 @@ impl MemberList {
         self.weak_disks.retain(|(weak, _)| *weak != node);
     }
 
-    /// Whether all daemons keep [`MemberList::absences`] and [`MemberList::weak_disks`] true.
-    pub fn has_evidence(&self) -> bool {
-        self.level.number >= Level::EVIDENCE
-    }
-
     /// The drain that must end before the members can do without the data of a node that is out.
     pub fn drain_of(&self, node: NodeIndex) -> Option<DrainOrder> {
         self.absences.iter().find(|absence| absence.node == node)?.drain
@@ -292,10 +291,10 @@ impl MemberList {
             .map_or(SyncPolicy::Always, |(_, policy)| *policy)
     }
 
-    /// Notes the policy of a node, if the level allows it.
+    /// Notes the policy of a node.
     pub fn note_policy(&mut self, node: NodeIndex, policy: SyncPolicy) {
         self.weak_disks.retain(|(weak, _)| *weak != node);
-        if policy < SyncPolicy::Always && self.has_evidence() && self.entry(node).is_some() {
+        if policy < SyncPolicy::Always && self.entry(node).is_some() {
             self.weak_disks.push((node, policy));
             self.weak_disks.sort();
         }
@@ -342,15 +341,13 @@ impl MemberList {
         self.recovery.filter(|_| is_new && !self.founding)
     }
 
-    /// The ordinal in the stamp of a recovery that has lost nothing. Versions before 0.9 could not decode another
-    /// [`RecoveryLoss`].
+    /// The ordinal in the stamp of a recovery that has lost nothing.
     pub const NOTHING_LOST: u8 = 1;
 
-    /// The same if an earlier recovery may have lost data. Versions before 0.14.1 take it for a loss of the latest one.
+    /// The same if an earlier recovery may have lost data.
     pub const LOST_EARLIER: u8 = 128;
 
-    /// The ordinal if neither this recovery nor a recent one has lost more than `appendfsync everysec` allows. Earlier
-    /// versions take it for any loss of the latest writes.
+    /// The ordinal if neither this recovery nor a recent one has lost more than `appendfsync everysec` allows.
     pub const LOST_LAST_SECOND: u8 = 129;
 
     /// Whether at most the last second before a restart may be lost.
@@ -477,7 +474,7 @@ pub(in crate::consensus) mod testing {
             wait_ms: None,
             loss: RecoveryLoss::None,
             before: Vec::new(),
-            level: ClusterLevel::default(),
+            level: ClusterLevel::latest(),
             servers: Default::default(),
             absences: Vec::new(),
             weak_disks: Vec::new(),
@@ -490,12 +487,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn first_level_is_stored_as_before() {
-        let list = testing::list();
-        let bytes = list.encode();
-        assert_eq!(bytes[0], 0x99, "version 6917baf reads nine fields and no more");
-        assert_eq!(MemberList::decode(&bytes), Ok(list.clone()));
-        let raised = MemberList { level: ClusterLevel::latest(), ..list };
+    fn fields_at_the_end_may_be_absent() {
+        let raised = testing::list();
+        let mut nine_fields = raised.encode();
+        nine_fields[0] = 0x99;
+        assert_eq!(MemberList::decode(&nine_fields).unwrap().level, ClusterLevel::default());
         assert_eq!(raised.encode()[0], 0x9a, "a cluster that was never resized has no servers in its list");
         let servers = Servers { locations: vec![Some("a:1".into()), None, None], resize: None };
         let raised = MemberList { servers, ..raised };

@@ -38,7 +38,8 @@ pub mod witnesses;
 pub use history::{ClusterEvent, ClusterHistory, EventKind, JoinProgress, NodeNotes};
 pub use lease_limits::LeaseLimits;
 pub use list::{
-    Absence, ClusterLevel, DrainOrder, Member, MemberList, MemberState, RecoveryLoss, Resize, Servers,
+    Absence, ClusterLevel, DrainOrder, LevelStatus, Member, MemberList, MemberState, RecoveryLoss, Resize,
+    Servers,
 };
 pub use note::{ClusterNote, ListLoss};
 pub use view::{View, Views};

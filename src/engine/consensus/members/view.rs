@@ -45,13 +45,6 @@ impl View {
         let (then, now) = (&then.list, &self.list);
         then.id != now.id || then.recovery != now.recovery && now.recovery.is_some()
     }
-
-    /// Whether nodes may keep promises out of their append-only files: all daemons know that the count of
-    /// writes on a disk may be behind.
-    pub fn allows_unsaved_promises(&self) -> bool {
-        mutant!(UnsavedBelowLevel, return true);
-        self.list.level.number >= Level::CREATIONS
-    }
 }
 
 /// The latest [`View`], and requests for a newer one. Rounds read the view and make the requests;
@@ -76,13 +69,11 @@ impl Views {
         self.current.load_full()
     }
 
-    /// The level in the current view; the lowest if there is none.
-    pub fn level(&self) -> Level {
-        self.current.load().as_ref().map_or(Level::FIRST, |view| view.list.level.number)
-    }
-
     /// Replaces the current view. Rounds that a node refused because of its list are sent again.
     pub fn install(&self, view: View) {
+        let is_served = view.list.level.number == Level::LATEST;
+        mutant!(LowerLevelServed, let is_served = true);
+        debug_assert!(is_served, "no rule asks for the level, so a daemon must use no list with another one");
         if view.list.leases.allow(self.lease_refused()) {
             self.forget_refused_lease();
         }

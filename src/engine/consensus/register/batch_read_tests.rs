@@ -10,7 +10,6 @@ use crate::node::operation::{Accept, Answer, RecordBatch, RegisterKey, Stamp, St
 use crate::node::wire;
 use crate::runtime::Moment;
 use crate::types::ids::{NodeIndex, ProposerId};
-use crate::types::level::Level;
 use crate::types::quorum::ClusterSize;
 use crate::types::token::{Ballot, Token};
 
@@ -108,7 +107,6 @@ fn batch_read_needs_quorum_under_one_list() {
             tokens: &|_| Token::ZERO,
             jitter: &|length| length,
             free_memory: &|| FreeMemory::Everywhere,
-            level: &|| Level::LATEST,
         };
         let mut machine = BatchRead::new([RegisterKey::new('t', "a")].into(), false, three());
         assert!(matches!(machine.start(&context), Action::BatchRead(keys) if keys.len() == 1));

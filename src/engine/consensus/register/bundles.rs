@@ -178,8 +178,7 @@ impl<K: Kind> RoundRunner<K> {
         if !is_same_list || !is_lease_allowed || !round.span.is_disabled() || round.replaces_large {
             return None;
         }
-        let operation = operation.encode();
-        let operation = if view.allows_unsaved_promises() { operation.unsaved() } else { operation };
+        let operation = operation.encode().unsaved();
         (operation.size() <= limits::OPERATION_LARGE_BYTES).then_some(operation)
     }
 

@@ -14,7 +14,6 @@ use super::queue_claim::Promises;
 use super::write_budget::BudgetGuard;
 use crate::consensus::members::View;
 use crate::runtime::{Moment, mutant};
-use crate::types::level::Level;
 use crate::types::limits;
 use crate::types::token::Ballot;
 
@@ -193,8 +192,7 @@ impl<K: Kind> ChangeQueue<K> {
         let is_old = now.since(self.ended) > WARM_FOR_REPEATABLE
             && self.waiting.iter().take(count).any(|change| change.options.is_repeatable);
         mutant!(RepeatableWriteStartsOld, let is_old = false);
-        let has_short_history = view.as_ref().is_none_or(|view| view.list.level.number < Level::AT_MOST_ONCE);
-        self.warm.take_if(|warm| is_old && (has_short_history || warm.has_full_history()));
+        self.warm.take_if(|warm| is_old && warm.has_full_history());
         self.warm.take_if(|_| self.waiting.iter().take(count).any(|change| change.options.is_offered));
         self.began_under = view;
         let warm = self.warm.take().filter(|_| is_valid).filter(|warm| {

@@ -5,7 +5,6 @@
 use std::time::Duration;
 
 use crate::consensus::cluster::{Cluster, Stall};
-use crate::types::level::Level;
 
 /// Why a change or read of a register failed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -49,17 +48,6 @@ pub enum RegisterError {
     OutOfMemory {
         /// The full nodes, with their addresses.
         nodes: String,
-    },
-    /// The change needs a higher level of the cluster. Nothing happened.
-    #[error(
-        "the cluster has level {level}, but {needed} is needed for {}: run majorityd cluster upgrade when all daemons are upgraded; nothing happened",
-        needed.purpose()
-    )]
-    LevelTooLow {
-        /// The cluster's level.
-        level: Level,
-        /// The level that the change needs.
-        needed: Level,
     },
     /// The record is damaged, or this version of majorityd can't read it. Nothing happened.
     #[error("the record can't be read: {detail}; nothing happened")]

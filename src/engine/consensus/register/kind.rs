@@ -13,7 +13,6 @@ use crate::consensus::comparison::Header;
 use crate::node::admission::MemoryNeed;
 use crate::node::operation::{QueuePosition, Record, Stamp, Urgency};
 use crate::types::ids::{Owner, ProposerId};
-use crate::types::level::Level;
 use crate::types::token::{Ballot, Token};
 
 /// One kind of register: a lock, a key, or an item of a queue.
@@ -52,12 +51,6 @@ pub trait Kind: Send + Sync + 'static {
     /// What the step would do, such as "lower the key's version".
     fn check(_old: &Self::Value, _new: &Self::Value) -> Result<(), &'static str> {
         Ok(())
-    }
-
-    /// The level of the cluster that the change needs, apart from the register's name: see
-    /// [`Level`](crate::types::level).
-    fn level(_: &Self::Change) -> Level {
-        Level::FIRST
     }
 
     /// Whether the change usually changes nothing, like an attempt to take a lock that is held.
@@ -169,14 +162,12 @@ pub struct Attempt<'a> {
     pub ages: &'a Ages,
     /// The position of the change in its changeset, from 0.
     pub place: u32,
-    /// The level of the cluster. It is at least that under which the old value was stored.
-    pub level: Level,
 }
 
 impl<'a> Attempt<'a> {
-    /// An attempt for the first change of a changeset. The proposer sets the level for values that it stores.
+    /// An attempt for the first change of a changeset.
     pub fn new(ballot: Ballot, ages: &'a Ages) -> Self {
-        Self { ballot, ages, place: 0, level: Level::LATEST }
+        Self { ballot, ages, place: 0 }
     }
 
     /// A stamp for this change alone.

@@ -215,7 +215,6 @@ mod tests {
     use crate::consensus::members::{MemberList, RecoveryLoss};
     use crate::runtime::Moment;
     use crate::types::ids::ProposerId;
-    use crate::types::level::Level;
 
     fn ballot(token: u64) -> Ballot {
         Ballot { token: Token::new(token).unwrap(), proposer: ProposerId(7) }
@@ -265,7 +264,7 @@ mod tests {
             wait_ms: None,
             loss: RecoveryLoss::None,
             before: Vec::new(),
-            level: Default::default(),
+            level: crate::consensus::members::ClusterLevel::latest(),
             servers: Default::default(),
             absences: Vec::new(),
             weak_disks: Vec::new(),
@@ -296,13 +295,7 @@ mod tests {
         let jitter = |most| most;
         let now = Moment::ZERO;
         let free_memory = || FreeMemory::Everywhere;
-        let context = Context {
-            now,
-            tokens: &tokens,
-            jitter: &jitter,
-            free_memory: &free_memory,
-            level: &|| Level::LATEST,
-        };
+        let context = Context { now, tokens: &tokens, jitter: &jitter, free_memory: &free_memory };
         let mut claimer = claimer();
         let mut steps = String::new();
         let mut last = None;

@@ -29,7 +29,6 @@ use crate::node::admission::MemoryNeed;
 use crate::node::operation::{Answer, ClaimRequest, Operation, RegisterKey, Urgency};
 use crate::runtime::{Moment, mutant};
 use crate::types::ids::NodeIndex;
-use crate::types::level::Level;
 use crate::types::limits;
 use crate::types::token::Ballot;
 
@@ -114,7 +113,6 @@ impl<K: Kind> Registers<K> {
     /// # Errors
     /// A [`RegisterError`], which says whether the change may have happened.
     pub async fn change(&self, name: &str, change: K::Change, deadline: Moment) -> ChangeResult<K::Answer> {
-        self.require(K::level(&change), deadline).await?;
         let [pending] = self.enqueue(name, [change], deadline)?;
         self.wait(pending, deadline).await
     }
@@ -135,7 +133,7 @@ impl<K: Kind> Registers<K> {
     /// Enqueues changes next to each other, so that one round applies them together if it can.
     ///
     /// # Errors
-    /// [`RegisterError::Overloaded`] or [`RegisterError::LevelTooLow`]. Then no change is enqueued.
+    /// [`RegisterError::Overloaded`]. Then no change is enqueued.
     pub fn enqueue<const N: usize>(
         &self,
         name: &str,
@@ -150,8 +148,7 @@ impl<K: Kind> Registers<K> {
     /// Enqueues a change with options.
     ///
     /// # Errors
-    /// [`RegisterError::Overloaded`] or [`RegisterError::LevelTooLow`]. Then the change is not
-    /// enqueued.
+    /// [`RegisterError::Overloaded`]. Then the change is not enqueued.
     pub fn enqueue_with(
         &self,
         name: &str,
@@ -167,8 +164,7 @@ impl<K: Kind> Registers<K> {
     /// Enqueues a change whose round starts together with the others in `ordered`.
     ///
     /// # Errors
-    /// [`RegisterError::Overloaded`] or [`RegisterError::LevelTooLow`]. Then the change is not
-    /// enqueued.
+    /// [`RegisterError::Overloaded`]. Then the change is not enqueued.
     pub fn enqueue_ordered(
         &self,
         ordered: &mut OrderedRounds,
@@ -203,7 +199,6 @@ impl<K: Kind> Registers<K> {
         deadline: Moment,
         mut options: ChangeOptions,
     ) -> Result<Enqueued<K::Answer, N>, RegisterError> {
-        self.check_level(name, &changes)?;
         if options.budget_bytes() > limits::BATCH_READ_SMALL_BYTES {
             self.reads.forget_size(name);
         }
@@ -237,31 +232,6 @@ impl<K: Kind> Registers<K> {
         Ok((pending, (!was_running).then_some(name)))
     }
 
-    /// Refuses changes that older daemons in the cluster could not read.
-    fn check_level(&self, name: &str, changes: &[K::Change]) -> Result<(), RegisterError> {
-        let needed = changes.iter().map(K::level).fold(Level::of_name(name), Level::max);
-        if needed == Level::FIRST {
-            return Ok(());
-        }
-        self.check_known_level(needed)
-    }
-
-    /// Checks the cluster's level. [`Self::change`] does that by itself. A call of several steps does it first,
-    /// so that it is refused as a whole.
-    ///
-    /// # Errors
-    /// [`RegisterError::LevelTooLow`], or [`RegisterError::NoQuorum`] if the level can't be read.
-    pub async fn require(&self, needed: Level, deadline: Moment) -> Result<(), RegisterError> {
-        if needed == Level::FIRST {
-            return Ok(());
-        }
-        if !self.has_level(needed) {
-            // The level may just have been raised. A quorum answers only under the current member list.
-            Box::pin(self.ask_for_names("", String::new(), 1, deadline)).await?;
-        }
-        self.check_known_level(needed)
-    }
-
     /// Admits a call of several changes before its first one.
     ///
     /// # Errors
@@ -271,20 +241,6 @@ impl<K: Kind> Registers<K> {
             Ok(())
         } else {
             Err(RegisterError::OutOfMemory { nodes: self.cluster().full_nodes() })
-        }
-    }
-
-    /// Whether this daemon knows that the cluster has this level.
-    pub fn has_level(&self, needed: Level) -> bool {
-        self.cluster().views.current().is_some_and(|view| view.list.level.number >= needed)
-    }
-
-    fn check_known_level(&self, needed: Level) -> Result<(), RegisterError> {
-        match self.cluster().views.current() {
-            Some(view) if view.list.level.number < needed => {
-                Err(RegisterError::LevelTooLow { level: view.list.level.number, needed })
-            }
-            _ => Ok(()),
         }
     }
 

@@ -13,7 +13,6 @@ use crate::queue::item::{GroupStep, ItemAnswer, ItemChange, ItemValue, Link, Put
 use crate::queue::{NewItem, Put, QueueError};
 use crate::runtime::mutant;
 use crate::types::ids::{GroupName, ItemId};
-use crate::types::level::Level;
 use crate::types::token::Token;
 
 /// For how many milliseconds after its draw a put may take the turn that it got in advance. Until then, other
@@ -74,19 +73,10 @@ impl<'a> GroupPut<'a> {
         let count = items.len();
         let mut results = Vec::with_capacity(items.len());
         let members: Vec<_> = items.into_iter().map(|item| self.member(item)).collect();
-        // Version 0.4 knows no drafts.
-        let at_once = if self.has_drafts() { count } else { 1 };
-        for some in members.chunks(at_once) {
-            if let Err(error) = self.put_some(some.to_vec(), &mut results).await {
-                results.resize(count, Err(error));
-                break;
-            }
+        if let Err(error) = self.put_members(members, &mut results).await {
+            results.resize(count, Err(error));
         }
         results
-    }
-
-    fn has_drafts(&self) -> bool {
-        self.putting.queues.items.registers.has_level(Level::DRAFTS)
     }
 
     fn member(&self, NewItem { id, content, delay }: NewItem) -> Member {
@@ -101,7 +91,7 @@ impl<'a> GroupPut<'a> {
     }
 
     /// Adds the results of the items that have succeeded, up to the first error.
-    async fn put_some(
+    async fn put_members(
         &self,
         mut members: Vec<Member>,
         results: &mut Vec<Result<Put, QueueError>>,
@@ -163,8 +153,7 @@ impl<'a> GroupPut<'a> {
     /// whether the group is known to have no blocked item.
     async fn draw(&self, first: &ItemId) -> Result<(DrawnTurn, Token, bool), RegisterError> {
         let entry = self.putting.queues.items.cluster().next_ballot().token.later_by_ms(ADVANCE_MS);
-        let wanted =
-            (self.has_drafts() && !self.group.seems_busy()).then(|| GroupTurn { id: first.clone(), entry });
+        let wanted = (!self.group.seems_busy()).then(|| GroupTurn { id: first.clone(), entry });
         let is_empty = async { wanted.is_some() && self.group.is_empty().await == Ok(true) };
         let (drawn, is_empty) = future::join(self.group.draw(wanted.clone()), is_empty).await;
         mutant!(TurnPastBlocked, let is_empty = wanted.is_some());

@@ -10,7 +10,6 @@ use crate::queue::item::{name_of, rules};
 use crate::queue::{NewItem, Put, QueueError, Queues};
 use crate::runtime::Moment;
 use crate::types::ids::{ItemId, QueueName};
-use crate::types::level::Level;
 
 impl Queues {
     /// Puts items, each independently of the others. Returns one result for each, in order. Creates
@@ -28,8 +27,6 @@ impl Queues {
     ) -> Result<Vec<Result<Put, QueueError>>, QueueError> {
         self.check_open()?;
         let has_groups = items.iter().any(|item| item.content.group.is_some());
-        let level = items.iter().map(|item| item.content.level()).fold(Level::FIRST, Level::max);
-        self.items.registers.require(level, deadline).await?;
         let options = self.options.of_created(queue, deadline).await?;
         let max = options.max_items;
         let mut alive = 0;

@@ -19,7 +19,6 @@ use crate::runtime::mutant;
 use crate::types::duration::millis;
 use crate::types::ids::{GroupName, LeaseId};
 use crate::types::kind::KIND_ITEM;
-use crate::types::level::Level;
 use crate::types::limits;
 use crate::types::ticket::Ticket;
 use crate::types::token::{Ballot, Token};
@@ -210,19 +209,6 @@ impl Kind for ItemKind {
 
     fn check(old: &ItemValue, new: &ItemValue) -> Result<(), &'static str> {
         super::invariants::check(old, new)
-    }
-
-    fn level(change: &ItemChange) -> Level {
-        match change {
-            ItemChange::Put(put) => put.content.level(),
-            ItemChange::Enter(step) if matches!(step.1, GroupStep::First { turn: None, .. }) => {
-                Level::WORKFLOWS
-            }
-            ItemChange::Enter(_) => Level::DRAFTS,
-            ItemChange::Restore(backup) => backup.view.level(),
-            ItemChange::AckThen { .. } | ItemChange::Stage(_) => Level::WORKFLOWS,
-            _ => Level::FIRST,
-        }
     }
 
     fn need(_: &str, change: &ItemChange, old: &ItemValue, new: &ItemValue) -> MemoryNeed {

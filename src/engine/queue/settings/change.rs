@@ -8,7 +8,6 @@ use super::value::{QueueOptions, QueueOptionsPatch, QueueValue};
 use crate::consensus::register::{Attempt, Kind, MemoryNeed, Verdict};
 use crate::node::operation::{Record, Stamp};
 use crate::types::kind::KIND_QUEUE;
-use crate::types::level::Level;
 use crate::types::token::Ballot;
 
 /// The kind of register that stores the settings of a queue.
@@ -87,18 +86,6 @@ impl Kind for QueueKind {
         };
         let used = options.as_ref().is_some_and(QueueOptions::can_expire).then(|| attempt.stamp());
         Verdict::of(old, QueueValue { options: options.clone(), used }, answer(options))
-    }
-
-    fn level(change: &QueueChange) -> Level {
-        match change {
-            QueueChange::Configure(patch) => patch.applied_to(QueueOptions::default()).level(),
-            QueueChange::Restore { options, .. } => options.level(),
-            QueueChange::Create
-            | QueueChange::Pause(_)
-            | QueueChange::Remove
-            | QueueChange::Touch
-            | QueueChange::Expire(_) => Level::FIRST,
-        }
     }
 
     fn need(_: &str, change: &QueueChange, old: &QueueValue, new: &QueueValue) -> MemoryNeed {

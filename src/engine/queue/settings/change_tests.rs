@@ -7,7 +7,6 @@ use super::value::{QueueOptions, QueueOptionsPatch, QueueValue};
 use crate::consensus::register::stored::record_of;
 use crate::consensus::register::{Ages, Attempt, Kind, Verdict};
 use crate::types::ids::ProposerId;
-use crate::types::level::Level;
 use crate::types::quorum::ClusterSize;
 use crate::types::token::{Ballot, Token};
 
@@ -97,28 +96,6 @@ fn queue_expires_only_if_it_was_not_used_since() {
     assert_eq!(apply(expire(), &created, 3), Verdict::Changed(QueueValue::default(), removed));
     assert_eq!(apply(expire(), &touched, 3), Verdict::Unchanged(changed_to(options)));
     assert_eq!(apply(QueueChange::Touch, &QueueValue::default(), 3), Verdict::Unchanged(NO_QUEUE));
-}
-
-#[test]
-fn later_settings_need_their_level_unless_they_have_their_default() {
-    let none = QueueOptionsPatch::default;
-    let minute = Some(Duration::from_secs(60));
-    for (patch, level) in [
-        (QueueOptionsPatch { max_items: Some(9), lease_ttl: minute, ..none() }, Level::FIRST),
-        (
-            QueueOptionsPatch { rate_limit: Some(0), rate_period: Some(Duration::from_secs(1)), ..none() },
-            Level::FIRST,
-        ),
-        (QueueOptionsPatch { max_in_flight: Some(1), ..none() }, Level::WORKFLOWS),
-        (QueueOptionsPatch { rate_limit: Some(1), ..none() }, Level::WORKFLOWS),
-        (QueueOptionsPatch { rate_period: minute, ..none() }, Level::WORKFLOWS),
-        (QueueOptionsPatch { idle_expiry: minute, ..none() }, Level::WORKFLOWS),
-    ] {
-        let options = patch.applied_to(QueueOptions::default());
-        for change in [QueueChange::Configure(patch), QueueChange::Restore { options, overwrite: false }] {
-            assert_eq!(QueueKind::level(&change), level, "{change:?}");
-        }
-    }
 }
 
 #[test]

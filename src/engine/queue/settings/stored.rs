@@ -5,17 +5,15 @@ use std::time::Duration;
 use bytes::Bytes;
 use prost::Message;
 
-use super::table::{time_or_count, with_queue_settings};
+use super::table::{IfAbsent, time_or_count, with_queue_settings};
 use super::value::{QueueOptions, QueueValue};
 use crate::consensus::register::stored::{self, StoredForm};
 use crate::node::operation::Record;
 use crate::types::duration::millis;
-use crate::types::level::Level;
 
 macro_rules! stored_form {
-    ($($(#[$help:meta])* $name:ident: $type:ident = $default:expr, $check:ident $bounds:tt, $tag:tt, $level:ident;)*) => {
-        /// Times are in milliseconds. An absent setting of the first level is zero. A later one has its default,
-        /// because older values lack it.
+    ($($(#[$help:meta])* $name:ident: $type:ident = $default:expr, $check:ident $bounds:tt, $tag:tt, $if_absent:ident;)*) => {
+        /// Times are in milliseconds.
         #[derive(Clone, Copy, PartialEq, Message)]
         struct StoredOptions {
             $(#[prost(uint64, optional, tag = $tag)] $name: Option<u64>,)*
@@ -29,14 +27,14 @@ macro_rules! stored_form {
                 let in_use = options.in_use();
                 $(
                     let number = in_use.$name.map(time_or_count!($type, millis, u64::from));
-                    stored.$name = number.filter(|number| *number > 0 || Level::$level > Level::FIRST);
+                    stored.$name = number.filter(|number| *number > 0 || IfAbsent::$if_absent == IfAbsent::Default);
                 )*
                 stored
             }
 
             fn load(self) -> QueueOptions {
                 let mut options = QueueOptions { is_paused: self.is_paused, ..QueueOptions::default() };
-                $(if let Some(number) = self.$name.or((Level::$level == Level::FIRST).then_some(0)) {
+                $(if let Some(number) = self.$name.or((IfAbsent::$if_absent == IfAbsent::Zero).then_some(0)) {
                     options.$name = time_or_count!($type, Duration::from_millis(number), number as $type);
                 })*
                 options

@@ -2,13 +2,12 @@
 
 use std::time::Duration;
 
-use super::table::{SECOND, with_queue_settings};
+use super::table::{IfAbsent, SECOND, with_queue_settings};
 use crate::node::operation::Stamp;
-use crate::types::level::Level;
 use crate::types::limits;
 
 macro_rules! types {
-    ($($(#[$help:meta])* $name:ident: $type:ident = $default:expr, $check:ident $bounds:tt, $tag:tt, $level:ident;)*) => {
+    ($($(#[$help:meta])* $name:ident: $type:ident = $default:expr, $check:ident $bounds:tt, $tag:tt, $if_absent:ident;)*) => {
         /// The settings of one queue. They are stored in the cluster, so they are the same for all daemons.
         #[derive(Clone, Debug, PartialEq, Eq)]
         pub struct QueueOptions {
@@ -24,16 +23,11 @@ macro_rules! types {
         }
 
         impl QueueOptions {
-            /// The settings of the first level, and the later ones that don't have their default.
+            /// The settings, without those whose absence means their present value, the default.
             pub fn in_use(&self) -> QueueOptionsPatch {
                 QueueOptionsPatch {
-                    $($name: (Level::$level == Level::FIRST || self.$name != $default).then_some(self.$name),)*
+                    $($name: (IfAbsent::$if_absent == IfAbsent::Zero || self.$name != $default).then_some(self.$name),)*
                 }
-            }
-
-            /// The level that a cluster needs to store these settings.
-            pub fn level(&self) -> Level {
-                [$(if self.$name == $default { Level::FIRST } else { Level::$level }),*].into_iter().fold(Level::FIRST, Level::max)
             }
         }
 

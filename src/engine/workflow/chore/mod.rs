@@ -20,7 +20,6 @@ use crate::consensus::register::{RegisterError, Registers, StampKind};
 use crate::node::operation::{ClaimRequest, IdleTerms};
 use crate::queue::item::persist;
 use crate::runtime::{Moment, mutant};
-use crate::types::level::Level;
 use crate::types::limits;
 
 pub use value::{Chore, ChoreChange, RETRY_AFTER};
@@ -110,9 +109,7 @@ impl Chores {
     }
 
     async fn claim(&self, mark: Duration, deadline: Moment) -> Option<(Vec<Chore>, Option<Duration>)> {
-        if !self.registers.has_level(Level::WORKFLOWS) {
-            return None;
-        }
+        self.registers.cluster().views.current()?;
         let request = ClaimRequest {
             queue: CHORES.to_owned(),
             count: PASS,

@@ -9,7 +9,6 @@ use crate::kv::{Precondition, Write};
 use crate::queue::{ItemContent, NewItem};
 use crate::types::duration::millis;
 use crate::types::ids::{GroupName, ItemId, Key, QueueName};
-use crate::types::level::Level;
 use crate::types::ticket::Ticket;
 
 /// Something that follows an ack. None has a condition, because it happens after the ack has succeeded.
@@ -54,14 +53,6 @@ pub enum EffectStep<'a> {
 }
 
 impl AckEffect {
-    /// The level that a cluster needs to store the effect. Older daemons can't read a plan that has it.
-    pub(crate) fn level(&self) -> Level {
-        match self {
-            Self::Put(_, item) => item.content.level().max(Level::WORKFLOWS),
-            Self::Set(..) | Self::Increment(..) | Self::Delete(_) => Level::WORKFLOWS,
-        }
-    }
-
     /// An item without an id gets one from the ticket, so all daemons choose the same.
     pub(crate) fn step(&self, ticket: Ticket) -> EffectStep<'_> {
         let (key, write) = match self {

@@ -11,7 +11,6 @@ use crate::node::operation::{Operation, RegisterKey};
 use crate::runtime::{Moment, mutant};
 use crate::types::ids::ScheduleName;
 use crate::types::kind::KIND_SCHEDULE;
-use crate::types::level::Level;
 use crate::types::token::Token;
 use crate::workflow::chore::Chore;
 use crate::workflow::{Schedule, Schedules};
@@ -96,7 +95,6 @@ impl Schedules {
             let setbacks = Some(links.iter().map(|link| link.steps_back()).sum::<u64>());
             if handled != setbacks
                 && self.registers.cluster().duty.is_on()
-                && self.registers.has_level(Level::WORKFLOWS)
                 && let Ok(names) = self.schedule_names().await
             {
                 (handled, asleep) = (setbacks, names);

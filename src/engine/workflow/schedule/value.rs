@@ -13,7 +13,6 @@ use crate::runtime::mutant;
 use crate::types::duration::millis;
 use crate::types::ids::{ItemId, QueueName};
 use crate::types::kind::KIND_SCHEDULE;
-use crate::types::level::Level;
 use crate::types::limits;
 use crate::types::ticket::Ticket;
 use crate::types::token::{Ballot, Token};
@@ -37,13 +36,6 @@ pub struct ScheduleSpec {
     pub skips_missed: bool,
     /// Put nothing for an occurrence while the last item is unfinished.
     pub skips_overlapping: bool,
-}
-
-impl ScheduleSpec {
-    /// The level that a cluster needs to store this schedule.
-    pub(crate) fn level(&self) -> Level {
-        self.item.content.level().max(if self.skips_overlapping { Level::DRAFTS } else { Level::WORKFLOWS })
-    }
 }
 
 /// A schedule with its state.
@@ -314,14 +306,6 @@ impl Kind for ScheduleKind {
     type Value = ScheduleValue;
     type Change = ScheduleChange;
     type Answer = Option<Schedule>;
-
-    fn level(change: &ScheduleChange) -> Level {
-        match change {
-            ScheduleChange::Put { spec, .. } => spec.level(),
-            ScheduleChange::Restore { schedule, .. } => schedule.spec.level(),
-            _ => Level::WORKFLOWS,
-        }
-    }
 
     fn apply(
         change: &ScheduleChange,

@@ -21,7 +21,6 @@ use crate::consensus::register::kind_tests::{
 use crate::queue::item::{ItemChange, ItemKind, ItemValue, NewLease, PutItem, StoredState};
 use crate::queue::{ItemContent, NewItem};
 use crate::types::ids::{GroupName, ItemId, LeaseId, ProposerId, QueueName};
-use crate::types::level::Level;
 
 fn time(text: &str) -> u64 {
     (text.parse::<f64>().expect("a time") * 1_000.0).round() as u64
@@ -256,16 +255,6 @@ fn item_value(state: &str) -> ItemValue {
         _ => {}
     }
     value
-}
-
-#[test]
-fn skipping_overlaps_needs_its_level() {
-    for (words, level) in [([">60", "skip"], Level::WORKFLOWS), ([">60", "alone"], Level::DRAFTS)] {
-        let import = ScheduleChange::Restore { schedule: schedule(&words), overwrite: true };
-        for change in [ScheduleChange::Put { spec: spec(&words), now: 0 }, import] {
-            assert_eq!(ScheduleKind::level(&change), level, "{change:?}");
-        }
-    }
 }
 
 #[test]

@@ -1,12 +1,11 @@
 //! Promises stay out of the append-only file (`docs/internals/design/durability.md#unsaved-promises`).
 
-use majorityd_engine::consensus::members::{ClusterLevel, RecoveryLoss};
+use majorityd_engine::consensus::members::RecoveryLoss;
 use majorityd_engine::node::embedded::After;
 use majorityd_engine::runtime::mutant::Mutant;
-use majorityd_engine::types::level::Level;
 
 use super::cluster::{ACCEPT, Daemon, EXACT, Link, TestCluster};
-use super::nodes::{TestNodes, fails_only_without, fails_without_any, first_list, founding, guarantee};
+use super::nodes::{TestNodes, fails_only_without, fails_without_any, guarantee};
 use super::recovery::{RECOVERED, SYNCED, power_cut, waits};
 
 /// Gets promises from all nodes for a change whose accept stays under way.
@@ -30,19 +29,6 @@ fn promises_are_not_saved() {
     let a = cluster.daemon(1, EXACT);
     prepare_only(&cluster, &a, || drop(cluster.append(&a, 1)));
     assert!(!has_saved_all(&cluster), "the prepare has waited for the disk");
-}
-
-#[test]
-fn earlier_daemons_never_meet_an_unsaved_count() {
-    fails_only_without(Mutant::UnsavedBelowLevel, || {
-        let cluster = TestCluster::on(TestNodes::founded(3));
-        let a = cluster.daemon(1, EXACT);
-        let mut list = first_list(3);
-        list.level = ClusterLevel { number: Level::DRAFTS, ..list.level };
-        a.use_list(founding(), list);
-        prepare_only(&cluster, &a, || drop(cluster.append(&a, 1)));
-        guarantee(has_saved_all(&cluster), "daemons of this level would report a loss")
-    });
 }
 
 /// The nodes count promises and accepts in turn, and then only promises. They learn each other's counts.

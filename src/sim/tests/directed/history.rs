@@ -4,14 +4,12 @@ use std::sync::Arc;
 
 use majorityd_engine::consensus::register::proposer::ChangeOutcome;
 use majorityd_engine::node::operation::{Accept, Operation};
-use majorityd_engine::runtime::mutant::Mutant;
+use majorityd_engine::runtime::mutant::{Mutant, switch_on};
 use majorityd_engine::runtime::tiny_limits::TinyLimits;
-use majorityd_engine::types::level::Level;
-use majorityd_engine::types::limits::{RECENT_MAX, RECENT_SHORT_MAX};
+use majorityd_engine::types::limits::RECENT_MAX;
 
 use super::nodes::{
-    Append, ManualDaemon, Numbers, Round, TestNodes, ballot, fails_only_without, fails_without_any,
-    first_view, guarantee,
+    Append, ManualDaemon, Numbers, Round, TestNodes, ballot, fails_only_without, fails_without_any, guarantee,
 };
 
 const ALL: [u8; 3] = [0, 1, 2];
@@ -27,12 +25,9 @@ fn interrupted<'a>(cluster: &'a TestNodes, daemon: &'a ManualDaemon, nodes: &[u8
 }
 
 /// Each of these daemons appends a number in turn, with tokens from `token` on.
-fn others_write(cluster: &TestNodes, level: Level, token: u64, daemons: impl IntoIterator<Item = u64>) {
-    let mut view = first_view(3);
-    view.list.level.number = level;
+fn others_write(cluster: &TestNodes, token: u64, daemons: impl IntoIterator<Item = u64>) {
     for (turn, id) in (0..).zip(daemons) {
         let daemon = cluster.daemon(id, token + 10 * turn);
-        daemon.use_list(&view);
         assert!(cluster.numbers(&daemon, &[Append(1)]).run(&ALL).answer().is_some());
     }
 }
@@ -48,18 +43,14 @@ fn retried(round: Round<'_, Numbers>) -> Option<usize> {
 
 #[test]
 fn retry_is_recognised_within_the_recent_changes() {
-    let after = |level, others: usize| {
+    let after = |others: usize| {
         let cluster = TestNodes::founded(3);
         let a = cluster.daemon(1, 100);
         let round = interrupted(&cluster, &a, &[0, 1]);
-        others_write(&cluster, level, 1_000, (2..).take(others));
+        others_write(&cluster, 1_000, (2..).take(others));
         retried(round)
     };
-    let has_length = |level, length| after(level, length) == Some(1) && after(level, length + 1).is_none();
-    assert!(has_length(Level::LATEST, RECENT_MAX));
-    fails_only_without(Mutant::HistoryIgnoresLevel, || {
-        guarantee(has_length(Level::RECOVERIES, RECENT_SHORT_MAX), "version 1.0 would cut the history")
-    });
+    assert_eq!((after(RECENT_MAX), after(RECENT_MAX + 1)), (Some(1), None));
 }
 
 #[test]
@@ -67,10 +58,10 @@ fn busy_daemons_leave_the_attempts_of_others_in_the_history() {
     fails_without_any(&[Mutant::HistoryKeepsOwn, Mutant::HistoryDropsOthers], || {
         let _limits = TinyLimits::new(6);
         let cluster = TestNodes::founded(3);
-        others_write(&cluster, Level::LATEST, 10, [2, 3]);
+        others_write(&cluster, 10, [2, 3]);
         let a = cluster.daemon(1, 100);
         let round = interrupted(&cluster, &a, &[0, 1]);
-        others_write(&cluster, Level::LATEST, 1_000, [2, 3].repeat(5));
+        others_write(&cluster, 1_000, [2, 3].repeat(5));
         guarantee(retried(round) == Some(1), "the retry has not found its attempt")
     });
 }
@@ -80,11 +71,13 @@ fn oldest_vids_prove_that_an_attempt_is_missing() {
     fails_only_without(Mutant::HistoryDropsOldest, || {
         let _limits = TinyLimits::new(3);
         let cluster = TestNodes::founded(3);
-        // At the lower level, one daemon fills the history.
-        others_write(&cluster, Level::RECOVERIES, 10, [2; 5]);
+        // A stored history may be filled by one daemon.
+        let keeps_own = switch_on(Mutant::HistoryKeepsOwn);
+        others_write(&cluster, 10, [2; 5]);
+        drop(keeps_own);
         let a = cluster.daemon(1, 100);
         let round = interrupted(&cluster, &a, &[]);
-        others_write(&cluster, Level::LATEST, 1_000, [2; 5]);
+        others_write(&cluster, 1_000, [2; 5]);
         guarantee(retried(round) == Some(1), "a lost attempt has ended as unknown")
     });
 }
@@ -105,7 +98,7 @@ fn history_must_reach_back_before_the_first_attempt() {
         round.wake();
         round.to(&[1, 2]);
         round.lose(&ALL);
-        others_write(&cluster, Level::LATEST, 1_000, [3]);
+        others_write(&cluster, 1_000, [3]);
         a.set_next_token(100_000);
         guarantee(retried(round).is_none(), "a change was applied twice")
     });
@@ -117,7 +110,7 @@ fn fast_ballot_in_the_history_proves_nothing() {
         let cluster = TestNodes::founded(3);
         let a = cluster.daemon(1, 100);
         let round = interrupted(&cluster, &a, &ALL);
-        // As if the record had been removed, created again by version 0.6, and changed.
+        // As if the record had been removed, created again under a fast ballot, and changed.
         let Operation::Accept(sent) = round.message() else { panic!("an accept was sent") };
         let vid = ballot(200, 2);
         let recent = vec![ballot(0, 3)];

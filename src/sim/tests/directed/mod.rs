@@ -59,6 +59,7 @@ mod keys;
 mod large_values;
 mod late_calls;
 mod lease_limits;
+mod levels;
 mod listing;
 mod locks;
 mod losses;

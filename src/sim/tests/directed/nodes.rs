@@ -501,7 +501,6 @@ impl<K: Kind> Round<'_, K> {
                 tokens: &tokens,
                 jitter: &|_| Duration::ZERO,
                 free_memory: &|| FreeMemory::Everywhere,
-                level: &|| self.daemon.view.borrow().list.level.number,
             },
         )
     }

@@ -8,11 +8,10 @@ use majorityd_engine::node::operation::QueuePosition;
 use majorityd_engine::queue::{Extended, QueueOptionsPatch, ReserveRequest, Reserved};
 use majorityd_engine::runtime::mutant::Mutant;
 use majorityd_engine::types::ids::NodeIndex;
-use majorityd_engine::types::level::Level;
 
 use super::cluster::{CLAIM, Daemon, EXACT, Link, TestCluster};
 use super::effects::{at_every_message, drain, lease};
-use super::nodes::{ScenarioResult, fails_only_without, first_list, founding, guarantee};
+use super::nodes::{ScenarioResult, fails_only_without, guarantee};
 use super::queues::{Reserving, ack, cluster, configure, new_item, put, queue, reserve, reserving};
 
 fn with_items(patch: QueueOptionsPatch, items: usize) -> (TestCluster, Daemon, Daemon) {
@@ -139,11 +138,8 @@ fn is_in_share(item: &Reserved) -> bool {
 }
 
 /// Daemon a has delivered 16 items right after b has delivered one, so it has asked for a share. All 17 are done.
-fn after_burst(limits: QueueOptionsPatch, level: Level) -> (TestCluster, Daemon, Daemon) {
+fn after_burst(limits: QueueOptionsPatch) -> (TestCluster, Daemon, Daemon) {
     let (cluster, a, b) = with_items(limits, 0);
-    let mut list = first_list(3);
-    list.level.number = level;
-    [&a, &b].iter().for_each(|daemon| daemon.use_list(founding(), list.clone()));
     let items = (0..130).map(|_| new_item(None, "")).collect();
     let put = cluster.ask(&a, |queues, deadline| async move { queues.put(&queue(), items, deadline).await });
     put.expect("q nodes answer");
@@ -154,7 +150,7 @@ fn after_burst(limits: QueueOptionsPatch, level: Level) -> (TestCluster, Daemon,
 
 /// Of 40 permits, daemon a has a share of 19.
 fn with_share() -> (TestCluster, Daemon, Daemon) {
-    after_burst(in_flight(40), Level::LATEST)
+    after_burst(in_flight(40))
 }
 
 fn at_most(limit: usize, count: usize) -> ScenarioResult {
@@ -182,13 +178,6 @@ fn share_counts_towards_the_limit() {
 }
 
 #[test]
-fn shares_need_their_level() {
-    let (cluster, a, b) = after_burst(in_flight(40), Level::WORKFLOWS);
-    assert!(!take(&cluster, &a, 1).iter().any(is_in_share));
-    assert_eq!(take(&cluster, &b, 50).len(), 39);
-}
-
-#[test]
 fn ack_at_another_daemon_frees_the_permit_of_a_share() {
     let (cluster, a, b) = with_share();
     let _ = take(&cluster, &b, 50);
@@ -213,7 +202,7 @@ fn items_of_a_dead_holder_still_count() {
     let left = 30;
     for limits in [in_flight(40), per_period(57, 60)] {
         fails_only_without(Mutant::ClosedShareForgotten, || {
-            let (cluster, a, b) = after_burst(limits.clone(), Level::LATEST);
+            let (cluster, a, b) = after_burst(limits.clone());
             assert!(take(&cluster, &a, 10).iter().all(is_in_share));
             a.kill();
             cluster.advance(2_100);

@@ -5,12 +5,12 @@ use std::time::Duration;
 use majorityd_engine::kv::{KvError, Mutation, Precondition, Write, Written};
 use majorityd_engine::runtime::mutant::Mutant;
 use majorityd_engine::runtime::tiny_limits::TinyLimits;
-use majorityd_engine::types::ids::{Key, NumberedId, RequestId};
-use majorityd_engine::types::level::Level;
+use majorityd_engine::types::ids::{Key, RequestId};
+use majorityd_engine::types::limits::RECENT_MAX;
 
 use super::cluster::{ACCEPT, Call, Daemon, EXACT, Link, TestCluster};
 use super::keys::{DELETE, add, requested, set};
-use super::nodes::{ScenarioResult, TestNodes, ballot, fails_only_without, fails_without_any, guarantee};
+use super::nodes::{ScenarioResult, TestNodes, fails_only_without, fails_without_any, guarantee};
 
 type Answer = Result<Written, KvError>;
 
@@ -148,27 +148,6 @@ fn refused_repeat_never_surfaces() {
     fails_only_without(Mutant::RepeatAnswersWithoutAccept, refused_repeat);
 }
 
-#[test]
-fn repeat_is_pinned_by_a_daemon_that_has_missed_the_upgrade() {
-    fails_only_without(Mutant::RepeatTrustsStaleLevel, || {
-        let scene = Scene::new();
-        let upgraded = scene.b.view();
-        let mut before = scene.b.view().list;
-        before.level.number = Level::RECOVERIES;
-        scene.b.use_list(ballot(1, 1), before);
-        let original =
-            Mutation { request: Some(NumberedId { caller: 1, number: 1 }.into()), ..add(100).into() };
-        let repeat = scene.begin(&scene.b, Mutation { is_repeat: true, ..original.clone() });
-        scene.b.use_list(upgraded.vid, upgraded.list);
-        scene.end(&repeat).unwrap();
-        scene.fill_list(&add(1));
-        guarantee(
-            is_forgotten(&scene.write(original)) && scene.value() == "102",
-            "a late original was applied",
-        )
-    });
-}
-
 /// Daemon A has a warm promise from before the other writes, and one node is slow.
 fn increments_after(scene: &Scene, other_writes: impl FnOnce()) -> ScenarioResult {
     scene.end(&scene.begin(&scene.a, add(1).into())).expect("all nodes answer");
@@ -193,17 +172,17 @@ fn old_warm_promise_does_not_stop_a_write_to_a_removed_key() {
 }
 
 #[test]
-fn old_warm_promise_does_not_stop_a_write_before_the_upgrade() {
+fn old_warm_promise_does_not_stop_a_write_with_a_full_history() {
     fails_only_without(Mutant::RepeatableWriteStartsOld, || {
         let scene = Scene::new();
-        let c = scene.cluster.daemon(3, EXACT);
-        let mut view = scene.a.view();
-        view.list.level.number = Level::RECOVERIES;
-        [&scene.a, &scene.b, &c].iter().for_each(|daemon| daemon.use_list(view.vid, view.list.clone()));
-        increments_after(&scene, || {
-            for (id, daemon) in (0..).zip([&scene.b, &c].repeat(2)) {
+        let _limits = TinyLimits::new(RECENT_MAX);
+        let others: Vec<_> = (3..).take(RECENT_MAX + 2).map(|id| scene.cluster.daemon(id, EXACT)).collect();
+        let others_write = |first_id| {
+            for (id, daemon) in (first_id..).zip(&others) {
                 scene.end(&scene.begin(daemon, with_id(id, &add(1)))).unwrap();
             }
-        })
+        };
+        others_write(0);
+        increments_after(&scene, || others_write(100))
     });
 }

@@ -14,7 +14,6 @@ use majorityd_engine::consensus::register::proposer::{
 };
 use majorityd_engine::node::operation::{Answer, Operation, RegisterKey};
 use majorityd_engine::types::ids::{NodeIndex, ProposerId, RequestId};
-use majorityd_engine::types::level::Level;
 use majorityd_engine::types::quorum::ClusterSize;
 use majorityd_engine::types::token::{Ballot, Token};
 
@@ -259,7 +258,6 @@ impl<K: Subject> Daemon<K> {
             tokens: &tokens,
             jitter: &|_| Duration::ZERO,
             free_memory: &|| FreeMemory::Everywhere,
-            level: &|| Level::LATEST,
         };
         match round.step(nodes, input, context) {
             Ok(output) => output,

@@ -8,6 +8,7 @@ use crate::consensus::members::{Member, MemberList, MemberState};
 use crate::node::operation::Record;
 use crate::runtime::mutant;
 use crate::types::ids::NodeIndex;
+use crate::types::level::Level;
 use crate::types::quorum::ClusterSize;
 
 /// What a daemon knows besides the list.
@@ -38,6 +39,8 @@ pub(super) struct Committed {
 pub(super) enum Step {
     /// Use the list, and change it if it needs that.
     Serve(Box<Committed>),
+    /// Raise the level of this list. The daemon serves nothing until then.
+    Raise(Box<Committed>),
     /// Found a cluster on empty servers.
     Found,
     /// Start this founding over, unless its founder completes it in time.
@@ -70,7 +73,10 @@ pub(super) fn next_step(state: ListState, answers: &[ListAnswer], facts: Facts) 
             mutant!(FoundingServed, let is_unconfirmed = false);
             let all_count = answers.iter().all(|answer| list.counts(answer.node, answer.incarnation));
             if !is_unconfirmed {
-                Step::Serve(Box::new(Committed { record, list, behind, wait }))
+                let is_low = list.level.number < Level::LATEST;
+                mutant!(LowerLevelServed, let is_low = false);
+                let committed = Box::new(Committed { record, list, behind, wait });
+                if is_low { Step::Raise(committed) } else { Step::Serve(committed) }
             } else if all_count || answers.len() < facts.size.nodes() {
                 Step::ConfirmFounding
             } else {
@@ -175,6 +181,9 @@ mod tests {
             ("+oo", "", "Finish"),
             ("+~~", "", "Recover"),
             ("+--", "", "Recover"),
+            ("++-", "low", "Raise"),
+            ("+oo", "low", "Finish"),
+            ("+~~", "low", "Recover"),
             ("+++", "founding", "ConfirmFounding"),
             ("++-", "founding", "ConfirmFounding"),
             ("++~", "founding", "FoundAgain"),
@@ -191,7 +200,8 @@ mod tests {
             ("00-", "resized", "Retry"),
         ] {
             let is = |name| (circumstance == name).then(String::new);
-            let answers = answers(signs, &MemberList { founding: is("founding").is_some(), ..list() });
+            let level = if is("low").is_some() { Default::default() } else { list().level };
+            let answers = answers(signs, &MemberList { founding: is("founding").is_some(), level, ..list() });
             let size = ClusterSize::new(3).unwrap();
             let facts = Facts {
                 size,

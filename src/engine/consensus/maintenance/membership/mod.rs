@@ -37,11 +37,11 @@ use crate::consensus::connections::NodeLink;
 use crate::consensus::members::change::MemberChange;
 use crate::consensus::members::lease_limits::OwnTtls;
 use crate::consensus::members::list_state::{ListAnswer, ListState, cluster_of_quorum, clusters};
-use crate::consensus::members::{MemberList, View};
+use crate::consensus::members::{ClusterLevel, LevelStatus, MemberList, View};
 use crate::node::NodeState;
 use crate::node::handshake::ServerRefusal;
 use crate::node::operation::{Accept, Answer, Operation, Record};
-use crate::runtime::Moment;
+use crate::runtime::{Moment, mutant};
 use crate::types::duration::millis;
 use crate::types::ids::NodeIndex;
 use decision::{Committed, Facts, Step};
@@ -195,8 +195,12 @@ impl Membership {
         if !matches!(step, Step::Recover(_)) {
             cluster.history.set_recovery_advice(None);
         }
+        if !matches!(step, Step::Raise(_)) {
+            cluster.history.set_lower_level(None);
+        }
         match step {
             Step::Serve(committed) => return self.serve(*committed, answers).await,
+            Step::Raise(committed) => self.raise(*committed).await,
             Step::Found => {
                 cluster.history.set_problem(None);
                 self.founder.found(None).await;
@@ -284,9 +288,6 @@ impl Membership {
         self.recovery.end();
         let prolong = self.views.prolong(&cluster, &record, &list);
         let (view, waited) = self.views.view_of(&cluster, record.vid, list, wait);
-        if cluster.history.outdated().is_none() {
-            upgrade::note_outdated(&cluster, &view).await;
-        }
         self.joins.unstable.update(&cluster, &view.list);
         if self.views.install(&cluster, &view, &record.recent, answers, wait) {
             self.warnings.last.clear();
@@ -309,6 +310,33 @@ impl Membership {
             (false, _) => {}
         }
         NextRead::Soon
+    }
+
+    /// Raises a lower level in one write of the list, unless a running daemon would be shut out.
+    async fn raise(&mut self, Committed { record, list, .. }: Committed) {
+        let cluster = self.cluster.clone();
+        // The write would hide a rollback of the servers, or shut out the daemons of another cluster.
+        let allowed = self.views.allow(&cluster, record.vid, &list).await;
+        mutant!(AnyListRaised, let allowed = Ok(()));
+        if let Err(problem) = allowed {
+            return self.stop(problem);
+        }
+        let level = list.level.number;
+        let view = View { vid: record.vid, list, grants: false };
+        let Some(outdated) = upgrade::outdated_daemons(&cluster, &view).await else {
+            return self
+                .stop(format!("the cluster has level {level}, and the nodes have not listed its daemons"));
+        };
+        mutant!(RaiseIgnoresDaemons, let outdated = Vec::new());
+        let awaited = (!outdated.is_empty()).then_some(LevelStatus { level, outdated });
+        cluster.history.set_lower_level(awaited.clone());
+        if let Some(awaited) = awaited {
+            return self.stop(upgrade::describe(&awaited));
+        }
+        let change = MemberChange::RaiseLevel(ClusterLevel::latest());
+        if rounds::change(&cluster, Some(change.clone())).await {
+            tracing::info!(%change, "the member list was changed");
+        }
     }
 
     /// The most urgent change that the list needs, if it is this daemon's turn.

@@ -20,7 +20,7 @@ use crate::consensus::members::change::MemberChange;
 use crate::consensus::members::evidence::{RecoveryVerdict, Wait};
 use crate::consensus::members::list_state::ListState;
 use crate::consensus::members::witnesses::Witnesses;
-use crate::consensus::members::{LeaseLimits, Member, MemberList, MemberState, RecoveryLoss};
+use crate::consensus::members::{ClusterLevel, LeaseLimits, Member, MemberList, MemberState, RecoveryLoss};
 use crate::node::operation::{Accept, Answer, DaemonReport, Operation, Record, Stamp};
 use crate::runtime::mutant;
 use crate::types::ids::{Incarnation, NodeIndex};
@@ -168,6 +168,8 @@ impl Attempt<'_> {
             RecoveryLoss::LatestWrites if is_mild => MemberList::LOST_LAST_SECOND,
             _ => outcome.cause.map_or(0, MemberList::ordinal_of),
         };
+        let level = ClusterLevel::latest();
+        mutant!(RecoveryKeepsLevel, let level = old.level.clone());
         MemberList {
             entries: entries.collect(),
             founding: true,
@@ -176,6 +178,7 @@ impl Attempt<'_> {
             wait_ms: (outcome.wait == Wait::Recorded).then_some(leases.running_ms),
             loss: outcome.loss.max(RecoveryLoss::LatestWrites),
             before: inquiry.next_before(),
+            level,
             ..old.clone()
         }
     }

@@ -80,7 +80,7 @@ impl<K: Kind> Proposer<K> {
             return self.prepare(false, context);
         }
         let vids = is_remembered.then_some(base.vid).into_iter().chain(base.recent.iter().copied());
-        let recent = history::shortened(vids.collect(), self.proposer, (context.level)());
+        let recent = history::shortened(vids.collect(), self.proposer);
         self.adds = changeset.adds;
         let (value, outcomes) = changeset.into_applied(ballot, context.now);
         self.sent.push(SentAttempt { ballot, base: base.vid, outcomes });

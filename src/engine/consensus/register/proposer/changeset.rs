@@ -47,9 +47,8 @@ impl<K: Kind> Proposer<K> {
             adds: false,
             outcomes: Vec::with_capacity(self.changes.len()),
         };
-        let level = (context.level)();
         for (queued, place) in self.changes.iter().zip(0..) {
-            let attempt = &Attempt { place, level, ..*attempt };
+            let attempt = &Attempt { place, ..*attempt };
             let outcome = if queued.cancellation.is_withdrawn() {
                 PendingOutcome::Withdrawn
             } else {

@@ -6,7 +6,6 @@ use super::core::{BaseValue, Proposer};
 use crate::runtime::mutant;
 use crate::runtime::tiny_limits::capacity;
 use crate::types::ids::ProposerId;
-use crate::types::level::Level;
 use crate::types::limits;
 use crate::types::token::Ballot;
 
@@ -16,12 +15,7 @@ const OLDEST_KEPT: usize = 2;
 
 /// The history that `writer` stores, from the vids of earlier values, latest first. A daemon runs one round of a
 /// register at a time, so it no longer looks for its own.
-pub(super) fn shortened(mut vids: Vec<Ballot>, writer: ProposerId, level: Level) -> Vec<Ballot> {
-    mutant!(HistoryIgnoresLevel, let level = Level::LATEST);
-    if level < Level::AT_MOST_ONCE {
-        vids.truncate(capacity(limits::RECENT_SHORT_MAX));
-        return vids;
-    }
+pub(super) fn shortened(mut vids: Vec<Ballot>, writer: ProposerId) -> Vec<Ballot> {
     let mut older = vids.len();
     vids.retain(|vid| {
         older -= 1;

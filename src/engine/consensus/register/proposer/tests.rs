@@ -27,7 +27,6 @@ use crate::node::admission::{MemoryNeed, Needs};
 use crate::node::operation::{Accept, Answer, Operation, Record, RegisterKey, Stamp};
 use crate::runtime::Moment;
 use crate::types::ids::{NodeIndex, ProposerId};
-use crate::types::level::Level;
 use crate::types::quorum::ClusterSize;
 use crate::types::token::{Ballot, Token};
 
@@ -184,7 +183,6 @@ impl Bench {
                 tokens: &tokens,
                 jitter: &|most| most,
                 free_memory: &|| self.free_memory,
-                level: &|| Level::LATEST,
             },
         )
     }
@@ -655,7 +653,7 @@ fn given(nodes: &[u8], record: &Record) -> Promises {
         wait_ms: None,
         loss: crate::consensus::members::RecoveryLoss::None,
         before: Vec::new(),
-        level: Default::default(),
+        level: crate::consensus::members::ClusterLevel::latest(),
         servers: Default::default(),
         absences: Vec::new(),
         weak_disks: Vec::new(),

@@ -16,7 +16,6 @@ use crate::node::operation::QueuePosition;
 use crate::queue::{Leased, QueueOptions};
 use crate::runtime::{Moment, Runtime, mutant};
 use crate::types::ids::{LeaseId, QueueName};
-use crate::types::level::Level;
 
 /// How often a share without a free permit is read. Acks at other daemons don't announce that they free one.
 const FULL_PAUSE: Duration = Duration::from_millis(25);
@@ -193,8 +192,7 @@ impl LimitKeeper {
 impl LimitKeeper {
     fn start(self: &Arc<Self>) {
         let mut own = self.own.lock();
-        let can_share =
-            self.limiter.registers.has_level(Level::DRAFTS) && !limits_of(&own.options).contains(&1);
+        let can_share = !limits_of(&own.options).contains(&1);
         if !can_share || std::mem::replace(&mut own.is_kept, true) {
             return;
         }

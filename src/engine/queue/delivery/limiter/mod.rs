@@ -29,7 +29,6 @@ use crate::queue::{Leased, QueueOptions};
 use crate::runtime::{Moment, mutant};
 use crate::types::ids::QueueName;
 use crate::types::index_set::IndexSet;
-use crate::types::level::Level;
 
 /// How often a daemon checks the permits while its consumers wait for one.
 pub const CHECK_INTERVAL: Duration = Duration::from_secs(1);
@@ -123,9 +122,6 @@ impl Limiter {
         let room = self.get(queue, None, &options, deadline).await?;
         let known: Vec<_> = room.shares.0.iter().map(|share| share.number).collect();
         self.check(queue, room, None, &options, deadline).await?;
-        if !self.registers.has_level(Level::DRAFTS) {
-            return Ok(());
-        }
         // A change that came too late may have counted an item in a share that no longer exists.
         let prefix = format!("{queue}{}", QueuePosition::SEPARATOR);
         let names = self.registers.list(&prefix, "", SHARES_MAX.into(), deadline).await?.names;

@@ -17,7 +17,6 @@ use crate::runtime::mutant;
 use crate::types::duration::millis;
 use crate::types::ids::{ItemId, LeaseId};
 use crate::types::kind::KIND_LIMITER;
-use crate::types::level::Level;
 use crate::types::limits;
 use crate::types::token::{Ballot, Token};
 
@@ -241,10 +240,6 @@ impl Kind for LimiterKind {
             .unwrap_or_default()
             .load(&StoredForm::of(record))
             .ok_or_else(|| stored::damaged(what))
-    }
-
-    fn level(change: &LimiterChange) -> Level {
-        if matches!(change, LimiterChange::Renew(..)) { Level::DRAFTS } else { Level::FIRST }
     }
 
     fn is_read(change: &LimiterChange) -> bool {

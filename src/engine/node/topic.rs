@@ -24,8 +24,8 @@ pub enum Topic<'a> {
     Prefix(&'a str),
     /// The ready items and the free permits of a queue.
     Queue(&'a str),
-    /// Only what daemons up to 1.1 announce. All other topics include that.
-    Earlier,
+    /// No messages. But while a daemon has any subscription, free permits wake the daemons in the idle lists.
+    Permits,
 }
 
 /// A channel for changes, without the part of its name that all of a cluster have in common.
@@ -36,14 +36,15 @@ impl Topic<'_> {
     /// The channels to subscribe to. Those without a name get no messages: the script counts their subscribers, to
     /// learn with one command what is worth publishing.
     pub fn channels(self) -> Vec<Channel> {
-        // The script compares the counts of these two. They sort first, so one command always has both.
+        // The script of 1.2 publishes each change twice if the first has more subscribers than the second. They sort
+        // first, so one command always has both.
         let mut channels = vec![Channel::shared(), Channel(":current".into())];
         let (letter, name) = match self {
             Self::Lock(name) => (KIND_LOCK, name),
             Self::Key(name) => (KIND_KEY, name),
             Self::Prefix(prefix) => (PREFIX_LETTER, cut(prefix)),
             Self::Queue(name) => (KIND_ITEM, name),
-            Self::Earlier => return channels,
+            Self::Permits => return channels,
         };
         channels.extend([format!(":{letter}"), format!(":{letter}:{name}")].map(|end| Channel(end.into())));
         channels
@@ -57,7 +58,7 @@ fn cut(prefix: &str) -> &str {
 }
 
 impl Channel {
-    /// The one channel on which daemons up to 1.1 announce and hear all changes.
+    /// The channel that all topics have. Without a subscriber to it, the script announces only items.
     pub fn shared() -> Self {
         Self("".into())
     }
@@ -83,7 +84,7 @@ mod tests {
         let mut channels: Vec<_> = topics.into_iter().flat_map(Topic::channels).collect();
         channels.sort();
         channels.dedup();
-        assert_eq!(channels[..2], Topic::Earlier.channels(), "a command could have only one of them");
+        assert_eq!(channels[..2], Topic::Permits.channels(), "a command could have only one of them");
     }
 
     #[test]

@@ -40,7 +40,7 @@ function announce(key, record)
     -- The record begins with its promise, which a claim has to outbid.
     call_idle(name, 1, record)
   end
-  if kind == 'q' and (heard.q or heard.earlier) then
+  if kind == 'q' and heard.q then
     message = message .. SEPARATOR .. daemon_of(record, BALLOT)
   end
   local topic = kind == 'f' and 'q' or kind
@@ -49,9 +49,5 @@ function announce(key, record)
   end
   if kind == 'k' and heard.p then
     publish_to_prefixes(name, message)
-  end
-  if heard.earlier then
-    -- Later daemons get this copy, too. The sign tells them to ignore it.
-    redis.pcall('PUBLISH', CHANGES_CHANNEL, kind == 'q' and message .. '+' or message)
   end
 end

@@ -22,16 +22,15 @@ refusal = false
 -- nil until the batch has asked.
 local heard
 
--- Which letters of topics have subscribers (topic.rs); `any` if one has; `earlier` if a daemon up to 1.1 listens.
+-- Which letters of topics have subscribers (topic.rs), and `any` if a daemon has any subscription.
 function subscribers()
   if not heard then
     local counts = redis.pcall(
-      'PUBSUB', 'NUMSUB', CHANGES_CHANNEL, CHANGES_CHANNEL .. ':current',
+      'PUBSUB', 'NUMSUB', CHANGES_CHANNEL,
       CHANGES_CHANNEL .. ':l', CHANGES_CHANNEL .. ':k', CHANGES_CHANNEL .. ':p', CHANGES_CHANNEL .. ':q'
     )
     heard = (counts[2] or 0) == 0 and {} or {
-      any = true, earlier = counts[2] > counts[4], l = counts[6] > 0, k = counts[8] > 0, p = counts[10] > 0,
-      q = counts[12] > 0,
+      any = true, l = counts[4] > 0, k = counts[6] > 0, p = counts[8] > 0, q = counts[10] > 0,
     }
   end
   return heard

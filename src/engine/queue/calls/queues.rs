@@ -125,11 +125,9 @@ impl Queues {
         }
     }
 
-    /// A node passed on that an item may be ready. `hint` has the queue and the daemon that changed the item,
-    /// or the item's id if that is an earlier version.
+    /// A node passed on that an item may be ready. `hint` has the queue and the daemon that changed the item.
     pub fn on_ready(&self, node: NodeIndex, hint: &str) {
-        // With this sign, it is a copy for daemons up to 1.1.
-        if let Some((queue, author)) = split(hint).filter(|(_, author)| !author.ends_with('+'))
+        if let Some((queue, author)) = split(hint)
             && let Ok(queue) = QueueName::parse(queue)
         {
             self.dispatchers.on_ready(node, &queue, author);

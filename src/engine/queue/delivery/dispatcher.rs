@@ -80,7 +80,7 @@ impl Dispatchers {
 impl Dispatcher {
     async fn run(self) {
         let all = &self.all;
-        let _earlier = Subscription::new(all.items.registers.cluster(), Topic::Earlier);
+        let _permits = Subscription::new(all.items.registers.cluster(), Topic::Permits);
         let mut subscription = None;
         let mut idle_since = None;
         // Listen before claiming, so that nothing that happens in between is missed.

@@ -17,8 +17,6 @@ const QUORUM_WAIT: Duration = Duration::from_millis(2);
 const DEPUTY_WAIT: Duration = Duration::from_millis(20);
 /// By then the woken daemon has read the settings, and has claimed and leased the item.
 const DEPUTY_ROUND_TRIPS: u32 = 4;
-/// Daemons up to 1.1 announce each item to all daemons. Those behind the front react within this time, at random.
-const EARLIER_WAIT_MAX: Duration = Duration::from_millis(250);
 
 impl Dispatchers {
     /// A node has chosen this daemon from the idle list. `cause` is the same at all nodes.
@@ -91,14 +89,8 @@ impl Dispatchers {
     }
 
     fn react_to_announcement(&self, waiting: &mut ItemWaitQueue, node: NodeIndex) {
-        if waiting.waiters.is_empty() {
-            return;
-        }
-        if waiting.place != IdlePlace::Behind {
+        if !waiting.waiters.is_empty() {
             self.count_hint(waiting, node);
-        } else if waiting.alarm.at().is_none() {
-            let pause = EARLIER_WAIT_MAX / 2 + self.items.runtime().entropy.jitter(EARLIER_WAIT_MAX / 2);
-            waiting.set_alarm(self.items.now() + pause);
         }
     }
 

@@ -10,7 +10,7 @@ use majorityd_engine::node::Persistence;
 use majorityd_engine::node::embedded::After;
 use majorityd_engine::node::keyspace::RECORD_PREFIX;
 use majorityd_engine::node::operation::{Operation, RegisterKey};
-use majorityd_engine::runtime::mutant::{Mutant, switch_on};
+use majorityd_engine::runtime::mutant::Mutant;
 use majorityd_engine::types::ids::NodeIndex;
 
 use super::cluster::{
@@ -28,13 +28,6 @@ use crate::world::disk::DiskSettings;
 /// One sign for each node: `+` restarts with its files, `=` keeps running, `0` comes back empty, `s` lacks its last
 /// write, `o` was out and has old files, `-` does not come back.
 const OUTAGES: [&str; 8] = ["+++", "=++", "++o", "0+o", "0+s", "+-o", "+++o-", "s+00-"];
-/// The attempts of versions before 1.2.
-const EARLIER: [Mutant; 4] = [
-    Mutant::AttemptForgetsIds,
-    Mutant::DistrustForgotten,
-    Mutant::MergedSourceDistrusted,
-    Mutant::AttemptsFillHistory,
-];
 
 /// Where an attempt ends.
 #[derive(Clone, Copy, Debug)]
@@ -362,28 +355,6 @@ fn power_fails_again_at_each_step() {
     }
 }
 
-/// A daemon of an earlier version makes one attempt: the last one, or one between those of today's daemons.
-#[test]
-fn earlier_version_takes_over() {
-    let expected = uninterrupted("++o", ALWAYS);
-    let twice = [Stop::Merged, Stop::Before(BEGIN_JOIN)];
-    for stop in [None, Some(Stop::Before(MERGE)), Some(Stop::Merged)] {
-        let outage = Outage::of("++o", ALWAYS);
-        twice.into_iter().for_each(|stop| outage.interrupt(stop));
-        let earlier = EARLIER.map(switch_on);
-        let ending = match stop {
-            None => outage.end_after(&[]),
-            Some(stop) => {
-                outage.interrupt(stop);
-                drop(earlier);
-                outage.end_after(&twice)
-            }
-        };
-        let ending = ending.map(|ending| Ending { history: expected.history, ..ending });
-        assert_eq!(same_ending(ending, &expected), Ok(()), "{stop:?}");
-    }
-}
-
 // ---- one attempt at a time
 
 /// Daemon a's messages take long at one step, while daemon b is ready to begin.
@@ -426,7 +397,7 @@ fn daemon_looks_again_after_its_pause() {
     });
 }
 
-/// A daemon of an earlier version can't write to one server. So it prepares the list every 3 s, and gets no further.
+/// A daemon can't write to one server. So it prepares the list every 3 s, and gets no further.
 #[test]
 fn failing_attempts_keep_no_daemon_out() {
     fails_only_without(Mutant::FailuresCountAsProgress, || {

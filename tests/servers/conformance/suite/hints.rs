@@ -64,10 +64,7 @@ impl Listener {
         // The channels of one call reach the server together.
         let probe = Topic::Lock("probe").channels().pop().into_iter().chain(channels.iter().cloned());
         listener.connection.node.subscribe(&probe.collect::<Vec<_>>(), true);
-        let is_earlier = channels == [Channel::shared()];
-        if !is_earlier {
-            listener.connection.node.subscribe(&Topic::Lock("probe").channels(), true);
-        }
+        listener.connection.node.subscribe(&Topic::Lock("probe").channels(), true);
         for token in 1..3_000 {
             write(writer, accept(lock("probe"), ballot(3_000 * id.0 + token, 1), "x")).await;
             if !listener.take(writer).await.is_empty() {
@@ -108,7 +105,7 @@ pub(super) async fn changes_reach_only_their_topics(subject: &dyn Subject) {
         (Topic::Prefix("app/"), &["k:app/a", "k:app/b:c.d_e-f"]),
         (Topic::Prefix("app/b:c.d_e-"), &["k:app/b:c.d_e-f"]),
         (Topic::Prefix("o"), &["k:app/a", "k:app/b:c.d_e-f", "k:other"]),
-        (Topic::Earlier, &[]),
+        (Topic::Permits, &[]),
     ];
     let mut listeners = Vec::new();
     for (id, (topic, _)) in (2..).zip(cases) {
@@ -121,16 +118,6 @@ pub(super) async fn changes_reach_only_their_topics(subject: &dyn Subject) {
     for (listener, (topic, expected)) in listeners.iter_mut().zip(cases) {
         assert_eq!(listener.heard(&writer).await, expected, "{topic:?}");
     }
-}
-
-pub(super) async fn daemons_of_1_1_get_a_copy_of_each_change(subject: &dyn Subject) {
-    let writer = member(subject).await;
-    let mut earlier = Listener::new(subject, &writer, 2, &[Channel::shared()]).await;
-    let _later = Listener::new(subject, &writer, 3, &Topic::Earlier.channels()).await;
-    write(&writer, accept(RegisterKey::new('k', "a"), ballot(1, 1), "x")).await;
-    write(&writer, item(1)).await;
-    let copy = format!("q:{QUEUE}\u{1f}{}+", ProposerId(1));
-    assert_eq!(earlier.heard(&writer).await, ["k:a", &copy]);
 }
 
 pub(super) async fn put_wakes_the_first_idle_daemon_and_its_deputy(subject: &dyn Subject) {

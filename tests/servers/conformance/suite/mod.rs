@@ -475,7 +475,6 @@ cases! {
     queues::lists_have_marked_items_and_continue_after_one_that_has_moved,
     queues::reminders_come_until_they_are_deleted,
     hints::changes_reach_only_their_topics,
-    hints::daemons_of_1_1_get_a_copy_of_each_change,
     hints::put_wakes_the_first_idle_daemon_and_its_deputy,
     hints::polls_leave_new_items_to_the_front,
     hints::idle_lists_lose_dead_daemons_and_end,

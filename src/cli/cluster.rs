@@ -8,7 +8,7 @@ use majorityd_command::output::{Output, json_of, print_json, print_line};
 use tonic::{Request, Response, Status};
 
 use super::adopt::AdoptArgs;
-use super::earlier::MigrateArgs;
+use super::migrate::MigrateArgs;
 use super::nodes::NodesCommand;
 use super::recover::RecoverArgs;
 use crate::client::{CALL_TIMEOUT, ClusterStub, Daemons};

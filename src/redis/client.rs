@@ -21,7 +21,7 @@ use tokio::net::TcpStream;
 use super::credentials::TlsFiles;
 use super::options::RedisOptions;
 use crate::config::NodeServer;
-use crate::node::earlier::EARLIER_NODE_KEY;
+use crate::node::format4;
 use crate::node::handshake::{Inspection, Replicated, ServerRefusal};
 use crate::node::keyspace::NODE_KEY;
 use crate::node::plain_read::{PlainRead, PlainReadReply};
@@ -351,11 +351,11 @@ pub(super) async fn get_all<const N: usize>(
     Ok(keys.map(|_| values.next().flatten()))
 }
 
-/// Reads the node record of formats up to 4, or the mark in its place. If the user has no permission
+/// Reads the node record of format 4, or the mark in its place. If the user has no permission
 /// for this key, only a server without a present node record is searched for it.
-pub(super) async fn earlier_node(client: &Client) -> Result<Option<Bytes>, Failure> {
+pub(super) async fn format4_node(client: &Client) -> Result<Option<Bytes>, Failure> {
     let command = CustomCommand::new_static("GET", None::<u16>, false);
-    match client.custom(command, vec![EARLIER_NODE_KEY]).await {
+    match client.custom(command, vec![format4::NODE_KEY]).await {
         Ok(found) => return Ok(found),
         Err(error) if !is_denied(&error) => return Err(failure("GET", &error)),
         Err(_) => {}
@@ -366,7 +366,7 @@ pub(super) async fn earlier_node(client: &Client) -> Result<Option<Bytes>, Failu
     let mut cursor = "0".to_owned();
     loop {
         let scan = CustomCommand::new_static("SCAN", None::<u16>, false);
-        let arguments = vec![cursor.as_str(), "MATCH", EARLIER_NODE_KEY, "COUNT", "10000"];
+        let arguments = vec![cursor.as_str(), "MATCH", format4::NODE_KEY, "COUNT", "10000"];
         let (next, keys): (String, Vec<String>) =
             client.custom(scan, arguments).await.map_err(|error| failure("SCAN", &error))?;
         if !keys.is_empty() {
@@ -382,15 +382,6 @@ pub(super) async fn earlier_node(client: &Client) -> Result<Option<Bytes>, Failu
         }
         cursor = next;
     }
-}
-
-/// Writes the mark for daemons of formats up to 4, unless there is a value already. It is a
-/// precaution, so errors don't matter: the user may lack the permission, or the server the memory.
-pub(super) async fn mark_earlier_node(client: &Client, mark: Vec<u8>) {
-    let set = CustomCommand::new_static("SET", None::<u16>, false);
-    let key = Value::Bytes(Bytes::from_static(EARLIER_NODE_KEY.as_bytes()));
-    let arguments = vec![key, Value::Bytes(mark.into()), Value::from("NX")];
-    let _: Result<Value, Error> = client.custom(set, arguments).await;
 }
 
 /// Reads the server's clock, in microseconds of Unix time.

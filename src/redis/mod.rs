@@ -55,7 +55,7 @@ use crate::node::storage::{DiskState, MemoryUse};
 use crate::node::topic::Channel;
 use crate::node::wire::Batch;
 use crate::node::{
-    CallError, DaemonIdentity, Hint, HintSink, Node, NodeState, Persistence, TOO_SLOW, earlier, script, wire,
+    CallError, DaemonIdentity, Hint, HintSink, Node, NodeState, Persistence, TOO_SLOW, format4, script, wire,
 };
 use crate::runtime::{Moment, Runtime};
 use crate::types::ids::NodeIndex;
@@ -490,7 +490,7 @@ impl Shared {
     /// the node's incarnation id.
     async fn shake_hands(&self, client: &Client) -> Result<(Arc<str>, Welcome), Failure> {
         let (found, run_id) = self.step(self.inspect(client)).await??;
-        self.step(self.refuse_earlier(client)).await??;
+        self.step(self.refuse_unmigrated(client)).await??;
         let seen = self.step(self.seen_lately(client, &run_id, found.replicated)).await??;
         let reply =
             self.step(client::eval(client, &self.hello, seen.as_deref().unwrap_or(&run_id))).await??;
@@ -527,13 +527,12 @@ impl Shared {
     }
 
     /// Refuses a server with data of an earlier format, before anything is written to it.
-    async fn refuse_earlier(&self, client: &Client) -> Result<(), Failure> {
-        let Some(record) = client::earlier_node(client).await? else {
-            client::mark_earlier_node(client, earlier::mark(&self.identity, self.index)).await;
+    async fn refuse_unmigrated(&self, client: &Client) -> Result<(), Failure> {
+        let Some(record) = client::format4_node(client).await? else {
             return Ok(());
         };
         let is_founded = client::get(client, MEMBERS_KEY).await?.is_some();
-        earlier::judge(&record, is_founded).map_err(Failure::Refused)
+        format4::judge(&record, is_founded).map_err(Failure::Refused)
     }
 
     /// The latest [`Welcome::run`] if it was seen within the last minute and the server has not

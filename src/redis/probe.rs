@@ -18,7 +18,7 @@ use crate::config::NodeServer;
 use crate::node::connector::ServerContent;
 use crate::node::keyspace::FORMAT;
 use crate::node::operation::Record;
-use crate::node::{DaemonIdentity, NodeState, earlier, keyspace, wire};
+use crate::node::{DaemonIdentity, NodeState, format4, keyspace, wire};
 use crate::runtime::Runtime;
 use crate::types::ids::NodeIndex;
 
@@ -147,8 +147,8 @@ pub async fn content(options: &RedisOptions, runtime: &Runtime) -> Result<Server
         let run_id = found.run_id.unwrap_or_default();
         let replication_id = found.replication_id.unwrap_or_default();
         let content = ServerContent::of(run_id, &replication_id, now_us, values);
-        if let Some(record) = client::earlier_node(client).await? {
-            earlier::judge(&record, content.members.is_some()).map_err(Failure::Refused)?;
+        if let Some(record) = client::format4_node(client).await? {
+            format4::judge(&record, content.members.is_some()).map_err(Failure::Refused)?;
         }
         Ok(content)
     };
@@ -191,12 +191,12 @@ async fn find(
     let version = found.version();
     let run = found.run_id.unwrap_or_default() + &found.replication_id.unwrap_or_default();
     let members = client::get(client, keyspace::MEMBERS_KEY).await?;
-    let earlier = client::earlier_node(client).await?;
+    let earlier = client::format4_node(client).await?;
     if let Some(record) = &earlier {
-        earlier::judge(record, members.is_some()).map_err(Failure::Refused)?;
+        format4::judge(record, members.is_some()).map_err(Failure::Refused)?;
     }
     survey.leftover =
-        earlier.and_then(|record| earlier::format_of(&record)).filter(|format| *format < FORMAT);
+        earlier.and_then(|record| format4::format_of(&record)).filter(|format| *format < FORMAT);
     let (incarnation, cluster) = match client::get(client, keyspace::NODE_KEY).await? {
         None => (None, None),
         // The record is from a daemon that never founded a cluster, and the next handshake replaces

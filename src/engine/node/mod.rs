@@ -4,8 +4,8 @@
 //! * [`script`]: the Lua scripts that run them on the node.
 //! * [`batch`]: sends the operations of all callers together. [`tracker`] learns from the replies.
 //! * [`topic`]: the channels on which a node announces changes.
-//! * [`handshake`]: checks which server is behind a new connection. [`earlier`] recognises data of
-//!   earlier formats.
+//! * [`handshake`]: checks which server is behind a new connection. [`format4`] recognises data
+//!   that must be migrated.
 //! * [`connector`]: reaches servers that are not in the configuration.
 //! * [`persistence`], [`key_loss`]: when a server syncs, and why it may have deleted keys.
 //! * [`plain_read`]: reads records without the script.
@@ -19,8 +19,8 @@ pub mod clocks;
 pub mod connector;
 mod constants;
 pub mod data_size;
-pub mod earlier;
 pub mod embedded;
+pub mod format4;
 pub mod garbage_notes;
 pub mod handshake;
 pub mod key_loss;

@@ -7,8 +7,8 @@
 mod checksum;
 pub mod damage;
 mod decode;
-pub mod earlier;
 mod encode;
+pub mod format4;
 pub mod identity;
 mod places;
 pub mod record;

@@ -104,3 +104,12 @@ impl CronTimes {
 fn is_repeated(time: Timestamp, zone: &TimeZone) -> bool {
     zone.to_ambiguous_timestamp(zone.to_datetime(time)).earlier().is_ok_and(|first| first < time)
 }
+
+/// Whether croner alone, without the rules of Debian's cron, has an occurrence at this time. The stored next time of
+/// a schedule may have been computed that way.
+pub(super) fn is_occurrence_by_croner(expression: &str, zone: TimeZone, time: Timestamp) -> bool {
+    let Ok(cron) = parser(false).parse(expression) else { return false };
+    let from = time.to_zoned_datetime(zone);
+    cron.is_time_matching(&from).unwrap_or(false)
+        && cron.find_next_occurrence(&from, true).is_ok_and(|next| next.timestamp() == time)
+}

@@ -4,7 +4,6 @@
 mod advice;
 mod correction;
 mod cron;
-mod earlier;
 pub mod occurrence;
 mod overlap;
 pub mod timing;

@@ -6,8 +6,7 @@ use jiff::Timestamp;
 use jiff::tz::TimeZone;
 
 use super::advice;
-use super::cron::CronTimes;
-use super::earlier::was_occurrence_in_0_4;
+use super::cron::{CronTimes, is_occurrence_by_croner};
 use crate::types::duration::millis;
 
 /// Length of a cron expression in bytes: more than a list of all minutes, hours, days and months has.
@@ -74,7 +73,7 @@ impl Timing {
         Some(Self::Cron { expression, zone }).filter(|timing| !timing.is_never()).ok_or(InvalidTiming::Never)
     }
 
-    /// Whether it has no occurrences. Version 0.4 has stored such expressions, because it read them differently.
+    /// Whether it has no occurrences. A put refuses such an expression, but a stored schedule may have one.
     /// False if this version can't read the expression or the zone.
     pub(super) fn is_never(&self) -> bool {
         let Self::Cron { expression, zone } = self else { return false };
@@ -106,12 +105,12 @@ impl Timing {
 
     /// The occurrence that was meant by a time which was computed with other rules of the time zone:
     /// the nearest one, or the later of two. An occurrence by today's rules means itself. One that only
-    /// version 0.4 saw in the expression is left out.
+    /// croner sees in the expression is left out.
     pub(super) fn meant_by(&self, unix_ms: u64) -> Option<u64> {
         let Self::Cron { expression, zone } = self else { return Some(unix_ms) };
         let later = self.after(unix_ms.checked_sub(1)?)?;
         if later == unix_ms
-            || was_occurrence_in_0_4(expression, TimeZone::get(zone).ok()?, timestamp(unix_ms)?)
+            || is_occurrence_by_croner(expression, TimeZone::get(zone).ok()?, timestamp(unix_ms)?)
         {
             return Some(later);
         }

@@ -19,7 +19,7 @@ use crate::lock::calls::Calls;
 use crate::lock::change::LockKind;
 use crate::lock::value::{Holder, LockValue};
 use crate::node::operation::{Accept, RegisterKey, Stamp};
-use crate::node::wire::earlier::{Record4, StoredRegister};
+use crate::node::wire::format4::{Record4, StoredRegister};
 use crate::queue::item::{Item, ItemKind, ItemValue, StoredState, Timer};
 use crate::queue::settings::change::QueueKind;
 use crate::queue::settings::value::QueueValue;
@@ -122,7 +122,6 @@ impl MemberList4 {
             wait_ms: None,
             loss: self.loss,
             before: self.before,
-            // Earlier daemons can't serve the cluster any more.
             level: ClusterLevel::latest(),
             servers: Default::default(),
             absences: Vec::new(),

@@ -6,7 +6,7 @@ use majorityd_command::output::{print_line, table};
 
 use super::config_flags::{ConfigFlags, print_problems};
 use crate::config::validate::NodesFrom;
-use crate::server::earlier::{KeptFormat, MigrationOutcome, RegisterCounts, migrate};
+use crate::server::migration::{KeptFormat, MigrationOutcome, RegisterCounts, migrate};
 
 #[derive(Debug, Args)]
 #[command(after_help = "\

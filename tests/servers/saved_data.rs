@@ -15,9 +15,9 @@ use harness::process::{DaemonProcess, config};
 use harness::redis_server::{Data, RedisServer, Reply, addresses, servers};
 use harness::waiting::seen;
 use majorityd::consensus::members::ClusterLevel;
-use majorityd::node::earlier;
+use majorityd::node::format4;
 use majorityd::node::keyspace::MEMBERS_KEY;
-use majorityd::node::wire::earlier::Record4;
+use majorityd::node::wire::format4::Record4;
 use majorityd::proto::v1;
 use majorityd::proto::v1::kv_service_client::KvServiceClient;
 use majorityd::types::level::Level;
@@ -236,6 +236,8 @@ async fn data_of_format_4_opens_after_a_migration() {
     migrate(&servers);
     for server in &servers {
         assert_eq!(server.keys("majorityd:*"), [NODE.as_bytes()], "earlier data is gone");
+        let Reply::Bytes(mark) = server.command(&["GET", NODE]) else { panic!("no mark") };
+        assert_eq!(format4::format_of(&mark), Some(6), "a daemon of format 4 would found a second cluster");
     }
     finds_everything(&servers, token, &version).await;
     let output = run(&servers, &["cluster", "migrate"]);
@@ -642,15 +644,4 @@ async fn earlier_data_is_refused_and_left_alone() {
     let daemon = DaemonProcess::start(&addresses(&servers), NAME).await;
     daemon.until_logged_times(3, &["node is refused", "format 4", "majorityd cluster migrate"]).await;
     assert_eq!(servers.iter().map(|server| server.keys("*").len()).collect::<Vec<_>>(), before);
-}
-
-#[tokio::test]
-async fn servers_are_marked_for_earlier_daemons() {
-    let servers = servers(1);
-    let _daemon = DaemonProcess::serving(&servers).await;
-    let Reply::Bytes(mark) = servers[0].command(&["GET", NODE]) else { panic!("no mark") };
-    // Daemons of format 4 refuse other formats.
-    assert_eq!(earlier::format_of(&mark), Some(6));
-    servers[0].flushall();
-    seen("the mark after FLUSHALL", || async { (!servers[0].keys(NODE).is_empty()).then_some(()) }).await;
 }

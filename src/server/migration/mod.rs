@@ -1,12 +1,12 @@
 //! `majorityd cluster migrate`: brings the data of earlier formats to the present one.
 //!
-//! Each server is converted by itself, in place (`format4` says why that is possible). First all
+//! Each server is converted by itself, in place (`records` says why that is possible). First all
 //! servers are checked, and every record is converted without storing it. Then each server is closed
-//! to daemons of any version ([`earlier::MIGRATING`]), its records are moved one page at a time, and
+//! to daemons of any version ([`format4::MIGRATING`]), its records are moved one page at a time, and
 //! the node record of the present format opens it again. An interrupted migration goes on where it
 //! stopped, because a record is deleted only after its successor was stored.
 
-mod format4;
+mod records;
 
 use std::collections::BTreeMap;
 
@@ -15,10 +15,10 @@ use bytes::Bytes;
 use super::settings::redis_options;
 use crate::config::Settings;
 use crate::consensus::members::MemberList;
-use crate::node::earlier::{self, EARLIER_NODE_KEY, MIGRATING};
+use crate::node::format4::{self, MIGRATING};
 use crate::node::keyspace::{FLOOR_KEY, FORMAT, NODE_KEY, RECORD_PREFIX, SEEN_KEY, WRITES_KEY};
 use crate::node::operation::RegisterKey;
-use crate::node::wire::{self, earlier::StoredRegister};
+use crate::node::wire::{self, format4::StoredRegister};
 use crate::node::{DaemonIdentity, KnownCluster};
 use crate::redis::raw::RawServer;
 use crate::runtime::{Runtime, system};
@@ -172,16 +172,16 @@ async fn survey(
     connection: &RawServer,
     keep: Option<KeptFormat>,
 ) -> Result<Option<Bytes>, String> {
-    let Some(record) = connection.run::<Option<Bytes>>("GET", vec![EARLIER_NODE_KEY.into()]).await? else {
+    let Some(record) = connection.run::<Option<Bytes>>("GET", vec![format4::NODE_KEY.into()]).await? else {
         return Ok(None);
     };
-    match earlier::format_of(&record) {
+    match format4::format_of(&record) {
         Some(4 | MIGRATING) => {}
         Some(format) if format >= FORMAT => return Ok(None),
         Some(format) => return Err(format!("its data has format {format}, which no release has written")),
-        None => return Err(format!("its key {EARLIER_NODE_KEY} has a value of another program")),
+        None => return Err(format!("its key {} has a value of another program", format4::NODE_KEY)),
     }
-    earlier::check_place(&record, &settings.cluster.name, size.nodes(), index)?;
+    format4::check_place(&record, &settings.cluster.name, size.nodes(), index)?;
     let channels = format!("majorityd:{}:d:*", settings.cluster.name);
     let daemons: Vec<String> = connection.run("PUBSUB CHANNELS", vec![channels.into()]).await?;
     if !daemons.is_empty() {
@@ -192,7 +192,7 @@ async fn survey(
         format!("{problem} (its user needs the keys ~{{majorityd}}:* as well as ~majorityd:*: see ACL SETUSER)")
     })?;
     let has_both = connection.run::<u64>("EXISTS", vec![members_key()]).await? > 0
-        && earlier::format_of(&record) != Some(MIGRATING);
+        && format4::format_of(&record) != Some(MIGRATING);
     if has_both && keep.is_none() {
         return Err(
             "it also has a cluster of the present format, which was founded beside the earlier data: choose \
@@ -262,7 +262,7 @@ impl Server {
             let register = RegisterKey::from_bytes(&key[EARLIER_PREFIX.len() + 2..]);
             // SCAN may return a key twice, and an earlier page has moved it.
             let Some(record) = record else { continue };
-            let converted = format4::convert(&register, &record, cluster, now_us);
+            let converted = records::convert(&register, &record, cluster, now_us);
             let StoredRegister { record, index: entry } = converted.map_err(|error| {
                 format!(
                     "its record {register:?} is damaged ({error}). If all other servers are intact, empty this one \
@@ -295,7 +295,7 @@ impl Server {
         keep: Option<KeptFormat>,
     ) -> Result<(), String> {
         let Some(record) = &self.earlier else { return Ok(()) };
-        if earlier::format_of(record) != Some(MIGRATING) {
+        if format4::format_of(record) != Some(MIGRATING) {
             match keep {
                 None => {}
                 Some(KeptFormat::Earlier) => self.delete("{majorityd}:").await?,
@@ -304,8 +304,8 @@ impl Server {
                     return self.delete(EARLIER_PREFIX).await;
                 }
             }
-            let closed = earlier::closed(record);
-            self.connection.run::<String>("SET", vec![EARLIER_NODE_KEY.into(), closed.into()]).await?;
+            let closed = format4::closed(record);
+            self.connection.run::<String>("SET", vec![format4::NODE_KEY.into(), closed.into()]).await?;
         }
         self.convert_all(cluster, true).await?;
         for key in [FLOOR_KEY, WRITES_KEY, SEEN_KEY] {
@@ -318,11 +318,11 @@ impl Server {
         // the cluster.
         if let Some(list) = self.connection.run::<Option<Bytes>>("GET", vec![earlier_members_key()]).await? {
             let list =
-                format4::convert(&RegisterKey::members(), &list, cluster, self.connection.time_us().await?)?;
+                records::convert(&RegisterKey::members(), &list, cluster, self.connection.time_us().await?)?;
             self.connection.run::<String>("SET", vec![members_key(), list.record]).await?;
         }
         let replication_id = self.connection.found.replication_id.clone().unwrap_or_default();
-        let node = wire::earlier::node_record(record, &replication_id, &cluster.to_string());
+        let node = wire::format4::node_record(record, &replication_id, &cluster.to_string());
         let node = node.map_err(|error| error.to_string())?;
         self.connection.run::<String>("SET", vec![NODE_KEY.into(), node.into()]).await?;
         self.mark(settings, size).await?;
@@ -337,8 +337,8 @@ impl Server {
             daemon: ProposerId(0),
             known: KnownCluster::default(),
         };
-        let mark = earlier::mark(&identity, self.index);
-        self.connection.run::<String>("SET", vec![EARLIER_NODE_KEY.into(), mark.into()]).await.map(|_| ())
+        let mark = format4::mark(&identity, self.index);
+        self.connection.run::<String>("SET", vec![format4::NODE_KEY.into(), mark.into()]).await.map(|_| ())
     }
 
     /// Deletes all keys of a format, except for the mark.
@@ -346,7 +346,7 @@ impl Server {
         let mut cursor = Bytes::from_static(b"0");
         loop {
             let (next, mut keys) = self.scan(cursor, prefix).await?;
-            keys.retain(|key| key != EARLIER_NODE_KEY);
+            keys.retain(|key| key != format4::NODE_KEY);
             if !keys.is_empty() {
                 self.connection.run::<u64>("UNLINK", keys).await?;
             }

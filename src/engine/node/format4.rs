@@ -1,20 +1,18 @@
-//! What earlier formats left on a server. Pure.
+//! Recognizes data of format 4, and how far its migration has got. Pure.
 //!
-//! Up to format 4, keys began with `majorityd:` instead of `{majorityd}:`. Daemons of that time
-//! look at `majorityd:node` alone, and would found a second cluster beside the present one. So each
-//! server gets a [`mark`] there, which they refuse.
+//! Its keys begin with `majorityd:` instead of `{majorityd}:`, so a daemon would take the server for empty.
 
 use super::DaemonIdentity;
 use super::handshake::{Fields, ServerRefusal};
 use super::keyspace::FORMAT;
 use crate::types::ids::NodeIndex;
 
-/// The node record of formats up to 4, or the mark.
-pub const EARLIER_NODE_KEY: &str = "majorityd:node";
+/// The node record of format 4, or the [`mark`].
+pub const NODE_KEY: &str = "majorityd:node";
 /// The format in a node record whose server is being migrated. Daemons of any version refuse it.
 pub const MIGRATING: u8 = 5;
 
-/// Judges the value of [`EARLIER_NODE_KEY`]. `is_founded` says whether the server also has a member
+/// Judges the value of [`NODE_KEY`]. `is_founded` says whether the server also has a member
 /// list of the present format.
 ///
 /// # Errors
@@ -23,7 +21,7 @@ pub fn judge(record: &[u8], is_founded: bool) -> Result<(), ServerRefusal> {
     match format_of(record) {
         Some(format) if format >= FORMAT => Ok(()),
         Some(MIGRATING) => Err(ServerRefusal::HalfMigrated),
-        // Version 6917baf founded clusters beside earlier data. They have been in use since.
+        // A cluster was founded beside that data, and has been in use since.
         Some(_) if is_founded => Ok(()),
         Some(format) => Err(ServerRefusal::EarlierFormat { format }),
         // Another program's value.
@@ -73,8 +71,8 @@ pub fn closed(record: &[u8]) -> Vec<u8> {
     record
 }
 
-/// A node record that daemons of format 4 refuse, because its format is unknown to them. They would
-/// replace a record without an incarnation id, so it has one.
+/// The node record that ends a migration. A daemon of format 4 that is started again refuses it, and so founds no
+/// second cluster. It would replace a record without an incarnation id, so this has one.
 pub fn mark(identity: &DaemonIdentity, index: NodeIndex) -> Vec<u8> {
     let nodes = identity.nodes as u64;
     let record =

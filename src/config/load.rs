@@ -26,7 +26,7 @@ const PREFIX: &str = "MAJORITYD";
 const SEPARATOR: &str = "__";
 
 /// Replaces the default of `healing.linger_max`. The files in `deploy/` set it for long-running daemons. They
-/// can't use the setting's own variable: that would override the user's file, and versions before 0.11 refuse it.
+/// can't use the setting's own variable: that would override the user's file.
 const DEFAULT_LINGER_MAX: &str = "MAJORITYD_DEFAULT_LINGER_MAX";
 
 /// Settings that may contain a password. Messages never quote their values.
@@ -538,6 +538,8 @@ mod tests {
         flatten("", Value::new(None, ValueKind::Table(whole)), "the sample", &mut leaves);
         let mut found: Vec<&str> = leaves.iter().map(|leaf| leaf.setting.as_str()).collect();
         let mut expected: Vec<&str> = SETTINGS.iter().map(String::as_str).collect();
+        // It has no effect.
+        expected.retain(|setting| *setting != "cluster.fast_creation");
         found.sort_unstable();
         expected.sort_unstable();
         assert_eq!(found, expected);

@@ -84,7 +84,7 @@ sections! {
         /// `majorityd cluster bootstrap`, or if bootstrap is true. With "automatic", the default, it founds
         /// one by itself unless it remembers another.
         founding: FoundingPolicy = FoundingPolicy::Automatic, FoundingPolicy::WORDS;
-        /// Superseded, and has no effect.
+        /// Has no effect. It is accepted because the sample file of 1.2.0 sets it.
         fast_creation: bool = false;
     }
 

@@ -133,7 +133,7 @@ mod tests {
         let mut earlier = serde_json::to_value(&note).unwrap();
         earlier.as_object_mut().unwrap().remove("last").unwrap();
         std::fs::write(&file.0, earlier.to_string()).unwrap();
-        assert_eq!(file.load(), Some(note), "versions before 0.14 wrote this");
+        assert_eq!(file.load(), Some(note), "the last list may be absent");
         std::fs::write(&file.0, "{").unwrap();
         assert_eq!(file.load(), None);
     }

@@ -7,6 +7,13 @@ use std::path::Path;
 use majorityd::config::{Declaration, Settings};
 use serde_json::Value;
 
+/// The sample file of 1.2.0 sets `cluster.fast_creation`, so the daemon accepts it. It has no effect.
+fn documented() -> Vec<Declaration> {
+    let mut settings = Settings::default().declarations();
+    settings.retain(|setting| setting.name != "cluster.fast_creation");
+    settings
+}
+
 fn default_of(setting: &Declaration) -> Value {
     let defaults = serde_json::to_value(Settings::default()).unwrap();
     defaults.pointer(&format!("/{}", setting.name.replace('.', "/"))).unwrap().clone()
@@ -27,7 +34,7 @@ fn in_sample(setting: &Declaration) -> String {
         }
         // The package installs the file.
         ("cluster.founding", _) => r#"founding = "manual""#.to_owned(),
-        // Otherwise it would override the systemd unit, and prevent a rollback.
+        // Otherwise it would override the systemd unit.
         ("healing.linger_max", _) => format!("# {key} = {}", default_of(setting)),
         (_, Some(example)) => format!("# {key} = {example}"),
         (_, None) => format!("{key} = {}", default_of(setting)),
@@ -67,7 +74,7 @@ fn sample_file_shows_the_declarations() {
     compare("deploy/majorityd.toml", |found| {
         let mut text = found[..found.find("\n[").unwrap()].to_owned();
         let section = |setting: &Declaration| setting.name.rsplit_once('.').unwrap().0.to_owned();
-        for settings in Settings::default().declarations().chunk_by(|a, b| section(a) == section(b)) {
+        for settings in documented().chunk_by(|a, b| section(a) == section(b)) {
             let entries: Vec<_> = settings.iter().map(in_sample).collect();
             text += &format!("\n[{}]\n{}", section(&settings[0]), entries.join("\n"));
         }
@@ -79,7 +86,7 @@ fn sample_file_shows_the_declarations() {
 #[test]
 fn reference_shows_the_declarations() {
     compare("docs/reference/configuration.md", |found| {
-        let mut left = Settings::default().declarations();
+        let mut left = documented();
         let mut rows = |section: &str| -> String {
             let is_inside = |setting: &mut Declaration| setting.name.split('.').next() == Some(section);
             left.extract_if(.., is_inside).map(|setting| in_table(&setting)).collect()

@@ -98,7 +98,7 @@ async fn timers_outlast_restarts_in_turn() {
 async fn locks_outlast_a_power_cut() {
     let syncing = ["--appendonly", "yes", "--appendfsync", "always"];
     let mut servers: Vec<_> = (0..3).map(|_| RedisServer::start_with(&syncing)).collect();
-    // The setting of version 0.6 is accepted, and has no effect.
+    // This setting is accepted, and has no effect.
     let daemon = DaemonProcess::start(&addresses(&servers), &[("cluster.fast_creation", "true")]).await;
     wait_for_members(&daemon);
     let client = daemon.client().await;

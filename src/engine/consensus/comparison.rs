@@ -1,7 +1,7 @@
 //! Compares the copies of a register that have the same ballot. Pure.
 //!
 //! A ballot carries one value, so copies that differ are damaged. Checksums show that for most records. Empty
-//! values and records of earlier versions lack some, and only this comparison protects them. See
+//! values and records without a seal lack some, and only this comparison protects them. See
 //! `docs/internals/design/data-loss.md#damaged-records`.
 
 use std::collections::BTreeMap;

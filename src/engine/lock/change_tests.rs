@@ -749,7 +749,7 @@ fn lease_stays_until_both_calls_have_given_it_up() {
     table(&abandon(1), &[("H=ann/2-@10~60,r1- T=10", "H=ann/2-@10~60 T=10", "ended")]);
 }
 
-/// A daemon of an older version writes values without what it does not know.
+/// A stored value may lack the lease that was replaced.
 #[test]
 fn lease_of_unknown_calls_can_not_be_abandoned() {
     let (mut value, _) = value("H=ann/2-@10~60,r1 T=10");

@@ -62,17 +62,14 @@ struct StoredHolder {
     attributes: Vec<String>,
     #[prost(bool, tag = "13")]
     shares_stamp: bool,
-    /// Older daemons write the value again without it. `is_taken_over` stays, so the lease can't be
-    /// abandoned then, and runs out.
+    /// May be absent although `is_taken_over` is set. The lease can't be abandoned then, and runs out.
     #[prost(message, optional, tag = "14")]
     replaced: Option<StoredReplaced>,
-    /// Versions before 0.9 drop this field and the next. These ids are invalid then, and the lease keeps its
-    /// longer TTL.
+    /// This field and the next two may be absent. These ids are invalid then, and the lease keeps its longer TTL.
     #[prost(bytes = "vec", repeated, tag = "15")]
     former_ids: Vec<Vec<u8>>,
     #[prost(uint64, optional, tag = "16")]
     asked_ttl_ms: Option<u64>,
-    /// Versions before 0.9 drop this field, too.
     #[prost(bool, tag = "17")]
     is_min_hold_relied_on: bool,
 }

@@ -19,14 +19,14 @@
 //! | `{majorityd}:i:g`, `:i:f`, `:i:s` | sorted set | names of groups, limiters and schedules | the same | the same |
 //! | `{majorityd}:i:q:QUEUE` | sorted set | the items of a queue (below) | the same, `claim`, `census` | the same |
 //! | `{majorityd}:i:d:QUEUE` | sorted set | the delayed items of a queue by priority (below) | the same | the same |
-//! | `{majorityd}:i:b:QUEUE` | sorted set | the blocked items of a queue, scored by their orders. Earlier versions don't keep it | the same | the same |
-//! | `{majorityd}:i:reminders` | sorted set | reminders, scored by the times when they are due. Earlier versions don't keep it | `accept`, `claim`, `census` | `reminders`, a join |
-//! | `{majorityd}:i:due` | sorted set | register keys for garbage collection, scored by the second when they are due (`lua/due.lua`). Versions before 0.9 don't keep it | `accept`, `merge`, `due` | `forget`, `due`, a join |
+//! | `{majorityd}:i:b:QUEUE` | sorted set | the blocked items of a queue, scored by their orders. May be absent | the same | the same |
+//! | `{majorityd}:i:reminders` | sorted set | reminders, scored by the times when they are due. May be absent | `accept`, `claim`, `census` | `reminders`, a join |
+//! | `{majorityd}:i:due` | sorted set | register keys for garbage collection, scored by the second when they are due (`lua/due.lua`). May be absent | `accept`, `merge`, `due` | `forget`, `due`, a join |
 //! | `{majorityd}:i:parked` | sorted set | those of them that wait until records can be removed again, scored by the second since when | `due` | `due`, a join |
 //! | `{majorityd}:i:rescored` | sorted set | for each queue, up to which score its index was corrected after the clock went back; under `QUEUE\x1f`, how many items with that score were right; under `QUEUE\x1f\x1f`, how far its ready items were checked (`lua/census.lua`) | `claim`, `census` | the same, `report`, a join |
-//! | `{majorityd}:i:t:REGISTER` | string | the daemons that take turns at a register (`lua/turns.lua`). Versions before 1.1 ignore it | `turn` | `turn`, `report`, a join |
+//! | `{majorityd}:i:t:REGISTER` | string | the daemons that take turns at a register (`lua/turns.lua`). May be absent | `turn` | `turn`, `report`, a join |
 //! | `{majorityd}:i:turns` | sorted set | those registers, scored by the second of their last use | the same | the same |
-//! | `{majorityd}:i:w:QUEUE` | sorted set | the idle list: the daemons that wait for items, scored by their [standing](super::operation::IdleStanding). Versions before 1.2 ignore it | `claim`, `idle`, `occupied` | the same, `accept`, `report`, a join |
+//! | `{majorityd}:i:w:QUEUE` | sorted set | the idle list: the daemons that wait for items, scored by their [standing](super::operation::IdleStanding). May be absent | `claim`, `idle`, `occupied` | the same, `accept`, `report`, a join |
 //! | `{majorityd}:i:idle` | sorted set | those queues, scored by the minute of their last use | `claim`, `idle`, `occupied` | `report`, a join |
 //! | `{majorityd}:floor` | string | highest promise of any deleted record, 16 bytes | `forget`, `merge` | `begin_join` |
 //! | `{majorityd}:writes` | string | number of batches that changed a record, decimal | these batches | `begin_join` |
@@ -34,18 +34,18 @@
 //! | `{majorityd}:clock` | string | the latest jump of the node's clock (below) | `report` | – |
 //! | `{majorityd}:time` | string | the setbacks of the node's clock, and doubts about it (below) | any batch | – |
 //! | `{majorityd}:measured` | string | the checkpoints of the latest report, and earlier ones that prove more (below) | `report`, the first batch | – |
-//! | `{majorityd}:stats` | string | field 15 of the node record, then the highest time in this run and the number of a [`KeyLoss`](super::key_loss::KeyLoss), or 0. Versions before 0.10 ignore it | a batch, about every second | – |
-//! | `{majorityd}:aof`, `:rewritten`, `:weakened` | string | under 100 bytes that only versions 0.12 to 0.14 use | those versions | – |
-//! | `{majorityd}:copy` | string | the latest incarnation id that was kept aside for data which may have come from a master or a snapshot. Versions before 0.14.1 ignore it | the handshake | – |
+//! | `{majorityd}:stats` | string | field 15 of the node record, then the highest time in this run and the number of a [`KeyLoss`](super::key_loss::KeyLoss), or 0. May be absent | a batch, about every second | – |
+//! | `{majorityd}:aof`, `:rewritten`, `:weakened` | string | leftovers of under 100 bytes that nothing reads | – | – |
+//! | `{majorityd}:copy` | string | the latest incarnation id that was kept aside for data which may have come from a master or a snapshot. May be absent | the handshake | – |
 //! | `{majorityd}:probe` | string | nothing | `is-member.lua` | – |
 //! | `{majorityd}:sightings` | string | the latest 256 locations at which daemons found incarnation ids | `report` | – |
 //! | `{majorityd}:daemons` | sorted set | daemons that reported within the last hour | `report` | `report` |
 //! | `{majorityd}:duty` | string | the roster of daemons on duty (below) | `report` | – |
 //! | `{majorityd}:n:INDEX` | sorted set | register keys that node INDEX has missed, up to 100,000 | `report`, `missed` | a join |
-//! | `{majorityd}:n:255` | sorted set | register keys with damage that is not repaired yet, up to 100,000. Versions before 0.10 ignore it | the same | the same |
+//! | `{majorityd}:n:255` | sorted set | register keys with damage that is not repaired yet, up to 100,000. May be absent | the same | the same |
 //!
-//! * `majorityd:node`, without braces, keeps away daemons of earlier formats: see
-//!   [`super::earlier`].
+//! * `majorityd:node`, without braces, is the node record of format 4, or the mark of its migration: see
+//!   [`super::format4`].
 //! * All other keys have the hash tag `{majorityd}`, so Redis Cluster would keep them in one slot.
 //! * FLUSHALL deletes everything, also where the table says "–". Redis deletes sorted sets when
 //!   they are empty.
@@ -54,23 +54,23 @@
 //! * The node record and `{majorityd}:seen` are MessagePack arrays. `{majorityd}:seen` has
 //!   `[microseconds, incarnation id, writes]` for each node: when a daemon last reached it, by this
 //!   node's clock, and the highest count of writes. A second array says by how much the highest count
-//!   of a saved batch is lower. Versions before 0.6 ignore it, and leave it out.
+//!   of a saved batch is lower. It may be absent.
 //! * `{majorityd}:sightings` is a MessagePack array of strings, the oldest first. Each has the index
 //!   of a node (1 byte), an incarnation id (8 bytes) and a location. The index 255 marks a past
-//!   location of the cluster. Earlier versions ignore the key.
+//!   location of the cluster. The key may be absent.
 //! * `{majorityd}:clock` is a MessagePack array: the time of the last report; the times before and
 //!   after the latest jump; the highest time before any setback, or after a step forward the time
 //!   at which the setback had ended; and the highest token that a daemon has reported. After a step
 //!   forward, the highest time follows if it is still in the future. Times are in microseconds.
-//!   Earlier versions ignore the key.
+//!   The key may be absent.
 //! * `{majorityd}:time` has seven MessagePack numbers (`lua/clock.lua`): line, era, the sum of all setbacks, the
 //!   time when it was stored, the highest such time, the latest doubt, and the latest millisecond to which a
-//!   claim has put back an item. Versions before 0.11 leave out the last two.
+//!   claim has put back an item. The last two may be absent.
 //!   `{majorityd}:measured` has the line, the steady time of the report, and an array with age and steady time
-//!   of up to 32 checkpoints. Times are in microseconds. Versions before 0.9 ignore both keys.
+//!   of up to 32 checkpoints. Times are in microseconds. Both keys may be absent.
 //! * `{majorityd}:duty` is a MessagePack array: until when daemons may be standing by; `[id, time of
-//!   the last report]` of each daemon on duty; the number of notes about each node; and, since 0.10, that of
-//!   damaged registers. Times are in microseconds. Earlier versions ignore the key.
+//!   the last report]` of each daemon on duty; the number of notes about each node; and, unless it is absent, that of
+//!   damaged registers. Times are in microseconds. The key may be absent.
 //! * [`super::wire::record`] describes the bytes of a record.
 //! * Scores are 0, except for items, reminders and the due index, and in `{majorityd}:daemons`: the time of the report in
 //!   milliseconds of the node's clock. A daemon that stands by has the latest time of its next report.
@@ -91,7 +91,7 @@
 //!
 //! Delayed items are in a second set. Its members begin with the priority (4 bytes) and the time when the
 //! item is ready (6 bytes, milliseconds); the rest is as in the first set. So an urgent item that is due is
-//! found behind any number of others. Daemons of earlier versions don't keep this set.
+//! found behind any number of others. Its entries may be absent.
 //!
 //! The node record is an array. It can't grow, because released scripts expect a header of one byte:
 //!
@@ -108,7 +108,7 @@
 //! | 12 `recovery` | ballot of the recovery that the join belongs to; otherwise empty | joins; a handshake after a restart |
 //! | 13 `merged` | number of merged records | `begin_join`, `merge` |
 //! | 14 `moved` | time of the join's last progress, in microseconds of the node's clock | joins |
-//! | 15 `stats` | an array from `INFO`: `run_id`, time, `evicted_keys`, calls of `MIGRATE` and `RESTORE-ASKING` (false outside cluster mode), calls of `CONFIG SET`, all commands, the first word of the policy, and calls of `CONFIG RESETSTAT`. Versions before 0.9 ignore it | a batch, about every second |
+//! | 15 `stats` | an array from `INFO`: `run_id`, time, `evicted_keys`, calls of `MIGRATE` and `RESTORE-ASKING` (false outside cluster mode), calls of `CONFIG SET`, all commands, the first word of the policy, and calls of `CONFIG RESETSTAT`. May be absent | a batch, about every second |
 //!
 //! There are two kinds of channels:
 //!

@@ -28,8 +28,7 @@ impl ItemCursor {
         self.member == FIRST
     }
 
-    /// The time and the node as text. The next page may go to a daemon of 1.0, which expects one number. So the node is
-    /// a count of leading zeros.
+    /// The time and the node as text. The node is a count of leading zeros.
     pub fn number(&self) -> String {
         let zeros = self.node.map_or(0, |node| usize::from(node.0) + 1);
         format!("{}{}", "0".repeat(zeros), self.due_unix_ms)
@@ -49,7 +48,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn earlier_versions_read_the_same_time() {
+    fn number_has_the_time_and_the_node() {
         for (due_unix_ms, node) in [(0, None), (0, Some(0)), (170, None), (170, Some(7))] {
             let cursor = ItemCursor { member: "a".to_owned(), due_unix_ms, node: node.map(NodeIndex) };
             assert_eq!(cursor.number().parse(), Ok(due_unix_ms));

@@ -199,7 +199,7 @@ pub enum Settled {
 /// How a done item ended.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Ending {
-    /// It is not done, or an earlier version ended it and it may have been acked.
+    /// It is not done, or its ending was not stored. It may have been acked then.
     #[default]
     Unknown,
     /// A consumer acked it.
@@ -210,7 +210,7 @@ pub enum Ending {
     Purged,
     /// No consumer got it in time.
     Expired,
-    /// An earlier version removed it without an ack.
+    /// It was removed without an ack, and the cause was not stored.
     Removed,
 }
 

@@ -124,7 +124,7 @@ mutants! {
     /// A server keeps its incarnation id when its statistics are reset, which may hide an eviction.
     /// See `docs/internals/design/data-loss.md#eviction-detection`.
     ResetExcused = "reset-excused",
-    /// A node relies on statistics that version 0.9 has renewed, and misses the evictions which that excuses.
+    /// A node relies on the statistics in its node record, and misses the evictions before their renewal.
     /// See `docs/internals/design/earlier-versions.md#statistics`.
     EarlierStatisticsTrusted = "earlier-statistics-trusted",
     /// Operators don't learn why a node is suspected of having lost keys.

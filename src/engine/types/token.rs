@@ -97,7 +97,7 @@ impl Ballot {
     /// Length of [`Ballot::to_bytes`].
     pub const BYTES: usize = 16;
 
-    /// Whether version 0.6 has stored a value under this ballot without a prepare. It is below all other
+    /// Whether a value was stored under this ballot without a prepare. It is below all other
     /// ballots, and its value needs all N nodes instead of a quorum
     /// (`docs/internals/design/earlier-versions.md#fast-ballots`).
     pub fn is_fast(self) -> bool {

@@ -369,11 +369,10 @@ impl RedisServer {
         bytes_of(self.command(&["KEYS", pattern]))
     }
 
-    /// All data, in the form of an embedded server's. That has no mark for earlier daemons.
+    /// All data, in the form of an embedded server's.
     pub fn dump(&self) -> Keyspace {
         let mut keyspace = Keyspace::default();
-        let keys = self.keys("*").into_iter().filter(|key| key != b"majorityd:node");
-        for key in keys {
+        for key in self.keys("*") {
             let entry = match self.command_bytes(&[b"TYPE", &key]) {
                 Reply::Status(kind) if kind == "string" => match self.command_bytes(&[b"GET", &key]) {
                     Reply::Bytes(bytes) => StoredValue::Bytes(bytes.into()),

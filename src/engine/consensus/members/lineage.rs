@@ -73,7 +73,7 @@ impl Fork {
                 answers.retain(|answer| answer.node != *node);
                 continue;
             };
-            // A recovery by an earlier version leaves no sightings.
+            // The sightings of a recovery may be absent.
             let was_left_out = list.is_recovering()
                 || list.entry(*node).is_some_and(|entry| entry.state != MemberState::Member);
             let locations = ours.locations(list, *node);

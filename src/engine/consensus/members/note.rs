@@ -21,7 +21,7 @@ pub struct ClusterNote {
     pub since: Ballot,
     /// The locations in the daemon's configuration at that time.
     pub configured: Vec<String>,
-    /// Versions before 0.14 leave it out.
+    /// May be absent from the file.
     #[serde(default)]
     pub last: LastList,
 }

@@ -30,8 +30,8 @@ impl PastLocations {
         self.0.extend(locations.chain(is_first.then(|| SINCE_THE_START.to_owned())));
     }
 
-    /// Whether the cluster has certainly never had a server here. That is unknown if an earlier version
-    /// has resized it, or if there were too many.
+    /// Whether the cluster has certainly never had a server here. That is unknown if a resize has left
+    /// no sightings, or if there were too many.
     pub fn excludes(&self, location: &str) -> bool {
         self.0.contains(SINCE_THE_START) && self.0.len() < LOCATIONS_MAX && !self.0.contains(location)
     }

@@ -118,7 +118,7 @@ impl Witness {
                 return false;
             }
         );
-        // Attempts of versions before 1.2 leave neither their verdict nor the id kept aside in `before`.
+        // In a stored list, `before` may lack the attempt's verdict and the id kept aside.
         self.reported.join.is_none() || were_sources_trusted && self.reported.aside.is_some()
     }
 
@@ -243,7 +243,7 @@ impl Witnesses {
         let is_member = |witness: &Witness| {
             list.entry(witness.node).is_some_and(|entry| entry.state == MemberState::Member)
         };
-        // Earlier versions leave no sightings.
+        // A member may have no sighting.
         let may_pass = |witness: &Witness| {
             self.locations(list, witness.node).is_empty() && (witness.has_files(list) || !is_member(witness))
         };

@@ -99,8 +99,8 @@ local function find_delayed(queue, set)
   return true
 end
 
--- The blocked member that was put first, or ''. Removes entries that daemons of earlier versions have left
--- behind. Their blocked items have no entries, so then any of them has to do.
+-- The blocked member that was put first, or ''. Removes entries whose items are no longer blocked.
+-- Blocked items may have no entries, and then any of them has to do.
 local function oldest_blocked(queue, set)
   local from, to = scores_of(BLOCKED)
   for _ = 1, SEARCHES_MAX do

@@ -27,7 +27,7 @@ has_new_time = not (is_count(line) and is_count(era) and is_count(setback) and i
 measured = false
 if has_new_time then
   line, era, setback, last, highest = now_us, 0, 0, now_us, now_us
-  -- The node is new, or an earlier version has written its stamps. Their ages so far count.
+  -- The node is new, or its data has no timeline. The stamps' ages so far count.
   measured = not raws[RAW_TIME] and pack(line, now_us, { STAMP_AGE_MAX, now_us })
 end
 -- jumps.lua will guess times for stamps that now lie in the future. No checkpoint holds for those.
@@ -46,7 +46,7 @@ doubt = old_doubt
 if seen_line and (not is_on_line or is_vague) then
   doubt, has_new_time = math.max(now_us, doubt + 1), true
 end
--- A restart may have lost the latest times. And daemons before 0.11 know no doubts.
+-- A restart may have lost the latest times. After a silence, the new era is a precaution beside the doubt.
 if seen_line and not is_on_line and (incarnation == '' or now_us - last > SILENCE_MAX) then
   era = math.max(now_us, era + 1)
 end

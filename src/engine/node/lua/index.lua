@@ -12,7 +12,7 @@
 
 -- Delayed items are in a second set, too, so that those that are due are found by priority, however
 -- many there are. A member begins with the priority, then the time when the item is due, and the rest is
--- as in the queue's set. Daemons of earlier versions don't keep this set, so it is a hint even for the
+-- as in the queue's set. Its entries may be absent, so it is a hint even for the
 -- index. The same holds for the set of blocked items, which are scored by the time of their puts.
 
 function due_bytes(ms)

@@ -6,8 +6,8 @@
 
 local node = unpack_all(raw_node)
 local stats = node[NODE_STATS]
--- Version 0.9 excuses some evictions and then renews the statistics in the node record, also if the level shuts
--- it out. So those count only if this version has none of the same run.
+-- The statistics in the node record may have been renewed after an eviction that was not reported. So they count
+-- only if the key of the statistics has none of the same run.
 local _, own_stats = pcall(unpack_all, raws[RAW_STATS] or '')
 if type(own_stats) == 'table' and #own_stats == STATS_LOSS and stats and own_stats[STATS_RUN] == stats[STATS_RUN] then
   stats = own_stats

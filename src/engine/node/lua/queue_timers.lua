@@ -8,7 +8,7 @@
 -- Changes: put_back, has_new_time
 -- Offers: score_in, visit_items, review_put_back, put_back_if_early, advance
 
--- The score of a member, or false. Access rules that were written for earlier versions may lack ZSCORE.
+-- The score of a member, or false. The server's ACL may forbid ZSCORE.
 function score_in(set, member)
   local rank = redis.call('ZRANK', set, member)
   return rank and tonumber(redis.call('ZRANGE', set, rank, rank, 'WITHSCORES')[2])
@@ -160,7 +160,7 @@ end
 -- Makes the first `most` items ready whose delay has ended.
 local function end_delays(queue, set, most)
   local timed_set, from, to = TIMED .. queue, scores_of(DELAYED)
-  -- Earlier versions and their data have no entries by priority.
+  -- The entries by priority may be absent.
   local has_entries = redis.call('ZCARD', timed_set) >= redis.call('ZCOUNT', set, text(from), text(to, true))
   if advance_first(set, timed_set, most) < most or not has_entries then
     local due = between(set, from, from + now_ms, MOVED_MAX)

@@ -11,7 +11,7 @@ local WAITERS_MAX = 256
 -- A daemon is slow for another one if its turns are more than this many times as long.
 local SLOWER = 4
 -- Fields of a waiter. Only a gap has the last one: the length of the slow turn before it. A gap is a waiter without a
--- daemon, which quick daemons pass. Scripts of 1.1 take it for a daemon that never uses its turn.
+-- daemon, which quick daemons pass.
 local ID, STEP, ASKED, LENGTH, SLOW_LENGTH = 1, 2, 3, 4, 5
 
 local now_s = math.floor(now_us / 1000000)

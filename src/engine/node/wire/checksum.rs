@@ -7,8 +7,8 @@
 //! of the value's vid, the value, the seal and those two bytes. The vid is stored as its distance from the
 //! ballot, so the ballot's token is covered, too.
 //!
-//! Versions before 0.10 take the seal for a part of the value, and those before 0.9 also the checksum. They
-//! ignore these bytes, and keep them when they write the same value again. The header is then another one, so
+//! A stored record may lack the seal, or both the seal and the checksum. It may also have a seal that was kept as
+//! a part of the value when that was written again. The header is then another one, so
 //! a seal only applies under its own token. A digest of the token would not do: with a collision, the
 //! record would count as damaged on all nodes.
 
@@ -44,8 +44,7 @@ fn sum(vid: Ballot, named_value: &[u8]) -> [u8; 4] {
     hasher.finalize().to_be_bytes()
 }
 
-/// Appends a value and its checksums to a header. An empty value has none, because earlier versions would try to
-/// decode them.
+/// Appends a value and its checksums to a header. An empty value has none.
 pub(super) fn append(out: &mut Vec<u8>, key: &RegisterKey, vid: Ballot, value: &[u8]) {
     if !value.is_empty() {
         let start = out.len();
@@ -112,7 +111,7 @@ fn is_whole_without_sum(mut stored: &[u8], is_list: bool) -> bool {
     }
 }
 
-/// A record of this version as version 0.9 writes it, or without `has_checksum` as version 0.6 does.
+/// A record without its seal. Unless `has_checksum`, it lacks the checksum, too.
 #[cfg(debug_assertions)]
 pub fn without_seal(raw: &[u8], vid: Ballot, times: usize, has_checksum: bool) -> Vec<u8> {
     let (rest, times) = raw.split_at(raw.len() - times);
@@ -146,19 +145,15 @@ mod tests {
         let message = b"\x03\x091000777xy".to_vec();
         let list = rmp_serde::to_vec(&("id", [1, 2, 3], 9)).unwrap();
         for (value, is_list) in [(message, false), (list, true)] {
-            assert_eq!(check(vid(5), &value, is_list), Some((&value[..], None)), "of an earlier version");
+            assert_eq!(check(vid(5), &value, is_list), Some((&value[..], None)), "without a checksum");
             let mut header = vec![0; 43];
             append(&mut header, &key, vid(5), &value);
             let stored = header.split_off(43);
             let (sealed, name) = check(vid(5), &stored, is_list).unwrap();
             assert_eq!((unseal(&header, sealed, is_list), name), (Some(&value[..]), Some(name_sum(&key))));
-            assert_eq!(unseal(&header, &value, is_list), Some(&value[..]), "of an earlier version");
+            assert_eq!(unseal(&header, &value, is_list), Some(&value[..]), "without a seal");
             header[Ballot::BYTES + 7] = 9;
-            assert_eq!(
-                unseal(&header, sealed, is_list),
-                Some(&value[..]),
-                "written again by an earlier version"
-            );
+            assert_eq!(unseal(&header, sealed, is_list), Some(&value[..]), "written again with its old seal");
             assert_eq!(check(vid(7), &stored, is_list), None);
             for bit in 0..8 * stored.len() {
                 let mut flipped = stored.clone();

@@ -110,7 +110,7 @@ pub fn decode_seen(raw: &[u8], now_us: u64) -> Result<Vec<PeerReport>, Malformed
         Ok(PeerReport { unreached, incarnation, writes, saved_writes: writes, notes: 0 })
     });
     let mut peers = peers.collect::<Result<Vec<_>, Malformed>>()?;
-    // Versions before 0.6 store no second array.
+    // The second array may be absent.
     let unsaved = if input.0.is_empty() { 0 } else { input.array()? };
     for peer in peers.iter_mut().take(unsaved) {
         peer.saved_writes = peer.writes.saturating_sub(input.number()?);

@@ -412,7 +412,7 @@ fn apply_to_item(change: &ItemChange, old: &ItemValue, attempt: &Attempt<'_>) ->
     }
 }
 
-/// Whether the value has a draft whose call has long ended, or waits although only version 0.4 needed that.
+/// Whether the value has a draft whose call has long ended, or waits although it has neither tickets nor a draft.
 fn is_untidy(change: &ItemChange, value: &ItemValue, attempt: &Attempt<'_>) -> bool {
     let (ItemChange::Lease { .. } | ItemChange::Tidy { .. }, Some(since)) = (change, value.waits_since)
     else {

@@ -57,7 +57,7 @@ struct StoredItem {
     tickets: Bytes,
     #[prost(uint32, optional, tag = "16")]
     waits_since: Option<u32>,
-    /// It was cancelled or purged. Only some builds of 0.4 wrote this.
+    /// It was cancelled or purged. Only read: `ending` has replaced it.
     #[prost(bool, tag = "17")]
     is_purged: bool,
     /// A position in [`ENDINGS`].
@@ -67,7 +67,7 @@ struct StoredItem {
     left_out: u32,
     #[prost(message, optional, boxed, tag = "20")]
     draft: Option<Box<StoredDraft>>,
-    /// Versions before 0.9 drop it. The lease then keeps its longer TTL.
+    /// May be absent. The lease then keeps its longer TTL.
     #[prost(uint64, optional, tag = "21")]
     asked_ttl_ms: Option<u64>,
     /// From here on, the [`Trail`]. Its times count from the put, in milliseconds.

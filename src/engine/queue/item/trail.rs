@@ -1,6 +1,6 @@
 //! [`Trail`]: the latest consumer and failure of an item. Pure.
 //!
-//! Earlier daemons drop all of it, and exports leave it out. So no guarantee may rest on it.
+//! A stored item may lack all of it, and exports leave it out. So no guarantee may rest on it.
 
 use std::sync::Arc;
 

@@ -26,8 +26,8 @@ pub struct ItemValue {
     pub tickets: Vec<Ticket>,
     /// The first step of a put of several items into a group.
     pub draft: Option<Box<Draft>>,
-    /// Set while the value has tickets or a draft, so that garbage collection finds it. Version 0.4 also set it
-    /// for items that were blocked or had to pass on their turn.
+    /// Set while the value has tickets or a draft, so that garbage collection finds it. A stored item may also have
+    /// it because it is blocked or has to pass on its turn.
     pub waits_since: Option<Stamp>,
 }
 
@@ -110,7 +110,7 @@ pub struct Item {
     pub after: Option<Box<Link>>,
     /// What its ack left as the result.
     pub result: Option<Bytes>,
-    /// How it ended. Earlier versions neither set nor keep this.
+    /// How it ended. A stored item may lack this.
     pub ending: Ending,
     /// The effects of its ack that had become impossible.
     pub left_out: EffectSet,
@@ -368,7 +368,7 @@ impl ItemValue {
         self.item.as_ref().map_or(Standing::Outside, |item| item.standing)
     }
 
-    /// Whether version 0.4 has left it in the index like a lease, so that a claim passes on its turn.
+    /// Whether it was stored without a reminder, and is in the index like a lease, so that a claim passes on its turn.
     pub fn must_pass_turn(&self) -> bool {
         matches!(self.standing(), Standing::First { .. }) && self.is_complete() && self.waits_since.is_some()
     }

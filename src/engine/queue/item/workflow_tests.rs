@@ -12,7 +12,7 @@
 //! left                 it has left its group
 //! after=p              it comes after the item p of its call
 //! draft=7              a draft with this entry, order 40, after the item d, with the content of the put or `other` content
-//! waits                version 0.4 has stored it as waiting for its group
+//! waits                it was stored as waiting for its group
 //! ```
 //!
 //! After an answer, `pass 7` tells the caller that the turn with this entry has ended, and `advance` that the

@@ -139,7 +139,6 @@ impl Schedules {
         let Some(schedule) = value.schedule.filter(|schedule| schedule.next_unix_ms.is_some()) else {
             return Ok(());
         };
-        // The chore does this too, unless a daemon of an earlier version takes it.
         let correction = self.correct(name, &schedule, value.version, self.unix_ms()?, deadline).await?;
         let chore = Chore::Schedule(name.clone());
         if let (Correction::Unneeded, Some(next)) = (correction, schedule.next_unix_ms)

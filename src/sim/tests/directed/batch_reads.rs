@@ -79,7 +79,7 @@ fn concurrent_reads_share_one_request_per_node() {
     assert_eq!(a.plain_reads(0), [4, 1, limits::BATCH_OPERATIONS_MAX, 1]);
 }
 
-/// Version 0.6 stored new keys under a fast ballot.
+/// A stored key may have a fast ballot.
 #[test]
 fn created_key_is_read_without_a_node() {
     for way in [Link::Cut, Link::HoldRequest] {

@@ -311,7 +311,7 @@ fn any_flipped_bit_of_a_lock_is_gone_after_restarts() {
 
 /// The state says that the key is absent, so garbage collection would remove it from three such nodes.
 #[test]
-fn flipped_state_of_an_earlier_version_does_not_spread() {
+fn flipped_state_without_a_seal_does_not_spread() {
     fails_only_without(Mutant::HeadersCopied, || {
         let (cluster, a, _) = with_balance();
         cluster.start_garbage_collection(&a);

@@ -1,4 +1,4 @@
-//! Values that version 0.6 has stored without a prepare
+//! Values that were stored without a prepare
 //! (`docs/internals/design/earlier-versions.md#fast-ballots`).
 
 use std::sync::Arc;

@@ -279,7 +279,7 @@ pub(super) async fn due_items_are_found_by_priority(subject: &dyn Subject) {
 pub(super) async fn due_items_without_entries_are_found(subject: &dyn Subject) {
     let connection = super::member(subject).await;
     put_backlog(&connection, 20).await;
-    // Earlier versions don't write the entries by priority, and don't remove them.
+    // In stored data, entries by priority may be absent or left over.
     let entries = format!("{{majorityd}}:i:d:{QUEUE}");
     let stale = b"\x01\0\0\0\0\0\0\0\0\x01\0\0\0\0\0\0\x01gone".as_slice();
     subject.put(entries.as_bytes(), StoredValue::Sorted([stale].into_iter().collect()));

@@ -94,7 +94,7 @@ impl StalledJoins {
                 );
                 cluster.history.note(answer.node, |notes| notes.join = Some(shown));
             }
-            // Earlier versions may take longer for a step of removing old data.
+            // A step of removing old data may take longer than one of the copy.
             let is_moving =
                 join.is_some_and(|join| join.idle < if join.wiping { STALLED_AFTER } else { MOVING_WITHIN });
             if watched.last != progress || is_moving {

@@ -11,8 +11,7 @@ use crate::types::token::Ballot;
 /// An attempt has stopped if the servers show no step of it for this long. Before and after its merge, it needs a few
 /// round trips from one visible step to the next.
 const STEP_WITHIN: Duration = Duration::from_secs(4);
-/// Steps that follow each other for longer without a merged page are those of attempts that fail. Daemons before 1.2
-/// repeat theirs sooner than [`STEP_WITHIN`].
+/// Steps that follow each other for longer without a merged page are those of attempts that fail.
 const MERGE_WITHIN: Duration = Duration::from_secs(10);
 
 #[derive(Default)]

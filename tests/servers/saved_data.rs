@@ -29,11 +29,14 @@ const FORMAT_4: &str = include_str!("../released/data/format-4.txt");
 const FORMAT_6: &str = include_str!("../released/data/format-6.txt");
 const LEVEL_3: &str = include_str!("../released/data/level-3.txt");
 const LEVEL_5: &str = include_str!("../released/data/level-5.txt");
+const LEVEL_5_FAST_BALLOTS: &str = include_str!("../released/data/level-5-fast-ballots.txt");
 const LEVEL_5_CHECKSUMS: &str = include_str!("../released/data/level-5-checksums.txt");
 const LEVEL_7: &str = include_str!("../released/data/level-7.txt");
 const LEVEL_8: &str = include_str!("../released/data/level-8.txt");
 const LEVEL_9: &str = include_str!("../released/data/level-9.txt");
 const LEVEL_9_IDLE_LISTS: &str = include_str!("../released/data/level-9-idle-lists.txt");
+const LOWER_LEVELS: [&str; 7] =
+    [FORMAT_6, LEVEL_3, LEVEL_5, LEVEL_5_FAST_BALLOTS, LEVEL_5_CHECKSUMS, LEVEL_7, LEVEL_8];
 /// The scores of two states of items differ by this.
 const STATE_SIZE: u64 = 1 << 50;
 /// The data belongs to a cluster with the default name.
@@ -258,6 +261,13 @@ async fn data_of_level_3_opens() {
 #[tokio::test]
 async fn data_of_level_5_opens() {
     finds_workflows(LEVEL_5).await;
+}
+
+#[tokio::test]
+async fn data_of_level_5_with_fast_ballots_opens() {
+    let text = LEVEL_5_FAST_BALLOTS.lines().find(|line| line.contains(":r:k:text")).unwrap();
+    assert_eq!(words_of(text)[2][16..24], [0; 8], "the token of a fast ballot is zero");
+    finds_workflows(LEVEL_5_FAST_BALLOTS).await;
 }
 
 #[tokio::test]
@@ -488,7 +498,7 @@ async fn data_of_a_half_raised_cluster_opens() {
 
 #[tokio::test]
 async fn raise_may_be_interrupted_at_each_step() {
-    for saved in [FORMAT_6, LEVEL_3, LEVEL_5, LEVEL_5_CHECKSUMS, LEVEL_7, LEVEL_8] {
+    for saved in LOWER_LEVELS {
         for reached in 0..=3 {
             opens_after_interrupted_raise(saved, reached).await;
         }
@@ -498,7 +508,7 @@ async fn raise_may_be_interrupted_at_each_step() {
 /// The servers have restarted with the saved files, so the cluster needs a recovery.
 #[tokio::test]
 async fn restored_files_of_each_level_open() {
-    for saved in [FORMAT_6, LEVEL_3, LEVEL_5, LEVEL_5_CHECKSUMS, LEVEL_7, LEVEL_8, LEVEL_9] {
+    for saved in LOWER_LEVELS.into_iter().chain([LEVEL_9, LEVEL_9_IDLE_LISTS]) {
         let (mut servers, token, version) = restored(saved);
         servers.iter_mut().for_each(|server| server.restart(Data::Kept));
         let daemon = DaemonProcess::start(&addresses(&servers), NAME).await;

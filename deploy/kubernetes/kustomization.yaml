@@ -33,7 +33,7 @@ configMapGenerator:
 images:
   - name: majorityd
     newName: majorityd
-    newTag: 1.2.0
+    newTag: 2.0.0-dev
   - name: redis
     newName: redis
     newTag: 7-bookworm

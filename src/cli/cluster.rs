@@ -29,7 +29,7 @@ Examples:
 
 docs/guides/deploying.md describes `bootstrap`, docs/guides/operations.md `recover` and
 `lower-ttl-max`, docs/guides/backup.md `adopt`, docs/guides/upgrading.md `upgrade`,
-docs/reference/earlier-upgrades.md `migrate`, and docs/guides/resizing.md the other commands.")]
+docs/reference/old-data.md `migrate`, and docs/guides/resizing.md the other commands.")]
 pub struct ClusterArgs {
     /// The command to run.
     #[command(subcommand)]

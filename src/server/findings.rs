@@ -285,7 +285,7 @@ fn leftover(node: NodeIndex, survey: &Survey) -> Option<Finding> {
         survey.leftover?
     );
     let advice = "majorityd cluster migrate --keep earlier brings it back and deletes the present cluster; --keep present deletes the \
-                  earlier data (docs/reference/earlier-upgrades.md)";
+                  earlier data (docs/reference/old-data.md)";
     Some(Finding::of(node, Severity::Warning, FindingKind::Format, found, advice))
 }
 

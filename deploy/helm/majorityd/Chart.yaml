@@ -1,8 +1,8 @@
 apiVersion: v2
 name: majorityd
 description: Locks, queues and keys over gRPC, on a majority of independent Redis servers
-version: 1.2.0
-appVersion: 1.2.0
+version: 2.0.0-dev
+appVersion: 2.0.0-dev
 # Native sidecars are stable from this version on.
 kubeVersion: ">=1.33.0-0"
 dependencies:

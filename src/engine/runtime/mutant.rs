@@ -125,7 +125,7 @@ mutants! {
     /// See `docs/internals/design/data-loss.md#eviction-detection`.
     ResetExcused = "reset-excused",
     /// A node relies on the statistics in its node record, and misses the evictions before their renewal.
-    /// See `docs/internals/design/earlier-versions.md#statistics`.
+    /// See `docs/internals/design/data-loss.md#eviction-detection`.
     EarlierStatisticsTrusted = "earlier-statistics-trusted",
     /// Operators don't learn why a node is suspected of having lost keys.
     /// See `docs/internals/design/data-loss.md#eviction-detection`.
@@ -183,18 +183,18 @@ mutants! {
     /// See `docs/internals/design/data-loss.md#damaged-records`.
     ValuesUncompared = "values-uncompared",
     /// A repair copies the header of a record instead of deriving it from the value.
-    /// See `docs/internals/design/earlier-versions.md#records-without-a-seal`.
+    /// See `docs/reference/old-data.md#records-without-a-seal`.
     HeadersCopied = "headers-copied",
     /// If two records of an item have different orders, a repair does not ask the indexes which one is right. The
     /// damage then stays. Liveness only.
-    /// See `docs/internals/design/earlier-versions.md#records-without-a-seal`.
+    /// See `docs/reference/old-data.md#records-without-a-seal`.
     IndexUnasked = "index-unasked",
     /// The status is HEALTHY although damage is not repaired. The next restart then destroys the last good copy.
     /// See `docs/internals/design/data-loss.md#damage-during-a-join`.
     DamageUnreported = "damage-unreported",
     /// A round finishes a value with a fast ballot that a node has refused. After an import, its token may be
     /// below those of the backup.
-    /// See `docs/internals/design/earlier-versions.md#fast-ballots`.
+    /// See `docs/reference/old-data.md#fast-ballots`.
     FinishesAnyCreation = "finishes-any-creation",
     /// A new stamp inherits the age of an earlier one. An extended lease then expires too early.
     /// See `docs/internals/protocol.md#expiry`.
@@ -427,7 +427,7 @@ mutants! {
     /// See `docs/internals/protocol.md#invariants`.
     InvariantsUnchecked = "invariants-unchecked",
     /// A read takes a fast ballot on q nodes for a committed value, which may still be lost.
-    /// See `docs/internals/design/earlier-versions.md#fast-ballots`.
+    /// See `docs/reference/old-data.md#fast-ballots`.
     FastReadByQuorum = "fast-read-by-quorum",
     /// An accept does not skip the tokens that the changes of its group received. A later write
     /// can then get the same version.

@@ -99,7 +99,7 @@ impl Ballot {
 
     /// Whether a value was stored under this ballot without a prepare. It is below all other
     /// ballots, and its value needs all N nodes instead of a quorum
-    /// (`docs/internals/design/earlier-versions.md#fast-ballots`).
+    /// (`docs/reference/old-data.md#fast-ballots`).
     pub fn is_fast(self) -> bool {
         self.token == Token::ZERO && self != Self::ZERO
     }

@@ -33,7 +33,7 @@ from majorityd.errors import (
     Unavailable,
 )
 
-__version__ = "1.2.0"
+__version__ = "2.0.0.dev0"
 
 connect = Client
 

@@ -1,5 +1,5 @@
 //! Values that were stored without a prepare
-//! (`docs/internals/design/earlier-versions.md#fast-ballots`).
+//! (`docs/reference/old-data.md#fast-ballots`).
 
 use std::sync::Arc;
 

@@ -2,4 +2,4 @@ apiVersion: v2
 name: majorityd-sidecar
 description: Templates that give a pod its own majorityd daemon
 type: library
-version: 1.2.0
+version: 2.0.0-dev

@@ -5,15 +5,11 @@ import os
 import re
 import unittest
 
-from harness import ROOT, builds
+from harness import ROOT
 from harness.gate import steps
 
 STEPS = steps.read(ROOT)
 FILES = {step.name: step.files(ROOT) for step in STEPS}
-
-
-def names_of(name):
-    return [step.name for step in steps.choose(STEPS, [name])]
 
 
 @functools.cache
@@ -76,11 +72,6 @@ class Steps(unittest.TestCase):
             "tests/scripts/recipe_tests/scenes.py": {"site", "recipes"},
         }.items():
             self.assertEqual({step.name for step in beyond_merge if name in FILES[step.name]}, repeated, name)
-
-    def test_each_release_is_upgraded(self):
-        first, second, *others, last = builds.releases()
-        self.assertEqual(names_of("upgrade"), [f"upgrade-{commit}" for commit in (first, second, last)])
-        self.assertCountEqual(names_of("other-upgrade"), [f"other-upgrade-{commit}" for commit in others])
 
     def test_each_step_is_in_a_workflow(self):
         nightly = (ROOT / ".github/workflows/nightly.yml").read_text()

@@ -27,15 +27,13 @@ def resting_names(count: int) -> Iterator[list[str]]:
 class Cluster:
     """Also gives this process the operator's variables, which its clients inherit."""
 
-    def __init__(self, stack: ExitStack, binary: Path, daemons: int, earlier: Path | None) -> None:
+    def __init__(self, stack: ExitStack, binary: Path, daemons: int) -> None:
         self.reader = reader = Reader(stack, binary)
         self.servers, settings = reader.start_servers(), reader.configure_daemons()
-        if earlier:
-            settings.write_text(settings.read_text().replace("queue_metrics_by_size", "# unknown to 1.0.0:"))
         self.ports = [reader.grpc, *free_ports(daemons - 1)]
         self.endpoints = [f"https://127.0.0.1:{port}" for port in self.ports]
         targets = [f"127.0.0.1:{port}" for port in free_ports(daemons)]
-        serve = f"{shlex.quote(str((earlier or binary).resolve()))} serve --config {settings}"
+        serve = f"{shlex.quote(str(binary.resolve()))} serve --config {settings}"
         self.daemons = [
             reader.start(f"{serve} --set grpc.listen=127.0.0.1:{port} --set http.listen={target}", port)
             for port, target in zip(self.ports, targets, strict=True)

@@ -1,10 +1,9 @@
-"""Finds or builds daemons: today's, and those of released versions."""
+"""Finds or builds daemons: today's, and that of the last release."""
 
 import argparse
 import os
 import subprocess
 from pathlib import Path
-from typing import NamedTuple
 
 from harness.script import ROOT
 from harness.tools import exclusive
@@ -12,13 +11,6 @@ from harness.tools import exclusive
 DEBUG = ROOT / "target" / "debug" / "majorityd"
 # For measurements: cargo build --profile dist
 DIST = ROOT / "target" / "dist" / "majorityd"
-
-
-class Release(NamedTuple):
-    """What a released version stores."""
-
-    format: int
-    level: int
 
 
 def add_daemon_flag(parser: argparse.ArgumentParser) -> None:
@@ -32,11 +24,10 @@ def daemon(given: Path | None) -> Path:
     return (given or DEBUG).resolve()
 
 
-def releases() -> dict[str, Release]:
-    """The released versions by commit, the oldest first."""
+def last_release() -> str:
+    """The commit of the last release."""
     lines = (ROOT / "tests" / "released" / "releases").read_text().splitlines()
-    rows = [line.split() for line in lines if not line.startswith("#")]
-    return {commit: Release(int(format), int(level)) for commit, format, level in rows}
+    return [line.split()[0] for line in lines if line.strip() and not line.startswith("#")][-1]
 
 
 def released(commit: str) -> Path:

@@ -12,8 +12,6 @@ from harness.script import PATIENCE, expect
 
 # The run counts this far before the next step of a script.
 INCREMENTS_PER_STEP = 15
-# Clusters before level 3 have neither.
-WORKFLOWS = {"group-order", "effects-once"}
 
 
 class Verify(Process):
@@ -35,15 +33,14 @@ class Verify(Process):
         before = self.wait_for(self._count, "count", pause=0.2)
         self.wait_for(lambda: self._count() >= before + INCREMENTS_PER_STEP, "go on", pause=0.2)
 
-    def finish(self, has_workflows: bool = True) -> None:
+    def finish(self) -> None:
         """Ends the run, checks that all guarantees have held, and prints the events with the longest gaps."""
         self.wait_for(lambda: "Each guarantee has enough checks" in self.log(), "make enough checks", pause=0.2)
         self.stop()
         log = self.log()
         expect("\n{\n" in log, f"verify has printed no report:\n{log}")
         report = json.loads(log[log.index("\n{\n") :])
-        excused = set() if has_workflows else WORKFLOWS
-        wrong = [it for it in report["guarantees"] if it["verdict"] != "held" and it["guarantee"] not in excused]
+        wrong = [it for it in report["guarantees"] if it["verdict"] != "held"]
         expect(not wrong and not report["problems"], json.dumps(wrong + report["problems"], indent=2))
         print(f"  verify: {report['answered']} answers, {report['failed']} failures; the longest gaps:")
         longest = sorted(report["events"], key=lambda event: -event["gapSeconds"])[:5]

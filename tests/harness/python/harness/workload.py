@@ -21,8 +21,6 @@ Reply = TypeVar("Reply", bound=Message)
 HOUR, DAY = 3_600, 86_400
 # The daemons need this setting for the locks of `Data`.
 LONG_LEASES = "locks.ttl_max=1h"
-# The level that has groups, limits, schedules and effects.
-WORKFLOWS = 3
 
 
 # ------------------------------------------------------------------------------------

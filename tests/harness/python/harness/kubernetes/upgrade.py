@@ -1,4 +1,4 @@
-"""From the manifests and the daemon of an earlier release to today's, with `kubectl apply` alone."""
+"""From the manifests and the daemon of the last release to today's, with `kubectl apply` alone."""
 
 import json
 import shutil
@@ -6,6 +6,7 @@ import subprocess
 from collections.abc import Sequence
 from pathlib import Path
 
+from harness import builds
 from harness.kubernetes.client import wait
 from harness.kubernetes.trial import DAEMONS, RESOURCES, Trial
 from harness.script import ROOT, expect
@@ -13,7 +14,8 @@ from harness.script import ROOT, expect
 FOLDERS = ["deploy/kubernetes", "deploy/kubernetes-tls"]
 
 
-def run(trial: Trial, variant: str, release: str) -> Sequence[str]:
+def run(trial: Trial, variant: str) -> Sequence[str]:
+    release = builds.last_release()
     old, new, is_encrypted = trial.folder / "old", trial.folder / "new", variant.endswith("tls")
     old.mkdir()
     archive = subprocess.check_output(["git", "archive", release, *FOLDERS], cwd=ROOT)

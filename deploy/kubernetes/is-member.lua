@@ -1,4 +1,4 @@
--- Generated from deploy/helm/majorityd by `deploy/check-manifests --write`.
+-- Generated from deploy/helm/majorityd.
 -- Health check for a Redis server: is it a member of its cluster? A new or restarted server is not,
 -- until the daemons have copied all data to it. Do not stop another server before that. The check also
 -- fails while the daemons can't repair a damaged record, so that a rolling restart stops.

@@ -1,4 +1,4 @@
-# Generated from deploy/helm/majorityd by `deploy/check-manifests --write`.
+# Generated from deploy/helm/majorityd.
 # Inside the Kubernetes cluster, clients find the daemons at majorityd:7480. This name has one
 # address, and Kubernetes chooses a daemon for each connection.
 apiVersion: v1

@@ -1,4 +1,4 @@
-# Generated from deploy/helm/majorityd by `deploy/check-manifests --write`.
+# Generated from deploy/helm/majorityd.
 # Daemons accept clients and Prometheus. Probes come from the host, to which policies do not apply.
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy

@@ -1,4 +1,4 @@
-# Generated from deploy/helm/majorityd by `deploy/check-manifests --write`.
+# Generated from deploy/helm/majorityd.
 # The daemons find the servers at redis-0.redis:6379 and so on.
 apiVersion: v1
 kind: Service

@@ -1,4 +1,4 @@
-# Generated from deploy/helm/majorityd by `deploy/check-manifests --write`.
+# Generated from deploy/helm/majorityd.
 # Starts a Redis server that accepts the password in REDISCLI_AUTH. While that is being changed, the
 # server also accepts OTHER_PASSWORD. Redis reads their hashes from standard input, so no password is
 # in a file or on a command line.

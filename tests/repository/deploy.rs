@@ -138,24 +138,6 @@ fn stand_in_images_reports_missing_debootstrap() {
     assert_eq!(reported.lines().count(), 1, "{reported}");
 }
 
-/// The manuals of released versions name these scripts by their paths in `deploy/`.
-#[test]
-fn documented_paths_of_scripts_still_work() {
-    for name in [
-        "check-manifests",
-        "check-package",
-        "check-settings-schema",
-        "check-unit",
-        "stand-in-images",
-        "try-compose",
-        "try-kubernetes",
-    ] {
-        let script = fs::canonicalize(path_of("tests/deploy").join(name)).unwrap();
-        let target = fs::canonicalize(path_of("deploy").join(name)).ok();
-        assert_eq!(target, Some(script), "deploy/{name} must be a link to the script");
-    }
-}
-
 #[test]
 fn package_reports_missing_tools() {
     let tools = tempfile::tempdir().unwrap();

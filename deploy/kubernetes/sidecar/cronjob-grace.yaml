@@ -1,4 +1,4 @@
-# Generated from deploy/helm/majorityd by `deploy/check-manifests --write`.
+# Generated from deploy/helm/majorityd.
 # This test fails if the pod has a period of its own. Add 610 s to that, and leave out this patch.
 - op: test
   path: /spec/jobTemplate/spec/template/spec/terminationGracePeriodSeconds

@@ -1,4 +1,4 @@
-# Generated from deploy/helm/majorityd by `deploy/check-manifests --write`.
+# Generated from deploy/helm/majorityd.
 kind: Any
 metadata:
   name: any

@@ -85,25 +85,6 @@ tests:
         eval_time: 5m
         exp_samples: [{labels: '{alertname="MajoritydPossibleLoss"}', value: 1}]
 
-  - name: also after a rollback
-    interval: 30s
-    input_series:
-      - {series: 'majorityd_cluster_events_total{instance="a", kind="possible_loss"}', values: 0x4 1x15}
-      - {series: 'majorityd_cluster_possible_losses_total{instance="a", extent="unknown"}', values: 0 0 stale}
-    promql_expr_test:
-      - expr: count by (alertname) (ALERTS{alertstate="firing", alertname!="MajoritydAbsent"})
-        eval_time: 5m
-        exp_samples: [{labels: '{alertname="MajoritydPossibleLoss"}', value: 1}]
-
-  - name: so is each loss that an earlier daemon reports
-    interval: 30s
-    input_series:
-      - {series: 'majorityd_cluster_events_total{instance="a", kind="possible_loss"}', values: 0 0 1x18}
-    promql_expr_test:
-      - expr: count by (alertname) (ALERTS{alertstate="firing", alertname!="MajoritydAbsent"})
-        eval_time: 5m
-        exp_samples: [{labels: '{alertname="MajoritydPossibleLoss"}', value: 1}]
-
   - name: withheld queues matter unless another daemon reports them
     interval: 1m
     input_series:
@@ -139,8 +120,7 @@ tests:
         eval_time: 20m
         exp_samples: [{labels: '{job="backlog"}', value: 1}]
 
-  # Old figures. Daemons up to 1.1.0 repeat the last ones of a server that they can't reach.
-  - name: old figures don't silence the memory forecast
+  - name: unavailable servers don't silence the memory forecast
     interval: 1m
     input_series:
       # One server is down.
@@ -182,7 +162,7 @@ tests:
         eval_time: 11m
         exp_samples: [{labels: '{alertname="MajoritydMemoryFullSoon"}', value: 1}]
 
-  - name: an unreachable server raises no alerts with old figures
+  - name: alerts about a server end when its figures do
     interval: 1m
     input_series:
       - {series: 'majorityd_node_connection{node="0", state="unreachable"}', values: 0x20}
@@ -191,10 +171,10 @@ tests:
       - {series: 'majorityd_node_disk_fails{node="0"}', values: 1x20}
       - {series: 'majorityd_node_login_fails{node="0"}', values: 1x20}
       - {series: 'majorityd_node_connection{node="1", state="unreachable"}', values: 0x11 1x8}
-      - {series: 'majorityd_node_memory_used_bytes{node="1"}', values: 85x20}
-      - {series: 'majorityd_node_memory_max_bytes{node="1"}', values: 100x20}
-      - {series: 'majorityd_node_disk_fails{node="1"}', values: 1x20}
-      - {series: 'majorityd_node_login_fails{node="1"}', values: 1x20}
+      - {series: 'majorityd_node_memory_used_bytes{node="1"}', values: 85x11 stale}
+      - {series: 'majorityd_node_memory_max_bytes{node="1"}', values: 100x11 stale}
+      - {series: 'majorityd_node_disk_fails{node="1"}', values: 1x11 stale}
+      - {series: 'majorityd_node_login_fails{node="1"}', values: 1x11 stale}
     promql_expr_test:
       - expr: count by (alertname, node) (ALERTS{alertstate="firing", alertname=~"Majorityd(Node|Login).*"})
         eval_time: 20m
@@ -248,14 +228,14 @@ tests:
       # No daemon reaches node 1, perhaps because its certificate has expired.
       - {series: 'majorityd_node_connection{instance="b", node="1", state="ready"}', values: 0x70}
       - {series: 'majorityd_certificate_expiry_seconds{instance="b", what="node 1"}', values: 0x70}
-      # An earlier version has only this metric.
-      - {series: 'majorityd_tls_certificate_expiry_seconds{instance="c"}', values: 0x70}
+      # A daemon's own certificate.
+      - {series: 'majorityd_certificate_expiry_seconds{instance="c", what="grpc.tls.cert_file"}', values: 0x70}
     promql_expr_test:
       - expr: count by (instance, what) (ALERTS{alertstate="firing", alertname="MajoritydCertificateExpires"})
         eval_time: 65m
         exp_samples:
           - {labels: '{instance="b", what="node 1"}', value: 1}
-          - {labels: '{instance="c"}', value: 1}
+          - {labels: '{instance="c", what="grpc.tls.cert_file"}', value: 1}
 
   - name: alerts about queues end although a daemon that is cut off saw the trouble last
     interval: 1m

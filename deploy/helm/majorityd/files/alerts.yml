@@ -2,10 +2,8 @@
 # docs/reference/metrics.md explains the metrics; a test checks both. Every daemon reports the
 # cluster as it sees it, so alerts about the cluster may come from several daemons.
 #
-# Old figures must neither silence an alert nor keep one firing:
-# - A daemon without a quorum reports the cluster as it last saw it. Rules ignore it while another
-#   daemon has a quorum.
-# - Daemons up to 1.1.0 repeat the last figures of a server that they can't reach. Rules ignore these.
+# A daemon without a quorum reports the cluster as it last saw it. Old figures must neither silence
+# an alert nor keep one firing, so rules ignore that daemon while another one has a quorum.
 groups:
   - name: majorityd
     rules:
@@ -99,9 +97,7 @@ groups:
           runbook_url: docs/reference/alerts.md#majoritydnodeunavailable
 
       - alert: MajoritydLoginFails
-        expr: |
-          majorityd_node_login_fails == 1
-          unless ignoring (state) majorityd_node_connection{state="unreachable"} == 1
+        expr: majorityd_node_login_fails == 1
         for: 10m
         labels:
           severity: warning
@@ -169,18 +165,10 @@ groups:
 
       - alert: MajoritydPossibleLoss
         # `increase` misses events before the first scrape of a new daemon, hence the second
-        # condition. The third is for earlier daemons, which don't know the extent.
+        # condition.
         expr: |
           max(increase(majorityd_cluster_possible_losses_total{extent="unknown"}[6h])) > 0
             or max(majorityd_cluster_possible_losses_total{extent="unknown"} and on (instance, job) time() - majorityd_start_time_seconds < 21600) > 0
-            or max(
-              (increase(majorityd_cluster_events_total{kind="possible_loss"}[6h]) > 0
-                or majorityd_cluster_events_total{kind="possible_loss"} and on (instance, job) time() - majorityd_start_time_seconds < 21600)
-              unless on (instance, job) (
-                majorityd_cluster_possible_losses_total
-                  or count_over_time(majorityd_cluster_possible_losses_total[6h]) unless on (instance, job) majorityd_cluster_events_total
-              )
-            ) > 0
         labels:
           severity: critical
         annotations:
@@ -393,11 +381,7 @@ groups:
           runbook_url: docs/reference/alerts.md#majoritydstarved
 
       - alert: MajoritydNodeMemoryFillsUp
-        expr: |
-          max by (job, node) (
-            majorityd_node_memory_used_bytes / majorityd_node_memory_max_bytes
-              unless ignoring (state) majorityd_node_connection{state="unreachable"} == 1
-          ) > 0.8
+        expr: max by (job, node) (majorityd_node_memory_used_bytes / majorityd_node_memory_max_bytes) > 0.8
         for: 5m
         labels:
           severity: warning
@@ -430,11 +414,7 @@ groups:
           runbook_url: docs/reference/alerts.md#majoritydmemoryfullsoon
 
       - alert: MajoritydNodeDiskFails
-        expr: |
-          max by (job, node) (
-            majorityd_node_disk_fails
-              unless ignoring (state) majorityd_node_connection{state="unreachable"} == 1
-          ) == 1
+        expr: max by (job, node) (majorityd_node_disk_fails) == 1
         for: 1m
         labels:
           severity: warning
@@ -497,10 +477,10 @@ groups:
           runbook_url: docs/reference/alerts.md#majoritydnodequeuesaturated
 
       - alert: MajoritydCertificateExpires
-        # Daemons of earlier versions have only the second metric. A daemon that can't use a node
-        # knows only its last certificate, which is ignored while another daemon sees the current one.
+        # A daemon that can't use a node knows only its last certificate, which is ignored while
+        # another daemon sees the current one.
         expr: |
-          (majorityd_certificate_expiry_seconds or ignoring (what) majorityd_tls_certificate_expiry_seconds) - time() < 14 * 86400
+          majorityd_certificate_expiry_seconds - time() < 14 * 86400
           unless on (job, instance, what) label_replace(
             majorityd_node_connection{state="ready"} == 0 and on (job, node) majorityd_node_connection{state="ready"} == 1,
             "what", "node $1", "node", "(.+)"

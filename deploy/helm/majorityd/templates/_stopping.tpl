@@ -2,7 +2,7 @@
 
 {{/*
 The variables of shared daemons and of the bootstrap Job, as JSON. These daemons need not linger, because others
-measure the rest. Images before 0.11 refuse the setting healing.linger_max, but ignore this variable.
+measure the rest. The variable is only a default, so the user's healing.linger_max still counts.
 */}}
 {{- define "majorityd.sharedEnv" -}}
 {{- $env := .Values.daemons.extraEnv | default list }}

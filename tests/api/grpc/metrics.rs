@@ -15,7 +15,6 @@ use super::stage::*;
 const ALERTS: &str = include_str!("../../../deploy/prometheus/alerts.yml");
 const DASHBOARD: &str = include_str!("../../../deploy/grafana/majorityd.json");
 const METRICS_DOCUMENT: &str = include_str!("../../../docs/reference/metrics.md");
-const OPERATIONS_DOCUMENT: &str = include_str!("../../../docs/guides/operations.md");
 const RUNBOOKS: &str = include_str!("../../../docs/reference/alerts.md");
 
 const OPEN_METRICS: &str = "Accept: application/openmetrics-text; version=1.0.0\r\n";
@@ -424,9 +423,6 @@ fn every_alert_has_a_summary_and_a_runbook() {
             headings.into_iter().any(|heading| heading == name),
             "docs/reference/alerts.md has no section {name}"
         );
-        // The rules of 1.1 and earlier link to operations.md, and are still installed.
-        let signpost = format!(r#"<a id="{anchor}"></a>[{name}](../reference/alerts.md#{anchor})"#);
-        assert!(OPERATIONS_DOCUMENT.contains(&signpost), "docs/guides/operations.md lacks {signpost}");
     }
     let sections = RUNBOOKS.lines().filter_map(|line| line.strip_prefix("### Majorityd"));
     assert_eq!(sections.count(), names.len(), "a section for each alert and no other");

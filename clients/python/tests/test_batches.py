@@ -35,7 +35,7 @@ def written(monkeypatch: pytest.MonkeyPatch) -> list[queue_pb2.ConsumeRequest]:
     return messages
 
 
-def end_together(daemon: Daemon, name: str, count: int, failures: int = 0, has_batches: bool = True) -> None:
+def end_together(daemon: Daemon, name: str, count: int, failures: int = 0) -> None:
     """Runs `count` items, whose functions end at the same moment. The first ones fail with a long message."""
     queue = majorityd.connect(daemon.address).queue(name)
     queue.put_many(map(str, range(count)))
@@ -52,8 +52,6 @@ def end_together(daemon: Daemon, name: str, count: int, failures: int = 0, has_b
             if item.json() < failures:
                 raise majorityd.Fail("x" * 5_000)
 
-        # To an earlier daemon, the field is as good as missing.
-        work._work._open.batches &= has_batches
         await work.run(drain=True)
 
     asyncio.run(main())
@@ -68,16 +66,10 @@ def test_results_travel_together(daemon: Daemon, name: str, written: list[queue_
     assert max(it.ByteSize() for it in written) <= 4 << 10
 
 
-def test_daemon_without_batches_gets_none(daemon: Daemon, name: str, written: list[queue_pb2.ConsumeRequest]) -> None:
-    end_together(daemon, name, 8, failures=2, has_batches=False)
-    kinds = collections.Counter(it.WhichOneof("command") for it in written)
-    assert (kinds["ack"], kinds["nack"], kinds[None]) == (6, 2, 0)
-
-
 def test_batches_keep_to_their_limits() -> None:
     def counts(*commands: Command) -> list[tuple[int, int]]:
         waiting = collections.deque(commands)
-        messages = [_delivery.take_message(waiting, True) for _ in commands if waiting]
+        messages = [_delivery.take_message(waiting) for _ in commands if waiting]
         return [(len(it.acks) + it.HasField("ack"), len(it.nacks) + it.HasField("nack")) for it in messages]
 
     ack, nack, long = queue_pb2.ItemLease(), *(queue_pb2.ItemNack(details="x" * size) for size in (2_000, 5_000))

@@ -97,24 +97,27 @@ async def _within(
 
 
 class Stream(Generic[Reply]):
-    """The events of one stream. Errors are those of this package."""
+    """The events of one stream. Errors are those of this package.
 
-    def __init__(self, call: Any, connection: Connection) -> None:
+    If its replies can be heartbeats, the request must ask for them.
+    """
+
+    def __init__(self, call: Any, reply: type[Reply], connection: Connection) -> None:
         self._call, self._connection, self._pems = call, connection, connection.pems
         connection.streams.add(self)
         self.late = connection.attempt()
         # Whether a daemon has sent something, and has not missed its heartbeats since.
         self.was_served = False
-        # Older daemons send none.
-        self._has_heartbeats = False
+        self._expects_heartbeats = "heartbeat" in reply.DESCRIPTOR.fields_by_name
         self._heard = -math.inf
 
     async def read(self, timeout: float | None = None) -> Reply:
         """The next event that is not a heartbeat. Raises an Error at the end of the stream."""
         until = math.inf if timeout is None else now() + timeout
+        # A proxy answers pings also for a daemon that hangs.
+        silence_max = HEARTBEAT_INTERVAL * HEARTBEATS_MISSED if self._expects_heartbeats else math.inf
         while True:
-            # A proxy answers pings also for a daemon that hangs.
-            rest = min(until - now(), HEARTBEAT_INTERVAL * HEARTBEATS_MISSED if self._has_heartbeats else math.inf)
+            rest = min(until - now(), silence_max)
             event = await self._answer(self._next(), None if rest == math.inf else rest)
             if self._is_event(event):
                 return cast(Reply, event)
@@ -136,7 +139,7 @@ class Stream(Generic[Reply]):
                     heard, missed, pause = self._heard, 0, max(self._heard + HEARTBEAT_INTERVAL - now(), 0)
                 else:
                     missed, pause = missed + 1, HEARTBEAT_INTERVAL
-                if self._has_heartbeats and missed >= HEARTBEATS_MISSED:
+                if missed >= HEARTBEATS_MISSED:
                     raise self._give_up()
             if task.cancelled():
                 raise OutcomeUnknown("the call was cancelled")
@@ -152,9 +155,7 @@ class Stream(Generic[Reply]):
             raise ended(self._connection.place)
         self._heard = self._connection.heard = now()
         self.was_served = True
-        is_heartbeat = "heartbeat" in message.DESCRIPTOR.fields_by_name and message.HasField("heartbeat")
-        self._has_heartbeats = self._has_heartbeats or is_heartbeat
-        return not is_heartbeat
+        return not (self._expects_heartbeats and message.HasField("heartbeat"))
 
     async def _next(self) -> Any:
         if isinstance(self._call, grpc.aio.StreamStreamCall):
@@ -345,12 +346,12 @@ class Connection:
 
     def stream(self, method: str, request: Message, reply: type[Reply], metadata: Metadata) -> Stream[Reply]:
         make = self.channel.unary_stream(f"/majority.v1.{method}", type(request).SerializeToString, reply.FromString)
-        return Stream(make(request, metadata=metadata), self)
+        return Stream(make(request, metadata=metadata), reply, self)
 
     def exchange(self, method: str, reply: type[Reply], metadata: Metadata) -> Stream[Reply]:
         """Opens a stream in both directions. With an iterator of requests, gRPC would cancel it at a late write."""
         make = self.channel.stream_stream(f"/majority.v1.{method}", _serialize, reply.FromString)
-        return Stream(make(metadata=metadata), self)
+        return Stream(make(metadata=metadata), reply, self)
 
 
 def _serialize(message: Message) -> bytes:

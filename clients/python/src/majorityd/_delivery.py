@@ -27,9 +27,8 @@ class Delivery:
     def __init__(self, daemon: Daemon, request: queue_pb2.ConsumeRequest.Open, metadata: Metadata) -> None:
         self._unsent: collections.deque[Command] = collections.deque()
         self._may_write = asyncio.Event()
-        # The rest of the last batch, and whether one has come. Earlier daemons end the stream when they get one.
+        # The rest of the last batch.
         self._unread: collections.deque[queue_pb2.ConsumeResponse] = collections.deque()
-        self._has_batches = False
         self.daemon, self.size = daemon, request.max_in_flight
         self._is_closed = False
         self._answers: dict[str, Answer] = {}
@@ -45,7 +44,7 @@ class Delivery:
         await self.stream.write(first)
         while self._unsent or not self._is_closed:
             if self._unsent:
-                await self.stream.write(take_message(self._unsent, self._has_batches))
+                await self.stream.write(take_message(self._unsent))
             else:
                 self._may_write.clear()
                 await self._may_write.wait()
@@ -55,7 +54,6 @@ class Delivery:
         """The next event. Call it inside `stream.watch`."""
         if not self._unread:
             message = await self.stream.read_watched()
-            self._has_batches = self._has_batches or len(message.batch) > 0
             self._unread.extend(message.batch or [message])
         event = self._unread.popleft()
         if event.HasField("settled"):
@@ -95,9 +93,9 @@ class Delivery:
             _give_up(answer)
 
 
-def take_message(commands: collections.deque[Command], has_batches: bool) -> queue_pb2.ConsumeRequest:
+def take_message(commands: collections.deque[Command]) -> queue_pb2.ConsumeRequest:
     """Removes the first command, and as many further ones as fit into its message."""
-    if not has_batches or len(commands) == 1:
+    if len(commands) == 1:
         only = commands.popleft()
         if isinstance(only, queue_pb2.ItemLease):
             return queue_pb2.ConsumeRequest(ack=only)

@@ -25,7 +25,7 @@ from majorityd.errors import NotFound, from_status
 
 #: A state that only a newer daemon has is "unknown".
 State = Literal["ready", "delayed", "blocked", "leased", "dead", "done", "unknown"]
-#: How a done item ended. "removed" is from an earlier version, and "unknown" from a newer one.
+#: How a done item ended. Stored items may have "removed", which names no cause. "unknown" is from a newer daemon.
 Ending = Literal["acked", "cancelled", "purged", "expired", "removed", "unknown"]
 
 # How long a call may take that changes all items of a queue. A repeated call continues.
@@ -54,8 +54,8 @@ class StoredItem:
     group: str | None = None
     #: The value from `item.then.result`, once the item is done.
     result: bytes | None = None
-    #: How the item ended, if it is done. Only "acked" means that a worker has done it. None if an earlier version
-    #: ended it, and it may have been acked.
+    #: How the item ended, if it is done. Only "acked" means that a worker has done it. None if the ending was not
+    #: stored, and the item may have been acked.
     ending: Ending | None = None
     #: Whether some effects of its ack are still to come.
     effects_pending: bool = False
@@ -99,7 +99,7 @@ class Counts:
     #: Seconds since the oldest ready and the oldest blocked item were put, or None if there is no such item.
     oldest_ready_age: float | None = field(default=None, compare=False)
     oldest_blocked_age: float | None = field(default=None, compare=False)
-    #: About the memory that the items take on each server; None from daemons before 1.1.
+    #: About the memory that the items take on each server.
     estimated_bytes: int | None = field(default=None, compare=False)
 
 

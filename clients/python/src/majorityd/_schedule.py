@@ -13,7 +13,7 @@ from majorityd._items import NewItem
 from majorityd._lease import log, seconds
 from majorityd._proto import schedule_pb2
 from majorityd._puts import to_template
-from majorityd.errors import AccessDenied, Error, NotFound
+from majorityd.errors import AccessDenied, NotFound
 
 
 @dataclass(frozen=True)
@@ -91,11 +91,6 @@ class Schedules:
             skip_overlapping=skip_overlapping,
         )
         answer = await self._daemons.call("ScheduleService/PutSchedule", request, schedule_pb2.PutScheduleResponse)
-        if skip_overlapping and not answer.schedule.skip_overlapping:
-            raise Error(
-                f"the schedule {name!r} is stored, but without skip_overlapping: "
-                "upgrade the daemons to 0.5 or later, and put it again"
-            )
         for warning in answer.schedule.warnings:
             log.warning("schedule %r: %s", name, warning)
         return _schedule(answer.schedule)

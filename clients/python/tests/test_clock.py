@@ -12,8 +12,8 @@ from typing import Any
 import pytest
 from google.protobuf.duration_pb2 import Duration
 
+from _majorityd_shared.clock import FastClock, now
 from majorityd import LockLost, Unavailable
-from majorityd._clock import FastClock, now
 from majorityd._lease import Lease
 
 pytestmark = pytest.mark.skipif(not hasattr(time, "CLOCK_BOOTTIME"), reason="imitates the clocks of Linux")

@@ -17,17 +17,27 @@ from harness.wire import Wire
 from servers import LIMIT, Daemon, Firewall, NameServer, start, until
 
 import majorityd
-from majorityd import _connection, aio
-from majorityd._endpoints import Endpoint
+from _majorityd_shared.endpoints import Endpoint
+from majorityd import _connection, _endpoints, aio
 from majorityd._loop import run
 from majorityd._proto import error_pb2, kv_pb2, lock_pb2
 from majorityd.errors import from_status
 
 
-@pytest.mark.parametrize("url", ["a", "a:b", "http://a", "ftp://a:1", "unix://a", "https://a:1/path", "user@a:1", ""])
+@pytest.mark.parametrize(
+    "url",
+    ["a", "a:b", "http://a", "ftp://a:1", "unix://a", "https://a:1/path", "user@a:1", "", "a:0", "a:70000"]
+    + ["http://:1", "[::1:1", "a:1?secret", "https://me:secret@a:1"],
+)
 def test_invalid_endpoints_are_refused(url: str) -> None:
-    with pytest.raises(ValueError, match="invalid endpoint"):
+    with pytest.raises(ValueError, match="invalid endpoint") as refused:
         majorityd.connect(url)
+    assert "secret" not in str(refused.value)
+
+
+@pytest.mark.parametrize("address", ["a:1", "10.0.0.1:1", "[::1]:1", "[fe80::1%eth0]:1", "unix:///a"])
+def test_grpc_gets_the_address_as_it_was_given(address: str) -> None:
+    assert _endpoints.target(Endpoint.parse(address)) == address
 
 
 @pytest.mark.parametrize(
@@ -167,13 +177,18 @@ def test_invalid_rank_and_unknown_method_are_final(client: majorityd.Client) -> 
     assert (type(unknown.value), unknown.value.reason) == (majorityd.Error, "NOT_SUPPORTED")
 
 
-def test_lock_survives_new_daemons_behind_a_name(stack: contextlib.ExitStack, daemon: Daemon) -> None:
+def test_lock_survives_new_daemons_behind_a_name(
+    stack: contextlib.ExitStack, daemon: Daemon, monkeypatch: pytest.MonkeyPatch
+) -> None:
     """Relays at other addresses stand for the daemons. Before the last, the name has no address for some lookups."""
     names, relay = NameServer(stack), Wire(stack, daemon.address)
     names.address, port = "127.0.0.1", int(relay.address.rpartition(":")[2])
     client = majorityd.connect(daemon.address, timeout=LIMIT)
     target = f"dns://127.0.0.1:{names.port}/daemons.majorityd.test.:{port}"
-    client._daemons._endpoints = [Endpoint("the name", target, "daemons.localhost", has_tls=False)]
+    client._daemons._endpoints = [Endpoint("the name", "daemons.localhost")]
+    # The clients of other tests may still run.
+    usual = _endpoints.target
+    monkeypatch.setattr(_connection, "target", lambda it: target if it.url == "the name" else usual(it))
     with client.lock("name", ttl=25) as lock:
         for host, refusals in (("127.0.0.2", 0), ("127.0.0.3", 0), ("127.0.0.4", 8)):
             relay, old = Wire(stack, daemon.address, host, port), relay

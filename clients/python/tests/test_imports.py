@@ -1,15 +1,21 @@
 from __future__ import annotations
 
 import ast
+import inspect
 from graphlib import TopologicalSorter
 from pathlib import Path
+from types import ModuleType
 
+import pytest
+
+import _majorityd_shared
 import majorityd
 
 
-def test_modules_do_not_import_each_other() -> None:
+@pytest.mark.parametrize("package", [majorityd, _majorityd_shared])
+def test_modules_do_not_import_each_other(package: ModuleType) -> None:
     """Imports inside functions and for type checkers count, too."""
-    folder = Path(majorityd.__file__).parent
+    folder = Path(inspect.getfile(package)).parent
     modules = {
         ".".join(file.relative_to(folder.parent).with_suffix("").parts).removesuffix(".__init__"): file
         for file in folder.rglob("*.py")

@@ -8,8 +8,8 @@ import pytest
 from servers import LIMIT, until, waiters
 
 import majorityd
+from _majorityd_shared.clock import now
 from majorityd import _delivery, _hold, _loop, _work
-from majorityd._clock import now
 
 
 def test_cancelled_waiter_does_not_get_the_lock(client, daemon, monkeypatch):

@@ -8,9 +8,10 @@ import weakref
 from collections.abc import Awaitable, Coroutine, Iterator, Mapping
 from typing import Any, Generic, TypeVar
 
+from _majorityd_shared.endpoints import Endpoint
 from majorityd._arguments import number, text
 from majorityd._daemons import Daemons
-from majorityd._endpoints import Endpoint, Pem, Security, Token
+from majorityd._endpoints import Pem, Security, Token
 from majorityd._environment import default_endpoints, with_credentials
 from majorityd._functions import redefines
 from majorityd._hold import Hold, LockOptions

@@ -7,6 +7,8 @@ import contextlib
 import functools
 import math
 import os
+import sys
+import time
 import weakref
 from collections.abc import Callable, Coroutine, Iterator
 from typing import Any, Generic, NoReturn, TypeVar, cast
@@ -15,11 +17,12 @@ import grpc
 from google.protobuf.duration_pb2 import Duration
 from google.protobuf.message import Message
 
+from _majorityd_shared.clock import now
+from _majorityd_shared.endpoints import Endpoint
 from majorityd._arguments import duration
-from majorityd._clock import grpc_timeout, now
-from majorityd._endpoints import Endpoint, Metadata, Security
+from majorityd._endpoints import Metadata, Security, has_name, is_local, place, target
 from majorityd._lease import log
-from majorityd._tls import Pems
+from majorityd._tls import Pems, checked
 from majorityd.errors import (
     AccessDenied,
     Error,
@@ -46,6 +49,9 @@ HEARTBEATS_MISSED = 3
 FILES_INTERVAL = 1.0
 # A key may follow its certificate a moment later, so only this refusal in a row is reported.
 REPORTED_REFUSAL = 2
+# Linux's number of a clock for the date that libraries for tests leave alone. It lags by up to 10 ms.
+_REALTIME_COARSE = 5
+_SHIFT_MIN = 0.05
 
 CHANNEL_OPTIONS: list[tuple[str, Any]] = [
     # Notice a daemon that hangs and a connection that a firewall has forgotten within a third of a lease of 30 s, also
@@ -73,6 +79,18 @@ CHANNEL_OPTIONS: list[tuple[str, Any]] = [
 def heartbeat_interval() -> Duration | None:
     """For the request of each stream."""
     return duration("heartbeat_interval", HEARTBEAT_INTERVAL)
+
+
+def grpc_timeout(seconds: float) -> float:
+    """What to pass to gRPC for this timeout.
+
+    gRPC adds it to `time.time()`, and compares the sum with the real date. freezegun and time-machine change only the
+    former, so a call would fail at once, or have no end.
+    """
+    if sys.platform != "linux":
+        return seconds
+    shift = time.clock_gettime(_REALTIME_COARSE) - time.time()
+    return seconds + shift if abs(shift) > _SHIFT_MIN else seconds
 
 
 async def _within(
@@ -209,7 +227,7 @@ class Connection:
 
     def __init__(self, endpoint: Endpoint, security: Security) -> None:
         _keep_grpc_running()
-        self.place = str(endpoint)
+        self.place = place(endpoint)
         self._endpoint, self._security = endpoint, security
         self.pems = security.files.accepted if endpoint.has_tls else None
         # When to read their files again, and how often in a row this daemon has not accepted new ones.
@@ -247,7 +265,7 @@ class Connection:
     def _channel(self, pems: Pems | None) -> grpc.aio.Channel:
         # Channels with the same options share a connection. So the number makes it a new one.
         options = [*CHANNEL_OPTIONS, ("majorityd.connection", self._connections)]
-        if self._endpoint.is_local:
+        if is_local(self._endpoint):
             options.append(("grpc.enable_http_proxy", 0))
         if not self._endpoint.host:
             # By default, gRPC sends the escaped path of a Unix socket, which the daemon's HTTP/2 library refuses.
@@ -255,15 +273,18 @@ class Connection:
         if self._security.server_name is not None:
             options.append(("grpc.ssl_target_name_override", self._security.server_name))
         if pems is None:
-            return grpc.aio.insecure_channel(self._endpoint.target, options)
-        return grpc.aio.secure_channel(self._endpoint.target, grpc.ssl_channel_credentials(*pems), options)
+            return grpc.aio.insecure_channel(target(self._endpoint), options)
+        return grpc.aio.secure_channel(target(self._endpoint), grpc.ssl_channel_credentials(*checked(pems)), options)
 
     async def _follow_files(self, metadata: Metadata, timeout: float) -> None:
         """Changed TLS files may be not valid yet, or meant for something else. So the daemon must accept them first."""
         self._files_due = now() + FILES_INTERVAL
         if (found := self._security.files.current()) == self.pems:
             return
-        channel = self._channel(found)
+        try:
+            channel = self._channel(found)
+        except ValueError as error:
+            return self._refuse_files(error)
         # Every known identity may open an empty session.
         trial: Any = channel.stream_stream("/majority.v1.SessionService/Session")
         try:
@@ -273,13 +294,16 @@ class Connection:
             if isinstance(problem, AccessDenied) or not (
                 problem.reason or problem.code is grpc.StatusCode.UNIMPLEMENTED
             ):
-                self._refusals += 1
-                if self._refusals == REPORTED_REFUSAL:
-                    log.warning("the changed TLS files can't be used, so the earlier ones stay: %s", problem)
+                self._refuse_files(problem)
                 return await channel.close()
         if not self._is_closed:
             # Streams stay on the old connection.
             self.channel, self.pems, self._security.files.accepted, self._refusals = channel, found, found, 0
+
+    def _refuse_files(self, problem: Exception) -> None:
+        self._refusals += 1
+        if self._refusals == REPORTED_REFUSAL:
+            log.warning("the changed TLS files can't be used, so the earlier ones stay: %s", problem)
 
     def unless_renewed(self, error: Error, used: Pems | None) -> Error:
         """If the certificate of a call has lapsed and there is a newer one, the call was only cut."""
@@ -298,7 +322,7 @@ class Connection:
         if self._is_closed:
             return
         has_failed = self.channel.get_state() is grpc.ChannelConnectivity.TRANSIENT_FAILURE
-        may_help = is_late(error) or (has_failed and self._endpoint.has_name)
+        may_help = is_late(error) or (has_failed and has_name(self._endpoint))
         is_connecting = self.heard < self._opened and now() - self._opened < CONNECT_TIMEOUT
         if may_help and self.heard < since and not is_connecting:
             self._connections += 1

@@ -14,10 +14,11 @@ from typing import Any
 import grpc
 from google.protobuf.message import Message
 
+from _majorityd_shared.clock import now
+from _majorityd_shared.endpoints import Endpoint
 from majorityd import _process
-from majorityd._clock import grpc_timeout, now
-from majorityd._connection import Answer, Connection, Reply, Stream
-from majorityd._endpoints import NO_ENDPOINT, Endpoint, Metadata, Security
+from majorityd._connection import Answer, Connection, Reply, Stream, grpc_timeout
+from majorityd._endpoints import NO_ENDPOINT, Metadata, Security
 from majorityd._lease import log
 from majorityd._session import FIELDS, GROUP_BYTES, Session
 from majorityd.errors import (

@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import collections
 
-from majorityd._clock import now
+from _majorityd_shared.clock import now
 from majorityd._daemons import Daemon
 from majorityd._endpoints import Metadata
 from majorityd._leased import Command, Settled

@@ -12,8 +12,8 @@ import sys
 import tempfile
 import time
 
+from _majorityd_shared.clock import now
 from majorityd._blocking import Client
-from majorityd._clock import now
 from majorityd._daemons import Daemons
 from majorityd._loop import run
 from majorityd._proto import lock_pb2

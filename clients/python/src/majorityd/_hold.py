@@ -22,9 +22,9 @@ from typing import Any
 from google.protobuf.duration_pb2 import Duration
 from google.protobuf.message import Message
 
+from _majorityd_shared.clock import now
 from majorityd import _process
 from majorityd._arguments import UINT32, duration, integer, mapping, number, text
-from majorityd._clock import now
 from majorityd._connection import Reply, Stream, heartbeat_interval
 from majorityd._daemons import ATTEMPT_TIMEOUT, Daemon, Daemons, follow
 from majorityd._endpoints import Metadata

@@ -8,9 +8,9 @@ import math
 from collections.abc import AsyncGenerator, Callable, Iterable
 from typing import Any
 
+from _majorityd_shared.clock import now
 from majorityd._arguments import INT64, UINT64, Value, duration, encode, integer, text
 from majorityd._callers import request_id
-from majorityd._clock import now
 from majorityd._connection import Reply
 from majorityd._daemons import Daemon, Daemons
 from majorityd._hold import Hold

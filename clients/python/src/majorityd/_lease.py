@@ -15,7 +15,7 @@ from typing import Any, Generic, NoReturn, TypeVar
 
 from google.protobuf.duration_pb2 import Duration
 
-from majorityd._clock import TIMER_SPEED_MIN, now
+from _majorityd_shared.clock import TIMER_SPEED_MIN, now
 from majorityd._endpoints import Metadata
 from majorityd.errors import LockLost, Unavailable
 

@@ -14,7 +14,8 @@ import threading
 from collections.abc import AsyncGenerator, Callable, Coroutine, Generator
 from typing import Any, Concatenate, Generic, ParamSpec, TypeVar
 
-from majorityd import _clock, _process
+from _majorityd_shared import clock
+from majorityd import _process
 
 Inner = TypeVar("Inner")
 Params = ParamSpec("Params")
@@ -31,7 +32,7 @@ class _Loop(asyncio.SelectorEventLoop):
     """Its timers run while a test has frozen the time."""
 
     def time(self) -> float:
-        return _clock.monotonic()
+        return clock.monotonic()
 
 
 class Background:

@@ -7,8 +7,8 @@ import hashlib
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import replace
 
+from _majorityd_shared.clock import now
 from majorityd._arguments import INT32, Payload, duration, integer, mapping, payload, text, waiting_time
-from majorityd._clock import now
 from majorityd._daemons import Daemon, Daemons
 from majorityd._items import ItemId, NewItem, _RandomId
 from majorityd._proto import queue_pb2

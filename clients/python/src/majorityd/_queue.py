@@ -13,8 +13,8 @@ from google.protobuf.internal.enum_type_wrapper import EnumTypeWrapper
 from google.protobuf.message import Message
 from google.protobuf.timestamp_pb2 import Timestamp
 
+from _majorityd_shared.clock import now
 from majorityd._arguments import UINT32, UINT64, Payload, duration, integer, number, text, waiting_time
-from majorityd._clock import now
 from majorityd._daemons import Daemon, Daemons
 from majorityd._items import ItemId, NewItem
 from majorityd._lease import seconds

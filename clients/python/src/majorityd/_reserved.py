@@ -8,8 +8,8 @@ import functools
 import math
 from typing import Any, TypeVar
 
+from _majorityd_shared.clock import now
 from majorityd._arguments import INT32, duration, integer, number
-from majorityd._clock import now
 from majorityd._daemons import Daemon, Daemons
 from majorityd._lease import Event, end_in_spite_of_cancellation, seconds, timer_length
 from majorityd._leased import BaseItem, Command, consumer_name, log_death, nack_of, settle_by_call

@@ -9,8 +9,8 @@ from typing import Any
 
 from google.protobuf.message import Message
 
+from _majorityd_shared.clock import now
 from majorityd._arguments import duration
-from majorityd._clock import now
 from majorityd._connection import Connection
 from majorityd._endpoints import Metadata
 from majorityd._lease import end_in_spite_of_cancellation

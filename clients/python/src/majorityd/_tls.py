@@ -2,23 +2,23 @@
 
 from __future__ import annotations
 
-import codecs
+import functools
 import os
 from pathlib import Path
+
+from _majorityd_shared.credentials import checked_pem, read_pem
 
 #: PEM text, or the path of a file that has it.
 Pem = bytes | str | os.PathLike[str]
 # The CAs, the key and the certificate, in the order of gRPC.
 Pems = tuple[bytes | None, ...]
 
-# A wrong path must not fill the memory.
-BYTES_MAX = 16 << 20
-
 
 class TlsFiles:
     def __init__(self, *sources: Pem | None) -> None:
         # The first content, or the latest one that a daemon has accepted. New connections begin with it.
         self.accepted: Pems = tuple(map(_read, sources))
+        checked(self.accepted)
         # A pipe can be read only once, and a program may change its directory.
         self._sources = [
             Path(source).absolute() if isinstance(source, str | os.PathLike) and Path(source).is_file() else pem
@@ -36,13 +36,15 @@ class TlsFiles:
         return found if is_whole else self.accepted
 
 
+# Each connection needs the result, and a bundle of CAs may have hundreds of certificates.
+@functools.lru_cache(maxsize=4)
+def checked(pems: Pems) -> Pems:
+    """The content as gRPC takes it. Raises a ValueError if gRPC would skip a certificate."""
+    return tuple(pem and checked_pem(pem, name) for pem, name in zip(pems, ("ca", "key", "cert"), strict=True))
+
+
 def _read(pem: Pem | None) -> bytes | None:
     if isinstance(pem, str) and "-----BEGIN" in pem:
         # The error about a missing file would print the key.
         raise ValueError("ca, cert and key take the path of a file, or PEM as bytes")
-    if pem is None or isinstance(pem, bytes):
-        return pem
-    with Path(pem).open("rb") as file:
-        if len(content := file.read(BYTES_MAX + 1)) > BYTES_MAX:
-            raise ValueError(f"{os.fspath(pem)} has more than 16 MiB, so it is no certificate or key")
-    return content.replace(codecs.BOM_UTF8, b"")
+    return pem if pem is None or isinstance(pem, bytes) else read_pem(pem)

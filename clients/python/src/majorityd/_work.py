@@ -13,9 +13,9 @@ import weakref
 from collections.abc import AsyncIterator, Awaitable, Callable
 from typing import Any, Generic, NoReturn, TypeVar
 
+from _majorityd_shared.clock import now
 from majorityd import _verdicts
 from majorityd._arguments import UINT32, duration, integer, number, text
-from majorityd._clock import now
 from majorityd._connection import heartbeat_interval
 from majorityd._daemons import Daemon, Daemons, Streams, back_off
 from majorityd._delivery import Delivery

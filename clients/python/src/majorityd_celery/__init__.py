@@ -5,7 +5,7 @@
     task_acks_late = task_reject_on_worker_lost = True
 
 This package calls the daemons with JSON, and never imports `majorityd`. That would load gRPC, which does not survive
-the forks of a worker, so its tasks could not use locks.
+the forks of a worker, so its tasks could not use locks. What both need is in `_majorityd_shared`.
 
     _transport, _channel     what kombu calls
     _publisher               a message becomes an item, one of the _broadcasts, or goes to the _outbox

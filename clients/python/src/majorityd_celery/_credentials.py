@@ -2,16 +2,13 @@
 
 from __future__ import annotations
 
-import contextlib
 import os
-import re
 import ssl
 
+from _majorityd_shared.credentials import TokenFile, checked_pem, checked_token, problem_of, read_pem
+from _majorityd_shared.environment import TOKEN_FILE
 from majorityd_celery._errors import Refused, Unavailable
 from majorityd_celery._settings import Settings
-
-# A wrong path must not fill the memory.
-TOKEN_MAX = 64 << 10
 
 
 class Credentials:
@@ -19,14 +16,17 @@ class Credentials:
 
     def __init__(self, settings: Settings) -> None:
         self._settings = settings
-        self._token = ""
+        self._token_file = TokenFile(settings.token_file) if settings.token_file else None
         self._context: ssl.SSLContext | None = None
         self._versions: list[tuple[int, int]] = []
 
     def headers(self) -> dict[str, str]:
-        token, file = self._settings.token, self._settings.token_file
-        if file:
-            token = self._read_token(file)
+        token = self._settings.token
+        if self._token_file:
+            try:
+                token = self._token_file()
+            except (OSError, ValueError) as error:
+                raise Unavailable(f"{TOKEN_FILE} names no readable file with a token: {problem_of(error)}") from None
         elif callable(token):
             try:
                 token = token()
@@ -34,19 +34,10 @@ class Credentials:
                 raise Unavailable(f"the token function has raised {type(error).__name__}") from error
         if token is None:
             return {}
-        if not (checked := _checked(token)):
-            raise Refused("the token must be one line of ASCII without spaces")
-        return {"authorization": f"Bearer {checked}"}
-
-    def _read_token(self, path: str) -> str:
-        # A pipe can be read only once.
-        if not self._token or os.path.isfile(path):
-            with contextlib.suppress(OSError), open(path, encoding="utf-8", errors="replace") as file:
-                self._token = _checked(file.read(TOKEN_MAX)) or self._token
-        if not self._token:
-            # The path stays out of the message, because a token may stand in its place.
-            raise Unavailable("MAJORITYD_TOKEN_FILE names no readable file with a token")
-        return self._token
+        try:
+            return {"authorization": f"Bearer {checked_token(token)}"}
+        except ValueError:
+            raise Refused("the token must be one line of ASCII without spaces") from None
 
     def tls(self) -> ssl.SSLContext:
         settings = self._settings
@@ -57,13 +48,16 @@ class Credentials:
                 self._context, self._versions = self._load(), versions
         except (OSError, ValueError) as error:
             if self._context is None:
-                problem = getattr(error, "strerror", None) or "invalid content"
-                raise Unavailable(f"can't load the TLS files `ca`, `cert` and `key`: {problem}") from None
+                raise Unavailable(f"can't load the TLS files `ca`, `cert` and `key`: {problem_of(error)}") from None
         return self._context
 
     def _load(self) -> ssl.SSLContext:
         context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
         context.set_alpn_protocols(["http/1.1"])
+        for name, path in ("ca", self._settings.ca), ("cert", self._settings.cert), ("key", self._settings.key):
+            # A pipe can be read only once, and OpenSSL has to read the files itself.
+            if path and os.path.isfile(path):
+                checked_pem(read_pem(path), name, context if name == "ca" else None)
         if self._settings.ca:
             context.load_verify_locations(self._settings.ca)
         else:
@@ -72,8 +66,3 @@ class Credentials:
             # Without a password, OpenSSL would ask for one at the terminal.
             context.load_cert_chain(self._settings.cert, self._settings.key, password="")
         return context
-
-
-def _checked(token: object) -> str:
-    text = token.lstrip("\ufeff").strip() if isinstance(token, str) else ""
-    return text if re.fullmatch("[!-~]+", text) else ""

@@ -13,9 +13,10 @@ from typing import Any
 
 from celery._state import get_current_worker_task
 
+from _majorityd_shared.endpoints import Endpoint
 from majorityd_celery._credentials import Credentials
 from majorityd_celery._errors import Failure, Refused, Unavailable, log
-from majorityd_celery._settings import Endpoint, Settings
+from majorityd_celery._settings import Settings
 
 Json = dict[str, Any]
 

@@ -8,6 +8,7 @@ import socket
 import time
 from collections.abc import Sequence
 
+from _majorityd_shared import clock
 from majorityd_celery import _messages, _native, _revocations
 from majorityd_celery._bindings import IDLE_EXPIRY, Binding
 from majorityd_celery._cluster import Cluster
@@ -30,7 +31,7 @@ def reserve(caller: Caller, prefetch: Prefetch, queue: str, order: Order) -> tup
     wait = min(ttl / 3, WAIT_MAX) if order.waits else 0
     request = {"queue": name, "maxItems": order.count, "leaseTtl": duration(ttl), "waitTimeout": duration(wait)}
     timeout = wait + min(max(ttl / 6, MARGIN_MIN), MARGIN_MAX)
-    asked = _native.Stopwatch()
+    asked = clock.now()
     items = caller.try_once("QueueService/Reserve", {**request, "consumer": _consumer()}, timeout).body["items"]
     deliveries = []
     for item in items:

@@ -15,6 +15,7 @@ from collections.abc import Callable, Iterable, Iterator
 from dataclasses import dataclass
 from typing import Any, TypeVar
 
+from _majorityd_shared import clock
 from majorityd_celery import _native
 from majorityd_celery._daemons import BATCH_MAX, Caller, Daemons, Json, failure
 from majorityd_celery._errors import Failure, log
@@ -162,7 +163,7 @@ class Keeper:
             yield functools.partial(self._settle, queue, is_ack, batch)
 
     def _extend(self, queue: str, recovery: str, leases: list[Lease]) -> None:
-        asked, headers = _native.Stopwatch(), {"majorityd-recovery": recovery} if recovery else {}
+        asked, headers = clock.now(), {"majorityd-recovery": recovery} if recovery else {}
         request = {"queue": queue, "leases": [lease.name() for lease in leases]}
         results, recovery = self._try("Extend", request, len(leases), headers)
         for lease, result in zip(leases, results, strict=True):
@@ -171,7 +172,7 @@ class Keeper:
                     lease.recovery = recovery
             elif "extended" in result:
                 with self.lock:
-                    lease.asked, lease.remaining = asked, seconds(result["extended"]["remaining"])
+                    lease.until = asked + seconds(result["extended"]["remaining"])
                     lease.has_timed_out = False
             else:
                 self._lose(lease)

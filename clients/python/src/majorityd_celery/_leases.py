@@ -7,8 +7,8 @@ from dataclasses import dataclass
 from enum import Enum, auto
 from typing import Protocol
 
+from _majorityd_shared import clock
 from majorityd_celery._daemons import Json
-from majorityd_celery._native import Stopwatch
 
 # The part of a lease that work has for stopping.
 RESERVE = 1 / 5
@@ -40,9 +40,8 @@ class Lease:
     attempt: int
     #: Whether the item may be what crashes its workers.
     is_suspect: bool
-    #: The lease is valid for `remaining` seconds, counted from before the request.
-    asked: Stopwatch
-    remaining: float
+    #: The end of the lease by `clock.now`. Its time counts from before the request.
+    until: float
     ttl: float
     title: str = "a message"
     stage: Stage = Stage.WAITING
@@ -56,7 +55,7 @@ class Lease:
     recovery: str = ""
 
     @staticmethod
-    def of(item: Json, owner: Owner, queue: str, asked: Stopwatch) -> Lease:
+    def of(item: Json, owner: Owner, queue: str, asked: float) -> Lease:
         return Lease(
             owner=owner,
             queue=queue,
@@ -64,13 +63,12 @@ class Lease:
             lease_id=item["leaseId"],
             attempt=item["attempt"],
             is_suspect=item.get("expiredLeases", 0) >= 2,
-            asked=asked,
-            remaining=seconds(item["remaining"]),
+            until=asked + seconds(item["remaining"]),
             ttl=seconds(item["ttl"]),
         )
 
     def left(self) -> float:
-        return self.remaining - self.asked.elapsed()
+        return self.until - clock.now()
 
     def time_to_stop(self) -> float:
         return self.left() - self.ttl * RESERVE

@@ -1,4 +1,4 @@
-"""Threads, locks and clocks that work in spite of gevent and of forks.
+"""Threads and locks that work in spite of gevent and of forks.
 
 gevent turns threads into greenlets, which stand still while a task computes. That task would lose its lease.
 """
@@ -10,7 +10,6 @@ import contextlib
 import importlib
 import os
 import sys
-import time
 from collections.abc import Callable
 from typing import Any, Generic, TypeVar
 
@@ -81,18 +80,3 @@ class PerProcess(Generic[Value]):
             value = self._by_pid.setdefault(pid, self._make())
             self._by_pid = {pid: value}
         return value
-
-
-class Stopwatch:
-    """Never shows less than the real time. A time service can slow one clock down, and sleep stops the other."""
-
-    _CLOCKS = [getattr(time, name) for name in ("CLOCK_BOOTTIME", "CLOCK_MONOTONIC_RAW") if hasattr(time, name)]
-
-    def __init__(self) -> None:
-        self._starts = self._read()
-
-    def elapsed(self) -> float:
-        return max(now - start for now, start in zip(self._read(), self._starts, strict=True))
-
-    def _read(self) -> list[float]:
-        return [time.monotonic(), *map(time.clock_gettime, self._CLOCKS)] if self._CLOCKS else [time.monotonic()]

@@ -3,50 +3,16 @@
 from __future__ import annotations
 
 import functools
-import ipaddress
 import os
 import re
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any
-from urllib.parse import urlsplit
 
+from _majorityd_shared import environment
+from _majorityd_shared.endpoints import DEFAULT_PORT, Endpoint, public
+from _majorityd_shared.environment import TLS, TOKEN, TOKEN_FILE
 from majorityd_celery._errors import log
-
-DEFAULT_PORT = 7480
-TLS_FILES = ("ca", "cert", "key")
-
-
-@dataclass(frozen=True)
-class Endpoint:
-    url: str
-    #: Empty for a Unix socket.
-    host: str
-    port: int
-    path: str
-    has_tls: bool
-
-    @staticmethod
-    def parse(url: str) -> Endpoint:
-        try:
-            parts = urlsplit(url if "://" in url else f"http://{url}")
-            if parts.scheme == "unix" and parts.path and not parts.netloc:
-                return Endpoint(url, "", 0, parts.path, has_tls=False)
-            has_more = "@" in parts.netloc or parts.path.strip("/") or parts.query or parts.fragment
-            if parts.scheme in ("http", "https") and parts.hostname and parts.port != 0 and not has_more:
-                parts.hostname.encode("idna")
-                return Endpoint(url, parts.hostname, parts.port or DEFAULT_PORT, "", parts.scheme == "https")
-        except ValueError:
-            pass
-        raise ValueError(f"invalid endpoint {_public(url)!r}: use HOST:PORT, https://HOST:PORT or unix:///PATH")
-
-    @property
-    def is_private(self) -> bool:
-        """Whether a token that is sent there can't be read on a network."""
-        try:
-            return self.has_tls or ipaddress.ip_address(self.host).is_loopback
-        except ValueError:
-            return self.host in ("", "localhost")
 
 
 @dataclass(frozen=True, repr=False)
@@ -68,17 +34,16 @@ class Settings:
         """Ignores unknown options, because kombu adds its own, and those for Redis may still be there."""
         if options.get("global_keyprefix") and "prefix" not in options:
             raise ValueError("`global_keyprefix` is for Redis: set the transport option `prefix` instead")
-        files = {name: os.fspath(options[name]) for name in TLS_FILES if options.get(name)}
+        files = {name: os.fspath(options[name]) for name in TLS if options.get(name)}
         wants_tls = bool(wants_tls or files or options.get("server_name"))
-        if not files:
-            files = {name: path for name in TLS_FILES if (path := os.environ.get(f"MAJORITYD_TLS_{name.upper()}"))}
+        files = files or environment.tls_files()
         if ("cert" in files) != ("key" in files):
             raise ValueError("a TLS certificate and its key need each other: set both `cert` and `key`")
         given = _option(options, "endpoints", str | list | tuple | None, None, "a str or a list of them")
         endpoints = _endpoints(urls, given, has_tls=wants_tls or bool(files))
-        for endpoint in endpoints:
-            if wants_tls and endpoint.host and not endpoint.has_tls:
-                raise ValueError(f"{endpoint.url}: the connection is not encrypted; TLS settings need https://")
+        if wants_tls:
+            for endpoint in endpoints:
+                endpoint.check_for_tls()
         token, token_file = _token(options, endpoints)
         return Settings(
             endpoints=endpoints,
@@ -103,43 +68,43 @@ def _endpoints(urls: Sequence[str], given: str | Sequence[str] | None, has_tls: 
     hosts = [host for url in urls if (host := _host(url))]
     if not given and hosts:
         given = [f"https://{host}" if has_tls else host for host in hosts]
-    given = given or os.environ.get("MAJORITYD_ENDPOINT", "")
+    given = given or environment.urls()
     listed = [url.strip() for url in (given.split(",") if isinstance(given, str) else map(str, given)) if url.strip()]
-    return tuple(map(Endpoint.parse, dict.fromkeys(listed or [f"127.0.0.1:{DEFAULT_PORT}"])))
+    return tuple(Endpoint.parse(url, DEFAULT_PORT) for url in dict.fromkeys(listed or [f"127.0.0.1:{DEFAULT_PORT}"]))
 
 
 def _host(url: str) -> str:
     if found := re.fullmatch(r"(?:majorityd://)?([^/?#@]*)/*", url.strip()):
         return found[1]
     raise ValueError(
-        f"invalid broker URL {_public(url)!r}: use majorityd://HOST:PORT, without a password, path or query. "
+        f"invalid broker URL {public(url)!r}: use majorityd://HOST:PORT, without a password, path or query. "
         "A token, a prefix and a Unix socket belong in broker_transport_options"
     )
 
 
-def _public(url: str) -> str:
-    """Leaves out the parts that may have a password."""
-    return re.sub(r"\?.*", "?…", re.sub(r"^(\w+://)?.*@", r"\1…@", url))
-
-
 def _token(options: Mapping[str, Any], endpoints: Sequence[Endpoint]) -> tuple[Any, str | None]:
     """The token or the function that returns it, and otherwise its file."""
-    exposed = [endpoint.url for endpoint in endpoints if not endpoint.is_private]
-    problem = ""
-    if exposed and not options.get("allow_plaintext_token"):
-        problem = f"{exposed[0]}: the connection is not encrypted, so the token is not sent"
+
+    def check_endpoints() -> None:
+        if not options.get("allow_plaintext_token"):
+            for endpoint in endpoints:
+                endpoint.check_for_token()
+
     if token := options.get("token"):
-        if problem:
-            raise ValueError(f"{problem}; set the option `ca`, or `allow_plaintext_token`")
+        try:
+            check_endpoints()
+        except ValueError as error:
+            raise ValueError(f"{error}; set the option `ca`, or `allow_plaintext_token`") from None
         return token, None
-    token, file = os.environ.get("MAJORITYD_TOKEN"), os.environ.get("MAJORITYD_TOKEN_FILE")
-    if token and file:
-        problem = "set only one of them"
-    if problem and (token or file):
+    try:
+        token, file = environment.token()
+        if token or file:
+            check_endpoints()
+        return token, file
+    except ValueError as error:
         # The variables may be meant for other programs.
-        _warn_once(f"ignoring MAJORITYD_TOKEN and MAJORITYD_TOKEN_FILE: {problem}")
+        _warn_once(f"ignoring {TOKEN} and {TOKEN_FILE}: {error}")
         return None, None
-    return token or None, os.path.abspath(file) if file else None
 
 
 @functools.cache

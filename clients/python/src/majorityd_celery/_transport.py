@@ -12,6 +12,7 @@ from typing import Any
 from amqp.exceptions import RecoverableConnectionError
 from kombu.transport import base
 
+from _majorityd_shared.endpoints import DEFAULT_PORT
 from majorityd_celery import _native
 from majorityd_celery._channel import EXCHANGE_TYPES, Channel, Declared
 from majorityd_celery._cluster import clusters
@@ -19,7 +20,7 @@ from majorityd_celery._consumers import Consumers, prefetches
 from majorityd_celery._errors import Unavailable
 from majorityd_celery._link import Link
 from majorityd_celery._prefetch import Prefetch
-from majorityd_celery._settings import DEFAULT_PORT, Settings
+from majorityd_celery._settings import Settings
 
 # For how many seconds a close waits for events and replies.
 OUTBOX_WAIT = 2.0

@@ -40,15 +40,15 @@ def _majorityd_first(request: pytest.FixtureRequest) -> None:
 @pytest.fixture
 def majorityd_daemon() -> Iterator[DevDaemon]:
     """A real daemon without data. During the test, all clients from a `connect()` without endpoints use it."""
+    from _majorityd_shared.environment import ENDPOINT, TLS, TOKEN, TOKEN_FILE
     from majorityd._client import redirected
-    from majorityd._environment import TLS, TOKEN, TOKEN_FILE
     from majorityd.testing import DevDaemon
 
     # No call can empty a used one: it would still know the ids of done items, and keep locks for their `lost_delay`.
     # With the test's `monkeypatch`, its `undo` would bring back the developer's daemon.
     with contextlib.closing(DevDaemon()) as daemon, pytest.MonkeyPatch.context() as patch, redirected(daemon.endpoint):
-        patch.setenv("MAJORITYD_ENDPOINT", daemon.endpoint)
-        for name in (TOKEN, TOKEN_FILE, *TLS):
+        patch.setenv(ENDPOINT, daemon.endpoint)
+        for name in (TOKEN, TOKEN_FILE, *TLS.values()):
             patch.delenv(name, raising=False)
         yield daemon
 

@@ -10,9 +10,7 @@ from kombu.exceptions import OperationalError
 from rig import Site
 from servers import BINARY, Daemon
 
-from majorityd._endpoints import Endpoint as ClientEndpoint
 from majorityd_celery import Refused
-from majorityd_celery._settings import Endpoint
 
 
 def settings(url, **options):
@@ -34,20 +32,8 @@ def test_daemons_come_from_the_option_the_url_or_the_environment(monkeypatch):
     assert endpoints("majorityd://a", endpoints=["c:1"]) == ["c:1"]
 
 
-@pytest.mark.parametrize(
-    "url",
-    ["a:1", "http://a:1/", "https://a:1", "unix:///a", "[::1]:1", "localhost:1", "10.0.0.1:1", "127.0.0.2:1"]
-    + ["unix://a", "ftp://a:1", "a:1/b", "a:1?b", "a:b", "a:0", "a:70000", "me@a:1", "http://:1", "[::1:1"],
-)
-def test_endpoints_mean_the_same_as_for_the_client(url):
-    def read(kind):
-        try:
-            endpoint = kind.parse(url)
-            return endpoint.host, endpoint.has_tls, endpoint.is_private
-        except ValueError:
-            return None
-
-    assert read(Endpoint) == read(ClientEndpoint)
+def test_port_may_be_left_out():
+    assert [it.port for it in settings("majorityd://a;majorityd://b:1").endpoints] == [7480, 1]
 
 
 @pytest.mark.parametrize(
@@ -57,6 +43,7 @@ def test_endpoints_mean_the_same_as_for_the_client(url):
         ("majorityd://a?token=secret", {}, "without a password, path or query"),
         ("majorityd://:secret@a", {}, "without a password, path or query"),
         ("redis://a:6379", {}, "use majorityd://"),
+        ("majorityd://a:0", {}, "invalid endpoint"),
         ("majorityd://a", {"token": "secret"}, "not encrypted"),
         ("majorityd://", {"endpoints": "a:1", "ca": "ca.crt"}, "need https://"),
         ("majorityd://a", {"cert": "my.crt"}, "need each other"),

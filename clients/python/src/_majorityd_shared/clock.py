@@ -7,15 +7,11 @@ stands still while the machine sleeps. So this clock follows whichever of the tw
 
 from __future__ import annotations
 
-import sys
 import time
 from collections.abc import Callable
 
 # A timer runs at no less than this part of the real speed.
 TIMER_SPEED_MIN = 0.9
-# Linux's number of a clock for the date that libraries for tests leave alone. It lags by up to 10 ms.
-_REALTIME_COARSE = 5
-_SHIFT_MIN = 0.05
 
 
 class FastClock:
@@ -54,15 +50,3 @@ def _reader(name: str) -> Callable[[], float]:
 now = FastClock().now
 # The clock of timers. Unlike `time.monotonic`, it goes on under freezegun.
 monotonic = _reader("CLOCK_MONOTONIC")
-
-
-def grpc_timeout(seconds: float) -> float:
-    """What to pass to gRPC for this timeout.
-
-    gRPC adds it to `time.time()`, and compares the sum with the real date. freezegun and time-machine change only the
-    former, so a call would fail at once, or have no end.
-    """
-    if sys.platform != "linux":
-        return seconds
-    shift = time.clock_gettime(_REALTIME_COARSE) - time.time()
-    return seconds + shift if abs(shift) > _SHIFT_MIN else seconds

@@ -1,4 +1,4 @@
-"""Runs the programs that were written for released versions of this package."""
+"""Runs the program that was written from the manual of the last release."""
 
 from __future__ import annotations
 
@@ -7,12 +7,10 @@ import subprocess
 import sys
 from pathlib import Path
 
-import pytest
-from servers import LIMIT, Daemon
+from servers import BINARY, LIMIT, Daemon
 
-RELEASED = Path(__file__).parents[3] / "tests" / "released"
+PROGRAM = Path(__file__).parents[3] / "tests" / "released" / "client.py"
 
 
-@pytest.mark.parametrize("program", list(RELEASED.glob("*/client.py")), ids=lambda program: program.parent.name)
-def test_program_runs(program: Path, stack: contextlib.ExitStack) -> None:
-    subprocess.run([sys.executable, program, Daemon(stack).address], check=True, timeout=LIMIT)
+def test_program_runs(stack: contextlib.ExitStack) -> None:
+    subprocess.run([sys.executable, PROGRAM, Daemon(stack).address, BINARY], check=True, timeout=LIMIT)

@@ -71,6 +71,14 @@ class Gate(unittest.TestCase):
             self.write(name)
             self.assertEqual(self.gate(), (0, repeated))
 
+    def test_step_depends_on_the_file_behind_a_link(self):
+        self.define(a="cat tests/link")
+        self.write("tests/file")
+        (self.root / "tests/link").symlink_to("file")
+        self.assertEqual([self.gate(), self.gate()], [(0, "a"), (0, "")])
+        self.write("tests/file", "changed")
+        self.assertEqual(self.gate(), (0, "a"))
+
     def test_gate_leaves_out_deploy_and_soak(self):
         self.define(a="true", b='true\ngroup = "deploy"', c="true" + SEARCH, d="true" + SLOW)
         self.assertEqual([self.gate(), self.gate("deploy"), self.gate("soak")], [(0, "a"), (0, "b"), (0, "c d")])

@@ -46,7 +46,7 @@ class Step:
             path = root / name
             if path.is_symlink():
                 digest.update(b"%s\0link %s\0" % (os.fsencode(name), bytes(path.readlink())))
-            elif path.is_file():
+            if path.is_file():
                 content = hashlib.sha256(path.read_bytes()).digest()
                 digest.update(b"%s\0%o %s" % (os.fsencode(name), path.stat().st_mode & 0o100, content))
         return digest.hexdigest()[:16]

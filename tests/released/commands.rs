@@ -11,7 +11,7 @@ use majorityd::config::Settings;
 use majorityd::proto::v1;
 use serde_json::{Value, json};
 
-use super::lists::{self, Section};
+use super::lists;
 
 /// The arguments of each command, by its path. Of an argument, the first word is its name.
 type Offer = BTreeMap<String, Vec<Vec<String>>>;
@@ -63,7 +63,7 @@ fn describe(arg: &Arg) -> String {
     words.join(" ")
 }
 
-/// Makes a copy of each command for each of its names. Of two lines for one argument, the later counts.
+/// Makes a copy of each command for each of its names.
 fn parse<'a>(lines: impl IntoIterator<Item = &'a str>) -> Offer {
     let mut offer = Offer::new();
     for line in lines {
@@ -72,8 +72,7 @@ fn parse<'a>(lines: impl IntoIterator<Item = &'a str>) -> Offer {
         let words: Vec<String> = arg.split_whitespace().map(str::to_owned).collect();
         for name in names.split('|') {
             let args = offer.entry(format!("{group} {name}").trim_start().to_owned()).or_default();
-            if let Some(name) = words.first() {
-                args.retain(|earlier| earlier[0] != *name);
+            if !words.is_empty() {
                 args.push(words.clone());
             }
         }
@@ -113,30 +112,12 @@ fn missing(released: &Offer, today: &Offer) -> Vec<String> {
     missing
 }
 
-/// The first release that offered more than `today`, and what that is.
-fn first_broken<'a>(list: &'a [Section], today: &Offer) -> Option<(&'a str, Vec<String>)> {
-    list.iter().enumerate().find_map(|(index, section)| {
-        let released = parse(list[..=index].iter().flat_map(|section| &section.lines).map(String::as_str));
-        let missing = missing(&released, today);
-        (!missing.is_empty()).then_some((section.release.as_str(), missing))
-    })
-}
-
 #[test]
 fn every_released_command_and_flag_is_accepted() {
     let today = offered();
-    let list = lists::read("commands", &today);
-    let broken = first_broken(&list, &parse(today.iter().map(String::as_str)));
-    assert_eq!(broken, None, "a release accepted what majorityd does not accept any more");
-}
-
-#[test]
-fn each_release_counts_with_its_own_arguments() {
-    let list = lists::parse("[a]\nls\nls: --all -a required\n[b]\nls: --all\n");
-    let broken = |today| first_broken(&list, &parse([today]));
-    assert_eq!(broken("ls: --all -a"), None);
-    assert_eq!(broken("ls: --all"), Some(("a", vec!["ls --all: -a".to_owned()])));
-    assert_eq!(broken("ls: --all -a required"), Some(("b", vec!["ls without --all".to_owned()])));
+    let released = lists::read("commands", &today);
+    let [released, today] = [released, today].map(|lines| parse(lines.iter().map(String::as_str)));
+    assert_eq!(missing(&released, &today), [""; 0], "the last release accepted these");
 }
 
 #[test]
@@ -145,7 +126,7 @@ fn missing_commands_and_flags_are_found() {
         "kv: --json global",
         "kv ls|list: argument-1 default:a",
         "kv ls|list: --prefix value",
-        "locks",
+        "token",
     ]);
     let today = parse(["kv: --json", "kv ls: argument-1 required default:x", "kv ls: --prefix"]);
     let expected = [
@@ -155,7 +136,7 @@ fn missing_commands_and_flags_are_found() {
         "kv ls argument-1: default:a",
         "kv ls --prefix: value",
         "kv ls without argument-1",
-        "locks",
+        "token",
     ];
     assert_eq!(missing(&released, &today), expected);
     assert_eq!(missing(&released, &released), [""; 0]);
@@ -181,11 +162,9 @@ impl Stage {
         out
     }
 
-    /// The JSON that d32b218 printed.
-    fn earlier_json(&self, arguments: &[&str]) -> Value {
-        let (code, out, err) = told(self.0.command(arguments).env("MAJORITYD_JSON", "0").output().unwrap());
-        assert!(code == 0 && !out.is_empty(), "{arguments:?}: {code} {err}");
-        serde_json::from_str(&out).unwrap()
+    /// The same with `--output json`.
+    fn json(&self, arguments: &[&str]) -> Value {
+        serde_json::from_str(&self.output(&[arguments, &["--output", "json"]].concat())).unwrap()
     }
 }
 
@@ -209,7 +188,7 @@ fn lock_can_have_the_name_of_a_subcommand() {
 }
 
 #[test]
-fn locks_command_lists_shows_and_releases() {
+fn lock_command_lists_shows_and_releases() {
     let stage = Stage::new();
     let script = "echo $MAJORITYD_FENCING_TOKEN; exec sleep 60";
     let mut holder =
@@ -218,94 +197,49 @@ fn locks_command_lists_shows_and_releases() {
     BufReader::new(holder.stdout.take().unwrap()).read_line(&mut token).unwrap();
     let token = token.trim_end();
 
-    assert_eq!(stage.run(&["locks", "get", "free"]).0, 0);
-    let list = stage.output(&["locks", "list", "--prefix", "he"]);
+    let list = stage.output(&["lock", "ls", "he"]);
     let columns: Vec<&str> = list.lines().last().unwrap().split_whitespace().collect();
-    assert_eq!(columns[..3], ["held", "me", token], "{list}");
-    assert_eq!(stage.output(&["locks", "list", "--prefix", "x"]).lines().count(), 1);
-    let json = |arguments: &[&str]| -> Value {
-        let out = stage.output(&[&["locks"], arguments, &["--output", "json"]].concat());
-        serde_json::from_str(&out).unwrap()
-    };
-    let found = json(&["list"])[0].clone();
-    assert_eq!((&found["name"], &found["holder"]["owner"]), (&json!("held"), &json!("me")));
-    assert_eq!(json(&["get", "held"])["holder"]["fencing_token"].to_string(), token);
-    assert_eq!(json(&["get", "free"])["holder"], Value::Null);
-    assert_eq!(stage.run(&["locks", "release", "held", "--fencing-token", "1"]).0, 1);
-    let released = json(&["release", "held", "--fencing-token", token]);
-    assert_eq!(released, json!({ "name": "held", "released": token.parse::<u64>().unwrap() }));
+    assert_eq!(columns[..4], ["held", "me", "yes", token], "{list}");
+    assert_eq!(stage.output(&["lock", "ls", "x"]).lines().count(), 1);
+    let found = stage.json(&["lock", "ls"])["locks"][0].take();
+    assert_eq!((&found["name"], &found["holders"][0]["owner"]), (&json!("held"), &json!("me")));
+    assert_eq!(stage.json(&["lock", "get", "held"])["lock"]["holders"][0]["fencingToken"], token);
+    assert_eq!(stage.json(&["lock", "get", "free"])["lock"]["holders"], json!([]));
+    assert_eq!(stage.run(&["lock", "release", "held", "--fencing-token", "1"]).0, 1);
+    assert_eq!(stage.json(&["lock", "release", "held", "--fencing-token", token]), json!({}));
     assert_eq!(holder.wait().unwrap().code(), Some(76));
 }
 
 #[test]
-fn earlier_json_of_keys() {
+fn json_of_keys_is_that_of_the_api() {
     let stage = Stage::new();
-    let json = |arguments: &[&str]| stage.earlier_json(&[&["kv"], arguments, &["--output", "json"]].concat());
-    let set = json(&["set", "k", "ü", "--ttl", "1h"]);
-    assert!(set["remaining_ms"].as_u64().is_some_and(|left| left > 3_500_000), "{set}");
-    assert_eq!((&set["key"], set.get("value")), (&json!("k"), None));
-    let mut found = json(&["get", "k"]);
-    found.as_object_mut().unwrap().remove("remaining_ms").expect("it has a TTL");
-    assert_eq!(found, json!({ "key": "k", "value": "ü", "version": set["version"] }));
-    assert_eq!(json(&["incr", "n", "5"])["number"], 5);
-    assert_eq!(json(&["incr", "n"])["key"], "n");
-    assert_eq!(json(&["touch", "k"])["found"], true);
-    let list = json(&["list", "--values"]);
-    assert_eq!((&list[0]["key"], &list[1]["value"]), (&json!("k"), &json!("6")));
-    assert_eq!(json(&["delete", "k"])["deleted"], true);
-    assert_eq!(json(&["delete", "k"])["key"], "k");
+    let version = stage.json(&["kv", "set", "k", "ü"])["keyValue"]["version"].take();
+    let found = stage.json(&["kv", "get", "k"])["keyValue"].take();
+    assert_eq!(found, json!({ "key": "k", "value": "w7w=", "version": version }));
+    assert_eq!(stage.json(&["kv", "incr", "n", "5"])["number"], "5");
+    assert_eq!(stage.json(&["kv", "touch", "k"])["found"], true);
+    let keys = stage.json(&["kv", "ls", "n", "--values"])["keys"].take();
+    assert_eq!((&keys[0]["value"], keys.get(1)), (&json!("NQ=="), None));
+    assert_eq!(stage.json(&["kv", "del", "k"])["deleted"], true);
+    assert_eq!(stage.json(&["kv", "del", "k"])["deleted"], false);
 }
 
 #[test]
-fn earlier_json_of_queues() {
+fn json_of_queues_is_that_of_the_api() {
     let stage = Stage::new();
-    let json = |arguments: &[&str]| stage.earlier_json(&[&["queue"], arguments, &["--json"]].concat());
+    let json = |arguments: &[&str]| stage.json(&[&["queue"], arguments].concat());
     assert_eq!(json(&["put", "q", "hello", "--id", "a"]), json!({ "id": "a", "duplicate": false }));
-    let stats = json(&["stats", "q"]);
-    assert_eq!(
-        (&stats["name"], &stats["ready"], &stats["settings"]["lease_ttl_ms"]),
-        (&json!("q"), &json!(1), &json!(30_000))
-    );
-    assert_eq!(json(&["list"])[0]["dead"], 0);
-    let item = json(&["reserve", "q"])[0].clone();
-    assert_eq!(
-        (&item["payload"], &item["attempt"], &item["ttl_ms"]),
-        (&json!("hello"), &json!(1), &json!(30_000))
-    );
-    assert_eq!(json(&["item", "q", "a"])["state"], "leased");
-    let lease = item["lease_id"].as_str().unwrap();
-    assert_eq!(json(&["extend", "q", "a", lease])["ttl_ms"], 30_000);
-    assert_eq!(json(&["ack", "q", "a", lease]), json!({ "id": "a", "outcome": "ok" }));
-    assert_eq!(json(&["dead", "q"]), json!([]));
-    assert_eq!(json(&["configure", "q", "--max-attempts", "3"])["max_attempts"], 3);
-    assert_eq!(json(&["purge", "q", "--yes"]), json!({ "purged": 0 }));
-    assert_eq!(json(&["delete", "q", "--yes"]), json!({ "queue": "q", "items": 0 }));
-}
-
-#[test]
-fn earlier_json_of_the_status() {
-    let status = Stage::new().earlier_json(&["status", "--json"]);
-    let summary =
-        [&status["serves"], &status["grants_locks"], &status["counting"], &status["tolerates"]["stops"]];
-    assert_eq!(summary, [&json!(true), &json!(true), &json!(3), &json!(1)]);
-    let node = &status["nodes"][0];
-    assert_eq!(
-        (&node["connection"], &node["member"], &node["problem"]),
-        (&json!("ready"), &json!("member"), &Value::Null)
-    );
-    assert!(node["round_trip_us"].is_u64() && node["measured"].is_string(), "{node}");
-    assert_eq!(status["events"][0]["kind"], "founded");
-    assert!(status["daemon"]["settings"].is_object() && status["daemon"]["started"].is_string(), "{status}");
-}
-
-#[test]
-fn keys_can_be_listed_with_a_prefix_flag() {
-    let stage = Stage::new();
-    for key in ["a/1", "b/1"] {
-        stage.output(&["kv", "set", key, "x"]);
-    }
-    let list = stage.output(&["kv", "list", "--prefix", "a/"]);
-    assert!(list.contains("a/1") && !list.contains("b/1"), "{list}");
+    let queue = json(&["get", "q"])["queue"].take();
+    assert_eq!((&queue["ready"], &queue["settings"]["leaseTtl"]), (&json!("1"), &json!("30s")));
+    assert_eq!(json(&["ls"])["queues"][0]["name"], "q");
+    let item = json(&["reserve", "q"])["items"][0].take();
+    assert_eq!((&item["payload"], &item["attempt"]), (&json!("aGVsbG8="), &json!(1)));
+    assert_eq!(json(&["item", "q", "a"])["item"]["state"], "ITEM_STATE_LEASED");
+    assert_eq!(json(&["ack", "q", "a", item["leaseId"].as_str().unwrap()])["outcome"], "LEASE_OUTCOME_OK");
+    assert_eq!(json(&["dead", "q"])["items"], json!([]));
+    assert_eq!(json(&["configure", "q", "--max-attempts", "3"])["settings"]["maxAttempts"], 3);
+    assert_eq!(json(&["purge", "q", "--yes"]), json!({ "purged": "0" }));
+    assert_eq!(json(&["delete", "q", "--yes", "--forget-ids"]), json!({ "items": "0", "forgotten": "1" }));
 }
 
 #[test]

@@ -1,7 +1,7 @@
-//! Uses majorityd in the ways that released versions offered. README.md has the rules.
+//! Uses majorityd in the ways that the last release documents. README.md has the rules.
 
 mod backups;
-mod clients;
+mod client;
 mod commands;
 mod lists;
 mod pages;

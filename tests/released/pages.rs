@@ -52,7 +52,7 @@ async fn released_metrics_exist() {
         assert!(has_counted, "majorityd_queue_items_total is missing or wrong");
     }
     let scrape = daemon.get("/metrics", "").await.body;
-    lists::check("metrics", &lines_of(&scrape), |line| vec![line.to_owned()]);
+    lists::check("metrics", &lines_of(&scrape));
 }
 
 #[tokio::test]

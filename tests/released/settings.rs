@@ -1,4 +1,4 @@
-//! Settings, environment variables and the permissions of a Redis user.
+//! Settings and environment variables.
 
 use std::collections::BTreeMap;
 use std::io::{BufRead as _, BufReader};
@@ -8,7 +8,7 @@ use majorityd::config::load::{Flag, SETTINGS};
 use majorityd::config::validate::NodesFrom;
 use majorityd::config::{Settings, Sources, load};
 
-use super::lists::{self, Section};
+use super::lists;
 
 /// All settings of the current version: the name, and the default if there is one.
 fn offered() -> BTreeMap<String, Option<String>> {
@@ -23,26 +23,22 @@ fn every_released_setting_is_accepted_with_its_default() {
         Some(value) => format!("{name} = {value}"),
         None => name.clone(),
     });
-    for Section { release, lines } in lists::read("settings", &lines.collect()) {
-        for line in lines.iter().map(String::as_str) {
-            let (name, default) =
-                line.split_once(" = ").map_or((line, None), |(name, value)| (name, Some(value)));
-            let found =
-                today.get(name).unwrap_or_else(|| panic!("{release}: there is no setting {name} any more"));
-            // The earlier default was a guess at what servers can spare. A join now finds that out itself.
-            if name != "healing.join_rate" {
-                assert_eq!(found.as_deref(), default, "{release}: the default of {name} has changed");
-            }
-            let Some(value) = default else { continue };
-            let flag = Flag { flag: "--set".to_owned(), setting: name.to_owned(), value: value.to_owned() };
-            let accepted = load(&Sources { flags: vec![flag], ..Sources::default() }, NodesFrom::Embedded);
-            assert!(accepted.is_ok(), "{release}: {line}: {accepted:?}");
+    for line in lists::read("settings", &lines.collect()) {
+        let Some((name, value)) = line.split_once(" = ") else {
+            assert_eq!(today.get(&line), Some(&None), "{line} is gone, or has got a default");
+            continue;
+        };
+        // A setting without an effect has no default, but files that have it must still load.
+        if let Some(default) = today.get(name) {
+            assert_eq!(default.as_deref(), Some(value), "the default of {name} has changed");
         }
+        let flag = Flag { flag: "--set".to_owned(), setting: name.to_owned(), value: value.to_owned() };
+        let accepted = load(&Sources { flags: vec![flag], ..Sources::default() }, NodesFrom::Embedded);
+        assert!(accepted.is_ok(), "{line}: {accepted:?}");
     }
 }
 
-/// Programs for d32b218 may set variables that look like settings. Such a variable stops nothing, and
-/// the log says how to write it.
+/// A variable that only looks like a setting stops nothing, and the log says how to write it.
 #[test]
 fn variable_with_one_underscore_is_a_warning() {
     let mut daemon = Command::new(env!("CARGO_BIN_EXE_majorityd"))

@@ -23,11 +23,7 @@ pub struct CompletionsArgs {
 
 impl CompletionsArgs {
     /// Prints the script for this command line. Returns the exit code.
-    pub fn run(self, cli: Command) -> u8 {
-        // clap_complete would also offer hidden commands.
-        let visible = cli.get_subcommands().filter(|command| !command.is_hide_set());
-        let mut cli =
-            Command::new("majorityd").version(env!("MAJORITYD_VERSION")).subcommands(visible.cloned());
+    pub fn run(self, mut cli: Command) -> u8 {
         // Generate into memory: clap_complete panics if stdout is closed.
         let mut script = Vec::new();
         clap_complete::generate(self.shell, &mut cli, "majorityd", &mut script);

@@ -97,9 +97,6 @@ pub enum Command {
     /// groups end with it, such as a job under `timeout`. Those that have called setsid are not
     /// stopped. Processes that COMMAND leaves running are waited for only after SIGTERM or Ctrl-C.
     Lock(Box<lock::LockArgs>),
-    /// List, show and release locks: the earlier form of `lock ls`, `lock get` and `lock release`
-    #[command(hide = true)]
-    Locks(lock::LocksArgs),
     /// Run a command on one of many hosts in each period
     ///
     /// Start the same command on every host, for example with cron. One host runs COMMAND, the others
@@ -216,7 +213,6 @@ fn run(arguments: impl IntoIterator<Item = OsString>) -> u8 {
         Command::Dev(command) => block_on_few(command.run()),
         Command::Check(command) => block_on(command.run()),
         Command::Lock(command) => block_on(command.run()),
-        Command::Locks(command) => block_on(command.run()),
         Command::Once(command) => block_on(command.run()),
         Command::Elect(command) => block_on(command.run()),
         Command::Kv(command) => block_on(command.run()),

@@ -144,9 +144,6 @@ Examples:
         /// Only keys that start with this prefix
         #[arg(default_value = "", value_name = "PREFIX")]
         prefix: String,
-        /// The earlier form of PREFIX
-        #[arg(long = "prefix", value_name = "PREFIX", hide = true, conflicts_with = "prefix")]
-        prefix_flag: Option<String>,
         /// Show the values too
         #[arg(long)]
         values: bool,
@@ -281,9 +278,7 @@ async fn run(command: KvCommand, daemons: &mut Daemons, output: Output) -> Resul
             increment(daemons, message, output).await
         }
         KvCommand::Touch { key, ttl, fence } => touch(daemons, key, ttl, fence.fence()?, output).await,
-        KvCommand::Ls { prefix, prefix_flag, values } => {
-            list(daemons, prefix_flag.unwrap_or(prefix), values, output).await
-        }
+        KvCommand::Ls { prefix, values } => list(daemons, prefix, values, output).await,
         KvCommand::Watch { key, prefix, start_version } => {
             let target = key.map(Target::Key).or(prefix.map(Target::Prefix));
             Err(watch::run(daemons, target, start_version, output).await.into())

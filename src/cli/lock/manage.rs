@@ -4,8 +4,7 @@ use clap::Subcommand;
 use majorityd_command::connect::ClientFlags;
 use majorityd_command::exit_code::EXIT_OK;
 use majorityd_command::failure::{exit_code, explain};
-use majorityd_command::output::{Output, print_earlier, print_line, print_message, printable, table};
-use serde_json::{Value, json};
+use majorityd_command::output::{Output, printable, table};
 use tonic::Status;
 
 use crate::cli::pages::{PAGE_SIZE, all_pages};
@@ -26,9 +25,6 @@ Examples:
         /// Only locks that start with this prefix
         #[arg(default_value = "", value_name = "PREFIX")]
         prefix: String,
-        /// The earlier form of PREFIX
-        #[arg(long = "prefix", value_name = "PREFIX", hide = true, conflicts_with = "prefix")]
-        prefix_flag: Option<String>,
     },
     /// Show the holders of a lock
     #[command(visible_aliases = ["show", "describe"], after_help = "\
@@ -55,24 +51,13 @@ Example:
     },
 }
 
-/// Whose output a command has.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Form {
-    /// `majorityd lock`.
-    Today,
-    /// `majorityd locks`, whose list has no column HELD.
-    Earlier,
-}
-
 impl ManageCommand {
     /// Runs the subcommand. Returns the exit code.
-    pub async fn run(self, client: &ClientFlags, output: Output, form: Form) -> u8 {
+    pub async fn run(self, client: &ClientFlags, output: Output) -> u8 {
         match self {
-            Self::Ls { prefix, prefix_flag } => {
-                list(client, prefix_flag.unwrap_or(prefix), output, form).await
-            }
-            Self::Get { name } => get(client, name, output, form).await,
-            Self::Release { name, fencing_token } => release(client, name, fencing_token, output, form).await,
+            Self::Ls { prefix } => list(client, prefix, output).await,
+            Self::Get { name } => get(client, name, output).await,
+            Self::Release { name, fencing_token } => release(client, name, fencing_token, output).await,
         }
     }
 }
@@ -95,7 +80,7 @@ async fn call<F: Future<Output = Result<(), Status>>>(
     }
 }
 
-async fn list(client: &ClientFlags, prefix: String, output: Output, form: Form) -> u8 {
+async fn list(client: &ClientFlags, prefix: String, output: Output) -> u8 {
     call(client, async |mut client| {
         let locks = all_pages(async |page_token| {
             let message = v1::ListLocksRequest { prefix: prefix.clone(), page_size: PAGE_SIZE, page_token };
@@ -103,51 +88,34 @@ async fn list(client: &ClientFlags, prefix: String, output: Output, form: Form) 
             Ok((page.locks, page.next_page_token))
         });
         let listed = v1::ListLocksResponse { locks: locks.await?, ..Default::default() };
-        match output {
-            Output::Json if form == Form::Earlier => print_earlier(&listed, Value::Null),
-            Output::Json => print_message(&listed),
-            Output::Text => print_line(&render_list(&listed.locks, form)),
-        }
+        output.print(listed, |listed| render_list(&listed.locks));
         Ok(())
     })
     .await
 }
 
-async fn get(client: &ClientFlags, name: String, output: Output, form: Form) -> u8 {
+async fn get(client: &ClientFlags, name: String, output: Output) -> u8 {
     call(client, async |mut client| {
         let message = v1::GetLockRequest { name };
         let found = client.get_lock(request(message, CALL_TIMEOUT)).await?.into_inner();
-        match output {
-            Output::Json if form == Form::Earlier => print_earlier(&found, Value::Null),
-            Output::Json => print_message(&found),
-            Output::Text => print_line(&render_one(&found.lock.unwrap_or_default())),
-        }
+        output.print(found, |found| render_one(&found.lock.unwrap_or_default()));
         Ok(())
     })
     .await
 }
 
-async fn release(client: &ClientFlags, name: String, fencing_token: u64, output: Output, form: Form) -> u8 {
+async fn release(client: &ClientFlags, name: String, fencing_token: u64, output: Output) -> u8 {
     call(client, async |mut client| {
         let message = v1::ForceReleaseRequest { name: name.clone(), fencing_token };
         let released = client.force_release(request(message, CALL_TIMEOUT)).await?.into_inner();
-        match output {
-            Output::Json if form == Form::Earlier => {
-                print_earlier(&released, json!({ "name": name, "released": fencing_token }));
-            }
-            Output::Json => print_message(&released),
-            Output::Text => print_line(&format!("released {name} (fencing token {fencing_token})")),
-        }
+        output.print(released, |_| format!("released {name} (fencing token {fencing_token})"));
         Ok(())
     })
     .await
 }
 
-/// The column that says how a client holds a lock.
-const HELD: usize = 2;
-
 /// One row for each holder.
-fn render_list(locks: &[v1::Lock], form: Form) -> String {
+fn render_list(locks: &[v1::Lock]) -> String {
     let row = |lock: &v1::Lock, holder: Option<&v1::Holder>| {
         let show = |show: fn(&v1::Holder) -> String| holder.map_or("-".into(), show);
         vec![
@@ -167,12 +135,7 @@ fn render_list(locks: &[v1::Lock], form: Form) -> String {
             holders => rows.extend(holders.iter().map(|holder| row(lock, Some(holder)))),
         }
     }
-    let mut titles = vec!["NAME", "OWNER", "HELD", "FENCING TOKEN", "REMAINING", "ACQUIRED", "WAITERS"];
-    if form == Form::Earlier {
-        titles.remove(HELD);
-        rows.iter_mut().for_each(|row| drop(row.remove(HELD)));
-    }
-    table(&titles, &rows)
+    table(&["NAME", "OWNER", "HELD", "FENCING TOKEN", "REMAINING", "ACQUIRED", "WAITERS"], &rows)
 }
 
 /// How the client holds the lock.
@@ -241,7 +204,7 @@ mod tests {
         let free = v1::Lock { name: "b".into(), ..v1::Lock::default() };
         let one = render_one(&held);
         assert!(one.contains("fencing token: 7") && one.contains("12.3s") && one.contains("job=42"), "{one}");
-        let list = render_list(&[held, free], Form::Today);
+        let list = render_list(&[held, free]);
         assert_eq!(list.lines().count(), 3, "{list}");
         assert!(!one.contains('\u{1b}') && !list.contains('\u{1b}'), "{list}");
     }

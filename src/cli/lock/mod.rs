@@ -1,14 +1,12 @@
 //! `majorityd lock`: runs a command while holding a lock, and shows and releases locks.
 //!
 //! `guard` acquires a lock for a command and runs it. `majorityd once` and `majorityd elect` use it,
-//! too. `earlier` has `majorityd locks`, the earlier form of `lock ls`, `get` and `release`.
+//! too.
 
-mod earlier;
 mod guard;
 mod manage;
 mod run;
 
-pub use earlier::LocksArgs;
 pub use guard::{Guard, HoldFlags, NotHeld, finish, run_command};
 
 use std::ffi::OsString;
@@ -19,7 +17,7 @@ use majorityd_command::connect::ClientFlags;
 use majorityd_command::exit_code::EXIT_USAGE;
 use majorityd_command::output::Output;
 
-use manage::{Form, ManageCommand};
+use manage::ManageCommand;
 use run::RunArgs;
 
 /// The command line of `majorityd lock`.
@@ -112,7 +110,7 @@ impl LockArgs {
             None => (run, program_folders()),
             // Takes any word for the name of a lock.
             Some(LockCommand::Run(run)) => (run, Vec::new()),
-            Some(LockCommand::Manage(command)) => return command.run(&client, output, Form::Today).await,
+            Some(LockCommand::Manage(command)) => return command.run(&client, output).await,
         };
         match run.check(&folders) {
             Ok(()) => run.run(&client).await,

@@ -40,8 +40,9 @@ use std::num::NonZeroUsize;
 use std::process::ExitCode;
 
 use clap::error::{ContextKind, ContextValue, ErrorKind};
-use clap::{Arg, CommandFactory as _, FromArgMatches as _, Parser, Subcommand};
+use clap::{Arg, ArgMatches, CommandFactory as _, FromArgMatches as _, Parser, Subcommand};
 use majorityd_command::exit_code::{EXIT_FAILURE, EXIT_OK, EXIT_USAGE};
+use majorityd_command::output::Output;
 use majorityd_command::{reaper, watchdog};
 use majorityd_tools::{bench, verify};
 
@@ -184,9 +185,21 @@ impl Cli {
         let mut command = in_any_case(Self::command());
         let arguments = lock::with_run(arguments.into_iter().map(Into::into).collect());
         let mut matches = command.try_get_matches_from_mut(arguments)?;
+        // A script that sets this expects other fields, and `jq` would give it `null` without an error.
+        if std::env::var_os("MAJORITYD_JSON").is_some_and(|form| form == "0") && prints_json(&matches) {
+            let text = "the flat JSON of MAJORITYD_JSON=0 is gone: unset the variable, and read the JSON of the \
+                API, as in `jq -r '.keyValue.value | @base64d'`\n";
+            return Err(clap::Error::raw(ErrorKind::ArgumentConflict, text));
+        }
         misread::duration_warnings(&command, &matches).iter().for_each(|text| misread::print_warning(text));
         Self::from_arg_matches_mut(&mut matches).map_err(|error| error.format(&mut command))
     }
+}
+
+fn prints_json(matches: &ArgMatches) -> bool {
+    matches!(matches.try_get_one("output"), Ok(Some(Output::Json)))
+        || matches!(matches.try_get_one("json"), Ok(Some(true)))
+        || matches.subcommand().is_some_and(|(_, below)| prints_json(below))
 }
 
 /// Accepts fixed words such as `json` in upper case, too.

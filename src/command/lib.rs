@@ -3,7 +3,6 @@
 
 pub mod connect;
 pub mod descendants;
-pub mod earlier;
 pub mod exit_code;
 pub mod failure;
 pub mod mark;

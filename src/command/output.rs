@@ -10,15 +10,13 @@ use prost_reflect::{DescriptorPool, DynamicMessage, SerializeOptions};
 use serde::Serialize;
 use serde_json::Value;
 
-use crate::earlier;
-
 /// The format of a command's result.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum)]
 pub enum Output {
     /// Text to read
     #[default]
     Text,
-    /// JSON for scripts, in the form of the API; MAJORITYD_JSON=0 selects an earlier, flat form
+    /// JSON for scripts, in the form of the API
     Json,
 }
 
@@ -55,26 +53,12 @@ pub fn print_message<M: prost::Message + prost::Name>(message: &M) {
     print_json(&json_of(message));
 }
 
-/// The same for an answer that the earlier form shows together with parts of the request.
-pub fn print_answer<M: prost::Message + prost::Name>(answer: &M, request: Value) {
-    if earlier::is_wanted() { print_earlier(answer, request) } else { print_message(answer) }
-}
-
-/// The same in the earlier form, whatever the environment asks for.
-pub fn print_earlier<M: prost::Message + prost::Name>(answer: &M, request: Value) {
-    print_json(&earlier::earlier_json(&dynamic(answer), request));
-}
-
 /// A message of the API as JSON, in the form that the protobuf project defines. That is also what
-/// grpcurl prints. The environment can ask for the earlier form.
+/// grpcurl prints.
 pub fn json_of<M: prost::Message + prost::Name>(message: &M) -> Value {
-    let message = dynamic(message);
-    if earlier::is_wanted() {
-        return earlier::earlier_json(&message, Value::Null);
-    }
     // Scripts are simpler if empty lists and zeros are not left out.
     let options = SerializeOptions::new().skip_default_fields(false);
-    let json = message.serialize_with_options(serde_json::value::Serializer, &options);
+    let json = dynamic(message).serialize_with_options(serde_json::value::Serializer, &options);
     json.expect("a message has a JSON form")
 }
 

@@ -12,8 +12,7 @@ use clap::{Args, Subcommand};
 use majorityd_command::connect::ClientFlags;
 use majorityd_command::exit_code::{EXIT_FAILURE, EXIT_OK};
 use majorityd_command::failure::Failed;
-use majorityd_command::output::{Output, print_answer, print_line, print_message, printable, table, text_of};
-use serde_json::json;
+use majorityd_command::output::{Output, print_line, print_message, printable, table, text_of};
 use tonic::{Response, Status};
 
 use super::input::read_all;
@@ -366,7 +365,7 @@ async fn delete(
     let done = daemons.write(message).await?;
     match output {
         Output::Json => {
-            print_answer(&done, json!({ "key": key }));
+            print_message(&done);
             Ok(End::Done)
         }
         Output::Text if done.deleted => {
@@ -382,12 +381,8 @@ async fn increment(
     message: v1::IncrementRequest,
     output: Output,
 ) -> Result<End, Failed> {
-    let key = message.key.clone();
     let sum = daemons.write(message).await?;
-    match output {
-        Output::Json => print_answer(&sum, json!({ "key": key })),
-        Output::Text => print_line(&sum.number.to_string()),
-    }
+    output.print(sum, |sum| sum.number.to_string());
     Ok(End::Done)
 }
 
@@ -402,7 +397,7 @@ async fn touch(
     let done = daemons.write(message).await?;
     match output {
         Output::Json => {
-            print_answer(&done, json!({ "key": key }));
+            print_message(&done);
             Ok(End::Done)
         }
         Output::Text if done.found => {

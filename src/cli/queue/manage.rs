@@ -3,8 +3,7 @@
 
 use clap::Args;
 use majorityd_command::failure::Failed;
-use majorityd_command::output::{Output, print_answer, print_line, printable};
-use serde_json::json;
+use majorityd_command::output::{Output, print_line, printable};
 
 use super::core::{End, ask, sweep};
 use super::items::State;
@@ -135,13 +134,9 @@ impl Delete {
         let message = v1::DeleteQueueRequest { queue: self.queue.clone(), forget_ids: self.forget_ids };
         let call = |mut client: QueueStub, message| async move { client.delete_queue(message).await };
         let answer = sweep(daemons, &self.queue, message, call).await?;
-        match output {
-            Output::Json => print_answer(&answer, json!({ "queue": self.queue })),
-            Output::Text => {
-                let items = answer.items;
-                print_line(&format!("deleted the queue {:?} with {items} items", printable(&self.queue)));
-            }
-        }
+        output.print(answer, |answer| {
+            format!("deleted the queue {:?} with {} items", printable(&self.queue), answer.items)
+        });
         Ok(confirm_forgetting(self.forget_ids, answer.forgotten, output))
     }
 }

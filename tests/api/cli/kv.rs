@@ -180,3 +180,19 @@ fn next_daemon_is_called_if_one_is_unavailable() {
     command.env("MAJORITYD_ENDPOINT", no_daemon());
     assert_eq!(told(command.output().unwrap()).0, 69);
 }
+
+#[test]
+fn script_for_the_flat_json_is_refused_before_it_writes() {
+    let stage = Stage::new();
+    let run = |line: &str| {
+        let words: Vec<_> = line.split(' ').collect();
+        told(stage.daemon.command(&words).env("MAJORITYD_JSON", "0").output().unwrap())
+    };
+    for line in ["kv set k v -o json", "kv -o JSON set k v", "queue put q x --json", "status --json"] {
+        let (code, out, err) = run(line);
+        assert_eq!((code, out.as_str()), (64, ""), "{line}: {err}");
+        assert!(err.contains("MAJORITYD_JSON=0") && err.contains("@base64d"), "{line}: {err}");
+    }
+    assert_eq!([run("kv get k").0, run("queue get q").0], [1, 1]);
+    assert_eq!(run("kv set k v").0, 0, "the variable never had an effect on text");
+}

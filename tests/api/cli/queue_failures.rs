@@ -18,8 +18,7 @@ fn worker(daemon: &InProcess, flags: &[&str], script: &str) -> Command {
 }
 
 fn stored(daemon: &InProcess) -> Value {
-    let output =
-        daemon.command(&["queue", "item", "q", "job", "-o", "json"]).env_remove("MAJORITYD_JSON").output();
+    let output = daemon.command(&["queue", "item", "q", "job", "-o", "json"]).output();
     serde_json::from_slice::<Value>(&output.unwrap().stdout).unwrap()["item"].take()
 }
 

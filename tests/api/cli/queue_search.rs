@@ -12,12 +12,7 @@ use super::daemon;
 use super::proxies::{messages, watched};
 
 fn run(daemon: &InProcess, line: &str) -> Value {
-    let output = daemon
-        .command(&["queue", "-o", "json"])
-        .args(line.split(' '))
-        .env_remove("MAJORITYD_JSON")
-        .output()
-        .unwrap();
+    let output = daemon.command(&["queue", "-o", "json"]).args(line.split(' ')).output().unwrap();
     assert!(output.status.success(), "{line}: {output:?}");
     serde_json::from_slice(&output.stdout).unwrap()
 }

@@ -39,9 +39,7 @@ impl Stage {
     }
 
     fn run(&self, words: &[&str]) -> Value {
-        let mut command = self.daemon.command(&[&["queue"], words].concat());
-        command.env_remove("MAJORITYD_JSON");
-        json_of(command)
+        json_of(self.daemon.command(&[&["queue"], words].concat()))
     }
 
     fn worker(&self, flags: &[&str], server: &[&str]) -> Command {

@@ -85,7 +85,6 @@ fn operation(method: &MethodDescriptor) -> Value {
         "tags": [service.name()],
         "summary": method.name(),
         "description": comment(&method.parent_file(), method.path()),
-        "deprecated": method.method_descriptor_proto().options.as_ref().is_some_and(|options| options.deprecated()),
         "parameters": [{"$ref": "#/components/parameters/timeout"}],
         "requestBody": {"content": content(method.input().full_name())},
         "responses": {

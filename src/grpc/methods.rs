@@ -199,8 +199,6 @@ methods! {
         needs(READ_QUEUE, |r| name(&r.queue)) waits;
     unary("QueueService/ListItems", ListItemsRequest => ListItemsResponse, queue::items::list_items)
         needs(READ_QUEUE, |r| name(&r.queue), |r| page(r.page_size));
-    unary("QueueService/ListDead", ListDeadRequest => ListDeadResponse, queue::items::list_dead)
-        needs(READ_QUEUE, |r| name(&r.queue), |r| page(r.page_size));
     unary("QueueService/Reschedule", RescheduleRequest => RescheduleResponse, queue::items::reschedule)
         needs(USE_QUEUE, |r| name(&r.queue)) repeatable;
     unary("QueueService/Cancel", CancelRequest => CancelResponse, queue::items::cancel)

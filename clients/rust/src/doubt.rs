@@ -116,7 +116,6 @@ pub(crate) fn is_read<A>() -> bool {
         type_name::<v1::GetResponse>(),
         type_name::<v1::GetScheduleResponse>(),
         type_name::<v1::GetStatusResponse>(),
-        type_name::<v1::ListDeadResponse>(),
         type_name::<v1::ListItemsResponse>(),
         type_name::<v1::ListKeysResponse>(),
         type_name::<v1::ListLocksResponse>(),

@@ -264,9 +264,6 @@ reasons! {
     /// The queue has reached its `max_items`.
     QueueFull = "QUEUE_FULL", ResourceExhausted, NotApplied, after_ms(1000),
         "Retry when consumers have finished some items, or raise the queue's `max_items`.";
-    /// Daemons of version 0.1 refuse to fence a key by more than 16 locks.
-    TooManyFences = "TOO_MANY_FENCES", ResourceExhausted, NotApplied, NEVER,
-        "Upgrade the daemon. Only the first release refuses to write a key under more than 16 locks.";
     /// The prefix of a watch matches too many keys.
     TooManyKeys = "TOO_MANY_KEYS", ResourceExhausted, NotApplied, NEVER,
         "Watch a longer prefix that matches fewer keys.";
@@ -326,9 +323,6 @@ reasons! {
         "Operators: if a newer version wrote the record, upgrade this daemon. If the record is \
          damaged on a majority of the nodes, see \"A damaged record\" in \
          `docs/guides/operations.md`. The message says which.";
-    /// The clock of the daemon's machine is wrong. Only daemons of earlier versions return it.
-    ClockTooFarAhead = "CLOCK_TOO_FAR_AHEAD", Internal, NotApplied, NEVER,
-        "Operators: upgrade the daemon. Only earlier versions refuse calls because of a clock.";
     /// The change would break an invariant of its lock, key or item.
     InvariantViolated = "INVARIANT_VIOLATED", Internal, NotApplied, NEVER,
         "Operators: the daemon has a bug, or the record is wrong. Report it with the daemon's log. You can \

@@ -167,8 +167,6 @@ fn write_registers(page: &mut Page<'_>, meter: &Meter) -> fmt::Result {
     let warm = of(&meter.kinds).map(|(kind, of)| (label("kind", kind), of.warm.get()));
     let help = "Rounds that reused an earlier promise and so needed one round trip instead of two.";
     page.counters("majorityd_register_warm_rounds", help, warm)?;
-    let none = of(&meter.kinds).map(|(kind, _)| (label("kind", kind), 0));
-    page.counters("majorityd_register_creations", "Superseded: always 0.", none)?;
     let reads = of(&meter.kinds).map(|(kind, of)| (label("kind", kind), of.reads.snapshot()));
     page.histograms("majorityd_register_read_seconds", "Duration of reads that found a quorum.", reads)?;
     let outcomes =

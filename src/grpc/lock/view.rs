@@ -78,7 +78,6 @@ fn holder(holder: &HolderView) -> v1::Holder {
 }
 
 /// A lock for `GetLock` and `ListLocks`.
-#[expect(deprecated, reason = "clients of earlier versions read `holder`")]
 fn lock_view(view: &lock::LockView) -> v1::Lock {
     v1::Lock {
         name: view.name.as_str().to_owned(),
@@ -86,7 +85,6 @@ fn lock_view(view: &lock::LockView) -> v1::Lock {
         waiters: view.waiters,
         nodes: view.nodes.iter().map(|node| u32::from(node.0)).collect(),
         limit: view.limit,
-        holder: view.holders.last().map(holder),
     }
 }
 

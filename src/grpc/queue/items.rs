@@ -51,15 +51,6 @@ pub async fn list_items(
     Ok(item_page(page))
 }
 
-/// The dead items of a queue: a `ListItems` for one state.
-pub async fn list_dead(call: Call<'_>, request: v1::ListDeadRequest) -> Result<v1::ListDeadResponse, Status> {
-    let v1::ListDeadRequest { queue, page_size, page_token } = request;
-    let state = v1::ItemState::Dead.into();
-    let request = v1::ListItemsRequest { queue, state, page_size, page_token, with_payloads: false };
-    let v1::ListItemsResponse { items, next_page_token } = list_items(call, request).await?;
-    Ok(v1::ListDeadResponse { items, next_page_token })
-}
-
 /// Makes waiting items ready now or later.
 pub async fn reschedule(
     call: Call<'_>,

@@ -141,14 +141,7 @@ impl LockService for Shared {
         request: Request<v1::GetLockRequest>,
     ) -> Result<Response<v1::GetLockResponse>, Status> {
         let name = request.into_inner().name;
-        let lock = v1::Lock {
-            name,
-            holders: vec![holder()],
-            waiters: 3,
-            nodes: vec![0, 1],
-            limit: 1,
-            ..v1::Lock::default()
-        };
+        let lock = v1::Lock { name, holders: vec![holder()], waiters: 3, nodes: vec![0, 1], limit: 1 };
         Ok(Response::new(v1::GetLockResponse { lock: Some(lock) }))
     }
 

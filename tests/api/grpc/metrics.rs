@@ -391,9 +391,7 @@ async fn dashboard_and_alerts_use_existing_metrics() {
         .keys()
         .filter(|name| !families.contains(name.as_str()) && !name.ends_with("_queued_max"))
         .filter(|name| !scrape.text.contains(&format!("# HELP {name} Superseded")))
-        .filter(|name| {
-            !["majorityd_register_creations_total", "process_start_time_seconds"].contains(&name.as_str())
-        })
+        .filter(|name| *name != "process_start_time_seconds")
         .collect();
     assert!(unseen.is_empty(), "no panel shows {unseen:?}");
 }

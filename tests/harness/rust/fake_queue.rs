@@ -477,13 +477,6 @@ impl QueueService for Shared {
         Ok(Response::new(v1::ListItemsResponse { items, next_page_token }))
     }
 
-    async fn list_dead(
-        &self,
-        _: Request<v1::ListDeadRequest>,
-    ) -> Result<Response<v1::ListDeadResponse>, Status> {
-        Err(Status::unimplemented("commands use ListItems"))
-    }
-
     async fn redrive(&self, _: Request<v1::RedriveRequest>) -> Result<Response<v1::RedriveResponse>, Status> {
         Err(Status::unimplemented("not used"))
     }

@@ -78,20 +78,18 @@ class Contention(_message.Message):
     def __init__(self, holder: _Optional[_Union[Holder, _Mapping]] = ..., waiters: _Optional[int] = ..., holders: _Optional[int] = ..., limit: _Optional[int] = ..., rank: _Optional[int] = ..., out_of_memory: bool = ...) -> None: ...
 
 class Lock(_message.Message):
-    __slots__ = ("name", "holders", "waiters", "nodes", "limit", "holder")
+    __slots__ = ("name", "holders", "waiters", "nodes", "limit")
     NAME_FIELD_NUMBER: _ClassVar[int]
     HOLDERS_FIELD_NUMBER: _ClassVar[int]
     WAITERS_FIELD_NUMBER: _ClassVar[int]
     NODES_FIELD_NUMBER: _ClassVar[int]
     LIMIT_FIELD_NUMBER: _ClassVar[int]
-    HOLDER_FIELD_NUMBER: _ClassVar[int]
     name: str
     holders: _containers.RepeatedCompositeFieldContainer[Holder]
     waiters: int
     nodes: _containers.RepeatedScalarFieldContainer[int]
     limit: int
-    holder: Holder
-    def __init__(self, name: _Optional[str] = ..., holders: _Optional[_Iterable[_Union[Holder, _Mapping]]] = ..., waiters: _Optional[int] = ..., nodes: _Optional[_Iterable[int]] = ..., limit: _Optional[int] = ..., holder: _Optional[_Union[Holder, _Mapping]] = ...) -> None: ...
+    def __init__(self, name: _Optional[str] = ..., holders: _Optional[_Iterable[_Union[Holder, _Mapping]]] = ..., waiters: _Optional[int] = ..., nodes: _Optional[_Iterable[int]] = ..., limit: _Optional[int] = ...) -> None: ...
 
 class AcquireRequest(_message.Message):
     __slots__ = ("name", "owner", "ttl", "wait_timeout", "attributes", "limit", "shared", "min_hold", "lost_delay", "rank")

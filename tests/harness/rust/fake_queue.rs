@@ -8,9 +8,9 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use futures::StreamExt as _;
 use futures::channel::mpsc::{UnboundedSender, unbounded};
 use futures::stream::{self, BoxStream};
+use futures::{StreamExt as _, TryStreamExt as _};
 use majorityd::proto::v1;
 use majorityd::proto::v1::consume_request::Command;
 use majorityd::proto::v1::consume_response::{Event, Lost, Settled, settled};
@@ -235,6 +235,12 @@ struct Shared(Arc<FakeQueue>);
 
 type Say = UnboundedSender<Result<v1::ConsumeResponse, Status>>;
 
+fn commands_in(message: v1::ConsumeRequest) -> BoxStream<'static, Result<Command, Status>> {
+    let acks = message.acks.into_iter().map(Command::Ack);
+    let nacks = message.nacks.into_iter().map(Command::Nack);
+    stream::iter(message.command.into_iter().chain(acks).chain(nacks).map(Ok)).boxed()
+}
+
 impl Shared {
     async fn consume(self, mut commands: Streaming<v1::ConsumeRequest>, say: Say) {
         let first = commands.message().await.ok().flatten().and_then(|first| first.command);
@@ -242,6 +248,7 @@ impl Shared {
         assert!(open.client_extends, "behind a proxy, a frozen worker would keep its items");
         let most = usize::try_from(open.max_in_flight.unwrap_or(1)).unwrap();
         let hears_late = self.0.hears_late.load(Ordering::SeqCst);
+        let commands = commands.map_ok(commands_in).try_flatten().boxed();
         let commands = commands.map(Some).chain(stream::iter([None])).then(async |command| {
             if hears_late {
                 let clock = majorityd::runtime::system::runtime().clock;
@@ -277,7 +284,7 @@ impl Shared {
                 }
                 command = commands.next() => match command {
                     Some(Ok(command)) => {
-                        let (lease, nack) = match command.command.unwrap() {
+                        let (lease, nack) = match command {
                             Command::Ack(lease) => (lease, None),
                             Command::Nack(nack) => {
                                 let lease = v1::ItemLease { id: nack.id.clone(), lease_id: nack.lease_id.clone() };

@@ -1,8 +1,5 @@
 //! [`Commands`]: the messages that a worker sends on its `Consume` stream.
 
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
-
 use futures::channel::mpsc;
 use futures::{Stream, StreamExt as _, stream};
 
@@ -17,7 +14,6 @@ const BATCH_BYTES_MAX: usize = 4 << 10;
 /// Dropping it closes this side of the stream, behind the commands that wait.
 pub(super) struct Commands {
     sender: mpsc::Sender<Command>,
-    has_batches: Arc<AtomicBool>,
 }
 
 impl Commands {
@@ -27,26 +23,19 @@ impl Commands {
         let capacity = usize::try_from(open.max_in_flight.unwrap_or(1)).unwrap_or(1) + 1;
         let (mut sender, receiver) = mpsc::channel(capacity);
         sender.try_send(Command::Open(open)).expect("a new channel has space");
-        let has_batches = Arc::new(AtomicBool::new(false));
-        let commands = Self { sender, has_batches: has_batches.clone() };
         let messages = receiver
             .ready_chunks(capacity.min(BATCH_COMMANDS_MAX))
-            .flat_map(move |waiting| stream::iter(pack(waiting, has_batches.load(Ordering::Relaxed))));
-        (commands, messages)
+            .flat_map(|waiting| stream::iter(pack(waiting)));
+        (Self { sender }, messages)
     }
 
     /// Returns false if there is no space, or the stream has ended.
     pub(super) fn send(&mut self, command: Command) -> bool {
         self.sender.try_send(command).is_ok()
     }
-
-    /// Call this when the daemon has sent a batch. Earlier daemons end the stream when they get one.
-    pub(super) fn allow_batches(&self) {
-        self.has_batches.store(true, Ordering::Relaxed);
-    }
 }
 
-fn pack(commands: Vec<Command>, has_batches: bool) -> Vec<v1::ConsumeRequest> {
+fn pack(commands: Vec<Command>) -> Vec<v1::ConsumeRequest> {
     let mut messages = Vec::new();
     let mut batch = v1::ConsumeRequest::default();
     // A command is as long in a list as by itself.
@@ -58,9 +47,9 @@ fn pack(commands: Vec<Command>, has_batches: bool) -> Vec<v1::ConsumeRequest> {
             bytes = 0;
         }
         match command {
-            Command::Ack(lease) if has_batches => batch.acks.push(lease),
-            Command::Nack(nack) if has_batches => batch.nacks.push(nack),
-            Command::Open(_) | Command::Ack(_) | Command::Nack(_) => {
+            Command::Ack(lease) => batch.acks.push(lease),
+            Command::Nack(nack) => batch.nacks.push(nack),
+            Command::Open(_) => {
                 messages.push(v1::ConsumeRequest { command: Some(command), ..Default::default() });
                 continue;
             }
@@ -79,14 +68,11 @@ mod tests {
     use super::*;
 
     /// The messages behind the first, if these commands wait together.
-    fn sent(waiting: Vec<Command>, has_batches: bool) -> Vec<v1::ConsumeRequest> {
+    fn sent(waiting: Vec<Command>) -> Vec<v1::ConsumeRequest> {
         let (mut commands, messages) =
             Commands::new(Open { max_in_flight: Some(1_000), ..Default::default() });
         let mut messages = messages.boxed();
         assert!(matches!(messages.next().now_or_never().flatten().unwrap().command, Some(Command::Open(_))));
-        if has_batches {
-            commands.allow_batches();
-        }
         waiting.into_iter().for_each(|command| assert!(commands.send(command)));
         // The stream stays open, so this shows that no command waits for another.
         std::iter::from_fn(|| messages.next().now_or_never().flatten()).collect()
@@ -105,16 +91,14 @@ mod tests {
     }
 
     #[test]
-    fn commands_travel_alone_until_the_daemon_sends_a_batch() {
-        let alone: Vec<_> = sent(vec![ack(), nack(1)], false).into_iter().map(|sent| sent.command).collect();
-        assert_eq!(alone, [Some(ack()), Some(nack(1))]);
-        assert_eq!(counts(&sent(vec![ack(), nack(1), ack()], true)), [(2, 1)]);
+    fn waiting_commands_travel_together() {
+        assert_eq!(counts(&sent(vec![ack(), nack(1), ack()])), [(2, 1)]);
     }
 
     #[test]
     fn batches_keep_to_their_limits() {
-        assert_eq!(counts(&sent(vec![ack(); 300], true)), [(128, 0), (128, 0), (44, 0)]);
-        let long = sent(vec![ack(), nack(5_000), nack(2_000), nack(2_000), nack(2_000)], true);
+        assert_eq!(counts(&sent(vec![ack(); 300])), [(128, 0), (128, 0), (44, 0)]);
+        let long = sent(vec![ack(), nack(5_000), nack(2_000), nack(2_000), nack(2_000)]);
         assert_eq!(counts(&long), [(1, 0), (0, 1), (0, 2), (0, 1)]);
         assert!(long[2].encoded_len() <= BATCH_BYTES_MAX);
     }

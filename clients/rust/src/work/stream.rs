@@ -147,10 +147,7 @@ impl OpenStream {
                 None => self.events.message().await?,
             };
             let message = message.ok_or_else(|| Status::unavailable("the daemon ended the stream"))?;
-            if !message.batch.is_empty() {
-                self.commands.iter().for_each(Commands::allow_batches);
-                self.unread.extend(message.batch);
-            }
+            self.unread.extend(message.batch);
             // Heartbeats have no event, and a newer daemon may send events that this version does not know.
             if let Some(event) = message.event {
                 return Ok(event);

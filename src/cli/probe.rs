@@ -63,9 +63,6 @@ impl ProbeArgs {
                 Either::Left((Ok(_), _)) => {
                     format!("the daemon at {address} is not ready: its log and `majorityd status` say why")
                 }
-                Either::Left((Err(status), _)) if status.code() == tonic::Code::NotFound => {
-                    format!("the daemon at {address} is too old for this probe: upgrade it")
-                }
                 Either::Left((Err(status), _)) => explain(&status, address),
                 Either::Right(_) => {
                     format!(

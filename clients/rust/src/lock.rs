@@ -414,7 +414,7 @@ type Acquired = (Option<Streaming<v1::HoldResponse>>, v1::JointLease);
 struct Waiter<'a> {
     runtime: &'a Runtime,
     give_up_at: Moment,
-    /// Keeps the client's turn in the next call. Zero from a daemon that has no ranks.
+    /// Keeps the client's turn in the next call.
     rank: Option<u64>,
     /// The position that was reported last.
     position: Option<u32>,
@@ -507,8 +507,7 @@ impl Waiter<'_> {
                 Some(Event::Acquired(lease)) => return Ok((Some(stream), joint(lease))),
                 Some(Event::Waiting(Waiting { position, rank, out_of_memory })) => {
                     self.is_queued = true;
-                    // Not in place of a rank from an earlier daemon.
-                    self.rank = self.rank.filter(|rank| *rank != 0).or(Some(rank));
+                    self.rank.get_or_insert(rank);
                     if out_of_memory {
                         self.report_lack_of_memory(daemons, &name, on_event);
                     } else if self.position.is_none_or(|before| position < before) {

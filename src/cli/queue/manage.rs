@@ -1,7 +1,7 @@
 //! The subcommands of `majorityd queue` for whole queues: `get`, `ls`, `configure`, `pause`,
 //! `resume`, `purge` and `delete`.
 
-use clap::Args;
+use clap::{Args, ValueEnum as _};
 use majorityd_command::failure::Failed;
 use majorityd_command::output::{Output, print_line, printable};
 
@@ -117,15 +117,14 @@ impl Configure {
 
 impl Purge {
     pub(super) async fn run(self, daemons: &mut Daemons, output: Output) -> Result<End, Failed> {
-        // `ready` includes `blocked`, which earlier daemons would refuse.
-        let all = [State::Ready, State::Delayed, State::Leased, State::Dead];
-        let states = if self.states.is_empty() { &all[..] } else { &self.states };
+        let states = if self.states.is_empty() { State::value_variants() } else { &self.states };
         let states = states.iter().map(|state| state.proto()).collect();
         let message = v1::PurgeRequest { queue: self.queue.clone(), states, forget_ids: self.forget_ids };
         let call = |mut client: QueueStub, message| async move { client.purge(message).await };
         let answer = sweep(daemons, &self.queue, message, call).await?;
         output.print(answer, |answer| format!("{} deleted", answer.purged));
-        Ok(confirm_forgetting(self.forget_ids, answer.forgotten, output))
+        print_forgotten(answer.forgotten, output);
+        Ok(End::Done)
     }
 }
 
@@ -137,19 +136,13 @@ impl Delete {
         output.print(answer, |answer| {
             format!("deleted the queue {:?} with {} items", printable(&self.queue), answer.items)
         });
-        Ok(confirm_forgetting(self.forget_ids, answer.forgotten, output))
+        print_forgotten(answer.forgotten, output);
+        Ok(End::Done)
     }
 }
 
-fn confirm_forgetting(was_asked: bool, forgotten: Option<u64>, output: Output) -> End {
-    match (forgotten, output) {
-        (None, _) if was_asked => {
-            return End::Refused(
-                "the ids were kept: repeat this command at a daemon of version 1.1 or later".to_owned(),
-            );
-        }
-        (Some(count), Output::Text) => print_line(&format!("{count} done items forgotten")),
-        (None, _) | (Some(_), Output::Json) => {}
+fn print_forgotten(forgotten: Option<u64>, output: Output) {
+    if let (Some(count), Output::Text) = (forgotten, output) {
+        print_line(&format!("{count} done items forgotten"));
     }
-    End::Done
 }

@@ -8,7 +8,6 @@ use majorityd_command::connect::ClientFlags;
 use majorityd_command::exit_code::EXIT_OK;
 use majorityd_command::failure::Failed;
 use majorityd_command::output::{Output, printable, table, text_of};
-use tonic::Status;
 
 use super::put::ItemFlags;
 use super::show::{attributes, block, setting, time};
@@ -220,11 +219,6 @@ impl Put {
         };
         let call = |mut client: ScheduleStub, message| async move { client.put_schedule(message).await };
         let answer = daemons.ask(Daemons::schedules, message, CALL_TIMEOUT, call).await?;
-        if self.skip_overlapping && !answer.schedule.as_ref().is_some_and(|stored| stored.skip_overlapping) {
-            let problem = "the schedule is stored, but without --skip-overlapping: upgrade the daemons to 0.5 \
-                or later, and put it again";
-            return Err(Status::failed_precondition(problem).into());
-        }
         print_warnings(&answer.schedule);
         output.print(answer, |answer| schedule_text(answer.schedule));
         Ok(())

@@ -196,8 +196,6 @@ fn start_or_guard(argument: Option<&OsStr>) -> io::Result<()> {
         rustix::process::setsid()?;
         return itself("run").spawn().map(|_| ());
     }
-    // An earlier version has not blocked them.
-    SigSet::all().thread_block()?;
     let origin = std::env::var(ORIGIN).ok().and_then(|origin| Process::decode(&origin));
     Guard::new(&*system::clock(), origin).run()
 }

@@ -11,7 +11,6 @@ use tonic::Status;
 
 use super::caller::{TIMEOUT, inner, starting_at};
 use super::checks::items::DONE_RETENTION;
-use super::judge::Guarantee;
 use super::run::Run;
 
 /// The queues of a run.
@@ -25,10 +24,8 @@ const START_WITHIN: Duration = Duration::from_secs(10);
 const REMOVE_WITHIN: Duration = Duration::from_secs(60);
 const PAUSE: Duration = Duration::from_millis(200);
 
-/// The features of the cluster that the clients may use.
+/// The times that the settings of the daemons allow.
 pub struct Space {
-    /// Whether it has groups and effects.
-    pub has_workflows: bool,
     /// `None` if the daemons allow no TTL that is long enough.
     pub key_ttl: Option<prost_types::Duration>,
     /// A little shorter than the TTL of the run, if the daemons allow that. So an extension shows in the lock.
@@ -89,13 +86,8 @@ impl Space {
         let touched = allow(inner(daemons.keys().touch(request(touch, TIMEOUT))).await, Reason::InvalidTtl)?;
 
         configure(run, daemons, DELAYS).await?;
-        let has_workflows = configure(run, daemons, ITEMS).await?;
-        for guarantee in
-            [Guarantee::GroupOrder, Guarantee::EffectsOnce].into_iter().filter(|_| !has_workflows)
-        {
-            run.judge.doubt(guarantee, "needs level 3; see `majorityd cluster upgrade`");
-        }
-        Ok(Self { has_workflows, key_ttl: touched.and(key_ttl), short_ttl })
+        configure(run, daemons, ITEMS).await?;
+        Ok(Self { key_ttl: touched.and(key_ttl), short_ttl })
     }
 
     /// The request that writes a key of the run.
@@ -109,22 +101,17 @@ impl Space {
     }
 }
 
-/// Returns whether the cluster has workflows. They came with `idle_expiry`, which earlier daemons ignore.
-async fn configure(run: &Run, daemons: &Daemons, queue: &str) -> Result<bool, Status> {
-    let plain = v1::ConfigureQueueRequest {
+async fn configure(run: &Run, daemons: &Daemons, queue: &str) -> Result<(), Status> {
+    let message = v1::ConfigureQueueRequest {
         queue: run.name(queue),
         max_attempts: Some(0),
         backoff_min: Some(to_proto(Duration::ZERO)),
         backoff_max: Some(to_proto(Duration::ZERO)),
         done_retention: Some(to_proto(DONE_RETENTION)),
+        idle_expiry: Some(to_proto(LEFT_FOR)),
         ..Default::default()
     };
-    let send = async |message| inner(daemons.queues().configure_queue(request(message, TIMEOUT))).await;
-    let expiring = v1::ConfigureQueueRequest { idle_expiry: Some(to_proto(LEFT_FOR)), ..plain.clone() };
-    match allow(send(expiring).await, Reason::LevelTooLow)? {
-        Some(answer) => Ok(answer.settings.is_some_and(|settings| settings.idle_expiry.is_some())),
-        None => send(plain).await.map(|_| false),
-    }
+    inner(daemons.queues().configure_queue(request(message, TIMEOUT))).await.map(drop)
 }
 
 /// `None` if the call was refused for this reason.

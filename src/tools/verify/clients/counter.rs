@@ -1,6 +1,6 @@
 //! Clients that add to one counter through all daemons.
 //!
-//! They repeat no increment. Below level 9, a busy key may forget a request, and count its repeat again.
+//! They repeat no increment. A busy key may forget an id that is not numbered, and count its repeat again.
 
 use std::cell::RefCell;
 use std::rc::Rc;

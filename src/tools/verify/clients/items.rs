@@ -52,9 +52,8 @@ pub async fn flow(
     };
     // Each producer but the first has a group.
     let producers = producers.into_iter().enumerate();
-    let producers = producers.map(|(number, caller)| {
-        flow.produce(caller, Some(number).filter(|number| *number > 0 && space.has_workflows))
-    });
+    let producers =
+        producers.map(|(number, caller)| flow.produce(caller, Some(number).filter(|number| *number > 0)));
     futures::join!(
         future::join_all(producers),
         future::join_all(consumers.into_iter().map(|caller| flow.consume(caller))),
@@ -76,7 +75,7 @@ impl Flow<'_> {
                 continue;
             }
             caller.pace().await;
-            let has_effect = self.space.has_workflows && caller.random.bool();
+            let has_effect = caller.random.bool();
             let number = self.check.borrow_mut().begin_put(group, has_effect, run.now());
             let item = v1::NewItem {
                 id: Some(number.to_string()),
@@ -221,9 +220,6 @@ impl Flow<'_> {
     }
 
     async fn count_effects(&self, caller: &mut Caller<'_>) {
-        if !self.space.has_workflows {
-            return;
-        }
         caller.pace().await;
         let floor = self.check.borrow().effects_floor();
         if let (Outcome::Done(found), call) = caller.call(v1::GetRequest { key: self.counter.clone() }).await

@@ -90,8 +90,7 @@ fn parse_period(text: &str) -> Result<Duration, String> {
 ///
 /// * `2027-03-28T00:30:00.000Z single`: when `once` was called for the run. There was no other call
 ///   since, except those of other hosts.
-/// * `2027-03-28T00:30:00.000Z`: there was one. Earlier versions write this form, with the start of
-///   the period. They compare the whole text with the start of their period, in both forms.
+/// * `2027-03-28T00:30:00.000Z`: there was one. The time may also be the start of the period.
 #[derive(Debug, PartialEq, Eq)]
 struct LastRun {
     /// Since 1970.
@@ -119,7 +118,6 @@ impl LastRun {
         Some(Self { called_at, is_single })
     }
 
-    /// In a form that sorts by time.
     fn text(&self) -> String {
         let time = humantime::format_rfc3339_millis(SystemTime::UNIX_EPOCH + self.called_at);
         format!("{time}{}", if self.is_single { SINGLE } else { "" })
@@ -334,16 +332,19 @@ mod tests {
     }
 
     #[test]
-    fn hosts_with_an_earlier_version_share_the_key() {
+    fn stored_time_may_be_the_start_of_the_period() {
         let day = Duration::from_secs(DAY);
         let call = Duration::from_secs(at("2027-03-28T23:30:00"));
-        // The earlier version wrote the start of the period. The rest of it is done.
+        // The rest of that period is done.
         let last = LastRun::parse(b"2027-03-28T00:00:00.000Z").unwrap();
         assert_eq!((last.turn(call, day), last.turn(call + day / 24, day)), (Turn::Done, Turn::Run));
-        // It finds its period done if the text is not lower than the start.
+    }
+
+    #[test]
+    fn last_run_is_read_as_written() {
+        let call = Duration::from_secs(at("2027-03-28T23:30:00"));
         for is_single in [true, false] {
             let run = LastRun { called_at: call, is_single };
-            assert!(*run.text() >= *"2027-03-28T00:00:00.000Z" && *run.text() < *"2027-03-29T00:00:00.000Z");
             assert_eq!(LastRun::parse(run.text().as_bytes()), Some(run));
         }
     }

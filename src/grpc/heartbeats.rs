@@ -1,7 +1,7 @@
 //! Signs of life on streams that have nothing to send. Proxies cut silent streams, and pings of HTTP/2 don't
 //! count: they end at the proxy.
 //!
-//! A client has to ask for them. Earlier clients would misread a message without an event.
+//! A client has to ask for them, because it may not expect a message without an event.
 
 use std::task::Poll;
 use std::time::Duration;

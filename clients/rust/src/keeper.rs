@@ -180,7 +180,7 @@ impl Keeper {
         match lost.reason() {
             v1::LostReason::Replaced => (self.on_event)(LockEvent::TakenOver),
             v1::LostReason::Forced => (self.on_event)(LockEvent::ForceReleased),
-            // An earlier daemon says so if it could not extend the lease. Only an extension finds out.
+            // An expired lease can be extended until another client gets the lock. Only an extension finds out.
             v1::LostReason::Expired | v1::LostReason::Unspecified => return false,
         }
         true

@@ -98,7 +98,7 @@ impl Client {
     /// fence. While daemons fail, it calls each once. After an unknown outcome, it calls each once more.
     ///
     /// A request without a `request_id` gets a numbered one, and is applied at most once. With an id of your own,
-    /// or if the call began below level 9, the key recognizes a repeat only among its last 128 requests.
+    /// the key recognizes a repeat only among its last 128 requests.
     ///
     /// # Errors
     /// If the error has the reason `OUTCOME_UNKNOWN` or `INTERNAL_ERROR`, or no reason, the write may have been

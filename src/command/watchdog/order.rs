@@ -6,7 +6,7 @@ use crate::descendants::Known;
 use crate::process_table::ProcessId;
 
 /// Four numbers: the mark of the command, the kind of order with a process id, and two that depend on the kind. Writes
-/// to a pipe are not divided up to 512 bytes. On macOS, the watchdog of an earlier version can be this binary.
+/// to a pipe are not divided up to 512 bytes. On macOS, a command of the last release can start this binary as its watchdog.
 pub(super) const ORDER_BYTES: usize = 32;
 
 const WATCH: u64 = 0;

@@ -65,7 +65,7 @@ fn record(record: BackupRecord, now_unix_ms: u64) -> Record {
             Record::Lock(v1::BackupLock { name: name.as_str().to_owned(), highest_token: token.get() })
         }
         BackupRecord::Schedule(name, stored) => {
-            // Earlier versions would refuse the field.
+            // Warnings are advice, not data.
             Record::Schedule(v1::Schedule { warnings: Vec::new(), ..schedule::view(&name, stored) })
         }
         BackupRecord::Queue(name, options) => Record::Queue(v1::BackupQueue {

@@ -25,7 +25,7 @@ pub async fn ack_then(call: Call<'_>, request: v1::AckThenRequest) -> Result<v1:
     let id = lease.id.clone();
     let acked = call.api.workflows.ack_then(&queue, lease, effects, result, call.deadline()).await;
     let Acked { settled, effects, is_pending } = acked.map_err(failed)?;
-    // Programs that were written for 0.4 take an answer to mean that the effects have happened.
+    // Unless it says otherwise, a client takes an answer to mean that the effects have happened.
     if is_pending && !allows_pending {
         return Err(failed(WorkflowError::EffectsPending { queue, id }));
     }

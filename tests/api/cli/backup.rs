@@ -126,7 +126,7 @@ fn endings_survive() {
     };
     let mut records = Vec::from(["ACKED", "CANCELLED", "PURGED", "EXPIRED", "REMOVED"].map(done));
     records[0]["item"]["leftOutEffects"] = json!([0, 15]);
-    // As earlier versions wrote it.
+    // A file may lack the ending.
     records.push(item("earlier", "DONE", json!({"text": "", "attempts": 1, "dueTime": later()})));
     let daemon = daemon();
     assert_eq!(import(&daemon, file_of(&records), &[]).0, 0);

@@ -66,7 +66,7 @@ fn call_is_due_after_most_of_the_period_unless_calls_come_often() {
         || told(stage.command(&["once", "job", "--every", &every, "--", "echo", "ran"]).output().unwrap());
     set(&format!("{} single", last(65)));
     assert_eq!(job(), (0, "ran\n".to_owned(), String::new()));
-    // An earlier version wrote this, or calls come more often than runs.
+    // Calls come more often than runs.
     set(&last(65));
     assert_eq!(job(), (0, String::new(), String::new()));
     // This call shows that they do.

@@ -29,7 +29,7 @@ fn misread_times_are_explained_on_stderr() {
         let warning = r#"majorityd: warning: schedule "s": "*/90" does not mean every 90 minutes"#;
         assert!(run(command).1.starts_with(warning));
     }
-    assert!(!run(command(&daemon, "export")).0.contains("warnings"), "earlier versions refuse the field");
+    assert!(!run(command(&daemon, "export")).0.contains("warnings"), "warnings are no data");
     expect(put("0 22-5 * * *"), 64, r#"a range can't run backwards: write "22-23,0-5""#);
     for (line, expected) in [
         ("schedule put s --queue q --every 5M", r#"--every "5M" is read as 152days 4h 48m: M means months"#),

@@ -8,8 +8,7 @@
 //!                                +-------> item is delivered again <----+
 //! ```
 //!
-//! If a lease expires by the worker's own clock, the worker gives the item up and returns it: after a
-//! pause of this process, an earlier daemon may still extend the lease.
+//! If a lease expires by the worker's own clock, the worker gives the item up and returns it.
 //!
 //! One task does everything: it waits for the stream, for answers to calls and for handlers, and
 //! checks all leases every [`CHECK_INTERVAL`].
@@ -17,7 +16,7 @@
 //! The worker extends its leases itself, by calls, and counts them as [`lease`] says. So a frozen
 //! worker loses its items, also behind a proxy that answers the daemon's pings. That costs one call per
 //! third of a lease for all handlers together, and one for an item that arrives after a long
-//! silence. Earlier daemons also extend the leases of items in flight on a stream.
+//! silence.
 //!
 //! When the stream breaks, handlers continue while calls to any daemon extend their leases, and
 //! their results are sent in calls. Items that arrive on a new stream wait until there is room for
@@ -377,8 +376,7 @@ where
     }
 
     /// Returns an item that no handler works on any more, for the time when its lease expires, as far
-    /// as this worker knows. Otherwise an earlier daemon would extend the lease for as long as the item is in
-    /// flight on the stream.
+    /// as this worker knows. So an item that was never started uses no attempt.
     fn give_up(&mut self, key: &Key) {
         let Some(job) = self.jobs.get(key) else { return };
         if job.is_lost() {
@@ -557,7 +555,7 @@ where
                 was_done,
             });
         }
-        // The item may still be in flight on its stream. Then an earlier daemon extends the lease until the stream ends.
+        // The item may still be in flight on its stream. There it would take the place of another one.
         if job.stream == self.streams && self.stop.is_none() && self.stream.is_open() {
             self.leave_stream();
             self.stream = ItemStream::Paused { open_at: now };

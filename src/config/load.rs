@@ -428,7 +428,7 @@ fn try_files(settings: &Settings) -> Vec<Problem> {
                 let wrong = Rules::parse(&text).err().map(|BadRules(wrong)| wrong).unwrap_or_default();
                 wrong.into_iter().for_each(|rule| files.push("access.file", path, rule));
             }
-            Err(rule) => files.push("access.file", path, rule.to_owned()),
+            Err(rule) => files.push("access.file", path, rule),
         }
     }
     files.problems

@@ -7,9 +7,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use majorityd_client::tls::{Part, Unfit, certificates, in_words, sections, unfit};
+use majorityd_client::tls::{Part, Unfit, certificates, sections, unfit};
 use rustls::client::danger::HandshakeSignatureValid;
-use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, CertificateRevocationListDer, UnixTime};
 use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
 use rustls::{CertificateError, DigitallySignedStruct, DistinguishedName, Error, SignatureScheme};
@@ -47,8 +46,7 @@ impl Revocations {
     pub fn parse(pem: &[u8]) -> Result<Self, Unfit> {
         let of = |rule: String| unfit(Part::Revoked, rule);
         let mut by_issuer = BTreeMap::<_, Vec<List>>::new();
-        for der in CertificateRevocationListDer::pem_slice_iter(&sections(pem).map_err(of)?) {
-            let der = der.map_err(|error| of(format!("must be lists in PEM: {}", in_words(&error))))?;
+        for der in sections(pem).map_err(of)? {
             let (issuer, list) = List::parse(der).map_err(of)?;
             let lists = by_issuer.entry(issuer).or_default();
             if !lists.iter().any(|other| other.replaces(&list)) {

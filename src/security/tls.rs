@@ -411,8 +411,8 @@ mod tests {
         let [old, new] = [(); 2].map(|()| Authority::new());
         let joints: [fn(&[String]) -> String; 3] = [
             |parts| parts.concat(),
-            |parts| parts.iter().map(|part| part.trim_end()).collect(),
-            |parts| parts.iter().map(|part| format!("\u{feff}  {}", part.replace('\n', "\r\n  "))).collect(),
+            |parts| parts.join("# -----BEGIN X509 CRL-----\nIssuer: Főtanúsítvány\n\n"),
+            |parts| parts.iter().map(|part| format!("\u{feff}{}", part.replace('\n', "\r\n"))).collect(),
         ];
         let daily = Vec::from_iter((2..40).map(|day| old.list(&Vec::from_iter(2..day))));
         for (lists, expected, warnings) in [
@@ -433,6 +433,47 @@ mod tests {
                 let found =
                     crate::security::revocations::warnings(authorities.as_bytes(), Some(lists.as_bytes()));
                 assert_eq!(found.len(), warnings, "{found:?}");
+            }
+        }
+    }
+
+    #[test]
+    fn file_is_refused_if_the_parser_would_skip_a_part() {
+        let (certificate, key) = made(&["a.example"]);
+        let [old, new] = [(); 2].map(|()| Authority::new());
+        let authorities = [old.issuer.pem(), new.issuer.pem()];
+        let lists = [old.list(&[]), old.list(&[1])];
+        let utf_16 = |text: &str, order: fn(u16) -> [u8; 2]| -> Vec<u8> {
+            format!("\u{feff}{text}").encode_utf16().flat_map(order).collect()
+        };
+        let little = |text| utf_16(text, u16::to_le_bytes);
+        for (part, [first, second]) in [(Part::Authorities, &authorities), (Part::Revoked, &lists)] {
+            let cut = &second[..second.len() / 2];
+            let unknown = "-----BEGIN DH PARAMETERS-----\nAAAA\n-----END DH PARAMETERS-----\n";
+            let files: [(Vec<u8>, &str); _] = [
+                (format!("{}{second}", first.trim_end()).into(), "before -----BEGIN"),
+                (format!("{}\u{feff}{second}", first.trim_end()).into(), "before -----BEGIN"),
+                (format!("{first}  {}", second.replace('\n', "\n  ")).into(), "before -----BEGIN"),
+                (format!("{first}{second:?}").into(), "before -----BEGIN"),
+                (format!("{first}# comment{second}").into(), "has no start"),
+                (format!("{first}{cut}").into(), "has no end"),
+                (format!("{first}{cut}\n{unknown}").into(), "has no end"),
+                (format!("{first}{}{unknown}", second.replace("END ", "END OF ")).into(), "has no end"),
+                ([first.as_bytes(), &little(second)].concat(), "UTF-16"),
+                ([&little(first), second.as_bytes()].concat(), "UTF-16"),
+                ([little(first), utf_16(second, u16::to_be_bytes)].concat(), "UTF-16"),
+                ([first.as_bytes(), &old.client].concat(), "DER"),
+                ([&little(first), &*old.client].concat(), "DER"),
+            ];
+            for (file, cause) in files {
+                let mut clients = clients(&authorities[0], Some(&lists[0]));
+                if part == Part::Revoked {
+                    clients.revoked = Some(&file);
+                } else {
+                    clients.authorities = &file;
+                }
+                let found = server(certificate.as_bytes(), key.as_bytes(), Some(clients)).err().expect(cause);
+                assert!(found[0].part == part && found[0].rule.contains(cause), "{cause}: {found:?}");
             }
         }
     }

@@ -67,6 +67,7 @@ const DAEMON: Modules = &[
                 "client::item_error",
                 "client::reason",
                 "client::recovery_id",
+                "client::text",
                 "config::NodeAddress",
                 "consensus::register::RegisterError",
                 "consensus::register::leases::Recovering",

@@ -10,6 +10,7 @@ use tonic::transport::{Certificate, ClientTlsConfig, Endpoint, Identity};
 use tonic::{Request, Status};
 
 use super::error::ClientError;
+use crate::text::normalize;
 use crate::tls::{self, Part, Unfit};
 
 /// TLS settings for `https://` endpoints, and the client's token. Certificates and keys are PEM
@@ -71,18 +72,16 @@ impl Security {
     /// The TLS settings, or which of them are invalid.
     pub fn tls_config(&self) -> Result<ClientTlsConfig, Vec<Unfit>> {
         let mut config = ClientTlsConfig::new();
-        // Only for files that have passed their check.
-        let normal = |pem| tls::sections(pem).unwrap_or_default();
         config = match &self.authorities {
             Some(pem) => {
                 tls::roots(pem).map_err(|unfit| vec![unfit])?;
-                config.ca_certificate(Certificate::from_pem(normal(pem)))
+                config.ca_certificate(Certificate::from_pem(normalize(pem)))
             }
             None => config.with_enabled_roots(),
         };
         if let Some(ClientCertificate { chain, key }) = &self.certificate {
             tls::pair(chain, key)?;
-            config = config.identity(Identity::from_pem(normal(chain), normal(key)));
+            config = config.identity(Identity::from_pem(normalize(chain), normalize(key)));
         }
         if let Some(name) = &self.server_name {
             config = config.domain_name(name);

@@ -93,71 +93,94 @@ pub fn unfit(part: Part, rule: String) -> Unfit {
 /// # Errors
 /// A description of the first problem.
 pub fn certificates(pem: &[u8]) -> Result<Vec<CertificateDer<'static>>, String> {
-    let read: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(&sections(pem)?).collect();
-    match read {
-        Ok(certificates) if certificates.is_empty() => {
-            Err("must have a certificate in PEM (-----BEGIN CERTIFICATE-----)".to_owned())
-        }
-        Ok(certificates) => Ok(certificates),
-        Err(error) => Err(format!("must be certificates in PEM: {}", in_words(&error))),
+    let certificates = sections(pem)?;
+    if certificates.is_empty() {
+        return Err("must have a certificate in PEM (-----BEGIN CERTIFICATE-----)".to_owned());
     }
-}
-
-/// A file in PEM with each line as the parser needs it. The parser silently skips a section that is indented, or that
-/// follows a byte order mark or a file without a last line end. Text between the sections is a comment.
-///
-/// # Errors
-/// A part of the file would still be skipped.
-pub fn sections(pem: &[u8]) -> Result<Vec<u8>, String> {
-    let text = String::from_utf8_lossy(&text::normalize(pem)).replace('\u{feff}', "");
-    if text.trim_end_matches(['\0', '\n']).contains(|c| c < '\t') {
-        return Err("must be PEM in UTF-8, but has binary data such as UTF-16 or DER".to_owned());
-    }
-    let mut normal = String::new();
-    let mut is_open = false;
-    for line in text.lines().map(str::trim).filter(|line| !line.starts_with('#')) {
-        let (before, start) = line
-            .find("-----BEGIN ")
-            .filter(|_| line.starts_with("-----"))
-            .map_or((line, ""), |at| line.split_at(at));
-        if before.starts_with("-----END ") && !std::mem::take(&mut is_open) {
-            return Err("must be PEM: a section has no start".to_owned());
-        }
-        if !start.is_empty() && std::mem::replace(&mut is_open, true) {
-            return Err("must be PEM: a section has no end".to_owned());
-        }
-        if let Some(label) = SKIPPED.iter().find(|label| start.contains(*label)) {
-            return Err(format!("has a section {label}, which can't be used: convert it to CERTIFICATE"));
-        }
-        normal.extend(
-            [before.trim(), start].iter().filter(|part| !part.is_empty()).flat_map(|part| [part, "\n"]),
-        );
-    }
-    Ok(normal.into_bytes())
+    Ok(certificates)
 }
 
 fn private_key(pem: &[u8]) -> Result<PrivateKeyDer<'static>, String> {
-    if pem.windows(ENCRYPTED.len()).any(|window| window == ENCRYPTED) {
+    if text::normalize(pem).windows(ENCRYPTED.len()).any(|window| window == ENCRYPTED) {
         return Err("must not be encrypted, because the daemon can't ask for a passphrase".to_owned());
     }
-    PrivateKeyDer::from_pem_slice(&sections(pem)?).map_err(|error| match error {
-        pem::Error::NoItemsFound => "must have a private key in PEM (-----BEGIN PRIVATE KEY-----)".to_owned(),
-        error => format!("must be a private key in PEM: {}", in_words(&error)),
-    })
+    let first = sections(pem)?.into_iter().next();
+    first.ok_or_else(|| "must have a private key in PEM (-----BEGIN PRIVATE KEY-----)".to_owned())
+}
+
+/// Parses all sections of one kind. Text between the sections is a comment.
+///
+/// # Errors
+/// A description of the first problem, also if the parser would skip a part of the file.
+pub fn sections<T: PemObject>(pem: &[u8]) -> Result<Vec<T>, String> {
+    let normal = text::normalize(pem);
+    let text = String::from_utf8_lossy(&normal);
+    check_encoding(pem, &text)?;
+    check_boundaries(&text)?;
+    let sections: Result<_, _> = T::pem_slice_iter(&normal).collect();
+    sections.map_err(|error| format!("must be PEM: {}", in_words(&error)))
+}
+
+/// The parser takes a part in DER, or in another encoding than the start of the file, for a comment.
+fn check_encoding(saved: &[u8], text: &str) -> Result<(), String> {
+    // Without its zeros, ASCII is the same in UTF-8 and UTF-16.
+    let narrow: Vec<u8> = saved.iter().copied().filter(|byte| *byte != 0).collect();
+    let starts = String::from_utf8_lossy(&narrow).matches(BEGIN).count();
+    if narrow.iter().any(|byte| *byte < b'\t') || starts != text.matches(BEGIN).count() {
+        return Err(
+            "has binary data such as DER, or a part in UTF-16: save all of it as PEM in UTF-8".to_owned()
+        );
+    }
+    Ok(())
+}
+
+/// The parser skips a section whose start is inside a line, whose end is missing, or whose label it does not know.
+fn check_boundaries(text: &str) -> Result<(), String> {
+    // The line and the label of the section that has not ended yet.
+    let mut open = None;
+    for (number, line) in (1..).zip(text.lines()).filter(|(_, line)| !line.trim_start().starts_with('#')) {
+        if line.rfind(BEGIN).is_some_and(|at| at > 0) {
+            return Err(format!(
+                "must be PEM: line {number} has spaces or text before -----BEGIN, which must start a line"
+            ));
+        }
+        match (open, line.strip_prefix(BEGIN)) {
+            (None, Some(label)) => {
+                if let Some(label) = SKIPPED.iter().find(|skipped| label.contains(*skipped)) {
+                    return Err(format!(
+                        "has a section {label} in line {number}, which can't be used: convert it to CERTIFICATE"
+                    ));
+                }
+                open = Some((number, label.trim_end()));
+            }
+            (None, None) if line.contains(END) => {
+                return Err(format!("must be PEM: the section that ends in line {number} has no start"));
+            }
+            (None, None) => {}
+            (Some(_), Some(_)) => break,
+            (Some((_, label)), None) => {
+                if line.strip_prefix(END).is_some_and(|rest| rest.starts_with(label)) {
+                    open = None;
+                }
+            }
+        }
+    }
+    open.map_or(Ok(()), |(number, _)| Err(format!("must be PEM: the section in line {number} has no end")))
 }
 
 /// Describes an error without the quoted bytes, which may be part of a key.
-pub fn in_words(error: &pem::Error) -> &'static str {
+fn in_words(error: &pem::Error) -> &'static str {
     match error {
         pem::Error::MissingSectionEnd { .. } => "a section has no end",
         pem::Error::IllegalSectionStart { .. } => "a section has an invalid start",
         pem::Error::Base64Decode(_) => "the content of a section is not base64",
         pem::Error::SectionTooLarge => "a section is too large",
-        pem::Error::NoItemsFound => "it has no section",
         _ => "it can't be read",
     }
 }
 
+const BEGIN: &str = "-----BEGIN ";
+const END: &str = "-----END ";
 /// The rule for a certificate that rustls can't parse.
 const UNUSABLE: &str = "has a certificate that is damaged or of an unsupported kind";
 /// The keys that ring can sign with.

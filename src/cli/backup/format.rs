@@ -1,23 +1,23 @@
 //! The lines of a backup file: a header, the records, and an end with their number and a checksum.
 //! `docs/reference/backup.md` describes them for users.
 
-use std::io::{self, BufRead, Read as _, Write};
+use std::io::{self, Read, Write};
 
 use majorityd_command::output::dynamic;
 use ring::digest::{Context, SHA256};
 use serde::{Deserialize, Serialize};
 
 use super::line;
-use crate::client::text::BYTE_ORDER_MARK;
+use crate::client::text::Lines;
 use crate::proto::v1;
 use crate::types::limits;
 
 /// Changes only if later versions can't keep the meaning of a field.
 const FORMAT: u32 = 1;
 /// JSON needs up to six characters for a byte of text.
-const LINE_BYTES_MAX: u64 = 7 * limits::VALUE_BYTES_CEILING as u64;
+const LINE_BYTES_MAX: usize = 7 * limits::VALUE_BYTES_CEILING;
 
-/// The first line and the last one. Version `1fd34dd` writes no checksum, and ignores both of its fields.
+/// The first line and the last one. The checksum may be absent from both.
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 enum Frame {
@@ -108,12 +108,10 @@ pub(super) enum FileError {
 }
 
 /// Finds the lines with records in a file.
-pub(super) struct BackupReader<R> {
-    input: R,
+pub(super) struct BackupReader<'a> {
+    lines: Lines<'a>,
     /// Accept any number of records, and any checksum.
     is_edited: bool,
-    /// The number of the line that was read last, from 1.
-    pub(super) line: u64,
     /// `None` before a header and after an end.
     open: Option<OpenBackup>,
     has_ended: bool,
@@ -125,9 +123,15 @@ struct OpenBackup {
     has_checksum: bool,
 }
 
-impl<R: BufRead> BackupReader<R> {
-    pub(super) fn new(input: R, is_edited: bool) -> Self {
-        Self { input, is_edited, line: 0, open: None, has_ended: false }
+impl<'a> BackupReader<'a> {
+    pub(super) fn new(input: impl Read + 'a, is_edited: bool) -> Result<Self, FileError> {
+        let lines = Lines::new(input, 64 << 10, LINE_BYTES_MAX).map_err(|error| FileError::Read(1, error))?;
+        Ok(Self { lines, is_edited, open: None, has_ended: false })
+    }
+
+    /// The number of the line that was read last, from 1.
+    pub(super) fn line(&self) -> u64 {
+        self.lines.number()
     }
 
     /// The text of the next record; `None` after a proper end. Several backups may follow each other.
@@ -152,7 +156,7 @@ impl<R: BufRead> BackupReader<R> {
                     open.has_checksum |= sha256.is_some();
                     if !self.is_edited {
                         open.check(records, sha256)
-                            .map_err(|problem| FileError::Changed(self.line, problem))?;
+                            .map_err(|problem| FileError::Changed(self.lines.number(), problem))?;
                     }
                     (self.open, self.has_ended) = (None, true);
                 }
@@ -163,7 +167,7 @@ impl<R: BufRead> BackupReader<R> {
                 }
             }
         }
-        if self.has_ended && self.open.is_none() { Ok(None) } else { Err(FileError::Incomplete(self.line)) }
+        if self.has_ended && self.open.is_none() { Ok(None) } else { Err(FileError::Incomplete(self.line())) }
     }
 
     /// Reads up to the end or the first error. Returns that only if it is in a backup with a checksum: no line
@@ -182,25 +186,20 @@ impl<R: BufRead> BackupReader<R> {
     /// The next line that is not empty, without white space around it.
     fn next_line(&mut self) -> Result<Option<Vec<u8>>, FileError> {
         loop {
-            let mut line = Vec::new();
-            let number = self.line + 1;
-            let read = self.input.by_ref().take(LINE_BYTES_MAX).read_until(b'\n', &mut line);
-            if read.map_err(|error| FileError::Read(number, error))? == 0 {
-                return Ok(None);
-            }
-            self.line = number;
-            if line.len() as u64 == LINE_BYTES_MAX {
-                return Err(self.invalid(format!("no record is as long as {LINE_BYTES_MAX} bytes")));
-            }
-            let text = line.strip_prefix(BYTE_ORDER_MARK).unwrap_or(&line).trim_ascii();
-            if !text.is_empty() {
-                return Ok(Some(text.to_vec()));
+            let number = self.line() + 1;
+            match self.lines.next_line() {
+                Ok(Some(line)) if line.trim_ascii().is_empty() => {}
+                Ok(line) => return Ok(line.map(|line| line.trim_ascii().to_vec())),
+                Err(error) if error.kind() == io::ErrorKind::FileTooLarge => {
+                    return Err(FileError::Invalid(number, format!("{error}, which no record has")));
+                }
+                Err(error) => return Err(FileError::Read(number, error)),
             }
         }
     }
 
     fn invalid(&self, problem: String) -> FileError {
-        FileError::Invalid(self.line, problem)
+        FileError::Invalid(self.line(), problem)
     }
 }
 
@@ -237,8 +236,8 @@ mod tests {
 
     /// Whether an import would store a record.
     fn is_imported(file: &[u8]) -> bool {
-        BackupReader::new(file, false).verify().is_ok()
-            && matches!(BackupReader::new(file, false).next(), Ok(Some(_)))
+        let reader = || BackupReader::new(file, false).unwrap();
+        reader().verify().is_ok() && matches!(reader().next(), Ok(Some(_)))
     }
 
     #[test]

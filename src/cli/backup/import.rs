@@ -1,8 +1,8 @@
 //! `majorityd import`.
 
 use std::collections::HashSet;
-use std::io::{BufRead, BufReader, Read};
-use std::path::PathBuf;
+use std::io::Read;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use clap::Args;
@@ -73,6 +73,8 @@ type Line = (u64, v1::BackupRecord);
 type Failure = (u8, String);
 
 struct Import {
+    /// The name of the input, for messages.
+    file: String,
     daemons: Daemons,
     overwrite: bool,
     total: v1::ImportResponse,
@@ -94,12 +96,12 @@ impl ImportArgs {
             }
         };
         let mut import = match self.client.connect() {
-            Ok(client) => Import::new(client.daemons(), self.overwrite),
+            Ok(client) => Import::new(&self.file, client.daemons(), self.overwrite),
             Err(code) => return code,
         };
         let input = if self.edited { Ok(Box::new(file) as Box<dyn Read>) } else { source::verified(file) };
-        let result = match input {
-            Ok(input) => import.all(BackupReader::new(BufReader::new(input), self.edited)).await,
+        let result = match input.and_then(|input| BackupReader::new(input, self.edited)) {
+            Ok(reader) => import.all(reader).await,
             Err(error) => Err(unverified(&error)),
         };
         import.counter.clear();
@@ -114,7 +116,7 @@ impl ImportArgs {
             Ok(()) if import.left_out.is_empty() => EXIT_OK,
             Ok(()) => EXIT_FAILURE,
             Err((code, message)) => {
-                eprintln!("majorityd: {message}");
+                eprintln!("majorityd: {}: {message}", import.file);
                 code
             }
         }
@@ -157,9 +159,10 @@ fn subject_of(record: &v1::BackupRecord) -> String {
 }
 
 impl Import {
-    fn new(daemons: Daemons, overwrite: bool) -> Self {
+    fn new(file: &Path, daemons: Daemons, overwrite: bool) -> Self {
+        let file = if file == source::STDIN { "stdin".to_owned() } else { format!("{file:?}") };
         let (total, left_out, advised) = Default::default();
-        Self { daemons, overwrite, total, left_out, advised, counter: RecordCounter::new() }
+        Self { file, daemons, overwrite, total, left_out, advised, counter: RecordCounter::new() }
     }
 
     fn print_summary(&self, output: Output) {
@@ -183,7 +186,7 @@ impl Import {
         }
     }
 
-    async fn all(&mut self, mut reader: BackupReader<impl BufRead>) -> Result<(), Failure> {
+    async fn all(&mut self, mut reader: BackupReader<'_>) -> Result<(), Failure> {
         let mut batch = Vec::new();
         let mut bytes = 0;
         loop {
@@ -197,7 +200,7 @@ impl Import {
             let problem = match line::record(&text) {
                 Ok(record) => {
                     bytes += record.encoded_len();
-                    batch.push((reader.line, record));
+                    batch.push((reader.line(), record));
                     None
                 }
                 Err(problem) => Some(problem),
@@ -209,7 +212,7 @@ impl Import {
                 self.counter.show(self.total.stored + self.total.existing + self.total.expired);
             }
             if let Some(problem) = problem {
-                self.leave_out(reader.line, &problem, "this line");
+                self.leave_out(reader.line(), &problem, "this line");
             }
         }
     }
@@ -241,7 +244,7 @@ impl Import {
 
     fn leave_out(&mut self, line: u64, problem: &str, subject: &str) {
         self.counter.clear();
-        eprintln!("majorityd: line {line}: {problem}\n  Left out: {subject}.");
+        eprintln!("majorityd: {}: line {line}: {problem}\n  Left out: {subject}.", self.file);
         self.left_out.push(line);
     }
 

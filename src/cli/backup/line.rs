@@ -12,21 +12,6 @@ use crate::proto::v1;
 static RECORD: LazyLock<MessageDescriptor> =
     LazyLock::new(|| dynamic(&v1::BackupRecord::default()).descriptor());
 
-/// The first bytes of files that people mistake for a backup, and what to do with them.
-const OTHER_FILES: [(&[u8], &str); 8] = [
-    (b"\x1f\x8b", "the file is compressed with gzip; unpack it first"),
-    (b"\x28\xb5\x2f\xfd", "the file is compressed with zstd; unpack it first"),
-    (b"\xfd7zXZ", "the file is compressed with xz; unpack it first"),
-    (b"BZh", "the file is compressed with bzip2; unpack it first"),
-    (b"PK\x03\x04", "the file is compressed with zip; unpack it first"),
-    (b"\xff\xfe", "the file is UTF-16; convert it to UTF-8"),
-    (b"\xfe\xff", "the file is UTF-16; convert it to UTF-8"),
-    (
-        b"REDIS0",
-        "this is a file of a Redis server, which only Redis reads; use a file from `majorityd export`",
-    ),
-];
-
 /// The record in a line.
 ///
 /// # Errors
@@ -48,9 +33,6 @@ pub(super) fn record(text: &[u8]) -> Result<v1::BackupRecord, String> {
 
 /// Why this line does not begin a backup.
 pub(super) fn not_a_header(text: &[u8]) -> String {
-    if let Some((_, advice)) = OTHER_FILES.iter().find(|(start, _)| text.starts_with(start)) {
-        return (*advice).to_owned();
-    }
     let expected = r#"this is not the first line of a backup, which is like {"backup":{"format":1}}"#;
     match object(text) {
         Ok(fields) => frame_problem(&fields).unwrap_or_else(|| expected.to_owned()),
@@ -74,7 +56,9 @@ fn object(text: &[u8]) -> Result<Map<String, Value>, String> {
         ([b'[', ..], _) => "each line must be one JSON object, not an array; convert it with `jq -c '.[]'`",
         (b"{", _) => "each JSON object must be on one line; convert the file with `jq -c .`",
         ([b'{', ..], Err(error)) => return Err(format!("the JSON is damaged at column {}", error.column())),
-        _ => "each line must be one JSON object",
+        _ => {
+            "each line must be one JSON object, as `majorityd export` writes it: in UTF-8, and not compressed"
+        }
     };
     Err(problem.to_owned())
 }
@@ -207,12 +191,10 @@ mod tests {
     }
 
     #[test]
-    fn only_compressed_files_are_called_compressed() {
+    fn problem_of_a_first_line_names_the_form() {
         for (line, expected) in [
-            (&b"\x1f\x8b\x08"[..], "compressed with gzip"),
-            (b"\x28\xb5\x2f\xfd", "compressed with zstd"),
-            (b"\xff\xfe{\0", "UTF-16"),
-            (b"REDIS0010", "a file of a Redis server"),
+            (&b"\x1f\x8b\x08"[..], "not compressed"),
+            (b"REDIS0010", "as `majorityd export` writes it"),
             (b"# last night", "can't have comments"),
             (br#"[{"backup":{"format":1}}]"#, "not an array"),
             (b"{", "on one line"),
@@ -223,7 +205,6 @@ mod tests {
         ] {
             let problem = not_a_header(line);
             assert!(problem.contains(expected), "{expected}: {problem}");
-            assert_eq!(problem.contains("unpack"), expected.contains("compressed"), "{problem}");
         }
     }
 }

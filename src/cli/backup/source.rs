@@ -1,19 +1,18 @@
 //! Opens the file of an import. The checksum is at its end, so it is read twice: no damaged value is stored.
 
 use std::fs::File;
-use std::io::{self, BufReader, Read, Seek as _, SeekFrom, Write as _};
+use std::io::{self, Read, Seek as _, SeekFrom, Write as _};
 use std::os::fd::AsFd as _;
 use std::path::Path;
 
 use super::format::{BackupReader, FileError};
 
-/// Opens a file, or stdin for `-`.
+/// The name that stands for stdin.
+pub(super) const STDIN: &str = "-";
+
+/// Opens a file, or stdin.
 pub(super) fn open(path: &Path) -> io::Result<File> {
-    if path == Path::new("-") {
-        io::stdin().as_fd().try_clone_to_owned().map(File::from)
-    } else {
-        File::open(path)
-    }
+    if path == STDIN { io::stdin().as_fd().try_clone_to_owned().map(File::from) } else { File::open(path) }
 }
 
 /// Checks the checksums of a file, and returns it to be read again.
@@ -21,7 +20,7 @@ pub(super) fn verified(mut file: File) -> Result<Box<dyn Read>, FileError> {
     let unreadable = |error| FileError::Read(1, error);
     if file.metadata().map_err(unreadable)?.is_file() {
         let start = file.stream_position().map_err(unreadable)?;
-        BackupReader::new(BufReader::new(&file), false).verify()?;
+        BackupReader::new(&file, false)?.verify()?;
         file.seek(SeekFrom::Start(start)).map_err(unreadable)?;
         return Ok(Box::new(file));
     }
@@ -33,7 +32,7 @@ pub(super) fn verified(mut file: File) -> Result<Box<dyn Read>, FileError> {
             return Ok(Box::new(file));
         }
     };
-    BackupReader::new(BufReader::new(Tee { input: &file, copy: &copy }), false).verify()?;
+    BackupReader::new(Tee { input: &file, copy: &copy }, false)?.verify()?;
     copy.rewind().map_err(unreadable)?;
     Ok(Box::new(copy.chain(file)))
 }

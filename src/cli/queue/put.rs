@@ -11,7 +11,8 @@ use majorityd_command::output::{Output, escaped, json_of, print_line, print_mess
 
 use super::core::{End, ask};
 use super::show::duplicate_text;
-use crate::cli::input::{LineReader, parse_pair, read_all};
+use crate::cli::input::{parse_pair, read_all};
+use crate::client::text::Lines;
 use crate::client::{Daemons, QueueStub, to_proto};
 use crate::proto::v1;
 use crate::proto::v1::new_item::Content;
@@ -80,7 +81,9 @@ impl ItemFlags {
 impl Put {
     pub(super) async fn run(self, daemons: &mut Daemons, output: Output) -> Result<End, Failed> {
         if self.lines {
-            return self.put_lines(daemons, output, LineReader::new(io::stdin(), 1 << 20)).await;
+            let input = Lines::new(io::stdin(), 1 << 20, limits::VALUE_BYTES_CEILING)
+                .map_err(|error| Failed::Usage(format!("can't read stdin: {error}")))?;
+            return self.put_lines(daemons, output, input).await;
         }
         let has_own_id = self.id.is_some();
         let item = self.item(self.payload()?);
@@ -132,7 +135,7 @@ impl Put {
         &self,
         daemons: &mut Daemons,
         output: Output,
-        mut input: LineReader<impl io::Read>,
+        mut input: Lines<'_>,
     ) -> Result<End, Failed> {
         let mut code = None;
         let mut before = 0;
@@ -187,14 +190,17 @@ enum Ending {
 }
 
 /// Reads at least one line, and all further ones that are buffered and fit.
-fn next_batch(input: &mut LineReader<impl io::Read>) -> (Vec<Vec<u8>>, Ending) {
+fn next_batch(input: &mut Lines<'_>) -> (Vec<Vec<u8>>, Ending) {
     let mut batch: Vec<Vec<u8>> = Vec::new();
     let mut bytes = 0;
     loop {
         let line = match input.next_line() {
             Ok(Some(line)) => line,
             Ok(None) => return (batch, Ending::Last),
-            Err(what) => return (batch, Ending::Bad(what)),
+            Err(error) => {
+                let number = input.number() + 1;
+                return (batch, Ending::Bad(format!("can't read line {number} of stdin: {error}")));
+            }
         };
         bytes += line.len();
         batch.push(line);
@@ -229,7 +235,7 @@ mod tests {
     use super::*;
 
     fn batches(text: &[u8], capacity: usize) -> Vec<Vec<Vec<u8>>> {
-        let mut input = LineReader::new(text, capacity);
+        let mut input = Lines::new(text, capacity, 100).unwrap();
         let mut batches = Vec::new();
         loop {
             let (batch, ending) = next_batch(&mut input);
@@ -252,16 +258,19 @@ mod tests {
         assert_eq!(batches(b"a\nb\n", 100), [vec![b"a".to_vec(), b"b".to_vec()], vec![]]);
         assert_eq!(batches(b"a\nb\n", 2)[0], [b"a"]);
         assert_eq!(
-            batches(&[b'\n'; 2_500], 4_000).iter().map(Vec::len).collect::<Vec<_>>(),
+            batches(&b"a\n".repeat(2_500), 8_000).iter().map(Vec::len).collect::<Vec<_>>(),
             [1_000, 1_000, 500, 0]
         );
     }
 
     #[test]
     fn endless_line_is_an_error() {
-        let mut input = LineReader::new(io::repeat(b'x'), 1 << 16);
+        let mut input = Lines::new(io::repeat(b'x'), 1 << 16, 1 << 20).unwrap();
         let (batch, ending) = next_batch(&mut input);
         assert!(batch.is_empty());
-        assert_eq!(ending, Ending::Bad("line 1 is longer than the largest allowed item".to_owned()));
+        assert_eq!(
+            ending,
+            Ending::Bad("can't read line 1 of stdin: it has more than 1048576 bytes".to_owned())
+        );
     }
 }

@@ -1,5 +1,7 @@
 //! Translates messages between JSON and protobuf, by their descriptions in the `.proto` files.
 
+use std::io::Read as _;
+
 use bytes::Bytes;
 use prost::Message;
 use prost_reflect::{DynamicMessage, MessageDescriptor, ReflectMessage, SerializeOptions, Value};
@@ -7,6 +9,7 @@ use serde_path_to_error::Track;
 use tonic::Status;
 
 use super::refusals::{check_base64, refusal};
+use crate::client::text::decoded;
 use crate::grpc::descriptions::POOL;
 use crate::grpc::status;
 
@@ -20,23 +23,23 @@ const TEXTS: [(&str, &str); 3] = [("value", "text"), ("payload", "text"), ("resu
 ///
 /// # Errors
 /// The answer, which names the field. It repeats no value, because that may be a secret.
-pub(in crate::grpc) fn decode(message: &MessageDescriptor, text: &[u8]) -> Result<Bytes, Status> {
-    // Editors on Windows begin a file with this mark.
-    let text = text.strip_prefix("\u{feff}".as_bytes()).unwrap_or(text);
+pub(in crate::grpc) fn decode(message: &MessageDescriptor, body: &[u8]) -> Result<Bytes, Status> {
+    let mut text = Vec::with_capacity(body.len());
+    decoded(body).and_then(|mut body| body.read_to_end(&mut text)).expect("a slice can be read");
     if text.is_empty() {
         return Ok(Bytes::new());
     }
-    if has_too_many_values(text) {
+    if has_too_many_values(&text) {
         return Err(status::too_many_values(VALUES_MAX));
     }
-    let mut parser = serde_json::Deserializer::from_slice(text);
+    let mut parser = serde_json::Deserializer::from_slice(&text);
     let mut track = Track::new();
     let tracked = serde_path_to_error::Deserializer::new(&mut parser, &mut track);
     let parsed = DynamicMessage::deserialize(message.clone(), tracked);
     match parsed.and_then(|parsed| parser.end().map(|()| parsed)) {
         Ok(parsed) => {
             if has_bytes(&parsed) {
-                check_base64(message, &serde_json::from_slice(text).unwrap_or_default(), "")?;
+                check_base64(message, &serde_json::from_slice(&text).unwrap_or_default(), "")?;
             }
             Ok(parsed.encode_to_vec().into())
         }

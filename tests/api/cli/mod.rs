@@ -18,6 +18,7 @@ mod queue_search;
 mod queue_url;
 mod queue_work;
 mod repeats;
+mod saved_files;
 mod schedule;
 mod status;
 mod verify;

@@ -88,10 +88,8 @@ pub(super) async fn send(
     }
 }
 
-/// Go and PHP write UTF-8, and Node.js and Python write Latin-1.
 fn text_of(value: &HeaderValue) -> String {
-    let latin_1 = |_| value.as_bytes().iter().copied().map(char::from).collect();
-    str::from_utf8(value.as_bytes()).map_or_else(latin_1, str::to_owned)
+    String::from_utf8_lossy(value.as_bytes()).into_owned()
 }
 
 /// Seconds or a date (RFC 9110, section 10.2.3).
@@ -156,9 +154,9 @@ mod tests {
     }
 
     #[test]
-    fn headers_are_utf_8_or_latin_1() {
-        for bytes in ["größe".as_bytes(), b"gr\xf6\xdfe"] {
-            assert_eq!(text_of(&HeaderValue::from_bytes(bytes).unwrap()), "größe");
+    fn headers_are_read_as_utf_8() {
+        for (bytes, text) in [("größe".as_bytes(), "größe"), (b"gr\xfcn", "gr\u{fffd}n")] {
+            assert_eq!(text_of(&HeaderValue::from_bytes(bytes).unwrap()), text);
         }
     }
 

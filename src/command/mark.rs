@@ -4,6 +4,8 @@
 //! Linux it is also their soft `RLIMIT_LOCKS`, which no kernel since 2.4.25 enforces: see getrlimit(2).
 
 use majorityd_runtime::system;
+use procfs_core::FromRead as _;
+use procfs_core::process::{LimitValue, Limits};
 
 /// The environment variable with the mark.
 pub(crate) const VARIABLE: &str = "LEASE_WATCHDOG";
@@ -35,6 +37,8 @@ pub fn passed_on<T>(_mark: u64, start: impl FnOnce() -> T) -> T {
 
 /// The mark of the process with this folder in `/proc`.
 pub(crate) fn of(process: &str) -> Option<u64> {
-    let limits = std::fs::read_to_string(format!("/proc/{process}/limits")).ok()?;
-    limits.split_once("Max file locks")?.1.split_whitespace().next()?.parse().ok()
+    match Limits::from_file(format!("/proc/{process}/limits")).ok()?.max_file_locks.soft_limit {
+        LimitValue::Value(mark) => Some(mark),
+        LimitValue::Unlimited => None,
+    }
 }

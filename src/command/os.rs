@@ -5,6 +5,8 @@
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
+use procfs_core::FromRead as _;
+use procfs_core::process::{Stat, Status};
 use rustix::io::Errno;
 use rustix::process::{Pid, WaitId, WaitIdOptions, waitid};
 
@@ -74,7 +76,7 @@ pub fn own_program() -> PathBuf {
 
 /// Those of the signals with these numbers that this process ignores.
 pub fn ignored_signals(signals: &[i32]) -> Vec<i32> {
-    if let Some(mask) = status_field("self", "SigIgn:").and_then(|mask| u64::from_str_radix(&mask, 16).ok()) {
+    if let Ok(Status { sigign: mask, .. }) = Status::from_file("/proc/self/status") {
         // The lowest bit is for signal 1.
         return signals.iter().copied().filter(|signal| mask >> (signal - 1) & 1 == 1).collect();
     }
@@ -87,7 +89,8 @@ pub fn ignored_signals(signals: &[i32]) -> Vec<i32> {
 /// The parent of any process.
 pub fn parent_of(process: Pid) -> Option<Pid> {
     let id = process.as_raw_pid().to_string();
-    Pid::from_raw(status_field(&id, "PPid:").unwrap_or_else(|| parent_by_ps(&id)).parse().ok()?)
+    let parent = Stat::from_file(format!("/proc/{id}/stat")).ok().map(|stat| stat.ppid);
+    Pid::from_raw(parent.or_else(|| parent_by_ps(&id).parse().ok())?)
 }
 
 fn parent_by_ps(id: &str) -> String {
@@ -111,11 +114,6 @@ fn processes_by_ps(variable: &str) -> Vec<i32> {
     let table = output("/bin/ps", &["axeww", "-o", "pid=", "-o", "command="]);
     let marked = table.lines().filter(|line| line.split(' ').any(|word| word == variable));
     marked.filter_map(|line| line.split_whitespace().next()?.parse().ok()).collect()
-}
-
-fn status_field(process: &str, name: &str) -> Option<String> {
-    let status = std::fs::read_to_string(format!("/proc/{process}/status")).ok()?;
-    status.lines().find_map(|line| Some(line.strip_prefix(name)?.trim().to_owned()))
 }
 
 /// Empty if the program can't be run.

@@ -2,6 +2,8 @@
 
 use std::collections::BTreeMap;
 
+use procfs_core::FromRead as _;
+use procfs_core::process::Stat;
 use rustix::io::Errno;
 use rustix::process::Pid;
 
@@ -55,20 +57,14 @@ impl Process {
     }
 
     fn read(name: &str) -> Option<Self> {
-        Self::parse(&String::from_utf8_lossy(&std::fs::read(format!("/proc/{name}/stat")).ok()?))
-    }
-
-    /// See proc_pid_stat(5).
-    fn parse(stat: &str) -> Option<Self> {
-        let number = stat.split_once(' ')?.0.parse().ok()?;
-        let fields: Vec<_> = stat.rsplit_once(") ")?.1.split(' ').collect();
+        let stat = Stat::from_file(format!("/proc/{name}/stat")).ok()?;
         Some(Self {
-            id: ProcessId { number, start: fields.get(19)?.parse().ok()? },
-            parent: fields[1].parse().ok()?,
-            group: fields[2].parse().ok()?,
-            session: fields[3].parse().ok()?,
+            id: ProcessId { number: stat.pid, start: stat.starttime },
+            parent: stat.ppid,
+            group: stat.pgrp,
+            session: stat.session,
             // Other threads can outlive the first one.
-            is_zombie: fields[0] == "Z" && fields[17] == "1",
+            is_zombie: stat.state == 'Z' && stat.num_threads == 1,
             ..Self::default()
         })
     }
@@ -131,17 +127,19 @@ pub fn group_exists(group: Pid) -> bool {
 }
 
 #[cfg(test)]
+#[cfg(target_os = "linux")]
 mod tests {
+    use std::ffi::OsStr;
+    use std::os::unix::ffi::OsStrExt as _;
+    use std::os::unix::process::CommandExt as _;
+    use std::process::{Command, Stdio};
+
+    use rustix::process::{WaitId, WaitIdOptions, waitid};
+
     use super::*;
 
-    #[cfg(target_os = "linux")]
     #[test]
     fn group_of_zombies_has_ended() {
-        use std::os::unix::process::CommandExt as _;
-        use std::process::{Command, Stdio};
-
-        use rustix::process::{WaitId, WaitIdOptions, waitid};
-
         let mut child = Command::new("cat").stdin(Stdio::piped()).process_group(0).spawn().unwrap();
         let group = Pid::from_child(&child);
         let runs = || ProcessTable::read(Process::own(), Scope::Session).group_runs(group);
@@ -154,9 +152,18 @@ mod tests {
 
     #[test]
     fn name_of_a_process_is_no_field() {
-        let process = Process::parse("7 (a) Z 1 1 1) S 6 5 4 0 -1 0 0 0 0 0 0 0 0 0 20 0 1 0 99 0").unwrap();
-        assert_eq!(process.id, ProcessId { number: 7, start: 99 });
-        assert_eq!((process.parent, process.group, process.session, process.is_zombie), (6, 5, 4, false));
-        assert!(Process::parse("7 (a) S 6").is_none());
+        let folder = tempfile::tempdir().unwrap();
+        let program = folder.path().join(OsStr::from_bytes(b"a) Z 1 1 1 \xff"));
+        std::os::unix::fs::symlink("/bin/sh", &program).unwrap();
+        let mut child = Command::new(program).stdin(Stdio::piped()).process_group(0).spawn().unwrap();
+        let process = Process::read(&child.id().to_string()).unwrap();
+        child.wait().unwrap();
+        let own = Process::own().unwrap();
+        assert_eq!(process.id.number.unsigned_abs(), child.id());
+        assert!(process.id.start >= own.id.start && !process.is_zombie);
+        assert_eq!(
+            (process.parent, process.group, process.session),
+            (own.id.number, process.id.number, own.session)
+        );
     }
 }

@@ -4,11 +4,13 @@ use std::fs;
 use std::path::Path;
 use std::sync::LazyLock;
 
+use procfs_core::{FromRead as _, ProcessCGroup, ProcessCGroups};
+
 use crate::config::Settings;
 use crate::types::memory::MemoryBudget;
 
 static CGROUP_LIMIT: LazyLock<Option<usize>> = LazyLock::new(|| {
-    cgroup_limit(&fs::read_to_string("/proc/self/cgroup").ok()?, Path::new("/sys/fs/cgroup"))
+    cgroup_limit(&ProcessCGroups::from_file("/proc/self/cgroup").ok()?, Path::new("/sys/fs/cgroup"))
 });
 
 pub(super) fn budget(settings: &Settings) -> MemoryBudget {
@@ -18,13 +20,13 @@ pub(super) fn budget(settings: &Settings) -> MemoryBudget {
 
 /// The lowest limit of the process's cgroup and of those above it, in version 1 or 2 (cgroups(7)). A container
 /// may see its own cgroup at the root, under another path than `membership` names.
-fn cgroup_limit(membership: &str, root: &Path) -> Option<usize> {
-    let limit = |line: &str| {
-        let (controllers, path) = line.split_once(':')?.1.split_once(":/")?;
+fn cgroup_limit(membership: &ProcessCGroups, root: &Path) -> Option<usize> {
+    let limit = |cgroup: &ProcessCGroup| {
+        let path = cgroup.pathname.strip_prefix('/')?;
         // Above `memory.high`, the kernel throttles the process. Version 1 shows the limits of hidden parents.
-        let (mount, files) = match controllers {
-            "" => ("", [("memory.max", ""), ("memory.high", "")]),
-            "memory" => {
+        let (mount, files) = match cgroup.controllers.as_slice() {
+            [] => ("", [("memory.max", ""), ("memory.high", "")]),
+            [only] if only == "memory" => {
                 ("memory", [("memory.limit_in_bytes", ""), ("memory.stat", "hierarchical_memory_limit ")])
             }
             _ => return None,
@@ -35,7 +37,7 @@ fn cgroup_limit(membership: &str, root: &Path) -> Option<usize> {
         };
         Path::new(path).ancestors().flat_map(|group| files.map(|file| read(group, file))).flatten().min()
     };
-    membership.lines().filter_map(limit).min()
+    membership.0.iter().filter_map(limit).min()
 }
 
 #[cfg(test)]
@@ -63,7 +65,8 @@ mod tests {
                 fs::create_dir_all(path.parent().unwrap()).unwrap();
                 fs::write(path, text).unwrap();
             }
-            assert_eq!(cgroup_limit(membership, root.path()), expected, "{membership}");
+            let cgroups = ProcessCGroups::from_read(membership.as_bytes()).unwrap();
+            assert_eq!(cgroup_limit(&cgroups, root.path()), expected, "{membership}");
         }
     }
 }

@@ -2,12 +2,12 @@
 
 use std::ffi::{OsStr, OsString};
 use std::io::{self, Read as _};
-use std::os::unix::fs::PermissionsExt as _;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 use majorityd_command::{mark, reaper};
 use rustix::io::Errno;
 use tokio::process::{Child, Command};
+use which::which;
 
 /// The beginning of a file that shows what it is. Linux looks at as many bytes.
 const HEAD_BYTES: u64 = 256;
@@ -27,8 +27,8 @@ pub(super) fn spawn(words: &[OsString], mark: u64, configure: impl Fn(&mut Comma
     };
     let mut command = Command::new(program);
     command.args(arguments);
-    start(command).or_else(|error: io::Error| match find_program(program) {
-        Some(script) if Errno::from_io_error(&error) == Some(Errno::NOEXEC) && is_text(&script) => {
+    start(command).or_else(|error: io::Error| match which(program) {
+        Ok(script) if Errno::from_io_error(&error) == Some(Errno::NOEXEC) && is_text(&script) => {
             let mut shell = Command::new("/bin/sh");
             shell.arg(script).args(arguments);
             start(shell).map_err(|_| error)
@@ -72,7 +72,7 @@ impl StartProblem {
 
 /// Says why a program can't be run, and what to do.
 pub fn explain(program: &OsStr, error: &io::Error) -> String {
-    let found = find_program(program);
+    let found = which(program).ok();
     let head = found.as_deref().map(head).unwrap_or_default();
     let first_line = String::from_utf8_lossy(head.split(|&byte| byte == b'\n').next().unwrap_or_default());
     let advice = match (Errno::from_io_error(error), first_line.strip_prefix("#!")) {
@@ -88,20 +88,6 @@ pub fn explain(program: &OsStr, error: &io::Error) -> String {
         _ => String::new(),
     };
     format!("can't run {program:?}: {error}{advice}")
-}
-
-/// The file that is run for this name.
-fn find_program(name: &OsStr) -> Option<PathBuf> {
-    if Path::new(name).components().count() > 1 || name.as_encoded_bytes().contains(&b'/') {
-        return Some(PathBuf::from(name)).filter(|path| is_executable(path));
-    }
-    let path = std::env::var_os("PATH")?;
-    std::env::split_paths(&path).map(|folder| folder.join(name)).find(|path| is_executable(path))
-}
-
-/// Whether this is a regular file with an execute permission.
-pub fn is_executable(file: &Path) -> bool {
-    file.metadata().is_ok_and(|file| file.is_file() && file.permissions().mode() & 0o111 != 0)
 }
 
 /// Whether a file can be a script. An empty one can't: `sh` would report success.
@@ -120,6 +106,7 @@ fn head(file: &Path) -> Vec<u8> {
 #[cfg(test)]
 mod tests {
     use std::fs::Permissions;
+    use std::os::unix::fs::PermissionsExt as _;
 
     use super::*;
 

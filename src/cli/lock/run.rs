@@ -1,7 +1,7 @@
 //! `majorityd lock NAME`: holds a lock while a command runs, or until a signal.
 
 use std::ffi::OsString;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::Args;
@@ -10,7 +10,6 @@ use majorityd_command::exit_code::{EXIT_LOST, EXIT_OK, EXIT_TRY_LATER};
 use majorityd_command::message::say;
 
 use super::guard::{Guard, HoldFlags, NotHeld, finish, run_command};
-use crate::cli::leased_command::start::is_executable;
 use crate::cli::leased_command::{End, status_code};
 use crate::client::{Lock, LockOptions, Released};
 
@@ -67,13 +66,8 @@ impl RunArgs {
     /// `path` are the folders that may have programs with this name.
     fn forgotten_command(&self, path: &[PathBuf]) -> Option<usize> {
         let is_path = |word: &str| ["/", "./", "../", "~/"].iter().any(|start| word.starts_with(start));
-        let is_program = |word: &str| {
-            if word.contains('/') {
-                is_executable(Path::new(word))
-            } else {
-                path.iter().any(|folder| is_executable(&folder.join(word)))
-            }
-        };
+        let path = std::env::join_paths(path).ok();
+        let is_program = |word: &str| which::which_in(word, path.as_ref(), ".").is_ok();
         let is_command = |(at, word): (usize, &String)| match at {
             0 => is_path(word) && is_program(word),
             // Locks can be named after files. Then the first one is, too.

@@ -12,4 +12,5 @@ pub mod output;
 pub mod process_table;
 pub mod reaper;
 pub mod signals;
+pub mod stderr;
 pub mod watchdog;

@@ -1,47 +1,15 @@
-//! Writes messages to stderr without blocking.
-//!
-//! While a command holds a lease, writing to stderr must not block (a full pipe) and must not panic
-//! (a closed pipe). Either would leave the command running after its lease has expired. So a
-//! separate thread writes the messages, and messages are dropped when it can't keep up.
+//! The messages of commands that hold a lease. They go through [`stderr`], so they never block or panic.
 
-use std::io::Write as _;
-use std::sync::LazyLock;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 use std::time::Duration;
 
-/// How many messages may wait for the writer. Further ones are dropped.
-const QUEUE_MAX: usize = 64;
-/// How long the process waits for the writer before it exits.
-const FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
+use crate::stderr;
 
-enum Order {
-    Write(String),
-    Flush(SyncSender<()>),
-}
+/// How long the process waits for the reader of stderr before it exits.
+const FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Set by [`silence`].
 static IS_SILENT: AtomicBool = AtomicBool::new(false);
-
-static WRITER: LazyLock<SyncSender<Order>> = LazyLock::new(|| {
-    let (sender, receiver) = sync_channel(QUEUE_MAX);
-    std::thread::spawn(move || write(&receiver));
-    sender
-});
-
-fn write(orders: &Receiver<Order>) {
-    // This loop runs until the process exits: the sender is never dropped.
-    for order in orders {
-        match order {
-            Order::Write(text) => {
-                let _ = writeln!(std::io::stderr(), "majorityd: {text}");
-            }
-            Order::Flush(done) => {
-                let _ = done.try_send(());
-            }
-        }
-    }
-}
 
 /// From now on, [`say`] writes nothing.
 pub fn silence() {
@@ -53,13 +21,16 @@ pub fn say(text: impl Into<String>) {
     if IS_SILENT.load(Ordering::Relaxed) {
         return;
     }
-    let _ = WRITER.try_send(Order::Write(text.into()));
+    stderr::print(format!("majorityd: {}\n", text.into()));
+    // If this fails, the line waits for the next attempt.
+    let _ = stderr::start(report_dropped);
+}
+
+fn report_dropped(count: u64) {
+    say(format!("dropped {count} messages: stderr was not read, or could not be written"));
 }
 
 /// Waits until all messages are written, for one second at most.
 pub fn flush() {
-    let (done, written) = sync_channel(1);
-    if WRITER.try_send(Order::Flush(done)).is_ok() {
-        let _ = written.recv_timeout(FLUSH_TIMEOUT);
-    }
+    stderr::flush(FLUSH_TIMEOUT);
 }

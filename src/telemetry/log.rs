@@ -51,6 +51,8 @@ pub mod field {
 
 /// How long a stopping daemon waits for the export of its last spans.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(3);
+/// How long an ending process waits for the reader of its log.
+const LOG_FLUSH_TIMEOUT: Duration = Duration::from_secs(3);
 /// Target of spans that are only for traces, so that log filters don't match them.
 const TRACED_TARGET: &str = "otlp";
 
@@ -103,7 +105,7 @@ impl Telemetry {
 
 impl Drop for Telemetry {
     fn drop(&mut self) {
-        stderr::flush();
+        stderr::flush(LOG_FLUSH_TIMEOUT);
     }
 }
 
@@ -141,7 +143,10 @@ pub fn init(log: &LogConfig, traces: &TracingConfig, instance: &str) -> Result<T
     .map_err(|error| TelemetryError::Twice(error.into()))?;
     // A reload fails only if the subscriber is gone.
     REPLACE_FILTER.get_or_init(|| Box::new(move |filter| _ = handle.reload(filter)));
-    stderr::start().map_err(TelemetryError::Thread)?;
+    let report = |dropped| {
+        tracing::warn!(dropped, "dropped log lines: stderr was not read, or could not be written");
+    };
+    stderr::start(report).map_err(TelemetryError::Thread)?;
     TRACED.store(provider.is_some(), Ordering::Relaxed);
     Ok(Telemetry { traces: provider })
 }

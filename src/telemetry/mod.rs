@@ -10,4 +10,4 @@ pub mod collector;
 pub use majorityd_engine::counters;
 pub mod identities;
 pub mod log;
-pub mod stderr;
+pub use majorityd_command::stderr;

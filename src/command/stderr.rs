@@ -1,48 +1,53 @@
-//! Writes the daemon's log to stderr from a thread of its own.
+//! Writes to stderr from a thread of its own: the daemon's log, and the messages of commands.
 //!
 //! A write to stderr blocks while the reader of a pipe hangs. In a task, that would stop calls, probes
-//! and the extension of leases. So lines wait in a buffer. Those that do not fit, or that can't be
-//! written, are dropped and counted.
+//! and the extension of leases, or leave a command running after its lease has expired. So lines wait in
+//! a buffer. Those that do not fit, or that can't be written, are dropped and counted.
 
 use std::collections::VecDeque;
 use std::io::{self, ErrorKind, Write};
 use std::time::Duration;
 
+use majorityd_engine::counters::Counter;
 use parking_lot::{Condvar, Mutex};
-
-use super::counters::Counter;
 
 /// Limit for the lines that wait: about 20,000 of them.
 const WAITING_BYTES_MAX: usize = 4 << 20;
-/// How long an ending process waits for the reader of its log.
-const FLUSH_TIMEOUT: Duration = Duration::from_secs(3);
 /// Pause before the next attempt, if another process has made stderr non-blocking and it is full.
 const FULL_PAUSE: Duration = Duration::from_millis(10);
 
 static BUFFER: std::sync::LazyLock<Buffer> = std::sync::LazyLock::new(Buffer::default);
 
-/// Starts the thread that writes the lines. Call it once.
-pub(super) fn start() -> io::Result<()> {
-    let write = || {
+/// Starts the thread that writes the lines, unless it runs already. `report` gets the number of dropped lines, once
+/// it can [`print()`] again.
+///
+/// # Errors
+/// The system refuses another thread.
+pub fn start(report: fn(u64)) -> io::Result<()> {
+    static IS_STARTED: Mutex<bool> = Mutex::new(false);
+    let write = move || {
         let mut output = Output { file: io::stderr(), is_inside_line: false };
         loop {
-            BUFFER.write_next(&mut output, |dropped| {
-                tracing::warn!(dropped, "dropped log lines: stderr was not read, or could not be written");
-            });
+            BUFFER.write_next(&mut output, report);
         }
     };
-    std::thread::Builder::new().name("log".into()).spawn(write).map(drop)
+    let mut is_started = IS_STARTED.lock();
+    if !*is_started {
+        std::thread::Builder::new().name("stderr".into()).spawn(write)?;
+        *is_started = true;
+    }
+    Ok(())
 }
 
-/// Adds text with its line end to the log, or drops it. Never waits for stderr.
+/// Adds text with its line end to the buffer, or drops it. Never waits for stderr.
 pub fn print(text: impl Into<Vec<u8>>) {
     BUFFER.push(text.into());
 }
 
-/// Waits until all lines are written, for a few seconds at most.
-pub(super) fn flush() {
+/// Waits until all lines are written, or the timeout has passed.
+pub fn flush(timeout: Duration) {
     let mut waiting = BUFFER.waiting.lock();
-    BUFFER.emptied.wait_while_for(&mut waiting, |waiting| waiting.bytes > 0, FLUSH_TIMEOUT);
+    BUFFER.emptied.wait_while_for(&mut waiting, |waiting| waiting.bytes > 0, timeout);
 }
 
 /// Number of lines that this process has dropped.
@@ -65,7 +70,7 @@ pub fn buffer_panics() {
 }
 
 /// The buffer as a writer. Each write is one line.
-pub(super) struct BufferedStderr;
+pub struct BufferedStderr;
 
 impl Write for BufferedStderr {
     fn write(&mut self, line: &[u8]) -> io::Result<usize> {
@@ -91,7 +96,7 @@ struct Waiting {
     lines: VecDeque<Vec<u8>>,
     /// Includes the line that is being written.
     bytes: usize,
-    /// Dropped lines that the log has not mentioned yet.
+    /// Dropped lines that no report has mentioned yet.
     unreported: u64,
 }
 

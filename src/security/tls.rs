@@ -455,6 +455,8 @@ mod tests {
                 (format!("{}\u{feff}{second}", first.trim_end()).into(), "before -----BEGIN"),
                 (format!("{first}  {}", second.replace('\n', "\n  ")).into(), "before -----BEGIN"),
                 (format!("{first}{second:?}").into(), "before -----BEGIN"),
+                (format!("{first}{}", second.replace("-----END", "  -----END")).into(), "before -----END"),
+                (format!("{first}{}", second.replace('\n', "\t\n")).into(), "without a tab"),
                 (format!("{first}# comment{second}").into(), "has no start"),
                 (format!("{first}{cut}").into(), "has no end"),
                 (format!("{first}{cut}\n{unknown}").into(), "has no end"),

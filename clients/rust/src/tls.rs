@@ -139,9 +139,15 @@ fn check_boundaries(text: &str) -> Result<(), String> {
     // The line and the label of the section that has not ended yet.
     let mut open = None;
     for (number, line) in (1..).zip(text.lines()).filter(|(_, line)| !line.trim_start().starts_with('#')) {
-        if line.rfind(BEGIN).is_some_and(|at| at > 0) {
+        if let Some(boundary) = [BEGIN, END].into_iter().find(|it| line.rfind(it).is_some_and(|at| at > 0)) {
+            let boundary = boundary.trim_end();
             return Err(format!(
-                "must be PEM: line {number} has spaces or text before -----BEGIN, which must start a line"
+                "must be PEM: line {number} has spaces or text before {boundary}, which must start a line"
+            ));
+        }
+        if line.starts_with(BEGIN) && !line.trim_end_matches(' ').ends_with("-----") {
+            return Err(format!(
+                "must be PEM: line {number} must end with -----, without a tab or text behind it"
             ));
         }
         match (open, line.strip_prefix(BEGIN)) {

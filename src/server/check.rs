@@ -21,6 +21,7 @@ use crate::security::access::Rules;
 use crate::security::{revocations, tls};
 use crate::telemetry::access::Certificate;
 use crate::types::ids::{NodeIndex, ProposerId};
+use crate::types::level::Level;
 use crate::types::quorum::ClusterSize;
 
 use super::connector::RedisConnector;
@@ -166,6 +167,7 @@ pub async fn check(settings: &Settings) -> CheckReport {
     report.findings.extend(findings::bootstrap(list_of(&judgement).is_some(), settings));
     report.restart = restart;
     report.findings.extend(of_ttl_max(&judgement, settings));
+    report.findings.extend(of_lower_level(&judgement));
     report.findings.extend(of_certificate_files(settings, runtime.clock.wall_unix_ms() / 1_000));
     report.findings.extend(of_access_files(settings));
     // A stable sort: findings of the same severity stay ordered by node.
@@ -287,6 +289,15 @@ fn of_restart(
 fn of_ttl_max(judgement: &ListState, settings: &Settings) -> Option<Finding> {
     let (found, advice) = list_of(judgement)?.ttl_max_advice(settings.locks.ttl_max)?;
     Some(Finding::overall(Severity::Note, FindingKind::Configuration, found, advice))
+}
+
+fn of_lower_level(judgement: &ListState) -> Option<Finding> {
+    let level = Some(list_of(judgement)?.level.number).filter(|level| *level < Level::LATEST)?;
+    let found =
+        format!("the cluster has level {level}, and this version raises it to {} for good", Level::LATEST);
+    let advice =
+        "first stop all daemons before version 1.2, or upgrade them to 1.2.0 (docs/reference/old-data.md)";
+    Some(Finding::overall(Severity::Note, FindingKind::Version, found, advice))
 }
 
 /// The finding about the cluster as a whole.

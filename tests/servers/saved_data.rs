@@ -553,14 +553,18 @@ async fn outdated_daemon_is_named_and_keeps_the_level() {
     let (servers, ..) = restored(FORMAT_6);
     add_outdated_daemon(&servers);
     let daemon = DaemonProcess::start(&addresses(&servers), NAME).await;
-    let with_level =
-        || async { Some(ask(&daemon, &["status"]).1).filter(|status| status.contains("supports level")) };
+    let with_level = || async {
+        Some(ask(&daemon, &["status"]).1)
+            .filter(|status| status.contains("supports level") && status.contains("serves only"))
+    };
     let status = seen("a status with the level", with_level).await;
     assert!(status.contains("Upgrade these daemons first: old-host"), "{status}");
     assert!(
         status.starts_with("DOWN: the cluster has level 0") && !has_latest_level(&servers[0]),
         "{status}"
     );
+    assert!(status.contains("If they have stopped, wait") && !status.contains("not read"), "{status}");
+    assert!(text(&run(&servers, &["check"])).contains("the cluster has level 0"));
     assert_eq!(ask(&daemon, &["cluster", "upgrade"]).0, Some(1));
     assert_eq!(ask(&daemon, &["kv", "get", "text"]).0, Some(69));
     forget_daemons(&servers);

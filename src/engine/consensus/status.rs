@@ -207,7 +207,9 @@ impl ClusterStatus {
         history: &ClusterHistory,
         daemon: Arc<DaemonFacts>,
     ) -> Self {
-        let nodes: Vec<_> = nodes.into_iter().map(|facts| NodeStatus::new(facts, view)).collect();
+        let lower_level = history.lower_level();
+        let nodes: Vec<_> =
+            nodes.into_iter().map(|facts| NodeStatus::new(facts, view, lower_level.is_some())).collect();
         let counting = nodes.iter().filter(|node| node.counts).count();
         let with_memory = nodes.iter().filter(|node| node.counts && !node.is_full).count();
         let serving = Serving::of(size, counting, with_memory);
@@ -219,7 +221,7 @@ impl ClusterStatus {
             tolerates.data_losses = 0;
         }
         let served = view.map(|view| LevelStatus { level: view.list.level.number, outdated: Vec::new() });
-        let level = served.or_else(|| history.lower_level());
+        let level = served.or(lower_level);
         let summary = String::new();
         let events = history.events();
         let mut status = Self {
@@ -402,7 +404,7 @@ fn in_seconds(length: Duration) -> String {
 }
 
 impl NodeStatus {
-    fn new(facts: NodeFacts, view: Option<&View>) -> Self {
+    fn new(facts: NodeFacts, view: Option<&View>, awaits_raise: bool) -> Self {
         let entry = view.and_then(|view| view.list.entry(facts.index));
         let listed = entry.map(|entry| entry.state);
         let (connection, welcome, failure) = match facts.state {
@@ -429,6 +431,7 @@ impl NodeStatus {
             .or_else(|| {
                 facts.notes.key_loss.filter(|_| !facts.counts).map(|cause| format!("its server {cause}"))
             })
+            .or_else(|| awaits_raise.then(|| AWAITS_RAISE.to_owned()))
             .or_else(|| (change == Some(NodeChange::Adding)).then(|| BEING_ADDED.to_owned()))
             .or_else(|| {
                 (!facts.counts).then(|| reason_not_available(listed, has_listed_incarnation).to_owned())
@@ -459,6 +462,8 @@ impl NodeStatus {
 
 const SLOW: &str =
     "it runs, but often needs over half a second for an answer: check its disk, processor and network";
+const AWAITS_RAISE: &str =
+    "this daemon can't use it until outdated daemons have stopped; `majorityd status` names them";
 const BEING_ADDED: &str = "it is being added, and counts when it has a copy of the data";
 const UNSTABLE: &str = "it joins again and again: its server keeps restarting or losing data, or daemons have different \
                         servers as this node (compare their nodes.addresses)";
@@ -717,7 +722,7 @@ mod tests {
         let view = view(&[MemberState::Member]);
         let with = |used| {
             let memory = MemoryUse::new(Some(used), Some(100));
-            NodeStatus::new(NodeFacts { memory, ..facts_of(0, '+', Some(&view)) }, Some(&view)).problem
+            NodeStatus::new(NodeFacts { memory, ..facts_of(0, '+', Some(&view)) }, Some(&view), false).problem
         };
         assert_eq!(with(89), None);
         assert!(with(90).unwrap().contains("90 % of its maxmemory"));
@@ -771,7 +776,7 @@ mod tests {
         let view = view(&[MemberState::Member]);
         let of = |last| {
             let facts = NodeFacts { last: Some(last), ..facts_of(0, '?', Some(&view)) };
-            NodeStatus::new(facts, Some(&view))
+            NodeStatus::new(facts, Some(&view), false)
         };
         let earlier = of(reply("q", 0));
         let same = of(reply("r", 0));

@@ -14,12 +14,15 @@ const RUNNING: Duration = Duration::from_secs(15);
 const DAEMONS_MAX: usize = 10_000;
 /// How many outdated daemons the status's summary and the log name.
 const NAMED_MAX: usize = 3;
+/// The 85 s are [`RUNNING`] after the longest standby.
+const ADVICE: &str =
+    "Stop them, or upgrade them to version 1.2.0 first. If they have stopped, wait up to 85 s";
 
 /// Why the level was not raised.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum UpgradeError {
     /// Some running daemons don't support the next level.
-    #[error("these daemons don't support level {}: {}; upgrade them first", Level::LATEST, .outdated.join(", "))]
+    #[error("these daemons don't support level {}: {}. {ADVICE}", Level::LATEST, .outdated.join(", "))]
     Outdated {
         /// Their hosts and versions.
         outdated: Vec<String>,
@@ -53,7 +56,7 @@ pub(super) fn describe(LevelStatus { level, outdated }: &LevelStatus) -> String 
     }
     format!(
         "the cluster has level {level}, and this daemon serves only level {}. It raises the level when these daemons \
-         have stopped: {names}. Stop them, or upgrade them to version 1.2.0 first",
+         have stopped: {names}. {ADVICE}",
         Level::LATEST
     )
 }

@@ -15,7 +15,7 @@ jobs:
     steps:
       - uses: actions/checkout@v5
         with:
-          # The API is compared with that of each release.
+          # The API is compared with that of the last release.
           fetch-depth: 0
       - uses: ./.github/actions/set-up
       - run: .ci/run

@@ -242,10 +242,9 @@ pub enum ServerRefusal {
 /// Which permissions of a Redis user to extend, if its keys or channels are the reason. Users that
 /// were created for formats up to 4 lack the keys.
 fn advice_for(message: &str) -> &'static str {
-    // The first form is that of errors in scripts.
+    // Redis 7.0 has the second form, with other words before it inside a script.
     let is_about = |what: &str| {
-        message.contains(&format!("access a {what}"))
-            || message.contains(&format!("access one of the {what}s"))
+        message.contains(&format!("access a {what}")) || message.contains(&format!("one of the {what}s"))
     };
     if is_about("key") {
         " (ACL SETUSER must give this user the keys ~{majorityd}:*)"

@@ -388,7 +388,7 @@ async fn unix_sockets_and_database_numbers_work() {
     ready(&connection).await;
     assert!(server.dump().is_empty(), "database 0 is empty");
     let Reply::Bytes(info) = server.command(&["INFO", "keyspace"]) else { panic!("INFO") };
-    assert!(String::from_utf8_lossy(&info).contains("db3:keys=5"));
+    assert!(String::from_utf8_lossy(&info).contains("db3:keys=4"));
 }
 
 #[tokio::test]

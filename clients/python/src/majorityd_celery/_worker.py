@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from typing import Any
 
-import celery
 from celery import bootsteps, signals
 from celery.concurrency import prefork
 from celery.worker.consumer import Mingle, Tasks
@@ -32,7 +31,7 @@ class Leases(bootsteps.StartStopStep):
         if not self._prefetch:
             _warn_of(consumer.app.conf)
             self._watch_for_shutdown(consumer.controller)
-            if celery.VERSION < (5, 7) and isinstance(consumer.pool, prefork.TaskPool) and consumer.pool.flush:
+            if isinstance(consumer.pool, prefork.TaskPool) and consumer.pool.flush:
                 _keep_running_jobs(consumer.pool)
         self._prefetch = consumer.task_consumer.channel.consumers.get().prefetch
 
@@ -78,11 +77,17 @@ def _warn_of(settings: Any) -> None:
 
 
 def _keep_running_jobs(pool: Any) -> None:
-    """At a reconnect, older versions of the pool `prefork` forget their running tasks, and never ack them."""
+    """At a shutdown or a reconnect, the pool `prefork` forgets tasks that run, and never acks them.
+
+    Before 5.7 it forgets all of them. From then on it forgets those whose process has not confirmed them yet.
+    """
     flush, jobs = pool.flush, pool._pool._cache
 
+    def will_run(job: Any) -> bool:
+        return bool(job._accepted or (job._write_to and job._writer() not in pool._pool._active_writers))
+
     def flush_unstarted() -> None:
-        running = {id: job for id, job in jobs.items() if job._accepted}
+        running = {id: job for id, job in list(jobs.items()) if will_run(job)}
         flush()
         jobs.update({id: job for id, job in running.items() if not job.ready()})
 

@@ -25,6 +25,11 @@ def quick(name, padding=""):
     note("done", name)
 
 
+@app.task(name="pid")
+def pid():
+    note("pid", os.getpid())
+
+
 @app.task(name="wait")
 def wait(name):
     note("start", name)

@@ -1,5 +1,6 @@
 """A worker takes no more than it should, and gives back what it has not begun."""
 
+import os
 import signal
 import time
 
@@ -66,6 +67,25 @@ def test_warm_shutdown_returns_unstarted_tasks_at_once(site, pool):
     assert worker.wait() == 0
     assert site.journal("start") == ["a"]
     assert site.counts() == {"done": 1, "ready": 3}
+
+
+def test_task_that_starts_during_a_warm_shutdown_is_acked(site):
+    """Its process has got it, but has not confirmed that yet."""
+    worker = site.worker("--loglevel=DEBUG", options=LONG)
+    site.send("pid")
+    site.wait_for_counts(done=1)
+    [child] = map(int, site.journal("pid"))
+    os.kill(child, signal.SIGSTOP)
+    site.send("quick", "a")
+    site.wait(lambda: "Task quick" in worker.log())
+    # The loop that has sent the task to its process also answers this.
+    site.wait(lambda: site.app().control.ping([worker.name]))
+    worker.terminate()
+    worker.wait_for_log("Stopping Pool")
+    os.kill(child, signal.SIGCONT)
+    assert worker.wait() == 0
+    assert site.journal("done") == ["a"]
+    assert site.counts() == {"done": 2}
 
 
 @slow

@@ -9,7 +9,7 @@ use serde::Serialize;
 
 use super::config_flags::{ConfigFlags, ignored_variables};
 use crate::config::validate::NodesFrom;
-use crate::config::{Problem, Problems};
+use crate::config::{Problem, Problems, Settings};
 use crate::server::check::{self, NodeCheck};
 use crate::server::findings::{Finding, FindingKind, Severity};
 
@@ -92,6 +92,7 @@ impl CheckArgs {
             Ok(settings) => {
                 let mut report = check::check(&settings).await;
                 report.findings.extend(ignored_variables().iter().map(ignored));
+                report.findings.extend(closed_console(&settings));
                 judge(report, &self.accept)
             }
             Err(problems) => refuse(&problems),
@@ -102,6 +103,18 @@ impl CheckArgs {
         }
         code
     }
+}
+
+/// A note, because such a port is right for probes and for Prometheus.
+fn closed_console(settings: &Settings) -> Option<Finding> {
+    let Settings { http, access, .. } = settings;
+    let listen = http.listen.filter(|listen| !listen.ip().is_loopback())?;
+    let found =
+        format!("other machines get only probes and metrics from {listen} (http.listen), and no console");
+    let advice =
+        "if they need it, set access.file and sign in with a token, or set access.allow_anyone = true";
+    let is_closed = access.file.is_none() && !access.allow_anyone;
+    is_closed.then(|| Finding::overall(Severity::Note, FindingKind::Configuration, found, advice))
 }
 
 fn ignored(variable: &Problem) -> Finding {
@@ -236,6 +249,16 @@ mod tests {
     fn report(usable: [bool; 3], findings: &[Finding]) -> check::CheckReport {
         let nodes = (0..).zip(usable).map(|(index, usable)| node(index, usable)).collect();
         check::CheckReport { nodes, findings: findings.to_vec(), restart: None }
+    }
+
+    #[test]
+    fn console_that_refuses_other_machines_is_noted() {
+        let mut settings = Settings::default();
+        assert!(closed_console(&settings).is_none());
+        settings.http.listen = "0.0.0.0:7481".parse().ok();
+        assert!(closed_console(&settings).is_some_and(|note| note.advice.contains("access.allow_anyone")));
+        settings.access.allow_anyone = true;
+        assert!(closed_console(&settings).is_none());
     }
 
     #[test]

@@ -784,6 +784,7 @@ mod tests {
             ("grpc.tls.cert_file", &*certificate),
             ("grpc.tls.key_file", &key),
             ("grpc.listen", "0.0.0.0:1"),
+            ("access.allow_anyone", "true"),
         ];
         load_all("", &[], &good).expect("good");
     }

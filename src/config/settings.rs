@@ -145,8 +145,8 @@ sections! {
     /// The API port for clients.
     GrpcConfig {
         /// Where clients connect.
-        /// To accept clients from other machines, use "0.0.0.0:7480" and set [grpc.tls]. "off" leaves only
-        /// the Unix socket.
+        /// To accept clients from other machines, use "0.0.0.0:7480", and set [grpc.tls] and access.file. "off"
+        /// leaves only the Unix socket.
         #[serde(with = "listen_or_off")]
         listen: Option<SocketAddr> = Some((Ipv4Addr::LOCALHOST, 7480).into()), "IP address and port, or `off`";
         /// A Unix socket to listen on as well.
@@ -175,9 +175,8 @@ sections! {
         /// For a sidecar. They have finished when no client is connected or has a lease from this daemon.
         wait_for_clients: bool = false;
         /// Allow an address that other machines can reach, without TLS.
-        /// Traffic, including access tokens, is then unencrypted, and without [access] every client that
-        /// reaches the port can release any lock. Use it only on a trusted network, or in a container behind
-        /// a TLS proxy.
+        /// Traffic, including access tokens, is then unencrypted. Use it only on a trusted network, or in a
+        /// container behind a TLS proxy.
         allow_plaintext: bool = false;
         + tls: GrpcTlsConfig;
     }
@@ -207,22 +206,26 @@ sections! {
     AccessConfig {
         /// [Identities and permissions](../guides/security.md#access).
         /// Their credentials are token hashes or certificate names. docs/guides/security.md describes the
-        /// format. It is reloaded like the TLS files. Unset: every client may do everything.
+        /// format. It is reloaded like the TLS files. Unset: every client that can connect may do everything.
         file: Option<PathBuf> = None, "TOML" => r#""/etc/majorityd/access.toml""#;
+        /// Serve [other machines](security.md#other-machines) without a credential.
+        /// Every client that reaches grpc.listen can then read, change and delete all data, and every client
+        /// that reaches http.listen can read locks and queues. Access rules and required client certificates
+        /// still apply if you set them.
+        allow_anyone: bool = false;
     }
 
     /// The HTTP port for operators.
     HttpConfig {
         /// [Console](../guides/console.md), metrics and probes.
         /// It has pages for browsers, /metrics for Prometheus, and /livez and /readyz. With access rules,
-        /// only clients with the permission to read them see locks, queues and payloads; the rest is open to
-        /// all, and contains no secrets.
+        /// only clients with the permission to read them see locks, queues and payloads.
         #[serde(with = "listen_or_off")]
         listen: Option<SocketAddr> = Some((Ipv4Addr::LOCALHOST, 7481).into()), "IP address and port, or `off`";
         /// Allow an address that other machines can reach.
         /// This port has no encryption, so use it only on a trusted network, for example for Prometheus on
-        /// another machine or Kubernetes probes. Without access rules, every client that reaches it can read
-        /// the names and contents of locks and queues.
+        /// another machine or Kubernetes probes. Other machines get probes and metrics. For the console, they
+        /// need a token from access.file, unless access.allow_anyone is set.
         allow_remote: bool = false;
         /// Names under which browsers may open the console without HTTPS.
         /// For example ["status.example.com"]. IP addresses, localhost and names without a dot always work,

@@ -37,6 +37,7 @@ pub fn validate(settings: &Settings, nodes: NodesFrom) -> Vec<Problem> {
     }
     check_nodes(&mut found, &settings.nodes);
     check_grpc(&mut found, &settings.grpc);
+    check_access(&mut found, settings);
     check_http(&mut found, settings);
     check_locks(&mut found, &settings.locks);
     check_memory(&mut found, settings.memory.bytes_max);
@@ -189,6 +190,23 @@ fn check_grpc_tls(found: &mut Found, tls: &GrpcTlsConfig) {
     }
 }
 
+/// Requires that other machines authenticate, unless the operator lets anyone in.
+fn check_access(found: &mut Found, settings: &Settings) {
+    let Settings { grpc, access, .. } = settings;
+    let needs_certificate = grpc.tls.client_ca_file.is_some() && grpc.tls.client_auth == ClientAuth::Required;
+    if let Some(listen) = grpc.listen
+        && !listen.ip().is_loopback()
+        && access.file.is_none()
+        && !needs_certificate
+        && !access.allow_anyone
+    {
+        let rule = "must be a loopback address, because any machine could read and delete all data: set access.file, \
+                    or require client certificates (grpc.tls.client_ca_file, with client_auth = \"required\"). To \
+                    serve callers without a credential, set access.allow_anyone = true";
+        found.push("grpc.listen", quoted(listen), rule);
+    }
+}
+
 impl Settings {
     /// Whether the console is only on loopback, and no client needs a credential.
     pub fn has_local_console_for_all(&self) -> bool {
@@ -212,8 +230,8 @@ fn check_http(found: &mut Found, settings: &Settings) {
         found.push("http.queue_metrics_max", http.queue_metrics_max.to_string(), rule);
     }
     if !listen.ip().is_loopback() && !http.allow_remote {
-        let rule = "must be a loopback address or off, because this port has no encryption and no authentication: \
-                    put a proxy in front of it, or set http.allow_remote = true on a trusted network";
+        let rule = "must be a loopback address or off, because this port has no encryption: put a proxy with TLS in \
+                    front of it, or set http.allow_remote = true on a trusted network";
         found.push("http.listen", quoted(listen), rule);
     }
     let is_name = |host: &String| {
@@ -448,6 +466,7 @@ mod tests {
     #[test]
     fn remote_listeners_need_tls_or_consent() {
         let mut settings = good();
+        settings.access.allow_anyone = true;
         settings.grpc.listen = "[::]:7480".parse().ok();
         settings.http.listen = "[::]:7481".parse().ok();
         assert_eq!(validate(&settings, NodesFrom::Addresses).len(), 2, "both at once");
@@ -458,5 +477,38 @@ mod tests {
         settings.grpc.allow_plaintext = false;
         (settings.grpc.tls.cert_file, settings.grpc.tls.key_file) = (Some("/c".into()), Some("/k".into()));
         assert_eq!(validate(&settings, NodesFrom::Addresses), [], "TLS needs no consent");
+    }
+
+    #[test]
+    fn remote_grpc_needs_credentials_or_consent() {
+        type Row = (&'static str, fn(&mut Settings), bool);
+        let rows: &[Row] = &[
+            ("TLS alone", |_| (), false),
+            ("loopback", |s| s.grpc.listen = "[::1]:7480".parse().ok(), true),
+            ("access rules", |s| s.access.file = Some("/a".into()), true),
+            ("consent", |s| s.access.allow_anyone = true, true),
+            ("required certificates", |s| s.grpc.tls.client_ca_file = Some("/ca".into()), true),
+            (
+                "optional certificates",
+                |s| {
+                    s.grpc.tls.client_ca_file = Some("/ca".into());
+                    s.grpc.tls.client_auth = ClientAuth::Optional;
+                },
+                false,
+            ),
+        ];
+        for (case, change, is_accepted) in rows {
+            let mut settings = good();
+            settings.grpc.listen = "0.0.0.0:7480".parse().ok();
+            settings.grpc.tls.cert_file = Some("/c".into());
+            settings.grpc.tls.key_file = Some("/k".into());
+            change(&mut settings);
+            for nodes in [NodesFrom::Addresses, NodesFrom::Embedded] {
+                let problems: String = validate(&settings, nodes).iter().map(ToString::to_string).collect();
+                assert_eq!(problems.is_empty(), *is_accepted, "{case}: {problems}");
+                let names_both = problems.contains("access.file") && problems.contains("access.allow_anyone");
+                assert!(*is_accepted || names_both, "{case}: {problems}");
+            }
+        }
     }
 }

@@ -6,7 +6,7 @@
 //! * `history` and `samples`: the numbers behind the charts.
 //! * [`metrics`]: everything for Prometheus.
 //!
-//! Probes, metrics and the state of the cluster need no token. So the port protects itself: a
+//! Probes and metrics need no token, even from other machines. So the port protects itself: a
 //! connection carries one request, whose size and duration are limited. If there are too many
 //! connections, the oldest is closed, so idle clients can't block a probe. [`Hosts`] rejects requests
 //! from malicious web pages.

@@ -1,10 +1,11 @@
 //! The paths of the HTTP port.
 
+use std::net::SocketAddr;
 use std::sync::Arc;
 
 use axum::Router;
 use axum::extract::rejection::QueryRejection;
-use axum::extract::{DefaultBodyLimit, Query, Request, State};
+use axum::extract::{DefaultBodyLimit, Extension, Query, Request, State};
 use axum::middleware::{self, Next};
 use axum::response::Response;
 use axum::routing::{get, post};
@@ -64,7 +65,18 @@ pub(super) fn router(console: Arc<Console>) -> Router {
         .with_state(console)
 }
 
-async fn protect(State(console): State<Arc<Console>>, request: Request, next: Next) -> Response {
+async fn protect(
+    State(console): State<Arc<Console>>,
+    Extension(peer): Extension<SocketAddr>,
+    request: Request,
+    next: Next,
+) -> Response {
+    if !console.access.admits(peer) {
+        let text = "Other machines get only probes and metrics from this port. To use the console, set access.file \
+                    and sign in with a token, or open it on 127.0.0.1 through a tunnel. To show locks, queues and \
+                    payloads to every client, set access.allow_anyone = true.\n";
+        return respond(StatusCode::FORBIDDEN, TEXT, text);
+    }
     match refuse_other_sites(&console, &request) {
         Ok(()) => next.run(request).await,
         Err((code, text)) => respond(code, TEXT, text),
@@ -175,8 +187,15 @@ async fn sign_in(State(console): State<Arc<Console>>, headers: HeaderMap, query:
     }
 }
 
-async fn show_overview(State(console): State<Arc<Console>>, headers: HeaderMap) -> Response {
+async fn show_overview(
+    State(console): State<Arc<Console>>,
+    Extension(peer): Extension<SocketAddr>,
+    headers: HeaderMap,
+) -> Response {
     let viewer = console.access.viewer(&headers);
+    if let Err(denial) = console.access.may_see_cluster(&viewer, peer) {
+        return answer(&console.frame(Tab::Overview, &viewer, ""), "Overview", &html! {}, &denied(&denial));
+    }
     let denial = viewer.may(READ_QUEUES, AccessScope::Prefix("")).err();
     let (inventory, sizes) = futures::join!(console.inventory(0), async {
         match &denial {
@@ -382,9 +401,16 @@ async fn find_item(console: &Console, name: &QueueName, id: &str) -> Result<Item
     Ok(ItemPage { items: found.into_iter().collect(), next: None })
 }
 
-async fn show_cluster(State(console): State<Arc<Console>>, headers: HeaderMap) -> Response {
+async fn show_cluster(
+    State(console): State<Arc<Console>>,
+    Extension(peer): Extension<SocketAddr>,
+    headers: HeaderMap,
+) -> Response {
     let viewer = console.access.viewer(&headers);
     let frame = console.frame(Tab::Cluster, &viewer, "");
+    if let Err(denial) = console.access.may_see_cluster(&viewer, peer) {
+        return answer(&frame, "Cluster", &html! {}, &denied(&denial));
+    }
     let inventory = console.inventory(DAEMONS_SHOWN).await;
     let status = console.observer.status();
     let live = cluster::cluster(&frame, &status, console.is_stopping(), inventory.as_ref());

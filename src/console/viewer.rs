@@ -4,9 +4,12 @@
 //! read them. So the pages follow the same access rules. A browser signs in with an access token as
 //! the password (HTTP Basic authentication); other programs can send `Bearer`, as for gRPC.
 //!
+//! Other machines get no page without a credential, unless `access.allow_anyone` is set.
+//!
 //! Browsers send the password with every request to this port, even if another web page causes it.
 //! So a request that changes something must come from a page of this port.
 
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::sync::Arc;
 
 use base64::Engine;
@@ -30,6 +33,8 @@ pub struct ConsoleAccess {
     pub rules: Option<watch::Receiver<Arc<Rules>>>,
     /// Clients of the gRPC port need a certificate, which this port can't check.
     pub needs_certificate: bool,
+    /// Other machines are treated like this one (`access.allow_anyone`).
+    pub allows_anyone: bool,
     /// Whether the pages may change anything (`http.actions`).
     pub has_actions: bool,
     /// Whether actions need one. Only `majorityd dev` accepts settings in which they don't.
@@ -71,6 +76,31 @@ impl ConsoleAccess {
             Ok(identity) => Viewer::Known(identity),
             Err(refusal) => Viewer::Unknown(refusal),
         }
+    }
+
+    /// Whether this peer may ask for pages at all. Without access rules, it has no way to show a credential: this
+    /// port can't check the client certificates of the gRPC port.
+    pub(super) fn admits(&self, peer: SocketAddr) -> bool {
+        self.rules.is_some() || self.trusts(peer)
+    }
+
+    /// Checks whether the viewer may see the pages about the cluster. Any identity may. Another machine without
+    /// a credential needs the permission that `GetStatus` needs.
+    pub(super) fn may_see_cluster(&self, viewer: &Viewer, peer: SocketAddr) -> Result<(), Denial> {
+        const READ_CLUSTER: Need = Need { service: Service::Cluster, right: Right::Read };
+        match viewer {
+            _ if self.trusts(peer) || viewer.name().is_some() => Ok(()),
+            Viewer::Known(anonymous) if anonymous.has(READ_CLUSTER).is_ok() => Ok(()),
+            _ => Err(Denial::SignIn(
+                "Sign in with an access token to see this from another machine. The setting access.allow_anyone \
+                 shows it to every client."
+                    .to_owned(),
+            )),
+        }
+    }
+
+    fn trusts(&self, peer: SocketAddr) -> bool {
+        self.allows_anyone || is_this_machine(peer.ip())
     }
 
     /// Whether a page should offer an action. The action itself is checked again.
@@ -160,6 +190,14 @@ impl Viewer {
     }
 }
 
+/// Not all of 127.0.0.0/8 counts: Istio forwards the connections of other machines from 127.0.0.6.
+fn is_this_machine(peer: IpAddr) -> bool {
+    match peer.to_canonical() {
+        IpAddr::V4(peer) => peer == Ipv4Addr::LOCALHOST,
+        IpAddr::V6(peer) => peer.is_loopback(),
+    }
+}
+
 fn credentials(headers: &HeaderMap) -> Result<Credentials, Refusal> {
     let Some(header) = headers.get(AUTHORIZATION) else { return Ok(Credentials::default()) };
     let (scheme, value) =
@@ -226,7 +264,27 @@ mod tests {
              [[identity.grants]]\nservices = [\"locks\"]\nprefixes = [\"a/\"]\nrights = [\"read\", \"force\"]\n"
         );
         let (_, rules) = watch::channel(Arc::new(Rules::parse(&text).unwrap()));
-        ConsoleAccess { rules: Some(rules), needs_certificate: false, has_actions: true, needs_token: true }
+        ConsoleAccess { rules: Some(rules), ..without_rules() }
+    }
+
+    fn without_rules() -> ConsoleAccess {
+        ConsoleAccess {
+            rules: None,
+            needs_certificate: false,
+            allows_anyone: false,
+            has_actions: true,
+            needs_token: true,
+        }
+    }
+
+    #[test]
+    fn only_localhost_is_this_machine() {
+        for peer in ["127.0.0.1", "::1", "::ffff:127.0.0.1"] {
+            assert!(is_this_machine(peer.parse().unwrap()), "{peer}");
+        }
+        for peer in ["127.0.0.6", "192.0.2.1", "::ffff:192.0.2.1", "::6"] {
+            assert!(!is_this_machine(peer.parse().unwrap()), "{peer}");
+        }
     }
 
     #[test]
@@ -255,8 +313,7 @@ mod tests {
 
     #[test]
     fn without_rules_certificates_decide() {
-        let open =
-            ConsoleAccess { rules: None, needs_certificate: false, has_actions: true, needs_token: true };
+        let open = without_rules();
         assert!(open.viewer(&HeaderMap::new()).may_read(Service::Locks));
         assert!(open.may_act(&HeaderMap::new(), RELEASE, "a").is_err(), "actions need a token");
         let dev = ConsoleAccess { needs_token: false, rules: None, ..open };

@@ -346,6 +346,7 @@ pub fn console(
         access: console::ConsoleAccess {
             rules,
             needs_certificate: settings.grpc.tls.client_ca_file.is_some(),
+            allows_anyone: settings.access.allow_anyone,
             has_actions: http.actions,
             needs_token: !settings.has_local_console_for_all(),
         },

@@ -6,7 +6,7 @@ use majorityd::proto::v1::lock_service_client::LockServiceClient;
 use majorityd::proto::v1::queue_service_client::QueueServiceClient;
 
 use super::access::{Guarded, grant, identity, known};
-use super::operators::{Answer, get, send};
+use super::operators::{Answer, get, send, send_from_afar};
 use super::queue::item;
 use super::stage::*;
 
@@ -143,4 +143,66 @@ async fn pages_follow_the_access_rules() {
     assert!(again.head.contains("did=unchanged"), "{}", again.head);
     assert_eq!(post(&served, "nonsense", "ops", &form).await.code, 404);
     assert_eq!(post(&served, "pause", "ops", "name=").await.code, 400);
+}
+
+async fn from_afar(served: &Served, start: &str, headers: &str) -> Answer {
+    send_from_afar(served.http, &format!("{start} HTTP/1.1\r\nHost: x\r\n{headers}\r\n")).await
+}
+
+#[tokio::test]
+async fn other_machines_get_only_probes_and_metrics() {
+    let (mut cluster, served, mut client) = alone().await;
+    lease(&mut client, asking("report", "ann")).await;
+    for path in ["/livez", "/readyz", "/readiness", "/metrics"] {
+        assert_ne!(from_afar(&served, &format!("GET {path}"), "").await.code, 403, "{path}");
+    }
+    let pages = [
+        "/",
+        "/locks",
+        "/lock?name=report",
+        "/queues",
+        "/queue?name=a",
+        "/schedules",
+        "/cluster",
+        "/sign-in",
+    ];
+    for start in pages.map(|path| format!("GET {path}")).into_iter().chain(["POST /actions/pause".to_owned()])
+    {
+        let Answer { code, body, .. } = from_afar(&served, &start, "X-Forwarded-For: 127.0.0.1\r\n").await;
+        assert_eq!(code, 403, "{start}");
+        assert!(body.contains("access.file") && body.contains("access.allow_anyone"), "{start}: {body}");
+    }
+    cluster.settings.access.allow_anyone = true;
+    let open = cluster.daemon().await;
+    assert!(from_afar(&open, "GET /cluster", "").await.body.contains("embedded:0"));
+    assert_eq!(from_afar(&open, "GET /locks", "").await.code, 200);
+}
+
+#[tokio::test]
+async fn other_machines_sign_in_to_see_the_cluster() {
+    let reader = identity("reader", &[&grant(r#""locks""#, r#""a/""#, r#""read""#)]);
+    let anonymous = |grant: &str| format!("{reader}[anonymous]\ngrants = [{grant}]\n");
+    for (rules, headers, is_shown) in [
+        (reader.clone(), "", false),
+        (reader.clone(), "Authorization: Bearer wrong\r\n", false),
+        (reader.clone(), "Authorization: Bearer reader\r\n", true),
+        (anonymous(&grant(r#""locks""#, r#""a/""#, r#""read""#)), "", false),
+        (anonymous(r#"{ services = ["cluster"], rights = ["read"] }"#), "", true),
+    ] {
+        let guarded = Guarded::new(&rules);
+        let served = guarded.cluster.daemon().await;
+        for (path, part) in [("/", "Locks in use"), ("/cluster", "embedded:0")] {
+            let page = from_afar(&served, &format!("GET {path}"), headers).await.body;
+            assert_eq!(
+                page.contains("to see this from another machine"),
+                !is_shown,
+                "{path} {headers}{rules}"
+            );
+            assert!(is_shown || !page.contains(part), "{path} {headers}{rules}");
+            assert!(
+                !get(served.http, path).await.body.contains("another machine"),
+                "{path} from this machine"
+            );
+        }
+    }
 }

@@ -10,7 +10,7 @@ use majorityd::proto::v1::kv_service_client::KvServiceClient;
 use majorityd::proto::v1::queue_service_client::QueueServiceClient;
 use majorityd::server::{self, NodesKind, ServeError};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::{TcpListener, TcpStream};
+use tokio::net::{TcpListener, TcpSocket, TcpStream};
 use tokio::sync::oneshot;
 use tonic::Code;
 
@@ -27,6 +27,15 @@ pub struct Answer {
 /// Sends a request and reads until the daemon closes the connection.
 pub async fn send(address: SocketAddr, request: &str) -> Answer {
     let mut stream = within(TcpStream::connect(address)).await.unwrap();
+    within(stream.write_all(request.as_bytes())).await.unwrap();
+    read(stream).await
+}
+
+/// Sends a request from the address from which a service mesh forwards those of other machines.
+pub async fn send_from_afar(address: SocketAddr, request: &str) -> Answer {
+    let socket = TcpSocket::new_v4().unwrap();
+    socket.bind(([127, 0, 0, 6], 0).into()).unwrap();
+    let mut stream = within(socket.connect(address)).await.unwrap();
     within(stream.write_all(request.as_bytes())).await.unwrap();
     read(stream).await
 }

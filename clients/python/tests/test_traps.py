@@ -6,6 +6,7 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 from servers import LIMIT, until
+from test_renewal import certify
 
 import majorityd
 from majorityd._loop import run
@@ -66,7 +67,8 @@ def test_reserved_item_shows_its_expiry(client):
 def test_credentials_come_from_the_variables(monkeypatch, tmp_path, caplog):
     file = tmp_path / "token"
     file.write_text("first")
-    for name, value in {"ENDPOINT": "127.0.0.1:1", "TOKEN_FILE": file, "TLS_CA": file}.items():
+    certify(tmp_path, "ca")
+    for name, value in {"ENDPOINT": "127.0.0.1:1", "TOKEN_FILE": file, "TLS_CA": tmp_path / "ca.crt"}.items():
         monkeypatch.setenv(f"MAJORITYD_{name}", str(value))
     security = majorityd.connect()._daemons.security
     assert security.ca is None and "ignoring MAJORITYD_TLS_CA" in caplog.text
@@ -75,6 +77,6 @@ def test_credentials_come_from_the_variables(monkeypatch, tmp_path, caplog):
         assert run(security.metadata()) == (("authorization", f"Bearer {token}"),)
     assert majorityd.connect("127.0.0.1:1")._daemons.security.token is None
     monkeypatch.setenv("MAJORITYD_ENDPOINT", "https://daemon.invalid")
-    assert majorityd.connect()._daemons.security.ca == str(file)
+    assert majorityd.connect()._daemons.security.ca == str(tmp_path / "ca.crt")
     monkeypatch.setenv("MAJORITYD_ENDPOINT", "daemon.invalid")
     assert majorityd.connect()._daemons.security.token is None and "ignoring MAJORITYD_TOKEN_FILE" in caplog.text

@@ -51,10 +51,16 @@ def checked_pem(content: bytes, name: str, context: ssl.SSLContext | None = None
     OpenSSL and gRPC take a certificate with a damaged first line for a comment, and gRPC also ignores all from the
     first damaged one on. So the parser gets them one by one.
     """
+    # DER begins with an ASN.1 sequence, and the number of bytes that its length has.
+    if content.startswith((b"\x30\x81", b"\x30\x82")):
+        tool = "pkey" if name == "key" else "x509"
+        raise ValueError(f"`{name}` is not PEM, but seems to be DER: convert it with `openssl {tool} -inform der`")
     # Files that were joined have several marks.
     pem = _decode(content, f"`{name}`").replace(MARK, "").encode("ascii", errors="replace")
     context = context or ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     _, *certificates = re.split(rb"(?m)^(?=.*BEGIN CERTIFICATE-)", pem)
+    if name == "ca" and not re.search(rb"BEGIN (TRUSTED |X509 )?CERTIFICATE-", pem):
+        raise ValueError("`ca` has no certificate in PEM, which begins with -----BEGIN CERTIFICATE-----")
     for number, certificate in enumerate(certificates, 1):
         try:
             context.load_verify_locations(cadata=certificate.decode())

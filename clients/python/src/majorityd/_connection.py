@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import dataclasses
 import functools
 import math
 import os
@@ -24,6 +25,8 @@ from majorityd._endpoints import Metadata, Security, has_name, is_local, place, 
 from majorityd._lease import log
 from majorityd._tls import Pems, checked
 from majorityd.errors import (
+    NO_DAEMON,
+    NO_HANDSHAKE,
     AccessDenied,
     Error,
     OutcomeUnknown,
@@ -238,6 +241,8 @@ class Connection:
         # How often a call has found that the channel was not trying to connect.
         self._times_settled = 0
         self._calls, self._is_closed = 0, False
+        # What `explained` has found last, by address.
+        self._handshake_errors: dict[str, Error | None] = {}
         self.streams: weakref.WeakSet[Stream[Any]] = weakref.WeakSet()
         self._open()
 
@@ -262,7 +267,8 @@ class Connection:
     def _open(self) -> None:
         self.channel, self._opened = self._channel(self.pems), now()
 
-    def _channel(self, pems: Pems | None) -> grpc.aio.Channel:
+    def _channel(self, pems: Pems | None, address: str | None = None) -> grpc.aio.Channel:
+        """With `address`, to that one of the host's addresses."""
         # Channels with the same options share a connection. So the number makes it a new one.
         options = [*CHANNEL_OPTIONS, ("majorityd.connection", self._connections)]
         if is_local(self._endpoint):
@@ -270,11 +276,33 @@ class Connection:
         if not self._endpoint.host:
             # By default, gRPC sends the escaped path of a Unix socket, which the daemon's HTTP/2 library refuses.
             options.append(("grpc.default_authority", "localhost"))
-        if self._security.server_name is not None:
-            options.append(("grpc.ssl_target_name_override", self._security.server_name))
+        if self._security.server_name is not None or address:
+            options.append(("grpc.ssl_target_name_override", self._security.server_name or self._endpoint.host))
+        where = target(dataclasses.replace(self._endpoint, host=address) if address else self._endpoint)
         if pems is None:
-            return grpc.aio.insecure_channel(target(self._endpoint), options)
-        return grpc.aio.secure_channel(target(self._endpoint), grpc.ssl_channel_credentials(*checked(pems)), options)
+            return grpc.aio.insecure_channel(where, options)
+        return grpc.aio.secure_channel(where, grpc.ssl_channel_credentials(*checked(pems)), options)
+
+    async def explained(self, error: Error, until: float) -> Error:
+        """Returns the failed handshake behind "no daemon answers at localhost", or else the error itself.
+
+        gRPC reports only the address that it has tried last. Say a daemon at 127.0.0.1 has an unknown certificate: all
+        that we learn is that nothing listens at ::1. So this tries each address by itself.
+        """
+        if self.pems is None or self._endpoint.host != "localhost" or not str(error).startswith(NO_DAEMON):
+            return error
+        for address in "127.0.0.1", "::1":
+            if self._is_closed or (timeout := min(until - now(), CONNECT_TIMEOUT)) <= 0:
+                break
+            async with self._channel(self.pems, address) as channel:
+                trial: Any = channel.unary_unary("/grpc.health.v1.Health/Check")
+                try:
+                    await trial(b"", timeout=grpc_timeout(timeout))
+                    self._handshake_errors[address] = None
+                except grpc.aio.AioRpcError as refusal:
+                    if not is_late(found := from_call(refusal, self.place)):
+                        self._handshake_errors[address] = found if str(found).startswith(NO_HANDSHAKE) else None
+        return next(filter(None, self._handshake_errors.values()), error)
 
     async def _follow_files(self, metadata: Metadata, timeout: float) -> None:
         """Changed TLS files may be not valid yet, or meant for something else. So the daemon must accept them first."""

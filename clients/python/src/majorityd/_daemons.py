@@ -265,8 +265,9 @@ class Daemons:
         daemon = self.current
         while True:
             began = now()
+            seconds = max(min(attempt_timeout, give_up - began), 0.001)
             try:
-                answer = await attempt(daemon, max(min(attempt_timeout, give_up - began), 0.001))
+                answer = await attempt(daemon, seconds)
                 self._has_warned = False
                 return answer
             except Exception as error:
@@ -275,6 +276,8 @@ class Daemons:
                         raise after_unknown(error) from unknown
                     raise
                 problem, is_lasting = error, True
+            if isinstance(problem, Error):
+                problem = await daemon.explained(problem, began + seconds)
             log.info("%s: %s", daemon.place, problem)
             retry_after, was_cut, stays = 0.0, False, False
             if isinstance(problem, Error):

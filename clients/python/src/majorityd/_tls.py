@@ -40,7 +40,8 @@ class TlsFiles:
 @functools.lru_cache(maxsize=4)
 def checked(pems: Pems) -> Pems:
     """The content as gRPC takes it. Raises a ValueError if gRPC would skip a certificate."""
-    return tuple(pem and checked_pem(pem, name) for pem, name in zip(pems, ("ca", "key", "cert"), strict=True))
+    named = zip(pems, ("ca", "key", "cert"), strict=True)
+    return tuple(None if pem is None else checked_pem(pem, name) for pem, name in named)
 
 
 def _read(pem: Pem | None) -> bytes | None:

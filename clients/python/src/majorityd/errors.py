@@ -156,6 +156,9 @@ _DECIDED_BY_KEY = ("PRECONDITION_FAILED", "FENCED", "NOT_AN_INTEGER", "INTEGER_O
 # here only makes the outcome unknown.
 _NOT_CONNECTED = ("failed to connect to all addresses", "DNS resolution failed", "errors resolving")
 
+# How the messages of `not_connected` begin.
+NO_DAEMON, NO_HANDSHAKE = "no daemon answers at", "the TLS handshake with"
+
 _CODES = {code.value[0]: code for code in grpc.StatusCode}
 
 
@@ -196,12 +199,12 @@ def no_answer(place: str) -> OutcomeUnknown:
 
 def not_connected(place: str, cause: str) -> Unavailable:
     """Nothing was sent."""
-    message = f"no daemon answers at {place}: is a daemon running? ({cause})"
+    message = f"{NO_DAEMON} {place}: is a daemon running? ({cause})"
     # With TLS 1.3, a daemon refuses a client's certificate after the handshake, and gRPC only sees the end.
     if place.startswith("https://") and re.search(
         r"(?i)ssl|tls|tsi_|certificate|verif|socket closed|reset|broken pipe", cause
     ):
-        message = f"the TLS handshake with {place} has failed: check `ca`, `cert` and `key`, and their expiry ({cause})"
+        message = f"{NO_HANDSHAKE} {place} has failed: check `ca`, `cert` and `key`, and their expiry ({cause})"
     return Unavailable(message, code=grpc.StatusCode.UNAVAILABLE)
 
 

@@ -3,8 +3,10 @@
 import contextlib
 import hashlib
 import re
+import ssl
 
 import pytest
+from harness import free_ports
 from kombu import Connection
 from kombu.exceptions import OperationalError
 from servers import Daemon, until
@@ -54,6 +56,11 @@ CERTIFICATE_FILES = PEM_FILES | {
     "CR": (lambda text: text.replace(b"\n", b"\r"), NOT_PEM),
     "one line": (lambda text: text.replace(b"\n", b" "), NOT_PEM),
     "indented": (indented, NOT_PEM),
+    "DER": (lambda text: ssl.PEM_cert_to_DER_cert(text.decode()), r"`\w+` is not PEM, but seems to be DER"),
+}
+CA_FILES = CERTIFICATE_FILES | {
+    "empty": (lambda _: b"", "`ca` has no certificate"),
+    "a key": (lambda text: text.replace(b"CERTIFICATE", b"PRIVATE KEY"), "`ca` has no certificate"),
 }
 # The same for two CAs in one file. The daemon needs the second.
 BUNDLES = {
@@ -70,7 +77,7 @@ BUNDLES = {
     "second is UTF-16": (lambda one, two: one + utf16(two), NOT_TEXT),
 }
 FILES = {"ca": "TLS_CA", "cert": "TLS_CERT", "key": "TLS_KEY", "token": "TOKEN_FILE"}
-FORMS = {"ca": CERTIFICATE_FILES, "cert": CERTIFICATE_FILES, "key": PEM_FILES, "token": TOKEN_FILES}
+FORMS = {"ca": CA_FILES, "cert": CERTIFICATE_FILES, "key": PEM_FILES, "token": TOKEN_FILES}
 
 
 @pytest.fixture(scope="module")
@@ -154,6 +161,15 @@ def test_bytes_are_read_like_files(secured):
     assert majorityd.connect(url, token=TOKEN, **pems).kv.get("a") is None
     with pytest.raises(ValueError, match="certificate 2 in `ca`"):
         majorityd.connect(url, ca=contents["ca"] + indented(contents["other"])).kv.get("a")
+
+
+def test_failed_handshake_with_localhost_is_named(secured):
+    url, contents = secured
+    client = majorityd.connect(url.replace("127.0.0.1", "localhost"), ca=contents["other"], timeout=3)
+    with pytest.raises(majorityd.Unavailable, match=r"TLS handshake with https://localhost.*CERTIFICATE_VERIFY_FAILED"):
+        client.kv.get("a")
+    with pytest.raises(majorityd.Unavailable, match="is a daemon running"):
+        majorityd.connect(f"https://localhost:{free_ports(1)[0]}", ca=contents["ca"], timeout=0.2).kv.get("a")
 
 
 def test_client_reports_a_damaged_renewal_and_goes_on(contents, tmp_path, caplog):

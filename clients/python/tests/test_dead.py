@@ -33,7 +33,8 @@ def test_dead_job_logs_an_error_with_its_exception(client, queue, name, caplog, 
     queue.put("")
     charge.run(drain=True)
     [record] = deaths(caplog)
-    assert record.levelno == logging.ERROR and "declined" in record.getMessage() and record.exc_info[1] is error
+    assert record.levelno == logging.ERROR and record.exc_info[1] is error
+    assert record.getMessage().endswith("OSError" if isinstance(error, OSError) else "declined")
 
 
 def test_job_whose_ack_is_refused_logs_the_refusal(client, queue, name, caplog):

@@ -1,6 +1,7 @@
 """Jobs that fail, hang or meet a deploy."""
 
 import asyncio
+import builtins
 import contextvars
 import math
 import os
@@ -34,7 +35,106 @@ def test_failed_item_says_who_where_and_when(daemon, name, details):
     item = client.queue(name).item(id)
     assert (item.state, item.attempts, item.reason[:5], item.reason[-1]) == ("dead", 1, "first", "ü")
     assert item.consumer.endswith(f":{os.getpid()}") and item.put_time <= item.lease_time <= item.failure_time
-    assert ("OSError: ***" in item.details and "in charge" in item.details) if details else item.details is None
+    assert ("OSError: ***" if details else "OSError (cause of Fail)") in item.details and "in charge" in item.details
+
+
+def with_message():
+    subprocess.run(["false", "--password=hunter2"], check=True)
+
+
+def with_cause():
+    raise ValueError from OSError("hunter2")
+
+
+def with_context():
+    try:
+        int("hunter2")
+    except ValueError:
+        raise majorityd.Retry(0, "later")  # noqa: B904
+
+
+def with_fail():
+    raise majorityd.Fail("declined") from OSError("hunter2")
+
+
+def with_group():
+    raise vars(builtins)["ExceptionGroup"]("hunter2", [KeyError("hunter2")] * 2 + [OSError() for _ in range(99)])
+
+
+def with_note():
+    error = ValueError()
+    vars(error)["__notes__"] = ["hunter2"]
+    raise error
+
+
+def with_syntax():
+    compile("password = hunter2 !", "settings", "exec")
+
+
+def with_exit():
+    sys.exit("hunter2")
+
+
+def with_cycle():
+    first, second = OSError("hunter2"), KeyError()
+    first.__cause__ = second
+    raise second from first
+
+
+# The reason, and a part of the details.
+LEAKS = {
+    with_message: ("CalledProcessError", "in run\nCalledProcessError\n"),
+    with_cause: ("ValueError", "OSError (cause of ValueError)"),
+    with_context: ("later", "ValueError (context of Retry)"),
+    with_fail: ("declined", "OSError (cause of Fail)"),
+    with_syntax: ("SyntaxError", "SyntaxError"),
+    with_exit: ("SystemExit", "SystemExit"),
+    with_cycle: ("KeyError", "OSError (cause of KeyError)"),
+}
+if sys.version_info >= (3, 11):
+    LEAKS[with_group] = ("ExceptionGroup", "KeyError (member of ExceptionGroup)")
+    LEAKS[with_note] = ("ValueError", "ValueError")
+
+
+@pytest.mark.parametrize(
+    "job, is_async",
+    [(job, is_async) for job in LEAKS for is_async in (False, True) if job != with_exit or not is_async],
+)
+def test_messages_are_only_in_the_log(client, daemon, name, caplog, job, is_async):
+    queue = client.queue(name)
+    queue.configure(max_attempts=1)
+    queue.put("", id="job-7")
+
+    async def coroutine(item):
+        job()
+
+    if is_async:
+        asyncio.run(majorityd.aio.connect(daemon.address).worker(name)(coroutine).run(drain=True))
+    else:
+        client.worker(name)(lambda item: job()).run(drain=True)
+    item, (reason, part) = queue.item("job-7"), LEAKS[job]
+    assert item.reason == reason and "hunter2" not in item.details
+    assert part in item.details and f"in {job.__name__}\n" in item.details
+    assert f"in the log of the worker {item.consumer}." in item.details
+    assert any("job-7" in it.getMessage() and "hunter2" in caplog.handler.format(it) for it in caplog.records)
+
+
+@pytest.mark.parametrize("has_cause", [False, True])
+def test_retry_is_logged_only_with_another_exception(client, name, caplog, has_cause):
+    @client.worker(name)
+    def poll(item):
+        raise majorityd.Retry(600) from (OSError("hunter2") if has_cause else None)
+
+    id = client.queue(name).put("")
+    poll.run(drain=True)
+    assert ("hunter2" in caplog.text) == ("in the log" in client.queue(name).item(id).details) == has_cause
+
+
+def test_details_store_the_message(client, name):
+    id = client.queue(name).put("")
+    client.worker(name, details=True)(lambda item: int("hunter2")).run(drain=True)
+    item = client.queue(name).item(id)
+    assert item.reason.startswith("ValueError: ") and "hunter2" in item.reason and "hunter2" in item.details
 
 
 def test_stuck_thread_takes_no_items_until_it_ends(client, name, stack, monkeypatch, caplog):
@@ -50,7 +150,8 @@ def test_stuck_thread_takes_no_items_until_it_ends(client, name, stack, monkeypa
 
     start(stack, report)
     item = queue.wait_for_item("hangs", LIMIT)
-    assert (item.state, item.reason) == ("dead", "timed out after 1 s") and "release.wait()" in item.details
+    assert (item.state, item.reason) == ("dead", "timed out after 1 s") and "in report\n" in item.details
+    assert "release.wait()" in caplog.text and "release.wait()" not in item.details
     assert seen[0].lost.is_set() and "takes 0 items" in caplog.text
     with pytest.raises(majorityd.LockLost, match="timed out"):
         seen[0].check()
@@ -104,7 +205,7 @@ def test_drain_waits_for_suspects(client, daemon, name, is_command):
 
 
 def test_coroutine_is_cancelled_at_its_limit(client, daemon, name):
-    @majorityd.aio.connect(daemon.address).worker(name, timeout=0.1)
+    @majorityd.aio.connect(daemon.address).worker(name, timeout=0.1, details=True)
     async def fetch(item):
         await asyncio.sleep(9999)
 

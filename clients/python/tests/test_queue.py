@@ -146,7 +146,7 @@ def test_dead_items_are_redriven(client: majorityd.Client) -> None:
 
     fail.run()
     dead = list(queue.dead())
-    assert [(item.id, item.state, item.reason) for item in dead] == [("x", "dead", "ValueError: never")]
+    assert [(item.id, item.state, item.reason) for item in dead] == [("x", "dead", "ValueError")]
     assert queue.redrive() == 1
     assert queue.counts().ready == 1
 

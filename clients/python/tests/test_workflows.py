@@ -68,7 +68,7 @@ def test_refused_effects_fail_the_item(client: majorityd.Client, stack: contextl
         "together with the result": lambda then: then.result(bytes(65_536)),
     }
 
-    @client.worker("refused")
+    @client.worker("refused", details=True)
     def work(item: majorityd.Item) -> None:
         item.then.increment("refused/count")
         cases[item.text](item.then)

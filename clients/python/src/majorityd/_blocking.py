@@ -251,7 +251,7 @@ class Worker(Generic[Result]):
         concurrency: int,
         ttl: float | None,
         timeout: float | None = None,
-        details: bool = True,
+        details: bool = False,
     ):
         _functions.check(function, is_async=False)
         _functions.wrap(self, function)
@@ -291,7 +291,7 @@ class Worker(Generic[Result]):
                 result = self._function(item)
             except (SystemExit, KeyboardInterrupt, StopIteration) as error:
                 # On an event loop, the first two would end the loop, and a future can't have the third.
-                raise RuntimeError(f"the function has raised {error!r}") from error
+                raise _functions.WrappedError from error
             _functions.check_result(self._function, result, is_async=False)
 
         return self._threads.call(call)
@@ -361,7 +361,7 @@ class Client(BaseClient[Lock]):
         concurrency: int = 1,
         ttl: float | None = None,
         timeout: float | None = None,
-        details: bool = True,
+        details: bool = False,
     ) -> Callable[[Callable[[Item], Result]], Worker[Result]]:
         """Makes a worker of a function. `Worker.run` or `Client.run` starts it.
 
@@ -370,7 +370,8 @@ class Client(BaseClient[Lock]):
         `majorityd.aio`. After `majorityd.Fail`, the item is dead at once.
 
         timeout: after this many seconds, `item.lost` is set, `item.check()` raises, and the attempt has failed.
-        details: keep the end of the traceback on the item, where all readers of the queue see it.
+        details: also store the messages of exceptions, and lines of source code, with a failed item. All readers of the
+            queue see them, with any secret in them. By default, only the log has them.
         """
 
         # Without arguments, `@client.worker` would pass the function.

@@ -16,6 +16,10 @@ class NotRunError(TypeError):
     """The function has returned something that still has to run, or it has no thread. The worker can't go on."""
 
 
+class WrappedError(Exception):
+    """The function has raised the cause of this exception."""
+
+
 def check(function: Callable[..., Any], *, is_async: bool) -> None:
     """Refuses a function that this kind of worker can't run."""
     if not callable(function):

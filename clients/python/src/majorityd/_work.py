@@ -65,7 +65,8 @@ class Work(Generic[AnyItem]):
             heartbeat_interval=heartbeat_interval(),
             batches=True,
         )
-        self.timeout, self._sends_details = None if timeout is None else number("timeout", timeout), details
+        self.timeout = None if timeout is None else number("timeout", timeout)
+        self._details = details
         if self.timeout is not None and not self.timeout > 0:
             raise ValueError(f"timeout must be more than 0 seconds, not {timeout}")
         self._concurrency = concurrency
@@ -269,9 +270,8 @@ class Work(Generic[AnyItem]):
             is_finished = working.done() and not working.cancelled()
             if not working.done():
                 item._lose(LockLost(f"{item} was returned, because its worker was cancelled"))
-            await self._settle(
-                item, _verdicts.ended(item, working) if is_finished else _verdicts.stopped(item), delivery
-            )
+            verdict = _verdicts.ended(item, working, self._details) if is_finished else _verdicts.stopped(item)
+            await self._settle(item, verdict, delivery)
 
         ends: set[asyncio.Future[Any]] = {working, extending}
         try:
@@ -285,10 +285,9 @@ class Work(Generic[AnyItem]):
             self.stop()
             await self._return_unbegun(item, delivery)
         elif working.done():
-            await self._settle(item, _verdicts.ended(item, working), delivery)
+            await self._settle(item, _verdicts.ended(item, working, self._details), delivery)
         elif self.timeout is not None and not extending.done():
-            nack = _verdicts.timed_out(item, working, self.timeout)
-            log.error("%s %s in attempt %d. %s", item, nack.reason, item.attempt, nack.details.rstrip())
+            nack = _verdicts.timed_out(item, working, self.timeout, self._details)
             item._timed_out = LockLost(f"{item} {nack.reason}")
             item.lost.set()
             async with self._ending(item, working, TIMEOUT_GRACE):
@@ -339,7 +338,9 @@ class Work(Generic[AnyItem]):
         """
         problem = item._problem or extending.result()
         log.warning("%s", problem)
-        await self._settle(item, nack_of(item, str(problem), delay=0, without_attempt=not has_begun), delivery)
+        # The problem may quote an exception of the token function.
+        reason = "its worker gave it up when the lease had ended"
+        await self._settle(item, nack_of(item, reason, delay=0, without_attempt=not has_begun), delivery)
 
     async def _ack_then(self, item: AnyItem) -> Command:
         """Acks with effects. Returns what frees the item's place on the stream: an ack only if the lease has ended."""
@@ -353,7 +354,9 @@ class Work(Generic[AnyItem]):
             may_pass = isinstance(error, Error) and (is_temporary(error) or _lacks_room(error, request))
             # A worker that goes on needs the back-off, or it would repeat the job without a pause.
             delay = 0 if may_pass and self._stopping.is_set() else None
-            return nack_of(item, describe(error), delay, without_attempt=may_pass)
+            # Any other exception is from the token function.
+            reason = describe(error) if self._details or isinstance(error, Error) else type(error).__name__
+            return nack_of(item, reason, delay, without_attempt=may_pass)
         if answer.outcome not in queue_pb2.LeaseOutcome.values():
             # A plain ack could finish the item without its effects.
             return nack_of(item, f"the ack has the outcome {answer.outcome}, which this client does not know")
@@ -395,8 +398,6 @@ class Work(Generic[AnyItem]):
 
     async def _settle(self, item: AnyItem, command: Command, delivery: Delivery) -> None:
         item._is_given_up = True
-        if isinstance(command, queue_pb2.ItemNack) and not self._sends_details:
-            command.ClearField("details")
         if isinstance(command, queue_pb2.ItemLease) and item._then._request.ListFields():
             try:
                 command = await self._ack_then(item)

@@ -194,7 +194,7 @@ class Worker(Generic[Result]):
         concurrency: int,
         ttl: float | None,
         timeout: float | None = None,
-        details: bool = True,
+        details: bool = False,
     ) -> None:
         _functions.check(function, is_async=True)
         _functions.wrap(self, function)
@@ -295,7 +295,7 @@ class Client(BaseClient[Lock]):
         concurrency: int = 1,
         ttl: float | None = None,
         timeout: float | None = None,
-        details: bool = True,
+        details: bool = False,
     ) -> Callable[[Callable[[Item], Coroutine[Any, Any, Result]]], Worker[Result]]:
         """Makes a worker of an async function. `Worker.run` or `Client.run` starts it.
 
@@ -304,7 +304,8 @@ class Client(BaseClient[Lock]):
         After `majorityd.Fail`, the item is dead at once.
 
         timeout: after this many seconds, the function is cancelled, and the attempt has failed.
-        details: keep the end of the traceback on the item, where all readers of the queue see it.
+        details: also store the messages of exceptions, and lines of source code, with a failed item. All readers of the
+            queue see them, with any secret in them. By default, only the log has them.
         """
 
         # Without arguments, `@client.worker` would pass the function.

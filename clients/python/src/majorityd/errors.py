@@ -123,7 +123,10 @@ def _restored(kind: type[Retry], args: tuple[object, ...]) -> Retry:
 
 
 class Fail(Exception):
-    """Raise it in a worker's function if the item can never succeed. It is dead at once, for the given reason."""
+    """Raise it in a worker's function if the item can never succeed. It is dead at once, for the given reason.
+
+    All readers of the queue see the reason, here and in `Retry`. So pass another exception with `from`, not as text.
+    """
 
 
 _BY_REASON: dict[str, type[Error]] = {

@@ -18,6 +18,7 @@ use futures::future::{Either, OptionFuture, abortable, select};
 use majorityd_command::exit_code::{EXIT_FAILURE, EXIT_LOST, EXIT_NO_COMMAND, EXIT_NOT_EXECUTABLE, EXIT_OK};
 use majorityd_command::failure::{self, exit_code};
 use majorityd_command::message::say;
+use majorityd_command::output::printable;
 use rustix::process::Signal;
 use tokio::io::AsyncWriteExt as _;
 use tokio::process::{ChildStdin, Command};
@@ -30,7 +31,7 @@ use super::stderr_tail::StderrTail;
 use super::then::{FILE_VARIABLE, ThenFile};
 use crate::cli::leased_command::start::{self, StartProblem};
 use crate::cli::leased_command::{End, KILL_AFTER, LeasedCommand, Processes, status_code};
-use crate::client::{Client, LeaseState, QueueStub, Refused, Settlement, Verdict};
+use crate::client::{Client, LeaseState, QueueStub, Refused, Settlement, Verdict, consumer_name};
 use crate::proto::v1;
 use crate::runtime::{Runtime, system};
 
@@ -44,6 +45,9 @@ pub(super) const COMES_AGAIN: &str = "comes again if it has attempts left, and i
 
 /// The names of all environment variables for attributes start with this.
 const ATTRIBUTE_PREFIX: &str = "MAJORITYD_ATTRIBUTE_";
+
+/// Enough for a long stack trace, and half of what the worker has: a secret at that cut is not blanked.
+const LOGGED_BYTES_MAX: usize = 8 << 10;
 
 /// As that of `timeout`.
 const EXIT_TIMED_OUT: u8 = 124;
@@ -60,15 +64,30 @@ pub(super) struct CommandRules {
     /// Send SIGTERM to running commands when the worker is stopped
     #[arg(long)]
     signal_at_stop: bool,
-    /// Don't store the end of stderr, or of the answer, with an item that has failed; all readers of the queue could see it
+    /// Also store the end of stderr, or of the answer, with a failed item. All readers of the queue see it, with any secret in it
     #[arg(long)]
-    pub(super) no_details: bool,
+    details: bool,
+    /// Leave stderr alone. Service files of 1.2.0 have this flag
+    #[arg(long, hide = true, conflicts_with = "details")]
+    no_details: bool,
 }
 
 impl CommandRules {
-    /// A pipe if items keep its end. A terminal stays, because programs behave differently without one.
+    /// A pipe, to learn its end. A terminal stays, because programs behave differently without one.
     pub(super) fn stderr(&self) -> Stdio {
         if self.no_details || io::stderr().is_terminal() { Stdio::inherit() } else { Stdio::piped() }
+    }
+
+    /// A job's output can have secrets. Without `--details`, its item only says where that output is.
+    pub(super) fn stored(&self, verdict: Verdict) -> Verdict {
+        match verdict.settlement {
+            _ if self.details => verdict,
+            Settlement::Nack(_) => verdict.with_details(format!(
+                "Any output is in the log of the worker {}. With --details, it is also stored here.",
+                consumer_name()
+            )),
+            Settlement::Ack | Settlement::Return(_) | Settlement::Expire => verdict.with_details(""),
+        }
     }
 }
 
@@ -83,6 +102,8 @@ pub(super) struct Commands {
     /// The command and its arguments.
     pub(super) words: Vec<OsString>,
     pub(super) rules: CommandRules,
+    /// Several commands may write to stderr at the same time.
+    shares_stderr: bool,
     pub(super) runtime: Runtime,
     /// The client of the worker.
     client: Client,
@@ -101,11 +122,18 @@ pub(super) struct Commands {
 }
 
 impl Commands {
-    pub(super) fn new(queue: String, words: Vec<OsString>, rules: CommandRules, client: Client) -> Self {
+    pub(super) fn new(
+        queue: String,
+        words: Vec<OsString>,
+        rules: CommandRules,
+        concurrency: u16,
+        client: Client,
+    ) -> Self {
         Self {
             queue,
             words,
             rules,
+            shares_stderr: concurrency > 1,
             has_interrupted: Cell::new(false),
             runtime: system::runtime(),
             client,
@@ -226,6 +254,9 @@ impl Commands {
             }
             (Err(error), None) => failed(&item.id, format!("unknown exit status: {error}")),
         };
+        if self.shares_stderr && matches!(settlement, Settlement::Nack(_)) {
+            log_output("stderr", &item.id, &details);
+        }
         let mut verdict = Verdict::from(settlement).with_details(details);
         verdict.is_dead = is_dead;
         verdict
@@ -376,6 +407,18 @@ impl Commands {
 fn failed(id: &str, reason: String) -> Settlement {
     say(format!("the command for {id:?} failed: {reason}"));
     Settlement::Nack(Refused { reason, delay: None })
+}
+
+/// Logs the end of a job's output under its item's id.
+pub(super) fn log_output(source: &str, id: &str, output: &str) {
+    let output = output.trim_end();
+    let end = &output[output.ceil_char_boundary(output.len().saturating_sub(LOGGED_BYTES_MAX))..];
+    if !end.is_empty() {
+        // The bar keeps a line of the job from looking like one of the worker.
+        let lines: String =
+            end.lines().map(|line| format!("\n  | {}", printable(&line.replace('\t', "    ")))).collect();
+        say(format!("the end of {source} for {id:?}:{lines}"));
+    }
 }
 
 pub(super) fn describe(status: ExitStatus) -> String {

@@ -116,8 +116,8 @@ Example:
     /// MAJORITYD_GROUP if the item has a group, and
     /// MAJORITYD_ATTRIBUTE_NAME for each attribute (in upper case, with _ for other characters than
     /// letters and digits). Exit code 0 marks the item as done. With any other exit code, the item
-    /// is delivered again after the queue's back-off. It keeps the end of COMMAND's stderr, unless that
-    /// is a terminal, and the name of this worker: MAJORITYD_CONSUMER, or host and process id.
+    /// is delivered again after the queue's back-off. It keeps the exit status, and the name of this
+    /// worker: MAJORITYD_CONSUMER, or host and process id. COMMAND's stderr goes to that of the worker.
     ///
     /// With `majorityd queue then`, COMMAND can give a result and follow-ups: items to put, and keys
     /// to write. While another queue or the servers are too full for them, the worker keeps the item

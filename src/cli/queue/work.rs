@@ -8,6 +8,7 @@ use std::pin::pin;
 use std::time::Duration;
 
 use clap::Args;
+use futures::FutureExt as _;
 use futures::future::{Either, pending};
 use majorityd_command::exit_code::{EXIT_FAILURE, EXIT_OK};
 use majorityd_command::failure::{Failed, exit_code, explain, explain_retry};
@@ -92,11 +93,14 @@ impl Work {
         };
         let queue = self.queue.clone();
         let passes_exit_code = self.exit_code;
-        let commands = Commands::new(self.queue, self.command, self.rules, client.clone());
+        let commands = Commands::new(self.queue, self.command, self.rules, self.concurrency, client.clone());
         let server = JobServer::new(&commands, &self.server, options.max_items.is_some());
-        let handler = |item, context: WorkContext| match &server {
-            Some(server) => Either::Left(server.handle(item, context.lease)),
-            None => Either::Right(commands.handle(item, context.lease)),
+        let handler = |item, context: WorkContext| {
+            let job = match &server {
+                Some(server) => Either::Left(server.handle(item, context.lease)),
+                None => Either::Right(commands.handle(item, context.lease)),
+            };
+            job.map(|verdict| commands.rules.stored(verdict))
         };
         let working = async {
             let work = client.worker(&queue, options).run(handler, report, commands.stop.notified());

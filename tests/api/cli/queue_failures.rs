@@ -23,20 +23,34 @@ fn stored(daemon: &InProcess) -> Value {
 }
 
 #[test]
-fn dead_item_has_the_end_of_stderr() {
+fn dead_item_has_the_end_of_stderr_only_on_request() {
     // The background process holds the pipe.
     let script = "seq 9999 >&2; echo $MAJORITYD_TOKEN declined >&2; sleep 5 >&- & exit 65";
-    for flags in [&["--once", "--dead-exit-code=65"][..], &["--once", "--dead-exit-code=65", "--no-details"]]
-    {
+    for choice in [&[][..], &["--no-details"], &["--details"]] {
         let daemon = daemon();
-        let (_, text) = printed(worker(&daemon, flags, script).output().unwrap());
+        let flags = [&["--once", "--dead-exit-code=65"], choice].concat();
+        let (_, text) = printed(worker(&daemon, &flags, script).output().unwrap());
+        assert!(text.contains(r#"the command for "job" failed"#), "{text}");
         assert!(text.contains("1\n2\n") && text.contains("declined"), "{text}");
         let item = stored(&daemon);
         assert!(item["state"] == "ITEM_STATE_DEAD" && item["consumer"] == "pod-7", "{item}");
         let details = item["details"].as_str().unwrap_or_default();
-        assert_eq!(details.starts_with('…') && details.contains("declined"), flags.len() == 2, "{item}");
+        let is_wanted = choice == ["--details"];
+        assert_eq!(item["reason"], "exit status 65");
+        assert_eq!(item.to_string().contains("declined"), is_wanted, "{item}");
+        assert_eq!(details.starts_with('…'), is_wanted, "{item}");
+        assert_eq!(details.contains("in the log of the worker pod-7"), !is_wanted, "{item}");
         assert!(details.len() <= 2_048 + '…'.len_utf8() && !details.contains("secret"), "{item}");
     }
+}
+
+#[test]
+fn concurrent_worker_logs_stderr_under_the_id() {
+    let daemon = daemon();
+    let script = r"seq 9999 >&2; printf 'declined\033[2J\n' >&2; exit 1";
+    let (_, text) = printed(worker(&daemon, &["--once", "--concurrency=2"], script).output().unwrap());
+    let (_, end) = text.split_once(r#"the end of stderr for "job":"#).expect(&text);
+    assert!(end.contains("\n  | 9999\n  | declined\u{fffd}[2J\n") && !end.contains("| 1000\n"), "{end}");
 }
 
 #[test]

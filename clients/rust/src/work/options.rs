@@ -46,7 +46,7 @@ impl Default for WorkOptions {
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[expect(clippy::exhaustive_structs, reason = "released")]
 pub struct Refused {
-    /// Stored with the item, for operators.
+    /// Stored with the item, for all readers of the queue. Log an error's message instead: it can have secrets.
     pub reason: String,
     /// When to deliver the item again. By default, after the queue's back-off. More than 7 days
     /// mean 7 days.

@@ -20,7 +20,7 @@ impl Verdict {
         Self { is_dead: true, ..Refused::from(reason).into() }
     }
 
-    /// Adds a backtrace, or the end of a log. The worker blanks its own token in it.
+    /// Adds text for all readers of the queue, such as a backtrace. The worker blanks only its own token in it.
     pub fn with_details(self, details: impl Into<String>) -> Self {
         Self { details: details.into(), ..self }
     }

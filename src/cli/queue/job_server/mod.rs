@@ -38,7 +38,7 @@ use self::ready::Readiness;
 use self::request::Requests;
 use self::run::{POLL, ServerRun};
 use self::supervisor::Supervisor;
-use super::item_command::Commands;
+use super::item_command::{Commands, log_output};
 use crate::cli::leased_command::shared::SharedGroupLease;
 use crate::client::{LeaseState, Refused, Settlement, Verdict};
 use crate::proto::v1;
@@ -114,7 +114,7 @@ impl<'a> JobServer<'a> {
 
     pub(super) async fn handle(&self, item: v1::ReservedItem, lease: watch::Receiver<LeaseState>) -> Verdict {
         let id = &item.id;
-        let verdict = match self.deliver(&item, &lease).await {
+        match self.deliver(&item, &lease).await {
             Outcome::Answered(answer) => self.verdict(id, answer).await,
             Outcome::Failed { reason, details } => {
                 say(format!("the request for {id:?} failed: {reason}"));
@@ -131,8 +131,7 @@ impl<'a> JobServer<'a> {
             Outcome::Returned { was_posted: false } => {
                 returned("its worker could not post it".to_owned(), None).into()
             }
-        };
-        if self.commands.rules.no_details { verdict.with_details("") } else { verdict }
+        }
     }
 
     /// Posts an item, again for as long as something else may have kept it from an answer.
@@ -266,6 +265,8 @@ impl<'a> JobServer<'a> {
         // The handler's own reason may have a token, so only the item gets it.
         let status = format!("HTTP status {}", answer.status.as_u16());
         let reason = self.requests.without_secrets(answer.reason.unwrap_or_else(|| status.clone()));
+        let details = self.requests.without_secrets(answer.details);
+        log_output("the answer", id, &details);
         let settlement = if answer.is_without_attempt && !answer.is_dead {
             say(format!("the server has returned {id:?} without an attempt: {status}"));
             self.postpone(reason, answer.retry_after).await
@@ -276,8 +277,7 @@ impl<'a> JobServer<'a> {
             say(format!("the request for {id:?} failed: {status}"));
             Settlement::Nack(Refused { reason, delay: answer.retry_after })
         };
-        let mut verdict =
-            Verdict::from(settlement).with_details(self.requests.without_secrets(answer.details));
+        let mut verdict = Verdict::from(settlement).with_details(details);
         verdict.is_dead = answer.is_dead;
         verdict
     }

@@ -9,6 +9,7 @@ fn flags_set_headers() {
     let stage = Stage::with(&[("job", "status=400")]);
     let flags = [
         "--drain",
+        "--details",
         "--content-type=application/json",
         "--header=Host: shop",
         "--header=x-shop:a b",
@@ -51,8 +52,25 @@ fn failed_item_says_why() {
     assert!(found.contains("named") && !found.contains("moved"), "{found}");
     let moved = stage.item("moved", "DEAD");
     assert_eq!(moved["reason"], "HTTP status 301");
-    assert!(moved["details"].as_str().unwrap().ends_with("redirected to /job/"), "{moved}");
+    assert!(said.contains("  | redirected to /job/\n"), "{said}");
     assert!(!stage.log().contains("restart"));
+}
+
+#[test]
+fn output_of_a_failed_job_is_only_in_the_log() {
+    for (steps, output, subject) in [
+        ("status=500", "x-card: 4111", r#"the end of the answer for "job""#),
+        ("status=302 location=/login?code=4711", "code=4711", r#"the end of the answer for "job""#),
+        ("crash", "out of ink", r#"the request for "job" failed"#),
+    ] {
+        let stage = Stage::with(&[("job", steps)]);
+        let flags = ["--drain", "--header=x-card: 4111", "--header=x-key: hunter2"];
+        let (_, _, said) = told(stage.worker(&flags, &SERVER).output().unwrap());
+        assert!(said.contains(output) && said.contains(subject) && !said.contains("hunter2"), "{said}");
+        let item = stage.item("job", "DEAD");
+        let failure = format!("{} {}", item["reason"], item["details"]);
+        assert!(!failure.contains(output) && failure.contains("in the log of the worker"), "{item}");
+    }
 }
 
 #[test]

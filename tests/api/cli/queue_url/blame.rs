@@ -42,7 +42,7 @@ fn item_that_has_crashed_a_server_gets_its_own_from_then_on() {
         ("other", "status=503 majorityd-without-attempt=true retry-after=1"),
     ]);
     stage.run(&["configure", "q", "--max-attempts=3", "--backoff-min=2s", "--backoff-max=2s"]);
-    let mut worker = stage.start(&[], 1);
+    let mut worker = stage.start(&["--details"], 1);
     wait_until("the item is dead", || {
         stage.run(&["item", "q", "poison"])["item"]["state"] == "ITEM_STATE_DEAD"
     });

@@ -79,7 +79,7 @@ fn answer_decides_about_the_item() {
     let stage = Stage::with(&[("done", "status=201"), ("later", "status=302 retry-after=9000")]);
     stage.run(&["configure", "q", "--max-attempts=9"]);
     stage.run(&["put", "q", "status=404 majorityd-dead=true", "--id=é 1", "--group=a:b", "--attribute=K&=+"]);
-    expect(stage.worker(&["--drain"], &SERVER), 0, "HTTP status 404");
+    expect(stage.worker(&["--drain", "--details"], &SERVER), 0, "HTTP status 404");
     stage.item("done", "DONE");
     assert!(stage.item("later", "DELAYED")["remaining"].as_str().unwrap().starts_with('8'));
     let details = stage.item("é 1", "DEAD")["details"].to_string();

@@ -6,7 +6,6 @@ package main
 
 import (
 	"context"
-	"errors"
 	"log"
 	"os"
 	"os/signal"
@@ -54,9 +53,9 @@ func run(ctx context.Context, addresses []string) error {
 // send is the work on one item. It has to return soon after ctx has ended.
 func send(ctx context.Context, item *pb.ReservedItem) error {
 	if len(item.Payload) == 0 {
-		return jobFailure{error: errors.New("no recipient"), dead: true}
+		return jobFailure{reason: "no recipient", dead: true}
 	} else if string(item.Payload) == "away" {
-		return jobFailure{error: errors.New("try later"), delay: time.Hour}
+		return jobFailure{reason: "try later", delay: time.Hour}
 	}
 	select {
 	case <-time.After(100 * time.Millisecond):

@@ -15,11 +15,14 @@ import (
 )
 
 // jobFailure is the error of an item that can never succeed, or that needs a delay until its next attempt.
+// All readers of the queue see its reason. Of any other error, they see only the type: a message can have secrets.
 type jobFailure struct {
-	error
-	dead  bool
-	delay time.Duration
+	reason string
+	dead   bool
+	delay  time.Duration
 }
+
+func (failure jobFailure) Error() string { return failure.reason }
 
 // workQueue calls work for one item after the other, until ctx ends or a daemon refuses to give items. If work returns
 // an error, the item is delivered again. If its lease is lost, the context of work is cancelled.
@@ -57,12 +60,12 @@ func workQueue(ctx context.Context, d *daemons, queue string, ttl time.Duration,
 		}
 		workItem := func(ctx context.Context) error { return work(ctx, item) }
 		if err := keep(ctx, stopTime(sent, item.Remaining), extend, workItem); err != nil {
-			log.Printf("item %q failed: %v", item.Id, err)
-			var failure jobFailure
+			log.Printf("item %q failed: %+v", item.Id, err)
+			failure := jobFailure{reason: fmt.Sprintf("%T", err)}
 			errors.As(err, &failure)
-			text := func(format string) string { return strings.ToValidUTF8(fmt.Sprintf(format, err), "?") }
-			items := []*pb.ItemNack{{Id: item.Id, LeaseId: item.LeaseId, Reason: text("%.250s"),
-				Details: text("%+.2000v"), Dead: failure.dead, WithoutAttempt: ctx.Err() != nil}}
+			reason := strings.ToValidUTF8(fmt.Sprintf("%.250s", failure.reason), "?")
+			items := []*pb.ItemNack{{Id: item.Id, LeaseId: item.LeaseId, Reason: reason, Dead: failure.dead,
+				Details: "The error is in the log of the worker " + request.Consumer, WithoutAttempt: ctx.Err() != nil}}
 			if items[0].WithoutAttempt || failure.delay > 0 {
 				items[0].Delay = durationpb.New(failure.delay)
 			}

@@ -1,10 +1,10 @@
 import com.google.protobuf.util.Durations;
 import io.grpc.Status;
-import java.io.PrintWriter;
-import java.io.StringWriter;
 import java.lang.management.ManagementFactory;
+import java.util.Arrays;
 import java.util.concurrent.ExecutionException;
 import java.util.function.BooleanSupplier;
+import java.util.stream.Collectors;
 import majorityd.v1.AckRequest;
 import majorityd.v1.ItemLease;
 import majorityd.v1.ItemNack;
@@ -15,13 +15,13 @@ import majorityd.v1.ReserveRequest;
 import majorityd.v1.ReservedItem;
 
 final class Worker {
-  /** Says after how many milliseconds the item comes again. */
+  /** Says after how many milliseconds the item comes again. All readers of the queue see its reason. */
   static final class Failure extends Exception {
     static final long NEVER = -1;
     final long delay;
 
-    Failure(String message, long delay) {
-      super(message);
+    Failure(String reason, long delay) {
+      super(reason);
       this.delay = delay;
     }
   }
@@ -61,14 +61,18 @@ final class Worker {
         var ack = AckRequest.newBuilder().setQueue(queue).addLeases(lease).build();
         Leases.end(daemons, QueueServiceGrpc.getAckMethod(), ack, ttl);
       } catch (Leases.LostException | ExecutionException e) {
-        System.err.println("item " + item.getId() + " failed: " + e.getMessage());
+        var error = e.getCause() == null ? e : e.getCause();
+        System.err.print("item " + item.getId() + " failed: ");
+        error.printStackTrace();
+        // The message of any other exception can have secrets.
+        var reason = error instanceof Failure ? error.getMessage() : error.getClass().getName();
         var nack = NackRequest.newBuilder().setQueue(queue).addItems(ItemNack.newBuilder()
-            .setId(item.getId()).setLeaseId(item.getLeaseId()).setReason(String.format("%.250s", e.getMessage())));
+            .setId(item.getId()).setLeaseId(item.getLeaseId()).setReason(String.format("%.250s", reason)));
         if (stopping.getAsBoolean()) nack.getItemsBuilder(0).setWithoutAttempt(true).setDelay(Durations.ZERO);
-        var trace = new StringWriter();
-        (e.getCause() == null ? e : e.getCause()).printStackTrace(new PrintWriter(trace));
-        nack.getItemsBuilder(0).setDetails(String.format("%.2000s", trace));
-        if (e.getCause() instanceof Failure own) {
+        var frames = Arrays.stream(error.getStackTrace()).map(String::valueOf).collect(Collectors.joining("\n"));
+        nack.getItemsBuilder(0).setDetails(
+            String.format("%.1800s\nThe message is in the log of the worker %s", frames, request.getConsumer()));
+        if (error instanceof Failure own) {
           nack.getItemsBuilder(0).setDead(own.delay < 0).setDelay(Durations.fromMillis(Math.max(own.delay, 0)));
         }
         Leases.end(daemons, QueueServiceGrpc.getNackMethod(), nack.build(), ttl);

@@ -6,7 +6,7 @@ import { setTimeout as sleep } from 'node:timers/promises';
 import { increment } from './counter.mjs';
 import { Daemons } from './daemons.mjs';
 import { withLock } from './lock.mjs';
-import { workQueue } from './worker.mjs';
+import { JobFailure, workQueue } from './worker.mjs';
 
 const TTL = 30_000;
 const addresses = process.argv.slice(2);
@@ -20,8 +20,8 @@ await withLock(daemons, 'start', TTL, async (token) => {
 });
 
 await workQueue(daemons, 'mail', TTL, async (item, signal) => {
-  if (!item.text) throw Object.assign(new Error('no recipient'), { dead: true });
-  if (item.text === 'away') throw Object.assign(new Error('try later'), { delay: 3_600_000 });
+  if (!item.text) throw new JobFailure('no recipient', { dead: true });
+  if (item.text === 'away') throw new JobFailure('try later', { delay: 3_600_000 });
   await sleep(100, undefined, { signal });
   console.log(`sent to ${item.text}`);
 }, stop.signal);

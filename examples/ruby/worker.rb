@@ -5,11 +5,12 @@ require 'majority/v1/queue_services_pb'
 require_relative 'lease'
 
 # An error with `dead: true` if the item can never succeed, or with a `delay` in seconds until the next attempt.
+# All readers of the queue see its reason. Of any other error, they don't see the message, which can have secrets.
 class JobFailure < StandardError
   attr_reader :fields
 
-  def initialize(message, **fields)
-    super(message)
+  def initialize(reason, **fields)
+    super(reason)
     @fields = fields
   end
 end
@@ -31,15 +32,16 @@ def work_queue(daemons, queue, ttl, stopping: -> { false })
     lease = { id: item.id, lease_id: item.lease_id }
     extend_lease = ->(deadline) { extend_item(daemons, queue, lease, ttl, deadline) }
     begin
-      raise 'the worker was stopped' if stopping.call
+      raise JobFailure, 'the worker was stopped' if stopping.call
 
       Lease.keep(Lease.stop_time(sent, item.remaining), extend_lease) { yield item }
       Lease.finish(daemons, queues, :ack, Majority::V1::AckRequest.new(queue:, leases: [lease]), ttl)
     rescue StandardError => e
-      warn "item #{item.id} failed: #{e.message}"
-      nack = lease.merge(reason: e.message.dump[0, 1000]) # the message need not be UTF-8
+      warn "item #{item.id} failed: #{e.full_message(highlight: false)}"
+      nack = lease.merge(reason: e.is_a?(JobFailure) ? e.message.dump[0, 1000] : e.class.to_s) # dump gives UTF-8
       nack.update(without_attempt: true, delay: { seconds: 0 }) if stopping.call
-      nack.update(details: e.backtrace.first(15).join("\n").force_encoding('UTF-8').scrub)
+      details = [*e.backtrace.first(15), "The message is in the log of the worker #{consumer}"]
+      nack.update(details: details.join("\n").force_encoding('UTF-8').scrub)
       nack.update(e.fields) if e.is_a?(JobFailure)
       Lease.finish(daemons, queues, :nack, Majority::V1::NackRequest.new(queue:, items: [nack]), ttl)
     end

@@ -6,8 +6,8 @@ const DEAD = { 'majorityd-dead': 'true' };
 // Seconds. The first two must match the queue's settings; these are the defaults.
 const BACKOFF_MIN = 1, BACKOFF_MAX = 300, DELAY_MAX = 3600;
 
-// `queue dead --reason` searches the reason, and the item keeps the body as its details.
-const failure = (reason, headers, details) => [500, { 'majorityd-reason': reason, ...headers }, details];
+// `queue dead --reason` searches the reason. The body goes to the worker's log.
+const failure = (reason, headers, body) => [500, { 'majorityd-reason': reason, ...headers }, body];
 
 // Retry-After replaces the back-off. Passed on unchecked, it would let a customer use up all attempts within a second,
 // or hold up its group for days.

@@ -39,7 +39,8 @@ def readme_handler(stage: Stage) -> None:
     expect(worker.wait() == 0 and "sending to alice" in worker.log(), "the handler has not done its work")
     for name, error in ("no-json", "SyntaxError"), ("throws", "TypeError"):
         item = get_item(stage, "mail", name)
-        expect("500" in item["reason"] and error in item["details"], f"the handler has not answered 500: {item}")
+        expect("500" in item["reason"] and error in worker.log(), f"the handler has not answered 500: {item}")
+        expect(error not in item["details"], f"the item has the body of the answer: {item}")
     counts = stage.call("QueueService/GetQueue", queue="mail")["queue"]
     expect((counts["done"], counts["dead"]) == ("1", "2"), f"one item should be done, and two dead: {counts}")
 

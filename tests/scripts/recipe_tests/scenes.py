@@ -348,6 +348,24 @@ def refused(stage: Stage) -> None:
         track.expect(message in track.actors[0].log(), f"it did not print {message!r}")
 
 
+def failing(stage: Stage) -> None:
+    """The work fails. The item says where the error's message is, and only the log has it."""
+    tracks = [track for track in stage.add("worker") if track.client.name in ("go", "java", "ruby", "node", "shell")]
+    for track in tracks:
+        (track.folder / "abort").touch()
+        stage.call("QueueService/ConfigureQueue", queue=track.name, maxAttempts=1)
+        stage.put(track)
+        track.start(stage.addresses)
+    stage.wait(tracks, lambda track: stage.item(track)["reason"], "the item has failed", check=False)
+    for track in tracks:
+        item, log = stage.item(track), track.actors[0].log()
+        track.expect("aborted" not in str(item), f"the item has the message: {item}")
+        is_named = f"in the log of the worker {item.get('consumer')}" in item.get("details", "")
+        track.expect(is_named, f"the item does not say where the message is: {item}")
+        message = "exit code 1" if track.client.name == "shell" else "aborted"
+        track.expect(item["id"] in log and message in log, "the log lacks the item's id or the message")
+
+
 def secured(stage: Stage) -> None:
     """The examples that show TLS and a token are served by a daemon that needs both."""
     folder = temporary_folder(stage.stack)
@@ -415,6 +433,7 @@ SCENES = {
     for scene in (
         demo,
         refused,
+        failing,
         secured,
         long_work,
         forced,

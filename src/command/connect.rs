@@ -4,10 +4,10 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use clap::Args;
-use clap::builder::{OsStringValueParser, TypedValueParser};
+use clap::builder::{BoolishValueParser, OsStringValueParser, TypedValueParser};
 use futures::FutureExt;
 use majorityd_client::text;
-use majorityd_client::{Client, Security, TlsFiles, parse_address};
+use majorityd_client::{Client, Daemons, Security, TlsFiles, parse_address};
 use majorityd_runtime::system;
 
 use crate::exit_code::EXIT_USAGE;
@@ -80,6 +80,17 @@ pub struct ClientFlags {
         value_parser = file_name()
     )]
     pub token_file: Option<PathBuf>,
+
+    /// Send the token to another machine without TLS, where others on the network can read it
+    #[arg(
+        long,
+        global = true,
+        help_heading = CONNECTION,
+        env = "MAJORITYD_ALLOW_PLAINTEXT_TOKEN",
+        hide_env_values = true,
+        value_parser = BoolishValueParser::new()
+    )]
+    pub allow_plaintext_token: bool,
 }
 
 /// The token itself. There is no flag for it, because other users of this machine can read command
@@ -130,7 +141,22 @@ impl ClientFlags {
         })
     }
 
+    /// Checks that a secret may be sent to these daemons. `secret` names it, such as "the token".
+    ///
+    /// # Errors
+    /// A message for the user.
+    pub fn check_encryption(&self, daemons: &Daemons, secret: &str) -> Result<(), String> {
+        match daemons.unencrypted_address() {
+            Some(address) if !self.allow_plaintext_token => Err(format!(
+                "{address}: the connection is not encrypted, so {secret} is not sent. Use an https:// endpoint, or \
+                 on a trusted network, add --allow-plaintext-token or set MAJORITYD_ALLOW_PLAINTEXT_TOKEN=true"
+            )),
+            Some(_) | None => Ok(()),
+        }
+    }
+
     fn client(&self) -> Result<Client, String> {
+        // The check below takes the place of the client's, because its message names the flag.
         let mut security = Security { allow_plaintext_token: true, ..Security::default() };
         security.token = self.token()?;
         // A Unix socket needs no TLS. Ignore the files, because the environment may name them for
@@ -139,8 +165,8 @@ impl ClientFlags {
         let files = if is_local { TlsFiles::default() } else { self.tls_files()? };
         let client = Client::with_tls_files(self.endpoint.clone(), &security, files, crate::message::say);
         let client = client.map_err(|error| error.to_string())?;
-        if let (Some(_), Some(address)) = (&security.token, client.daemons().unencrypted_address()) {
-            eprintln!("majorityd: warning: the token is sent to {address} without encryption");
+        if security.token.is_some() {
+            self.check_encryption(&client.daemons(), "the token")?;
         }
         // A pipe can be read only once.
         if let Some(file) = self.token_file.clone().filter(|file| file.is_file()) {

@@ -62,7 +62,8 @@ impl Client {
     pub(crate) fn check_encryption(&self) -> Result<(), ClientError> {
         match self.daemons.unencrypted_address() {
             Some(endpoint) if !self.allow_plaintext_token => {
-                let why = "the connection is not encrypted, so the token is not sent".to_owned();
+                let why = "the connection is not encrypted, so the token is not sent. Use an https:// endpoint, or on \
+                           a trusted network, set `Security::allow_plaintext_token`".to_owned();
                 Err(ClientError::Unfit { endpoint: endpoint.to_owned(), why })
             }
             Some(_) | None => Ok(()),

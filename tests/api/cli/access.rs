@@ -186,3 +186,36 @@ fn import_without_the_right_stops_and_blames_no_line() {
     assert_eq!((code, out.as_str()), (1, "Records: 0 stored, 0 existed already, 0 expired.\n"), "{err}");
     assert_eq!(err.matches("ACCESS_DENIED").count(), 1, "{err}");
 }
+
+/// Linux connects 0.0.0.0 to this machine, but a client can't rely on that.
+#[test]
+fn secrets_are_not_sent_unencrypted_to_other_machines() {
+    let daemon = InProcess::embedded(&Settings::default());
+    let remote = daemon.address.to_string().replace("127.0.0.1", "0.0.0.0");
+    let run = |arguments: &[&str], variables: &[(&str, &str)]| {
+        let mut command = daemon.command(arguments);
+        command.env("MAJORITYD_ENDPOINT", format!("{},{remote}", daemon.address));
+        told(command.envs(variables.iter().copied()).output().unwrap())
+    };
+    let assert_refused = |arguments: &[&str], variables: &[(&str, &str)]| {
+        let (code, _, errors) = run(arguments, variables);
+        let parts = [remote.as_str(), "https://", "--allow-plaintext-token"];
+        assert!(
+            code == 64 && parts.iter().all(|part| errors.contains(part)),
+            "{arguments:?}: {code}: {errors}"
+        );
+        assert!(!errors.contains(TOKEN), "{errors}");
+    };
+    let token = ("MAJORITYD_TOKEN", TOKEN);
+    let set = ["kv", "set", "a", "1"];
+    for arguments in
+        [&set[..], &["status"], &["lock", "a", "--", "true"], &["queue", "work", "a", "--", "true"]]
+    {
+        assert_refused(arguments, &[token]);
+    }
+    assert_refused(&set, &[token, ("MAJORITYD_ALLOW_PLAINTEXT_TOKEN", "false")]);
+
+    assert_eq!(run(&set, &[]).0, 0, "a call without a token");
+    assert_eq!(run(&set, &[token, ("MAJORITYD_ALLOW_PLAINTEXT_TOKEN", "true")]).0, 0);
+    assert_eq!(run(&["kv", "set", "a", "1", "--allow-plaintext-token"], &[token]).0, 0);
+}

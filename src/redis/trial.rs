@@ -1,12 +1,15 @@
 //! Tries what a daemon needs of a server, for `majorityd check`. No data is changed. The server keeps one small
 //! script in its cache.
 
+use std::collections::BTreeSet;
+
 use fred::prelude::{Client, ClientLike, LuaInterface};
 use fred::types::{CustomCommand, Value};
 
 use super::client::{self, Failure};
 use crate::node::handshake::ServerRefusal;
 use crate::node::plain_read::PlainRead;
+use crate::node::topic::Topic;
 use crate::node::{DaemonIdentity, keyspace};
 
 /// Returns the commands in its arguments that this user may not run, and those that the server does not know. It
@@ -35,7 +38,7 @@ problem = is_done and '' or tostring(type(problem) == 'table' and problem.err or
 return { denied, unknown, problem }";
 
 /// A daemon serves without these, but its waiters have to poll.
-const OPTIONAL: [&str; 3] = ["SUBSCRIBE", "PUBLISH", "PUBSUB"];
+const OPTIONAL: [&str; 4] = ["SUBSCRIBE", "UNSUBSCRIBE", "PUBLISH", "PUBSUB"];
 
 /// What does not work on a server that a daemon would connect to.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -52,7 +55,7 @@ pub struct Trial {
 /// Why no daemon can use the server.
 pub(super) async fn run(client: &Client, identity: &DaemonIdentity) -> Result<Trial, Failure> {
     let no_keys = Vec::<String>::new;
-    let (denied, mut unknown, problem): (Vec<String>, Vec<String>, String) =
+    let (mut denied, mut unknown, problem): (Vec<String>, Vec<String>, String) =
         match client.eval(SCRIPT, no_keys(), needed(identity)).await {
             Err(error) if client::is_denied(&error) => (vec!["EVAL".to_owned()], Vec::new(), String::new()),
             reply => reply.map_err(|error| client::failure("EVAL", &error))?,
@@ -62,6 +65,10 @@ pub(super) async fn run(client: &Client, identity: &DaemonIdentity) -> Result<Tr
     if !unknown.is_empty() {
         return Err(Failure::Refused(ServerRefusal::Lacks(unknown.join(", "))));
     }
+    // A user without the channels lacks dozens of these. The first of each command shows what is missing.
+    denied.dedup_by(|next, first| {
+        next.split(' ').next() == first.split(' ').next() && next.contains("majorityd:")
+    });
     if !denied.is_empty() {
         return Ok(Trial { denied, lacks_hints, write_refusal: None });
     }
@@ -87,7 +94,6 @@ pub(super) async fn run(client: &Client, identity: &DaemonIdentity) -> Result<Tr
 /// All commands that a daemon uses, each with typical arguments.
 fn needed(identity: &DaemonIdentity) -> Vec<String> {
     let key = keyspace::NODE_KEY;
-    let changes = keyspace::changes_channel(&identity.cluster);
     let of_key = [
         "GET _",
         "MGET _",
@@ -111,18 +117,27 @@ fn needed(identity: &DaemonIdentity) -> Vec<String> {
     let of_key = of_key.map(|words| words.replace('_', key));
     let others = ["INFO", "PING", "TIME", "SCAN 0", "SCRIPT LOAD x", "SCRIPT EXISTS x", "EVALSHA x 0"]
         .map(str::to_owned);
-    let of_channel = ["SUBSCRIBE", "PUBLISH", "PUBSUB NUMSUB"].map(|words| match words {
-        "PUBLISH" => format!("{words} {changes} x"),
-        _ => format!("{words} {changes}"),
-    });
-    others.into_iter().chain(of_key).chain(of_channel).collect()
+    others.into_iter().chain(of_key).chain(for_hints(identity)).collect()
+}
+
+/// The commands of Pub/Sub. An ACL limits the channels of SUBSCRIBE and PUBLISH, so those come with each kind.
+fn for_hints(identity: &DaemonIdentity) -> Vec<String> {
+    let cluster = &identity.cluster;
+    let topics = [Topic::Lock("NAME"), Topic::Key("NAME"), Topic::Prefix("NAME/"), Topic::Queue("NAME")];
+    let mut channels: BTreeSet<String> =
+        topics.into_iter().flat_map(Topic::channels).map(|channel| channel.full_name(cluster)).collect();
+    channels.insert(keyspace::daemon_channel(cluster, identity.daemon));
+    let subscribe = channels.iter().map(|channel| format!("SUBSCRIBE {channel}"));
+    let publish = channels.iter().map(|channel| format!("PUBLISH {channel} x"));
+    let changes = keyspace::changes_channel(cluster);
+    let others = ["UNSUBSCRIBE", "PUBSUB NUMSUB"].map(|words| format!("{words} {changes}"));
+    subscribe.chain(publish).chain(others).collect()
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
     use crate::types::ids::ProposerId;
-    use std::collections::BTreeSet;
 
     /// `needed` must contain every command in the scripts.
     #[test]

@@ -228,6 +228,26 @@ async fn check_names_forbidden_commands() {
     assert_eq!(checked.code, 2);
 }
 
+/// With each of these, a daemon would start, and drop the server when a client watches or waits.
+#[tokio::test]
+async fn check_names_forbidden_channels() {
+    let servers = good_servers();
+    let cases = [
+        ("&majorityd:e2e:changes &majorityd:e2e:d:*", "SUBSCRIBE majorityd:e2e:changes:"),
+        ("&majorityd:e2e:changes*", "SUBSCRIBE majorityd:e2e:d:"),
+        ("&majorityd:* -unsubscribe", "UNSUBSCRIBE"),
+    ];
+    for (server, (rules, _)) in servers.iter().zip(cases) {
+        let command = format!("ACL SETUSER doctor on >hunter2 resetchannels ~{{majorityd}}:* +@all {rules}");
+        ok(server, &command.split(' ').collect::<Vec<_>>());
+    }
+    let checked =
+        Checked::of(&servers, &["--set", "nodes.username=doctor", "--set", "nodes.password=hunter2"]);
+    for (node, (_, denied)) in (0..).zip(cases) {
+        checked.has("error", "permissions", Some(node), &[denied]);
+    }
+}
+
 #[tokio::test]
 async fn check_reports_hidden_configuration() {
     let servers = good_servers();

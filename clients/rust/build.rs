@@ -18,8 +18,8 @@ const FILES: [&str; 8] = [
     "majority/v1/schedule.proto",
     "majority/v1/session.proto",
 ];
-/// Messages with a lease id, which must not be logged. `src/proto.rs` implements `Debug` for them.
-const SECRET: [&str; 11] = [
+/// Messages with a lease id or a password, which must not be logged. `src/proto.rs` implements `Debug` for them.
+const SECRET: [&str; 12] = [
     ".majority.v1.Lease",
     ".majority.v1.JointLease",
     ".majority.v1.ExtendAllRequest",
@@ -27,6 +27,7 @@ const SECRET: [&str; 11] = [
     ".majority.v1.ExtendRequest",
     ".majority.v1.ReleaseRequest",
     ".majority.v1.ReservedItem",
+    ".majority.v1.ResizeClusterRequest",
     ".majority.v1.ItemLease",
     ".majority.v1.ItemNack",
     ".majority.v1.SessionAnswer.Failure",

@@ -1,16 +1,17 @@
 //! `majorityd cluster ls`, `add`, `remove` and `replace`: the Redis servers of the cluster.
 
+use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::builder::NonEmptyStringValueParser;
 use clap::{Args, Subcommand};
 use majorityd_command::connect::ClientFlags;
-use majorityd_command::exit_code::{EXIT_FAILURE, EXIT_OK};
+use majorityd_command::exit_code::{EXIT_FAILURE, EXIT_OK, EXIT_USAGE};
 use majorityd_command::failure::Failed;
 use majorityd_command::output::{Output, print_line, print_message, printable};
 
 use super::status;
-use crate::client::{CALL_TIMEOUT, ClusterStub, Daemons};
+use crate::client::{CALL_TIMEOUT, ClusterStub, Daemons, text};
 use crate::proto::v1;
 use crate::runtime::system;
 
@@ -52,6 +53,8 @@ pub(super) enum NodesCommand {
         /// Address of the server, without a password
         address: String,
         #[command(flatten)]
+        password: PasswordFlag,
+        #[command(flatten)]
         flags: ResizeFlags,
     },
     /// Remove a Redis server
@@ -74,6 +77,8 @@ pub(super) enum NodesCommand {
         /// Address of the server to add, without a password
         #[arg(value_parser = NonEmptyStringValueParser::new())]
         new: String,
+        #[command(flatten)]
+        password: PasswordFlag,
         #[command(flatten)]
         flags: ResizeFlags,
     },
@@ -99,20 +104,49 @@ pub(super) struct ResizeFlags {
     list: ListFlags,
 }
 
+#[derive(Debug, Default, Args)]
+pub(super) struct PasswordFlag {
+    /// File with the daemons' Redis password, or /dev/stdin; needed without access rules
+    #[arg(long, value_name = "FILE")]
+    redis_password_file: Option<PathBuf>,
+}
+
+impl PasswordFlag {
+    /// The password to send to these daemons; empty without the flag.
+    fn read(&self, client: &ClientFlags, daemons: &Daemons) -> Result<String, String> {
+        let Some(file) = &self.redis_password_file else { return Ok(String::new()) };
+        client.check_encryption(daemons, "the Redis password")?;
+        let shown = text::shown_path(file);
+        let content =
+            text::read(file).map_err(|error| format!("can't read the password file {shown}: {error}"))?;
+        let password = text::only_line(&content).map(str::to_owned);
+        password.ok_or_else(|| format!("the password file {shown} must contain one line with the password"))
+    }
+}
+
 impl NodesCommand {
     /// Runs the command. Returns the exit code.
     pub(super) async fn run(self) -> u8 {
-        let request = |add, remove| Some(v1::ResizeClusterRequest { add, remove });
-        let (request, flags) = match self {
-            Self::Ls(list) => (None, ResizeFlags { no_wait: true, list }),
-            Self::Add { address, flags } => (request(address, String::new()), flags),
-            Self::Remove { address, flags } => (request(String::new(), address), flags),
-            Self::Replace { old, new, flags } => (request(new, old), flags),
+        let (change, password, flags) = match self {
+            Self::Ls(list) => (None, PasswordFlag::default(), ResizeFlags { no_wait: true, list }),
+            Self::Add { address, password, flags } => (Some((address, String::new())), password, flags),
+            Self::Remove { address, flags } => {
+                (Some((String::new(), address)), PasswordFlag::default(), flags)
+            }
+            Self::Replace { old, new, password, flags } => (Some((new, old)), password, flags),
         };
         let mut daemons = match flags.list.client.connect() {
             Ok(client) => client.daemons(),
             Err(code) => return code,
         };
+        let redis_password = match password.read(&flags.list.client, &daemons) {
+            Ok(password) => password,
+            Err(message) => {
+                eprintln!("majorityd: {message}");
+                return EXIT_USAGE;
+            }
+        };
+        let request = change.map(|(add, remove)| v1::ResizeClusterRequest { add, remove, redis_password });
         flags.run(&mut daemons, request).await.unwrap_or_else(|failed| failed.print(&daemons))
     }
 }

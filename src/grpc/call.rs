@@ -18,6 +18,7 @@ use super::status::{self, ServiceError};
 use super::transport::ConnectionInfo;
 use super::violation::Invalid;
 use crate::client::reason::Retry;
+use crate::config::Secret;
 use crate::consensus::Observer;
 use crate::consensus::register::RegisterError;
 use crate::kv::Keys;
@@ -40,6 +41,8 @@ pub struct Api {
     pub keys: Keys,
     /// Knows the status for `ClusterService`.
     pub observer: Arc<Observer>,
+    /// What a caller without an identity must know to add a server.
+    pub redis_password: Option<watch::Receiver<Arc<Secret>>>,
     /// Measures deadlines and the remaining time of leases.
     pub clock: Arc<dyn Clock>,
     /// The limits that requests must keep to.

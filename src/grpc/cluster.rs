@@ -4,6 +4,7 @@
 use std::time::Duration;
 
 use futures::StreamExt;
+use subtle::ConstantTimeEq as _;
 use tonic::Status;
 
 use super::call::{Call, StreamCall};
@@ -12,11 +13,13 @@ use super::handler::Events;
 use super::status::{ServiceError, bounded};
 use super::violation::Invalid;
 use crate::client::reason::{Reason, Retry};
+use crate::config::NodeAddress;
 use crate::consensus::{
     ClusterEvent, ClusterStatus, DaemonFacts, EventKind, JoinProgress, LevelStatus, MemberState, NodeChange,
     NodeConnection, NodeStatus, Pace, ResizeError,
 };
 use crate::proto::v1;
+use crate::security::access::bearer;
 use crate::types::level::Level;
 
 /// Most outdated daemons in a status.
@@ -76,6 +79,7 @@ pub async fn resize_cluster(
     call: Call<'_>,
     request: v1::ResizeClusterRequest,
 ) -> Result<v1::ResizeClusterResponse, Status> {
+    check_redis_password(&call, &request).map_err(|error| error.status(Retry::Safe))?;
     let started = match [&*request.add, &*request.remove]
         .map(|address| Some(address).filter(|address| !address.is_empty()))
     {
@@ -88,6 +92,30 @@ pub async fn resize_cluster(
     let [added, removed] = [started.added, started.removed].map(|node| node.map(|node| node.0.into()));
     let outdated_daemons = started.outdated.iter().map(|daemon| bounded(daemon)).collect();
     Ok(v1::ResizeClusterResponse { added, removed, outdated_daemons })
+}
+
+/// Daemons log in to a new server, which the caller may have set up to learn their password. So a caller that no
+/// access rule names must know that password already.
+fn check_redis_password(call: &Call<'_>, request: &v1::ResizeClusterRequest) -> Result<(), ResizeError> {
+    let Some(password) = &call.api.redis_password else { return Ok(()) };
+    if request.add.is_empty() || call.caller.authenticated_identity().is_some() {
+        return Ok(());
+    }
+    // Hashes have one length, so the time reveals nothing about the password.
+    let expected = bearer::hash(password.borrow().expose());
+    if expected.ct_eq(&bearer::hash(&request.redis_password)).into() {
+        return Ok(());
+    }
+    let state = if request.redis_password.is_empty() { "missing" } else { "wrong" };
+    let problem = format!(
+        "the Redis password is {state}. Daemons send it to a new server, so you must know it: pass it with \
+         --redis-password-file (redis_password in the API), or call as an identity of access.file with the \
+         permission admin on the cluster"
+    );
+    // The address may have a password, too.
+    let location =
+        NodeAddress::parse(&request.add).map_or("this server".to_owned(), |address| address.location());
+    Err(ResizeError::Unfit { location, problem })
 }
 
 /// How many events the answer may have.

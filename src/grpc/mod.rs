@@ -64,6 +64,7 @@ use tower::Layer;
 
 pub use methods::calls;
 
+use crate::config::Secret;
 use crate::consensus::{Observer, Readiness, Serving};
 use crate::kv::Keys;
 use crate::lock::Locks;
@@ -205,6 +206,8 @@ pub struct Services {
     pub tls: Option<watch::Receiver<Arc<tls::Server>>>,
     /// The access rules, which may change. `None` allows everything to every client.
     pub access: Option<watch::Receiver<Arc<Rules>>>,
+    /// The password that the daemon sends to a new Redis server, which may change; `None` if it has none.
+    pub redis_password: Option<watch::Receiver<Arc<Secret>>>,
     /// Limits and timeouts.
     pub settings: Settings,
 }
@@ -302,6 +305,7 @@ impl Services {
             workflows: self.workflows.clone(),
             keys: self.keys.clone(),
             observer: self.observer.clone(),
+            redis_password: self.redis_password.clone(),
             clock: self.runtime.clock.clone(),
             limits: self.settings.limits.clone(),
             deadline_default: self.settings.deadline_default,

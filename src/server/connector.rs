@@ -6,9 +6,10 @@ use std::sync::Arc;
 use bytes::Bytes;
 use futures::FutureExt;
 use futures::future::BoxFuture;
+use tokio::sync::watch;
 
 use super::settings::redis_options;
-use crate::config::{NodeAddress, NodeServer, Settings};
+use crate::config::{NodeAddress, NodeServer, Secret, Settings};
 use crate::node::connector::{Connector, ServerContent};
 use crate::node::{DaemonIdentity, HintSink, Node};
 use crate::redis::raw::RawServer;
@@ -64,6 +65,15 @@ impl RedisConnector {
         let tls = matches!(address.server, NodeServer::Tcp { .. })
             && self.configured.iter().any(|options| options.address.tls);
         Some(RedisOptions { address: NodeAddress { tls, ..address }, ..self.configured.first()?.clone() })
+    }
+
+    /// The password that a server gets if it is not configured. If the first configured one has none, that of the
+    /// next: another daemon may list the servers in another order.
+    pub(super) fn password_for_new_servers(&self) -> Option<watch::Receiver<Arc<Secret>>> {
+        self.configured.iter().find_map(|options| {
+            let (_, fixed) = watch::channel(Arc::new(options.password.clone()?));
+            Some(options.live.password.clone().unwrap_or(fixed))
+        })
     }
 
     fn node(&self, options: RedisOptions, index: NodeIndex, identity: DaemonIdentity) -> Arc<dyn Node> {
@@ -131,15 +141,27 @@ mod tests {
     use super::*;
     use crate::runtime::system;
 
-    fn connector(address: &str) -> RedisConnector {
+    fn connector(addresses: &str) -> RedisConnector {
         let mut settings = Settings::default();
-        settings.nodes.addresses = vec![NodeAddress::parse(address).unwrap()];
+        settings.nodes.addresses = addresses.split(',').map(|it| NodeAddress::parse(it).unwrap()).collect();
         RedisConnector::new(&settings, Arc::new(|_, _| {}), &system::runtime())
     }
 
     #[tokio::test]
+    async fn password_of_an_address_is_for_new_servers_too() {
+        for (addresses, expected) in [
+            ("a,b", None),
+            ("redis://:one@a,redis://:two@b", Some("one")),
+            ("a,redis://me:two@b", Some("two")),
+        ] {
+            let password = connector(addresses).password_for_new_servers().map(|it| it.borrow().clone());
+            assert_eq!(password.as_deref().map(Secret::expose), expected, "{addresses}");
+        }
+    }
+
+    #[tokio::test]
     async fn password_file_does_not_replace_the_password_of_an_address() {
-        let (_, password) = tokio::sync::watch::channel(Arc::new(crate::config::Secret::new("new")));
+        let (_, password) = watch::channel(Arc::new(Secret::new("new")));
         let live = LiveCredentials { password: Some(password), tls: None };
         for (address, is_reloaded) in [("redis://a", true), ("redis://:own@a", false)] {
             let added = connector(address).with(&live).options("b:6379").unwrap();

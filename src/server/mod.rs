@@ -51,6 +51,7 @@ use crate::security::access::Rules;
 use crate::telemetry::calls::CallMeter;
 use crate::types::quorum::InvalidSize;
 use crate::workflow::Workflows;
+use connector::RedisConnector;
 use note_file::NoteFile;
 use settings::{grpc_settings, open_files_needed};
 use socket_file::SocketFile;
@@ -199,6 +200,7 @@ pub async fn run(
         runtime.spawner.spawn(forecast::log(daemon.cluster.clone(), forecast::own_ttls(&settings)).boxed());
     }
     let observer = daemon.observer.clone();
+    let connector = RedisConnector::new(&settings, Arc::new(|_, _| {}), &runtime).with(&live_files.nodes);
     let logins = logins::try_regularly(&settings, live_files.nodes, &observer, &meter.access, &runtime);
     let services = grpc::Services {
         locks: daemon.locks.clone(),
@@ -212,6 +214,7 @@ pub async fn run(
         calls,
         tls: live_files.tls,
         access: live_files.access,
+        redis_password: connector.password_for_new_servers(),
         settings: grpc_settings(&settings),
     };
     // The HTTP port and the reports to systemd stay up until the last call has ended.

@@ -69,6 +69,7 @@ const DAEMON: Modules = &[
                 "client::recovery_id",
                 "client::text",
                 "config::NodeAddress",
+                "config::Secret",
                 "consensus::register::RegisterError",
                 "consensus::register::leases::Recovering",
                 "proto",

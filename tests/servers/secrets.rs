@@ -1,5 +1,6 @@
 //! Secrets that must not appear in logs.
 
+mod new_servers;
 mod rotation;
 
 use std::time::Duration;

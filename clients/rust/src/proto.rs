@@ -33,7 +33,7 @@ pub fn grouped<T>(items: impl Stream<Item = T>, size_of: impl Fn(&T) -> usize) -
     })
 }
 
-// These messages have no generated `Debug`, because it would print the lease id.
+// These messages have no generated `Debug`, because it would print a lease id or a password.
 
 macro_rules! debug_only {
     ($($message:ident: $($field:ident),*;)*) => {$(
@@ -54,6 +54,7 @@ debug_only! {
     ReleaseRequest: name;
     ItemLease: id;
     ItemNack: id, delay;
+    ResizeClusterRequest: add, remove;
 }
 
 impl fmt::Debug for v1::ReservedItem {

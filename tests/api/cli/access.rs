@@ -214,6 +214,7 @@ fn secrets_are_not_sent_unencrypted_to_other_machines() {
         assert_refused(arguments, &[token]);
     }
     assert_refused(&set, &[token, ("MAJORITYD_ALLOW_PLAINTEXT_TOKEN", "false")]);
+    assert_refused(&["cluster", "add", "127.0.0.1:1", "--redis-password-file", "/dev/null"], &[]);
 
     assert_eq!(run(&set, &[]).0, 0, "a call without a token");
     assert_eq!(run(&set, &[token, ("MAJORITYD_ALLOW_PLAINTEXT_TOKEN", "true")]).0, 0);

@@ -150,6 +150,7 @@ impl Cluster {
             calls: calls.clone(),
             tls: door.tls,
             access: door.access,
+            redis_password: None,
             settings: self.grpc.clone(),
         };
         let (stop, stopped) = oneshot::channel::<()>();

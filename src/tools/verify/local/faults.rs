@@ -402,7 +402,12 @@ impl Scene<'_> {
         let old = &self.cluster.servers[self.server];
         self.announce(&format!("{} is replaced by {}", old.process.name, new.process.name));
         let [add, remove] = [&new, old].map(|server| server.address.display().to_string());
-        self.resize(v1::ResizeClusterRequest { add: add.clone(), remove: remove.clone() }).await?;
+        self.resize(v1::ResizeClusterRequest {
+            add: add.clone(),
+            remove: remove.clone(),
+            ..Default::default()
+        })
+        .await?;
         let has = |status: &v1::ClusterStatus, address: &str| {
             status.nodes.iter().any(|node| node.address.contains(address))
         };

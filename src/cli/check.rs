@@ -7,9 +7,9 @@ use majorityd_command::exit_code::EXIT_OK;
 use majorityd_command::output::{Output, print_json, print_line, table};
 use serde::Serialize;
 
-use super::config_flags::{ConfigFlags, ignored_variables};
+use super::config_flags::ConfigFlags;
 use crate::config::validate::NodesFrom;
-use crate::config::{Problem, Problems, Settings};
+use crate::config::{Problems, Settings};
 use crate::server::check::{self, NodeCheck};
 use crate::server::findings::{Finding, FindingKind, Severity};
 
@@ -91,7 +91,6 @@ impl CheckArgs {
         let (report, code) = match self.config.load(NodesFrom::Addresses) {
             Ok(settings) => {
                 let mut report = check::check(&settings).await;
-                report.findings.extend(ignored_variables().iter().map(ignored));
                 report.findings.extend(closed_console(&settings));
                 judge(report, &self.accept)
             }
@@ -115,11 +114,6 @@ fn closed_console(settings: &Settings) -> Option<Finding> {
         "if they need it, set access.file and sign in with a token, or set access.allow_anyone = true";
     let is_closed = access.file.is_none() && !access.allow_anyone;
     is_closed.then(|| Finding::overall(Severity::Note, FindingKind::Configuration, found, advice))
-}
-
-fn ignored(variable: &Problem) -> Finding {
-    let advice = "rename the variable, or remove it if it is for another program";
-    Finding::overall(Severity::Note, FindingKind::Configuration, format!("ignored: {variable}"), advice)
 }
 
 fn refuse(problems: &Problems) -> (Report, u8) {

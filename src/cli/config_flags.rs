@@ -6,9 +6,9 @@ use clap::Args;
 
 use super::input::parse_pair;
 use super::misread::print_warning;
-use crate::config::load::{Flag, load_and_warn};
+use crate::config::load::{Flag, ignored_variables, load_and_warn};
 use crate::config::validate::NodesFrom;
-use crate::config::{Problem, Problems, Settings, Sources};
+use crate::config::{Problems, Settings, Sources};
 
 /// The flags of every command that reads the daemon's settings.
 #[derive(Clone, Debug, Default, Args)]
@@ -45,7 +45,14 @@ impl ConfigFlags {
     pub fn load(&self, nodes: NodesFrom) -> Result<Settings, Problems> {
         let file = self.config.clone();
         let sources = Sources { file, environment: std::env::vars_os().collect(), flags: self.flags() };
-        load_and_warn(&sources, nodes, |misread| print_warning(&misread.to_string()))
+        let settings = load_and_warn(&sources, nodes, |misread| print_warning(&misread.to_string()))?;
+        // With MAJORITYD_ACCESS_FILE, a daemon would run without access rules. `dev` only warns.
+        let misspelt = ignored_variables(&sources.environment);
+        if misspelt.is_empty() || nodes == NodesFrom::Embedded {
+            Ok(settings)
+        } else {
+            Err(Problems(misspelt))
+        }
     }
 
     fn flags(&self) -> Vec<Flag> {
@@ -65,11 +72,6 @@ impl ConfigFlags {
 
 fn flag(flag: &str, setting: &str, value: &str) -> Flag {
     Flag { flag: flag.to_owned(), setting: setting.to_owned(), value: value.to_owned() }
-}
-
-/// Environment variables that look like settings and are ignored.
-pub fn ignored_variables() -> Vec<Problem> {
-    crate::config::load::ignored_variables(&std::env::vars_os().collect::<Vec<_>>())
 }
 
 /// Prints every error in the configuration.

@@ -8,9 +8,10 @@ use majorityd_command::exit_code::{EXIT_CONFIG, EXIT_FAILURE, EXIT_OK};
 use majorityd_command::output::chain;
 use tokio::signal::unix::{SignalKind, signal};
 
-use super::config_flags::{ConfigFlags, ignored_variables, print_problems};
+use super::config_flags::{ConfigFlags, print_problems};
 use super::hangup;
 use crate::config::Settings;
+use crate::config::load::ignored_variables;
 use crate::config::validate::NodesFrom;
 use crate::runtime::system;
 use crate::server::{self, NodesKind, ServeError, Stop};
@@ -87,7 +88,8 @@ pub(super) async fn serve(
 }
 
 async fn serve_logged(settings: Settings, nodes: NodesKind, listening: impl FnOnce(&Settings)) -> u8 {
-    for variable in ignored_variables() {
+    // Only `dev` starts with these.
+    for variable in ignored_variables(&std::env::vars_os().collect::<Vec<_>>()) {
         tracing::warn!(%variable, "ignored an environment variable that looks like a setting");
     }
     let shutdown = match shutdown_signal() {

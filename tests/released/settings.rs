@@ -38,7 +38,7 @@ fn every_released_setting_is_accepted_with_its_default() {
     }
 }
 
-/// A variable that only looks like a setting stops nothing, and the log says how to write it.
+/// A variable that only looks like a setting does not stop `dev`, and the log says how to write it.
 #[test]
 fn variable_with_one_underscore_is_a_warning() {
     let mut daemon = Command::new(env!("CARGO_BIN_EXE_majorityd"))

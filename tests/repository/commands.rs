@@ -81,3 +81,25 @@ fn reference_shows_the_help() {
         visible(&cli).fold(text, |text, command| text + &sections(command, command.get_name()))
     });
 }
+
+/// A daemon refuses a variable that spells a setting. It may share its environment with commands.
+#[test]
+fn no_variable_of_a_command_spells_a_setting() {
+    let mut commands = vec![Cli::command()];
+    while let Some(command) = commands.pop() {
+        let variables = command.get_arguments().filter_map(Arg::get_env);
+        let environment: Vec<_> = variables.map(|name| (name.to_owned(), "x".into())).collect();
+        assert_eq!(majorityd::config::load::ignored_variables(&environment), []);
+        commands.extend(command.get_subcommands().cloned());
+    }
+}
+
+/// For a Service named majorityd-grpc, Kubernetes sets MAJORITYD_GRPC_PORT, MAJORITYD_GRPC_PORT_7480_TCP,
+/// MAJORITYD_GRPC_SERVICE_HOST and so on. A setting with such a name would stop all daemons of that namespace.
+#[test]
+fn no_variable_of_kubernetes_spells_a_setting() {
+    for setting in majorityd::config::load::SETTINGS.iter() {
+        let words = format!("_{}_", setting.replace('.', "_"));
+        assert!(!words.contains("_port_") && !words.ends_with("_service_host_"), "{setting}");
+    }
+}

@@ -220,3 +220,27 @@ fn secrets_are_not_sent_unencrypted_to_other_machines() {
     assert_eq!(run(&set, &[token, ("MAJORITYD_ALLOW_PLAINTEXT_TOKEN", "true")]).0, 0);
     assert_eq!(run(&["kv", "set", "a", "1", "--allow-plaintext-token"], &[token]).0, 0);
 }
+
+#[test]
+fn variable_with_single_underscores_stops_serve_and_check() {
+    // A daemon that accepts its settings ends at once, because its port is taken.
+    let taken = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    let listen = taken.local_addr().unwrap().to_string();
+    let run = |name: &str, variables: &[&str]| {
+        let mut command = harness::majorityd();
+        command.args([name, "--listen", &listen, "--set", "nodes.addresses=/nonexistent/redis.sock"]);
+        let (code, out, errors) =
+            told(command.envs(variables.iter().map(|name| (name, TOKEN))).output().unwrap());
+        (code, out + &errors)
+    };
+    for name in ["serve", "check"] {
+        let (code, printed) = run(name, &["MAJORITYD_ACCESS_FILE"]);
+        assert!(code == 2 && printed.contains("write MAJORITYD__ACCESS__FILE"), "{name}: {code}: {printed}");
+        assert!(!printed.contains(TOKEN), "{printed}");
+    }
+    // Kubernetes sets the first ones for Services named majorityd and majorityd-grpc.
+    let others =
+        ["MAJORITYD_PORT", "MAJORITYD_GRPC_SERVICE_HOST", "MAJORITYD_GRPC_PORT_7480_TCP", "MAJORITYD_TOKEN"];
+    let (code, printed) = run("serve", &others);
+    assert!(code == 1 && printed.contains("can't listen"), "{code}: {printed}");
+}

@@ -1,7 +1,7 @@
 //! TLS for the gRPC port: parses certificates and keys (PEM), and builds the
 //! rustls configuration.
 //!
-//! Pure: callers read the files. All cryptography is done by ring. Sessions are not resumed:
+//! Pure: callers read the files. All cryptography is done by rustls. Sessions are not resumed:
 //! connections are few and long, and a resumed session would skip the check of the client
 //! certificate.
 

@@ -189,15 +189,14 @@ const BEGIN: &str = "-----BEGIN ";
 const END: &str = "-----END ";
 /// The rule for a certificate that rustls can't parse.
 const UNUSABLE: &str = "has a certificate that is damaged or of an unsupported kind";
-/// The keys that ring can sign with.
-const KEY_KINDS: &str = "ECDSA with P-256 or P-384, Ed25519, or RSA with 2,048 to 4,096 bits";
+/// The keys that the provider can sign with.
+const KEY_KINDS: &str = "ECDSA with P-256, P-384 or P-521, Ed25519, or RSA with 2,048 to 8,192 bits";
 /// Sections with certificates that the parser does not know.
 const SKIPPED: [&str; 3] = ["TRUSTED CERTIFICATE", "X509 CERTIFICATE", "PKCS7"];
 /// Appears in all encrypted PEM keys, PKCS #8 and older formats.
 const ENCRYPTED: &[u8] = b"ENCRYPTED";
 
 /// The cryptography that majorityd uses.
-#[allow(deprecated, reason = "ring has no post-quantum key exchange, but is quick to build for any target")]
 pub fn provider() -> Arc<CryptoProvider> {
-    Arc::new(rustls::crypto::ring::default_provider())
+    Arc::new(rustls::crypto::aws_lc_rs::default_provider())
 }

@@ -316,3 +316,11 @@ async fn tls_does_not_affect_plaintext_or_unix_sockets() {
     let status = within(plain.client().await.get_lock(majorityd::proto::v1::GetLockRequest::default())).await;
     assert_eq!(status.unwrap_err().code(), Code::InvalidArgument);
 }
+
+#[tokio::test]
+async fn p521_keys_and_sha512_signatures_work() {
+    let ours = Authority::with_p521("ours");
+    let secured = Secured::new(&ours.server()).asking(&ours, ClientAuth::Required);
+    let served = secured.cluster.daemon().await;
+    gets_in(&served, &ours, Some(&ours.client(&["ann.example"]))).await.unwrap();
+}

@@ -33,16 +33,25 @@ impl Authority {
         Self::of(name, valid_for(CertificateParams::default(), seconds))
     }
 
-    fn of(name: &str, mut asked: CertificateParams) -> Self {
+    /// An authority that signs with ECDSA and SHA-512. It and its certificates have P-521 keys.
+    pub fn with_p521(name: &str) -> Self {
+        let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P521_SHA512).expect("a key");
+        Self::with_key(name, CertificateParams::default(), key)
+    }
+
+    fn of(name: &str, asked: CertificateParams) -> Self {
+        Self::with_key(name, asked, KeyPair::generate().expect("a key"))
+    }
+
+    fn with_key(name: &str, mut asked: CertificateParams, key: KeyPair) -> Self {
         asked.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
         asked.distinguished_name.push(DnType::CommonName, name);
-        let key = KeyPair::generate().expect("a key");
         let pem = asked.self_signed(&key).expect("a certificate").pem();
         Self { pem, issuer: Issuer::new(asked, key) }
     }
 
     fn sign(&self, asked: CertificateParams) -> Signed {
-        let key = KeyPair::generate().expect("a key");
+        let key = KeyPair::generate_for(self.issuer.key().algorithm()).expect("a key");
         let certificate = asked.signed_by(&key, &self.issuer).expect("a certificate").pem();
         Signed { certificate, key: key.serialize_pem() }
     }

@@ -15,6 +15,8 @@ FROM ${RUST_IMAGE} AS build
 WORKDIR /source
 # Some C code contains its build date. A fixed date makes builds reproducible.
 ENV SOURCE_DATE_EPOCH=0
+# As in .cargo/config.toml.
+ENV AWS_LC_SYS_NO_JITTER_ENTROPY=1
 
 # Build the dependencies first, with empty files instead of our sources. This layer is cached until
 # the dependencies change.

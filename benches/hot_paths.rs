@@ -90,7 +90,13 @@ fn round(change: LockChange, warm: Option<Box<WarmPromise<<LockKind as Kind>::Va
     let tokens = |above: Token| Token::new(above.get().max(number) + 1).unwrap();
     let jitter = |most| most;
     let space = || FreeMemory::Everywhere;
-    let context = Context { now: Moment::ZERO, tokens: &tokens, jitter: &jitter, free_memory: &space };
+    let context = Context {
+        now: Moment::ZERO,
+        tokens: &tokens,
+        jitter: &jitter,
+        free_memory: &space,
+        takes_additions: &|| true,
+    };
     let entries = vec![RoundChange { change, cancellation: Arc::default() }];
     let size = ClusterSize::new(3).unwrap();
     let mut proposer = Proposer::<LockKind>::new(key(), size, DAEMON, entries, warm);

@@ -3,6 +3,20 @@ rule_files: [alerts.yml]
 evaluation_interval: 30s
 
 tests:
+  - name: servers that don't sync are no lost quorum
+    interval: 30s
+    input_series:
+      - {series: 'majorityd_cluster_serves{instance="a"}', values: 0x20}
+      - {series: 'majorityd_cluster_not_durable{instance="a"}', values: 1x20}
+      - {series: 'majorityd_cluster_serves{instance="b"}', values: 0x20}
+      - {series: 'majorityd_cluster_not_durable{instance="b"}', values: 0x20}
+    promql_expr_test:
+      - expr: count by (alertname, instance) (ALERTS{alertstate="firing", alertname!="MajoritydAbsent"})
+        eval_time: 3m
+        exp_samples:
+          - {labels: '{alertname="MajoritydNotDurable", instance="a"}', value: 1}
+          - {labels: '{alertname="MajoritydNoQuorum", instance="b"}', value: 1}
+
   - name: a node stalls twice a minute
     interval: 30s
     input_series:

@@ -83,8 +83,8 @@ impl AdoptArgs {
             "These servers can become a cluster of their own. Nothing was changed.".to_owned()
         } else {
             format!(
-                "These servers are now the cluster {}. A daemon with these addresses recovers it, and grants locks when \
-             earlier leases have expired.",
+                "These servers are now the cluster {}. Start a daemon with these addresses, and run `majorityd cluster \
+                 recover --yes` at it. It grants locks when earlier leases have expired.",
                 adoption.id
             )
         });

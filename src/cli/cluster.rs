@@ -53,8 +53,8 @@ enum ClusterCommand {
     Bootstrap(BootstrapArgs),
     /// Recover after too many servers have restarted or lost data
     ///
-    /// By default the daemons recover the cluster when all servers answer. This command does it now,
-    /// with the majority that answers, and also if healing.recovery is "manual". It first shows what each
+    /// By default the daemons recover the cluster when all servers answer, and nothing is lost. This command
+    /// does it now, with the majority that answers, and also if writes may be lost. It first shows what each
     /// server has and what may be lost, and changes nothing without --yes.
     ///
     /// After a recovery, no locks are granted until all leases from before have expired. --end-wait ends

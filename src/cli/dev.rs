@@ -49,6 +49,8 @@ impl DevArgs {
         };
         // New nodes have no earlier leases, so there is nothing to wait for.
         settings.cluster.bootstrap = true;
+        // The nodes have no disks, as the greeting says.
+        settings.nodes.allow_data_loss = true;
         let greet = |settings: &Settings| stderr::print(greeting(self.nodes, settings) + "\n");
         serve(settings, self.config.config, NodesKind::Embedded(self.nodes), greet).await
     }

@@ -19,7 +19,7 @@ use crate::runtime::system;
 
 /// Exit code: the cluster serves, but a node is unavailable or full.
 const EXIT_DEGRADED: u8 = 3;
-/// Exit code: no quorum of nodes is available, or too few of them have memory for new data.
+/// Exit code: no quorum of nodes is available, or too few of them have memory for new data or sync it.
 const EXIT_DOWN: u8 = 4;
 /// Exit code: a quorum is available, but no locks are granted until leases from before a recovery
 /// have expired.
@@ -42,7 +42,7 @@ Exit codes:
   1   no daemon answers, or the daemon stopped during --watch
   3   degraded: the cluster serves, but a node is unavailable, is slow, is out of memory, or joins again
       and again, or a record is damaged; with --wait also if a node has stalled lately, or lacks writes
-  4   down: no quorum of nodes is available, or too few have memory for new data
+  4   down: no quorum of nodes is available, or too few have memory for new data, or sync each write
   5   starting: no locks are granted yet, because the cluster is new or has recovered
   64  invalid command line")]
 pub struct StatusArgs {

@@ -139,7 +139,7 @@ fn misread_durations(leaves: &[Leaf]) -> Vec<Problem> {
 }
 
 /// Environment variables that were meant as settings but are none, because there is one underscore
-/// after the prefix. They do not stop the daemon: other programs may use such names.
+/// after the prefix. The caller decides whether they stop the command.
 pub fn ignored_variables(environment: &[(OsString, OsString)]) -> Vec<Problem> {
     let names = environment.iter().filter_map(|(name, _)| name.to_str());
     names.filter(|name| !is_setting(name)).filter_map(misspelt).collect()
@@ -515,8 +515,6 @@ mod tests {
     fn sample_file_has_the_defaults() {
         let settings = load_all(SAMPLE, &[], &[]).expect("the sample is good");
         let mut defaults = Settings::default();
-        // The package installs the file, and says that this is not the default.
-        defaults.cluster.founding = crate::config::FoundingPolicy::Manual;
         defaults.nodes.addresses = ["redis-1", "redis-2", "redis-3"]
             .map(|host| NodeAddress::parse(&format!("redis://{host}:6379")).expect("good"))
             .into();
@@ -621,7 +619,7 @@ mod tests {
         let problems = load_all("", &[(misspelt.0, "x")], &[]).expect_err("an unknown setting");
         assert!(is_named(&problems[0], misspelt.0, misspelt.1), "{problems:?}");
 
-        // One underscore after the prefix: the daemon starts if nothing else is wrong.
+        // One underscore after the prefix: loading ignores it, and the caller decides.
         for (wrong, right) in [
             ("MAJORITYD_NODES_ADDRESSES", "MAJORITYD__NODES__ADDRESSES"),
             ("majorityd_grpc_tls_cert_file", "MAJORITYD__GRPC__TLS__CERT_FILE"),

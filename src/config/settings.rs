@@ -72,18 +72,17 @@ sections! {
         /// The Redis servers store it and reject daemons with another name, so two clusters that share
         /// servers need a database each (see nodes.addresses).
         name: String = "majorityd".into(), &*format!("1 to {CLUSTER_NAME_BYTES_MAX} characters of `a-z`, `0-9`, `-`");
-        /// For tests: empty servers always grant locks at once.
-        /// On empty servers a daemon cannot tell a new cluster from one that lost all its data, so it waits
-        /// until the longest possible lease has expired before it grants locks. To end this wait for a new
-        /// cluster, run `majorityd cluster bootstrap` and leave this setting alone. With true, if all servers
-        /// were ever emptied, locks would be granted that clients still hold.
+        /// For tests: found a cluster on empty servers, and grant locks at once.
+        /// For a new cluster, run `majorityd cluster bootstrap` instead. With true, if all servers were ever
+        /// emptied, the loss would be hidden, and locks would be granted that clients still hold. It has no
+        /// effect on a daemon that starts with a note of its cluster in STATE_DIRECTORY.
         bootstrap: bool = false;
         /// Whether the daemon founds a cluster by itself.
-        /// Empty servers may also be servers that the cluster has left, and a second cluster on them would
-        /// grant the same locks. With "manual", the daemon founds a cluster only when you run
-        /// `majorityd cluster bootstrap`, or if bootstrap is true. With "automatic", the default, it founds
-        /// one by itself unless it remembers another.
-        founding: FoundingPolicy = FoundingPolicy::Automatic, FoundingPolicy::WORDS;
+        /// Empty servers may have lost their volumes, or the cluster may have left them. With "manual", the
+        /// daemon founds a cluster only when you run `majorityd cluster bootstrap`, or if bootstrap is true.
+        /// With "automatic", it founds one by itself unless it remembers another. A daemon that has just
+        /// started then serves an empty cluster in place of yours, and reports no loss.
+        founding: FoundingPolicy = FoundingPolicy::Manual, FoundingPolicy::WORDS;
         /// Has no effect. It is accepted because the sample file of 1.2.0 sets it.
         fast_creation: bool = false;
     }
@@ -124,6 +123,11 @@ sections! {
         /// Set to true if neither INFO nor CONFIG shows the policy, and you know that every server uses
         /// maxmemory-policy noeviction. A server that evicts keys loses locks that clients hold.
         assume_noeviction: bool = false;
+        /// Accept that [a power cut may lose acknowledged writes](servers.md#persistence-settings).
+        /// With false, calls that add data are refused unless a majority of the servers has appendonly yes and
+        /// appendfsync always, and a recovery that may lose data waits for `majorityd cluster recover --yes`.
+        /// Set it to true for other servers, also if you use only locks.
+        allow_data_loss: bool = false;
         /// How often a server's role and eviction policy are checked.
         #[serde(with = "duration_text")]
         inspect_interval: Duration = secs(5), POLL;
@@ -324,13 +328,15 @@ sections! {
     /// How lost or outdated nodes are repaired.
     HealingConfig {
         /// What to do when too many servers have restarted or lost their data.
-        ///   "automatic"   wait until all servers answer, then recover the cluster from what they saved
+        /// Unset: as "automatic" if that loses nothing, or with nodes.allow_data_loss; otherwise as "manual".
+        ///   "automatic"   wait until all servers answer, then recover the cluster from what they saved,
+        ///                 even if acknowledged writes are lost
         ///   "available"   the same, but continue without unreachable servers after 30 seconds; data that
         ///                 only those servers had is lost
         ///   "manual"      do nothing until you run `majorityd cluster recover --yes`
         /// After a recovery, no locks are granted until all earlier leases have expired: at most
         /// locks.ttl_max.
-        recovery: RecoveryPolicy = RecoveryPolicy::Automatic, RecoveryPolicy::WORDS;
+        recovery: Option<RecoveryPolicy> = None, RecoveryPolicy::WORDS => r#""manual""#;
         /// Most records a second copied to a server that catches up.
         /// A copy slows down by itself when the servers are busy; lower this if clients still wait too long.
         join_rate: usize = limits::JOIN_RATE, COUNT;

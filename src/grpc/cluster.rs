@@ -333,6 +333,7 @@ mod tests {
             size: ClusterSize::new(1).unwrap(),
             counting: 0,
             serves: false,
+            is_not_durable: false,
             grants: false,
             tolerates: Tolerance { stops: 0, data_losses: 0 },
             damaged: 0,

@@ -445,7 +445,8 @@ mod tests {
     }
 
     /// Text fields of requests that are not the name of a lock, queue or key, nor a prefix of names.
-    const NOT_NAMES: [&str; 21] = [
+    const NOT_NAMES: [&str; 22] = [
+        "redis_password",
         "consumer",
         "details",
         "plan_id",

@@ -1,5 +1,5 @@
-//! [`RawServer`]: single commands for a server, outside of the protocol. Only for migrations and
-//! adoptions, while no daemon serves from it.
+//! [`RawServer`]: single commands for a server, outside of the protocol. Only for migrations,
+//! adoptions and new servers, while no daemon serves from it.
 
 use std::time::Duration;
 
@@ -10,6 +10,7 @@ use futures::future::{self, Either};
 
 use super::client::{self, Connected, Failure};
 use super::options::RedisOptions;
+use crate::node::Persistence;
 use crate::node::handshake::{self, Inspection};
 use crate::runtime::Runtime;
 
@@ -41,6 +42,11 @@ impl RawServer {
             Err(Failure::Unreachable(reason)) => Err(reason.to_string()),
             Err(Failure::Refused(refusal)) => Err(refusal.to_string()),
         }
+    }
+
+    /// When the server syncs its writes; `None` if it does not answer.
+    pub async fn persistence(&self) -> Option<Persistence> {
+        in_time(&self.runtime, super::aof::persistence(&self.connected.client)).await.ok()?.ok()
     }
 
     /// Runs a command.

@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use crate::client::text;
 use crate::config::Settings;
+use crate::consensus::durability;
 use crate::consensus::maintenance::discovery;
 use crate::consensus::members::lineage::Fork;
 use crate::consensus::members::list_state::{ListAnswer, ListState, cluster_of_quorum, clusters};
@@ -13,7 +14,7 @@ use crate::consensus::members::witnesses::{RecoveryDoubt, Witness, Witnesses};
 use crate::consensus::members::{MemberList, MemberState, wait_advice};
 use crate::node::connector::Connector;
 use crate::node::handshake::{ServerRefusal, Welcome};
-use crate::node::{DaemonIdentity, KnownCluster, NodeState};
+use crate::node::{DaemonIdentity, KnownCluster, NodeState, SyncPolicy};
 use crate::redis::RedisOptions;
 use crate::redis::probe::{Probe, probe};
 use crate::runtime::system;
@@ -131,7 +132,13 @@ pub async fn check(settings: &Settings) -> CheckReport {
     report.findings.extend(findings::too_small(&memory.collect()));
     let open = size.indexes().zip(&probes).filter(|(_, (_, probe))| probe.survey.is_open);
     report.findings.extend(findings::open(&open.map(|(node, _)| node).collect::<Vec<_>>()));
-    let restart = of_restart(size, &probes, &judgement, settings);
+    let not_durable = of_durability(size, &probes, &judgement).filter(|_| !settings.nodes.allow_data_loss);
+    let restart = of_restart(size, &probes, &judgement, settings).filter(|_| not_durable.is_none());
+    report.findings.extend(not_durable);
+    report.findings.extend(findings::lossy_recovery(settings));
+    if judgement == (ListState::Absent { new_cluster: true }) {
+        report.findings.extend(findings::unfounded(settings));
+    }
     let reports = if answered.len() == size.nodes() { witnesses().await } else { Witnesses::default() };
     for (node, (address, probe)) in size.indexes().zip(probes) {
         let answer = answered.iter().find(|answer| answer.node == node);
@@ -270,6 +277,18 @@ fn list_of(judgement: &ListState) -> Option<&MemberList> {
     }
 }
 
+/// Judges as a daemon does that starts now.
+fn of_durability(size: ClusterSize, probes: &[(String, Probe)], judgement: &ListState) -> Option<Finding> {
+    let policy = |node| {
+        let noted = list_of(judgement).map_or(SyncPolicy::Always, |list| list.noted_policy(node));
+        let probe = size.indexes().zip(probes).find(|(other, _)| *other == node);
+        probe
+            .and_then(|(_, (_, probe))| probe.survey.persistence)
+            .map_or(noted, |disk| disk.policy_after(noted))
+    };
+    findings::not_durable(&durability::too_many_unsynced(size, policy))
+}
+
 fn of_restart(
     size: ClusterSize,
     probes: &[(String, Probe)],
@@ -307,8 +326,8 @@ fn of_cluster(judgement: &ListState) -> Option<Finding> {
             Severity::Error,
             FindingKind::Quorum,
             "fewer than a quorum of the servers still have their data, so the cluster is down",
-            "start the missing servers; when all of them answer, a daemon recovers the cluster \
-             (docs/guides/operations.md, After a power cut)",
+            "start the missing servers; when all of them answer, a daemon recovers the cluster, or majorityd status \
+             says why it waits for you (docs/guides/operations.md, After a power cut)",
         )),
         ListState::Unreadable(error) => Some(Finding::overall(
             Severity::Error,

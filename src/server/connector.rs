@@ -11,7 +11,7 @@ use tokio::sync::watch;
 use super::settings::redis_options;
 use crate::config::{NodeAddress, NodeServer, Secret, Settings};
 use crate::node::connector::{Connector, ServerContent};
-use crate::node::{DaemonIdentity, HintSink, Node};
+use crate::node::{DaemonIdentity, HintSink, Node, Persistence};
 use crate::redis::raw::RawServer;
 use crate::redis::{LiveCredentials, RedisNode, RedisOptions, ServerRuns, probe};
 use crate::runtime::Runtime;
@@ -118,6 +118,13 @@ impl Connector for RedisConnector {
         let options = self.options(location);
         let runtime = self.runtime.clone();
         async move { probe::content(&options.ok_or("its address is invalid")?, &runtime).await }.boxed()
+    }
+
+    fn persistence(&self, location: &str) -> BoxFuture<'static, Persistence> {
+        let options = self.options(location);
+        let runtime = self.runtime.clone();
+        let ask = async move { RawServer::connect(&options?, &runtime).await.ok()?.persistence().await };
+        ask.map(|found| found.unwrap_or(Persistence::UNKNOWN)).boxed()
     }
 
     fn overwrite(

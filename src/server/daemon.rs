@@ -11,6 +11,7 @@ use super::note_file::NoteFile;
 use super::settings::{key_settings, lock_settings, maintenance_settings, queue_settings};
 use crate::config::{FoundingPolicy, Settings};
 use crate::consensus::connections::Connections;
+use crate::consensus::durability;
 use crate::consensus::maintenance::{self, Sweeps};
 use crate::consensus::{Cluster, DaemonFacts, KnownDaemon, Observer, Readiness, ReadinessCheck, Serving};
 use crate::hints::HintRouter;
@@ -86,10 +87,14 @@ impl Daemon {
         let budget = super::memory::budget(settings);
         cluster.warm.set_bytes_max(budget.cache());
         cluster.connections.garbage.set_bytes_max(budget.garbage_notes());
+        let mut tasks = maintenance_settings(settings);
         if let Some(file) = note {
             let stored = file.load();
             cluster.note.lock().clone_from(&stored);
-            let is_needed = settings.cluster.founding == FoundingPolicy::Automatic;
+            // The cluster is not new to this daemon, so empty servers have lost their data.
+            tasks.membership.bootstrap &= !(file.is_own && stored.is_some());
+            let is_needed = settings.cluster.founding == FoundingPolicy::Automatic
+                || file.is_own && settings.cluster.bootstrap;
             runtime.spawner.spawn(file.keep(cluster.clone(), stored, is_needed).boxed());
         }
 
@@ -104,7 +109,7 @@ impl Daemon {
         let observer = Observer::new(cluster.clone(), facts(settings, &cluster), hints.node_changed.clone());
         let sweeps: Sweeps =
             vec![Arc::new(locks.clone()), Arc::new(keys.clone()), Arc::new(workflows.clone())];
-        maintenance::start(&cluster, maintenance_settings(settings), sweeps);
+        maintenance::start(&cluster, tasks, sweeps);
         let (sender, serving) = watch::channel(Serving::Nothing);
         runtime.spawner.spawn(watch_quorum(cluster.clone(), hints, sender).boxed());
         let (sender, readiness) = watch::channel(Readiness::Starting);
@@ -196,7 +201,8 @@ async fn watch_quorum(cluster: Arc<Cluster>, hints: Arc<HintRouter>, sender: wat
             cluster.views.request_refresh();
         }
         let available = cluster.reachable();
-        let serving = Serving::of(cluster.size(), available, cluster.reachable_with_memory());
+        let is_durable = cluster.durability.takes_additions();
+        let serving = Serving::of(cluster.size(), available, cluster.reachable_with_memory(), is_durable);
         if sender.send_if_modified(|now| std::mem::replace(now, serving) != serving) {
             log_serving(&cluster, serving, available);
         }
@@ -233,6 +239,14 @@ fn log_serving(cluster: &Cluster, serving: Serving, available: usize) {
             full = cluster.full_nodes(),
             "out of memory: nothing new can be stored until you free memory or raise maxmemory"
         ),
+        Serving::NotDurable => {
+            tracing::error!(
+                unsynced = cluster.unsynced_nodes(),
+                "{}: {}",
+                durability::EFFECT,
+                durability::ADVICE
+            );
+        }
         Serving::Nothing => {
             tracing::error!(available, nodes, needed, detail = cluster.describe_problems(), "no quorum");
         }

@@ -6,7 +6,8 @@ use std::time::Duration;
 
 use serde::Serialize;
 
-use crate::config::Settings;
+use crate::config::{FoundingPolicy, RecoveryPolicy, Settings};
+use crate::consensus::durability;
 use crate::node::data_size::DataSize;
 use crate::node::handshake::ServerRefusal;
 use crate::node::storage::MemoryUse;
@@ -256,7 +257,7 @@ pub(super) fn surveyed(node: NodeIndex, survey: &Survey, settings: &Settings) ->
         unsaved(node, survey).or_else(|| refuses_writes(node, survey)),
         hints(node, survey),
         shared(node, survey),
-        persistence(node, survey),
+        persistence(node, survey, settings),
         loading(node, survey),
         memory(node, survey),
         replicas(node, survey),
@@ -332,7 +333,7 @@ fn shared(node: NodeIndex, survey: &Survey) -> Option<Finding> {
 
 /// A restarted node always gets its data back from the others. Its own disk matters only when fewer
 /// than a quorum are left to copy from.
-fn persistence(node: NodeIndex, survey: &Survey) -> Option<Finding> {
+fn persistence(node: NodeIndex, survey: &Survey, settings: &Settings) -> Option<Finding> {
     let warning = |found: String, advice: &str| {
         Some(Finding::of(node, Severity::Warning, FindingKind::Persistence, found, advice))
     };
@@ -342,13 +343,13 @@ fn persistence(node: NodeIndex, survey: &Survey) -> Option<Finding> {
     match (survey.has_file, survey.save.as_deref()) {
         (None, _) | (Some(true), None) => {
             let found = "it hides CONFIG, so it is unknown how often it syncs an append-only file (AOF) to disk";
-            let advice = "choose an fsync for every write: if a quorum loses power at the same time, data that is on no disk is lost";
+            let advice = "allow CONFIG GET, and choose an fsync for every write. Until then, daemons count the server as one that does not sync";
             Some(Finding::of(node, Severity::Note, FindingKind::Persistence, found, advice))
         }
         (Some(true), _) if survey.appendfsync.as_deref() == Some("no") => warning(
             "appendfsync is no: if a quorum loses power at the same time, the writes of about the last 30 seconds are lost"
                 .to_owned(),
-            "run CONFIG SET appendfsync always (loses nothing) or everysec (loses about one second)",
+            "run CONFIG SET appendfsync always, and set it in the configuration file",
         ),
         (Some(true), _) if survey.skips_syncs => warning(
             "no-appendfsync-on-rewrite is yes, so it syncs nothing during a snapshot or a rewrite: if a quorum loses power then, \
@@ -361,6 +362,10 @@ fn persistence(node: NodeIndex, survey: &Survey) -> Option<Finding> {
              loses power at the same time, the last writes are lost in spite of appendfsync always"
                 .to_owned(),
             "set io-threads 1 in the configuration file, and restart the server",
+        ),
+        (Some(true), _) if survey.appendfsync.as_deref() == Some("everysec") && !settings.nodes.allow_data_loss => warning(
+            "appendfsync is everysec: if a quorum loses power at the same time, the writes of about the last second are lost".to_owned(),
+            "run CONFIG SET appendfsync always, and set it in the configuration file",
         ),
         (Some(true), _) => None,
         (Some(false), None) => warning(
@@ -550,6 +555,23 @@ pub(super) fn open(nodes: &[NodeIndex]) -> Option<Finding> {
     (!nodes.is_empty()).then(|| Finding::overall(Severity::Note, FindingKind::Permissions, found, advice))
 }
 
+/// The finding for a cluster that takes no new data, because these nodes don't sync each write.
+pub(super) fn not_durable(unsynced: &[NodeIndex]) -> Option<Finding> {
+    let list: Vec<String> = unsynced.iter().map(|node| format!("node {}", node.0)).collect();
+    let found = format!("{} ({})", durability::EFFECT, list.join(", "));
+    (!unsynced.is_empty())
+        .then(|| Finding::overall(Severity::Error, FindingKind::Persistence, found, durability::ADVICE))
+}
+
+/// The finding for a setting that accepts a loss in passing. The sample file of 1.2.0 has it.
+pub(super) fn lossy_recovery(settings: &Settings) -> Option<Finding> {
+    let is_lossy =
+        settings.healing.recovery == Some(RecoveryPolicy::Automatic) && !settings.nodes.allow_data_loss;
+    let found = "healing.recovery is \"automatic\", so a recovery that loses acknowledged writes waits for no operator";
+    let advice = "remove the setting, and only recoveries that lose nothing are automatic; or set nodes.allow_data_loss = true";
+    is_lossy.then(|| Finding::overall(Severity::Warning, FindingKind::Persistence, found, advice))
+}
+
 /// The finding for servers with different versions.
 pub(super) fn versions(versions: &BTreeMap<u8, String>) -> Option<Finding> {
     let first = versions.values().next()?;
@@ -584,10 +606,18 @@ pub(super) fn bootstrap(founded: bool, settings: &Settings) -> Option<Finding> {
     if !founded || !settings.cluster.bootstrap {
         return None;
     }
-    let found = "cluster.bootstrap is true although the cluster exists. If all servers were ever emptied, locks would be granted \
-                 that other clients still hold";
-    let advice = "set it to false";
+    let found = "cluster.bootstrap is true although the cluster exists. If all servers were ever emptied, a daemon without a note \
+                 would serve them as a new cluster, and grant locks that other clients still hold";
+    let advice = "set it to false, or give each daemon a STATE_DIRECTORY that lasts";
     Some(Finding::overall(Severity::Note, FindingKind::Bootstrap, found, advice))
+}
+
+/// The finding for empty servers, on which daemons with these settings found no cluster by themselves.
+pub(super) fn unfounded(settings: &Settings) -> Option<Finding> {
+    let waits = settings.cluster.founding == FoundingPolicy::Manual && !settings.cluster.bootstrap;
+    let found = "all servers are empty, so daemons serve nothing until you found a cluster";
+    let advice = "if the cluster is new, start a daemon and run majorityd cluster bootstrap; or set cluster.founding = \"automatic\"";
+    waits.then(|| Finding::overall(Severity::Note, FindingKind::Bootstrap, found, advice))
 }
 
 #[cfg(test)]
@@ -601,7 +631,7 @@ mod tests {
     fn good() -> Survey {
         Survey {
             has_file: Some(true),
-            appendfsync: Some("everysec".into()),
+            appendfsync: Some("always".into()),
             save: Some("3600 1".into()),
             unsaved: None,
             memory: MemoryUse::new(Some(50 << 20), Some(100 << 20)),

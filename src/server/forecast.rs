@@ -49,6 +49,10 @@ pub(super) async fn log(cluster: Arc<Cluster>, own: OwnTtls) {
             refreshed.await;
             continue;
         };
+        // A joint restart would stop locks until an operator acts, which the log has said.
+        if !cluster.durability.takes_additions() {
+            return;
+        }
         let size = view.list.size();
         let disks = rounds::persistence(&cluster, size.indexes().collect()).await;
         let policies: Vec<_> = disks.iter().map(|(_, disk)| disk.policy).collect();

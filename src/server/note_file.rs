@@ -12,7 +12,11 @@ use crate::consensus::{Cluster, ClusterNote};
 
 /// The file with the note of one daemon.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct NoteFile(PathBuf);
+pub struct NoteFile {
+    path: PathBuf,
+    /// Whether no other daemon uses its folder. A note in a shared one may be that of a test on the same ports.
+    pub is_own: bool,
+}
 
 impl NoteFile {
     /// The file of a daemon with these settings and this environment; `None` if that names no folder.
@@ -24,7 +28,7 @@ impl NoteFile {
         let folder = |name| std::env::split_paths(&variable(name)?).next().filter(|path| path.is_absolute());
         let name = &settings.cluster.name;
         if let Some(own) = folder("STATE_DIRECTORY") {
-            return Some(Self(own.join(format!("{name}.json"))));
+            return Some(Self { path: own.join(format!("{name}.json")), is_own: true });
         }
         let shared = folder("XDG_STATE_HOME").or_else(|| Some(folder("HOME")?.join(".local/state")))?;
         let mut locations: Vec<_> =
@@ -32,13 +36,13 @@ impl NoteFile {
         locations.sort();
         let digest = digest::digest(&digest::SHA256, locations.join(" ").as_bytes());
         let digits: String = digest.as_ref()[..8].iter().map(|byte| format!("{byte:02x}")).collect();
-        Some(Self(shared.join("majorityd").join(format!("{name}-{digits}.json"))))
+        Some(Self { path: shared.join("majorityd").join(format!("{name}-{digits}.json")), is_own: false })
     }
 
     /// Reads the note, if there is one.
     pub fn load(&self) -> Option<ClusterNote> {
-        let file = self.0.display();
-        match std::fs::read(&self.0).and_then(|bytes| Ok(serde_json::from_slice::<ClusterNote>(&bytes)?)) {
+        let file = self.path.display();
+        match std::fs::read(&self.path).and_then(|bytes| Ok(serde_json::from_slice::<ClusterNote>(&bytes)?)) {
             Ok(note) => {
                 let servers = note.servers.join(",");
                 tracing::info!(%file, id = %note.id, servers, "this daemon has a note of its cluster");
@@ -59,16 +63,16 @@ impl NoteFile {
             let note = cluster.note.lock().clone();
             if let Some(note) = note.filter(|note| stored.as_ref() != Some(note)) {
                 stored = Some(note.clone());
-                let path = self.0.clone();
+                let path = self.path.clone();
                 let written = tokio::task::spawn_blocking(move || write(&path, &note)).await;
-                let file = self.0.display();
+                let file = self.path.display();
                 match written.unwrap_or_else(|stopped| Err(io::Error::other(stopped))) {
                     Ok(()) => tracing::debug!(%file, "noted this daemon's cluster"),
                     Err(error) if std::mem::take(&mut is_needed) => tracing::warn!(
                         %file,
                         %error,
                         "can't note this daemon's cluster, so after a restart it could create a second one (split brain): set \
-                         STATE_DIRECTORY to a folder that it may write, or set cluster.founding to \"manual\""
+                         STATE_DIRECTORY to a folder that it may write, or leave cluster.founding and cluster.bootstrap unset"
                     ),
                     Err(error) => tracing::debug!(%file, %error, "can't note this daemon's cluster"),
                 }
@@ -101,7 +105,7 @@ mod tests {
         settings.nodes.addresses = addresses.iter().map(|text| NodeAddress::parse(text).unwrap()).collect();
         let variable =
             |wanted: &str| variables.iter().find(|(name, _)| *name == wanted).map(|(_, value)| value.into());
-        NoteFile::of(&settings, variable).map(|file| file.0)
+        NoteFile::of(&settings, variable).map(|file| file.path)
     }
 
     #[test]
@@ -119,7 +123,7 @@ mod tests {
     #[test]
     fn note_is_read_back_and_a_damaged_one_ignored() {
         let folder = tempfile::tempdir().unwrap();
-        let file = NoteFile(folder.path().join("new/note.json"));
+        let file = NoteFile { path: folder.path().join("new/note.json"), is_own: true };
         assert_eq!(file.load(), None);
         let note = ClusterNote {
             id: ClusterId::random(|| u64::MAX),
@@ -128,13 +132,13 @@ mod tests {
             configured: Vec::new(),
             last: Default::default(),
         };
-        write(&file.0, &note).unwrap();
+        write(&file.path, &note).unwrap();
         assert_eq!(file.load(), Some(note.clone()));
         let mut earlier = serde_json::to_value(&note).unwrap();
         earlier.as_object_mut().unwrap().remove("last").unwrap();
-        std::fs::write(&file.0, earlier.to_string()).unwrap();
+        std::fs::write(&file.path, earlier.to_string()).unwrap();
         assert_eq!(file.load(), Some(note), "the last list may be absent");
-        std::fs::write(&file.0, "{").unwrap();
+        std::fs::write(&file.path, "{").unwrap();
         assert_eq!(file.load(), None);
     }
 }

@@ -52,14 +52,17 @@ fn writes_bytes_max(settings: &Settings) -> usize {
 pub(super) fn maintenance_settings(settings: &Settings) -> MaintenanceSettings {
     let healing = &settings.healing;
     let recovery = match healing.recovery {
-        RecoveryPolicy::Automatic => RecoveryMode::Automatic,
-        RecoveryPolicy::Available => RecoveryMode::Available,
-        RecoveryPolicy::Manual => RecoveryMode::Manual,
+        Some(RecoveryPolicy::Automatic) => RecoveryMode::Automatic,
+        Some(RecoveryPolicy::Available) => RecoveryMode::Available,
+        Some(RecoveryPolicy::Manual) => RecoveryMode::Manual,
+        None if settings.nodes.allow_data_loss => RecoveryMode::Automatic,
+        None => RecoveryMode::Lossless,
     };
     MaintenanceSettings {
         membership: MembershipSettings {
             bootstrap: settings.cluster.bootstrap,
             founds_on_request: settings.cluster.founding == FoundingPolicy::Manual,
+            requires_sync: !settings.nodes.allow_data_loss,
             ttl_max: settings.locks.ttl_max,
             ttl_default: settings.locks.ttl_default,
             join_rate: healing.join_rate,
@@ -133,6 +136,23 @@ pub(super) fn open_files_needed(settings: &Settings) -> u64 {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn explicit_recovery_wins_over_allow_data_loss() {
+        for (allows_loss, recovery, expected) in [
+            (false, None, RecoveryMode::Lossless),
+            (true, None, RecoveryMode::Automatic),
+            (false, Some(RecoveryPolicy::Automatic), RecoveryMode::Automatic),
+            (true, Some(RecoveryPolicy::Manual), RecoveryMode::Manual),
+        ] {
+            let mut settings = Settings::default();
+            settings.nodes.allow_data_loss = allows_loss;
+            settings.healing.recovery = recovery;
+            let membership = maintenance_settings(&settings).membership;
+            assert_eq!((membership.recovery, membership.requires_sync), (expected, !allows_loss));
+            assert!(membership.founds_on_request);
+        }
+    }
 
     #[test]
     fn messages_have_space_for_the_largest_value() {

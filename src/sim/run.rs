@@ -254,6 +254,11 @@ fn run_with(world: &World, options: RunOptions, mut random: Random) -> RunReport
             crate::faults::memory::fill(world.clone(), hosts.clone(), options.faults_for, world.fork());
         world.spawn(ENVIRONMENT, fill.boxed());
     }
+    if options.has_unsynced_servers {
+        let weaken =
+            crate::faults::syncing::weaken(world.clone(), hosts.clone(), options.faults_for, world.fork());
+        world.spawn(ENVIRONMENT, weaken.boxed());
+    }
     if options.has_time_fault() {
         start_dead_holders(world, &clients);
     }

@@ -28,8 +28,8 @@ const TUTORIAL: &str = include_str!("../../docs/tutorial.md");
 const PORTS: &[&str] = &["7480", "7481", "7490", "6391", "6392", "6393", "6394", "6395", "6396"];
 
 /// Defines `in_daemon_terminal`, which stops the command that it started before, starts another
-/// one, and waits until a quorum is available. At the end everything is stopped, Redis servers
-/// included.
+/// one, and waits until it serves, or waits for the reader. At the end everything is stopped, Redis
+/// servers included.
 const PRELUDE: &str = r#"
 set -eu
 SANDBOX=$PWD first_path=$PATH daemon=
@@ -44,9 +44,9 @@ in_daemon_terminal() {
   daemon=$!
   set +m
   for _ in $(seq 300); do
-    code=0; "$SANDBOX/target/debug/majorityd" status > /dev/null 2>&1 || code=$?
-    # A new cluster may still grant no locks (5).
-    case $code in 0 | 5) return 0 ;; esac
+    case $("$SANDBOX/target/debug/majorityd" status 2>&1) in
+      *HEALTHY* | *"all servers are empty"* | *"may lose acknowledged writes"*) return 0 ;;
+    esac
     sleep 0.1
   done
   echo "no daemon after 30 s:"

@@ -32,8 +32,6 @@ fn in_sample(setting: &Declaration) -> String {
             r#"addresses = ["redis://redis-1:6379", "redis://redis-2:6379", "redis://redis-3:6379"]"#
                 .to_owned()
         }
-        // The package installs the file.
-        ("cluster.founding", _) => r#"founding = "manual""#.to_owned(),
         // Otherwise it would override the systemd unit.
         ("healing.linger_max", _) => format!("# {key} = {}", default_of(setting)),
         (_, Some(example)) => format!("# {key} = {example}"),

@@ -113,12 +113,20 @@ async fn check_finds_missing_persistence() {
     let checked = Checked::of(&servers, &[]);
     checked.has("warning", "persistence", Some(0), &["keeps nothing on disk", "CONFIG SET appendonly yes"]);
     checked.has("warning", "persistence", Some(1), &["save \"900 1\"", "since the last snapshot"]);
-    checked.has("warning", "persistence", Some(2), &["appendfsync is no", "everysec"]);
+    checked.has("warning", "persistence", Some(2), &["appendfsync is no", "appendfsync always"]);
     assert_eq!(checked.code, 1);
     let accepted = Checked::of(&servers, &["--accept", "persistence"]);
     assert_eq!(accepted.code, 0, "{}", accepted.text);
     assert!(accepted.text.contains("accepted (persistence): node 0"), "{}", accepted.text);
     assert_eq!(Checked::of(&servers, &["--accept", "clock"]).code, 1);
+    ok(&servers[2], &["CONFIG", "SET", "appendfsync", "everysec"]);
+    let by_default = Checked::of(
+        &servers,
+        &["--set", "nodes.allow_data_loss=false", "--set", "healing.recovery=automatic"],
+    );
+    by_default.has("error", "persistence", None, &["node 0, node 1, node 2", "appendfsync always"]);
+    by_default.has("warning", "persistence", Some(2), &["appendfsync is everysec"]);
+    by_default.has("warning", "persistence", None, &["healing.recovery", "waits for no operator"]);
 }
 
 #[tokio::test]

@@ -19,6 +19,7 @@ mod command;
 mod conformance;
 mod connection;
 mod contention;
+mod defaults;
 mod doctor;
 mod full;
 mod going_away;

@@ -295,6 +295,10 @@ reasons! {
     Withdrawn = "WITHDRAWN", Cancelled, NotApplied, NEVER,
         "Nothing: the client has ended this wait with `withdraw`. A lease that was granted meanwhile is \
          given back, or expires.";
+    /// The call adds data, and too few nodes sync each write.
+    NotDurable = "NOT_DURABLE", FailedPrecondition, NotApplied, NEVER,
+        "Operators: make a majority of the Redis servers sync each write, or set `nodes.allow_data_loss`. \
+         Locks, reads, acks, nacks and removals still work.";
     /// Older daemons in the cluster could not read what the call stores.
     LevelTooLow = "LEVEL_TOO_LOW", FailedPrecondition, NotApplied, NEVER,
         "Operators: upgrade all daemons, then run `majorityd cluster upgrade`.";

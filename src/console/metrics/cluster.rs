@@ -61,9 +61,11 @@ fn write_quorum(page: &mut Page<'_>, status: &ClusterStatus) -> fmt::Result {
     page.gauge("majorityd_cluster_damaged_registers", help, status.damaged as f64)?;
     page.gauge(
         "majorityd_cluster_serves",
-        "1 while a quorum is available and has free memory, so every call can be served.",
+        "1 while a quorum is available, has free memory and is durable, so every call can be served.",
         f64::from(status.serves),
     )?;
+    let help = "1 while calls that add data are refused, and only because too few nodes sync each write.";
+    page.gauge("majorityd_cluster_not_durable", help, f64::from(status.is_not_durable))?;
     let help = "1 while new leases are granted. 0 without a quorum, or while a new or recovered cluster waits for old leases to expire.";
     page.gauge("majorityd_cluster_grants", help, f64::from(status.grants))
 }

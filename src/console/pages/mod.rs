@@ -292,6 +292,7 @@ pub(super) mod testing {
             size: ClusterSize::new(3).unwrap(),
             counting: 3,
             serves: true,
+            is_not_durable: false,
             grants: true,
             tolerates: Tolerance { stops: 1, data_losses: 1 },
             damaged: 0,

@@ -12,6 +12,7 @@ use super::backoff::ListBackoff;
 use super::comparison::HeaderRules;
 use super::connections::{Connections, NodeLink};
 use super::crowding::Crowding;
+use super::durability::Durability;
 use super::duty::Duty;
 use super::machine::{Context, FreeMemory};
 use super::members::lease_limits::OwnTtls;
@@ -63,6 +64,8 @@ pub struct Cluster {
     pub crowding: Crowding,
     /// This daemon's part in maintenance.
     pub duty: Duty,
+    /// Whether enough nodes sync each write.
+    pub durability: Durability,
     /// Counters of everything that happens here.
     pub meter: Meter,
     /// Clock, randomness and tasks.
@@ -129,6 +132,7 @@ impl Cluster {
             warm: WarmCache::new(runtime.clone()),
             crowding: Crowding::default(),
             duty: Duty::default(),
+            durability: Durability::default(),
             meter: Meter::default(),
             runtime,
             tokens: TokenClock::default(),
@@ -216,6 +220,7 @@ impl Cluster {
             },
             jitter: &|most| self.runtime.entropy.jitter(most),
             free_memory: &|| self.free_memory(),
+            takes_additions: &|| self.durability.takes_additions(),
         })
     }
 
@@ -352,10 +357,19 @@ impl Cluster {
 
     /// Lists the nodes that are out of memory, for error messages.
     pub fn full_nodes(&self) -> String {
+        self.name_nodes(|link| link.storage() == Storage::Full)
+    }
+
+    /// Lists the nodes that keep this daemon from adding data because they don't sync, for error messages.
+    pub fn unsynced_nodes(&self) -> String {
+        let unsynced = self.durability.unsynced();
+        self.name_nodes(|link| unsynced.contains(&link.index()))
+    }
+
+    fn name_nodes(&self, is_meant: impl Fn(&NodeLink) -> bool) -> String {
         let batchers = self.batchers();
-        let full = batchers.iter().filter(|batcher| batcher.storage() == Storage::Full);
-        let named =
-            full.map(|batcher| format!("node {} at {}", batcher.node().index(), batcher.node().address()));
+        let meant = batchers.iter().filter(|link| is_meant(link));
+        let named = meant.map(|link| format!("node {} at {}", link.index(), link.node().address()));
         named.collect::<Vec<_>>().join(", ")
     }
 

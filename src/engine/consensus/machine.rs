@@ -89,6 +89,8 @@ pub struct Context<'a> {
     pub jitter: &'a dyn Fn(Duration) -> Duration,
     /// Returns whether the members have memory left.
     pub free_memory: &'a dyn Fn() -> FreeMemory,
+    /// Returns whether enough nodes sync each write for new data.
+    pub takes_additions: &'a dyn Fn() -> bool,
 }
 
 /// A protocol state machine. The driver calls one method after another and follows the actions.

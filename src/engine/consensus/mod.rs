@@ -37,6 +37,7 @@
 //! * [`machine`], [`driver`]: protocol state machines are pure, and the driver does their I/O.
 //! * [`cluster`], [`connections`]: the nodes as this daemon reaches them.
 //! * [`members`]: the member list, which says whose answers count.
+//! * [`durability`]: whether enough nodes sync their writes for new data.
 //! * [`maintenance`]: background tasks that keep the nodes consistent. [`duty`]: which daemons run them.
 //! * [`status`], [`observer`], [`readiness`], `inventory`: the state of the cluster, for operators.
 //!
@@ -51,6 +52,7 @@ mod comparison;
 pub mod connections;
 pub mod crowding;
 pub mod driver;
+pub mod durability;
 pub mod duty;
 mod inventory;
 pub mod machine;

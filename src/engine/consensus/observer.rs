@@ -48,6 +48,7 @@ impl Observer {
         let size = view.as_ref().map_or_else(|| cluster.size(), |view| view.list.size());
         let batchers = cluster.batchers();
         let starvation = cluster.starvation();
+        let unsynced = cluster.durability.unsynced();
         let is_listed = |node| view.as_ref().is_none_or(|view| view.list.entry(node).is_some());
         let nodes = batchers.iter().filter(|batcher| is_listed(batcher.index())).map(|batcher| {
             let node = batcher.node();
@@ -62,6 +63,7 @@ impl Observer {
                 refusal_cause: batcher.refusal_cause(),
                 memory: node.memory_use(),
                 is_too_small: cluster.is_too_small(index),
+                is_unsynced: unsynced.contains(&index),
                 notes: cluster.history.notes(index),
                 // A starved daemon can't tell whose fault a stall is.
                 pace: match batcher.pace() {

@@ -6,6 +6,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use crate::consensus::durability::{ADVICE, EFFECT};
 use crate::consensus::members::{
     ClusterEvent, ClusterHistory, JoinProgress, LevelStatus, MemberState, NodeNotes, View, wait_advice,
 };
@@ -25,16 +26,19 @@ pub enum Serving {
     /// Calls that store nothing new. A quorum is available, but too many of its nodes are out of
     /// memory.
     NothingNew,
+    /// Calls that add no data. A quorum is available and has memory, but too few nodes sync each write.
+    NotDurable,
     /// All calls.
     All,
 }
 
 impl Serving {
-    /// `available` nodes are available, and `with_memory` of them can store new data.
-    pub fn of(size: ClusterSize, available: usize, with_memory: usize) -> Self {
+    /// `available` nodes are available, and `with_memory` of them have memory for new data.
+    pub fn of(size: ClusterSize, available: usize, with_memory: usize, is_durable: bool) -> Self {
         match size.quorum() {
             quorum if available < quorum => Serving::Nothing,
             quorum if with_memory < quorum => Serving::NothingNew,
+            _ if !is_durable => Serving::NotDurable,
             _ => Serving::All,
         }
     }
@@ -47,8 +51,10 @@ pub struct ClusterStatus {
     pub size: ClusterSize,
     /// How many nodes are available.
     pub counting: usize,
-    /// Whether every call can be served: a quorum is available and has memory left.
+    /// Whether every call can be served: a quorum is available, has memory left, and syncs each write.
     pub serves: bool,
+    /// Whether calls that add data are refused, and only because too few nodes sync each write.
+    pub is_not_durable: bool,
     /// Whether new locks are granted. They are not for a while after a founding or a recovery.
     pub grants: bool,
     /// How many more failures the cluster survives.
@@ -190,6 +196,8 @@ pub struct NodeFacts {
     pub memory: Option<MemoryUse>,
     /// Whether its `maxmemory` is too small for the data of the other nodes.
     pub is_too_small: bool,
+    /// Whether it is one of too many that don't sync each write.
+    pub is_unsynced: bool,
     /// Notes from the history.
     pub notes: NodeNotes,
     /// How it has answered lately.
@@ -208,13 +216,15 @@ impl ClusterStatus {
         daemon: Arc<DaemonFacts>,
     ) -> Self {
         let lower_level = history.lower_level();
+        let is_durable = !nodes.iter().any(|facts| facts.is_unsynced);
         let nodes: Vec<_> =
             nodes.into_iter().map(|facts| NodeStatus::new(facts, view, lower_level.is_some())).collect();
         let counting = nodes.iter().filter(|node| node.counts).count();
         let with_memory = nodes.iter().filter(|node| node.counts && !node.is_full).count();
-        let serving = Serving::of(size, counting, with_memory);
+        let serving = Serving::of(size, counting, with_memory, is_durable);
         let serves = serving == Serving::All;
-        let grants = serves && view.is_some_and(|view| view.grants);
+        let is_not_durable = serving == Serving::NotDurable;
+        let grants = (serves || is_not_durable) && view.is_some_and(|view| view.grants);
         let mut tolerates = Tolerance::of(size, &nodes, view);
         let damaged = history.damaged();
         if damaged > 0 {
@@ -228,6 +238,7 @@ impl ClusterStatus {
             size,
             counting,
             serves,
+            is_not_durable,
             grants,
             tolerates,
             damaged,
@@ -293,6 +304,10 @@ impl ClusterStatus {
             );
         }
         let degraded = self.with_damage(self.degraded(with_memory));
+        if serving == Serving::NotDurable {
+            let refusal = format!("NOT DURABLE: {EFFECT}. To end this, {ADVICE}.");
+            return [Some(refusal), degraded].into_iter().flatten().collect::<Vec<_>>().join(" ");
+        }
         if self.grants {
             let state = degraded.unwrap_or_else(|| format!("HEALTHY: {nodes} of {nodes} nodes available"));
             return self.with_lag(state);
@@ -438,6 +453,7 @@ impl NodeStatus {
             })
             .or_else(|| is_slow.then(|| SLOW.to_owned()))
             .or_else(|| facts.notes.has_stopped_syncing.then(|| STOPPED_SYNCING.to_owned()))
+            .or_else(|| facts.is_unsynced.then(|| UNSYNCED.to_owned()))
             .or_else(|| facts.memory.and_then(nearly_full));
         Self {
             index: facts.index,
@@ -464,6 +480,7 @@ const SLOW: &str =
     "it runs, but often needs over half a second for an answer: check its disk, processor and network";
 const AWAITS_RAISE: &str =
     "this daemon can't use it until outdated daemons have stopped; `majorityd status` names them";
+const UNSYNCED: &str = "it is not known to sync each write; `majorityd check` says why";
 const BEING_ADDED: &str = "it is being added, and counts when it has a copy of the data";
 const UNSTABLE: &str = "it joins again and again: its server keeps restarting or losing data, or daemons have different \
                         servers as this node (compare their nodes.addresses)";
@@ -583,6 +600,7 @@ mod tests {
             refusal_cause,
             memory,
             is_too_small,
+            is_unsynced: false,
             notes,
             pace: Pace::Steady,
         }

@@ -184,15 +184,31 @@ impl Kind for KeyKind {
     }
 
     fn need(name: &str, change: &KeyChange, old: &KeyValue, new: &KeyValue) -> MemoryNeed {
-        let is_of_once = name.starts_with(limits::ONCE_PREFIX) && length(new) <= Some(ONCE_BYTES_MAX);
         match (change, length(new) > length(old)) {
             (KeyChange::Stage(..) | KeyChange::Redeem(..), _) => MemoryNeed::Admitted,
-            (KeyChange::Write(_) | KeyChange::WriteAgain(..), true) if is_of_once => {
+            (KeyChange::Write(_) | KeyChange::WriteAgain(..), true) if is_of_once(name, new) => {
                 MemoryNeed::OnceKey.only_if(!old.has_content())
             }
             (_, true) => MemoryNeed::Space,
             // The deletion of an absent key leaves its request id or fence.
             (_, false) => MemoryNeed::Margin.only_if(new.has_content() && !old.has_content()),
+        }
+    }
+
+    /// The key of `once` is none, because its job has run.
+    fn is_addition(name: &str, change: &KeyChange, _: &KeyValue, new: &KeyValue) -> bool {
+        match change {
+            KeyChange::Write(mutation) | KeyChange::WriteAgain(mutation, _) => match mutation.write {
+                Write::Set { .. } => !is_of_once(name, new),
+                Write::Increment { .. } => true,
+                Write::Delete { .. } | Write::Touch { .. } => false,
+            },
+            KeyChange::Restore { .. } => true,
+            KeyChange::Get
+            | KeyChange::Tidy
+            | KeyChange::Stage(..)
+            | KeyChange::Redeem(..)
+            | KeyChange::Discard(_) => false,
         }
     }
 
@@ -202,6 +218,10 @@ impl Kind for KeyKind {
         let announce = old.version != new.version || expiry(old) != expiry(new);
         Publish { announce, wake: Vec::new() }
     }
+}
+
+fn is_of_once(name: &str, value: &KeyValue) -> bool {
+    name.starts_with(limits::ONCE_PREFIX) && length(value) <= Some(ONCE_BYTES_MAX)
 }
 
 /// The length of the value. All that are as short as a number count the same, so that counters keep working on

@@ -255,6 +255,12 @@ impl Kind for LockKind {
         }
     }
 
+    /// `once` would run its job, and a power cut could lose the key that says so.
+    fn is_addition(name: &str, change: &LockChange, old: &LockValue, new: &LockValue) -> bool {
+        let is_grant = matches!(change, LockChange::Acquire(_)) && new.highest_token > old.highest_token;
+        is_grant && name.starts_with(crate::types::limits::ONCE_PREFIX)
+    }
+
     /// Not releases: a stream of them would starve the acquires.
     fn urgency(change: &LockChange) -> Urgency {
         if let LockChange::Extend { urgency, .. } = change { *urgency } else { Urgency::Normal }

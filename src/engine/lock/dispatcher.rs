@@ -15,7 +15,7 @@ use futures::future::{self, Either};
 use super::change::{EntryView, LockAnswer, LockChange};
 use super::core::LockCore;
 use super::wait_queue::{LockWaitQueue, WaitUpdate};
-use super::{Contention, Lease};
+use super::{Contention, Lease, LockError};
 use crate::consensus::register::RegisterError;
 use crate::consensus::register::hint_count::{HINT_PATIENCE, HintEffect};
 use crate::consensus::register::registers::{ChangeOptions, ChangeResult};
@@ -254,7 +254,7 @@ impl Dispatcher {
                     let lease = core.lease_of(&self.name, &committed);
                     self.deliver(queue, lease, entry.as_ref())
                 }
-                LockAnswer::OtherLimit { limit } => self.refuse_all(queue, *limit),
+                LockAnswer::OtherLimit { limit } => self.refuse_limit(queue, *limit),
                 LockAnswer::Contended(_)
                 | LockAnswer::Lost { .. }
                 | LockAnswer::Ended
@@ -262,6 +262,7 @@ impl Dispatcher {
                     unreachable!("an acquire that waits is not answered with {:?}", committed.answer)
                 }
             },
+            Err(error @ RegisterError::NotDurable { .. }) => self.refuse_all(queue, &error.into()),
             Err(error) => {
                 tracing::debug!(lock = %self.name, %error, "could not try to acquire a lock for its waiters");
                 // If the waiter is gone, no client will use the lease.
@@ -313,19 +314,20 @@ impl Dispatcher {
     }
 
     /// Other clients use the lock with another limit than the waiters of this queue.
-    fn refuse_all(&self, queue: &mut LockWaitQueue, limit: u32) -> Next {
-        if queue.limit() == Some(limit) {
-            // The answer is for waiters that have left. Those that came since named the right
-            // limit.
-            return Next::Again;
-        }
+    fn refuse_limit(&self, queue: &mut LockWaitQueue, current: u32) -> Next {
+        // The answer may be for waiters that have left, and those that came since may name the right limit.
+        let Some(requested) = queue.limit().filter(|limit| *limit != current) else { return Next::Again };
+        self.refuse_all(queue, &LockError::OtherLimit { name: self.name.clone(), current, requested })
+    }
+
+    fn refuse_all(&self, queue: &mut LockWaitQueue, error: &LockError) -> Next {
         for waiter in queue.remove_all() {
             self.core.wait_queues.count_removed();
             if waiter.is_unsure {
                 self.core.abandon(self.name.clone(), waiter.acquire.lease_id);
             }
             // This can't fail: the waiting call removes its waiter before it drops the receiver.
-            let _ = waiter.updates.put(WaitUpdate::OtherLimit(limit), false);
+            let _ = waiter.updates.put(WaitUpdate::Refused(error.clone()), false);
         }
         Next::Again
     }

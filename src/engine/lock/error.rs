@@ -7,7 +7,7 @@ use crate::types::token::Token;
 
 /// Why a call failed, and whether it may have changed anything. One variant for each case that a
 /// client handles differently.
-#[derive(Debug, thiserror::Error)]
+#[derive(Clone, Debug, thiserror::Error)]
 pub enum LockError {
     /// The lease id does not hold the lock. The record does not tell why: the id may be wrong, the
     /// lease may have ended, or a recovery of the cluster may have lost it.

@@ -16,7 +16,7 @@ use event_listener::Event;
 
 use super::change::{Acquire, LockAnswer};
 use super::value::WaitRequest;
-use super::{Contention, Lease};
+use super::{Contention, Lease, LockError};
 use crate::consensus::register::RegisterError;
 use crate::consensus::register::hint_count::HintCount;
 use crate::consensus::register::registers::PendingChange;
@@ -108,8 +108,8 @@ pub(super) enum WaitUpdate {
     Attempted,
     /// The client has the lock. The waiter has been removed from the queue.
     Granted(Lease),
-    /// Other clients use the lock with this limit. The waiter has been removed from the queue.
-    OtherLimit(u32),
+    /// Waiting would not help. The waiter has been removed from the queue.
+    Refused(LockError),
 }
 
 impl LockWaitQueues {

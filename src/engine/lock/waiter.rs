@@ -54,8 +54,6 @@ struct QueuedWaiter {
     rank: Token,
     /// Tells this waiter from a later one with the same rank.
     lease_id: LeaseId,
-    /// The limit in the request.
-    limit: u32,
     updates: Inbox<WaitUpdate>,
 }
 
@@ -191,7 +189,7 @@ impl LockCore {
         if is_new {
             Dispatcher::start(self.clone(), name.clone());
         }
-        Ok(QueuedWaiter { core: self.clone(), name, rank, lease_id, limit: requested, updates })
+        Ok(QueuedWaiter { core: self.clone(), name, rank, lease_id, updates })
     }
 
     async fn wait_as(
@@ -226,11 +224,7 @@ impl LockCore {
                     }
                 }
                 Either::Left((Some(WaitUpdate::Attempted), _)) => {}
-                Either::Left((Some(WaitUpdate::OtherLimit(current)), _)) => {
-                    let name = waiter.name.clone();
-                    let requested = waiter.limit;
-                    return Err(LockError::OtherLimit { name, current, requested });
-                }
+                Either::Left((Some(WaitUpdate::Refused(error)), _)) => return Err(error),
                 // The dispatcher was dropped because the runtime is stopping.
                 Either::Left((None, _)) => return Err(LockError::ShuttingDown),
                 Either::Right((Either::Left(_), _)) if !is_late && until < deadline => {

@@ -6,12 +6,13 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use futures::future::BoxFuture;
+use futures::FutureExt;
+use futures::future::{self, BoxFuture};
 
 use super::keyspace::{DUTY_KEY, MEMBERS_KEY, NODE_KEY, SEEN_KEY, SIGHTINGS_KEY, WRITES_KEY};
 use super::operation::{JoinState, Record, ReportAnswer};
 use super::wire::identity::{StoredNode, decode_has_standby, decode_seen, decode_sightings, decode_writes};
-use super::{DaemonIdentity, Node, wire};
+use super::{DaemonIdentity, Node, Persistence, wire};
 use crate::types::ids::NodeIndex;
 
 /// Reaches servers by their locations.
@@ -30,6 +31,11 @@ pub trait Connector: Send + Sync + 'static {
 
     /// Reads a server without changing it. The error says why a daemon can't use it.
     fn inspect(&self, location: &str) -> BoxFuture<'static, Result<ServerContent, String>>;
+
+    /// When a server syncs its writes; unknown if it does not answer.
+    fn persistence(&self, _location: &str) -> BoxFuture<'static, Persistence> {
+        future::ready(Persistence::UNKNOWN).boxed()
+    }
 
     /// Stores values on a server, all or none, outside the protocol. The error says why it has failed.
     fn overwrite(

@@ -86,6 +86,14 @@ impl Persistence {
         Self { policy, file }
     }
 
+    /// The policy to rely on from now on, after `known` until now. A hidden one counts as the weakest. A stronger one
+    /// counts only when the file follows it.
+    pub fn policy_after(self, known: SyncPolicy) -> SyncPolicy {
+        let policy = self.policy.unwrap_or(SyncPolicy::Never);
+        mutant!(HiddenPolicyUnnoted, let policy = self.policy.unwrap_or(known));
+        if self.file == FileState::Unsettled { policy.min(known) } else { policy }
+    }
+
     /// The policy, if the file follows it at this moment.
     pub fn settled_policy(self) -> Option<SyncPolicy> {
         self.policy.filter(|policy| *policy == SyncPolicy::Never || self.file != FileState::Unsettled)

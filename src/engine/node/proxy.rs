@@ -55,9 +55,9 @@ pub trait NodeProxy: Send + Sync + 'static {
         self.inner().subscribe(channels, on);
     }
 
-    /// How safe the latest writes are in a power cut, as the node reports it.
-    fn reported_persistence(&self) -> Persistence {
-        Persistence::UNKNOWN
+    /// How safe the latest writes are in a power cut, as the node reports it. With `None`, the question hangs.
+    fn reported_persistence(&self) -> Option<Persistence> {
+        Some(Persistence::UNKNOWN)
     }
 
     /// The memory that the node reports.
@@ -107,7 +107,10 @@ impl<P: NodeProxy> Node for ProxiedNode<P> {
     }
 
     fn persistence(&self) -> BoxFuture<'static, Option<Persistence>> {
-        future::ready(Some(self.0.reported_persistence())).boxed()
+        match self.0.reported_persistence() {
+            Some(persistence) => future::ready(Some(persistence)).boxed(),
+            None => future::pending().boxed(),
+        }
     }
 
     fn memory_use(&self) -> Option<MemoryUse> {

@@ -736,6 +736,15 @@ mutants! {
     /// Reserve and margin of full nodes have no end. Locks and results then grow a server until it is killed.
     /// See `docs/internals/design/full-servers.md#the-reserve`.
     FullNodesUnbounded = "full-nodes-unbounded",
+    /// Nodes that don't sync take new data, and a power cut loses acknowledged writes.
+    /// See `docs/internals/design/durability.md#nodes-that-dont-sync`.
+    UnsyncedNodesTakeData = "unsynced-nodes-take-data",
+    /// A node that hides its settings passes for one that syncs each write.
+    /// See `docs/internals/design/durability.md#nodes-that-dont-sync`.
+    HiddenPolicyUnnoted = "hidden-policy-unnoted",
+    /// A daemon that starts takes new data by the member list alone, although the settings have changed since.
+    /// See `docs/internals/design/durability.md#nodes-that-dont-sync`.
+    ServesBeforeLook = "serves-before-look",
 
     /// A watch does not read again when its subscription has begun. It then misses a change until its next poll.
     /// Liveness only.
@@ -922,9 +931,18 @@ mutants! {
     /// If a node is missing, the next attempt distrusts the sources whose merge has ended, and removed data is back.
     /// See `docs/internals/design/recovery.md#interrupted-attempts`.
     MergedSourceDistrusted = "merged-source-distrusted",
-    /// A rewrite that the merges of an attempt have started costs the next one its short wait.
-    /// See `docs/internals/design/recovery.md#interrupted-attempts`.
-    OwnRewriteCounts = "own-rewrite-counts",
+    /// A recovery reports a loss, and needs an operator, because servers are rewriting their files.
+    /// See `docs/internals/design/recovery.md#consent-to-a-loss`.
+    RewriteHidesPolicy = "rewrite-hides-policy",
+    /// The same because the power has failed again before the first report after a recovery.
+    /// See `docs/internals/design/recovery.md#consent-to-a-loss`.
+    ReportsNeeded = "reports-needed",
+    /// With default settings, a recovery or a second founding serves old data, and no operator has agreed.
+    /// See `docs/internals/design/recovery.md#consent-to-a-loss`.
+    LossNeedsNoConsent = "loss-needs-no-consent",
+    /// An attempt goes on without an operator although servers have lost their data since the daemon decided on it.
+    /// See `docs/internals/design/recovery.md#consent-to-a-loss`.
+    LossJudgedOnce = "loss-judged-once",
     /// A recovery that takes long reports more than the loss of a second, because the files have grown old meanwhile.
     /// See `docs/internals/design/recovery.md#interrupted-attempts`.
     FilesAgeInRecovery = "files-age-in-recovery",

@@ -156,7 +156,7 @@ impl ServiceError for ResizeError {
                     parent: "",
                 }]))
             }
-            ResizeError::Embedded | ResizeError::Refused(_) => refused(&[]),
+            ResizeError::Embedded | ResizeError::Refused(_) | ResizeError::NotDurable => refused(&[]),
             ResizeError::Unfit { location, .. } | ResizeError::Unchecked { location, .. } => {
                 refused(&[("address", location.as_str())])
             }
@@ -292,6 +292,7 @@ impl ServiceError for RegisterError {
                 &[("waiting", &waiting.to_string()), ("waiting_max", &max.to_string())],
             ),
             RegisterError::OutOfMemory { nodes } => with(Reason::OutOfMemory, &[("full_nodes", nodes)]),
+            RegisterError::NotDurable { nodes } => with(Reason::NotDurable, &[("unsynced_nodes", nodes)]),
             RegisterError::Unreadable { detail } => with(Reason::UnreadableRecord, &[("detail", detail)]),
             RegisterError::Violation { violation } => {
                 with(Reason::InvariantViolated, &[("detail", violation)])

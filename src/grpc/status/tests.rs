@@ -59,6 +59,12 @@ fn cases() -> Vec<(LockError, Code, Reason, Option<u64>)> {
             Reason::OutOfMemory,
             Some(5_000),
         ),
+        (
+            RegisterError::NotDurable { nodes: "node 0 at redis://a:6379".into() }.into(),
+            FailedPrecondition,
+            Reason::NotDurable,
+            None,
+        ),
         (RegisterError::Unreadable { detail }.into(), Internal, Reason::UnreadableRecord, None),
         (
             RegisterError::Violation { violation: "lower the key's version" }.into(),

@@ -184,6 +184,7 @@ fn outcome_of(error: &RegisterError) -> Outcome<CellReply> {
         RegisterError::DeadlineExceeded { .. } => Outcome::NotApplied("deadline exceeded".into()),
         RegisterError::Overloaded { .. } => Outcome::NotApplied("overloaded".into()),
         RegisterError::OutOfMemory { .. } => Outcome::NotApplied("out of memory".into()),
+        RegisterError::NotDurable { .. } => Outcome::NotApplied("not durable".into()),
         RegisterError::Unreadable { detail } => Outcome::NotApplied(format!("unreadable: {detail}")),
         RegisterError::Violation { violation } => Outcome::NotApplied(format!("it would {violation}")),
     }

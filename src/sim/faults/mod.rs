@@ -10,6 +10,7 @@
 pub mod memory;
 pub mod mistakes;
 pub mod short_lives;
+pub mod syncing;
 pub mod turns;
 
 use majorityd_engine::runtime::Moment;

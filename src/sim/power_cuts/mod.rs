@@ -2,7 +2,7 @@
 //! the cluster.
 //!
 //! A majority always keeps its data, and the run knows which servers those are. So it also fails a recovery that is too
-//! careful: one that reports a false loss, waits longer than needed, or merges a server that was out.
+//! careful: one that reports a false loss, asks an operator, waits longer than needed, or merges a server that was out.
 
 mod data;
 mod outage;
@@ -13,6 +13,8 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use futures::FutureExt;
+use majorityd_engine::consensus::RecoveryState;
+use majorityd_engine::consensus::maintenance::recovery::command;
 use majorityd_engine::consensus::members::{EventKind, MemberList, RecoveryLoss};
 use majorityd_engine::node::embedded::After;
 use majorityd_engine::runtime::Moment;
@@ -24,7 +26,6 @@ use crate::clients::locks::LockClients;
 use crate::judge::{Judge, RunReport};
 use crate::random::Random;
 use crate::world::daemon::SimDaemons;
-use crate::world::disk::Disk;
 use crate::world::host::Host;
 use crate::world::network::NetworkFaults;
 use crate::world::options::RunOptions;
@@ -47,7 +48,7 @@ pub fn run(seed: u64) -> RunReport {
     let judge = Arc::new(Judge::new(&world));
     judge.log(format_args!("{} daemons; {outage:?}", options.daemons));
     let hosts: Vec<_> = (0..options.nodes as u64).map(|name| Host::new(&world, name, 0)).collect();
-    hosts.iter().for_each(|host| *host.disk.lock() = Disk::new(outage.disk));
+    hosts.iter().for_each(|host| *host.disk.lock() = options.disk);
     let network = Arc::new(NetworkFaults { one_way: outage.one_way, ..NetworkFaults::default() });
     let daemons = SimDaemons::start(&world, &options, &hosts, &network, &mut random);
     let mut run =
@@ -108,6 +109,9 @@ impl Run {
         let clients = self.start_clients();
         self.world.run_until(self.world.now() + Duration::from_millis(self.random.below(5_000)));
         self.cut_power();
+        if self.outage.needs_operator() {
+            self.await_operator()?;
+        }
         for _ in 0..self.outage.interruptions {
             self.interrupt()?;
         }
@@ -146,8 +150,15 @@ impl Run {
             self.daemons.living().iter().for_each(|daemon| self.daemons.kill(daemon));
             self.daemons.restart_dead(&mut self.random);
         }
-        for (node, host) in self.hosts.iter().enumerate() {
-            self.world.run_until(self.world.now() + Duration::from_millis(self.random.magnitude(11)));
+        for node in self.random.pick(self.hosts.len(), self.hosts.len()) {
+            let host = &self.hosts[node];
+            let pause_ms =
+                if self.outage.is_staggered { self.random.below(60_000) } else { self.random.magnitude(11) };
+            self.world.run_until(self.world.now() + Duration::from_millis(pause_ms));
+            if self.outage.has_rewrites {
+                host.disk.lock().rewrites_until =
+                    self.world.now() + Duration::from_millis(self.random.below(30_000));
+            }
             if self.outage.emptied == Some(node) {
                 host.server.restart(After::Wiped);
             } else if self.outage.silent != Some(node) {
@@ -160,6 +171,38 @@ impl Run {
             self.network.late_bits.store(14, Ordering::Relaxed);
             self.world.set_stalls(Stalls { per_100_000: self.random.below(100), longest_ms: 16_000 });
         }
+    }
+
+    /// Checks that the daemons wait. Then an operator agrees to the plan, and does so again after each interruption.
+    fn await_operator(&self) -> Result<(), String> {
+        self.world.run_until(self.world.now() + Duration::from_secs(30));
+        if self.has_recovered() || !self.seen.lock().attempts.is_empty() {
+            return Err("a recovery may lose data, and no operator has agreed".to_owned());
+        }
+        let world = self.world.clone();
+        let daemons = self.daemons.clone();
+        let operator = async move {
+            loop {
+                let daemon = daemons.living().remove(0);
+                let cluster = daemon.cluster.clone();
+                let agree = async move {
+                    match command::state(&cluster).await {
+                        Ok(RecoveryState::Needed(plan)) if plan.is_under_way => false,
+                        Ok(RecoveryState::Needed(plan)) => {
+                            command::begin(&cluster, &plan.id).await == Ok(false)
+                        }
+                        Ok(RecoveryState::Serving | RecoveryState::Waiting { .. }) => true,
+                        Err(_) => false,
+                    }
+                };
+                if daemon.call(agree).await == Some(true) {
+                    return;
+                }
+                world.sleep(Duration::from_secs(5)).await;
+            }
+        };
+        self.world.spawn(ENVIRONMENT, operator.boxed());
+        Ok(())
     }
 
     /// Lets the servers take some steps of a recovery. Then stops the daemon whose ballot they have promised.

@@ -7,7 +7,7 @@ use majorityd_engine::consensus::maintenance::recovery::RecoveryMode;
 use majorityd_engine::consensus::members::{MemberList, MemberState, RecoveryLoss};
 
 use crate::random::Random;
-use crate::world::disk::DiskSettings;
+use crate::world::disk::{Disk, DiskSettings};
 use crate::world::options::{LockWorkload, RunOptions};
 
 #[derive(Clone, Copy, Debug)]
@@ -27,6 +27,12 @@ pub(super) struct Outage {
     pub interruptions: usize,
     /// Whether messages are also lost or late, and daemons stall.
     pub is_noisy: bool,
+    /// Whether the servers come back up to a minute apart.
+    pub is_staggered: bool,
+    /// Whether they rewrite their files when they are back.
+    pub has_rewrites: bool,
+    /// Whether the daemons may recover by themselves although that may lose data.
+    allows_loss: bool,
 }
 
 impl Outage {
@@ -47,6 +53,10 @@ impl Outage {
             interruptions: [0, 2, 3, 5, 8][random.index(5)],
             // A recovery that need not wait for all nodes would leave out one whose answer is lost.
             is_noisy: silent.is_none() && random.chance(30),
+            // For the same reason, it would leave out one that is slow.
+            is_staggered: silent.is_none() && random.chance(40),
+            has_rewrites: random.chance(30),
+            allows_loss: silent.is_some() || random.chance(25),
         }
     }
 
@@ -54,7 +64,12 @@ impl Outage {
         RunOptions {
             nodes: self.nodes,
             daemons: [8, 8, 12, 16, 24, 32][random.index(6)],
-            recovery: if self.silent.is_some() { RecoveryMode::Available } else { RecoveryMode::Automatic },
+            recovery: match (self.silent, self.allows_loss) {
+                (Some(_), _) => RecoveryMode::Available,
+                (None, true) => RecoveryMode::Automatic,
+                (None, false) => RecoveryMode::Lossless,
+            },
+            disk: Disk::new(self.disk),
             bootstrap: true,
             is_crowded: false,
             clients: 2,
@@ -66,6 +81,11 @@ impl Outage {
     /// Whether the servers can prove that they have lost nothing.
     pub fn is_provably_lossless(&self) -> bool {
         self.disk == DiskSettings::ALWAYS && self.silent.is_none()
+    }
+
+    /// Whether no recovery may begin until an operator agrees.
+    pub fn needs_operator(&self) -> bool {
+        !self.allows_loss && !self.is_provably_lossless()
     }
 
     /// Checks the list that confirms the recovery.

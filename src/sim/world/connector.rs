@@ -8,7 +8,7 @@ use futures::FutureExt;
 use futures::future::{self, BoxFuture};
 use majorityd_engine::node::connector::{Connector, ServerContent};
 use majorityd_engine::node::embedded::{EmbeddedServer, StoredValue};
-use majorityd_engine::node::{DaemonIdentity, Node};
+use majorityd_engine::node::{DaemonIdentity, Node, Persistence, SyncPolicy};
 use majorityd_engine::types::ids::NodeIndex;
 
 /// Reaches the servers of a run or schedule.
@@ -49,6 +49,10 @@ where
     fn inspect(&self, location: &str) -> BoxFuture<'static, Result<ServerContent, String>> {
         let content = self.resolve(location).and_then(|server| self.servers[server].content());
         future::ready(content.ok_or_else(|| "it is stopped".to_owned())).boxed()
+    }
+
+    fn persistence(&self, _: &str) -> BoxFuture<'static, Persistence> {
+        future::ready(Persistence::idle(SyncPolicy::Always)).boxed()
     }
 
     fn overwrite(

@@ -31,6 +31,7 @@ use futures::{FutureExt, StreamExt, channel::mpsc, stream::BoxStream};
 
 use super::clock::{ActorClock, Slews};
 use super::connector::SimConnector;
+use super::disk::DiskSettings;
 use super::host::Host;
 use super::network::{NetworkFaults, NetworkLink, SimNode};
 use super::options::RunOptions;
@@ -205,6 +206,7 @@ pub struct SimDaemons {
     out_after: Duration,
     ttl_default: Duration,
     recovery: RecoveryMode,
+    requires_sync: bool,
     slots: Mutex<Vec<Arc<SimDaemon>>>,
     /// The daemon with wrong addresses. It is not restarted.
     mistaken: Mutex<Option<Arc<SimDaemon>>>,
@@ -238,6 +240,7 @@ impl SimDaemons {
             out_after: if options.is_crowded { Duration::from_secs(3_600) } else { OUT_AFTER },
             ttl_default: options.ttl_default,
             recovery: options.recovery,
+            requires_sync: options.disk.settings == DiskSettings::ALWAYS,
             slots: Mutex::default(),
             mistaken: Mutex::default(),
             strangers: Mutex::default(),
@@ -580,6 +583,7 @@ impl SimDaemons {
         let membership = MembershipSettings {
             bootstrap,
             founds_on_request: is_manual,
+            requires_sync: self.requires_sync,
             ttl_max: TTL_MAX,
             ttl_default: self.ttl_default,
             recovery: self.recovery,

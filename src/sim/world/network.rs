@@ -272,8 +272,8 @@ impl NodeProxy for SimNode {
         self.world.spawn(ENVIRONMENT, journey.boxed());
     }
 
-    fn reported_persistence(&self) -> Persistence {
-        self.host.disk.lock().persistence(self.world.now())
+    fn reported_persistence(&self) -> Option<Persistence> {
+        Some(self.host.disk.lock().persistence(self.world.now()))
     }
 
     fn reported_memory(&self) -> Option<MemoryUse> {

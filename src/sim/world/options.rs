@@ -34,7 +34,7 @@ pub struct RunOptions {
     pub join_rate: usize,
     /// Whether garbage crowds the servers at once. Only that puts a node out then.
     pub is_crowded: bool,
-    /// The servers' settings for persistence.
+    /// The servers' settings for persistence. With weak ones, the daemons allow the loss of data.
     pub disk: Disk,
     /// Number of lock clients.
     pub clients: u32,
@@ -60,6 +60,8 @@ pub struct RunOptions {
     pub has_crowd: bool,
     /// Whether servers are full at times.
     pub has_full_servers: bool,
+    /// Whether an operator keeps servers from syncing each write at times.
+    pub has_unsynced_servers: bool,
     /// The length of histories and of lists of request ids, if it is not the usual one.
     pub tiny_limits: Option<usize>,
     /// The run has no timers, and ends when its clients have finished.
@@ -389,6 +391,7 @@ impl RunOptions {
             options.add_tiny_limits(&mut random_load);
         }
         options.has_full_servers = !options.is_short && !options.has_crowd && random_load.chance(15);
+        options.has_unsynced_servers = !options.is_short && !options.has_crowd && random_load.chance(10);
         let has_few_records = options.queues.producers == 0 && !options.workflows && !options.groups;
         if has_few_records && random.chance(40) {
             options.join_rate = 1 + random.index(2);
@@ -553,6 +556,7 @@ impl RunOptions {
             new_names: false,
             has_crowd: false,
             has_full_servers: false,
+            has_unsynced_servers: false,
             tiny_limits: None,
             is_short: false,
             bootstrap: random.chance(80),
@@ -602,6 +606,9 @@ impl fmt::Display for RunOptions {
         }
         if self.has_full_servers {
             write!(f, "; full servers")?;
+        }
+        if self.has_unsynced_servers {
+            write!(f, "; servers that stop syncing")?;
         }
         if self.has_crowd {
             write!(f, "; a crowd")?;

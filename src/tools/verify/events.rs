@@ -140,7 +140,7 @@ pub async fn status_of(daemon: &Daemons) -> Result<v1::ClusterStatus, Status> {
 fn cluster_facts(run: &Run, status: &v1::ClusterStatus) -> Facts {
     let service = match (status.counting >= status.quorum, status.serves, status.grants_locks) {
         (false, ..) => "the cluster has no quorum",
-        (true, false, _) => "the cluster is out of memory",
+        (true, false, _) => "the cluster stores nothing new: it is out of memory, or does not sync",
         (true, true, false) => "the cluster serves keys, but grants no leases yet",
         (true, true, true) => "the cluster serves all calls",
     };

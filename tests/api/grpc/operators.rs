@@ -249,6 +249,7 @@ async fn operator_port_is_open_until_the_last_call_ends() {
     let http = taken.local_addr().unwrap();
     let mut settings = Settings::default();
     settings.cluster.bootstrap = true;
+    settings.nodes.allow_data_loss = true;
     settings.grpc.listen = "127.0.0.1:0".parse().ok();
     settings.http.listen = Some(http);
 
@@ -284,6 +285,7 @@ async fn operator_port_is_open_until_the_last_call_ends() {
 async fn operator_port_is_optional() {
     let mut settings = Settings::default();
     settings.cluster.bootstrap = true;
+    settings.nodes.allow_data_loss = true;
     settings.grpc.listen = "127.0.0.1:0".parse().ok();
     settings.http.listen = None;
     within(server::run(
@@ -301,6 +303,7 @@ async fn largest_configured_values_are_accepted() {
     const BYTES: usize = 16 << 20;
     let mut settings = Settings::default();
     settings.cluster.bootstrap = true;
+    settings.nodes.allow_data_loss = true;
     settings.grpc.listen = "127.0.0.1:0".parse().ok();
     settings.http.listen = None;
     settings.queues.payload_bytes_max = BYTES;

@@ -76,6 +76,7 @@ impl Cluster {
     fn on(runtime: Runtime) -> Self {
         let mut settings = config::Settings::default();
         settings.cluster.bootstrap = true;
+        settings.nodes.allow_data_loss = true;
         let ahead = Arc::new(AtomicU64::new(0));
         let server = |name| {
             let clock = runtime.clock.clone();

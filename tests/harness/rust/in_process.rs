@@ -27,6 +27,7 @@ impl InProcess {
     pub fn embedded(settings: &Settings) -> Self {
         let mut settings = settings.clone();
         settings.cluster.bootstrap = true;
+        settings.nodes.allow_data_loss = true;
         Self::start(&settings, true)
     }
 

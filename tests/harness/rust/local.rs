@@ -46,6 +46,8 @@ pub fn settings(servers: &[RedisServer]) -> Settings {
     let mut settings = Settings::default();
     settings.cluster.name = "e2e".into();
     settings.cluster.bootstrap = true;
+    settings.cluster.founding = majorityd::config::FoundingPolicy::Automatic;
+    settings.nodes.allow_data_loss = true;
     let addresses = servers.iter().map(|server| NodeAddress::parse(&server.address()).expect("an address"));
     settings.nodes.addresses = addresses.collect();
     settings.nodes.connect_timeout = Duration::from_secs(5);

@@ -34,11 +34,11 @@ pub struct DaemonProcess {
     dir: TempDir,
 }
 
-/// Settings for tests. Daemons find a server soon after its return, and no timeout is below its default.
+/// Settings for tests, whose servers have no disks and no operator. Daemons find a server soon after its return, and no timeout is below its default.
 pub fn config(addresses: &[String]) -> String {
     format!(
-        "[cluster]\nname = \"e2e\"\nbootstrap = true\n\n\
-         [nodes]\naddresses = {addresses:?}\nconnect_timeout = \"5s\"\n\
+        "[cluster]\nname = \"e2e\"\nbootstrap = true\nfounding = \"automatic\"\n\n\
+         [nodes]\naddresses = {addresses:?}\nallow_data_loss = true\nconnect_timeout = \"5s\"\n\
          reconnect_delay_max = \"300ms\"\ninspect_interval = \"300ms\"\n\n\
          [grpc]\nlisten = \"127.0.0.1:0\"\n\n[http]\nlisten = \"off\"\n\n\
          [log]\nformat = \"json\"\nfilter = \"info,majorityd=debug,fred=error\"\n"

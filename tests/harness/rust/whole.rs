@@ -27,6 +27,7 @@ impl Daemon {
     pub async fn start() -> Self {
         let mut settings = Settings::default();
         settings.cluster.bootstrap = true;
+        settings.nodes.allow_data_loss = true;
         settings.grpc.listen = "127.0.0.1:0".parse().ok();
         settings.http.listen = Some("127.0.0.1:0".parse().unwrap());
         let (sender, ports) = oneshot::channel();

@@ -17,13 +17,22 @@ groups:
           runbook_url: docs/reference/alerts.md#majoritydabsent
 
       - alert: MajoritydNoQuorum
-        expr: majorityd_cluster_serves == 0
+        expr: majorityd_cluster_serves == 0 unless majorityd_cluster_not_durable == 1
         for: 1m
         labels:
           severity: critical
         annotations:
           summary: "The cluster can't serve all calls: too few nodes are available or have free memory (seen by {{ $labels.instance }})"
           runbook_url: docs/reference/alerts.md#majoritydnoquorum
+
+      - alert: MajoritydNotDurable
+        expr: majorityd_cluster_not_durable == 1
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: "New data is refused: give most servers appendonly yes and appendfsync always, or set nodes.allow_data_loss (seen by {{ $labels.instance }})"
+          runbook_url: docs/reference/alerts.md#majoritydnotdurable
 
       - alert: MajoritydNotGranting
         expr: majorityd_cluster_serves == 1 and majorityd_cluster_grants == 0

@@ -25,7 +25,7 @@ const BEGINS_WITHIN: Duration = Duration::from_millis(1_250);
 const WRITTEN_BACK_WITHIN: Duration = Duration::from_secs(40);
 /// Time between two looks at the settings.
 const SETTINGS_EVERY: Duration = Duration::from_secs(2);
-/// The same if all servers hide them. Each refusal goes into their logs.
+/// The same if all servers hide them, and that refuses no call. Each refusal goes into their logs.
 const HIDDEN_SETTINGS_EVERY: Duration = Duration::from_secs(60);
 
 /// What this daemon knows about the disks of the nodes.
@@ -39,8 +39,12 @@ pub struct PersistenceCheck {
     settings_due: Moment,
     /// The policies at the latest look.
     policies: Vec<(NodeIndex, SyncPolicy)>,
-    /// The weak policies in the list at the latest regular look.
+    /// The weak policies in the latest list.
     noted: Option<Vec<(NodeIndex, SyncPolicy)>>,
+    /// The policies that this daemon has seen since those have changed. For other nodes, the list knows better.
+    seen: BTreeMap<NodeIndex, SyncPolicy>,
+    /// Whether the daemon adds no data unless a quorum syncs each write.
+    requires_sync: bool,
     /// The nodes that this daemon has seen sync.
     have_synced: BTreeSet<NodeIndex>,
 }
@@ -56,6 +60,22 @@ pub struct Saved {
 }
 
 impl PersistenceCheck {
+    /// For a daemon that has not looked yet.
+    pub fn new(requires_sync: bool) -> Self {
+        Self { requires_sync, ..Self::default() }
+    }
+
+    /// Call this before the daemon uses a list. The settings may have changed while no daemon ran.
+    pub async fn prepare_for(&mut self, cluster: &Cluster, list: &MemberList, answers: &[ListAnswer]) {
+        if self.noted.as_ref() != Some(&list.weak_disks) {
+            self.noted = Some(list.weak_disks.clone());
+            self.seen.clear();
+            mutant!(ServesBeforeLook, return self.conclude(cluster, list));
+            self.look(cluster, list, answers).await;
+        }
+        self.conclude(cluster, list);
+    }
+
     /// Asks the nodes whether they have saved this list.
     pub async fn check(
         &mut self,
@@ -72,9 +92,9 @@ impl PersistenceCheck {
         let nodes: Vec<_> =
             answers.iter().map(|answer| answer.node).filter(|node| size.contains(*node)).collect();
         // A report is also a write. Up to Redis 7.0.10, the end of a rewrite leaves the file unsynced until the next one.
-        let witnesses = rounds::witnesses(cluster, nodes.clone()).await;
+        let witnesses = rounds::witnesses(cluster, nodes).await;
         let asked = clock.now();
-        let disks = self.look(cluster, nodes).await;
+        let disks = self.look(cluster, list, answers).await;
         let mut saved = 0;
         let mut at_once = 0;
         for (node, disk) in disks {
@@ -104,14 +124,11 @@ impl PersistenceCheck {
         answers: &[ListAnswer],
     ) -> Option<MemberChange> {
         self.have_synced.retain(|node| list.entry(*node).is_some());
-        // Daemons that are off duty look only to keep their own warnings true.
+        // Daemons that are off duty look only to keep what they have seen themselves true.
         let has_warned = answers.iter().any(|answer| cluster.history.notes(answer.node).has_stopped_syncing);
-        let has_reason =
-            !cluster.duty.gives_way() || has_warned || self.noted.as_ref() != Some(&list.weak_disks);
+        let has_reason = !cluster.duty.gives_way() || has_warned || self.differs_from(list);
         if has_reason && cluster.runtime.clock.now() >= self.settings_due {
-            self.noted = Some(list.weak_disks.clone());
-            let members = answers.iter().filter(|answer| list.counts(answer.node, answer.incarnation));
-            self.look(cluster, members.map(|answer| answer.node).collect()).await;
+            self.look(cluster, list, answers).await;
         }
         // Only a fresh look counts. Otherwise two daemons would undo each other's notes.
         let policies = std::mem::take(&mut self.policies);
@@ -119,27 +136,61 @@ impl PersistenceCheck {
         change.apply(list).map(|_| change)
     }
 
-    async fn look(&mut self, cluster: &Cluster, nodes: Vec<NodeIndex>) -> Vec<(NodeIndex, Persistence)> {
-        let disks = rounds::persistence(cluster, nodes).await;
-        self.policies =
-            disks.iter().filter_map(|(node, disk)| Some((*node, disk.settled_policy()?))).collect();
-        for (node, disk) in &disks {
-            cluster.history.note(*node, |notes| notes.is_rewriting = disk.file == FileState::Unsettled);
-        }
-        for &(node, policy) in &self.policies {
-            self.have_synced.extend((policy > SyncPolicy::Never).then_some(node));
-            let has_stopped = policy == SyncPolicy::Never && self.have_synced.contains(&node);
-            match (cluster.history.notes(node).has_stopped_syncing, has_stopped) {
-                (false, true) => tracing::warn!(node = node.0, "{STOPPED_SYNCING}"),
-                (true, false) => tracing::info!(node = node.0, "the server syncs its append-only file again"),
-                (false, false) | (true, true) => continue,
+    /// Whether this daemon has seen a policy that the list lacks. No change of the list may tell it of the next one.
+    pub fn differs_from(&self, list: &MemberList) -> bool {
+        self.seen
+            .iter()
+            .any(|(node, policy)| list.entry(*node).is_some() && list.noted_policy(*node) != *policy)
+    }
+
+    async fn look(
+        &mut self,
+        cluster: &Cluster,
+        list: &MemberList,
+        answers: &[ListAnswer],
+    ) -> Vec<(NodeIndex, Persistence)> {
+        let disks = rounds::persistence(cluster, rounds::nodes_of(answers)).await;
+        self.policies.clear();
+        for &(node, disk) in &disks {
+            cluster.history.note(node, |notes| notes.is_rewriting = disk.file == FileState::Unsettled);
+            let known = self.known(list, node);
+            let mut policy = disk.policy_after(known);
+            if answers.iter().any(|answer| answer.node == node && list.counts(node, answer.incarnation)) {
+                disk.settled_policy().inspect(|policy| self.warn_if_stopped(cluster, node, *policy));
+            } else {
+                // A recovery may yet use the files that it has written under its earlier settings.
+                policy = policy.min(known);
             }
-            cluster.history.note(node, |notes| notes.has_stopped_syncing = has_stopped);
+            self.policies.push((node, policy));
         }
+        self.seen.extend(self.policies.iter().copied());
+        self.conclude(cluster, list);
         let are_hidden = !disks.is_empty() && disks.iter().all(|(_, disk)| disk.policy.is_none());
-        let pause = if are_hidden { HIDDEN_SETTINGS_EVERY } else { SETTINGS_EVERY };
+        let may_rest = are_hidden && cluster.durability.takes_additions();
+        let pause = if may_rest { HIDDEN_SETTINGS_EVERY } else { SETTINGS_EVERY };
         self.settings_due = cluster.runtime.clock.now() + pause;
         disks
+    }
+
+    fn known(&self, list: &MemberList, node: NodeIndex) -> SyncPolicy {
+        self.seen.get(&node).copied().unwrap_or_else(|| list.noted_policy(node))
+    }
+
+    fn conclude(&self, cluster: &Cluster, list: &MemberList) {
+        if self.requires_sync {
+            cluster.durability.update(list.size(), |node| self.known(list, node));
+        }
+    }
+
+    fn warn_if_stopped(&mut self, cluster: &Cluster, node: NodeIndex, policy: SyncPolicy) {
+        self.have_synced.extend((policy > SyncPolicy::Never).then_some(node));
+        let has_stopped = policy == SyncPolicy::Never && self.have_synced.contains(&node);
+        match (cluster.history.notes(node).has_stopped_syncing, has_stopped) {
+            (false, true) => tracing::warn!(node = node.0, "{STOPPED_SYNCING}"),
+            (true, false) => tracing::info!(node = node.0, "the server syncs its append-only file again"),
+            (false, false) | (true, true) => return,
+        }
+        cluster.history.note(node, |notes| notes.has_stopped_syncing = has_stopped);
     }
 
     /// Notes that a node's file is idle `now`. Returns from when on an idle file shows that the list is on disk.

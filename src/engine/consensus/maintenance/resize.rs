@@ -8,12 +8,13 @@ use futures::future::{self, Either};
 use super::{rounds, upgrade};
 use crate::consensus::cluster::Cluster;
 use crate::consensus::connections::NodeLink;
+use crate::consensus::durability::ADVICE;
 use crate::consensus::members::change::MemberChange;
 use crate::consensus::members::resize::{ResizeRefusal, ResizeRequest};
 use crate::consensus::members::{MemberList, Resize, View};
 use crate::consensus::register::RegisterError;
-use crate::node::NodeState;
 use crate::node::connector::Connector;
+use crate::node::{NodeState, SyncPolicy};
 use crate::runtime::{Moment, mutant};
 use crate::types::ids::NodeIndex;
 use crate::types::quorum::ClusterSize;
@@ -78,6 +79,11 @@ pub enum ResizeError {
         /// The quorum after the resize.
         needed: usize,
     },
+    /// The data would move to servers that don't sync.
+    #[error(
+        "too few of the remaining servers would be known to sync each write, so a power cut could lose the cluster's data: {ADVICE}"
+    )]
+    NotDurable,
     /// The nodes could not agree.
     #[error(transparent)]
     Register(#[from] RegisterError),
@@ -121,6 +127,7 @@ pub async fn begin(
             let checked = check_server(cluster, connector, location).await;
             checked.map_err(|problem| ResizeError::Unfit { location: location.clone(), problem })?;
         }
+        check_disks(cluster, connector, &view, resize, request.add.as_deref()).await?;
     }
     let outdated = outdated_daemons(cluster, &view, next).await;
     let writing = std::pin::pin!(write_resize(cluster, &request));
@@ -158,6 +165,22 @@ fn check_remaining(cluster: &Cluster, view: &View, resize: Resize) -> Result<(),
     let available = staying().filter(|node| cluster.is_reachable(view, *node)).chain(resize.adding).count();
     let needed = ClusterSize::of(staying().chain(resize.adding)).quorum();
     if available >= needed { Ok(()) } else { Err(ResizeError::TooFewLeft { available, needed }) }
+}
+
+async fn check_disks(
+    cluster: &Cluster,
+    connector: &dyn Connector,
+    view: &View,
+    resize: Resize,
+    add: Option<&str>,
+) -> Result<(), ResizeError> {
+    let added = match add {
+        Some(location) => Some(connector.persistence(location).await.policy.unwrap_or(SyncPolicy::Never)),
+        None => None,
+    };
+    let staying = view.list.size().indexes().filter(|node| Some(*node) != resize.removing);
+    let size = ClusterSize::of(staying.chain(resize.adding));
+    if cluster.durability.would_end(size, added) { Err(ResizeError::NotDurable) } else { Ok(()) }
 }
 
 /// The first resize stores the configured addresses, so each must be that of its member.

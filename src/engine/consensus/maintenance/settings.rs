@@ -13,6 +13,8 @@ pub struct MembershipSettings {
     pub bootstrap: bool,
     /// Only an operator founds a cluster: by a command, or by `bootstrap`.
     pub founds_on_request: bool,
+    /// The daemon adds no data unless a quorum syncs each write.
+    pub requires_sync: bool,
     /// The longest TTL that this daemon grants.
     pub ttl_max: Duration,
     /// The TTL that most leases have. Leases of this length are always allowed.
@@ -34,6 +36,7 @@ impl Default for MembershipSettings {
         Self {
             bootstrap: false,
             founds_on_request: false,
+            requires_sync: false,
             ttl_max: limits::TTL_MAX,
             ttl_default: limits::TTL_DEFAULT,
             ttl_keep: limits::TTL_KEEP,

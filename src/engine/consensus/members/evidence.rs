@@ -35,8 +35,7 @@ pub enum Freshness {
     Current,
     /// It lacks some.
     Behind,
-    /// It is a copy, a former replica or was adopted, has loaded a snapshot, or no daemon has reported it. Its data
-    /// may be of any age.
+    /// It is a copy, a former replica or was adopted, or has loaded a snapshot. Its data may be of any age.
     Unknown,
 }
 

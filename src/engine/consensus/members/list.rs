@@ -83,8 +83,8 @@ pub struct MemberList {
     /// recovery is not confirmed, this belongs to `before`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub absences: Vec<Absence>,
-    /// The nodes that daemons last saw with a policy below [`SyncPolicy::Always`]. A restart may bring back a stronger
-    /// one from the configuration file.
+    /// The nodes that daemons last saw with a policy below [`SyncPolicy::Always`], or with a hidden one, which is noted
+    /// as the weakest. A restart may bring back a stronger one from the configuration file.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub weak_disks: Vec<(NodeIndex, SyncPolicy)>,
 }

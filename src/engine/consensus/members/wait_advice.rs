@@ -43,10 +43,10 @@ pub fn reason(list: &MemberList) -> String {
     let cause = match list.loss {
         _ if list.wait_ms.is_some() => return format!("The wait is {wait}, the longest lease in use."),
         RecoveryLoss::Everything => "all servers were empty",
-        _ if syncing < size.quorum() => "the servers don't sync an append-only file",
+        _ if syncing < size.quorum() => "the servers don't sync an append-only file, or hide CONFIG",
         RecoveryLoss::Anything | RecoveryLoss::NotAsked => "too few servers have come back with their data",
         RecoveryLoss::None | RecoveryLoss::LatestWrites => {
-            "the servers hide CONFIG, or their data may be old (from a snapshot, a replica or a short file)"
+            "the servers' data may be old (from a snapshot, a replica or a short file), or they hide CONFIG"
         }
     };
     format!("The wait is {wait}, the highest locks.ttl_max, because {cause}.")

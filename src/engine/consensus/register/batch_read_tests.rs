@@ -103,6 +103,7 @@ fn batch_read_needs_quorum_under_one_list() {
         ("0+ R 1+ 0+", "done"),
     ] {
         let context = Context {
+            takes_additions: &|| true,
             now: Moment::ZERO,
             tokens: &|_| Token::ZERO,
             jitter: &|length| length,

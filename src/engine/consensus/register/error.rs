@@ -5,6 +5,7 @@
 use std::time::Duration;
 
 use crate::consensus::cluster::{Cluster, Stall};
+use crate::consensus::durability::ADVICE;
 
 /// Why a change or read of a register failed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -49,6 +50,14 @@ pub enum RegisterError {
         /// The full nodes, with their addresses.
         nodes: String,
     },
+    /// The change adds data, and too few nodes sync each write. Nothing happened.
+    #[error(
+        "a power cut could lose this write, because too many servers are not known to sync each write ({nodes}): {ADVICE}; nothing happened"
+    )]
+    NotDurable {
+        /// The nodes that don't sync, with their addresses.
+        nodes: String,
+    },
     /// The record is damaged, or this version of majorityd can't read it. Nothing happened.
     #[error("the record can't be read: {detail}; nothing happened")]
     Unreadable {
@@ -64,6 +73,10 @@ pub enum RegisterError {
 }
 
 impl RegisterError {
+    pub(super) fn not_durable(cluster: &Cluster) -> Self {
+        Self::NotDurable { nodes: cluster.unsynced_nodes() }
+    }
+
     /// A [`RegisterError::NoQuorum`] that describes the current problems of the nodes.
     pub fn no_quorum(cluster: &Cluster) -> Self {
         Self::stalled(cluster, Stall::SlowNodes)

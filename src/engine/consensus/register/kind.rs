@@ -101,6 +101,12 @@ pub trait Kind: Send + Sync + 'static {
         MemoryNeed::Space.only_if(Self::is_listed(new) && !Self::is_listed(old))
     }
 
+    /// Whether a change adds data that a power cut must not lose. It is asked only while too few nodes sync each write.
+    /// Changes that a holder needs, or that empty a queue, must be none.
+    fn is_addition(name: &str, change: &Self::Change, old: &Self::Value, new: &Self::Value) -> bool {
+        Self::need(name, change, old, new) == MemoryNeed::Space
+    }
+
     /// The position of the register among the items of its queue, if it is an item.
     fn place(_value: &Self::Value) -> Option<QueuePosition> {
         None

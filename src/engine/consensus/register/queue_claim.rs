@@ -295,7 +295,13 @@ mod tests {
         let jitter = |most| most;
         let now = Moment::ZERO;
         let free_memory = || FreeMemory::Everywhere;
-        let context = Context { now, tokens: &tokens, jitter: &jitter, free_memory: &free_memory };
+        let context = Context {
+            now,
+            tokens: &tokens,
+            jitter: &jitter,
+            free_memory: &free_memory,
+            takes_additions: &|| true,
+        };
         let mut claimer = claimer();
         let mut steps = String::new();
         let mut last = None;

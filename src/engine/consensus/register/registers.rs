@@ -232,7 +232,18 @@ impl<K: Kind> Registers<K> {
         Ok((pending, (!was_running).then_some(name)))
     }
 
-    /// Admits a call of several changes before its first one.
+    /// Admits a call of several changes that adds data, before its first one.
+    ///
+    /// # Errors
+    /// [`RegisterError::NotDurable`] or [`RegisterError::OutOfMemory`].
+    pub fn admit_addition(&self) -> Result<(), RegisterError> {
+        if !self.cluster().durability.takes_additions() {
+            return Err(RegisterError::not_durable(self.cluster()));
+        }
+        self.admit(MemoryNeed::Space)
+    }
+
+    /// Admits a call of several changes by the memory that it needs, before its first one.
     ///
     /// # Errors
     /// [`RegisterError::OutOfMemory`].

@@ -234,6 +234,7 @@ impl<K: Kind> RoundRunner<K> {
             ChangeOutcome::OutOfMemory => {
                 (&counters.refused, Err(RegisterError::OutOfMemory { nodes: self.cluster.full_nodes() }))
             }
+            ChangeOutcome::NotDurable => (&counters.refused, Err(RegisterError::not_durable(&self.cluster))),
             ChangeOutcome::Violation(violation) => {
                 let error = RegisterError::Violation { violation };
                 tracing::error!(kind = %K::LETTER, name, "{error}");

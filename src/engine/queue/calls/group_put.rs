@@ -5,8 +5,8 @@ use futures::{FutureExt, future};
 
 use super::group_follow_up::{DrawnTurn, FirstItem, FollowUp, follow_up};
 use super::putting::Putting;
+use crate::consensus::register::RegisterError;
 use crate::consensus::register::registers::ChangeOptions;
-use crate::consensus::register::{MemoryNeed, RegisterError};
 use crate::queue::delivery::Reminder;
 use crate::queue::group::{Group, GroupTurn};
 use crate::queue::item::{GroupStep, ItemAnswer, ItemChange, ItemValue, Link, PutItem, Standing, name_of};
@@ -138,15 +138,15 @@ impl<'a> GroupPut<'a> {
         confirmed
     }
 
-    /// The draw stores the group, so full nodes must refuse a put before it. They take the repeat of an earlier one.
+    /// The draw stores the group, so a refusal must come before it. The repeat of an earlier put is admitted.
     async fn admit(&self, first: &Member) -> Result<(), RegisterError> {
         let Putting { queues, queue, deadline, .. } = *self.putting;
-        let Err(full) = queues.items.registers.admit(MemoryNeed::Space) else { return Ok(()) };
+        let Err(refusal) = queues.items.registers.admit_addition() else { return Ok(()) };
         if first.is_fresh {
-            return Err(full);
+            return Err(refusal);
         }
         let value = Box::pin(queues.items.inspect(queue, &first.id, deadline)).await?;
-        if value.item.is_some() || value.draft.is_some() { Ok(()) } else { Err(full) }
+        if value.item.is_some() || value.draft.is_some() { Ok(()) } else { Err(refusal) }
     }
 
     /// Draws the order of the put, and asks for the turn in advance if the group seems idle. Also returns

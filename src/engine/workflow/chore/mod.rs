@@ -54,7 +54,7 @@ impl Chores {
         Ok(())
     }
 
-    /// Stores a plan under a new id; on full nodes only if it `is_admitted`.
+    /// Stores a plan under a new id; on nodes that are full or don't sync only if it `is_admitted`.
     pub async fn add_plan(
         &self,
         id: u128,

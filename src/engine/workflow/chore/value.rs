@@ -158,6 +158,11 @@ impl Kind for ChoreKind {
         need.only_if(old.is_none() && new.is_some())
     }
 
+    /// Only the plan of a schedule's occurrence. Other chores belong to a change that was admitted.
+    fn is_addition(_: &str, change: &ChoreChange, _: &Self::Value, _: &Self::Value) -> bool {
+        matches!(change, ChoreChange::Add(_, Some(_)))
+    }
+
     fn is_final(value: &Self::Value) -> bool {
         value.is_none()
     }

@@ -365,6 +365,10 @@ impl Kind for ScheduleKind {
         need.only_if(bytes(new) > bytes(old))
     }
 
+    fn is_addition(_: &str, change: &ScheduleChange, _: &ScheduleValue, _: &ScheduleValue) -> bool {
+        matches!(change, ScheduleChange::Put { .. } | ScheduleChange::Restore { .. })
+    }
+
     fn is_listed(value: &ScheduleValue) -> bool {
         value.schedule.is_some() || !value.tickets.is_empty()
     }

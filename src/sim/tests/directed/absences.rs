@@ -12,19 +12,19 @@ use super::nodes::{ScenarioResult, fails_only_without, fails_without_any, guaran
 use super::operators::end_wait;
 use super::queues::{done, put, remember, reserve};
 use super::recovery::RECOVERED;
-use super::timers::maintained;
+use super::timers::maintained_on;
 
 const ABSENT: NodeIndex = NodeIndex(2);
 
 /// Node 1 misses a write, and no daemon notes that. An item is acked while node 2 is unreachable, and node 2 is put
 /// out. Unless `drains`, the drain makes no progress.
 fn put_out(drains: bool) -> (TestCluster, Daemon) {
-    let (cluster, a) = maintained();
-    a.persists(ALWAYS);
+    let (cluster, a) = maintained_on(ALWAYS);
     cluster.start_garbage_collection(&a);
     remember(&cluster, &a, 1);
     put(&cluster, &a, "mail");
     let writer = cluster.daemon(2, EXACT);
+    writer.use_list_of(&a);
     writer.link(1, Link::Cut);
     add(&cluster, &writer, 100);
     writer.kill();

@@ -134,7 +134,7 @@ struct TestConnection {
     /// Number of registers of each read without the script.
     plain_reads: Mutex<Vec<usize>>,
     /// The persistence that the server reports.
-    persistence: Mutex<Persistence>,
+    persistence: Mutex<Option<Persistence>>,
     memory: Mutex<Option<MemoryUse>>,
 }
 
@@ -195,7 +195,7 @@ impl NodeProxy for TestConnection {
         &self.inner
     }
 
-    fn reported_persistence(&self) -> Persistence {
+    fn reported_persistence(&self) -> Option<Persistence> {
         *lock(&self.persistence)
     }
 
@@ -421,7 +421,7 @@ impl TestCluster {
                 links,
                 held: Mutex::default(),
                 plain_reads: Mutex::default(),
-                persistence: Mutex::new(Persistence::UNKNOWN),
+                persistence: Mutex::new(Some(Persistence::UNKNOWN)),
                 memory: Mutex::default(),
             })
         };
@@ -823,9 +823,20 @@ impl Daemon {
         lock(&self.connections[usize::from(node)].links).0.insert(kind, way);
     }
 
+    /// Uses the member list of another daemon.
+    pub fn use_list_of(&self, other: &Daemon) {
+        let view = other.view();
+        self.use_list(view.vid, view.list);
+    }
+
+    /// Sets the persistence that one node reports. With `None`, the question hangs.
+    pub fn persists_on(&self, node: u8, persistence: Option<Persistence>) {
+        *lock(&self.connections[usize::from(node)].persistence) = persistence;
+    }
+
     /// Sets the persistence that the nodes report.
     pub fn persists(&self, persistence: Persistence) {
-        self.connections.iter().for_each(|connection| *lock(&connection.persistence) = persistence);
+        self.connections.iter().for_each(|connection| *lock(&connection.persistence) = Some(persistence));
     }
 
     /// Sets the bytes that a node reports as used, and its `maxmemory`.

@@ -229,7 +229,7 @@ fn emptied_node_is_not_trusted_for_its_new_id() {
 
 #[test]
 fn rewrite_during_a_recovery_does_not_prolong_the_wait() {
-    fails_only_without(Mutant::OwnRewriteCounts, || {
+    fails_only_without(Mutant::RewriteHidesPolicy, || {
         let outage = Outage::of("+++", ALWAYS);
         outage.interrupt(Stop::Before(END_JOIN));
         outage.disks.set(DiskSettings::ALWAYS.persistence(true));

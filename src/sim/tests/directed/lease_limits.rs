@@ -91,8 +91,10 @@ fn recovery_waits_for_leases_under_the_old_limit() {
         maintainer.persists(ALWAYS);
         // Only the first reports arrive, so the nodes don't show each other's later writes.
         let reporter = cluster.daemon(3, EXACT);
+        cluster.advance(500);
+        [&a, &reporter].into_iter().for_each(|daemon| daemon.use_list_of(&maintainer));
         cluster.start_reports(&reporter);
-        cluster.advance(4_000);
+        cluster.advance(3_500);
         reporter.kill();
         cluster.advance(15_000);
         let [first, second] = [0, 1].map(|node| After::Replaced(cluster.nodes.snapshot(node)));

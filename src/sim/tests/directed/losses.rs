@@ -15,7 +15,7 @@ use super::nodes::{ScenarioResult, fails_only_without, guarantee};
 use super::operators::summary;
 use super::queues::cluster;
 use super::recovery::{RECOVERED, SYNCED, power_cut};
-use super::timers::{finish, maintained};
+use super::timers::{finish, maintained, maintained_on};
 
 fn key() -> Key {
     Key::parse("balance").expect("a good name")
@@ -173,14 +173,14 @@ fn status_names_the_cause_of_a_suspected_eviction() {
 /// Outside assumption 6: the restart resets the statistics, and no daemon has noted the policy that evicted.
 #[test]
 fn outside_the_assumptions_a_restart_hides_an_eviction() {
-    let (cluster, a) = maintained();
+    let (cluster, a) = maintained_on(ALWAYS);
     let x = cluster.acquire(&a, "x", 60, 0).lease();
     cluster.advance(2_000);
     a.kill();
     evict(&cluster, "l:lock", |stats| (stats.evicted, stats.changes) = (9, 2));
     power_cut(&cluster, SYNCED, &[]);
     let b = cluster.maintainer(2, false);
-    b.persists(super::cluster::ALWAYS);
+    b.persists(ALWAYS);
     cluster.advance(RECOVERED);
     let y = cluster.acquire(&b, "y", 60, 0);
     cluster.advance(1_000);
@@ -277,8 +277,7 @@ fn node_that_lost_one_batch_is_not_trusted() {
 #[test]
 fn recovery_says_when_nothing_was_lost() {
     for (persistence, is_certain) in [(ALWAYS, true), (EVERY_SECOND, false)] {
-        let (cluster, a) = maintained();
-        a.persists(persistence);
+        let (cluster, a) = maintained_on(persistence);
         add(&cluster, &a, 100);
         power_cut(&cluster, SYNCED, &[&a]);
         cluster.advance(RECOVERED);
@@ -294,10 +293,10 @@ fn recovery_says_when_nothing_was_lost() {
 #[test]
 fn recovery_does_not_deny_a_loss_that_its_daemon_knows_of() {
     fails_only_without(Mutant::LossDenied, || {
-        let (cluster, a) = maintained();
-        a.persists(ALWAYS);
+        let (cluster, a) = maintained_on(ALWAYS);
         let before = snapshots(&cluster);
         let writer = cluster.daemon(2, EXACT);
+        writer.use_list_of(&a);
         cluster.start_reports(&writer);
         add(&cluster, &writer, 100);
         cluster.advance(4_000);

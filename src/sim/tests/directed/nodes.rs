@@ -97,7 +97,7 @@ const LEASES: Duration = Duration::from_secs(3_600);
 /// A drain that no daemon runs.
 pub const DRAIN: DrainOrder = DrainOrder { daemon: ProposerId(99), mark: 1 };
 
-/// The first member list: all nodes are members, and node i has the incarnation id i + 1.
+/// The first member list: all nodes are members, and node i has the incarnation id i + 1. They hide their settings.
 pub fn first_list(nodes: usize) -> MemberList {
     let member = |id| Member { state: MemberState::Member, incarnation: Incarnation(id) };
     MemberList {
@@ -113,7 +113,9 @@ pub fn first_list(nodes: usize) -> MemberList {
         level: ClusterLevel::latest(),
         servers: Default::default(),
         absences: Vec::new(),
-        weak_disks: Vec::new(),
+        weak_disks: (0..nodes as u8)
+            .map(|node| (NodeIndex(node), majorityd_engine::node::SyncPolicy::Never))
+            .collect(),
     }
 }
 
@@ -501,6 +503,7 @@ impl<K: Kind> Round<'_, K> {
                 tokens: &tokens,
                 jitter: &|_| Duration::ZERO,
                 free_memory: &|| FreeMemory::Everywhere,
+                takes_additions: &|| true,
             },
         )
     }

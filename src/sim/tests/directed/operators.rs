@@ -15,7 +15,7 @@ use super::losses::{add, balance, snapshots};
 use super::nodes::{fails_only_without, guarantee};
 use super::queues::cluster;
 use super::recovery::{RECOVERED, SYNCED, power_cut};
-use super::timers::{finish, maintained};
+use super::timers::{finish, maintained, maintained_on};
 
 /// The first line of the status.
 pub fn summary(daemon: &Daemon) -> String {
@@ -70,8 +70,7 @@ fn outage(cluster: &TestCluster, daemon: &Daemon) {
 
 #[test]
 fn operator_recovers_without_a_node_in_maintenance() {
-    let (cluster, a) = maintained();
-    a.persists(ALWAYS);
+    let (cluster, a) = maintained_on(ALWAYS);
     add(&cluster, &a, 100);
     outage(&cluster, &a);
     for daemon in [&a, &cluster.maintainer(2, false)] {

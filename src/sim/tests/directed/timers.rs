@@ -7,6 +7,7 @@ use majorityd_engine::backup::BackupRecord;
 use majorityd_engine::consensus::maintenance::membership::MembershipSettings;
 use majorityd_engine::consensus::members::MemberState;
 use majorityd_engine::kv::{Precondition, Write};
+use majorityd_engine::node::Persistence;
 use majorityd_engine::node::embedded::After;
 use majorityd_engine::queue::NewItem;
 use majorityd_engine::runtime::mutant::Mutant;
@@ -99,8 +100,14 @@ impl Timers {
 }
 
 pub fn maintained() -> (TestCluster, Daemon) {
+    maintained_on(Persistence::UNKNOWN)
+}
+
+/// The same on servers that report this.
+pub fn maintained_on(disks: Persistence) -> (TestCluster, Daemon) {
     let cluster = cluster();
     let daemon = cluster.maintainer(1, false);
+    daemon.persists(disks);
     cluster.start_reports(&daemon);
     cluster.advance(2_000);
     (cluster, daemon)

@@ -258,6 +258,7 @@ impl<K: Subject> Daemon<K> {
             tokens: &tokens,
             jitter: &|_| Duration::ZERO,
             free_memory: &|| FreeMemory::Everywhere,
+            takes_additions: &|| true,
         };
         match round.step(nodes, input, context) {
             Ok(output) => output,

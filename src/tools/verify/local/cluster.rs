@@ -142,8 +142,9 @@ impl LocalCluster {
             self.servers.iter().map(|server| server.address.display().to_string()).collect();
         // After a power cut, the cluster waits for the longest lease.
         let [ttl, ttl_max] = [self.ttl, self.ttl_max].map(|ttl| format!("{}ms", ttl.as_millis()));
+        // Some faults lose data on purpose, and no operator is there to agree.
         let settings = toml::toml! {
-            nodes = { addresses = addresses }
+            nodes = { addresses = addresses, allow_data_loss = true }
             cluster = { bootstrap = true }
             grpc = { listen = "127.0.0.1:0" }
             http = { listen = "off" }

@@ -1,5 +1,6 @@
 """Redis servers, daemons and clusters. All listen on Unix sockets or on loopback."""
 
+import functools
 import subprocess
 import sys
 from collections.abc import Mapping, Sequence
@@ -10,6 +11,9 @@ from typing import IO
 from harness.processes import Process, connect, free_ports, temporary_folder
 from harness.script import PATIENCE, expect
 from harness.tools import need
+
+# The last release refuses these, so they come and go with the binary.
+NEW_SETTINGS = ["nodes.allow_data_loss"]
 
 
 class Redis(Process):
@@ -66,10 +70,16 @@ class Relay(Process):
         self.address = self.wait_for_log(r"listening at (\S+)\n")[1]
 
 
+@functools.cache
+def knows_new_settings(binary: Path) -> bool:
+    return all(name.encode() in binary.read_bytes() for name in NEW_SETTINGS)
+
+
 class Daemon(Process):
     """`majorityd serve` on these nodes, or `majorityd dev` without any. It listens when the constructor returns.
 
     `settings` have the form NAME=VALUE. With `unix`, clients use a Unix socket. A `quiet` daemon logs only warnings.
+    Unless `settings` say otherwise, it accepts servers that don't sync.
     """
 
     def __init__(
@@ -88,10 +98,12 @@ class Daemon(Process):
         listen = f"127.0.0.1:{free_ports(1)[0] if quiet else 0}"
         self.address = str(folder / "socket") if unix else listen
         fixed = [f"grpc.listen={listen}", "http.listen=off", "cluster.bootstrap=true", "log.format=text"]
-        fixed += [f"nodes.addresses={','.join(nodes)}"] if nodes else []
+        fixed += [f"nodes.addresses={','.join(nodes)}", "nodes.allow_data_loss=true"] if nodes else []
         fixed += [f"grpc.unix_socket={self.address}"] if unix else []
         by_name = {setting.partition("=")[0]: setting for setting in [*fixed, *settings]}
+        self._new_flags = [f"--set={by_name.pop(name)}" for name in NEW_SETTINGS if name in by_name]
         words = ["serve" if nodes else "dev", *(f"--set={setting}" for setting in by_name.values())]
+        words += self._new_flags if knows_new_settings(self.binary) else []
         super().__init__(stack, self.binary, *words, *(["--log-filter=warn"] if quiet else []), env=env, folder=folder)
         if not unix and not quiet:
             self.address = self.wait_for_log(r"serving gRPC listen=(\S+)\s")[1]
@@ -106,7 +118,8 @@ class Daemon(Process):
         """Stops the daemon if it runs, and starts it or another version at the same address."""
         self.stop()
         self.binary = (binary or self.binary).resolve()
-        self._words[0] = str(self.binary)
+        self._words = [str(self.binary), *(word for word in self._words[1:] if word not in self._new_flags)]
+        self._words += self._new_flags if knows_new_settings(self.binary) else []
         self._spawn()
         if wait:
             self.wait_for_listener(self.address)
@@ -152,6 +165,8 @@ class Cluster:
     ) -> None:
         self.nodes = [Redis(stack, *redis_flags, tcp=tcp or delay > 0) for _ in range(nodes)]
         self.addresses = [Relay(stack, node.address, delay).address if delay else node.address for node in self.nodes]
+        # Servers that sync each write need no setting.
+        settings = ("nodes.allow_data_loss=false", *settings) if "always" in redis_flags else settings
         self.daemons = [
             Daemon(stack, binary, self.addresses, *settings, unix=not tcp, quiet=tcp, env=env) for _ in range(daemons)
         ]

@@ -5,13 +5,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::consensus::cluster::Cluster;
-use crate::consensus::maintenance::recovery::RecoveryMode;
 use crate::consensus::maintenance::settings::MembershipSettings;
 use crate::consensus::maintenance::{noted_cluster, rounds};
 use crate::consensus::members::change::{MemberChange, founding_list};
 use crate::consensus::members::list_state::{ListState, founding_size};
 use crate::consensus::members::{EventKind, LeaseLimits, MemberList, RecoveryLoss};
 use crate::node::operation::{Answer, Operation, Stamp};
+use crate::node::{Persistence, SyncPolicy};
 use crate::runtime::{Moment, mutant};
 use crate::types::duration::millis;
 
@@ -66,7 +66,7 @@ impl Founder {
              nodes.addresses; if its data is lost, stop all holders or wait for locks.ttl_max, and then {command}"
         );
         if self.has_lost_everything() {
-            let founds_again = has_served && !is_manual && self.settings.recovery != RecoveryMode::Manual;
+            let founds_again = has_served && !is_manual && self.settings.recovery.may_lose_data();
             (!founds_again).then_some(lost)
         } else if self.settings.bootstrap {
             None
@@ -74,8 +74,11 @@ impl Founder {
             Some(lost)
         } else {
             is_manual.then(|| {
-                format!("all servers are empty, and cluster.founding is \"manual\": if the cluster is new, {command}. If it \
-                     has lost its data, first stop all holders, or wait for locks.ttl_max")
+                format!(
+                    "all servers are empty. If the cluster is new, {command}. Otherwise correct nodes.addresses, or give \
+                     the servers their data back; if it is lost, first stop all holders, or wait for locks.ttl_max. With \
+                     cluster.founding = \"automatic\", daemons found a cluster by themselves"
+                )
             })
         }
     }
@@ -140,8 +143,12 @@ impl Founder {
         if has_lost_everything {
             list.loss = RecoveryLoss::Everything;
         }
-        for (node, disk) in disks {
-            disk.settled_policy().into_iter().for_each(|policy| list.note_policy(node, policy));
+        for node in list.size().indexes() {
+            let disk = disks
+                .iter()
+                .find(|(other, _)| *other == node)
+                .map_or(Persistence::UNKNOWN, |(_, disk)| *disk);
+            list.note_policy(node, disk.policy_after(SyncPolicy::Always));
         }
         let accept = rounds::accept_of(ballot, ballot, base.as_ref(), &list);
         let runs: Vec<_> = promised.iter().map(|answer| rounds::run_of(&self.cluster, answer.node)).collect();

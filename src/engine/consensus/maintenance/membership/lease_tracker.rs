@@ -23,12 +23,11 @@ pub(super) struct LeaseTracker {
     /// The mark of the current limits, and since when this daemon has known that they are agreed
     /// on.
     limits: (u64, Moment),
-    persistence: PersistenceCheck,
+    pub(super) persistence: PersistenceCheck,
 }
 
 impl LeaseTracker {
-    pub(super) fn new(now: Moment) -> Self {
-        let persistence = PersistenceCheck::default();
+    pub(super) fn new(now: Moment, persistence: PersistenceCheck) -> Self {
         Self { demanded: (Duration::ZERO, Moment::ZERO), limits: (0, now), persistence }
     }
 

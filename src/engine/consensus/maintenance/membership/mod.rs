@@ -30,6 +30,7 @@ use std::time::Duration;
 use futures::future::{self, Either};
 
 use super::drain::Drains;
+use super::persistence::PersistenceCheck;
 use super::recovery::{Obstacle, Recovery};
 use super::{reports, rounds, upgrade};
 use crate::consensus::cluster::Cluster;
@@ -107,7 +108,7 @@ impl Membership {
             places: Places::default(),
             joins: Joins::default(),
             drains: Drains::default(),
-            leases: LeaseTracker::new(now),
+            leases: LeaseTracker::new(now, PersistenceCheck::new(settings.requires_sync)),
             cluster,
             settings,
         }
@@ -161,6 +162,7 @@ impl Membership {
             && view.list.ttl_max_ms >= millis(self.settings.ttl_max)
             && view.list.servers.resize.is_none()
             && !view.list.awaits_drain()
+            && !self.leases.persistence.differs_from(&view.list)
             && cluster.history.problem().is_none()
             && !cluster.batchers().iter().any(|link| must_join(link) || is_noted(link))
     }
@@ -169,7 +171,11 @@ impl Membership {
     async fn update(&mut self) -> NextRead {
         self.follow_founding();
         let Some((mut state, mut answers, strangers)) = self.read().await else { return NextRead::Soon };
-        self.founder.has_seen_list |= !matches!(state, ListState::Absent { .. });
+        if !matches!(state, ListState::Absent { .. }) {
+            self.founder.has_seen_list = true;
+            // An operator's request holds for one founding.
+            *self.cluster.founding_requested.lock() = Moment::ZERO;
+        }
         let mut rivals = Rivals::new();
         if let ListState::Committed { list, behind, .. } = &mut state
             && !list.founding
@@ -283,6 +289,7 @@ impl Membership {
             self.stop(problem);
             return NextRead::Later;
         }
+        self.leases.persistence.prepare_for(&cluster, &list, answers).await;
         cluster.history.set_problem(None);
         self.patience.stop_waiting();
         self.recovery.end();

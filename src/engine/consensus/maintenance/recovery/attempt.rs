@@ -30,7 +30,7 @@ use crate::types::token::Ballot;
 /// Under which condition an attempt may go on.
 pub(super) enum Permission {
     /// The settings allow it, if these nodes take part.
-    Nodes(Vec<NodeIndex>),
+    Settings { nodes: Vec<NodeIndex>, may_lose_data: bool },
     /// An operator has agreed to the plan with this id.
     Plan(String),
 }
@@ -109,13 +109,20 @@ impl Attempt<'_> {
     /// Checks again with the servers that have promised. From here on, no other round changes them.
     fn check_permission(&self, inquiry: &Inquiry) -> Result<(), &'static str> {
         let takes_part = |node: &NodeIndex| inquiry.witnesses.of(*node).is_some();
+        let would_lose = inquiry.may_lose_data();
+        mutant!(LossJudgedOnce, let would_lose = false);
         match &self.permission {
-            Permission::Nodes(nodes) if !nodes.iter().all(takes_part) => Err("not all nodes gave a promise"),
+            Permission::Settings { nodes, .. } if !nodes.iter().all(takes_part) => {
+                Err("not all nodes gave a promise")
+            }
+            Permission::Settings { may_lose_data: false, .. } if would_lose => {
+                Err("the servers have changed")
+            }
             Permission::Plan(id) if *id != inquiry.plan_id() => {
                 *self.cluster.recovery_requested.lock() = None;
                 Err("the servers no longer fit the plan that the operator has seen")
             }
-            Permission::Nodes(_) | Permission::Plan(_) => match inquiry.doubt(self.cluster) {
+            Permission::Settings { .. } | Permission::Plan(_) => match inquiry.doubt(self.cluster) {
                 Some(_) => Err("the servers have changed"),
                 None => Ok(()),
             },

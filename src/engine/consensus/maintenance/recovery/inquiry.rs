@@ -10,7 +10,7 @@ use crate::consensus::maintenance::{noted_cluster, rounds};
 use crate::consensus::members::evidence::{Evidence, Freshness, Holding, NodeEvidence, RecoveryOutcome};
 use crate::consensus::members::list_state::ListAnswer;
 use crate::consensus::members::witnesses::{RecoveryDoubt, Witness, Witnesses};
-use crate::consensus::members::{Member, MemberList, MemberState};
+use crate::consensus::members::{Member, MemberList, MemberState, RecoveryLoss};
 use crate::node::{Persistence, SyncPolicy};
 use crate::runtime::mutant;
 use crate::types::duration::millis;
@@ -58,9 +58,15 @@ impl Inquiry {
                 list.leases = list.leases.uncertain(own.default, list.leases.mark);
             }
         }
+        // Only an adoption writes a list that needs no confirmation and follows no other.
+        let mut records = answers.iter().filter_map(|answer| answer.record.as_ref());
+        let is_adopted =
+            !list.founding && records.any(|it| it.ballot == ballot && it.recent == [Ballot::ZERO]);
         let evidence_of = |node| NodeEvidence {
             node,
-            holding: witnesses.of(node).map_or(Holding::Silent, |it| holding(cluster, &list, &witnesses, it)),
+            holding: witnesses
+                .of(node)
+                .map_or(Holding::Silent, |it| holding(cluster, &list, &witnesses, it, is_adopted)),
             is_drained: list.is_drained(node),
             policy: witnesses.of(node).and_then(|witness| policy(&list, &disks, witness)),
         };
@@ -84,6 +90,11 @@ impl Inquiry {
             .allow_recovery(&self.list)
             .err()
             .or(moved.map(|note| RecoveryDoubt::Moved(note.servers)))
+    }
+
+    /// Whether a recovery would report a possible loss.
+    pub(super) fn may_lose_data(&self) -> bool {
+        self.evidence.verdict().outcome.loss != RecoveryLoss::None
     }
 
     /// Whether some daemon's attempt is making progress.
@@ -156,7 +167,13 @@ impl Inquiry {
     }
 }
 
-fn holding(cluster: &Cluster, list: &MemberList, witnesses: &Witnesses, witness: &Witness) -> Holding {
+fn holding(
+    cluster: &Cluster,
+    list: &MemberList,
+    witnesses: &Witnesses,
+    witness: &Witness,
+    is_adopted: bool,
+) -> Holding {
     let Some(incarnation) = witnesses.kept_incarnation(list, witness) else {
         return match witness.reported.key_loss {
             Some(cause) => Holding::Holes(cause),
@@ -166,12 +183,10 @@ fn holding(cluster: &Cluster, list: &MemberList, witnesses: &Witnesses, witness:
     };
     let sent = cluster.batcher(witness.node).map_or(0, |link| link.saved_writes(incarnation));
     mutant!(LossDenied, let sent = 0);
-    // An adoption removes the reports, and gives the cluster another id.
-    let has_served = sent > 0 && cluster.views.current().is_some_and(|view| view.list.id == list.id);
     let is_copy = witness.reported.is_copy;
     mutant!(ReplicasVouch, let is_copy = false);
-    let is_in_place = witnesses.is_original(list, witness)
-        && (has_served || witnesses.have_heard_of(witness.node, incarnation));
+    let is_in_place = witnesses.is_original(list, witness) && !is_adopted;
+    mutant!(ReportsNeeded, let is_in_place = is_in_place && witnesses.have_heard_of(witness.node, incarnation));
     // The first attempt has checked where the server is, and its outcome stays. But a copy may be from the middle of a
     // recovery that has ended long ago.
     let is_known = !is_copy && (list.is_recovering() || is_in_place);
@@ -195,10 +210,10 @@ async fn disks(cluster: &Cluster, nodes: Vec<NodeIndex>) -> Vec<(NodeIndex, Pers
 fn policy(list: &MemberList, disks: &[(NodeIndex, Persistence)], witness: &Witness) -> Option<SyncPolicy> {
     let node = witness.node;
     let (_, disk) = disks.iter().find(|(other, _)| *other == node)?;
-    // The merges of an attempt may start a rewrite. That says nothing against the file that the server has loaded.
-    let was_examined = list.is_recovering() && witness.incarnation.is_some();
-    mutant!(OwnRewriteCounts, let was_examined = false);
-    let now = if was_examined { disk.policy } else { disk.settled_policy() }?;
+    // A rewrite says nothing against the file that the server has loaded. Whether it has loaded one is in its holding.
+    let now = disk.policy;
+    mutant!(RewriteHidesPolicy, let now = disk.settled_policy());
+    let now = now?;
     mutant!(WeakDisksForgotten, return Some(now));
     Some(now.min(list.noted_policy(node)))
 }

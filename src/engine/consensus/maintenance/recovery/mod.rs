@@ -36,11 +36,14 @@ const MISSING_PATIENCE: Duration = Duration::from_secs(30);
 /// The longest pause before a recovery. It is random, so that several daemons do not collide.
 const JITTER: Duration = Duration::from_secs(2);
 
+const NEEDED: &str = "Too many nodes have restarted or lost data, so the cluster needs a recovery";
 const COMMAND: &str = "run `majorityd cluster recover`, which first shows what may be lost";
 
 /// What to do after too many nodes have lost their data.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum RecoveryMode {
+    /// Recover as soon as all N nodes answer and show that nothing is lost. Otherwise wait for an operator.
+    Lossless,
     /// Recover as soon as all N nodes answer.
     #[default]
     Automatic,
@@ -49,6 +52,17 @@ pub enum RecoveryMode {
     Available,
     /// Wait for an operator's [`command`].
     Manual,
+}
+
+impl RecoveryMode {
+    /// Whether a daemon accepts the loss of acknowledged writes without an operator.
+    pub fn may_lose_data(self) -> bool {
+        mutant!(LossNeedsNoConsent, return self != Self::Manual);
+        match self {
+            Self::Automatic | Self::Available => true,
+            Self::Lossless | Self::Manual => false,
+        }
+    }
 }
 
 /// The recovery, from the point of view of one daemon.
@@ -139,12 +153,21 @@ impl Recovery {
             return None;
         }
         self.progress = MergeProgress::default();
+        let may_lose_data = self.mode.may_lose_data();
+        let needs_consent = self
+            .awaited(list, &answers, waited)
+            .or_else(|| (!may_lose_data && inquiry.may_lose_data()).then(|| ask_for_consent(&inquiry)));
+        let plan = match (requested, needs_consent) {
+            (None, Some(question)) => return Some(Obstacle::Doubt(question)),
+            (plan, Some(_)) => plan,
+            (_, None) => None,
+        };
         cluster.history.set_problem(None);
-        let permission = match requested {
-            Some(plan) if self.awaited(list, &answers, waited).is_some() => Permission::Plan(plan),
-            Some(_) | None => {
+        let permission = match plan {
+            Some(plan) => Permission::Plan(plan),
+            None => {
                 self.pause().await?;
-                Permission::Nodes(rounds::nodes_of(&answers))
+                Permission::Settings { nodes: rounds::nodes_of(&answers), may_lose_data }
             }
         };
         let failed = Attempt { cluster: &cluster, size, permission }.run(&mut self.joins).await.err();
@@ -170,24 +193,23 @@ impl Recovery {
         let missing: Vec<_> =
             size.indexes().filter(|node| !has_answered(node)).map(|it| format!("node {it}")).collect();
         let missing = missing.join(" and ");
-        let needed = "Too many nodes have restarted or lost data, so the cluster needs a recovery";
         let mode = self.mode;
         mutant!(RecoversWithQuorum, let mode = RecoveryMode::Available);
         Some(match (mode, answers.len()) {
             (_, answered) if answered < size.quorum() => format!(
-                "{needed}. Start {missing}, or repair the network. `majorityd cluster recover` needs {} nodes that answer.",
+                "{NEEDED}. Start {missing}, or repair the network. `majorityd cluster recover` needs {} nodes that answer.",
                 size.quorum()
             ),
-            (RecoveryMode::Manual, _) => format!("{needed}, and healing.recovery is \"manual\": {COMMAND}."),
+            (RecoveryMode::Manual, _) => format!("{NEEDED}, and healing.recovery is \"manual\": {COMMAND}."),
             (_, answered) if answered == size.nodes() => return None,
             (RecoveryMode::Available, _) if waited >= MISSING_PATIENCE => return None,
             (RecoveryMode::Available, _) => {
                 format!(
-                    "{needed}. It waits half a minute for {missing} (healing.recovery). To go on now, {COMMAND}."
+                    "{NEEDED}. It waits half a minute for {missing} (healing.recovery). To go on now, {COMMAND}."
                 )
             }
-            (RecoveryMode::Automatic, _) => format!(
-                "{needed}. It waits until all nodes answer (healing.recovery): start {missing}, or repair the network. If \
+            (RecoveryMode::Lossless | RecoveryMode::Automatic, _) => format!(
+                "{NEEDED}. It waits until all nodes answer (healing.recovery): start {missing}, or repair the network. If \
                  you can't, {COMMAND}."
             ),
         })
@@ -196,4 +218,20 @@ impl Recovery {
     fn now(&self) -> Moment {
         self.cluster.runtime.clock.now()
     }
+}
+
+fn ask_for_consent(inquiry: &Inquiry) -> String {
+    let evidence = &inquiry.evidence;
+    let mut facts: Vec<_> = evidence.nodes.iter().map(|node| format!("Node {} {node}.", node.node)).collect();
+    if evidence.lacks_known_list {
+        facts.push("But all their files are older than a member list that this daemon has used.".to_owned());
+    }
+    if evidence.earlier.is_some() {
+        facts.push("An earlier attempt to recover was interrupted.".to_owned());
+    }
+    format!(
+        "{NEEDED}, which may lose acknowledged writes. Give the servers their data back if you can, or {COMMAND}. With \
+         nodes.allow_data_loss = true, daemons don't wait for that. {}",
+        facts.join(" ")
+    )
 }

@@ -31,7 +31,7 @@ impl<K: Kind> Proposer<K> {
         if ages.are_needed() {
             return None;
         }
-        if !changeset.is_changed || changeset.lacks_memory() {
+        if !changeset.is_changed || changeset.has_refusal() {
             mutant!(
                 WarmAnswers,
                 if !changeset.is_changed {

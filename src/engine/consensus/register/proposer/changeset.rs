@@ -26,6 +26,7 @@ enum PendingOutcome<A> {
     Answer { answer: A, is_changed: bool, events: Vec<LeaseEvent> },
     Withdrawn,
     OutOfMemory,
+    NotDurable,
     Violation(&'static str),
 }
 
@@ -39,8 +40,10 @@ impl<K: Kind> Proposer<K> {
         is_promised: bool,
         context: &Context<'_>,
     ) -> AppliedChangeset<K> {
-        // After an accept was sent the changeset must be finished, whatever memory it needs.
+        // After an accept was sent the changeset must be finished, whatever it adds.
         let memory = if self.sent.is_empty() { (context.free_memory)() } else { FreeMemory::Everywhere };
+        let takes_additions = !self.sent.is_empty() || (context.takes_additions)();
+        let name = || self.key.parts().map(|(_, name)| name);
         let mut changeset = AppliedChangeset {
             value: old.clone(),
             is_changed: false,
@@ -57,14 +60,17 @@ impl<K: Kind> Proposer<K> {
                         PendingOutcome::Answer { answer, is_changed: false, events: Vec::new() }
                     }
                     Verdict::Changed(value, answer) => {
-                        let need =
-                            match (memory != FreeMemory::Everywhere).then(|| self.key.parts()).flatten() {
-                                Some((_, name)) => K::need(name, &queued.change, &changeset.value, &value),
-                                None => MemoryNeed::Nothing,
-                            };
+                        let need = match (memory != FreeMemory::Everywhere).then(name).flatten() {
+                            Some(name) => K::need(name, &queued.change, &changeset.value, &value),
+                            None => MemoryNeed::Nothing,
+                        };
+                        let is_addition =
+                            |name| K::is_addition(name, &queued.change, &changeset.value, &value);
+                        let is_unsafe = !takes_additions && name().is_some_and(is_addition);
                         mutant!(InvariantsUnchecked, let is_promised = false);
                         match K::check(&changeset.value, &value) {
                             Err(violation) if is_promised => PendingOutcome::Violation(violation),
+                            Ok(()) | Err(_) if is_unsafe => PendingOutcome::NotDurable,
                             Ok(()) | Err(_) if !memory.admits(need) => PendingOutcome::OutOfMemory,
                             Ok(()) | Err(_) => {
                                 changeset.adds |= memory == FreeMemory::Quorum && need != MemoryNeed::Nothing;
@@ -110,9 +116,11 @@ impl<K: Kind> AppliedChangeset<K> {
         PendingOutcome::Answer { answer, is_changed: true, events }
     }
 
-    /// Whether a change was left out because too few nodes have memory for it.
-    pub(super) fn lacks_memory(&self) -> bool {
-        self.outcomes.iter().any(|outcome| matches!(outcome, PendingOutcome::OutOfMemory))
+    /// Whether a change was left out because too few nodes have memory for it, or sync it.
+    pub(super) fn has_refusal(&self) -> bool {
+        self.outcomes
+            .iter()
+            .any(|outcome| matches!(outcome, PendingOutcome::OutOfMemory | PendingOutcome::NotDurable))
     }
 
     /// The outcomes if the new value is agreed on, for an accept that is sent at `now`.
@@ -139,6 +147,7 @@ impl<A> PendingOutcome<A> {
             }
             PendingOutcome::Withdrawn => ChangeOutcome::Withdrawn,
             PendingOutcome::OutOfMemory => ChangeOutcome::OutOfMemory,
+            PendingOutcome::NotDurable => ChangeOutcome::NotDurable,
             PendingOutcome::Violation(violation) => ChangeOutcome::Violation(violation),
         }
     }

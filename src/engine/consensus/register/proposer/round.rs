@@ -118,6 +118,8 @@ pub enum ChangeOutcome<A> {
     Unreadable(String),
     /// The change was not applied, because it needs memory and too few nodes have any left.
     OutOfMemory,
+    /// The change was not applied, because it adds data and too few nodes sync each write.
+    NotDurable,
     /// The change was not applied, because it has failed [`Kind::check`].
     Violation(&'static str),
 }

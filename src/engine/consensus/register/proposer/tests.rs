@@ -183,6 +183,7 @@ impl Bench {
                 tokens: &tokens,
                 jitter: &|most| most,
                 free_memory: &|| self.free_memory,
+                takes_additions: &|| true,
             },
         )
     }

@@ -11,9 +11,9 @@
 #   RUST_IMAGE, RUNTIME_IMAGE    base images for the build (deploy/Dockerfile)
 #   MAJORITYD_COMMIT             commit in `majorityd --version` (git log -1 --format='%h %cs')
 #   REDIS_IMAGE                  Redis or Valkey, version 7 or later
-#   MAJORITYD_BIND               address for the daemons' ports (default: 127.0.0.1). Every client
-#                                that reaches them can release any lock: gRPC is unencrypted and
-#                                unauthenticated here.
+#   MAJORITYD_BIND               address for the daemons' ports (default: 127.0.0.1). If you set it,
+#                                the daemons need access rules (deploy/compose.tls.yml), or
+#                                MAJORITYD__ACCESS__ALLOW_ANYONE=true to serve every caller.
 #   MAJORITYD_PORT_1, _PORT_2    ports of the daemons (default: 7480 and 7481)
 #   MAJORITYD_BOOTSTRAP          see below
 
@@ -69,19 +69,24 @@ x-majorityd: &majorityd
   # what is missing.
   depends_on: [redis-1, redis-2, redis-3]
   environment:
-    MAJORITYD__NODES__ADDRESSES: redis://redis-1:6379,redis://redis-2:6379,redis://redis-3:6379
-    MAJORITYD__GRPC__LISTEN: 0.0.0.0:7480
-    # Docker publishes the port only on 127.0.0.1, and the network `clients` belongs to this
-    # project.
-    MAJORITYD__GRPC__ALLOW_PLAINTEXT: "true"
+    - MAJORITYD__NODES__ADDRESSES=redis://redis-1:6379,redis://redis-2:6379,redis://redis-3:6379
+    - MAJORITYD__GRPC__LISTEN=0.0.0.0:7480
+    # By default Docker publishes the port only on 127.0.0.1, and the network `clients` belongs to
+    # this project. So callers need neither TLS nor a credential.
+    - MAJORITYD__GRPC__ALLOW_PLAINTEXT=true
+    # Compose has no conditions. With MAJORITYD_BIND, the second line sets a variable that the daemon
+    # does not read. Then only your own value counts, which the first line passes on.
+    - MAJORITYD__ACCESS__ALLOW_ANYONE
+    - ${MAJORITYD_BIND:-}MAJORITYD__ACCESS__ALLOW_ANYONE=true
     # The other daemon, or the next start, measures the rest of an overdue lease.
-    MAJORITYD_DEFAULT_LINGER_MAX: 0s
-    # Grants locks immediately when the cluster is created, instead of after the longest lease (5
-    # minutes). This is safe here: the servers' data is in volumes, and only `docker compose down
-    # --volumes` deletes them, which also stops the daemons. It has no effect while any server has
-    # its data. If you delete the volumes while clients still hold locks, set
+    - MAJORITYD_DEFAULT_LINGER_MAX=0s
+    # The first start founds the cluster, which grants locks at once. Each daemon then keeps a note
+    # in its volume, and founds no other cluster until you run `majorityd cluster bootstrap`.
+    # `docker compose down --volumes` deletes the notes, too. If clients still hold locks then, set
     # MAJORITYD_BOOTSTRAP=false for the next start.
-    MAJORITYD__CLUSTER__BOOTSTRAP: ${MAJORITYD_BOOTSTRAP:-true}
+    - MAJORITYD__CLUSTER__BOOTSTRAP=${MAJORITYD_BOOTSTRAP:-true}
+    # A new volume gets the owner of this folder in the image, so the daemon may write to it.
+    - STATE_DIRECTORY=/home/nonroot
 
 services:
   redis-1:
@@ -106,9 +111,11 @@ services:
         RUNTIME_IMAGE: ${RUNTIME_IMAGE:-gcr.io/distroless/cc-debian13:nonroot}
         MAJORITYD_COMMIT: ${MAJORITYD_COMMIT:-}
     ports: ["${MAJORITYD_BIND:-127.0.0.1}:${MAJORITYD_PORT_1:-7480}:7480"]
+    volumes: ["majorityd-1:/home/nonroot"]
   majorityd-2:
     <<: *majorityd
     ports: ["${MAJORITYD_BIND:-127.0.0.1}:${MAJORITYD_PORT_2:-7481}:7480"]
+    volumes: ["majorityd-2:/home/nonroot"]
 
 networks:
   # Redis has no authentication here, so only the daemons share this network, and it has no access
@@ -121,3 +128,5 @@ volumes:
   redis-1:
   redis-2:
   redis-3:
+  majorityd-1:
+  majorityd-2:

@@ -8,4 +8,8 @@ servers:
 password:
   secret: majorityd-password
   key: token
+tls:
+  secret: majorityd-tls
+access:
+  secret: majorityd-access
 clientNamespaces: ["*"]

@@ -32,7 +32,15 @@ spec:
           args: [lock, example/leader, --wait, 24h, --, /usr/local/bin/majorityd, kv, watch, --prefix, example/]
           env:
             - name: MAJORITYD_ENDPOINT
-              value: http://majorityd:7480
+              value: https://majorityd:7480
+            - name: MAJORITYD_TLS_CA
+              value: /etc/majorityd-client/ca.crt
+            - name: MAJORITYD_TOKEN_FILE
+              value: /etc/majorityd-client/token
+          volumeMounts:
+            - name: credentials
+              mountPath: /etc/majorityd-client
+              readOnly: true
           resources:
             requests:
               cpu: 50m
@@ -44,3 +52,14 @@ spec:
             readOnlyRootFilesystem: true
             capabilities:
               drop: [ALL]
+      volumes:
+        - name: credentials
+          projected:
+            sources:
+              - secret:
+                  name: majorityd-tls
+                  # Only the CA certificate, not the daemons' private key.
+                  items: [{key: ca.crt, path: ca.crt}]
+              # Its token needs `read` and `use` on locks and keys with the prefix example/.
+              - secret:
+                  name: example-token

@@ -3,8 +3,8 @@
 #   kubectl kustomize deploy/kubernetes           show the manifests
 #   kubectl apply --kustomize deploy/kubernetes   install them
 #
-# Needs Kubernetes 1.33 or later and a network plugin that enforces NetworkPolicies: the servers have
-# a password, but the daemons do not authenticate clients. See docs/reference/kubernetes.md.
+# Needs Kubernetes 1.33 or later, and the Secrets majorityd-tls, majorityd-access and example-token.
+# docs/reference/kubernetes.md shows how to create them.
 apiVersion: kustomize.config.k8s.io/v1beta1
 kind: Kustomization
 namespace: majorityd
@@ -19,6 +19,8 @@ resources:
   - example.yaml
   - network.yaml
   - isolation.yaml
+# To serve every caller without TLS and without a credential (access.allow_anyone):
+# components: [allow-anyone]
 configMapGenerator:
   - name: redis
     files: [redis.conf, start.sh, is-member.lua]

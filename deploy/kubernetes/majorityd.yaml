@@ -13,7 +13,7 @@ spec:
     - name: grpc
       port: 7480
       targetPort: grpc
-      appProtocol: kubernetes.io/h2c
+      appProtocol: https
 ---
 # The name majorityd-headless has the address of each daemon that is ready. Use it for an immediate
 # failover: when a daemon fails, gRPC libraries connect to another address of the same name.
@@ -30,7 +30,7 @@ spec:
     - name: grpc
       port: 7480
       targetPort: grpc
-      appProtocol: kubernetes.io/h2c
+      appProtocol: https
 ---
 # Prometheus finds each daemon here, also one that is not ready.
 apiVersion: v1
@@ -93,10 +93,23 @@ spec:
         - name: majorityd
           image: majorityd
           env:
+            - name: MAJORITYD__GRPC__ALLOW_PLAINTEXT
+              value: "false"
+            - name: MAJORITYD__GRPC__TLS__CERT_FILE
+              value: /etc/majorityd-tls/tls.crt
+            - name: MAJORITYD__GRPC__TLS__KEY_FILE
+              value: /etc/majorityd-tls/tls.key
+            # For commands run inside the container.
+            - name: MAJORITYD_ENDPOINT
+              value: https://localhost:7480
+            - name: MAJORITYD_TLS_CA
+              value: /etc/majorityd-tls/ca.crt
             - name: MAJORITYD_CONFIG
               value: /etc/majorityd/majorityd.toml
             - name: MAJORITYD__NODES__PASSWORD_FILE
               value: /etc/majorityd/password
+            - name: MAJORITYD__ACCESS__FILE
+              value: /etc/majorityd/access.toml
             - name: MAJORITYD_DEFAULT_LINGER_MAX
               value: 0s
           ports:
@@ -107,18 +120,18 @@ spec:
           # A daemon is alive if it answers, even without a quorum. Restarting it would not bring
           # servers back.
           livenessProbe:
-            grpc:
-              port: 7480
-              service: liveness
+            httpGet:
+              path: /livez
+              port: operators
             periodSeconds: 10
             timeoutSeconds: 5
             failureThreshold: 3
           # A daemon is unready only if another one could do better. So clients still reach a daemon
           # without a quorum and hear NO_QUORUM, and they can free the memory of full servers.
           readinessProbe:
-            grpc:
-              port: 7480
-              service: readiness
+            httpGet:
+              path: /readiness
+              port: operators
             periodSeconds: 2
             timeoutSeconds: 2
             failureThreshold: 2
@@ -140,10 +153,17 @@ spec:
               - ALL
             readOnlyRootFilesystem: true
           volumeMounts:
+            - name: tls
+              mountPath: /etc/majorityd-tls
+              readOnly: true
             - name: settings
               mountPath: /etc/majorityd
               readOnly: true
       volumes:
+        - name: tls
+          secret:
+            secretName: majorityd-tls
+            defaultMode: 0440
         - name: settings
           projected:
             sources:
@@ -154,6 +174,11 @@ spec:
                   items:
                     - key: token
                       path: password
+              - secret:
+                  name: majorityd-access
+                  items:
+                    - key: access.toml
+                      path: access.toml
 ---
 apiVersion: policy/v1
 kind: PodDisruptionBudget

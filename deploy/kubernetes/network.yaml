@@ -17,7 +17,6 @@ spec:
               majorityd-client: "true"
       ports:
         - port: 7480
-    # Without access rules, this port also shows locks, queues and payloads.
     - from:
         - namespaceSelector:
             matchLabels:

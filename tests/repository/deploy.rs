@@ -20,24 +20,30 @@ fn settings(file: Option<&str>, environment: Vec<(OsString, OsString)>) -> Setti
     load(&sources, NodesFrom::Addresses).unwrap_or_else(|problems| panic!("{problems:?}"))
 }
 
-/// Settings from an environment, with generated certificates where files would be mounted.
-fn settings_with_tls(file: Option<&str>, mut environment: Vec<(OsString, OsString)>) -> Settings {
+/// Settings from an environment, with generated files where Secrets would be mounted.
+fn settings_with_secrets(file: Option<&str>, mut environment: Vec<(OsString, OsString)>) -> Settings {
     let folder = tempfile::tempdir().unwrap();
     let made = rcgen::generate_simple_self_signed(["localhost".to_owned()]).unwrap();
     for (_, value) in &mut environment {
         let path = PathBuf::from(&*value);
-        let Ok(name) = path.strip_prefix("/etc/majorityd-tls") else { continue };
-        let place = folder.path().join(name);
-        let is_key = name.extension().is_some_and(|extension| extension == "key");
-        fs::write(&place, if is_key { made.signing_key.serialize_pem() } else { made.cert.pem() }).unwrap();
+        if !path.starts_with("/etc") {
+            continue;
+        }
+        let content = match path.extension().and_then(|extension| extension.to_str()) {
+            Some("key") => made.signing_key.serialize_pem(),
+            Some("crt") => made.cert.pem(),
+            Some("toml") => "# No identities.\n".to_owned(),
+            _ => "password".to_owned(),
+        };
+        let place = folder.path().join(path.file_name().unwrap());
+        fs::write(&place, content).unwrap();
         *value = place.into();
     }
     settings(file, environment)
 }
 
-#[test]
-fn kubernetes_with_tls_settings_are_valid() {
-    let text = fs::read_to_string(path_of("deploy/kubernetes-tls/daemons.yaml")).unwrap();
+fn kubernetes_settings() -> Settings {
+    let text = fs::read_to_string(path_of("deploy/kubernetes/majorityd.yaml")).unwrap();
     let lines: Vec<&str> = text.lines().map(str::trim).collect();
     let variable = |pair: &[&str]| {
         let name = pair[0].strip_prefix("- name: ").filter(|name| name.starts_with("MAJORITYD__"))?;
@@ -45,44 +51,40 @@ fn kubernetes_with_tls_settings_are_valid() {
         Some((name.into(), value.trim_matches('"').into()))
     };
     let environment: Vec<(OsString, OsString)> = lines.windows(2).filter_map(variable).collect();
-    assert_eq!(environment.len(), 3);
-    let settings = settings_with_tls(Some("deploy/kubernetes/majorityd.toml"), environment);
+    settings_with_secrets(Some("deploy/kubernetes/majorityd.toml"), environment)
+}
+
+#[test]
+fn kubernetes_settings_are_valid() {
+    let settings = kubernetes_settings();
+    assert_eq!(settings.nodes.addresses.len(), 3);
     assert!(!settings.grpc.allow_plaintext && settings.grpc.tls.cert_file.is_some());
+    assert!(!settings.access.allow_anyone && settings.access.file.is_some());
 }
 
 #[test]
 fn compose_with_tls_settings_are_valid() {
     let environment: Vec<_> =
         compose("docker-compose.yml").into_iter().chain(compose("deploy/compose.tls.yml")).collect();
-    assert_eq!(environment.len(), 4 + 3);
-    let settings = settings_with_tls(None, environment);
+    assert_eq!(environment.len(), 5 + 3);
+    let settings = settings_with_secrets(None, environment);
     assert!(!settings.grpc.allow_plaintext && settings.grpc.tls.cert_file.is_some());
 }
 
 #[test]
-fn kubernetes_settings_are_valid() {
-    let settings = settings(Some("deploy/kubernetes/majorityd.toml"), Vec::new());
-    assert_eq!(settings.nodes.addresses.len(), 3);
-    // Volumes may disappear unnoticed there.
-    assert!(!settings.cluster.bootstrap && settings.grpc.allow_plaintext);
-}
-
-#[test]
 fn production_settings_found_no_cluster_by_themselves() {
-    for file in ["deploy/majorityd.toml", "deploy/kubernetes/majorityd.toml"] {
-        let cluster = settings(Some(file), Vec::new()).cluster;
-        assert!(
-            cluster.founding == majorityd::config::FoundingPolicy::Manual && !cluster.bootstrap,
-            "{file}"
-        );
+    for settings in [settings(Some("deploy/majorityd.toml"), Vec::new()), kubernetes_settings()] {
+        let cluster = &settings.cluster;
+        assert!(cluster.founding == majorityd::config::FoundingPolicy::Manual && !cluster.bootstrap);
     }
 }
 
-/// The environment that a Compose file gives to daemons.
+/// The environment that a Compose file gives to daemons if the user sets no variable.
 fn compose(file: &str) -> Vec<(OsString, OsString)> {
-    let text = fs::read_to_string(path_of(file)).unwrap();
-    let lines = text.lines().filter_map(|line| line.trim().split_once(": "));
-    let ours = lines.filter(|(name, _)| name.starts_with("MAJORITYD__"));
+    let text = fs::read_to_string(path_of(file)).unwrap().replace("${MAJORITYD_BIND:-}", "");
+    let lines = text.lines().map(|line| line.trim().trim_start_matches("- "));
+    let pairs = lines.filter_map(|line| line.split_once('=').or_else(|| line.split_once(": ")));
+    let ours = pairs.filter(|(name, _)| name.starts_with("MAJORITYD__"));
     // The default value in `${NAME:-value}`.
     let plain = |value: &str| value.rsplit(":-").next().unwrap_or(value).trim_matches(['"', '}']).to_owned();
     ours.map(|(name, value)| (name.into(), plain(value).into())).collect()
@@ -91,10 +93,10 @@ fn compose(file: &str) -> Vec<(OsString, OsString)> {
 #[test]
 fn compose_settings_are_valid() {
     let environment = compose("docker-compose.yml");
-    assert_eq!(environment.len(), 4);
+    assert_eq!(environment.len(), 5);
     let settings = settings(None, environment);
     assert_eq!(settings.nodes.addresses.len(), 3);
-    assert!(settings.cluster.bootstrap && settings.grpc.allow_plaintext);
+    assert!(settings.cluster.bootstrap && settings.grpc.allow_plaintext && settings.access.allow_anyone);
 }
 
 /// Their time limits for stopping are shorter than the default of `healing.linger_max`.
@@ -102,7 +104,7 @@ fn compose_settings_are_valid() {
 fn services_do_not_linger() {
     for (file, line) in [
         ("deploy/systemd/majorityd.service", "Environment=MAJORITYD_DEFAULT_LINGER_MAX=0s"),
-        ("docker-compose.yml", "    MAJORITYD_DEFAULT_LINGER_MAX: 0s"),
+        ("docker-compose.yml", "    - MAJORITYD_DEFAULT_LINGER_MAX=0s"),
     ] {
         let text = fs::read_to_string(path_of(file)).unwrap();
         assert!(text.lines().any(|found| found == line), "{file} lacks the line {line:?}");

@@ -32,7 +32,10 @@ bootstrapJob:
   resources: {}
 
 # Settings of all daemons and sidecars, by section, such as {locks: {ttl_max: 1m}}. See
-# docs/reference/configuration.md. Helm refuses unknown names and wrong types.
+# docs/reference/configuration.md. Helm refuses unknown names and wrong types. These accept a risk:
+#   access.allow_anyone     the daemons serve every caller, and without TLS unless you set tls.secret
+#   grpc.allow_plaintext    no TLS unless you set tls.secret, so tokens travel unencrypted
+#   nodes.allow_data_loss   the servers need not sync each write
 settings:
   log:
     format: json
@@ -90,8 +93,8 @@ servers:
   # append-only file copies data. Take a third for items below 500 bytes
   # (docs/guides/sizing.md#memory). The chart refuses more than the limit.
   maxmemory: 512mb
-  # If all servers stop at once, `everysec` may lose a second of changes. `always` loses nothing,
-  # but every write waits for the disk.
+  # With `always`, every write waits for the disk. `everysec` needs settings.nodes.allow_data_loss,
+  # because it may lose a second of changes if all servers stop at once.
   appendfsync: always
   # More lines for redis.conf.
   extraConfig: ""
@@ -138,14 +141,19 @@ password:
 
 # TLS between clients and the shared daemons.
 tls:
-  # A Secret with tls.crt, tls.key and ca.crt.
+  # A Secret with tls.crt, tls.key and ca.crt. Default: a generated certificate.
   secret: ""
   # none, optional or required. They must be signed by ca.crt.
   clientCertificates: none
 
 access:
-  # A Secret with access.toml. The rules hold for sidecars, too.
+  # A Secret with access.toml. These rules hold for sidecars, too. Default: generated rules for the
+  # shared daemons, unless they require client certificates.
   secret: ""
+  # `helm install` generates the certificate, the rules and their tokens in NAME-credentials and
+  # NAME-client, which Helm never changes or deletes. True lets an upgrade, too, generate them or
+  # begin to use them. That locks out clients until they have NAME-client.
+  generate: false
 
 # Other namespaces whose pods may call the shared daemons; ["*"] for all. The pods need the label
 # majorityd-client: "true".
@@ -154,8 +162,8 @@ clientNamespaces: []
 sidecarNamespaces: []
 
 service:
-  # For the Service NAME. Default: ClusterIP. Clients outside the cluster need TLS, access rules,
-  # and a network policy of your own that admits them.
+  # For the Service NAME. Default: ClusterIP. Clients outside the cluster need a network policy of
+  # your own that admits them, and a tls.secret for the name that they use.
   type: ""
   annotations: {}
   # For all Services. With IPv6 or a dual stack here, the daemons listen on IPv6, too.
@@ -167,7 +175,7 @@ networkPolicy:
   enabled: true
 
 metrics:
-  # The pods that may reach the operators' port. Without access rules it also shows payloads.
+  # The pods that may reach the operators' port.
   from:
     - namespaceSelector:
         matchLabels:
@@ -179,7 +187,7 @@ metrics:
   serviceMonitor:
     enabled: false
     labels: {}
-    # With access rules, the metrics of queues need a Secret with the key `token`.
+    # With access.secret, the metrics of queues need a Secret with the key `token`.
     tokenSecret: ""
   alerts:
     enabled: false
@@ -195,7 +203,7 @@ test:
   duration: 1m
   # Calls per second.
   rate: 100
-  # With access rules: a Secret with the key `token`.
+  # With access.secret: a Secret with the key `token`.
   tokenSecret: ""
   # With client certificates: a Secret with tls.crt and tls.key.
   certificateSecret: ""

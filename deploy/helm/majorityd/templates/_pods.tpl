@@ -9,7 +9,7 @@ accessSecret: {{ .Values.access.secret | quote }}
 serversTlsSecret: {{ .Values.existingServers.tlsSecret | quote }}
 usePodUser: {{ .Values.openshift | default false }}
 securityContext: {{ toJson (.Values.sidecar).securityContext }}
-env: {{ toJson (.Values.sidecar).extraEnv }}
+env: {{ include "majorityd.withDataLoss" (list . (.Values.sidecar).extraEnv) }}
 resources:
   {{- $defaults := include "majorityd.sidecar.resources" . | fromYaml }}
   {{- include "majorityd.resources" (list . $defaults (.Values.sidecar).resources) | nindent 2 }}

@@ -14,10 +14,14 @@
     {{- $_ := merge $nodes.tls (dict "cert_file" "/etc/majorityd/tls.crt" "key_file" "/etc/majorityd/tls.key") }}
   {{- end }}
 {{- end }}
-{{- $own := dict "cluster" (dict "founding" "manual") "nodes" $nodes -}}
+{{- $own := dict "cluster" (dict "founding" "manual") "nodes" $nodes }}
+{{- $given := deepCopy ($root.Values.settings | default dict) }}
+{{- /* Variables have these. A pod of 1.2.0 that restarts reads this file, too, and would refuse them. */}}
+{{- $_ := unset ($given.nodes | default dict) "allow_data_loss" }}
+{{- if not (unset ($given.access | default dict) "allow_anyone") }}{{ $_ = unset $given "access" }}{{ end -}}
 # deploy/majorityd.toml explains all settings. Keep `founding = "manual"`: volumes may get lost, and
 # a daemon can't tell such servers from new ones.
-{{- range $section, $settings := mergeOverwrite (deepCopy $root.Values.settings) $own (last .) }}
+{{- range $section, $settings := mergeOverwrite $given $own (last .) }}
 
 [{{ $section }}]
   {{- /* Not toToml: it writes the numbers of a values file as 1.0. */}}
@@ -31,6 +35,21 @@
     {{- end }}
   {{- end }}
 {{- end }}
+{{- end }}
+
+{{/* Not empty if a boolean in `settings` is true for the daemon. Takes the root context, the section and the key. */}}
+{{- define "majorityd.isOn" -}}
+{{- $section := get ((first .).Values.settings | default dict) (index . 1) | default dict }}
+{{- if has (get $section (last .) | toString | lower) (list "true" "on" "yes" "1") }}yes{{ end }}
+{{- end }}
+
+{{/* Takes the root context and the variables of a daemon or sidecar. Adds nodes.allow_data_loss, and returns JSON. */}}
+{{- define "majorityd.withDataLoss" -}}
+{{- $env := last . | default list }}
+{{- if include "majorityd.isOn" (list (first .) "nodes" "allow_data_loss") }}
+  {{- $env = prepend $env (dict "name" "MAJORITYD__NODES__ALLOW_DATA_LOSS" "value" "true") }}
+{{- end }}
+{{- toJson $env }}
 {{- end }}
 
 {{- define "majorityd.sharedSettings" -}}
@@ -71,4 +90,16 @@ dir /data
 
 {{ trim . }}
 {{- end }}
+{{- end }}
+
+{{/* Takes a redis.conf. Returns a line of it that keeps a server from syncing each write, if it has one. */}}
+{{- define "majorityd.weakSync" -}}
+{{- $weak := "" }}
+{{- range $name, $safe := dict "appendonly" "yes" "appendfsync" "always" "no-appendfsync-on-rewrite" "no" }}
+  {{- /* Redis takes the last line. */}}
+  {{- $line := regexFindAll (printf `(?im)^\s*%s\s+["']?\w+` $name) $ -1 | last | default $safe }}
+  {{- $value := regexFind `\w+$` $line | lower }}
+  {{- if ne $value $safe }}{{ $weak = print $name " " $value }}{{ end }}
+{{- end }}
+{{- $weak }}
 {{- end }}

@@ -5,7 +5,7 @@ The variables of shared daemons and of the bootstrap Job, as JSON. These daemons
 measure the rest. The variable is only a default, so the user's healing.linger_max still counts.
 */}}
 {{- define "majorityd.sharedEnv" -}}
-{{- $env := .Values.daemons.extraEnv | default list }}
+{{- $env := include "majorityd.withDataLoss" (list . .Values.daemons.extraEnv) | fromJsonArray }}
 {{- if not (contains `"name":"MAJORITYD_DEFAULT_LINGER_MAX"` (toJson $env)) }}
   {{- $env = prepend $env (dict "name" "MAJORITYD_DEFAULT_LINGER_MAX" "value" "0s") }}
 {{- end }}

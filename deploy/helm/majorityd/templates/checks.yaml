@@ -15,7 +15,6 @@
   "nodes.password_file" "use password.secret"
   "nodes.tls" "use existingServers.tlsSecret"
   "grpc.unix_socket" "the sidecars need the chart's value"
-  "grpc.allow_plaintext" "use tls.secret"
   "grpc.tls" "use tls.secret"
   "access.file" "use access.secret"
 }}
@@ -26,7 +25,10 @@
     {{- end }}
   {{- end }}
 {{- end }}
-{{- $variables := merge (dict "grpc.listen" "use settings" "http.listen" "use settings") $reserved }}
+{{- $variables := deepCopy $reserved }}
+{{- range list "grpc.listen" "http.listen" "grpc.allow_plaintext" "access.allow_anyone" "nodes.allow_data_loss" }}
+  {{- $_ := set $variables . (print "use settings." .) }}
+{{- end }}
 {{- range concat (.Values.daemons.extraEnv | default list) ((.Values.sidecar).extraEnv | default list) }}
   {{- $variable := .name }}
   {{- $path := lower $variable | splitList "__" }}
@@ -58,6 +60,9 @@
 {{- if and (ne .Values.tls.clientCertificates "none") (not .Values.tls.secret) }}
   {{- fail "tls.clientCertificates needs tls.secret" }}
 {{- end }}
+{{- if and (include "majorityd.isOn" (list . "access" "allow_anyone")) (or .Values.access.secret .Values.access.generate) }}
+  {{- fail "settings.access.allow_anyone is for daemons without access rules: set it to false, or remove access.secret and access.generate" }}
+{{- end }}
 {{- if and $existing.clientCertificate (not $existing.tlsSecret) }}
   {{- fail "existingServers.clientCertificate needs existingServers.tlsSecret" }}
 {{- end }}
@@ -72,6 +77,17 @@
   {{- $maxmemory := regexFind `\w+$` $line }}
   {{- if gt (include "majorityd.redisBytes" $maxmemory | float64) (include "majorityd.quantity" $limit | float64) }}
     {{- fail (printf "the servers' maxmemory (%s) exceeds servers.resources.limits.memory (%v), so a full server would be killed. Set the limit to twice servers.maxmemory" $maxmemory $limit) }}
+  {{- end }}
+{{- end }}
+
+{{- if not (or $existing.addresses (include "majorityd.isOn" (list . "nodes" "allow_data_loss"))) }}
+  {{- with include "majorityd.weakSync" (include "majorityd.redisSettings" .) }}
+    {{- fail (printf "with `%s`, a power cut can lose acknowledged writes, so the daemons would refuse new data. Set servers.appendfsync=always, and don't weaken it in servers.extraConfig. To accept such a loss, set settings.nodes.allow_data_loss=true" .) }}
+  {{- end }}
+  {{- /* An upgrade restarts no server, so they keep their old settings for now. */}}
+  {{- $installed := (lookup "v1" "ConfigMap" .Release.Namespace (include "majorityd.serversName" .)).data | default dict }}
+  {{- with include "majorityd.weakSync" (get $installed "redis.conf") }}
+    {{- fail (printf "the servers keep `%s` until they restart, so the daemons would refuse new data. Upgrade with settings.nodes.allow_data_loss=true, run deploy/roll-servers, and then set it to false" .) }}
   {{- end }}
 {{- end }}
 

@@ -1,6 +1,7 @@
 {{- $name := include "majorityd.name" . -}}
 {{- $options := include "majorityd.daemonOptions" . | fromYaml -}}
-{{- $tls := .Values.tls.secret -}}
+{{- $tls := include "majorityd.tlsSecret" . -}}
+{{- $hasGeneratedRules := include "majorityd.usesGeneratedRules" . -}}
 # Inside the Kubernetes cluster, clients find the daemons at {{ $name }}:7480. This name has one
 # address, and Kubernetes chooses a daemon for each connection.
 apiVersion: v1
@@ -140,6 +141,16 @@ spec:
             - name: MAJORITYD_TLS_CA
               value: /etc/majorityd-tls/ca.crt
             {{- end }}
+            {{- if $hasGeneratedRules }}
+            - name: MAJORITYD__ACCESS__FILE
+              value: /etc/majorityd-access/access.toml
+            # For commands run inside the container.
+            - name: MAJORITYD_TOKEN_FILE
+              value: /etc/majorityd-access/operator.token
+            {{- else if include "majorityd.isOn" (list . "access" "allow_anyone") }}
+            - name: MAJORITYD__ACCESS__ALLOW_ANYONE
+              value: "true"
+            {{- end }}
             {{- include "majorityd.daemon.env" $options | nindent 12 }}
             {{- include "majorityd.sharedEnv" . | fromJsonArray | toYaml | nindent 12 }}
           ports:
@@ -192,6 +203,11 @@ spec:
               mountPath: /etc/majorityd-tls
               readOnly: true
             {{- end }}
+            {{- if $hasGeneratedRules }}
+            - name: access
+              mountPath: /etc/majorityd-access
+              readOnly: true
+            {{- end }}
             - name: settings
               mountPath: /etc/majorityd
               readOnly: true
@@ -200,6 +216,12 @@ spec:
         - name: tls
           secret:
             secretName: {{ $tls }}
+            defaultMode: 0440
+        {{- end }}
+        {{- if $hasGeneratedRules }}
+        - name: access
+          secret:
+            secretName: {{ include "majorityd.credentials" . }}
             defaultMode: 0440
         {{- end }}
         - name: settings

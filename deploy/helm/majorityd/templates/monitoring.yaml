@@ -17,11 +17,16 @@ spec:
   endpoints:
     - port: operators
       path: /metrics
-      {{- with $metrics.serviceMonitor.tokenSecret }}
+      {{- if $metrics.serviceMonitor.tokenSecret }}
       authorization:
         credentials:
-          name: {{ . }}
+          name: {{ $metrics.serviceMonitor.tokenSecret }}
           key: token
+      {{- else if include "majorityd.usesGeneratedRules" . }}
+      authorization:
+        credentials:
+          name: {{ include "majorityd.credentials" . }}
+          key: prometheus.token
       {{- end }}
 {{- end }}
 {{- if $metrics.alerts.enabled }}

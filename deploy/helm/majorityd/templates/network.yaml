@@ -34,7 +34,6 @@ spec:
       ports:
         - port: 7480
     {{- with .Values.metrics.from }}
-    # Without access rules, this port also shows locks, queues and payloads.
     - from:
         {{- toYaml . | nindent 8 }}
       ports:

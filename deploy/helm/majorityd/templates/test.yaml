@@ -1,5 +1,7 @@
 {{- $name := include "majorityd.name" . -}}
 {{- $test := .Values.test -}}
+{{- $tls := include "majorityd.tlsSecret" . -}}
+{{- $token := include "majorityd.testTokenSecret" . -}}
 apiVersion: v1
 kind: Pod
 metadata:
@@ -22,15 +24,21 @@ spec:
     - name: verify
       image: {{ include "majorityd.image" . }}
       imagePullPolicy: {{ .Values.imagePullPolicy }}
-      args: [verify, "--duration={{ $test.duration }}", "--rate={{ $test.rate }}"]
+      args:
+        - verify
+        - --duration={{ $test.duration }}
+        - --rate={{ $test.rate }}
+        {{- if and $token (not $tls) }}
+        - --allow-plaintext-token
+        {{- end }}
       env:
         - name: MAJORITYD_ENDPOINT
-          value: http{{ if .Values.tls.secret }}s{{ end }}://{{ $name }}:7480
-        {{- if .Values.tls.secret }}
+          value: http{{ if $tls }}s{{ end }}://{{ $name }}:7480
+        {{- if $tls }}
         - name: MAJORITYD_TLS_CA
           value: /etc/verify/ca.crt
         {{- end }}
-        {{- if $test.tokenSecret }}
+        {{- if $token }}
         - name: MAJORITYD_TOKEN_FILE
           value: /etc/verify/token
         {{- end }}
@@ -41,7 +49,7 @@ spec:
           value: /etc/verify/tls.key
         {{- end }}
       {{- include "majorityd.command" (list . $test) | nindent 6 }}
-  {{- if or .Values.tls.secret $test.tokenSecret $test.certificateSecret }}
+  {{- if or $tls $token $test.certificateSecret }}
       volumeMounts:
         - name: credentials
           mountPath: /etc/verify
@@ -50,12 +58,12 @@ spec:
     - name: credentials
       projected:
         sources:
-          {{- with .Values.tls.secret }}
+          {{- with $tls }}
           - secret:
               name: {{ . }}
               items: [{key: ca.crt, path: ca.crt}]
           {{- end }}
-          {{- with $test.tokenSecret }}
+          {{- with $token }}
           - secret:
               name: {{ . }}
               items: [{key: token, path: token}]

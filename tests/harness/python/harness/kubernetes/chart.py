@@ -1,13 +1,15 @@
 """The life of one release of the chart, from its first install to the loss of all its data."""
 
+import base64
 import json
 import re
 import shutil
 import time
 from collections.abc import Sequence
 
-from harness.kubernetes.client import is_ready, output, wait
-from harness.kubernetes.trial import CHART, DAEMONS, Trial
+from harness.kubernetes import client
+from harness.kubernetes.client import DAEMONS, is_ready, output, wait
+from harness.kubernetes.trial import CHART, GENERATED, Trial
 from harness.script import ROOT, expect
 
 SERVERS = "majorityd-redis"
@@ -17,12 +19,18 @@ MISSING_IMAGE = "missing.invalid/redis:0"
 OBSERVATION = 15
 # On a cluster that enforces network policies, the pod `scraper` needs this.
 VALUES = {"metrics": {"from": [{"podSelector": {"matchLabels": {"app.kubernetes.io/name": "scraper"}}}]}}
+# `helm template` generates nothing, so it needs these values.
+FOR_TEMPLATE = {
+    "password": {"secret": "majorityd-password"},
+    "tls": {"secret": "majorityd-credentials"},
+    "settings": {"access": {"allow_anyone": True}},
+}
 
 
 def run(trial: Trial) -> Sequence[str]:
     with trial.step("install"):
         install(trial)
-    trial.verify_through_service()
+    trial.verify_through_service(GENERATED)
     trial.verify_through_sidecar()
     for title, action in [
         ("change nothing", observe),
@@ -52,10 +60,24 @@ def run(trial: Trial) -> Sequence[str]:
 
 
 def install(trial: Trial) -> None:
-    trial.deploy("install", VALUES, "--wait")
+    notes = trial.deploy("install", VALUES, "--wait")
     trial.wait_for_pods(SERVERS, 3)
     trial.majorityd(DAEMONS, "lock", "first", "--", "majorityd", "--version")
     trial.expect_passwords(SERVERS)
+    trial.expect_refusal("majorityd-client")
+    fetch = "\n".join(line for line in notes.splitlines() if "get secret" in line)
+    client.run("sh", "-euc", f"cd {trial.folder}\n{fetch}", env=trial.environment)
+    for name, content in files_of(trial, "majorityd-client").items():
+        expect((trial.folder / name).read_text() == content, f"the notes do not fetch {name}:\n{notes}")
+        expect(content not in notes, f"the notes show {name}")
+
+
+def files_of(trial: Trial, secret: str) -> dict[str, str]:
+    return {key: base64.b64decode(value).decode() for key, value in trial.get(f"secret/{secret}")["data"].items()}
+
+
+def generated(trial: Trial) -> list[dict[str, str]]:
+    return [files_of(trial, f"majorityd-{name}") for name in ("password", "credentials", "client")]
 
 
 def observe(_: Trial) -> None:
@@ -67,11 +89,11 @@ def upgrade(trial: Trial, **values: object) -> None:
 
 
 def roll_daemons(trial: Trial) -> None:
-    password, daemons = trial.get("secret/majorityd-password")["data"], trial.uids("majorityd")
+    secrets, daemons = generated(trial), trial.uids("majorityd")
     upgrade(trial, settings={"queues": {"payload_bytes_max": 2_000_000}})
     trial.wait_for_daemons()
     expect(not daemons & trial.uids("majorityd"), "new settings have not replaced the daemons")
-    expect(trial.get("secret/majorityd-password")["data"] == password, "the upgrade has changed the password")
+    expect(generated(trial) == secrets, "the upgrade has changed a generated Secret")
     expect(not trial.roll(SERVERS), "settings of the daemons have restarted servers")
 
 
@@ -123,10 +145,10 @@ def delete_volume(trial: Trial) -> None:
 
 def change_password(trial: Trial) -> None:
     trial.change_password(SERVERS, "password", [*trial.pods("majorityd"), "verify-sidecar"])
-    password = trial.get("secret/majorityd-password")["data"]
+    secrets = generated(trial)
     trial.helm("rollback", "majorityd", "1")
     trial.wait_for_daemons()
-    expect(trial.get("secret/majorityd-password")["data"] == password, "a rollback has changed the password")
+    expect(generated(trial) == secrets, "a rollback has changed a generated Secret")
 
 
 def delete_holder(trial: Trial) -> None:
@@ -190,17 +212,29 @@ def scrape(trial: Trial) -> None:
     trial.wait_for_pods("scraper", 1)
     (found,) = trial.list("endpointslices", "--selector=kubernetes.io/service-name=majorityd-metrics")
     expect(len(found["endpoints"]) == 2, f"the Service for metrics lacks a daemon: {found}")
-    for endpoint in found["endpoints"]:
-        host, port = endpoint["addresses"][0], found["ports"][0]["port"]
-        request = rf"GET /metrics HTTP/1.1\r\nHost: {host}:{port}\r\nConnection: close\r\n\r\n"
-        get = f"exec 3<>/dev/tcp/{host}/{port}; printf '{request}' >&3; cat <&3"
-        answer = trial.kubectl("exec", "scraper", "--", "bash", "-c", get)
+    port = found["ports"][0]["port"]
+
+    def get(host: str, path: str, header: str = "") -> str:
+        request = f"GET {path} HTTP/1.1\r\nHost: {host}:{port}\r\n{header}Connection: close\r\n\r\n"
+        send = f"exec 3<>/dev/tcp/{host}/{port}; cat >&3; cat <&3"
+        return trial.kubectl("exec", "--stdin", "scraper", "--", "bash", "-c", send, stdin=request)
+
+    trial.majorityd(DAEMONS, "queue", "put", "scraped", "private payload", "--id=item")
+    bearer = f"Authorization: Bearer {files_of(trial, 'majorityd-credentials')['prometheus.token']}\r\n"
+
+    def wait_for_queue(host: str) -> None:
+        wait(lambda: 'queue="scraped"' in get(host, "/metrics", bearer), f"{host} shows Prometheus the queue")
+
+    for host in (endpoint["addresses"][0] for endpoint in found["endpoints"]):
+        answer = get(host, "/metrics")
         expect("majorityd_cluster_serves 1" in answer, f"{host} has no metrics: {answer[:500]}")
+        wait_for_queue(host)
+        expect("private payload" not in get(host, "/queue?name=scraped&id=item"), f"{host} shows a payload to anyone")
     trial.kubectl("delete", "pod", "scraper")
 
 
 def change_count(trial: Trial) -> None:
-    five = {"servers": {"count": 5}, "password": {"secret": "majorityd-password"}}
+    five = {**FOR_TEMPLATE, "servers": {"count": 5}}
     done = trial.release("upgrade", five)
     expect(done.returncode and "the cluster has 3 servers" in done.stderr, f"Helm has not refused:\n{output(done)}")
     manifest = trial.release("template", five, "--show-only=templates/redis.yaml").stdout
@@ -239,7 +273,7 @@ def lose_all_volumes(trial: Trial) -> None:
     expect_no_locks(trial, "after an upgrade")
     trial.helm("rollback", "majorityd", "1")
     expect_no_locks(trial, "after a rollback")
-    manifest = trial.release("template", {"password": {"secret": "majorityd-password"}}, "--skip-tests").stdout
+    manifest = trial.release("template", FOR_TEMPLATE, "--skip-tests").stdout
     trial.kubectl("apply", "--filename=-", stdin=manifest)
     expect_no_locks(trial, "after a sync")
 
@@ -251,6 +285,7 @@ def reinstall(trial: Trial) -> None:
 
     trial.apply(trial.with_sidecar(trial.pod("survivor", ["status", "--wait=1h"])))
     trial.wait_for_pods("survivor", 1)
+    secrets = generated(trial)
     trial.helm("uninstall", "majorityd", "--wait")
     wait(lambda: not trial.pods("majorityd"), "the daemons are gone")
     expect_reason("shows an earlier install")
@@ -259,6 +294,7 @@ def reinstall(trial: Trial) -> None:
     trial.kubectl("delete", "pvc", "--all")
     expect_reason("survivor may have used an earlier cluster")
     trial.deploy("install", VALUES, "--wait")
+    expect(generated(trial) == secrets, "a new install has changed a generated Secret")
     expect_no_locks(trial, "after a new install")
     trial.majorityd(DAEMONS, "cluster", "bootstrap")
     trial.wait_until_healthy()

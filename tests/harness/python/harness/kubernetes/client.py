@@ -12,6 +12,7 @@ from harness.script import Failure, Result, expect
 
 # Seconds until a wait fails. On a busy machine, a pod may need minutes to start.
 PATIENCE = 600
+DAEMONS = "deployment/majorityd"
 
 Resource = dict[str, Any]
 Done = subprocess.CompletedProcess[str]
@@ -47,6 +48,8 @@ class Client:
     def __init__(self, environment: Mapping[str, str], namespace: str) -> None:
         """The environment has KUBECONFIG, so that no command falls back on the user's own cluster."""
         self.environment, self.namespace = environment, namespace
+        # For commands in the pod of a daemon with our own access rules.
+        self.token = ""
 
     def run(self, program: object, *words: object, stdin: str = "", check: bool = True) -> Done:
         """Runs a program that has the flag --namespace."""
@@ -84,4 +87,7 @@ class Client:
 
     def majorityd(self, pod: str, *words: str, check: bool = True) -> Done:
         """Runs a command in the first container of a pod."""
-        return self.run("kubectl", "exec", "--quiet", pod, "--", "/usr/local/bin/majorityd", *words, check=check)
+        token = self.token if pod == DAEMONS else ""
+        flags, own = (["--stdin"], ["--token-file=/dev/stdin"]) if token else ([], [])
+        command = ["exec", "--quiet", *flags, pod, "--", "/usr/local/bin/majorityd", *words, *own]
+        return self.run("kubectl", *command, stdin=token, check=check)

@@ -4,8 +4,8 @@ import hashlib
 import secrets
 from collections.abc import Sequence
 
-from harness.kubernetes.client import output, wait
-from harness.kubernetes.trial import DAEMONS, Trial, mount_secret
+from harness.kubernetes.client import DAEMONS, output, wait
+from harness.kubernetes.trial import Trial, mount_secret
 from harness.script import expect
 
 RULES = """
@@ -54,10 +54,7 @@ def use_sidecar(trial: Trial, other: Trial) -> None:
     other.apply(other.with_sidecar(pod))
     other.wait_for_pods("holder", 1)
     wait(lambda: "elsewhere" in other.majorityd("holder", "lock", "ls").stdout, "the pod holds its lock")
-    stranger = other.with_sidecar(other.pod("stranger", ["kv", "get", "any", "--output=json"]))
-    other.apply(stranger)
-    wait(lambda: other.get("pod/stranger")["status"]["phase"] in ("Succeeded", "Failed"), "the call has ended")
-    answer = other.kubectl("logs", "stranger", "--container=application")
+    _, answer = other.complete(other.with_sidecar(other.pod("stranger", ["kv", "get", "any", "--output=json"])))
     expect("NO_CREDENTIALS" in answer, f"a sidecar has served a call without a token: {answer}")
     # The access rules would answer NO_CREDENTIALS. Without a certificate, the call must not get that far.
     done = trial.majorityd(DAEMONS, "kv", "get", "any", check=False)

@@ -3,8 +3,8 @@
 import json
 from collections.abc import Sequence
 
-from harness.kubernetes.client import Resource, output, wait
-from harness.kubernetes.trial import DAEMONS, RESOURCES, Trial
+from harness.kubernetes.client import DAEMONS, Resource, output, wait
+from harness.kubernetes.trial import RESOURCES, Trial
 from harness.script import ROOT, expect
 
 # Kubernetes refuses a container that lacks one of these four.

@@ -12,14 +12,17 @@ from pathlib import Path
 from typing import NamedTuple
 
 from harness.kubernetes import verify
-from harness.kubernetes.client import Client, Done, Resource, output, run, wait
+from harness.kubernetes.client import DAEMONS, Client, Done, Resource, output, run, wait
 from harness.processes import temporary_folder
 from harness.script import ROOT, expect
 
 CHART = ROOT / "deploy" / "helm" / "majorityd"
-DAEMONS = "deployment/majorityd"
 # Small enough for a node with two cores.
 RESOURCES = {"requests": {"cpu": "100m", "memory": "64Mi"}}
+
+# The Secrets that a client mounts, each with its variables and the keys that they name.
+Credentials = Mapping[str, Mapping[str, str]]
+GENERATED = {"majorityd-client": {"MAJORITYD_TLS_CA": "ca.crt", "MAJORITYD_TOKEN_FILE": "token"}}
 
 
 class Images(NamedTuple):
@@ -58,13 +61,8 @@ class Trial(Client):
             verifier.progress()
         self._steps.append((title, begin, time.monotonic()))
 
-    def verify_through_service(self, is_encrypted: bool = False) -> None:
-        endpoint = f"http{'s' if is_encrypted else ''}://majorityd:7480"
-        pod = self.pod("verify-service", verify.ARGUMENTS, {"MAJORITYD_ENDPOINT": endpoint})
-        pod["metadata"]["labels"]["majorityd-client"] = "true"
-        if is_encrypted:
-            mount_secret(pod, "majorityd-tls", {"MAJORITYD_TLS_CA": "ca.crt"})
-        self.apply(pod)
+    def verify_through_service(self, credentials: Credentials) -> None:
+        self.apply(self.client("verify-service", verify.ARGUMENTS, credentials))
         self._verifiers["Service"] = verify.Verify(self, "verify-service")
 
     def verify_through_sidecar(self, patch: str | None = None) -> None:
@@ -107,6 +105,36 @@ class Trial(Client):
         metadata = {"name": name, "labels": {"app.kubernetes.io/name": name}}
         return {"apiVersion": "v1", "kind": "Pod", "metadata": metadata, "spec": spec}
 
+    def client(self, name: str, arguments: Sequence[str], credentials: Credentials) -> Resource:
+        """A pod that calls the Service. It uses TLS if it has credentials."""
+        pod = self.pod(name, arguments, {"MAJORITYD_ENDPOINT": f"http{'s' if credentials else ''}://majorityd:7480"})
+        pod["metadata"]["labels"]["majorityd-client"] = "true"
+        for secret, variables in credentials.items():
+            mount_secret(pod, secret, variables)
+        return pod
+
+    def complete(self, pod: Resource) -> tuple[bool, str]:
+        """Runs a pod to its end, and deletes it. Returns whether it has succeeded, and its log."""
+        name = pod["metadata"]["name"]
+        self.apply(pod)
+        wait(lambda: self.get(f"pod/{name}")["status"]["phase"] in ("Succeeded", "Failed"), f"{name} has ended")
+        has_succeeded = self.get(f"pod/{name}")["status"]["phase"] == "Succeeded"
+        log = self.kubectl("logs", name, "--container=application")
+        self.kubectl("delete", "pod", name)
+        return has_succeeded, log
+
+    def expect_success(self, pod: Resource) -> None:
+        has_succeeded, log = self.complete(pod)
+        expect(has_succeeded, f"{pod['metadata']['name']} has failed: {log}")
+
+    def expect_refusal(self, authority: str) -> None:
+        """The daemons refuse a client that has only the ca.crt of this Secret."""
+        pod = self.client(
+            "stranger", ["kv", "get", "any", "--output=json"], {authority: {"MAJORITYD_TLS_CA": "ca.crt"}}
+        )
+        _, log = self.complete(pod)
+        expect("NO_CREDENTIALS" in log, f"a daemon has served a call without a token: {log}")
+
     def with_sidecar(self, pod: Resource, patch: str | None = None) -> Resource:
         """Applies a patch for workloads to a single pod. By default it is the chart's."""
         (container,) = pod["spec"]["containers"]
@@ -123,7 +151,9 @@ class Trial(Client):
 
     # The cluster
 
-    def release(self, verb: str, values: Mapping[str, object], *flags: str, name: str = "majorityd") -> Done:
+    def release(
+        self, verb: str, values: Mapping[str, object], *flags: str, name: str = "majorityd", chart: Path = CHART
+    ) -> Done:
         """Runs a command of Helm with the chart, and does not check its exit code."""
         small = {
             "image": self.images.majorityd,
@@ -131,12 +161,14 @@ class Trial(Client):
             "servers": {"image": self.images.redis, "onePerHost": False, "resources": RESOURCES},
         }
         (self.folder / "small.json").write_text(json.dumps(small))
-        words = [verb, name, CHART, f"--values={self.folder / 'small.json'}", "--values=-", *flags]
+        words = [verb, name, chart, f"--values={self.folder / 'small.json'}", "--values=-", *flags]
         return self.run("helm", *words, stdin=json.dumps(values), check=False)
 
-    def deploy(self, verb: str, values: Mapping[str, object], *flags: str, name: str = "majorityd") -> str:
+    def deploy(
+        self, verb: str, values: Mapping[str, object], *flags: str, name: str = "majorityd", chart: Path = CHART
+    ) -> str:
         """Installs or upgrades the chart. Returns its notes."""
-        done = self.release(verb, values, "--timeout=10m", *flags, name=name)
+        done = self.release(verb, values, "--timeout=10m", *flags, name=name, chart=chart)
         expect(done.returncode == 0, f"helm {verb} has failed:\n{output(done)}")
         return done.stdout
 

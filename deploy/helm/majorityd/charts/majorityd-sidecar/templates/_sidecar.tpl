@@ -11,7 +11,8 @@ These templates give a pod its own daemon. deploy/helm/example shows where each 
   accessSecret       its access.secret
   serversTlsSecret   its existingServers.tlsSecret
   resources          replaces the requests and limits of the container
-  env                more variables for the daemon, as a list of names and values
+  env                more variables for the daemon, as a list of names and values. If the release has
+                     settings.nodes.allow_data_loss, list MAJORITYD__NODES__ALLOW_DATA_LOSS with "true"
   securityContext    fields that replace those of the container
   usePodUser         true runs the daemon as the pod's user, as OpenShift requires; default: user 65532
   gracePeriod        the pod's terminationGracePeriodSeconds; default: 660

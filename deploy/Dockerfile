@@ -3,8 +3,7 @@
 #
 #   docker build --file deploy/Dockerfile --tag majorityd --build-arg MAJORITYD_COMMIT="$(git log -1 --format='%h %cs')" .
 #
-# It runs as user 65532, and works with a read-only root file system (docker run --read-only). In
-# production, set cluster.founding=manual: docs/guides/installing.md says why.
+# It runs as user 65532, and works with a read-only root file system (docker run --read-only).
 
 # Image for building: Rust, a C compiler and glibc 2.34 or later.
 ARG RUST_IMAGE=rust:1-slim-trixie
@@ -56,8 +55,8 @@ COPY --from=build /source/LICENSE /source/NOTICES /usr/share/doc/majorityd/
 USER 65532:65532
 EXPOSE 7480
 # Configure it with environment variables (MAJORITYD__SECTION__KEY) or a mounted file
-# (MAJORITYD_CONFIG). To accept connections from outside the container, set grpc.listen, and either
-# grpc.tls or grpc.allow_plaintext.
+# (MAJORITYD_CONFIG). To accept connections from outside the container, set grpc.listen, grpc.tls
+# and access.file: docs/guides/security.md explains them.
 ENTRYPOINT ["/usr/local/bin/majorityd"]
 CMD ["serve"]
 # The daemon is healthy if it reaches a quorum. The check needs no token. With TLS, set MAJORITYD_ENDPOINT and

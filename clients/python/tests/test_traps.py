@@ -80,3 +80,13 @@ def test_credentials_come_from_the_variables(monkeypatch, tmp_path, caplog):
     assert majorityd.connect()._daemons.security.ca == str(tmp_path / "ca.crt")
     monkeypatch.setenv("MAJORITYD_ENDPOINT", "daemon.invalid")
     assert majorityd.connect()._daemons.security.token is None and "ignoring MAJORITYD_TOKEN_FILE" in caplog.text
+
+
+@pytest.mark.parametrize("broken", ["CA", "CERT"])
+def test_unusable_tls_variable_does_not_widen_the_trust(broken, monkeypatch, tmp_path):
+    certify(tmp_path, "ca")
+    monkeypatch.setenv("MAJORITYD_ENDPOINT", "https://127.0.0.1:1")
+    monkeypatch.setenv("MAJORITYD_TLS_CA", str(tmp_path / "ca.crt"))
+    monkeypatch.setenv(f"MAJORITYD_TLS_{broken}", str(tmp_path / "missing"))
+    with pytest.raises(ValueError, match=f"MAJORITYD_TLS_{broken}"):
+        majorityd.connect()

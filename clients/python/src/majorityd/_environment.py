@@ -25,7 +25,10 @@ def default_endpoints() -> list[str]:
 
 
 def with_credentials(security: Security, endpoints: Sequence[Endpoint]) -> Security:
-    """Adds the token and the TLS files. They may be meant for other programs, so unfit ones are no error."""
+    """Adds the token and the TLS files. They may be meant for other programs, so unfit ones are no error.
+
+    TLS files for an https:// endpoint are the exception: without them, the client would trust every public CA.
+    """
     for names, add in (((TOKEN, TOKEN_FILE), _with_token), (TLS.values(), _with_tls)):
         if found := [name for name in names if os.environ.get(name)]:
             try:
@@ -34,6 +37,8 @@ def with_credentials(security: Security, endpoints: Sequence[Endpoint]) -> Secur
                 _ = changed.files
                 security = changed
             except (OSError, ValueError) as error:
+                if add is _with_tls and any(endpoint.has_tls for endpoint in endpoints):
+                    raise ValueError(f"can't use {', '.join(found)}: {problem_of(error)}") from None
                 log.warning("ignoring %s: %s", ", ".join(found), problem_of(error))
     return security
 

@@ -115,8 +115,12 @@ def check(request, caplog):
     """Makes a call, and expects either success or this message."""
 
     def by_client():
-        with majorityd.connect() as client:
-            # It warns about variables that it can't use.
+        try:
+            client = majorityd.connect()
+        except ValueError as error:
+            return str(error)
+        with client:
+            # It warns about a token that it can't use.
             if warnings := [it for it in caplog.messages if it.startswith("ignoring")]:
                 return warnings[0]
             client.kv.get("a")

@@ -31,7 +31,7 @@ groups:
         labels:
           severity: critical
         annotations:
-          summary: "New data is refused: give most servers appendonly yes and appendfsync always, or set nodes.allow_data_loss (seen by {{ $labels.instance }})"
+          summary: "New data is refused: run CONFIG SET appendonly yes appendfsync always on most servers before you edit redis.conf, or set nodes.allow_data_loss (seen by {{ $labels.instance }})"
           runbook_url: docs/reference/alerts.md#majoritydnotdurable
 
       - alert: MajoritydNotGranting

@@ -30,6 +30,7 @@ pub mod raw;
 pub mod survey;
 mod trial;
 
+use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
@@ -175,6 +176,8 @@ struct Live {
     client: Client,
     digest: Arc<str>,
     generation: u64,
+    /// Whether the server has refused to tell the permissions of its default user.
+    hides_users: Arc<AtomicBool>,
     /// Completes with the reason when the connection is given up.
     ended: SharedFuture<BoxFuture<'static, Arc<str>>>,
 }
@@ -302,7 +305,9 @@ impl Node for RedisNode {
     }
 
     fn persistence(&self) -> BoxFuture<'static, Option<Persistence>> {
-        self.ask(|live| async move { aof::persistence(&live.client).await }).map(Result::ok).boxed()
+        self.ask(|live| async move { aof::persistence(&live.client, &live.hides_users).await })
+            .map(Result::ok)
+            .boxed()
     }
 
     fn identity(&self) -> &DaemonIdentity {
@@ -755,6 +760,7 @@ impl Shared {
             client: established.batches.client.clone(),
             digest: established.digest.clone(),
             generation,
+            hides_users: Arc::default(),
             ended: ended.boxed().shared(),
         });
         link.end = Some(end);

@@ -46,7 +46,10 @@ impl RawServer {
 
     /// When the server syncs its writes; `None` if it does not answer.
     pub async fn persistence(&self) -> Option<Persistence> {
-        in_time(&self.runtime, super::aof::persistence(&self.connected.client)).await.ok()?.ok()
+        in_time(&self.runtime, super::aof::persistence(&self.connected.client, &Default::default()))
+            .await
+            .ok()?
+            .ok()
     }
 
     /// Runs a command.

@@ -1,6 +1,7 @@
 //! Additional questions of `majorityd check` to a server, beyond the handshake. The answers are for
 //! operators. Questions that the server refuses are left out, and nothing is changed.
 
+use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -8,8 +9,8 @@ use fred::prelude::{Client, ClientLike};
 use fred::types::{CustomCommand, Value};
 use futures::future;
 
-use super::client;
 pub use super::trial::Trial;
+use super::{aof, client};
 use crate::node::Persistence;
 use crate::node::data_size::DataSize;
 use crate::node::keyspace::RECORD_PREFIX;
@@ -92,18 +93,15 @@ pub(super) async fn fill(survey: &mut Survey, client: &Client, runtime: &Runtime
     survey.memory_of_machine = number("total_system_memory");
     survey.replicas = number("connected_slaves");
     survey.has_file = field("aof_enabled").map(|enabled| enabled == "1");
-    survey.persistence = super::aof::persistence(client).await.ok();
+    let hides_users = AtomicBool::default();
+    survey.persistence = aof::persistence(client, &hides_users).await.ok();
     survey.appendfsync = setting("appendfsync").await;
     survey.skips_syncs = setting("no-appendfsync-on-rewrite").await.is_some_and(|skips| skips == "yes");
     let threads = setting("io-threads").await;
     survey.answers_before_sync =
         may_answer_before_sync(|name| if name == "io-threads" { threads.clone() } else { field(name) });
     survey.skipped_commands = number("unexpected_error_replies").unwrap_or_default();
-    let version = field("redis_version").unwrap_or_default();
-    // Redis 8.8 loads its file without permissions. Valkey calls itself 7.2.
-    let loads_as_default = version.split('.').map_while(|part| part.parse::<u32>().ok()).lt([8, 8]);
-    survey.cannot_load_file =
-        survey.has_file == Some(true) && loads_as_default && is_default_user_refused(client).await;
+    survey.cannot_load_file = aof::cannot_load_file(client, &info, &hides_users).await.unwrap_or(false);
     survey.save = setting("save").await;
     survey.shows_replication =
         Some(field("total_net_repl_input_bytes").is_some() || setting("repl-backlog-ttl").await.is_some());
@@ -124,13 +122,6 @@ pub(super) async fn fill(survey: &mut Survey, client: &Client, runtime: &Runtime
         survey.round_trips.push(clock.now().since(sent));
         clock.sleep_until(clock.now() + PING_INTERVAL).await;
     }
-}
-
-/// `false` if the server does not tell.
-async fn is_default_user_refused(client: &Client) -> bool {
-    let command = CustomCommand::new_static("ACL", None::<u16>, false);
-    let answer = client.custom(command, vec!["DRYRUN", "default", "SET", RECORD_PREFIX, "x"]).await;
-    answer.is_ok_and(|answer: String| answer != "OK")
 }
 
 async fn clock_offset(client: &Client, runtime: &Runtime) -> Option<i64> {

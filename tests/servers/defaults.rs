@@ -61,6 +61,25 @@ async fn servers_take_data_once_they_sync() {
     assert_eq!(ask(&daemon, &["kv", "incr", "a"]), (Some(0), "1\n".to_owned()));
 }
 
+/// As with `user default off`, but the test can still ask the servers.
+#[tokio::test]
+async fn server_that_would_skip_its_file_takes_no_data() {
+    let options = "--appendonly yes --appendfsync always --user default on nopass ~* &* +@all -@write \
+                   --user app on >secret ~* &* +@all";
+    let mut servers = [RedisServer::start_with(&Vec::from_iter(options.split(' ')))];
+    let settings = [DEFAULTS, &[("nodes.username", "app"), ("nodes.password", "secret")]].concat();
+    let daemon = DaemonProcess::start(&addresses(&servers), &settings).await;
+    daemon.until_logged(&["majorityd cluster bootstrap"]).await;
+    assert_eq!(ask(&daemon, &["cluster", "bootstrap"]).0, Some(0));
+    let (code, printed) = ask(&daemon, &["kv", "set", "invoice", "4711"]);
+    assert!(code == Some(0) || printed.contains("NOT_DURABLE"), "{printed}");
+    servers[0].kill();
+    servers[0].revive();
+    // Redis 8.8 loads everything.
+    let has_skipped = servers[0].info_field("unexpected_error_replies") != "0";
+    assert!(!has_skipped || code != Some(0), "the server has skipped an acknowledged write");
+}
+
 #[tokio::test]
 async fn recovery_waits_for_the_files_or_an_operator() {
     if RedisServer::are_managed() {

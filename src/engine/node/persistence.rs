@@ -7,8 +7,8 @@ use serde::{Deserialize, Serialize};
 use crate::runtime::mutant;
 
 /// The problem of a server that used to sync, for operators.
-pub const STOPPED_SYNCING: &str = "it has stopped syncing its append-only file (appendonly, appendfsync or \
-                                   no-appendfsync-on-rewrite), so a restart may load an old file that looks complete. \
+pub const STOPPED_SYNCING: &str = "it has stopped syncing its append-only file (`majorityd check` says \
+                                   why), so a restart may load an old file that looks complete. \
                                    Undo that change. To keep it, make it in the configuration file too, and restart \
                                    the daemons to end this warning";
 

@@ -120,11 +120,14 @@ impl Connector for RedisConnector {
         async move { probe::content(&options.ok_or("its address is invalid")?, &runtime).await }.boxed()
     }
 
-    fn persistence(&self, location: &str) -> BoxFuture<'static, Persistence> {
+    fn persistence(&self, location: &str) -> BoxFuture<'static, Result<Persistence, String>> {
         let options = self.options(location);
         let runtime = self.runtime.clone();
-        let ask = async move { RawServer::connect(&options?, &runtime).await.ok()?.persistence().await };
-        ask.map(|found| found.unwrap_or(Persistence::UNKNOWN)).boxed()
+        async move {
+            let server = RawServer::connect(&options.ok_or("its address is invalid")?, &runtime).await?;
+            server.persistence().await.ok_or_else(|| "it does not answer in time".to_owned())
+        }
+        .boxed()
     }
 
     fn overwrite(

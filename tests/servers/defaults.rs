@@ -133,9 +133,8 @@ async fn data_does_not_move_to_servers_that_do_not_sync() {
     let (code, printed) = replace(0);
     assert_eq!(code, Some(0), "{printed}");
     let (code, printed) = replace(1);
-    assert!(
-        code == Some(1) && printed.contains("RESIZE_REFUSED") && printed.contains("allow_data_loss"),
-        "{printed}"
-    );
+    let [first, second] = [0, 1].map(|node| new[node].address().replace("redis://", ""));
+    let parts = ["RESIZE_REFUSED", "allow_data_loss", &first, &second];
+    assert!(code == Some(1) && parts.iter().all(|part| printed.contains(part)), "{printed}");
     assert_eq!(ask(&daemon, &["kv", "incr", "a"]).0, Some(0));
 }

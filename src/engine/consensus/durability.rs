@@ -40,13 +40,16 @@ impl Durability {
         too_many.map_or_else(Vec::new, |disks| disks.unsynced.clone())
     }
 
-    /// Whether a change to these nodes would end [`Self::takes_additions`]. `added` is the policy of a new one.
-    pub(super) fn would_end(&self, size: ClusterSize, added: Option<SyncPolicy>) -> bool {
-        self.0.lock().as_ref().is_some_and(|disks| {
-            let staying = disks.unsynced.iter().filter(|node| size.contains(**node)).count();
-            let unsynced = staying + usize::from(added.is_some_and(|policy| policy < SyncPolicy::Always));
-            !are_too_many(disks.size, disks.unsynced.len()) && are_too_many(size, unsynced)
-        })
+    /// The nodes to blame if a resize to `size` would end [`Self::takes_additions`]; otherwise none. `added` is a new
+    /// node that does not sync.
+    pub(super) fn unsynced_after(&self, size: ClusterSize, added: Option<NodeIndex>) -> Vec<NodeIndex> {
+        let disks = self.0.lock();
+        let Some(disks) = disks.as_ref().filter(|disks| !are_too_many(disks.size, disks.unsynced.len()))
+        else {
+            return Vec::new();
+        };
+        let is_unsynced = |node| disks.unsynced.contains(&node) || added == Some(node);
+        too_many_unsynced(size, |node| if is_unsynced(node) { SyncPolicy::Never } else { SyncPolicy::Always })
     }
 
     /// Concludes anew from the last known policy of each node.

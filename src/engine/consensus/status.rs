@@ -304,14 +304,18 @@ impl ClusterStatus {
             );
         }
         let degraded = self.with_damage(self.degraded(with_memory));
-        if serving == Serving::NotDurable {
-            let refusal = format!("NOT DURABLE: {EFFECT}. To end this, {ADVICE}.");
-            return [Some(refusal), degraded].into_iter().flatten().collect::<Vec<_>>().join(" ");
-        }
-        if self.grants {
+        let not_durable =
+            self.is_not_durable.then(|| format!("NOT DURABLE: {EFFECT}. To end this, {ADVICE}."));
+        let starting = (!self.grants).then(|| Self::starting(view, wait));
+        if not_durable.is_none() && starting.is_none() {
             let state = degraded.unwrap_or_else(|| format!("HEALTHY: {nodes} of {nodes} nodes available"));
             return self.with_lag(state);
         }
+        [not_durable, starting, degraded].into_iter().flatten().collect::<Vec<_>>().join(" ")
+    }
+
+    /// The summary during the wait of a founding or a recovery.
+    fn starting(view: Option<&View>, wait: Duration) -> String {
         let list = view.map(|view| &view.list);
         let cause = list
             .and_then(|list| list.key_loss())
@@ -325,11 +329,7 @@ impl ClusterStatus {
                 list.map(wait_advice::reason).unwrap_or_default()
             ),
         };
-        let starting = format!("STARTING: no locks are granted for another {}. {reason}", in_seconds(wait));
-        match degraded {
-            Some(degraded) => format!("{starting} {degraded}"),
-            None => starting,
-        }
+        format!("STARTING: no locks are granted for another {}. {reason}", in_seconds(wait))
     }
 
     /// Adds a sentence about the available node that has missed the most writes.

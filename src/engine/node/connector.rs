@@ -6,8 +6,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use futures::FutureExt;
-use futures::future::{self, BoxFuture};
+use futures::future::BoxFuture;
 
 use super::keyspace::{DUTY_KEY, MEMBERS_KEY, NODE_KEY, SEEN_KEY, SIGHTINGS_KEY, WRITES_KEY};
 use super::operation::{JoinState, Record, ReportAnswer};
@@ -32,10 +31,8 @@ pub trait Connector: Send + Sync + 'static {
     /// Reads a server without changing it. The error says why a daemon can't use it.
     fn inspect(&self, location: &str) -> BoxFuture<'static, Result<ServerContent, String>>;
 
-    /// When a server syncs its writes; unknown if it does not answer.
-    fn persistence(&self, _location: &str) -> BoxFuture<'static, Persistence> {
-        future::ready(Persistence::UNKNOWN).boxed()
-    }
+    /// When a server syncs its writes. The error says why it has not answered.
+    fn persistence(&self, location: &str) -> BoxFuture<'static, Result<Persistence, String>>;
 
     /// Stores values on a server, all or none, outside the protocol. The error says why it has failed.
     fn overwrite(

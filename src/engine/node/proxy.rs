@@ -55,7 +55,7 @@ pub trait NodeProxy: Send + Sync + 'static {
         self.inner().subscribe(channels, on);
     }
 
-    /// How safe the latest writes are in a power cut, as the node reports it. With `None`, the question hangs.
+    /// How safe the latest writes are in a power cut, as the node reports it. With `None`, the question fails.
     fn reported_persistence(&self) -> Option<Persistence> {
         Some(Persistence::UNKNOWN)
     }
@@ -107,10 +107,7 @@ impl<P: NodeProxy> Node for ProxiedNode<P> {
     }
 
     fn persistence(&self) -> BoxFuture<'static, Option<Persistence>> {
-        match self.0.reported_persistence() {
-            Some(persistence) => future::ready(Some(persistence)).boxed(),
-            None => future::pending().boxed(),
-        }
+        future::ready(self.0.reported_persistence()).boxed()
     }
 
     fn memory_use(&self) -> Option<MemoryUse> {

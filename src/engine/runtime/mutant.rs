@@ -745,6 +745,12 @@ mutants! {
     /// A daemon that starts takes new data by the member list alone, although the settings have changed since.
     /// See `docs/internals/design/durability.md#nodes-that-dont-sync`.
     ServesBeforeLook = "serves-before-look",
+    /// A server that a resize has added passes for one that syncs each write, until a daemon next reads its settings.
+    /// See `docs/internals/design/durability.md#nodes-that-dont-sync`.
+    NewServerPassesForSyncing = "new-server-passes-for-syncing",
+    /// Adopted servers that sync each write pass for having the latest data.
+    /// See `docs/internals/design/recovery.md#evidence`.
+    AdoptedVouch = "adopted-vouch",
 
     /// A watch does not read again when its subscription has begun. It then misses a change until its next poll.
     /// Liveness only.

@@ -156,7 +156,7 @@ impl ServiceError for ResizeError {
                     parent: "",
                 }]))
             }
-            ResizeError::Embedded | ResizeError::Refused(_) | ResizeError::NotDurable => refused(&[]),
+            ResizeError::Embedded | ResizeError::Refused(_) | ResizeError::NotDurable { .. } => refused(&[]),
             ResizeError::Unfit { location, .. } | ResizeError::Unchecked { location, .. } => {
                 refused(&[("address", location.as_str())])
             }

@@ -8,7 +8,7 @@ use futures::FutureExt;
 use futures::future::{self, BoxFuture};
 use majorityd_engine::node::connector::{Connector, ServerContent};
 use majorityd_engine::node::embedded::{EmbeddedServer, StoredValue};
-use majorityd_engine::node::{DaemonIdentity, Node, Persistence, SyncPolicy};
+use majorityd_engine::node::{DaemonIdentity, Node, Persistence};
 use majorityd_engine::types::ids::NodeIndex;
 
 /// Reaches the servers of a run or schedule.
@@ -21,6 +21,8 @@ pub struct SimConnector<F> {
     pub aliases: BTreeMap<usize, usize>,
     /// Connects to the server with this number.
     pub connect: F,
+    /// When the server with this number syncs.
+    pub persistence: Box<dyn Fn(usize) -> Persistence + Send + Sync>,
 }
 
 impl<F> SimConnector<F> {
@@ -51,8 +53,9 @@ where
         future::ready(content.ok_or_else(|| "it is stopped".to_owned())).boxed()
     }
 
-    fn persistence(&self, _: &str) -> BoxFuture<'static, Persistence> {
-        future::ready(Persistence::idle(SyncPolicy::Always)).boxed()
+    fn persistence(&self, location: &str) -> BoxFuture<'static, Result<Persistence, String>> {
+        let server = self.resolve(location).filter(|server| self.servers[*server].is_up());
+        future::ready(server.map(&self.persistence).ok_or_else(|| "it is stopped".to_owned())).boxed()
     }
 
     fn overwrite(

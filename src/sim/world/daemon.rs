@@ -567,7 +567,11 @@ impl SimDaemons {
             .map(|(index, host)| connect(*host, index, identity.clone()))
             .collect();
         let servers = self.hosts.iter().map(|host| host.server.clone()).collect();
-        let connector = Arc::new(SimConnector { servers, configured, aliases: Default::default(), connect });
+        let world = self.world.clone();
+        let hosts = self.hosts.clone();
+        let persistence = Box::new(move |host: usize| hosts[host].disk.lock().persistence(world.now()));
+        let connector =
+            Arc::new(SimConnector { servers, configured, aliases: Default::default(), connect, persistence });
         let connections = Connections::new(size, nodes, Some(connector), runtime.clone());
         let cluster = Arc::new(Cluster::over(connections, proposer, runtime));
         *cluster.note.lock() = note;

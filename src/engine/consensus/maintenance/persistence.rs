@@ -65,15 +65,26 @@ impl PersistenceCheck {
         Self { requires_sync, ..Self::default() }
     }
 
-    /// Call this before the daemon uses a list. The settings may have changed while no daemon ran.
-    pub async fn prepare_for(&mut self, cluster: &Cluster, list: &MemberList, answers: &[ListAnswer]) {
+    /// Call this before the daemon uses a list. Returns whether it may. The settings may have changed while no daemon
+    /// ran, so the first list must wait for those of each node that has answered.
+    pub async fn prepare_for(
+        &mut self,
+        cluster: &Cluster,
+        list: &MemberList,
+        answers: &[ListAnswer],
+    ) -> bool {
+        self.seen.retain(|node, _| list.entry(*node).is_some());
         if self.noted.as_ref() != Some(&list.weak_disks) {
-            self.noted = Some(list.weak_disks.clone());
             self.seen.clear();
-            mutant!(ServesBeforeLook, return self.conclude(cluster, list));
-            self.look(cluster, list, answers).await;
+            let has_all = self.look(cluster, list, answers).await.len() == answers.len();
+            mutant!(ServesBeforeLook, let has_all = true);
+            if self.requires_sync && self.noted.is_none() && !has_all {
+                return false;
+            }
+            self.noted = Some(list.weak_disks.clone());
         }
         self.conclude(cluster, list);
+        true
     }
 
     /// Asks the nodes whether they have saved this list.

@@ -81,9 +81,13 @@ pub enum ResizeError {
     },
     /// The data would move to servers that don't sync.
     #[error(
-        "too few of the remaining servers would be known to sync each write, so a power cut could lose the cluster's data: {ADVICE}"
+        "a power cut could then lose the cluster's data, because too many servers are not known to sync each write \
+         ({servers}): {ADVICE}"
     )]
-    NotDurable,
+    NotDurable {
+        /// The servers that would remain, and don't sync.
+        servers: String,
+    },
     /// The nodes could not agree.
     #[error(transparent)]
     Register(#[from] RegisterError),
@@ -108,6 +112,7 @@ pub async fn begin(
     };
     let mut request = ResizeRequest {
         add: locate("add", add)?,
+        policy: SyncPolicy::Never,
         remove: locate("remove", remove)?,
         configured: connector.configured(),
         daemon: cluster.proposer,
@@ -125,9 +130,10 @@ pub async fn begin(
         check_configured(cluster, &view).await?;
         if let Some(location) = &request.add {
             let checked = check_server(cluster, connector, location).await;
-            checked.map_err(|problem| ResizeError::Unfit { location: location.clone(), problem })?;
+            request.policy =
+                checked.map_err(|problem| ResizeError::Unfit { location: location.clone(), problem })?;
         }
-        check_disks(cluster, connector, &view, resize, request.add.as_deref()).await?;
+        check_disks(cluster, &next, resize, request.policy)?;
     }
     let outdated = outdated_daemons(cluster, &view, next).await;
     let writing = std::pin::pin!(write_resize(cluster, &request));
@@ -167,20 +173,19 @@ fn check_remaining(cluster: &Cluster, view: &View, resize: Resize) -> Result<(),
     if available >= needed { Ok(()) } else { Err(ResizeError::TooFewLeft { available, needed }) }
 }
 
-async fn check_disks(
+/// `next` is the list with the resize, and `policy` is that of its new server.
+fn check_disks(
     cluster: &Cluster,
-    connector: &dyn Connector,
-    view: &View,
+    next: &MemberList,
     resize: Resize,
-    add: Option<&str>,
+    policy: SyncPolicy,
 ) -> Result<(), ResizeError> {
-    let added = match add {
-        Some(location) => Some(connector.persistence(location).await.policy.unwrap_or(SyncPolicy::Never)),
-        None => None,
-    };
-    let staying = view.list.size().indexes().filter(|node| Some(*node) != resize.removing);
+    let staying = next.size().indexes().filter(|node| Some(*node) != resize.removing);
     let size = ClusterSize::of(staying.chain(resize.adding));
-    if cluster.durability.would_end(size, added) { Err(ResizeError::NotDurable) } else { Ok(()) }
+    let unsynced =
+        cluster.durability.unsynced_after(size, resize.adding.filter(|_| policy < SyncPolicy::Always));
+    let servers: Vec<_> = unsynced.into_iter().filter_map(|node| next.servers.location(node)).collect();
+    if servers.is_empty() { Ok(()) } else { Err(ResizeError::NotDurable { servers: servers.join(", ") }) }
 }
 
 /// The first resize stores the configured addresses, so each must be that of its member.
@@ -230,18 +235,22 @@ async fn outdated_daemons(cluster: &Cluster, view: &View, next: MemberList) -> V
     outdated.collect()
 }
 
-/// A join removes what a server has of majorityd, so a new server must have nothing.
-async fn check_server(cluster: &Cluster, connector: &dyn Connector, location: &str) -> Result<(), String> {
+/// A join removes what a server has of majorityd, so a new server must have nothing. Returns when it syncs.
+async fn check_server(
+    cluster: &Cluster,
+    connector: &dyn Connector,
+    location: &str,
+) -> Result<SyncPolicy, String> {
     let content = connector.inspect(location).await?;
     for link in cluster.batchers().iter() {
         if matches!(link.node().state(), NodeState::Ready(welcome) if welcome.run_id() == content.run_id) {
             return Err(format!("it is the same server as node {}", link.index()));
         }
     }
-    match content.members {
-        None => Ok(()),
-        Some(_) => {
-            Err("it has data of a cluster; if no cluster needs that any more, run FLUSHDB on it".to_owned())
-        }
+    if content.members.is_some() {
+        return Err(
+            "it has data of a cluster; if no cluster needs that any more, run FLUSHDB on it".to_owned()
+        );
     }
+    Ok(connector.persistence(location).await?.policy_after(SyncPolicy::Never))
 }

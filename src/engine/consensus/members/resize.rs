@@ -4,6 +4,7 @@
 //! under a committed resize. `docs/internals/protocol.md#reconfiguration` has the reasons.
 
 use super::{Member, MemberList, MemberState, Resize};
+use crate::node::SyncPolicy;
 use crate::runtime::mutant;
 use crate::types::ids::{Incarnation, NodeIndex, ProposerId};
 use crate::types::limits::NODES_MAX;
@@ -13,6 +14,8 @@ use crate::types::limits::NODES_MAX;
 pub struct ResizeRequest {
     /// The location of the new server.
     pub add: Option<String>,
+    /// When the new server syncs.
+    pub policy: SyncPolicy,
     /// The location of the old server.
     pub remove: Option<String>,
     /// The daemon's configured servers. The first resize writes them into the list.
@@ -121,7 +124,10 @@ impl ResizeRequest {
         });
         list.servers.locations[index] = Some(location.to_owned());
         list.entries[index] = Member { state: MemberState::Out, incarnation: Incarnation(self.mark) };
-        NodeIndex(index as u8)
+        let node = NodeIndex(index as u8);
+        mutant!(NewServerPassesForSyncing, return node);
+        list.note_policy(node, self.policy);
+        node
     }
 }
 
@@ -133,7 +139,9 @@ mod tests {
     fn apply(old: &MemberList, add: &str, remove: &str) -> Result<MemberList, ResizeRefusal> {
         let [add, remove] = [add, remove].map(|text| (!text.is_empty()).then(|| text.to_owned()));
         let configured = ('a'..).take(old.entries.len()).map(String::from).collect();
-        ResizeRequest { add, remove, configured, daemon: ProposerId(1), mark: 7, may_begin: true }.apply(old)
+        let policy = SyncPolicy::Always;
+        ResizeRequest { add, policy, remove, configured, daemon: ProposerId(1), mark: 7, may_begin: true }
+            .apply(old)
     }
 
     #[test]

@@ -435,8 +435,14 @@ impl TestCluster {
         let nodes = connections.iter().map(|connection| as_node(connection.clone())).collect();
         let connect = move |server, index, identity| as_node(connection(server, index, identity));
         let aliases = configured.iter().copied().zip(servers).collect();
-        let connector =
-            Arc::new(SimConnector { servers: self.nodes.servers.clone(), configured, aliases, connect });
+        let persistence = Box::new(|_| Persistence::UNKNOWN);
+        let connector = Arc::new(SimConnector {
+            servers: self.nodes.servers.clone(),
+            configured,
+            aliases,
+            connect,
+            persistence,
+        });
         let links = Connections::new(size, nodes, Some(connector), runtime.clone());
         let cluster = Arc::new(Cluster::over(links, proposer, runtime));
         woken.get_or_init(|| Arc::downgrade(&cluster));
@@ -829,7 +835,7 @@ impl Daemon {
         self.use_list(view.vid, view.list);
     }
 
-    /// Sets the persistence that one node reports. With `None`, the question hangs.
+    /// Sets the persistence that one node reports. With `None`, the question fails.
     pub fn persists_on(&self, node: u8, persistence: Option<Persistence>) {
         *lock(&self.connections[usize::from(node)].persistence) = persistence;
     }

@@ -10,6 +10,7 @@ use majorityd_engine::consensus::maintenance::membership::MembershipSettings;
 use majorityd_engine::consensus::maintenance::recovery::RecoveryMode;
 use majorityd_engine::consensus::members::{MemberState, RecoveryLoss, View};
 use majorityd_engine::consensus::{BootstrapError, EventKind, ResizeError};
+use majorityd_engine::node::Persistence;
 use majorityd_engine::node::connector::{Connector, ServerContent};
 use majorityd_engine::node::embedded::{After, Keyspace};
 use majorityd_engine::node::handshake::ServerRefusal;
@@ -18,7 +19,7 @@ use majorityd_engine::node::{DaemonIdentity, Node, NodeState};
 use majorityd_engine::runtime::mutant::Mutant;
 use majorityd_engine::types::ids::NodeIndex;
 
-use super::cluster::{ACCEPT, Daemon, EXACT, Link, PAGE, PREPARE, TestCluster};
+use super::cluster::{ACCEPT, ALWAYS, Daemon, EXACT, Link, PAGE, PREPARE, TestCluster};
 use super::daemons::bootstrap;
 use super::nodes::{
     ScenarioResult, TestNodes, fails_only_without, fails_without_any, guarantee, list_accept,
@@ -364,6 +365,20 @@ fn adopted_copy_is_a_cluster_of_its_own() {
     assert_eq!(adopt(&cluster, &COPY), Err(AdoptionError::InUse("4".into())), "a repeat changes nothing");
 }
 
+/// The copies may be of any age, however their new servers sync.
+#[test]
+fn adopted_servers_vouch_for_nothing() {
+    fails_only_without(Mutant::AdoptedVouch, || {
+        let (cluster, _original) = founded(&ORIGINAL);
+        load(&cluster, &ORIGINAL, &COPY);
+        assert!(adopt(&cluster, &COPY).unwrap().is_complete);
+        let trial = cluster.maintainer_of(2, MembershipSettings::default(), &COPY);
+        trial.persists(ALWAYS);
+        settle(&cluster, &trial);
+        guarantee(!trial.view().list.has_lost_nothing(), "a backup passes for the latest data")
+    });
+}
+
 #[test]
 fn interrupted_adoption_can_be_repeated() {
     for written in 1..3 {
@@ -399,6 +414,10 @@ impl Connector for Interrupted {
 
     fn inspect(&self, location: &str) -> BoxFuture<'static, Result<ServerContent, String>> {
         self.connector.inspect(location)
+    }
+
+    fn persistence(&self, location: &str) -> BoxFuture<'static, Result<Persistence, String>> {
+        self.connector.persistence(location)
     }
 
     fn overwrite(

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use majorityd_engine::consensus::ResizeError;
 use majorityd_engine::consensus::maintenance::membership::MembershipSettings;
 use majorityd_engine::consensus::register::RegisterError;
 use majorityd_engine::kv::{KvError, Precondition, Write};
@@ -19,6 +20,7 @@ use super::lease_limits::settings;
 use super::nodes::{TestNodes, fails_only_without, guarantee};
 use super::operators::summary;
 use super::queues::{new_item, put, queue, remember};
+use super::resizing::begin;
 use super::timers::finish;
 use crate::world::disk::DiskSettings;
 
@@ -133,8 +135,33 @@ fn new_daemon_asks_the_servers_before_its_first_write() {
         let (cluster, a) = founded([ALWAYS; 3]);
         a.kill();
         let b = strict(&cluster, 2, [NEVER; 3]);
-        (0..3).for_each(|node| b.persists_on(node, None));
-        guarantee(write(&cluster, &b, "a", set()).is_err(), "the first write is not checked")
+        (0..2).for_each(|node| b.persists_on(node, None));
+        cluster.advance(5_000);
+        guarantee(write(&cluster, &b, "a", set()).is_err(), "the first write is not checked")?;
+        change_disks(&cluster, &b, ALWAYS);
+        assert!(is_set(&cluster, &b, "a"));
+        Ok(())
+    });
+}
+
+/// The new servers hide their settings. The second request comes as soon as the first has ended.
+#[test]
+fn data_does_not_move_to_servers_that_do_not_sync() {
+    fails_only_without(Mutant::NewServerPassesForSyncing, || {
+        let cluster = TestCluster::on(TestNodes::unused(5));
+        let a =
+            cluster.maintainer_of(1, MembershipSettings { requires_sync: true, ..settings() }, &[0, 1, 2]);
+        a.persists(ALWAYS);
+        cluster.advance(4_100);
+        let _first = begin(&cluster, &a, Some(3), Some(0));
+        cluster.until("server 0 has left", || {
+            a.view().list.servers.iter().map(|(_, it)| it).eq(["1", "2", "3"])
+        });
+        let second = begin(&cluster, &a, Some(4), Some(1));
+        cluster.advance(1_000);
+        let is_refused =
+            matches!(second.ended(), Some(Err(ResizeError::NotDurable { servers })) if servers == "4, 3");
+        guarantee(is_refused, "only one server with the data syncs")
     });
 }
 
@@ -169,6 +196,16 @@ fn each_kind_of_new_data_is_refused() {
     assert!(is_put(&cluster, &a, new_item(Some("known"), "")), "a known id is a duplicate");
     let summary = summary(&a);
     assert!(summary.starts_with("NOT DURABLE") && summary.contains("nodes.allow_data_loss"), "{summary}");
+}
+
+#[test]
+fn status_also_shows_a_wait() {
+    let cluster = TestCluster::on(TestNodes::unused(3));
+    let a = cluster
+        .maintainer_with(1, MembershipSettings { requires_sync: true, bootstrap: false, ..settings() });
+    cluster.advance(10_000);
+    let summary = summary(&a);
+    assert!(summary.starts_with("NOT DURABLE") && summary.contains("no locks are granted"), "{summary}");
 }
 
 #[test]

@@ -289,7 +289,9 @@ impl Membership {
             self.stop(problem);
             return NextRead::Later;
         }
-        self.leases.persistence.prepare_for(&cluster, &list, answers).await;
+        if !self.leases.persistence.prepare_for(&cluster, &list, answers).await {
+            return NextRead::Soon;
+        }
         cluster.history.set_problem(None);
         self.patience.stop_waiting();
         self.recovery.end();

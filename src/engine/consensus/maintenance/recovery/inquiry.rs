@@ -62,6 +62,7 @@ impl Inquiry {
         let mut records = answers.iter().filter_map(|answer| answer.record.as_ref());
         let is_adopted =
             !list.founding && records.any(|it| it.ballot == ballot && it.recent == [Ballot::ZERO]);
+        mutant!(AdoptedVouch, let is_adopted = false);
         let evidence_of = |node| NodeEvidence {
             node,
             holding: witnesses

@@ -224,7 +224,7 @@ fn ask_for_consent(inquiry: &Inquiry) -> String {
     let evidence = &inquiry.evidence;
     let mut facts: Vec<_> = evidence.nodes.iter().map(|node| format!("Node {} {node}.", node.node)).collect();
     if evidence.lacks_known_list {
-        facts.push("But all their files are older than a member list that this daemon has used.".to_owned());
+        facts.push("But none has the last member list that this daemon has used: their files are older, or of another cluster.".to_owned());
     }
     if evidence.earlier.is_some() {
         facts.push("An earlier attempt to recover was interrupted.".to_owned());

@@ -59,6 +59,19 @@ async fn servers_take_data_once_they_sync() {
     }
     until_printed(&daemon, &["status"], "HEALTHY").await;
     assert_eq!(ask(&daemon, &["kv", "incr", "a"]), (Some(0), "1\n".to_owned()));
+
+    let (code, printed) = ask(&daemon, &["schedule", "put", "tick", "1", "--queue=orders", "--every=1h"]);
+    assert!(code == Some(0) && !printed.contains("warning"), "{printed}");
+    let folder = tempfile::tempdir().unwrap();
+    let backup = folder.path().join("backup.jsonl").display().to_string();
+    assert_eq!(ask(&daemon, &["export", &backup]).0, Some(0));
+    servers[0].command(&["CONFIG", "SET", "appendfsync", "everysec"]);
+    until_printed(&daemon, &["schedule", "get", "tick"], "it puts no items while").await;
+
+    // No line is to blame.
+    assert_eq!(ask(&daemon, &["kv", "rm", "a"]).0, Some(0));
+    let (code, printed) = ask(&daemon, &["import", &backup]);
+    assert!(code == Some(1) && printed.contains("NOT_DURABLE") && !printed.contains("Left out"), "{printed}");
 }
 
 /// As with `user default off`, but the test can still ask the servers.

@@ -140,7 +140,11 @@ fn unverified(error: &FileError) -> Failure {
 /// Whether a record in the request may be the cause, so that the others can be imported without it.
 fn is_refusal(status: &Status) -> bool {
     let is_lasting = matches!(exit_code(status), EXIT_USAGE | EXIT_FAILURE) && !is_broken(status);
-    is_lasting || reason(status) == Some(Reason::UnreadableRecord)
+    match reason(status) {
+        Some(Reason::UnreadableRecord) => true,
+        Some(Reason::NotDurable) => false,
+        Some(_) | None => is_lasting,
+    }
 }
 
 /// Names a record for people.

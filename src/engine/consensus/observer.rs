@@ -35,6 +35,11 @@ impl Observer {
         Self { cluster, daemon: Arc::new(daemon), states }
     }
 
+    /// Whether enough nodes sync each write for this daemon to add data.
+    pub fn takes_additions(&self) -> bool {
+        self.cluster.durability.takes_additions()
+    }
+
     /// The current status, for an operator. Ends standby, so that the next ones are fresh.
     pub fn requested_status(&self) -> ClusterStatus {
         self.cluster.wake();

@@ -16,6 +16,8 @@ use crate::workflow::{InvalidTiming, Schedule, ScheduleSpec, Timing};
 
 /// How many of the next occurrences an answer has.
 const UPCOMING: usize = 5;
+const NOT_DURABLE: &str = "it puts no items while too many servers are not known to sync each write; `majorityd status` \
+                           says what to do";
 
 /// Creates or changes a schedule.
 pub async fn put(call: Call<'_>, request: v1::PutScheduleRequest) -> Result<v1::PutScheduleResponse, Status> {
@@ -25,7 +27,7 @@ pub async fn put(call: Call<'_>, request: v1::PutScheduleRequest) -> Result<v1::
         fields.finish(parsed)
     })?;
     let schedule = call.api.workflows.schedules.put(&name, spec, call.deadline()).await.map_err(failed)?;
-    Ok(v1::PutScheduleResponse { schedule: Some(view(&name, schedule)) })
+    Ok(v1::PutScheduleResponse { schedule: Some(answer(&call, &name, schedule)) })
 }
 
 /// All schedules.
@@ -47,7 +49,7 @@ pub async fn list(
         .await
         .map_err(failed)?;
     Ok(v1::ListSchedulesResponse {
-        schedules: page.into_iter().map(|(name, schedule)| view(&name, schedule)).collect(),
+        schedules: page.into_iter().map(|(name, schedule)| answer(&call, &name, schedule)).collect(),
         next_page_token: next.as_deref().map(page_token_from).unwrap_or_default(),
     })
 }
@@ -56,7 +58,7 @@ pub async fn list(
 pub async fn get(call: Call<'_>, request: v1::GetScheduleRequest) -> Result<v1::GetScheduleResponse, Status> {
     let name = call.parse(request.name, parse_name)?;
     let schedule = call.api.workflows.schedules.get(&name, call.deadline()).await.map_err(failed)?;
-    Ok(v1::GetScheduleResponse { schedule: Some(view(&name, schedule)) })
+    Ok(v1::GetScheduleResponse { schedule: Some(answer(&call, &name, schedule)) })
 }
 
 /// Stops the occurrences.
@@ -66,7 +68,7 @@ pub async fn pause(
 ) -> Result<v1::PauseScheduleResponse, Status> {
     let name = call.parse(request.name, parse_name)?;
     let schedule = call.api.workflows.schedules.pause(&name, call.deadline()).await.map_err(failed)?;
-    Ok(v1::PauseScheduleResponse { schedule: Some(view(&name, schedule)) })
+    Ok(v1::PauseScheduleResponse { schedule: Some(answer(&call, &name, schedule)) })
 }
 
 /// Continues the occurrences.
@@ -78,7 +80,7 @@ pub async fn resume(
     let resume =
         call.api.workflows.schedules.resume(&name, |queue| call.caller.permit_put(queue), call.deadline());
     let schedule = resume.await.map_err(failed)??;
-    Ok(v1::ResumeScheduleResponse { schedule: Some(view(&name, schedule)) })
+    Ok(v1::ResumeScheduleResponse { schedule: Some(answer(&call, &name, schedule)) })
 }
 
 /// Puts the item of a schedule now.
@@ -161,6 +163,15 @@ impl Fields<'_> {
         };
         self.refuse(field, Reason::InvalidSchedule, rule, vec![])
     }
+}
+
+/// The schedule, with the reason if it must wait.
+fn answer(call: &Call<'_>, name: &ScheduleName, schedule: Schedule) -> v1::Schedule {
+    let mut schedule = view(name, schedule);
+    if !schedule.paused && !call.api.observer.takes_additions() {
+        schedule.warnings.push(NOT_DURABLE.to_owned());
+    }
+    schedule
 }
 
 pub(in crate::grpc) fn view(name: &ScheduleName, schedule: Schedule) -> v1::Schedule {

@@ -36,7 +36,7 @@ class Schedule:
     #: Whether it skips occurrences while its last item is unfinished, and how many it has skipped.
     skip_overlapping: bool = False
     overlaps: int = 0
-    #: How `cron` or `every` is read, if many expect something else.
+    #: How `cron` or `every` is read, if many expect something else, and why it waits if the servers don't sync.
     warnings: Sequence[str] = ()
 
 

@@ -67,8 +67,8 @@ pub(super) struct CommandRules {
     /// Also store the end of stderr, or of the answer, with a failed item. All readers of the queue see it, with any secret in it
     #[arg(long)]
     details: bool,
-    /// Leave stderr alone. Service files of 1.2.0 have this flag
-    #[arg(long, hide = true, conflicts_with = "details")]
+    /// Don't read COMMAND's stderr at all: it gets that of the worker, and not a pipe
+    #[arg(long, conflicts_with = "details")]
     no_details: bool,
 }
 

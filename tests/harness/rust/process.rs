@@ -34,7 +34,8 @@ pub struct DaemonProcess {
     dir: TempDir,
 }
 
-/// Settings for tests, whose servers have no disks and no operator. Daemons find a server soon after its return, and no timeout is below its default.
+/// Settings for tests, whose servers have no disks and no operator. Daemons find a server soon after its return, and no
+/// timeout is below its default.
 pub fn config(addresses: &[String]) -> String {
     format!(
         "[cluster]\nname = \"e2e\"\nbootstrap = true\nfounding = \"automatic\"\n\n\

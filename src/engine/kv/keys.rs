@@ -99,10 +99,7 @@ impl Keys {
         let budget =
             budget.map_err(|WriteBudgetFull { taken, max }| KvError::TooMuchToWrite { bytes: taken, max })?;
         let (change, options) = match *first {
-            None if mutation.request.is_none() => {
-                (KeyChange::Write(mutation.clone()), ChangeOptions::default())
-            }
-            None => (KeyChange::Write(mutation.clone()), ChangeOptions::repeatable()),
+            None => (KeyChange::Write(mutation.clone()), ChangeOptions::recent_ballot()),
             Some(token) => {
                 // No floor is too high: an applied id keeps its record for longer than the daemon repeats.
                 let since = Ballot::MAX;

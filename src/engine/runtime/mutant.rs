@@ -1394,10 +1394,10 @@ mutants! {
     /// never succeeds. Liveness only.
     /// See `docs/internals/design/keys.md#the-daemons-own-repeat`.
     RepeatNeedsLowFloor = "repeat-needs-low-floor",
-    /// A write with an id always uses an old warm ballot. One slow node then makes it unknown, without
+    /// A write to a key always uses an old warm ballot. One slow node then makes it unknown, without
     /// any contention.
     /// See `docs/internals/design/keys.md#the-daemons-own-repeat`.
-    RepeatableWriteStartsOld = "repeatable-write-starts-old",
+    KeyWriteStartsOld = "key-write-starts-old",
     /// A request replaces all entries of its caller. A list that has overflowed then looks short, and a
     /// daemon's own repeat is applied twice.
     /// See `docs/internals/design/keys.md#numbered-ids`.

@@ -18,7 +18,7 @@ use crate::types::limits;
 use crate::types::token::Ballot;
 
 /// Other daemons need 500 writes a second to overflow a key's request ids in this time.
-const WARM_FOR_REPEATABLE: Duration = Duration::from_millis(250);
+const RECENT_WARM: Duration = Duration::from_millis(250);
 
 /// A change that was agreed on.
 #[derive(Clone, Debug, PartialEq)]
@@ -61,8 +61,8 @@ pub struct ChangeOptions {
     pub(super) unknown_since: Option<Ballot>,
     /// Memory that the change uses while it waits and is written.
     budget: Option<BudgetGuard>,
-    /// See [`ChangeOptions::repeatable`].
-    is_repeatable: bool,
+    /// See [`ChangeOptions::recent_ballot`].
+    needs_recent_ballot: bool,
     /// See [`ChangeOptions::cold`].
     pub(super) is_cold: bool,
     /// See [`ChangeOptions::poll`].
@@ -99,10 +99,10 @@ impl ChangeOptions {
         Self { unknown_since: Some(first), ..Self::default() }
     }
 
-    /// For a change that the daemon repeats if the value shows what has happened since its first ballot. An old warm
-    /// ballot would ask for too much, so it is used only where the history is likely to give the answer.
-    pub fn repeatable() -> Self {
-        Self { is_repeatable: true, ..Self::default() }
+    /// For a change whose outcome is certain only if the value shows what has happened since its first ballot. An old
+    /// warm ballot would ask for too much, so it is used only where the history is likely to give the answer.
+    pub fn recent_ballot() -> Self {
+        Self { needs_recent_ballot: true, ..Self::default() }
     }
 
     /// For a change that no other is likely to follow. The daemon keeps no warm promise, which saves memory.
@@ -189,9 +189,9 @@ impl<K: Kind> ChangeQueue<K> {
         let views = self.began_under.as_deref().zip(view.as_deref());
         let is_valid = views.is_some_and(|(then, now)| !now.has_recovered_since(then));
         mutant!(WarmOutlivesRecovery, let is_valid = true);
-        let is_old = now.since(self.ended) > WARM_FOR_REPEATABLE
-            && self.waiting.iter().take(count).any(|change| change.options.is_repeatable);
-        mutant!(RepeatableWriteStartsOld, let is_old = false);
+        let is_old = now.since(self.ended) > RECENT_WARM
+            && self.waiting.iter().take(count).any(|change| change.options.needs_recent_ballot);
+        mutant!(KeyWriteStartsOld, let is_old = false);
         self.warm.take_if(|warm| is_old && warm.has_full_history());
         self.warm.take_if(|_| self.waiting.iter().take(count).any(|change| change.options.is_offered));
         self.began_under = view;

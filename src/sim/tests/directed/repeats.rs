@@ -149,22 +149,20 @@ fn refused_repeat_never_surfaces() {
 }
 
 /// Daemon A has a warm promise from before the other writes, and one node is slow.
-fn increments_after(scene: &Scene, other_writes: impl FnOnce()) -> ScenarioResult {
+fn increments_after(scene: &Scene, increment: Mutation, other_writes: impl FnOnce()) -> ScenarioResult {
     scene.end(&scene.begin(&scene.a, add(1).into())).expect("all nodes answer");
     other_writes();
     scene.cluster.advance(1_000);
     scene.a.link(2, Link::HoldRequest);
-    guarantee(
-        scene.end(&scene.begin(&scene.a, requested(add(1)))).is_ok(),
-        "a write without contention has failed",
-    )
+    guarantee(scene.end(&scene.begin(&scene.a, increment)).is_ok(), "a write without contention has failed")
 }
 
 #[test]
 fn old_warm_promise_does_not_stop_a_write_to_a_removed_key() {
     fails_only_without(Mutant::RepeatNeedsLowFloor, || {
         let scene = Scene::new();
-        increments_after(&scene, || {
+        let _limits = TinyLimits::new(RECENT_MAX);
+        increments_after(&scene, requested(add(1)), || {
             scene.write(DELETE.into()).unwrap();
             scene.cluster.nodes.forget_everywhere("k:k");
         })
@@ -173,16 +171,19 @@ fn old_warm_promise_does_not_stop_a_write_to_a_removed_key() {
 
 #[test]
 fn old_warm_promise_does_not_stop_a_write_with_a_full_history() {
-    fails_only_without(Mutant::RepeatableWriteStartsOld, || {
-        let scene = Scene::new();
-        let _limits = TinyLimits::new(RECENT_MAX);
-        let others: Vec<_> = (3..).take(RECENT_MAX + 2).map(|id| scene.cluster.daemon(id, EXACT)).collect();
-        let others_write = |first_id| {
-            for (id, daemon) in (first_id..).zip(&others) {
-                scene.end(&scene.begin(daemon, with_id(id, &add(1)))).unwrap();
-            }
-        };
-        others_write(0);
-        increments_after(&scene, || others_write(100))
-    });
+    for increment in [requested(add(1)), add(1).into()] {
+        fails_only_without(Mutant::KeyWriteStartsOld, || {
+            let scene = Scene::new();
+            let _limits = TinyLimits::new(RECENT_MAX);
+            let others: Vec<_> =
+                (3..).take(RECENT_MAX + 2).map(|id| scene.cluster.daemon(id, EXACT)).collect();
+            let others_write = |first_id| {
+                for (id, daemon) in (first_id..).zip(&others) {
+                    scene.end(&scene.begin(daemon, with_id(id, &add(1)))).unwrap();
+                }
+            };
+            others_write(0);
+            increments_after(&scene, increment.clone(), || others_write(100))
+        });
+    }
 }

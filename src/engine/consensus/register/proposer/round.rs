@@ -8,6 +8,7 @@ use super::super::cancellation::Cancellation;
 use super::super::kind::{Kind, LeaseEvent};
 use crate::node::operation::Stamp;
 use crate::runtime::Moment;
+use crate::runtime::tiny_limits::capacity;
 use crate::types::ids::NodeIndex;
 use crate::types::token::Ballot;
 
@@ -78,7 +79,7 @@ impl<V> WarmPromise<V> {
 
     /// Whether more daemons may be writing the register than its history has places.
     pub fn has_full_history(&self) -> bool {
-        self.recent.len() >= crate::types::limits::RECENT_MAX
+        self.recent.len() >= capacity(crate::types::limits::RECENT_MAX)
     }
 
     /// Whether a stamp may be old enough by now. Then a change must know the ages.

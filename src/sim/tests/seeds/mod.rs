@@ -175,10 +175,10 @@ fn seeds_keep_all_invariants() {
     assert!(!has_locks || grants > 5 * seeds, "clients rarely got a lock: {grants} grants in {seeds} runs");
 }
 
-/// For merges, which have no optimised build.
+/// For merges, which have no optimised build. Seed 2 would take minutes there, so it is left to the test above.
 #[test]
 fn first_seeds_find_no_violation() {
-    assert_eq!(run_many(2, 4).violations, []);
+    assert_eq!(run_many(3, 3).violations, []);
 }
 
 /// The smallest crowd, without the checks for leftovers, because a merge has no optimised build.

@@ -260,11 +260,8 @@ impl Mistakes {
     fn is_displaced_by_foreign(&self, host: usize) -> bool {
         let foreign = self.first + self.nodes + host;
         let id = |host: usize| self.hosts[host].stored_list().map(|list| list.id);
-        let was_empty = |host: &Host| {
-            host.was_empty.load(Ordering::Relaxed) || host.has_lost_list.load(Ordering::Relaxed)
-        };
         host < self.nodes
-            && was_empty(&self.hosts[foreign])
+            && was_free(&self.hosts[foreign])
             && id(host).is_some_and(|ours| id(foreign) == Some(ours))
     }
 
@@ -273,7 +270,10 @@ impl Mistakes {
         let foreign = self.first + self.nodes..self.first + 2 * self.nodes;
         let running =
             self.copy.iter().filter(|copy| copy.daemon.is_some()).flat_map(|copy| copy.hosts.clone());
-        let theirs: Vec<usize> = running.chain(foreign).collect();
+        let copies: Vec<usize> = running.collect();
+        let hosts = self.hosts.clone();
+        let is_theirs =
+            move |host: usize| copies.contains(&host) || foreign.contains(&host) && !was_free(&hosts[host]);
         let world = self.world.clone();
         let daemons = self.daemons.clone();
         let judge = self.judge.clone();
@@ -283,7 +283,7 @@ impl Mistakes {
         let check = async move {
             while daemons.has_strangers() {
                 let wrong =
-                    daemons.living().into_iter().flat_map(counted).filter(|(_, host)| theirs.contains(host));
+                    daemons.living().into_iter().flat_map(counted).filter(|(_, host)| is_theirs(*host));
                 let robbed =
                     daemons.strangers().into_iter().flat_map(counted).filter(|(_, host)| is_ours(*host));
                 if let Some((daemon, host)) = wrong.chain(robbed).next() {
@@ -303,4 +303,9 @@ fn counted(daemon: Arc<SimDaemon>) -> Vec<(u32, usize)> {
     let links = daemon.cluster.batchers();
     let counting = links.iter().filter(|link| daemon.cluster.is_reachable(&view, link.index()));
     counting.map(|link| (daemon.actor.0, link.location.parse().expect("a number"))).collect()
+}
+
+/// Whether a server has lost its cluster's data at some time. It then joins the first cluster that has its address.
+fn was_free(host: &Host) -> bool {
+    host.was_empty.load(Ordering::Relaxed) || host.has_lost_list.load(Ordering::Relaxed)
 }

@@ -72,7 +72,11 @@ fn check(addresses: &[String], settings: &[(&str, &str)]) -> (Option<i32>, Strin
 #[tokio::test]
 async fn guide_closes_the_default_user() {
     let servers = servers(1);
-    let settings = [("nodes.username", "majorityd"), ("nodes.password", "OLD_PASSWORD")];
+    let settings = [
+        ("nodes.username", "majorityd"),
+        ("nodes.password", "OLD_PASSWORD"),
+        ("nodes.allow_data_loss", "true"),
+    ];
     let (default, own): (Vec<_>, Vec<_>) = users().into_iter().partition(|user| user.contains(" default "));
     run(&servers, &own[0]);
     let (code, text) = check(&addresses(&servers), &settings);

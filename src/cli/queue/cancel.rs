@@ -45,6 +45,9 @@ pub(super) struct Cancel {
     /// Also remove items that a consumer is working on
     #[arg(long)]
     even_if_leased: bool,
+    /// Free the ids, so that a put with one of them makes a new item
+    #[arg(long)]
+    forget_ids: bool,
     #[command(flatten)]
     trial: Trial,
 }
@@ -79,7 +82,8 @@ impl Cancel {
     }
 
     fn would_cancel(&self, state: v1::ItemState) -> bool {
-        state != v1::ItemState::Done && (state != v1::ItemState::Leased || self.even_if_leased)
+        (state != v1::ItemState::Done || self.forget_ids)
+            && (state != v1::ItemState::Leased || self.even_if_leased)
     }
 }
 
@@ -305,8 +309,8 @@ impl<'a> CancelRun<'a> {
     }
 
     async fn call(&mut self, ids: Vec<String>) -> Result<(Vec<v1::ItemResult>, Doubt), Status> {
-        let Cancel { queue, even_if_leased, .. } = self.flags;
-        let message = v1::CancelRequest { queue: queue.clone(), ids, even_if_leased: *even_if_leased };
+        let Cancel { ref queue, even_if_leased, forget_ids, .. } = *self.flags;
+        let message = v1::CancelRequest { queue: queue.clone(), ids, even_if_leased, forget_ids };
         let call = |mut client: QueueStub, message| async move { client.cancel(message).await };
         let (answer, doubt) = change_items(self.daemons, message, call).await?;
         Ok((answer.results.into_iter().map(|result| corrected(result, doubt)).collect(), doubt))

@@ -114,6 +114,8 @@ pub struct Put {
     pub id: ItemId,
     /// Nothing was put, because the id was known: the item is in the queue, or was done recently.
     pub duplicate: bool,
+    /// How that item ended, if it is done.
+    pub ending: Ending,
 }
 
 /// A request for items.

@@ -63,9 +63,15 @@ pub async fn reschedule(
 
 /// Removes items.
 pub async fn cancel(call: Call<'_>, request: v1::CancelRequest) -> Result<v1::CancelResponse, Status> {
+    let queues = &call.api.queues;
+    let forget_ids = request.forget_ids;
     let (queue, ids, even_if_leased) = call.parse(request, parse_cancel)?;
-    let results = call.api.queues.cancel(&queue, ids.clone(), even_if_leased, call.deadline()).await;
-    Ok(v1::CancelResponse { results: item_results(&ids, results.map_err(failed)?) })
+    let results = if forget_ids {
+        queues.cancel_and_forget(&queue, ids.clone(), even_if_leased, call.deadline()).await
+    } else {
+        queues.cancel(&queue, ids.clone(), even_if_leased, call.deadline()).await.map_err(failed)?
+    };
+    Ok(v1::CancelResponse { results: item_results(&ids, results) })
 }
 
 /// Makes dead items ready again.

@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use tonic::Status;
 
 use super::content::size_of;
+use super::items;
 use crate::client::reason::{Reason, Retry};
 use crate::grpc::call::{Call, failed_with};
 use crate::grpc::fields::{Fields, ValidationLimits};
@@ -64,9 +65,11 @@ fn parse_put(
 fn put_result(put: Result<Put, Status>) -> v1::put_response::Result {
     use v1::put_response::result::Outcome;
     let outcome = match put {
-        Ok(Put { id, duplicate }) => {
-            Outcome::Put(v1::put_response::Put { id: id.as_str().to_owned(), duplicate })
-        }
+        Ok(Put { id, duplicate, ending }) => Outcome::Put(v1::put_response::Put {
+            id: id.as_str().to_owned(),
+            duplicate,
+            ending: items::ending(ending),
+        }),
         Err(status) => Outcome::Error(status::as_message(&status)),
     };
     v1::put_response::Result { outcome: Some(outcome) }

@@ -191,8 +191,8 @@ impl fmt::Display for ItemRequest {
 impl fmt::Display for ItemReply {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Put(Put { id, duplicate: false }) => write!(f, "put as {id}"),
-            Self::Put(Put { id, duplicate: true }) => write!(f, "already there as {id}"),
+            Self::Put(Put { id, duplicate: false, .. }) => write!(f, "put as {id}"),
+            Self::Put(Put { id, duplicate: true, .. }) => write!(f, "already there as {id}"),
             Self::Leased(DeliveredItem { request, attempt, token, until, .. }) => {
                 write!(f, "#{request}, attempt {attempt}, token {token}, until {until:?}")
             }

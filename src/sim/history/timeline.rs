@@ -289,7 +289,11 @@ pub(crate) mod tests {
         }
 
         pub(crate) fn put_delayed(self, span: (u64, u64), number: u64, duplicate: bool, delay: u64) -> Self {
-            let reply = ItemReply::Put(Put { id: ItemId::parse("i").unwrap(), duplicate });
+            let reply = ItemReply::Put(Put {
+                id: ItemId::parse("i").unwrap(),
+                duplicate,
+                ending: Default::default(),
+            });
             let request = ItemToPut { delay: Duration::from_secs(delay), ..request(number) };
             self.call(span, ItemRequest::Put(request), Outcome::Answered(reply))
         }

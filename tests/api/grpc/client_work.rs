@@ -262,7 +262,7 @@ async fn handler_runs_once_while_its_effects_have_no_room() {
         }
         set_shortage(Shortage::Memory);
         let cancel =
-            v1::CancelRequest { queue: "ship".into(), ids: vec!["earlier".into()], even_if_leased: false };
+            v1::CancelRequest { queue: "ship".into(), ids: vec!["earlier".into()], ..Default::default() };
         queues.cancel(cancel).await.unwrap();
         while waits.load(Ordering::SeqCst) < 6 {
             pause().await;

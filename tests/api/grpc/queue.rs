@@ -181,7 +181,7 @@ async fn item_can_be_processed_at_another_daemon() {
     let attributes = [("kind".to_owned(), "bulk".to_owned())].into();
     let bulk = v1::NewItem { priority: 7, attributes, ..item("a", "body") };
     let put = put(&mut one, "mail", vec![bulk.clone()]).await;
-    assert_eq!(put, [v1::put_response::Put { id: "a".to_owned(), duplicate: false }]);
+    assert_eq!(put, [v1::put_response::Put { id: "a".to_owned(), duplicate: false, ending: None }]);
     let ready = read(&mut two, "mail", "a").await.unwrap();
     assert_eq!((ready.state(), ready.attempts, ready.fencing_token), (ItemState::Ready, 0, 0));
     assert_eq!((ready.payload.as_ref(), ready.remaining), (&b"body"[..], None));

@@ -426,12 +426,29 @@ async fn items_can_be_cancelled_and_rescheduled() {
         queue: "mail".to_owned(),
         ids: ids.iter().map(|id| (*id).to_owned()).collect(),
         even_if_leased,
+        forget_ids: false,
     };
     let answer = within(two.cancel(cancel(&["leased", "ready"], false))).await.unwrap().into_inner();
     let found: Vec<_> = results(answer.results).into_iter().map(|(_, result)| result).collect();
     assert_eq!(found, [Ok((false, ItemState::Leased)), Ok((true, ItemState::Done))]);
     within(two.cancel(cancel(&["leased"], true))).await.unwrap();
     assert_eq!(ack(&mut one, "mail", &leased).await, LeaseOutcome::AlreadyDone);
+}
+
+#[tokio::test]
+async fn put_says_that_its_id_was_removed_until_that_is_forgotten() {
+    let (_cluster, _served, [mut one, mut two]) = queue_pair().await;
+    let items = || vec![item("plain", "x"), v1::NewItem { group: Some("g".into()), ..item("grouped", "x") }];
+    let cancelled = Some(v1::ItemEnding::Cancelled.into());
+    put(&mut one, "mail", items()).await;
+    for (forget_ids, expected) in [(false, (true, cancelled)), (true, (false, None)), (true, (false, None))] {
+        let ids = vec!["plain".into(), "grouped".into()];
+        let cancel = v1::CancelRequest { queue: "mail".into(), ids, forget_ids, ..Default::default() };
+        within(two.cancel(cancel)).await.unwrap();
+        for answer in put(&mut one, "mail", items()).await {
+            assert_eq!((answer.duplicate, answer.ending), expected, "{}", answer.id);
+        }
+    }
 }
 
 #[tokio::test]

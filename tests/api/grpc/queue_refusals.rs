@@ -86,7 +86,7 @@ async fn every_method_refuses_an_invalid_queue_name() {
         refused(within(client.resume_queue(v1::ResumeQueueRequest { queue: of() })).await, &wrong);
         let request = v1::RescheduleRequest { queue: of(), ids: vec![], delay: None };
         refused(within(client.reschedule(request)).await, &wrong);
-        let request = v1::CancelRequest { queue: of(), ids: vec![], even_if_leased: false };
+        let request = v1::CancelRequest { queue: of(), ..Default::default() };
         refused(within(client.cancel(request)).await, &wrong);
         refused(within(client.redrive(v1::RedriveRequest { queue: of(), ids: vec![] })).await, &wrong);
         let request =
@@ -278,7 +278,7 @@ async fn queue_reads_and_removals_check_their_fields() {
         refused(within(client.redrive(request)).await, &[("ids[1]", "INVALID_ITEM_ID")]);
     }
     let ids = || vec!["a".to_owned(), String::new()];
-    let request = v1::CancelRequest { queue: queue(), ids: ids(), even_if_leased: true };
+    let request = v1::CancelRequest { queue: queue(), ids: ids(), even_if_leased: true, forget_ids: false };
     refused(within(client.cancel(request)).await, &[("ids[1]", "INVALID_ITEM_ID")]);
     let request = v1::RescheduleRequest { queue: queue(), ids: ids(), delay: seconds(-1) };
     let wrong = [("ids[1]", "INVALID_ITEM_ID"), ("delay", "INVALID_DELAY")];

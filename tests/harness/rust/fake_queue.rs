@@ -365,7 +365,9 @@ impl QueueService for Shared {
             if items[&id].payload == b"unknown" && !duplicate {
                 return error(tonic::Code::Unavailable, "OUTCOME_UNKNOWN");
             }
-            v1::put_response::Result { outcome: Some(Put::Put(v1::put_response::Put { id, duplicate })) }
+            v1::put_response::Result {
+                outcome: Some(Put::Put(v1::put_response::Put { id, duplicate, ending: None })),
+            }
         };
         let results = request.into_inner().items.into_iter().map(put).collect();
         drop(items);

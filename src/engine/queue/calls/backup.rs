@@ -69,7 +69,7 @@ impl Queues {
         }
         Ok(match answer {
             ItemAnswer::Put => Restored::Stored,
-            ItemAnswer::Known => Restored::Existing,
+            ItemAnswer::Known(_) => Restored::Existing,
             ItemAnswer::Settled(_) => Restored::Done,
             other => unreachable!("a restore does not answer {other:?}"),
         })

@@ -207,11 +207,12 @@ impl<'a> GroupPut<'a> {
         for (member, entered) in members.iter().zip(entered) {
             // A later item may have been confirmed, and then any daemon confirms this one.
             let Ok(entered) = entered else { return Err(RegisterError::OutcomeUnknown.into()) };
+            let known = (!entered.is_own).then(|| entered.value.ending());
             // Unless the order of the group was raised, a later put could come before the item.
             if raised.is_err() && entered.value.item.is_some_and(|item| item.order > members[0].put.order) {
                 return Err(RegisterError::OutcomeUnknown.into());
             }
-            results.push(Ok(self.putting.counted(member.id.clone(), !entered.is_own)));
+            results.push(Ok(self.putting.counted(member.id.clone(), known)));
         }
         failure
     }

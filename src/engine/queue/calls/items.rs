@@ -214,11 +214,34 @@ impl Queues {
         deadline: Moment,
     ) -> Result<Vec<Result<Edited, QueueError>>, QueueError> {
         let retention = self.options.or_default(queue, deadline).await?.done_retention;
-        let mut states = vec![ItemState::Ready, ItemState::Blocked, ItemState::Delayed, ItemState::Dead];
-        states.extend(even_if_leased.then_some(ItemState::Leased));
-        let change = ItemChange::Purge { states, retention, ending: Ending::Cancelled };
+        let change = cancellation(even_if_leased, retention);
         Ok(Edit { queues: self, queue, change, deadline }.each(ids).await)
     }
+
+    /// Like [`Queues::cancel`], and frees the ids, also of items that were done already.
+    pub async fn cancel_and_forget(
+        &self,
+        queue: &QueueName,
+        ids: Vec<ItemId>,
+        even_if_leased: bool,
+        deadline: Moment,
+    ) -> Vec<Result<Edited, QueueError>> {
+        let edit = |change| Edit { queues: self, queue, change, deadline };
+        let mut results = edit(cancellation(even_if_leased, Duration::ZERO)).each(ids.clone()).await;
+        let was_done = Edited { is_changed: false, state: ItemState::Done };
+        let done = results.iter_mut().zip(ids).filter(|(result, _)| result.as_ref().ok() == Some(&was_done));
+        let (done, ids): (Vec<_>, Vec<_>) = done.unzip();
+        for (result, forgotten) in done.into_iter().zip(edit(ItemChange::Forget).each(ids).await) {
+            *result = forgotten;
+        }
+        results
+    }
+}
+
+fn cancellation(even_if_leased: bool, retention: Duration) -> ItemChange {
+    let mut states = vec![ItemState::Ready, ItemState::Blocked, ItemState::Delayed, ItemState::Dead];
+    states.extend(even_if_leased.then_some(ItemState::Leased));
+    ItemChange::Purge { states, retention, ending: Ending::Cancelled }
 }
 
 fn bytes_of(view: &ItemView) -> usize {

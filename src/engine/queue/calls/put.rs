@@ -7,7 +7,7 @@ use futures::future;
 use super::group_put::GroupPut;
 use super::putting::Putting;
 use crate::queue::item::{name_of, rules};
-use crate::queue::{NewItem, Put, QueueError, Queues};
+use crate::queue::{Ending, NewItem, Put, QueueError, Queues};
 use crate::runtime::Moment;
 use crate::types::ids::{ItemId, QueueName};
 
@@ -57,21 +57,22 @@ impl Queues {
         deadline: Moment,
     ) -> Result<Put, QueueError> {
         let Some(id) = id else { return Err(full) };
-        if self.is_known(queue, &id, deadline).await? { Ok(Put { id, duplicate: true }) } else { Err(full) }
+        let Some(ending) = self.known(queue, &id, deadline).await? else { return Err(full) };
+        Ok(Put { id, duplicate: true, ending })
     }
 
-    /// Whether a put of this id would be a duplicate.
-    pub(super) async fn is_known(
+    /// If a put of this id would be a duplicate: how its item ended.
+    pub(super) async fn known(
         &self,
         queue: &QueueName,
         id: &ItemId,
         deadline: Moment,
-    ) -> Result<bool, QueueError> {
+    ) -> Result<Option<Ending>, QueueError> {
         let read = self.items.registers.read(&name_of(queue, id), deadline).await?;
         // The record of a done item outlasts its retention.
-        let is_known = read.value.item.is_some_and(|item| rules::is_duplicate(&item, &read.ages));
+        let known = read.value.item.filter(|item| rules::is_duplicate(item, &read.ages));
         read.ages.note_wait();
-        Ok(is_known)
+        Ok(known.map(|item| item.ending))
     }
 }
 

@@ -11,7 +11,7 @@ use crate::consensus::register::write_budget::{BudgetGuard, WriteBudgetFull};
 use crate::node::operation::ItemOrder;
 use crate::queue::delivery::{Handoff, HandoffGuard, OwnItem};
 use crate::queue::item::{ItemAnswer, ItemChange, PutItem, name_of};
-use crate::queue::{ItemContent, NewItem, Put, QueueError, QueueOptions, Queues};
+use crate::queue::{Ending, ItemContent, NewItem, Put, QueueError, QueueOptions, Queues};
 use crate::runtime::Moment;
 use crate::types::ids::{ItemId, QueueName};
 use crate::types::token::{Ballot, Token};
@@ -135,17 +135,16 @@ impl Putting<'_> {
             result = Box::pin(self.repeat(&id, put.order, ItemChange::Put(put))).await;
         }
         let answer = result?.answer;
-        let duplicate = answer == ItemAnswer::Known;
-        Ok(FinishedPut {
-            put: self.counted(id, duplicate),
-            ready: (answer == ItemAnswer::Put).then_some(ready),
-        })
+        let known = if let ItemAnswer::Known(ending) = answer { Some(ending) } else { None };
+        Ok(FinishedPut { put: self.counted(id, known), ready: (answer == ItemAnswer::Put).then_some(ready) })
     }
 
-    pub fn counted(&self, id: ItemId, duplicate: bool) -> Put {
+    /// `known` is the ending of the item that had the id already, if one had.
+    pub fn counted(&self, id: ItemId, known: Option<Ending>) -> Put {
         let meter = self.queues.items.meter();
+        let duplicate = known.is_some();
         if duplicate { &meter.duplicates } else { &meter.put }.inc();
-        Put { id, duplicate }
+        Put { id, duplicate, ending: known.unwrap_or_default() }
     }
 
     /// Repeats a put whose outcome is unknown: the stored item shows whether it came from this call. No attempt

@@ -34,9 +34,8 @@ impl Queues {
         if items + added > max {
             // Without a retention, the ack makes its own id unknown.
             named.retain(|id| Some(*id) != leaving || !options.done_retention.is_zero());
-            let known =
-                future::try_join_all(named.iter().map(|id| self.is_known(queue, id, deadline))).await?;
-            added = added.saturating_sub(known.into_iter().map(u64::from).sum());
+            let known = future::try_join_all(named.iter().map(|id| self.known(queue, id, deadline))).await?;
+            added = added.saturating_sub(known.into_iter().flatten().count() as u64);
         }
         let fits = added == 0 || items + added <= max;
         fits.then_some(()).ok_or_else(|| QueueError::QueueFull { queue: queue.clone(), items, max })
@@ -63,12 +62,13 @@ impl Queues {
             self.items.change(queue, id, self.redemption(ticket, item, order), deadline).await?;
         guard.disarm();
         self.items.meter().put.add((answer == ItemAnswer::Put).into());
-        self.items.meter().duplicates.add((answer == ItemAnswer::Known).into());
+        let is_known = matches!(answer, ItemAnswer::Known(_));
+        self.items.meter().duplicates.add(is_known.into());
         if content.group.is_none() && answer == ItemAnswer::Put {
             self.wait_queues.note_ready(queue, id, content, order, *delay);
         }
         self.heads.pass_on(queue, work, deadline).await;
-        Ok((answer != ItemAnswer::NotReady).then_some(answer == ItemAnswer::Known))
+        Ok((answer != ItemAnswer::NotReady).then_some(is_known))
     }
 
     /// Removes the ticket of a put that will not happen. The id may have an item whose turn has ended.

@@ -139,8 +139,8 @@ pub enum Delay {
 pub enum ItemAnswer {
     /// This change put the item.
     Put,
-    /// The id was known, so nothing was put.
-    Known,
+    /// The id was known, so nothing was put. Says how the item ended, if it is done.
+    Known(Ending),
     /// The item is leased. For a put with a lease this change also put the item.
     Leased(Box<Item>),
     /// The item had used up its attempts and is dead now.
@@ -261,7 +261,7 @@ impl Kind for ItemKind {
             ItemAnswer::Leased(item) => item.state.timer().map_or(Duration::ZERO, |timer| timer.length()),
             ItemAnswer::Extended(length) => *length,
             ItemAnswer::Put
-            | ItemAnswer::Known
+            | ItemAnswer::Known(_)
             | ItemAnswer::Buried
             | ItemAnswer::NotReady
             | ItemAnswer::Expired
@@ -611,7 +611,7 @@ fn with_lease(
 
 fn apply_put(put: &PutItem, old: &ItemValue, attempt: &Attempt<'_>) -> ItemVerdict {
     if let Some(is_own) = put::known(put, old, attempt) {
-        return Verdict::Unchanged(if is_own { ItemAnswer::Put } else { ItemAnswer::Known });
+        return Verdict::Unchanged(if is_own { ItemAnswer::Put } else { ItemAnswer::Known(old.ending()) });
     }
     let item = put::new_item(put, old, attempt);
     match put.lease.clone() {
@@ -624,7 +624,7 @@ fn apply_restore(backup: &ItemBackup, old: &ItemValue, attempt: &Attempt<'_>) ->
     let ItemBackup { view, order } = backup;
     if let Some(known) = old.item.as_ref().filter(|item| rules::is_duplicate(item, attempt.ages)) {
         if old.alive().is_some() || view.state == ItemState::Done {
-            return Verdict::Unchanged(ItemAnswer::Known);
+            return Verdict::Unchanged(ItemAnswer::Known(known.ending));
         }
         if !known.is_discarded() {
             return Verdict::Unchanged(ItemAnswer::Settled(Settled::AlreadyDone(known.ending)));

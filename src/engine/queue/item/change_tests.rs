@@ -17,6 +17,7 @@ use crate::types::index_set::IndexSet;
 use crate::types::quorum::ClusterSize;
 use crate::types::token::{Ballot, Token};
 
+const KNOWN: ItemAnswer = ItemAnswer::Known(Ending::Unknown);
 /// The token of the attempt under test. The old values were written under lower ones.
 const NOW: u64 = 100;
 /// The length of all timers, in seconds.
@@ -151,11 +152,11 @@ fn put_is_idempotent_while_id_is_remembered() {
     let forgotten = some(item(StoredState::Done(None)));
     for (old, held_s, answer, state) in [
         (ItemValue::default(), 0, ItemAnswer::Put, "ready"),
-        (ready(), 99, ItemAnswer::Known, "ready"),
-        (delayed(), 99, ItemAnswer::Known, "delayed"),
-        (leased(), 99, ItemAnswer::Known, "leased"),
-        (dead(), 99, ItemAnswer::Known, "dead"),
-        (done(), LENGTH, ItemAnswer::Known, "done"),
+        (ready(), 99, KNOWN, "ready"),
+        (delayed(), 99, KNOWN, "delayed"),
+        (leased(), 99, KNOWN, "leased"),
+        (dead(), 99, KNOWN, "dead"),
+        (done(), LENGTH, KNOWN, "done"),
         (done(), LENGTH + 1, ItemAnswer::Put, "ready"),
         (forgotten, 0, ItemAnswer::Put, "ready"),
     ] {
@@ -171,7 +172,7 @@ fn put_is_idempotent_while_id_is_remembered() {
     // Another daemon may have drawn the same token.
     let ItemChange::Put(own) = put(3, 0) else { unreachable!() };
     let other = ItemChange::Put(PutItem { put_by: ProposerId(2), ..own });
-    assert_eq!(apply(&other, &ready(), 0).1, ItemAnswer::Known);
+    assert_eq!(apply(&other, &ready(), 0).1, KNOWN);
 }
 
 #[test]
@@ -184,7 +185,7 @@ fn put_with_lease_equals_put_then_lease() {
     }
     for old in [ready(), delayed(), leased(), dead(), done()] {
         let (new, answer, _) = apply(&put_leased(NOW), &old, LENGTH);
-        assert_eq!((new, answer), (old, ItemAnswer::Known));
+        assert_eq!((new, answer), (old, KNOWN));
     }
 }
 
@@ -385,11 +386,11 @@ fn restore_replaces_only_items_that_were_discarded_or_forgotten() {
     for (old, held_s, backup, answer) in [
         (purged.clone(), 0, ready(), ItemAnswer::Put),
         (purged_by_earlier_version, 0, ready(), ItemAnswer::Put),
-        (purged, 0, done(), ItemAnswer::Known),
+        (purged, 0, done(), ItemAnswer::Known(Ending::Purged)),
         (done(), 0, ready(), ItemAnswer::Settled(Settled::AlreadyDone(Ending::Unknown))),
-        (done(), 0, done(), ItemAnswer::Known),
+        (done(), 0, done(), KNOWN),
         (done(), LENGTH + 1, ready(), ItemAnswer::Put),
-        (dead(), 0, ready(), ItemAnswer::Known),
+        (dead(), 0, ready(), KNOWN),
     ] {
         let (new, found, is_changed) = apply(&restore(backup), &old, held_s);
         assert_eq!((&found, is_changed), (&answer, answer == ItemAnswer::Put), "{old:?}");

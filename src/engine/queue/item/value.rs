@@ -315,6 +315,11 @@ impl ItemValue {
         self.item.as_ref().filter(|item| !matches!(item.state, StoredState::Done(_)))
     }
 
+    /// How the item ended, if it is done.
+    pub fn ending(&self) -> Ending {
+        self.item.as_ref().map_or(Ending::Unknown, |item| item.ending)
+    }
+
     /// When the item is removed if no consumer gets it. Dead items stay, so that operators see them.
     pub fn expiry(&self) -> Option<&Timer> {
         let item = self.alive().filter(|item| item.state != StoredState::Dead)?;

@@ -288,8 +288,8 @@ fn ticket_puts_its_item_once() {
         nor with other tickets | - t1.1 t2 c1     | redeem t1             | same                  | NotReady
         a repeat does nothing  | - t1             | redeem t1, redeem t1  | ready new             | NotReady
         nor to a forgotten id  | forgotten        | redeem t1             | same                  | NotReady
-        a known id is not put  | leased t1        | redeem t1             | leased                | Known
-        nor is the acked id    | done t1 c1       | redeem t1             | done c1               | Known
+        a known id is not put  | leased t1        | redeem t1             | leased                | Known(Unknown)
+        nor is the acked id    | done t1 c1       | redeem t1             | done c1               | Known(Unknown)
         an expired id is put   | done! result t1  | redeem t1             | ready new             | Put
         a discard puts nothing | - t1             | discard t1, redeem t1 | -                     | NotReady
         and spares the others  | ready t1 t1.1 t2 | discard t1            | ready t1.1 t2         | -
@@ -486,7 +486,7 @@ fn import_stores_what_the_cluster_lacks() {
         it had the turn     | -           | restore leased=5 group  | ready new blocked=100     | Put, advance
         dead is not blocked | -           | restore dead group      | dead new left             | Put
         tickets stay        | - t1        | restore ready           | ready new t1              | Put
-        the cluster has it  | leased      | restore ready           | same                      | Known
+        the cluster has it  | leased      | restore ready           | same                      | Known(Unknown)
         acked since         | done        | restore ready           | same                      | AlreadyDone(Unknown)
         purged since        | done purged | restore ready           | ready new                 | Put
     ";

@@ -59,22 +59,52 @@ pub(super) fn expression_problem(expression: &str) -> String {
 
 /// For an expression that does not have five fields.
 fn count_problem(words: &[&str]) -> String {
-    let valid = |start: usize| {
-        let five = words.get(start..start + 5)?.join(" ");
-        CronTimes::parse(&five).is_ok().then_some(five)
-    };
     let joined = words.join(" ").replace(", ", ",").replace(" ,", ",");
     if joined.split(' ').count() == 5 && CronTimes::parse(&joined).is_ok() {
         return format!("has a space in a list: write {joined:?}");
     }
-    let is_field = |word: &str| word.starts_with(['*', '?']) || FIELDS[4].accepts(word);
-    let has_seconds = words.get(5).is_some_and(|word| is_field(word));
-    let advice = match (valid(1).filter(|_| has_seconds), valid(0)) {
-        (Some(five), _) => format!("without seconds or year, write {five:?}; for seconds, set `every`"),
-        (None, Some(five)) => format!("without the rest, write {five:?}"),
-        (None, None) => "for 3:00 each day, write \"0 3 * * *\"".to_owned(),
+    format!("must have five fields ({FIVE_FIELDS}), not {}: {}", words.len(), longer_advice(words))
+}
+
+/// Names five fields only if they mean the same as the input, whichever scheduler that comes from.
+fn longer_advice(words: &[&str]) -> String {
+    let valid = |five: &[&str]| Some(five.join(" ")).filter(|five| CronTimes::parse(five).is_ok());
+    let is_field = |word: &str| {
+        word.starts_with(|c: char| c.is_ascii_digit() || "*?".contains(c)) || FIELDS[4].accepts(word)
     };
-    format!("must have five fields ({FIVE_FIELDS}), not {}: {advice}", words.len())
+    let example = || "for 3:00 each day, write \"0 3 * * *\"".to_owned();
+    let (second, five, year) = match *words {
+        // A line of a crontab.
+        [_, _, _, _, _, command, ..] if !is_field(command) => {
+            return valid(&words[..5])
+                .map_or_else(example, |five| format!("without the rest, write {five:?}"));
+        }
+        // EventBridge has no seconds, and always a question mark for the day or the weekday.
+        [_, _, day, _, weekday, year]
+            if day == "?" || weekday == "?" || year.parse().is_ok_and(|year: u32| year > 7) =>
+        {
+            ("0", &words[..5], year)
+        }
+        [second, _, _, _, _, _] => (second, &words[1..], "*"),
+        [second, _, _, _, _, _, year] => (second, &words[1..6], year),
+        _ => return example(),
+    };
+    let (day, weekday) = (five[2], five[4]);
+    let has_numbers =
+        |entry: &str| entry.split('#').next().is_some_and(|days| days.contains(|c: char| c.is_ascii_digit()));
+    let difference = if second.parse() != Ok(0) {
+        "cron has no seconds; for an interval, set `every`"
+    } else if year != "*" {
+        "cron has no years"
+    } else if weekday.split(',').any(has_numbers) {
+        "remove seconds and year, and write the weekdays as names, such as MON-FRI: Sunday is 0 here, and 1 in \
+         Quartz and EventBridge"
+    } else if !needs_both_days(day, weekday) {
+        "remove seconds and year; with both a day and a weekday, cron runs if either matches"
+    } else {
+        return valid(five).map_or_else(example, |five| format!("without seconds or year, write {five:?}"));
+    };
+    difference.to_owned()
 }
 
 impl Field {

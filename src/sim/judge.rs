@@ -17,7 +17,7 @@ use crate::invariants::watches::WatchRecords;
 use crate::invariants::{self, ClientEvent, Invariant, Leasable};
 use crate::world::World;
 use crate::world::daemon::TTL_MAX;
-use majorityd_engine::runtime::{Moment, tiny_limits};
+use majorityd_engine::runtime::Moment;
 
 /// Most steps for the history of one cell or key. A typical history takes a thousand.
 pub const CELL_STEPS_MAX: u64 = 2_000_000;
@@ -158,7 +158,6 @@ impl Judge {
             grants: self.grants.load(Ordering::Relaxed),
             cells: self.cells.lock().clone(),
             keys: self.keys.lock().clone(),
-            entries_max: tiny_limits::capacity(usize::MAX),
             queues: self.queues(|notes| notes.clone()),
         }
     }
@@ -177,8 +176,6 @@ pub struct RunReport {
     pub cells: CellHistory,
     /// Recorded calls for keys.
     pub keys: KeyHistory,
-    /// The length to which the run has shortened lists.
-    pub entries_max: usize,
     /// Recorded calls for queue items.
     pub queues: QueueNotes,
 }

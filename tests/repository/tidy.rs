@@ -28,7 +28,7 @@ const ENGINE: Modules = &[
     ("consensus", &[&["counters", "node", "runtime", "types"]]),
     ("extension", &[&["runtime"]]),
     ("lock", &[REGISTERS]),
-    ("kv", &[REGISTERS]),
+    ("kv", &[REGISTERS, &["lock::change"]]),
     ("queue", &[REGISTERS]),
     ("workflow", &[REGISTERS, &["kv", "queue"]]),
     ("backup", &[REGISTERS, &["kv", "lock", "queue", "workflow"]]),

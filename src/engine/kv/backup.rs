@@ -26,7 +26,8 @@ impl Keys {
             registers.preview(&KeyChange::Redeem(ticket, write), value, &read.ages)
         });
         let entry = value.entry(&read.ages).filter(|_| !value.has_expired(&read.ages));
-        Ok((entry.map(|entry| KeyBackup { entry, fences: value.fences }), value.tickets))
+        let floor = value.floor.map(|floor| floor.token);
+        Ok((entry.map(|entry| KeyBackup { entry, fences: value.fences, floor }), value.tickets))
     }
 
     pub(crate) async fn import(
@@ -44,7 +45,9 @@ impl Keys {
         match self.core.registers.change_above(key.as_str(), change, version, deadline).await?.answer {
             KeyAnswer::Written(_) => Ok(Restored::Stored),
             KeyAnswer::Refused(_) => Ok(Restored::Existing),
-            KeyAnswer::Read(_) | KeyAnswer::Forgotten => unreachable!("a restore is written or refused"),
+            KeyAnswer::Read(_) | KeyAnswer::Forgotten | KeyAnswer::Needs(_) => {
+                unreachable!("a restore is written or refused")
+            }
         }
     }
 }

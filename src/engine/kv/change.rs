@@ -3,19 +3,22 @@
 //!
 //! Every change first removes what has expired, in the same step: a key is only reported as absent
 //! if the nodes have agreed on that. Then a write checks, in this order, whether its request id is
-//! known or may have been forgotten, its fence, and its precondition.
+//! known or may have been forgotten, its fence, and its precondition. Where the key has forgotten something that
+//! other registers know, it answers with its [`Needs`].
 
 use std::time::Duration;
 
 use bytes::Bytes;
 
-use super::value::{CompletedRequest, Expiry, KeyBackup, KeyValue, Stored, StoredResult};
-use super::{Entry, Fence, Mutation, Precondition, Write, WriteResult, Written, requests, rules};
+use super::value::{
+    CompletedRequest, Expiry, FenceFloor, KeyBackup, KeyValue, PlainIds, Stored, StoredResult,
+};
+use super::{Entry, Mutation, Precondition, Write, WriteResult, Written, fences, plain_ids, requests, rules};
 use crate::consensus::register::{Attempt, Kind, MemoryNeed, Publish, Verdict};
 use crate::node::operation::{Record, Stamp};
 use crate::runtime::mutant;
 use crate::types::duration::millis;
-use crate::types::kind::{KEY_HISTORY_STAMPS, KIND_KEY};
+use crate::types::kind::{EXPORT_PREFIX, KEY_HISTORY_STAMPS, KIND_KEY};
 use crate::types::limits;
 use crate::types::ticket::Ticket;
 use crate::types::token::{Ballot, Token};
@@ -40,8 +43,10 @@ pub enum KeyChange {
     Get,
     /// Change the value.
     Write(Mutation),
-    /// The daemon's own repeat of a write, which it has first sent under this token.
-    WriteAgain(Mutation, Token),
+    /// The daemon's own repeat of a write, after an unknown outcome or after it has met the key's [`Needs`].
+    WriteAgain(Mutation, WriteProgress),
+    /// Keep a request of another key for [`limits::REQUESTS_KEPT`]. Answers like a read.
+    Archive(CompletedRequest),
     /// Remove what has expired. Background work sends this for keys that no client reads.
     Tidy,
     /// Add a ticket, unless the write would be refused now. Answers like a read otherwise.
@@ -60,6 +65,32 @@ pub enum KeyChange {
     },
 }
 
+/// What a daemon has done for a write so far.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct WriteProgress {
+    /// The token of the first accept whose outcome is unknown.
+    pub first: Option<Token>,
+    /// The plain ids up to this serial are in the archive.
+    pub archived: u64,
+    /// The id of the write is not among those up to this serial.
+    pub looked_up: u64,
+    /// The lock has confirmed the fence when [`FenceFloor::writes`] was at least this.
+    pub confirmed_at: Option<u64>,
+    /// The lock has not confirmed the fence. This was [`FenceFloor::token`].
+    pub denied: Option<Token>,
+}
+
+/// What the daemon has to do before the key can decide on a write.
+#[derive(Clone, Debug, PartialEq)]
+pub struct Needs {
+    /// Store these requests in the archive. Each has its serial.
+    pub archive: Vec<(u64, CompletedRequest)>,
+    /// Look for the write's id in the archive. If it is not there, this is [`WriteProgress::looked_up`].
+    pub look_up: Option<u64>,
+    /// Let the lock confirm the fence.
+    pub confirm: Option<FenceFloor>,
+}
+
 /// The answer to a [`KeyChange`].
 #[derive(Clone, Debug, PartialEq)]
 pub enum KeyAnswer {
@@ -71,6 +102,8 @@ pub enum KeyAnswer {
     Refused(WriteRefusal),
     /// The write was not done now, but the key can't tell whether an earlier copy of it was.
     Forgotten,
+    /// The write was not done yet.
+    Needs(Box<Needs>),
 }
 
 /// The answer to a read.
@@ -96,6 +129,8 @@ pub enum WriteRefusal {
     /// The fencing token is out of date. The highest token of the lock that the key was written
     /// under.
     Fenced(Token),
+    /// The key may have forgotten a higher token of the lock, up to this one, and the lock has not confirmed the fence.
+    Unconfirmed(Token),
     /// The request id was used for a different request.
     RequestIdReused,
 }
@@ -138,8 +173,14 @@ impl Kind for KeyKind {
                     (current, KeyAnswer::Refused(refused))
                 }
             }
-            KeyChange::Write(mutation) => with_write(mutation, None, current, attempt),
-            KeyChange::WriteAgain(mutation, first) => with_write(mutation, Some(*first), current, attempt),
+            KeyChange::Write(mutation) => with_write(mutation, WriteProgress::default(), current, attempt),
+            KeyChange::WriteAgain(mutation, progress) => with_write(mutation, *progress, current, attempt),
+            KeyChange::Archive(request) => {
+                if current.requests.is_empty() {
+                    requests::keep_alone(&mut current, request.clone(), attempt);
+                }
+                with_reading(current, attempt)
+            }
             KeyChange::Stage(ticket, write) => match carry_out(write, &mut current.clone(), attempt) {
                 Ok(_) => {
                     current.tickets.push(*ticket);
@@ -164,7 +205,8 @@ impl Kind for KeyKind {
     }
 
     fn is_soft(change: &KeyChange) -> bool {
-        Self::is_read(change)
+        // Several daemons archive the same request.
+        Self::is_read(change) || matches!(change, KeyChange::Archive(_))
     }
 
     fn is_read(change: &KeyChange) -> bool {
@@ -183,9 +225,16 @@ impl Kind for KeyKind {
         value.has_content()
     }
 
+    /// A record of the archive is written once.
+    fn is_final(value: &KeyValue) -> bool {
+        value.writes == 0 && value.requests.len() == 1
+    }
+
     fn need(name: &str, change: &KeyChange, old: &KeyValue, new: &KeyValue) -> MemoryNeed {
         match (change, length(new) > length(old)) {
             (KeyChange::Stage(..) | KeyChange::Redeem(..), _) => MemoryNeed::Admitted,
+            // Full servers need a backup more than others.
+            _ if name.starts_with(EXPORT_PREFIX) => MemoryNeed::Admitted,
             (KeyChange::Write(_) | KeyChange::WriteAgain(..), true) if is_of_once(name, new) => {
                 MemoryNeed::OnceKey.only_if(!old.has_content())
             }
@@ -195,17 +244,18 @@ impl Kind for KeyKind {
         }
     }
 
-    /// The key of `once` is none, because its job has run.
+    /// The key of `once` is none, because its job has run. Nor is that of an export.
     fn is_addition(name: &str, change: &KeyChange, _: &KeyValue, new: &KeyValue) -> bool {
         match change {
             KeyChange::Write(mutation) | KeyChange::WriteAgain(mutation, _) => match mutation.write {
-                Write::Set { .. } => !is_of_once(name, new),
+                Write::Set { .. } => !is_of_once(name, new) && !name.starts_with(EXPORT_PREFIX),
                 Write::Increment { .. } => true,
                 Write::Delete { .. } | Write::Touch { .. } => false,
             },
             KeyChange::Restore { .. } => true,
             KeyChange::Get
             | KeyChange::Tidy
+            | KeyChange::Archive(_)
             | KeyChange::Stage(..)
             | KeyChange::Redeem(..)
             | KeyChange::Discard(_) => false,
@@ -251,7 +301,7 @@ fn redeemed(
     if !ticket.redeem(&mut current.tickets) {
         return with_reading(current, attempt);
     }
-    let (mut new, answer) = with_write(&write.clone().into(), None, current, attempt);
+    let (mut new, answer) = with_write(&write.clone().into(), WriteProgress::default(), current, attempt);
     new.tickets.extend(matches!(answer, KeyAnswer::Refused(_)).then_some(ticket.left_out()));
     (new, answer)
 }
@@ -261,15 +311,21 @@ fn with_reading(value: KeyValue, attempt: &Attempt<'_>) -> (KeyValue, KeyAnswer)
     (value, answer)
 }
 
-/// `first` is that of [`KeyChange::WriteAgain`].
 fn with_write(
     mutation: &Mutation,
-    first: Option<Token>,
+    progress: WriteProgress,
     mut value: KeyValue,
     attempt: &Attempt<'_>,
 ) -> (KeyValue, KeyAnswer) {
     if let Some(answer) = first_answer(mutation, &value) {
         return (value, answer);
+    }
+    if progress.archived <= value.plain.last {
+        value.plain.archived = value.plain.archived.max(progress.archived);
+    }
+    // Before the admission, because a repeat that comes back would find its own pin.
+    if let Some(needs) = needs(mutation, progress, &mut value, attempt) {
+        return (value, KeyAnswer::Needs(Box::new(needs)));
     }
     mutant!(
         RefusalBeforeAdmission,
@@ -277,13 +333,41 @@ fn with_write(
             return (value, KeyAnswer::Refused(refused));
         }
     );
-    if !requests::admit(&mut value, mutation, first) {
+    if !requests::admit(&mut value, mutation, progress.first) {
         return (value, KeyAnswer::Forgotten);
+    }
+    if let Some(floor) = progress.denied {
+        return (value, KeyAnswer::Refused(WriteRefusal::Unconfirmed(floor)));
     }
     match write(mutation, &value, attempt) {
         Ok((new, written)) => (new, KeyAnswer::Written(written)),
         Err(refused) => (value, KeyAnswer::Refused(refused)),
     }
+}
+
+fn needs(
+    mutation: &Mutation,
+    progress: WriteProgress,
+    value: &mut KeyValue,
+    attempt: &Attempt<'_>,
+) -> Option<Needs> {
+    let mut archive = Vec::new();
+    if mutation.request.is_some_and(|id| requests::would_push_out(value, id)) {
+        // A stored list may be full without serials.
+        plain_ids::begin_serials(value, attempt.token());
+        archive = plain_ids::unarchived(value);
+    }
+    let is_plain = mutation.request.is_some_and(|id| id.numbered().is_none());
+    let may_be_archived = is_plain && plain_ids::pushed_out(value) > progress.looked_up;
+    let fence = mutation.fence.as_ref().filter(|_| progress.denied.is_none());
+    let doubt = |confirmed_at| fences::doubt(value, fence?, confirmed_at);
+    if archive.is_empty() && !may_be_archived && doubt(progress.confirmed_at).is_none() {
+        return None;
+    }
+    // Earlier answers may be out of date by the next round, so the daemon gets them anew.
+    let has_archive = plain_ids::pushed_out(value) > 0 || !archive.is_empty();
+    let look_up = (is_plain && has_archive).then(|| plain_ids::horizon(value));
+    Some(Needs { archive, look_up, confirm: doubt(None) })
 }
 
 /// The value without anything that has expired.
@@ -295,10 +379,12 @@ fn without_expired(old: &KeyValue, attempt: &Attempt<'_>) -> KeyValue {
     if rules::have_requests_expired(&value, attempt.ages) {
         value.requests.clear();
         value.requests_stamp = None;
+        value.plain = PlainIds::default();
     }
     requests::rotate(&mut value, attempt);
     if rules::have_fences_expired(&value, attempt.ages) {
         value.fences.clear();
+        value.floor = None;
         value.fences_stamp = None;
     }
     value
@@ -309,7 +395,8 @@ fn remove(value: &mut KeyValue, attempt: &Attempt<'_>) {
     value.stored = None;
     count_write(value, attempt);
     mutant!(FencesGoWithValue, value.fences.clear());
-    value.fences_stamp = (!value.fences.is_empty()).then(|| stamp(FENCES_STAMP, attempt));
+    value.fences_stamp =
+        (!value.fences.is_empty() || value.floor.is_some()).then(|| stamp(FENCES_STAMP, attempt));
 }
 
 /// Replaces the value.
@@ -319,15 +406,12 @@ fn store(value: &mut KeyValue, data: Bytes, expiry: Option<Expiry>, attempt: &At
     count_write(value, attempt);
 }
 
-/// The key with an exported value. Of two fences of a lock the higher one stays.
+/// The key with an exported value.
 fn restored(backup: &KeyBackup, mut value: KeyValue, attempt: &Attempt<'_>) -> KeyValue {
     let expiry =
         backup.entry.remaining.map(|ttl| Expiry { stamp: stamp(EXPIRY_STAMP, attempt), ttl_ms: millis(ttl) });
     store(&mut value, backup.entry.data.clone(), expiry, attempt);
-    let own = std::mem::take(&mut value.fences);
-    for (lock, token) in backup.fences.iter().chain(&own) {
-        note_fence(lock, *token, &mut value, attempt);
-    }
+    fences::restore(&mut value, backup, attempt.token());
     value
 }
 
@@ -342,11 +426,14 @@ fn write(
     old: &KeyValue,
     attempt: &Attempt<'_>,
 ) -> Result<(KeyValue, Written), WriteRefusal> {
-    check_fence(mutation.fence.as_ref(), old)?;
+    if let Some(highest) = mutation.fence.as_ref().and_then(|fence| fences::later_holder(old, fence)) {
+        return Err(WriteRefusal::Fenced(highest));
+    }
     let mut new = old.clone();
     let result = carry_out(&mutation.write, &mut new, attempt)?;
     if let Some(fence) = &mutation.fence {
-        note_fence(fence.lock.as_str(), fence.token, &mut new, attempt);
+        fences::note(&mut new, fence.lock.as_str(), fence.token, attempt.token());
+        new.fences_stamp = new.stored.is_none().then(|| stamp(FENCES_STAMP, attempt));
     }
     // A request is remembered also if it had nothing to do.
     let request = mutation.request;
@@ -361,7 +448,7 @@ fn write(
 }
 
 /// The answer to a request whose id the key remembers.
-fn first_answer(mutation: &Mutation, old: &KeyValue) -> Option<KeyAnswer> {
+pub(super) fn first_answer(mutation: &Mutation, old: &KeyValue) -> Option<KeyAnswer> {
     let request = rules::find_request(old, mutation.request?)?;
     // Fingerprints are short, so a malicious client can find two requests with the same one.
     Some(if request.fingerprint == fingerprint(mutation) && answers(request.result, &mutation.write) {
@@ -380,30 +467,6 @@ fn answers(result: StoredResult, write: &Write) -> bool {
             | (StoredResult::Counted(..), Write::Increment { .. })
             | (StoredResult::Touched(..), Write::Touch { .. })
     )
-}
-
-/// Refuses a write by an earlier holder of the lock.
-fn check_fence(fence: Option<&Fence>, old: &KeyValue) -> Result<(), WriteRefusal> {
-    let Some(fence) = fence else { return Ok(()) };
-    match old.fences.iter().find(|(lock, _)| lock == fence.lock.as_str()) {
-        Some((_, highest)) if rules::is_fenced_off(fence.token, *highest) => {
-            Err(WriteRefusal::Fenced(*highest))
-        }
-        Some(_) | None => Ok(()),
-    }
-}
-
-/// Remembers the token. The latest fence is the last one. If there are too many, the first goes: no
-/// client has written under that lock for longest.
-fn note_fence(lock: &str, token: Token, new: &mut KeyValue, attempt: &Attempt<'_>) {
-    let known = new.fences.iter().position(|(known, _)| known == lock);
-    let highest = known.map_or(Token::ZERO, |at| new.fences.remove(at).1);
-    new.fences.push((lock.to_owned(), token.max(highest)));
-    let surplus = new.fences.len().saturating_sub(limits::FENCES_MAX);
-    new.fences.drain(..surplus);
-    if new.stored.is_none() {
-        new.fences_stamp = Some(stamp(FENCES_STAMP, attempt));
-    }
 }
 
 fn carry_out(write: &Write, new: &mut KeyValue, attempt: &Attempt<'_>) -> Result<WriteResult, WriteRefusal> {

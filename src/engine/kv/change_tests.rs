@@ -11,7 +11,7 @@ use super::{Entry, Fence, Mutation, Precondition, Write, WriteResult, Written};
 use crate::consensus::register::stored::record_of;
 use crate::consensus::register::{Ages, Attempt, Kind, Verdict};
 use crate::node::operation::{Record, Stamp};
-use crate::types::ids::{LockName, ProposerId, RequestId};
+use crate::types::ids::{LockName, NumberedId, ProposerId, RequestId};
 use crate::types::limits;
 use crate::types::quorum::ClusterSize;
 use crate::types::token::{Ballot, Token};
@@ -105,7 +105,7 @@ fn result(answer: KeyAnswer) -> Result<WriteResult, WriteRefusal> {
         KeyAnswer::Written(written) => Ok(written.result),
         KeyAnswer::Refused(refused) => Err(refused),
         KeyAnswer::Read(reading) => panic!("a write was expected: {reading:?}"),
-        KeyAnswer::Forgotten => panic!("no request is forgotten here"),
+        KeyAnswer::Forgotten | KeyAnswer::Needs(_) => panic!("nothing is forgotten here"),
     }
 }
 
@@ -293,6 +293,7 @@ fn refused_requests_are_not_remembered() {
 
 #[test]
 fn last_requests_are_remembered_until_they_expire() {
+    let request = |caller| RequestId::from(NumberedId { caller, number: 1 });
     let mutation = |number| Mutation { request: Some(request(number)), ..increment(1).into() };
     let mut value = KeyValue::default();
     for number in 0..=limits::REQUESTS_MAX as u64 {
@@ -379,7 +380,11 @@ fn fences_of_the_latest_locks_are_kept() {
             "lock {lock}"
         );
     }
-    assert!(result(apply(by(1, 6), &value, 0).1).is_ok(), "its fence is forgotten");
+    assert!(matches!(apply(by(1, 6), &value, 0).1, KeyAnswer::Needs(_)), "its fence is forgotten");
+    assert!(result(apply(by(1, 8), &value, 0).1).is_ok(), "no forgotten token is that high");
+    // Earlier versions stored no floor.
+    let stored = record_of::<KeyKind>(ballot(NOW), &KeyValue { floor: None, ..value });
+    assert!(matches!(apply(by(1, 6), &KeyKind::decode(&stored).unwrap(), 0).1, KeyAnswer::Needs(_)));
 }
 
 #[test]

@@ -6,13 +6,16 @@ use std::time::Duration;
 use futures::future;
 
 use super::KvError;
+use super::archive::RequestArchive;
 use super::change::{KeyAnswer, KeyChange, KeyKind, KeyReading};
 use super::watchers::KeyWatchers;
 use crate::consensus::Cluster;
-use crate::consensus::register::{RegisterError, Registers, WriteBudget};
+use crate::consensus::register::{Names, RegisterError, Registers, WriteBudget};
+use crate::lock::change::LockKind;
 use crate::runtime::shutdown::Shutdown;
 use crate::runtime::{Moment, Runtime};
 use crate::types::ids::Key;
+use crate::types::kind::AFTER_HIDDEN_KEYS;
 use crate::types::limits;
 use crate::types::memory::MemoryBudget;
 
@@ -40,6 +43,9 @@ impl Default for KeySettings {
 /// The state that all calls about keys share.
 pub(super) struct KeyCore {
     pub registers: Registers<KeyKind>,
+    pub archive: RequestArchive,
+    /// Only read, to confirm fences.
+    pub locks: Registers<LockKind>,
     pub settings: KeySettings,
     /// The watches of this daemon.
     pub watchers: KeyWatchers,
@@ -59,8 +65,11 @@ pub(super) fn next_step(readings: &[(Key, KeyReading)], most: usize) -> usize {
 
 impl KeyCore {
     pub fn new(cluster: Arc<Cluster>, settings: KeySettings) -> Self {
+        let registers = Registers::new(cluster.clone(), settings.patience);
         Self {
-            registers: Registers::new(cluster, settings.patience),
+            archive: RequestArchive::new(registers.clone()),
+            registers,
+            locks: Registers::new(cluster, settings.patience),
             settings,
             watchers: KeyWatchers::default(),
             writes: WriteBudget::new(settings.writes_bytes_max),
@@ -88,7 +97,10 @@ impl KeyCore {
             match self.registers.query(key.as_str(), KeyChange::Get, deadline).await {
                 Ok(committed) => match committed.answer {
                     KeyAnswer::Read(reading) => return Ok(reading),
-                    KeyAnswer::Written(_) | KeyAnswer::Refused(_) | KeyAnswer::Forgotten => {
+                    KeyAnswer::Written(_)
+                    | KeyAnswer::Refused(_)
+                    | KeyAnswer::Forgotten
+                    | KeyAnswer::Needs(_) => {
                         unreachable!("Get is answered with Read")
                     }
                 },
@@ -102,6 +114,18 @@ impl KeyCore {
                 Err(error) => return Err(error),
             }
         }
+    }
+
+    /// The next names of clients' keys, from the indexes.
+    pub async fn names(
+        &self,
+        prefix: &str,
+        after: &str,
+        limit: usize,
+        deadline: Moment,
+    ) -> Result<Names, RegisterError> {
+        let after = if prefix.is_empty() { after.max(AFTER_HIDDEN_KEYS) } else { after };
+        self.registers.list(prefix, after, limit, deadline).await
     }
 
     /// Reads several keys at the same time. Leaves out names that are not valid.

@@ -52,6 +52,21 @@ pub enum KvError {
         /// The highest token that the key was written under.
         highest: Token,
     },
+    /// The key may have forgotten a higher token of the lock, and the lock does not confirm this one. Nothing happened.
+    #[error(
+        "token {token} of lock {lock} is out of date: the lock no longer has it, and a later holder may have written \
+         {key}; nothing happened"
+    )]
+    Unconfirmed {
+        /// The key.
+        key: Key,
+        /// The lock.
+        lock: LockName,
+        /// The token that the caller gave.
+        token: Token,
+        /// The highest token that the key has forgotten, of any lock.
+        floor: Token,
+    },
     /// The request id was used for a different request. Nothing happened.
     #[error("the request_id was already used for a different request to {key}; nothing happened")]
     RequestIdReused {

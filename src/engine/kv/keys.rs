@@ -4,9 +4,9 @@
 use std::sync::Arc;
 
 use futures::FutureExt;
-use futures::future::BoxFuture;
+use futures::future::{self, BoxFuture, OptionFuture};
 
-use super::change::{KeyAnswer, KeyChange, WriteRefusal};
+use super::change::{KeyAnswer, KeyChange, Needs, WriteProgress, WriteRefusal};
 use super::core::{KeyCore, KeySettings, next_step};
 use super::{Entry, Fence, KeyPage, KvError, ListedKey, Mutation, Write, Written};
 use crate::consensus::Cluster;
@@ -17,7 +17,7 @@ use crate::runtime::{Moment, mutant};
 use crate::types::ids::Key;
 use crate::types::kind::KIND_KEY;
 use crate::types::limits;
-use crate::types::token::{Ballot, Token};
+use crate::types::token::Ballot;
 
 /// How many keys of a page are read at the same time, at most and at first. Their values are in memory
 /// together.
@@ -56,14 +56,21 @@ impl Keys {
     pub async fn write(&self, key: &Key, mutation: Mutation, deadline: Moment) -> Result<Written, KvError> {
         self.core.check_open()?;
         let deadline = deadline.min(self.core.now() + limits::REPEATS_FOR);
-        let mut first = None;
+        let mut progress = WriteProgress::default();
         loop {
-            let is_in_doubt = first.is_some();
-            return match self.try_write(key, &mutation, &mut first, deadline).await {
+            let is_in_doubt = progress.first.is_some();
+            let answer = match self.try_write(key, &mutation, &mut progress, deadline).await {
+                Ok(KeyAnswer::Needs(needs)) => {
+                    Box::pin(self.meet(key, &mutation, *needs, &mut progress, deadline)).await
+                }
+                answer => answer.map(Some),
+            };
+            let Some(answer) = answer.transpose() else { continue };
+            return match answer {
                 Ok(KeyAnswer::Written(written)) => Ok(written),
                 Ok(KeyAnswer::Refused(refused)) => Err(error_of(key, &mutation, refused)),
                 Ok(KeyAnswer::Forgotten) => Err(KvError::Forgotten { key: key.clone() }),
-                Ok(KeyAnswer::Read(_)) => unreachable!("a write is not answered with Read"),
+                Ok(KeyAnswer::Read(_) | KeyAnswer::Needs(_)) => unreachable!("no such answer is left"),
                 Err(KvError::Register(RegisterError::OutcomeUnknown))
                     if mutation.request.is_some() && self.core.now() < deadline =>
                 {
@@ -86,33 +93,74 @@ impl Keys {
         }
     }
 
-    /// Runs one round. `first` is the token of the first accept that any round has sent with this write.
+    /// Runs one round, and notes the token of its first accept if the outcome is unknown.
     async fn try_write(
         &self,
         key: &Key,
         mutation: &Mutation,
-        first: &mut Option<Token>,
+        progress: &mut WriteProgress,
         deadline: Moment,
     ) -> Result<KeyAnswer, KvError> {
         let KeyCore { registers, writes, .. } = &*self.core;
         let budget = writes.take(size_of(&mutation.write));
         let budget =
             budget.map_err(|WriteBudgetFull { taken, max }| KvError::TooMuchToWrite { bytes: taken, max })?;
-        let (change, options) = match *first {
-            None => (KeyChange::Write(mutation.clone()), ChangeOptions::recent_ballot()),
+        let change = if *progress == WriteProgress::default() {
+            KeyChange::Write(mutation.clone())
+        } else {
+            KeyChange::WriteAgain(mutation.clone(), *progress)
+        };
+        let options = match progress.first {
+            None => ChangeOptions::recent_ballot(),
             Some(token) => {
                 // No floor is too high: an applied id keeps its record for longer than the daemon repeats.
                 let since = Ballot::MAX;
                 mutant!(RepeatNeedsLowFloor, let since = Ballot { token, ..since });
-                (KeyChange::WriteAgain(mutation.clone(), token), ChangeOptions::after_unknown(since))
+                ChangeOptions::after_unknown(since)
             }
         };
         let pending = registers.enqueue_with(key.as_str(), change, options.with_budget(budget), deadline)?;
         let cancellation = pending.cancellation();
         let result = registers.wait(pending, deadline).await;
-        mutant!(RepeatCountsFromNow, *first = Some(registers.cluster().next_ballot().token));
-        *first = first.or(cancellation.first_token());
+        if result.is_err() {
+            mutant!(RepeatCountsFromNow, progress.first = Some(registers.cluster().next_ballot().token));
+            progress.first = progress.first.or(cancellation.first_token());
+        }
         Ok(result?.answer)
+    }
+
+    /// Does what the key needs before it can decide on a write. Returns the answer if the archive has it.
+    async fn meet(
+        &self,
+        key: &Key,
+        mutation: &Mutation,
+        needs: Needs,
+        progress: &mut WriteProgress,
+        deadline: Moment,
+    ) -> Result<Option<KeyAnswer>, KvError> {
+        let KeyCore { archive, locks, .. } = &*self.core;
+        let fence = mutation.fence.as_ref().zip(needs.confirm);
+        let (archived, found, lock) = future::join3(
+            archive.store(key, needs.archive, deadline),
+            OptionFuture::from(needs.look_up.map(|_| archive.find(key, mutation, deadline))),
+            OptionFuture::from(fence.map(|(fence, _)| locks.read(fence.lock.as_str(), deadline))),
+        )
+        .await;
+        if let Some(answer) = found.transpose()?.flatten() {
+            return Ok(Some(answer));
+        }
+        progress.looked_up = needs.look_up.unwrap_or(0);
+        if let Some(((fence, floor), lock)) = fence.zip(lock.transpose()?) {
+            // Only the key can refuse the write, because an earlier copy may have been applied.
+            progress.denied = (lock.value.highest_token != fence.token).then_some(floor.token);
+            progress.confirmed_at = Some(floor.writes);
+        }
+        match archived {
+            // The key will ask for the same again.
+            Err(RegisterError::OutcomeUnknown) => {}
+            archived => progress.archived = archived?,
+        }
+        Ok(None)
     }
 
     /// The keys after `after` whose names start with `prefix`, in byte order. Each key is read like
@@ -129,7 +177,7 @@ impl Keys {
         deadline: Moment,
     ) -> Result<KeyPage, KvError> {
         self.core.check_open()?;
-        let names = self.core.registers.list(prefix, after, page_size, deadline).await?;
+        let names = self.core.names(prefix, after, page_size, deadline).await?;
         let mut keys = Vec::new();
         let mut bytes = 0;
         let mut last = None;
@@ -218,6 +266,10 @@ pub(super) fn error_of(key: &Key, mutation: &Mutation, refused: WriteRefusal) ->
         WriteRefusal::Fenced(highest) => {
             let Fence { lock, token } = fence();
             KvError::Fenced { key, lock, token, highest }
+        }
+        WriteRefusal::Unconfirmed(floor) => {
+            let Fence { lock, token } = fence();
+            KvError::Unconfirmed { key, lock, token, floor }
         }
         WriteRefusal::RequestIdReused => KvError::RequestIdReused { key },
     }

@@ -4,19 +4,23 @@
 //! From the rules up to the calls:
 //!
 //! * [`value`] is what a register stores for one key. `rules` and [`change`] say how it changes.
-//!   `requests` applies each request at most once. They are pure functions.
-//! * `core` has the state that all calls share.
+//!   `requests` and `plain_ids` apply each request at most once, and `fences` refuses late writers. They are
+//!   pure functions.
+//! * `archive` has the request ids that busy keys have pushed out. `core` has the state that all calls share.
 //! * [`keys`] is the interface for callers. `watch` has the streams of changes, and `watchers` says
 //!   which watches a change concerns.
 //!
 //! This file has the requests and answers of that interface.
 
+mod archive;
 mod backup;
 pub mod change;
 mod core;
 pub mod error;
+mod fences;
 mod invariants;
 pub mod keys;
+mod plain_ids;
 mod requests;
 mod rules;
 mod stored;

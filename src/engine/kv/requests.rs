@@ -1,8 +1,8 @@
 //! Applies each request at most once, although a key remembers only its latest ones
 //! (`docs/internals/design/keys.md#request-ids`). If the key may have forgotten a request, the outcome is unknown.
 
-use super::Mutation;
 use super::value::{CompletedRequest, Generation, KeyValue, StoredResult};
+use super::{Mutation, plain_ids};
 use crate::consensus::register::{Attempt, StampKind};
 use crate::node::operation::Stamp;
 use crate::runtime::mutant;
@@ -29,35 +29,67 @@ pub fn admit(value: &mut KeyValue, mutation: &Mutation, first: Option<Token>) ->
     !mutation.is_repeat || is_above_mark(value, id) && pin(value, id)
 }
 
+/// Whether a request with this id would push the first entry out of the list.
+pub fn would_push_out(value: &KeyValue, id: RequestId) -> bool {
+    value.requests.len() >= capacity(limits::REQUESTS_MAX) && entry_of_caller(value, id).is_none()
+}
+
+fn entry_of_caller(value: &KeyValue, id: RequestId) -> Option<usize> {
+    let caller = id.numbered()?.caller;
+    value.requests.iter().position(|other| other.id.numbered().is_some_and(|other| other.caller == caller))
+}
+
 /// Adds a request to the list. It replaces one entry at most, because [`are_complete_since`] relies on a list that
 /// never shrinks.
 pub fn remember(value: &mut KeyValue, request: CompletedRequest, attempt: &Attempt<'_>) {
-    if let Some(id) = request.id.numbered() {
-        let is_own =
-            |other: &CompletedRequest| other.id.numbered().is_some_and(|other| other.caller == id.caller);
-        mutant!(RequestsShrink, value.requests.retain(|other| !is_own(other)));
-        if let Some(own) = value.requests.iter().position(is_own) {
+    mutant!(
+        RequestsShrink,
+        while let Some(own) = entry_of_caller(value, request.id) {
             value.requests.remove(own);
         }
+    );
+    if let Some(own) = entry_of_caller(value, request.id) {
+        value.requests.remove(own);
     }
+    value.plain.last += u64::from(value.plain.last > 0 && request.id.numbered().is_none());
     value.requests.push(request);
-    let surplus = value.requests.len().saturating_sub(capacity(limits::REQUESTS_MAX));
-    for pushed_out in value.requests.drain(..surplus).filter_map(|request| request.id.numbered()) {
-        mutant!(MarkFalls, value.open.mark = 0);
-        value.open.mark = value.open.mark.max(pushed_out.number);
+    plain_ids::begin_serials(value, attempt.token());
+    while value.requests.len() > capacity(limits::REQUESTS_MAX) {
+        match value.requests.remove(0).id.numbered() {
+            Some(pushed_out) => {
+                mutant!(MarkFalls, value.open.mark = 0);
+                value.open.mark = value.open.mark.max(pushed_out.number);
+            }
+            None => plain_ids::note_pushed_out(value),
+        }
     }
     value.requests_stamp = Some(Stamp { ballot: attempt.ballot, ordinal: REQUESTS_STAMP });
 }
 
+/// Makes this the only request of a record in the archive.
+pub fn keep_alone(value: &mut KeyValue, request: CompletedRequest, attempt: &Attempt<'_>) {
+    value.requests = vec![request];
+    value.requests_stamp = Some(Stamp { ballot: attempt.ballot, ordinal: REQUESTS_STAMP });
+}
+
 /// Drops the closed generation if it has expired, and closes the open one if there is room. So each mark and pin
-/// lasts for at least [`limits::REQUESTS_KEPT`], and on a busy key for at most twice as long.
+/// lasts for at least [`limits::REQUESTS_KEPT`], and on a busy key for at most twice as long. Plain ids age with the
+/// first generation that is closed after them.
 pub fn rotate(value: &mut KeyValue, attempt: &Attempt<'_>) {
     let has_expired = |(_, stamp): &mut (Generation, Stamp)| {
         mutant!(GenerationsNeverExpire, return false);
         attempt.ages.has_expired(StampKind::KeyHistory, *stamp, limits::REQUESTS_KEPT)
     };
     let expired = value.closed.take_if(has_expired);
+    let plain = &mut value.plain;
+    if let Some((expired, _)) = &expired {
+        plain.aged = plain.aged.max(expired.last_plain.min(plain.last));
+        plain.archived = plain.archived.max(plain.aged);
+    }
     mutant!(GenerationsExpireTogether, expired.inspect(|_| value.open = Generation::default()));
+    if value.closed.is_none() && plain.last > plain.aged {
+        value.open.last_plain = plain.last;
+    }
     if value.closed.is_none() && value.open != Generation::default() {
         let stamp = Stamp { ballot: attempt.ballot, ordinal: CLOSED_STAMP };
         value.closed = Some((std::mem::take(&mut value.open), stamp));

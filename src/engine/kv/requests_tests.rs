@@ -1,9 +1,9 @@
 //! Tests of [`super::requests`]: copies of calls arrive at one key in any order, while its lists overflow.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use super::change::{KeyAnswer, KeyChange, KeyKind};
+use super::change::{KeyAnswer, KeyChange, KeyKind, Needs, WriteProgress};
 use super::value::{Generation, KeyValue};
 use super::{Mutation, Precondition, Write, Written};
 use crate::consensus::register::stored::record_of;
@@ -32,10 +32,39 @@ struct TestKey {
     token: Token,
     now: Duration,
     stamped: BTreeMap<Stamp, Duration>,
+    archive: BTreeSet<RequestId>,
 }
 
 impl TestKey {
+    /// Meets the key's needs at once.
     fn apply(&mut self, change: &KeyChange) -> Fate {
+        match self.answer(change) {
+            KeyAnswer::Written(Written { repeated: true, .. }) => Fate::Repeated,
+            KeyAnswer::Written(_) | KeyAnswer::Read(_) => Fate::Applied,
+            KeyAnswer::Refused(_) => Fate::Refused,
+            KeyAnswer::Forgotten => Fate::Unknown,
+            KeyAnswer::Needs(needs) => {
+                self.meet(change, *needs).map_or(Fate::Repeated, |next| self.apply(&next))
+            }
+        }
+    }
+
+    /// Returns the next change; `None` if the archive has the request.
+    fn meet(&mut self, change: &KeyChange, needs: Needs) -> Option<KeyChange> {
+        let (mutation, first) = match change {
+            KeyChange::Write(mutation) => (mutation, None),
+            KeyChange::WriteAgain(mutation, progress) => (mutation, progress.first),
+            other => unreachable!("{other:?} has no needs"),
+        };
+        self.archive.extend(needs.archive.iter().map(|(_, request)| request.id));
+        let archived = needs.archive.last().map_or(0, |(serial, _)| *serial);
+        let progress =
+            WriteProgress { first, archived, looked_up: needs.look_up.unwrap_or(0), ..Default::default() };
+        let is_found = needs.look_up.is_some() && self.archive.contains(&mutation.request?);
+        (!is_found).then(|| KeyChange::WriteAgain(mutation.clone(), progress))
+    }
+
+    fn answer(&mut self, change: &KeyChange) -> KeyAnswer {
         let age: Vec<_> =
             self.value.stamps().iter().map(|(stamp, _)| (*stamp, self.now - self.stamped[stamp])).collect();
         let ages = Ages::of(ClusterSize::new(1).unwrap(), vec![age], 0);
@@ -51,12 +80,7 @@ impl TestKey {
         for (stamp, _) in self.value.stamps() {
             self.stamped.entry(stamp).or_insert(self.now);
         }
-        match answer {
-            KeyAnswer::Written(Written { repeated: true, .. }) => Fate::Repeated,
-            KeyAnswer::Written(_) | KeyAnswer::Read(_) => Fate::Applied,
-            KeyAnswer::Refused(_) => Fate::Refused,
-            KeyAnswer::Forgotten => Fate::Unknown,
-        }
+        answer
     }
 
     fn ballot(&self) -> Ballot {
@@ -87,6 +111,11 @@ fn repeat(caller: u64, number: u64) -> Mutation {
 
 fn plain(id: u64) -> Mutation {
     Mutation { request: Some(RequestId(0, id)), ..original(0, 0) }
+}
+
+/// A daemon's own repeat.
+fn again(mutation: Mutation, first: Token) -> KeyChange {
+    KeyChange::WriteAgain(mutation, WriteProgress { first: Some(first), ..Default::default() })
 }
 
 fn holds_only_without(mutant: Mutant, holds: impl Fn() -> bool) {
@@ -151,13 +180,58 @@ fn list_that_has_overflowed_stays_full() {
     holds_only_without(Mutant::RequestsShrink, || {
         let _limits = TinyLimits::new(2);
         let mut key = TestKey::default();
-        key.send(plain(1));
+        key.send(original(9, 9));
         let first = key.token;
         (1..=2).for_each(|caller| _ = key.send(original(caller, caller)));
         key.value.requests[1].id = NumberedId { caller: 1, number: 2 }.into();
         key.send(original(1, 3));
-        key.apply(&KeyChange::WriteAgain(plain(1), first)) == Fate::Unknown
+        key.apply(&again(original(9, 9), first)) == Fate::Unknown
     });
+}
+
+#[test]
+fn plain_id_is_remembered_however_busy_its_key_is() {
+    holds_only_without(Mutant::PlainIdsUnarchived, || {
+        let mut key = TestKey::default();
+        for id in 0..500 {
+            assert_eq!(key.send(if id % 3 == 2 { original(id, id) } else { plain(id) }), Fate::Applied);
+            key.now += SECOND;
+        }
+        assert_eq!(KeyKind::decode(&record_of::<KeyKind>(key.ballot(), &key.value)).as_ref(), Ok(&key.value));
+        (0..500).filter(|id| id % 3 != 2).all(|id| key.send(plain(id)) == Fate::Repeated)
+    });
+}
+
+#[test]
+fn look_into_the_archive_is_repeated_if_a_copy_may_have_passed_the_list() {
+    holds_only_without(Mutant::LookupsNeverExpire, || {
+        let _limits = TinyLimits::new(2);
+        let mut key = TestKey::default();
+        (1..=3).for_each(|id| _ = key.send(plain(id)));
+        let late = KeyChange::Write(plain(0));
+        let KeyAnswer::Needs(needs) = key.answer(&late) else { panic!("the key has pushed out an id") };
+        let late = key.meet(&late, *needs).expect("it is new");
+        // Numbered ids push it out, and leave the archive nothing more to ask for.
+        [plain(0), original(1, 1), original(2, 2)].into_iter().for_each(|copy| _ = key.send(copy));
+        key.apply(&late) == Fate::Repeated
+    });
+}
+
+#[test]
+fn only_a_busy_key_uses_the_archive() {
+    let mut key = TestKey::default();
+    let write_slowly = |key: &mut TestKey, id| {
+        key.now += 30 * SECOND;
+        matches!(key.answer(&KeyChange::Write(plain(id))), KeyAnswer::Written(_))
+    };
+    assert!((0..500).all(|id| write_slowly(&mut key, id)));
+    (500..900).for_each(|id| _ = key.send(plain(id)));
+    assert!(!write_slowly(&mut key, 900));
+    (0..45).for_each(|_| key.wait(30 * SECOND));
+    assert!((900..1_200).all(|id| write_slowly(&mut key, id)), "the key is quiet again");
+    key.send(Write::Delete { version: None }.into());
+    (0..2).for_each(|_| key.wait(REQUESTS_KEPT + SECOND));
+    assert!(!key.value.has_content());
 }
 
 /// One of the calls of [`deliver_at_random`].
@@ -202,7 +276,7 @@ fn deliver_at_random(seed: u64) -> Result<(), String> {
             None => {
                 call.has_original_arrived |= !is_repeat;
                 if random.bool() {
-                    call.in_doubt.push(KeyChange::WriteAgain(copy.clone(), key.token.plus(1)));
+                    call.in_doubt.push(again(copy.clone(), key.token.plus(1)));
                     if random.bool() {
                         continue;
                     }
@@ -245,9 +319,10 @@ fn no_order_of_copies_applies_a_call_twice() {
 
 #[test]
 fn stored_form_of_marks_and_pins_stays() {
-    let closed = Generation { mark: 0, pins: vec![RequestId(1, 2)] };
+    let closed = Generation { mark: 0, pins: vec![RequestId(1, 2)], ..Default::default() };
     let closed = Some((closed, Stamp { ballot: Ballot::ZERO, ordinal: 4 }));
-    let value = KeyValue { open: Generation { mark: 5, pins: vec![] }, closed, ..KeyValue::default() };
+    let value =
+        KeyValue { open: Generation { mark: 5, ..Default::default() }, closed, ..KeyValue::default() };
     assert_eq!(
         &value.encode(Ballot::ZERO)[..],
         b"\x03\x18\x5a\x02\x08\x05\x5a\x12\x12\x10\x01\0\0\0\0\0\0\0\x02\0\0\0\0\0\0\0"

@@ -3,12 +3,14 @@
 use bytes::Bytes;
 use prost::Message;
 
-use super::value::{CompletedRequest, Expiry, Generation, KeyValue, Stored, StoredResult};
+use super::value::{
+    CompletedRequest, Expiry, FenceFloor, Generation, KeyValue, PlainIds, Stored, StoredResult,
+};
 use crate::consensus::register::stored::{self, StoredForm};
 use crate::node::operation::Record;
 use crate::types::ids::RequestId;
 use crate::types::ticket::Ticket;
-use crate::types::token::Ballot;
+use crate::types::token::{Ballot, Token};
 
 #[derive(Clone, PartialEq, Message)]
 struct StoredKey {
@@ -39,6 +41,24 @@ struct StoredKey {
     generations: Vec<StoredGeneration>,
     #[prost(uint32, tag = "12")]
     closed_stamp: u32,
+    #[prost(uint64, tag = "13")]
+    last_plain: u64,
+    #[prost(uint64, tag = "14")]
+    aged_plain: u64,
+    #[prost(uint64, tag = "15")]
+    archived_plain: u64,
+    #[prost(message, optional, tag = "16")]
+    floor: Option<StoredFloor>,
+}
+
+#[derive(Clone, Copy, PartialEq, Message)]
+struct StoredFloor {
+    #[prost(uint64, tag = "1")]
+    token: u64,
+    #[prost(uint64, tag = "2")]
+    writes: u64,
+    #[prost(uint64, tag = "3")]
+    pushed_out_at: u64,
 }
 
 #[derive(Clone, PartialEq, Message)]
@@ -48,6 +68,10 @@ struct StoredGeneration {
     /// The high and the low half of each id.
     #[prost(fixed64, repeated, tag = "2")]
     pins: Vec<u64>,
+    #[prost(uint64, tag = "3")]
+    pushed_out: u64,
+    #[prost(uint64, tag = "4")]
+    last_plain: u64,
 }
 
 #[derive(Clone, PartialEq, Message)]
@@ -115,6 +139,14 @@ impl KeyValue {
             requests_stamp: self.requests_stamp.map(|stamp| form.position(stamp)),
             generations: generations.map(StoredGeneration::of).collect(),
             closed_stamp: self.closed.as_ref().map_or(0, |(_, stamp)| form.position(*stamp)),
+            last_plain: self.plain.last,
+            aged_plain: self.plain.aged,
+            archived_plain: self.plain.archived,
+            floor: self.floor.map(|FenceFloor { token, writes, pushed_out_at }| StoredFloor {
+                token: token.get(),
+                writes,
+                pushed_out_at,
+            }),
             fences: self.fences.iter().map(fence).collect(),
             fences_stamp: self.fences_stamp.map(|stamp| form.position(stamp)),
         })
@@ -150,7 +182,15 @@ impl StoredKey {
             [open, closed] => (open.load()?, Some((closed.load()?, form.stamp(self.closed_stamp)?))),
             _ => return None,
         };
+        let fences: Vec<_> = self.fences.into_iter().map(fence).collect::<Option<_>>()?;
+        let floor = match self.floor {
+            Some(StoredFloor { token, writes, pushed_out_at }) => {
+                Some(FenceFloor { token: Token::new(token)?, writes, pushed_out_at })
+            }
+            None => FenceFloor::guessed(&fences),
+        };
         Some(KeyValue {
+            plain: PlainIds { last: self.last_plain, aged: self.aged_plain, archived: self.archived_plain },
             open,
             closed,
             stored: self.data.map(|data| Stored { data, expiry }),
@@ -158,7 +198,8 @@ impl StoredKey {
             writes: self.writes,
             requests: self.requests.iter().map(|request| request.load(form)).collect::<Option<_>>()?,
             requests_stamp: stamp(self.requests_stamp)?,
-            fences: self.fences.into_iter().map(fence).collect::<Option<_>>()?,
+            fences,
+            floor,
             fences_stamp: stamp(self.fences_stamp)?,
             tickets: Ticket::decode_all(&self.tickets)?,
             tickets_stamp: stamp((!self.tickets.is_empty()).then_some(0))?,
@@ -167,14 +208,16 @@ impl StoredKey {
 }
 
 impl StoredGeneration {
-    fn of(Generation { mark, pins }: &Generation) -> Self {
-        Self { mark: *mark, pins: pins.iter().flat_map(|id| [id.0, id.1]).collect() }
+    fn of(&Generation { mark, ref pins, pushed_out, last_plain }: &Generation) -> Self {
+        Self { mark, pins: pins.iter().flat_map(|id| [id.0, id.1]).collect(), pushed_out, last_plain }
     }
 
     fn load(&self) -> Option<Generation> {
         let (halves, []) = self.pins.as_chunks() else { return None };
         Some(Generation {
             mark: self.mark,
+            pushed_out: self.pushed_out,
+            last_plain: self.last_plain,
             pins: halves.iter().map(|&[high, low]| RequestId(high, low)).collect(),
         })
     }

@@ -74,7 +74,7 @@ fn changing([old, changes]: [&str; 2]) -> String {
         KeyAnswer::Read(_) => format!("{new} | -"),
         KeyAnswer::Written(_) => format!("{new} | written"),
         KeyAnswer::Refused(refusal) => format!("{new} | {refusal:?}").replace(&i64::MAX.to_string(), "max"),
-        KeyAnswer::Forgotten => panic!("an effect has no request id"),
+        KeyAnswer::Forgotten | KeyAnswer::Needs(_) => panic!("an effect has no request id"),
     }
 }
 

@@ -68,7 +68,9 @@ fn is_written(key: &Key, write: &Write, answer: &KeyAnswer) -> Result<bool, KvEr
     match answer {
         KeyAnswer::Written(_) => Ok(true),
         KeyAnswer::Read(_) => Ok(false),
-        KeyAnswer::Forgotten => unreachable!("an effect has no request id"),
+        KeyAnswer::Forgotten | KeyAnswer::Needs(_) => {
+            unreachable!("an effect has no request id and no fence")
+        }
         KeyAnswer::Refused(refused) => Err(error_of(key, &write.clone().into(), *refused)),
     }
 }

@@ -27,6 +27,8 @@ pub struct KeyValue {
     pub requests: Vec<CompletedRequest>,
     /// The requests are removed when this stamp is older than [`limits::REQUESTS_KEPT`].
     pub requests_stamp: Option<Stamp>,
+    /// Which of the plain ids among them may be pushed out.
+    pub plain: PlainIds,
     /// Collects marks and pins while there is a closed generation.
     pub open: Generation,
     /// Removed when its stamp is older than [`limits::REQUESTS_KEPT`].
@@ -34,6 +36,8 @@ pub struct KeyValue {
     /// The locks that the key was written under lately, each with its highest fencing token. The lock of
     /// the latest write comes last.
     pub fences: Vec<(String, Token)>,
+    /// Set once the list of fences is full.
+    pub floor: Option<FenceFloor>,
     /// Set only while there is no value. The fences are removed when this stamp is older than
     /// [`limits::FENCES_KEPT`].
     pub fences_stamp: Option<Stamp>,
@@ -43,13 +47,48 @@ pub struct KeyValue {
     pub tickets_stamp: Option<Stamp>,
 }
 
-/// What stops further copies of numbered requests that are not in [`KeyValue::requests`].
+/// Gives each id that is not numbered a *serial*, in the order of the list. All zero until the list is half full.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct PlainIds {
+    /// The serial of the latest one. Serials start at a token, so none is used twice.
+    pub last: u64,
+    /// Those up to this serial are older than [`limits::REQUESTS_KEPT`].
+    pub aged: u64,
+    /// Those up to this serial have aged, or are in the archive.
+    pub archived: u64,
+}
+
+/// What a key knows of the fences that it has pushed out.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct FenceFloor {
+    /// The highest of their tokens.
+    pub token: Token,
+    /// Counts the writes with a fence. It starts at a token, so no count comes back.
+    pub writes: u64,
+    /// That count when the latest fence was pushed out.
+    pub pushed_out_at: u64,
+}
+
+impl FenceFloor {
+    /// For a list that was stored without a floor. If it is full, it may have pushed out fences, and those are
+    /// usually older than its own.
+    pub fn guessed(fences: &[(String, Token)]) -> Option<Self> {
+        let token = fences.iter().map(|(_, token)| *token).max()?;
+        (fences.len() >= limits::FENCES_MAX).then(|| Self { token, ..Self::default() })
+    }
+}
+
+/// What stops further copies of requests that are not in [`KeyValue::requests`].
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Generation {
     /// The highest number that was pushed out of the list; zero for none.
     pub mark: u64,
     /// Requests of which a repeat came first, so that the original may still arrive.
     pub pins: Vec<RequestId>,
+    /// The serial of the latest plain id that was pushed out before it had aged; zero for none.
+    pub pushed_out: u64,
+    /// [`PlainIds::last`] when the generation was closed.
+    pub last_plain: u64,
 }
 
 /// What an export keeps of a key.
@@ -59,6 +98,8 @@ pub struct KeyBackup {
     pub entry: Entry,
     /// As in [`KeyValue::fences`].
     pub fences: Vec<(String, Token)>,
+    /// As in [`FenceFloor::token`]; `None` if the backup does not say.
+    pub floor: Option<Token>,
 }
 
 /// The value of a key.
@@ -166,6 +207,7 @@ impl KeyValue {
             || !self.requests.is_empty()
             || self.closed.is_some()
             || !self.fences.is_empty()
+            || self.floor.is_some()
             || !self.tickets.is_empty()
     }
 }

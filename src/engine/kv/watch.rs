@@ -281,7 +281,7 @@ impl Watch {
         let (names, next) = match &self.request.scope {
             WatchScope::Key(key) => (vec![key.as_str().to_owned()], None),
             WatchScope::Prefix(prefix) => {
-                let page = self.core.registers.list(prefix, &after, self.step, deadline).await?;
+                let page = self.core.names(prefix, &after, self.step, deadline).await?;
                 (page.names, page.next)
             }
         };

@@ -1412,6 +1412,18 @@ mutants! {
     /// A late original is applied after its repeat.
     /// See `docs/internals/design/keys.md#numbered-ids`.
     PinsIgnored = "pins-ignored",
+    /// A key pushes out young plain ids that the archive lacks. Their repeats are applied again.
+    /// See `docs/internals/design/keys.md#plain-ids`.
+    PlainIdsUnarchived = "plain-ids-unarchived",
+    /// One look into the archive counts for ever. Another copy of the request may have passed through the list since.
+    /// See `docs/internals/design/keys.md#plain-ids`.
+    LookupsNeverExpire = "lookups-never-expire",
+    /// A key takes any token of a lock that it does not remember. A late holder then writes.
+    /// See `docs/internals/design/keys.md#forgotten-fences`.
+    ForgottenFencesPass = "forgotten-fences-pass",
+    /// A lock's confirmation counts for ever. The fence of its next holder may have passed through the list since.
+    /// See `docs/internals/design/keys.md#forgotten-fences`.
+    ConfirmationsNeverExpire = "confirmations-never-expire",
     /// A repeat goes on although there is no room for its pin. Its late original is applied, too.
     /// See `docs/internals/design/keys.md#numbered-ids`.
     FullPinsAdmit = "full-pins-admit",

@@ -1,4 +1,4 @@
-//! Lets tests shorten the history of registers and the lists of request ids, so that they overflow all the
+//! Lets tests shorten the history of registers and the lists of request ids and fences, so that they overflow all the
 //! time. Like a mutant, this applies to one thread, and does nothing in builds without debug assertions.
 
 #[cfg(any(test, debug_assertions))]

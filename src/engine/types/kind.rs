@@ -21,6 +21,13 @@ pub const KIND_LIMITER: char = 'f';
 /// A schedule.
 pub const KIND_SCHEDULE: char = 's';
 
+/// Begins the names of the keys that stand for running exports. No client's key has a control character.
+pub const EXPORT_PREFIX: &str = "\u{1}e";
+/// Begins the names of the keys that hold archived request ids.
+pub const ARCHIVE_PREFIX: &str = "\u{1}r";
+/// Comes after the names of all such hidden keys, and before those of clients.
+pub const AFTER_HIDDEN_KEYS: &str = "\u{2}";
+
 /// The ordinals of the stamps of a key's request ids, of its fences, and of its pins and mark.
 pub const KEY_HISTORY_STAMPS: [u8; 3] = [1, 2, 4];
 

@@ -72,13 +72,14 @@ fn record(record: BackupRecord, now_unix_ms: u64) -> Record {
             name: name.as_str().to_owned(),
             settings: Some(settings::shown(&options)),
         }),
-        BackupRecord::Key(key, KeyBackup { entry, fences }) => Record::Key(v1::BackupKey {
+        BackupRecord::Key(key, KeyBackup { entry, fences, floor }) => Record::Key(v1::BackupKey {
             name: key.as_str().to_owned(),
             content: Some(match std::str::from_utf8(&entry.data) {
                 Ok(text) => v1::backup_key::Content::Text(text.to_owned()),
                 Err(_) => v1::backup_key::Content::Value(entry.data),
             }),
             version: entry.version.get(),
+            fence_floor: floor.map(|token| token.get()),
             expire_time: entry.remaining.map(after),
             fences: fences.into_iter().map(|(lock, token)| v1::Fence { lock, token: token.get() }).collect(),
         }),

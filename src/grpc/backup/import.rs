@@ -116,7 +116,11 @@ impl Parser<'_, '_> {
             version: self.token("version", key.version)?,
             remaining: self.until(key.expire_time),
         };
-        Some(BackupRecord::Key(name, KeyBackup { entry, fences }))
+        let floor = match key.fence_floor {
+            Some(floor) => Some(self.token("fence_floor", floor)?),
+            None => None,
+        };
+        Some(BackupRecord::Key(name, KeyBackup { entry, fences, floor }))
     }
 
     fn queue(&mut self, queue: v1::BackupQueue) -> Option<BackupRecord> {

@@ -184,7 +184,8 @@ impl ServiceError for KvError {
                 Reason::IntegerOverflow,
                 &[("key", key.as_str()), ("number", &number.to_string()), ("delta", &delta.to_string())],
             ),
-            KvError::Fenced { key, lock, token, highest } => with(
+            KvError::Fenced { key, lock, token, highest }
+            | KvError::Unconfirmed { key, lock, token, floor: highest } => with(
                 Reason::Fenced,
                 &[
                     ("key", key.as_str()),

@@ -112,14 +112,15 @@ impl Crowd {
         let write = Write::Increment { delta: CounterNotes::delta(call), initial: 0, ttl: None };
         let daemons = &self.clients.daemons;
         let random = &mut client.random;
-        if client.number.is_multiple_of(2) {
-            // Other ids are safe only if the client sends them once.
-            let request = random.chance(90).then_some(RequestId(0, call as u64));
-            self.send(call, Mutation { request, ..write.into() }, random).await;
+        let is_plain = client.number.is_multiple_of(2);
+        if is_plain && random.chance(10) {
+            // Without an id, a client may send a write only once.
+            self.send(call, write.into(), random).await;
             return;
         }
-        let id = NumberedId { caller: client.number.into(), number: call as u64 + 1 };
-        let mut mutation = Mutation { request: Some(id.into()), ..write.into() };
+        let numbered = NumberedId { caller: client.number.into(), number: call as u64 + 1 };
+        let id = if is_plain { RequestId(0, call as u64) } else { numbered.into() };
+        let mut mutation = Mutation { request: Some(id), ..write.into() };
         if random.chance(5) {
             let crowd = self.clone();
             let late = mutation.clone();

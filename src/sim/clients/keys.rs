@@ -353,6 +353,7 @@ fn outcome_of(error: &KvError) -> Outcome<KeyReply> {
         KvError::NotAnInteger { .. } => refused(WriteRefusal::NotAnInteger),
         KvError::Overflow { number, .. } => refused(WriteRefusal::Overflow(*number)),
         KvError::Fenced { highest, .. } => refused(WriteRefusal::Fenced(*highest)),
+        KvError::Unconfirmed { floor, .. } => refused(WriteRefusal::Unconfirmed(*floor)),
         KvError::RequestIdReused { .. } => refused(WriteRefusal::RequestIdReused),
         KvError::Register(RegisterError::OutcomeUnknown) => Outcome::Unknown("outcome unknown".into()),
         KvError::Forgotten { .. } => Outcome::Unknown("forgotten".into()),

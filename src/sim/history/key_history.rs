@@ -2,10 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use majorityd_engine::kv::{Mutation, WriteResult};
-use majorityd_engine::runtime::tiny_limits::capacity;
+use majorityd_engine::kv::Mutation;
 use majorityd_engine::types::ids::RequestId;
-use majorityd_engine::types::limits;
 
 use super::key::{KeyModel, KeyOperation, KeyReply, KeyRequest};
 use super::linearizable::{CheckResult, Timed, check, first_unexplained};
@@ -83,27 +81,9 @@ pub fn operations(calls: &RecordedCalls<KeyRequest, KeyReply>) -> Result<Vec<Tim
         }
     }
     for (id, sends) in requests {
-        let others = remembered_after(calls, &sends);
-        if id.numbered().is_none() && others >= capacity(limits::REQUESTS_MAX) && sends.len() > 1 {
-            // The key may have forgotten this request, because it remembers a limited number.
-            // Repeats of numbered ids have the header, and no such excuse.
-            operations.extend(sends.iter().filter_map(|number| apart(calls, &sends, *number)));
-        } else {
-            together(calls, &sends, &mut operations)
-                .map_err(|message| format!("request {id:?}: {message}"))?;
-        }
+        together(calls, &sends, &mut operations).map_err(|message| format!("request {id:?}: {message}"))?;
     }
     Ok(operations)
-}
-
-/// Number of calls with a request id that may have taken effect between the first and the last of
-/// these.
-fn remembered_after(calls: &RecordedCalls<KeyRequest, KeyReply>, sends: &[usize]) -> usize {
-    let began = sends.iter().map(|number| calls.0[*number].began).min().unwrap_or(0);
-    let ended = sends.iter().map(|number| calls.0[*number].ended.unwrap_or(u64::MAX)).max().unwrap_or(0);
-    let has_id = |call: &&KeyCall| matches!(&call.asked, KeyRequest::Write(write) if write.request.is_some());
-    let meets = |call: &&KeyCall| call.began < ended && call.ended.is_none_or(|end| end > began);
-    calls.0.iter().filter(has_id).filter(meets).count()
 }
 
 fn alone(calls: &RecordedCalls<KeyRequest, KeyReply>, number: usize) -> TimedOperation {
@@ -112,32 +92,6 @@ fn alone(calls: &RecordedCalls<KeyRequest, KeyReply>, number: usize) -> TimedOpe
     let ended = call.ended.filter(|_| reply.is_some());
     let operation = KeyOperation { asked: call.asked.clone(), start: call.start, end: call.end, reply };
     TimedOperation { number, operation, began: call.began, ended }
-}
-
-/// One of the `sends` of a request that the key may have forgotten, so that each may have written. An answer
-/// "repeated" reports the write of any of them, its own included. `None` if another answer stands for that write.
-fn apart(
-    calls: &RecordedCalls<KeyRequest, KeyReply>,
-    sends: &[usize],
-    number: usize,
-) -> Option<TimedOperation> {
-    let written = |number: &usize| match answer_of(&calls.0[*number].outcome)? {
-        KeyReply::Written(written) => Some(written),
-        KeyReply::Seen(_) | KeyReply::Refused(_) => None,
-    };
-    let mut timed = alone(calls, number);
-    let Some(own) = written(&number).filter(|own| own.repeated) else { return Some(timed) };
-    if matches!(own.result, WriteResult::Touched { .. } | WriteResult::Deleted { version: None }) {
-        // Without a version, the answer does not say which write it reports.
-        (timed.operation.reply, timed.ended) = (None, None);
-        return Some(timed);
-    }
-    let reports = sends.iter().filter_map(|send| Some((*send, written(send)?)));
-    let same = reports.filter(|(_, other)| other.result == own.result);
-    let (witness, _) = same.min_by_key(|(send, other)| (other.repeated, calls.0[*send].ended))?;
-    let earliest = sends.iter().map(|send| &calls.0[*send]).min_by_key(|call| call.began)?;
-    (timed.began, timed.operation.start) = (earliest.began, earliest.start);
-    (witness == number).then_some(timed)
 }
 
 /// Combines the repeats of one request. At most one of them did the write; the others must report

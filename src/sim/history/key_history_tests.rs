@@ -64,15 +64,6 @@ fn repeats_of_a_request_are_one_operation() {
 }
 
 #[test]
-fn repeated_answer_of_a_forgotten_request_tells_its_version() {
-    let calls =
-        RecordedCalls(vec![send(1, 2, lost()), send(3, 4, reply(1, true)), send(5, 6, reply(1, true))]);
-    let found = (0..3).filter_map(|number| apart(&calls, &[0, 1, 2], number));
-    let found: Vec<_> = found.map(|seen| (seen.began, seen.ended, seen.operation.reply.is_some())).collect();
-    assert_eq!(found, [(1, None, false), (1, Some(4), true)]);
-}
-
-#[test]
 fn contradicting_answers_are_found() {
     for sends in [
         vec![send(1, 2, reply(1, false)), send(3, 4, reply(2, true))],

@@ -1,14 +1,17 @@
-//! A write is applied at most once, also if its key has forgotten it (`docs/internals/design/keys.md#request-ids`).
+//! A write is applied at most once, and never by a late holder, also if its key has forgotten request ids or fences
+//! (`docs/internals/design/keys.md#request-ids`).
 
 use std::time::Duration;
 
-use majorityd_engine::kv::{KvError, Mutation, Precondition, Write, Written};
+use majorityd_engine::kv::{Fence, KvError, Mutation, Precondition, Write, WriteResult, Written};
+use majorityd_engine::lock::{Acquisition, Lease};
 use majorityd_engine::runtime::mutant::Mutant;
 use majorityd_engine::runtime::tiny_limits::TinyLimits;
-use majorityd_engine::types::ids::{Key, RequestId};
+use majorityd_engine::types::ids::{Key, LockName, NumberedId, RequestId};
 use majorityd_engine::types::limits::RECENT_MAX;
 
 use super::cluster::{ACCEPT, Call, Daemon, EXACT, Link, TestCluster};
+use super::effects::at_every_message;
 use super::keys::{DELETE, add, requested, set};
 use super::nodes::{ScenarioResult, TestNodes, fails_only_without, fails_without_any, guarantee};
 
@@ -32,6 +35,10 @@ fn key() -> Key {
 
 fn with_id(id: u64, write: &Write) -> Mutation {
     Mutation { request: Some(RequestId(2, id)), ..write.clone().into() }
+}
+
+fn numbered(caller: u64, write: Write) -> Mutation {
+    Mutation { request: Some(NumberedId { caller, number: 1 }.into()), ..write.into() }
 }
 
 impl Scene {
@@ -71,7 +78,7 @@ impl Scene {
     /// Daemon A hears nothing of its accept, until its round has ended and it repeats the write.
     fn interrupted(&self, write: Write, accept: Link, meanwhile: impl FnOnce()) -> Answer {
         (0..3).for_each(|node| self.a.link_for(node, ACCEPT, accept));
-        let call = self.begin(&self.a, requested(write));
+        let call = self.begin(&self.a, numbered(9, write));
         (0..3).for_each(|node| self.a.link(node, Link::Cut));
         self.a.lose_held();
         meanwhile();
@@ -81,7 +88,8 @@ impl Scene {
     }
 
     fn fill_list(&self, write: &Write) {
-        (0..2).for_each(|id| drop(self.write(with_id(id, write)).expect("all nodes answer")));
+        (0..2)
+            .for_each(|caller| drop(self.write(numbered(caller, write.clone())).expect("all nodes answer")));
     }
 }
 
@@ -186,4 +194,90 @@ fn old_warm_promise_does_not_stop_a_write_with_a_full_history() {
             increments_after(&scene, increment.clone(), || others_write(100))
         });
     }
+}
+
+#[test]
+fn repeat_of_a_plain_id_gets_its_answer_from_the_archive() {
+    fails_only_without(Mutant::PlainIdsUnarchived, || {
+        let scene = Scene::new();
+        let first = scene.write(requested(add(100))).unwrap();
+        (0..5).for_each(|id| _ = scene.write(with_id(id, &add(1))).unwrap());
+        let repeat = scene.end(&scene.begin(&scene.a, requested(add(100)))).unwrap();
+        guarantee(
+            (repeat.result, scene.value()) == (first.result, "105".into()),
+            "an increment was applied twice",
+        )
+    });
+}
+
+#[test]
+fn archive_is_hidden_and_ends() {
+    let scene = Scene::new();
+    let Scene { cluster, b, .. } = &scene;
+    let collector = cluster.full_daemon(3);
+    (0..5).for_each(|id| _ = scene.write(with_id(id, &add(1))).unwrap());
+    let keys = b.keys.clone();
+    let page = cluster.ask(b, |_, deadline| async move { keys.list("", 1, "", deadline).await }).unwrap();
+    assert_eq!(page.keys[0].key, key());
+    let archived = || cluster.nodes_with_record(&collector, &format!("k:\u{1}r{:016x}{:016x}k", 2, 0));
+    assert_eq!(archived(), [0, 1, 2]);
+    cluster.advance(660_000);
+    assert_eq!(archived(), [0; 0]);
+}
+
+impl Scene {
+    /// Acquires a lock, and returns an increment with its fence.
+    fn holder(&self, lock: &str, ttl: u64) -> Mutation {
+        let acquiring = self.cluster.acquire_one(&self.b, lock, &format!("for {ttl} s"), ttl, 5);
+        let Ok(Acquisition::Acquired(Lease { token, .. })) = self.end(&acquiring) else {
+            panic!("{lock} is held")
+        };
+        Mutation {
+            fence: Some(Fence { lock: LockName::parse(lock).expect("a good name"), token }),
+            ..add(1).into()
+        }
+    }
+
+    fn forget_fences(&self, locks: [&str; 2]) {
+        locks.into_iter().for_each(|lock| _ = self.write(self.holder(lock, 60)).expect("its token is new"));
+    }
+}
+
+#[test]
+fn late_holder_is_refused_after_its_lock_was_forgotten() {
+    fails_only_without(Mutant::ForgottenFencesPass, || {
+        let scene = Scene::new();
+        let alice = scene.holder("job", 1);
+        let bob = scene.holder("job", 60);
+        scene.write(bob.clone()).unwrap();
+        scene.forget_fences(["x", "y"]);
+        let late = scene.write(alice);
+        scene.write(bob).expect("the lock confirms its holder");
+        guarantee(matches!(late, Err(KvError::Unconfirmed { .. })), "a late holder has written")
+    });
+}
+
+/// Alice's lock confirms her token, and then her daemon pauses.
+#[test]
+fn confirmation_ends_before_a_later_fence_is_forgotten() {
+    fails_only_without(Mutant::ConfirmationsNeverExpire, || {
+        at_every_message(|calls| {
+            let scene = Scene::new();
+            let alice = scene.holder("job", 1);
+            scene.forget_fences(["u", "v"]);
+            scene.forget_fences(["w", "x"]);
+            scene.a.pause_after_calls(calls);
+            let late = scene.begin(&scene.a, alice);
+            let is_paused = scene.a.is_paused();
+            let bob = scene.write(scene.holder("job", 60)).unwrap();
+            scene.forget_fences(["y", "z"]);
+            scene.a.resume();
+            let sum = |written: Written| match written.result {
+                WriteResult::Counted { number, .. } => number,
+                other => panic!("{other:?}"),
+            };
+            let is_in_order = scene.end(&late).ok().is_none_or(|alice| sum(alice) < sum(bob));
+            (is_paused, guarantee(is_in_order, "a late holder has written"))
+        })
+    });
 }

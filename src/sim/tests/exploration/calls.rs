@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use majorityd_engine::consensus::register::Kind;
 use majorityd_engine::consensus::register::proposer::ChangeOutcome;
-use majorityd_engine::kv::change::{KeyAnswer, KeyChange, KeyKind};
+use majorityd_engine::kv::change::{KeyAnswer, KeyChange, KeyKind, WriteProgress};
 use majorityd_engine::kv::{Mutation, Precondition, Write, WriteResult};
 use majorityd_engine::lock::Terms;
 use majorityd_engine::lock::change::{Acquire, LockAnswer, LockChange, LockKind};
@@ -194,7 +194,9 @@ impl Subject for KeyKind {
         let mutation = Mutation { request: Some(id), ..mutation };
         match first {
             None => KeyChange::Write(mutation),
-            Some(first) => KeyChange::WriteAgain(mutation, first),
+            Some(first) => {
+                KeyChange::WriteAgain(mutation, WriteProgress { first: Some(first), ..Default::default() })
+            }
         }
     }
 
@@ -216,6 +218,7 @@ impl Subject for KeyKind {
                 WriteResult::Touched { .. } => panic!("no call touches"),
             },
             KeyAnswer::Forgotten => Told::Unknown,
+            KeyAnswer::Needs(_) => panic!("no call has a plain id or a fence"),
             KeyAnswer::Refused(_) => Told::plain(Outcome::Refused, None),
         }
     }

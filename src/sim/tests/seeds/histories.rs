@@ -1,7 +1,5 @@
 //! Compares the linearizability checker with an independent one, on histories of the simulation.
 
-use majorityd_engine::runtime::tiny_limits::TinyLimits;
-
 use super::plain_run;
 use crate::history::cell::{CellCall, CellModel, CellReply, CellState};
 use crate::history::cell_history::{judge, timed};
@@ -47,7 +45,6 @@ fn key_histories_are_decided_and_include_repeats() {
     for seed in 1..=20 {
         let report = plain_run(seed);
         let history = &report.keys;
-        let _limits = TinyLimits::new(report.entries_max);
         let judged = key_history::judge(history, STEPS_MAX).expect("an order");
         all.answered += judged.answered;
         all.unknown += judged.unknown;

@@ -322,6 +322,14 @@ reasons! {
     /// The servers don't allow this recovery or a lower `ttl_max`, or the cluster has changed since it was planned.
     RecoveryRefused = "RECOVERY_REFUSED", FailedPrecondition, NotApplied, NEVER,
         "Operators: correct what the message names. Before a recovery, `majorityd cluster recover` shows what each server has.";
+    /// An item of a group has had its turn during a purge, which has removed an earlier one.
+    GroupGap = "GROUP_GAP", Aborted, Unknown, NEVER,
+        "Check the job that the message names: it runs without an earlier item of its group. Then \
+         pause the queue, and repeat the call to remove the rest.";
+    /// An export can't show that it has the jobs which were finished while it ran.
+    ExportIncomplete = "EXPORT_INCOMPLETE", Aborted, NotApplied, NEVER,
+        "Repeat the export. Its records are valid, but jobs that moved from one queue to the next \
+         meanwhile may be missing.";
     /// A record is damaged or was written by a newer version.
     UnreadableRecord = "UNREADABLE_RECORD", Internal, NotApplied, NEVER,
         "Operators: if a newer version wrote the record, upgrade this daemon. If the record is \

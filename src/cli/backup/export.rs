@@ -8,13 +8,14 @@ use std::time::{Duration, UNIX_EPOCH};
 use clap::{Args, ValueEnum};
 use majorityd_command::connect::ClientFlags;
 use majorityd_command::exit_code::{EXIT_FAILURE, EXIT_OK};
-use majorityd_command::failure::Failed;
+use majorityd_command::failure::{Failed, reason_name};
 use majorityd_command::output::{Output, print_json, print_line};
 use serde_json::json;
 use tonic::{Request, Status};
 
 use super::format::BackupWriter;
 use super::progress::RecordCounter;
+use crate::client::reason::Reason;
 use crate::client::{CALL_TIMEOUT, Connection, Daemons, HEARTBEAT_INTERVAL, is_broken, to_proto};
 use crate::proto::v1;
 use crate::proto::v1::backup_service_client::BackupServiceClient;
@@ -32,7 +33,8 @@ Examples:
 
 Exit codes:
   0   the backup is complete
-  1   the file can't be written, or access was denied
+  1   the file can't be written, access was denied, or jobs may be missing; such
+      a backup is kept as FILE.partial
   64  invalid command line
   69  no daemon answers, or it has no quorum")]
 pub struct ExportArgs {
@@ -71,6 +73,9 @@ enum ExportError {
     Call(#[from] Status),
     #[error(transparent)]
     Write(#[from] io::Error),
+    /// All records are written, but jobs may be missing.
+    #[error(transparent)]
+    Incomplete(Status),
 }
 
 impl ExportArgs {
@@ -83,6 +88,10 @@ impl ExportArgs {
         let code = match self.export(&mut daemons).await {
             Ok(()) => return EXIT_OK,
             Err(ExportError::Call(status)) => Failed::Call(status).print(&daemons),
+            Err(ExportError::Incomplete(status)) => {
+                Failed::Call(status).print(&daemons);
+                EXIT_FAILURE
+            }
             Err(ExportError::Write(error)) => {
                 eprintln!("majorityd: can't write to {:?}: {error}", self.file);
                 EXIT_FAILURE
@@ -94,11 +103,11 @@ impl ExportArgs {
 
     async fn export(&self, daemons: &mut Daemons) -> Result<(), ExportError> {
         if self.file == Path::new("-") || self.file == Path::new("/dev/stdout") {
-            return self.write(daemons, io::stdout()).await.map(drop);
+            return self.write(daemons, io::stdout(), false).await.map(drop);
         }
         let records = match fs::metadata(&self.file) {
             // A pipe or a device must not be replaced.
-            Ok(found) if !found.is_file() => self.write(daemons, File::create(&self.file)?).await?,
+            Ok(found) if !found.is_file() => self.write(daemons, File::create(&self.file)?, false).await?,
             _ => self.replace_file(daemons).await?,
         };
         match self.output {
@@ -113,25 +122,36 @@ impl ExportArgs {
         let path = fs::canonicalize(&self.file).or_else(|_| std::path::absolute(&self.file))?;
         let folder = path.parent().unwrap_or(&path);
         let mut attempt = 1;
-        let (partial, records) = loop {
-            let partial =
+        let (written, records) = loop {
+            let written =
                 tempfile::Builder::new().prefix("majorityd-").suffix(".partial").tempfile_in(folder)?;
-            match self.write(daemons, partial.as_file()).await {
+            match self.write(daemons, written.as_file(), true).await {
                 Err(ExportError::Call(status)) if is_broken(&status) && attempt < FILE_ATTEMPTS => {
                     daemons.advance(&status);
                     attempt += 1;
                 }
-                written => break (partial, written?),
+                records @ (Ok(_) | Err(ExportError::Incomplete(_))) => break (written, records),
+                Err(error) => return Err(error),
             }
         };
-        partial.as_file().sync_all()?;
-        partial.persist(&path).map_err(io::Error::from)?;
+        let name = if records.is_ok() { path.clone() } else { path.with_added_extension("partial") };
+        written.as_file().sync_all()?;
+        written.persist(&name).map_err(io::Error::from)?;
         File::open(folder)?.sync_all()?;
-        Ok(records)
+        if records.is_err() {
+            eprintln!("majorityd: what the export has found is in {name:?}");
+        }
+        records
     }
 
-    /// Returns the number of records.
-    async fn write(&self, daemons: &mut Daemons, out: impl Write) -> Result<u64, ExportError> {
+    /// Returns the number of records. An incomplete backup gets its end only if it `can_be_renamed`, so that it
+    /// never passes for a complete one.
+    async fn write(
+        &self,
+        daemons: &mut Daemons,
+        out: impl Write,
+        can_be_renamed: bool,
+    ) -> Result<u64, ExportError> {
         let prefix = |service| {
             (self.service.is_empty() || self.service.contains(&service)).then(|| self.prefix.clone())
         };
@@ -154,10 +174,17 @@ impl ExportArgs {
         // Only the last message proves the end: a stream may also be cut off without an error.
         let mut is_last = false;
         while !is_last {
-            let response = stream
-                .message()
-                .await?
-                .ok_or_else(|| Status::unavailable("the daemon ended the export early"))?;
+            let response = match stream.message().await {
+                Err(status) if reason_name(&status).as_deref() == Some(Reason::ExportIncomplete.as_str()) => {
+                    if can_be_renamed {
+                        backup.end()?;
+                    }
+                    return Err(ExportError::Incomplete(status));
+                }
+                response => {
+                    response?.ok_or_else(|| Status::unavailable("the daemon ended the export early"))?
+                }
+            };
             if response.heartbeat.is_some() {
                 continue;
             }

@@ -4,6 +4,7 @@
 use std::collections::{BTreeMap, HashSet};
 
 use clap::Args;
+use majorityd_command::exit_code::EXIT_FAILURE;
 use majorityd_command::failure::Failed;
 use majorityd_command::output::{Output, print_message};
 use tonic::{Code, Status};
@@ -11,7 +12,7 @@ use tonic::{Code, Status};
 use super::changes::{
     Trial, corrected, count_text, end_of, find_item, is_changed, print_dry_run, print_partial, print_results,
 };
-use super::core::{End, change_items};
+use super::core::{End, ask, change_items};
 use super::items::State;
 use super::search::{ItemFilter, ItemSearch};
 use super::show::removal_text;
@@ -22,11 +23,6 @@ use crate::types::limits;
 
 /// How often the command searches for further matches.
 const PASSES_MAX: u32 = 10;
-/// Blocked items come first. Otherwise each would become ready when the one before it is gone.
-const PASS: [State; 7] =
-    [State::Blocked, State::Leased, State::Delayed, State::Ready, State::Leased, State::Delayed, State::Dead];
-/// The size of a page at the front of the queue. Items move on while a page is read, so it has to be quick.
-const FRONT_PAGE_SIZE: usize = 32;
 const REPEAT_ADVICE: &str =
     "the group may have gaps near its end; repeat this command before a worker gets there";
 
@@ -56,24 +52,32 @@ impl Cancel {
     pub(super) async fn run(self, daemons: &mut Daemons, output: Output) -> Result<End, Failed> {
         let mut run = CancelRun::new(&self, daemons);
         let ended = if self.filter.is_set() { run.cancel_matches().await } else { run.cancel_ids().await };
-        let CancelRun { mut results, running, would_cancel, .. } = run;
+        let CancelRun { mut results, running, would_cancel, is_proven, has_gap, .. } = run;
         let cancelled = results.iter().filter(|result| is_changed(result)).count();
         ended.inspect_err(|_| print_partial("cancelled", cancelled as u64))?;
         if self.trial.dry_run {
             running.keys().for_each(|id| eprintln!("majorityd: the item {id:?} is leased"));
             return Ok(print_dry_run("cancelled", would_cancel, output));
         }
+        let may_leave_matches = !is_proven || !running.is_empty();
         results.extend(running.into_values());
         match output {
             Output::Json => print_message(&v1::CancelResponse { results: results.clone() }),
             Output::Text => print_results("cancelled", &results),
         }
         match results.len() - cancelled {
-            0 if cancelled == 0 => eprintln!("majorityd: no item matches"),
+            0 if cancelled == 0 && is_proven => eprintln!("majorityd: no item matches"),
             0 => eprintln!("majorityd: {} cancelled", count_text(cancelled)),
             others => eprintln!("majorityd: {} cancelled, and {others} not", count_text(cancelled)),
         }
-        Ok(end_of(&results))
+        if may_leave_matches {
+            eprintln!(
+                "majorityd: workers have items that match, or may have. Run `majorityd queue pause {:?}`, wait for \
+                 their jobs, and repeat this command",
+                self.queue
+            );
+        }
+        Ok(if may_leave_matches || has_gap { End::Code(EXIT_FAILURE) } else { end_of(&results) })
     }
 
     /// Whether only the item with its group's turn can match. Once that is cancelled, the next one would match.
@@ -100,6 +104,17 @@ struct CancelRun<'a> {
     running: BTreeMap<String, v1::ItemResult>,
     /// An item of the group may be left, so those before it must stay, too.
     is_stopped: bool,
+    /// An item of the group has run without its predecessor.
+    has_gap: bool,
+    /// No match can have escaped by changing its state.
+    is_proven: bool,
+}
+
+/// The items that workers move, as of one moment.
+struct Front {
+    /// Each id with its latest fencing token.
+    tokens: Vec<(String, u64)>,
+    is_whole: bool,
 }
 
 impl<'a> CancelRun<'a> {
@@ -112,6 +127,8 @@ impl<'a> CancelRun<'a> {
             handled: HashSet::new(),
             running: BTreeMap::new(),
             is_stopped: false,
+            has_gap: false,
+            is_proven: true,
         }
     }
 
@@ -139,48 +156,87 @@ impl<'a> CancelRun<'a> {
     }
 
     async fn cancel_matches(&mut self) -> Result<(), Status> {
-        for pass in 1..=PASSES_MAX {
+        let mut last_front = None;
+        for _ in 0..PASSES_MAX {
             let before = self.handled.len();
-            self.pass(pass == 1).await?;
+            let is_complete = match self.flags.state {
+                Some(state) => {
+                    self.cancel_in(state).await?;
+                    // These lists are sorted by puts, so they skip no item that stays.
+                    self.flags.is_for_group_head()
+                        || matches!(state, State::Ready | State::Dead)
+                        || self.flags.trial.dry_run
+                        || self.handled.len() == before
+                }
+                None => self.pass(&mut last_front).await?,
+            };
             if self.left() == 0 {
                 self.running.clear();
                 return Ok(());
-            }
-            let has_found = self.handled.len() > before;
-            let is_complete = match self.flags.state {
-                Some(_) if self.flags.is_for_group_head() => true,
-                // These lists are sorted by puts, so they skip no item that stays.
-                Some(State::Ready | State::Dead) => true,
-                Some(State::Blocked | State::Delayed | State::Leased) => {
-                    !has_found || self.flags.trial.dry_run
-                }
-                None => pass > 1 && (!has_found || self.flags.trial.dry_run),
-            };
-            if is_complete {
+            } else if is_complete {
                 return Ok(());
             }
         }
         Err(Status::aborted("more and more items match; stop their producer, and repeat this command"))
     }
 
-    async fn pass(&mut self, is_first: bool) -> Result<(), Status> {
-        if let Some(state) = self.flags.state {
-            return self.cancel_in(state, true).await;
+    /// Goes through all states. Returns whether further passes would find nothing more.
+    async fn pass(&mut self, last_front: &mut Option<Front>) -> Result<bool, Status> {
+        let before = self.handled.len();
+        // Blocked items come first. Otherwise each would become ready when the one before it is gone.
+        self.cancel_in(State::Blocked).await?;
+        let reads_all = last_front.as_ref().is_none_or(|front| !front.is_whole);
+        if reads_all {
+            for state in [State::Leased, State::Delayed, State::Ready] {
+                self.cancel_in(state).await?;
+            }
         }
-        for state in PASS {
-            self.cancel_in(state, is_first || state != State::Ready).await?;
+        let front = self.cancel_in_front().await?;
+        // Items may have left the front before it was listed.
+        self.cancel_in(State::Delayed).await?;
+        self.cancel_in(State::Dead).await?;
+        if self.flags.trial.dry_run {
+            return Ok(true);
         }
         // Their jobs may have failed since.
-        if !self.flags.trial.dry_run {
-            let running = self.running.keys().map(|id| v1::Item { id: id.clone(), ..Default::default() });
-            self.cancel(running.collect()).await?;
+        let running = self.running.keys().map(|id| v1::Item { id: id.clone(), ..Default::default() });
+        self.cancel(running.collect()).await?;
+        let is_quiet = last_front.is_some() && self.handled.len() == before;
+        let is_complete = is_quiet && (front.is_whole || reads_all);
+        if is_complete && !front.is_whole {
+            let stands_still = last_front.as_ref().is_some_and(|last| last.tokens == front.tokens);
+            self.is_proven = stands_still || self.is_paused().await?;
         }
-        Ok(())
+        *last_front = Some(front);
+        Ok(is_complete)
     }
 
-    /// Cancels the matches in one state. Unless it reads all, it stops at the first page of items that have never run:
-    /// those that come back from a consumer are at the front of the queue.
-    async fn cancel_in(&mut self, state: State, reads_all: bool) -> Result<(), Status> {
+    async fn cancel_in_front(&mut self) -> Result<Front, Status> {
+        let queue = self.flags.queue.clone();
+        let message = v1::ListItemsRequest {
+            queue,
+            state: State::Leased.proto(),
+            whole_front: true,
+            ..Default::default()
+        };
+        let call = |mut client: QueueStub, message| async move { client.list_items(message).await };
+        let mut list = ask(self.daemons, message, call).await?;
+        let tokens = list.items.iter().map(|item| (item.id.clone(), item.fencing_token)).collect();
+        let front = Front { tokens, is_whole: list.is_front_whole() };
+        list.items.retain(|item| self.flags.filter.matches(item));
+        self.cancel(list.items).await?;
+        Ok(front)
+    }
+
+    async fn is_paused(&mut self) -> Result<bool, Status> {
+        let message = v1::GetQueueRequest { queue: self.flags.queue.clone() };
+        let call = |mut client: QueueStub, message| async move { client.get_queue(message).await };
+        let queue = ask(self.daemons, message, call).await?.queue;
+        Ok(queue.and_then(|queue| queue.settings).is_some_and(|settings| settings.paused))
+    }
+
+    /// Cancels the matches in one state.
+    async fn cancel_in(&mut self, state: State) -> Result<(), Status> {
         let mut search = ItemSearch::new(&self.flags.queue, state.proto(), &self.flags.filter);
         if state == State::Blocked && self.flags.filter.has_group() && self.left() > 0 {
             let items = search.up_to(self.daemons, usize::MAX).await?;
@@ -190,10 +246,7 @@ impl<'a> CancelRun<'a> {
             let items = search.up_to(self.daemons, usize::MAX).await?;
             return self.cancel(items).await;
         }
-        if !reads_all {
-            search.page_size_max = FRONT_PAGE_SIZE;
-        }
-        while search.has_more && self.left() > 0 && (reads_all || !search.has_only_new_items) {
+        while search.has_more && self.left() > 0 {
             let items = match state {
                 // A list by time continues exactly only after an item that stays.
                 State::Delayed | State::Leased => search.up_to(self.daemons, self.left()).await?,
@@ -236,6 +289,7 @@ impl<'a> CancelRun<'a> {
         if let Some(id) = ids[..earliest_cancelled].iter().rfind(|id| !self.handled.contains(*id))
             && self.has_had_turn(id).await?
         {
+            self.has_gap = true;
             eprintln!(
                 "majorityd: the item {id:?} has had its turn, although an earlier one of its group was cancelled"
             );

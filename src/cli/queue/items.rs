@@ -113,9 +113,10 @@ impl Items {
         if search.has_more {
             eprintln!("majorityd: there may be more than {} items; --limit shows more", items.len());
         }
-        output.print(v1::ListItemsResponse { items, next_page_token: search.request.page_token }, |list| {
-            items_table(&list.items, payloads)
-        });
+        output.print(
+            v1::ListItemsResponse { items, next_page_token: search.request.page_token, is_front_whole: None },
+            |list| items_table(&list.items, payloads),
+        );
         Ok(End::Done)
     }
 }

@@ -34,7 +34,7 @@ impl ItemFilter {
         self.group.is_some()
     }
 
-    fn matches(&self, item: &v1::Item) -> bool {
+    pub fn matches(&self, item: &v1::Item) -> bool {
         self.reason.as_ref().is_none_or(|text| item.reason.contains(text))
             && (self.group.is_none() || self.group == item.group)
     }
@@ -44,10 +44,7 @@ pub(super) struct ItemSearch<'a> {
     filter: &'a ItemFilter,
     /// The request for the next page.
     pub request: v1::ListItemsRequest,
-    pub page_size_max: usize,
     pub has_more: bool,
-    /// The last page had items, and none of them has ever been leased.
-    pub has_only_new_items: bool,
     seen: usize,
     found: usize,
 }
@@ -55,20 +52,12 @@ pub(super) struct ItemSearch<'a> {
 impl<'a> ItemSearch<'a> {
     pub fn new(queue: &str, state: i32, filter: &'a ItemFilter) -> Self {
         let request = v1::ListItemsRequest { queue: queue.to_owned(), state, ..Default::default() };
-        Self {
-            filter,
-            request,
-            page_size_max: limits::ITEMS_PAGE_SIZE_MAX,
-            has_more: true,
-            has_only_new_items: false,
-            seen: 0,
-            found: 0,
-        }
+        Self { filter, request, has_more: true, seen: 0, found: 0 }
     }
 
     /// The matches of the next page: perhaps none, and at most `most`, which must not be zero.
     pub async fn next(&mut self, daemons: &mut Daemons, most: usize) -> Result<Vec<v1::Item>, Status> {
-        let mut size = self.page_size_max.min(if self.filter.is_set() { usize::MAX } else { most });
+        let mut size = limits::ITEMS_PAGE_SIZE_MAX.min(if self.filter.is_set() { usize::MAX } else { most });
         let mut page = loop {
             self.request.page_size = size as i32;
             let call = |mut client: QueueStub, message| async move { client.list_items(message).await };
@@ -82,7 +71,6 @@ impl<'a> ItemSearch<'a> {
         // If a page returned the token that it was asked with, the search would never end.
         self.has_more = !page.next_page_token.is_empty() && page.next_page_token != self.request.page_token;
         self.request.page_token = page.next_page_token;
-        self.has_only_new_items = page.items.iter().map(|item| item.fencing_token).max() == Some(0);
         let reports = self.seen / PROGRESS_ITEMS;
         self.seen += page.items.len();
         page.items.retain(|item| self.filter.matches(item));

@@ -148,6 +148,8 @@ constants! {
     BLOCKED: u8 = IndexSet::Blocked as u8;
     /// No state: a census lists the done items whose ids are still remembered.
     KEPT: u8 = IndexSet::Kept as u8;
+    /// No state either: a census lists the items that consumers move.
+    QUEUE_FRONT: u8 = IndexSet::Front as u8;
 
     // The rest is described in `keyspace.rs`. Fields of the node record, from 1:
     NODE_FORMAT: usize = 1;

@@ -67,6 +67,26 @@ pub enum QueueError {
         /// The number of items that were changed. One step more may have happened.
         items: u64,
     },
+    /// The settings have changed, but the deadline comes before all daemons use them.
+    #[error(
+        "the change of queue {queue} is stored, but other daemons may use its old settings for another 2 s: wait that \
+         long, or give such calls a deadline of at least 3 s"
+    )]
+    Spreading {
+        /// The queue.
+        queue: QueueName,
+    },
+    /// An item of a group has had its turn during a purge, which has removed an earlier one. The purge has stopped.
+    #[error(
+        "the item {id:?} of queue {queue} has had its turn, although an earlier one of its group was removed; the \
+         call has stopped there: pause the queue, and repeat it"
+    )]
+    GroupGap {
+        /// The queue.
+        queue: QueueName,
+        /// The item that runs without its predecessor.
+        id: String,
+    },
     /// The daemon is shutting down. Nothing happened.
     #[error("this daemon is shutting down")]
     ShuttingDown,
@@ -80,6 +100,7 @@ impl QueueError {
     pub(crate) fn after(self, queue: &QueueName, done: u64) -> Self {
         match self {
             Self::Unfinished { queue, items } => Self::Unfinished { queue, items: items + done },
+            Self::Spreading { .. } | Self::GroupGap { .. } => self,
             error if done == 0 => error,
             _ => Self::Unfinished { queue: queue.clone(), items: done },
         }
@@ -87,6 +108,12 @@ impl QueueError {
 
     /// Whether something may have changed all the same.
     pub fn is_outcome_unknown(&self) -> bool {
-        matches!(self, Self::Register(RegisterError::OutcomeUnknown) | Self::Unfinished { .. })
+        matches!(
+            self,
+            Self::Register(RegisterError::OutcomeUnknown)
+                | Self::Unfinished { .. }
+                | Self::Spreading { .. }
+                | Self::GroupGap { .. }
+        )
     }
 }

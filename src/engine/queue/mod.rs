@@ -7,6 +7,7 @@
 //! Every item is a register of its own. Each folder uses only those before it:
 //!
 //! * [`item`]: what a register stores for one item, and how that changes.
+//! * `exports`: the exports that are running.
 //! * [`settings`]: the settings of a queue, and their cache.
 //! * `index`: what the nodes' indexes say about a queue.
 //! * `group`: which item of a group has the turn.
@@ -19,6 +20,7 @@ mod calls;
 mod cursor;
 pub(crate) mod delivery;
 mod error;
+pub(crate) mod exports;
 mod group;
 mod index;
 pub mod item;
@@ -466,4 +468,13 @@ pub struct ItemPage {
     pub items: Vec<ItemView>,
     /// Where the next page starts; `None` on the last page.
     pub next: Option<ItemCursor>,
+}
+
+/// The items that consumers move: leased and nearly due ones, and the first ready ones.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct QueueFront {
+    /// In the order of their ids.
+    pub items: Vec<ItemView>,
+    /// No limit has cut the list before the ready items that have never run.
+    pub is_whole: bool,
 }

@@ -1207,6 +1207,15 @@ mutants! {
     /// An export reads the keys of one member. Breaks: it has every acknowledged write.
     /// See `docs/internals/design/backup.md#export`.
     ExportsFromOne = "exports-from-one",
+    /// An ack during an export drops its item. The backup then lacks both the job and its successor.
+    /// See `docs/internals/design/backup.md#jobs-that-move`.
+    AcksIgnoreExports = "acks-ignore-exports",
+    /// An export ignores an ack that was staged before it began. If that arrives late, the backup lacks the job.
+    /// See `docs/internals/design/backup.md#jobs-that-move`.
+    LateAcksEscapeExports = "late-acks-escape-exports",
+    /// An export succeeds although its lease has expired. The backup may lack jobs.
+    /// See `docs/internals/design/backup.md#jobs-that-move`.
+    LapsedExportsPass = "lapsed-exports-pass",
     /// An import relies on the clock for new tokens. Breaks: tokens only grow.
     /// See `docs/internals/design/backup.md#import`.
     ImportIgnoresTokens = "import-ignores-tokens",
@@ -1298,6 +1307,18 @@ mutants! {
     /// A purge removes the first blocked items first. A consumer then gets items whose predecessors never ran.
     /// See `docs/internals/design/groups.md#removing-a-group`.
     GroupsPurgedFromFront = "groups-purged-from-front",
+    /// A purge succeeds although an item has run without its predecessor.
+    /// See `docs/internals/design/groups.md#removing-a-group`.
+    GapsUnreported = "gaps-unreported",
+    /// A pause, a deletion or a change of settings returns while other daemons have the old settings.
+    /// See `docs/internals/design/queues.md#changes-of-settings`.
+    SettingsUnawaited = "settings-unawaited",
+    /// A slow lease is delivered by the settings from before it. A job then begins in a paused queue.
+    /// See `docs/internals/design/queues.md#changes-of-settings`.
+    OldSettingsDeliver = "old-settings-deliver",
+    /// A slow put relies on the settings from before it. Its item is then in a queue that no list shows.
+    /// See `docs/internals/design/queues.md#changes-of-settings`.
+    SlowPutsHide = "slow-puts-hide",
     /// An item that gets the turn keeps the place of its put. Breaks: groups take turns.
     /// See `docs/internals/design/groups.md#turns`.
     TurnKeepsPlace = "turn-keeps-place",

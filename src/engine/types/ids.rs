@@ -209,6 +209,14 @@ names! {
     pub struct Owner, limits::OWNER_BYTES_MAX;
 }
 
+impl Key {
+    /// A key of the daemons, which no client can name.
+    pub(crate) fn hidden(name: String) -> Self {
+        debug_assert!(name.starts_with(is_control));
+        Self(name.into())
+    }
+}
+
 impl ItemId {
     /// Creates an id from random bits, for items that clients put without an id.
     pub fn unique(random: u128) -> Self {

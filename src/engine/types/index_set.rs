@@ -23,6 +23,8 @@ pub enum IndexSet {
     Hidden = 7,
     /// Done items whose ids are remembered. Their records say [`IndexSet::Done`].
     Kept = 8,
+    /// What consumers move, as of one moment: the leased, marked and nearly due items, and then the first ready ones.
+    Front = 9,
 }
 
 impl IndexSet {

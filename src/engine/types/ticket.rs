@@ -25,6 +25,16 @@ impl Ticket {
         *self == Self::commit(self.plan)
     }
 
+    /// The ticket that keeps an acked item for the export with this id. It belongs to no plan.
+    pub fn of_export(export: u128) -> Self {
+        Self { plan: export, step: u8::MAX - 1 }
+    }
+
+    /// Whether it keeps its item for an export.
+    pub fn is_of_export(&self) -> bool {
+        *self == Self::of_export(self.plan)
+    }
+
     /// Takes the place of this ticket if its effect has become impossible, until the cause has noted that.
     pub fn left_out(self) -> Self {
         Self { step: self.step | 0x80, ..self }

@@ -7,22 +7,27 @@ use futures::future;
 use parking_lot::Mutex;
 
 use super::chore::Chore;
-use super::effects::{EffectPlan, EffectStep};
+use super::effects::{EffectPlan, EffectStep, PlanCause};
 use super::{AckEffect, Workflows};
 use crate::consensus::register::RegisterError;
 use crate::consensus::register::backup::Restored;
 use crate::kv::KeyBackup;
-use crate::queue::item::{persist, split};
-use crate::queue::{ItemBackup, QueueOptions};
-use crate::runtime::Moment;
+use crate::queue::item::{ItemChange, persist, split};
+use crate::queue::{ItemBackup, Leased, QueueOptions};
+use crate::runtime::{Moment, mutant};
 use crate::types::ids::{ItemId, Key, QueueName};
 use crate::types::ticket::Ticket;
 use crate::types::token::Token;
 
-/// The committed plans that one export could not finish, each with the order of its first effect. The export
-/// reads their targets at different times, but their items have to keep their order.
+/// What one export needs for the plans that it meets.
 #[derive(Default)]
-pub struct StuckPlans(Mutex<HashMap<u128, Token>>);
+pub struct ExportPlans {
+    /// Keeps items for this export. `None` if it has no queues.
+    pub ticket: Option<Ticket>,
+    /// The committed plans that it could not finish, each with the order of its first effect. The export
+    /// reads their targets at different times, but their items have to keep their order.
+    stuck: Mutex<HashMap<u128, Token>>,
+}
 
 /// An effect that is committed, but can't be stored now, for example because the nodes are full.
 struct StuckEffect {
@@ -37,7 +42,7 @@ impl Workflows {
     pub(crate) async fn export_item(
         &self,
         name: &str,
-        stuck: &StuckPlans,
+        export: &ExportPlans,
         deadline: Moment,
     ) -> Result<Option<(QueueName, ItemBackup)>, RegisterError> {
         let parsed =
@@ -45,8 +50,8 @@ impl Workflows {
         let Some((queue, id)) = parsed else { return Ok(None) };
         let registers = &self.queues.items.registers;
         let mut read = registers.read_timers(name, deadline).await?;
-        if !read.value.tickets.iter().all(Ticket::is_commit) {
-            let effects = self.catch_up(&read.value.tickets, stuck, deadline).await?;
+        if read.value.tickets.iter().any(is_of_effect) {
+            let effects = self.catch_up(&read.value.tickets, export, deadline).await?;
             read = registers.read_timers(name, deadline).await?;
             for effect in effects {
                 if let EffectStep::Put(_, _, item) = effect.effect.step(effect.ticket) {
@@ -55,21 +60,21 @@ impl Workflows {
                 }
             }
         }
-        Ok(ItemBackup::of(id, read).map(|backup| (queue, backup)))
+        Ok(ItemBackup::of(id, read, export.ticket).map(|backup| (queue, backup)))
     }
 
     /// A key with the effects of all acks so far; `None` if it has no value.
     pub(crate) async fn export_key(
         &self,
         key: &Key,
-        stuck: &StuckPlans,
+        export: &ExportPlans,
         deadline: Moment,
     ) -> Result<Option<KeyBackup>, RegisterError> {
         let (backup, tickets) = self.effects.keys.export(key, Vec::new(), deadline).await?;
         if tickets.is_empty() {
             return Ok(backup);
         }
-        let effects = self.catch_up(&tickets, stuck, deadline).await?;
+        let effects = self.catch_up(&tickets, export, deadline).await?;
         let writes = effects.iter().filter_map(|effect| match effect.effect.step(effect.ticket) {
             EffectStep::Write(_, write) => Some((effect.ticket, write)),
             EffectStep::Put(..) => None,
@@ -94,18 +99,36 @@ impl Workflows {
     async fn catch_up(
         &self,
         tickets: &[Ticket],
-        stuck: &StuckPlans,
+        export: &ExportPlans,
         deadline: Moment,
     ) -> Result<Vec<StuckEffect>, RegisterError> {
-        let tickets = tickets.iter().filter(|ticket| !ticket.is_commit());
-        let effects = tickets.map(|ticket| self.catch_up_with(*ticket, stuck, deadline));
+        let tickets = tickets.iter().filter(|ticket| is_of_effect(ticket));
+        let effects = tickets.map(|ticket| self.catch_up_with(*ticket, export, deadline));
         Ok(future::try_join_all(effects).await?.into_iter().flatten().collect())
+    }
+
+    /// An ack that does not know of the export may still arrive, after the export has passed its targets.
+    async fn keep_cause(
+        &self,
+        queue: &QueueName,
+        lease: &Leased,
+        ticket: Ticket,
+        deadline: Moment,
+    ) -> Result<(), RegisterError> {
+        mutant!(LateAcksEscapeExports, return Ok(()));
+        let items = &self.queues.items;
+        let keep =
+            || items.change(queue, &lease.id, ItemChange::KeepForExport(ticket, lease.lease_id), deadline);
+        let (_, work) =
+            persist(items.runtime(), deadline, keep).await.map_err(|error| items.harmless(error))?;
+        self.queues.heads.pass_on(queue, work, deadline).await;
+        Ok(())
     }
 
     async fn catch_up_with(
         &self,
         ticket: Ticket,
-        stuck: &StuckPlans,
+        export: &ExportPlans,
         deadline: Moment,
     ) -> Result<Option<StuckEffect>, RegisterError> {
         let id = ticket.plan;
@@ -113,6 +136,9 @@ impl Workflows {
         let Some(plan) = chore.and_then(|chore| chore.plan) else { return Ok(None) };
         let plan = EffectPlan::decode(plan)?;
         let items = &self.queues.items;
+        if let (PlanCause::Ack(queue, lease), Some(keep)) = (&plan.cause, export.ticket) {
+            self.keep_cause(queue, lease, keep, deadline).await?;
+        }
         let (_, of_cause) =
             self.read_cause(&plan.cause, deadline).await.map_err(|error| items.harmless(error))?;
         if !of_cause.contains(&Ticket::commit(id)) {
@@ -120,13 +146,17 @@ impl Workflows {
         }
         // The export needs the rest of the time to read.
         let give_up = items.now() + deadline.since(items.now()) / 2;
-        let is_stuck = stuck.0.lock().contains_key(&id);
+        let is_stuck = export.stuck.lock().contains_key(&id);
         let finish = || self.finish_plan(id, &plan, true, give_up);
         if !is_stuck && persist(items.runtime(), give_up, finish).await.is_ok() {
             return Ok(None);
         }
-        let first = *stuck.0.lock().entry(id).or_insert_with(|| items.cluster().next_ballot().token);
+        let first = *export.stuck.lock().entry(id).or_insert_with(|| items.cluster().next_ballot().token);
         let effect = plan.effects.get(usize::from(ticket.step)).cloned();
         Ok(effect.map(|effect| StuckEffect { ticket, order: first.plus(ticket.step.into()), effect }))
     }
+}
+
+fn is_of_effect(ticket: &Ticket) -> bool {
+    !ticket.is_commit() && !ticket.is_of_export()
 }

@@ -96,8 +96,8 @@ impl Workflows {
         Acked { settled, effects: Vec::new(), is_pending }
     }
 
-    /// Changes the settings of a queue, and creates the queue if it does not exist. Other daemons
-    /// use the new settings within seconds.
+    /// Changes the settings of a queue, and creates the queue if it does not exist. Returns when all
+    /// daemons use the new settings.
     ///
     /// # Errors
     /// [`QueueError::Register`] says whether the settings may have changed. It is safe to repeat
@@ -109,9 +109,12 @@ impl Workflows {
         deadline: Moment,
     ) -> Result<QueueOptions, QueueError> {
         self.queues.check_open()?;
-        let options = self.queues.options.configure(queue, patch, deadline).await?;
+        let (before, options) = self.queues.options.configure(queue, patch, deadline).await?;
         self.watch_expiry(queue, &options, deadline).await;
         self.queues.wait_queues.wake_for_waiters(queue);
+        if before.is_some_and(|before| before != options) {
+            self.queues.wait_for_daemons(queue, deadline).await?;
+        }
         Ok(options)
     }
 

@@ -26,7 +26,7 @@ use crate::consensus::register::Registers;
 use crate::kv::Keys;
 use crate::queue::Queues;
 
-pub(crate) use backup::StuckPlans;
+pub(crate) use backup::ExportPlans;
 pub use calls::Acked;
 pub use effects::kind::{AckEffect, EffectOutcome};
 pub use error::WorkflowError;

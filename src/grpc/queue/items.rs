@@ -46,7 +46,13 @@ pub async fn list_items(
     call: Call<'_>,
     request: v1::ListItemsRequest,
 ) -> Result<v1::ListItemsResponse, Status> {
+    let whole_front = request.whole_front;
     let asked = call.parse(request, parse_list_items)?;
+    if whole_front {
+        let front = call.api.queues.list_front(&asked.queue, call.deadline()).await.map_err(failed)?;
+        let page = item_page(ItemPage { items: front.items, next: None });
+        return Ok(v1::ListItemsResponse { is_front_whole: Some(front.is_whole), ..page });
+    }
     let page = call.api.queues.list_items(&asked, call.deadline()).await.map_err(failed)?;
     Ok(item_page(page))
 }
@@ -120,6 +126,12 @@ fn parse_list_items(
         None => fields.refuse_page_token("must be the `next_page_token` of a page"),
     };
     let with_payloads = request.with_payloads;
+    let is_paged = request.page_size != 0 || !request.page_token.is_empty() || with_payloads;
+    if request.whole_front && (is_paged || state != Some(ItemState::Leased)) {
+        let rule =
+            "needs the state ITEM_STATE_LEASED, and none of `page_size`, `page_token` and `with_payloads`";
+        fields.refuse::<()>("whole_front", Reason::InvalidState, rule.to_owned(), vec![]);
+    }
     let parsed = || {
         let queue = queue?;
         let state = state?;
@@ -295,6 +307,7 @@ fn item_page(page: ItemPage) -> v1::ListItemsResponse {
     v1::ListItemsResponse {
         items: page.items.into_iter().map(item_view).collect(),
         next_page_token: page.next.map(token).unwrap_or_default(),
+        is_front_whole: None,
     }
 }
 
@@ -370,7 +383,7 @@ mod tests {
                 state: state.into(),
                 page_size,
                 page_token,
-                with_payloads: false,
+                ..Default::default()
             };
             parse_list_items(request, &ValidationLimits::default())
         };

@@ -19,6 +19,7 @@ use tonic_types::{ErrorDetails, FieldViolation, StatusExt};
 
 use super::budget::{BudgetScope, Exceeded, Resource};
 use super::violation::{Invalid, Violation};
+use crate::backup::ExportError;
 use crate::client::reason::{CallOutcome, Reason, Retry};
 use crate::client::{FINAL_HEADER, RECOVERY_HEADER, recovery_id};
 use crate::consensus::register::RegisterError;
@@ -264,9 +265,29 @@ impl ServiceError for QueueError {
             QueueError::Unfinished { queue, items } => {
                 with(Reason::OutcomeUnknown, &[("queue", queue.as_str()), ("items", &items.to_string())])
             }
+            // A repeat would find the settings stored, and would not wait.
+            QueueError::Spreading { queue } => build(
+                Reason::OutcomeUnknown,
+                Retry::Unsafe,
+                &self.to_string(),
+                &[("queue", queue.as_str())],
+                None,
+            ),
+            QueueError::GroupGap { queue, id } => {
+                with(Reason::GroupGap, &[("queue", queue.as_str()), ("id", id)])
+            }
             QueueError::Recovering(error) => recovering(*error, retry, &self.to_string()),
             QueueError::ShuttingDown => with(Reason::ShuttingDown, &[]),
             QueueError::Register(error) => error.status(retry),
+        }
+    }
+}
+
+impl ServiceError for ExportError {
+    fn status(&self, retry: Retry) -> Status {
+        match self {
+            ExportError::Incomplete => build(Reason::ExportIncomplete, retry, &self.to_string(), &[], None),
+            ExportError::Register(error) => error.status(retry),
         }
     }
 }

@@ -292,6 +292,7 @@ impl ItemValue4 {
         };
         ItemValue {
             item: self.item.map(|item| Item {
+                kept: None,
                 state: state(item.state),
                 content: ItemContent {
                     payload: item.payload,

@@ -156,9 +156,10 @@ pub fn delivery(reserved: &Reserved, until: Moment) -> Option<(String, Delivered
 /// "nothing happened", the call must never take effect.
 pub fn outcome_of<T>(error: &QueueError) -> Outcome<T> {
     match error {
-        QueueError::Register(RegisterError::OutcomeUnknown) | QueueError::Unfinished { .. } => {
-            Outcome::Unknown("outcome unknown".into())
-        }
+        QueueError::Register(RegisterError::OutcomeUnknown)
+        | QueueError::Unfinished { .. }
+        | QueueError::Spreading { .. }
+        | QueueError::GroupGap { .. } => Outcome::Unknown("outcome unknown".into()),
         QueueError::NoSuchQueue { .. }
         | QueueError::NoSuchItem { .. }
         | QueueError::QueueFull { .. }

@@ -138,7 +138,8 @@ fn limit_takes_the_last_items_of_a_group() {
     assert_eq!(ids(&run(&daemon, "cancel q --group g --limit 10")["results"]), last(90..100));
     reserve(&daemon, "q");
     let (code, out, err) = run_as_text(&daemon, "cancel q --group g");
-    assert_eq!((code, err.as_str()), (1, "majorityd: 89 items cancelled, and 1 not\n"));
+    assert!(code == 1 && err.starts_with("majorityd: 89 items cancelled, and 1 not\n"), "{code} {err}");
+    assert!(err.contains("queue pause"), "{err}");
     assert_eq!(out.lines().map(|line| line.split(':').next().unwrap()).collect::<String>(), last(0..90));
 }
 
@@ -210,7 +211,8 @@ fn cancel_tells_of_a_gap_but_not_of_another_removal() {
             });
             Some(messages(&[v1::CancelResponse { results: results.into() }], Code::Ok))
         });
-        let (_, _, err) = run_as_text(&daemon, &format!("cancel q --group g {endpoint}"));
+        let (code, _, err) = run_as_text(&daemon, &format!("cancel q --group g {endpoint}"));
+        assert_eq!(code, i32::from(has_run), "{err}");
         assert_eq!(err.contains(&format!("{:?} has had its turn", all[34])), has_run, "{err}");
     }
 }
@@ -268,22 +270,43 @@ fn cancel_fails_if_it_finds_ever_more_items() {
     assert!(code == 75 && err.contains("more and more items match"), "{code} {err}");
 }
 
-/// The first pass looks in vain. In the second, the item is delayed at first, and ready a moment later.
+/// Before each call, a worker takes the item or gives it back, so that a list of one state never has it.
 #[test]
-fn cancel_finds_an_item_that_escapes_its_first_pass() {
+fn cancel_finds_an_item_that_is_never_in_the_listed_state() {
     let daemon = Arc::new(daemon());
     run(&daemon, "put q x --id a --group g");
     let consumer = daemon.clone();
-    let lease = Arc::new(Mutex::new(String::new()));
-    let (endpoint, _runtime) = watched(&daemon, move |call, _| {
-        match call {
-            3 | 7 => *lease.lock().unwrap() = reserve(&consumer, "q"),
-            4 => _ = run(&consumer, &format!("nack --delay 0s {}", lease.lock().unwrap())),
-            8 => _ = run(&consumer, &format!("nack --delay 1h {}", lease.lock().unwrap())),
-            10 => _ = run_as_text(&consumer, "reschedule q a"),
-            _ => {}
+    let lease = Arc::new(Mutex::new(None));
+    let (endpoint, _runtime) = watched(&daemon, move |call, path| {
+        let mut lease = lease.lock().unwrap();
+        // The fourth call lists the ready items.
+        if call == 3 {
+            *lease = Some(reserve(&consumer, "q"));
+        } else if path.ends_with("/ListItems")
+            && let Some(lease) = lease.take()
+        {
+            run(&consumer, &format!("nack --delay 0s {lease}"));
         }
         None
     });
     assert_eq!(ids(&run(&daemon, &format!("cancel q --group g {endpoint}"))["results"]), "a");
+}
+
+/// Each front is cut, and differs from the one before.
+#[test]
+fn cancel_fails_unless_it_can_show_that_no_match_is_left() {
+    let daemon = daemon();
+    run(&daemon, "put q x");
+    for (is_paused, expected) in [(false, 1), (true, 0)] {
+        if is_paused {
+            run(&daemon, "pause q");
+        }
+        let (endpoint, _runtime) = watched(&daemon, move |call, path| {
+            let items = vec![v1::Item { id: "a".into(), fencing_token: call as u64, ..Default::default() }];
+            let list = v1::ListItemsResponse { items, is_front_whole: Some(false), ..Default::default() };
+            path.ends_with("/ListItems").then(|| messages(&[list], Code::Ok))
+        });
+        let (code, _, err) = run_as_text(&daemon, &format!("cancel q --reason x {endpoint}"));
+        assert_eq!((code, err.contains("queue pause")), (expected, !is_paused), "{err}");
+    }
 }

@@ -314,6 +314,7 @@ async fn queue_reads_and_removals_check_their_fields() {
     ] {
         let page_token = page_token.to_owned();
         let request = v1::ListItemsRequest {
+            whole_front: false,
             queue: queue(),
             state: ItemState::Dead.into(),
             page_size,

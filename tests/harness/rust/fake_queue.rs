@@ -483,7 +483,7 @@ impl QueueService for Shared {
     ) -> Result<Response<v1::ListItemsResponse>, Status> {
         let (id, next_page_token) = page(&request.get_ref().page_token);
         let items = vec![v1::Item { id, ..v1::Item::default() }];
-        Ok(Response::new(v1::ListItemsResponse { items, next_page_token }))
+        Ok(Response::new(v1::ListItemsResponse { items, next_page_token, is_front_whole: None }))
     }
 
     async fn redrive(&self, _: Request<v1::RedriveRequest>) -> Result<Response<v1::RedriveResponse>, Status> {

@@ -63,6 +63,27 @@ local function members_after(set, state, limit, after, due_ms, from_back)
   return column_of(rows, 2), dues
 end
 
+-- A delayed item is at the front if it is due within this time.
+local FRONT_WITHIN_MS = 10000
+
+-- Returns up to `limit` members each of the leased, nearly due, marked and ready items; a zero for each before the
+-- ready ones; and 1 if any of those is missing, or else 0.
+local function front_of(set, limit)
+  local members, zeros, missing = {}, {}, 0
+  local due_until = STATE_SIZE + now_ms + FRONT_WITHIN_MS
+  for _, span in ipairs({ { scores_of(LEASED) }, { STATE_SIZE, due_until }, { -2 ^ 53, 0 } }) do
+    local some = column_of(between(set, span[1], span[2], limit), 2)
+    missing = #some == limit and 1 or missing
+    for _, member in ipairs(some) do
+      members[#members + 1], zeros[#zeros + 1] = member, 0
+    end
+  end
+  for _, member in ipairs(column_of(between(set, 0, STATE_SIZE, limit), 2)) do
+    members[#members + 1] = member
+  end
+  return members, zeros, missing
+end
+
 -- Scores in RESCORED_KEY: of a queue's name and the last ready member that was checked; of its name, when all were.
 local CHECKED_UP_TO, CHECKED_ALL = -1, -2
 
@@ -137,7 +158,12 @@ operations[CENSUS] = function(queue, state, limit, after, due_ms, kept_ms, from_
   elseif state == DELAYED and limit > 0 and after == '' and find_delayed(queue, set) then
     misplaced = 1
   end
-  local members, dues = members_after(set, state, limit, after, due_ms, from_back == 1)
+  local members, dues
+  if state == QUEUE_FRONT then
+    members, dues, misplaced = front_of(set, limit)
+  else
+    members, dues = members_after(set, state, limit, after, due_ms, from_back == 1)
+  end
   return {
     CENSUS_OF, count(-2 ^ 53, STATE_SIZE + now_ms) + expired, count(STATE_SIZE + now_ms, 2 * STATE_SIZE),
     count(leases_from + now_ms, leases_to), count(scores_of(DEAD)),

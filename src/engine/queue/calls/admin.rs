@@ -10,8 +10,9 @@ use futures::future;
 use super::edit::Edit;
 use super::purge::Purge;
 use crate::queue::item::{ItemChange, parse_member};
+use crate::queue::settings::cache::MAX_AGE;
 use crate::queue::{ItemState, QueueError, QueueOptions, QueuePage, QueueView, Queues};
-use crate::runtime::Moment;
+use crate::runtime::{Moment, mutant};
 use crate::types::ids::QueueName;
 use crate::types::index_set::IndexSet;
 
@@ -19,6 +20,10 @@ use crate::types::index_set::IndexSet;
 pub(super) const AT_ONCE: usize = 64;
 /// Over how long the rate of done items is measured.
 const RATE_WINDOW: Duration = Duration::from_secs(60);
+/// After this time, all copies of the settings have expired, also by a clock that runs slowly.
+const SETTINGS_SPREAD: Duration = MAX_AGE.saturating_add(Duration::from_millis(200));
+/// Blocked items count as ready here.
+const ALIVE: [ItemState; 4] = [ItemState::Ready, ItemState::Delayed, ItemState::Leased, ItemState::Dead];
 
 impl Queues {
     /// The settings of a queue and the number of its items.
@@ -47,8 +52,8 @@ impl Queues {
         Ok(QueuePage { queues, next: names.next })
     }
 
-    /// Keeps items in the queue, or delivers them again. Consumers keep what they have. Other daemons follow
-    /// within seconds.
+    /// Keeps items in the queue, or delivers them again. Consumers keep what they have. Returns when
+    /// that holds at all daemons.
     ///
     /// # Errors
     /// [`QueueError::NoSuchQueue`]. It is safe to repeat the call.
@@ -62,7 +67,26 @@ impl Queues {
         if !self.options.pause(queue, is_paused, deadline).await? {
             return Err(QueueError::NoSuchQueue { queue: queue.clone() });
         }
-        self.wait_queues.note_change(queue);
+        if is_paused {
+            self.wait_queues.note_change(queue);
+            return self.wait_for_daemons(queue, deadline).await;
+        }
+        self.dispatchers.on_resumed(queue);
+        Ok(())
+    }
+
+    /// Waits until no daemon has a copy of the queue's settings from before this call.
+    pub(crate) async fn wait_for_daemons(
+        &self,
+        queue: &QueueName,
+        deadline: Moment,
+    ) -> Result<(), QueueError> {
+        mutant!(SettingsUnawaited, return Ok(()));
+        let until = self.items.now() + SETTINGS_SPREAD;
+        if deadline < until {
+            return Err(QueueError::Spreading { queue: queue.clone() });
+        }
+        self.items.runtime().clock.sleep_until(until).await;
         Ok(())
     }
 
@@ -82,19 +106,40 @@ impl Queues {
         Purge::new(self, queue, states, options.done_retention, deadline).run().await
     }
 
-    /// Removes all items and the settings. Returns the number of items.
+    /// Removes all items and the settings. Returns the number of items, when no daemon uses the settings any more.
     ///
     /// # Errors
     /// [`QueueError::NoSuchQueue`]. After any other error some items may have been removed. A
     /// repeat continues.
     pub async fn delete(&self, queue: &QueueName, deadline: Moment) -> Result<u64, QueueError> {
-        self.check_exists(queue, deadline).await?;
-        let all = &[ItemState::Ready, ItemState::Delayed, ItemState::Leased, ItemState::Dead];
-        let removed = Purge::new(self, queue, all, Duration::ZERO, deadline).run().await?;
+        // An interrupted deletion may have left items without settings.
+        if self.options.current(queue, deadline).await?.is_none() && !self.has_items(queue, deadline).await? {
+            return Err(QueueError::NoSuchQueue { queue: queue.clone() });
+        }
+        let removed = Purge::new(self, queue, &ALIVE, Duration::ZERO, deadline).run().await?;
         let after = |error: QueueError| error.after(queue, removed);
         self.options.remove(queue, deadline).await.map_err(|error| after(error.into()))?;
-        // Other daemons may have put items before they learned that the queue was deleted.
-        Ok(removed + Purge::new(self, queue, all, Duration::ZERO, deadline).run().await.map_err(after)?)
+        let (queues, name) = (self.clone(), queue.clone());
+        let rest = self.items.detached(async move { queues.keep_later_puts(&name).await }, deadline);
+        rest.await.unwrap_or(Err(QueueError::Spreading { queue: queue.clone() })).map_err(after)?;
+        Ok(removed)
+    }
+
+    /// Other daemons put items until their copies of the settings expire. Those items create the queue again.
+    async fn keep_later_puts(&self, queue: &QueueName) -> Result<(), QueueError> {
+        self.wait_for_daemons(queue, Moment::FAR).await?;
+        let deadline = self.items.deadline();
+        let keep = async {
+            if self.has_items(queue, deadline).await? {
+                self.options.create_for_items(queue, deadline).await?;
+            }
+            Ok(())
+        };
+        keep.await.map_err(|_: QueueError| QueueError::Unfinished { queue: queue.clone(), items: 0 })
+    }
+
+    async fn has_items(&self, queue: &QueueName, deadline: Moment) -> Result<bool, QueueError> {
+        Purge::new(self, queue, &ALIVE, Duration::ZERO, deadline).finds_any().await
     }
 
     /// Purges the items in these states, or deletes the queue if there are none, and keeps the id of no done item.
@@ -117,7 +162,13 @@ impl Queues {
                 Purge::new(self, queue, states, Duration::ZERO, deadline).run().await?
             }
         };
-        match (Edit { queues: self, queue, change: ItemChange::Forget, deadline }).all(IndexSet::Kept).await {
+        let forget = Edit { queues: self, queue, change: ItemChange::Forget, deadline };
+        // Done items are hidden while their effects are pending, or while an export keeps them.
+        match async {
+            Ok::<_, QueueError>(forget.all(IndexSet::Hidden).await? + forget.all(IndexSet::Kept).await?)
+        }
+        .await
+        {
             Ok(0) if !exists => Err(QueueError::NoSuchQueue { queue: queue.clone() }),
             Ok(forgotten) => Ok((removed, forgotten)),
             Err(_) => Err(QueueError::Unfinished { queue: queue.clone(), items: removed }),

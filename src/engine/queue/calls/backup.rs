@@ -7,10 +7,11 @@ use futures::future;
 use crate::consensus::register::backup::Restored;
 use crate::consensus::register::{Observed, RegisterError, StampKind};
 use crate::queue::delivery::{GroupNews, Reminder};
-use crate::queue::item::{GroupWork, ItemAnswer, ItemChange, ItemValue, name_of};
-use crate::queue::{ItemBackup, ItemState, ItemView, QueueOptions, Queues};
+use crate::queue::item::{GroupWork, Item, ItemAnswer, ItemChange, ItemValue, name_of};
+use crate::queue::{EffectSet, Ending, ItemBackup, ItemState, ItemView, QueueOptions, Queues};
 use crate::runtime::Moment;
 use crate::types::ids::{ItemId, QueueName};
+use crate::types::ticket::Ticket;
 
 /// How many queues are read at a time.
 const PAGE: usize = 64;
@@ -77,9 +78,22 @@ impl Queues {
 }
 
 impl ItemBackup {
-    /// `None` if there is nothing to remember.
-    pub(crate) fn of(id: ItemId, read: Observed<ItemValue>) -> Option<Self> {
-        let item = read.value.item?;
+    /// `None` if there is nothing to remember. An item that was kept for this `export` is as it was before its ack.
+    pub(crate) fn of(id: ItemId, read: Observed<ItemValue>, export: Option<Ticket>) -> Option<Self> {
+        let mut item = read.value.item?;
+        if let Some(content) =
+            item.kept.take().filter(|_| export.is_some_and(|own| read.value.tickets.contains(&own)))
+        {
+            let before = Item {
+                content: *content,
+                result: None,
+                ending: Ending::Unknown,
+                left_out: EffectSet::default(),
+                ..item
+            };
+            let view = ItemView { state: ItemState::Leased, ..before.view(id, &read.ages) };
+            return Some(Self { view, order: before.order });
+        }
         let view = item.view(id, &read.ages);
         let timer = item
             .state

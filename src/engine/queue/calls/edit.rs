@@ -150,16 +150,26 @@ impl Edit<'_> {
 
     /// Changes these items. Returns the number of those that the change applied to.
     pub async fn apply_to(&self, ids: Vec<ItemId>) -> Result<u64, QueueError> {
+        Ok(self.changed_of(ids).await?.len() as u64)
+    }
+
+    /// The same. Returns the items that the change applied to.
+    pub async fn changed_of(&self, ids: Vec<ItemId>) -> Result<Vec<ItemId>, QueueError> {
         let count = ids.len();
-        let edits = ids.into_iter().map(|id| async move { self.one(&id).await });
+        let edits = ids.into_iter().map(|id| async move { (self.one(&id).await, id) });
         let mut edits = stream::iter(edits).buffer_unordered(CHANGE_AT_ONCE);
-        let mut changed = 0;
-        while let Some(edited) = edits.next().await {
+        let mut changed = Vec::new();
+        while let Some((edited, id)) = edits.next().await {
             match edited {
-                Ok(edited) => changed += u64::from(edited.is_some_and(|edited| edited.is_changed)),
+                Ok(edited) => changed.extend(edited.is_some_and(|edited| edited.is_changed).then_some(id)),
                 Err(error) if count == 1 => return Err(error),
                 // The error may say that nothing happened, but that is true of one item only.
-                Err(_) => return Err(QueueError::Unfinished { queue: self.queue.clone(), items: changed }),
+                Err(_) => {
+                    return Err(QueueError::Unfinished {
+                        queue: self.queue.clone(),
+                        items: changed.len() as u64,
+                    });
+                }
             }
         }
         Ok(changed)

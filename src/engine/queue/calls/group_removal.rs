@@ -1,14 +1,14 @@
 //! Removes blocked items from the back of their groups, so that no consumer gets an item whose predecessor was removed
 //! (`docs/internals/design/groups.md#removing-a-group`).
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::edit::{Edit, PAGE, Spared};
 use crate::node::operation::MemberPosition;
-use crate::queue::QueueError;
 use crate::queue::group::GROUP_DIGITS;
 use crate::queue::index::listing::MemberLists;
 use crate::queue::item::parse_member;
+use crate::queue::{Ending, ItemState, QueueError};
 use crate::runtime::mutant;
 use crate::types::ids::ItemId;
 use crate::types::index_set::IndexSet;
@@ -58,6 +58,7 @@ impl Edit<'_> {
             let chosen: Vec<_> = chosen.collect();
             left.extend(chosen.iter().map(|(_, id)| id.clone()));
             let steps = steps_for(&chosen);
+            let groups: BTreeMap<_, _> = chosen.iter().map(|(member, id)| (id, member.group())).collect();
             match start {
                 None if steps.is_empty() => break,
                 Some(start) if steps.is_empty() => end = Some(start.clone()),
@@ -68,7 +69,11 @@ impl Edit<'_> {
                     left.remove(id);
                     tried.insert(id.clone());
                 }
-                *removed += self.apply_to(ids).await?;
+                let changed: BTreeSet<_> = self.changed_of(ids.clone()).await?.into_iter().collect();
+                *removed += changed.len() as u64;
+                for id in left_behind_removed(&ids, &changed, &groups) {
+                    self.check_no_turn(id, listed.get(id) == Some(&true)).await?;
+                }
             }
             page = self.page(IndexSet::Blocked, end.clone()).await?;
         }
@@ -76,6 +81,33 @@ impl Edit<'_> {
         *removed += self.apply_to(left.into_iter().collect()).await?;
         Ok(())
     }
+
+    /// Fails if this item has had its turn. If all indexes have just listed it, it has not been forgotten long ago.
+    async fn check_no_turn(&self, id: &ItemId, was_agreed: bool) -> Result<(), QueueError> {
+        let has_had_turn = match self.queues.view(self.queue, Some(id.clone()), self.deadline).await? {
+            Some(view) if view.state == ItemState::Done => view.ending == Ending::Acked && was_agreed,
+            Some(view) => view.state != ItemState::Blocked,
+            None => was_agreed,
+        };
+        mutant!(GapsUnreported, return Ok(()));
+        if has_had_turn {
+            Err(QueueError::GroupGap { queue: self.queue.clone(), id: id.to_string() })
+        } else {
+            Ok(())
+        }
+    }
+}
+
+/// The items of a step that it has left, although it has removed an earlier one of their group. A step has the last
+/// item of each group first, and the result has it last.
+fn left_behind_removed<'a, G: PartialEq>(
+    step: &'a [ItemId],
+    removed: &BTreeSet<ItemId>,
+    groups: &BTreeMap<&ItemId, G>,
+) -> Vec<&'a ItemId> {
+    let in_order = step.chunk_by(|one, other| groups[one] == groups[other]).map(|group| group.iter().rev());
+    let behind = in_order.flat_map(|group| group.skip_while(|id| !removed.contains(id)));
+    behind.filter(|id| !removed.contains(id)).collect()
 }
 
 /// The members from which on no list lacks any, and the first of them if there may be more before it.

@@ -1,5 +1,6 @@
 //! The calls for single items: read and list them, and redrive, reschedule or cancel them by id.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -9,11 +10,14 @@ use super::edit::Edit;
 use crate::consensus::register::RegisterError;
 use crate::queue::item::{ITEM_BYTES, ItemChange, StoredState, name_of, parse_member, rules};
 use crate::queue::{
-    Edited, Ending, ItemCursor, ItemListRequest, ItemPage, ItemState, ItemView, QueueError, Queues,
+    Edited, Ending, ItemCursor, ItemListRequest, ItemPage, ItemState, ItemView, QueueError, QueueFront,
+    Queues,
 };
 use crate::runtime::Moment;
 use crate::types::ids::{GroupName, ItemId, QueueName};
 use crate::types::index_set::IndexSet;
+use crate::types::limits;
+use crate::types::token::Token;
 
 /// How many items are read at the same time, and about how many bytes. A node answers nothing else
 /// while it sends them.
@@ -139,6 +143,40 @@ impl Queues {
         }
         page.next = last.filter(|_| members.more);
         Ok(page)
+    }
+
+    /// Lists the items that consumers move, without their payloads. The indexes are read at one moment, so no item
+    /// escapes by changing its state.
+    ///
+    /// # Errors
+    /// [`QueueError::NoSuchQueue`]; [`QueueError::Register`] without a quorum.
+    pub async fn list_front(&self, queue: &QueueName, deadline: Moment) -> Result<QueueFront, QueueError> {
+        self.check_exists(queue, deadline).await?;
+        let (ready, others) = self.index.front(queue, deadline).await?;
+        let id_of = |member: &str| parse_member(member).map(|(_, id)| id);
+        let others_ids: Vec<_> = others.cursors.iter().map(|cursor| id_of(&cursor.member)).collect();
+        let ready_ids: Vec<_> = ready.names.iter().map(|member| id_of(member)).collect();
+        let steps = others_ids.chunks(READ_AT_ONCE).map(|ids| (ids, false));
+        let mut items = BTreeMap::new();
+        let mut bytes = 0;
+        let mut is_whole = ready.next.is_none();
+        for (ids, are_ready) in steps.chain(ready_ids.chunks(READ_AT_ONCE).map(|ids| (ids, true))) {
+            let views =
+                future::try_join_all(ids.iter().map(|id| self.view(queue, id.clone(), deadline))).await?;
+            // Items that come back from a consumer are before those that have never run.
+            let is_end = are_ready
+                && views.iter().all(|view| view.as_ref().is_some_and(|view| view.token == Token::ZERO));
+            for mut view in views.into_iter().flatten().filter(|view| view.state != ItemState::Done) {
+                view.content.payload = Bytes::new();
+                bytes += bytes_of(&view) + ITEM_BYTES;
+                items.insert(view.id.clone(), view);
+            }
+            if is_end || bytes > limits::LIST_BYTES_MAX {
+                is_whole = is_end;
+                break;
+            }
+        }
+        Ok(QueueFront { items: items.into_values().collect(), is_whole: is_whole && !others.more })
     }
 
     pub(super) async fn view(

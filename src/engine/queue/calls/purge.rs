@@ -55,6 +55,22 @@ impl<'a> Purge<'a> {
         ended.map(|()| removed).map_err(|error| error.after(self.edit.queue, removed))
     }
 
+    /// Whether it would remove an item.
+    pub async fn finds_any(&self) -> Result<bool, QueueError> {
+        let Edit { queues, queue, deadline, .. } = self.edit;
+        if queues.index.is_empty(queue, deadline).await? {
+            return Ok(false);
+        }
+        let ids: BTreeSet<_> =
+            self.first_pages().await?.iter().flat_map(|(_, page)| page.items().into_keys()).collect();
+        let views = stream::iter(ids)
+            .map(|id| queues.view(queue, Some(id), deadline))
+            .buffer_unordered(CHANGE_AT_ONCE);
+        Ok(views
+            .try_any(|view| future::ready(view.is_some_and(|view| self.states.contains(&view.state))))
+            .await?)
+    }
+
     async fn remove(&self, removed: &mut u64) -> Result<(), QueueError> {
         let mut spared = self.edit.spare_later_puts();
         let firsts = self.first_pages().await?;

@@ -8,7 +8,7 @@ use super::group_put::GroupPut;
 use super::putting::Putting;
 use crate::queue::item::{name_of, rules};
 use crate::queue::{Ending, NewItem, Put, QueueError, Queues};
-use crate::runtime::Moment;
+use crate::runtime::{Moment, mutant};
 use crate::types::ids::{ItemId, QueueName};
 
 impl Queues {
@@ -45,7 +45,17 @@ impl Queues {
         let full = || QueueError::QueueFull { queue: queue.clone(), items: alive.max(max), max };
         let refusals = surplus.into_iter().map(|item| self.refuse(queue, item.id, full(), deadline));
         results.extend(future::join_all(refusals).await);
+        self.keep_queue(queue, deadline).await;
         Ok(results)
+    }
+
+    /// After a put: the queue may have been deleted since the put read its settings. While the copy of the settings
+    /// lasts, the deleting call still has to look for items. Afterwards this call creates the queue again.
+    pub(super) async fn keep_queue(&self, queue: &QueueName, deadline: Moment) {
+        mutant!(SlowPutsHide, return);
+        if let Err(error) = self.options.create_for_items(queue, deadline).await {
+            tracing::debug!(%queue, %error, "could not check that a queue still exists");
+        }
     }
 
     /// The queue is full: refuses the item, unless a put would have found its id known.

@@ -8,6 +8,7 @@ use crate::consensus::register::{Leases, Registers, WriteBudget};
 use crate::queue::delivery::{
     Dispatchers, GroupHeads, IdleQueues, ItemWaitQueues, Leaser, Limiter, Reminders, Returns, WakeUp,
 };
+use crate::queue::exports::RunningExports;
 use crate::queue::group::Groups;
 use crate::queue::index::Index;
 use crate::queue::item::{Items, split};
@@ -47,7 +48,8 @@ impl Queues {
         let QueueServiceSettings { patience, poll_interval, waiters_per_name_max: waiters_max, .. } =
             settings;
         let items = Items { registers: Registers::new(cluster.clone(), patience), patience };
-        let options = Arc::new(OptionsCache::new(Registers::new(cluster.clone(), patience)));
+        let exports = RunningExports::new(items.clone());
+        let options = Arc::new(OptionsCache::new(Registers::new(cluster.clone(), patience), exports));
         let wait_queues = Arc::new(ItemWaitQueues::new(cluster.runtime.clone()));
         let leases = Arc::new(Leases::new(cluster.clone()));
         let shutdown = Arc::<Shutdown>::default();

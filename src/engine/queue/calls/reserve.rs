@@ -94,8 +94,9 @@ impl Queues {
             options: &options,
         };
         let leased = leasing.lease_own(undelivered.leases.iter().cloned()).await;
+        let granted = self.dispatchers.grant(queue, leased).await;
         undelivered.leases.clear();
-        leaser.grant(queue, leased)
+        granted
     }
 
     /// Adds the call to the wait queue, and starts a dispatcher if the queue is new.

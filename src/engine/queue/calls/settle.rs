@@ -8,7 +8,7 @@ use crate::consensus::register::{Leases, RegisterError};
 use crate::counters::Counter;
 use crate::queue::item::{Delay, GroupWork, ItemAnswer, ItemChange, name_of};
 use crate::queue::{Extended, Leased, Nack, QueueError, Queues, Settled};
-use crate::runtime::Moment;
+use crate::runtime::{Moment, mutant};
 use crate::types::ids::{LeaseId, QueueName};
 
 /// The longest reason that full nodes store.
@@ -185,6 +185,24 @@ impl Queues {
         .await
     }
 
+    /// Lets an ack keep its item for the running exports. If the copy of their list lacks one, that export has not
+    /// begun to read, so it will find all that was put or staged before this call.
+    async fn in_exports(
+        &self,
+        queue: &QueueName,
+        change: ItemChange,
+        deadline: Moment,
+    ) -> Result<ItemChange, RegisterError> {
+        mutant!(AcksIgnoreExports, return Ok(change));
+        if !matches!(change, ItemChange::Ack { .. } | ItemChange::AckThen { .. }) {
+            return Ok(change);
+        }
+        let exports = self.options.exports.recent(deadline).await?;
+        let of_queue = exports.iter().filter(|export| queue.as_str().starts_with(&export.prefix));
+        let tickets: Vec<_> = of_queue.map(|export| (export.ticket, export.until)).collect();
+        Ok(if tickets.is_empty() { change } else { ItemChange::AckInExports(Box::new(change), tickets) })
+    }
+
     /// Applies an ack or a nack. The caller has to pass on the turn.
     pub(crate) async fn settle(
         &self,
@@ -194,6 +212,7 @@ impl Queues {
         done: &Counter,
         deadline: Moment,
     ) -> Result<(Settled, Option<GroupWork>), RegisterError> {
+        let change = self.in_exports(queue, change, deadline).await?;
         let (answer, work) = self.items.change(queue, &lease.id, change, deadline).await?;
         let ItemAnswer::Settled(settled) = answer else {
             unreachable!("an ack or nack does not answer {answer:?}")

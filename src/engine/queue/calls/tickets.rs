@@ -52,7 +52,7 @@ impl Queues {
         deadline: Moment,
     ) -> Result<Option<bool>, RegisterError> {
         let NewItem { content, delay, .. } = item;
-        self.options.create_for_effect(queue, deadline).await?;
+        self.options.create_for_items(queue, deadline).await?;
         let order = match &content.group {
             Some(group) => self.heads.groups.get(queue, group, deadline).draw(None).await?.last,
             None => self.items.cluster().next_ballot().token,
@@ -68,6 +68,7 @@ impl Queues {
             self.wait_queues.note_ready(queue, id, content, order, *delay);
         }
         self.heads.pass_on(queue, work, deadline).await;
+        self.keep_queue(queue, deadline).await;
         Ok((answer != ItemAnswer::NotReady).then_some(is_known))
     }
 

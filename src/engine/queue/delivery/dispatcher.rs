@@ -195,7 +195,7 @@ impl Dispatcher {
             return self.fail(None);
         }
         let deadline = all.items.deadline();
-        let options = match all.options.or_default(&self.queue, deadline).await {
+        let options = match all.options.for_delivery(&self.queue, deadline).await {
             Ok(options) => options,
             Err(error) => return self.fail(Some(error)),
         };

@@ -13,6 +13,7 @@ use crate::consensus::register::Turn;
 use crate::queue::item::Items;
 use crate::queue::settings::cache::OptionsCache;
 use crate::queue::{QueueOptions, Reserved};
+use crate::runtime::mutant;
 use crate::runtime::shutdown::Shutdown;
 use crate::types::ids::{ItemId, LeaseId, QueueName};
 
@@ -88,14 +89,14 @@ impl Dispatchers {
                 };
                 let leases = items.into_iter().map(|item| (item.id, self.leaser.new_lease_id()));
                 let leased = self.leasing(queue, &waiter, &options).lease_own(leases).await;
-                self.deliver_own(queue, waiter, leased);
+                self.deliver_own(queue, waiter, leased).await;
             }
             Candidates::OwnInShare { leases, options, limits } => {
                 let count = leases.len();
                 let leasing = self.leasing(queue, &waiter, &options);
                 let leased = leasing.lease_own_under(leases.into_iter(), Some(&limits)).await;
                 limits.end_own(count);
-                self.deliver_own(queue, waiter, leased);
+                self.deliver_own(queue, waiter, leased).await;
             }
             Candidates::Claimed {
                 items,
@@ -115,7 +116,7 @@ impl Dispatchers {
                 }
                 // Before the waiter has its answer, because it may ask for more items at once.
                 drop(in_use);
-                self.deliver(queue, waiter, leased);
+                self.deliver(queue, waiter, leased).await;
             }
         }
     }
@@ -136,18 +137,30 @@ impl Dispatchers {
     }
 
     /// If other daemons have taken all of the items, the waiter tries the next ones of this daemon.
-    fn deliver_own(self: &Arc<Self>, queue: &QueueName, waiter: ItemWaiter, leased: Vec<Reserved>) {
+    async fn deliver_own(self: &Arc<Self>, queue: &QueueName, waiter: ItemWaiter, leased: Vec<Reserved>) {
         if leased.is_empty() && !waiter.answer.is_canceled() {
             self.requeue(queue, waiter);
             return self.lease_own(queue);
         }
-        self.deliver(queue, waiter, leased);
+        self.deliver(queue, waiter, leased).await;
+    }
+
+    /// Notes leases that a consumer is about to get, and gives back those that it can't have. The queue may have been
+    /// paused while they were made, so this needs settings that are still valid.
+    pub async fn grant(&self, queue: &QueueName, leased: Vec<Reserved>) -> Vec<Reserved> {
+        if leased.is_empty() {
+            return leased;
+        }
+        let options = self.options.for_delivery(queue, self.items.deadline()).await;
+        let is_open = options.is_ok_and(|options| !options.is_paused);
+        mutant!(OldSettingsDeliver, let is_open = true);
+        self.leaser.grant(queue, leased, is_open)
     }
 
     /// Sends leased items to a waiter. Items that it can no longer have are given back. If there is
     /// none left and the call still waits, its waiter returns to the queue.
-    pub fn deliver(self: &Arc<Self>, queue: &QueueName, waiter: ItemWaiter, leased: Vec<Reserved>) {
-        let leased = self.leaser.grant(queue, leased);
+    pub async fn deliver(self: &Arc<Self>, queue: &QueueName, waiter: ItemWaiter, leased: Vec<Reserved>) {
+        let leased = self.grant(queue, leased).await;
         if leased.is_empty() && !waiter.answer.is_canceled() {
             return self.put_back(queue, waiter);
         }

@@ -99,7 +99,7 @@ impl Dispatchers {
         let (sender, receiver) = oneshot::channel();
         let task = async move {
             let result = all.items.registers.wait(pending, deadline).await;
-            all.finish_handoff(&queue, id, handoff, &result);
+            all.finish_handoff(&queue, id, handoff, &result).await;
             // This fails if the call has gone away.
             let _ = sender.send(result);
         };
@@ -107,7 +107,7 @@ impl Dispatchers {
         receiver
     }
 
-    fn finish_handoff(
+    async fn finish_handoff(
         self: &Arc<Self>,
         queue: &QueueName,
         id: ItemId,
@@ -118,7 +118,7 @@ impl Dispatchers {
         match result {
             Ok(Committed { answer: ItemAnswer::Leased(item), first_sent: Some(from), .. }) => {
                 let item = reserved(id, Item::clone(item), lease_id, ttl, Leases::valid_until(*from, ttl));
-                return self.deliver(queue, waiter, vec![item]);
+                return self.deliver(queue, waiter, vec![item]).await;
             }
             // The item may be leased, now or later.
             Err(RegisterError::OutcomeUnknown) => self.leaser.returns.give_back(queue, &id, lease_id),

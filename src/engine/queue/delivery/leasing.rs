@@ -62,11 +62,11 @@ impl Leaser {
     }
 
     /// Notes leases that a consumer is about to get. Those that it can't have are given back: their time is
-    /// over, or a recovery has started.
-    pub fn grant(&self, queue: &QueueName, leased: Vec<Reserved>) -> Vec<Reserved> {
+    /// over, a recovery has started, or the queue `is_open` no more.
+    pub(super) fn grant(&self, queue: &QueueName, leased: Vec<Reserved>, is_open: bool) -> Vec<Reserved> {
         // The items were leased one by one. The slowest may have taken longer than the lease of the first.
         let now = self.items.now();
-        let may_grant = self.leases.check_grants().is_ok();
+        let may_grant = is_open && self.leases.check_grants().is_ok();
         let (leased, lost): (Vec<_>, Vec<_>) =
             leased.into_iter().partition(|item| may_grant && now < item.valid_until);
         lost.iter().for_each(|item| self.returns.give_back(queue, &item.id, item.lease_id));

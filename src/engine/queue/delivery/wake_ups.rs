@@ -67,6 +67,16 @@ impl Dispatchers {
         true
     }
 
+    /// This daemon has resumed the queue. It wakes a daemon from the idle list, whose claims wake further ones.
+    pub fn on_resumed(&self, queue: &QueueName) {
+        self.wait_queues.with(queue, |waiting| {
+            waiting.place = IdlePlace::Absent;
+            waiting.give_up_own();
+            waiting.wake.notify(1);
+        });
+        self.idle_queues.leave(queue, false);
+    }
+
     /// A node has announced an item on a channel. `author` is the daemon that changed it, as text.
     pub fn on_ready(&self, node: NodeIndex, queue: &QueueName, author: &str) {
         let cluster = self.items.cluster();

@@ -4,11 +4,11 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use super::{Index, census_in, census_request};
-use crate::consensus::register::{RegisterError, merge_names, wait_unless};
+use crate::consensus::register::{Names, RegisterError, merge_names, wait_unless};
 use crate::node::operation::{Census, CensusRequest, MemberPosition, NameList, Operation};
 use crate::queue::{ItemCursor, ItemListRequest, ItemState};
 use crate::runtime::Moment;
-use crate::types::ids::NodeIndex;
+use crate::types::ids::{NodeIndex, QueueName};
 use crate::types::index_set::IndexSet;
 use crate::types::limits;
 
@@ -79,6 +79,25 @@ impl Index {
         let cursors =
             merged.names.into_iter().map(|member| ItemCursor { member, due_unix_ms: 0, node: None });
         Ok(Members { cursors: cursors.collect(), more: merged.next.is_some() })
+    }
+
+    /// The members of [`IndexSet::Front`] in any index of a quorum: the ready ones, and the others.
+    pub async fn front(
+        &self,
+        queue: &QueueName,
+        deadline: Moment,
+    ) -> Result<(Names, Members), RegisterError> {
+        let limit = limits::BATCH_ITEMS_MAX;
+        let answers = self.ask(census_request(queue, IndexSet::Front, limit, None), deadline).await?;
+        let more = has_misplaced(&answers);
+        let mut others = BTreeSet::new();
+        let mut ready = Vec::new();
+        for Census { mut members, dues, .. } in answers {
+            ready.push(members.split_off(dues.len().min(members.len())));
+            others.extend(members);
+        }
+        let cursors = others.into_iter().map(|member| ItemCursor { member, due_unix_ms: 0, node: None });
+        Ok((merge_names(full_lists(ready, limit), limit), Members { cursors: cursors.collect(), more }))
     }
 
     /// Asks for members of a set until no node has any left to move there. Otherwise those would later land before the

@@ -70,6 +70,10 @@ pub enum ItemChange {
         /// Commits the plan with the effects.
         commit: Option<Ticket>,
     },
+    /// An ack while exports run. Each gets its ticket if the item's order is not above its token.
+    AckInExports(Box<ItemChange>, Vec<(Ticket, Token)>),
+    /// Add the ticket of an export, if the item still has this lease. Answers with the value.
+    KeepForExport(Ticket, LeaseId),
     /// The consumer gives the item back.
     Nack {
         lease_id: LeaseId,
@@ -202,6 +206,7 @@ impl Kind for ItemKind {
                 return Verdict::Unchanged(with_group(change, old, answer, attempt));
             }
         };
+        keep_for_exports(old, &mut new);
         new.waits_since = new.waits().then(|| new.waits_since.unwrap_or(attempt.stamp()));
         let answer = with_group(change, &new, answer, attempt);
         Verdict::Changed(new, answer)
@@ -211,8 +216,9 @@ impl Kind for ItemKind {
         super::invariants::check(old, new)
     }
 
-    fn need(_: &str, change: &ItemChange, old: &ItemValue, new: &ItemValue) -> MemoryNeed {
+    fn need(name: &str, change: &ItemChange, old: &ItemValue, new: &ItemValue) -> MemoryNeed {
         match change {
+            ItemChange::AckInExports(ack, _) => Self::need(name, ack, old, new),
             ItemChange::Stage(_)
             | ItemChange::Redeem(..)
             | ItemChange::AckThen { result: Some(_), .. }
@@ -337,6 +343,21 @@ fn apply_to_item(change: &ItemChange, old: &ItemValue, attempt: &Attempt<'_>) ->
                 )
             })
         }
+        ItemChange::AckInExports(ack, exports) => match apply_to_item(ack, old, attempt) {
+            Verdict::Changed(mut new, answer) => {
+                let needs_item = |(_, until): &&(Ticket, Token)| {
+                    old.item.as_ref().is_some_and(|item| item.order <= *until)
+                };
+                exports.iter().filter(needs_item).for_each(|(ticket, _)| new.add_ticket(*ticket));
+                Verdict::Changed(new, answer)
+            }
+            unchanged @ Verdict::Unchanged(_) => unchanged,
+        },
+        ItemChange::KeepForExport(ticket, lease_id) => updated(old, |new| {
+            if new.has_lease(*lease_id) {
+                new.add_ticket(*ticket);
+            }
+        }),
         ItemChange::Nack { lease_id, delay, max_attempts, reason, without_attempt, details, now_unix_ms } => {
             with_lease(*lease_id, old, |item, _| {
                 let (mut item, settled) = nacked(item, *delay, *max_attempts, *without_attempt, attempt);
@@ -409,6 +430,17 @@ fn apply_to_item(change: &ItemChange, old: &ItemValue, attempt: &Attempt<'_>) ->
             let is_over = is_waiting && rules::has_expired(item, attempt.ages);
             is_over.then(|| done(item, Ending::Expired, *retention, attempt))
         }),
+    }
+}
+
+/// An item that is acked keeps its content for as long as it has the ticket of an export.
+fn keep_for_exports(old: &ItemValue, new: &mut ItemValue) {
+    let is_needed = new.tickets.iter().any(Ticket::is_of_export);
+    let Some(item) = &mut new.item else { return };
+    if !is_needed {
+        item.kept = None;
+    } else if let Some(before) = old.alive().filter(|_| item.ending == Ending::Acked) {
+        item.kept = Some(Box::new(before.content.clone()));
     }
 }
 
@@ -637,6 +669,7 @@ fn apply_restore(backup: &ItemBackup, old: &ItemValue, attempt: &Attempt<'_>) ->
         order: *order,
         standing: entering(&view.content, attempt),
         after: None,
+        kept: None,
         result: view.result.clone(),
         ending: Ending::Unknown,
         left_out: view.left_out,

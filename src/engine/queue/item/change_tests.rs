@@ -53,6 +53,7 @@ fn item(state: StoredState) -> Item {
         token: if leased { ballot(5).token } else { Token::ZERO },
         reason: String::new(),
         expiry: None,
+        kept: None,
         result: None,
         ending: Ending::Unknown,
         left_out: Default::default(),

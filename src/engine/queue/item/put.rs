@@ -96,6 +96,7 @@ pub fn new_item(put: &PutItem, old: &ItemValue, attempt: &Attempt<'_>) -> Item {
         put_by: put.put_by,
         standing: entering(&put.content, attempt),
         after: None,
+        kept: None,
         result: None,
         ending: Ending::Unknown,
         left_out: EffectSet::default(),

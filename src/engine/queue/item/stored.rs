@@ -81,6 +81,39 @@ struct StoredItem {
     failed_after_ms: Option<i64>,
     #[prost(uint32, tag = "26")]
     expired_leases: u32,
+    #[prost(message, optional, boxed, tag = "27")]
+    kept: Option<Box<StoredContent>>,
+}
+
+/// The content that an item loses when it is done.
+#[derive(Clone, PartialEq, Message)]
+struct StoredContent {
+    #[prost(bytes = "bytes", tag = "1")]
+    payload: Bytes,
+    /// Keys and values in turn.
+    #[prost(string, repeated, tag = "2")]
+    attributes: Vec<String>,
+    #[prost(uint64, optional, tag = "3")]
+    expires_after_ms: Option<u64>,
+}
+
+impl StoredContent {
+    fn of(content: &ItemContent) -> Box<Self> {
+        Box::new(Self {
+            payload: content.payload.clone(),
+            attributes: in_turn(&content.attributes),
+            expires_after_ms: content.expires_after.map(millis),
+        })
+    }
+
+    fn load(self, rest: &ItemContent) -> Option<Box<ItemContent>> {
+        Some(Box::new(ItemContent {
+            payload: self.payload,
+            attributes: in_pairs(&self.attributes)?,
+            expires_after: self.expires_after_ms.map(Duration::from_millis),
+            ..rest.clone()
+        }))
+    }
 }
 
 #[derive(Clone, PartialEq, Message)]
@@ -269,6 +302,7 @@ impl ItemValue {
             expiry: item.expiry.as_ref().map(timer),
             expires_after_ms: item.content.expires_after.map_or(0, millis),
             group: StoredMember::of(item),
+            kept: item.kept.as_deref().map(StoredContent::of),
             result: item.result.clone(),
             is_purged: false,
             ending: ENDINGS.iter().position(|ending| *ending == item.ending).unwrap_or_default() as u32,
@@ -348,6 +382,10 @@ impl StoredItem {
             priority,
             expires_after: expiry.map(|_| Duration::from_millis(self.expires_after_ms)),
         };
+        let kept = match self.kept {
+            None => None,
+            Some(kept) => Some(kept.load(&content)?),
+        };
         let put_unix_ms = order.unix_ms().wrapping_add_signed(self.put_after_ms);
         let trail = Trail {
             consumer: self.consumer.map(Into::into),
@@ -369,6 +407,7 @@ impl StoredItem {
             reason: self.reason,
             standing,
             after,
+            kept,
             result: self.result,
             ending,
             left_out: EffectSet(self.left_out),

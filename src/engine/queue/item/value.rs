@@ -22,7 +22,7 @@ pub(crate) const ITEM_BYTES: usize = 512;
 pub struct ItemValue {
     /// The item. It may be done.
     pub item: Option<Item>,
-    /// For planned puts of this id, and for an ack whose effects have not all happened.
+    /// For planned puts of this id, for an ack whose effects have not all happened, and for running exports.
     pub tickets: Vec<Ticket>,
     /// The first step of a put of several items into a group.
     pub draft: Option<Box<Draft>>,
@@ -108,6 +108,8 @@ pub struct Item {
     pub standing: Standing,
     /// It never gets the turn before this item.
     pub after: Option<Box<Link>>,
+    /// Its content before its ack, while an export needs that.
+    pub kept: Option<Box<ItemContent>>,
     /// What its ack left as the result.
     pub result: Option<Bytes>,
     /// How it ended. A stored item may lack this.
@@ -305,6 +307,13 @@ impl ItemValue {
         Some(ItemView { has_pending_effects, ..view })
     }
 
+    /// Adds a ticket, unless the value has it.
+    pub fn add_ticket(&mut self, ticket: Ticket) {
+        if !self.tickets.contains(&ticket) {
+            self.tickets.push(ticket);
+        }
+    }
+
     /// Whether some effects of an ack of this id are still to come.
     pub fn has_commit(&self) -> bool {
         self.tickets.iter().any(Ticket::is_commit)
@@ -490,6 +499,7 @@ mod tests {
                 asked_ttl_ms: None,
                 standing: Default::default(),
                 after: None,
+                kept: None,
                 trail: Default::default(),
             };
             let value = ItemValue { item: Some(item), ..Default::default() };

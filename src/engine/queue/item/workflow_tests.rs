@@ -46,6 +46,7 @@ fn item() -> Item {
         expiry: None,
         standing: Standing::Outside,
         after: None,
+        kept: None,
         result: None,
         ending: Ending::Unknown,
         left_out: EffectSet::default(),

@@ -1,35 +1,40 @@
 //! [`OptionsCache`]: the settings of queues, as this daemon last read them.
 //!
 //! The settings of each queue are in a register of their own, so they are the same for all daemons.
-//! Every daemon reads them again when its copy is older than [`MAX_AGE`].
+//! Every daemon reads them again when its copy is older than [`MAX_AGE`], so a change that has waited for that long
+//! holds everywhere (`docs/internals/design/queues.md#changes-of-settings`).
 
 use std::collections::HashMap;
 use std::time::Duration;
 
+use futures::future;
 use parking_lot::Mutex;
 
 use super::change::{QueueAnswer, QueueChange, QueueKind};
 use super::value::{QueueOptions, QueueOptionsPatch};
 use crate::consensus::register::{Names, RegisterError, Registers, StampKind};
+use crate::queue::exports::RunningExports;
 use crate::runtime::Moment;
 use crate::types::ids::QueueName;
 
 /// After this time all daemons use changed settings.
-const MAX_AGE: Duration = Duration::from_secs(2);
+pub const MAX_AGE: Duration = Duration::from_secs(2);
 /// The most queues whose settings are cached.
 const QUEUES_MAX: usize = 10_000;
 
 /// A cache in front of the registers with the settings.
 pub(crate) struct OptionsCache {
     registers: Registers<QueueKind>,
-    /// The settings, and when they were read; `None` for a queue that does not exist. The order does
-    /// not matter.
-    cached: Mutex<HashMap<QueueName, (Option<QueueOptions>, Moment)>>,
+    /// Read in the same round trip as the settings.
+    pub exports: RunningExports,
+    /// The settings, and when their read began. A queue that does not exist has no entry, so the settings of a
+    /// new one hold at once. The order does not matter.
+    cached: Mutex<HashMap<QueueName, (QueueOptions, Moment)>>,
 }
 
 impl OptionsCache {
-    pub fn new(registers: Registers<QueueKind>) -> Self {
-        Self { registers, cached: Mutex::default() }
+    pub fn new(registers: Registers<QueueKind>, exports: RunningExports) -> Self {
+        Self { registers, exports, cached: Mutex::default() }
     }
 
     /// The settings, at most [`MAX_AGE`] old; `None` if the queue does not exist.
@@ -38,12 +43,31 @@ impl OptionsCache {
         queue: &QueueName,
         deadline: Moment,
     ) -> Result<Option<QueueOptions>, RegisterError> {
-        let now = self.now();
-        let cached = self.cached.lock().get(queue).cloned();
-        match cached {
-            Some((options, read)) if now < read + MAX_AGE => Ok(options),
-            Some(_) | None => Box::pin(self.refresh(queue, deadline)).await,
+        match self.copy(queue) {
+            Some(options) => Ok(Some(options)),
+            None => Box::pin(self.refresh(queue, deadline)).await,
         }
+    }
+
+    /// Like [`Self::or_default`], but it reads a pause again: the queue may just have been resumed.
+    pub async fn for_delivery(
+        &self,
+        queue: &QueueName,
+        deadline: Moment,
+    ) -> Result<QueueOptions, RegisterError> {
+        match self.copy(queue) {
+            Some(options) if !options.is_paused => Ok(options),
+            Some(_) | None => Ok(Box::pin(self.refresh(queue, deadline)).await?.unwrap_or_default()),
+        }
+    }
+
+    fn copy(&self, queue: &QueueName) -> Option<QueueOptions> {
+        let now = self.now();
+        self.cached
+            .lock()
+            .get(queue)
+            .filter(|(_, read)| now < *read + MAX_AGE)
+            .map(|(options, _)| options.clone())
     }
 
     /// Reads the settings, and notes that the queue is in use if it can expire.
@@ -52,10 +76,11 @@ impl OptionsCache {
         queue: &QueueName,
         deadline: Moment,
     ) -> Result<Option<QueueOptions>, RegisterError> {
-        let options = self.current(queue, deadline).await?;
+        let (options, ()) = future::join(self.current(queue, deadline), self.exports.refresh(deadline)).await;
+        let options = options?;
         if options.as_ref().is_some_and(QueueOptions::can_expire) {
             match self.change(queue, QueueChange::Touch, deadline).await {
-                Ok(touched) => return Ok(touched),
+                Ok(touched) => return Ok(touched.options),
                 // The next call tries again.
                 Err(error) => tracing::debug!(%queue, %error, "could not note the use of a queue"),
             }
@@ -80,7 +105,7 @@ impl OptionsCache {
         if is_empty.await? {
             let answer =
                 self.registers.change(queue.as_str(), QueueChange::Expire(used), deadline).await?.answer;
-            if answer == (QueueAnswer { existed: true, options: None }) {
+            if answer.before.is_some() && answer.options.is_none() {
                 tracing::info!(%queue, "an unused queue has expired");
                 return Ok(None);
             }
@@ -120,26 +145,28 @@ impl OptionsCache {
     ) -> Result<QueueOptions, RegisterError> {
         match self.recent(queue, deadline).await? {
             Some(options) => Ok(options),
-            None => self.configure(queue, QueueOptionsPatch::default(), deadline).await,
+            None => Ok(self.configure(queue, QueueOptionsPatch::default(), deadline).await?.1),
         }
     }
 
-    /// Creates the queue of a committed effect, if it does not exist.
-    pub async fn create_for_effect(&self, queue: &QueueName, deadline: Moment) -> Result<(), RegisterError> {
+    /// Creates the queue for items that are stored or committed already, if it does not exist.
+    pub async fn create_for_items(&self, queue: &QueueName, deadline: Moment) -> Result<(), RegisterError> {
         if self.recent(queue, deadline).await?.is_none() {
             self.change(queue, QueueChange::Create, deadline).await?;
         }
         Ok(())
     }
 
+    /// Returns the settings before, and those afterwards.
     pub async fn configure(
         &self,
         queue: &QueueName,
         patch: QueueOptionsPatch,
         deadline: Moment,
-    ) -> Result<QueueOptions, RegisterError> {
-        let options = self.change(queue, QueueChange::Configure(patch), deadline).await?;
-        Ok(options.expect("this change creates the queue"))
+    ) -> Result<(Option<QueueOptions>, QueueOptions), RegisterError> {
+        let QueueAnswer { before, options } =
+            self.change(queue, QueueChange::Configure(patch), deadline).await?;
+        Ok((before, options.expect("this change creates the queue")))
     }
 
     /// Stores exported settings. Returns whether it did.
@@ -155,7 +182,7 @@ impl OptionsCache {
             .change(queue.as_str(), QueueChange::Restore { options, overwrite }, deadline)
             .await?;
         self.cached.lock().remove(queue);
-        Ok(overwrite || !before.answer.existed)
+        Ok(overwrite || before.answer.before.is_none())
     }
 
     /// Pauses or resumes a queue. Returns whether it exists.
@@ -165,7 +192,7 @@ impl OptionsCache {
         is_paused: bool,
         deadline: Moment,
     ) -> Result<bool, RegisterError> {
-        Ok(self.change(queue, QueueChange::Pause(is_paused), deadline).await?.is_some())
+        Ok(self.change(queue, QueueChange::Pause(is_paused), deadline).await?.options.is_some())
     }
 
     /// Deletes the settings.
@@ -184,17 +211,17 @@ impl OptionsCache {
         self.registers.list(prefix, after, limit, deadline).await
     }
 
-    /// Returns the settings after the change, and caches them.
+    /// Caches the settings after the change.
     async fn change(
         &self,
         queue: &QueueName,
         change: QueueChange,
         deadline: Moment,
-    ) -> Result<Option<QueueOptions>, RegisterError> {
+    ) -> Result<QueueAnswer, RegisterError> {
         let now = self.now();
-        let options = self.registers.change(queue.as_str(), change, deadline).await?.answer.options;
-        self.store(queue, options.clone(), now);
-        Ok(options)
+        let answer = self.registers.change(queue.as_str(), change, deadline).await?.answer;
+        self.store(queue, answer.options.clone(), now);
+        Ok(answer)
     }
 
     fn now(&self) -> Moment {
@@ -203,6 +230,10 @@ impl OptionsCache {
 
     fn store(&self, queue: &QueueName, options: Option<QueueOptions>, read: Moment) {
         let mut cached = self.cached.lock();
+        let Some(options) = options else {
+            _ = cached.remove(queue);
+            return;
+        };
         if cached.len() >= cached.capacity().min(QUEUES_MAX) && !cached.contains_key(queue) {
             // The map grows only for queues that are in use.
             let is_full = cached.len() >= QUEUES_MAX;

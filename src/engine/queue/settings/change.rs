@@ -19,7 +19,7 @@ pub struct QueueKind;
 pub enum QueueChange {
     /// Change some settings. Creates the queue if it does not exist.
     Configure(QueueOptionsPatch),
-    /// Create the queue for a committed effect, also on full nodes.
+    /// Create the queue for items that are stored or committed already, also on full nodes.
     Create,
     /// Store exported settings.
     Restore {
@@ -41,8 +41,8 @@ pub enum QueueChange {
 /// The answer to a [`QueueChange`].
 #[derive(Clone, Debug, PartialEq)]
 pub struct QueueAnswer {
-    /// Whether the queue existed before the change.
-    pub existed: bool,
+    /// The settings before the change; `None` if the queue did not exist.
+    pub before: Option<QueueOptions>,
     /// The settings after the change; `None` if the queue does not exist.
     pub options: Option<QueueOptions>,
 }
@@ -67,7 +67,7 @@ impl Kind for QueueKind {
         attempt: &Attempt<'_>,
     ) -> Verdict<QueueValue, QueueAnswer> {
         let before = old.options.clone();
-        let answer = |options| QueueAnswer { existed: old.options.is_some(), options };
+        let answer = |options| QueueAnswer { before: old.options.clone(), options };
         let options = match change {
             QueueChange::Configure(patch) => Some(patch.applied_to(before.unwrap_or_default())),
             QueueChange::Restore { options, overwrite } if *overwrite || before.is_none() => {

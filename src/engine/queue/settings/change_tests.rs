@@ -14,10 +14,14 @@ fn ballot() -> Ballot {
     Ballot { token: Token::new(100).expect("a small number"), proposer: ProposerId(1) }
 }
 
-const NO_QUEUE: QueueAnswer = QueueAnswer { existed: false, options: None };
+const NO_QUEUE: QueueAnswer = QueueAnswer { before: None, options: None };
 
 fn changed_to(options: QueueOptions) -> QueueAnswer {
-    QueueAnswer { existed: true, options: Some(options) }
+    QueueAnswer { before: Some(QueueOptions::default()), options: Some(options) }
+}
+
+fn stays(options: QueueOptions) -> QueueAnswer {
+    QueueAnswer { before: Some(options.clone()), options: Some(options) }
 }
 
 #[test]
@@ -31,20 +35,23 @@ fn configure_creates_queue_and_keeps_other_settings() {
     let Verdict::Changed(created, answer) = apply(&configure(None), &QueueValue::default()) else {
         panic!("the queue was not created")
     };
-    assert_eq!(answer, QueueAnswer { existed: false, options: Some(QueueOptions::default()) });
+    assert_eq!(answer, QueueAnswer { before: None, options: Some(QueueOptions::default()) });
     let Verdict::Changed(bounded, answer) = apply(&configure(Some(9)), &created) else {
         panic!("the settings did not change")
     };
     let options = QueueOptions { max_items: 9, ..QueueOptions::default() };
     assert_eq!(answer, changed_to(options.clone()));
-    assert_eq!(apply(&configure(None), &bounded), Verdict::Unchanged(changed_to(options)));
+    assert_eq!(apply(&configure(None), &bounded), Verdict::Unchanged(stays(options)));
     assert!(QueueKind::is_listed(&bounded));
     let Verdict::Changed(paused, _) = apply(&QueueChange::Pause(true), &bounded) else {
         panic!("the queue was not paused")
     };
     let expected = QueueOptions { max_items: 9, is_paused: true, ..QueueOptions::default() };
-    assert_eq!(apply(&configure(None), &paused), Verdict::Unchanged(changed_to(expected)));
-    let removed = Verdict::Changed(QueueValue::default(), QueueAnswer { existed: true, options: None });
+    assert_eq!(apply(&configure(None), &paused), Verdict::Unchanged(stays(expected)));
+    let removed = Verdict::Changed(
+        QueueValue::default(),
+        QueueAnswer { before: bounded.options.clone(), options: None },
+    );
     assert_eq!(apply(&QueueChange::Remove, &bounded), removed);
     let nothing = QueueValue::default();
     assert_eq!(apply(&QueueChange::Remove, &nothing), Verdict::Unchanged(NO_QUEUE));
@@ -69,9 +76,9 @@ fn restore_keeps_existing_settings_unless_it_overwrites() {
     };
     let existing = QueueValue { options: Some(QueueOptions::default()), used: None };
     let restored = QueueValue { options: Some(options.clone()), used: None };
-    let created = QueueAnswer { existed: false, options: Some(options.clone()) };
+    let created = QueueAnswer { before: None, options: Some(options.clone()) };
     assert_eq!(restore(false, &QueueValue::default()), Verdict::Changed(restored.clone(), created));
-    assert_eq!(restore(false, &existing), Verdict::Unchanged(changed_to(QueueOptions::default())));
+    assert_eq!(restore(false, &existing), Verdict::Unchanged(stays(QueueOptions::default())));
     assert_eq!(restore(true, &existing), Verdict::Changed(restored, changed_to(options.clone())));
 }
 
@@ -92,9 +99,9 @@ fn queue_expires_only_if_it_was_not_used_since() {
         panic!("no use was noted")
     };
     let expire = || QueueChange::Expire(created.used.expect("the queue can expire"));
-    let removed = QueueAnswer { existed: true, options: None };
+    let removed = QueueAnswer { before: Some(options.clone()), options: None };
     assert_eq!(apply(expire(), &created, 3), Verdict::Changed(QueueValue::default(), removed));
-    assert_eq!(apply(expire(), &touched, 3), Verdict::Unchanged(changed_to(options)));
+    assert_eq!(apply(expire(), &touched, 3), Verdict::Unchanged(stays(options)));
     assert_eq!(apply(QueueChange::Touch, &QueueValue::default(), 3), Verdict::Unchanged(NO_QUEUE));
 }
 

@@ -189,7 +189,7 @@ impl Effects {
         Ok(())
     }
 
-    /// The tickets whose plans are gone: they reached their register after the plan was dropped.
+    /// The tickets whose exports have ended, and those that reached their register after their plan was dropped.
     pub async fn orphans(
         &self,
         tickets: Vec<Ticket>,
@@ -197,7 +197,17 @@ impl Effects {
     ) -> Result<Vec<Ticket>, RegisterError> {
         let mut orphans = Vec::new();
         for ticket in tickets {
-            let has_plan = self.chores.read(&Chore::Plan(ticket.plan), deadline).await?.is_some();
+            let has_plan = if ticket.is_of_export() {
+                self.queues
+                    .options
+                    .exports
+                    .recent(deadline)
+                    .await?
+                    .iter()
+                    .any(|export| export.ticket == ticket)
+            } else {
+                self.chores.read(&Chore::Plan(ticket.plan), deadline).await?.is_some()
+            };
             mutant!(LiveTicketsSwept, let has_plan = false);
             orphans.extend((!has_plan).then_some(ticket));
         }

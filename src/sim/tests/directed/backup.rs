@@ -2,8 +2,9 @@
 
 use std::time::Duration;
 
+use futures::stream::BoxStream;
 use futures::{StreamExt, TryStreamExt};
-use majorityd_engine::backup::{BackupRecord, Backups, Selection};
+use majorityd_engine::backup::{BackupRecord, Backups, ExportError, Selection};
 use majorityd_engine::node::embedded::Shortage;
 use majorityd_engine::queue::ItemState;
 use majorityd_engine::runtime::mutant::Mutant;
@@ -14,7 +15,7 @@ use super::cluster::{ClockError, Daemon, EXACT, Link, TestCluster};
 use super::disk::prepare_only;
 use super::effects::{acking, at_every_message, count, count_up, drain};
 use super::nodes::{ScenarioResult, fails_only_without, guarantee};
-use super::queues::{cluster, new_item, put, queue, reserve};
+use super::queues::{cluster, done, new_item, put, queue, remember, reserve};
 use super::recovery::{RECOVERED, SYNCED, power_cut};
 
 pub fn backups(daemon: &Daemon) -> Backups {
@@ -195,6 +196,102 @@ fn export_has_an_ack_with_all_its_effects_or_none() {
 #[test]
 fn export_has_effects_that_full_nodes_refuse() {
     assert_eq!(at_every_message(|calls| export_after_half_an_ack(3 * calls, Shortage::Memory)), Ok(()));
+}
+
+fn work(records: &[BackupRecord]) -> Vec<String> {
+    let items = records
+        .iter()
+        .filter_map(|record| if let BackupRecord::Item(_, item) = record { Some(&item.view) } else { None });
+    items
+        .filter(|view| view.state != ItemState::Done)
+        .map(|view| String::from_utf8_lossy(&view.content.payload).into())
+        .collect()
+}
+
+type Records = BoxStream<'static, Result<BackupRecord, ExportError>>;
+
+/// An export whose client has read this many records.
+fn begin_export(cluster: &TestCluster, daemon: &Daemon, count: usize) -> (Vec<BackupRecord>, Records) {
+    let mut records = backups(daemon).export(everything());
+    let (first, rest) = cluster
+        .ask(daemon, |_, _| async move { (records.by_ref().take(count).try_collect().await, records) });
+    (first.expect("all nodes answer"), rest)
+}
+
+/// A job is acked when the export has read the settings, and its record is removed as soon as possible.
+#[test]
+fn export_has_a_job_that_is_finished_meanwhile() {
+    fails_only_without(Mutant::AcksIgnoreExports, || {
+        let cluster = cluster();
+        let (a, b) = (cluster.full_daemon(1), cluster.daemon(2, EXACT));
+        remember(&cluster, &a, 0);
+        put(&cluster, &a, "job");
+        let (_, rest) = begin_export(&cluster, &b, 2);
+        done(&cluster, &a);
+        cluster.advance(90_000);
+        let has_record = || !cluster.nodes_with_record(&a, "q:jobs\u{1f}job").is_empty();
+        let was_kept = has_record();
+        let records: Vec<_> = finish(&cluster, rest.try_collect()).expect("all nodes answer");
+        assert_eq!(work(&export(&cluster, &b)), [""; 0], "a later export has a job that was done before");
+        cluster.advance(90_000);
+        assert!(!has_record(), "the item is kept after the export");
+        guarantee(was_kept && work(&records) == ["work"], "the backup lacks a job that existed at its start")
+    });
+}
+
+#[test]
+fn export_keeps_no_item_that_is_put_long_after_its_start() {
+    let cluster = cluster();
+    let (a, b) = (cluster.daemon(1, EXACT), cluster.daemon(2, EXACT));
+    remember(&cluster, &a, 600);
+    let (_, rest) = begin_export(&cluster, &b, 2);
+    cluster.advance(61_000);
+    put(&cluster, &a, "job");
+    done(&cluster, &a);
+    let records: Vec<_> = finish(&cluster, rest.try_collect()).expect("all nodes answer");
+    assert_eq!((items(&records), work(&records).len()), (1, 0));
+}
+
+/// The daemon of an ack pauses before the export begins, and goes on after any number of its records.
+#[test]
+fn export_has_a_job_or_its_successor_if_its_ack_is_late() {
+    fails_only_without(Mutant::LateAcksEscapeExports, || {
+        at_every_message(|calls| {
+            let cluster = cluster();
+            let (a, b) = (cluster.daemon(1, EXACT), cluster.daemon(2, EXACT));
+            // The export reads the last names first.
+            ["cause", "w", "x"].iter().for_each(|id| _ = put(&cluster, &a, id));
+            let item = reserve(&cluster, &a, 600).expect("it is ready");
+            a.pause_after_calls(calls);
+            acking(&cluster, &a, &item, vec![AckEffect::Put(queue(), new_item(Some("y"), "next"))]);
+            let is_paused = a.is_paused();
+            a.freeze();
+            let (mut records, rest) = begin_export(&cluster, &b, 3);
+            a.resume();
+            cluster.advance(100);
+            records.extend(finish(&cluster, rest.try_collect::<Vec<_>>()).expect("all nodes answer"));
+            (is_paused, guarantee(work(&records).len() >= 3, "the backup lacks both a job and its successor"))
+        })
+    });
+}
+
+#[test]
+fn export_fails_if_its_lease_has_expired() {
+    fails_only_without(Mutant::LapsedExportsPass, || {
+        let cluster = cluster();
+        let daemon = cluster.daemon(1, EXACT);
+        put(&cluster, &daemon, "job");
+        let (_, rest) = begin_export(&cluster, &daemon, 2);
+        (0..3).for_each(|node| daemon.link(node, Link::Cut));
+        cluster.advance(70_000);
+        (0..3).for_each(|node| daemon.link(node, Link::Open));
+        let records: Vec<_> = finish(&cluster, rest.collect());
+        assert!(matches!(records[0], Ok(BackupRecord::Item(..))), "{records:?}");
+        guarantee(
+            records.last() == Some(&Err(ExportError::Incomplete)),
+            "an export without a lease has succeeded",
+        )
+    });
 }
 
 #[test]

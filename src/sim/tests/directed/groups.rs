@@ -18,7 +18,7 @@ use super::cluster::{
 };
 use super::effects::{acking, at_every_message, count, count_up, drain, lease};
 use super::nodes::{fails_only_without, fails_without_any, guarantee};
-use super::queues::{Putting, ack, cluster, configure, new_item, queue, remember, reserve};
+use super::queues::{Putting, ack, cluster, configure, new_item, queue, remember, reserve, reserving};
 
 pub fn members(ids: &str) -> Vec<NewItem> {
     let item = |id: &str| {
@@ -357,6 +357,43 @@ fn interrupted_purge_leaves_no_gap_in_a_group() {
                 "{round_trips} round trips must remove some items"
             );
             guarantee(ids.starts_with(&ran), "an item ran although its predecessor was purged")
+        })
+    });
+}
+
+/// The first step of the purge has the items 33 to 40. The removal of 34 meets a conflict, and the purge stalls while a
+/// consumer runs through the group.
+#[test]
+fn purge_names_an_item_that_runs_after_a_gap() {
+    fails_only_without(Mutant::GapsUnreported, || {
+        [3, 6, 9].into_iter().try_for_each(|calls| {
+            let (cluster, a, b) = two();
+            let ids = put_numbered(&cluster, &b, 'a', 41);
+            (0..3).for_each(|node| a.link_for(node, PREPARE, Link::HoldRequest));
+            let purge = purging(&cluster, &a);
+            cluster.advance(10);
+            let touched = vec![ItemId::parse("a34").unwrap()];
+            cluster.ask(&b, |queues, deadline| async move {
+                queues.reschedule(&queue(), touched, Duration::from_millis(1), deadline).await
+            });
+            (0..3).for_each(|node| a.link(node, Link::Open));
+            a.pause_after_calls(calls);
+            (0..3).for_each(|node| a.deliver_held(node));
+            cluster.run_ready();
+            let mut ran = Vec::new();
+            loop {
+                let reserving = reserving(&cluster, &b, 60);
+                cluster.advance(5);
+                let Some(item) = reserving.ended().and_then(|items| items.ok()?.pop()) else { break };
+                ran.push(item.id.to_string());
+                cluster.ask(&b, |queues, deadline| async move {
+                    queues.ack(&queue(), vec![lease(&item)], deadline).await
+                });
+            }
+            a.resume();
+            cluster.advance(5_000);
+            let is_named = matches!(purge.ended(), Some(Err(QueueError::GroupGap { id, .. })) if id == "a34");
+            guarantee(ids.starts_with(&ran) != is_named, "a purge has not named the item behind its gap")
         })
     });
 }

@@ -83,6 +83,7 @@ mod register;
 mod repeats;
 mod resizing;
 mod schedules;
+mod settings;
 mod slow_nodes;
 mod standby;
 mod stops;

@@ -112,8 +112,11 @@ pub fn configure(cluster: &TestCluster, daemon: &Daemon, patch: QueueOptionsPatc
     let workflows = daemon.workflows.clone();
     let deadline = daemon.deadline();
     let call = cluster.call(async move { workflows.configure_queue(&queue(), patch, deadline).await });
-    cluster.advance(500);
-    call.ended().expect("it is answered by now").expect("q nodes answer");
+    let step = |_| {
+        cluster.advance(500);
+        call.ended()
+    };
+    (0..6).find_map(step).expect("it is answered by now").expect("q nodes answer");
 }
 
 pub fn relies(daemon: &Daemon, item: &Reserved) -> bool {

@@ -132,6 +132,24 @@ fn queue_at_its_limit_wakes_few_pods() {
 }
 
 #[test]
+fn resume_wakes_the_waiting_pods() {
+    let pods = Pods::start(1, 8, QueueOptionsPatch::default()).with_workers(1, SECOND);
+    let set_paused = |is_paused| {
+        let daemon = pods.producer.clone();
+        pods.at_producer(async move {
+            daemon.queues.set_paused(&queue(), is_paused, daemon.now() + POLL).await.unwrap()
+        });
+    };
+    set_paused(true);
+    pods.fleet.pass(POLL);
+    pods.put(8, Duration::ZERO);
+    pods.fleet.pass(POLL);
+    set_paused(false);
+    pods.fleet.pass(MS * 100);
+    assert!(pods.take_deliveries().iter().all(|(_, delay)| *delay > POLL), "a paused queue has delivered");
+}
+
+#[test]
 fn deputy_covers_for_a_frozen_pod() {
     let (usual, without) = delays(Mutant::NoDeputy, || {
         let pods = Pods::idle(4);

@@ -1,12 +1,15 @@
 //! [`Backups`]: exports and imports the data of all services, while the cluster serves.
 //! `docs/internals/design/backup.md` has the reasons.
 
+mod lease;
+
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures::stream::{self, BoxStream};
 use futures::{StreamExt, TryStreamExt, future};
 
+use self::lease::ExportLease;
 use crate::consensus::register::RegisterError;
 use crate::consensus::register::backup::RegisterScan;
 pub use crate::consensus::register::backup::Restored;
@@ -16,9 +19,9 @@ use crate::node::operation::RegisterKey;
 use crate::queue::{ItemBackup, QueueOptions, Queues};
 use crate::runtime::Moment;
 use crate::types::ids::{Key, LockName, QueueName, ScheduleName};
-use crate::types::kind::{KIND_ITEM, KIND_KEY, KIND_LOCK, KIND_SCHEDULE};
+use crate::types::kind::{AFTER_HIDDEN_KEYS, KIND_ITEM, KIND_KEY, KIND_LOCK, KIND_SCHEDULE};
 use crate::types::token::Token;
-use crate::workflow::{Schedule, StuckPlans, Workflows};
+use crate::workflow::{ExportPlans, Schedule, Workflows};
 
 /// How long a step of an export is tried. A long export should outlast the failure of a node.
 const PATIENCE: Duration = Duration::from_secs(10);
@@ -44,6 +47,20 @@ pub enum BackupRecord {
     Schedule(ScheduleName, Schedule),
 }
 
+/// Why an export has ended without all records.
+#[derive(Clone, Debug, PartialEq, thiserror::Error)]
+pub enum ExportError {
+    /// It has read all registers, but acks may not have kept their items for it.
+    #[error(
+        "the export may lack jobs that were finished while it ran, because the servers did not keep its lease: they \
+         refused writes or lost data, their clocks jumped, or this daemon could not reach them for a minute"
+    )]
+    Incomplete,
+    /// It could not read a register.
+    #[error(transparent)]
+    Register(#[from] RegisterError),
+}
+
 /// For each service the prefix of the names to export; `None` to leave it out.
 #[derive(Clone, Debug, Default)]
 pub struct Selection {
@@ -60,7 +77,7 @@ impl Selection {
         let (prefix, name) = match key.parts() {
             Some((KIND_LOCK, name)) => (&self.locks, name),
             Some((KIND_ITEM | KIND_SCHEDULE, name)) => (&self.queues, name),
-            Some((KIND_KEY, name)) => (&self.keys, name),
+            Some((KIND_KEY, name)) if name >= AFTER_HIDDEN_KEYS => (&self.keys, name),
             Some(_) | None => return false,
         };
         prefix.as_ref().is_some_and(|prefix| name.starts_with(prefix))
@@ -90,21 +107,26 @@ struct Export {
     unread: Vec<RegisterKey>,
     /// How many of them to read next. It follows the size of their values.
     step: usize,
-    stuck: StuckPlans,
+    plans: ExportPlans,
+    /// `None` if the export has no queues, or could not store its lease.
+    lease: Option<ExportLease>,
 }
 
 enum Stage {
     Start,
+    /// Acks have to keep their items before the scan begins.
+    Lease(Token),
     /// The queues after this name are next.
     Queues(String),
     Registers,
-    End,
+    /// All records are sent.
+    Proof,
 }
 
 impl Backups {
     /// All records of a selection. Their timers count from the moment in which the stream yields them. The
     /// stream ends after an error.
-    pub fn export(self, selection: Selection) -> BoxStream<'static, Result<BackupRecord, RegisterError>> {
+    pub fn export(self, selection: Selection) -> BoxStream<'static, Result<BackupRecord, ExportError>> {
         let scan = RegisterScan::new(Arc::clone(self.locks.registers().cluster()));
         let export = Export {
             backups: self,
@@ -113,7 +135,8 @@ impl Backups {
             scan,
             unread: Vec::new(),
             step: 1,
-            stuck: StuckPlans::default(),
+            plans: ExportPlans::default(),
+            lease: None,
         };
         // Each step ends before its records are sent, so no round waits for a slow client.
         let steps = stream::try_unfold(export, |mut export| async move {
@@ -121,7 +144,7 @@ impl Backups {
             let backups = export.backups.clone();
             let read = export.backups.now();
             let aged = move |record: BackupRecord| Ok(record.after(backups.now().since(read)));
-            Ok::<_, RegisterError>(records.map(|records| (stream::iter(records).map(aged), export)))
+            Ok::<_, ExportError>(records.map(|records| (stream::iter(records).map(aged), export)))
         });
         steps.try_flatten().boxed()
     }
@@ -176,12 +199,12 @@ impl Backups {
     async fn read(
         &self,
         key: &RegisterKey,
-        stuck: &StuckPlans,
+        plans: &ExportPlans,
         deadline: Moment,
     ) -> Result<Option<BackupRecord>, RegisterError> {
         let Some((kind, name)) = key.parts() else { return Ok(None) };
         loop {
-            match self.read_once(kind, name, stuck, deadline).await {
+            match self.read_once(kind, name, plans, deadline).await {
                 Err(RegisterError::NoQuorum { .. }) if self.now() < deadline => {}
                 Err(RegisterError::Unreadable { detail }) => {
                     return Err(RegisterError::Unreadable { detail: format!("{kind}:{name:?}: {detail}") });
@@ -195,13 +218,13 @@ impl Backups {
         &self,
         kind: char,
         name: &str,
-        stuck: &StuckPlans,
+        plans: &ExportPlans,
         deadline: Moment,
     ) -> Result<Option<BackupRecord>, RegisterError> {
         if kind == KIND_ITEM {
             Ok(self
                 .workflows
-                .export_item(name, stuck, deadline)
+                .export_item(name, plans, deadline)
                 .await?
                 .map(|(queue, item)| BackupRecord::Item(queue, item)))
         } else if kind == KIND_KEY
@@ -209,7 +232,7 @@ impl Backups {
         {
             Ok(self
                 .workflows
-                .export_key(&key, stuck, deadline)
+                .export_key(&key, plans, deadline)
                 .await?
                 .map(|backup| BackupRecord::Key(key, backup)))
         } else if kind == KIND_SCHEDULE
@@ -234,17 +257,30 @@ impl Backups {
 
 impl Export {
     /// The next records, perhaps none. `None` at the end.
-    async fn next(&mut self) -> Result<Option<Vec<BackupRecord>>, RegisterError> {
+    async fn next(&mut self) -> Result<Option<Vec<BackupRecord>>, ExportError> {
         let deadline = self.backups.now() + PATIENCE;
         let records = match (&self.stage, &self.selection.queues) {
-            (Stage::Start, _) => self.highest_token(Stage::Queues(String::new()), deadline).await?,
+            (Stage::Start, _) => self.highest_token(Stage::Lease, deadline).await?,
+            (Stage::Lease(now), Some(prefix)) => {
+                let Backups { keys, queues, .. } = &self.backups;
+                // Servers that take no writes can still be read. The export then ends as incomplete.
+                let runtime = queues.items.runtime().clone();
+                self.lease = ExportLease::begin(keys.clone(), runtime, prefix.clone(), *now).await.ok();
+                self.plans.ticket = self.lease.as_ref().map(|lease| lease.ticket);
+                self.stage = Stage::Queues(String::new());
+                Vec::new()
+            }
             (Stage::Queues(after), Some(prefix)) => {
                 let (queues, next) = self.backups.queues.export_settings(prefix, after, deadline).await?;
                 self.stage = next.map_or(Stage::Registers, Stage::Queues);
                 queues.into_iter().map(|(queue, options)| BackupRecord::Queue(queue, options)).collect()
             }
-            (Stage::Queues(_) | Stage::Registers, _) => self.registers(deadline).await?,
-            (Stage::End, _) => return Ok(None),
+            (Stage::Lease(_) | Stage::Queues(_) | Stage::Registers, _) => self.registers(deadline).await?,
+            (Stage::Proof, Some(_)) => {
+                let has_lasted = self.lease.take().ok_or(ExportError::Incomplete)?.end().await;
+                return if matches!(has_lasted, Ok(true)) { Ok(None) } else { Err(ExportError::Incomplete) };
+            }
+            (Stage::Proof, None) => return Ok(None),
         };
         Ok(Some(records))
     }
@@ -252,24 +288,25 @@ impl Export {
     /// Sent at the start for a file that is cut off, and at the end for locks that were forgotten meanwhile.
     async fn highest_token(
         &mut self,
-        next: Stage,
+        next: impl FnOnce(Token) -> Stage,
         deadline: Moment,
     ) -> Result<Vec<BackupRecord>, RegisterError> {
-        self.stage = next;
-        Ok(vec![BackupRecord::HighestToken(self.backups.locks.registers().highest_token(deadline).await?)])
+        let token = self.backups.locks.registers().highest_token(deadline).await?;
+        self.stage = next(token);
+        Ok(vec![BackupRecord::HighestToken(token)])
     }
 
     async fn registers(&mut self, deadline: Moment) -> Result<Vec<BackupRecord>, RegisterError> {
         if self.unread.is_empty() {
             match self.scan.next(|key| self.selection.contains(key), deadline).await? {
                 Some(keys) => self.unread = keys,
-                None => return self.highest_token(Stage::End, deadline).await,
+                None => return self.highest_token(|_| Stage::Proof, deadline).await,
             }
             return Ok(Vec::new());
         }
         let keys = self.unread.split_off(self.unread.len().saturating_sub(self.step));
         let records =
-            future::try_join_all(keys.iter().map(|key| self.backups.read(key, &self.stuck, deadline)))
+            future::try_join_all(keys.iter().map(|key| self.backups.read(key, &self.plans, deadline)))
                 .await?;
         let records: Vec<_> = records.into_iter().flatten().collect();
         let bytes: usize = records.iter().map(BackupRecord::bytes).sum();

@@ -22,9 +22,11 @@ use crate::clients::crowd::{self, Crowd};
 use crate::clients::dead_holders::{self, DeadHolders};
 use crate::clients::groups::Groups;
 use crate::clients::keys::{self, KeyClient, KeyWorkload, run_key_client};
+use crate::clients::late_writers::{self, LateWriters};
 use crate::clients::locks::LockClients;
 use crate::clients::losses;
 use crate::clients::operators::Operator;
+use crate::clients::pipeline::Pipeline;
 use crate::clients::producers::Producer;
 use crate::clients::queues::{self, SimQueueClient};
 use crate::clients::resizer;
@@ -234,6 +236,13 @@ fn run_with(world: &World, options: RunOptions, mut random: Random) -> RunReport
     if let Some(groups) = &groups {
         set_up(&clients, "groups", groups.clone().start());
     }
+    let pipeline = options.has_pipeline.then(|| Pipeline::new(&clients));
+    if let Some(pipeline) = &pipeline {
+        set_up(&clients, "the pipeline", pipeline.clone().start());
+    }
+    if options.has_late_writers {
+        LateWriters::start(&clients);
+    }
     let crowd = options.has_crowd.then(|| Crowd::start(&clients));
     if (options.has_crowd || options.tiny_limits.is_some()) && !options.is_calm && !options.has_short_lives {
         let mut random = world.fork();
@@ -346,6 +355,18 @@ fn run_with(world: &World, options: RunOptions, mut random: Random) -> RunReport
         drain_queues(world, &clients);
     }
     let hosts = if judge.is_violated() { hosts } else { final_hosts(world, &hosts, &clients) };
+    if let Some(pipeline) = pipeline.filter(|_| !judge.is_violated())
+        && !run_task(
+            world,
+            DRAINING + sweeping(&clients.options, &judge),
+            pipeline.clone().finish(hosts.clone()),
+        )
+    {
+        judge.violated(format!(
+            "the pipeline does not end; nodes still store: {:?}",
+            pipeline.records(&hosts)
+        ));
+    }
     if let Some(workflows) = workflows.filter(|_| !judge.is_violated())
         && !run_task(
             world,
@@ -602,7 +623,9 @@ fn check_keys_forgotten(world: &World, hosts: &[Arc<Host>], clients: &Arc<LockCl
         world.run_until(world.now() + limits::REQUESTS_KEPT * 2 + SETTLING);
     }
     let stored = || hosts.iter().flat_map(|host| host.records(KIND_KEY));
-    let left = || stored().filter(|name| name != crowd::COUNTER).collect::<BTreeSet<_>>();
+    // The names of archived request ids end with that of their key.
+    let is_removed = |name: &String| !name.ends_with(crowd::COUNTER) && name != late_writers::SHARED_KEY;
+    let left = || stored().filter(is_removed).collect::<BTreeSet<_>>();
     if !world.run(world.now() + sweeping(&clients.options, &clients.judge), || left().is_empty()) {
         clients.judge.violated(format!("removed keys are still stored on nodes: {:?}", left()));
     }

@@ -4,7 +4,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use majorityd_engine::backup::{BackupRecord, Backups};
+use majorityd_engine::backup::BackupRecord;
 use majorityd_engine::consensus::members::EventKind;
 use majorityd_engine::kv::{Write, WriteResult};
 use majorityd_engine::lock::{AcquireRequest, Acquisition, Terms};
@@ -111,13 +111,7 @@ impl Client {
         let link = &importer.links[hosts[self.random.index(hosts.len())].1];
         // The daemon under test learns nothing of the token before its call.
         let highest = Token::at_unix_ms(importer.cluster.token_time_ms() + 600_000);
-        let SimDaemon { locks, queues, keys, workflows, .. } = &*importer;
-        let backups = Backups {
-            locks: locks.clone(),
-            queues: queues.clone(),
-            keys: keys.clone(),
-            workflows: workflows.clone(),
-        };
+        let backups = importer.backups();
         let records = vec![BackupRecord::HighestToken(highest)];
         let deadline = importer.now() + PATIENCE;
         while self.acquire(HOLDER, 0).await.is_none() {}

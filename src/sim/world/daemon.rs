@@ -1,6 +1,7 @@
 //! [`SimDaemons`]: the real daemons of a run, from the services down to the connections to the
 //! nodes. Faults kill and restart them.
 
+use majorityd_engine::backup::Backups;
 use majorityd_engine::consensus::Cluster;
 use majorityd_engine::consensus::connections::Connections;
 use majorityd_engine::consensus::maintenance::anti_entropy::AntiEntropySettings;
@@ -131,6 +132,17 @@ impl SimDaemon {
     /// Current time by the daemon's clock.
     pub fn now(&self) -> Moment {
         self.clock.local(self.world.now())
+    }
+
+    /// Its export and import.
+    pub fn backups(&self) -> Backups {
+        let Self { locks, queues, keys, workflows, .. } = self;
+        Backups {
+            locks: locks.clone(),
+            queues: queues.clone(),
+            keys: keys.clone(),
+            workflows: workflows.clone(),
+        }
     }
 
     /// Whether [`Self::stop`] has begun.

@@ -58,6 +58,10 @@ pub struct RunOptions {
     pub new_names: bool,
     /// Many daemons use a few names [at full speed](crate::clients::crowd).
     pub has_crowd: bool,
+    /// Whether a client exports [jobs that keep moving](crate::clients::pipeline).
+    pub has_pipeline: bool,
+    /// Whether clients write one key [under many locks](crate::clients::late_writers).
+    pub has_late_writers: bool,
     /// Whether servers are full at times.
     pub has_full_servers: bool,
     /// Whether an operator keeps servers from syncing each write at times.
@@ -392,7 +396,13 @@ impl RunOptions {
         }
         options.has_full_servers = !options.is_short && !options.has_crowd && random_load.chance(15);
         options.has_unsynced_servers = !options.is_short && !options.has_crowd && random_load.chance(10);
-        let has_few_records = options.queues.producers == 0 && !options.workflows && !options.groups;
+        options.has_pipeline = !options.is_short && !options.has_crowd && random_load.chance(25);
+        options.has_late_writers |= !options.is_short && !options.has_crowd && random_load.chance(15);
+        // Short lists of request ids fill the archive.
+        let has_many_keys = options.has_late_writers || options.tiny_limits.is_some();
+        let has_items =
+            options.queues.producers > 0 || options.workflows || options.groups || options.has_pipeline;
+        let has_few_records = !has_items && !has_many_keys;
         if has_few_records && random.chance(40) {
             options.join_rate = 1 + random.index(2);
         }
@@ -444,11 +454,12 @@ impl RunOptions {
         }
     }
 
-    /// Gives histories and lists of request ids two to four entries, and adds clients that overflow them.
+    /// Gives histories, and lists of request ids and of fences, two to four entries, and adds clients that overflow them.
     pub fn add_tiny_limits(&mut self, random: &mut Random) {
         self.tiny_limits = Some(2 + random.index(3));
         if !self.is_short {
             self.daemons = self.daemons.max(3 + random.index(3));
+            self.has_late_writers = !self.has_crowd;
             self.keys = KeyOptions { clients: 4, keys: 1, requests: 80, ..self.keys };
         }
     }
@@ -555,6 +566,8 @@ impl RunOptions {
             groups: false,
             new_names: false,
             has_crowd: false,
+            has_pipeline: false,
+            has_late_writers: false,
             has_full_servers: false,
             has_unsynced_servers: false,
             tiny_limits: None,
@@ -612,6 +625,12 @@ impl fmt::Display for RunOptions {
         }
         if self.has_crowd {
             write!(f, "; a crowd")?;
+        }
+        if self.has_pipeline {
+            write!(f, "; exports")?;
+        }
+        if self.has_late_writers {
+            write!(f, "; late writers")?;
         }
         if let Some(entries) = self.tiny_limits {
             write!(f, "; lists of {entries} entries")?;

@@ -76,6 +76,9 @@ const FOUND_BY_SEEDS: &[Mutant] = &[
     Mutant::EvictionUnnoticed,
     Mutant::WarmOutlivesRecovery,
     Mutant::ChecksumIgnored,
+    Mutant::AcksIgnoreExports,
+    Mutant::PlainIdsUnarchived,
+    Mutant::ForgottenFencesPass,
 ];
 
 #[test]

@@ -12,8 +12,9 @@ fn document_has_the_same_table() {
     assert!(documented == expected, "docs/reference/errors.md needs these rows:\n{}", expected.join("\n"));
     let unknown = Reason::ALL.iter().filter(|reason| reason.outcome() == CallOutcome::Unknown);
     let unknown: Vec<String> = unknown.map(|reason| format!("`{}`", reason.as_str())).collect();
+    let (last, others) = unknown.split_last().unwrap();
     assert!(
-        document.contains(&format!("The outcome of {} is unknown.", unknown.join(" and "))),
+        document.contains(&format!("The outcome of {} and {last} is unknown.", others.join(", "))),
         "{unknown:?}"
     );
 }

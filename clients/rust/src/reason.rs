@@ -225,6 +225,14 @@ reasons! {
     /// The request id belongs to a different request.
     RequestIdReused = "REQUEST_ID_REUSED", FailedPrecondition, NotApplied, NEVER,
         "Use a new UUID for each request. This one belongs to a different request.";
+    /// The id of a put belongs to an item that was removed without an ack. Clients make this error.
+    ItemRemoved = "ITEM_REMOVED", FailedPrecondition, NotApplied, NEVER,
+        "Use another id, or free this one with `majorityd queue cancel QUEUE ID --forget-ids`. Commands and \
+         client libraries make this error of a `duplicate` whose `ending` is not an ack.";
+    /// Some entries of a batch in JSON, or some effects of an ack, have succeeded, and others have not.
+    PartialFailure = "PARTIAL_FAILURE", FailedPrecondition, Unknown, NEVER,
+        "Don't repeat the whole call: a part of it has succeeded. In a batch, each entry that has failed has \
+         its own `error`. After an ack, the message names the effects that were left out.";
     /// The queue does not exist.
     NoSuchQueue = "NO_SUCH_QUEUE", NotFound, NotApplied, NEVER,
         "Put an item or configure the queue to create it. After a retry of `DeleteQueue`, this \

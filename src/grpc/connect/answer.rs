@@ -22,6 +22,7 @@ use tonic::{Code, Status};
 use super::batch::BatchErrors;
 use super::json;
 use super::protocol::{Connect, Protocol};
+use crate::client::reason::Reason;
 use crate::grpc::prefix::{PREFIX_BYTES, prefix};
 use crate::grpc::status;
 use crate::telemetry::calls::CODES;
@@ -29,6 +30,9 @@ use crate::telemetry::calls::CODES;
 const GRPC_STATUS: &str = "grpc-status";
 /// The flag of the last message of a stream, which has its status.
 const END_OF_STREAM: u8 = 2;
+/// A repeat of such a batch could apply entries twice. Proxies and libraries repeat calls after 408, 409, 413, 421,
+/// 425, 429 and 5xx, but not after this status.
+const PARTIAL_FAILURE: StatusCode = StatusCode::UNPROCESSABLE_ENTITY;
 
 impl Connect {
     /// The answer with its messages as the client wants them. The status is still that of gRPC.
@@ -90,16 +94,13 @@ async fn only_message(
             let mut value: Value = serde_json::from_slice(&text).expect("this daemon has written it");
             errors.annotate(&mut value);
             text = format!("{value}\n").into();
-            if let Some(failure) = errors.of_all() {
-                answer = error(http_status(failure.code()), &failure);
-                // One object with the fields of both.
-                text = [
-                    error_as_json(&failure).strip_suffix('}').unwrap_or_default().as_bytes(),
-                    b",",
-                    &text[1..],
-                ]
-                .concat();
-            }
+            let failure = errors.summary();
+            let is_partial = status::reason_of(&failure) == Some(Reason::PartialFailure);
+            answer = error(if is_partial { PARTIAL_FAILURE } else { http_status(failure.code()) }, &failure);
+            // One object with the fields of both.
+            text =
+                [error_as_json(&failure).strip_suffix('}').unwrap_or_default().as_bytes(), b",", &text[1..]]
+                    .concat();
         }
         message = text.into();
     }

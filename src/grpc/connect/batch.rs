@@ -41,10 +41,14 @@ impl BatchErrors {
         }
     }
 
-    /// The error that stands for the batch if every entry has failed: one whose outcome is unknown, or else one
-    /// that a repeat may cure.
-    pub(super) fn of_all(self) -> Option<Status> {
-        let errors: Vec<_> = self.errors.into_iter().collect::<Option<_>>()?;
+    /// The error that stands for the batch. If every entry has failed, that is one whose outcome is unknown, or else
+    /// one that a repeat may cure.
+    pub(super) fn summary(self) -> Status {
+        let count = self.errors.len();
+        let errors: Vec<_> = self.errors.into_iter().flatten().collect();
+        if errors.len() < count {
+            return status::partial_failure(&self.list, &errors, count);
+        }
         let is_unknown =
             |error: &Status| status::reason_of(error).is_some_and(|it| it.outcome() == CallOutcome::Unknown);
         let may_pass =
@@ -52,6 +56,7 @@ impl BatchErrors {
         errors
             .into_iter()
             .min_by_key(|error| (error.code() != Code::Unknown, !is_unknown(error), !may_pass(error.code())))
+            .expect("some entry has failed")
     }
 }
 
@@ -66,11 +71,12 @@ mod tests {
     fn batch_never_claims_that_nothing_was_applied_if_that_is_unknown() {
         let lost = status::item_lost("q", "i");
         let unknown = RegisterError::OutcomeUnknown.status(Retry::Safe);
-        let of_all = |errors: &[Option<&Status>]| {
+        let summary = |errors: &[Option<&Status>]| {
             let errors = errors.iter().map(|error| error.cloned()).collect();
-            BatchErrors { list: String::new(), errors }.of_all().map(|error| error.code())
+            BatchErrors { list: String::new(), errors }.summary()
         };
-        assert_eq!(of_all(&[Some(&lost), Some(&unknown), Some(&lost)]), Some(unknown.code()));
-        assert_eq!(of_all(&[Some(&lost), None]), None);
+        assert_eq!(summary(&[Some(&lost), Some(&unknown), Some(&lost)]).code(), unknown.code());
+        let partial = status::reason_of(&summary(&[Some(&lost), None]));
+        assert_eq!(partial.map(|reason| reason.outcome()), Some(CallOutcome::Unknown));
     }
 }

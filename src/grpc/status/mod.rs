@@ -420,6 +420,16 @@ pub fn item_lost(queue: &str, id: &str) -> Status {
     build(Reason::LeaseLost, Retry::Safe, &text, &[("queue", queue), ("item", id)], None)
 }
 
+/// A batch of `count` entries, of which those with these errors have failed. `list` is the field with its results.
+pub(in crate::grpc) fn partial_failure(list: &str, errors: &[Status], count: usize) -> Status {
+    let first = errors.first().map_or("", Status::message);
+    let text = format!(
+        "{} of {count} entries have failed, and the others have succeeded; see `{list}`. The first error: {first}",
+        errors.len()
+    );
+    build(Reason::PartialFailure, Retry::Unsafe, &text, &[], None)
+}
+
 /// A call that would use more than a budget allows.
 pub fn exceeded(exceeded: &Exceeded) -> Status {
     let Exceeded { scope, resource, amount, max } = exceeded;

@@ -161,7 +161,7 @@ async fn errors_inside_an_answer_have_their_details() {
 }
 
 #[tokio::test]
-async fn batch_has_an_error_status_if_every_entry_has_failed() {
+async fn batch_has_an_error_status_if_an_entry_has_failed() {
     let (_cluster, served, _client) = alone().await;
     let mut http = Http::to(&served).await;
     let path = "/majority.v1.QueueService/Put";
@@ -170,8 +170,12 @@ async fn batch_has_an_error_status_if_every_entry_has_failed() {
     let some = http.call(path, put(["a", "b"])).await;
     let error = &some.body["results"][1]["error"];
     assert_eq!(
-        (some.code, &error["reason"], &error["outcome"]),
-        (200, &json!("QUEUE_FULL"), &json!("not-applied"))
+        (some.refusal(), &error["reason"], &error["outcome"]),
+        ((422, "PARTIAL_FAILURE"), &json!("QUEUE_FULL"), &json!("not-applied"))
+    );
+    assert_eq!(
+        (&some.body["outcome"], &some.body["results"][0]["put"]["id"]),
+        (&json!("unknown"), &json!("a"))
     );
 
     let all = http.call(path, put(["b", "c"])).await;

@@ -7,7 +7,7 @@ use majorityd_command::failure::Failed;
 use majorityd_command::output::Output;
 use tonic::Status;
 
-use super::changes::{Trial, print_dry_run, print_partial};
+use super::changes::{Trial, count_text, find_item, print_dry_run, print_partial};
 use super::core::{End, ask, sweep};
 use super::search::{ItemFilter, ItemSearch};
 use crate::client::{Daemons, QueueStub};
@@ -35,10 +35,14 @@ impl Redrive {
             return Ok(print_dry_run("redriven", self.find(daemons).await?, output));
         }
         let mut redriven = 0;
-        let ended = self.redrive_all(daemons, &mut redriven).await;
-        ended.inspect_err(|_| print_partial("redriven", redriven))?;
+        let end = if self.ids.is_empty() {
+            self.redrive_all(daemons, &mut redriven).await.map(|()| End::Done)
+        } else {
+            self.redrive_ids(daemons, &mut redriven).await
+        };
+        let end = end.inspect_err(|_| print_partial("redriven", redriven))?;
         output.print(v1::RedriveResponse { redriven }, |_| format!("{redriven} redriven"));
-        Ok(End::Done)
+        Ok(end)
     }
 
     async fn find(&self, daemons: &mut Daemons) -> Result<Vec<v1::Item>, Status> {
@@ -58,19 +62,39 @@ impl Redrive {
         ItemSearch::new(&self.queue, v1::ItemState::Dead.into(), &self.filter)
     }
 
-    async fn redrive_all(&self, daemons: &mut Daemons, redriven: &mut u64) -> Result<(), Status> {
-        if !self.ids.is_empty() {
-            let mut rest = &self.ids[..];
-            while !rest.is_empty() && self.trial.left_after(*redriven as usize) > 0 {
-                *redriven +=
-                    self.redrive(daemons, self.trial.take_batch(&mut rest, *redriven as usize)).await?;
-            }
-        } else if self.filter.is_set() || self.trial.is_set() {
-            self.redrive_matches(daemons, redriven).await?;
-        } else {
-            // For the daemon, an empty list of ids means all dead items.
-            *redriven += self.redrive(daemons, Vec::new()).await?;
+    async fn redrive_ids(&self, daemons: &mut Daemons, redriven: &mut u64) -> Result<End, Status> {
+        let mut seen = HashSet::new();
+        let ids: Vec<_> = self.ids.iter().filter(|id| seen.insert(*id)).cloned().collect();
+        let mut rest = &ids[..];
+        while !rest.is_empty() && self.trial.left_after(*redriven as usize) > 0 {
+            *redriven += self.redrive(daemons, self.trial.take_batch(&mut rest, *redriven as usize)).await?;
         }
+        let asked = &ids[..ids.len() - rest.len()];
+        let missed = asked.len().saturating_sub(*redriven as usize);
+        if missed == 0 {
+            return Ok(End::Done);
+        }
+        // The answer is only a count. An item that is not dead looks like one that was just redriven.
+        for id in asked {
+            match find_item(daemons, &self.queue, id).await {
+                Ok(Some(_)) => {}
+                Ok(None) => eprintln!("majorityd: there is no item {id:?}"),
+                Err(_) => break,
+            }
+        }
+        Ok(End::Refused(format!(
+            "{missed} of {} did not exist, or had not died. To list the dead items: majorityd queue dead {:?}",
+            count_text(asked.len()),
+            self.queue
+        )))
+    }
+
+    async fn redrive_all(&self, daemons: &mut Daemons, redriven: &mut u64) -> Result<(), Status> {
+        if self.filter.is_set() || self.trial.is_set() {
+            return self.redrive_matches(daemons, redriven).await;
+        }
+        let message = v1::RedriveRequest { queue: self.queue.clone(), ids: Vec::new(), all: true };
+        *redriven += self.send(daemons, message).await?;
         Ok(())
     }
 
@@ -90,7 +114,10 @@ impl Redrive {
     }
 
     async fn redrive(&self, daemons: &mut Daemons, ids: Vec<String>) -> Result<u64, Status> {
-        let message = v1::RedriveRequest { queue: self.queue.clone(), ids };
+        self.send(daemons, v1::RedriveRequest { queue: self.queue.clone(), ids, all: false }).await
+    }
+
+    async fn send(&self, daemons: &mut Daemons, message: v1::RedriveRequest) -> Result<u64, Status> {
         let call = |mut client: QueueStub, message| async move { client.redrive(message).await };
         Ok(sweep(daemons, &self.queue, message, call).await?.redriven)
     }

@@ -17,7 +17,7 @@ pub fn cancelled(answer: &v1::CancelResponse) -> Option<u64> {
 }
 
 pub fn redrive(request: &v1::RedriveRequest) -> String {
-    if request.ids.is_empty() { "all dead items".to_owned() } else { items(&request.ids) }
+    if request.all { "all dead items".to_owned() } else { items(&request.ids) }
 }
 
 pub fn purge(request: &v1::PurgeRequest) -> String {

@@ -174,14 +174,23 @@ fn parse_cancel(
     fields.finish(parsed())
 }
 
-/// A `Redrive`. Without ids it applies to all dead items.
+/// A `Redrive`. The result has no ids only if the request is for all dead items.
 fn parse_redrive(
     request: v1::RedriveRequest,
     limits: &ValidationLimits,
 ) -> Result<(QueueName, Vec<ItemId>), Invalid> {
     let mut fields = Fields::new(limits);
     let queue = fields.queue("queue", &request.queue);
-    let ids = fields.item_ids(request.ids);
+    let ids = if request.ids.is_empty() == request.all {
+        fields.item_ids(request.ids)
+    } else {
+        let rule = if request.all {
+            "must be empty if `all` is true"
+        } else {
+            "must have at least one id; to redrive all dead items, set `all` to true"
+        };
+        fields.refuse("ids", Reason::InvalidCount, rule.to_owned(), vec![])
+    };
     fields.finish(queue.zip(ids))
 }
 
@@ -340,13 +349,18 @@ mod tests {
             v1::PurgeRequest { queue: "mail".to_owned(), states: vec![6, i32::MIN], ..Default::default() };
         assert_eq!(paths(parse_purge(unknown, &ValidationLimits::default())).len(), 2);
 
-        let redriving = |ids: &[&str]| {
+        let redriving = |ids: &[&str], all| {
             let ids = ids.iter().map(|id| (*id).to_owned()).collect();
-            parse_redrive(v1::RedriveRequest { queue: "mail".to_owned(), ids }, &ValidationLimits::default())
+            parse_redrive(
+                v1::RedriveRequest { queue: "mail".to_owned(), ids, all },
+                &ValidationLimits::default(),
+            )
         };
-        assert_eq!(redriving(&[]).unwrap().1, []);
-        assert_eq!(paths(redriving(&["a", ""])), [named("ids[1]", Reason::InvalidItemId)]);
-        assert_eq!(paths(redriving(&["a"; 1_001])), [named("ids", Reason::TooLarge)]);
+        assert_eq!(redriving(&[], true).unwrap().1, []);
+        assert_eq!(paths(redriving(&[], false)), [named("ids", Reason::InvalidCount)]);
+        assert_eq!(paths(redriving(&["a"], true)), [named("ids", Reason::InvalidCount)]);
+        assert_eq!(paths(redriving(&["a", ""], false)), [named("ids[1]", Reason::InvalidItemId)]);
+        assert_eq!(paths(redriving(&["a"; 1_001], false)), [named("ids", Reason::TooLarge)]);
     }
 
     fn view(id: &str) -> ItemView {

@@ -97,7 +97,7 @@ pub struct BenchArgs {
     payload: usize,
 
     /// Prefix of all names [default: a random one]
-    #[arg(long, value_name = "TEXT")]
+    #[arg(long, value_name = "TEXT", value_parser = clap::builder::NonEmptyStringValueParser::new())]
     prefix: Option<String>,
 
     /// The daemons to call.

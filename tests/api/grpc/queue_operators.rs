@@ -65,8 +65,8 @@ async fn list(client: &mut QueueClient, state: ItemState, page_size: i32) -> Vec
 }
 
 async fn redrive(client: &mut QueueClient, queue: &str, ids: &[&str]) -> Result<u64, Status> {
-    let ids = ids.iter().map(|id| (*id).to_owned()).collect();
-    let request = v1::RedriveRequest { queue: queue.to_owned(), ids };
+    let ids: Vec<_> = ids.iter().map(|id| (*id).to_owned()).collect();
+    let request = v1::RedriveRequest { queue: queue.to_owned(), all: ids.is_empty(), ids };
     within(client.redrive(request)).await.map(|answer| answer.into_inner().redriven)
 }
 

@@ -88,7 +88,10 @@ async fn every_method_refuses_an_invalid_queue_name() {
         refused(within(client.reschedule(request)).await, &wrong);
         let request = v1::CancelRequest { queue: of(), ..Default::default() };
         refused(within(client.cancel(request)).await, &wrong);
-        refused(within(client.redrive(v1::RedriveRequest { queue: of(), ids: vec![] })).await, &wrong);
+        refused(
+            within(client.redrive(v1::RedriveRequest { queue: of(), ids: vec![], all: true })).await,
+            &wrong,
+        );
         let request =
             v1::PurgeRequest { queue: of(), states: vec![ItemState::Dead.into()], ..Default::default() };
         refused(within(client.purge(request)).await, &wrong);
@@ -162,7 +165,7 @@ async fn batch_items_and_bytes_are_limited() {
     refused(within(client.extend(request)).await, &too_large("leases"));
     let request = v1::NackRequest { queue: queue(), items: vec![nacking(); 1_001] };
     refused(within(client.nack(request)).await, &too_large("items"));
-    let request = v1::RedriveRequest { queue: queue(), ids: vec!["a".to_owned(); 1_001] };
+    let request = v1::RedriveRequest { queue: queue(), ids: vec!["a".to_owned(); 1_001], all: false };
     refused(within(client.redrive(request)).await, &too_large("ids"));
 }
 
@@ -274,7 +277,7 @@ async fn queue_reads_and_removals_check_their_fields() {
     let (_cluster, _served, mut client) = queue_alone().await;
     for id in bad_names() {
         refused(read(&mut client, "mail", &id).await, &[("id", "INVALID_ITEM_ID")]);
-        let request = v1::RedriveRequest { queue: queue(), ids: vec!["a".to_owned(), id] };
+        let request = v1::RedriveRequest { queue: queue(), ids: vec!["a".to_owned(), id], all: false };
         refused(within(client.redrive(request)).await, &[("ids[1]", "INVALID_ITEM_ID")]);
     }
     let ids = || vec!["a".to_owned(), String::new()];

@@ -38,9 +38,9 @@ Examples, for the crontab of every host:
 When a run is due, with --every 24h as an example:
   - Never within 6 hours of the last run (25 % of the period). Such a call counts as the same job,
     started a little later on another host.
-  - If cron calls once a day: 14.4 hours after the last run (60 %). So the job also runs after a
-    night of 23 hours, or after a late run.
-  - If cron calls more often: at the first call of each day in UTC. Periods are counted from 1970.
+  - Otherwise at the first call of each day in UTC. Periods are counted from 1970.
+  - If cron calls only once a day, also 21.6 hours after the last run (90 %), or 14.4 hours after a
+    late one (60 %). So the job also runs after a night of 23 hours.
 
 Exit codes:
   0   COMMAND succeeded here or on another host, or another host still runs it
@@ -90,12 +90,16 @@ fn parse_period(text: &str) -> Result<Duration, String> {
 ///
 /// * `2027-03-28T00:30:00.000Z single`: when `once` was called for the run. There was no other call
 ///   since, except those of other hosts.
+/// * `2027-03-28T00:30:00.000000Z single`: the same, and the run was late. A word for that would make the value
+///   unreadable for a host with version 1.2, which would then run the command again.
 /// * `2027-03-28T00:30:00.000Z`: there was one. The time may also be the start of the period.
 #[derive(Debug, PartialEq, Eq)]
 struct LastRun {
     /// Since 1970.
     called_at: Duration,
     is_single: bool,
+    /// Cron's next call will come early, counted from this run.
+    is_late: bool,
 }
 
 const SINGLE: &str = " single";
@@ -111,15 +115,27 @@ enum Turn {
 }
 
 impl LastRun {
+    /// A run that was called at `now`, after the run `before`.
+    fn new(before: Option<&Self>, now: Duration, every: Duration) -> Self {
+        // After a shorter delay, the usual rule accepts the next call. After a longer one, no rule does.
+        let late = every * 11 / 10..=every * 7 / 5;
+        let is_late = before
+            .is_some_and(|before| before.is_single && late.contains(&now.saturating_sub(before.called_at)));
+        Self { called_at: now, is_single: true, is_late }
+    }
+
     fn parse(text: &[u8]) -> Option<Self> {
         let text = std::str::from_utf8(text).ok()?;
         let (time, is_single) = text.strip_suffix(SINGLE).map_or((text, false), |time| (time, true));
         let called_at = humantime::parse_rfc3339(time).ok()?.duration_since(SystemTime::UNIX_EPOCH).ok()?;
-        Some(Self { called_at, is_single })
+        let is_late = time.len() == "2027-03-28T00:30:00.000000Z".len();
+        Some(Self { called_at, is_single, is_late })
     }
 
     fn text(&self) -> String {
-        let time = humantime::format_rfc3339_millis(SystemTime::UNIX_EPOCH + self.called_at);
+        let format =
+            if self.is_late { humantime::format_rfc3339_micros } else { humantime::format_rfc3339_millis };
+        let time = format(SystemTime::UNIX_EPOCH + self.called_at);
         format!("{time}{}", if self.is_single { SINGLE } else { "" })
     }
 
@@ -128,7 +144,9 @@ impl LastRun {
         let passed = now.saturating_sub(self.called_at);
         let period = |time: Duration| time.as_millis() / every.as_millis();
         let is_other_host = passed < every / 4;
-        let is_next_of_cron = self.is_single && passed >= every * 3 / 5;
+        // With less, a host in another time zone would count as the next call.
+        let gap_min = if self.is_late { every * 3 / 5 } else { every * 9 / 10 };
+        let is_next_of_cron = self.is_single && passed >= gap_min;
         if is_other_host {
             Turn::Done
         } else if is_next_of_cron || period(now) > period(self.called_at) {
@@ -151,7 +169,7 @@ impl OnceArgs {
         let client = self.client.connect()?;
         let mut daemons = client.daemons();
         let now = Duration::from_millis(system::runtime().clock.wall_unix_ms());
-        if self.is_done(&mut daemons, now).await? {
+        if self.due_run(&mut daemons, now).await?.is_none() {
             return Ok(EXIT_OK);
         }
         let mut guard = Guard::new(client)?.waiting_silently();
@@ -162,19 +180,18 @@ impl OnceArgs {
             Err(NotHeld::Contended(_)) => return Ok(EXIT_OK),
             Err(NotHeld::Lost(code) | NotHeld::Code(code)) => return Err(code),
         };
-        let code = match self.is_done(&mut daemons, now).await {
-            Ok(true) => EXIT_OK,
-            Ok(false) => self.run_under(&lock, &mut guard, &mut daemons, now).await,
+        let code = match self.due_run(&mut daemons, now).await {
+            Ok(None) => EXIT_OK,
+            Ok(Some(run)) => self.run_under(&lock, &mut guard, &mut daemons, run).await,
             Err(code) => code,
         };
         lock.finish().await;
         Ok(code)
     }
 
-    async fn run_under(&self, lock: &Lock, guard: &mut Guard, daemons: &mut Daemons, now: Duration) -> u8 {
+    async fn run_under(&self, lock: &Lock, guard: &mut Guard, daemons: &mut Daemons, run: LastRun) -> u8 {
         match run_command(lock, &self.command, &mut guard.signals).await {
             Ok(End::Exited(status)) if status.success() => {
-                let run = LastRun { called_at: now, is_single: true };
                 let fence = v1::Fence { lock: self.name(), token: lock.fencing_token() };
                 let message = v1::SetRequest { fence: Some(fence), ..self.write(&run) };
                 let written = daemons.write(message).await;
@@ -199,15 +216,15 @@ impl OnceArgs {
         format!("{PREFIX}{}", self.key)
     }
 
-    /// Whether the command has succeeded in the period of a call at `now`.
-    async fn is_done(&self, daemons: &mut Daemons, now: Duration) -> Result<bool, u8> {
+    /// The run for a call at `now`. `None` if the command has succeeded in its period.
+    async fn due_run(&self, daemons: &mut Daemons, now: Duration) -> Result<Option<LastRun>, u8> {
         let message = v1::GetRequest { key: self.name() };
         let call = |mut client: KeyStub, message| async move { client.get(message).await };
         let found = daemons.ask_or_repeat(Daemons::keys, message, CALL_TIMEOUT, call).await;
         let found = found.map_err(|status| Failed::Call(status).print(daemons))?.key_value;
         let Some((last, version)) = found.and_then(|key| Some((LastRun::parse(&key.value)?, key.version)))
         else {
-            return Ok(false);
+            return Ok(Some(LastRun::new(None, now, self.every)));
         };
         let turn = last.turn(now, self.every);
         if turn == Turn::DoneOften {
@@ -216,7 +233,7 @@ impl OnceArgs {
             // If this fails, the next call writes it.
             let _ = daemons.write(v1::SetRequest { precondition, ..self.write(&often) }).await;
         }
-        Ok(turn != Turn::Run)
+        Ok((turn == Turn::Run).then(|| LastRun::new(Some(&last), now, self.every)))
     }
 
     fn write(&self, run: &LastRun) -> v1::SetRequest {
@@ -260,7 +277,7 @@ mod tests {
             match turn {
                 Turn::Run => {
                     self.runs.push(second);
-                    self.last = Some(LastRun { called_at: now, is_single: true });
+                    self.last = Some(LastRun::new(self.last.as_ref(), now, Duration::from_secs(self.every)));
                 }
                 Turn::Done => {}
                 Turn::DoneOften => self.last.as_mut().unwrap().is_single = false,
@@ -308,6 +325,34 @@ mod tests {
         }
     }
 
+    /// The calls of a host with this time zone for 20 days. From the tenth day on, its clock is moved by `shift`.
+    fn nightly_calls(zone: u64, shift: i64) -> impl Iterator<Item = u64> {
+        let first = at("2027-03-15T01:30:00") - zone;
+        (0..20).map(move |day| (first + day * DAY).saturating_add_signed(if day < 10 { 0 } else { shift }))
+    }
+
+    #[test]
+    fn hosts_in_any_two_time_zones_run_the_job_once_a_day() {
+        // All zones are multiples of a quarter of an hour, and they span 26 hours.
+        let zones = || (0..=26 * 4).map(|quarters| quarters * 15 * MINUTE);
+        for (one, other) in zones().flat_map(|one| zones().map(move |other| (one, other))) {
+            for shift in [0, -3_600, 3_600] {
+                let mut calls: Vec<u64> = nightly_calls(one, shift).chain(nightly_calls(other, 0)).collect();
+                calls.sort_unstable();
+                let mut runs = Job::runs(DAY, calls);
+                // On the first and last days, only one host may call.
+                runs.retain(|run| (at("2027-03-17T00:00:00")..at("2027-04-02T00:00:00")).contains(run));
+                let odd_gaps = runs.windows(2).filter(|pair| pair[1] - pair[0] != DAY).count();
+                // Summer time can move a call into another day of UTC, and the job to the other host.
+                let (odd_gaps_max, counts) = if shift == 0 { (0, 16..=16) } else { (2, 15..=17) };
+                assert!(
+                    odd_gaps <= odd_gaps_max && counts.contains(&runs.len()),
+                    "{one} {other} {shift}: {runs:?}"
+                );
+            }
+        }
+    }
+
     #[test]
     fn repeated_hour_at_the_end_of_summer_time_has_no_second_run() {
         let night = at("2027-11-07T05:30:00");
@@ -343,8 +388,8 @@ mod tests {
     #[test]
     fn last_run_is_read_as_written() {
         let call = Duration::from_secs(at("2027-03-28T23:30:00"));
-        for is_single in [true, false] {
-            let run = LastRun { called_at: call, is_single };
+        for (is_single, is_late) in [(true, false), (true, true), (false, false), (false, true)] {
+            let run = LastRun { called_at: call, is_single, is_late };
             assert_eq!(LastRun::parse(run.text().as_bytes()), Some(run));
         }
     }

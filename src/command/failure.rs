@@ -144,7 +144,7 @@ fn advice(status: &Status, message: &str) -> Option<&'static str> {
         Code::Unimplemented => Some("This is not a majorityd daemon, or an older version."),
         // Such as the daemon's HTTP port. With TLS 1.3, the close can overtake the alert about a certificate.
         Code::Cancelled => Some(
-            "Either this is not the gRPC port of a daemon (7480 by default), or it needs a valid client certificate (--tls-cert).",
+            "The daemon has just stopped, or this is not the gRPC port of a daemon (7480 by default), or it needs a valid client certificate (--tls-cert).",
         ),
         _ => None,
     }

@@ -1,10 +1,14 @@
 //! What the subcommands of `majorityd queue` share.
 
 use std::convert::Infallible;
+use std::error::Error as _;
 use std::time::Duration;
 
-use tonic::{Request, Response, Status};
+use majorityd_command::failure::reason_name;
+use tonic::{Code, Request, Response, Status};
+use tonic_types::{ErrorDetails, StatusExt as _};
 
+use crate::client::reason::Reason;
 use crate::client::{Attempts, CALL_TIMEOUT, Daemons, Doubt, QueueStub, request};
 use crate::proto::v1;
 
@@ -60,6 +64,12 @@ pub(super) async fn sweep<M: Clone, A, F>(
 where
     F: Future<Output = Result<Response<A>, Status>>,
 {
+    // A port that is no daemon's breaks a call just as a daemon does that dies. So find a daemon first.
+    if let Err(status) = get_queue(daemons, queue).await
+        && reason_name(&status).is_none()
+    {
+        return Err(status);
+    }
     let mut attempts = Attempts::of_call(SWEEP_TIMEOUT);
     let call =
         |daemons: &Daemons, left| call(daemons.queues(), request(message.clone(), left + CALL_TIMEOUT));
@@ -68,12 +78,24 @@ where
         answer = attempts.call(daemons, call) => answer,
         never = progress => match never {},
     };
-    if attempts.was_cut() {
+    if answer.is_ok() && attempts.was_cut() {
         eprintln!(
             "majorityd: the call was cut and repeated; what follows leaves out what it had done before"
         );
     }
-    answer
+    answer.map_err(explain_break)
+}
+
+/// The error of a sweep. If its last attempt got no answer, the transport's words would only mislead.
+fn explain_break(status: Status) -> Status {
+    let last = status.source().and_then(|cause| cause.downcast_ref::<Status>()).unwrap_or(&status);
+    if reason_name(last).is_some() {
+        return status;
+    }
+    let message = "the daemon has stopped during the call, or the connection to it is lost. Some items may be \
+        changed already; repeat the command to do the rest";
+    let details = ErrorDetails::with_error_info(Reason::OutcomeUnknown.as_str(), "majorityd", []);
+    Status::with_error_details(Code::Unavailable, message, details)
 }
 
 async fn show_progress(mut daemons: Daemons, queue: &str) -> Infallible {
@@ -91,10 +113,14 @@ async fn show_progress(mut daemons: Daemons, queue: &str) -> Infallible {
     }
 }
 
-async fn state_of(daemons: &mut Daemons, queue: &str) -> Option<v1::Queue> {
+async fn get_queue(daemons: &mut Daemons, queue: &str) -> Result<v1::GetQueueResponse, Status> {
     let message = v1::GetQueueRequest { queue: queue.to_owned() };
     let call = |mut client: QueueStub, message| async move { client.get_queue(message).await };
-    ask(daemons, message, call).await.ok()?.queue
+    daemons.ask_or_repeat(Daemons::queues, message, CALL_TIMEOUT, call).await
+}
+
+async fn state_of(daemons: &mut Daemons, queue: &str) -> Option<v1::Queue> {
+    get_queue(daemons, queue).await.ok()?.queue
 }
 
 /// Why a queue has delivered nothing, as far as a daemon says.

@@ -159,6 +159,7 @@ impl Dispatcher {
             let Some(queue) = queues.get_mut(name) else { return Next::Stop };
             let daemon = core.registers.cluster().proposer;
             let attempts = queue.attempts(self.attempts, daemon, core.entry_ttl(), renew);
+            queue.is_paused = !may_grant;
             if queue.attempts_after_release.is_empty() && may_grant {
                 queue.attempted.extend(attempts.iter().map(|attempt| attempt.lease_id));
             }

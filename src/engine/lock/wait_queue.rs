@@ -58,6 +58,8 @@ pub(super) struct LockWaitQueue {
     pub offers_to_itself: bool,
     /// The result of the last attempt.
     pub last_result: Option<Result<Contention, RegisterError>>,
+    /// The dispatcher has left out its last attempt, because the cluster granted no leases.
+    pub is_paused: bool,
     /// The number of waiters of other daemons that are ahead of our first, as of the last attempt.
     pub ahead_elsewhere: u32,
     /// The number of waiters whose [`Interest`] is more than the lock itself.

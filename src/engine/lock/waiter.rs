@@ -269,6 +269,11 @@ impl LockCore {
         let was_refused = matches!(found, Err(LockError::Register(RegisterError::OutOfMemory { .. })));
         while !is_unsure && let Ok(contention) = self.read_contention(&waiter.name, limit).await {
             let holder = contention.holder.as_ref().map(|holder| holder.owner.clone());
+            // The lock is free, but a recovery that began during the wait stops all grants.
+            if let (None, Err(pause)) = (&holder, self.check_grants()) {
+                found = Err(pause);
+                break;
+            }
             let lacks_memory = was_refused && holder.is_none();
             found = Ok(Acquisition::Contended(Contention { lacks_memory, ..contention }));
             let again = self.now() + HANDOVER;
@@ -276,6 +281,7 @@ impl LockCore {
                 break;
             }
             // The lock is passing from one holder to the next, or was just granted to this client.
+            self.wake_after_pause(&waiter.name);
             let timer = self.runtime().clock.sleep_until(again);
             if let Either::Left((Some(WaitUpdate::Granted(lease)), _)) =
                 future::select(waiter.updates.next(1), timer).await
@@ -284,6 +290,15 @@ impl LockCore {
             }
         }
         waiter.leave().map_or(found, |lease| Ok(Acquisition::Acquired(lease)))
+    }
+
+    /// The dispatcher would notice the end of a recovery's pause only at its next poll.
+    fn wake_after_pause(&self, name: &LockName) {
+        if let Some(queue) = self.wait_queues.lock().get_mut(name.as_str())
+            && std::mem::take(&mut queue.is_paused)
+        {
+            queue.wake.notify(1);
+        }
     }
 
     fn owner_of(&self, waiter: &QueuedWaiter) -> Option<Owner> {

@@ -52,6 +52,8 @@ pub struct Cluster {
     pub grpc: Settings,
     pub http: console::HttpLimits,
     networks: Vec<Arc<AtomicU8>>,
+    /// Those of the daemons behind the network.
+    nodes: std::sync::Mutex<Vec<std::sync::Weak<EmbeddedNode>>>,
     /// How far the servers' clocks are ahead, in microseconds.
     ahead: Arc<AtomicU64>,
     pub(crate) runtime: Runtime,
@@ -90,6 +92,7 @@ impl Cluster {
             grpc: Settings::default(),
             http: console::HttpLimits::default(),
             networks: (0..3).map(|_| Arc::new(AtomicU8::new(Network::Whole as u8))).collect(),
+            nodes: Default::default(),
             ahead,
             runtime,
         }
@@ -108,6 +111,7 @@ impl Cluster {
                 let server = server.clone();
                 let hints = hints.clone();
                 let node = EmbeddedNode::new(server, identity.clone(), NodeIndex(index), hints);
+                self.nodes.lock().unwrap().push(Arc::downgrade(&node));
                 as_node(Arc::new(Connection { node, network: network.clone() }))
             });
             nodes.collect()
@@ -192,6 +196,11 @@ impl Cluster {
     /// Sets the network to the nodes with these indexes.
     pub fn set_network(&self, nodes: &[usize], network: Network) {
         nodes.iter().for_each(|node| self.networks[*node].store(network as u8, Ordering::SeqCst));
+    }
+
+    /// Connects the daemons behind the network to servers that have restarted.
+    pub fn reconnect(&self) {
+        self.nodes.lock().unwrap().iter().filter_map(|node| node.upgrade()).for_each(|node| node.connect());
     }
 
     pub fn stop_servers(&self, nodes: &[usize]) {

@@ -42,7 +42,7 @@ use std::process::ExitCode;
 use clap::error::{ContextKind, ContextValue, ErrorKind};
 use clap::{Arg, ArgMatches, CommandFactory as _, FromArgMatches as _, Parser, Subcommand};
 use majorityd_command::exit_code::{EXIT_FAILURE, EXIT_OK, EXIT_USAGE};
-use majorityd_command::output::Output;
+use majorityd_command::output::{Output, exit_code_after_output, note_write_error};
 use majorityd_command::{reaper, watchdog};
 use majorityd_tools::{bench, verify};
 
@@ -172,7 +172,7 @@ pub fn main() -> ExitCode {
     let mut arguments = std::env::args_os();
     ExitCode::from(match arguments.next() {
         Some(name) if name == watchdog::WATCHDOG => watchdog::run(arguments.next().as_deref()),
-        _ => run(std::env::args_os()),
+        _ => exit_code_after_output(run(std::env::args_os())),
     })
 }
 
@@ -216,9 +216,12 @@ fn run(arguments: impl IntoIterator<Item = OsString>) -> u8 {
         Ok(cli) => cli,
         Err(error) => {
             let error = without_secrets(error);
-            // If stderr is closed there is nowhere to report that.
-            let _ = error.print();
-            return if error.use_stderr() { EXIT_USAGE } else { EXIT_OK };
+            let printed = error.print();
+            if error.use_stderr() {
+                return EXIT_USAGE;
+            }
+            printed.unwrap_or_else(note_write_error);
+            return EXIT_OK;
         }
     };
     match cli.command {

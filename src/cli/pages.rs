@@ -16,10 +16,19 @@ pub async fn all_pages<T>(
     loop {
         let (entries, next) = read(token.clone()).await?;
         all.extend(entries);
-        // Stop if a page returns the token that it was asked with: the loop would never end.
-        if next.is_empty() || next == token {
+        if !has_next_page(&token, &next)? {
             return Ok(all);
         }
         token = next;
     }
+}
+
+/// Whether a page follows the one that was read with `token`. Fails if that is the same page: the list would never end.
+pub fn has_next_page(token: &str, next: &str) -> Result<bool, Status> {
+    if !next.is_empty() && next == token {
+        return Err(Status::data_loss(
+            "the list is incomplete, because the daemon repeats a page; try another daemon",
+        ));
+    }
+    Ok(!next.is_empty())
 }

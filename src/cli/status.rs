@@ -1,14 +1,14 @@
 //! `majorityd status`: shows the cluster as one daemon sees it.
 
 use std::collections::{HashMap, HashSet};
-use std::io::{self, IsTerminal as _, Write as _};
+use std::io::{self, IsTerminal as _};
 use std::time::Duration;
 
 use clap::Args;
 use majorityd_command::connect::ClientFlags;
 use majorityd_command::exit_code::{EXIT_FAILURE, EXIT_OK, EXIT_TRY_LATER, EXIT_UNAVAILABLE};
 use majorityd_command::failure::{self, explain};
-use majorityd_command::output::{Output, escaped, json_of, printable, table};
+use majorityd_command::output::{Output, escaped, has_failed, json_of, print_bytes, printable, table};
 use tonic::Request;
 
 use crate::client::{
@@ -146,7 +146,7 @@ impl StatusArgs {
                     };
                     let lag = self.wait.filter(|_| code == EXIT_OK).and_then(|_| catching_up.lag(&status));
                     if code == EXIT_OK && lag.is_none() || is_over {
-                        write(&self.render(&status, false));
+                        print_bytes(self.render(&status, false).as_bytes());
                         lag.iter().for_each(|lag| eprintln!("majorityd: restart no other node yet: {lag}"));
                         return lag.map_or(code, |_| EXIT_DEGRADED);
                     }
@@ -163,7 +163,7 @@ impl StatusArgs {
         }
     }
 
-    /// Prints each status of a stream. Returns an exit code if stdout is closed.
+    /// Prints each status of a stream. Returns an exit code if stdout can't be written.
     ///
     /// # Errors
     /// The daemon ended the stream, or it broke.
@@ -191,7 +191,8 @@ impl StatusArgs {
             }
             let text = self.render(&status, true);
             let text = if clear { format!("{CLEAR}{text}") } else { text };
-            if !write(&text) {
+            print_bytes(text.as_bytes());
+            if has_failed() {
                 return Ok(exit_code(&status));
             }
         }
@@ -282,12 +283,6 @@ pub(super) async fn ask(daemons: &mut Daemons, events: u32) -> Result<v1::Cluste
     let message = v1::GetStatusRequest { events_max: Some(events) };
     let call = |mut client: ClusterStub, request| async move { client.get_status(request).await };
     whole(daemons.ask_or_repeat(Daemons::cluster, message, CALL_TIMEOUT, call).await?.status)
-}
-
-/// Returns false if stdout is closed.
-fn write(text: &str) -> bool {
-    let mut stdout = io::stdout().lock();
-    stdout.write_all(text.as_bytes()).and_then(|()| stdout.flush()).is_ok()
 }
 
 fn whole(status: Option<v1::ClusterStatus>) -> Result<v1::ClusterStatus, tonic::Status> {

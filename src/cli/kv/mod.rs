@@ -5,14 +5,16 @@
 
 mod watch;
 
-use std::io::{self, Write as _};
+use std::io::{self, IsTerminal as _};
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
 use majorityd_command::connect::ClientFlags;
 use majorityd_command::exit_code::{EXIT_FAILURE, EXIT_OK};
 use majorityd_command::failure::Failed;
-use majorityd_command::output::{Output, print_line, print_message, printable, table, text_of};
+use majorityd_command::output::{
+    Output, print_bytes, print_line, print_message, printable, quoted_if_needed, table,
+};
 use tonic::{Response, Status};
 
 use super::input::read_all;
@@ -55,6 +57,8 @@ pub struct KvArgs {
 #[derive(Debug, Subcommand)]
 enum KvCommand {
     /// Print the value of a key
+    ///
+    /// A pipe or a file gets the exact bytes and a newline. On a terminal, control characters are replaced.
     #[command(
         alias = "cat",
         after_help = "\
@@ -280,7 +284,8 @@ async fn run(command: KvCommand, daemons: &mut Daemons, output: Output) -> Resul
         KvCommand::Ls { prefix, values } => list(daemons, prefix, values, output).await,
         KvCommand::Watch { key, prefix, start_version } => {
             let target = key.map(Target::Key).or(prefix.map(Target::Prefix));
-            Err(watch::run(daemons, target, start_version, output).await.into())
+            watch::run(daemons, target, start_version, output).await?;
+            Ok(End::Done)
         }
     }
 }
@@ -303,23 +308,24 @@ async fn get(daemons: &mut Daemons, key: String, raw: bool, output: Output) -> R
     let answer = ask(daemons, message, call).await?;
     let Some(found) = &answer.key_value else { return Ok(End::Absent(key)) };
     match output {
-        _ if raw => {
-            // A closed pipe is not an error.
-            let _ = io::stdout().lock().write_all(&found.value);
-        }
+        _ if raw => print_bytes(&found.value),
         Output::Json => print_message(&answer),
-        Output::Text => {
-            let text = text_of(&found.value);
-            print_line(&text);
-            if text.as_bytes() != found.value {
-                eprintln!(
-                    "majorityd: this is not the exact value, which has tabs, control characters or binary data; \
-                     use --raw to get it"
-                );
-            }
-        }
+        Output::Text if io::stdout().is_terminal() => print_for_terminal(&found.value),
+        Output::Text => print_bytes(&[&found.value[..], b"\n"].concat()),
     }
     Ok(End::Done)
+}
+
+fn print_for_terminal(value: &[u8]) {
+    let text =
+        std::str::from_utf8(value).map_or_else(|_| format!("<{} bytes, not text>", value.len()), printable);
+    print_line(&text);
+    if text.as_bytes() != value {
+        eprintln!(
+            "majorityd: this is not the exact value, which has tabs, control characters or binary data; \
+             use --raw to get it"
+        );
+    }
 }
 
 async fn set(daemons: &mut Daemons, set: Set, output: Output) -> Result<End, Failed> {
@@ -364,16 +370,11 @@ async fn delete(
         v1::DeleteRequest { key: key.clone(), version, return_previous: false, request_id: None, fence };
     let done = daemons.write(message).await?;
     match output {
-        Output::Json => {
-            print_message(&done);
-            Ok(End::Done)
-        }
-        Output::Text if done.deleted => {
-            print_line(&format!("deleted (version {})", done.version));
-            Ok(End::Done)
-        }
-        Output::Text => Ok(End::Absent(key)),
+        Output::Json => print_message(&done),
+        Output::Text if done.deleted => print_line(&format!("deleted (version {})", done.version)),
+        Output::Text => {}
     }
+    Ok(if done.deleted { End::Done } else { End::Absent(key) })
 }
 
 async fn increment(
@@ -396,16 +397,11 @@ async fn touch(
     let message = v1::TouchRequest { key: key.clone(), ttl: ttl.map(to_proto), request_id: None, fence };
     let done = daemons.write(message).await?;
     match output {
-        Output::Json => {
-            print_message(&done);
-            Ok(End::Done)
-        }
-        Output::Text if done.found => {
-            print_line(&format!("version {}", done.version));
-            Ok(End::Done)
-        }
-        Output::Text => Ok(End::Absent(key)),
+        Output::Json => print_message(&done),
+        Output::Text if done.found => print_line(&format!("version {}", done.version)),
+        Output::Text => {}
     }
+    Ok(if done.found { End::Done } else { End::Absent(key) })
 }
 
 async fn list(daemons: &mut Daemons, prefix: String, values: bool, output: Output) -> Result<End, Failed> {
@@ -428,7 +424,7 @@ fn render(keys: &[v1::KeyValue], values: bool) -> String {
     let row = |key: &v1::KeyValue| {
         let remaining = key.remaining.map(|left| format!("{:.1}s", from_proto(Some(left)).as_secs_f64()));
         let mut row = vec![key.key.clone(), key.version.to_string(), remaining.unwrap_or_else(|| "-".into())];
-        row.extend(values.then(|| text_of(&key.value).replace('\n', "\\n")));
+        row.extend(values.then(|| quoted_if_needed(&key.value)));
         row
     };
     let rows: Vec<_> = keys.iter().map(row).collect();
@@ -449,9 +445,7 @@ mod tests {
             remaining: Some(to_proto(Duration::from_millis(1_500))),
             text: None,
         };
-        assert_eq!(text_of(b"\x1b[31m"), "\u{fffd}[31m");
-        assert_eq!(text_of(b"\xff\xfe"), "<2 bytes, not text>");
         let lines = render(&[key(b"a\nb")], true);
-        assert_eq!(lines, "KEY  VERSION  REMAINING  VALUE\nk    7        1.5s       a\\nb");
+        assert_eq!(lines, "KEY  VERSION  REMAINING  VALUE\nk    7        1.5s       \"a\\nb\"");
     }
 }

@@ -1,9 +1,10 @@
 //! `majorityd kv watch`. It opens its stream again after a cut, and prints what has changed meanwhile.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::convert::Infallible;
 
-use majorityd_command::output::{Output, escaped, json_of, print_line, printable, text_of};
+use majorityd_command::output::{
+    Output, escaped, has_failed, json_of, one_line, print_line, quoted_if_needed,
+};
 use tonic::Status;
 
 use crate::client::{AttemptEnd, Attempts, Daemons, HEARTBEAT_INTERVAL, to_proto};
@@ -12,13 +13,13 @@ use crate::proto::v1::watch_request::Target;
 use crate::proto::v1::watch_response::{Event, Removed};
 use crate::types::token::Token;
 
-/// Prints events until the command is interrupted. Returns the error that ends it earlier.
+/// Prints events until the command is interrupted, or stdout can't be written.
 pub(super) async fn run(
     daemons: &mut Daemons,
     target: Option<Target>,
     start_version: u64,
     output: Output,
-) -> Status {
+) -> Result<(), Status> {
     let message = v1::WatchRequest {
         target,
         // To notice a removal between two streams, the command has to know all keys. So it skips old
@@ -29,9 +30,11 @@ pub(super) async fn run(
     let mut known = KnownKeys { start_version, ..KnownKeys::default() };
     let mut attempts = Attempts::of_stream();
     loop {
-        let Err(status) = follow(daemons, message.clone(), &mut known, &mut attempts, output).await;
+        let Err(status) = follow(daemons, message.clone(), &mut known, &mut attempts, output).await else {
+            return Ok(());
+        };
         if attempts.on_error(daemons, &status).await == AttemptEnd::Final {
-            return status;
+            return Err(status);
         }
     }
 }
@@ -43,7 +46,7 @@ async fn follow(
     known: &mut KnownKeys,
     attempts: &mut Attempts,
     output: Output,
-) -> Result<Infallible, Status> {
+) -> Result<(), Status> {
     let mut stream = daemons.keys().watch(message).await?.into_inner();
     known.begin_stream();
     while let Some(response) = stream.message().await? {
@@ -56,6 +59,9 @@ async fn follow(
                 }
                 Output::Text => event_text(&event),
             });
+        }
+        if has_failed() {
+            return Ok(());
         }
     }
     Err(Status::unavailable("the daemon ended the stream"))
@@ -123,12 +129,12 @@ fn event_text(event: &Event) -> String {
     match event {
         Event::Value(changed) => {
             let key = changed.key_value.clone().unwrap_or_default();
-            let name = printable(&key.key);
-            let value = text_of(&key.value);
+            let name = one_line(&key.key);
+            let value = quoted_if_needed(&key.value);
             format!("{name} = {value} (version {}){}", key.version, missed(changed.missed))
         }
         Event::Removed(removed) => {
-            let name = printable(&removed.key);
+            let name = one_line(&removed.key);
             let version = removed.version;
             format!("{name} was removed (version {version}){}", missed(removed.missed))
         }

@@ -2,6 +2,7 @@
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
+use std::io::{self, IsTerminal as _};
 use std::time::Duration;
 
 use clap::{Args, ValueEnum};
@@ -17,6 +18,9 @@ use super::show::{item_text, items_table, reasons_table, removal_text, state_nam
 use crate::client::{Daemons, QueueStub, to_proto};
 use crate::proto::v1;
 use crate::types::limits;
+
+/// How many items `queue items` shows to a person. A program can't notice the note that some are left out.
+const TERMINAL_ITEMS: usize = 1_000;
 
 /// The states in which items can be listed and purged.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
@@ -35,9 +39,9 @@ pub(super) struct Items {
     /// List the items in this state
     #[arg(long, value_enum, default_value = "ready")]
     state: State,
-    /// Maximum number of items
-    #[arg(long, value_name = "COUNT", default_value_t = 1000)]
-    limit: usize,
+    /// Maximum number of items [default: 1000 on a terminal, otherwise all]
+    #[arg(long, value_name = "COUNT")]
+    limit: Option<usize>,
     /// Also print the payloads
     #[arg(long)]
     payloads: bool,
@@ -106,7 +110,9 @@ impl State {
 
 impl Items {
     pub(super) async fn run(self, daemons: &mut Daemons, output: Output) -> Result<End, Failed> {
-        let Self { limit, payloads, .. } = self;
+        let payloads = self.payloads;
+        let limit =
+            self.limit.unwrap_or(if io::stdout().is_terminal() { TERMINAL_ITEMS } else { usize::MAX });
         let mut search = ItemSearch::new(&self.queue, self.state.proto(), &self.filter);
         search.request.with_payloads = payloads;
         let items = search.up_to(daemons, limit).await?;
@@ -125,7 +131,7 @@ impl Dead {
     pub(super) async fn run(self, daemons: &mut Daemons, output: Output) -> Result<End, Failed> {
         let Self { queue, limit, payloads, by_reason, filter } = self;
         if !by_reason {
-            let limit = limit.unwrap_or(usize::MAX);
+            let limit = limit.or(Some(usize::MAX));
             return Items { queue, state: State::Dead, limit, payloads, filter }.run(daemons, output).await;
         }
         let mut search = ItemSearch::new(&queue, State::Dead.proto(), &filter);

@@ -7,7 +7,7 @@ use clap::{ArgGroup, Args, Subcommand};
 use majorityd_command::connect::ClientFlags;
 use majorityd_command::exit_code::EXIT_OK;
 use majorityd_command::failure::Failed;
-use majorityd_command::output::{Output, printable, table, text_of};
+use majorityd_command::output::{Output, one_line, printable, quoted_if_needed, table};
 
 use super::put::ItemFlags;
 use super::show::{attributes, block, setting, time};
@@ -237,7 +237,7 @@ impl OneSchedule {
             .run_schedule(request(v1::RunScheduleRequest { name: self.name }, CALL_TIMEOUT))
             .await?
             .into_inner();
-        output.print(answer, |answer| printable(&answer.id));
+        output.print(answer, |answer| one_line(&answer.id));
         Ok(())
     }
 }
@@ -307,7 +307,7 @@ fn schedule_text(schedule: Option<v1::Schedule>) -> String {
     rows.extend(item.expires_after.map(|after| ("expires after", setting(Some(after)))));
     rows.extend(attributes(&item.attributes));
     if let Some(Content::Payload(payload)) = item.content {
-        rows.push(("payload", text_of(&payload)));
+        rows.push(("payload", quoted_if_needed(&payload)));
     }
     block(&rows)
 }

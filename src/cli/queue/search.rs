@@ -6,6 +6,7 @@ use tonic::Status;
 
 use super::core::ask;
 use super::show::state_name;
+use crate::cli::pages::has_next_page;
 use crate::client::{Daemons, QueueStub};
 use crate::proto::v1;
 use crate::types::limits;
@@ -68,8 +69,7 @@ impl<'a> ItemSearch<'a> {
                 None => break page,
             }
         };
-        // If a page returned the token that it was asked with, the search would never end.
-        self.has_more = !page.next_page_token.is_empty() && page.next_page_token != self.request.page_token;
+        self.has_more = has_next_page(&self.request.page_token, &page.next_page_token)?;
         self.request.page_token = page.next_page_token;
         let reports = self.seen / PROGRESS_ITEMS;
         self.seen += page.items.len();

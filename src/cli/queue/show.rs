@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use majorityd_command::output::{dynamic, table, text_of};
+use majorityd_command::output::{dynamic, one_line, printable, quoted_if_needed, table};
 use prost_reflect::{FieldDescriptor, ReflectMessage as _, Value};
 
 use crate::client::from_proto;
@@ -17,11 +17,6 @@ pub(super) fn block(rows: &[(impl AsRef<str>, String)]) -> String {
         format!("{:<width$}{}", format!("{title}:"), one_line(text)).trim_end().to_owned()
     };
     rows.map(line).collect::<Vec<_>>().join("\n")
-}
-
-/// Escapes line breaks and replaces control characters.
-fn one_line(text: &str) -> String {
-    text_of(text.replace('\n', "\\n").as_bytes())
 }
 
 fn seconds(length: Duration) -> String {
@@ -57,7 +52,7 @@ pub(super) fn reserved_text(item: &v1::ReservedItem) -> String {
     ];
     rows.extend(item.group.clone().map(|group| ("group", group)));
     rows.extend(attributes(&item.attributes));
-    rows.push(("payload", text_of(&item.payload)));
+    rows.push(("payload", quoted_if_needed(&item.payload)));
     block(&rows)
 }
 
@@ -137,11 +132,13 @@ pub(super) fn item_text(item: &v1::Item) -> String {
     rows.extend(Some(("reason", item.reason.clone())).filter(|(_, reason)| !reason.is_empty()));
     rows.extend(item.group.clone().map(|group| ("group", group)));
     rows.extend(attributes(&item.attributes));
-    rows.push(("payload", text_of(&item.payload)));
-    rows.extend(item.result.as_ref().map(|result| ("result", text_of(result))));
+    rows.push(("payload", quoted_if_needed(&item.payload)));
+    rows.extend(item.result.as_ref().map(|result| ("result", quoted_if_needed(result))));
     rows.extend(item.details.as_ref().map(|_| ("details", String::new())));
     // The bar keeps a line of the details from looking like a field.
-    item.details().lines().fold(block(&rows), |text, line| format!("{text}\n  | {}", one_line(line)))
+    item.details()
+        .lines()
+        .fold(block(&rows), |text, line| format!("{text}\n  | {}", printable(&line.replace('\t', "    "))))
 }
 
 fn since(time: prost_types::Timestamp) -> String {
@@ -172,7 +169,7 @@ pub(super) fn items_table(items: &[v1::Item], with_payloads: bool) -> String {
             if item.reason.is_empty() { "-".to_owned() } else { one_line(&item.reason) },
         ];
         row.extend(has_groups.then(|| item.group.clone().unwrap_or("-".to_owned())));
-        row.extend(with_payloads.then(|| text_of(&item.payload)));
+        row.extend(with_payloads.then(|| quoted_if_needed(&item.payload)));
         let holder = [item.lease_time.map(since), item.consumer.as_deref().map(one_line)];
         row.extend(holder.into_iter().filter(|_| has_holders).map(|cell| cell.unwrap_or("-".to_owned())));
         row

@@ -7,6 +7,7 @@ use std::time::Duration;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use harness::in_process::{InProcess, told};
+use harness::terminal::Terminal;
 use majorityd::config::Settings;
 use serde_json::{Value, json};
 
@@ -83,19 +84,18 @@ fn values_can_be_any_bytes() {
     child.stdin.take().unwrap().write_all(&bytes).unwrap();
     assert!(child.wait().unwrap().success());
     assert_eq!(stage.command(&["get", "bin", "--raw"]).output().unwrap().stdout, bytes);
-    assert_eq!(stage.run(&["get", "bin"]).1, "<3 bytes, not text>\n");
+    assert_eq!(stage.command(&["get", "bin"]).output().unwrap().stdout, b"\xff\0\n\n");
     assert_eq!(stage.json(&["get", "bin"])["keyValue"]["value"], json!("/wAK"));
 }
 
 #[test]
-fn get_warns_if_it_changes_the_value() {
+fn get_replaces_bytes_only_for_a_terminal() {
     let stage = Stage::new();
-    for (value, shown) in [("a\tb", "a\u{fffd}b"), ("a\nb", "a\nb")] {
-        stage.run(&["set", "k", value]);
-        let output = stage.command(&["get", "k"]).output().unwrap();
-        assert_eq!((output.status.code(), output.stdout), (Some(0), format!("{shown}\n").into_bytes()));
-        assert_eq!(String::from_utf8_lossy(&output.stderr).contains("--raw"), value != shown);
-    }
+    stage.run(&["set", "k", "a\tb"]);
+    assert_eq!(stage.run(&["get", "k"]), (0, "a\tb\n".to_owned(), String::new()));
+    let mut terminal = Terminal::shell(&stage.daemon);
+    terminal.type_until("$MAJORITYD kv get k | tr '\\t' -\n", "a-b");
+    terminal.type_until("$MAJORITYD kv get k\n", "use --raw");
 }
 
 #[test]

@@ -122,7 +122,7 @@ fn payloads_can_be_any_bytes() {
     for id in ["file", "input"] {
         assert_eq!(stage.command(&["item", "q", id, "--raw"]).output().unwrap().stdout, bytes);
         assert_eq!(stage.json(&["item", "q", id])["item"]["payload"], json!("/wAK"));
-        stage.expect(&["item", "q", id], 0, "<3 bytes, not text>");
+        stage.expect(&["item", "q", id], 0, r#""\xff\x00\n""#);
     }
     let mut child = stage.command(&["put", "lines", "--lines"]).stdin(Stdio::piped()).spawn().unwrap();
     child.stdin.take().unwrap().write_all(b"\xef\xbb\xbfone\r\n\r\nthree").unwrap();

@@ -1,13 +1,13 @@
 //! `majorityd queue put`: puts one item, or one per line of stdin.
 
-use std::io;
+use std::io::{self, BufRead as _};
 use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::Args;
 use majorityd_command::exit_code::EXIT_FAILURE;
 use majorityd_command::failure::{Failed, exit_code, explain};
-use majorityd_command::output::{Output, escaped, json_of, print_line, print_message, printable};
+use majorityd_command::output::{Output, escaped, json_of, one_line, print_line, print_message, printable};
 
 use super::core::{End, ask};
 use super::show::duplicate_text;
@@ -81,9 +81,7 @@ impl ItemFlags {
 impl Put {
     pub(super) async fn run(self, daemons: &mut Daemons, output: Output) -> Result<End, Failed> {
         if self.lines {
-            let input = Lines::new(io::stdin(), 1 << 20, limits::VALUE_BYTES_CEILING)
-                .map_err(|error| Failed::Usage(format!("can't read stdin: {error}")))?;
-            return self.put_lines(daemons, output, input).await;
+            return self.put_lines(daemons, output).await;
         }
         let has_own_id = self.id.is_some();
         let item = self.item(self.payload()?);
@@ -96,7 +94,7 @@ impl Put {
         match output {
             Output::Json => print_message(&v1::put_response::Put { duplicate, ..put.clone() }),
             Output::Text => {
-                print_line(&printable(&put.id));
+                print_line(&one_line(&put.id));
                 if duplicate {
                     let message = v1::GetItemRequest { queue: self.queue.clone(), id: put.id.clone() };
                     let call = |mut client: QueueStub, message| async move { client.get_item(message).await };
@@ -131,16 +129,22 @@ impl Put {
 
     /// Puts lines in batches. A batch ends when reading would block, so that slow input is not
     /// delayed.
-    async fn put_lines(
-        &self,
-        daemons: &mut Daemons,
-        output: Output,
-        mut input: Lines<'_>,
-    ) -> Result<End, Failed> {
+    async fn put_lines(&self, daemons: &mut Daemons, output: Output) -> Result<End, Failed> {
+        let unreadable = |error| Failed::Usage(format!("can't read stdin: {error}"));
+        let is_utf16 =
+            matches!(io::stdin().lock().fill_buf().map_err(unreadable)?, [0xff, 0xfe, ..] | [0xfe, 0xff, ..]);
+        let mut input = Lines::new(io::stdin(), 1 << 20, limits::VALUE_BYTES_CEILING).map_err(unreadable)?;
         let mut code = None;
         let mut before = 0;
         loop {
             let (batch, ending) = next_batch(&mut input);
+            // The lines before a bad one may be garbage, too.
+            if let Some((at, problem)) =
+                (1..).zip(&batch).find_map(|(at, line)| Some((at, why_no_line(line, is_utf16)?)))
+            {
+                print_progress(before);
+                return Err(Failed::Usage(format!("line {} of stdin {problem}", before + at)));
+            }
             let count = batch.len();
             let items = batch.into_iter().map(|line| self.item(Content::Payload(line.into()))).collect();
             let results = match count {
@@ -153,7 +157,7 @@ impl Put {
                     Output::Json => escaped(
                         &json_of(&v1::put_response::Put { duplicate: false, ..put.clone() }).to_string(),
                     ),
-                    Output::Text => printable(&put.id),
+                    Output::Text => one_line(&put.id),
                 });
             }
             if results.iter().any(Result::is_err) {
@@ -176,6 +180,22 @@ impl Put {
                 }
             }
         }
+    }
+}
+
+/// Why these bytes are no line of text. `is_utf16`: they were converted, with U+FFFD for damaged parts.
+fn why_no_line(line: &[u8], is_utf16: bool) -> Option<&'static str> {
+    if line.starts_with(b"\x1f\x8b\x08") {
+        Some("is compressed. Unpack it first: gzip -dc")
+    } else if line.contains(&0) {
+        Some(
+            "has a zero byte, as in UTF-32, or in UTF-16 without a byte order mark. Convert it to UTF-8 with iconv. \
+             For a binary payload, use --file",
+        )
+    } else if is_utf16 && String::from_utf8_lossy(line).contains(char::REPLACEMENT_CHARACTER) {
+        Some("is damaged UTF-16. Save it again, as UTF-8")
+    } else {
+        None
     }
 }
 

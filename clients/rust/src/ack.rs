@@ -5,7 +5,7 @@ use std::time::Duration;
 use tonic::Status;
 use tonic_types::StatusExt as _;
 
-use super::call::{CALL_TIMEOUT, is_temporary, pause_after, retry_delay};
+use super::call::{CALL_TIMEOUT, is_temporary, pause_after, refusal, retry_delay};
 use super::core::Client;
 use super::daemons::{Daemons, QueueStub};
 use super::doubt::Doubt;
@@ -19,7 +19,7 @@ const PAUSE_MAX: Duration = Duration::from_secs(1);
 
 impl Client {
     /// Marks an item as done, with what follows. The effects have happened when this returns
-    /// [`v1::LeaseOutcome::Ok`]. If one had to be left out, this logs a warning with `tracing`.
+    /// [`v1::LeaseOutcome::Ok`]. If one had to be left out, the item is done, but this fails with `PARTIAL_FAILURE`.
     ///
     /// In a handler of [`Client::work`], make this the last step, and fail if it fails: a handler that succeeds
     /// is acked, with or without effects. Use the worker's client or a clone. Then the call repeats the ack while
@@ -47,14 +47,17 @@ impl Client {
         let request = then.request(queue, v1::ItemLease { id: id.clone(), lease_id: item.lease_id.clone() });
         let on_wait = |status: &Status| tracing::warn!(queue, id, "an ack waits: {}", status.message());
         let answer = self.ack_with_effects(&mut self.daemons(), request, on_wait).await?;
-        let left_out = i32::from(v1::EffectOutcome::LeftOut);
-        for (position, _) in answer.effects.iter().enumerate().filter(|(_, outcome)| **outcome == left_out) {
-            tracing::warn!(
-                queue,
-                id,
-                position,
-                "an effect was left out: another client has made it impossible"
+        let is_left_out =
+            |position: &usize| answer.effects[*position] == i32::from(v1::EffectOutcome::LeftOut);
+        let left_out: Vec<_> = (0..answer.effects.len()).filter(is_left_out).collect();
+        if !left_out.is_empty() {
+            let message = format!(
+                "the item {id:?} is done, but its effects at the positions {left_out:?} were left out: another client \
+                 has made them impossible"
             );
+            // A worker drops the error of a handler whose item is done.
+            tracing::warn!(queue, "{message}");
+            return Err(refusal("PARTIAL_FAILURE", message));
         }
         if answer.outcome() == v1::LeaseOutcome::Ok && has_pending(&answer) {
             return Err(Status::unavailable(format!(

@@ -68,6 +68,12 @@ pub fn item_error(error: &tonic_types::pb::Status) -> Status {
     Status::with_details(error.code.into(), error.message.clone(), error.encode_to_vec().into())
 }
 
+/// An error that the client makes of a daemon's answer.
+pub(super) fn refusal(reason: &str, message: String) -> Status {
+    let details = tonic_types::ErrorDetails::with_error_info(reason, "majorityd", []);
+    Status::with_error_details(Code::FailedPrecondition, message, details)
+}
+
 /// Whether a call has ended without an answer of a daemon. Proxies and the transport report that with
 /// any of these codes. An error of a daemon has a reason.
 pub(super) fn lacks_answer(status: &Status) -> bool {

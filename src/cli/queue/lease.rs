@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use clap::Args;
+use majorityd_command::exit_code::{EXIT_FAILURE, EXIT_TRY_LATER};
 use majorityd_command::failure::Failed;
 use majorityd_command::output::{Output, json_of, print_json, print_line, print_message, printable};
 use tonic::Status;
@@ -205,7 +206,12 @@ impl Ack {
             json["effects"] = json_of(&answer)["effects"].take();
             print_json(&json);
         }
-        Ok(self.lease.print(answer.outcome, answer.ending, Output::Text))
+        let has = |outcome: v1::EffectOutcome| answer.effects.contains(&outcome.into());
+        Ok(match self.lease.print(answer.outcome, answer.ending, Output::Text) {
+            End::Done if has(v1::EffectOutcome::LeftOut) => End::Code(EXIT_FAILURE),
+            End::Done if has(v1::EffectOutcome::Pending) => End::Code(EXIT_TRY_LATER),
+            end => end,
+        })
     }
 }
 

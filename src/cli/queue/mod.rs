@@ -49,10 +49,11 @@ Examples:
 
 Exit codes:
   0   success; `work` was stopped or has finished
-  1   refused, no such queue or item, the item was removed, or the lease was lost
+  1   refused, no such queue or item, the item was removed, or the lease was lost;
+      `work --drain`: a job is dead
   64  invalid command line or argument
   69  no daemon answers, no quorum of nodes, or the outcome is unknown
-  75  no item is ready, or a temporary failure: retry later
+  75  no item is ready, or a temporary failure: retry later; `work --drain`: jobs are left
   126 `work`: the command can't be run
   127 `work`: the command was not found
   128+n `work`: stopped at once by signal n, the third signal")]
@@ -93,7 +94,8 @@ Example:
     /// Mark an item as done
     ///
     /// The flags say what follows. It happens exactly once if this ack succeeds, and otherwise not at
-    /// all: first the changes of keys, then the puts.
+    /// all: first the changes of keys, then the puts. The exit code is 75 if some of it is still to come,
+    /// and 1 if another client has made a part impossible.
     #[command(after_help = "\
 Examples:
   majorityd queue ack mail ITEM_ID LEASE_ID
@@ -135,7 +137,7 @@ Example:
     /// under `timeout`. Those that have called setsid are not stopped.
     ///
     /// On SIGINT, SIGTERM, SIGHUP or SIGQUIT, the worker takes no more items, waits for running
-    /// commands and exits with 0. A command that fails meanwhile uses no attempt. A second signal kills the
+    /// commands and exits with 0, or with 75 under --drain. A command that fails meanwhile uses no attempt. A second signal kills the
     /// commands, and a third one ends the worker at once.
     /// Commands run in the terminal's background: they can write to the terminal but not
     /// read from it.
@@ -217,6 +219,8 @@ Examples:
   majorityd queue dead mail --by-reason")]
     Dead(items::Dead),
     /// Move items from the dead-letter queue back into the queue
+    ///
+    /// Exits with 1 if one of the given ids is not that of a dead item.
     #[command(after_help = "\
 Examples:
   majorityd queue redrive mail ITEM_ID
@@ -391,6 +395,7 @@ mod tests {
             "purge q --state done --yes",
             "delete q",
             "work q",
+            "work q --url http://127.0.0.1:1/ -- x",
             "work q --concurrency 0 -- x",
             "work q --concurrency 1001 -- x",
             "work q --once --max-items 3 -- x",

@@ -3,25 +3,30 @@
 //! The worker loop is [`Client::worker`]. This file has the flags, the messages and the
 //! reaction to signals; `item_command` runs the commands, and `job_server` posts items.
 
+use std::cell::RefCell;
+use std::collections::BTreeSet;
 use std::ffi::OsString;
 use std::pin::pin;
 use std::time::Duration;
 
 use clap::Args;
-use futures::FutureExt as _;
 use futures::future::{Either, pending};
-use majorityd_command::exit_code::{EXIT_FAILURE, EXIT_OK};
+use futures::{FutureExt as _, StreamExt as _, stream};
+use majorityd_command::exit_code::{EXIT_FAILURE, EXIT_OK, EXIT_TRY_LATER};
 use majorityd_command::failure::{Failed, exit_code, explain, explain_retry};
 use majorityd_command::message::{flush, say};
 use majorityd_command::signals::{Requests, Signals, is_request_to_end, signal_code};
 use rustix::process::Signal;
 use tonic::Code;
 
+use super::changes::find_item;
 use super::core::{End, ask};
 use super::item_command::{COMES_AGAIN, CommandRules, Commands};
 use super::job_server::{JobServer, ServerFlags};
 use super::show::outcome_text;
-use crate::client::{Client, ClientError, Daemons, QueueStub, WorkContext, WorkEvent, WorkOptions};
+use crate::client::{
+    Client, ClientError, Daemons, QueueStub, Settlement, WorkContext, WorkEvent, WorkOptions,
+};
 use crate::proto::v1;
 use crate::runtime::Clock;
 use crate::types::limits;
@@ -29,6 +34,8 @@ use crate::types::limits;
 /// When to look whether the queue is paused: after the start, and then regularly.
 const FIRST_LOOK: Duration = Duration::from_secs(1);
 const NEXT_LOOK: Duration = Duration::from_secs(30);
+/// A run may have thousands of failed jobs, and daemons limit the calls of a connection.
+const PARALLEL_READS: usize = 16;
 
 #[derive(Debug, Args)]
 pub(super) struct Work {
@@ -47,7 +54,8 @@ pub(super) struct Work {
     #[arg(long, value_name = "DURATION", value_parser = humantime::parse_duration)]
     ttl: Option<Duration>,
     /// Stop when no more items can come; delayed items, those that are blocked behind them, and items of
-    /// other workers are not waited for
+    /// other workers are not waited for. Exit with 75 if a job of this worker waits for a retry, or a signal has stopped
+    /// the worker, and with 1 if such a job is dead
     #[arg(long)]
     drain: bool,
     /// Stop after one item; same as --max-items 1
@@ -95,18 +103,42 @@ impl Work {
         let passes_exit_code = self.exit_code;
         let commands = Commands::new(self.queue, self.command, self.rules, self.concurrency, client.clone());
         let server = JobServer::new(&commands, &self.server, options.max_items.is_some());
-        let handler = |item, context: WorkContext| {
+        // The items that this worker has taken, and has not seen done.
+        let unfinished = &RefCell::new(BTreeSet::new());
+        let note = |id: &String| self.drain && unfinished.borrow_mut().insert(id.clone());
+        let handler = |item: v1::ReservedItem, context: WorkContext| {
+            let id = item.id.clone();
+            note(&id);
             let job = match &server {
                 Some(server) => Either::Left(server.handle(item, context.lease)),
                 None => Either::Right(commands.handle(item, context.lease)),
             };
-            job.map(|verdict| commands.rules.stored(verdict))
+            let rules = &commands.rules;
+            job.map(move |verdict| {
+                if verdict.settlement == Settlement::Ack {
+                    unfinished.borrow_mut().remove(&id);
+                }
+                rules.stored(verdict)
+            })
+        };
+        let on_event = |event: WorkEvent| {
+            if let WorkEvent::NotStarted { id }
+            | WorkEvent::LeaseEnded { id, .. }
+            | WorkEvent::NotSettled { id, .. } = &event
+            {
+                note(id);
+            }
+            report(event);
         };
         let working = async {
-            let work = client.worker(&queue, options).run(handler, report, commands.stop.notified());
-            match &server {
+            let work = client.worker(&queue, options).run(handler, on_event, commands.stop.notified());
+            let result = match &server {
                 Some(server) => server.run_for(work).await.unwrap_or(Ok(())),
                 None => work.await,
+            };
+            match exit_code_of(&commands, passes_exit_code, result) {
+                EXIT_OK if self.drain => exit_code_of_drain(&commands, client, unfinished.take()).await,
+                code => code,
             }
         };
         let mut working = pin!(working);
@@ -116,7 +148,7 @@ impl Work {
             let signal = tokio::select! {
                 biased;
                 signal = signals.next() => signal,
-                result = &mut working => return exit_code_of(&commands, passes_exit_code, result),
+                code = &mut working => return code,
                 () = &mut reporting_pauses => continue,
             };
             let running = server.as_ref().map_or_else(|| commands.running(), JobServer::open_requests);
@@ -152,6 +184,45 @@ fn exit_code_of(commands: &Commands, passes_exit_code: bool, result: Result<(), 
             say(error.to_string());
             EXIT_FAILURE
         }
+    }
+}
+
+/// The exit code of `--drain`. Another worker may have finished an item that has failed here, so this reads them all.
+async fn exit_code_of_drain(commands: &Commands, client: &Client, unfinished: BTreeSet<String>) -> u8 {
+    let queue = &commands.queue;
+    let read = async |id: String| {
+        let mut daemons = client.daemons();
+        find_item(&mut daemons, queue, &id).await.map_err(|status| (status, daemons))
+    };
+    let mut items = stream::iter(unfinished).map(read).buffer_unordered(PARALLEL_READS);
+    let mut dead = 0;
+    let mut waiting = 0;
+    while let Some(item) = items.next().await {
+        match item.map(|item| item.map(|item| item.state())) {
+            Ok(None | Some(v1::ItemState::Done)) => {}
+            Ok(Some(v1::ItemState::Dead)) => dead += 1,
+            Ok(Some(_)) => waiting += 1,
+            Err((status, daemons)) => {
+                say(format!(
+                    "can't read what became of the failed jobs: {}",
+                    explain(&status, daemons.address())
+                ));
+                return exit_code(&status);
+            }
+        }
+    }
+    if waiting > 0 {
+        say(format!("failed jobs that wait for a retry: {waiting}. Run the worker again later"));
+    } else if commands.is_stopping() {
+        say("the worker was stopped before it had drained the queue. Run it again");
+    }
+    if dead > 0 {
+        say(format!("failed jobs that are dead: {dead}. To list them: majorityd queue dead {queue:?}"));
+        EXIT_FAILURE
+    } else if waiting > 0 || commands.is_stopping() {
+        EXIT_TRY_LATER
+    } else {
+        EXIT_OK
     }
 }
 

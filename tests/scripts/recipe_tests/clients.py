@@ -196,6 +196,7 @@ def job_server(name: str, binary: Path, server: Callable[[int], Command]) -> Cli
     def command(_: str, queue: str, ttl: int) -> Command:
         [port] = free_ports(1)
         flags = [f"--concurrency={CONCURRENCY}", f"--ttl={ttl}s", f"--url=http://127.0.0.1:{port}/"]
+        flags.append("--content-type=application/octet-stream")
         return [binary, "queue", "work", queue, *flags, "--", *server(port)]
 
     return Client(name, command, {"PHP_CLI_SERVER_WORKERS": str(CONCURRENCY)}, has_streams=True, jobs=["worker"])

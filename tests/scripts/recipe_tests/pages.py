@@ -36,7 +36,8 @@ def readme_handler(stage: Stage) -> None:
     stage.call("QueueService/Put", queue="mail", items=[{"id": name, "text": text} for name, text in jobs.items()])
     words = command.replace("3000", str(port)).split()
     worker = stage.daemons[0].client(stage.stack, *words, "--drain", "--", "node", file)
-    expect(worker.wait() == 0 and "sending to alice" in worker.log(), "the handler has not done its work")
+    expect(worker.wait() == 1, "the worker should fail, because two jobs are dead")
+    expect("sending to alice" in worker.log(), "the handler has not done its work")
     for name, error in ("no-json", "SyntaxError"), ("throws", "TypeError"):
         item = get_item(stage, "mail", name)
         expect("500" in item["reason"] and error in worker.log(), f"the handler has not answered 500: {item}")

@@ -13,9 +13,10 @@ use crate::cli::queue::item_command::parse_timeout;
 pub(in crate::cli::queue) struct ServerFlags {
     /// Start COMMAND once, as a server, and post each item to this address: `http://127.0.0.1:PORT/PATH` or
     /// `unix:///SOCKET:/PATH`
-    #[arg(long, conflicts_with_all = ["exit_code", "dead_exit_code"])]
+    #[arg(long, requires = "content_type", conflicts_with_all = ["exit_code", "dead_exit_code"])]
     pub(super) url: Option<JobUrl>,
-    /// With --url: the type of the payloads, such as application/json [default: application/octet-stream]
+    /// Required with --url: the type of the payloads, such as application/json or application/octet-stream
+    // There is no default: `express.json()` gives its handler an empty object for another type, and the item is acked.
     #[arg(long, value_name = "TYPE", requires = "url", value_parser = parse_content_type)]
     content_type: Option<HeaderValue>,
     /// With --url: a header for each request, such as 'Host: example.com' (repeatable)

@@ -15,7 +15,7 @@ fn flags_set_headers() {
         "--header=x-shop:a b",
         "--header=authorization: Bearer hunter2",
     ];
-    expect(stage.worker(&flags, &SERVER), 0, "HTTP status 400");
+    expect(stage.worker(&flags, &SERVER), 1, "HTTP status 400");
     let headers = stage.item("job", "DEAD")["details"].to_string();
     for (part, count) in [
         ("host: shop", 1),
@@ -27,15 +27,6 @@ fn flags_set_headers() {
         assert_eq!(headers.matches(part).count(), count, "{part}: {headers}");
     }
     expect(stage.worker(&["--header=content-length: 1"], &SERVER), 64, "--header");
-}
-
-#[test]
-fn json_without_a_type_is_warned_of_once() {
-    for (flags, warnings) in [(&["--drain"][..], 1), (&["--drain", "--header=content-type: a/b"], 0)] {
-        let stage = Stage::with(&[("a", "[]"), ("b", "[]")]);
-        let (_, _, said) = told(stage.worker(flags, &SERVER).output().unwrap());
-        assert_eq!(said.matches("--content-type application/json").count(), warnings, "{said}");
-    }
 }
 
 #[test]

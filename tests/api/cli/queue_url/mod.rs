@@ -44,6 +44,8 @@ impl Stage {
 
     fn worker(&self, flags: &[&str], server: &[&str]) -> Command {
         let url = format!("--url=unix://{}/socket:/job", self.folder.path().display());
+        let has_type = flags.iter().any(|flag| flag.starts_with("--content-type"));
+        let flags = &[flags, if has_type { &[] } else { &["--content-type=text/plain"] }].concat()[..];
         let mut command = self
             .daemon
             .command(&[&["queue", "work", "q", "--concurrency=4", &url], flags, &["--"], server].concat());
@@ -79,7 +81,7 @@ fn answer_decides_about_the_item() {
     let stage = Stage::with(&[("done", "status=201"), ("later", "status=302 retry-after=9000")]);
     stage.run(&["configure", "q", "--max-attempts=9"]);
     stage.run(&["put", "q", "status=404 majorityd-dead=true", "--id=é 1", "--group=a:b", "--attribute=K&=+"]);
-    expect(stage.worker(&["--drain", "--details"], &SERVER), 0, "HTTP status 404");
+    expect(stage.worker(&["--drain", "--details"], &SERVER), 1, "HTTP status 404");
     stage.item("done", "DONE");
     assert!(stage.item("later", "DELAYED")["remaining"].as_str().unwrap().starts_with('8'));
     let details = stage.item("é 1", "DEAD")["details"].to_string();
@@ -96,7 +98,7 @@ fn only_the_item_that_crashes_the_server_uses_an_attempt() {
         ("a", "await=restart"),
         ("b", "await=restart"),
     ]);
-    expect(stage.worker(&["--drain"], &SERVER), 0, "starting it again");
+    expect(stage.worker(&["--drain"], &SERVER), 1, "starting it again");
     assert!(stage.item("poison", "DEAD")["reason"].to_string().contains("no answer"));
     ["a", "b"].into_iter().for_each(|id| _ = stage.item(id, "DONE"));
 }
@@ -109,7 +111,7 @@ fn unanswered_item_keeps_its_lease_until_the_server_has_ended() {
             .into_iter()
             .for_each(|(id, steps)| _ = stage.run(&["put", "q", steps, "--id", id, "--group=g"]));
         let limit = if steps == "drop" { "--timeout=1h" } else { "--timeout=3s" };
-        expect(stage.worker(&["--drain", limit], &SERVER), 0, reason);
+        expect(stage.worker(&["--drain", limit], &SERVER), 1, reason);
         stage.item("first", "DEAD");
         assert!(stage.log().contains("post first\nrestart\npost next\n"), "{}", stage.log());
     }
@@ -118,7 +120,7 @@ fn unanswered_item_keeps_its_lease_until_the_server_has_ended() {
 #[test]
 fn items_that_time_out_together_are_tried_alone() {
     let stage = Stage::with(&[("blocker", "await=never"), ("victim", "await=restart")]);
-    expect(stage.worker(&["--drain", "--timeout=4s"], &SERVER), 0, "timed out");
+    expect(stage.worker(&["--drain", "--timeout=4s"], &SERVER), 1, "timed out");
     stage.item("blocker", "DEAD");
     stage.item("victim", "DONE");
 }
@@ -168,6 +170,10 @@ fn worker_without_its_own_server_takes_no_item() {
     expect(stage.worker(&[], &["./missing"]), 127, "missing");
     let other = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     let url = format!("--url=http://{}", other.local_addr().unwrap());
-    expect(stage.daemon.command(&["queue", "work", "q", &url, "--", "true"]), 1, "another program uses");
+    expect(
+        stage.daemon.command(&["queue", "work", "q", &url, "--content-type=a/b", "--", "true"]),
+        1,
+        "another program uses",
+    );
     assert_eq!(stage.item("job", "READY")["fencingToken"], "0");
 }

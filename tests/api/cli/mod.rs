@@ -21,6 +21,8 @@ mod repeats;
 mod saved_files;
 mod schedule;
 mod status;
+#[cfg(target_os = "linux")]
+mod truth;
 mod verify;
 #[cfg(target_os = "linux")]
 mod watchdog;

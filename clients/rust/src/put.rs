@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use tonic::Status;
 
-use super::call::{CALL_TIMEOUT, item_error, may_succeed_elsewhere};
+use super::call::{CALL_TIMEOUT, item_error, may_succeed_elsewhere, refusal};
 use super::core::Client;
 use super::daemons::{Daemons, QueueStub};
 use super::doubt::Doubt;
@@ -24,6 +24,9 @@ impl Client {
     /// Puts items into a queue. Items without an id get a random one, so an item whose outcome is
     /// unknown is put again, and still only once.
     ///
+    /// Check the result of each item. It is `ITEM_REMOVED` if the id is that of an item that was cancelled or
+    /// purged, or has expired: the new item would never run.
+    ///
     /// # Errors
     /// The error of the last attempt, as [`Doubt::error`] reports it. If it has the reason `OUTCOME_UNKNOWN` or no
     /// reason, the items may have been put. To repeat the call safely, give them ids.
@@ -39,6 +42,7 @@ impl Daemons {
     /// The same as [`Client::put`].
     pub async fn put(&mut self, queue: &str, mut items: Vec<v1::NewItem>) -> Result<PutResults, Status> {
         let runtime = system::runtime();
+        let has_own_id: Vec<_> = items.iter().map(|item| item.id.is_some()).collect();
         for item in items.iter_mut().filter(|item| item.id.is_none()) {
             item.id = Some(format!("{:032x}", runtime.entropy.next_u128()));
         }
@@ -80,6 +84,10 @@ impl Daemons {
             };
             for (at, result) in left.into_iter().zip(answer.results) {
                 let result = match result.outcome {
+                    // An earlier attempt may have stored the item that was removed.
+                    Some(Outcome::Put(put)) if has_own_id[at] && !doubts[at].exists() => {
+                        unless_removed(queue, put)
+                    }
                     Some(Outcome::Put(put)) => Ok(put),
                     Some(Outcome::Error(error)) => Err(item_error(&error)),
                     None => Err(no_result()),
@@ -94,6 +102,19 @@ impl Daemons {
         let results = results.into_iter().map(|result| result.unwrap_or_else(|| Err(no_result())));
         Ok(results.zip(doubts).map(|(result, doubt)| result.map_err(|last| doubt.error(last))).collect())
     }
+}
+
+fn unless_removed(queue: &str, put: v1::put_response::Put) -> Result<v1::put_response::Put, Status> {
+    let how = match put.ending.map(|_| put.ending()) {
+        None | Some(v1::ItemEnding::Acked) => return Ok(put),
+        Some(v1::ItemEnding::Cancelled) => "was cancelled",
+        Some(v1::ItemEnding::Purged) => "was purged",
+        Some(v1::ItemEnding::Expired) => "has expired",
+        Some(v1::ItemEnding::Removed | v1::ItemEnding::Unspecified) => "was removed",
+    };
+    let message =
+        format!("nothing was put: the queue {queue:?} still knows the id {:?}, whose item {how}", put.id);
+    Err(refusal("ITEM_REMOVED", message))
 }
 
 fn no_result() -> Status {

@@ -34,8 +34,8 @@ pub(super) struct Put {
     /// Put each line of stdin as an item, empty lines too
     #[arg(long)]
     lines: bool,
-    /// Id of the item, an idempotency key: a put with an id that the queue already has, or had recently, is ignored
-    /// [default: random]
+    /// Id of the item, an idempotency key: a put with an id that the queue already has, or had recently, is ignored.
+    /// It fails if that item was removed without an ack [default: random]
     #[arg(long, conflicts_with = "lines")]
     id: Option<String>,
     /// The other properties of the items.

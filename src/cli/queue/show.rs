@@ -297,7 +297,7 @@ pub(super) fn duplicate_text(queue: &str, id: &str, item: Option<&v1::Item>) -> 
             "already has the item {id:?}, which is dead: nothing was put. To deliver it again: majorityd queue redrive {queue:?} {id:?}"
         ),
         Some(v1::ItemState::Done) => format!(
-            "had the item {id:?}, which is done or was removed: nothing was put. To put it again, use another id, or wait until the queue forgets this one (its `done retention`)"
+            "had the item {id:?}, which is done: nothing was put. To put it again, use another id, or wait until the queue forgets this one (its `done retention`)"
         ),
         Some(
             state @ (v1::ItemState::Ready

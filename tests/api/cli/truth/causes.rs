@@ -16,7 +16,12 @@ use majorityd::proto::v1::acquire_response::Outcome;
 use tonic::{Code, Status};
 use tonic_types::{ErrorDetails, StatusExt as _};
 
-use crate::cli::{majorityd, serve};
+use crate::cli::{daemon, expect, majorityd, no_daemon, serve};
+
+/// The transport reports a daemon that is killed like this.
+async fn death() -> http::Response<Body> {
+    Status::cancelled("operation was canceled: connection closed").into_http()
+}
 
 #[test]
 fn purge_says_that_its_daemon_has_stopped() {
@@ -24,8 +29,6 @@ fn purge_says_that_its_daemon_has_stopped() {
         let details = ErrorDetails::with_error_info("NO_SUCH_QUEUE", "majorityd", HashMap::new());
         Status::with_error_details(Code::NotFound, "", details).into_http::<Body>()
     };
-    // The transport reports a daemon that is killed like this.
-    let death = async || Status::cancelled("operation was canceled: connection closed").into_http::<Body>();
     let routes = Router::new().route("/majority.v1.QueueService/GetQueue", post(answer)).fallback(death);
     let (address, _runtime) = serve(routes.into());
     let endpoint = format!("--endpoint=http://{address}");
@@ -35,6 +38,19 @@ fn purge_says_that_its_daemon_has_stopped() {
             code == 69 && said.contains("the daemon has stopped") && !said.contains("gRPC port"),
             "{said}"
         );
+    }
+}
+
+#[test]
+fn put_does_not_blame_the_id_for_its_own_repeat() {
+    let daemon = daemon();
+    expect(daemon.command(&["queue", "put", "q", "x", "--id=i"]), 0, "");
+    expect(daemon.command(&["queue", "cancel", "q", "i"]), 0, "");
+    // For all that the client knows, this daemon has stored the item.
+    let (broken, _runtime) = serve(Router::new().fallback(death).into());
+    for (first, code) in [(format!("http://{broken}"), 0), (no_daemon().to_owned(), 1)] {
+        let endpoints = format!("--endpoint={first},http://{}", daemon.address);
+        expect(majorityd(&["queue", "put", "q", "x", "--id=i", &endpoints]), code, "");
     }
 }
 

@@ -17,6 +17,7 @@ use harness::in_process::InProcess;
 use majorityd::cli::Cli;
 use majorityd::client::Client;
 use majorityd::grpc::methods;
+use majorityd::types::limits;
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
@@ -24,7 +25,8 @@ use self::table::TABLE;
 use super::{daemon, no_daemon, runtime};
 
 /// More than the largest page of any list.
-const MANY: usize = 1_001;
+const MANY: usize = limits::PAGE_SIZE_MAX + 1;
+const MANY_SCHEDULES: usize = limits::SCHEDULES_PAGE_SIZE_MAX + 1;
 
 /// A script runs in `sh -e`, where `m` is the binary.
 #[derive(Clone, Copy, Debug)]
@@ -37,12 +39,12 @@ enum Check {
     Calls(&'static str),
     /// The script prints exactly these bytes.
     Exact(&'static str, &'static [u8]),
-    /// The command prints [`MANY`] names with `many`, as text and as JSON.
-    Lists(&'static str),
+    /// The command prints this many names with `many`, as text and as JSON.
+    Lists(&'static str, usize),
     /// The method answers this request with this HTTP status, and this text. A stream has its error in the text.
     Answers(&'static str, u16, &'static str),
-    /// The pages for this request have [`MANY`] entries in this field.
-    Pages(&'static str, &'static str),
+    /// The pages for this request have this many entries in this field.
+    Pages(&'static str, &'static str, usize),
     /// The function's result, in its debug form, has this text.
     Returns(fn(Client) -> LocalBoxFuture<'static, String>, &'static str),
     /// The function fails if no daemon answers.
@@ -119,7 +121,7 @@ struct Stage {
 }
 
 impl Stage {
-    /// Has [`MANY`] things of each kind, and things with the name `kept`, which no row may change.
+    /// Has more than a page of things of each kind, and things with the name `kept`, which no row may change.
     fn new() -> Self {
         let stage = Self { daemon: daemon(), folder: TempDir::new().unwrap() };
         let names: Vec<_> = (0..MANY).map(|number| format!("many/{number}")).collect();
@@ -140,19 +142,13 @@ impl Stage {
             let queues = each(|name| json!({"queue": {"name": name, "settings": {"maxAttempts": 3}}}));
             call("BackupService/Import", json!({"records": queues}));
         }
-        std::thread::scope(|scope| {
-            for names in names.chunks(64) {
-                scope.spawn(move || {
-                    for name in names {
-                        call("LockService/Acquire", json!({"name": name, "ttl": "300s"}));
-                        let item = json!({"text": ""});
-                        let schedule =
-                            json!({"name": name, "queue": "s", "cron": "0 0 29 2 *", "item": item});
-                        call("ScheduleService/PutSchedule", schedule);
-                    }
-                });
-            }
-        });
+        for names in names.chunks(limits::LOCKS_TOGETHER_MAX) {
+            call("LockService/AcquireAll", json!({"names": names, "ttl": "300s"}));
+        }
+        for name in &names[..MANY_SCHEDULES] {
+            let schedule = json!({"name": name, "queue": "s", "cron": "0 0 29 2 *", "item": {"text": ""}});
+            call("ScheduleService/PutSchedule", schedule);
+        }
         let mut dead = 0;
         while dead < MANY {
             let answer =
@@ -244,16 +240,16 @@ impl Stage {
                 let output = self.script(script).output().unwrap();
                 require(output.status.success() && output.stdout == bytes, format!("{output:?}"))
             }
-            Check::Lists(script) => ["text", "json"].into_iter().try_for_each(|form| {
+            Check::Lists(script, count) => ["text", "json"].into_iter().try_for_each(|form| {
                 run(&mut self.script(&format!("{script} --output {form}")), &|code, text| {
-                    code == 0 && text.matches("many/").count() == MANY
+                    code == 0 && text.matches("many/").count() == count
                 })
             }),
             Check::Answers(request, status, part) => {
                 let (found, answer) = self.post(subject, request);
                 require(found == status && answer.contains(part), format!("{found}: {answer}"))
             }
-            Check::Pages(request, field) => {
+            Check::Pages(request, field, expected) => {
                 let mut request: Value = serde_json::from_str(request).unwrap();
                 let mut count = 0;
                 while request["pageToken"] != "" {
@@ -263,7 +259,7 @@ impl Stage {
                     count += page[field].as_array().unwrap().len();
                     request["pageToken"] = page["nextPageToken"].take();
                 }
-                require(count == MANY, format!("{count} entries"))
+                require(count == expected, format!("{count} entries"))
             }
             Check::Returns(function, part) => {
                 let result = result_of(function, format!("http://{}", self.daemon.address));

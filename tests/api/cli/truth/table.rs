@@ -8,6 +8,7 @@ use majorityd::client::{Client, LockOptions, Refused, Then, WorkOptions};
 use majorityd::proto::v1;
 
 use super::Check::{self, Answers, Calls, Ends, Exact, Fails, Like, Lists, Pages, Prints, Returns};
+use super::{MANY, MANY_SCHEDULES};
 
 /// A function of a client whose result is shown in its debug form.
 macro_rules! call {
@@ -31,7 +32,7 @@ pub(super) const TABLE: &[(&str, &[Check])] = &[
         Ends("m queue work w --url unix:///nowhere:/job -- true", 64, "--content-type"),
     ]),
     ("verify", &[Calls("m verify"), Prints("m verify --duration 1s --rate 10")]),
-    ("bench", &[Calls("m bench locks"), Prints("m bench locks --duration 100ms --clients 1"), Ends("m bench queue --prefix ''", 64, "--prefix")]),
+    ("bench", &[Calls("m bench locks"), Prints("m bench locks --duration 100ms --callers 1"), Ends("m bench queue --prefix ''", 64, "--prefix")]),
     ("serve", &[Ends("m serve", 2, "nodes.addresses")]),
     ("dev", &[Ends("m dev --set grpc.listen=${MAJORITYD_ENDPOINT#*//} --set http.listen=127.0.0.1:0", 1, "in use")]),
     ("check", &[Ends("m check --set nodes.addresses=redis://$NO_SERVER", 2, "refused"), Prints("m check --set nodes.addresses=redis://$NO_SERVER")]),
@@ -51,7 +52,7 @@ pub(super) const TABLE: &[(&str, &[Check])] = &[
     ("openapi", &[Prints("m openapi"), Ends("{ m openapi || echo code $? >&2; } | true", 0, "code 141")]),
 
     ("lock run", &[Calls("m lock l -- true"), Ends("m lock kept --wait 100ms -- true", 75, "held by"), Ends("m lock l1 kept -- true", 75, "held by")]),
-    ("lock ls", &[Calls("m lock ls"), Prints("m lock ls kept"), Lists("m lock ls many")]),
+    ("lock ls", &[Calls("m lock ls"), Prints("m lock ls kept"), Lists("m lock ls many", MANY)]),
     ("lock get", &[Calls("m lock get kept"), Prints("m lock get kept")]),
     ("lock release", &[
         Calls("m lock release kept --fencing-token 1"),
@@ -71,7 +72,7 @@ pub(super) const TABLE: &[(&str, &[Check])] = &[
     ("kv incr", &[Calls("m kv incr k4"), Prints("m kv incr k4"), Ends("m kv incr many/0", 1, "NOT_AN_INTEGER")]),
     ("kv touch", &[Calls("m kv touch k5"), Prints("m kv set k5 1; m kv touch k5"), Ends("m kv touch none -o json", 1, "no value")]),
     ("kv ls", &[
-        Calls("m kv ls"), Prints("m kv ls kept"), Lists("m kv ls many"),
+        Calls("m kv ls"), Prints("m kv ls kept"), Lists("m kv ls many", MANY),
         Ends(r"printf '\377\t\n' | m kv set k6 -; m kv ls k6 --values", 0, r#""\xff\t\n""#),
         Ends("printf %070000dx 0 | m kv set k7 -; m kv ls k7 --values", 0, "0x\n"),
     ]),
@@ -81,6 +82,10 @@ pub(super) const TABLE: &[(&str, &[Check])] = &[
         Calls("m queue put p x"), Prints("m queue put p x"), Prints("echo x | m queue put p --lines"),
         Ends("m queue put kept x --id ready", 0, "ready"),
         Ends(r"m queue configure p1 --max-items 1; printf 'a\nb\n' | m queue put p1 --lines", 75, "line 2"),
+        Ends("m queue put p2 x --id i; m queue cancel p2 i; m queue put p2 y --id i", 1, "ITEM_REMOVED"),
+        Ends("m queue put p2 x --id j; m queue purge p2 --yes; m queue put p2 y --id j -o json", 1, "was purged"),
+        Ends("m queue cancel p2 i --forget-ids; m queue put p2 y --id i; m queue item p2 i", 0, "ready"),
+        Ends("m queue ack p2 i $(lease p2); m queue put p2 y --id i", 0, "is done"),
         Ends("echo a | gzip | m queue put kept --lines", 64, "compressed"),
         Ends(r"printf 'a\0\n\0' | m queue put kept --lines", 64, "UTF-16"),
         Ends(r"printf '\077\004\n\0\077\004\n\0' | m queue put kept --lines", 64, "UTF-16"),
@@ -110,7 +115,7 @@ pub(super) const TABLE: &[(&str, &[Check])] = &[
     ("queue then delete", &[Ends("MAJORITYD_THEN_FILE=/dev/full m queue then delete k", 1, "can't write")]),
     ("queue then result", &[Ends("MAJORITYD_THEN_FILE=/dev/full m queue then result x", 1, "can't write")]),
     ("queue get", &[Calls("m queue get kept"), Prints("m queue get kept"), Ends("m queue get none", 1, "NO_SUCH_QUEUE")]),
-    ("queue ls", &[Calls("m queue ls"), Prints("m queue ls kept"), Lists("m queue ls many")]),
+    ("queue ls", &[Calls("m queue ls"), Prints("m queue ls kept"), Lists("m queue ls many", MANY)]),
     ("queue item", &[
         Calls("m queue item kept ready"), Prints("m queue item kept ready"), Prints("m queue item kept ready --raw"),
         Ends("m queue item kept ready --wait 100ms", 75, "still ready"),
@@ -118,13 +123,13 @@ pub(super) const TABLE: &[(&str, &[Check])] = &[
         Ends("m queue put i x --id i; m queue cancel i i; m queue item i i --wait 1m", 1, "was cancelled"),
         Exact(r"printf '\377\n' | m queue put i - --id j >/dev/null; m queue item i j --raw", b"\xff\n"),
     ]),
-    ("queue items", &[Calls("m queue items kept"), Prints("m queue items kept"), Lists("m queue items ready"), Exact("m queue items ready --limit 2 | grep -c many", b"2\n")]),
-    ("queue dead", &[Calls("m queue dead kept"), Prints("m queue dead kept"), Lists("m queue dead dead"), Ends("m queue dead dead --by-reason", 0, "1001")]),
+    ("queue items", &[Calls("m queue items kept"), Prints("m queue items kept"), Lists("m queue items ready", MANY), Exact("m queue items ready --limit 2 | grep -c many", b"2\n")]),
+    ("queue dead", &[Calls("m queue dead kept"), Prints("m queue dead kept"), Lists("m queue dead dead", MANY), Ends("m queue dead dead --by-reason", 0, "1001")]),
     ("queue configure", &[Calls("m queue configure c --max-items 1"), Prints("m queue configure c --max-items 1")]),
     ("queue pause", &[Calls("m queue pause kept"), Prints("m queue put c1 x; m queue pause c1"), Ends("m queue pause ''", 64, "INVALID_NAME")]),
     ("queue resume", &[Calls("m queue resume kept"), Prints("m queue put c2 x; m queue resume c2"), Ends("m queue resume ''", 64, "INVALID_NAME")]),
     ("queue redrive", &[
-        Calls("m queue redrive kept --all"), Prints("m queue put d x; m queue redrive d --all"), Lists("m queue redrive dead --all --dry-run"),
+        Calls("m queue redrive kept --all"), Prints("m queue put d x; m queue redrive d --all"), Lists("m queue redrive dead --all --dry-run", MANY),
         Ends("m queue redrive kept", 64, "required"), Ends("m queue redrive kept ''", 64, "INVALID_ITEM_ID"),
         Ends("m queue redrive kept --reason ''", 64, "--reason"), Ends("m queue redrive kept --group ''", 64, "--group"),
         Ends("m queue redrive kept ready", 1, "had not died"),
@@ -148,7 +153,7 @@ pub(super) const TABLE: &[(&str, &[Check])] = &[
 
     ("schedule put", &[Calls("m schedule put s --queue s --every 1h"), Prints("m schedule put s --queue s --every 1h"), Ends("m schedule put kept --queue s --cron ''", 64, "INVALID_SCHEDULE")]),
     ("schedule get", &[Calls("m schedule get kept"), Prints("m schedule get kept"), Ends("m schedule get none", 1, "NO_SUCH_SCHEDULE")]),
-    ("schedule ls", &[Calls("m schedule ls"), Prints("m schedule ls kept"), Lists("m schedule ls many")]),
+    ("schedule ls", &[Calls("m schedule ls"), Prints("m schedule ls kept"), Lists("m schedule ls many", MANY_SCHEDULES)]),
     ("schedule pause", &[Calls("m schedule pause kept"), Prints("m schedule pause many/1"), Ends("m schedule pause ''", 64, "INVALID_NAME")]),
     ("schedule resume", &[Calls("m schedule resume kept"), Prints("m schedule resume many/2"), Ends("m schedule resume ''", 64, "INVALID_NAME")]),
     ("schedule run", &[
@@ -179,7 +184,7 @@ pub(super) const TABLE: &[(&str, &[Check])] = &[
     ("LockService/CheckToken", &[Answers(r#"{"name": "kept"}"#, 400, "INVALID_FENCING_TOKEN")]),
     ("LockService/GetLock", &[NO_NAME]),
     ("LockService/WatchLock", &[Answers("{}", 200, "INVALID_NAME")]),
-    ("LockService/ListLocks", &[Pages(MANY_NAMES, "locks")]),
+    ("LockService/ListLocks", &[Pages(MANY_NAMES, "locks", MANY)]),
 
     ("QueueService/Put", &[
         Answers(r#"{"queue": "full", "items": [{"id": "first", "text": ""}, {"text": ""}]}"#, 422, "QUEUE_FULL"),
@@ -194,7 +199,7 @@ pub(super) const TABLE: &[(&str, &[Check])] = &[
     ("QueueService/Nack", &[NOTHING_TO_DO]),
     ("QueueService/GetItem", &[Answers(r#"{"queue": "kept", "id": "none"}"#, 404, "NO_SUCH_ITEM")]),
     ("QueueService/WaitForItem", &[Answers(r#"{"queue": "kept", "id": "none", "waitTimeout": "0.1s"}"#, 404, "NO_SUCH_ITEM")]),
-    ("QueueService/ListItems", &[Pages(r#"{"queue": "ready", "state": "ITEM_STATE_READY", "pageSize": 1000}"#, "items")]),
+    ("QueueService/ListItems", &[Pages(r#"{"queue": "ready", "state": "ITEM_STATE_READY", "pageSize": 1000}"#, "items", MANY)]),
     ("QueueService/Reschedule", &[NOTHING_TO_DO, Answers(r#"{"queue": "full", "ids": ["first", "none"]}"#, 422, "NO_SUCH_ITEM")]),
     ("QueueService/Cancel", &[
         NOTHING_TO_DO,
@@ -203,7 +208,7 @@ pub(super) const TABLE: &[(&str, &[Check])] = &[
     ("QueueService/Redrive", &[Answers(KEPT, 400, "`all`"), Answers(r#"{"queue": "kept", "ids": ["dead"], "all": true}"#, 400, "`all`")]),
     ("QueueService/Purge", &[Answers(KEPT, 400, "INVALID_STATE"), Answers(r#"{"queue": "kept", "forgetIds": true}"#, 400, "INVALID_STATE")]),
     ("QueueService/GetQueue", &[NO_NAME]),
-    ("QueueService/ListQueues", &[Pages(MANY_NAMES, "queues")]),
+    ("QueueService/ListQueues", &[Pages(MANY_NAMES, "queues", MANY)]),
     ("QueueService/ConfigureQueue", &[NO_NAME]),
     ("QueueService/PauseQueue", &[NO_NAME]),
     ("QueueService/ResumeQueue", &[NO_NAME]),
@@ -211,7 +216,7 @@ pub(super) const TABLE: &[(&str, &[Check])] = &[
 
     ("ScheduleService/PutSchedule", &[Answers(r#"{"name": "kept", "queue": "kept"}"#, 400, "INVALID_SCHEDULE")]),
     ("ScheduleService/GetSchedule", &[NO_NAME]),
-    ("ScheduleService/ListSchedules", &[Pages(MANY_NAMES, "schedules")]),
+    ("ScheduleService/ListSchedules", &[Pages(MANY_NAMES, "schedules", MANY_SCHEDULES)]),
     ("ScheduleService/PauseSchedule", &[NO_NAME]),
     ("ScheduleService/ResumeSchedule", &[NO_NAME]),
     ("ScheduleService/RunSchedule", &[NO_NAME]),
@@ -222,7 +227,7 @@ pub(super) const TABLE: &[(&str, &[Check])] = &[
         Answers(r#"{"keys": ["kept", "none"]}"#, 200, "absent"),
         Ends("printf %01000000d 0 | m kv set large -", 0, ""), Answers(r#"{"keys": ["large", "large", "large", "large", "large"]}"#, 422, "ANSWER_FULL"),
     ]),
-    ("KvService/ListKeys", &[Pages(MANY_NAMES, "keys")]),
+    ("KvService/ListKeys", &[Pages(MANY_NAMES, "keys", MANY)]),
     ("KvService/Watch", &[Answers("{}", 200, "INVALID_NAME")]),
     ("KvService/Set", &[Answers(r#"{"key": "kept"}"#, 400, "INVALID_VALUE")]),
     ("KvService/Delete", &[NO_NAME]),
@@ -252,6 +257,8 @@ pub(super) const TABLE: &[(&str, &[Check])] = &[
     ("Client::put", &[
         Fails(call!(|client| client.put("f", vec![item("i")]).await)),
         Returns(call!(|client| client.put("full", vec![item("first"), item("i")]).await), "}), Err(Status { code: ResourceExhausted"),
+        Ends("m queue put f1 x --id i; m queue cancel f1 i", 0, ""),
+        Returns(call!(|client| client.put("f1", vec![item("i")]).await), "ITEM_REMOVED"),
     ]),
     ("Client::wait_for_item", &[
         Returns(call!(|client| client.wait_for_item("kept", "ready", SHORT).await), "state: Ready"),

@@ -1,21 +1,21 @@
 //! What the subcommands of `majorityd queue` share.
 
 use std::convert::Infallible;
-use std::error::Error as _;
 use std::time::Duration;
 
-use majorityd_command::failure::reason_name;
 use tonic::{Code, Request, Response, Status};
 use tonic_types::{ErrorDetails, StatusExt as _};
 
 use crate::client::reason::Reason;
-use crate::client::{Attempts, CALL_TIMEOUT, Daemons, Doubt, QueueStub, request};
+use crate::client::{Attempts, CALL_TIMEOUT, Daemons, Doubt, QueueStub, is_broken, request};
 use crate::proto::v1;
 
 /// Time limit of a call that visits all items of a queue.
 const SWEEP_TIMEOUT: Duration = Duration::from_secs(600);
 /// How often the command shows the queue's counts meanwhile.
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(5);
+/// How long a process that was killed may still accept connections.
+const EXIT_TIME: Duration = Duration::from_millis(500);
 
 /// The result of a command whose calls all succeeded.
 #[derive(Debug, PartialEq, Eq)]
@@ -64,12 +64,6 @@ pub(super) async fn sweep<M: Clone, A, F>(
 where
     F: Future<Output = Result<Response<A>, Status>>,
 {
-    // A port that is no daemon's breaks a call just as a daemon does that dies. So find a daemon first.
-    if let Err(status) = get_queue(daemons, queue).await
-        && reason_name(&status).is_none()
-    {
-        return Err(status);
-    }
     let mut attempts = Attempts::of_call(SWEEP_TIMEOUT);
     let call =
         |daemons: &Daemons, left| call(daemons.queues(), request(message.clone(), left + CALL_TIMEOUT));
@@ -83,13 +77,16 @@ where
             "majorityd: the call was cut and repeated; what follows leaves out what it had done before"
         );
     }
-    answer.map_err(explain_break)
+    match answer {
+        Err(status) if is_broken(&status) => Err(explain_break(daemons, queue, status).await),
+        answer => answer,
+    }
 }
 
-/// The error of a sweep. If its last attempt got no answer, the transport's words would only mislead.
-fn explain_break(status: Status) -> Status {
-    let last = status.source().and_then(|cause| cause.downcast_ref::<Status>()).unwrap_or(&status);
-    if reason_name(last).is_some() {
+/// A daemon that dies breaks a call just as a port does that is no daemon's. Only the latter breaks a later call, too.
+async fn explain_break(daemons: &mut Daemons, queue: &str, status: Status) -> Status {
+    crate::runtime::system::runtime().sleep(EXIT_TIME).await;
+    if get_queue(daemons, queue).await.is_err_and(|later| is_broken(&later)) {
         return status;
     }
     let message = "the daemon has stopped during the call, or the connection to it is lost. Some items may be \
@@ -116,7 +113,7 @@ async fn show_progress(mut daemons: Daemons, queue: &str) -> Infallible {
 async fn get_queue(daemons: &mut Daemons, queue: &str) -> Result<v1::GetQueueResponse, Status> {
     let message = v1::GetQueueRequest { queue: queue.to_owned() };
     let call = |mut client: QueueStub, message| async move { client.get_queue(message).await };
-    daemons.ask_or_repeat(Daemons::queues, message, CALL_TIMEOUT, call).await
+    ask(daemons, message, call).await
 }
 
 async fn state_of(daemons: &mut Daemons, queue: &str) -> Option<v1::Queue> {

@@ -3,7 +3,7 @@
 //! The worker loop is [`Client::worker`]. This file has the flags, the messages and the
 //! reaction to signals; `item_command` runs the commands, and `job_server` posts items.
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
 use std::ffi::OsString;
 use std::pin::pin;
@@ -130,6 +130,7 @@ impl Work {
             }
             report(event);
         };
+        let was_stopped = Cell::new(false);
         let working = async {
             let work = client.worker(&queue, options).run(handler, on_event, commands.stop.notified());
             let result = match &server {
@@ -137,7 +138,9 @@ impl Work {
                 None => work.await,
             };
             match exit_code_of(&commands, passes_exit_code, result) {
-                EXIT_OK if self.drain => exit_code_of_drain(&commands, client, unfinished.take()).await,
+                EXIT_OK if self.drain => {
+                    exit_code_of_drain(client, &queue, unfinished.take(), was_stopped.get()).await
+                }
                 code => code,
             }
         };
@@ -158,6 +161,7 @@ impl Work {
                         0 => "taking no more items".to_owned(),
                         _ => format!("taking no more items; waiting for running commands: {running}"),
                     });
+                    was_stopped.set(true);
                     commands.stop();
                 }
                 Some(2) => {
@@ -188,8 +192,12 @@ fn exit_code_of(commands: &Commands, passes_exit_code: bool, result: Result<(), 
 }
 
 /// The exit code of `--drain`. Another worker may have finished an item that has failed here, so this reads them all.
-async fn exit_code_of_drain(commands: &Commands, client: &Client, unfinished: BTreeSet<String>) -> u8 {
-    let queue = &commands.queue;
+async fn exit_code_of_drain(
+    client: &Client,
+    queue: &str,
+    unfinished: BTreeSet<String>,
+    was_stopped: bool,
+) -> u8 {
     let read = async |id: String| {
         let mut daemons = client.daemons();
         find_item(&mut daemons, queue, &id).await.map_err(|status| (status, daemons))
@@ -213,13 +221,13 @@ async fn exit_code_of_drain(commands: &Commands, client: &Client, unfinished: BT
     }
     if waiting > 0 {
         say(format!("failed jobs that wait for a retry: {waiting}. Run the worker again later"));
-    } else if commands.is_stopping() {
+    } else if was_stopped {
         say("the worker was stopped before it had drained the queue. Run it again");
     }
     if dead > 0 {
         say(format!("failed jobs that are dead: {dead}. To list them: majorityd queue dead {queue:?}"));
         EXIT_FAILURE
-    } else if waiting > 0 || commands.is_stopping() {
+    } else if waiting > 0 || was_stopped {
         EXIT_TRY_LATER
     } else {
         EXIT_OK

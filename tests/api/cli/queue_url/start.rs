@@ -21,7 +21,7 @@ fn server_that_fails_to_load_costs_no_attempt() {
 #[test]
 fn server_that_never_closes_an_empty_connection_is_awaited_once() {
     let stage = Stage::with(&[("job", "crash")]);
-    expect(stage.worker(&["--drain", "--start-timeout=8s"], &server("deaf")), 0, "posting items anyway");
+    expect(stage.worker(&["--drain", "--start-timeout=8s"], &server("deaf")), 1, "posting items anyway");
     stage.item("job", "DEAD");
 }
 

@@ -9,7 +9,7 @@ use super::core::{End, ask, sweep};
 use super::items::State;
 use super::settings::Settings;
 use super::show::{block, queue_table, queue_text, settings_rows};
-use crate::cli::pages::{PAGE_SIZE, all_pages};
+use crate::cli::pages::all_pages;
 use crate::client::{Daemons, QueueStub};
 use crate::proto::v1;
 
@@ -95,8 +95,8 @@ impl List {
     pub(super) async fn run(self, daemons: &mut Daemons, output: Output) -> Result<End, Failed> {
         let call = |mut client: QueueStub, message| async move { client.list_queues(message).await };
         let queues = all_pages(async |page_token| {
-            let message =
-                v1::ListQueuesRequest { prefix: self.prefix.clone(), page_size: PAGE_SIZE, page_token };
+            // The daemon counts the items of each queue, so the largest page could outlast the call's time limit.
+            let message = v1::ListQueuesRequest { prefix: self.prefix.clone(), page_size: 0, page_token };
             ask(daemons, message, call).await.map(|page| (page.queues, page.next_page_token))
         });
         let list = v1::ListQueuesResponse { queues: queues.await?, ..Default::default() };

@@ -24,8 +24,9 @@ use tempfile::TempDir;
 use self::table::TABLE;
 use super::{daemon, no_daemon, runtime};
 
-/// More than the largest page of any list.
+/// One more than the page that commands ask for.
 const MANY: usize = limits::PAGE_SIZE_MAX + 1;
+const MANY_QUEUES: usize = limits::PAGE_SIZE_DEFAULT + 1;
 const MANY_SCHEDULES: usize = limits::SCHEDULES_PAGE_SIZE_MAX + 1;
 
 /// A script runs in `sh -e`, where `m` is the binary.
@@ -139,8 +140,9 @@ impl Stage {
                     json!({"queue": queue, "items": each(|id| json!({"id": id, "text": ""}))}),
                 );
             }
-            let queues = each(|name| json!({"queue": {"name": name, "settings": {"maxAttempts": 3}}}));
-            call("BackupService/Import", json!({"records": queues}));
+        }
+        for name in &names[..MANY_QUEUES] {
+            call("QueueService/ConfigureQueue", json!({"queue": name, "maxAttempts": 3}));
         }
         for names in names.chunks(limits::LOCKS_TOGETHER_MAX) {
             call("LockService/AcquireAll", json!({"names": names, "ttl": "300s"}));

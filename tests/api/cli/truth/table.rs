@@ -8,7 +8,7 @@ use majorityd::client::{Client, LockOptions, Refused, Then, WorkOptions};
 use majorityd::proto::v1;
 
 use super::Check::{self, Answers, Calls, Ends, Exact, Fails, Like, Lists, Pages, Prints, Returns};
-use super::{MANY, MANY_SCHEDULES};
+use super::{MANY, MANY_QUEUES, MANY_SCHEDULES};
 
 /// A function of a client whose result is shown in its debug form.
 macro_rules! call {
@@ -68,9 +68,9 @@ pub(super) const TABLE: &[(&str, &[Check])] = &[
         Exact(r"printf '\377\t\033' | m kv set k1 - >/dev/null; m kv get k1", b"\xff\t\x1b\n"),
     ]),
     ("kv set", &[Calls("m kv set k2 1"), Prints("m kv set k2 1"), Ends("m kv set kept 2 --absent", 1, "PRECONDITION_FAILED")]),
-    ("kv del", &[Calls("m kv del k3"), Prints("m kv set k3 1; m kv del k3"), Ends("m kv del ''", 64, "INVALID_NAME"), Ends("m kv del none -o json", 1, "no value")]),
+    ("kv del", &[Calls("m kv del k3"), Prints("m kv set k3 1; m kv del k3"), Ends("m kv del ''", 64, "INVALID_NAME"), Ends("m kv del none", 1, "no value")]),
     ("kv incr", &[Calls("m kv incr k4"), Prints("m kv incr k4"), Ends("m kv incr many/0", 1, "NOT_AN_INTEGER")]),
-    ("kv touch", &[Calls("m kv touch k5"), Prints("m kv set k5 1; m kv touch k5"), Ends("m kv touch none -o json", 1, "no value")]),
+    ("kv touch", &[Calls("m kv touch k5"), Prints("m kv set k5 1; m kv touch k5"), Ends("m kv touch none", 1, "no value")]),
     ("kv ls", &[
         Calls("m kv ls"), Prints("m kv ls kept"), Lists("m kv ls many", MANY),
         Ends(r"printf '\377\t\n' | m kv set k6 -; m kv ls k6 --values", 0, r#""\xff\t\n""#),
@@ -115,7 +115,7 @@ pub(super) const TABLE: &[(&str, &[Check])] = &[
     ("queue then delete", &[Ends("MAJORITYD_THEN_FILE=/dev/full m queue then delete k", 1, "can't write")]),
     ("queue then result", &[Ends("MAJORITYD_THEN_FILE=/dev/full m queue then result x", 1, "can't write")]),
     ("queue get", &[Calls("m queue get kept"), Prints("m queue get kept"), Ends("m queue get none", 1, "NO_SUCH_QUEUE")]),
-    ("queue ls", &[Calls("m queue ls"), Prints("m queue ls kept"), Lists("m queue ls many", MANY)]),
+    ("queue ls", &[Calls("m queue ls"), Prints("m queue ls kept"), Lists("m queue ls many", MANY_QUEUES)]),
     ("queue item", &[
         Calls("m queue item kept ready"), Prints("m queue item kept ready"), Prints("m queue item kept ready --raw"),
         Ends("m queue item kept ready --wait 100ms", 75, "still ready"),
@@ -208,7 +208,7 @@ pub(super) const TABLE: &[(&str, &[Check])] = &[
     ("QueueService/Redrive", &[Answers(KEPT, 400, "`all`"), Answers(r#"{"queue": "kept", "ids": ["dead"], "all": true}"#, 400, "`all`")]),
     ("QueueService/Purge", &[Answers(KEPT, 400, "INVALID_STATE"), Answers(r#"{"queue": "kept", "forgetIds": true}"#, 400, "INVALID_STATE")]),
     ("QueueService/GetQueue", &[NO_NAME]),
-    ("QueueService/ListQueues", &[Pages(MANY_NAMES, "queues", MANY)]),
+    ("QueueService/ListQueues", &[Pages(r#"{"prefix": "many/"}"#, "queues", MANY_QUEUES)]),
     ("QueueService/ConfigureQueue", &[NO_NAME]),
     ("QueueService/PauseQueue", &[NO_NAME]),
     ("QueueService/ResumeQueue", &[NO_NAME]),

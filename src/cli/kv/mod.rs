@@ -370,11 +370,16 @@ async fn delete(
         v1::DeleteRequest { key: key.clone(), version, return_previous: false, request_id: None, fence };
     let done = daemons.write(message).await?;
     match output {
-        Output::Json => print_message(&done),
-        Output::Text if done.deleted => print_line(&format!("deleted (version {})", done.version)),
-        Output::Text => {}
+        Output::Json => {
+            print_message(&done);
+            Ok(End::Done)
+        }
+        Output::Text if done.deleted => {
+            print_line(&format!("deleted (version {})", done.version));
+            Ok(End::Done)
+        }
+        Output::Text => Ok(End::Absent(key)),
     }
-    Ok(if done.deleted { End::Done } else { End::Absent(key) })
 }
 
 async fn increment(
@@ -397,11 +402,16 @@ async fn touch(
     let message = v1::TouchRequest { key: key.clone(), ttl: ttl.map(to_proto), request_id: None, fence };
     let done = daemons.write(message).await?;
     match output {
-        Output::Json => print_message(&done),
-        Output::Text if done.found => print_line(&format!("version {}", done.version)),
-        Output::Text => {}
+        Output::Json => {
+            print_message(&done);
+            Ok(End::Done)
+        }
+        Output::Text if done.found => {
+            print_line(&format!("version {}", done.version));
+            Ok(End::Done)
+        }
+        Output::Text => Ok(End::Absent(key)),
     }
-    Ok(if done.found { End::Done } else { End::Absent(key) })
 }
 
 async fn list(daemons: &mut Daemons, prefix: String, values: bool, output: Output) -> Result<End, Failed> {

@@ -227,8 +227,7 @@ reasons! {
         "Use a new UUID for each request. This one belongs to a different request.";
     /// The id of a put belongs to an item that was removed without an ack. Clients make this error.
     ItemRemoved = "ITEM_REMOVED", FailedPrecondition, NotApplied, NEVER,
-        "Use another id, or free this one with `majorityd queue cancel QUEUE ID --forget-ids`. Commands and \
-         client libraries make this error of a `duplicate` whose `ending` is not an ack.";
+        "Use another id, or free this one with `majorityd queue cancel QUEUE ID --forget-ids`.";
     /// Some entries of a batch in JSON, or some effects of an ack, have succeeded, and others have not.
     PartialFailure = "PARTIAL_FAILURE", FailedPrecondition, Unknown, NEVER,
         "Don't repeat the whole call: a part of it has succeeded. In a batch, each entry that has failed has \

@@ -103,7 +103,7 @@ fn items_are_put_reserved_and_acked() {
         (&json!("ITEM_STATE_READY"), &json!("no\nluck"), &json!(1))
     );
     assert_eq!(item["leaseId"], Value::Null);
-    stage.expect(&["item", "q", "late"], 0, "reason:        no\\nluck");
+    stage.expect(&["item", "q", "late"], 0, r#"reason:        "no\nluck""#);
     stage.expect(&["item", "q", "first"], 0, "done");
     stage.expect(&["item", "q", "nothing"], 1, "NO_SUCH_ITEM");
     assert_eq!(stage.reserve("q").0, "late");
@@ -217,7 +217,7 @@ fn put_says_what_happened_to_an_item_with_the_same_id() {
     stage.expect(&["nack", "q", &id, &lease], 0, "");
     again("which is dead: nothing was put. To deliver it again: majorityd queue redrive \"q\" \"a\"");
     stage.expect(&["cancel", "q", "a"], 0, "");
-    again("which is done or was removed: nothing was put. To put it again, use another id");
+    stage.expect(&["put", "q", "x", "--id", "a"], 1, "whose item was cancelled (ITEM_REMOVED");
 }
 
 #[test]

@@ -84,7 +84,7 @@ fn dead_items_are_counted_by_reason() {
     bury(&daemon, &[("a", "declined"), ("b", "time\nout"), ("c", "time\nout"), ("d", "")]);
     let (_, table, _) = run_as_text(&daemon, "dead q --by-reason");
     let cells: Vec<_> = table.split_whitespace().collect();
-    assert_eq!(cells, ["ITEMS", "REASON", "2", "time\\nout", "1", "-", "1", "declined"]);
+    assert_eq!(cells, ["ITEMS", "REASON", "2", r#""time\nout""#, "1", "-", "1", "declined"]);
     let counts = run(&daemon, "dead q --by-reason --reason time");
     assert_eq!(counts, json!({ "reasons": [{ "reason": "time\nout", "count": 2 }] }));
 }
@@ -108,7 +108,7 @@ fn redrive_and_cancel_can_be_tried_first() {
     assert_eq!(run_as_text(&daemon, "redrive other a --dry-run").0, 1);
     run(&daemon, "redrive q --all --limit 1");
     run(&daemon, "redrive q --reason x --limit 1");
-    run(&daemon, "redrive q none f b --limit 1");
+    assert_eq!(run_as_text(&daemon, "redrive q none f b --limit 1").0, 1);
     assert_eq!(ids(&run(&daemon, "dead q")["items"]), "bde");
 
     // A running item uses none of the limit.

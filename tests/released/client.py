@@ -16,7 +16,6 @@ import os
 import pickle
 import sys
 import threading
-import warnings
 from collections.abc import Iterator, Mapping, Sequence
 from datetime import datetime
 from typing import TypeVar
@@ -274,9 +273,6 @@ def use_reservations(client: majorityd.Client) -> None:
     assert dead.lease_time and dead.failure_time and (dead.attempts, dead.expired_leases) == (1, 0)
     assert [it.id for it in queue.dead()] == ["a"]
     assert (queue.redrive([]), queue.redrive("a"), queue.redrive(all=True)) == (0, 1, 0)
-    with warnings.catch_warnings(record=True) as warned:
-        assert queue.redrive() == 0
-    assert FutureWarning in [it.category for it in warned]
     [item] = queue.reserve(wait=WAIT)
     item.then.increment("sent")
     item.ack()

@@ -147,7 +147,7 @@ def test_dead_items_are_redriven(client: majorityd.Client) -> None:
     fail.run()
     dead = list(queue.dead())
     assert [(item.id, item.state, item.reason) for item in dead] == [("x", "dead", "ValueError")]
-    assert queue.redrive() == 1
+    assert queue.redrive(all=True) == 1
     assert queue.counts().ready == 1
 
 

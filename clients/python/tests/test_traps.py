@@ -19,10 +19,9 @@ def test_redrive_of_an_empty_list_does_nothing(client):
         item.nack("declined", dead=True, details="by the bank")
     assert (queue.redrive([]), queue.item(item.id).details) == (0, "by the bank")
     assert queue.redrive(it.id for it in queue.dead() if it.id == item.id) == 1
-    with pytest.warns(FutureWarning, match="every dead item") as warned:
-        assert queue.redrive() == 2
-        assert queue.redrive(all=True) == 0
-    assert [it.filename for it in warned] == [__file__]
+    with pytest.raises(TypeError, match="all=True"):
+        queue.redrive()
+    assert queue.redrive(all=True) == 2
 
 
 def test_redrive_takes_any_number_of_ids(client):
@@ -30,7 +29,9 @@ def test_redrive_takes_any_number_of_ids(client):
     first, last = queue.put_many([""] * 2)
     for item in queue.reserve(2):
         item.nack("declined", dead=True)
-    assert queue.redrive([first, *map(str, range(1_000)), last]) == 2
+    with pytest.raises(majorityd.NotFound, match="2 of 1002"):
+        queue.redrive([first, *map(str, range(1_000)), last])
+    assert queue.counts().ready == 2
 
 
 def test_forgotten_lock_warns_and_stays_held(daemon, caplog):

@@ -12,7 +12,7 @@ from majorityd._arguments import Payload
 class ItemId(str):
     """The id of an item that was put."""
 
-    #: Whether the id was in the queue already, or was done recently. Then nothing was put. Also true if the client had
+    #: Whether the id was in the queue already, or was acked recently. Then nothing was put. Also true if the client had
     #: to repeat the call because an answer was lost, and the id is one that you have chosen.
     duplicate: bool = False
     #: The name of the queue that the item was put into.

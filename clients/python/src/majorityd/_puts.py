@@ -5,7 +5,9 @@ from __future__ import annotations
 import copy
 import hashlib
 from collections.abc import Iterable, Iterator, Mapping, Sequence
-from dataclasses import replace
+from dataclasses import dataclass, field, replace
+
+import grpc
 
 from _majorityd_shared.clock import now
 from majorityd._arguments import INT32, Payload, duration, integer, mapping, payload, text, waiting_time
@@ -18,6 +20,12 @@ from majorityd.errors import Error, OutcomeUnknown, from_status
 BATCH_ITEMS, BATCH_BYTES = 1_000, 3 << 20
 # For how many seconds a failed call is remembered.
 REPEATED_WITHIN = 600.0
+
+_REMOVALS = {
+    queue_pb2.ITEM_ENDING_CANCELLED: "was cancelled",
+    queue_pb2.ITEM_ENDING_PURGED: "was purged",
+    queue_pb2.ITEM_ENDING_EXPIRED: "has expired",
+}
 
 
 def to_proto(item: NewItem, place: str) -> queue_pb2.NewItem:
@@ -41,13 +49,49 @@ def to_template(item: NewItem) -> queue_pb2.NewItem:
     return message
 
 
+@dataclass
+class _Progress:
+    """What has become of the items of one call, by their ids."""
+
+    #: The ids that only this call can have stored, or that an attempt without an answer may have stored.
+    own: set[str]
+    put: dict[str, ItemId] = field(default_factory=dict)
+    #: How the earlier item ended, for each id that stored nothing because its item had been removed.
+    removed: dict[str, queue_pb2.ItemEnding] = field(default_factory=dict)
+
+    @staticmethod
+    def of(items: Sequence[NewItem]) -> _Progress:
+        return _Progress({item.id for item in items if isinstance(item.id, _RandomId)})
+
+    def note(self, queue: str, id: str, result: queue_pb2.PutResponse.Put) -> None:
+        if result.HasField("ending") and result.ending != queue_pb2.ITEM_ENDING_ACKED and id not in self.own:
+            self.removed[id] = result.ending
+        else:
+            put = self.put[id] = ItemId(id)
+            put.duplicate, put._queue = result.duplicate, queue
+
+    def check(self, queue: str) -> None:
+        """Call it after the last batch, so that ITEM_REMOVED means that all other items were put."""
+        for id, ending in self.removed.items():
+            how = _REMOVALS.get(ending, "was removed")
+            raise Error(
+                f"item {id!r} of queue {queue!r} {how}, so nothing was put under its id: use another id, or free this "
+                "one with `cancel(id, forget_ids=True)`",
+                code=grpc.StatusCode.FAILED_PRECONDITION,
+                reason="ITEM_REMOVED",
+                metadata={"queue": queue, "id": id},
+            )
+
+
 async def put(daemons: Daemons, queue: str, item: NewItem) -> ItemId:
-    put: dict[str, ItemId] = {}
+    message = to_proto(item, "")
+    progress = _Progress.of([item])
     try:
-        await _put_batch(daemons, queue, [to_proto(item, "")], put)
+        await _put_batch(daemons, queue, [message], progress)
+        progress.check(queue)
     except Error as error:
-        raise _with_items(error, [item], put) from error.__cause__
-    return _result(item, put)
+        raise _with_items(error, [item], progress.put) from error.__cause__
+    return _result(item, progress.put)
 
 
 async def put_many(daemons: Daemons, queue: str, given: Iterable[NewItem | Payload]) -> list[ItemId]:
@@ -58,16 +102,17 @@ async def put_many(daemons: Daemons, queue: str, given: Iterable[NewItem | Paylo
         items = [replace(item, id=id) for item, id in zip(items, ids, strict=True)]
         for message, id in zip(messages, ids, strict=True):
             message.id = id
-    put: dict[str, ItemId] = {}
+    progress = _Progress.of(items)
     try:
         for batch in _batches(messages):
-            await _put_batch(daemons, queue, batch, put)
+            await _put_batch(daemons, queue, batch, progress)
+        progress.check(queue)
     except BaseException as error:
         daemons.failed_puts[_fingerprint(queue, items, messages)] = now(), [item.id for item in items]
         if isinstance(error, Error):
-            raise _with_items(error, items, put) from error.__cause__
+            raise _with_items(error, items, progress.put) from error.__cause__
         raise
-    return [_result(item, put) for item in items]
+    return [_result(item, progress.put) for item in items]
 
 
 def _result(item: NewItem, put: Mapping[str, ItemId]) -> ItemId:
@@ -88,19 +133,25 @@ def _with_items(error: Error, items: Sequence[NewItem], put: Mapping[str, ItemId
     return failure
 
 
-async def _put_batch(daemons: Daemons, queue: str, batch: Sequence[queue_pb2.NewItem], put: dict[str, ItemId]) -> None:
-    """Adds the ids of the items to `put`, also if it fails for others."""
+async def _put_batch(daemons: Daemons, queue: str, batch: Sequence[queue_pb2.NewItem], progress: _Progress) -> None:
+    """Notes the result of each item, also if it fails for others."""
 
     async def attempt(daemon: Daemon, seconds: float) -> None:
-        request = queue_pb2.PutRequest(queue=queue, items=[item for item in batch if item.id not in put])
-        answer = await daemon.call("QueueService/Put", request, queue_pb2.PutResponse, seconds)
+        left = [item for item in batch if item.id not in progress.put and item.id not in progress.removed]
+        request = queue_pb2.PutRequest(queue=queue, items=left)
+        try:
+            answer = await daemon.call("QueueService/Put", request, queue_pb2.PutResponse, seconds)
+        except OutcomeUnknown:
+            progress.own.update(item.id for item in left)
+            raise
         problems = []
         for item, result in zip(request.items, answer.results, strict=True):
             if result.HasField("error"):
                 problems.append(from_status(result.error))
+                if isinstance(problems[-1], OutcomeUnknown):
+                    progress.own.add(item.id)
             else:
-                id = put[item.id] = ItemId(item.id)
-                id.duplicate, id._queue = result.put.duplicate, request.queue
+                progress.note(queue, item.id, result.put)
         if problems:
             # A refusal would say that none of the remaining items was put.
             raise next((problem for problem in problems if isinstance(problem, OutcomeUnknown)), problems[0])

@@ -2,13 +2,14 @@
 
 from __future__ import annotations
 
+import copy
 import math
-import warnings
 from collections.abc import AsyncGenerator, Iterable, Mapping
 from dataclasses import dataclass, field
 from datetime import datetime, timezone
 from typing import Literal, get_args
 
+import grpc
 from google.protobuf.internal.enum_type_wrapper import EnumTypeWrapper
 from google.protobuf.message import Message
 from google.protobuf.timestamp_pb2 import Timestamp
@@ -21,7 +22,7 @@ from majorityd._lease import seconds
 from majorityd._proto import queue_pb2
 from majorityd._puts import BATCH_ITEMS, put, put_many
 from majorityd._reserved import ReservedItem, reserve
-from majorityd.errors import NotFound, from_status
+from majorityd.errors import Error, NotFound, OutcomeUnknown, after_unknown, from_status
 
 #: A state that only a newer daemon has is "unknown".
 State = Literal["ready", "delayed", "blocked", "leased", "dead", "done", "unknown"]
@@ -125,7 +126,8 @@ class Queue:
     ) -> ItemId:
         """Puts an item, and returns its id.
 
-        An id that is in the queue, or was done recently, changes nothing. Then `duplicate` of the returned id is true.
+        An id that is in the queue, or was acked recently, changes nothing. Then `duplicate` of the returned id is true.
+        If its item was recently cancelled or purged, or has expired, raises an Error with the reason ITEM_REMOVED.
         The items of a `group` are delivered in order, one at a time. A negative `delay` means now.
         """
         item = NewItem(data, id, delay, priority, attributes or {}, expires_after, group)  # type: ignore[arg-type]
@@ -136,6 +138,7 @@ class Queue:
 
         After an Error, some may have been put: `items_put` and `items_left` of the error say which. Call it again with
         the same items, or with `items_left`. Both put each item once.
+        After the reason ITEM_REMOVED, only the items with such ids are left, and a repeat does not help.
         """
         return await put_many(self._daemons, self.name, items)
 
@@ -235,12 +238,15 @@ class Queue:
         """The items that have used up their attempts, or can never succeed."""
         return self.items("dead")
 
-    async def cancel(self, id: str, *, even_if_leased: bool = False) -> ItemResult:
+    async def cancel(self, id: str, *, even_if_leased: bool = False, forget_ids: bool = False) -> ItemResult:
         """Removes an item, unless a worker has it. With `even_if_leased`, the worker loses it.
 
+        With `forget_ids`, the id is free for a new item at once, also if its item was removed earlier.
         Raises NotFound like `item`. If the first answer is lost, the client repeats the call and finds the item done.
         """
-        request = queue_pb2.CancelRequest(queue=self.name, ids=[text("id", id)], even_if_leased=even_if_leased)
+        request = queue_pb2.CancelRequest(
+            queue=self.name, ids=[text("id", id)], even_if_leased=even_if_leased, forget_ids=forget_ids
+        )
         return await self._change("QueueService/Cancel", request, queue_pb2.CancelResponse)
 
     async def reschedule(self, id: str, delay: float = 0) -> ItemResult:
@@ -265,23 +271,46 @@ class Queue:
     async def redrive(self, *ids: str | Iterable[str], all: bool = False) -> int:
         """Makes dead items ready again, with zero attempts. Returns their number.
 
-        Pass ids, a list of ids, which may be empty, or `all=True`. A call without arguments also means all, and warns.
-        The ids are sent 1,000 at a time, so after an error the first ones may be ready.
+        Pass ids, a list of ids, which may be empty, or `all=True`. If some ids name no dead item, it redrives the
+        others, and raises NotFound. The ids are sent 1,000 at a time, and an error says how many were redriven.
         """
         return await self._redrive(to_redrive(ids, all))
 
     async def _redrive(self, ids: list[str] | None) -> int:
-        if ids is not None and not 0 < len(ids) <= BATCH_ITEMS:
-            return sum([await self._redrive(ids[at : at + BATCH_ITEMS]) for at in range(0, len(ids), BATCH_ITEMS)])
-        request = queue_pb2.RedriveRequest(queue=self.name, ids=ids)
-        answer = await self._daemons.call(
-            "QueueService/Redrive",
-            request,
-            queue_pb2.RedriveResponse,
-            timeout=BULK_TIMEOUT,
-            attempt_timeout=BULK_TIMEOUT,
-        )
-        return answer.redriven
+        redriven, was_repeated = 0, False
+
+        async def send(request: queue_pb2.RedriveRequest) -> int:
+            async def attempt(daemon: Daemon, seconds: float) -> int:
+                nonlocal was_repeated
+                try:
+                    return (
+                        await daemon.call("QueueService/Redrive", request, queue_pb2.RedriveResponse, seconds)
+                    ).redriven
+                except OutcomeUnknown:
+                    was_repeated = True
+                    raise
+
+            return await self._daemons.repeat(attempt, timeout=BULK_TIMEOUT, attempt_timeout=BULK_TIMEOUT)
+
+        if ids is None:
+            return await send(queue_pb2.RedriveRequest(queue=self.name, all=True))
+        try:
+            for first in range(0, len(ids), BATCH_ITEMS):
+                redriven += await send(queue_pb2.RedriveRequest(queue=self.name, ids=ids[first : first + BATCH_ITEMS]))
+        except Error as error:
+            # Several calls of one session may share the error.
+            failure = copy.copy(error)
+            failure.args = (f"{error} ({redriven} of {len(ids)} items were redriven before)",)
+            raise failure from error.__cause__
+        if redriven < len(ids):
+            missing = NotFound(
+                f"{redriven} of {len(ids)} items of queue {self.name!r} were redriven: the others are not dead, or "
+                "don't exist",
+                code=grpc.StatusCode.NOT_FOUND,
+                reason="NO_SUCH_ITEM",
+            )
+            raise after_unknown(missing) if was_repeated else missing
+        return redriven
 
     async def purge(self, *states: State) -> int:
         """Removes the items in these states: ready (with blocked), delayed, blocked, leased or dead.
@@ -336,14 +365,13 @@ class Queue:
 
 
 def to_redrive(ids: tuple[str | Iterable[str], ...], all: bool) -> list[str] | None:
-    """The ids in the arguments of `redrive`, or None for all."""
+    """The distinct ids in the arguments of `redrive`, or None for all."""
     if ids and all:
         raise TypeError("redrive takes ids or all=True, not both")
     if not ids and not all:
-        advice = "redrive() without ids reruns every dead item: pass a list, which may be empty, or all=True"
-        warnings.warn(advice, FutureWarning, stacklevel=3)
+        raise TypeError("redrive needs ids, a list of them, which may be empty, or all=True")
     lists = [it if isinstance(it, Iterable) and not isinstance(it, str | bytes) else [it] for it in ids]
-    return [text("ids", id) for some in lists for id in some] if ids else None
+    return list(dict.fromkeys(text("ids", id) for some in lists for id in some)) if ids else None
 
 
 def _to_proto(state: State) -> str:

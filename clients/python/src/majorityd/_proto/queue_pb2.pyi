@@ -282,12 +282,14 @@ class PutRequest(_message.Message):
 class PutResponse(_message.Message):
     __slots__ = ("results",)
     class Put(_message.Message):
-        __slots__ = ("id", "duplicate")
+        __slots__ = ("id", "duplicate", "ending")
         ID_FIELD_NUMBER: _ClassVar[int]
         DUPLICATE_FIELD_NUMBER: _ClassVar[int]
+        ENDING_FIELD_NUMBER: _ClassVar[int]
         id: str
         duplicate: bool
-        def __init__(self, id: _Optional[str] = ..., duplicate: bool = ...) -> None: ...
+        ending: ItemEnding
+        def __init__(self, id: _Optional[str] = ..., duplicate: bool = ..., ending: _Optional[_Union[ItemEnding, str]] = ...) -> None: ...
     class Result(_message.Message):
         __slots__ = ("put", "error")
         PUT_FIELD_NUMBER: _ClassVar[int]
@@ -668,12 +670,14 @@ class ListItemsResponse(_message.Message):
     def __init__(self, items: _Optional[_Iterable[_Union[Item, _Mapping]]] = ..., next_page_token: _Optional[str] = ...) -> None: ...
 
 class RedriveRequest(_message.Message):
-    __slots__ = ("queue", "ids")
+    __slots__ = ("queue", "ids", "all")
     QUEUE_FIELD_NUMBER: _ClassVar[int]
     IDS_FIELD_NUMBER: _ClassVar[int]
+    ALL_FIELD_NUMBER: _ClassVar[int]
     queue: str
     ids: _containers.RepeatedScalarFieldContainer[str]
-    def __init__(self, queue: _Optional[str] = ..., ids: _Optional[_Iterable[str]] = ...) -> None: ...
+    all: bool
+    def __init__(self, queue: _Optional[str] = ..., ids: _Optional[_Iterable[str]] = ..., all: bool = ...) -> None: ...
 
 class RedriveResponse(_message.Message):
     __slots__ = ("redriven",)
@@ -715,14 +719,16 @@ class RescheduleResponse(_message.Message):
     def __init__(self, results: _Optional[_Iterable[_Union[ItemResult, _Mapping]]] = ...) -> None: ...
 
 class CancelRequest(_message.Message):
-    __slots__ = ("queue", "ids", "even_if_leased")
+    __slots__ = ("queue", "ids", "even_if_leased", "forget_ids")
     QUEUE_FIELD_NUMBER: _ClassVar[int]
     IDS_FIELD_NUMBER: _ClassVar[int]
     EVEN_IF_LEASED_FIELD_NUMBER: _ClassVar[int]
+    FORGET_IDS_FIELD_NUMBER: _ClassVar[int]
     queue: str
     ids: _containers.RepeatedScalarFieldContainer[str]
     even_if_leased: bool
-    def __init__(self, queue: _Optional[str] = ..., ids: _Optional[_Iterable[str]] = ..., even_if_leased: bool = ...) -> None: ...
+    forget_ids: bool
+    def __init__(self, queue: _Optional[str] = ..., ids: _Optional[_Iterable[str]] = ..., even_if_leased: bool = ..., forget_ids: bool = ...) -> None: ...
 
 class CancelResponse(_message.Message):
     __slots__ = ("results",)

@@ -17,7 +17,8 @@ def test_a_day_in_the_shop(payments, capsys):
     for order, card in ("A1", "good"), ("A1", "good"), ("A2", "expired"):
         shop.checkout(order, "ann", card, 1250)
     shop.upload("hat.jpg")
-    shop.client.run(drain=True)
+    with pytest.raises(majorityd.NotDrained, match="1 dead"):
+        shop.client.run(drain=True)
     shop.client.schedules.run("nightly")
     shop.client.run(drain=True)
     printed = capsys.readouterr().out

@@ -31,7 +31,8 @@ def test_dead_job_logs_an_error_with_its_exception(client, queue, name, caplog, 
         raise error
 
     queue.put("")
-    charge.run(drain=True)
+    with pytest.raises(majorityd.NotDrained):
+        charge.run(drain=True)
     [record] = deaths(caplog)
     assert record.levelno == logging.ERROR and record.exc_info[1] is error
     assert record.getMessage().endswith("OSError" if isinstance(error, OSError) else "declined")
@@ -40,7 +41,8 @@ def test_dead_job_logs_an_error_with_its_exception(client, queue, name, caplog, 
 def test_job_whose_ack_is_refused_logs_the_refusal(client, queue, name, caplog):
     client.kv.set(name, "text")
     queue.put("")
-    client.worker(name)(lambda item: item.then.increment(name)).run(drain=True)
+    with pytest.raises(majorityd.NotDrained):
+        client.worker(name)(lambda item: item.then.increment(name)).run(drain=True)
     [record] = deaths(caplog)
     assert record.levelno == logging.ERROR and record.exc_info[1].reason == "NOT_AN_INTEGER"
 

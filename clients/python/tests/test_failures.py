@@ -31,7 +31,8 @@ def test_failed_item_says_who_where_and_when(daemon, name, details):
     def charge(item):
         raise majorityd.Fail(f"first {'x' * 1100} {item.json()['card']}") from OSError(secret)
 
-    charge.run(drain=True)
+    with pytest.raises(majorityd.NotDrained):
+        charge.run(drain=True)
     item = client.queue(name).item(id)
     assert (item.state, item.attempts, item.reason[:5], item.reason[-1]) == ("dead", 1, "first", "ü")
     assert item.consumer.endswith(f":{os.getpid()}") and item.put_time <= item.lease_time <= item.failure_time
@@ -108,10 +109,11 @@ def test_messages_are_only_in_the_log(client, daemon, name, caplog, job, is_asyn
     async def coroutine(item):
         job()
 
-    if is_async:
-        asyncio.run(majorityd.aio.connect(daemon.address).worker(name)(coroutine).run(drain=True))
-    else:
-        client.worker(name)(lambda item: job()).run(drain=True)
+    with pytest.raises(majorityd.NotDrained):
+        if is_async:
+            asyncio.run(majorityd.aio.connect(daemon.address).worker(name)(coroutine).run(drain=True))
+        else:
+            client.worker(name)(lambda item: job()).run(drain=True)
     item, (reason, part) = queue.item("job-7"), LEAKS[job]
     assert item.reason == reason and "hunter2" not in item.details
     assert part in item.details and f"in {job.__name__}\n" in item.details
@@ -126,13 +128,15 @@ def test_retry_is_logged_only_with_another_exception(client, name, caplog, has_c
         raise majorityd.Retry(600) from (OSError("hunter2") if has_cause else None)
 
     id = client.queue(name).put("")
-    poll.run(drain=True)
+    with pytest.raises(majorityd.NotDrained):
+        poll.run(drain=True)
     assert ("hunter2" in caplog.text) == ("in the log" in client.queue(name).item(id).details) == has_cause
 
 
 def test_details_store_the_message(client, name):
     id = client.queue(name).put("")
-    client.worker(name, details=True)(lambda item: int("hunter2")).run(drain=True)
+    with pytest.raises(majorityd.NotDrained):
+        client.worker(name, details=True)(lambda item: int("hunter2")).run(drain=True)
     item = client.queue(name).item(id)
     assert item.reason.startswith("ValueError: ") and "hunter2" in item.reason and "hunter2" in item.details
 
@@ -178,7 +182,8 @@ import majorityd, time
 majorityd._work.TIMEOUT_GRACE = 0
 majorityd.connect({daemon.address!r}).worker({name!r}, timeout=0.1)(lambda item: time.sleep(9999)).run(drain=True)
 """
-    subprocess.run([sys.executable, "-c", program], check=True, timeout=LIMIT)
+    ended = subprocess.run([sys.executable, "-c", program], capture_output=True, text=True, timeout=LIMIT)
+    assert ended.returncode == 1 and "NotDrained" in ended.stderr
     assert client.queue(name).counts().dead == 1
 
 
@@ -211,7 +216,8 @@ def test_coroutine_is_cancelled_at_its_limit(client, daemon, name):
 
     client.queue(name).configure(max_attempts=2, backoff_max=0)
     id = client.queue(name).put("")
-    asyncio.run(fetch.run(drain=True))
+    with pytest.raises(majorityd.NotDrained):
+        asyncio.run(fetch.run(drain=True))
     item = client.queue(name).item(id)
     assert (item.state, item.attempts) == ("dead", 2) and "sleep(9999)" in item.details
 

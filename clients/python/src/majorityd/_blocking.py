@@ -83,12 +83,16 @@ class Lock(Hold[threading.Event]):
     acquire.__doc__ = aio.Lock.acquire.__doc__
 
     def release(self) -> None:
-        """Ends what `acquire` has begun, in any thread. Raises LockLost if the lock was lost before."""
+        """Ends what `acquire` has begun, in any thread. Raises LockLost if the lock was lost before.
+
+        After any other error, the lock stays taken until its lease expires.
+        """
         with self._take_ending():
             loss = self._loss()
             finish(self._release())
-        if loss is not None:
-            raise loss
+            problem = loss or self._release_error
+        if problem is not None:
+            raise problem
 
     def _leave(self) -> None:
         try:
@@ -277,6 +281,7 @@ class Worker(Generic[Result]):
         """Works until `stop`, SIGTERM or Ctrl-C, and then finishes the items that it has begun.
 
         With `drain`, it also ends when no item is ready or at work here. It does not wait for delayed items.
+        It raises NotDrained after a signal, or if a job of this run has failed and is dead or waits for its retry.
         """
         _run([self], drain)
 
@@ -298,7 +303,11 @@ class Worker(Generic[Result]):
 
 
 def _run(workers: Sequence[Worker[Any]], drain: bool) -> None:
+    is_signalled = False
+
     def stop() -> None:
+        nonlocal is_signalled
+        is_signalled = True
         for worker in workers:
             worker.stop()
 
@@ -307,7 +316,7 @@ def _run(workers: Sequence[Worker[Any]], drain: bool) -> None:
             worker._threads = Threads(may_hang=worker._work.timeout is not None)
             stack.callback(worker._threads.close)
         stack.enter_context(handled(stop, SIGTERM, SIGINT))
-        run(run_all([worker._work for worker in workers], drain))
+        run(run_all([worker._work for worker in workers], drain, lambda: is_signalled))
 
 
 class Client(BaseClient[Lock]):

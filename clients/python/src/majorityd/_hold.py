@@ -104,6 +104,8 @@ class Hold(Lease[Event]):
         self._unused = threading.Lock()
         self._task: _Keeper | None = None
         self._is_released = False
+        # Why the latest release has failed.
+        self._release_error: Exception | None = None
 
     @property
     def name(self) -> str:
@@ -142,6 +144,7 @@ class Hold(Lease[Event]):
     async def _acquire(self, is_lasting: bool = False) -> None:
         """Acquires the locks. A task extends their lease until `_release`. `Daemons.repeat` describes `is_lasting`."""
         self.lost, self._is_released = self._event(), False
+        self._release_error = None
         acquired = asyncio.get_running_loop().create_future()
         self._task = _Keeper(self._keep(acquired, is_lasting))
         try:
@@ -436,6 +439,7 @@ class Hold(Lease[Event]):
                 await self._call("ReleaseAll", lock_pb2.ReleaseAllRequest, lock_pb2.ReleaseAllResponse, **limits)
         except Exception as error:
             log.warning("%s is not released, but its lease expires by itself: %s", self, error)
+            self._release_error = error
 
     async def _call(self, method: str, request: Callable[..., Message], reply: type[Reply], **limits: Any) -> Reply:
         """Makes a call with the lease id, for one lock or for several."""

@@ -130,6 +130,8 @@ class Kv:
         With `version`, or with `exists=True` or `exists=False`, raises PreconditionFailed unless that is the current
         state.
         """
+        if version is not None and exists is not None:
+            raise TypeError("set takes `version` or `exists`, not both")
         request = kv_pb2.SetRequest(
             key=text("key", key),
             value=encode("value", value),

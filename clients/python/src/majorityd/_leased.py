@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import functools
 import json
 import os
@@ -10,20 +11,23 @@ from collections.abc import Mapping
 from datetime import datetime, timezone
 from typing import Any
 
+import grpc
 from google.protobuf.duration_pb2 import Duration
 
-from majorityd._arguments import text, waiting_time
+from majorityd._arguments import duration, text, waiting_time
 from majorityd._daemons import Daemon, Daemons
 from majorityd._endpoints import Metadata
 from majorityd._lease import Event, Lease, log, seconds
 from majorityd._proto import queue_pb2
 from majorityd._then import Then
-from majorityd.errors import LockLost, from_status
+from majorityd.errors import Error, LockLost, OutcomeUnknown, from_status
 
 # The longest reason of a nack, and the longest name of a consumer, in bytes.
 REASON_MAX, CONSUMER_MAX = 1_024, 128
 # A little more than an item keeps of details, so that the daemon marks them as cut.
 DETAILS_SENT = 2_056
+# How long an ack waits to learn the outcome of effects that are still to come.
+EFFECTS_WAIT = 10.0
 
 Command = queue_pb2.ItemLease | queue_pb2.ItemNack
 Settled = queue_pb2.ConsumeResponse.Settled | queue_pb2.SettleResult
@@ -131,6 +135,34 @@ async def settle_by_call(daemon: Daemon, queue: str, command: Command, timeout: 
     if result.HasField("error"):
         raise from_status(result.error)
     return result
+
+
+async def check_effects(item: BaseItem[Any], answer: queue_pb2.AckThenResponse) -> None:
+    """Raises an Error if an effect will never happen, and OutcomeUnknown if one is still to come after a wait."""
+    positions = {at for at, outcome in enumerate(answer.effects) if outcome == queue_pb2.EFFECT_OUTCOME_LEFT_OUT}
+    is_pending = queue_pb2.EFFECT_OUTCOME_PENDING in answer.effects
+    # The answer to a repeated ack says nothing about effects.
+    if is_pending or answer.ending == queue_pb2.ITEM_ENDING_ACKED:
+        request = queue_pb2.WaitForItemRequest(
+            queue=item._queue, id=item.id, wait_timeout=duration("wait", EFFECTS_WAIT)
+        )
+        timeout = EFFECTS_WAIT + item._daemons.timeout
+        with contextlib.suppress(Error):
+            found = await item._daemons.call(
+                "QueueService/WaitForItem",
+                request,
+                queue_pb2.WaitForItemResponse,
+                timeout=timeout,
+                attempt_timeout=timeout,
+            )
+            positions.update(found.item.left_out_effects)
+            is_pending = found.item.effects_pending
+    effects = item._then._request.effects
+    if keys := ", ".join(repr(effects[at].increment.key) for at in sorted(positions) if at < len(effects)):
+        problem = f"{item} is done, but the increment of {keys} was left out: the key changed during the ack"
+        raise Error(problem, code=grpc.StatusCode.FAILED_PRECONDITION, reason="PARTIAL_FAILURE")
+    if is_pending:
+        raise OutcomeUnknown(f"{item} is done, but its effects are still to come")
 
 
 def nack_of(

@@ -12,7 +12,7 @@ from _majorityd_shared.clock import now
 from majorityd._arguments import INT32, duration, integer, number
 from majorityd._daemons import Daemon, Daemons
 from majorityd._lease import Event, end_in_spite_of_cancellation, seconds, timer_length
-from majorityd._leased import BaseItem, Command, consumer_name, log_death, nack_of, settle_by_call
+from majorityd._leased import BaseItem, Command, check_effects, consumer_name, log_death, nack_of, settle_by_call
 from majorityd._proto import queue_pb2
 from majorityd._session import RETURN_TIMEOUT
 from majorityd.errors import Error, LockLost, OutcomeUnknown
@@ -60,6 +60,9 @@ class BaseReservedItem(BaseItem[Event]):
     async def _ack(self) -> None:
         result, was_repeated = await self._settle(self._lease)
         if result.outcome == queue_pb2.LEASE_OUTCOME_OK or result.ending == queue_pb2.ITEM_ENDING_ACKED:
+            is_own = was_repeated or result.outcome == queue_pb2.LEASE_OUTCOME_OK
+            if is_own and isinstance(result, queue_pb2.AckThenResponse):
+                await check_effects(self, result)
             return
         if was_repeated and result.outcome == queue_pb2.LEASE_OUTCOME_NO_SUCH_ITEM:
             raise OutcomeUnknown(f"{self} is gone, perhaps by an attempt of this ack that had no answer")
@@ -117,7 +120,8 @@ class ReservedItem(BaseReservedItem[asyncio.Event]):
     async def ack(self) -> None:
         """Marks the item as done, with what `then` has noted. Raises LockLost if it is no longer this caller's.
 
-        If the item was acked before, also by another worker, this changes nothing.
+        If the item was acked before, also by another worker, this changes nothing. If it is done but an effect is
+        missing, raises an Error that says so: OutcomeUnknown if the effect is still to come.
         """
         await self._ack()
 

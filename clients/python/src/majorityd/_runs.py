@@ -4,12 +4,12 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from typing import Any
 
 from majorityd._queue import Queue
 from majorityd._work import Work
-from majorityd.errors import Error, NotFound, is_temporary
+from majorityd.errors import Error, NotDrained, NotFound, is_temporary
 
 # Seconds between two looks at workers that drain their queues.
 DRAIN_INTERVAL = 0.05
@@ -17,10 +17,12 @@ DRAIN_INTERVAL = 0.05
 POSTPONED_MAX = 300.0
 
 
-async def run_all(works: Sequence[Work[Any]], drain: bool) -> None:
+async def run_all(works: Sequence[Work[Any]], drain: bool, is_signalled: Callable[[], bool]) -> None:
     """If one of them fails, the others finish their items."""
     if not works:
         raise RuntimeError("this client has no workers; make one with `client.worker`")
+    for work in works:
+        work.unfinished = set() if drain else None
     tasks = [asyncio.create_task(work.run()) for work in works]
     draining = asyncio.create_task(_stop_when_drained(works)) if drain else None
     try:
@@ -34,6 +36,26 @@ async def run_all(works: Sequence[Work[Any]], drain: bool) -> None:
             if not task.done():
                 work.stop()
         await asyncio.wait(tasks)
+    if drain:
+        await _check_drained(works, is_signalled())
+
+
+async def _check_drained(works: Sequence[Work[Any]], is_signalled: bool) -> None:
+    """Asks the queues, because another worker or an operator may have dealt with a failed item."""
+    failed: dict[tuple[str, str], str] = {}
+    for work in works:
+        for id in sorted(work.unfinished or ()):
+            with contextlib.suppress(NotFound):
+                if (state := (await Queue(work._daemons, work._queue).item(id)).state) != "done":
+                    failed[work._queue, id] = state
+    dead = list(failed.values()).count("dead")
+    counts = {"dead": str(dead), "waiting": str(len(failed) - dead)}
+    if is_signalled:
+        raise NotDrained("a signal has stopped the workers before they had drained their queues", metadata=counts)
+    if failed:
+        queue, id = next(iter(failed))
+        problem = f"jobs have failed: {dead} dead, {len(failed) - dead} waiting for a retry"
+        raise NotDrained(f"{problem}. One is item {id!r} of queue {queue!r}", metadata=counts)
 
 
 async def _stop_when_drained(works: Sequence[Work[Any]]) -> None:

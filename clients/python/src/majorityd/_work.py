@@ -21,17 +21,23 @@ from majorityd._daemons import Daemon, Daemons, Streams, back_off
 from majorityd._delivery import Delivery
 from majorityd._functions import NotRunError
 from majorityd._lease import TIMER_MAX, Extending, describe, end_in_spite_of_cancellation, log
-from majorityd._leased import BaseItem, Command, Settled, consumer_name, log_death, nack_of, settle_by_call
+from majorityd._leased import (
+    BaseItem,
+    Command,
+    Settled,
+    check_effects,
+    consumer_name,
+    log_death,
+    nack_of,
+    settle_by_call,
+)
 from majorityd._proto import queue_pb2
-from majorityd._queue import Queue
 from majorityd.errors import Error, LockLost, is_temporary
 
 # How long a daemon may take to end a stream that the worker has closed.
 CLOSE_GRACE = 2.0
 # How long a function may take to end after its time limit, and after the loss of its item. Then it is stuck.
 TIMEOUT_GRACE, LOSS_GRACE = 5.0, 1.0
-# How long a worker waits to learn the outcome of effects that are still to come.
-EFFECTS_WAIT = 10.0
 # How long a worker may overlook its stop while it tries to extend the lease of a new item.
 CONFIRM_STEP = 6.0
 
@@ -85,6 +91,8 @@ class Work(Generic[AnyItem]):
         #: The number of items so far, and the event loop during a run.
         self.received = 0
         self.loop: asyncio.AbstractEventLoop | None = None
+        #: The ids of the items whose job has begun in this run, and has no confirmed ack. Only a drain keeps them.
+        self.unfinished: set[str] | None = None
         all_works.add(self)
 
     @property
@@ -261,6 +269,8 @@ class Work(Generic[AnyItem]):
         if item._problem is not None or extending.done():
             await self._give_up(item, extending, delivery, has_begun=False)
             return
+        if self.unfinished is not None:
+            self.unfinished.add(item.id)
         began, working = now(), asyncio.ensure_future(self._function(item))
 
         async def give_back() -> None:
@@ -360,20 +370,13 @@ class Work(Generic[AnyItem]):
         if answer.outcome not in queue_pb2.LeaseOutcome.values():
             # A plain ack could finish the item without its effects.
             return nack_of(item, f"the ack has the outcome {answer.outcome}, which this client does not know")
-        for position in await self._left_out(request, answer):
-            key = request.effects[position].increment.key
-            log.warning("%s is done, but the increment of %r was left out: the key changed during the ack", item, key)
+        if self.unfinished and answer.outcome == queue_pb2.LEASE_OUTCOME_OK:
+            self.unfinished.discard(item.id)
+        try:
+            await check_effects(item, answer)
+        except Error as problem:
+            log.warning("%s", problem)
         return item._lease
-
-    async def _left_out(self, request: queue_pb2.AckThenRequest, answer: queue_pb2.AckThenResponse) -> list[int]:
-        """The positions of the effects that will never happen. Waits a while for those that are still to come."""
-        positions = {at for at, outcome in enumerate(answer.effects) if outcome == queue_pb2.EFFECT_OUTCOME_LEFT_OUT}
-        # The answer to a repeated ack says nothing about effects.
-        if answer.ending == queue_pb2.ITEM_ENDING_ACKED or queue_pb2.EFFECT_OUTCOME_PENDING in answer.effects:
-            with contextlib.suppress(Error):
-                done = await Queue(self._daemons, self._queue).wait_for_item(request.lease.id, EFFECTS_WAIT)
-                positions.update(done.left_out_effects)
-        return sorted(at for at in positions if at < len(request.effects))
 
     async def _ack_when_there_is_room(
         self, item: AnyItem, request: queue_pb2.AckThenRequest
@@ -426,6 +429,8 @@ class Work(Generic[AnyItem]):
             delivery.close()
             return
         is_ack = isinstance(command, queue_pb2.ItemLease)
+        if is_ack and settled.outcome == queue_pb2.LEASE_OUTCOME_OK and self.unfinished:
+            self.unfinished.discard(item.id)
         if settled.outcome == queue_pb2.LEASE_OUTCOME_BURIED:
             log_death(item, command)
         if is_ack and settled.outcome == queue_pb2.LEASE_OUTCOME_LEASE_LOST:

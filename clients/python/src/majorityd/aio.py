@@ -154,12 +154,16 @@ class Lock(_Block):
         return self
 
     async def release(self) -> None:
-        """Ends what `acquire` has begun, in any task of the same loop. Raises LockLost if the lock was lost before."""
+        """Ends what `acquire` has begun, in any task of the same loop. Raises LockLost if the lock was lost before.
+
+        After any other error, the lock stays taken until its lease expires.
+        """
         with self._take_ending():
             loss = self._loss()
             await self._release()
-        if loss is not None:
-            raise loss
+            problem = loss or self._release_error
+        if problem is not None:
+            raise problem
 
 
 class Term(_Block):
@@ -213,6 +217,7 @@ class Worker(Generic[Result]):
 
         If it is cancelled, for example by Ctrl-C, it cancels the functions and returns their items.
         With `drain`, it also ends when no item is ready or at work here. It does not wait for delayed items.
+        It raises NotDrained after a signal, or if a job of this run has failed and is dead or waits for its retry.
         """
         await _run([self], drain)
 
@@ -228,12 +233,16 @@ class Worker(Generic[Result]):
 
 
 async def _run(workers: Sequence[Worker[Any]], drain: bool) -> None:
+    is_signalled = False
+
     def stop() -> None:
+        nonlocal is_signalled
+        is_signalled = True
         for worker in workers:
             worker.stop()
 
     with handled_by_loop(stop, SIGTERM, SIGINT):
-        await run_all([worker._work for worker in workers], drain)
+        await run_all([worker._work for worker in workers], drain, lambda: is_signalled)
 
 
 class Client(BaseClient[Lock]):

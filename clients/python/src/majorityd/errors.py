@@ -1,8 +1,9 @@
 """The exceptions of this package.
 
 A call that returns was applied. One that raises `OutcomeUnknown` may have been applied, or may still be. One that
-raises any other `Error` was not applied. If a daemon refuses the repeat of an attempt that may have been applied, the
-error is an `OutcomeUnknown` that also has the class and the `reason` of the refusal. So catch `OutcomeUnknown` first.
+raises any other `Error` was not applied, except for the parts that the error names. If a daemon refuses the repeat of
+an attempt that may have been applied, the error is an `OutcomeUnknown` that also has the class and the `reason` of the
+refusal. So catch `OutcomeUnknown` first.
 
 docs/reference/errors.md in the repository lists all reasons, and what to do about each.
 """
@@ -81,6 +82,13 @@ class Unavailable(Error):
 
 class OutcomeUnknown(Unavailable):
     """No daemon has confirmed the call. It may have been applied, may still be, or never will."""
+
+
+class NotDrained(Error):
+    """A run with `drain` has left work undone: some of its jobs have failed, or a signal has stopped it.
+
+    `metadata` counts the failed jobs that are "dead", and those "waiting" for a retry. The log has their exceptions.
+    """
 
 
 class _RefusedAndUnknown(OutcomeUnknown):

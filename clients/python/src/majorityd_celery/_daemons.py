@@ -188,7 +188,8 @@ def _read_answer(response: http.client.HTTPResponse, endpoint: Endpoint) -> Answ
         body = None
     if not isinstance(body, dict) or (response.status != 200 and "reason" not in body):
         raise Unavailable(f"{endpoint.url}: the answer has the HTTP status {response.status}, and is not from a daemon")
-    if response.status == 200:
+    # The entries of a batch have their own errors, and some leases may have been extended or ended.
+    if response.status == 200 or body["reason"] == "PARTIAL_FAILURE":
         return Answer(body, recovery)
     error = failure(body)
     if isinstance(error, Unavailable):

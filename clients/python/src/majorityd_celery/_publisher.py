@@ -77,7 +77,7 @@ def _route(
             _put(caller, binding.queue, item, timeout)
     if not bindings and _messages.is_task(message):
         problem = f"no queue is bound to the exchange {exchange!r} with the routing key {routing_key!r}"
-        log.error("%s was dropped: %s", _messages.title(message), problem)
+        raise Refused(f"{_messages.title(message)} was not sent: {problem}")
 
 
 def _put(caller: Caller, queue: str, item: Json, timeout: float | None) -> None:

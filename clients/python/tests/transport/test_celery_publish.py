@@ -129,15 +129,16 @@ def test_exchanges_route_by_the_bindings_of_other_processes(site):
         routes = [("one", topic, "feed.*"), ("many", topic, "feed.#"), ("many", topic, "#.new"), ("one", direct, "x")]
         for name, exchange, key in [*routes, ("all", fanout, "")]:
             Queue(name, exchange, key)(connection).declare()
-    for name, (exchange, key) in zip(
-        "abcde", [("t", "feed.new"), ("t", "feed"), ("d", "x"), ("d", "y"), ("f", "z")], strict=True
-    ):
+    for name, exchange, key in ("a", "t", "feed.new"), ("b", "t", "feed"), ("c", "d", "x"), ("e", "f", "z"):
         site.send("quick", name, exchange=exchange, routing_key=key)
+    with pytest.raises(Refused, match="no queue is bound"):
+        site.send("quick", "d", exchange="d", routing_key="y")
     assert [names(site, queue=queue) for queue in ("one", "many", "all")] == [["a", "c"], ["a", "b"], ["e"]]
 
 
 def test_new_binding_is_found_in_spite_of_the_cache(site):
-    site.send("quick", "a", exchange="d", routing_key="x")
+    with pytest.raises(Refused, match="no queue is bound"):
+        site.send("quick", "a", exchange="d", routing_key="x")
     with site.app(options={"lease_ttl": 31}).connection_for_read() as connection:
         Queue("late", Exchange("d"), "x")(connection).declare()
     site.send("quick", "b", exchange="d", routing_key="x")

@@ -7,6 +7,7 @@ import majorityd
 client = majorityd.connect()
 today = datetime.date.today().isoformat()
 with client.lock("nightly", wait=6 * 3600) as lock:
-    if client.kv.get("nightly/done") != today.encode():
+    # A host in another time zone may have done the work of a later date.
+    if (client.kv.get("nightly/done") or b"") < today.encode():
         print("working")
         client.kv.set("nightly/done", today, fence=lock)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import datetime
 import os
 import random
 import re
@@ -47,6 +48,12 @@ def test_worker_pool(client: majorityd.Client, daemon: Daemon) -> None:
 def test_nightly_job(daemon: Daemon) -> None:
     processes = [start("nightly_job", daemon) for _ in range(3)]
     assert sorted(output(process) for process in processes) == ["", "", "working\n"]
+
+
+def test_nightly_job_skips_a_date_that_another_time_zone_has_passed(client: majorityd.Client, daemon: Daemon) -> None:
+    client.kv.set("nightly/done", (datetime.date.today() + datetime.timedelta(days=1)).isoformat())
+    assert output(start("nightly_job", daemon)) == ""
+    client.kv.delete("nightly/done")
 
 
 def test_leader_election(daemon: Daemon) -> None:
